@@ -41,7 +41,7 @@ const struct resp_value *agent_problems(struct peer *node)
     return problems->type == RESP_ARRAY ? problems : &none;
 }
 
-/* ---- showing */
+/* ---- Showing the agent's state. */
 
 struct moment {
     char text[32];
@@ -189,9 +189,10 @@ enum cli_exit cli_cluster_agent(int argc, char **argv)
     return code;
 }
 
-/* ---- waiting */
+/* ---- Waiting for the agent. */
 
-/* What the agent is doing, or why it cannot go on; empty if there is neither. Slowness is no matter of shape. */
+/* Returns what the agent is doing or why it cannot go on, or nothing. A slow node does not count,
+ * since it does not concern the shape. */
 static struct bytes what_is_left(struct peer *node)
 {
     const struct resp_value *steps = PEER_CALL(node, "CLUSTER", "AGENT", "PLAN"), *row;
@@ -259,7 +260,7 @@ enum cli_exit agent_retire(struct members *list, double wait_s)
     return stays->failure == CLI_OK ? await(stays, list, wait_s) : check(stays);
 }
 
-/* ---- set */
+/* ---- moonctl cluster set */
 
 struct declaration {
     struct peer node;

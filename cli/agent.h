@@ -4,7 +4,8 @@
 
 #include "cli/members.h"
 
-/* Whether a shape is declared, so that the agent decides who serves what. False for an older node too. */
+/* Returns true if a shape is declared, so that the agent decides who serves what. An older node
+ * gives false. */
 bool agent_keeps_shape(struct peer *node);
 /* Maps with the fields node, kind and problem. There are none for an older node, or a user who may not ask. */
 const struct resp_value *agent_problems(struct peer *node);

@@ -11,8 +11,8 @@
 
 #define OPTIONS_MAX 64u
 #define ACTIONS_MAX 16u
-#define SECONDS_MAX                                                                                \
-    2e6 /* for options without a limit of their own: as milliseconds it fits an int */
+/* This limits options without a limit of their own. In milliseconds it still fits an int. */
+#define SECONDS_MAX 2e6
 #define NAME_BYTES_MAX 64u
 
 static const char *value_name(const struct args_option *o)
@@ -59,13 +59,14 @@ static void print_help(const struct args *a)
     print_options(a, true, "\ncommon options:\n");
 }
 
-/* The words in lower case of the usage line, behind the verb and outside of brackets. */
+/* Finds the lower-case words of the usage line, after the verb and outside brackets. */
 static size_t find_actions(const struct args *a, const char *actions[ACTIONS_MAX])
 {
     char *rest = cli_keep(bytes_of(a->usage)), *word;
     size_t count = 0;
     bool optional = false;
-    size_t first = strncmp(rest, "moonctl cluster ", 16) == 0 ? 3 : 2; /* a verb of two words */
+    /* The verb may have two words. */
+    size_t first = strncmp(rest, "moonctl cluster ", 16) == 0 ? 3 : 2;
     for (size_t i = 0; count < ACTIONS_MAX && (word = strsep(&rest, " |")) != NULL; i++) {
         if (i >= first && !optional && islower((uint8_t)word[0])) actions[count++] = word;
         optional = (optional || word[0] == '[') && strchr(word, ']') == NULL;
@@ -225,7 +226,7 @@ static enum args_result parse_one(const struct args *a, int argc, char **argv, i
 {
     const char *word = argv[*at];
     const struct args_option *o = NULL;
-    const char *value = NULL; /* given in the same word */
+    const char *value = NULL; /* The value, if it is given in the same word. */
     if (word[1] == '-') {
         size_t len = strcspn(word + 2, "=");
         if (word[2 + len] == '=') value = word + 2 + len + 1;
@@ -258,7 +259,7 @@ enum args_result args_parse(struct args *a, int argc, char **argv)
     assert(argc >= 1);
     while (at < argc && argv[at][0] == '-' && argv[at][1] != '\0') {
         if (isdigit((uint8_t)argv[at][1]) && find_short(a, argv[at][1]) == NULL)
-            break; /* a negative number */
+            break; /* This is a negative number, not an option. */
         if (strcmp(argv[at], "--words") == 0) {
             print_words(a);
             return ARGS_HELPED;
@@ -291,7 +292,7 @@ enum args_result args_parse_words(struct args *a, int argc, char **argv, const c
         if (a->rest_count == 0) break;
         if (count < max) words[count] = a->rest[0];
         count++;
-        argc = (int)a->rest_count; /* the word takes the verb's place */
+        argc = (int)a->rest_count; /* The word takes the verb's place. */
         argv = a->rest;
     }
     *count_out = count;

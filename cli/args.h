@@ -6,31 +6,34 @@
 #include "cli/cli.h"
 
 enum args_kind {
-    ARGS_FLAG, /* bool *target = true; takes no value */
-    ARGS_U64,  /* uint64_t; "100", "4k" = 4000, "4kb" = 4096, "1m" */
+    ARGS_FLAG, /* Sets a bool to true, and takes no value. */
+    ARGS_U64,  /* A uint64_t, such as "100", "4k" (4000), "4kb" (4096) or "1m". */
     ARGS_U32,
-    ARGS_DOUBLE,  /* double, finite */
-    ARGS_SECONDS, /* double; "1.5", "500ms", "30s", "2m", "1h" */
-    ARGS_TEXT,    /* const char *, borrowed from argv */
-    ARGS_CHOICE   /* uint32_t: index into choices */
+    ARGS_DOUBLE,  /* A finite double. */
+    ARGS_SECONDS, /* A double, such as "1.5", "500ms", "30s", "2m" or "1h". */
+    ARGS_TEXT,    /* A const char *, borrowed from argv. */
+    ARGS_CHOICE   /* A uint32_t, which is an index into `choices`. */
 };
 struct args_option {
-    char letter;      /* 0: long form only */
-    const char *name; /* without dashes */
+    char letter;      /* It is 0 if the option has only a long form. */
+    const char *name; /* The long name, without dashes. */
     enum args_kind kind;
-    void *target;    /* of the type that kind names; keeps its value when the option is absent */
-    double min, max; /* of numbers and seconds: inclusive; both 0: any value of the type */
-    const char *const *choices; /* NULL-terminated */
-    const char *value;          /* what the help calls the value; NULL: from the kind */
+    /* It has the type that `kind` names, and keeps its value if the option is absent. */
+    void *target;
+    /* The inclusive bounds of a number or of seconds. If both are 0, any value is allowed. */
+    double min, max;
+    const char *const *choices; /* The array ends with NULL. */
+    /* The value's name in the help. If it is NULL, it follows from the kind. */
+    const char *value;
     const char *help;
-    bool shared; /* with other verbs: the help lists it apart */
+    bool shared; /* Other verbs have the option too, so the help lists it apart. */
 };
 struct args {
-    const char *usage;    /* "moonctl bench [OPTION…]" */
-    const char *epilogue; /* printed below the options: examples; may be NULL */
+    const char *usage;    /* The usage line, such as "moonctl bench [OPTION…]". */
+    const char *epilogue; /* Examples to print below the options, or NULL. */
     const struct args_option *options;
     size_t options_count;
-    char **rest; /* out: the first word that is no option, and all that follow it */
+    char **rest; /* Parsing sets this to the first word that is not an option, and all after it. */
     uint32_t rest_count;
 };
 // clang-format off
@@ -41,8 +44,8 @@ struct args {
 // clang-format on
 enum args_result {
     ARGS_DONE,
-    ARGS_HELPED, /* --help was asked for and printed */
-    ARGS_BAD     /* said on stderr */
+    ARGS_HELPED, /* --help was given, and the help was printed. */
+    ARGS_BAD     /* The error was printed on stderr. */
 };
 
 /* argv[0] is the verb. Stops at the first word that does not begin with '-', or after "--". */
@@ -52,7 +55,8 @@ MUST_CHECK enum args_result args_parse(struct args *a, int argc, char **argv);
 MUST_CHECK enum args_result args_parse_words(struct args *a, int argc, char **argv,
                                              const char *words[], uint32_t max,
                                              uint32_t *count_out);
-/* The same, and more than `max` words are refused. False: the verb ends with *code_out. */
+/* Does the same, and refuses more than `max` words. If it returns false, the verb ends with
+ * *code_out. */
 MUST_CHECK bool args_read(struct args *a, int argc, char **argv, const char *words[], uint32_t max,
                           enum cli_exit *code_out);
 /* Which of the actions in the usage line ("moonctl node list|drain") the word is, from 0. -1: none, which was said. */

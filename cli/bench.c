@@ -17,16 +17,16 @@
 struct bench {
     struct bench_plan plan;
     struct bench_shape shape;
-    double duration_s, warmup_s; /* warmup_s < 0: not given */
-    uint64_t cpu, server_pid;    /* cpu: UINT64_MAX not given */
+    double duration_s, warmup_s; /* warmup_s is negative if it is not given. */
+    uint64_t cpu, server_pid;    /* `cpu` is UINT64_MAX if it is not given. */
     uint32_t port;
-    uint32_t io;     /* index into io_names */
-    uint32_t output; /* index into output_names */
+    uint32_t io;     /* An index into io_names. */
+    uint32_t output; /* An index into output_names. */
     const char *tests;
     bool fill, allow_errors;
     bool any_errors, any_auth_error;
     uint32_t rows;
-    struct bench_result result; /* of the run under way */
+    struct bench_result result; /* The result of the current run. */
 };
 
 static const char *const io_names[] = {"auto", "uring", "epoll", NULL};
@@ -102,11 +102,11 @@ static enum args_result parse(struct bench *b, struct args *args, int argc, char
                           .options = options,
                           .options_count = COUNT_OF(options)};
     enum args_result r = args_parse(args, argc, argv);
-    args->options = NULL; /* they end with this function */
+    args->options = NULL; /* The options end with this function. */
     return r;
 }
 
-/* What one option cannot tell alone. */
+/* Checks and completes what depends on several options. */
 static enum cli_exit settle_plan(struct bench *b)
 {
     struct bench_plan *p = &b->plan;
@@ -231,7 +231,7 @@ static enum cli_exit run_raw(struct bench *b, char **words, uint32_t count)
     return CLI_OK;
 }
 
-/* Splits "get,set" into rows of the table. False: said which one is unknown. */
+/* Splits "get,set" into rows of the table. Returns false after naming an unknown test. */
 static bool find_tests(const char *list, const struct bench_test **out, uint32_t *count_out)
 {
     const char *names[TESTS_MAX];
@@ -303,7 +303,7 @@ enum cli_exit cli_bench(int argc, char **argv)
     if (args.rest_count > 0) code = run_raw(&b, args.rest, args.rest_count);
     for (uint32_t i = 0; i < tests_count && code == CLI_OK; i++)
         code = run_test(&b, tests[i]);
-    end_report(&b); /* also after a failure: what is printed stays one JSON object */
+    end_report(&b); /* This also follows a failure, so that the output stays one JSON object. */
     if (code != CLI_OK || b.allow_errors || !b.any_errors) return code;
     return b.any_auth_error ? CLI_AUTH : CLI_FAILED;
 }

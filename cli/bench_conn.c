@@ -293,7 +293,7 @@ static void free_conns(struct load_worker *w)
 {
     for (uint32_t i = 0; i < w->conns_count; i++) {
         struct load_conn *c = &w->conns[i];
-        if (c->wire == NULL) break; /* opening stopped here */
+        if (c->wire == NULL) break; /* Opening stopped at this connection. */
         buf_free(&c->carry);
         mem_free(MEM_CONN, c->wire, w->wire_bytes);
     }

@@ -19,9 +19,10 @@
 #include <sys/prctl.h>
 
 #define NS_PER_S 1000000000u
-#define STALL_NS (10ull * NS_PER_S) /* no reply for that long: the server hangs */
+/* After this long without a reply, the server counts as hung. */
+#define STALL_NS (10ull * NS_PER_S)
 #define DRAIN_NS (2ull * NS_PER_S)
-#define WAIT_US_MAX 100000 /* so that another thread's failure is seen */
+#define WAIT_US_MAX 100000 /* Waits are short, so that another thread's failure is noticed. */
 
 struct load_run {
     struct load_shared shared;
@@ -67,7 +68,7 @@ static void open_window(struct load_run *run, struct load_worker *w)
     w->window_start_ns = clock_mono_ns(&clock_real);
     w->cpu_start_ns = clock_thread_cpu_ns();
     if (plan->requests == 0) return;
-    /* What is under way will be answered inside the window and counts. */
+    /* Requests in flight will be answered inside the window, so they count. */
     uint64_t wanted = share(plan->requests, plan->threads, w->index);
     w->quota = wanted > w->in_flight ? wanted - w->in_flight : 0;
 }
@@ -152,7 +153,7 @@ static void *run_worker(void *arg)
     struct load_worker *w = t->worker;
     const struct bench_plan *plan = w->plan;
     prctl(PR_SET_TIMERSLACK, 1000ul, 0ul, 0ul,
-          0ul); /* the default 50 µs would be seen as latency */
+          0ul); /* The default timer slack of 50 µs would show as latency. */
     pin(w);
     w->conns_count = (uint32_t)share(plan->conns, plan->threads, w->index);
     rng_seed(&w->rng, plan->seed + w->index);
@@ -209,7 +210,7 @@ static void run_threads(struct load_run *run, struct load_thread *threads)
     }
     for (uint32_t i = 1; i < count; i++) {
         int failed = thread_start("bench", run_worker, &threads[i], &threads[i].id);
-        assert(failed == 0); /* the others would wait at the barrier for ever */
+        assert(failed == 0); /* Otherwise the other threads would wait at the barrier forever. */
     }
     run_worker(&threads[0]);
     for (uint32_t i = 1; i < count; i++)

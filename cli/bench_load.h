@@ -20,35 +20,41 @@
 struct bench_target {
     const char *host;
     uint16_t port;
-    const char *path; /* Unix socket instead, or NULL */
+    const char *path; /* A Unix socket to use instead, or NULL. */
     const char *auth; /* "password" or "user:password", or NULL */
 };
 struct bench_plan {
     struct bench_target target;
-    const struct bench_request *request; /* borrowed */
+    const struct bench_request *request; /* The plan borrows the request. */
     enum io_kind io;
     uint32_t conns, pipeline, threads;
-    uint64_t requests; /* measured ones, over all threads; 0: by duration */
+    /* The number of measured requests over all threads, or 0 to go by duration. */
+    uint64_t requests;
     uint64_t duration_ns;
-    uint64_t warmup_ns; /* before the measured part, same load */
-    double rate;        /* requests a second over all threads; 0: closed loop */
+    uint64_t warmup_ns; /* The same load runs this long before the measurement. */
+    double rate;        /* The requests a second over all threads, or 0 for a closed loop. */
     uint64_t seed;
-    bool sequential;    /* numbers 0, 1, 2 … instead of random ones */
-    int32_t cpu;        /* thread i is pinned to cpu + i; -1: not */
-    int64_t server_pid; /* 0: unknown */
+    bool sequential;    /* Use the numbers 0, 1, 2 … instead of random ones. */
+    int32_t cpu;        /* Thread i is pinned to cpu + i, unless this is -1. */
+    int64_t server_pid; /* It is 0 if it is not known. */
 };
 struct bench_result {
-    uint64_t requests; /* answered inside the measured window, errors included */
+    /* The requests that were answered inside the measured window, with errors. */
+    uint64_t requests;
     uint64_t errors, nulls;
     uint64_t wall_ns;
-    double generator_share; /* CPU time over wall time of the busiest thread */
+    double generator_share; /* The busiest thread's CPU time over the wall time. */
     bool server_known;
-    uint64_t server_cpu_ns;   /* inside the window */
-    uint64_t server_wait_ns;  /* ready to run, but another process had its CPU: noise */
-    uint64_t server_requests; /* answered in it, as counted when the server was looked at */
-    uint64_t server_rss_before, server_rss_after; /* around the whole run, warm-up included */
-    enum io_kind io;                              /* what was used */
-    const char *io_why;                           /* static: why not io_uring, or NULL */
+    uint64_t server_cpu_ns; /* The server's CPU time inside the window. */
+    /* The time for which it was ready to run while another process had its CPU. */
+    uint64_t server_wait_ns;
+    /* The requests answered in that time, counted when the server was sampled. */
+    uint64_t server_requests;
+    /* These are measured around the whole run, with its warm-up. */
+    uint64_t server_rss_before, server_rss_after;
+    enum io_kind io; /* The I/O backend that was used. */
+    /* A static text that says why it is not io_uring, or NULL. */
+    const char *io_why;
     char first_error[BENCH_TEXT_MAX];
     struct stat_histogram latency;
 };

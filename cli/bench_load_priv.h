@@ -13,18 +13,19 @@ struct load_conn {
     struct io_stream stream;
     struct load_worker *worker;
     struct load_conn *next_ready;
-    uint8_t *wire;        /* plan->pipeline requests; borrowed by the stream while sending */
-    struct buf carry;     /* start of a reply whose rest has not come */
-    uint32_t outstanding; /* replies still to come */
+    /* It holds plan->pipeline requests, and the stream borrows it while sending. */
+    uint8_t *wire;
+    struct buf carry;     /* The start of a reply whose rest has not arrived. */
+    uint32_t outstanding; /* The number of replies still to come. */
     bool sending, opened, authenticating;
-    uint64_t start_ns; /* latency of the batch under way counts from here */
+    uint64_t start_ns; /* The latency of the batch in flight counts from here. */
 };
 
-/* What threads tell each other. */
+/* The state that the threads share. */
 struct load_shared {
     const struct bench_plan *plan;
-    atomic_bool stop;  /* a thread failed: all end */
-    uint64_t start_ns; /* written by thread 0 between the barriers */
+    atomic_bool stop;  /* One thread has failed, so all end. */
+    uint64_t start_ns; /* Thread 0 writes it between the barriers. */
 };
 
 struct load_worker {
@@ -32,25 +33,26 @@ struct load_worker {
     const struct bench_plan *plan;
     uint32_t index;
     struct io *io;
-    enum io_kind io_kind; /* what io_open() chose */
+    enum io_kind io_kind; /* The backend that io_open() chose. */
     const char *io_why;
     struct load_conn *conns;
-    size_t wire_bytes;                               /* of each connection's wire */
-    uint32_t conns_count, gone_count, unready_count; /* unready: not authenticated yet */
-    struct load_conn *ready, **ready_tail; /* first in, first out: connections take turns */
+    size_t wire_bytes; /* The size of each connection's `wire`. */
+    /* Unready connections are not authenticated yet. */
+    uint32_t conns_count, gone_count, unready_count;
+    struct load_conn *ready, **ready_tail; /* A queue, so that connections take turns. */
     struct rng rng;
-    uint64_t sequence;    /* next number of a sequential run */
-    uint64_t quota;       /* requests that may still be sent */
-    uint64_t in_flight;   /* requests sent and not answered */
-    uint64_t turn_ns;     /* clock of this turn's completions, 0: not read yet */
-    double interval_ns;   /* open loop: between batches; 0: closed loop */
-    uint64_t schedule_ns; /* open loop: when batch 0 was due */
-    uint64_t batches_due; /* open loop: number of the next batch */
+    uint64_t sequence;    /* The next number of a sequential run. */
+    uint64_t quota;       /* The number of requests that may still be sent. */
+    uint64_t in_flight;   /* The number of requests that were sent and not answered. */
+    uint64_t turn_ns;     /* The time of this turn's completions, or 0 if it was not read yet. */
+    double interval_ns;   /* The time between batches in an open loop, or 0 for a closed one. */
+    uint64_t schedule_ns; /* In an open loop: when batch 0 was due. */
+    uint64_t batches_due; /* In an open loop: the number of the next batch. */
     bool measuring;
-    atomic_uint_fast64_t done; /* answered since the start, for thread 0's view of the whole */
+    atomic_uint_fast64_t done; /* The requests answered since the start, which thread 0 adds up. */
     uint64_t measured, errors, nulls;
     uint64_t window_start_ns, window_end_ns, cpu_start_ns, cpu_end_ns;
-    enum cli_exit failed; /* CLI_OK: not */
+    enum cli_exit failed; /* It is CLI_OK unless the worker has failed. */
     char why[BENCH_TEXT_MAX];
     char first_error[BENCH_TEXT_MAX];
     struct stat_histogram latency;

@@ -17,7 +17,7 @@ double bench_server_us(const struct bench_result *r)
 
 static double percentile_us(const struct bench_result *r, double percent)
 {
-    /* The upper edge of the last bucket may lie above what was ever seen. */
+    /* The upper edge of the last bucket may be above the largest value seen. */
     uint64_t ns = stat_percentile(&r->latency, percent);
     return (double)(ns < r->latency.max_ns ? ns : r->latency.max_ns) / 1e3;
 }

@@ -19,25 +19,27 @@
 #define BENCH_SPOTS_MAX 64u
 #define BENCH_KEY_BYTES_MAX 1024u
 #define BENCH_RAND_DIGITS 12u
-#define BENCH_RANGE_MAX 1000000000000u /* what BENCH_RAND_DIGITS can tell apart */
+/* BENCH_RAND_DIGITS digits can tell this many numbers apart. */
+#define BENCH_RANGE_MAX 1000000000000u
 
 struct bench_shape {
     uint64_t range;
-    const char
-        *key_prefix; /* borrowed; NULL: "key:", left out where key_bytes has no room for it */
+    /* It is borrowed. NULL means "key:", which is left out if key_bytes has no room for it. */
+    const char *key_prefix;
     uint32_t key_bytes;
     uint32_t value_bytes;
-    uint64_t seed; /* of the letters of __data__ */
+    uint64_t seed; /* Seeds the letters of __data__. */
 };
 struct bench_request {
-    struct buf wire;                 /* one request, its numbers zero */
-    uint32_t spots[BENCH_SPOTS_MAX]; /* offsets of the digits that change */
+    struct buf wire;                 /* One request, with its numbers zeroed. */
+    uint32_t spots[BENCH_SPOTS_MAX]; /* The offsets of the digits that change. */
     uint32_t spots_count;
-    uint32_t digits; /* of each spot */
+    uint32_t digits; /* The number of digits at each spot. */
     uint64_t range;
 };
 
-/* False: *why_out (static text) says what does not fit. `out` is to be freed in either case. */
+/* If it returns false, *why_out is a static text that says what does not fit. The caller frees
+ * `out` in either case. */
 MUST_CHECK bool bench_request_build(struct bench_request *out, const struct bench_shape *shape,
                                     const char *const *argv, uint32_t argc, const char **why_out);
 void bench_request_free(struct bench_request *r);
@@ -51,9 +53,10 @@ void bench_request_number(const struct bench_request *r, uint8_t *wire, uint64_t
 struct bench_test {
     const char *name;
     const char *words[BENCH_WORDS_MAX];
-    const char *fill[5]; /* sequential before the test with --fill; none: the test needs nothing */
-    bool fill_requests;  /* fill as many as will be popped, not one per number of the range */
-    bool sequential;     /* each number of the range once, in order: "load" */
+    /* The command that --fill runs sequentially before the test, if the test needs one. */
+    const char *fill[5];
+    bool fill_requests; /* Fill as many as will be popped, not one for each number of the range. */
+    bool sequential;    /* Use each number of the range once, in order, as "load" does. */
 };
 extern const struct bench_test bench_tests[];
 extern const uint32_t bench_tests_count;

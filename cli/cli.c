@@ -15,7 +15,7 @@
 enum cli_exit cli_fail(enum cli_exit code, const char *next, const char *fmt, ...)
 {
     va_list args;
-    fflush(stdout); /* what was already said comes first, also when both go to one file */
+    fflush(stdout); /* Earlier output comes first, even when both streams go to one file. */
     cli_progress_end();
     fputs("moonctl: ", stderr);
     va_start(args, fmt);

@@ -15,7 +15,7 @@ enum cli_exit {
     CLI_USAGE = 2,
     CLI_NOT_FOUND = 3,
     CLI_AUTH = 4,
-    CLI_REFUSED = 5, /* for safety, or a precondition does not hold */
+    CLI_REFUSED = 5, /* It was refused for safety, or a precondition does not hold. */
     CLI_TIMEOUT = 6,
     CLI_NO_QUORUM = 7,
     CLI_UNHEALTHY = 10
@@ -24,7 +24,7 @@ enum cli_exit {
 /* One row per verb, in main.c. run() gets argv[0] = the verb's name. */
 struct cli_verb {
     const char *name;
-    const char *summary; /* one line, no full stop */
+    const char *summary; /* One line, without a full stop. */
     enum cli_exit (*run)(int argc, char **argv);
 };
 
@@ -66,14 +66,15 @@ COLD enum cli_exit cli_fail(enum cli_exit code, const char *next, const char *fm
  * candidates: an array of count names. */
 const char *cli_nearest(const char *word, const char *const *candidates, size_t count);
 
-#define BYTES_ARG(b) (int)(b).len, (const char *)(b).data /* for "%.*s" */
+#define BYTES_ARG(b) (int)(b).len, (const char *)(b).data /* Expands to the arguments for "%.*s". */
 
 /* A copy with a NUL, for the life of the process. */
 char *cli_keep(struct bytes text);
-/* A small file, without a byte order mark, kept likewise. NULL: errno. */
+/* Returns a small file's text without its byte order mark, kept in the same way, or NULL with errno
+ * set. */
 char *cli_read_file(const char *path);
 
-double cli_now_s(void); /* monotonic */
+double cli_now_s(void); /* Reads the monotonic clock. */
 void cli_sleep(double seconds);
 
 /* ---- terminal.c */
@@ -81,12 +82,13 @@ void cli_sleep(double seconds);
 /* On stderr, once the work has lasted a second: a line that is redrawn on a terminal, else one every ten seconds. */
 void cli_progress(const char *fmt, ...) PRINTF_LIKE(1, 2);
 void cli_progress_end(void);
-/* Whether there is a terminal to ask at; whether the answer is yes. If not, they say so. */
+/* These return true if there is a terminal to ask at, and if the answer is yes. Otherwise they
+ * print why not. */
 bool cli_can_confirm(void);
 bool cli_confirm(const char *question);
 /* From now on Ctrl-C sets the flag and ends a wait, not the process. */
 void cli_catch_interrupt(void);
-void cli_catch_stop(void); /* SIGTERM does, too */
+void cli_catch_stop(void); /* It catches SIGTERM too. */
 extern atomic_bool cli_interrupted;
 
 #endif

@@ -36,7 +36,7 @@ enum cli_exit cli_cluster(int argc, char **argv)
         print_usage(stdout);
         return CLI_OK;
     }
-    bool lists = strcmp(argv[1], "--words") == 0; /* for completion.c */
+    bool lists = strcmp(argv[1], "--words") == 0; /* completion.c asks for this list. */
     for (size_t i = 0; i < COUNT_OF(actions); i++) {
         if (lists) puts(actions[i].name);
         if (strcmp(argv[1], actions[i].name) == 0) return actions[i].run(argc - 1, argv + 1);

@@ -11,7 +11,7 @@
 enum action { GET, SET, DIFF, CHECK };
 struct config_args {
     struct peer node;
-    const char *words[WORDS_MAX + 1]; /* the action first; up to NULL */
+    const char *words[WORDS_MAX + 1]; /* The action comes first, and NULL ends the list. */
     size_t count;
     bool all, dry_run, rewrite, show_secrets;
 };
@@ -37,7 +37,7 @@ static enum cli_exit check_all(struct members *members)
     return CLI_OK;
 }
 
-/* Of each member, a map of the settings that the patterns name. */
+/* Returns, for each member, a map of the settings that the patterns name. */
 static const struct resp_value **read_settings(struct config_args *c, struct members *members)
 {
     const struct resp_value **maps = arena_alloc(&c->node.arena, members->count * sizeof(void *));
@@ -100,8 +100,8 @@ static const char *read_before(const struct config_args *c, struct member *m, st
     return NULL;
 }
 
-/* All pairs or none. `scope` is CLUSTER, LOCAL or NULL. False: the node takes no such scope for them, because it is
- * older, or by their nature. */
+/* Sets all pairs or none. `scope` is CLUSTER, LOCAL or NULL. Returns false if the node does not
+ * take that scope for them, because it is older or they have none. */
 static bool send_pairs(const struct config_args *c, struct peer *node, const char *scope)
 {
     const char *command[WORDS_MAX + 3] = {"CONFIG", "SET"};
@@ -167,7 +167,7 @@ static enum cli_exit run(struct config_args *c, enum action action)
     if (code != CLI_OK) return code;
     c->all |= action == DIFF;
     struct members members = members_read(&c->node, !c->all);
-    code = check_all(&members); /* nothing is set unless all answer */
+    code = check_all(&members); /* Nothing is set unless all members answer. */
     if (code == CLI_OK) code = action == SET ? set(c, &members) : show(c, &members, action == DIFF);
     members_free(&members);
     return code;

@@ -6,8 +6,9 @@
 
 #include <stdint.h>
 
-/* path not NULL: the Unix socket there; else TCP to host (name or number), with TCP_NODELAY.
- * Returns the descriptor, owned by the caller, or -1, errno and *why_out (static text). timeout_s 0: none. */
+/* Connects to the Unix socket at `path`, or if that is NULL, by TCP with TCP_NODELAY. A timeout of
+ * 0 means none. Returns the descriptor, which the caller owns, or -1 with errno and a static text
+ * in *why_out. */
 MUST_CHECK int connect_open(const char *host, uint16_t port, const char *path, double timeout_s,
                             const char **why_out);
 

@@ -45,7 +45,8 @@ static enum cli_exit parse(struct data *d, int argc, char **argv, bool *helped)
         OUTPUT_OPTIONS,
     };
     struct args args = ARGS(USAGE, options, epilogue);
-    const char *words[4] = {NULL}; /* one more than there may be, to name it */
+    /* There is room for one word too many, so that an error can name it. */
+    const char *words[4] = {NULL};
     uint32_t count = 0;
     enum args_result result = args_parse_words(&args, argc, argv, words, COUNT_OF(words), &count);
     *helped = result == ARGS_HELPED;
@@ -82,7 +83,7 @@ enum cli_exit cli_data(int argc, char **argv)
     if (d.action == DELETE) return aside_remove(d.dir, d.name, d.yes, d.dry_run);
     bool check = d.action == CHECK;
     if (!check && !d.yes && !d.dry_run && !cli_can_confirm()) return CLI_REFUSED;
-    code = run_moon(d.dir, false); /* the plan */
+    code = run_moon(d.dir, false); /* This first run only shows the plan. */
     if (check || code != CLI_UNHEALTHY) return code;
     if (d.dry_run) return CLI_OK;
     if (!d.yes && !cli_confirm("Cut the WAL there? What is named above is lost."))

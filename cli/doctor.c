@@ -123,7 +123,7 @@ static void check_cluster(struct bytes info, const struct resp_value *s)
     bool is_exposed = binds_beyond_loopback(s, has_own_bind ? "cluster-bus-bind" : "bind");
     bool is_open = bytes_is(admission, "anybody"),
          is_old = fields_number(info, "cluster_feature_level") == 1;
-    if (admission.len == 0) return; /* no cluster, or an older program */
+    if (admission.len == 0) return; /* This is not a cluster, or it runs an older program. */
     if (is_open)
         doctor_report("joining", is_exposed ? VERDICT_PROBLEM : VERDICT_OK,
                       is_old ? "A node that joins can read all data: set masterauth on all nodes, "

@@ -24,7 +24,7 @@ static const char *text_of(const char *folder, const char *name)
     return text != NULL ? text : "";
 }
 
-/* NAN if there is no number behind the label. */
+/* Returns NAN if no number follows the label. */
 static double number_behind(const char *text, const char *label)
 {
     const char *at = strstr(text, label);

@@ -3,7 +3,8 @@
 
 #include "shard/resp/fields.h"
 
-#define FULL_SHARE 0.99 /* of maxmemory: the use hovers around it while writes are refused */
+/* Memory use hovers around this share of maxmemory while writes are refused. */
+#define FULL_SHARE 0.99
 #define DAY_S 86400.0
 
 const struct certificate_kind certificate_kinds[2] = {

@@ -35,9 +35,9 @@ struct keys {
     uint32_t limit, rate;
     double measure_s;
     bool yes, dry_run;
-    bool enough; /* ends a scan */
+    bool enough; /* Setting it ends the scan. */
     uint64_t found, by_lifetime[COUNT_OF(lifetimes)];
-    struct ranked *ranking; /* heaviest first; RANKED_MAX of them */
+    struct ranked *ranking; /* Up to RANKED_MAX keys, the heaviest first. */
     uint32_t ranked;
 };
 
@@ -45,7 +45,8 @@ struct keys {
 
 typedef void page_visitor(struct keys *k, struct member *m, const struct resp_value *page);
 struct scan {
-    double total, looked_at, begin_s; /* looked_at: an estimate, for SCAN tells only what matched */
+    /* looked_at is an estimate, since SCAN returns only what matched. */
+    double total, looked_at, begin_s;
 };
 
 static void pace(const struct keys *k, const struct scan *s)
@@ -98,7 +99,7 @@ static int64_t next_integer(struct member *m)
     return peer_expect(m->peer, peer_read(m->peer))->integer;
 }
 
-/* ---- find, ttl */
+/* ---- moonctl keys find and ttl */
 
 static void list_page(struct keys *k, struct member *m, const struct resp_value *page)
 {
@@ -129,7 +130,7 @@ static void count_lifetimes(struct keys *k, struct member *m, const struct resp_
         size_t at = 0;
         while (at + 1 < COUNT_OF(lifetimes) && ms >= lifetimes[at].below_ms)
             at++;
-        k->by_lifetime[at] += ms != -2; /* gone meanwhile */
+        k->by_lifetime[at] += ms != -2; /* A key with -2 was deleted meanwhile. */
     }
 }
 
@@ -145,7 +146,7 @@ static enum cli_exit ttl(struct keys *k)
     return CLI_OK;
 }
 
-/* ---- big, hot */
+/* ---- moonctl keys big and hot */
 
 static uint32_t places(const struct keys *k)
 {
@@ -213,7 +214,7 @@ static enum cli_exit hot(struct keys *k)
     return CLI_OK;
 }
 
-/* ---- delete */
+/* ---- moonctl keys delete */
 
 static void count_page(struct keys *k, struct member *m, const struct resp_value *page)
 {
@@ -264,7 +265,7 @@ static enum cli_exit delete_keys(struct keys *k)
     return code;
 }
 
-/* ---- the verb */
+/* ---- Parsing the command line. */
 
 typedef enum cli_exit action(struct keys *k);
 

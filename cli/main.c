@@ -130,9 +130,10 @@ int main(int argc, char **argv)
         print_usage(stderr);
         return CLI_USAGE;
     }
-    (void)setlocale(LC_CTYPE, "C.UTF-8"); /* widths of characters; numbers stay as in C */
+    /* This is for the widths of characters. Numbers stay as in C. */
+    (void)setlocale(LC_CTYPE, "C.UTF-8");
     const char *word = argv[1];
-    if (strcmp(word, "--words") == 0) { /* for completion.c */
+    if (strcmp(word, "--words") == 0) { /* completion.c asks for this list. */
         for (size_t i = 0; i < COUNT_OF(verbs); i++)
             puts(verbs[i].name);
         return CLI_OK;
@@ -142,7 +143,7 @@ int main(int argc, char **argv)
     const struct cli_verb *verb = find_verb(word);
     if (verb == NULL) return (int)unknown_verb(word);
     enum cli_exit code = verb->run(argc - 1, argv + 1);
-    /* A full disk or a closed pipe behind stdout is a failure: what was asked for did not arrive. */
+    /* A full disk or a closed pipe on stdout is a failure, since the output did not arrive. */
     if ((fflush(stdout) != 0 || ferror(stdout)) && code == CLI_OK)
         code = cli_fail(CLI_FAILED, NULL, "cannot write the output");
     return (int)code;

@@ -24,7 +24,7 @@ static uint32_t count_slots(struct bytes ranges)
     return (uint32_t)count;
 }
 
-/* id ip:port@bus-port flags primary ping pong epoch link slots… */
+/* Parses a line of CLUSTER NODES: id ip:port@bus-port flags primary ping pong epoch link slots… */
 static struct member read_line(struct peer *node, struct bytes line)
 {
     struct member m = {.own = {.verb = node->verb, .target = node->target, .link.fd = -1}};

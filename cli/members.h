@@ -6,17 +6,19 @@
 #include "cli/peer.h"
 
 struct member {
-    char id[41], primary_id[41]; /* empty: no cluster; no replica */
+    /* `id` is empty outside a cluster, and primary_id for a primary. */
+    char id[41], primary_id[41];
     char address[300], bus_port[8];
     bool failed;
-    bool joins, leaves; /* planned: membership.h */
+    bool joins, leaves; /* These are planned changes (membership.h). */
     uint32_t slots;
-    struct bytes ranges; /* as in CLUSTER NODES; until peer_forget() of the node that was asked */
-    struct peer *peer;   /* NULL until member_peer() */
+    /* Its slots as in CLUSTER NODES, valid until peer_forget() of the node that was asked. */
+    struct bytes ranges;
+    struct peer *peer; /* It is NULL until member_peer(). */
     struct peer own;
 };
 struct members {
-    struct member *all, *self; /* each primary is followed by its replicas */
+    struct member *all, *self; /* Each primary is followed by its replicas. */
     size_t count;
     bool cluster;
 };
@@ -25,13 +27,15 @@ struct members {
 
 /* `node` is borrowed, as the connection of `self`. `alone`: leave the others out. A failure sticks to `node`. */
 struct members members_read(struct peer *node, bool alone);
-void peer_ask_node_only(struct peer *p); /* members_read() and member_peer() call it */
+void peer_ask_node_only(struct peer *p); /* members_read() and member_peer() call it. */
 void members_free(struct members *list);
-void members_add(struct members *list, const struct member *m); /* before any member_peer() */
-struct member *members_find(const struct members *list, const char *id_or_address); /* or NULL */
+/* Call it before any member_peer(). */
+void members_add(struct members *list, const struct member *m);
+/* Returns NULL if there is no such member. */
+struct member *members_find(const struct members *list, const char *id_or_address);
 /* Connects at the first call; a failure sticks to the result. */
 struct peer *member_peer(struct member *m);
 const struct member *members_primary_of(const struct members *list,
-                                        const struct member *m); /* or NULL */
+                                        const struct member *m); /* Returns NULL if it has none. */
 
 #endif

@@ -146,7 +146,8 @@ static enum cli_exit leave(const struct members *list, struct member *m, double 
 enum cli_exit membership_leave(struct members *list, double wait_s)
 {
     enum cli_exit code = CLI_OK;
-    for (size_t i = list->count; i-- > 0 && code == CLI_OK;) /* replicas before their primary */
+    /* Replicas leave before their primary. */
+    for (size_t i = list->count; i-- > 0 && code == CLI_OK;)
         if (list->all[i].leaves) code = leave(list, &list->all[i], wait_s);
     return code;
 }

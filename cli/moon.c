@@ -19,7 +19,7 @@ static bool path_of_moon(char *path, size_t cap)
     ssize_t n = readlink("/proc/self/exe", path, cap - 1);
     if (n <= 0) return false;
     path[n] = 0;
-    char *name = strrchr(path, '/') + 1; /* the kernel's paths are absolute */
+    char *name = strrchr(path, '/') + 1; /* The kernel's paths are absolute. */
     size_t room = cap - (size_t)(name - path);
     return snprintf(name, room, "moon") < (int)room;
 }

@@ -6,13 +6,14 @@
 
 #include "cli/cli.h"
 
-extern const char *moon_key_file; /* with the keys of what is encrypted; NULL: none */
+extern const char *moon_key_file; /* The file with the keys of what is encrypted, or NULL. */
 
 /* Waits for it. `options`: up to NULL; its exit status is made of our numbers. */
 enum cli_exit moon_run(const char *const *options);
 /* The same, but what it prints goes to `out`, cut to fit, and what it complains about nowhere. */
 enum cli_exit moon_ask(const char *const *options, char *out, size_t size);
-/* Does not wait. It gets no setting from the environment, and ends with this process. -1: why was said. */
+/* Starts `moon` without waiting. It gets no setting from the environment, and ends with this
+ * process. Returns -1 after printing why not. */
 pid_t moon_start(const char *const *options);
 
 #endif

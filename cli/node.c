@@ -13,8 +13,8 @@ struct change {
     struct peer node;
     bool yes, dry_run;
     double wait_s;
-    const char *ranges, *to; /* slots move */
-    const char **names;      /* node add and remove; up to NULL */
+    const char *ranges, *to; /* These are for `slots move`. */
+    const char **names;      /* The nodes of `node add` and `node remove`, up to a NULL. */
     bool moves_slots;
 };
 
@@ -43,7 +43,7 @@ static enum cli_exit show_result(const char *result, const struct member *primar
     return CLI_OK;
 }
 
-/* Of this node's replicas that answer, the one with most data. NULL: there is none. */
+/* Returns the replica with the most data among those of this node that answer, or NULL. */
 static struct member *best_replica(struct members *members)
 {
     struct member *best = NULL;

@@ -14,8 +14,9 @@
 #include "shard/resp/to_json.h"
 
 #define COLUMNS_MAX 12u
-#define WIDTH_MAX 60               /* a longer cell shifts its own row only */
-#define ALIGNED_BYTES (256u << 10) /* of rows that are kept to be aligned with each other */
+#define WIDTH_MAX 60 /* A longer cell shifts only its own row. */
+/* This many bytes of rows are kept to be aligned with each other. */
+#define ALIGNED_BYTES (256u << 10)
 
 enum { COLOR_AUTO, COLOR_ALWAYS };
 uint32_t output_format, output_color;
@@ -28,11 +29,12 @@ static struct {
         int width;
         bool right;
     } columns[COLUMNS_MAX];
-    uint32_t column_count; /* 0: no table is open */
+    uint32_t column_count; /* It is 0 while no table is open. */
     uint64_t tables, rows;
     bool printed;
-    struct buf
-        text; /* not printed yet. Of a table for people, each cell: its style, its text, a NUL */
+    /* What is not printed yet. In a table for people, each cell is its style, its text and a
+     * NUL. */
+    struct buf text;
 } out;
 
 void output_style(enum style style)
@@ -70,10 +72,10 @@ void output_escape(struct buf *to, struct bytes text, bool quoted)
     if (quoted) buf_add_byte(to, '"');
 }
 
-/* ---- cells */
+/* ---- Formatting the cells of a table. */
 
 struct unit {
-    double size; /* 0 ends the list */
+    double size; /* A size of 0 ends the list. */
     const char *name;
 };
 
@@ -173,7 +175,7 @@ static void add_aligned_row(const struct cell *cells)
     if (out.text.len > ALIGNED_BYTES) print_aligned();
 }
 
-/* ---- all formats */
+/* ---- Functions for every output format. */
 
 static void print_row(const struct cell *cells)
 {

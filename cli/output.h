@@ -29,7 +29,7 @@ enum style {
 struct cell {
     enum { CELL_TEXT, CELL_NUMBER, CELL_BYTES, CELL_SECONDS } kind;
     struct bytes text;
-    double number; /* NAN: unknown */
+    double number; /* NAN means unknown. */
     enum style style;
 };
 #define AS_TEXT(text_) ((struct cell){.kind = CELL_TEXT, .text = (text_)})
@@ -39,7 +39,7 @@ struct cell {
 #define AS_BYTES(n) ((struct cell){.kind = CELL_BYTES, .number = (double)(n)})
 #define AS_SECONDS(n) ((struct cell){.kind = CELL_SECONDS, .number = (double)(n)})
 
-void output_begin(const char *schema); /* "status" gives "moonctl.status/1" */
+void output_begin(const char *schema); /* The schema "status" is printed as "moonctl.status/1". */
 void output_fact(const char *name, struct cell value);
 /* Columns: names between blanks. People see them without a last "_bytes" or "_seconds", and no table without rows. */
 void output_table(const char *name, const char *columns);
@@ -47,10 +47,11 @@ void output_row(const struct cell *cells);
 #define OUTPUT_ROW(...) output_row((const struct cell[]){__VA_ARGS__})
 void output_end(void);
 
-void output_clear_screen(void); /* if tables go to a terminal */
+void output_clear_screen(void); /* It does something only if tables go to a terminal. */
 /* How many columns of a terminal the text takes. Only its first 60 characters count, so a longer cell shifts its own row only. */
 int output_width(const char *text);
-void output_style(enum style style); /* for what is printed next, if colours are on */
+/* Sets the style of what is printed next, if colours are on. */
+void output_style(enum style style);
 /* Appends bytes so that they cannot steer a terminal: UTF-8 stays, the rest becomes \n, \xff. `quoted`: as the shell reads it. */
 void output_escape(struct buf *out, struct bytes text, bool quoted);
 /* The same for a name in a message, as in printf("%s", output_name(key).text). A long one is cut. */

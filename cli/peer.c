@@ -195,7 +195,7 @@ static void log_in(struct peer *p)
             : PEER_TRY(p, "HELLO", "3", "AUTH", t->user != NULL ? t->user : "default",
                        t->password != NULL ? t->password : "");
     struct bytes error = hello->text;
-    if (fields_skip(&error, "NOAUTH")) /* HELLO's own text is about its syntax */
+    if (fields_skip(&error, "NOAUTH")) /* HELLO's own error text is about its syntax. */
         peer_expect(p, &(struct resp_value){.type = RESP_ERROR,
                                             .text = BYTES_LIT("NOAUTH the node wants a password")});
     peer_expect(p, hello);

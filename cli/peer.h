@@ -8,13 +8,13 @@
 #include "shard/resp/fields.h"
 
 struct peer {
-    const char *verb; /* for what is told */
+    const char *verb; /* It is used in messages. */
     struct target target;
-    char address[300]; /* for people */
+    char address[300]; /* The address as people see it. */
     struct link link;
-    struct arena arena; /* replies lie there until peer_forget() or peer_close() */
+    struct arena arena; /* Holds the replies until peer_forget() or peer_close(). */
     enum cli_exit failure;
-    bool has_answered; /* on this connection */
+    bool has_answered; /* The node has answered on this connection. */
     char why[512];
     const char *next_step;
 };
@@ -25,10 +25,10 @@ struct peer {
 enum cli_exit peer_open(struct peer *p);
 /* Connects, or does so again, to a resolved target. Says nothing. */
 bool peer_connect(struct peer *p);
-void peer_close(struct peer *p); /* also one that was not opened */
+void peer_close(struct peer *p); /* It also takes a peer that was never opened. */
 void peer_forget(struct peer *p);
-enum cli_exit peer_check(const struct peer *p); /* says the failure, if there is one */
-enum cli_exit peer_exit_of(struct bytes error); /* of an error reply */
+enum cli_exit peer_check(const struct peer *p); /* Prints the failure, if there is one. */
+enum cli_exit peer_exit_of(struct bytes error); /* Returns the exit status for an error reply. */
 /* Makes that the failure, unless there is one. Always false. */
 bool peer_fail(struct peer *p, enum cli_exit code, const char *next_step, const char *fmt, ...)
     PRINTF_LIKE(4, 5);
@@ -48,7 +48,7 @@ const struct resp_value *peer_try(struct peer *p, const char *const *words);
 #define PEER_TRY(p, ...) peer_try(p, (const char *const[]){__VA_ARGS__, NULL})
 #define PEER_CALL(p, ...) peer_expect(p, PEER_TRY(p, __VA_ARGS__))
 
-/* INFO everything and, in a cluster, CLUSTER INFO behind it. */
+/* Returns INFO everything, followed in a cluster by CLUSTER INFO. */
 struct bytes peer_info(struct peer *p);
 /* A directive, as CONFIG GET has it. Says what is wrong. */
 enum cli_exit peer_setting(struct peer *p, const char *name, char *out, size_t size);

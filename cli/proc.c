@@ -37,7 +37,8 @@ static bool read_threads(int64_t pid, struct proc_usage *out)
         uint64_t wait_ns = 0;
         if (e->d_name[0] == '.') continue;
         snprintf(file, sizeof file, "%s/%s/schedstat", path, e->d_name);
-        if (!read_pair(file, &cpu_ns, &wait_ns)) continue; /* the thread ended while we looked */
+        /* The thread ended while it was being read. */
+        if (!read_pair(file, &cpu_ns, &wait_ns)) continue;
         out->cpu_ns += cpu_ns;
         out->wait_ns += wait_ns;
         any = true;

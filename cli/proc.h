@@ -8,8 +8,10 @@
 #include <stdint.h>
 
 struct proc_usage {
-    uint64_t cpu_ns;  /* user + system of all its live threads; a running one lags ≤ one tick */
-    uint64_t wait_ns; /* they were ready to run, but another process had the CPU */
+    /* The user and system time of all its live threads. A running one lags by up to a tick. */
+    uint64_t cpu_ns;
+    /* The time for which they were ready to run while another process had the CPU. */
+    uint64_t wait_ns;
     uint64_t rss_bytes;
 };
 /* False if the process is not there or may not be looked at. */

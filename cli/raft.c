@@ -23,7 +23,7 @@ struct raft_args {
     uint32_t output;
 };
 
-/* What is shown: a field of CLUSTER INFO, its name for people, and whether it is a number. */
+/* Each row has a field of CLUSTER INFO, its name for people, and whether it is a number. */
 static const struct {
     const char *field, *title, *key;
     bool number;
@@ -55,7 +55,7 @@ static enum cli_exit parse(struct raft_args *r, int argc, char **argv, bool *hel
                         .epilogue = epilogue,
                         .options = options,
                         .options_count = COUNT_OF(options)};
-    const char *words[2]; /* one more than there may be, to name it */
+    const char *words[2]; /* There is room for one word too many, so that an error can name it. */
     uint32_t count = 0;
     enum args_result result = args_parse_words(&args, argc, argv, words, COUNT_OF(words), &count);
     *helped = result == ARGS_HELPED;
@@ -68,7 +68,7 @@ static enum cli_exit parse(struct raft_args *r, int argc, char **argv, bool *hel
     return CLI_OK;
 }
 
-/* ---- showing */
+/* ---- Showing the state of the Raft log. */
 
 static void print_json_text(struct bytes text)
 {

@@ -7,7 +7,8 @@
 
 #define POLL_S 0.1
 #define LEADER_S 30.0
-#define ELECTION_S 3.0 /* a log that has no leader for less may only be electing one */
+/* A Raft log that has had no leader for less than this may only be electing one. */
+#define ELECTION_S 3.0
 
 struct recovery {
     struct peer node;
@@ -25,7 +26,7 @@ static bool survives(struct member *m)
     return bytes_is(PEER_CALL(member_peer(m), "CLUSTER", "MYID")->text, m->id);
 }
 
-/* NULL: no survivor knows a leader. */
+/* Returns NULL if no survivor knows a leader. */
 static struct member *find_led(struct members *list)
 {
     EACH_MEMBER (m, list) {

@@ -5,9 +5,10 @@
 #include "cli/output.h"
 #include "shard/base/num.h"
 
-#define BATCH_SLOTS                                                                                \
-    1024u           /* in one migration: bounds what a failure repeats, and what is held twice */
-#define ATTEMPTS 8u /* with 13 s of pauses between them, which outlast a failover */
+/* The most slots in one migration. It bounds what a failure repeats, and what is held twice. */
+#define BATCH_SLOTS 1024u
+/* The pauses between these attempts add up to 13 s, which outlasts a failover. */
+#define ATTEMPTS 8u
 #define POLL_S 0.02
 #define GO_ON "Every slot has one owner with all its keys. Run the command again to go on."
 
@@ -41,7 +42,7 @@ struct reshard *reshard_new(struct members *members)
     struct reshard *r = mem_zalloc(MEM_CONN, sizeof *r);
     r->members = members;
     EACH_MEMBER (m, members) {
-        (void)reshard_set(r->from, m->ranges, ' ', m); /* marks follow the ranges */
+        (void)reshard_set(r->from, m->ranges, ' ', m); /* Marks of migrations follow the ranges. */
     }
     return r;
 }
@@ -51,7 +52,7 @@ void reshard_free(struct reshard *r)
     mem_free(MEM_CONN, r, sizeof *r);
 }
 
-/* ---- the plan */
+/* ---- Planning the moves. */
 
 static bool takes_slots(const struct member *m)
 {
@@ -97,7 +98,7 @@ struct move {
     struct member *from, *to;
 };
 
-/* The next run of slots, behind *m, that go the same way. */
+/* Finds the next run of slots after *m that have the same source and target. */
 static bool next_move(const struct reshard *r, uint32_t max, struct move *m)
 {
     uint32_t at = m->end;
@@ -182,7 +183,7 @@ static struct peer *primary_now(const struct members *all, struct member *planne
     return reconnected(planned);
 }
 
-/* A target can be lost after the commit and before it has told of it. */
+/* A target can be lost after the commit, before it has reported that. */
 static bool has_arrived(const struct move *m, struct peer *target)
 {
     struct members view = members_read(target, false);

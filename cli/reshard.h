@@ -7,18 +7,20 @@
 
 struct reshard {
     struct members *members;
-    struct member *from[SLOT_COUNT], *to[SLOT_COUNT]; /* NULL: no owner; it stays */
+    /* A slot without an owner has NULL, and stays. */
+    struct member *from[SLOT_COUNT], *to[SLOT_COUNT];
 };
 /* Until no migration runs in the cluster: one that a killed moonctl has left would outdate the plan. */
 void reshard_await_idle(struct peer *node);
 /* With the owners of now, and no moves. */
 struct reshard *reshard_new(struct members *members);
 void reshard_free(struct reshard *r);
-/* Sets owners[slot] of "0-99,200". False: the text is no such list. */
+/* Sets owners[slot] for a list like "0-99,200". Returns false if the text is not such a list. */
 bool reshard_set(struct member **owners, struct bytes ranges, char separator, struct member *m);
-/* The fewest moves after which all primaries that stay have an equal share. False: there is none. */
+/* Plans the fewest moves that give all remaining primaries an equal share. Returns false if no
+ * primary remains. */
 MUST_CHECK bool reshard_balance(struct reshard *r);
-uint32_t reshard_show(const struct reshard *r); /* returns how many slots move */
+uint32_t reshard_show(const struct reshard *r); /* Returns how many slots move. */
 enum cli_exit reshard_run(struct reshard *r);
 
 #endif

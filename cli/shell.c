@@ -19,7 +19,7 @@ struct shell {
     struct peer node;
     struct arena docs_arena;
     const struct resp_value *docs;
-    char role[48]; /* "primary", "cluster replica" */
+    char role[48]; /* The role, such as "primary" or "cluster replica". */
     struct shell_command typed;
     bool interactive, yes, raw, pretty, in_multi, in_txn, in_workspace, done;
     double reply_timeout_s;
@@ -39,7 +39,8 @@ static const struct resp_value *docs_of(struct shell *sh)
     if (sh->interactive && sh->docs->count == 0)
         puts("No hints, and no new history, until you log in as a user who may run COMMAND DOCS.");
     arena_free(&sh->docs_arena);
-    sh->docs_arena = sh->node.arena; /* taken over, to outlast the connection */
+    /* The arena is taken over, so that it outlasts the connection. */
+    sh->docs_arena = sh->node.arena;
     arena_init(&sh->node.arena);
     return sh->docs;
 }
@@ -128,7 +129,7 @@ static bool follow_redirect(struct shell *sh, const struct resp_value *reply)
     return true;
 }
 
-/* What the prompt shows, and what a new connection must do again. */
+/* Notes what the prompt shows, and what a new connection must repeat. */
 static void note_state(struct shell *sh, const struct resp_request *command, bool succeeded)
 {
     struct bytes name = command->argv[0], last = command->argv[command->argc - 1];
@@ -147,7 +148,7 @@ static void note_state(struct shell *sh, const struct resp_request *command, boo
         sh->node.target.db = (uint32_t)strtoul(cli_keep(last), NULL, 10);
     if (shell_is_one_of(name, "REPLICAOF SLAVEOF CLUSTER")) learn_role(sh);
     if (shell_is_one_of(name, "AUTH HELLO") && !sh->in_txn)
-        sh->docs = NULL; /* this user may be told more */
+        sh->docs = NULL; /* The new user may see more commands. */
     if (!bytes_is(name, "AUTH")) return;
     sh->node.target.user = command->argc == 3 ? cli_keep(command->argv[1]) : NULL;
     sh->node.target.password = cli_keep(last);
@@ -169,7 +170,7 @@ static enum cli_exit send_command(struct shell *sh, const struct resp_request *c
     for (int i = 0; i < REDIRECTS_MAX && follow_redirect(sh, reply); i++)
         reply = ask(sh, command);
     if (sh->node.failure == CLI_FAILED && bytes_is(command->argv[0], "SHUTDOWN"))
-        return CLI_OK; /* it has no reply */
+        return CLI_OK; /* This command has no reply. */
     if (sh->node.failure == CLI_OK) {
         print_reply(sh, command->argv[0], reply);
         note_state(sh, command, reply->type != RESP_ERROR);
@@ -180,7 +181,7 @@ static enum cli_exit send_command(struct shell *sh, const struct resp_request *c
             shell_is_one_of(command->argv[0], "SUBSCRIBE PSUBSCRIBE SSUBSCRIBE MONITOR"))
             print_until_interrupted(sh);
     }
-    if (cli_interrupted) { /* a new connection is the only way to end a wait */
+    if (cli_interrupted) { /* Only a new connection can end a wait. */
         cli_interrupted = false;
         putchar('\n');
         (void)reconnect(sh);
@@ -335,7 +336,7 @@ static FILE *decoded_input(struct buf *text)
 
 static enum cli_exit run_pipe(struct shell *sh)
 {
-    static char *line; /* getline's, until the process ends */
+    static char *line; /* getline() owns it until the process ends. */
     static size_t room;
     static struct buf whole = {.tag = MEM_BASE};
     static FILE *input;

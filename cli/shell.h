@@ -6,7 +6,7 @@
 #include "shard/resp/fields.h"
 #include "shard/resp/parse.h"
 
-/* Whether the word is one of the names, which stand between blanks, in any case. */
+/* Returns true if the word, in any case, is one of the names, which are separated by blanks. */
 bool shell_is_one_of(struct bytes word, const char *names);
 
 /* ---- shell_input.c */
@@ -14,15 +14,16 @@ bool shell_is_one_of(struct bytes word, const char *names);
 struct shell_command {
     struct buf text;
     size_t lines, quoted_at;
-    uint8_t quote; /* the one that is open, or 0 */
+    uint8_t quote; /* The quote that is open, or 0. */
 };
-/* False: the command goes on in the next line, after a backslash or inside quotes. */
+/* Returns false if the command continues on the next line, after a backslash or inside quotes. */
 bool shell_add_line(struct shell_command *command, struct bytes line);
-/* Words as redis-cli reads them, in the arena. False: quotes do not match, or the line is too long. */
+/* Splits a line into words in the arena, as redis-cli does. Returns false if quotes do not match,
+ * or the line is too long. */
 bool shell_split(struct arena *arena, struct bytes line, struct resp_request *out);
 
 /* ---- shell_text.c, shell_table.c, shell_values.c */
-/* Of a vector with at least VECTOR_LONG numbers, people see the first VECTOR_SHOWN. */
+/* People see only the first VECTOR_SHOWN numbers of a vector that has at least VECTOR_LONG. */
 #define VECTOR_LONG 16u
 #define VECTOR_SHOWN 3u
 #define ON_ONE_LINE (-1)
@@ -38,7 +39,7 @@ void shell_hint(const struct resp_value *docs, const struct resp_request *typed,
 /* Appends, a line each, the commands, subcommands or options that begin with `start`. */
 void shell_candidates(const struct resp_value *docs, const struct resp_request *before,
                       struct bytes start, struct buf *out);
-/* Whether the next argument may be a key. */
+/* Returns true if the next argument may be a key. */
 bool shell_expects_key(const struct resp_value *docs, const struct resp_request *before);
 /* False unless the node has said that no argument of this line is a secret. */
 bool shell_may_remember(const struct resp_value *docs, const struct resp_request *command);

@@ -1,4 +1,5 @@
-/* Line editing by libedit. It has no hints, so they are drawn behind the cursor whenever it asks for a key. */
+/* Line editing by libedit. It has no hints, so they are drawn after the cursor whenever it asks for
+ * a key. */
 #include "cli/shell.h"
 
 #include <histedit.h>
@@ -168,7 +169,7 @@ const char *editor_read(const struct resp_value *docs, const char *prompt)
     const char *line = el_gets(editor.line, &count);
     if (line == NULL) putchar('\n');
     if (line == NULL && cli_interrupted) line = editor_cancelled;
-    cli_interrupted = false; /* it was meant for the line, not for its command */
+    cli_interrupted = false; /* The interrupt was meant for the line, not for its command. */
     return line;
 }
 

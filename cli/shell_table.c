@@ -5,7 +5,7 @@
 #include "shard/base/utf8.h"
 
 #define COLUMNS_MAX 64u
-#define BLOB_SHOWN 48 /* bytes */
+#define BLOB_SHOWN 48 /* At most this many bytes of a blob are shown. */
 
 struct table {
     struct column {
@@ -14,7 +14,7 @@ struct table {
     } columns[COLUMNS_MAX];
     uint32_t column_count, row_count;
     bool is_too_wide;
-    struct buf cells; /* struct table_cell, row by row */
+    struct buf cells; /* An array of struct table_cell, row by row. */
 };
 
 struct table_cell {

@@ -15,7 +15,7 @@ static inline void slot_set_add(struct slot_set *s, uint32_t slot)
 {
     s->bits[slot / 64] |= UINT64_C(1) << slot % 64;
 }
-/* Of ranges such as "0-99" or "7"; other words are passed over. */
+/* Parses ranges such as "0-99" or "7", and skips other words. */
 struct slot_set slot_set_parse(struct bytes ranges, char separator);
 struct slot_set slot_set_all(void);
 void slot_set_unite(struct slot_set *to, const struct slot_set *more);
@@ -23,6 +23,7 @@ uint32_t slot_set_count(const struct slot_set *s);
 struct slot_set_text {
     char text[64];
 };
-struct slot_set_text slot_set_text(const struct slot_set *s); /* for people; cut if it is long */
+/* Returns a text for people, which is cut if it is long. */
+struct slot_set_text slot_set_text(const struct slot_set *s);
 
 #endif

@@ -11,8 +11,8 @@
 
 struct survey {
     struct members members;
-    struct bytes *infos;        /* of each member; empty if it does not answer */
-    struct buf problems, notes; /* lines: the address, a tab, a sentence */
+    struct bytes *infos;        /* Each member's INFO, or empty if it does not answer. */
+    struct buf problems, notes; /* Each line has an address, a tab and a sentence. */
     bool told_of_votes;         /* All nodes see the same Raft log, so one finding is enough. */
 };
 

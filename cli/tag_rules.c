@@ -58,7 +58,7 @@ void tag_rules_bring(struct peer *target, const struct tag_rules *rules)
     tag_rules_use_for_target(target);
 }
 
-/* ---- doctor */
+/* ---- The check of moonctl doctor. */
 
 void tag_rules_examine(struct members *members)
 {

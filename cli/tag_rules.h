@@ -6,12 +6,13 @@
 #include "cli/members.h"
 #include "shard/base/slot.h"
 
-struct tag_rules tag_rules_of(struct peer *node); /* none, if the server knows of no such thing */
+/* Returns no rules if the server does not support them. */
+struct tag_rules tag_rules_of(struct peer *node);
 void tag_rules_use_for_target(struct peer *node);
 void tag_rules_use_for_source(const struct tag_rules *rules);
 uint16_t source_slot(struct bytes key);
 /* Gives a cluster those rules, as far as its keys allow, so that keys which were together stay so. */
 void tag_rules_bring(struct peer *target, const struct tag_rules *rules);
-void tag_rules_examine(struct members *members); /* for `doctor` */
+void tag_rules_examine(struct members *members); /* `moonctl doctor` runs this check. */
 
 #endif

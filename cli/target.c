@@ -20,7 +20,8 @@ static bool read_number(struct bytes text, uint32_t max, uint32_t *out)
     return true;
 }
 
-/* Returns what stands behind the last `separator`, and shortens *text to what stands before. data NULL: there is none. */
+/* Returns the text after the last `separator`, and shortens *text to what is before it. The
+ * result's data is NULL if there is no separator. */
 static struct bytes cut_last(struct bytes *text, char separator)
 {
     const uint8_t *end = text->data + text->len, *at = memrchr(text->data, separator, text->len);

@@ -5,15 +5,15 @@
 #include "cli/args.h"
 #include "cli/cli.h"
 
-struct target { /* texts are NULL unless given, and live as long as the process */
+struct target { /* Its texts are NULL unless given, and live as long as the process. */
     const char *host, *socket, *url, *context;
     uint32_t port, db;
     const char *user, *password, *password_file;
-    const char *auth_variable; /* instead of MOONCTL_AUTH */
+    const char *auth_variable; /* The variable to read instead of MOONCTL_AUTH. */
     bool ask_password, tls;
     const char *ca_file, *cert_file, *key_file, *server_name;
     const char *ca_dir, *known_cert, *name_pattern;
-    double timeout_s; /* to connect, and for each reply; 0: none */
+    double timeout_s; /* The timeout to connect and for each reply, or 0 for none. */
 };
 #define TARGET_NO_DB UINT32_MAX
 #define TARGET_PRESET                                                                              \
@@ -45,7 +45,8 @@ struct target { /* texts are NULL unless given, and live as long as the process 
 
 /* Fills in what the options left open. Says what is wrong. */
 enum cli_exit target_resolve(struct target *t);
-/* "host", "host:port", "[::1]:port" or "::1:port"; an empty host stays as it is. False: the port is none. */
+/* Parses "host", "host:port", "[::1]:port" or "::1:port". An empty host changes nothing. Returns
+ * false if the port is invalid. */
 bool target_set_address(struct target *t, struct bytes address);
 
 #endif

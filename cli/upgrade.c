@@ -32,7 +32,7 @@ static bool is_finished(const struct resp_value *status)
     return number(status, "level") >= number(status, "newest-level");
 }
 
-/* ---- what the nodes have defined differently */
+/* ---- Comparing the definitions of the nodes. */
 
 struct held {
     struct bytes kind, name, fingerprint;
@@ -121,7 +121,7 @@ static enum cli_exit await_merge(struct members *members)
     return CLI_OK;
 }
 
-/* ---- the actions */
+/* ---- moonctl cluster upgrade status and finish */
 
 static void show_aside(const struct resp_value *aside)
 {

@@ -26,14 +26,14 @@ func appendAndRead(c *client) error {
 
 func readWholeList(c *client) error {
 	if c.id == readingClient && c.rng.Intn(3) == 0 {
-		c.disconnect() // a replaced primary that kept serving would never send this client to its successor
+		c.disconnect() // A replaced primary that kept serving would never redirect this client to its successor.
 	}
 	return c.recordCommand(op{Kind: read}, "LRANGE", c.key, 0, -1)
 }
 
 // A sighting is what the history says about one value.
 type sighting struct {
-	index, before int // its place in the list, and its predecessor
+	index, before int // the value's position in the list, and its predecessor
 	first, last   op  // of the operations that saw it, the first to return and the last to be called
 }
 

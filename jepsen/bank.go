@@ -39,7 +39,7 @@ func transfer(c *client, begin []any, beforeWrites [][]any, commit []any) error 
 		if err != nil {
 			return nil, noEffect{err}
 		}
-		time.Sleep(upTo(c.rng, c.round.pace)) // gives other transfers, faults and migrations time to come between
+		time.Sleep(upTo(c.rng, c.round.pace)) // This gives other transfers, faults and migrations time to interleave.
 		for _, command := range append(beforeWrites, []any{"SET", account(c, from), balances[from] - amount},
 			[]any{"SET", account(c, to), balances[to] + amount}, []any{"RPUSH", c.key, id}) {
 			if err := c.prelude(command...); err != nil {

@@ -21,7 +21,7 @@ func TestCheckers(t *testing.T) {
 		name  string
 		check func([]op) error
 		valid bool
-		ops   []op // one after the other
+		ops   []op // These operations run one after the other.
 	}{
 		{"a write takes effect late", checkRegister, true, []op{mayHave(1), saw(0), saw(1)}},
 		{"only a swap saw a write", checkRegister, true, []op{mayHave(1), maySwap, saw(2)}},

@@ -14,7 +14,7 @@ import (
 
 // The clients of one key. They share no routes, so some still ask a deposed primary when others have found the new one.
 const (
-	patientClient = iota // waits out a fault, and so gets the replies that a node gives when it is over
+	patientClient = iota // A patient client waits out a fault, and so gets the replies that a node sends afterwards.
 	hastyClient          // soon tries another node
 	readingClient        // is not held up by a write of its own
 	clientsPerKey
@@ -41,7 +41,7 @@ type client struct {
 	rng           *rand.Rand
 	addr          string
 	pool          *redis.Client
-	conn          *redis.Conn // unlike the pool, it never reconnects in the middle of a transaction
+	conn          *redis.Conn // Unlike the pool, this never reconnects in the middle of a transaction.
 	greeting      []any       // the first command of each connection
 	lastWritten   int
 }
@@ -113,7 +113,7 @@ func (c *client) route(commands func() error) (err error) {
 		if err == nil || err == errDeclined {
 			break
 		}
-		c.disconnect() // also ends an open transaction
+		c.disconnect() // This also ends an open transaction.
 		if errorCode(err) != "MOVED" {
 			break
 		}
@@ -146,7 +146,7 @@ func (c *client) record(o op, run func() ([]int, error)) error {
 		if err == errDeclined || errors.As(err, &noEffect{}) || contains(refusals, code) {
 			o.Outcome = refused
 		}
-		stranger := o.Outcome == refused && !c.round.nodeAt(c.addr).joinedBefore(o.Call) // it has no definitions yet
+		stranger := o.Outcome == refused && !c.round.nodeAt(c.addr).joinedBefore(o.Call) // A node that has just joined has no definitions yet.
 		if code != "" && code != "IOERR" && !contains(refusals, code) && !stranger {
 			c.round.trouble(fmt.Errorf("%s: unexpected reply to %s: %w", c.key, o, err))
 		}

@@ -11,7 +11,7 @@ const (
 	spare int32 = iota
 	firstGroup
 	secondGroup
-	extraGroup // it comes and goes
+	extraGroup // This group joins and leaves during a round.
 )
 
 const adminTimeout = 6 * time.Second
@@ -70,7 +70,7 @@ func (r *round) formCluster() error {
 		}
 		err := until("assigning slots", func() error {
 			return r.onPrimary(g.id, func(n *node) error {
-				_ = n.do("CLUSTER", "ADDSLOTSRANGE", g.first, g.last) // an earlier try may have worked
+				_ = n.do("CLUSTER", "ADDSLOTSRANGE", g.first, g.last) // An earlier attempt may have succeeded.
 				return n.expect(fmt.Sprintf(" %d-%d", g.first, g.last), "CLUSTER", "NODES")
 			})
 		})
@@ -112,7 +112,7 @@ func (r *round) join(n *node, g int32) error {
 		return until("the first start", func() error { return n.do("PING") })
 	}
 	err := until("joining", func() error {
-		_ = n.do("CLUSTER", "MEET", members[0].ip(), 6379) // its OK does not say that they have met
+		_ = n.do("CLUSTER", "MEET", members[0].ip(), 6379) // An OK does not prove that the nodes have met.
 		return n.expect(members[0].addr(), "CLUSTER", "NODES")
 	})
 	if err != nil || len(mates) == 0 {

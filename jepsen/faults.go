@@ -16,7 +16,7 @@ type fault struct {
 type trait int
 
 const (
-	survivable trait = 1 << iota // it hits one node, so a healthy cluster must keep serving
+	survivable trait = 1 << iota // The fault hits one node, so a healthy cluster must keep serving.
 	kills                        // it restarts nodes
 	onDisk                       // it needs the faulty disk, which every member of the first group has
 	forgets                      // nodes lose data
@@ -61,7 +61,7 @@ func (s scene) holdThen(undo func()) {
 
 func killAtOnce(nodes []*node) {
 	for _, n := range nodes {
-		n.signal(syscall.SIGSTOP) // so that all die at one moment
+		n.signal(syscall.SIGSTOP) // Stopping them first makes them all die at the same moment.
 	}
 	for _, n := range nodes {
 		n.kill()

@@ -25,6 +25,6 @@ func readNeighbours(c *client, o op) error {
 		if err != nil {
 			return nil, err
 		}
-		return numbersOf(reply.([]any)[1]), nil // the header, the rows, the statistics
+		return numbersOf(reply.([]any)[1]), nil // The reply has the header, the rows and the statistics.
 	})
 }

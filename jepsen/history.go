@@ -9,8 +9,8 @@ type outcome string
 
 const (
 	ok      outcome = "ok"
-	refused outcome = "refused" // it had no effect
-	unknown outcome = "unknown" // it may take effect at any time, or never
+	refused outcome = "refused" // The operation had no effect.
+	unknown outcome = "unknown" // The operation may take effect at any time, or never.
 )
 
 type kind string
@@ -20,7 +20,7 @@ const (
 	write kind = "write"
 	cas   kind = "cas"
 	ack   kind = "ack"
-	final kind = "final" // reads everything, after all else
+	final kind = "final" // The final operation reads everything, after all others.
 )
 
 // An op is one operation as its client saw it.
@@ -29,9 +29,9 @@ type op struct {
 	Key          string
 	Client       int
 	Node         string
-	Call, Return int64 // nanoseconds of the round
+	Call, Return int64 // nanoseconds since the round began
 	Kind         kind
-	Value        int   `json:",omitempty"` // what is written: unique for its key, above 0
+	Value        int   `json:",omitempty"` // the written value, which is positive and unique for its key
 	Args         []int `json:",omitempty"`
 	Outcome      outcome
 	Seen         []int  `json:",omitempty"`

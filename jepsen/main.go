@@ -28,8 +28,8 @@ type plan struct {
 	modes                      []string
 	mode                       string // the durability mode of all groups in this round
 	moon, moonctl              string
-	plant                      string // a word of shard/base/planted.h
-	folder                     string // has the preloaded libraries, and gets the histories
+	plant                      string // the name of a mistake in shard/base/planted.h
+	folder                     string // This folder has the preloaded libraries, and receives the histories.
 }
 
 // The share of the rounds that each durability mode gets.
@@ -57,7 +57,7 @@ func (p plan) forSeed() plan {
 func main() {
 	p, total, planted := parseFlags()
 	enterSandbox()
-	runtime.GOMAXPROCS(1) // the clients mostly sleep; more threads would only spin
+	runtime.GOMAXPROCS(1) // The clients mostly sleep, so more threads would only spin.
 	buildNetwork()
 	run := runRounds
 	if planted {

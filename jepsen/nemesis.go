@@ -21,7 +21,7 @@ type scene struct {
 	*round
 	rng    *rand.Rand
 	victim *node
-	hold   func() // returns when the fault is to end
+	hold   func() // This returns when the fault must end.
 }
 
 // A span is the time for which a fault held, in nanoseconds of the round.
@@ -157,7 +157,7 @@ func (r *round) strike(name string, candidates []*node, rng *rand.Rand, hold fun
 	}
 	time.Sleep(upTo(rng, burstLength))
 	if f.is(onDisk) && !(victim.joined() && victim.group.Load() == firstGroup) {
-		return false // it is new, and may rightly refuse to begin on a bad disk
+		return false // A new node may rightly refuse to start on a bad disk.
 	}
 	fmt.Printf("  %3.0f s, %5d operations: %s%s\n", time.Since(r.began).Seconds(), r.history.size(), strings.Repeat("+ ", r.holding), name)
 	r.note("fault: %s, victim %s", name, victim)

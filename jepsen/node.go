@@ -22,9 +22,9 @@ type node struct {
 	host
 	round    *round
 	group    atomic.Int32
-	joinedAt atomic.Int64 // 0 while it is spare or being added
+	joinedAt atomic.Int64 // 0 while the node is a spare or is being added
 
-	mu      sync.Mutex // faults and changes start and kill nodes side by side
+	mu      sync.Mutex // Faults and changes start and kill nodes concurrently.
 	process *os.Process
 	ended   chan struct{}
 	killed  atomic.Bool
@@ -52,8 +52,8 @@ func (n *node) joinedBefore(moment int64) bool { return n.joined() && n.joinedAt
 
 func (n *node) disk() string      { return filepath.Join(scratch, n.String()) }
 func (n *node) data() string      { return n.disk() + "/data" }
-func (n *node) diskOrder() string { return n.disk() + ".fault" } // read by faulty_disk.c
-func (n *node) clockFile() string { return n.disk() + ".clock" } // read by faulty_clock.c
+func (n *node) diskOrder() string { return n.disk() + ".fault" } // faulty_disk.c reads this file.
+func (n *node) clockFile() string { return n.disk() + ".clock" } // faulty_clock.c reads this file.
 func (n *node) undoFile() string  { return n.disk() + ".undo" }  // written by faulty_power.c
 func (n *node) logFile() string   { return filepath.Join(n.round.dir, n.String()+".log") }
 
@@ -67,7 +67,7 @@ func (n *node) setClock(ahead time.Duration) {
 func (n *node) commandLine() []string {
 	r := n.round
 	preload, io := r.folder+"/faulty_clock.so", "auto"
-	if n.group.Load() == firstGroup || r.seed%2 == 0 { // io_uring would bypass the faulty disk
+	if n.group.Load() == firstGroup || r.seed%2 == 0 { // io_uring would bypass the faulty disk.
 		preload, io = preload+":"+r.folder+"/faulty_power.so:"+r.folder+"/faulty_disk.so", "epoll"
 	}
 	words := []string{"netns", "exec", n.String(), "env", "LD_PRELOAD=" + preload, "MOON_CLOCK=" + n.clockFile(),
@@ -112,7 +112,7 @@ func (n *node) signal(signal syscall.Signal) {
 		return
 	}
 	n.killed.Store(signal == syscall.SIGKILL)
-	_ = n.process.Signal(signal) // if it has ended, start has reported that
+	_ = n.process.Signal(signal) // If the process has ended, start has reported that.
 	if signal == syscall.SIGKILL {
 		<-n.ended
 		n.process = nil

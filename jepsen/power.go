@@ -13,7 +13,7 @@ import (
 type undo struct {
 	at             int64 // the record's position in the undo file
 	offset, length int64
-	old            []byte // shorter than length if the write extended the file
+	old            []byte // This is shorter than length if the write extended the file.
 }
 
 // unsyncedWrites reads an undo file, and returns for each inode the writes that no finished sync covers.
@@ -24,7 +24,7 @@ func unsyncedWrites(records []byte) map[uint64][]undo {
 		field := func(i int64) int64 { return int64(binary.LittleEndian.Uint64(records[at+8*i:])) }
 		inode, offset, length, end := uint64(field(0)), field(1), field(2), at+header+field(3)
 		if end > int64(len(records)) {
-			break // the process was killed before it made this write
+			break // The process was killed before it made this write.
 		}
 		if length == 0 {
 			writes[inode] = filter(writes[inode], func(u undo) bool { return u.at >= offset })
@@ -49,7 +49,7 @@ func undoWrites(path string, writes []undo) {
 			continue
 		}
 		old := append(append([]byte{}, u.old...), make([]byte, u.length-int64(len(u.old)))...)
-		if u.offset+u.length >= info.Size() { // the file ends within this write
+		if u.offset+u.length >= info.Size() { // The file ends within this write.
 			old = old[:smaller(int64(len(u.old)), info.Size()-u.offset)]
 			must(file.Truncate(u.offset + int64(len(old))))
 		}
@@ -62,7 +62,7 @@ func undoWrites(path string, writes []undo) {
 func (n *node) losePower(rng *rand.Rand) {
 	records, err := os.ReadFile(n.undoFile())
 	if os.IsNotExist(err) {
-		return // the node runs on io_uring
+		return // The node runs on io_uring.
 	}
 	must(err)
 	unsynced := unsyncedWrites(records)

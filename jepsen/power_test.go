@@ -15,7 +15,7 @@ func TestOnlyUnsyncedWritesAreUndone(t *testing.T) {
 	}
 	record(0, 6, "") // "synced"
 	syncBegan := int64(records.Len())
-	record(4, 4, "ed") // "LOST", while the sync runs
+	record(4, 4, "ed") // "LOST" is written while the sync runs.
 	record(syncBegan, 0, "")
 	record(0, 1, "s") // "S"
 	record(8, 3, "")  // the process was killed before this write

@@ -13,7 +13,7 @@ func createQueue(c *client) error {
 }
 
 func pushMessage(c *client) error {
-	if c.rng.Intn(3) == 0 { // keeps the queue short, so that pops meet fresh pushes
+	if c.rng.Intn(3) == 0 { // This keeps the queue short, so that pops meet fresh pushes.
 		return popMessage(c)
 	}
 	value := c.newValue()
@@ -36,7 +36,7 @@ func consume(c *client, acknowledge bool) (found bool, err error) {
 		if err != nil || len(reply.([]any)) == 0 {
 			return nil, err
 		}
-		message := reply.([]any)[0].([]any) // id, [field, value]
+		message := reply.([]any)[0].([]any) // A message is its id and a list of fields and values.
 		id, value, found = message[0], numbersOf(message[1])[1], true
 		return []int{value}, nil
 	})

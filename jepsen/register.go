@@ -35,7 +35,7 @@ func checkRegister(ops []op) error {
 		}
 	}
 	for i := len(ops) - 1; i >= 0; i-- {
-		if o := ops[i]; o.Kind == cas && seen[o.Value] { // it worked, so it saw what it expected
+		if o := ops[i]; o.Kind == cas && seen[o.Value] { // The operation succeeded, so it saw the value that it expected.
 			seen[o.Args[0]] = true
 		}
 	}

@@ -40,7 +40,7 @@ func readBothSets(c *client) error {
 func readFromReplica(c *client) error {
 	o, began := readOfNewest(c), c.round.now()
 	return c.record(o, func() ([]int, error) {
-		if err := c.prelude("EXISTS", c.key); err != nil { // redirects to the primary
+		if err := c.prelude("EXISTS", c.key); err != nil { // This command redirects the client to the primary.
 			return nil, err
 		}
 		token, err := c.do("CLIENT", "TOKEN")
@@ -49,7 +49,7 @@ func readFromReplica(c *client) error {
 		}
 		primary := c.round.nodeAt(c.addr)
 		source, replicas := primary, without(c.round.group(primary.group.Load()), primary)
-		if len(replicas) > 0 && primary.joinedBefore(began) && c.rng.Intn(5) > 0 { // a group may have lost its only replica
+		if len(replicas) > 0 && primary.joinedBefore(began) && c.rng.Intn(5) > 0 { // A group may have lost its only replica.
 			source = pick(c.rng, replicas)
 		}
 		seen, err := readAfter(source, token, bothSets(c, o))
@@ -57,7 +57,7 @@ func readFromReplica(c *client) error {
 			c.round.replicaReads.Add(1)
 		}
 		if code := errorCode(err); err != nil && (code == "" || contains(refusals, code) || !source.joinedBefore(began)) {
-			err = errDeclined // the connection to the primary is still good
+			err = errDeclined // The connection to the primary is still good.
 		}
 		return seen, err
 	})

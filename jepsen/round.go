@@ -28,25 +28,25 @@ type round struct {
 	began    time.Time
 	timeline *log.Logger
 	nodes    []*node
-	slots    []string // those with keys; slots that must stay together are joined by commas
+	slots    []string // the slots that have keys; those that must stay together are joined by commas
 	history  history
 
 	invitation                        chan struct{}
 	burstUntil, struckAt              atomic.Int64
 	changing, faultsOver, clientsOver atomic.Bool
 	faultsDone, changesDone           counts
-	operator                          sync.Mutex // held during a change, and by a fault that admits none
+	operator                          sync.Mutex // A change holds this lock, and so does a fault that allows no changes.
 	replicaReads                      atomic.Int64
 
 	// These belong to the nemesis.
-	holding      int // faults that hold now
+	holding      int // the number of faults that are active now
 	spans        []span
 	tally        counts
 	writesUndone int
 
 	mu        sync.Mutex
-	troubles  []error // crashes, hangs, unexpected replies, checks without a result
-	anomalies []error // what a checker has proved wrong
+	troubles  []error // crashes, hangs, unexpected replies and checks without a result
+	anomalies []error // the violations that a checker has proved
 }
 
 func runRound(p plan) *round {
@@ -93,7 +93,7 @@ func (r *round) trouble(err error) bool {
 	return err != nil
 }
 
-// Printf gets the complaints of go-redis, such as a reply that nobody asked for.
+// Printf receives the complaints of go-redis, such as an unexpected reply.
 func (r *round) Printf(_ context.Context, format string, args ...any) {
 	r.trouble(fmt.Errorf("go-redis: "+format, args...))
 }
@@ -143,7 +143,7 @@ func (r *round) prepare() error {
 			return r.moveSlots([]string{together}, firstGroup)
 		}
 		if setup := workloads[c.workload].setup; setup != nil {
-			c.greeting = ping // the usual one may need what the setup creates
+			c.greeting = ping // The usual greeting may need something that the setup creates.
 			return c.route(func() error { return setup(c) })
 		}
 		return nil
@@ -188,7 +188,7 @@ func (r *round) awaitProgress(limit time.Duration) error {
 func (r *round) judge() {
 	r.note("final reads")
 	for _, n := range r.nodes {
-		n.setClock(2 * longestJump) // ends the leases of queued messages, whichever clock gave them
+		n.setClock(2 * longestJump) // This ends the leases of queued messages, whichever clock granted them.
 	}
 	if r.trouble(r.eachKey("the final read", func(c *client) error { return workloads[c.workload].final(c) })) {
 		return

@@ -10,12 +10,12 @@ import (
 func indexOf(c *client) string { return strings.Trim(c.key, "{}") }
 
 func createIndex(c *client) error {
-	if err := c.prelude("EXISTS", c.key); err != nil { // redirects to a primary
+	if err := c.prelude("EXISTS", c.key); err != nil { // This command redirects the client to a primary.
 		return err
 	}
 	_, err := c.do("FT.CREATE", indexOf(c), "PREFIX", 1, c.key, "SCHEMA", "n", "NUMERIC")
 	if err == nil || strings.Contains(err.Error(), "already exists") {
-		_, err = c.do("FT.SEARCH", indexOf(c), "*") // fails if a primary lacks the index
+		_, err = c.do("FT.SEARCH", indexOf(c), "*") // This fails if a primary lacks the index.
 	}
 	return err
 }
@@ -27,7 +27,7 @@ func addDocument(c *client) error {
 
 func searchNewDocuments(c *client) error {
 	if c.rng.Intn(20) == 0 {
-		c.disconnect() // no redirection would ever move this client
+		c.disconnect() // No redirection would ever move this client to another node.
 	}
 	return search(c, readOfNewest(c))
 }
@@ -38,7 +38,7 @@ func search(c *client, o op) error {
 	first, last := o.Args[0], o.Args[1]
 	connected, anyKey := c.conn != nil, c.rng.Int()
 	return c.record(o, func() (found []int, err error) {
-		if !connected { // be redirected to some primary: a new node has no indexes until it gets slots
+		if !connected { // Get redirected to a primary, because a new node has no indexes until it gets slots.
 			if err := c.prelude("EXISTS", anyKey); err != nil {
 				return nil, err
 			}
@@ -48,7 +48,7 @@ func search(c *client, o op) error {
 			return nil, err
 		}
 		fields := reply.(map[any]any)
-		if len(fields["warning"].([]any)) > 0 { // the node says that it is still building the index
+		if len(fields["warning"].([]any)) > 0 { // The node says that it is still building the index.
 			return nil, errDeclined
 		}
 		for _, result := range fields["results"].([]any) {

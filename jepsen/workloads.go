@@ -9,7 +9,7 @@ type workload struct {
 	names                     func(key string) []string // the keys that clients send, if they are not the key itself
 	greeting                  []any                     // the first command of each connection, or nil
 	check                     func([]op) error
-	checkAsync                func([]op, []span) error // set instead of check if the workload is for async groups
+	checkAsync                func([]op, []span) error // A workload for async groups sets this instead of check.
 	mistake                   mistake
 }
 

@@ -25,7 +25,7 @@ enum proxy_merge {
     MERGE_SUM,      /* Integers. */
     MERGE_COUNTS,   /* Arrays of the same names, each followed by its count. */
     MERGE_NAMES,    /* Arrays of names, of which each is listed once. */
-    MERGE_DISTINCT, /* Likewise, but the reply is their number. */
+    MERGE_DISTINCT, /* The same, but the reply is the number of distinct items. */
     MERGE_LINES,    /* Texts. */
     MERGE_SUCCESS,  /* The first reply that is no error. */
     MERGE_KEYSPACE, /* INFO, whose section Keyspace counts the keys of all groups. */

@@ -1,5 +1,6 @@
-/* raftlog/apply.c: the state machine: the sessions (session.c) and the caller's machine behind them. libraft only says what is
- * committed and when a snapshot is due. The bytes of a snapshot never pass through it. */
+/* raftlog/apply.c: applies committed entries to the sessions (session.c) and then to the caller's
+ * state machine. libraft only says what is committed and when a snapshot is due. The bytes of a
+ * snapshot never pass through it. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
@@ -18,7 +19,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     struct rl_result r;
     uint64_t index = raft_last_applied(&rl->raft) + 1;
     *result = NULL;
-    if (index <= rl->applied) return 0; /* libraft was restarted. */
+    if (index <= rl->applied) return 0; /* A restarted libraft applies entries again. */
     rl->bytes_since_snapshot += buf->len;
     if (rl->bytes_since_snapshot >= rl->opts.snapshot_bytes)
         raft_set_snapshot_threshold(&rl->raft, 1);

@@ -1,5 +1,5 @@
-/* raftlog/core.c: the calls of raftlog.h around one struct raft. The only file that turns RAFT_… codes
- * into ours. */
+/* raftlog/core.c: implements the calls of raftlog.h around one struct raft. This is the only file
+ * that translates libraft's RAFT_… codes into Moon's. */
 #include "raftlog/raftlog_priv.h"
 
 #include <stdio.h>
@@ -13,9 +13,10 @@
 #define SNAPSHOT_ENTRIES 4096u
 #define SNAPSHOT_BYTES (8u << 20)
 #define TRAILING_ENTRIES 4096u
-#define MARK_AFTER_MS 1000u /* without writing */
+/* The time without a write after which the last records are marked as synced. */
+#define MARK_AFTER_MS 1000u
 
-/* ---- results */
+/* ---- Results of calls. */
 
 static void push_call(struct rl_call **first, struct rl_call **last, struct rl_call *call)
 {
@@ -35,7 +36,7 @@ static struct rl_call *pop_call(struct rl_call **first, struct rl_call **last)
     return call;
 }
 
-/* Its result is set; `done` follows from the pump. */
+/* Queues a call whose result is set. The pump runs its `done` callback later. */
 static void call_done(struct rl *rl, struct rl_call *call)
 {
     if (call->entry != NULL) raft_free(call->entry);
@@ -73,11 +74,11 @@ static void hand_out(struct rl *rl)
         struct rl_call *call = pop_call(&rl->done_first, &rl->done_last);
         struct rl_result result = call->result;
         result.leader = rl_leader(rl);
-        call->done(call, &result); /* may free it */
+        call->done(call, &result); /* The callback may free the call. */
     }
 }
 
-/* ---- leading */
+/* ---- Leading. */
 
 static void change_end(struct rl *rl, enum rl_outcome outcome)
 {
@@ -115,7 +116,7 @@ static uint32_t take_proposals(struct rl *rl, struct raft_buffer *bufs, uint64_t
         rl->queue_count--;
         *bytes += call->entry_bytes;
         bufs[n++] = (struct raft_buffer){.base = call->entry, .len = call->entry_bytes};
-        call->entry = NULL; /* libraft's now */
+        call->entry = NULL; /* libraft owns the entry now. */
         call->result.index = rl__last_index(rl) + n;
         push_call(&rl->flight_first, &rl->flight_last_call, call);
     }
@@ -129,11 +130,13 @@ static void start_batch(struct rl *rl)
     for (uint32_t i = 0, n; i < COUNT_OF(rl->batch) && (n = take_proposals(rl, bufs, &bytes)) > 0;
          i++) {
         int rv = raft_apply(&rl->raft, &rl->batch[i], bufs, n, NULL);
-        assert(rv == 0); /* It leads, it is not transferring, and our io never refuses. */
+        /* This member leads and is not transferring, and Moon's io never refuses. */
+        assert(rv == 0);
     }
 }
 
-/* A new leader appends a barrier, which commits all before it. Then one batch is in flight at a time. False: nothing was started. */
+/* Starts the next batch, and returns false if there is none to start. A new leader first appends a
+ * barrier, which commits all earlier entries. After that, one batch is in flight at a time. */
 static bool start_next(struct rl *rl)
 {
     if (rl->state != RAFT_LEADER || rl->closing || rl__is_transferring(rl)) return false;
@@ -172,7 +175,7 @@ static void look_at_calls(struct rl *rl)
     if (rl->now_ms >= rl->transfer_until_ms) transfer_end(rl, RL_UNKNOWN);
 }
 
-/* What changed in libraft since the last look. */
+/* Reacts to what has changed in libraft since the last call. */
 static void look(struct rl *rl)
 {
     uint64_t lead_term = rl->state == RAFT_LEADER ? rl->term : 0, leader = rl_leader(rl);
@@ -211,7 +214,7 @@ static void check_health(struct rl *rl)
     }
 }
 
-/* ---- the pump */
+/* ---- The step that drives libraft. */
 
 static bool pump_once(struct rl *rl)
 {
@@ -275,7 +278,8 @@ void rl_announce_commit(struct rl *rl)
     if (rl->failed || rl->state != RAFT_LEADER) return;
     for (uint32_t i = 0; i < rl->members.list.count; i++) {
         struct follower *f = rl__follower(rl, rl->members.list.at[i].id);
-        /* A follower commits only what it has stored: one that is slower than the majority is told again. */
+        /* A follower commits only what it has stored, so one that is slower than the majority is
+         * notified again. */
         uint64_t commit = f->stored < rl->applied ? f->stored : rl->applied;
         if (commit == f->announced || rl__term_of(rl, commit) == 0) continue;
         f->announced = commit;
@@ -290,7 +294,7 @@ void rl_announce_commit(struct rl *rl)
     rl__send_ready(rl);
 }
 
-/* ---- calls */
+/* ---- Queries about the state. */
 
 static enum rc call_start(struct rl *rl, struct rl_call *call)
 {
@@ -481,7 +485,8 @@ static void release(struct rl *rl)
     mem_free(MEM_RAFT, rl, sizeof *rl);
 }
 
-/* Copies what the directory holds, without the entries far below the snapshot. False: it makes no sense. */
+/* Copies the loaded state, without the entries far below the snapshot. Returns false if it is
+ * inconsistent. */
 static bool take_load(struct rl *rl, const struct store_load *load)
 {
     uint64_t first = load->start_index, keep = rl->opts.trailing_entries;

@@ -1,7 +1,8 @@
-/* raftlog/election.c: when a member stands for election, and for whom it votes.
+/* raftlog/election.c: decides when a member starts an election, and for whom it votes.
  *
- * Moon keeps the election timer, because libraft has no call that shortens its own. A follower or candidate is ticked only when
- * Moon's timer has run out, and libraft's clock is then put forward by its longest timeout. No safety rests on either clock. */
+ * Moon keeps the election timer, because libraft has no call that shortens its own. A follower or
+ * candidate is ticked only when Moon's timer has run out, and libraft's clock is then put forward
+ * by its longest timeout. Safety depends on neither clock. */
 #include "raftlog/raftlog_priv.h"
 
 static void stand_within(struct rl *rl, uint32_t least_ms, uint32_t spread_ms)
@@ -21,8 +22,9 @@ void rl__heard_leader(struct rl *rl, uint64_t id)
     rl__reset_timer(rl);
 }
 
-/* The leader counts as silent from now on, so this member votes, and stands after a random delay. If the leader lives, the others
- * refuse the pre-vote, and its next heartbeat resets the timer. */
+/* The leader counts as silent from now on, so this member votes, and starts an election after a
+ * random delay. If the leader is alive, the others refuse the pre-vote, and its next heartbeat
+ * resets the timer. */
 void rl_link_lost(struct rl *rl, uint64_t id)
 {
     if (rl->state != RAFT_FOLLOWER || id != rl->leader || rl->now_ms >= rl->leader_until_ms) return;
@@ -30,7 +32,7 @@ void rl_link_lost(struct rl *rl, uint64_t id)
     stand_within(rl, rl->opts.heartbeat_ms, rl->opts.election_ms / 2);
 }
 
-/* ---- standing */
+/* ---- Starting an election. */
 
 static bool is_lone_voter(const struct rl *rl)
 {
@@ -60,8 +62,9 @@ static void stand(struct rl *rl)
     rl__reset_timer(rl);
     if (rl->state != RAFT_CANDIDATE) return;
     rl->leader = 0;
-    /* Two members that stand in the same tick split the votes, and one that stands before the other has given up the old leader is
-     * refused. So the first attempt is repeated soon. Later ones take their time, in case votes are slower than that. */
+    /* Two members that start an election in the same tick split the votes, and one that starts
+     * before the other has given up the old leader is refused. So the first attempt is repeated
+     * soon. Later attempts wait longer, in case votes are slower than that. */
     if (is_first) stand_within(rl, rl->opts.election_ms / 4, rl->opts.election_ms / 2);
 }
 
@@ -91,7 +94,8 @@ void rl__receive_vote(struct rl *rl, struct raft_message *m)
 {
     struct raft_request_vote *v = &m->request_vote;
     if (guard_on(GUARD_ONE_VOTE) && v->term == rl->term && !may_vote_for(rl, v)) return;
-    /* libraft refuses while it knows a leader, and forgets that leader only when it stands itself. */
+    /* libraft refuses votes while it knows a leader, and forgets that leader only when it becomes a
+     * candidate itself. */
     if (rl->now_ms >= rl->leader_until_ms) rl->leader = 0;
     if (rl->state != RAFT_LEADER && rl->leader == 0) v->disrupt_leader = true;
     rl->ballot = v;
@@ -99,8 +103,9 @@ void rl__receive_vote(struct rl *rl, struct raft_message *m)
     rl->ballot = NULL;
 }
 
-/* Raft's rule, by the term after libraft has seen the request. It does not ask whether this member is a voter: a new voter may not
- * have that entry yet, and without its vote no leader could be elected to send it. */
+/* Applies Raft's voting rule, with the term as it is after libraft has seen the request. It does
+ * not check that this member is a voter: a new voter may not have that entry yet, and without its
+ * vote no leader could be elected to send it. */
 static bool owes_vote(const struct rl *rl, const struct raft_request_vote *v)
 {
     uint64_t last = rl__last_index(rl), last_term = rl__term_of(rl, last);

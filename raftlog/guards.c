@@ -1,6 +1,6 @@
-/* raftlog/guards.c: what keeps libraft from its own defects while it replicates. Each guard has a number, a reason in README.md, and
- * a schedule in tests/sim/sim_raft_guards.c that fails without it. The guards change only the messages that go in and come out.
- * Those for votes are in election.c. */
+/* raftlog/guards.c: works around defects in libraft's replication. Each guard has a number, a
+ * reason in README.md, and a schedule in tests/sim/sim_raft_guards.c that fails without it. The
+ * guards change only the messages that go in and come out. Those for votes are in election.c. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
@@ -111,7 +111,8 @@ void rl__amend_result(struct rl *rl, struct raft_append_entries_result *result)
 
 /* ---- a leader sends entries, and receives results */
 
-/* libraft takes all entries for sent. Its next message is then rejected, and it goes on from where the follower is. */
+/* Shortens an oversized message. libraft believes that it has sent all entries, so its next message
+ * is rejected, and it continues from the follower's position. */
 void rl__amend_append(struct raft_append_entries *a)
 {
     uint64_t bytes = 0;

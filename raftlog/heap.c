@@ -1,12 +1,12 @@
-/* raftlog/heap.c: libraft's memory, counted under MEM_RAFT. Its frees do not say the size, so each
- * block keeps it in front. Small and bounded by our limits, so running out aborts, as mem_alloc() does:
- * libraft's own handling of it leaves half-done state. */
+/* raftlog/heap.c: allocates libraft's memory, counted under MEM_RAFT. libraft frees without a size,
+ * so each block stores its size in front. The memory is small and bounded, so running out aborts,
+ * as in mem_alloc(). libraft's own handling of a failed allocation leaves half-done state. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-#define FRONT 16u /* keeps the alignment */
+#define FRONT 16u /* The header's size keeps the block aligned. */
 
 static void *heap_take(size_t bytes, bool zero)
 {

@@ -1,4 +1,5 @@
-/* raftlog/identity.c: whose log a directory holds, and erasing it when the node changes clusters. */
+/* raftlog/identity.c: reads which node and cluster a directory's Raft log belongs to, and erases
+ * the log when the node changes clusters. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>

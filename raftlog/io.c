@@ -1,6 +1,7 @@
-/* raftlog/io.c: struct raft_io. What libraft asks for is copied at once and queued: files go through the
- * store, messages leave from the pump. Nothing fails here: a disk error ends the member (core.c), a
- * message that cannot go is lost. No callback runs inside the call that asked for it. */
+/* raftlog/io.c: implements struct raft_io. libraft's requests are copied at once and queued: files
+ * go through the store, and messages leave from the pump. Nothing fails here, since a disk error
+ * stops the member (core.c) and a message that cannot be sent is dropped. No callback runs inside
+ * the call that asked for it. */
 #include "raftlog/raftlog_priv.h"
 
 #include <stdio.h>
@@ -177,7 +178,7 @@ static int io_truncate(struct raft_io *io, raft_index index)
     return 0;
 }
 
-/* The members and the data are those in the buffers of `d`. */
+/* Submits a snapshot whose members and data are in the buffers of `d`. */
 static void submit_snapshot(struct disk_op *d, struct store_snapshot s, uint64_t keep_from)
 {
     s.members = buf_bytes(&d->members);
@@ -247,7 +248,7 @@ void rl__queue_message(struct rl *rl, uint64_t to, struct bytes message)
     rl->out_last = m;
 }
 
-/* Nothing that depends on a term or vote leaves before these are on the disk. */
+/* Sends the queued messages. One that depends on a term or vote waits until these are on disk. */
 void rl__send_ready(struct rl *rl)
 {
     while (rl->out_first != NULL && rl->out_first->needs_meta <= rl->meta_done) {
@@ -362,7 +363,7 @@ static int io_bootstrap(struct raft_io *io, const struct raft_configuration *con
 {
     (void)io;
     (void)conf;
-    return RAFT_INVALID; /* rl_bootstrap() writes the files itself */
+    return RAFT_INVALID; /* rl_bootstrap() writes the files itself. */
 }
 
 static raft_time io_time(struct raft_io *io)

@@ -54,8 +54,8 @@ void rl__after_call(struct rl *rl)
 
 void rl__give_message(struct rl *rl, struct raft_message *m)
 {
-    char address
-        [RAFT_ADDRESS_BYTES_MAX]; /* It is copied, because the call may change the members. */
+    /* The address is copied, because the call may change the members. */
+    char address[RAFT_ADDRESS_BYTES_MAX];
     (void)snprintf(address, sizeof address, "%s", rl__address_of(rl, m->server_id));
     m->server_address = address;
     rl->recv(&rl->io, m);
@@ -87,7 +87,7 @@ void rl__raft_start(struct rl *rl)
     raft_set_pre_vote(r, true);
     libraft_ignore_capacity(r);
     rv = raft_start(r);
-    assert(rv == 0); /* It reads only what Moon has checked. */
+    assert(rv == 0); /* libraft reads only what Moon has checked. */
     rl__after_call(rl);
 }
 

@@ -1,5 +1,6 @@
-/* raftlog/libraft_priv.h: the only door to libraft's header, and all that differs between its versions 0.15 (Debian 12) and 0.22
- * (Debian 13). Moon calls the functions that both have, and reads no field of struct raft. */
+/* raftlog/libraft_priv.h: is the only file that includes libraft's header, and hides all
+ * differences between its versions 0.15 (Debian 12) and 0.22 (Debian 13). Moon calls the functions
+ * that both have, and reads no field of struct raft. */
 #ifndef MOON_RAFTLOG_LIBRAFT_PRIV_H
 #define MOON_RAFTLOG_LIBRAFT_PRIV_H
 
@@ -24,7 +25,7 @@
 
 #define LIBRAFT_VERSION 15
 #define LIBRAFT_ENTRIES_PER_CALL RAFT_BATCH_ENTRIES_MAX
-/* An error would make it truncate a log that may already be shorter. */
+/* An error status would make libraft truncate a log that may already be shorter. */
 #define LIBRAFT_CANCELLED 0
 #define LIBRAFT_PRE_VOTE raft_tribool_true
 #define LIBRAFT_REAL_VOTE raft_tribool_false

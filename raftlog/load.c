@@ -1,10 +1,11 @@
-/* raftlog/load.c: what a directory holds, read at a start; and what a crash left half done, ended.
+/* raftlog/load.c: reads the Raft log's directory at startup, and finishes what a crash left half
+ * done.
  *
- * Damage is told from a torn tail by what later bytes prove: a record names where its batch began, and
- * all before that was on the disk when it was written. So a bad record in front of such a place, in a
- * segment that is not the newest, or in a file that is shorter than its head says, is damage and the
- * member does not start. Anything else behind the last good record is what a power loss leaves: it is
- * overwritten with zeros. */
+ * Later records distinguish damage from a torn tail: a record stores where its batch began, and
+ * everything before that was on disk when it was written. A bad record is damage if it is before
+ * such a position, in a segment that is not the newest, or in a file that is shorter than its
+ * header says. The member then does not start. Anything else after the last good record is the
+ * result of a power loss, and is overwritten with zeros. */
 #include "raftlog/store_priv.h"
 
 #include <errno.h>
@@ -32,7 +33,7 @@ struct names {
     bool tmp, meta[2];
 };
 
-/* ---- small things */
+/* ---- Helpers. */
 
 static enum rc refuse(struct store *s, enum rc rc, const char *path, uint64_t offset,
                       const char *why)
@@ -126,14 +127,14 @@ static void names_free(struct names *n)
     mem_free(MEM_RAFT, n->snap, n->snap_cap * sizeof *n->snap);
 }
 
-/* ---- meta */
+/* ---- Reading the meta files. */
 
 static bool is_foreign(const char *why)
 {
     return strncmp(why, "of another", 10) == 0 || strcmp(why, "written by a newer version") == 0;
 }
 
-/* Reads both copies. *repair_out: they differ, or one is bad. */
+/* Reads both copies of the meta file. Sets *repair_out if they differ or one is damaged. */
 static enum rc metas_read(struct store *s, const struct names *names, bool *pristine_out,
                           bool *repair_out)
 {
@@ -158,7 +159,7 @@ static enum rc metas_read(struct store *s, const struct names *names, bool *pris
     bool empty = names->seg_count == 0 && names->snap_count == 0;
     *pristine_out = false;
     if (why[0] != NULL && why[1] != NULL) {
-        *pristine_out = empty && short_or_gone; /* power was lost during the first start */
+        *pristine_out = empty && short_or_gone; /* Power was lost during the first start. */
         if (*pristine_out) return RC_OK;
         (void)refuse(s, RC_CORRUPT, s->path[TARGET_META0], at[0], why[0]);
         size_t n = strlen(s->why);
@@ -190,8 +191,8 @@ static enum rc metas_open(struct store *s)
 
 /* ---- snapshots */
 
-/* The newest that is whole. Damaged ones are named; whether the log can do without them, the caller
- * finds out. */
+/* Loads the newest intact snapshot and logs the damaged ones. The caller checks whether the Raft
+ * log can do without those. */
 static enum rc snapshots_read(struct store *s, const struct names *names, struct store_load *load)
 {
     struct buf file;
@@ -227,7 +228,7 @@ static enum rc snapshots_read(struct store *s, const struct names *names, struct
         if (why == NULL || rc != RC_OK) continue;
         log_warning("raftlog", "%s{path}: offset %llu{offset}: %s{reason}", path,
                     (unsigned long long)at, why);
-        /* Kept as the reason, should nothing older do. */
+        /* Keep this as the reason, in case no older snapshot is usable. */
         (void)snprintf(s->why, sizeof s->why, "%s: offset %llu: %s", path, (unsigned long long)at,
                        why);
     }
@@ -247,7 +248,7 @@ static void entry_push(struct store_load *load, struct store_entry e)
     load->entries[load->count++] = e;
 }
 
-/* False: it does not follow what is there. */
+/* Adds a record to the loaded log. Returns false if it does not continue that log. */
 static bool record_take(struct store_load *load, const struct record *r)
 {
     uint64_t last = load->base_index + load->count;
@@ -364,7 +365,8 @@ static enum rc segments_read(struct store *s, const struct names *names, struct 
         store__segment_path(s, name.sequence, name.first_index, path);
         bool used = count > 0 && name.sequence >= s->meta.first_segment &&
                     name.sequence <= s->meta.last_segment;
-        if (!used) { /* a crash came before it was named in meta, or before it was unlinked */
+        /* A crash came before the segment was named in meta, or before it was unlinked. */
+        if (!used) {
             int err = s->io->ops->file_unlink(s->io, path);
             if (err < 0) return refuse_io(s, path, "unlink", err);
             continue;
@@ -388,7 +390,7 @@ static enum rc segments_read(struct store *s, const struct names *names, struct 
 
 /* ---- snapshot and log together */
 
-/* Is the entry that the snapshot ends with also where the log says it is? */
+/* Returns true if the log has the snapshot's last entry at the same index and term. */
 static bool log_agrees(const struct store_load *load)
 {
     uint64_t at = load->snapshot.index, last = load->base_index + load->count;
@@ -398,7 +400,7 @@ static bool log_agrees(const struct store_load *load)
     return term == load->snapshot.term;
 }
 
-/* A snapshot was installed and power was lost before the log was replaced. */
+/* Finishes the installation of a snapshot, if power was lost before the log was replaced. */
 static enum rc finish_install(struct store *s, struct store_load *load)
 {
     log_warning("raftlog",
@@ -415,18 +417,18 @@ static enum rc join(struct store *s, const struct names *names, struct store_loa
 {
     bool newest = load->has_snapshot && names->snap[0].index == load->snapshot.index;
     if (!load->has_snapshot) {
-        if (names->snap_count > 0) return RC_CORRUPT; /* why: it is set */
+        if (names->snap_count > 0) return RC_CORRUPT; /* The reason is already in s->why. */
         if (load->base_index == 0) return RC_OK;
         return refuse(s, RC_CORRUPT, s->path[TARGET_SEGMENT], 56, "the snapshot is missing");
     }
     if (!log_agrees(load)) {
-        if (!newest) return RC_CORRUPT; /* the damaged one cannot be done without */
+        if (!newest) return RC_CORRUPT; /* The damaged snapshot is needed. */
         if (load->snapshot.index >= load->base_index) return finish_install(s, load);
         return refuse(s, RC_CORRUPT, s->path[TARGET_SEGMENT], 56,
                       "entries between snapshot and log are missing");
     }
     if (newest || names->snap_count < 2) return RC_OK;
-    /* Without the damaged one, which would be taken for the newest for ever. */
+    /* Remove the damaged snapshot, which would otherwise count as the newest forever. */
     char path[STORE_PATH_MAX];
     store__snapshot_path(s, names->snap[0].index, names->snap[0].term, path);
     log_warning("raftlog", "%s{path}: removed: an older one and the log hold all of it", path);
@@ -439,8 +441,8 @@ static enum rc join(struct store *s, const struct names *names, struct store_loa
     return RC_OK;
 }
 
-/* The last batch is only in the page cache if its sync failed, or the process was killed before it; and
- * a kernel whose sync has failed once calls those pages clean. So it is written again. */
+/* Writes the last batch again. If its sync failed or the process was killed before the sync, it is
+ * only in the page cache, and after a failed sync the kernel considers those pages clean. */
 static enum rc segment_reopen(struct store *s, const struct store_load *load)
 {
     s->synced = s->offset;
@@ -513,7 +515,7 @@ enum rc store_open(struct store *s, struct io *io, const char *dir, const struct
 {
     enum rc rc = open_once(s, io, dir, ids, segment_bytes, load);
     if (rc != RC_OK) return rc;
-    /* What was a member's log does not become plain because a single node opens it. */
+    /* A former member's log must stay encrypted when a single node opens it. */
     const bool seals = s->ids.seals |= cipher_writes() && (load->forms & ~FORM_PLAIN) != 0;
     struct store_ids now = s->ids;
     if ((load->forms & ~(seals ? FORM_SEALED : FORM_PLAIN)) == 0) return RC_OK;

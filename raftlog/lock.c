@@ -1,4 +1,4 @@
-/* raftlog/lock.c: one directory, one process. */
+/* raftlog/lock.c: locks the directory, so that only one process uses it. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -13,7 +13,7 @@ static enum rc complain(enum rc rc, char *why, size_t why_bytes, const char *pat
     return rc;
 }
 
-/* The name of a new directory is on the disk. */
+/* Syncs the parent directory, so that a new directory survives a power loss. */
 static int sync_parent(struct io *io, const char *dir)
 {
     char path[STORE_PATH_MAX];

@@ -30,7 +30,7 @@ void rl__members_at(const struct rl *rl, uint64_t index, struct members_at *out)
         const struct store_entry *e = rl__entry(rl, index);
         if (e->type != RECORD_CHANGE) continue;
         bool good = members_decode(e->payload, &out->list);
-        assert(good); /* It was checked when it came in. */
+        assert(good); /* The entry was validated when it arrived. */
         out->index = index;
         return;
     }

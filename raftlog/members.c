@@ -1,5 +1,6 @@
-/* raftlog/members.c: configurations. libraft decodes its own with assertions that are compiled out, so
- * whatever comes from a disk or a peer is decoded here first. */
+/* raftlog/members.c: encodes and decodes Raft configurations. libraft validates them only with
+ * assertions that are compiled out, so whatever comes from a disk or a peer is decoded here
+ * first. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"

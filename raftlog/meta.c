@@ -1,4 +1,5 @@
-/* raftlog/meta.c: term, vote and which segments are in use, in one block that exists twice. */
+/* raftlog/meta.c: stores the term, the vote and the range of segments in use, in one block that is
+ * written twice. */
 #include "raftlog/store_priv.h"
 
 #include "shard/base/crc.h"
@@ -6,7 +7,7 @@
 static const char magic[8] = {'M', 'O', 'O', 'N', 'R', 'M', 'E', 'T'};
 #define FORMAT 1u
 
-struct meta_block { /* little-endian, as the machines we build for; zeros up to the checksum */
+struct meta_block { /* The block is little-endian, and is padded with zeros up to its checksum. */
     char magic[8];
     uint32_t format;
     uint32_t zero;

@@ -1,14 +1,15 @@
-/* raftlog/raftlog.h: one member of the replicated control log. A few small entries a second; never data
- * of clients. Behind these calls stands libraft with our own files and guards (README.md).
+/* raftlog/raftlog.h: one member of the Raft log, which takes a few small entries a second and never
+ * clients' data. It is built on libraft, with Moon's own files and guards (README.md).
  *
- * Sans-I/O. In: rl_receive(), rl_tick() and completions of `io` (inside io_turn()). Out: opts.link and
- * operations of `io`. Time is what the caller says. All calls come from one thread, the one that turns
- * `io`; none of the callbacks runs inside rl_propose(), rl_change() or rl_transfer(), all
- * may run inside the others and io_turn(). A callback may call rl_propose() and rl_status(), no others.
+ * It does no I/O of its own. Its inputs are rl_receive(), rl_tick() and completions of `io` (inside
+ * io_turn()). Its outputs are opts.link and operations of `io`. The caller supplies the time. All
+ * calls come from the thread that runs `io`. No callback runs inside rl_propose(), rl_change() or
+ * rl_transfer(); any may run inside the other calls and io_turn(). A callback may call only
+ * rl_propose() and rl_status().
  *
- * Disk errors. The first failed operation stops the member for good: nothing is sent, applied or
- * answered as applied any more, rl_status().failure says why. The remedy is a restart with a disk that
- * works. Syncs are never retried. */
+ * The first disk error stops the member permanently: nothing more is sent, applied or reported as
+ * applied, and rl_status().failure gives the reason. The remedy is a restart with a working disk.
+ * Syncs are never retried. */
 #ifndef MOON_RAFTLOG_H
 #define MOON_RAFTLOG_H
 
@@ -19,9 +20,10 @@
 struct io;
 struct rl;
 
-enum rl_role { RL_SPARE, RL_STANDBY, RL_VOTER }; /* nothing; the log; the log and a vote */
+/* A spare receives nothing, a standby receives the log, and a voter also votes. */
+enum rl_role { RL_SPARE, RL_STANDBY, RL_VOTER };
 struct rl_member {
-    uint64_t id; /* > 0, never reused for another node */
+    uint64_t id; /* Ids are positive, and are never reused for another node. */
     enum rl_role role;
     char address[RAFT_ADDRESS_BYTES_MAX];
 };
@@ -30,10 +32,10 @@ struct rl_members {
     struct rl_member at[RAFT_MEMBERS_MAX];
 };
 
-/* What the log feeds: deterministic, the same on every member. */
+/* The state machine that the log feeds. It must be deterministic, so that all members agree. */
 struct rl_machine {
-    /* Entries in order of rising index, each once. Returns the code of its result (0: well done): the
-     * same for every member, and what a repeated proposal is answered again. */
+    /* Applies each entry once, in the order of their indexes. Returns a result code (0 for
+     * success), which must be the same on every member. A repeated proposal gets the same code. */
     uint32_t (*apply)(void *ctx, uint64_t index, struct bytes payload);
     void (*save)(void *ctx, struct buf *out);
     /* Replaces the state by a saved one, which holds all entries up to `index`. */
@@ -41,46 +43,53 @@ struct rl_machine {
     void *ctx;
 };
 struct rl_link {
-    /* `message` is borrowed for the call; may be lost, repeated, reordered. ≤ RAFT_MESSAGE_BYTES_MAX. */
+    /* Sends a message of at most RAFT_MESSAGE_BYTES_MAX, which is borrowed for the call. Messages
+     * may be lost, repeated or reordered. */
     void (*send)(void *ctx, uint64_t to, const char *address, struct bytes message);
-    void (*changed)(void *ctx); /* leader, members or health; may be NULL */
+    /* Is called when the leader, the members or the health change. May be NULL. */
+    void (*changed)(void *ctx);
     void *ctx;
 };
 
 struct rl_opts {
     struct io *io;
-    const char *dir; /* exists, the caller has locked it; borrowed for the life of the member */
+    /* The directory must exist and be locked. The string must outlive the member. */
+    const char *dir;
     uint8_t cluster_id[16], node_id[20];
     uint64_t id;
     uint64_t now_ms;
-    uint64_t seed; /* of election timeouts; different on each member */
+    uint64_t seed; /* Seeds the election timeouts, and must differ between members. */
     struct rl_machine machine;
     struct rl_link link;
-    /* 0: the default. */
-    uint32_t heartbeat_ms;     /* 100 */
-    uint32_t election_ms;      /* 600: drawn between this and twice this */
-    uint32_t snapshot_entries; /* 4,096 since the last one, or … */
-    uint32_t snapshot_bytes;   /* … 8 MiB */
-    uint32_t trailing_entries; /* 4,096 kept behind a snapshot */
-    uint32_t segment_bytes;    /* 4 MiB */
+    /* For the following fields, 0 selects the default. */
+    uint32_t heartbeat_ms; /* The default is 100. */
+    /* The default is 600. A timeout is random, between this and twice this. */
+    uint32_t election_ms;
+    uint32_t snapshot_entries; /* A snapshot is due after this many entries; by default 4,096. */
+    uint32_t snapshot_bytes;   /* It is also due after this many bytes; by default 8 MiB. */
+    uint32_t trailing_entries; /* The entries that are kept before a snapshot; by default 4,096. */
+    uint32_t segment_bytes;    /* The default is 4 MiB. */
 };
 
-/* Makes the directory (absolute) if it is not there, and keeps other processes out of it until rl_unlock().
- * Blocking. RC_LOCKED, RC_IO: why_out says it. */
+/* Creates the directory (an absolute path) if needed, and keeps other processes out of it until
+ * rl_unlock(). Blocks. On RC_LOCKED or RC_IO, why_out has the reason. */
 MUST_CHECK enum rc rl_lock(struct io *io, const char *dir, int *fd_out, char *why_out,
                            size_t why_bytes);
-void rl_unlock(struct io *io, int fd); /* -1 is fine */
+void rl_unlock(struct io *io, int fd); /* Does nothing if fd is -1. */
 
-/* Blocking, on a directory whose log is not open. Those with an int return 0 or -errno. */
+/* These calls block, and need a directory whose log is not open. Those that return an int return 0
+ * or -errno. */
 bool rl_identity(struct io *io, const char *dir, uint8_t cluster_out[16],
-                 uint8_t node_out[20]); /* false: no log */
-/* Its identity goes last: after a crash in between, rl_identity() still tells that the rest is to be erased. */
+                 uint8_t node_out[20]); /* Returns false if there is no log. */
+/* Erases the log, and its identity last, so that after a crash rl_identity() still shows that the
+ * rest is to be erased. */
 int rl_erase(struct io *io, const char *dir);
 int rl_sync_dir(struct io *io, const char *dir);
 int rl_read_file(struct io *io, const char *path, struct buf *out);
 
-/* Reads the directory (blocking) and begins to follow. RC_CORRUPT, RC_IO, RC_INVALID (of another node
- * or cluster): why_out names file and offset. A lone voter leads when this returns. */
+/* Reads the directory, which blocks, and starts as a follower. A lone voter leads when this
+ * returns. On RC_CORRUPT, RC_IO or RC_INVALID (the log of another node or cluster), why_out names
+ * the file and offset. */
 MUST_CHECK enum rc rl_open(const struct rl_opts *opts, struct rl **out, char *why_out,
                            size_t why_bytes);
 /* The state with which a log begins: what rl_machine.save() would give at that index. */
@@ -88,34 +97,37 @@ struct rl_origin {
     uint64_t index;
     struct bytes saved;
 };
-/* First members of a new cluster, written to an empty directory; the same on each of them, before
- * rl_open(). A node that joins later starts with an empty directory instead. RC_EXISTS: not empty.
- * Without an origin (NULL) the state is empty. */
+/* Writes the first members of a new cluster into an empty directory. Each of them calls this with
+ * the same list before rl_open(). A node that joins later starts with an empty directory instead.
+ * Returns RC_EXISTS if the directory is not empty. If `origin` is NULL, the state is empty. */
 MUST_CHECK enum rc rl_bootstrap(const struct rl_opts *opts, const struct rl_members *members,
                                 const struct rl_origin *origin, char *why_out, size_t why_bytes);
-/* Waits for the operation under way, marks the log as closed. Open calls end as RL_UNKNOWN. */
+/* Waits for the disk operation in flight and marks the log as closed. Open calls end with
+ * RL_UNKNOWN. */
 void rl_close(struct rl *rl);
-/* The same without touching io: after a simulated power loss. */
+/* Frees the member without touching io, for use after a simulated power loss. */
 void rl_abandon(struct rl *rl);
 
 void rl_receive(struct rl *rl, uint64_t now_ms, struct bytes message);
-/* Starts at once what was proposed since the last of these calls; else the next tick or message does. */
+/* Starts the waiting proposals at once. Otherwise the next tick or message starts them. */
 void rl_run(struct rl *rl);
-/* A leader tells followers of new commits now, not with its next heartbeat. Not from a callback. */
+/* Makes a leader announce new commits now instead of with its next heartbeat. Must not be called
+ * from a callback. */
 void rl_announce_commit(struct rl *rl);
-/* Every 25 ms or so: the grain of all timers. */
+/* Must be called about every 25 ms, which is the resolution of all timers. */
 void rl_tick(struct rl *rl, uint64_t now_ms);
 /* The connection to that member broke. If it is the leader, an election begins soon unless it is heard again. */
 void rl_link_lost(struct rl *rl, uint64_t id);
 
-/* ---- calls: embedded in what waits for them, kept until `done`, which comes exactly once */
+/* ---- Calls. The caller keeps a struct rl_call alive until its `done` runs, exactly once. */
 
 enum rl_outcome {
-    RL_APPLIED,    /* at result.index with result.code */
-    RL_NOT_LEADER, /* nothing happened; result.leader may know who leads, 0: nobody does */
-    RL_UNKNOWN,    /* it may happen or have happened: ask again with the same request */
-    RL_STALE,   /* nothing happened now: the proposer has a newer incarnation, or took it as done */
-    RL_REFUSED, /* nothing happened: too many unresolved requests of this proposer */
+    RL_APPLIED,    /* It was applied at result.index, with result.code. */
+    RL_NOT_LEADER, /* Nothing happened. result.leader names the leader, or is 0. */
+    RL_UNKNOWN,    /* It may or may not be applied. Propose the same request again. */
+    /* Nothing happened: the proposer has a newer incarnation, or has declared it done. */
+    RL_STALE,
+    RL_REFUSED, /* Nothing happened: this proposer has too many unresolved requests. */
 };
 struct rl_result {
     enum rl_outcome outcome;
@@ -124,21 +136,22 @@ struct rl_result {
 };
 struct rl_call {
     void (*done)(struct rl_call *call, const struct rl_result *result);
-    /* raftlog's: */
+    /* The remaining fields are private. */
     struct rl_call *next;
     struct rl_result result;
     void *entry;
     size_t entry_bytes;
 };
 
-/* Names a proposal for ever: proposing it again is answered, not applied again. */
+/* Identifies a proposal. If it is proposed again, it gets its former result and is not applied
+ * again. */
 struct rl_request {
-    uint64_t node, incarnation; /* of the proposer; a newer incarnation makes older ones stale */
-    uint64_t counter;           /* from 1, rising */
-    uint64_t done_below;        /* answers of all smaller counters have arrived */
+    uint64_t node, incarnation; /* The proposer. A newer incarnation makes older ones stale. */
+    uint64_t counter;           /* Counts a proposer's requests from 1. */
+    uint64_t done_below;        /* The proposer has the results of all smaller counters. */
 };
-/* RC_TOOBIG: over RAFT_ENTRY_BYTES_MAX. RC_FULL: too many wait. RC_CLOSED: the member stopped. Else
- * `done` follows. The payload is copied. */
+/* Proposes a copy of the payload. Returns RC_TOOBIG above RAFT_ENTRY_BYTES_MAX, RC_FULL if too many
+ * proposals wait, or RC_CLOSED if the member has stopped. Otherwise `done` is called later. */
 MUST_CHECK enum rc rl_propose(struct rl *rl, struct rl_call *call, const struct rl_request *request,
                               struct bytes payload);
 
@@ -146,44 +159,48 @@ enum rl_change_kind { RL_ADD, RL_ASSIGN, RL_REMOVE };
 struct rl_change {
     enum rl_change_kind kind;
     uint64_t id;
-    const char *address; /* RL_ADD: as a spare; then RL_ASSIGN */
-    enum rl_role role;   /* RL_ASSIGN */
-    bool
-        some_failed; /* do not wait for every voter to have the earlier change: a majority has it */
+    const char *address; /* For RL_ADD, which adds a spare. RL_ASSIGN then gives it a role. */
+    enum rl_role role;   /* For RL_ASSIGN. */
+    /* If set, it is enough that a majority of the voters has the previous change. */
+    bool some_failed;
 };
-/* One step at a time. RC_AGAIN: an earlier one is not complete on all voters, or this leader is new.
- * RC_INVALID: unknown, the same already, the leader itself (transfer first), or fewer voters than one. */
+/* Starts one change of the members. Returns RC_AGAIN if the previous change has not reached all
+ * voters, or this leader is new. Returns RC_INVALID if the member is unknown, unchanged or the
+ * leader itself (transfer first), or if no voter would remain. */
 MUST_CHECK enum rc rl_change(struct rl *rl, struct rl_call *call, const struct rl_change *change);
-/* To a voter; 0: any. RL_APPLIED when it leads. RC_AGAIN: one is under way; RC_INVALID: no voter. */
+/* Transfers the leadership to a voter, or to any if `id` is 0. The call ends with RL_APPLIED when
+ * that voter leads. Returns RC_AGAIN during another transfer, and RC_INVALID if there is no such
+ * voter. */
 MUST_CHECK enum rc rl_transfer(struct rl *rl, struct rl_call *call, uint64_t id);
 
 enum rl_state { RL_STOPPED, RL_FOLLOWER, RL_CANDIDATE, RL_LEADER };
-const char *rl_state_name(enum rl_state s); /* "stopped", "follower", … */
+const char *rl_state_name(enum rl_state s); /* Returns "stopped", "follower" and so on. */
 struct rl_status {
     enum rl_state state;
     uint64_t id, leader, term;
     uint64_t last_index, stored_index, commit_index, applied_index, snapshot_index;
-    uint64_t members_index; /* of the configuration shown */
-    bool members_pending;   /* … which is not known to be committed */
-    bool ready;             /* leads, and an entry of its term is applied */
+    uint64_t members_index; /* The index of the entry that set these members. */
+    bool members_pending;   /* That entry is not yet known to be committed. */
+    bool ready;             /* This member leads, and has applied an entry of its term. */
     struct rl_members members;
-    uint32_t queued; /* proposals waiting or under way */
+    uint32_t queued; /* The number of proposals that are waiting or in flight. */
     uint64_t disk_ops, snapshots_taken, snapshots_installed, held, dropped;
-    uint64_t disk_wait_ms; /* for how long the disk operation in flight has been waiting */
-    const char *failure;   /* NULL: healthy */
+    uint64_t disk_wait_ms; /* How long the disk operation in flight has taken so far. */
+    const char *failure;   /* Why the member has stopped, or NULL. */
 };
 void rl_status(const struct rl *rl, struct rl_status *out);
-/* Of the last proposal of a node that was applied here; 0: none was. */
+/* Returns the incarnation in the node's last applied proposal, or 0 if there is none. */
 uint64_t rl_incarnation(const struct rl *rl, uint64_t node);
-const char *rl_failure(const struct rl *rl); /* as rl_status().failure; also while it closes */
-/* Who leads as far as is known here, which may be this member; 0: nobody. */
+/* Returns rl_status().failure, also during rl_close(). */
+const char *rl_failure(const struct rl *rl);
+/* Returns the leader that this member knows of, which may be itself, or 0. */
 uint64_t rl_leader(const struct rl *rl);
-/* The raft id that a message claims to come from; 0: it is no message. */
+/* Returns the Raft id of a message's claimed sender, or 0 if the message is malformed. */
 uint64_t rl_message_from(struct bytes message);
 
 /* ---- for tests: guards around libraft, numbered as in README.md, that can be switched off */
 #ifdef MOON_TEST
-extern uint32_t rl_guards_off; /* bit n: guard n is off */
+extern uint32_t rl_guards_off; /* Bit n switches guard n off. */
 #endif
 
 #endif

@@ -1,8 +1,9 @@
-/* raftlog/raftlog_priv.h: the inside of a member.
+/* raftlog/raftlog_priv.h: the internals of a member.
  *
- * Order of things. Every call from outside enters libraft at most a few times and then runs rl__pump(),
- * which does what may not be done inside libraft: completes sends, starts proposals, hands out results,
- * lets held messages in. Messages leave when term and vote they were sent under are on the disk. */
+ * Every call from outside enters libraft a few times at most, and then runs rl__pump(). The pump
+ * does what is not allowed inside libraft: it completes sends, starts proposals, delivers results
+ * and retries held messages. A message leaves only when the term and vote under which it was sent
+ * are on disk. */
 #ifndef MOON_RAFTLOG_RAFTLOG_PRIV_H
 #define MOON_RAFTLOG_RAFTLOG_PRIV_H
 
@@ -43,7 +44,7 @@ struct members_at {
 };
 
 struct log_copy {
-    struct store_entry *entries; /* They own their payloads. */
+    struct store_entry *entries; /* The entries own their payloads. */
     uint32_t count, cap;
     uint64_t first; /* The index of entries[0]. */
     uint64_t snapshot_index, snapshot_term;
@@ -53,7 +54,7 @@ struct log_copy {
 /* What a leader knows of another member in its present term. */
 struct follower {
     uint64_t id, stored;
-    uint64_t announced; /* The commit index that it was last told. */
+    uint64_t announced; /* The commit index that was last sent to it. */
 };
 
 /* The fields that every message begins with. */
@@ -66,7 +67,7 @@ enum message_type {
     WIRE_APPEND_RESULT,
     WIRE_VOTE,
     WIRE_VOTE_RESULT,
-    WIRE_PIECE, /* of a snapshot */
+    WIRE_PIECE, /* A piece of a snapshot. */
     WIRE_TIMEOUT_NOW,
     WIRE_PIECE_ACK,
 };
@@ -76,8 +77,9 @@ struct wire_append {
     uint32_t count;
 };
 struct wire_piece {
-    uint64_t index, term, members_index; /* of the snapshot */
-    uint64_t total, offset;              /* body: members, then data */
+    uint64_t index, term, members_index; /* These describe the snapshot. */
+    /* The size of the body (members, then data), and this piece's offset in it. */
+    uint64_t total, offset;
     uint32_t members_bytes;
     struct bytes bytes;
 };
@@ -89,7 +91,8 @@ struct held {
 };
 struct out_message {
     struct out_message *next;
-    uint64_t to, needs_meta; /* number of the meta operation that must be done */
+    /* The message waits for the meta operation with the number needs_meta. */
+    uint64_t to, needs_meta;
     uint32_t bytes;
     char address[RAFT_ADDRESS_BYTES_MAX];
     uint8_t data[];
@@ -101,12 +104,12 @@ struct disk_op {
     struct store_op op;
     struct rl *rl;
     enum disk_kind kind;
-    struct disk_op *next; /* of those under way, oldest first */
-    uint64_t term;        /* ours when it was asked for */
-    uint64_t last;        /* DISK_APPEND: its last index */
-    uint64_t number;      /* DISK_META */
-    uint64_t leader;      /* DISK_INSTALL: who sent it */
-    void *request;        /* libraft's, or NULL */
+    struct disk_op *next; /* Links the operations in flight, oldest first. */
+    uint64_t term;        /* This member's term when the operation was submitted. */
+    uint64_t last;        /* For DISK_APPEND: the last index. */
+    uint64_t number;      /* For DISK_META: the number of the operation. */
+    uint64_t leader;      /* For DISK_INSTALL: the sender of the snapshot. */
+    void *request;        /* libraft's request, or NULL. */
     uint32_t entry_count;
     struct buf members, data;
     struct store_entry entries[];
@@ -125,15 +128,15 @@ struct snapshot_wanted {
 /* A snapshot on its way to a member; one per member. */
 struct piece_out {
     uint64_t to;
-    struct store_snapshot snapshot; /* views into body */
+    struct store_snapshot snapshot; /* Its members and data point into `body`. */
     struct buf body;
     uint64_t offset, sent_ms, moved_ms, term;
     bool active;
 };
-/* … and from the leader. */
+/* A snapshot that is arriving from the leader. */
 struct piece_in {
     uint64_t from, index, term, total;
-    bool whole; /* handed on; kept to answer repetitions */
+    bool whole; /* It is complete, and is kept only to answer repeated pieces. */
     struct buf body;
 };
 
@@ -156,18 +159,19 @@ struct rl {
     int state;
     uint64_t term, vote;
     struct log_copy log;
-    struct members_at members; /* The last in the log, committed or not. */
+    struct members_at members; /* The last configuration in the log, committed or not. */
     uint64_t stored, applied;
 
-    /* election.c */
+    /* The state of election.c. */
     uint64_t leader;          /* The one that this member follows, or 0. */
     uint64_t leader_until_ms; /* Until then, other candidates get no vote. */
     uint64_t stand_ms, ticked_ms;
     uint64_t skew_ms;                       /* libraft's clock is this far ahead. */
     const struct raft_request_vote *ballot; /* The request that libraft is answering. */
 
-    /* io */
-    uint64_t disk_ops_seen, disk_moved_ms; /* when the disk was last seen idle or further on */
+    /* The state of io.c. */
+    /* When the disk was last seen to be idle or making progress. */
+    uint64_t disk_ops_seen, disk_moved_ms;
     uint64_t meta_number, meta_done, last_mark_ms;
     struct disk_op *disk_first, *disk_last;
     struct send_done *sent_first, *sent_last;
@@ -181,7 +185,7 @@ struct rl {
     struct piece_out piece_out[RAFT_MEMBERS_MAX];
     struct piece_in piece_in;
 
-    /* leading */
+    /* The state of a leader. */
     uint64_t lead_term; /* The term that this member leads, or 0. */
     uint64_t lead_from; /* The index of that term's barrier; 0: it is still to be sent. */
     uint64_t flight_last;
@@ -200,12 +204,12 @@ struct rl {
     struct raft_change change;
     struct raft_transfer transfer;
 
-    /* What the caller was last told. */
+    /* The state that was last reported to the caller. */
     int seen_state;
     uint64_t seen_leader;
     bool seen_pending;
 
-    /* applying (apply.c) */
+    /* The state of apply.c. */
     struct sessions sessions;
     uint64_t bytes_since_snapshot;
     uint64_t snapshots_taken, snapshots_installed, held_total, dropped;
@@ -214,19 +218,23 @@ struct rl {
 /* ---- core.c */
 void rl__pump(struct rl *rl);
 void rl__stop(struct rl *rl, const char *why);
-void rl__proposal_applied(struct rl *rl, const struct rl_result *result); /* at rl->applied */
+/* The proposal at rl->applied is done. */
+void rl__proposal_applied(struct rl *rl, const struct rl_result *result);
 
 /* ---- receive.c */
-bool rl__deliver_held(struct rl *rl); /* False: none of them can go on. */
+bool rl__deliver_held(struct rl *rl); /* Returns false if no held message could be delivered. */
 
 /* ---- log.c */
 uint64_t rl__last_index(const struct rl *rl);
-const struct store_entry *rl__entry(const struct rl *rl, uint64_t index); /* NULL: not there */
-uint64_t rl__term_of(const struct rl *rl, uint64_t index);                /* 0: not known */
+/* Returns NULL if the log lacks it. */
+const struct store_entry *rl__entry(const struct rl *rl, uint64_t index);
+/* Returns 0 if the term is unknown. */
+uint64_t rl__term_of(const struct rl *rl, uint64_t index);
 void rl__members_at(const struct rl *rl, uint64_t index, struct members_at *out);
-const struct rl_member *rl__member(const struct rl *rl, uint64_t id); /* NULL: it is none */
+/* Returns NULL if there is no such member. */
+const struct rl_member *rl__member(const struct rl *rl, uint64_t id);
 const char *rl__address_of(const struct rl *rl, uint64_t id);
-void rl__log_add(struct rl *rl, struct store_entry entry); /* copies it */
+void rl__log_add(struct rl *rl, struct store_entry entry); /* Copies the entry. */
 void rl__log_truncate(struct rl *rl, uint64_t index);
 /* These two return false if the snapshot's members cannot be read. */
 bool rl__log_note_snapshot(struct rl *rl, const struct store_snapshot *s, uint64_t keep_from);
@@ -237,22 +245,25 @@ void rl__log_free(struct rl *rl);
 void rl__raft_start(struct rl *rl);
 void rl__raft_close(struct rl *rl);
 void rl__raft_restart(struct rl *rl); /* No disk operation of libraft's may be in flight. */
-void rl__after_call(struct rl *rl); /* It must follow each call that may change libraft's state. */
+void rl__after_call(struct rl *rl);   /* Must follow each call that may change libraft's state. */
 void rl__give_message(struct rl *rl, struct raft_message *m);
 bool rl__is_transferring(struct rl *rl);
 struct raft_entry *rl__entries_for_raft(const struct store_entry *entries, uint32_t count);
-struct raft_snapshot *rl__snapshot_for_raft(const struct rl *rl); /* It has no data. */
+struct raft_snapshot *rl__snapshot_for_raft(const struct rl *rl); /* The snapshot has no data. */
 
 /* ---- io.c */
 void rl__io_init(struct rl *rl);
-bool rl__io_finish(struct rl *rl); /* Runs the callbacks of sends. False: there were none. */
+/* Runs the callbacks of sends. Returns false if there were none. */
+bool rl__io_finish(struct rl *rl);
 void rl__io_cancel(struct rl *rl);
 void rl__set_vote(struct rl *rl, uint64_t term, uint64_t vote);
 void rl__disk_truncate(struct rl *rl, uint64_t index);
 void rl__disk_install(struct rl *rl, const struct store_snapshot *s, uint64_t leader);
 bool rl__disk_appends(const struct rl *rl);
-bool rl__disk_other_term(const struct rl *rl, uint64_t term); /* It appends for another term. */
-bool rl__disk_calls_back(const struct rl *rl);                /* libraft waits for it. */
+/* Returns true if an append of another term is in flight. */
+bool rl__disk_other_term(const struct rl *rl, uint64_t term);
+/* Returns true if libraft is waiting for a disk operation. */
+bool rl__disk_calls_back(const struct rl *rl);
 void rl__send(struct rl *rl, const struct raft_message *m);
 void rl__queue_message(struct rl *rl, uint64_t to, struct bytes message);
 void rl__send_ready(struct rl *rl);
@@ -270,12 +281,12 @@ bool rl__receive_append(struct rl *rl, struct wire_append a);
 bool rl__receive_result(struct rl *rl, struct raft_message *m);
 void rl__amend_append(struct raft_append_entries *a);
 void rl__amend_result(struct rl *rl, struct raft_append_entries_result *result);
-struct follower *rl__follower(struct rl *rl, uint64_t id); /* It must be a member. */
+struct follower *rl__follower(struct rl *rl, uint64_t id); /* `id` must be a member. */
 bool rl__may_change(struct rl *rl, const struct rl_change *change);
 
 /* ---- members.c: libraft's coding of configurations, decoded with care */
 bool members_decode(struct bytes in, struct rl_members *out);
-void members_encode(const struct rl_members *m, struct buf *out); /* appends */
+void members_encode(const struct rl_members *m, struct buf *out); /* Appends to `out`. */
 void members_from_raft(const struct raft_configuration *c, struct rl_members *out);
 int members_role_to_raft(enum rl_role role);
 int members_to_raft(const struct rl_members *m, struct raft_configuration *out);

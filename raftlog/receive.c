@@ -3,7 +3,8 @@
 
 #include "shard/base/assert.h"
 
-/* libraft hears nothing while a snapshot replaces its log. The leader is told that this member lives, and nothing else. */
+/* Keeps messages from libraft while a snapshot replaces its log. The leader gets only a sign of
+ * life. */
 static void receive_while_installing(struct rl *rl, const struct wire_head *head)
 {
     if (head->type != WIRE_APPEND || head->term != rl->term) return;

@@ -41,7 +41,7 @@ uint8_t rl_form_of(bool is_sealed, struct bytes text)
 
 /* ---- rewriting. A segment was loaded before, so its torn tail is gone. */
 
-/* False: the file stays as it is. */
+/* Converts a segment into `out`. Returns false if the file is to stay as it is. */
 static bool convert_segment(const struct store *s, struct bytes file, struct buf *out)
 {
     struct segment_head was, head;
@@ -111,7 +111,8 @@ static bool rewrite(struct store *s, const char *path,
     return err == 0;
 }
 
-/* The older snapshot comes first. No start reads it, so none would notice that a crash has left it as it was. */
+/* Rewrites the older snapshot first. No start reads it, so none would notice that a crash has left
+ * it as it was. */
 bool store__rewrite_files(struct store *s)
 {
     char path[STORE_PATH_MAX];

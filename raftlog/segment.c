@@ -1,5 +1,6 @@
-/* raftlog/segment.c: heads and records of log segments. A record's checksum is seeded with the head's
- * and with its own offset: bytes of another file or place never match. */
+/* raftlog/segment.c: encodes and decodes the headers and records of log segments. A record's
+ * checksum is seeded with the header's checksum and the record's offset, so bytes from another file
+ * or position never match. */
 #include "raftlog/store_priv.h"
 
 #include "shard/base/assert.h"

@@ -1,8 +1,8 @@
-/* raftlog/session.c: entries into the machine, each proposal once. An entry is {u8 version, 3 zeros, u32
- * zero, u64 node, u64 incarnation, u64 counter, u64 done below} and the payload. Of each proposer the
- * state keeps the answers from `done below` on; so a proposal that comes again is answered as it was the
- * first time. The sessions are part of every snapshot, in front of the machine's own bytes. Shared by both
- * drivers of the log: libraft's (apply.c) and the one of a node alone (solo.c). */
+/* raftlog/session.c: applies entries to the state machine, each proposal exactly once. An entry is
+ * {u8 version, 3 zeros, u32 zero, u64 node, u64 incarnation, u64 counter, u64 done below}, followed
+ * by the payload. A session keeps one proposer's results from `done below` on, so a repeated
+ * proposal gets its first result again. Every snapshot holds the sessions before the machine's own
+ * bytes. Both apply.c (libraft) and solo.c (a single node) use this file. */
 #include "raftlog/session_priv.h"
 
 #include "shard/base/assert.h"
@@ -32,7 +32,7 @@ static bool envelope_get(struct bytes in, struct rl_request *r, struct bytes *pa
     return true;
 }
 
-/* ---- sessions, by rising node */
+/* ---- The sessions, sorted by node. */
 
 static uint32_t session_place(const struct sessions *ss, uint64_t node)
 {
@@ -123,7 +123,7 @@ static void forget_done(struct session *s, uint64_t below)
     memmove(s->entry, s->entry + n, s->count * sizeof *s->entry);
 }
 
-/* Where the counter is or belongs. */
+/* Returns the position at which the counter is stored or would be inserted. */
 static uint32_t answer_place(const struct session *s, uint64_t counter)
 {
     uint32_t at = s->count;

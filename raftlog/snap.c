@@ -1,4 +1,5 @@
-/* raftlog/snap.c: a snapshot as a file: head, chunks with a checksum each, footer with one over all. */
+/* raftlog/snap.c: encodes and decodes a snapshot file: a header, chunks with a checksum each, and a
+ * footer with a checksum of everything. */
 #include "raftlog/store_priv.h"
 
 #include "shard/base/assert.h"
@@ -10,7 +11,7 @@ static const char foot_magic[8] = {'M', 'O', 'O', 'N', 'R', 'E', 'N', 'D'};
 #define FORMAT 1u
 #define FORMAT_SEALED 2u
 
-struct snap_head { /* little-endian */
+struct snap_head { /* All fields are little-endian. */
     char magic[8];
     uint32_t format, chunk_bytes;
     uint8_t cluster[16], node[20];

@@ -1,6 +1,6 @@
-/* raftlog/solo.c: the log of a node alone. A proposal becomes an operation of the store; when that is on the
- * disk the entry is applied and its caller told. Entries found at a start are applied all: nobody else could
- * have decided otherwise. */
+/* raftlog/solo.c: the Raft log of a single node. A proposal becomes an operation of the store. When
+ * that is on disk, the entry is applied and its caller notified. All entries found at startup are
+ * applied, since no other member could have decided otherwise. */
 #include "raftlog/solo.h"
 
 #include <stdio.h>
@@ -10,9 +10,10 @@
 
 #define SNAPSHOT_ENTRIES 4096u
 #define TRAILING_ENTRIES 4096u
-#define SEGMENT_BYTES_SOLO (256u << 10) /* a few entries a day */
+#define SEGMENT_BYTES_SOLO (256u << 10) /* A single node writes only a few entries a day. */
 #define MEMBER_ID 1u
-#define MEMBER_ADDRESS "self" /* nobody connects to it; a driver with peers gives it another */
+/* No peer connects to this address. It is replaced when the node joins a cluster. */
+#define MEMBER_ADDRESS "self"
 
 struct proposal {
     struct store_op op;
@@ -39,13 +40,13 @@ struct solo {
     uint64_t incarnation;
     uint64_t last_index, applied_index, term;
     uint32_t since_snapshot, queued;
-    struct buf members; /* as the log has them */
+    struct buf members; /* The members, encoded as in the log. */
     uint64_t members_index;
     struct proposal *first, *last;
     struct saving saving;
 };
 
-/* ---- start: the directory */
+/* ---- Opening the directory. */
 
 static enum rc complain(enum rc rc, char *why, size_t why_bytes, const char *dir, const char *text)
 {
@@ -53,8 +54,8 @@ static enum rc complain(enum rc rc, char *why, size_t why_bytes, const char *dir
     return rc;
 }
 
-/* Whose log it is: as one of the two copies of meta says, else a new one's. What is wrong with them is the
- * store's to find. */
+/* Reads the log's identity from either copy of meta, or takes that of a new log. The store reports
+ * damaged copies later. */
 static void read_ids(const struct solo *s, struct store_ids *ids)
 {
     if (store__read_ids(s->opts.io, s->opts.dir, ids)) return;
@@ -69,7 +70,7 @@ static void run_to_end(struct solo *s)
         (void)io_turn(s->opts.io, -1);
 }
 
-/* As rl_bootstrap() would: term 1, and one voter. */
+/* Begins a log as rl_bootstrap() would, with term 1 and one voter. */
 static enum rc begin_log(struct solo *s)
 {
     struct rl_members one = {
@@ -87,7 +88,7 @@ static enum rc begin_log(struct solo *s)
     return s->store.failed ? RC_IO : RC_OK;
 }
 
-/* ---- start: what it holds */
+/* ---- Applying what the directory holds. */
 
 static bool is_alone(const struct solo *s)
 {
@@ -255,7 +256,7 @@ static void finish(struct proposal *p, const struct rl_result *result)
 {
     struct rl_call *call = p->call;
     mem_free(MEM_RAFT, p, sizeof *p + p->bytes);
-    call->done(call, result); /* may free it */
+    call->done(call, result); /* The callback may free the call. */
 }
 
 static void written(struct store_op *op)
@@ -275,7 +276,7 @@ static void written(struct store_op *op)
     finish(p, &result);
 }
 
-/* After the completions of an operation. Once failed the store completes none. */
+/* Runs after an operation has completed. A failed store completes none, so their calls end here. */
 static void disk_changed(struct store *store)
 {
     struct solo *s = store->owner;
@@ -311,7 +312,7 @@ enum rc solo_propose(struct solo *s, struct rl_call *call, const struct rl_reque
     return RC_OK;
 }
 
-/* ---- the rest */
+/* ---- Closing, and status. */
 
 void solo_tick(struct solo *s)
 {

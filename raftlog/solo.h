@@ -1,8 +1,10 @@
-/* raftlog/solo.h: the control log of a node alone. The same files, entries and machine as raftlog.h, without
- * Raft: what is on the disk is applied. So the files of a lone voter may be opened either way.
+/* raftlog/solo.h: the Raft log of a single node. It has the same files, entries and state machine
+ * as raftlog.h, but no Raft: whatever is on disk is applied. So the files of a lone voter can be
+ * opened either way.
  *
- * All calls and callbacks on the thread that turns `io`; `done` comes inside io_turn(), never inside
- * solo_propose(). The first disk error ends it: what is under way ends as RL_UNKNOWN, nothing more is taken. */
+ * All calls and callbacks run on the thread that runs `io`. `done` is called inside io_turn(),
+ * never inside solo_propose(). After the first disk error, proposals in flight end with RL_UNKNOWN
+ * and no more are accepted. */
 #ifndef MOON_RAFTLOG_SOLO_H
 #define MOON_RAFTLOG_SOLO_H
 
@@ -11,25 +13,27 @@
 struct solo;
 struct solo_opts {
     struct io *io;
-    const char
-        *dir;    /* absolute; made if it is not there; locked; borrowed for the life of the log */
-    bool locked; /* by the caller, rl_lock(): and it stays so when the log is closed */
-    /* Of a new log; one that is there has its own. */
+    /* An absolute path, which is created and locked. The string must outlive the log. */
+    const char *dir;
+    /* The caller has locked it with rl_lock(), and it stays locked after the log is closed. */
+    bool locked;
+    /* The identity of a new log. An existing log keeps its own. */
     uint8_t new_cluster_id[16], new_node_id[20];
     struct rl_machine machine;
-    /* 0: the default. */
-    uint32_t snapshot_entries; /* 4,096 since the last one */
-    uint32_t trailing_entries; /* 4,096 kept behind a snapshot */
-    uint32_t segment_bytes;    /* 256 KiB */
+    /* For the following fields, 0 selects the default. */
+    uint32_t snapshot_entries; /* A snapshot is due after this many entries; by default 4,096. */
+    uint32_t trailing_entries; /* The entries that are kept before a snapshot; by default 4,096. */
+    uint32_t segment_bytes;    /* The default is 256 KiB. */
 };
 
-/* Blocking: reads the files, feeds the machine. RC_CORRUPT, RC_IO, RC_INVALID (a log with other members too,
- * or of a newer version), RC_LOCKED (another process has it): why_out names file and offset. */
+/* Reads the files and feeds the state machine, which blocks. Returns RC_CORRUPT, RC_IO, RC_INVALID
+ * (the log has other members or a newer version) or RC_LOCKED (another process has it); why_out
+ * then names the file and offset. */
 MUST_CHECK enum rc solo_open(const struct solo_opts *opts, struct solo **out, char *why_out,
                              size_t why_bytes);
-/* Waits for what is under way and marks the log as closed. */
+/* Waits for the operations in flight, and marks the log as closed. */
 void solo_close(struct solo *s);
-/* Now and then: after a rest, the last entries are marked as safely written. */
+/* Must be called periodically. After an idle time it marks the last entries as synced. */
 void solo_tick(struct solo *s);
 
 /* As rl_propose(). */
@@ -38,11 +42,11 @@ MUST_CHECK enum rc solo_propose(struct solo *s, struct rl_call *call,
 
 struct solo_status {
     uint8_t cluster_id[16], node_id[20];
-    uint64_t id;          /* of the one member */
-    uint64_t incarnation; /* of its proposals: one that was not used yet */
+    uint64_t id;          /* The id of the only member. */
+    uint64_t incarnation; /* A new incarnation, for this run's proposals. */
     uint64_t applied_index, snapshot_index, term;
     uint32_t queued;
-    const char *failure; /* NULL: healthy */
+    const char *failure; /* Why the log has stopped, or NULL. */
 };
 void solo_status(const struct solo *s, struct solo_status *out);
 

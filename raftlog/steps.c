@@ -1,4 +1,4 @@
-/* raftlog/steps.c: a plan of steps, run one after the other: on the ring, or blocking at a start. */
+/* raftlog/steps.c: runs the steps of a plan in order: asynchronously, or blocking at startup. */
 #include "raftlog/store_priv.h"
 
 #include <errno.h>
@@ -37,7 +37,7 @@ static const char *step_name(enum step_kind kind)
     return names[kind];
 }
 
-/* What is left to write; zeros in slices. */
+/* Returns what is left to write. Zeros are written in slices. */
 static struct iovec step_rest(const struct step *step)
 {
     uint64_t left = step->len - step->done;
@@ -81,13 +81,15 @@ static void step_issue(struct store *s, struct step *step)
     assert(false && "calls are not issued");
 }
 
-/* Takes the result of a step. False: it is to be issued again (a short write), or all is over. */
+/* Takes the result of a step. Returns false if the step must be issued again after a short write,
+ * or has failed. */
 static bool step_take(struct store *s, struct step *step, int64_t result)
 {
     bool writes = step->kind == STEP_WRITE || step->kind == STEP_ZERO;
     if (step->kind == STEP_ALLOCATE &&
         (result == -EOPNOTSUPP || result == -ENOSYS || result == -EINVAL)) {
-        step->kind = STEP_ZERO; /* ramfs, NFS, some FUSE: as good, but slower */
+        /* ramfs, NFS and some FUSE cannot allocate. Zeros are slower, but as good. */
+        step->kind = STEP_ZERO;
         return false;
     }
     if (result < 0 || (writes && result == 0)) {
@@ -142,7 +144,7 @@ static int64_t step_block(struct store *s, struct step *step)
     switch (step->kind) {
     case STEP_OPEN:
         return ops->file_open(io, s->path[step->target], step->flags, 0600);
-    case STEP_ALLOCATE: /* the table has no blocking one */
+    case STEP_ALLOCATE: /* struct io has no blocking allocate. */
         return -EOPNOTSUPP;
     case STEP_WRITE:
     case STEP_ZERO:

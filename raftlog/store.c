@@ -1,12 +1,12 @@
-/* raftlog/store.c: what each operation writes, in which order. See store_priv.h.
+/* raftlog/store.c: plans what each operation writes, and in which order. See store_priv.h.
  *
  *   append     [new segment: open, fallocate, head, sync, dir sync, meta] records, sync
  *   truncate   is a record; it shares the write with its neighbours
  *   meta       meta.0, sync, meta.1, sync: whichever is torn, the other one is whole
- *   snapshot   .tmp, sync, rename, dir sync; [install: new segment;] meta; then what is old is unlinked
+ *   snapshot   .tmp, sync, rename, dir sync; [install: new segment;] meta; unlink old files
  *
- * A new segment, and the first one still needed, are named in meta before anything builds on it. So a
- * start knows exactly which files must be there; all others are left-overs. */
+ * The meta file names a new segment, and the first one that is still needed, before anything builds
+ * on them. So a start knows exactly which files must exist; all others are leftovers. */
 #include "raftlog/store_priv.h"
 
 #include <errno.h>
@@ -40,14 +40,15 @@ void store__segment_add(struct store *s, struct segment segment)
     s->segment[s->segment_count++] = segment;
 }
 
-/* ---- plans */
+/* ---- Planning disk operations. */
 
 void store__plan_meta(struct store *s)
 {
     s->meta.sequence++;
     meta_put(s->meta_bytes, &s->ids, &s->meta);
     for (int i = 0; i < 2; i++) {
-        /* After a start that found one copy damaged or behind: never the good one first. */
+        /* If one copy was damaged or outdated at startup, it is written first, so that the good one
+         * is never at risk. */
         enum target t = (i == 0) == s->meta_one_first ? TARGET_META1 : TARGET_META0;
         store__step(s,
                     (struct step){
@@ -84,8 +85,8 @@ void store__plan_segment(struct store *s, uint64_t first_index, uint64_t prev_te
                                     .prev_term = prev_term};
     segment_head_put(s->head_bytes, &s->ids, &s->head);
     if (s->fd[TARGET_SEGMENT] >= 0) {
-        /* A mark at its end is not on the disk yet; a torn one in a segment that is not the newest
-         * would be damage. */
+        /* Sync the mark at the segment's end, because a torn mark in a segment that is not the
+         * newest would count as damage. */
         if (s->synced != s->offset)
             store__step(s, (struct step){.kind = STEP_SYNC, .target = TARGET_SEGMENT});
         store__step(s, (struct step){.kind = STEP_CLOSE, .target = TARGET_SEGMENT});
@@ -189,11 +190,12 @@ static void plan_records(struct store *s)
                                  .len = s->out.len,
                                  .offset = at});
     store__step(s, (struct step){.kind = STEP_SYNC, .target = TARGET_SEGMENT});
-    s->synced = s->offset; /* of whatever comes next, this holds */
+    s->synced = s->offset; /* This will be true by the time that the next plan runs. */
     s->marked = false;
 }
 
-/* Not synced: it only has to be there some day. So what follows it begins its batch before it. */
+/* Plans a mark. It is not urgent, so it is not synced, and the next batch counts as beginning
+ * before it. */
 static void plan_mark(struct store *s)
 {
     s->running = pop(s);
@@ -237,7 +239,8 @@ static bool snapshot_drop_oldest(struct store *s)
     return true;
 }
 
-/* How many of the oldest segments hold nothing from `keep_from` on. Never the newest. */
+/* Returns how many of the oldest segments hold nothing from `keep_from` on. The newest is never
+ * counted. */
 static uint32_t segments_below(const struct store *s, uint64_t keep_from)
 {
     uint32_t n = 0;
@@ -319,12 +322,12 @@ void store__complete(struct store *s)
     s->running = NULL;
     while (op != NULL) {
         struct store_op *next = op->next;
-        if (op->done != NULL) op->done(op); /* may free it */
+        if (op->done != NULL) op->done(op); /* The callback may free the operation. */
         op = next;
     }
 }
 
-/* ---- calls */
+/* ---- Closing the store. */
 
 void store_submit(struct store *s, struct store_op *op)
 {

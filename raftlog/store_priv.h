@@ -1,9 +1,10 @@
-/* raftlog/store_priv.h: the files of a member (docs/internals/formats/raftlog.md) and the one queue in which they
- * are written. Knows indexes, terms and bytes; nothing of libraft.
+/* raftlog/store_priv.h: a member's files (docs/internals/formats/raftlog.md), and the queue through
+ * which they are written. The store deals in indexes, terms and bytes, and does not depend on
+ * libraft.
  *
- * Operations run strictly one after the other, each ends with its sync: so what a later one builds on is
- * on the disk. Neighbouring appends and truncations share one write and one sync. The first error ends
- * it all: no operation completes any more. */
+ * Operations run strictly in order and each ends with a sync, so whatever a later one builds on is
+ * on disk. Adjacent appends and truncations share one write and one sync. After the first error, no
+ * operation completes. */
 #ifndef MOON_RAFTLOG_STORE_PRIV_H
 #define MOON_RAFTLOG_STORE_PRIV_H
 
@@ -26,8 +27,9 @@ enum record_type {
     RECORD_COMMAND = 1,
     RECORD_BARRIER = 2,
     RECORD_CHANGE = 3,
-    RECORD_TRUNCATE = 4, /* entries from `index` on are gone; term: of the entry before */
-    RECORD_MARK = 5,     /* all before it is on the disk */
+    /* Drops the entries from `index` on. Its term is that of the entry before. */
+    RECORD_TRUNCATE = 4,
+    RECORD_MARK = 5, /* Proves that all earlier records are on disk. */
 };
 
 struct store_ids {
@@ -38,7 +40,7 @@ struct store_ids {
 };
 struct store_meta {
     uint64_t sequence, term, vote;
-    uint32_t first_segment, last_segment; /* in use; 0, 0: none yet */
+    uint32_t first_segment, last_segment; /* The segments in use; both 0 if there is none yet. */
 };
 struct store_entry {
     uint64_t term;
@@ -56,17 +58,17 @@ struct store_snapshot {
 struct segment_head {
     uint32_t sequence, file_bytes;
     uint64_t first_index, prev_term;
-    uint32_t crc;   /* seeds the records' */
+    uint32_t crc;   /* Seeds the checksums of the records. */
     bool is_sealed; /* Its payloads are encrypted. segment_head_put() sets it. */
 };
 void segment_head_put(uint8_t out[SEGMENT_HEAD_BYTES], const struct store_ids *ids,
                       struct segment_head *head);
-/* NULL: good. Else why not, and where. */
+/* Returns NULL for a valid header, or else the reason, with its offset in *offset_out. */
 const char *segment_head_get(struct bytes file, const struct store_ids *ids,
                              struct segment_head *out, uint64_t *offset_out);
 struct record {
     uint64_t index, term;
-    uint32_t batch; /* offset in the file where its batch began: all before is synced */
+    uint32_t batch; /* The file offset at which its batch began. Everything before it is synced. */
     uint8_t type;
     struct bytes payload;
 };
@@ -74,16 +76,16 @@ static inline uint64_t record_bytes(uint64_t payload)
 {
     return RECORD_HEAD_BYTES + ((payload + 7) & ~(uint64_t)7);
 }
-/* Appends the record that will lie at `offset` of the file. */
+/* Appends the encoding of a record that will be stored at `offset` of the file. */
 void record_put(struct buf *out, uint32_t seed, uint64_t offset, const struct record *r);
-/* The record at `offset`, a view; false: none that is whole. */
+/* Reads a view of the record at `offset`. Returns false if there is no intact one. */
 bool record_get(struct bytes file, uint32_t seed, uint64_t offset, struct record *out);
-/* Of a record that cannot be read at `at`: does a later one prove that it was on the disk once? */
+/* Returns true if a later record proves that the unreadable one at `at` had been synced. */
 bool segment_is_damaged(struct bytes file, uint32_t seed, uint64_t at);
 bool bytes_all_zero(struct bytes b);
 
 void meta_put(uint8_t out[META_BYTES], const struct store_ids *ids, const struct store_meta *meta);
-/* Whose log it is, of a whole block of any log; false: not whole. */
+/* Reads the identity from a meta block of any log. Returns false if the block is damaged. */
 bool meta_ids(struct bytes file, struct store_ids *out);
 const char *meta_get(struct bytes file, const struct store_ids *ids, struct store_meta *out,
                      uint64_t *offset_out);
@@ -105,25 +107,26 @@ uint8_t rl_form_of(bool is_sealed, struct bytes text);
 /* ---- the queue (store.c, steps.c) */
 
 enum op_kind { OP_META, OP_APPEND, OP_TRUNCATE, OP_SNAPSHOT, OP_MARK };
-/* Owned by the caller until `done`; what it points to, too. */
+/* The caller owns an operation, and what it points to, and must keep both until `done`. */
 struct store_op {
-    void (*done)(struct store_op *op); /* on the disk; NULL: nobody waits */
+    void (*done)(struct store_op *op); /* Is called when the operation is on disk. May be NULL. */
     enum op_kind kind;
-    uint64_t term, vote; /* OP_META */
-    uint64_t index;      /* OP_APPEND: of the first; OP_TRUNCATE: of the first that goes */
-    uint64_t prev_term;  /* OP_TRUNCATE: of the entry before `index` */
+    uint64_t term, vote; /* For OP_META. */
+    uint64_t index;      /* The first entry that OP_APPEND adds or OP_TRUNCATE drops. */
+    uint64_t prev_term;  /* For OP_TRUNCATE: the term of the entry before `index`. */
     const struct store_entry *entries;
     uint32_t count;
-    struct store_snapshot snapshot; /* OP_SNAPSHOT */
-    bool install;                   /* … which replaces the whole log */
-    uint64_t keep_from;             /* … entries below this are not needed any more */
+    struct store_snapshot snapshot; /* For OP_SNAPSHOT. */
+    bool install;                   /* The snapshot replaces the whole log. */
+    /* After the snapshot, entries below this index are not needed. */
+    uint64_t keep_from;
     struct store_op *next;
 };
 
 struct segment {
     uint32_t sequence;
-    uint64_t first_index; /* as in its name */
-    uint64_t last_index;  /* highest it holds; of the newest: so far */
+    uint64_t first_index; /* The index in the file's name. */
+    uint64_t last_index;  /* The highest index that it holds so far. */
 };
 enum target {
     TARGET_META0,
@@ -133,7 +136,7 @@ enum target {
     TARGET_DIR,
     TARGET_COUNT
 };
-/* ZERO is what becomes of an ALLOCATE that the file system cannot do. */
+/* STEP_ZERO replaces a STEP_ALLOCATE that the file system does not support. */
 enum step_kind {
     STEP_OPEN,
     STEP_ALLOCATE,
@@ -150,7 +153,7 @@ struct step {
     int flags;
     const uint8_t *data;
     uint64_t len, offset, done;
-    bool (*call)(struct store *s); /* false: it has said why */
+    bool (*call)(struct store *s); /* Returns false after it has recorded the failure. */
 };
 
 struct store {
@@ -159,24 +162,25 @@ struct store {
     struct store_ids ids;
     uint32_t segment_bytes;
     struct store_meta meta;
-    bool meta_one_first; /* of its two copies: written in this order */
-    /* segments from meta.first_segment on */
+    bool meta_one_first; /* The second copy of meta is to be written first. */
+    /* The segments from meta.first_segment on. */
     struct segment *segment;
     uint32_t segment_count, segment_cap;
-    uint32_t gone;            /* the first so many are to be removed */
-    struct segment_head head; /* of the newest */
-    uint64_t offset;          /* where the next record goes */
-    uint64_t synced;          /* all before it is on the disk */
-    uint64_t proven;          /* at a start: all before it was synced */
+    uint32_t gone;            /* This many of the oldest segments are to be removed. */
+    struct segment_head head; /* The header of the newest segment. */
+    uint64_t offset;          /* The offset of the next record. */
+    uint64_t synced;          /* Everything before this offset is on disk. */
+    /* At startup: everything before this offset is known to have been synced. */
+    uint64_t proven;
     uint64_t last_index, last_term;
-    bool marked;                                  /* nothing was written since the last mark */
-    uint64_t snapshot_index[2], snapshot_term[2]; /* newest first; 0: none */
+    bool marked;                                  /* Nothing was written since the last mark. */
+    uint64_t snapshot_index[2], snapshot_term[2]; /* The newest snapshot comes first; 0 for none. */
     int fd[TARGET_COUNT];
     char path[TARGET_COUNT][STORE_PATH_MAX];
     char path_to[STORE_PATH_MAX];
-    /* queue */
+    /* The queue of operations. */
     struct store_op *head_op, *tail_op;
-    struct store_op *running; /* list of those that the steps under way complete */
+    struct store_op *running; /* The operations that the running steps will complete. */
     struct store_op mark;
     bool mark_queued;
     struct step step[STORE_STEPS_MAX];
@@ -189,35 +193,38 @@ struct store {
     uint64_t ops;
     bool failed;
     char why[STORE_WHY_MAX];
-    void (*on_done)(struct store *s); /* after completions, and when it failed; may submit */
+    /* Is called after completions and after a failure. It may submit operations. */
+    void (*on_done)(struct store *s);
     void *owner;
 };
 
-/* What a directory holds. Freed by store_load_free(). */
+/* The contents of a directory, as read at startup. store_load_free() frees them. */
 struct store_load {
     bool has_snapshot;
     struct store_snapshot snapshot;
     struct buf snapshot_body;
-    uint64_t start_index; /* of entries[0] */
+    uint64_t start_index; /* The index of entries[0]. */
     struct store_entry *entries;
     uint32_t count, cap;
-    struct buf *file; /* what the payloads point into */
+    struct buf *file; /* The files into which the payloads point. */
     uint32_t file_count;
-    size_t file_bytes;              /* of the array */
-    uint64_t base_index, base_term; /* entry before the first in the files */
-    struct arena decrypted;         /* the payloads of sealed segments */
+    size_t file_bytes;              /* The size of the array `file`. */
+    uint64_t base_index, base_term; /* The entry before the first one in the files. */
+    struct arena decrypted;         /* Holds the payloads of encrypted segments. */
     uint8_t forms;                  /* The bits of enum sealing that its files have. */
 };
-/* Blocking. Ends torn tails, removes left-overs, finishes an interrupted install. */
+/* Opens the store, which blocks. It zeroes torn tails, removes leftovers, and finishes an
+ * interrupted installation of a snapshot. */
 MUST_CHECK enum rc store_open(struct store *s, struct io *io, const char *dir,
                               const struct store_ids *ids, uint32_t segment_bytes,
                               struct store_load *load);
 void store_load_free(struct store_load *load);
-/* Into an empty directory, blocking: that snapshot or, if its index is 0, one entry with its members at index 1, term 1. */
+/* Writes the snapshot `first` into an empty directory, which blocks. If its index is 0, writes one
+ * entry with its members at index 1, term 1 instead. */
 MUST_CHECK enum rc store_bootstrap(struct io *io, const char *dir, const struct store_ids *ids,
                                    uint32_t segment_bytes, const struct store_snapshot *first,
                                    char *why, size_t why_bytes);
-/* The newest snapshot, blocking; views into `body`. */
+/* Reads the newest snapshot, which blocks. *out points into `body`. */
 MUST_CHECK enum rc store_read_snapshot(struct store *s, struct buf *body,
                                        struct store_snapshot *out);
 void store_submit(struct store *s, struct store_op *op);
@@ -225,7 +232,8 @@ static inline bool store_is_idle(const struct store *s)
 {
     return !s->busy && s->head_op == NULL;
 }
-void store_mark(struct store *s); /* when idle: what was written last is now proven, too */
+/* Writes a mark, which proves that the last batch is synced. Call it when idle. */
+void store_mark(struct store *s);
 void store_close(struct store *s);
 void store_abandon(struct store *s);
 
@@ -233,19 +241,19 @@ void store_abandon(struct store *s);
 void store__fail(struct store *s, const char *path, const char *what, int err);
 void store__step(struct store *s, struct step step);
 void store__plan_meta(struct store *s);
-/* Begins a new segment; `only`: all older ones are not needed any more. */
+/* Plans a new segment. If `only` is set, no older one is needed any more. */
 void store__plan_segment(struct store *s, uint64_t first_index, uint64_t prev_term,
                          uint64_t need_bytes, bool only);
-bool store__plan_next(struct store *s); /* false: nothing to do */
+bool store__plan_next(struct store *s); /* Returns false if there is nothing to do. */
 void store__complete(struct store *s);
 void store__run(struct store *s);
 bool store__run_blocking(struct store *s);
-bool store__rewrite_files(struct store *s); /* sealing.c */
+bool store__rewrite_files(struct store *s); /* See sealing.c. */
 void store__segment_path(const struct store *s, uint32_t sequence, uint64_t first_index, char *out);
 void store__snapshot_path(const struct store *s, uint64_t index, uint64_t term, char *out);
 void store__segment_add(struct store *s, struct segment segment);
 bool store__read_ids(struct io *io, const char *dir,
-                     struct store_ids *out); /* of either copy of meta */
-bool store__unlink(struct store *s);         /* segments that are gone */
+                     struct store_ids *out); /* Either copy of meta will do. */
+bool store__unlink(struct store *s);         /* Removes the segments that are not needed. */
 
 #endif

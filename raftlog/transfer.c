@@ -1,5 +1,6 @@
-/* raftlog/transfer.c: snapshots between members. libraft only says who needs one. It is sent in pieces that fit a control frame,
- * one at a time, each acknowledged or repeated. The receiver installs it by itself, and restarts libraft on the new log. */
+/* raftlog/transfer.c: sends snapshots between members; libraft only says which member needs one. A
+ * snapshot is sent in pieces that fit a control frame, one at a time, and each is repeated until it
+ * is acknowledged. The receiver installs it itself, and restarts libraft on the new log. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
@@ -47,7 +48,7 @@ void rl__pieces_send(struct rl *rl, uint64_t to)
     if (p != NULL && p->term == rl->term && rl->now_ms - p->moved_ms < STALLED_MS) return;
     for (uint32_t i = 0; i < RAFT_MEMBERS_MAX && p == NULL; i++)
         if (!rl->piece_out[i].active) p = &rl->piece_out[i];
-    assert(p != NULL); /* as many as members */
+    assert(p != NULL); /* There is one place for each member. */
     stop_out(p);
     struct buf file = {.tag = MEM_RAFT};
     struct store_snapshot s;
@@ -147,7 +148,7 @@ void rl__pieces_receive(struct rl *rl, const struct wire_head *head, struct byte
         rl->dropped++;
         return;
     }
-    if (head->term < rl->term) return; /* of a leader that is none any more */
+    if (head->term < rl->term) return; /* The sender is no longer the leader. */
     bool same = in->from == head->from && in->index == p.index && in->term == p.term &&
                 in->total == p.total;
     if (p.offset == 0 && (!same || in->whole)) {

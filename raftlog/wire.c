@@ -1,15 +1,16 @@
-/* raftlog/wire.c: messages between members. Little-endian, packed:
+/* raftlog/wire.c: encodes and decodes the messages between members. They are little-endian and
+ * packed:
  *
  *   head    u8 version 1, u8 type, u16 0, u32 tag of the cluster, u64 from, u64 to, u64 term
- *   append  u64 prev index, u64 prev term, u64 commit, u32 count, count × {u64 term, u8 type, u32 bytes},
- *           then their payloads
+ *   append  u64 prev index, u64 prev term, u64 commit, u32 count,
+ *           count × {u64 term, u8 type, u32 bytes}, then their payloads
  *   result  u64 rejected, u64 last        vote    u64 last index, u64 last term, u8 flags
  *   answer  u8 flags                      now     u64 last index, u64 last term
  *   piece   u64 index, u64 term, u64 members index, u64 total, u64 offset, u32 members bytes, bytes
  *   ack     u64 index, u64 offset
  *
- * A reader takes nothing on trust: every length is checked, configurations are decoded, and a message
- * must end where its fields end. The bus adds frames, checksums and identities. */
+ * A reader checks every length, decodes configurations, and requires a message to end where its
+ * fields end. The bus adds frames, checksums and identities. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
@@ -21,7 +22,7 @@
 #define FLAG_PRE_VOTE 2u
 #define FLAG_GRANTED 4u
 
-/* ---- writing */
+/* ---- Encoding messages. */
 
 static void put8(struct buf *out, uint8_t v)
 {
@@ -127,7 +128,7 @@ void wire_put_ack(struct buf *out, const struct rl *rl, uint64_t to, uint64_t in
     put64(out, offset);
 }
 
-/* ---- reading */
+/* ---- Decoding messages. */
 
 struct reader {
     struct bytes in;

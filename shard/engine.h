@@ -23,34 +23,37 @@
 #include "shard/types/engine_value.h"
 
 struct exec;
-struct engine_host;  /* its shard, as one engine sees it: exec/engine.c */
-struct engine_state; /* what an engine keeps for a shard: its own */
+struct engine_host;  /* An engine's view of its shard (exec/engine.c). */
+struct engine_state; /* An engine's own state for one shard. */
 
 enum engine_why {
-    ENGINE_WRITTEN, /* the value or its expiry is another one, or the key is new */
+    ENGINE_WRITTEN, /* The value or its expiry has changed, or the key is new. */
     ENGINE_DELETED,
     ENGINE_EXPIRED,
     ENGINE_EVICTED,
-    ENGINE_RENAMED, /* told of both keys, the old one and the new one, in any order; they may lie on two shards */
-    ENGINE_MOVED, /* to another database: likewise */
+    /* It is reported for the old key and the new one, in any order. They may be on two shards. */
+    ENGINE_RENAMED,
+    ENGINE_MOVED, /* The key has moved to another database, which is reported in the same way. */
 };
 
 /* All of it is borrowed for the call. */
 struct engine_change {
     const struct db_key *key;
-    const struct record *record; /* as it is now; NULL: the key is gone */
-    const struct record *was;   /* what is deleted, still whole; else NULL: `before` has shown it */
-    const struct db_key *other; /* RENAMED, MOVED: the other key; else NULL */
+    const struct record *record; /* The record as it is now, or NULL if the key is gone. */
+    /* A deleted record, which is still whole. Otherwise it is NULL, and `before` has shown the old
+     * value. */
+    const struct record *was;
+    const struct db_key *other; /* The other key for RENAMED and MOVED, or else NULL. */
     enum engine_why why;
-    enum value_type type_before; /* VALUE_NONE: there was no such key */
-    int64_t expire_before_ms;    /* -1: none */
-    size_t bytes_before, bytes;  /* value_stored_bytes(); 0: no key */
-    int64_t now_ms;              /* 0 in replay */
+    enum value_type type_before; /* It is VALUE_NONE if there was no such key. */
+    int64_t expire_before_ms;    /* It is -1 if there was no expiry. */
+    size_t bytes_before, bytes;  /* These are value_stored_bytes(), or 0 without a key. */
+    int64_t now_ms;              /* It is 0 in a replay. */
 };
 
 struct engine_write {
-    const struct db_key *key; /* NULL: it has several, or is a transaction */
-    size_t bytes;             /* of the requests, and some more */
+    const struct db_key *key; /* It is NULL if the write has several keys, or is a transaction. */
+    size_t bytes;             /* The size of the requests, and a little more. */
 };
 
 struct request;
@@ -58,13 +61,13 @@ struct request;
 /* An effect on what an engine holds itself. Kinds are numbered by the engine and never reused. */
 struct engine_record {
     uint32_t kind;
-    uint16_t slot; /* ENGINE_SLOT_ALL: about all slots of the shard that logged it */
+    uint16_t slot; /* ENGINE_SLOT_ALL means all slots of the shard that logged it. */
     uint8_t db;
-    const struct bytes *args; /* borrowed */
+    const struct bytes *args; /* The arguments are borrowed. */
     uint32_t argc;
-    uint16_t log,
-        logs; /* set for `apply` in replay: that shard, and how many there were. ENGINE_SLOT_ALL then means
-                         * engine_owns_slot() */
+    /* In a replay, these give the shard that logged it and the number of shards. ENGINE_SLOT_ALL
+     * then means engine_owns_slot(). */
+    uint16_t log, logs;
 };
 #define ENGINE_SLOT_ALL UINT16_MAX
 typedef void engine_put(void *to, const struct engine_record *u);
@@ -72,11 +75,13 @@ typedef void engine_put(void *to, const struct engine_record *u);
 /* One question to all shards, being answered by one of them. */
 struct engine_answer {
     struct bytes question;
-    const bool *hidden_slots; /* NULL, or by slot: another node answers for these keys */
-    struct buf *out;          /* this shard's part */
-    bool cancelled;           /* the client has gone: long work should end now, with an error */
-    void *
-        job; /* the engine's own, NULL at first: what it keeps from slice to slice, and frees in the last */
+    /* NULL, or a flag for each slot whose keys another node answers for. */
+    const bool *hidden_slots;
+    struct buf *out; /* This shard's part of the answer. */
+    bool cancelled;  /* The client has gone, so long work should end now, with an error. */
+    /* The engine's state from slice to slice, which starts as NULL and which it frees in the
+     * last. */
+    void *job;
     void *plan; /* What `plan_new` made for this question, or NULL. All shards get the same. */
     bool plans; /* This is the step before a round, and `out` is not used. */
     bool
@@ -108,48 +113,54 @@ struct engine_indexes {
 };
 
 struct engine {
-    const char *name; /* as in INFO: its section, and the start of its fields' names */
-    uint8_t id; /* in every WAL record: 1 … ENGINE_ID_MAX, never reused. 0 is the keyspace */
-    const struct cmd_table *cmds;    /* NULL: none */
-    const struct engine_type *types; /* of keys: types/engine_value.h */
+    const char *name; /* The name of its section in INFO, and the prefix of its fields. */
+    /* It is in every WAL record, from 1 to ENGINE_ID_MAX, and is never reused. 0 is the
+     * keyspace. */
+    uint8_t id;
+    const struct cmd_table *cmds;    /* It is NULL if the engine has no commands. */
+    const struct engine_type *types; /* Its key types (types/engine_value.h). */
     uint8_t types_count;
 
     /* Called once on the main thread, before any shard exists. */
     void (*init)(void);
-    /* On the shard's thread. The state lives from before the first replayed WAL record to after the last command. Both
-     * NULL: it has no state. */
+    /* These run on the shard's thread. The state lives from before the first replayed WAL record
+     * until after the last command. If both are NULL, the engine has no state. */
     struct engine_state *(*open)(
-        struct engine_host *host); /* small and fixed: cannot fail, as mem_alloc() */
+        struct engine_host *host); /* The state is small and fixed, so this cannot fail. */
     void (*close)(struct engine_state *e);
 
     /* These are called while the engine listens: engine_listen(). */
 
-    /* May this write begin? Asked before anything is changed, of commands that may need memory. False: -OOM. */
+    /* Returns false to refuse a write with -OOM. It is called before anything is changed, for
+     * commands that may need memory. */
     bool (*admit)(struct engine_state *e, const struct engine_write *w);
     /* The error for a write that must not run, or NULL. Of a command for all shards each must say the same. */
     const char *(*refusal)(struct engine_state *e, const struct request *rq);
-    /* True: the key is not evicted. */
+    /* Returns true if the key must not be evicted. */
     bool (*keeps)(const struct engine_state *e, const struct db_key *key);
-    /* A key is opened to be changed, and nothing has moved yet: its old value (NULL: none) can be read for the last
-     * time. It may stay as it is after all. */
+    /* A key is being opened for a change, and nothing has moved yet. Its old value, or NULL, can be
+     * read for the last time. The key may stay unchanged after all. */
     void (*before)(struct engine_state *e, const struct db_key *key, const struct record *was);
-    /* Do `before` and `on_change` look at this key's value? If not, the records that they get may be cold (types/cold.h), and
-     * deleting or overwriting it reads no disk. The key may be another shard's. NULL: they do. */
+    /* Returns true if `before` and `on_change` read this key's value. Otherwise the records that
+     * they get may be cold (types/cold.h), and deleting or overwriting the key reads no disk. The
+     * key may be another shard's. If this is NULL, they read all values. */
     bool (*needs_value)(const struct engine_state *e, const struct db_key *key);
     /* A value went to disk or came back, which changed its value_stored_bytes() by so much. */
     void (*resized)(struct engine_state *e, const struct db_key *key, int64_t bytes);
     /* Inside the commit of one key: bounded, cannot fail, logs nothing and changes no key. Long work: `work`. */
     void (*on_change)(struct engine_state *e, const struct engine_change *c);
-    /* Before it is done: database `db` is emptied (with: -1), or databases db and `with` change places, which is told
-     * once. `slots`: bits of those concerned; NULL: all of this shard. */
+    /* Is called once before database `db` is emptied (`with` is -1), or is swapped with the
+     * database `with`. `slots` has a bit for each slot concerned, or is NULL for all of this
+     * shard. */
     void (*flushed)(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);
 
-    /* FLUSHDB, or with db -1 FLUSHALL, is about to run as a request, not in replay. The engine may drop what it holds there, and
-     * logs that. It is called whether or not the engine listens. False: it has replied an error. */
+    /* FLUSHDB, or with db -1 FLUSHALL, is about to run as a request, not in a replay. The engine
+     * may drop what it holds there, and logs that. It is called whether or not the engine listens,
+     * and returns false after an error reply. */
     bool (*flush_request)(struct exec *x, int32_t db);
 
-    /* What engine_log() wrote, in replay. rc: it cannot be read; the node does not start then. An engine whose live
-     * changes take the same way cannot differ after a restart. */
+    /* Applies in a replay what engine_log() wrote. If it returns an error, the node does not start.
+     * An engine whose live changes take the same path cannot differ after a restart. */
     enum rc (*apply)(struct engine_state *e, const struct engine_record *u);
     /* A checkpoint begins, after which the log before it goes: says again what `apply` has to know and no key tells. Little:
      * all shards wait. */
@@ -164,7 +175,7 @@ struct engine {
     bool (*work)(struct engine_state *e, uint32_t budget_us);
     /* A slice of this shard's part of an answer (engine_ask); true: call again. */
     bool (*answer)(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
-    const struct engine_indexes *indexes; /* NULL: it keeps none */
+    const struct engine_indexes *indexes; /* It is NULL if the engine keeps no indexes. */
     bool answers_borrowed; /* The thread that asks may run the first slice of a sleeping shard. */
     /* For work that a node does once, not on each shard. If `plan_new` returns a plan, each round of answers follows a call of
      * `answer` with `plans` on one shard. After a round, `plan_again` says whether to discard its parts and run another. These
@@ -176,30 +187,31 @@ struct engine {
     uint32_t (*first_args)(struct bytes question, struct bytes *args_out, uint32_t count_max);
 
     /* Any thread, while the shards work: numbers kept by stat_bump() and read by stat_get() only. */
-    uint64_t (*memory)(const struct engine_state *e); /* bytes, for INFO */
+    uint64_t (*memory)(const struct engine_state *e); /* Returns its bytes, for INFO. */
     void (*info)(const struct engine_state *const *shards, uint32_t count, struct info_writer *w);
 
-    /* Walks the structure; tests call it, DEBUG may. False: why. */
+    /* Checks the structure, for tests and DEBUG. If it returns false, why_out says why. */
     bool (*check)(const struct engine_state *e, struct buf *why_out);
 };
 #define ENGINE_ID_MAX 63u
 
-/* ---- what the host offers, on the shard's thread */
+/* ---- The host's functions for engines, on the shard's thread. */
 
-/* Whether it is told of changes, from now on; not at first. An engine without definitions should not listen. Not while
- * a key is open. */
+/* Turns notifications of changes on or off; they start off. An engine without definitions should
+ * not listen. No key may be open. */
 void engine_listen(struct engine_host *host, bool on);
 /* `work` is called, from the next turn on. */
 void engine_wake(struct engine_host *host);
 /* The same from any thread, until the engine's state is closed. */
 void engine_rouse(struct engine_host *host);
-int64_t engine_now_ms(
-    const struct engine_host *host); /* not for `apply`: it must do the same at any time */
+/* `apply` must not use it, since that must do the same at any time. */
+int64_t engine_now_ms(const struct engine_host *host);
 /* A key as it is; expired ones are there until they are deleted. Borrowed until the next change. */
 const struct record *engine_find(const struct engine_host *host, const struct db_key *key);
 /* The same without reading the disk: the record may be cold. */
 const struct record *engine_peek(const struct engine_host *host, const struct db_key *key);
-/* db_scan(), for building up what it keeps of keys that were there before it listened: a few buckets per slice of `work`. */
+/* Is like db_scan(), for indexing keys that existed before the engine listened. Scan a few buckets
+ * in each slice of `work`. */
 uint64_t engine_scan(const struct engine_host *host, uint8_t db, uint64_t cursor,
                      void (*each)(void *ctx, struct record *r), void *ctx);
 /* The records of a scan may be cold. This calls `each` with r, or with a resident copy that lasts for the call. */
@@ -207,15 +219,15 @@ void engine_with_value(const struct engine_host *host, struct record *r,
                        void (*each)(void *ctx, struct record *r), void *ctx);
 /* For `needs_value`. */
 bool engine_needs_no_value(const struct engine_state *e, const struct db_key *key);
-/* Is the slot one that a WAL record about ENGINE_SLOT_ALL means here? */
+/* Returns true if a WAL record about ENGINE_SLOT_ALL covers this slot here. */
 bool engine_owns_slot(const struct engine_host *host, const struct engine_record *u, uint16_t slot);
 /* Writes a WAL record of its own to the log, for `apply`. In a command of CMD_WRITE there is room for as much as its
  * arguments take (exec_reserve(): for more); elsewhere engine_reserve() comes first. The reply waits for it as for any
  * other WAL record. */
 void engine_log(struct engine_host *host, const struct engine_record *u);
-/* False: the log takes nothing now; try again later. */
+/* Returns false if the WAL takes nothing now, so try again later. */
 MUST_CHECK bool engine_reserve(struct engine_host *host, size_t bytes);
-/* Of the shard that x works on: that of the key opened or read last. */
+/* Returns the state on the shard that x works on, which is that of the key opened or read last. */
 struct engine_state *engine_state_of(const struct exec *x, const struct engine *engine);
 
 /* For a command of an engine about all shards (run_conn, SPREAD_CONN, not CMD_FAST): each answers its part in slices,

@@ -15,7 +15,7 @@
 #define IDLE_ROUNDS_WRITTEN 8u
 #define IDLE_ROUNDS_MAX 1024u
 
-/* ---- where the archive ends */
+/* ---- Finding where the archive ends. */
 
 void archive_init(struct archive *a, struct repository *r)
 {
@@ -89,9 +89,9 @@ enum cli_exit archive_resume(struct archive *a)
     return CLI_OK;
 }
 
-/* ---- how far a part can go on */
+/* ---- Finding how far each part can be read. */
 
-struct follower { /* one part, in one round */
+struct follower { /* A follower reads one part during one round. */
     struct source source;
     struct part *known, now;
     int64_t had_us,
@@ -175,9 +175,10 @@ static void ask(struct follower *f, struct sources *sources)
     if (f->is_broken && !f->reads) source_hold(sources, &f->source, 0, NULL);
 }
 
-/* ---- one piece */
+/* ---- Writing one piece of the archive. */
 
-/* The frames lie in the order of the segments. A part whose node fails stays as it was. Returns whether the piece is full. */
+/* Reads a part's new frames, in the order of the segments, and returns whether the piece is full. A
+ * part whose node fails stays as it was. */
 static bool read_part(struct archive *a, struct sources *sources, struct follower *f)
 {
     struct part *p = f->known;
@@ -256,7 +257,7 @@ static bool write_piece(struct archive *a)
     return code == CLI_OK;
 }
 
-/* ---- a round */
+/* ---- One round of archiving. */
 
 static const struct follower *follower_of(const struct buf *followers, const char *id)
 {

@@ -7,18 +7,18 @@
 
 struct archive {
     struct repository *repository;
-    char name[256]; /* of the backup; empty if there is none */
+    char name[256]; /* the name of the backup, or empty if there is none */
     int64_t backup_us;
     uint64_t pieces;
     struct manifest tips;    /* Each part has one segment for each log: the last one. */
-    struct manifest defined; /* the users and settings that this run has archived last */
+    struct manifest defined; /* the users and settings that this run archived last */
     uint64_t idle_rounds;
     bool was_whole;
     struct buf frames, file;
 };
 void archive_init(struct archive *a, struct repository *r);
 void archive_free(struct archive *a);
-/* Goes on with the newest backup, behind its last piece. */
+/* Resumes the archive of the newest backup, after its last piece. */
 enum cli_exit archive_resume(struct archive *a);
 
 enum round {
@@ -34,7 +34,8 @@ enum round archive_round(struct archive *a, struct sources *sources, const struc
 /* For an archive that a new backup has succeeded: adds what former primaries still have. ROUND_WAITS: one cannot be read yet. */
 enum round archive_tails(struct archive *a, struct sources *sources,
                          const struct manifest *successor);
-/* Returns the first moment behind the end of `before` that neither it nor the backup of `after` can restore, or 0. */
+/* Returns the first moment after the end of `before` that neither it nor the backup `after` can
+ * restore, or 0. */
 int64_t archive_find_gap(const struct manifest *before, const struct manifest *after);
 
 #endif

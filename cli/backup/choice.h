@@ -7,14 +7,16 @@
 #define NEXT_LIST "`moonctl backup list` shows the moments that can be restored."
 
 struct choice {
-    int64_t at_us; /* 0: the backup's own moment; AT_THE_END: all of its archive */
-    struct backup *
-        backup; /* It has the users and settings, and its archive is read if at_us lies behind it. */
+    int64_t at_us; /* 0 is the backup's own moment, and AT_THE_END is the end of its archive. */
+    /* This backup has the users and settings. Its archive is read if at_us is later than the
+     * backup. */
+    struct backup *backup;
     /* Where one backup ends and the next begins, each group comes from the one that has it. These are all that may give a part, as
      * struct backup *. If the archive of one is needed, it is the first. */
     struct buf all;
 };
-/* at_us 0 asks for the newest moment, or for that of a named backup. Says why there is none. */
+/* Chooses what to restore. An at_us of 0 means the newest moment, or that of a named backup. If no
+ * backup fits, it prints why. */
 enum cli_exit choice_make(struct repository *r, int64_t at_us, struct choice *out);
 
 #endif

@@ -59,7 +59,8 @@ struct verdict {
     struct slot_set
         ever; /* A slot that no part has ever owned had no owner in the cluster, and so no keys. */
     struct slot_set given_up; /* A part that reaches this moment has owned them as a primary. */
-    struct slot_set importing, imported; /* by any part; by one that reaches this moment */
+    /* the slots that any part imports, and those imported by a part that reaches this moment */
+    struct slot_set importing, imported;
 };
 
 static void read_past(struct verdict *v, const struct part *p, bool covers, int64_t stamp_us)

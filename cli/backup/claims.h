@@ -5,13 +5,13 @@
 #include "cli/backup/manifest.h"
 #include "cli/slot_set.h"
 
-#define AT_THE_END INT64_MAX /* a moment: each part as far as it reaches */
+#define AT_THE_END INT64_MAX /* This moment restores each part as far as it reaches. */
 
 /* The line of a part's `slots` that is in force at that stamp, without the stamp; empty if there is none. */
 struct bytes claims_line(const struct buf *slots, int64_t stamp_us);
 /* Do two such lines name the same slots? */
 bool claims_equal(struct bytes a, struct bytes b);
-/* Is that the line of a primary which owns or imports slots? */
+/* Returns true if the line belongs to a primary that owns or imports slots. */
 bool claims_serve(struct bytes line);
 
 /* One part among those of one or more backups. */

@@ -10,7 +10,7 @@
 enum { WEIGHT_MEMBER = 4, WEIGHT_OWN = 3, WEIGHT_KNOWN = 2 };
 
 struct reading {
-    const struct member *member; /* or NULL */
+    const struct member *member; /* NULL for a clock that belongs to no member */
     int64_t epoch_us, error_us;
     uint32_t weight;
 };

@@ -11,7 +11,8 @@ struct clocks {
     int64_t epoch_us; /* The agreed time is this plus the monotonic clock. */
     struct buf readings;
 };
-/* known_epoch_us is that of an earlier survey, or 0. It decides where two clocks stand against each other. */
+/* known_epoch_us comes from an earlier survey, or is 0. It breaks the tie when two clocks
+ * disagree. */
 void clocks_survey(struct clocks *c, struct members *members, int64_t known_epoch_us);
 void clocks_free(struct clocks *c);
 int64_t clocks_now_us(const struct clocks *c);

@@ -31,7 +31,7 @@ struct creating {
     bool has_stand_in;
 };
 
-/* ---- the moment */
+/* ---- Fixing the moment of the backup. */
 
 static void ask_all(struct creating *c)
 {
@@ -231,7 +231,7 @@ static bool roles_hold(const struct creating *c)
     return true;
 }
 
-/* ---- what is not in the WAL */
+/* ---- Saving the definitions that are not in the WAL. */
 
 static void read_definitions(struct creating *c)
 {
@@ -242,7 +242,7 @@ static void read_definitions(struct creating *c)
         buf_add_bytes(&m->topology, PEER_CALL(c->sources.node, "CLUSTER", "NODES")->text);
 }
 
-/* ---- the logs */
+/* ---- Copying the WAL files. */
 
 static void tell_progress(const struct creating *c)
 {

@@ -33,7 +33,7 @@ static struct bytes given(const char *text)
     return bytes_of(text != NULL ? text : "");
 }
 
-/* ---- the files */
+/* ---- Reading AWS's credential files. */
 
 /* `keys`: the key is to be taken from here, as a whole. */
 static void take_line(struct credentials *c, struct bytes line, bool keys)

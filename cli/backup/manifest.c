@@ -52,7 +52,7 @@ const struct part *manifest_part_of(const struct manifest *m, const char *node)
     return NULL;
 }
 
-/* ---- writing */
+/* ---- Writing a manifest. */
 
 static void add_lines(struct buf *out, const char *word, const struct buf *lines)
 {
@@ -100,7 +100,7 @@ void manifest_format(const struct manifest *m, struct buf *out)
     buf_addf(out, "sum %" PRIu64 "\n", xxh3(bytes_view(out->data + start, out->len - start)));
 }
 
-/* ---- reading */
+/* ---- Reading a manifest. */
 
 struct words {
     struct bytes rest;
@@ -211,7 +211,7 @@ const char *manifest_parse(struct bytes *text, struct manifest *out)
     return DAMAGED;
 }
 
-/* ---- facts */
+/* ---- Queries about a manifest. */
 
 struct era {
     int64_t stamp_us, ahead_us;

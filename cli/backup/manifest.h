@@ -48,7 +48,8 @@ static inline struct part *manifest_part(const struct manifest *m, size_t i)
 {
     return (struct part *)(void *)m->parts.data + i;
 }
-const struct part *manifest_part_of(const struct manifest *m, const char *node); /* or NULL */
+/* Returns NULL if the node has no part. */
+const struct part *manifest_part_of(const struct manifest *m, const char *node);
 void manifest_format(const struct manifest *m, struct buf *out);
 /* Takes a manifest off the start of *text. Returns NULL, or what is wrong. */
 const char *manifest_parse(struct bytes *text, struct manifest *out);

@@ -136,7 +136,7 @@ bool proof_sample(struct proof *p, struct sources *sources, const struct manifes
     return p->samples.len > 0;
 }
 
-/* ---- the child */
+/* ---- The child process of a trial restore. */
 
 static enum cli_exit compare(struct peer *scratch, const struct sample *s)
 {

@@ -11,7 +11,7 @@ struct proof {
     double every_s, due_s;
     const char *work_dir;
     struct buf samples;
-    pid_t child; /* 0 if none runs */
+    pid_t child; /* 0 if no trial is running */
     char backup[256];
     bool
         has_failed; /* Its last trial has. If the next one does too, another backup does not help. */

@@ -155,7 +155,7 @@ struct backup *repository_newest(const struct repository *r)
     return newest;
 }
 
-/* ---- whose backups they are */
+/* ---- Checking which cluster owns the repository. */
 
 static bool shares_member(const struct manifest *a, const struct manifest *b)
 {
@@ -213,7 +213,7 @@ enum cli_exit repository_admit(struct repository *r, const struct manifest *m, c
                     r->store.root);
 }
 
-/* ---- files */
+/* ---- Checking a backup's files. */
 
 enum cli_exit backup_get_segment(struct store *s, const char *folder, const struct segment *segment,
                                  struct buf *out)
@@ -262,7 +262,7 @@ enum cli_exit backup_check_files(struct store *s, const char *name, const struct
     return code;
 }
 
-/* ---- the archive */
+/* ---- Reading the archive. */
 
 struct store_name piece_name(uint64_t number, int64_t until_us)
 {

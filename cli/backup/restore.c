@@ -58,7 +58,7 @@ struct restore {
 };
 struct staged {
     size_t folder;
-    int64_t until_us; /* a stamp, or 0 */
+    int64_t until_us; /* the last stamp to restore, or 0 */
     uint64_t bytes;
     struct slot_set slots;
 };
@@ -69,7 +69,7 @@ static size_t parts_of(const struct restore *r)
                                            : r->count;
 }
 
-/* ---- which backup */
+/* ---- Choosing the backup. */
 
 static struct backup *newest_of(const struct repository *repository)
 {
@@ -101,7 +101,7 @@ static enum cli_exit open_all(struct restore *r)
     return code;
 }
 
-/* ---- the target */
+/* ---- Preparing the target. */
 
 static bool always(void *ctx, uint32_t db, struct bytes key)
 {
@@ -210,7 +210,7 @@ static enum cli_exit begin(struct restore *r, struct peer *scratch)
     return peer_check(&s->entry);
 }
 
-/* ---- the plan */
+/* ---- Showing the plan. */
 
 static void show_plan(const struct restore *r)
 {
@@ -256,7 +256,7 @@ static void show_plan(const struct restore *r)
     (void)fflush(to);
 }
 
-/* ---- the work */
+/* ---- Running the restore. */
 
 struct work_path {
     char text[STORE_PATH_BYTES];

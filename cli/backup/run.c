@@ -39,7 +39,7 @@ struct runner {
     struct proof proof;
 };
 
-/* ---- gaps */
+/* ---- Finding and closing gaps in the archive. */
 
 static void tell_gap(struct runner *r, struct former *f, int64_t gap_us)
 {
@@ -101,9 +101,10 @@ static void note_succession(struct runner *r, struct archive *before)
     }
 }
 
-/* ---- a round */
+/* ---- One round of archiving. */
 
-/* Returns the number of backups that the members have been told of. A member that is copying is left out. */
+/* Returns the number of backups that have been reported to the members. A member that is copying is
+ * left out. */
 static int64_t hold_members(struct runner *r, uint32_t which)
 {
     struct sources leasing = {.token = r->token + 1 + which, .clocks = r->sources.clocks};
@@ -196,7 +197,8 @@ static enum cli_exit begin_backup(struct runner *r)
     enum cli_exit code = repository_read(repository);
     if (code == CLI_OK) code = backup_create(repository, r->node, &options);
     (void)fflush(stdout);
-    if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]); /* What it names is gone. */
+    /* The backup that this manifest names is gone. */
+    if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]);
     if (code != CLI_OK) return code;
     struct archive before = r->archive;
     archive_init(&r->archive, repository);

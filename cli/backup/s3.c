@@ -129,7 +129,7 @@ static void begin_url(struct store *s)
     if (in_path) buf_addf(url, "%.*s/", BYTES_ARG(bucket));
 }
 
-/* ---- a request */
+/* ---- Sending one request. */
 
 static size_t on_reply(char *data, size_t size, size_t count, void *reply)
 {

@@ -65,7 +65,7 @@ static bool walk_through(struct walk *w, struct bytes xml)
     return ok;
 }
 
-/* ---- errors */
+/* ---- Parsing error responses. */
 
 struct error_walk {
     struct walk walk;
@@ -90,7 +90,7 @@ bool s3_read_error(struct bytes xml, struct s3_error *out)
     return xml.len < (1u << 20) && walk_through(&e.walk, xml) && e.is_error;
 }
 
-/* ---- listings */
+/* ---- Parsing listings. */
 
 struct page_walk {
     struct walk walk;

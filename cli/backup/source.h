@@ -17,10 +17,11 @@ struct source {
     /* By the last source_ask(). Texts lie in the connection's memory until the next call with it. */
     uint64_t ends[SHARDS_MAX];
     uint32_t logs;
-    int64_t copied_us, woke_us,
-        led_us; /* stamps: its last copy; its last frame before its start; the end of its lease */
+    /* the stamps of its last copy, of its last frame before its start, and of the end of its
+     * lease */
+    int64_t copied_us, woke_us, led_us;
     int64_t step_us, step_by_us; /* a step of its clock that no other clock explains */
-    int64_t backups;             /* that `backup create` has reported to it */
+    int64_t backups;             /* the backups that `backup create` has reported to it */
     bool paused;
     bool stands_in,
         asks_anyway; /* It is a replica whose primary is lost; it has not heard from its cluster. */
@@ -64,7 +65,8 @@ MUST_CHECK bool source_ranges(struct source *s, const struct part *part, struct 
 void sources_read_definitions(struct sources *list, struct manifest *m);
 /* Tells all members that can be reached, for their metrics. archived_us may be 0. */
 void sources_note(struct sources *list, int64_t backup_us, int64_t archived_us);
-void sources_note_event(struct sources *list, const char *word); /* one that BACKUP.NOTE knows */
+/* The word must be one that BACKUP.NOTE knows. */
+void sources_note_event(struct sources *list, const char *word);
 
 /* The addresses of all members, should the one that was named go. */
 void seeds_remember(struct buf *seeds, const struct members *members);

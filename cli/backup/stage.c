@@ -54,7 +54,7 @@ static enum cli_exit put_segment(struct download *d, size_t part, const struct s
     return put(d, part, name, data);
 }
 
-/* ---- the archive */
+/* ---- Downloading the archive. */
 
 static enum cli_exit write_pending(struct download *d, struct pending *p)
 {
@@ -87,7 +87,7 @@ static struct pending *pending_of(struct download *d, size_t part, const struct 
     return (struct pending *)(void *)(d->pending.data + d->pending.len) - 1;
 }
 
-/* What a piece says about the clock holds only behind what is known already. */
+/* A piece's clock readings apply only after those that are already known. */
 static void add_clock(struct part *whole, const struct part *added)
 {
     if (whole->clock.len == 0) buf_addf(&whole->clock, "0 0\n");
@@ -250,7 +250,7 @@ enum cli_exit stage_open(struct store *work, const char *parent, const char *ver
     return code;
 }
 
-/* Returns the number behind a word of a file, or UINT64_MAX. */
+/* Returns the number that follows a word in a file, or UINT64_MAX. */
 static uint64_t number_in(const char *path, const char *word)
 {
     char text[8192] = "", *end;

@@ -5,15 +5,15 @@
 
 #include "cli/copy/sink.h"
 
-#define MARK_HAS_RULES                                                                             \
-    1u /* a bit of the mark: the target's retention rules are the restore's own */
+/* This bit of the mark says that the restore set the target's retention rules. */
+#define MARK_HAS_RULES 1u
 
 struct restore_target {
     struct sink *sink; /* restore_target_reopen() replaces it. */
     const struct peer *given;
     struct buf seeds;
     uint64_t mark;
-    double marked_s;             /* 0: there is no mark yet */
+    double marked_s;             /* 0 until a mark is set */
     uint32_t reopened, failures; /* The caller resets the latter after progress. */
     double failing_s;            /* when the first of those was */
 };

@@ -12,7 +12,7 @@ enum cli_exit repository_none(const struct repository *r)
     return cli_fail(CLI_NOT_FOUND, NULL, "%s: there is no backup in %s", r->verb, r->store.root);
 }
 
-/* ---- list */
+/* ---- moonctl backup list */
 
 static void list_one(const struct backup *b)
 {
@@ -48,7 +48,7 @@ enum cli_exit repository_list(struct repository *r)
     return CLI_OK;
 }
 
-/* ---- verify */
+/* ---- moonctl backup verify */
 
 struct check {
     struct store *store;

@@ -36,7 +36,7 @@ struct backup_args {
     struct schedule schedule;
 };
 
-/* ---- create */
+/* ---- moonctl backup create */
 
 /* NULL, or why the nodes cannot send their logs. */
 static const char *obstacle(struct peer *node, bool *in_cluster_out)
@@ -130,7 +130,7 @@ static enum cli_exit restore(const struct backup_args *a, struct repository *r)
     return download_into(r, b, a->words[2], a->part);
 }
 
-/* ---- the verb */
+/* ---- Parsing the command line. */
 
 static enum cli_exit run(struct backup_args *a, enum action action, struct repository *r)
 {

@@ -64,7 +64,7 @@ static const struct resp_value *ask_source(struct pair *p, const struct bytes *w
     return peer_read(p->source);
 }
 
-/* What the source does not know, as Redis 6 PEXPIRETIME, is not compared. */
+/* A reading that the source does not support, such as PEXPIRETIME in Redis 6, is not compared. */
 static bool agree(struct pair *p, const struct reading *r, const struct resp_value **theirs_out)
 {
     struct bytes words[5] = {bytes_of(r->command), buf_bytes(&p->key)};

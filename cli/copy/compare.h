@@ -9,7 +9,7 @@ struct comparison {
     bool by_digest;  /* Both sides know SITE DIGEST, which covers every type. */
     bool names_only; /* It only asks whether the keys exist. */
     uint64_t compared, differing;
-    char example[96]; /* the first key that differs */
+    char example[96]; /* The first key that differs. */
 };
 /* Adds to *c. With seconds > 0 it looks at random keys for so long, and leaves the contents of large values out; else at all keys. */
 void compare_keys(struct peer *source, struct sink *target, double seconds, struct comparison *c);

@@ -8,7 +8,7 @@
 #define APPROACH_S 30.0
 #define CATCH_UP_S 5.0
 #define SAMPLE_S 0.1
-#define PAUSE_MS "30000" /* ends the pause if moonctl dies */
+#define PAUSE_MS "30000" /* This ends the pause if moonctl dies. */
 #define LONG_PAUSE_MS "86400000"
 #define TOO_MANY_REPLICAS "9999"
 

@@ -2,7 +2,7 @@
 
 #include "shard/base/scope.h"
 
-#define WORKSPACE_ARGS_MIN 9u /* name ID id KEYS n BYTES n OPS n */
+#define WORKSPACE_ARGS_MIN 9u /* The arguments are: name ID id KEYS n BYTES n OPS n. */
 
 struct bytes definition_name(const struct wal_record *u, char scratch[static 40])
 {
@@ -50,7 +50,7 @@ struct bytes definition_try(struct sink *s, uint32_t db, const struct bytes *arg
     return BYTES_LIT("");
 }
 
-/* An index that was told to skip the keys before it has to find the restored ones. */
+/* An index that was created to skip existing keys still has to find the restored ones. */
 static bool call(struct sink *s, const struct wal_record *u, const char *command,
                  const struct bytes *args, uint32_t argc)
 {

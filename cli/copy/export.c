@@ -29,7 +29,7 @@ static const char epilogue[] =
 
 enum reader { FOR_REDIS, FOR_REDIS8, FOR_MOON };
 
-struct kind { /* of values that not every Redis loads */
+struct kind { /* A kind of value that not every Redis can load. */
     char name[16], example[48];
     uint64_t count;
 };
@@ -37,7 +37,7 @@ struct export
 {
     const char *words[2];
     struct peer node;
-    uint32_t reader; /* enum reader */
+    uint32_t reader; /* An enum reader. */
     bool keeps; /* Definitions for Redis 8 are being kept. They are written before the first key. */
     struct kept_definitions kept;
     const char *suggestions; /* A glob for the keys that hold suggestions, or NULL. */

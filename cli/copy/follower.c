@@ -23,9 +23,9 @@ struct session {
     struct peer source;
     char host[256];
     struct snapshot snapshot;
-    struct stream_place place; /* behind what the target has */
+    struct stream_place place; /* The position in the stream just after what the target has. */
     struct replay replay;
-    struct buf copied; /* hashes of the keys of the snapshot, if the target may have others */
+    struct buf copied; /* The hashes of the snapshot's keys, if the target may have others. */
     /* How far the unread input was scanned, and where its last whole transaction ends. */
     struct resp_parser parser;
     struct arena args;
@@ -33,7 +33,7 @@ struct session {
     bool in_multi;
     struct tracker *tracker; /* NULL unless the follower is tracked. */
     struct slot_set copying; /* The slots of the snapshot that is being read. */
-    struct slot_set gaps;    /* Those that it has told the target to be incomplete. */
+    struct slot_set gaps;    /* The slots that it has reported to the target as incomplete. */
     uint64_t seen, stale;    /* Keys of the snapshot, and keys that only the target has. */
     double reported_s;
     uint64_t forked_at; /* The offset at which the stream of a promoted primary was entered. */
@@ -56,7 +56,7 @@ static bool goes_on(struct session *s)
     return !s->f->stops && s->source.failure == CLI_OK && sink_is_ok(s->replay.sink);
 }
 
-/* ---- the snapshot */
+/* ---- Copying the snapshot. */
 
 static uint64_t hash_of(uint32_t db, struct bytes key)
 {
@@ -228,7 +228,7 @@ static void catch_up_slots(struct session *s)
     if (slot_set_count(&gaps) > 0) copy_slots(s, &gaps);
 }
 
-/* ---- the stream */
+/* ---- Applying the stream of changes. */
 
 static bool scan(struct session *s, struct bytes in)
 {

@@ -9,10 +9,10 @@
 
 struct kept_definitions {
     struct arena arena;
-    struct buf records; /* struct wal_record */
+    struct buf records; /* An array of struct wal_record. */
 };
 void kept_definitions_init(struct kept_definitions *k);
-/* Keeps a WAL record of the search engine. False: Redis has no place for it. */
+/* Keeps a WAL record of the search engine. Returns false if Redis has no place for it. */
 bool kept_definitions_add(struct kept_definitions *k, const struct wal_record *u);
 /* Appends all that was kept, which must come before the keys, and frees it. An index that Redis cannot have is named on stderr.
  * Returns the number of indexes and dictionaries that were written. */
@@ -20,7 +20,7 @@ uint64_t kept_definitions_write(struct kept_definitions *k, struct buf *out);
 
 /* ---- redis8_values.c */
 
-#define VECTOR_SET "moon-vset" /* its module type in a snapshot */
+#define VECTOR_SET "moon-vset" /* This is a vector set's module type in a snapshot. */
 
 /* Rewrites the current key of the snapshot into `out`, if it holds suggestions or a vector set, and then changes the snapshot's
  * type, module and value. Anything else stays as it is. Suggestions cannot be told from an application's own sorted set, so

@@ -60,7 +60,7 @@ static struct bytes next_message(struct peer *p, int wait_ms)
                : bytes_view(NULL, 0);
 }
 
-/* ---- follow */
+/* ---- moonctl import follow */
 
 struct address {
     char host[256];
@@ -68,7 +68,8 @@ struct address {
 };
 struct following {
     struct import *im;
-    struct buf members; /* struct address: of the target, should its first address go */
+    /* The target's addresses (struct address), in case its first one goes down. */
+    struct buf members;
     bool was_near;
     double users_s;
     uint64_t users_told; /* A hash of the last warnings about users. */
@@ -254,7 +255,7 @@ static enum cli_exit follow(struct import *im, bool compares_all)
 
 /* ---- status and cutover */
 
-/* CLI_NOT_FOUND: nobody follows. */
+/* Returns CLI_NOT_FOUND if no import is following. */
 static enum cli_exit request(struct peer *p, const char *action, double confirm_s, struct buf *said)
 {
     char text[64];
@@ -351,7 +352,7 @@ static enum cli_exit ask_follower(struct import_args *a, enum action action)
     return code;
 }
 
-/* ---- the verb */
+/* ---- Parsing the command line. */
 
 static enum cli_exit open_source(struct import_args *a)
 {
@@ -391,7 +392,7 @@ static enum cli_exit run(struct import_args *a, enum action action)
 
 enum cli_exit cli_import(int argc, char **argv)
 {
-    static struct import_args a; /* too much for a stack */
+    static struct import_args a; /* It is too large for the stack. */
     a.im = (struct import){.source = PEER("import"),
                            .target = PEER("import"),
                            .feeds.tag = MEM_CONN,

@@ -12,7 +12,7 @@
 #define LEVEL_MAX 15u
 
 struct node {
-    uint8_t *links; /* a struct mutual_links for each level */
+    uint8_t *links; /* It has a struct mutual_links for each level. */
     float inverse_length;
     uint32_t top_level, visit;
 };
@@ -23,7 +23,7 @@ struct mutual_graph {
     uint32_t dim, m, entry, visit;
     struct arena arena;
     uint32_t found_count;
-    struct found { /* the nearest first */
+    struct found { /* The nearest comes first. */
         struct mutual_link link;
         bool is_expanded, is_linked;
     } found[CANDIDATES];
@@ -108,7 +108,8 @@ static void forget(struct mutual_links *links, uint32_t other)
     links->link[i] = links->link[--links->count];
 }
 
-/* Makes room at `node` by cutting its longest link that is longer than `least`. False: it is full and has none to spare. */
+/* Makes room at `node` by cutting its longest link that is longer than `least`. Returns false if it
+ * is full and has none to spare. */
 static bool make_room(struct mutual_graph *g, uint32_t node, uint32_t level, float least)
 {
     struct mutual_links *links = mutual_graph_links(g, node, level);

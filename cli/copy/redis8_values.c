@@ -65,7 +65,7 @@ enum { HAS_PROJECTION = 1, HAS_ATTRIBUTES = 2 };
 
 struct element {
     struct bytes name, attributes, vector;
-    uint64_t length_and_range; /* two floats */
+    uint64_t length_and_range; /* It holds two floats. */
 };
 struct vector_set {
     struct {
@@ -107,7 +107,8 @@ static bool skip_links(struct rdb_in *in)
            rdb_take(in, len, &text);
 }
 
-/* A snapshot puts each element once. False: it holds an effect that this moonctl does not know. */
+/* A snapshot puts each element once. Returns false if it holds an effect that this moonctl does not
+ * know. */
 static bool take_effects(struct vector_set *s)
 {
     struct rdb_in in;

@@ -17,7 +17,7 @@
 
 #define BORROWED_KEY "{moonctl-import}:%zu"
 
-struct shape { /* where a command has its keys, as the target says */
+struct shape { /* Where a command has its keys, according to the target. */
     char name[32];
     size_t len;
     int64_t first, last, step;
@@ -75,10 +75,10 @@ static void define_index(struct replay *r, const struct wal_record *u)
 /* Quotas could refuse what the source has taken, so they are set at the end. All followers share the list. */
 static struct {
     pthread_mutex_t lock;
-    struct buf all; /* struct quotas */
+    struct buf all; /* An array of struct quotas. */
 } deferred = {.lock = PTHREAD_MUTEX_INITIALIZER, .all.tag = MEM_CONN};
 struct quotas {
-    char words[4][40]; /* id, keys, bytes, operations */
+    char words[4][40]; /* The id, and the quotas of keys, bytes and operations. */
 };
 
 static void keep_quotas(const struct wal_record *u)
@@ -125,7 +125,7 @@ void replay_record(struct replay *r, const struct wal_record *u)
     if (u->engine == ENGINE_WORKSPACE) keep_quotas(u);
 }
 
-/* ---- where the keys are */
+/* ---- Finding the keys of a command. */
 
 static const struct shape *shape_of(struct replay *r, struct bytes name)
 {

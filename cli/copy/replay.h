@@ -1,5 +1,5 @@
-/* cli/copy/replay.h: the commands of a replication stream, sent to a target whose slots lie otherwise. One thread uses a replay;
- * failures stick to its sink. */
+/* cli/copy/replay.h: sends the commands of a replication stream to a target whose slots are
+ * distributed differently. One thread uses a replay, and its sink remembers failures. */
 #ifndef MOON_CLI_COPY_REPLAY_H
 #define MOON_CLI_COPY_REPLAY_H
 
@@ -10,7 +10,7 @@ struct replay {
     /* Set by the caller. */
     struct sink *sink;
     struct slot_set
-        slots; /* of the source. Commands about others belong to a move, and are dropped. */
+        slots; /* The source's slots. Commands about others belong to a move, and are dropped. */
     bool from_cluster, from_moon;
     bool keeps_empty_json; /* The source has a RedisJSON before version 8. */
     uint32_t db;

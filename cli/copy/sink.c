@@ -8,7 +8,7 @@
 
 #define SEND_BYTES (64u << 10)
 #define UNANSWERED_MAX 8192u
-#define BATCH_BYTES (32u << 10) /* The target serves nobody else while it loads a batch. */
+#define BATCH_BYTES (32u << 10) /* The target serves no other client while it loads a batch. */
 #define KEY_OVERHEAD_BYTES 128u /* In a batch: three headers, the expiry and the type. */
 #define KEY_BYTES_SHOWN 64u
 #define REPLY_S_MIN 120.0 /* A large value, or a disk that is behind, takes its time. */
@@ -172,7 +172,7 @@ static void queue(struct lane *l, struct bytes what, const struct bytes *argv, u
     expect_reply(l, what, false);
 }
 
-/* A refused SELECT must stop what is behind it, so its reply is waited for. */
+/* A refused SELECT must stop the commands after it, so its reply is awaited. */
 static void select_db(struct sink *s, struct lane *l, uint32_t db)
 {
     if (l->db == db) return;
@@ -313,7 +313,7 @@ const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
     read_replies(s, l, 0);
     select_db(s, l, db);
     if (!sink_is_ok(s)) return &none;
-    link_add(&l->peer->link, argv, argc); /* The arguments may lie in the last reply. */
+    link_add(&l->peer->link, argv, argc); /* The arguments may point into the last reply. */
     peer_forget(l->peer);
     const struct resp_value *reply = peer_read(l->peer);
     take_failure(s, l->peer);

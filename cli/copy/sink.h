@@ -14,9 +14,9 @@ struct lane {
     struct buf keys;
     size_t keys_read;
 };
-struct batch {       /* keys of one slot and database that sink_load() has not sent yet */
-    struct buf text; /* the arguments of BACKUP.LOAD, in RESP */
-    size_t first_key_at, first_key_len; /* in `text`, for errors */
+struct batch {       /* The keys of one slot and database that sink_load() has not sent yet. */
+    struct buf text; /* The arguments of BACKUP.LOAD, in RESP. */
+    size_t first_key_at, first_key_len; /* The first key's position in `text`, for errors. */
     uint32_t db, slot, keys;
 };
 struct sink {
@@ -31,8 +31,9 @@ struct sink {
     bool skips_refused; /* A command that the target does not take is counted instead. */
     bool
         may_pass; /* The failure may be over at the next try: a lost connection, a failover, a slot that has moved. */
-    uint64_t kept, refused;  /* keys of sink_load() that were there; commands that were skipped */
-    void (*tick)(void *ctx); /* NULL, or called now and then during long work */
+    /* The keys of sink_load() that existed already, and the commands that were skipped. */
+    uint64_t kept, refused;
+    void (*tick)(void *ctx); /* If not NULL, it is called from time to time during long work. */
     void *tick_ctx;
 };
 /* Connects to the target of `like`, which was resolved. Never NULL. */
@@ -53,7 +54,7 @@ void sink_send_to(struct sink *s, struct lane *l, uint32_t db, const struct byte
  * one command, which is much faster; only sink_drain() makes sure that they are sent. */
 void sink_replace(struct sink *s, const struct snapshot *from);
 void sink_load(struct sink *s, const struct snapshot *from, uint32_t slot);
-void sink_apply(struct sink *s, const struct wal_record *u); /* one about a key */
+void sink_apply(struct sink *s, const struct wal_record *u); /* The record must concern a key. */
 bool sink_drain(struct sink *s);                             /* Waits for all replies. */
 /* Drains the lane, sends one command and returns its reply, which may be an error. It lasts until the lane's next call. */
 const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
@@ -77,7 +78,7 @@ void databases_of(struct bytes info, uint64_t out[static 4]);
 struct keys_text {
     char text[32];
 };
-struct keys_text keys_text(uint64_t count); /* "1 key", "2 keys" */
+struct keys_text keys_text(uint64_t count); /* Returns "1 key", "2 keys" and so on. */
 
 struct bytes number_text(char text[static 24], int64_t n);
 #define NUMBER(n) number_text((char[24]){0}, (int64_t)(n))

@@ -142,7 +142,7 @@ void snapshot_close(struct snapshot *s)
     rdb_in_free(&s->in);
 }
 
-/* ---- the file */
+/* ---- Reading the RDB file. */
 
 static bool take_end(struct snapshot *s)
 {

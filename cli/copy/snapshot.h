@@ -10,19 +10,19 @@
 #define SNAPSHOT_ID_BYTES 40u
 
 struct stream_place {
-    char id[SNAPSHOT_ID_BYTES + 1]; /* empty: none */
+    char id[SNAPSHOT_ID_BYTES + 1]; /* It is empty if there is none. */
     uint64_t offset;
     uint32_t db;
 };
 struct snapshot {
     struct peer *peer;
     struct stream_place place;
-    bool is_full; /* false: the stream goes on at `place`, and there is no file */
+    bool is_full; /* If it is false, the stream continues at `place`, and there is no file. */
     /* After RDB_KEY, until the next call; the key, its database and expiry are in `file`. */
     struct rdb_file file;
     struct bytes value;
-    uint8_t type;    /* as in the file */
-    char module[10]; /* the name of its type, if it is a module's value; else empty */
+    uint8_t type;    /* The type, as in the file. */
+    char module[10]; /* The name of its type if it is a module's value, or else empty. */
 
     struct rdb_in in;
     char mark[SNAPSHOT_ID_BYTES];
@@ -45,12 +45,13 @@ void snapshot_keep_alive(struct snapshot *s);
 /* A record of Moon's WAL that is no command: a definition, an entry of history, or an effect on a value of an engine. */
 struct wal_record {
     uint8_t engine, db;
-    uint32_t kind, slot; /* UINT16_MAX: all slots */
+    uint32_t kind, slot; /* A slot of UINT16_MAX means all slots. */
     const struct bytes *args;
     uint32_t argc;
 };
-#define RECORD_FIELD "moon-engine" /* the name of an RDB_ABOUT that holds one */
-/* The arguments lie in `field`, and their list in `args`. False: it is malformed. */
+#define RECORD_FIELD "moon-engine" /* This names an RDB_ABOUT field that holds a record. */
+/* The arguments point into `field`, and their list is in `args`. Returns false if it is
+ * malformed. */
 MUST_CHECK bool record_of_field(struct bytes field, struct buf *args, struct wal_record *out);
 MUST_CHECK bool wal_record_of(struct bytes record, struct buf *args, struct wal_record *out);
 

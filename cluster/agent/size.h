@@ -11,8 +11,8 @@ struct slot_size {
     uint64_t bytes, keys;
 };
 struct move_size {
-    uint64_t bytes;   /* What stays on the target. */
-    uint64_t transit; /* What the largest value takes besides, in buffers, while it arrives. */
+    uint64_t bytes;   /* The bytes that stay on the target. */
+    uint64_t transit; /* The extra buffer memory that the largest value needs while it arrives. */
 };
 
 /* Only a slot's total is known, so its largest value is taken to be four times the average. A

@@ -50,7 +50,7 @@ static struct bus_nonce answer_to(const struct bus_secret *secret, struct bus_no
 struct answers {
     struct bus_nonce at[BUS_PROOFS_MAX];
     uint32_t count;
-    /* Of a hello that has come: the nonces of both sides, and the sealed passwords. */
+    /* These come from a received hello: the nonces of both sides, and the sealed passwords. */
     struct bus_nonce salt[2];
     uint8_t sealed[BUS_SEALED_BYTES];
     size_t sealed_bytes;

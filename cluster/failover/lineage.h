@@ -56,13 +56,13 @@ static inline bool lineage_covers(const struct lineage *a, const struct lineage 
     return lineage_compare(a, b) <= LINEAGE_AHEAD;
 }
 
-/* What a member knows of the primary whose copy it is told to take. */
+/* A member knows this about the primary whose copy it must take. */
 struct lineage_source {
     bool known;          /* The primary has been heard, so the other fields are valid. */
     bool recovered;      /* Its promotion was a recovery. */
     struct lineage fork; /* Its copy at that promotion. */
 };
-/* What a member would lose by taking its primary's copy. */
+/* These are the kinds of data that a member would lose by taking its primary's copy. */
 enum lineage_loss {
     LOSES_NOTHING,      /* At most writes that were never acknowledged. */
     LOSES_TAIL,         /* Perhaps the last writes before a failover in mode async. */

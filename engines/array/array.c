@@ -10,7 +10,7 @@ struct long_text {
     uint8_t data[];
 };
 
-/* ---- words */
+/* ---- The words that hold elements. */
 
 static struct bytes text_of(const array_word *word)
 {
@@ -73,7 +73,7 @@ static array_word *word_at(struct array_slice *s, uint64_t index)
     return &s->words[count_bits(s->used & (bit_of(index) - 1))];
 }
 
-/* Those of a slice's elements that lie in a range which touches the slice. */
+/* Returns the bits of a slice's elements that are in the range, which must overlap the slice. */
 static uint64_t bits_within(const struct idtree_entry *e, uint64_t low, uint64_t high)
 {
     uint64_t bits = ((const struct array_slice *)e->item)->used;
@@ -116,7 +116,7 @@ static struct array_slice *try_add_slice(struct array *a, uint64_t index)
     return NULL;
 }
 
-/* The slice goes with its last element. */
+/* Removes these elements, and frees the slice if it becomes empty. */
 static void remove_bits(struct array *a, struct idtree_entry *e, uint64_t bits)
 {
     struct array_slice *s = e->item;
@@ -132,7 +132,7 @@ static void remove_bits(struct array *a, struct idtree_entry *e, uint64_t bits)
     if (to == 0) free_slice(a, idtree_remove(&a->slices, e->id));
 }
 
-/* ---- reading */
+/* ---- Reading an array. */
 
 struct bytes array_get(const struct array *a, uint64_t index)
 {
@@ -180,7 +180,7 @@ bool array_next(struct array_walk *w)
     return true;
 }
 
-/* ---- changing */
+/* ---- Changing an array. */
 
 static bool try_make_room(struct array *a, uint64_t index)
 {
@@ -236,7 +236,7 @@ void array_delete(struct array *a, uint64_t low, uint64_t high)
     }
 }
 
-/* ---- hooks */
+/* ---- The hooks of the value type. */
 
 struct engine_value *array_create(void)
 {

@@ -1,5 +1,6 @@
-/* engines/array/array.h: an array in memory. Indexes are cut into slices of 64. A slice has a bit for each of its indexes, and a
- * word for each element, so gaps cost nothing. Slices that have elements lie in a B+ tree. */
+/* engines/array/array.h: an array in memory. Its indexes are cut into slices of 64. A slice has a
+ * bit for each index and a word for each element, so gaps cost nothing. The slices that have
+ * elements are kept in a B+ tree. */
 #ifndef MOON_ARRAY_ARRAY_H
 #define MOON_ARRAY_ARRAY_H
 
@@ -9,23 +10,26 @@
 #define ARRAY_INDEX_MAX (UINT64_MAX - 1)
 #define ARRAY_SLICE 64u
 
-/* Odd: up to 7 bytes, behind a byte with their number. Even: points at a longer text. 0: reserved, see array_try_reserve(). */
+/* An odd word holds up to 7 bytes, after a byte with their number. An even word points at a longer
+ * text. 0 marks a reserved place; see array_try_reserve(). */
 typedef uint64_t array_word;
 
 struct array_slice {
     uint64_t used;
-    uint32_t epoch; /* the array's: it is no unsaved part of the frozen version */
+    /* If it equals the array's epoch, the slice is not an unsaved part of the frozen version. */
+    uint32_t epoch;
     uint32_t cap;
     array_word words[];
 };
 
 struct array {
     struct engine_value value;
-    struct idtree slices; /* by first index */
+    struct idtree slices; /* The slices, by their first index. */
     uint64_t count;
-    uint64_t next, frozen_next; /* the cursor: where ARINSERT puts its next element */
-    size_t bytes, text_bytes;   /* memory of slices and texts; lengths of all elements */
-    uint32_t epoch;             /* how often it was frozen */
+    uint64_t next, frozen_next; /* The cursor, at which ARINSERT puts its next element. */
+    /* The memory of slices and texts, and the total length of the elements. */
+    size_t bytes, text_bytes;
+    uint32_t epoch; /* Counts how often the array was frozen. */
     bool frozen;
 };
 
@@ -45,10 +49,11 @@ static inline uint64_t higher(uint64_t a, uint64_t b)
 
 /* ---- reading. `a` may be NULL. Texts are borrowed until the next change. */
 
-struct bytes array_get(const struct array *a, uint64_t index); /* .data NULL: a gap */
-uint64_t array_len(const struct array *a);                     /* the highest index + 1 */
+/* For a gap, the result's data is NULL. */
+struct bytes array_get(const struct array *a, uint64_t index);
+uint64_t array_len(const struct array *a); /* Returns the highest index + 1. */
 
-/* The elements from one index to another, backwards if the first is the greater. */
+/* Iterates from one index to another, backwards if the first is greater. */
 struct array_walk {
     uint64_t index;
     struct bytes text;
@@ -61,10 +66,10 @@ bool array_next(struct array_walk *w);
 
 /* ---- changing, for effects.c. Elements are set in two steps, so that many can be set all or none. */
 
-/* Makes a word and room for it. False: out of memory, nothing changed. */
+/* Makes a word and reserves its place. Returns false, with nothing changed, if memory runs out. */
 MUST_CHECK bool array_try_reserve(struct array *a, uint64_t index, struct bytes text,
                                   array_word *out);
-/* One of these follows for each word, before any other use of the array. */
+/* One of these must follow for each word, before any other use of the array. */
 void array_put(struct array *a, uint64_t index, array_word word);
 void array_release(struct array *a, uint64_t index, array_word word);
 void array_delete(struct array *a, uint64_t low, uint64_t high);

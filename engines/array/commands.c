@@ -38,11 +38,11 @@ void array__reply_index(struct reply *r, uint64_t index)
         reply_big_number(r, bytes_view(digits, num_format_u64(digits, index)));
 }
 
-/* ---- a change */
+/* ---- Checking a change. */
 
 struct edit {
     struct engine_key key;
-    struct array *array; /* NULL: no such key */
+    struct array *array; /* It is NULL if the key is missing. */
     struct buf effect;
     uint64_t count_before, count;
 };
@@ -81,7 +81,7 @@ static bool edit_end(struct exec *x, struct edit *e, const char *event)
     return done;
 }
 
-/* Of every step-th argument from the third on. */
+/* Validates every step-th argument from the third on as an index. */
 static bool check_indexes(struct exec *x, uint32_t step)
 {
     uint64_t index;
@@ -102,7 +102,7 @@ static bool check_pairs(struct exec *x)
     return x->argc % 2 == 0;
 }
 
-/* ---- by index */
+/* ---- Commands that address elements by index. */
 
 static void run_set(struct exec *x)
 {
@@ -128,7 +128,7 @@ static void run_mset(struct exec *x)
     if (edit_end(x, &e, "armset")) array__reply_index(x->reply, e.count - e.count_before);
 }
 
-/* `step` arguments make a range. */
+/* Each range is given by `step` arguments. */
 static void delete_ranges(struct exec *x, uint32_t step, const char *event)
 {
     struct edit e;
@@ -186,8 +186,8 @@ static uint64_t before(uint64_t index, uint64_t len)
     return (index == 0 ? len : index) - 1;
 }
 
-/* A ring that gets another size is laid out anew: its newest elements, back to the first gap, go to the front, oldest first.
- * Returns how many they are. */
+/* Lays a ring out again for a new size: its newest elements, back to the first gap, move to the
+ * front, oldest first. Returns their number. */
 static uint64_t unroll_ring(struct edit *e, uint64_t len, uint64_t size)
 {
     uint64_t next = e->array->next, kept = 0;

@@ -5,11 +5,12 @@
 #include "engines/array/effects.h"
 #include "shard/exec/engine_key.h"
 
-/* False, of all these: the error was replied. */
+/* All of these return false after an error reply. */
 bool array__refuse(struct exec *x, const char *error);
 MUST_CHECK bool array__arg_index(struct exec *x, uint32_t i, uint64_t *out);
 MUST_CHECK bool array__arg_limit(struct exec *x, uint32_t i, int64_t *out);
-MUST_CHECK bool array__read(struct exec *x, struct array **out); /* *out NULL: no such key */
+/* *out is NULL if the key is missing. */
+MUST_CHECK bool array__read(struct exec *x, struct array **out);
 
 void array__reply_index(struct reply *r, uint64_t index);
 

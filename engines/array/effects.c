@@ -1,4 +1,5 @@
-/* Every effect may be applied twice, as a replica does that ran out of memory in the midst of several. */
+/* Every effect can be applied twice, because a replica that runs out of memory in the middle of
+ * several applies them again. */
 #include "engines/array/effects.h"
 
 #include "shard/base/xxh3.h"
@@ -67,7 +68,7 @@ bool array_take_effect(struct bytes *in, struct array_effect *out)
     return true;
 }
 
-/* ---- saving */
+/* ---- Saving an array as effects. */
 
 static void add_slice(struct buf *out, const struct array *a, uint64_t first)
 {
@@ -112,14 +113,14 @@ void array_save_before_change(struct array *a, const struct idtree_entry *slice)
     buf_free(&effect);
 }
 
-/* ---- applying */
+/* ---- Applying effects. */
 
 static bool take_set(struct bytes *in, struct array_effect *out)
 {
     return in->len > 0 && in->data[0] == ARRAY_SET && array_take_effect(in, out);
 }
 
-/* Those that follow each other: all or none. */
+/* Applies consecutive SETs, either all or none. */
 static enum rc apply_sets(struct array *a, struct bytes *in)
 {
     struct array_effect e;
@@ -157,7 +158,7 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
     return rc;
 }
 
-/* ---- figures */
+/* ---- Sizes and the digest. */
 
 static uint64_t count_elements(const struct engine_value *v)
 {

@@ -9,14 +9,14 @@ extern const struct engine_type array_type;
 
 struct array_effect {
     enum array_effect_kind { ARRAY_SET = 1, ARRAY_DELETE, ARRAY_SEEK } kind;
-    uint64_t index, last; /* DELETE has both */
-    struct bytes text;    /* of SET */
+    uint64_t index, last; /* DELETE uses both. */
+    struct bytes text;    /* The element that SET stores. */
 };
-/* Each appends one. */
+/* Each of these appends one effect. */
 void array_effect_set(struct buf *out, uint64_t index, struct bytes text);
 void array_effect_delete(struct buf *out, uint64_t low, uint64_t high);
 void array_effect_seek(struct buf *out, uint64_t next);
-/* False: `in` is at its end or damaged, and stays as it is. */
+/* Returns false, and leaves `in` as it is, at its end or if it is damaged. */
 bool array_take_effect(struct bytes *in, struct array_effect *out);
 
 void array_save_before_change(struct array *a, const struct idtree_entry *slice);

@@ -7,7 +7,7 @@
 
 #define PAIRS_MAX 64u
 
-/* ---- files */
+/* ---- The form in RDB files. */
 
 /* Redis keeps a text as a number if that prints as the same text. */
 static bool take_element(struct rdb_in *in, char room[static NUM_DOUBLE_TEXT_MAX + 2],
@@ -78,7 +78,7 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
 
 const struct rdb_form array_form = {.load = load, .save = save};
 
-/* ---- commands */
+/* ---- Translation to Redis's commands. */
 
 bool array_as_commands(struct bytes effect, struct engine_commands *to)
 {

@@ -29,7 +29,7 @@ struct grep {
     pcre2_match_data *data;
 };
 
-/* ---- the request */
+/* ---- Parsing the request. */
 
 static bool parse_bound(struct exec *x, uint32_t i, uint64_t *out)
 {
@@ -150,7 +150,7 @@ static bool holds(struct grep *g, const struct condition *c, struct bytes text)
         return c->text.len == 0 || memmem(text.data, text.len, c->text.data, c->text.len) != NULL;
     g->position = 0;
     int rc = pcre2_match(c->code, text.data, text.len, 0, 0, g->data, g->matching);
-    if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) g->steps_left = -1; /* It has met a limit. */
+    if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) g->steps_left = -1; /* The match has hit a limit. */
     return rc >= 0;
 }
 

@@ -4,7 +4,7 @@
 #include "engines/array/commands.h"
 #include "shard/base/num.h"
 
-#define RANGE_MAX 1000000u /* ARGETRANGE: the array does not bound that reply */
+#define RANGE_MAX 1000000u /* ARGETRANGE needs a limit, since its reply includes gaps. */
 
 static void reply_element(struct reply *r, const struct array *a, uint64_t index)
 {
@@ -108,7 +108,7 @@ void array__run_lastitems(struct exec *x)
     }
 }
 
-/* ---- figures */
+/* ---- Statistics. */
 
 void array__run_len(struct exec *x)
 {
@@ -144,7 +144,8 @@ static void reply_mean(struct reply *r, const char *name, uint64_t sum, uint64_t
     reply_double(r, count > 0 ? (double)sum / (double)count : 0);
 }
 
-/* Under the names that clients know. A slice counts as dense when more than half of its indexes are used. */
+/* Replies under the names that Redis's clients know. A slice counts as dense when more than half of
+ * its indexes are used. */
 static void reply_slices(struct reply *r, const struct array *a)
 {
     uint64_t slices[2] = {0}, room[2] = {0}, elements[2] = {0};

@@ -113,7 +113,7 @@ void cdc_group_end_term(void)
         (struct cdc_term){cdc_group.last.term, cdc_group.last.time};
 }
 
-/* ---- the log */
+/* ---- WAL records. */
 
 static size_t logged_bytes(const struct group_slot *s)
 {
@@ -180,7 +180,8 @@ static bool decode(struct bytes rest)
     return true;
 }
 
-/* A tick, and the state as a checkpoint says it, are: the tick, the hash slots, and the state if it has changed. */
+/* A tick's record, like the state in a checkpoint, has three arguments: the tick, the hash slots,
+ * and the state if it has changed. */
 enum rc cdc_group_apply(const struct engine_record *u)
 {
     if (u->argc == 0) return RC_OK;

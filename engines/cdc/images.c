@@ -1,5 +1,6 @@
-/* The image is taken when a key is opened, and logged only if an effect on that key follows. It goes into this node's log
- * alone: a replica takes its own, if it is set to. */
+/* Logs before-images for CDC. The image is taken when a key is opened, and logged only if an effect
+ * on that key follows. It goes only into this node's WAL; a replica takes its own, if it is
+ * configured to. */
 #include "engines/cdc/images.h"
 
 #include "engines/cdc/group.h"
@@ -14,8 +15,10 @@
 #include "shard/types/str.h"
 #include "shard/types/zset.h"
 
-#define VALUE_BYTES_MAX (64u << 10) /* each write to a key pays for all of its value */
-#define OPEN_KEYS 4u                /* a command logs a key before it has opened so many others */
+/* The size is limited because each write copies the whole value. */
+#define VALUE_BYTES_MAX (64u << 10)
+/* A command logs a key before it has opened this many others. */
+#define OPEN_KEYS 4u
 
 struct image {
     enum { IMAGE_NONE, IMAGE_TAKEN, IMAGE_CHANGED } state;
@@ -25,7 +28,7 @@ struct image {
 struct images {
     struct shard_tap tap;
     struct engine_host *host;
-    struct shard *shard; /* NULL: switched off */
+    struct shard *shard; /* It is NULL while images are off. */
     uint32_t turn;
     struct image open[OPEN_KEYS];
 };
@@ -38,7 +41,7 @@ static void add_element(struct buf *out, struct bytes element)
     cdc_json_bytes(out, element);
 }
 
-/* As HGETALL, LRANGE, SMEMBERS and ZRANGE WITHSCORES reply in RESP2. */
+/* Writes the elements as HGETALL, LRANGE, SMEMBERS and ZRANGE WITHSCORES reply in RESP2. */
 static void add_elements(struct buf *out, const struct record *r)
 {
     char tmp[NUM_I64_TEXT_MAX], other[NUM_DOUBLE_TEXT_MAX];
@@ -134,7 +137,7 @@ static void log_image(struct journal *j, struct journal_head head, struct bytes 
     for (uint32_t i = 0; i < argc; i++)
         bytes += args[i].len + 8;
     enum rc rc = journal_reserve(j, bytes);
-    (void)rc; /* the command was admitted: this waits in memory like all that was appended */
+    (void)rc; /* The command was admitted, so a full WAL only makes this record wait in memory. */
     head.engine = cdc_engine.id;
     head.opcode = CDC_IMAGE;
     journal_append(j, &head, &json, 1);
@@ -167,7 +170,7 @@ void cdc_images_switch(struct shard *s, bool on)
     (on ? shard_tap_add : shard_tap_remove)(s, &all->tap);
 }
 
-/* ---- the engine */
+/* ---- The engine's hooks. */
 
 static struct engine_state *open_state(struct engine_host *host)
 {
@@ -193,7 +196,7 @@ void cdc_log_record(struct shard *s, const struct engine_record *u)
     const struct images *all = (void *)engine_state_on(s, &cdc_engine);
     bool has_room =
         engine_reserve(all->host, u->argc > 0 ? u->args[1].len + u->args[2].len + BLOCK_BYTES : 0);
-    (void)has_room; /* It waits in memory like all that was appended. */
+    (void)has_room; /* A full WAL only makes the record wait in memory. */
     engine_log(all->host, u);
 }
 
@@ -202,7 +205,8 @@ static bool speaks_for_node(const struct engine_state *e)
     return engine_shard(((const struct images *)(const void *)e)->host)->index == 0;
 }
 
-/* Images and marks of moves are for readers of the log: replay passes over them, and a checkpoint needs none. */
+/* Images and marks of moves are for readers of the WAL. A replay skips them, and a checkpoint needs
+ * none. */
 static enum rc apply(struct engine_state *e, const struct engine_record *u)
 {
     if (u->kind == CDC_TICK || u->kind == CDC_STATE)

@@ -11,12 +11,12 @@ static inline void cdc_json_number(struct buf *out, uint64_t v)
     char *to = buf_room(out, NUM_I64_TEXT_MAX);
     out->len += num_format_u64(to, v);
 }
-/* A member of an object that has begun. */
+/* Appends a member to an object that has begun. */
 void cdc_json_field(struct buf *out, const char *name, int64_t v);
-void cdc_json_double(struct buf *out, double v); /* a string if it is not finite */
+void cdc_json_double(struct buf *out, double v); /* A number that is not finite becomes a string. */
 /* Ends an array or object in which a comma follows each item. */
 void cdc_json_close(struct buf *out, char bracket);
-/* A string if it is UTF-8, else {"_b64": …}. */
+/* Appends a string if the data is UTF-8, or else {"_b64": …}. */
 void cdc_json_bytes(struct buf *out, struct bytes data);
 
 #endif

@@ -81,7 +81,7 @@ struct gvalue gargs_existing(struct gargs *a, bool edge)
     return v;
 }
 
-/* How many; 0: it is no list of numbers. */
+/* Returns the count of numbers, or 0 if the text is not a list of numbers. */
 static uint32_t parse_floats(struct bytes text, float *floats)
 {
     static const char separators[] = " ,[]\t\r\n";

@@ -84,7 +84,7 @@ static const struct cmd_spec rows[] = {
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* The question of GRAPH.LIST is one byte, the database. */
+/* GRAPH.LIST's request to the shards is one byte: the database. */
 static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     return (a->question.len == 1 ? graph__answer_list : graph__answer_linked)(e, a, budget_us);

@@ -11,10 +11,10 @@
 #define ERR_COPY_EXISTS "ERR destination key already exists"
 
 struct graph_value {
-    struct engine_value value; /* first */
+    struct engine_value value; /* It must be the first field. */
     struct graph *graph;
-    struct graph_txn *frozen;    /* what a checkpoint or dump is saving */
-    struct gslowlog *slowlog;    /* NULL: empty */
+    struct graph_txn *frozen;    /* The version that a checkpoint or dump is saving. */
+    struct gslowlog *slowlog;    /* It is NULL while empty. */
     const struct gsaving *saved; /* While a copy is logged: its content, saved already. */
     uint64_t identity;           /* Unique in the process, from its first copy in slices; else 0. */
     uint64_t commits;

@@ -6,16 +6,16 @@
 
 extern const struct engine graph_engine;
 extern const struct engine_type graph_type;
-struct graph *graph_of(const struct engine_value *v); /* store/graph.h */
+struct graph *graph_of(const struct engine_value *v); /* See store/graph.h. */
 /* Makes an empty graph a fork of `from`: graph_fork(). */
 void graph_value_fork(struct engine_value *to, const struct engine_value *from);
 
-#define GRAPH_LINKED_MAX 4096u /* documents that a search reaches through one graph */
+#define GRAPH_LINKED_MAX 4096u /* The most documents that a search reaches through one graph. */
 links_ask graph_ask_linked;
 
 struct graph_settings {
-    _Atomic int64_t timeout_ms, timeout_max_ms, query_bytes; /* 0: no limit */
-    _Atomic int64_t result_rows;                             /* -1: no limit */
+    _Atomic int64_t timeout_ms, timeout_max_ms, query_bytes; /* 0 means no limit. */
+    _Atomic int64_t result_rows;                             /* -1 means no limit. */
     _Atomic int64_t udf_timeout_ms, udf_bytes;
     char import_folder[1024]; /* It is set at startup. If it is empty, LOAD CSV is off. */
 };

@@ -1,9 +1,11 @@
-/* A job has its first slice inside its command, and most end there. A longer one is deferred (shard/exec/job.h) and gets
- * further slices between passes. Only runs of the command touch the key: to begin the transaction, and to commit it.
+/* Runs a graph command as a job. The first slice runs inside the command, and most jobs end there.
+ * A longer one is deferred (shard/exec/job.h) and gets more slices between event-loop iterations.
+ * The key is touched only inside runs of the command: to begin the transaction, and to commit it.
  *
- * Writers of a graph queue. One that cannot wait (in EXEC or a script) goes first, and the overtaken one begins again; so does
- * one whose key was deleted or replaced. A reader keeps its version whatever happens to the key, so its slices can run on
- * any shard's thread (engines/paced/shared_job.h). */
+ * The writers of a graph form a queue. One that cannot wait (in EXEC or a script) goes first, and
+ * the overtaken one starts again; so does one whose key was deleted or replaced. A reader keeps its
+ * version whatever happens to the key, so its slices can run on any shard's thread
+ * (engines/paced/shared_job.h). */
 #include "engines/graph/job.h"
 
 #include "engines/graph/store/valid.h"
@@ -26,7 +28,7 @@ static struct gjob *job_at(struct engine_link *link)
     return container_of(link, struct gjob, link);
 }
 
-/* To the end of a ring; NULL: into none. */
+/* Moves the job to the end of a ring, or out of its ring if `ring` is NULL. */
 static void move_to(struct gjob *j, struct engine_link *ring)
 {
     if (j->ring != NULL) {
@@ -51,7 +53,7 @@ void gjob_drop_graph(struct engine_state *e, struct graph *g)
     engine_wake(e->host);
 }
 
-/* ---- one attempt */
+/* ---- One attempt to run a statement. */
 
 uint64_t gjob_elapsed_ns(const struct gjob *j)
 {
@@ -157,7 +159,7 @@ static void end_attempt(struct gjob *j)
 {
     struct gctx *c = gquery_context(j->query);
     int64_t counted = (int64_t)c->fresh_counted;
-    c->fresh_counted = 0; /* They stay work until what was not committed is freed. */
+    c->fresh_counted = 0; /* These bytes count as work until the uncommitted data is freed. */
     move_to(j, NULL);
     gquery_free(j->query);
     buf_free(&j->out.wire);
@@ -207,7 +209,7 @@ static void fail(struct gjob *j, const char *error)
     j->state = GQUERY_FAILED;
 }
 
-/* Leaves it GQUERY_PARSED if it has to queue. */
+/* Begins the transaction. A writer that has to queue stays in GQUERY_PARSED. */
 static void begin_transaction(struct exec *x, struct gjob *j, struct graph_value *v)
 {
     bool may_write = (x->spec->flags & CMD_WRITE) != 0;
@@ -241,7 +243,8 @@ static bool was_overtaken(const struct gjob *j, const struct graph_value *v)
     return j->is_new ? v != NULL : v == NULL || v->graph != j->graph || !graph_can_commit(j->txn);
 }
 
-/* A statement can make much of little. A small change always passes, so that a full workspace can delete. False: replied. */
+/* Checks the quota, since a short statement can create much data. A small change always passes, so
+ * that a full workspace can delete. Returns false after an error reply. */
 static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
 {
     size_t bytes = gquery_context(j->query)->fresh_bytes, effect = graph_effect(j->txn).len;
@@ -255,7 +258,7 @@ static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
            workspace_has_room(x->shard, scope_of(key), 0, (int64_t)bytes, x->reply);
 }
 
-/* NULL: the error was replied. */
+/* Returns NULL after an error reply. */
 static struct graph_value *commit(struct exec *x, struct gjob *j)
 {
     struct bytes key = x->argv[x->spec->keys.first], effect = graph_effect(j->txn);
@@ -290,7 +293,7 @@ static void answer(struct exec *x, struct gjob *j, struct graph_value *v)
     if (v != NULL && j->request.native == NULL) gslowlog_note(v, x, gjob_elapsed_ns(j));
 }
 
-/* True: it has ended. */
+/* Returns true if the job has ended. */
 static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool first_run)
 {
     uint32_t budget_us = exec_may_defer(x) ? FIRST_SLICE_US : 0;
@@ -312,7 +315,7 @@ static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool 
     return j->state == GQUERY_DONE || j->state == GQUERY_FAILED;
 }
 
-/* With a reference. NULL: the error was replied. */
+/* Returns a reference to the graph as it was at that time, or NULL after an error reply. */
 static struct graph *read_past(struct exec *x, int64_t at_ms)
 {
     struct record *r;
@@ -381,7 +384,7 @@ void gjob_run(struct exec *x, const struct gjob_request *request)
     }
 }
 
-/* ---- between passes */
+/* ---- Slices between event-loop iterations. */
 
 static void end_chore(struct engine_state *e)
 {

@@ -14,10 +14,10 @@ struct engine_state {
     struct engine_host *host;
     struct gquery_cache *cache;
     struct engine_link running,
-        queued; /* rings of jobs: those that want slices; writers behind another */
+        queued; /* Rings of jobs: those that want slices, and writers that wait for another. */
     struct gchore *chores;
-    struct gsaving *savings; /* transfer.c */
-    bool writer_ended;       /* the queued ones are yet to hear of it */
+    struct gsaving *savings; /* See transfer.c. */
+    bool writer_ended;       /* The queued writers have yet to be woken. */
 };
 struct engine_state *gjob_open(struct engine_host *host);
 void gjob_close(struct engine_state *e);
@@ -26,22 +26,22 @@ bool gjob_work(struct engine_state *e, uint32_t budget_us);
 void gjob_drop_graph(struct engine_state *e, struct graph *g);
 
 struct gjob;
-/* Runs on the query's stack, with the arguments behind the key. */
+/* A native command runs on the query's stack, with the arguments after the key. */
 typedef bool gjob_native(struct gargs *args, struct greply *out);
 struct gjob_request {
-    gjob_native *native; /* NULL: argv[2] is a statement */
-    void (*answer)(const struct gjob *j,
-                   struct reply *r); /* around j->out; NULL: that is the reply */
-    struct gquery_options
-        options;      /* mode, flags, `row` (given the job), timeout (0: the default) */
-    bool creates;     /* a missing graph; else that is an error */
+    gjob_native *native; /* If it is NULL, argv[2] is a statement. */
+    /* Builds the reply around j->out. If it is NULL, j->out is the reply. */
+    void (*answer)(const struct gjob *j, struct reply *r);
+    /* The mode, the flags, `row` (which is given the job) and the timeout (0 for the default). */
+    struct gquery_options options;
+    bool creates;     /* A missing graph is created. Otherwise that is an error. */
     bool must_create; /* A graph that exists already is an error. */
     bool compact, iso_times;
     bool has_valid_at, has_as_of;
     int64_t valid_at_ms, as_of_ms;
 };
 struct gjob {
-    struct exec_job deferred; /* first */
+    struct exec_job deferred; /* It must be the first field. */
     struct engine_link link, *ring;
     struct shared_job
         shared; /* While it runs, the query, `state`, `out` and `rows` are another thread's. */
@@ -49,24 +49,25 @@ struct gjob {
     struct gjob_request request;
     struct gquery *query;
     enum gquery_state state;
-    struct graph *graph; /* with a reference, from the begin of the transaction */
-    struct graph *past;  /* AS_OF: what is read in place of the key, with a reference */
+    struct graph *graph; /* The job holds a reference from the start of the transaction. */
+    /* For AS_OF: a reference to the version that is read instead of the key. */
+    struct graph *past;
     struct graph_txn *txn;
-    bool writes, is_new;          /* is_new: the graph gets its key at the commit */
-    struct running_query running; /* listed once it takes long */
-    const struct exec *command;   /* while a run of the command advances the job; else NULL */
+    bool writes, is_new;          /* A new graph gets its key at the commit. */
+    struct running_query running; /* The query is listed once it has run for long. */
+    const struct exec *command;   /* It is set only while a run of the command advances the job. */
     struct greply out;
     uint64_t rows, began_ticks;
     size_t bytes;
     const struct cmd_spec *spec;
     uint32_t argc;
-    struct bytes argv[]; /* of a native command: a copy */
+    struct bytes argv[]; /* A copy of a native command's arguments. */
 };
 
-/* For every run of the command: begins its job or goes on with it. */
+/* Begins or continues the command's job. Call it in every run of the command. */
 void gjob_run(struct exec *x, const struct gjob_request *request);
 uint64_t gjob_elapsed_ns(const struct gjob *j);
-/* False: the error was replied. */
+/* Returns false after an error reply. */
 MUST_CHECK bool gjob_arg_timeout(struct exec *x, uint32_t i, struct gjob_request *request);
 
 #endif

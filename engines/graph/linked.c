@@ -9,15 +9,15 @@
 
 struct linked {
     struct engine_state *engine;
-    struct gquery *query; /* lends its stack, slices and limits */
+    struct gquery *query; /* It provides the stack, slices and limits. */
     struct arena arena;
-    struct bytes *keys; /* to start from, sorted */
+    struct bytes *keys; /* The sorted keys to start from. */
     uint32_t key_count;
     uint8_t db;
-    struct bytes name; /* of the graph; data NULL: every graph */
+    struct bytes name; /* The graph's name. If its data is NULL, all graphs are used. */
     struct bytes scope;
     uint32_t hops;
-    struct buf graphs; /* pointers, each with a reference */
+    struct buf graphs; /* Pointers to graphs, each with a reference. */
     struct buf *out;
 };
 
@@ -63,7 +63,7 @@ static bool seek_start(struct gctx *c, const struct linked *l, uint32_t key, str
     return any;
 }
 
-/* By indexes on `_key` if they know every start key, else by a scan. */
+/* Finds the start nodes by indexes on `_key` if those cover every start key, or else by a scan. */
 static void find_starts(struct gctx *c, const struct linked *l, uint32_t key, struct gidset *seen)
 {
     uint32_t known = 0, nodes[64], got = COUNT_OF(nodes);

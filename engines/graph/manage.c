@@ -93,7 +93,8 @@ void graph__run_memory(struct exec *x)
     reply_number(x->reply, "index_bytes", s.index_bytes + derived);
 }
 
-/* ---- GRAPH.LIST. Each shard scans its keys in slices; its part is names, each behind its length. */
+/* ---- GRAPH.LIST. Each shard scans its keys in slices, and returns names that are each preceded by
+ * their length. */
 
 struct listing {
     struct buf *out;
@@ -144,7 +145,7 @@ static void join_list(struct call *c, void *arg, const struct bytes *parts, uint
     struct bytes *names = (void *)found.data;
     size_t total = found.len / sizeof name, distinct = 0;
     if (total > 0) qsort(names, total, sizeof name, by_name);
-    for (size_t i = 0; i < total; i++) /* a scan may meet a key twice */
+    for (size_t i = 0; i < total; i++) /* A scan may return a key twice. */
         if (i == 0 || !bytes_equal(names[i], names[distinct - 1])) names[distinct++] = names[i];
     reply_array(c->reply, (int64_t)distinct);
     for (size_t i = 0; i < distinct; i++)
@@ -156,7 +157,7 @@ static void join_list(struct call *c, void *arg, const struct bytes *parts, uint
 void graph__run_list(struct call *c)
 {
     struct scope *scope = mem_zalloc(MEM_EXEC, sizeof *scope);
-    if (c->argc > 1) *scope = scope_copy(c->argv[1]); /* node/workspace appends it */
+    if (c->argc > 1) *scope = scope_copy(c->argv[1]); /* node/workspace appends this argument. */
     engine_ask(c, &graph_engine, bytes_view(&c->db, 1), join_list, scope);
 }
 
@@ -176,7 +177,7 @@ static const struct setting {
     {"RESULTSET_SIZE", &graph_settings.result_rows, -1, INT64_MAX},
 };
 
-/* NULL: the error was replied. */
+/* Returns NULL after an error reply. */
 static const struct setting *find_setting(struct call *c, uint32_t arg)
 {
     for (uint32_t i = 0; i < COUNT_OF(settings); i++)

@@ -156,7 +156,7 @@ static bool set_property(struct gargs *a, struct greply *out)
     return set_properties(a, gargs_existing(a, take_is_edge(a, "syntax error")));
 }
 
-/* id NODE|EDGE key [AT ms] */
+/* Takes the arguments "id NODE|EDGE key [AT ms]". */
 static bool invalidate(struct gargs *a, struct greply *out)
 {
     bool edge = bytes_is(a->argv[2], "EDGE");
@@ -191,8 +191,8 @@ static bool change_constraint(struct gargs *a, struct greply *out)
         (uint32_t)gargs_integer(a, "the number of properties", 1, GRAPH_CONSTRAINT_KEYS_MAX);
     for (uint32_t i = 0; i < constraint.key_count; i++)
         if (!take_name(a, GRAPH_KEYS, &constraint.keys[i])) return false;
-    reply_status(&out->r,
-                 create ? "PENDING" : "OK"); /* FalkorDB's word, though it is in force by then */
+    /* FalkorDB answers PENDING, although here the constraint already holds. */
+    reply_status(&out->r, create ? "PENDING" : "OK");
     return gargs_end(a) &&
            (create ? graph_create_constraint : graph_drop_constraint)(a->c, &constraint);
 }

@@ -1,9 +1,10 @@
 #include "engines/graph/reply.h"
 
 #define FIRST_BYTES 1024u
-#define SECONDS_1900_TO_1970 INT64_C(2208988800) /* a compact time of day lies on 1900-01-01 */
+/* In a compact reply, a time of day is on 1900-01-01. */
+#define SECONDS_1900_TO_1970 INT64_C(2208988800)
 
-/* FalkorDB's numbers. Times with a zone have none, and go as strings. */
+/* FalkorDB's numbers for the types. Times with a zone have none, and are sent as strings. */
 static const uint8_t compact_types[GV_TYPE_COUNT] = {[GV_NULL] = 1,
                                                      [GV_STRING] = 2,
                                                      [GV_INT] = 3,
@@ -171,7 +172,7 @@ static void put_point(struct greply *out, const struct gv_point *p)
     put_float(out, p->longitude);
 }
 
-/* Compact replies have whole seconds only: what these cannot say goes as text. */
+/* Compact replies have only whole seconds, so other values are sent as text. */
 static bool put_temporal(struct greply *out, struct gvalue v)
 {
     int64_t seconds;

@@ -6,17 +6,18 @@
 #include "shard/resp/reply.h"
 
 struct greply {
-    struct reply r; /* writes to `wire` */
+    struct reply r; /* It writes to `wire`. */
     struct buf wire;
     struct gctx *c;
     size_t charged;
-    bool compact;   /* [type, value] cells and ids for names, as FalkorDB's clients read them */
-    bool iso_times; /* all temporal values as text, in a compact reply too */
+    /* Cells are [type, value] and names are ids, as FalkorDB's clients read them. */
+    bool compact;
+    bool iso_times; /* All temporal values are sent as text, even in a compact reply. */
 };
 void greply_init(struct greply *out, struct gctx *c, uint8_t proto, bool compact);
 /* These may suspend. */
 MUST_CHECK bool greply_cell(struct greply *out, struct gvalue v);
-/* As the native commands show it: a plain map. */
+/* Replies with an entity as the native commands show it: a plain map. */
 MUST_CHECK bool greply_native(struct greply *out, struct gvalue entity);
 
 #endif

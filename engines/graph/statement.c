@@ -2,7 +2,7 @@
 #include "engines/graph/job.h"
 #include "engines/temporal/temporal.h"
 
-#define COLUMN_SCALAR 1 /* the only kind of column in a compact header */
+#define COLUMN_SCALAR 1 /* This is the only kind of column in a compact header. */
 
 static const char *const counter_names[GRAPH_COUNTER_COUNT] = {
     [GRAPH_LABELS_ADDED] = "Labels added: ",
@@ -69,7 +69,7 @@ static bool take_row(void *arg, struct gctx *c, const struct gvalue *values, uin
     struct gjob *j = arg;
     (void)c;
     if (j->rows >= (uint64_t)graph_settings.result_rows)
-        return j->writes; /* writes go on to their end */
+        return j->writes; /* A statement that writes runs to its end. */
     j->rows++;
     reply_array(&j->out.r, count);
     for (uint32_t i = 0; i < count; i++)

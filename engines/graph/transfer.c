@@ -23,7 +23,7 @@ struct gsaving {
     _Atomic uint32_t references;
     _Atomic enum { SAVING_RUNS, SAVING_IS_DONE, SAVING_FAILED } state;
     size_t bytes; /* The job reads this only when all is saved. */
-    /* The rest is the source's. */
+    /* The remaining fields belong to the source's shard. */
     struct gsaving *next;
     struct gpiece *_Atomic *tail;
     struct graph *graph;
@@ -33,16 +33,16 @@ struct gsaving {
 };
 
 struct transfer {
-    struct exec_job deferred; /* first */
+    struct exec_job deferred; /* It must be the first field. */
     struct shared_job shared;
     struct gsaving *saving;
-    struct gpiece *_Atomic *link; /* To the next piece to read. */
+    struct gpiece *_Atomic *link; /* The link to the next piece to read. */
     bool failed;
-    struct buf wire; /* DUMP: the reply. */
+    struct buf wire; /* The reply of DUMP. */
     uint64_t crc;
     struct engine_state *engine; /* These are for a copy. */
     struct graph *copy;
-    uint64_t identity, commits; /* The source's, when the job began. */
+    uint64_t identity, commits; /* These describe the source when the job began. */
     bool replaces;
 };
 
@@ -148,7 +148,7 @@ size_t gtransfer_bytes(const struct gsaving *s)
     return s->bytes;
 }
 
-/* ---- the job */
+/* ---- The job that copies or dumps a graph. */
 
 /* A reply begins with its length, so it is put together only when all is saved. */
 static bool try_add_to_reply(struct transfer *t, struct bytes piece)

@@ -8,16 +8,18 @@
 #define HOPS_AT_ONCE 64u
 
 struct visit {
-    uint32_t node, edge, distance; /* edge: by which it was first reached */
+    uint32_t node, edge, distance; /* `edge` is the one by which the node was first reached. */
 };
 struct walk {
     struct gctx *c;
     uint32_t start, depth, type;
-    uint32_t field;  /* the property with the vectors; GRAPH_ANY: the first of the right length */
-    bool follows[2]; /* outgoing, incoming */
-    uint64_t degree; /* edges seen */
-    struct visit *visits; /* in their order, the start first; NULL: edges are only counted */
-    uint32_t *places;     /* a hash table of 2 * room: 1 + index in visits */
+    /* The property with the vectors. With GRAPH_ANY, the first of the right length. */
+    uint32_t field;
+    bool follows[2]; /* It follows outgoing and incoming edges. */
+    uint64_t degree; /* The number of edges seen. */
+    /* The visits in order, from the start. If it is NULL, edges are only counted. */
+    struct visit *visits;
+    uint32_t *places; /* A hash table of 2 * room places, each 1 + an index in `visits`. */
     size_t count, room;
 };
 
@@ -55,7 +57,7 @@ static bool take_options(struct gargs *a, struct walk *w, enum options of)
         else if (of == OF_NEIGHBORS && gargs_take(a, "DEPTH"))
             w->depth = take_depth(a);
         else if (of == OF_NEIGHBORS && gargs_take(a, "TIMEOUT"))
-            gargs_text(a, "the timeout"); /* read before the job began */
+            gargs_text(a, "the timeout"); /* The timeout was read before the job began. */
         else if (of == OF_VECTORS && gargs_take(a, "FIELD"))
             w->field = graph_name_find(a->c->txn, GRAPH_KEYS, gargs_text(a, "the field"));
         else
@@ -147,13 +149,13 @@ static bool degree(struct gargs *a, struct greply *out)
 
 struct hit {
     double score;
-    uint32_t node, distance; /* GRAPH_NONE: not reached */
+    uint32_t node, distance; /* The distance is GRAPH_NONE if the node was not reached. */
 };
 struct ranking {
     struct gvalue query;
-    struct hit *hits; /* the best first; of equal ones, who came first */
+    struct hit *hits; /* The best hit comes first, and equal ones keep their order. */
     uint32_t count, room;
-    uint32_t other_length; /* of a vector that did not fit the query */
+    uint32_t other_length; /* The length of a vector that did not fit the query. */
     bool compared;
 };
 
@@ -164,7 +166,7 @@ static struct ranking take_count(struct gargs *a, uint32_t times)
                             .hits = gctx_alloc(a->c, sizeof(struct hit) * room * times)};
 }
 
-/* NaN: the node has no such vector. */
+/* Returns NaN if the node has no such vector. */
 static double similarity(const struct walk *w, struct ranking *r, uint32_t node)
 {
     struct gctx *c = w->c;
@@ -186,7 +188,7 @@ static double similarity(const struct walk *w, struct ranking *r, uint32_t node)
     return score;
 }
 
-/* Ranks it among the hits from `first` on. */
+/* Ranks a hit among those from `first` on. */
 static bool offer(struct gctx *c, struct ranking *r, uint32_t first, struct hit hit)
 {
     uint32_t at = r->count;
@@ -200,7 +202,7 @@ static bool offer(struct gctx *c, struct ranking *r, uint32_t first, struct hit 
     return !c->failed && gctx_work(c, 10 + (r->count - at) / 8);
 }
 
-/* Adds the best of the visits from `from` on behind the hits so far. */
+/* Appends the best of the visits from `from` on to the hits so far. */
 static bool rank_visits(const struct walk *w, struct ranking *r, size_t from)
 {
     for (uint32_t first = r->count; from < w->count; from++) {
@@ -265,7 +267,7 @@ static bool search_beam(struct gargs *a, struct greply *out)
     return reply_hits(out, &r);
 }
 
-/* All nodes, by a mix of similarity and closeness to the start. */
+/* Ranks all nodes by a mix of similarity and closeness to the start. */
 static bool rerank(struct gargs *a, struct greply *out)
 {
     struct walk w = take_start(a);

@@ -92,7 +92,7 @@ static size_t bytes(const struct engine_value *v)
     return sizeof(struct graph_value) + graph_own_bytes(graph_of(v));
 }
 
-/* Every element is larger in memory. */
+/* Every element is larger in memory than when it is saved. */
 static size_t saved_bytes(const struct engine_value *v)
 {
     const struct gsaving *saved = ((const struct graph_value *)v)->saved;

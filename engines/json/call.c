@@ -9,7 +9,7 @@
     "ERR the copies of this value for all matches of the path would take more than 64 MB: use a "  \
     "path with fewer matches, in several commands"
 #define QUOTED_MAX 200u
-#define PATH_STEP 4 /* A step of a path takes so many of the meter. */
+#define PATH_STEP 4 /* One step of a path costs this many steps of the meter. */
 
 /* ---- arguments */
 
@@ -201,7 +201,7 @@ struct json_order json__order(struct json_call *c, bool outermost)
     return (struct json_order){all, kept};
 }
 
-/* ---- the change */
+/* ---- Committing a change. */
 
 bool json__give_up(struct json_call *c)
 {

@@ -1,7 +1,8 @@
-/* engines/json/call.h: the steps that the commands share. A command finds its matches in the document as it is, says an edit for
- * each, and then applies and logs them together, so it changes everything or nothing.
+/* engines/json/call.h: the steps that the commands share. A command finds its matches in the
+ * document as it is, plans an edit for each, and then applies and logs them together, so it changes
+ * everything or nothing.
  *
- * A function that returns false has replied an error. */
+ * A function that returns false has replied with an error. */
 #ifndef MOON_JSON_CALL_H
 #define MOON_JSON_CALL_H
 
@@ -11,42 +12,44 @@
 #include "shard/exec/engine_key.h"
 #include "shard/exec/meter.h"
 
-#define JSON_RECORD_BYTES 256u /* what a record of the WAL takes at most beside its arguments */
+#define JSON_RECORD_BYTES 256u /* A WAL record takes at most this much besides its arguments. */
 #define JSON_NO_KEY "ERR could not perform this operation on a key that doesn't exist"
 
 struct json_match {
     json_ref value;
-    uint32_t depth;        /* the steps of its place */
-    struct json_edit edit; /* of its place; verb 0: it stays as it is */
-    json_ref answer;       /* for the reply; NULL: none */
+    uint32_t depth;        /* The number of steps in its place. */
+    struct json_edit edit; /* The edit of its place. With verb 0 it stays as it is. */
+    json_ref answer;       /* Its value in the reply, or NULL. */
 };
 
 struct json_call {
     struct exec *x;
-    struct engine_key key; /* if it writes */
-    json_ref root;         /* NULL: there is no such key */
+    struct engine_key key; /* It is used only by a command that writes. */
+    json_ref root;         /* It is NULL if the key is missing. */
     uint32_t path_arg;
     struct bytes path_text;
     struct json_path path;
-    struct json_match *matches; /* in the command's scratch */
+    struct json_match *matches; /* They are in the command's scratch memory. */
     uint32_t count, cap;
     size_t places_bytes;
     size_t copies_bytes; /* What the value takes at all matches but the first. */
     bool writes, failed;
-    struct buf effect; /* json__commit() or json__give_up() frees it */
+    struct buf effect; /* json__commit() or json__give_up() frees it. */
 };
 
 bool json__refuse(struct exec *x, const char *error);
-/* "ERR Path '$.a' does not exist" and the ending. */
+/* Replies with "ERR Path '$.a' does not exist", followed by the ending. */
 bool json__refuse_path(const struct json_call *c, const char *ending);
 MUST_CHECK bool json__parse(struct exec *x, struct bytes text, struct json_parsed *out);
 /* The path is this argument, or the root if there are too few. */
 MUST_CHECK bool json__begin(struct json_call *c, struct exec *x, uint32_t path_arg);
 MUST_CHECK bool json__read(struct json_call *c, struct bytes key);
 MUST_CHECK bool json__open(struct json_call *c, struct bytes key);
-/* Gives the command the steps that a document is worth. json__read() and json__open() do. */
+/* Adds a document's allowance of steps to the command. json__read() and json__open() do that
+ * themselves. */
 void json__allow_steps(struct json_call *c);
-/* Follows the path within the command's meter. It replies nothing. False: JSON_PATH_TOO_COSTLY. */
+/* Follows the path within the command's meter, and sends no reply. If it returns false, the error
+ * is JSON_PATH_TOO_COSTLY. */
 MUST_CHECK bool json__follow(const struct json_call *c, json_found *found, void *ctx);
 /* A value that is written to many matches multiplies: 60 KB for each of 12,000 would hold the shard for half a minute. */
 MUST_CHECK bool json__check_copies(struct exec *x, size_t bytes);
@@ -63,13 +66,13 @@ struct json_order {
 struct json_order json__order(struct json_call *c, bool outermost);
 MUST_CHECK bool json__add_edit(struct json_call *c, const struct json_edit *e);
 MUST_CHECK bool json__add_edits(struct json_call *c, struct json_order order);
-/* Applies and logs the effect, if there is one. expire_ms 0: the key keeps its time to live. */
+/* Applies and logs the effect, if there is one. If expire_ms is 0, the key keeps its TTL. */
 MUST_CHECK bool json__commit(struct json_call *c, const char *event, int64_t expire_ms);
-bool json__give_up(struct json_call *c); /* always false */
+bool json__give_up(struct json_call *c); /* It always returns false. */
 
-/* Values in the command's scratch. */
+/* These make values in the command's scratch memory. */
 json_ref json__integer(struct exec *x, int64_t v);
-json_ref json__keep(struct exec *x, struct buf *flat); /* frees it */
+json_ref json__keep(struct exec *x, struct buf *flat); /* It frees `flat`. */
 bool json__reply_text(struct exec *x, json_ref v);
 /* A number as RESP has numbers. */
 void json__reply_number(struct exec *x, json_ref v);

@@ -10,7 +10,7 @@ enum { FALSE = 20, TRUE, NOTHING, ONE_BYTE = 24, HALF, SINGLE, DOUBLE, INDEFINIT
 #define BREAK 0xff
 #define TYPED_FIRST 64u
 #define TYPED_LAST 86u
-#define TYPED_BFLOAT16 0x10000u /* Redis's own tag */
+#define TYPED_BFLOAT16 0x10000u /* This tag is Redis's own. */
 
 struct head {
     enum major major;

@@ -5,14 +5,14 @@
 #include "shard/base/compact.h"
 #include "shard/base/xxh3.h"
 
-#define GROWTH_MAX 6u /* of memory for a byte of an effect */
+#define GROWTH_MAX 6u /* One byte of an effect takes at most this much memory. */
 #define COMPACT_STEP_BYTES 8192
 #define PIECE_BYTES (ENGINE_PIECE_BYTES / 2)
 
 struct frozen {
     uint8_t root[JSON_PACKED_MAX];
     bool has_root, begun;
-    struct buf place; /* of the innermost container */
+    struct buf place; /* The place of the innermost container. */
     uint32_t depth;
     struct level {
         json_ref container;
@@ -21,7 +21,7 @@ struct frozen {
     } levels[JSON_DEPTH_MAX];
 };
 
-/* A document takes 64 bytes, and the root of a small one lies within them. */
+/* A document takes 64 bytes, and the root of a small one is stored within them. */
 #define INSIDE_BYTES 31u
 enum root_place { ROOT_NONE, ROOT_INSIDE, ROOT_OUTSIDE, ROOT_DYING };
 
@@ -30,13 +30,13 @@ struct document {
     union {
         struct {
             uint8_t inside[INSIDE_BYTES];
-            uint8_t place; /* enum root_place */
+            uint8_t place; /* An enum root_place. */
         };
         struct {
             uint8_t *outside;
-            uint32_t size; /* allocated for it */
+            uint32_t size; /* The bytes that are allocated for the root. */
         };
-        struct buf *dying; /* nodes that are still to be freed */
+        struct buf *dying; /* The nodes that are still to be freed. */
     };
 };
 static_assert(sizeof(struct document) == 64, "a size class of the allocator");
@@ -52,7 +52,7 @@ json_ref json_root(const struct engine_value *document)
     return d->place == ROOT_OUTSIDE ? d->outside : d->place == ROOT_INSIDE ? d->inside : NULL;
 }
 
-/* ---- life */
+/* ---- Creating and freeing. */
 
 static struct engine_value *create(void)
 {
@@ -149,7 +149,7 @@ static bool compact(struct engine_value **v, uint64_t at[static 2])
     return at[0] < tree_bytes_below(root);
 }
 
-/* ---- applying */
+/* ---- Applying edits. */
 
 bool json_may_apply(size_t effect_bytes)
 {
@@ -180,9 +180,10 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
     return RC_OK;
 }
 
-/* ---- saving */
+/* ---- Saving a document. */
 
-/* A container too large for one piece is saved empty, and filled by the pieces that follow. True: it is such a one. */
+/* A container that is too large for one piece is saved empty, and filled by the following pieces.
+ * Returns true for such a container. */
 static bool add_or_enter(struct frozen *f, json_ref v, struct buf *out)
 {
     if (!json_is_container(v) || json_memory(v) <= PIECE_BYTES) {
@@ -230,7 +231,8 @@ static bool save_frozen(struct frozen *f, struct buf *out)
     return f->depth > 0;
 }
 
-/* Who saves the current version waits for all of it anyway, so that is one edit. */
+/* A caller that saves the current version waits for all of it anyway, so that is saved as one
+ * edit. */
 static bool save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out)
 {
     struct frozen *f = cursor->frozen ? v->activity->frozen : NULL;
@@ -240,7 +242,7 @@ static bool save(struct engine_value *v, struct engine_cursor *cursor, struct bu
     return false;
 }
 
-/* ---- looking */
+/* ---- Sizes, the digest and checks. */
 
 static uint64_t count_roots(const struct engine_value *v)
 {
@@ -296,7 +298,7 @@ const struct engine_type json_type = {
     .as_commands = json_as_commands,
     .len = count_roots,
     .bytes = count_bytes,
-    .saved_bytes = count_bytes, /* a value is never longer flat than in memory */
+    .saved_bytes = count_bytes, /* A value is never longer flat than it is in memory. */
     .digest = digest,
     .check = check,
 };

@@ -6,7 +6,7 @@
 #include "engines/json/json.h"
 #include "shard/rdb/form.h"
 
-/* Is there memory for an effect of so many bytes? */
+/* Returns true if there is memory for an effect of this size. */
 bool json_may_apply(size_t effect_bytes);
 /* Applies an edit that was made for this document, and so needs no check. */
 void json_apply_edit(struct engine_value *document, const struct json_edit *e);
@@ -14,7 +14,8 @@ void json_apply_edit(struct engine_value *document, const struct json_edit *e);
 extern const struct rdb_form json_form;
 bool json_as_commands(struct bytes effect, struct engine_commands *to);
 
-/* Appends one value of CBOR (RFC 8949) as JSON text. False: it is damaged, or JSON has no such value. */
+/* Appends one CBOR value (RFC 8949) as JSON text. Returns false if it is damaged, or JSON has no
+ * such value. */
 MUST_CHECK bool json_text_of_cbor(struct bytes cbor, struct buf *out);
 float json_from_half(uint16_t bits);
 

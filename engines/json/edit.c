@@ -6,10 +6,10 @@
 #include "shard/base/utf8.h"
 
 enum { STEP_INDEX, STEP_NAME };
-#define UNINDEXED_MAX 32u /* members that are searched one by one */
-#define LEAF_RUN_MIN 8u   /* so many items that are appended get leaves of their own */
+#define UNINDEXED_MAX 32u /* Up to this many members are searched one by one. */
+#define LEAF_RUN_MIN 8u   /* A run of this many appended items gets leaves of its own. */
 
-/* ---- places */
+/* ---- Positions inside a document. */
 
 uint8_t *json_put_step(uint8_t *to, struct json_step step)
 {
@@ -106,7 +106,7 @@ static bool take_bytes(struct bytes *in, size_t len, struct bytes *out)
     return true;
 }
 
-/* Returns its steps, or more than JSON_DEPTH_MAX if it is malformed. */
+/* Returns the number of a place's steps, or more than JSON_DEPTH_MAX if it is malformed. */
 static uint32_t check_place(struct bytes place)
 {
     uint32_t steps = 0;
@@ -161,7 +161,7 @@ bool json_edit_fits(json_ref root, const struct json_edit *e)
 struct large {
     struct json_large of;
     bool is_object;
-    struct buf item; /* room to put items together */
+    struct buf item; /* A buffer in which items are assembled. */
 };
 
 static size_t adopt(json_ref flat, uint8_t *out);
@@ -231,7 +231,7 @@ static void push_all(struct large *l, json_ref flat)
     index_members(l, before);
 }
 
-/* The container becomes a large one if it is none. */
+/* Opens a container for a change, and makes it a large one if it is not yet. */
 static struct large open_large(json_ref v)
 {
     struct large l = {.is_object = json_kind(v) == KIND_OBJECT, .item.tag = MEM_EXEC};
@@ -251,7 +251,7 @@ static size_t close_large(struct large *l, uint8_t *out)
                     out);
 }
 
-/* A flat value as a document keeps it. */
+/* Converts a flat value to the form in which a document keeps it. */
 static size_t adopt(json_ref flat, uint8_t *out)
 {
     struct bytes all = json_bytes(flat);
@@ -268,7 +268,7 @@ static size_t adopt(json_ref flat, uint8_t *out)
     return put_large(out, TAG_LARGE_STRING, &text);
 }
 
-/* The value is one that a document keeps. rank: the count, for a new member. */
+/* Stores a value that is in a document's form. For a new member, `rank` is the count. */
 static void put_item(struct large *l, uint32_t rank, struct bytes name, struct bytes value)
 {
     bool is_new = rank == l->of.items.count;
@@ -444,7 +444,7 @@ static size_t append_text(json_ref v, struct bytes more, uint8_t *out)
     return put_large(out, TAG_LARGE_STRING, &text);
 }
 
-/* v NULL: the place is new. */
+/* v is NULL if the place is new. */
 static size_t edit(json_ref v, struct bytes place, const struct json_edit *e, uint8_t *out)
 {
     if (place.len > 0) {

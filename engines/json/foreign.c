@@ -9,7 +9,7 @@
 #define VERSION_CBOR 4u
 #define VALUES_PER_COMMAND 500u
 
-/* ---- files */
+/* ---- The form in RDB files. */
 
 static bool load_text(struct rdb_in *in, struct bytes text, struct engine_value *document)
 {
@@ -82,9 +82,9 @@ const struct rdb_form json_form = {
     .fits = fits,
 };
 
-/* ---- commands */
+/* ---- Translation to Redis's commands. */
 
-/* The words behind the key lie in `text`, each up to its end. */
+/* The words after the key are stored in `text`, each up to its end. */
 struct command {
     struct engine_commands *to;
     struct buf text;
@@ -207,7 +207,7 @@ static bool can_be_said(const struct json_edit *e, bool for_moon)
 
 bool json_as_commands(struct bytes effect, struct engine_commands *to)
 {
-    struct command c; /* not zeroed as a whole: `ends` is large */
+    struct command c; /* It is not zeroed as a whole, because `ends` is large. */
     struct json_edit e;
     for (struct bytes rest = effect; rest.len > 0;)
         if (!json_take_checked_edit(&rest, &e) || !can_be_said(&e, to->exact)) return false;

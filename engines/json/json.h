@@ -8,9 +8,9 @@
 #define VALUE_JSON ((enum value_type)9)
 extern const struct engine_type json_type;
 
-/* NULL: the document is still being loaded. */
+/* Returns NULL while the document is still being loaded. */
 json_ref json_root(const struct engine_value *document);
-/* NULL: also if r is NULL or of another type. */
+/* Also returns NULL if r is NULL or of another type. */
 static inline json_ref json_of_record(const struct record *r)
 {
     return r != NULL && record_type(r) == VALUE_JSON ? json_root(engine_value_of(r)) : NULL;

@@ -5,10 +5,10 @@
 #include "engines/json/text.h"
 #include "shard/base/utf8.h"
 
-/* No text gives more bytes than so many for each of its own: "1e99," becomes nine. */
+/* A byte of text gives at most this many bytes: "1e99," becomes nine. */
 #define GROWTH_MAX 3u
 #define SHORT_HEAD 3u
-#define FIVES_MAX 27 /* 5^27 has 63 bits */
+#define FIVES_MAX 27 /* 5^27 has 63 bits. */
 
 const char json_no_memory[] = "no memory";
 
@@ -129,7 +129,8 @@ static bool read_characters(struct parser *p)
     return true;
 }
 
-/* Content was written behind a head of `assumed` bytes, and the real head is longer. */
+/* Moves content that was written after a head of `assumed` bytes, because the real head is
+ * longer. */
 static void put_longer_head(struct parser *p, uint8_t *start, size_t assumed, struct bytes head)
 {
     memmove(start + head.len, start + assumed, (size_t)(p->to - start) - assumed);
@@ -253,7 +254,7 @@ static bool read_number(struct parser *p)
 /* ---- members that share a name */
 
 struct member {
-    struct bytes name, all; /* `all` is empty once an earlier member has taken it */
+    struct bytes name, all; /* `all` is empty once an earlier member has taken its value. */
     uint32_t rank;
 };
 

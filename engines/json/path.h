@@ -13,46 +13,52 @@ struct json_expr;
 struct json_segment {
     struct json_segment *next;
     enum { SEGMENT_NAME, SEGMENT_INDEX, SEGMENT_SLICE, SEGMENT_ALL, SEGMENT_FILTER } kind;
-    bool descends;                /* `..` stands before it */
-    struct json_segment *sibling; /* the next selector between the same brackets */
+    bool descends;                /* It is preceded by `..` */
+    struct json_segment *sibling; /* The next selector between the same brackets. */
     struct bytes name;
     int64_t index, end, step;
     const struct json_expr *filter;
 };
 
 struct json_path {
-    const struct json_segment *first;   /* NULL: the root */
-    const struct json_expr *projection; /* not NULL: it computes values, and names no places */
+    const struct json_segment *first; /* It is NULL for the root. */
+    /* If it is set, the path computes values and names no places. */
+    const struct json_expr *projection;
     bool is_legacy;
-    bool is_static; /* each segment is one name or one index */
+    bool is_static; /* Each segment is one name or one index. */
 };
 
-/* The path borrows from the text and lies in the arena. False: `why` has got an error for a client. */
+/* Parses a path into the arena; it borrows from the text. If it returns false, `why` has an error
+ * for the client. */
 MUST_CHECK bool json_path_read(struct json_path *path, struct bytes text, struct arena *arena,
                                struct buf *why);
 
 /* A plain path has no `..`, filter or union, so it selects no value twice. */
 bool json_path_is_plain(const struct json_path *path);
-/* True: neither selects a value that the other selects, or that lies inside such a value. */
+/* Returns true if neither path selects a value that the other selects, or one inside such a
+ * value. */
 bool json_paths_are_apart(const struct json_path *one, const struct json_path *other);
-/* True: what a plain path selects stays as it is, whatever the command does that opens the document now (engine_opener). */
+/* Returns true if the command that is opening the document (engine_opener) cannot change what a
+ * plain path selects. */
 struct exec;
 bool json_change_spares(const struct exec *opener, const struct json_path *path);
 extern _Thread_local const struct json_path *json__opening; /* The path of that command. */
 
-/* The way to a match, from its end. NULL: the root. */
+/* The way to a match, linked from its end. NULL is the root. */
 struct json_trail {
     const struct json_trail *up;
     struct json_step step;
 };
-/* False: no more are wanted. A computed value lasts as long as the arena, and has no trail. */
+/* Receives a match, and returns false to stop. A computed value lasts as long as the arena, and has
+ * no trail. */
 typedef bool json_found(void *ctx, json_ref v, const struct json_trail *trail);
 /* The steps that several paths share: those of a query, or of all fields of a document. Each document adds what it is worth. */
 struct json_meter {
-    int64_t used;  /* Beyond what the documents were worth. */
+    int64_t used;  /* The steps used beyond the documents' allowances. */
     json_ref last; /* The document that was counted last. */
 };
-/* False: the paths take too much work for values of this size, and JSON_PATH_TOO_COSTLY says so. `meter` may be NULL. */
+/* Returns false if the paths take too much work for values of this size; the error is then
+ * JSON_PATH_TOO_COSTLY. `meter` may be NULL. */
 MUST_CHECK bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
                                  struct json_meter *meter, json_found *found, void *ctx);
 /* The same within what is left of a command's steps, to which it adds nothing. The lists of its expressions are charged to the
@@ -67,9 +73,10 @@ int64_t json_path_steps_for(json_ref root);
     "ERR the path takes too many steps for a document of this size: use fewer `..` and filters, "  \
     "or a simpler regular expression"
 
-/* The step of a static segment in v. False: v is of another kind, or has no such index. */
+/* Gives the step of a static segment in v. Returns false if v is of another kind, or has no such
+ * index. */
 bool json_segment_step(const struct json_segment *s, json_ref v, struct json_step *out);
-/* A place as JSONPath. */
+/* Prints a place as JSONPath. */
 void json_print_place(struct buf *out, struct bytes place);
 
 #endif

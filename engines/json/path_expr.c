@@ -4,7 +4,7 @@
 
 #include "engines/json/path_priv.h"
 
-#define FIGURE_STEPS_MIN 32 /* A cheaper one is not worth a place. */
+#define FIGURE_STEPS_MIN 32 /* A cheaper figure is not worth remembering. */
 
 static const struct json_list nothing;
 
@@ -55,7 +55,7 @@ static struct json_list number(struct json_search *s, double v)
     return just(s, value);
 }
 
-/* A string whose bytes the caller writes to *text_out. NULL: the search has failed. */
+/* Returns a string whose bytes the caller writes to *text_out, or NULL if the search has failed. */
 static json_ref new_string(struct json_search *s, size_t len, uint8_t **text_out)
 {
     take_memory(s, len);
@@ -85,7 +85,7 @@ static struct json_list elements(struct json_search *s, struct json_list l)
     return all;
 }
 
-/* Characters, elements or members. -1: it has no size. */
+/* Returns the number of characters, elements or members, or -1 if the value has no size. */
 static int64_t size_of(struct json_search *s, json_ref v)
 {
     if (json_is_container(v)) return json_count(v);
@@ -154,7 +154,8 @@ static bool any_relates(struct json_search *s, enum json_operator op, struct jso
     return false;
 }
 
-/* Can it select several values? Then it stands for their list, even if there is only one. */
+/* Returns true if the expression can select several values. It then stands for their list, even if
+ * there is only one. */
 static bool is_plural(const struct json_expr *e)
 {
     for (const struct json_segment *s = e->segments; s != NULL; s = s->next)

@@ -20,9 +20,9 @@ enum json_operator {
 struct json_expr {
     enum json_operator op;
     uint32_t operands, height;
-    struct json_expr *first, *next; /* its first operand; the next one of its parent */
+    struct json_expr *first, *next; /* Its first operand, and its parent's next one. */
     json_ref literal;
-    struct json_segment *segments; /* of DO_ROOT and DO_CURRENT */
+    struct json_segment *segments; /* The path of DO_ROOT and DO_CURRENT. */
 };
 
 struct json_list {
@@ -34,9 +34,9 @@ struct json_list {
 struct json_search {
     json_ref root;
     struct arena *arena;
-    int64_t steps_left; /* negative: the search has failed */
+    int64_t steps_left; /* It is negative once the search has failed. */
     struct json_regex *regex;
-    size_t bytes; /* Of the lists and strings in the arena. */
+    size_t bytes; /* The size of the lists and strings in the arena. */
     bool is_charged;
     struct work_memory memory;
     /* Numbers such as max($[*].price), which are the same for each item of a filter. */
@@ -58,7 +58,7 @@ struct json_walk {
     json_found *found;
     void *ctx;
 };
-/* False: stop. */
+/* Returns false to stop the walk. */
 bool json__walk(const struct json_walk *w, const struct json_segment *s, json_ref v,
                 const struct json_trail *trail);
 /* An empty list is "nothing": no match, or operands that do not fit. */

@@ -10,7 +10,7 @@
 struct reader {
     const uint8_t *at, *end;
     struct arena *arena;
-    const char *expected; /* not NULL: it has failed at `failed_at` */
+    const char *expected; /* If it is set, parsing has failed at `failed_at`. */
     const uint8_t *failed_at;
     uint32_t nesting, filters;
 };
@@ -75,7 +75,8 @@ static struct bytes take_name(struct reader *r)
     return bytes_view(first, (size_t)(r->at - first));
 }
 
-/* Returns how many bytes the escape at the start of `raw` takes, after writing its character. 0: JSON has no such escape. */
+/* Writes the character of the escape at the start of `raw`, and returns the escape's length, or 0
+ * if JSON has no such escape. */
 static size_t put_escape(struct reader *r, struct bytes raw, uint8_t **to)
 {
     /* A surrogate pair is two escapes. */
@@ -237,7 +238,8 @@ static struct json_expr *prepend(struct reader *r, struct json_expr *e, struct j
     return e->height <= HEIGHT_MAX ? e : fail(r, "a shorter expression");
 }
 
-/* In a filter, a call that can have no value would pass for "no match", and its negation for a match of everything. */
+/* In a filter, a call that cannot have a value would silently match nothing, and its negation would
+ * match everything. */
 static struct json_expr *check_call(struct reader *r, struct json_expr *e)
 {
     bool takes_two = e->op < DO_ADD || e->op == DO_INDEX;
@@ -274,7 +276,7 @@ static struct json_expr *read_call(struct reader *r, struct json_expr *receiver)
     return e != NULL && take(r, ")") ? check_call(r, e) : fail(r, "`)`");
 }
 
-/* Where a literal of JSON ends. Brackets within strings do not count. */
+/* Returns the end of a JSON literal. Brackets within strings do not count. */
 static const uint8_t *end_of_literal(const struct reader *r)
 {
     const uint8_t *at = r->at;
@@ -355,7 +357,8 @@ static struct json_expr *read_postfix(struct reader *r)
     return e;
 }
 
-/* From the loosest to the tightest. `!` stands before a comparison, and signs before a single operand. */
+/* The levels of precedence, from the loosest to the tightest. `!` applies to a comparison, and a
+ * sign to a single operand. */
 enum level { LEVEL_OR, LEVEL_AND, LEVEL_COMPARE, LEVEL_SUM, LEVEL_PRODUCT, LEVEL_SIGN };
 
 static bool take_operator(struct reader *r, enum level level, enum json_operator *out)
@@ -400,7 +403,7 @@ static struct json_expr *read_level(struct reader *r, enum level level)
     struct json_expr *e = read_level(r, level + 1);
     while (e != NULL && take_operator(r, level, &op)) {
         struct json_expr *right = read_level(r, level + 1);
-        bool joins = level <= LEVEL_AND && e->op == op; /* their operands may come in any order */
+        bool joins = level <= LEVEL_AND && e->op == op; /* Their operands may come in any order. */
         e = joins ? prepend(r, e, right) : prepend(r, prepend(r, new_expr(r, op), right), e);
     }
     return e;

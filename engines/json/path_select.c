@@ -53,7 +53,7 @@ static bool select_backwards(const struct json_walk *w, const struct json_segmen
     return true;
 }
 
-/* One selector of a segment, and `next` for what it selects. */
+/* Applies one selector of a segment, and then `next` to what it selects. */
 static bool select_in(const struct json_walk *w, const struct json_segment *s,
                       const struct json_segment *next, json_ref v, const struct json_trail *up)
 {

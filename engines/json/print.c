@@ -5,8 +5,8 @@
 #include "shard/base/num.h"
 #include "shard/base/num_priv.h"
 
-#define PLAIN_DIGITS_MAX 16 /* before the point */
-#define PLAIN_ZEROS_MAX 4   /* behind the point */
+#define PLAIN_DIGITS_MAX 16 /* The most digits before the point without an exponent. */
+#define PLAIN_ZEROS_MAX 4   /* The most zeros after the point without an exponent. */
 #define STRING_PIECE 4096u
 #define ESCAPE_BYTES_MAX 6u
 

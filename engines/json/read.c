@@ -12,8 +12,8 @@ struct printing {
     struct exec *x;
     struct buf text;
     const struct json_layout *layout;
-    size_t
-        allowed; /* Text beyond one whole document is work, which the command has to be granted. */
+    /* Text beyond one whole document counts as work, which the command must be granted. */
+    size_t allowed;
     uint32_t level, count;
     bool is_list, failed, is_refused;
 };
@@ -70,7 +70,7 @@ static bool print_path(const struct json_call *c, struct printing *p)
 struct get {
     struct json_layout layout;
     struct bytes format;
-    uint32_t *paths, count; /* their arguments, each path once */
+    uint32_t *paths, count; /* The indexes in argv of the distinct paths. */
 };
 
 /* Behind a path, as the last word or before a path, FORMAT is itself the legacy path of a member. */
@@ -235,7 +235,7 @@ struct question {
     enum json_kind kind;
     void (*answer)(struct exec *x, json_ref v, const void *arg);
     const void *arg;
-    bool no_match_is_null; /* for a legacy path */
+    bool no_match_is_null; /* This applies to a legacy path. */
 };
 
 static void answer_matches(const struct json_call *c, const struct question *q)
@@ -344,7 +344,7 @@ static void answer_resp(struct exec *x, json_ref v, const void *arg)
     }
 }
 
-/* Matches may hold each other, so their sum may be far more than the document. */
+/* Matches may contain each other, so their total size may be far more than the document's. */
 static bool reply_fits(const struct json_call *c)
 {
     size_t bytes = 0;
@@ -385,7 +385,7 @@ void json__run_memory(struct exec *x)
 
 struct wanted {
     json_ref value;
-    int64_t from, end; /* end 0: the end of the array */
+    int64_t from, end; /* An end of 0 means the end of the array. */
 };
 
 static void answer_index(struct exec *x, json_ref array, const void *arg)

@@ -15,11 +15,11 @@ struct json_regex {
     struct json_regex *next;
     struct buf pattern;
     bool whole;
-    pcre2_code *code; /* NULL: the pattern is invalid */
+    pcre2_code *code; /* It is NULL if the pattern is invalid. */
     pcre2_match_context *matching;
     pcre2_match_data *data;
     struct json_search *search;
-    size_t position; /* up to which work was counted */
+    size_t position; /* The offset up to which work was counted. */
 };
 
 static int count_work(pcre2_callout_block *at, void *arg)
@@ -86,6 +86,6 @@ bool json__regex_matches(struct json_search *s, struct bytes text, struct bytes 
     r->position = 0;
     uint32_t options = utf8_is_valid(text) ? PCRE2_NO_UTF_CHECK : 0; /* PCRE2's check is slow. */
     int rc = pcre2_match(r->code, text.data, text.len, 0, options, r->data, r->matching);
-    if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) s->steps_left = -1; /* It has met a limit. */
+    if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) s->steps_left = -1; /* The match has hit a limit. */
     return rc >= 0;
 }

@@ -10,7 +10,8 @@
 
 struct precision {
     const char *name;
-    int bits, least_exponent; /* of the significand; of its last bit in the smallest numbers */
+    /* The bits of the significand, and the exponent of its last bit in the smallest numbers. */
+    int bits, least_exponent;
     double largest;
 };
 static const struct precision precisions[] = {{"FP16", 11, -24, 65504},
@@ -63,7 +64,7 @@ static bool round_arrays(struct exec *x, struct json_parsed *parsed, const struc
 
 /* ---- a place that is not there yet */
 
-/* The value inside objects that have the names of these segments. */
+/* Appends the value, nested in objects with the names of these segments. */
 static void add_nested(struct buf *out, const struct json_segment *s, json_ref v)
 {
     if (s == NULL) {
@@ -76,7 +77,8 @@ static void add_nested(struct buf *out, const struct json_segment *s, json_ref v
     json_close(out, opened, TAG_OBJECT, 1);
 }
 
-/* Says the edit that makes the place of a path without matches, or none if a parent is missing or is no object. */
+/* Adds the edit that creates the place of a path without matches. It adds none if a parent is
+ * missing or is not an object. */
 static bool add_new_place(struct json_call *c, const struct json_parsed *parsed, bool makes_parents)
 {
     const struct json_segment *s = c->path.first;
@@ -116,7 +118,7 @@ static bool add_new_place(struct json_call *c, const struct json_parsed *parsed,
 struct set_options {
     bool if_missing, if_present, makes_parents;
     const struct precision *precision;
-    int64_t expire_ms; /* 0: the key keeps its time to live */
+    int64_t expire_ms; /* If it is 0, the key keeps its TTL. */
 };
 
 static bool read_time(struct exec *x, uint32_t i, struct set_options *o)
@@ -274,7 +276,7 @@ static void add_without_nulls(struct buf *out, json_ref patch)
     json_close(out, opened, TAG_OBJECT, count);
 }
 
-/* target NULL: a new member. */
+/* `target` is NULL for a new member. */
 static bool add_merge(struct json_call *c, struct buf *place, json_ref target, json_ref patch)
 {
     size_t own = place->len;
@@ -299,7 +301,7 @@ static bool add_merge(struct json_call *c, struct buf *place, json_ref target, j
     return ok;
 }
 
-/* Does the patch leave the value at this place below its target alone? */
+/* Returns true if the patch leaves the value at this place below its target alone. */
 static bool spares(json_ref patch, struct bytes place)
 {
     while (place.len > 0 && json_kind(patch) == KIND_OBJECT) {

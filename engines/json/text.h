@@ -6,10 +6,10 @@
 #include "shard/base/arena.h"
 
 struct json_parsed {
-    json_ref value; /* in the arena; NULL: see `error` */
+    json_ref value; /* It is in the arena, or NULL after an error. */
     uint32_t depth;
-    size_t used;       /* bytes of the text that were read */
-    const char *error; /* without the place; json_no_memory: that is why */
+    size_t used;       /* The bytes of the text that were read. */
+    const char *error; /* The message without a position. It may be json_no_memory. */
 };
 extern const char json_no_memory[];
 
@@ -19,7 +19,7 @@ struct json_parsed json_parse(struct bytes text, struct arena *arena);
 struct json_parsed json_parse_first(struct bytes text, struct arena *arena);
 /* Decodes the escape that begins with the backslash at *at, and advances both pointers. Returns false if JSON has no such escape. */
 MUST_CHECK bool json_unescape(const uint8_t **at, const uint8_t *end, uint8_t **to);
-/* "expected value at line 1 column 5" */
+/* Appends a message like "expected value at line 1 column 5". */
 void json_say_error(struct buf *out, struct bytes text, const struct json_parsed *p);
 
 struct json_layout {
@@ -28,7 +28,8 @@ struct json_layout {
     bool (*may_grow)(void *ctx, size_t bytes);
     void *ctx;
 };
-/* `layout` NULL: without white space. False: `out` would be longer than JSON_TEXT_MAX, or there is no memory. */
+/* Prints a value, without white space if `layout` is NULL. Returns false if `out` would exceed
+ * JSON_TEXT_MAX, or memory runs out. */
 #define JSON_TEXT_MAX (UINT64_C(2) << 30)
 MUST_CHECK bool json_print(struct buf *out, json_ref v, const struct json_layout *layout,
                            uint32_t level);
@@ -38,7 +39,8 @@ MUST_CHECK bool json_print_string(struct buf *out, struct bytes text);
 #define JSON_NUMBER_TEXT_MAX 40u
 size_t json_format_number(char out[static JSON_NUMBER_TEXT_MAX], json_ref number);
 
-/* Bits for the bytes of a word that a string must escape. Only the lowest is sure. */
+/* Returns a bit for each byte of the word that a string must escape. Only the lowest bit is
+ * reliable. */
 HOT_INLINE uint64_t json_special_bytes(uint64_t word)
 {
     const uint64_t ones = UINT64_C(0x0101010101010101);

@@ -8,9 +8,9 @@
 
 struct json_node {
     uint32_t references;
-    uint32_t size, used; /* of the allocation; of `data` */
-    uint16_t count;      /* items or children */
-    uint8_t height;      /* 0: a leaf */
+    uint32_t size, used; /* The size of the allocation, and the bytes of `data` in use. */
+    uint16_t count;      /* The number of items or children. */
+    uint8_t height;      /* It is 0 for a leaf. */
     uint8_t kind;
     _Alignas(8) uint8_t data[];
 };
@@ -67,7 +67,7 @@ size_t tree_bytes_below(json_ref v)
     return (size_t)large.items.bytes + large.names.bytes;
 }
 
-/* ---- references */
+/* ---- Reference counting. */
 
 void tree_retain(json_ref v)
 {
@@ -163,7 +163,7 @@ static struct child child_of(struct json_tree t)
     return (struct child){t, n->height > 0 ? children(n)->first_key : key_of(n->kind, n->data)};
 }
 
-/* `with` takes the place of so many bytes from `at` on. The node may move. */
+/* Replaces old_len bytes at `at` by `with`. The node may move. */
 static struct json_node *splice(struct json_node *n, size_t at, size_t old_len, struct bytes with)
 {
     size_t used = n->used - old_len + with.len, need = sizeof *n + used;
@@ -195,7 +195,8 @@ static struct json_tree split(struct json_tree *t, uint32_t keep)
     return right;
 }
 
-/* The child that holds *rank, which becomes the rank in it. The last child takes what lies behind the end. */
+/* Returns the child that holds *rank, which becomes the rank within it. The last child takes ranks
+ * past the end. */
 static struct child *child_at(const struct json_node *n, uint32_t *rank)
 {
     struct child *c = children(n), *last = c + n->count - 1;
@@ -204,7 +205,7 @@ static struct child *child_at(const struct json_node *n, uint32_t *rank)
     return c;
 }
 
-/* ---- finding */
+/* ---- Finding items. */
 
 struct bytes tree_from(struct json_tree t, uint32_t rank)
 {
@@ -241,13 +242,14 @@ const uint8_t *tree_own(struct json_tree *t, uint32_t rank)
     return skip_items(n->kind, n->data, rank);
 }
 
-/* ---- changing */
+/* ---- Changing a tree. */
 
 struct change {
-    uint32_t removes; /* at most; afterwards how many went, which is no more than one leaf had */
+    /* The most items to remove. Afterwards it is the number removed, at most one leaf's. */
+    uint32_t removes;
     bool releases;
-    struct bytes item;     /* comes in their place; empty: none */
-    struct json_tree leaf; /* or this one comes behind the last */
+    struct bytes item;     /* The item that replaces them, or nothing. */
+    struct json_tree leaf; /* Alternatively, this leaf is appended. */
 };
 
 /* These return a new right neighbour of the node, if it has got one. A node that grows at its end stays full. */
@@ -386,7 +388,7 @@ void tree_compact(json_ref v, int64_t from, int64_t to)
            *v == TAG_LARGE_OBJECT ? sizeof large : sizeof large.items);
 }
 
-/* ---- checking */
+/* ---- Checking the invariants. */
 
 static bool check_node(struct json_tree t)
 {

@@ -7,26 +7,26 @@
 
 #include "engines/json/value.h"
 
-#define TREE_LEAF_BYTES 2032u /* unless one item is longer */
+#define TREE_LEAF_BYTES 2032u /* A leaf is larger only if a single item is. */
 #define TREE_LEAF_ITEMS 200u
 
 enum tree_kind {
-    TREE_ELEMENTS, /* values */
-    TREE_MEMBERS,  /* serial varint, name, value; the key is the serial */
-    TREE_NAMES,    /* json_name_key() as u64, which is the key */
-    TREE_TEXT,     /* one node with the bytes of a string */
+    TREE_ELEMENTS, /* Each item is a value. */
+    TREE_MEMBERS,  /* Each item is a serial (a varint, which is the key), a name and a value. */
+    TREE_NAMES,    /* Each item is json_name_key() as a u64, which is the key. */
+    TREE_TEXT,     /* A single node holds the bytes of a string. */
 };
 
-/* The items from this one to the end of its leaf. rank < count. */
+/* Returns the items from an existing rank to the end of its leaf. */
 struct bytes tree_from(struct json_tree t, uint32_t rank);
-/* How many items have a lower key. */
+/* Returns how many items have a lower key. */
 uint32_t tree_rank(struct json_tree t, uint64_t key);
 /* Makes the nodes on the way to an item unshared, and returns the item. */
 const uint8_t *tree_own(struct json_tree *t, uint32_t rank);
 
-/* An item that comes in gives the tree its references, and must not lie in the tree. */
+/* A new item gives its references to the tree, and must not point into the tree. */
 void tree_insert(struct json_tree *t, enum tree_kind kind, uint32_t rank, struct bytes item);
-/* The references of the old item are the caller's business. */
+/* The caller must release the references of the old item. */
 void tree_replace(struct json_tree *t, uint32_t rank, struct bytes item);
 void tree_remove(struct json_tree *t, uint32_t rank, uint32_t count);
 /* Appends items as a leaf of their own. */
@@ -39,7 +39,8 @@ void tree_add_text(struct json_tree *t, struct bytes more);
 
 size_t tree_bytes_below(json_ref v);
 void tree_retain(json_ref v);
-/* `later` NULL: frees at once. Else it collects the nodes for tree_free_some(), which returns true when none is left. */
+/* Frees at once if `later` is NULL. Otherwise it collects the nodes for tree_free_some(), which
+ * returns true when none is left. */
 void tree_release(json_ref v, struct buf *later);
 bool tree_free_some(struct buf *later, uint32_t max);
 /* Moves the nodes that begin in a range of the tree_bytes_below(v) bytes, taken in preorder. Shared nodes stay. */

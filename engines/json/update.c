@@ -6,12 +6,13 @@
 #include "shard/exec/foreign.h"
 
 struct update {
-    /* Sets the edit and the answer of a match, or leaves one of another kind alone. False: it has replied an error. */
+    /* Sets the edit and the answer of a match, or leaves one of another kind alone. Returns false
+     * after an error reply. */
     bool (*plan)(struct json_call *c, struct json_match *m, const struct update *u);
     const char *event;
-    const char *ending; /* of the error for a legacy path that finds nothing to change */
+    const char *ending; /* The end of the error for a legacy path that finds nothing to change. */
     json_ref value;
-    uint32_t depth; /* of the value */
+    uint32_t depth; /* The nesting depth of the value. */
     int64_t first, last;
 };
 
@@ -270,7 +271,7 @@ void json__run_strappend(struct exec *x)
 #define NOT_AN_ARRAY " or not an array"
 #define AT_THE_END INT64_MAX
 
-/* The arguments from this one on, as one array. */
+/* Reads the arguments from `first` on as one array. */
 static bool read_values(struct exec *x, uint32_t first, struct update *u)
 {
     struct buf flat = {.tag = MEM_EXEC};
@@ -325,7 +326,7 @@ static uint32_t clamp(int64_t index, int64_t count)
     return (uint32_t)(index < 0 ? 0 : index < count ? index : count - 1);
 }
 
-/* No value begins with this byte where an answer is kept, because answers are flat. */
+/* Answers are flat, so no real answer begins with this byte. */
 static const uint8_t nothing_popped[] = {TAG_LARGE_ARRAY};
 
 static bool plan_pop(struct json_call *c, struct json_match *m, const struct update *u)
@@ -337,7 +338,8 @@ static bool plan_pop(struct json_call *c, struct json_match *m, const struct upd
     m->edit.verb = EDIT_POP;
     m->edit.from = clamp(u->first, json_count(m->value));
     json_ref element = json_element(m->value, m->edit.from);
-    /* Matches may hold each other, so all but one element can be far more than the document. */
+    /* Matches may contain each other, so the popped elements together can be far larger than the
+     * document. */
     if ((m != c->matches && !exec_take_memory(c->x, 3 * json_memory(element))) ||
         !json_can_allocate(3 * json_memory(element)))
         return json__refuse(c->x, ERR_BUDGET);

@@ -10,7 +10,7 @@
 #define SERIAL_BITS 40u
 #define FEW_NAMES 48u
 
-/* ---- reading */
+/* ---- Reading values. */
 
 json_ref json__skip(json_ref v)
 {
@@ -196,7 +196,7 @@ json_ref json_member(json_ref object, struct bytes name, uint32_t *rank_out)
     return NULL;
 }
 
-/* ---- comparing */
+/* ---- Comparing values. */
 
 /* A long double holds every integer of 64 bits. */
 static long double exactly(json_ref v)
@@ -245,7 +245,7 @@ uint32_t json_depth(json_ref v)
     return most + 1;
 }
 
-/* ---- making */
+/* ---- Building values. */
 
 static uint8_t *put_zigzag(uint8_t *to, int64_t v)
 {
@@ -348,7 +348,7 @@ void json_flatten(struct buf *out, json_ref v)
     }
 }
 
-/* ---- checking */
+/* ---- Validating values. */
 
 static bool few_repeat(const uint8_t *at, uint32_t count)
 {
@@ -368,7 +368,8 @@ bool json_repeats_names(const uint8_t *members, uint32_t count)
 {
     if (count <= FEW_NAMES) return few_repeat(members, count);
     size_t size = 2 * (size_t)count;
-    uint32_t *places = mem_zalloc(MEM_EXEC, size * sizeof *places); /* offsets, plus one */
+    /* Each place holds an offset plus one. */
+    uint32_t *places = mem_zalloc(MEM_EXEC, size * sizeof *places);
     const uint8_t *at = members;
     bool repeats = false;
     for (uint32_t i = 0; i < count && !repeats; i++, at = json_skip(at)) {
@@ -385,7 +386,7 @@ bool json_repeats_names(const uint8_t *members, uint32_t count)
     return repeats;
 }
 
-/* These return the first byte behind what they checked, or NULL. */
+/* These return the first byte after what they checked, or NULL. */
 static const uint8_t *check_value(const uint8_t *at, const uint8_t *end, uint32_t depth);
 
 static const uint8_t *check_text(const uint8_t *at, const uint8_t *end, uint64_t len)

@@ -11,29 +11,31 @@
 
 #define JSON_DEPTH_MAX 128u
 #define JSON_PACKED_MAX 1024u
-#define JSON_BYTES_MAX (512u << 20) /* of a document in memory, and of a text */
+#define JSON_BYTES_MAX (512u << 20) /* This limits a document in memory, and a text. */
 
-typedef const uint8_t *json_ref; /* points at a tag; borrowed until the document changes */
+/* Points at a value's tag, and is borrowed until the document changes. */
+typedef const uint8_t *json_ref;
 
 enum json_tag {
-    TAG_SMALL = 0x40, /* Below it: a string of so many bytes. From it on: the integers 0 to 127. */
+    /* Lower tags are strings of that length. From here on, tags are the integers 0 to 127. */
+    TAG_SMALL = 0x40,
     TAG_NULL = 0xc0,
     TAG_FALSE,
     TAG_TRUE,
-    TAG_INTEGER,  /* a zigzag varint */
-    TAG_UNSIGNED, /* u64, above the largest i64 */
-    TAG_DECIMAL,  /* a power of ten i8, and the digits as a zigzag varint */
+    TAG_INTEGER,  /* A zigzag varint follows. */
+    TAG_UNSIGNED, /* A u64 above the largest i64 follows. */
+    TAG_DECIMAL,  /* A power of ten (i8) and the digits (a zigzag varint) follow. */
     TAG_FLOAT,
     TAG_DOUBLE,
-    TAG_STRING, /* length varint, bytes */
-    TAG_ARRAY,  /* bytes behind this varint, count varint, elements */
-    TAG_OBJECT, /* likewise, with a name (length varint, bytes) before each value */
+    TAG_STRING, /* A varint length and the bytes follow. */
+    TAG_ARRAY,  /* The size after this varint, a varint count, and the elements follow. */
+    TAG_OBJECT, /* The same, with a name (varint length, bytes) before each value. */
     TAG_LARGE_STRING,
     TAG_LARGE_ARRAY,
     TAG_LARGE_OBJECT,
 };
 #define JSON_DECIMAL_POWER_MAX 22
-#define JSON_DECIMAL_LIMIT INT64_C(1000000000000000) /* 15 digits survive in any double */
+#define JSON_DECIMAL_LIMIT INT64_C(1000000000000000) /* Any double preserves 15 digits. */
 
 enum json_kind {
     KIND_NULL,
@@ -46,15 +48,15 @@ enum json_kind {
 };
 
 struct json_tree {
-    struct json_node *root; /* NULL: it is empty */
-    uint32_t count;         /* items, or the bytes of a string */
-    uint32_t bytes;         /* of all memory below it */
+    struct json_node *root; /* It is NULL if the tree is empty. */
+    uint32_t count;         /* The number of items, or of a string's bytes. */
+    uint32_t bytes;         /* The memory of all its nodes. */
 };
 /* What follows TAG_LARGE_OBJECT. The other large values have only `items`. */
 struct json_large {
     struct json_tree items;
-    struct json_tree names; /* finds members by name; empty while they are few */
-    uint64_t next_serial;   /* members are numbered in their order */
+    struct json_tree names; /* Finds members by name. It is empty while they are few. */
+    uint64_t next_serial;   /* Members are numbered in their order. */
 };
 
 HOT_INLINE uint64_t json_varint(const uint8_t **at)
@@ -69,7 +71,7 @@ HOT_INLINE uint64_t json_varint(const uint8_t **at)
     }
 }
 
-/* Takes a length and so many bytes. */
+/* Reads a length and that many bytes. */
 HOT_INLINE struct bytes json_take_name(const uint8_t **at)
 {
     size_t len = json_varint(at);
@@ -78,7 +80,7 @@ HOT_INLINE struct bytes json_take_name(const uint8_t **at)
 }
 
 json_ref json__skip(json_ref v);
-/* The first byte behind the value. */
+/* Returns the first byte after the value. */
 HOT_INLINE json_ref json_skip(json_ref v)
 {
     if (*v < TAG_SMALL) return v + 1 + *v;
@@ -112,18 +114,18 @@ static inline bool json_is_large(json_ref v)
 }
 const char *json_kind_name(enum json_kind kind);
 struct json_large json_large_of(json_ref v);
-/* All memory of a value, in its place and in trees. Its flat form is never longer. */
+/* Returns a value's memory, in place and in trees. Its flat form is never longer. */
 size_t json_memory(json_ref v);
 
 bool json_integer_of(json_ref v,
-                     int64_t *out); /* False: it is no integer of 64 bits with a sign. */
+                     int64_t *out); /* Returns false if the value is not a signed 64-bit integer. */
 double json_number(json_ref v);
-int64_t json_decimal(json_ref v, int *power_out); /* of TAG_DECIMAL */
+int64_t json_decimal(json_ref v, int *power_out); /* The value must be a TAG_DECIMAL. */
 double json_scale(double v, int power);           /* |power| <= JSON_DECIMAL_POWER_MAX */
 struct bytes json_string_of(json_ref v);
 uint32_t json_count(json_ref container);
-json_ref json_element(json_ref array, uint32_t index); /* index < count */
-/* NULL: it has none. rank_out may be NULL. */
+json_ref json_element(json_ref array, uint32_t index); /* The index must exist. */
+/* Returns NULL if the object has no such member. rank_out may be NULL. */
 json_ref json_member(json_ref object, struct bytes name, uint32_t *rank_out);
 /* These three are for requests and answers of unknown shape: `v` may be NULL or of any kind. */
 static inline bool json_is(json_ref v, enum json_kind kind)
@@ -138,11 +140,12 @@ static inline struct bytes json_text_or(json_ref v, const char *preset)
 {
     return json_is(v, KIND_STRING) ? json_string_of(v) : bytes_of(preset);
 }
-uint64_t json_name_key(struct bytes name, uint64_t serial); /* an item of json_large.names */
+/* Returns an item of json_large.names. */
+uint64_t json_name_key(struct bytes name, uint64_t serial);
 
 struct json_iter {
-    json_ref value;    /* these three: after json_next() */
-    struct bytes name; /* data NULL: the container is an array */
+    json_ref value;    /* json_next() sets these three fields. */
+    struct bytes name; /* Its data is NULL if the container is an array. */
     uint32_t index;
     uint32_t count;
     const uint8_t *at, *end;
@@ -164,19 +167,19 @@ HOT_INLINE bool json_next(struct json_iter *it)
 #define JSON_EACH(it, container)                                                                   \
     for (struct json_iter it, *once_ = (json_begin(&(it), container, 0), &(it)); json_next(once_);)
 
-/* Of two numbers: below, at or above zero. */
+/* Compares two numbers, and returns a negative number, zero or a positive number. */
 int json_compare_numbers(json_ref a, json_ref b);
-/* The order of members does not count. `strict`: 1 is not 1.0. */
+/* Compares two values, ignoring the order of members. With `strict`, 1 differs from 1.0. */
 bool json_same(json_ref a, json_ref b, bool strict);
-uint32_t json_depth(json_ref v); /* 0: it is no container */
+uint32_t json_depth(json_ref v); /* Returns 0 for a value that is not a container. */
 
-/* ---- making flat values. Each function returns the first byte behind what it wrote. */
+/* ---- Writing flat values. Each function returns the first byte after what it wrote. */
 
-#define JSON_HEAD_MAX 16u /* a number, or what stands before the content of anything else */
+#define JSON_HEAD_MAX 16u /* This is enough for a number, or for the head of any other value. */
 uint8_t *json_put_integer(uint8_t *to, int64_t v);
-uint8_t *json_put_double(uint8_t *to, double v); /* finite */
+uint8_t *json_put_double(uint8_t *to, double v); /* The number must be finite. */
 uint8_t *json_put_decimal(uint8_t *to, int64_t digits, int power);
-/* The shortest number that gives v as a float. */
+/* Writes the shortest number that reads back as the float v. */
 uint8_t *json_put_single(uint8_t *to, float v);
 uint8_t *json_put_string_head(uint8_t *to, size_t len);
 uint8_t *json_put_container_head(uint8_t *to, uint8_t tag, size_t content_bytes, uint32_t count);
@@ -187,11 +190,13 @@ size_t json_open(struct buf *out);
 void json_close(struct buf *out, size_t opened, uint8_t tag, uint32_t count);
 void json_flatten(struct buf *out, json_ref v);
 
-/* Of members laid end to end: does a name occur twice? */
+/* Returns true if a name occurs twice among these consecutive members. */
 bool json_repeats_names(const uint8_t *members, uint32_t count);
-/* Takes a flat value of at most that depth off bytes from outside. NULL: they begin with none. */
+/* Takes a flat value of at most that depth from the front of untrusted bytes. Returns NULL if there
+ * is none. */
 json_ref json_take_checked(struct bytes *in, uint32_t depth_max);
-/* Asks before work that allocates about so much in small blocks, which cannot fail. */
+/* Call it before work that allocates about this much in small blocks, since those allocations
+ * cannot fail. */
 bool json_can_allocate(size_t bytes);
 
 #endif

@@ -79,7 +79,7 @@ enum rc ops_apply(struct engine_value *v, struct ops_resume *resume, struct byte
     return RC_OK;
 }
 
-/* ---- as commands */
+/* ---- Translation to Redis's commands. */
 
 void wording_add(struct wording *w, struct bytes word)
 {
@@ -122,7 +122,7 @@ static bool word_all(struct wording *w, struct bytes effect, op_wording *word, b
     return true;
 }
 
-/* The first round only looks, because either all operations are said or none. */
+/* The first round only checks, because either all operations are translated or none. */
 bool ops_as_commands(struct bytes effect, struct engine_commands *to, op_wording *word)
 {
     struct wording *w = mem_alloc(MEM_EXEC, sizeof *w);

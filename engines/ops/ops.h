@@ -16,7 +16,8 @@ size_t op_begin(struct buf *out, uint8_t kind);
 void op_end(struct buf *out, size_t begun);
 /* The three steps at once, for a payload of `fixed` and then `rest`. */
 void op_add(struct buf *out, uint8_t kind, struct bytes fixed, struct bytes rest);
-void payload_add_text(struct buf *out, struct bytes text); /* behind its length as a u32 */
+/* The text is preceded by its length, as a u32. */
+void payload_add_text(struct buf *out, struct bytes text);
 
 /* ---- reading. Each moves `in` on, or returns false because it is too short. */
 
@@ -26,9 +27,10 @@ MUST_CHECK bool payload_take_text(struct bytes *in, struct bytes *out);
 /* The payload has exactly this length, and is copied. */
 MUST_CHECK bool payload_is(struct bytes in, void *out, size_t len);
 
-/* ---- applying */
+/* ---- Applying operations. */
 
-/* A replica applies an effect again after it ran out of memory. The value remembers where to go on then. */
+/* A replica applies an effect again after it ran out of memory. With this, the value remembers
+ * where to continue. */
 struct ops_resume {
     uint64_t hash;
     size_t at;
@@ -43,7 +45,7 @@ struct wording {
     struct engine_commands *to;
     uint32_t count, numbers_count;
     char numbers[8][NUM_DOUBLE_TEXT_MAX];
-    struct buf text; /* for a word that is put together */
+    struct buf text; /* A buffer in which a word is assembled. */
     struct bytes words[ENGINE_COMMAND_WORDS_MAX];
 };
 void wording_add(struct wording *w, struct bytes word);

@@ -46,7 +46,7 @@ struct fiber {
     void *inside_context, *outside_context; /* For ThreadSanitizer. */
 };
 
-static _Thread_local struct fiber *starting; /* makecontext() passes no pointers */
+static _Thread_local struct fiber *starting; /* makecontext() cannot pass pointers. */
 
 struct fiber *fiber_new(void (*main)(void *arg), void *arg)
 {

@@ -4,7 +4,7 @@
 
 struct fiber;
 
-/* `main` starts at the first resume and never returns. NULL: no memory. */
+/* `main` starts at the first resume and never returns. Returns NULL if memory runs out. */
 struct fiber *fiber_new(void (*main)(void *arg), void *arg);
 /* Whatever is on its stack is dropped. */
 void fiber_free(struct fiber *f);

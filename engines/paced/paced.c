@@ -1,5 +1,6 @@
-/* engines/paced/paced.c: a command gets its slices by asking all shards of its node a question, the address of its job. The first
- * shard that hears it does the work; the others have nothing to say. This engine is never asked by another node. */
+/* engines/paced/paced.c: runs a command's long work in slices. The command sends all shards of its
+ * node a request that holds the address of its job. The first shard that receives it does the work,
+ * and the others return nothing. Another node never sends this engine a request. */
 #include "engines/paced/paced.h"
 
 #include <stdatomic.h>
@@ -11,7 +12,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 
-#define STEPS_AT_ONCE 64u        /* between two looks at the clock */
+#define STEPS_AT_ONCE 64u        /* This many steps run between two reads of the clock. */
 #define DISCARD_STEP (64u << 10) /* A multiple of every size of pages. */
 #define DISCARDED_MIN (4u << 20)
 #define COPY_STEP 2048u
@@ -73,7 +74,7 @@ bool paced_run(struct paced *p, paced_work *work, void *arg, uint64_t until)
     assert(running == NULL);
     if (p->fiber == NULL)
         *p = (struct paced){.fiber = fiber_new(fiber_main, p), .work = work, .arg = arg};
-    if (p->fiber == NULL) { /* no address space for a stack */
+    if (p->fiber == NULL) { /* There is no address space for a stack. */
         work(arg);
         return false;
     }

@@ -7,7 +7,7 @@
 
 typedef void paced_work(void *arg);
 
-struct paced { /* zeroed at first, and again when the work is done */
+struct paced { /* It starts zeroed, and is zeroed again when the work is done. */
     struct fiber *fiber;
     paced_work *work;
     void *arg;
@@ -16,13 +16,14 @@ struct paced { /* zeroed at first, and again when the work is done */
     bool done, cancelled;
 };
 
-/* Runs `work` until that time of the monotonic clock. True: call again, with the same. */
+/* Runs `work` until that time of the monotonic clock. Returns true if it must be called again, with
+ * the same arguments. */
 bool paced_run(struct paced *p, paced_work *work, void *arg, uint64_t until);
 static inline bool paced_is_running(const struct paced *p)
 {
     return p->fiber != NULL;
 }
-/* One small step was done. Outside of paced_run() it does nothing. */
+/* Reports one small step of work. Outside paced_run() it does nothing. */
 void pace(void);
 /* Gives the pages of a large block back in steps, which freeing it would do in one. What it holds is lost. */
 void paced_discard(void *block, size_t bytes);

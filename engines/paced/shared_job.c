@@ -9,7 +9,7 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
-/* A costly read that begins so soon after another one has waited for it. */
+/* A costly read that begins this soon after another one has waited for it. */
 #define BACK_TO_BACK_NS 20000u
 /* A shared job runs without interruption for so many slices. After that, it takes turns. */
 #define FIRST_SLICES 40u
@@ -19,17 +19,17 @@ struct engine_state {
     struct engine_host *host;
     const struct shard *shard;
     bool helps;       /* It will look at the list again. This and `next` are under the lock. */
-    uint32_t running; /* Shared jobs that are at home here. */
+    uint32_t running; /* The number of shared jobs whose home is this shard. */
     uint32_t shared;  /* Those of them that may move. */
     uint64_t costly_end_ticks;
 };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct engine_link jobs = {&jobs, &jobs};
-static struct engine_state *states; /* By the index of their shard. */
+static struct engine_state *states; /* They are in the order of their shards. */
 static uint32_t cpus;
 
-/* ---- the list; its lock is held */
+/* ---- The list. These functions need its lock. */
 
 static struct shared_job *shared_job_at(struct engine_link *link)
 {
@@ -86,7 +86,7 @@ static struct shared_job *choose(const struct engine_state *s)
     return chosen;
 }
 
-/* ---- at home */
+/* ---- On the job's home shard. */
 
 void shared_job_begin(struct shard *home, struct shared_job *e, bool may_move)
 {
@@ -174,7 +174,7 @@ struct engine_state *shared_jobs__open(struct engine_host *host)
     return s;
 }
 
-/* What it has begun for other shards goes back to them. */
+/* The jobs that this shard has begun for others go back to them. */
 void shared_jobs__close(struct engine_state *s)
 {
     struct engine_state **link = &states;

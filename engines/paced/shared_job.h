@@ -7,9 +7,11 @@
 
 struct shard;
 
-struct shared_job { /* Zero at first, but for these two functions. */
-    bool (*step)(struct shared_job *e, uint32_t budget_us); /* One slice. True: call again. */
-    void (*done)(struct shared_job *e);                     /* At home, after the last slice. */
+struct shared_job { /* It starts zeroed, except for the two functions. */
+    /* Runs one slice. Returns true to be called again. */
+    bool (*step)(struct shared_job *e, uint32_t budget_us);
+    /* Is called on the home shard, after the last slice. */
+    void (*done)(struct shared_job *e);
     struct engine_link link;
     struct engine_state *home, *runner; /* `home` is NULL unless it is running. */
     uint32_t slices;

@@ -52,9 +52,9 @@ static void run_drop(struct exec *x)
 /* ---- PUSH */
 
 struct push_args {
-    uint32_t count; /* of fields and values */
+    uint32_t count; /* The number of fields and values. */
     int64_t delay_ms;
-    struct bytes dedup; /* empty: none */
+    struct bytes dedup; /* The DEDUP id, or empty. */
 };
 
 /* Options are read from the end, each once: a message that ends in DELAY 0 DEDUP "" may have fields of any name. */
@@ -82,7 +82,8 @@ static bool parse_push(struct exec *x, struct push_args *a)
     return true;
 }
 
-/* The first half of its SHA-256: a collision would lose a message, so nobody must be able to make one. */
+/* Returns the first half of the id's SHA-256. A collision would lose a message, so it must be
+ * infeasible to make one. */
 static struct stream_id hash_of(struct bytes dedup)
 {
     char hex[SHA256_TEXT];
@@ -206,7 +207,7 @@ static void run_info(struct exec *x)
         reply_info(x, queue_of(v));
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 static void run_unknown(struct call *c)
 {

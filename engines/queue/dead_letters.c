@@ -1,5 +1,5 @@
-/* Both keys lie in one slot, where only one key can be open at a time. So a move changes one after the other, in one group
- * of the log, and the step that can fail comes first. */
+/* Moves dead letters. Both keys are in one slot, where only one key can be open at a time. So a
+ * move changes one after the other, in one record group, and the step that can fail comes first. */
 #include "engines/queue/dead_letters.h"
 
 #include "shard/base/scope.h"
@@ -7,7 +7,7 @@
 #include "shard/exec/log_stream.h"
 
 #define SUFFIX "::mq:dlq"
-#define MOVE_LOG_SLACK 512u /* heads of two WAL records, ids, small effects */
+#define MOVE_LOG_SLACK 512u /* This covers the heads of two WAL records, ids and small effects. */
 
 bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out)
 {
@@ -75,7 +75,7 @@ void queue_delete_dead(struct exec *x, struct bytes key)
     exec_delete(x, &c, NOTIFY_GENERIC, "del");
 }
 
-/* ---- to the stream */
+/* ---- Moving messages to the stream. */
 
 /* The entry has the message's id, unless the stream is past that. */
 static bool append(struct exec *x, struct db_key dead, const struct message *m)
@@ -135,9 +135,9 @@ bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, ui
     return moved > 0;
 }
 
-/* ---- and back */
+/* ---- Moving entries back to the queue. */
 
-/* NULL, or why the entry stays. */
+/* Returns NULL, or why the entry stays in the stream. */
 static const char *replay_entry(struct exec *x, struct bytes key, struct db_key dead,
                                 struct stream_iter *it)
 {
@@ -153,7 +153,7 @@ static const char *replay_entry(struct exec *x, struct bytes key, struct db_key 
         return "OOM out of memory: the allocator refused to buffer this write for the WAL";
     struct queue_edit e;
     bool opened = queue_open_existing(&e, x, key);
-    assert(opened); /* the caller has looked */
+    assert(opened); /* The caller has checked the key. */
     exec_log_group_begin(x);
     const char *error = queue_push(&e, pairs, count, 0);
     queue_close(&e, "mq-push");

@@ -4,14 +4,17 @@
 
 #include "engines/queue/edit.h"
 
-/* The stream's key, its name in scratch. False: there is no name for it in the slot of this queue. */
+/* Gives the stream's key, with its name in scratch memory. Returns false if no such name is in the
+ * queue's slot. */
 MUST_CHECK bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out);
-/* NULL, or why a queue of this name could not move its dead letters. */
+/* Returns NULL, or why a queue of this name could not move its dead letters. */
 const char *queue_dead_refusal(struct exec *x, struct bytes key);
-/* False, with TRYAGAIN replied: the slot is moving key by key, and the stream may be on the other node. */
+/* Returns false after a TRYAGAIN reply if the slot is moving key by key, since the stream may be on
+ * the other node. */
 MUST_CHECK bool queue_dead_are_here(struct exec *x, struct bytes key);
 uint64_t queue_dead_count(struct exec *x, struct bytes key);
-/* Moves up to `max` and replies nothing; no key is open. What cannot move now stays in the queue. True: some moved. */
+/* Moves up to `max` messages without a reply, and returns true if any moved. No key may be open.
+ * Messages that cannot move now stay in the queue. */
 bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, uint32_t max);
 void queue_delete_dead(struct exec *x, struct bytes key);
 

@@ -46,7 +46,7 @@ static void reply_batch(struct reply *r, struct batch b, bool with_receipts)
         reply_message(r, b.messages[i], with_receipts);
 }
 
-/* Returns how many found memory. */
+/* Returns how many messages were leased, which is fewer if memory runs out. */
 static uint32_t lease_batch(struct queue_edit *e, struct batch b, int64_t lease_ms)
 {
     const struct queue_settings *settings = &e->q->settings;
@@ -105,8 +105,8 @@ void queue_run_peek(struct exec *x)
 
 enum verb { ACK, NACK, EXTEND };
 struct receipt {
-    uint64_t id;       /* 0: no message can have the one that was given */
-    uint64_t delivery; /* 0: a bare id, which means the newest */
+    uint64_t id;       /* It is 0 if no message can have the given id. */
+    uint64_t delivery; /* It is 0 for a bare id, which means the newest delivery. */
 };
 
 static bool parse_receipt(struct bytes text, struct receipt *out)
@@ -138,7 +138,7 @@ static bool has_lost_lease(const struct queue_edit *e, enum verb verb, struct re
     return verb != ACK && is_leased(m) && m->head.due_ms <= e->x->now_ms;
 }
 
-/* NULL: one is malformed or stale, which was replied. */
+/* Returns NULL after an error reply if a receipt is malformed or stale. */
 static const struct receipt *read_receipts(const struct queue_edit *e, enum verb verb,
                                            uint32_t count)
 {
@@ -166,7 +166,7 @@ static bool settle_one(struct queue_edit *e, enum verb verb, uint64_t id, int64_
     if (!is_leased(m)) return false;
     if (verb == ACK) return queue_change(e, QUEUE_REMOVE, &id);
     struct message_head head = m->head;
-    if (head.due_ms <= e->x->now_ms) return false; /* named twice in one NACK */
+    if (head.due_ms <= e->x->now_ms) return false; /* The message is named twice in one NACK. */
     head.due_ms = e->x->now_ms + (verb == EXTEND && ms == 0 ? e->q->settings.lease_ms : ms);
     if (verb == NACK && head.state == MESSAGE_LAST_LEASE)
         head.due_ms = e->x->now_ms;
@@ -197,7 +197,7 @@ void queue_run_ack(struct exec *x)
     settle(x, ACK, x->argc, 0);
 }
 
-/* Where the ids end, if this option may follow them. */
+/* Returns the index at which the ids end, if this option may follow them. */
 static uint32_t end_of_ids(const struct exec *x, const char *option)
 {
     return x->argc > 5 && bytes_is(x->argv[x->argc - 2], option) ? x->argc - 2 : x->argc;
@@ -218,6 +218,6 @@ void queue_run_extend(struct exec *x)
     struct bytes last = x->argv[x->argc - 1];
     uint32_t end = end_of_ids(x, lease.name);
     if (end == x->argc && end > 4 && num_parse_i64(last, &number))
-        end--; /* without the word LEASE */
+        end--; /* The time was given without the word LEASE. */
     if (end == x->argc || queue_option_value(x, last, &lease)) settle(x, EXTEND, end, ms);
 }

@@ -1,6 +1,6 @@
 #include "engines/queue/edit.h"
 
-#define EFFECTS_FIRST_BYTES 256u /* enough for most commands: one allocation */
+#define EFFECTS_FIRST_BYTES 256u /* With this size, most commands need only one allocation. */
 
 bool queue_open(struct queue_edit *e, struct exec *x, struct bytes key)
 {

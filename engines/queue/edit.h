@@ -10,39 +10,40 @@
 #define ERR_QUEUEFULL                                                                              \
     "QUEUEFULL the queue holds MAXLEN messages: retry when some are acknowledged, or raise it "    \
     "with MQ CREATE"
-#define QUEUE_BATCH_MAX 10000 /* messages in one reply */
+#define QUEUE_BATCH_MAX 10000 /* The most messages in one reply. */
 
 struct queue_edit {
     struct exec *x;
     struct engine_key key;
-    struct queue *q; /* NULL: there is no such key */
+    struct queue *q; /* It is NULL if the key is missing. */
     struct buf effects;
 };
-/* False: the error was replied, and nothing is to be closed. */
+/* Returns false after an error reply, and then there is nothing to close. */
 MUST_CHECK bool queue_open(struct queue_edit *e, struct exec *x, struct bytes key);
 MUST_CHECK bool queue_open_existing(struct queue_edit *e, struct exec *x, struct bytes key);
-/* False: no memory. Only MOVE and REMEMBER need any. */
+/* Returns false if memory runs out. Only MOVE and REMEMBER allocate. */
 bool queue_change(struct queue_edit *e, enum queue_effect kind, const void *fixed);
-/* PUT and TRIGGER. RC_CORRUPT: the words are too long. */
+/* Applies a PUT or TRIGGER. Returns RC_CORRUPT if the words are too long. */
 MUST_CHECK enum rc queue_change_words(struct queue_edit *e, enum queue_effect kind,
                                       const void *fixed, const struct bytes *words, uint32_t count);
-/* Adds a message, whose id is q->last_id then. NULL, or why not. */
+/* Adds a message, whose id is then q->last_id. Returns NULL, or an error. */
 const char *queue_push(struct queue_edit *e, const struct bytes *pairs, uint32_t count,
                        int64_t delay_ms);
-/* False: a new key found no memory, which was replied. */
+/* Returns false after an error reply if there was no memory for a new key. */
 bool queue_close(struct queue_edit *e, const char *event);
 
-/* Options. False: the error was replied. */
+/* An option of a command. Its parser returns false after an error reply. */
 struct queue_option {
     const char *name;
-    int64_t *value;   /* stays as it is if the option is not given */
-    int64_t min, max; /* max 0: a word alone, which sets the value to 1 */
+    int64_t *value;   /* It stays unchanged if the option is not given. */
+    int64_t min, max; /* If max is 0, the option is a single word that sets the value to 1. */
 };
 MUST_CHECK bool queue_option_value(struct exec *x, struct bytes text, const struct queue_option *o);
 MUST_CHECK bool queue_options(struct exec *x, uint32_t from, const struct queue_option *options,
                               size_t count);
 
-/* commands.c, for TXN: would x->argv succeed as MQ PUSH, behind so many other messages? False: the error was replied. */
+/* For TXN: returns true if x->argv would succeed as MQ PUSH after `ahead` other messages, or else
+ * replies with the error. */
 MUST_CHECK bool queue_may_push(struct exec *x, uint32_t ahead);
 
 /* deliver.c */

@@ -1,5 +1,6 @@
-/* Effects may be applied twice, as a replica does that ran out of memory in the midst of several. Those that `save` writes
- * may come in any order, so a snapshot takes an item early when a command is about to change it. */
+/* Every effect can be applied twice, because a replica that runs out of memory in the middle of
+ * several applies them again. Those that `save` writes may come in any order, so a snapshot saves
+ * an item early when a command is about to change it. */
 #include "engines/queue/effects.h"
 
 #include "engines/cdc/json.h"
@@ -27,7 +28,7 @@ static_assert(sizeof(struct message_head) == 21 && sizeof(struct dedup_head) == 
                   sizeof(struct queue_settings) == 40,
               "the format is frozen");
 
-/* ---- writing */
+/* ---- Writing effects. */
 
 void queue_effect(struct buf *out, enum queue_effect kind, const void *fixed)
 {
@@ -60,7 +61,7 @@ bool queue_effect_try_words(struct buf *out, const struct bytes *words, uint32_t
     return true;
 }
 
-/* ---- saving */
+/* ---- Saving a queue. */
 
 static void add_header(struct buf *out, const struct queue *q, uint64_t last_id)
 {
@@ -77,7 +78,7 @@ static void add_message(struct buf *out, const struct message *m)
     add_word(out, message_body(m));
 }
 
-/* True once for each item that the running snapshot needs. */
+/* Returns true once for each item that the running snapshot needs. */
 static bool take_for_snapshot(const struct queue *q, uint32_t *snapshot)
 {
     if (!q->frozen || *snapshot == q->snapshot) return false;
@@ -115,7 +116,7 @@ bool queue_save(struct engine_value *v, struct engine_cursor *cursor, struct buf
     return true;
 }
 
-/* Before a change of the header, of m or of d; these two may be NULL. */
+/* Saves the header, m and d for the snapshot before they change. m and d may be NULL. */
 static void save_early(struct queue *q, struct message *m, struct dedup *d)
 {
     if (likely(!q->frozen)) return;
@@ -143,7 +144,7 @@ uint64_t queue_digest(const struct engine_value *v)
     return digest;
 }
 
-/* ---- reading */
+/* ---- Reading effects. */
 
 bool queue_words_next(struct bytes *words, struct bytes *word_out)
 {

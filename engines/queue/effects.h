@@ -4,7 +4,8 @@
 
 #include "engines/queue/queue.h"
 
-/* One byte, followed by what the comment says. Logged: never renumber. */
+/* The kind of an effect is one byte, followed by what its comment says. These numbers are logged,
+ * so they must never change. */
 enum queue_effect {
     QUEUE_PUT = 1,     /* struct message_head, words */
     QUEUE_MOVE,        /* struct message_head */
@@ -16,16 +17,17 @@ enum queue_effect {
     QUEUE_TRIGGER,     /* debounce ms, words */
     QUEUE_TRIGGER_DUE, /* ms */
 };
-#define QUEUE_EFFECT_BYTES 32u /* at most, of one about a message, without its words */
+#define QUEUE_EFFECT_BYTES 32u /* The largest size of an effect on a message, without its words. */
 
 /* Appends the kind and its fixed part. */
 void queue_effect(struct buf *out, enum queue_effect kind, const void *fixed);
-/* Words: strings end to end, each behind its length. In an effect their total length comes first. False: no memory. */
+/* Appends words: consecutive strings, each after its length, and all after their total length.
+ * Returns false if memory runs out. */
 MUST_CHECK bool queue_effect_try_words(struct buf *out, const struct bytes *words, uint32_t count);
 bool queue_words_next(struct bytes *words, struct bytes *word_out);
-uint32_t queue_words_count(struct bytes words); /* 0 if they are malformed */
+uint32_t queue_words_count(struct bytes words); /* Returns 0 if the words are malformed. */
 
-/* Of queue_type. */
+/* These are hooks of queue_type. */
 enum rc queue_apply(struct engine_value *v, struct bytes effects);
 bool queue_as_json(struct bytes effects, struct buf *out);
 bool queue_save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out);

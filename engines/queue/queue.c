@@ -20,7 +20,7 @@ static void *item_at(struct idtree_cursor at)
     return at.leaf != NULL ? idtree_at(at)->item : NULL;
 }
 
-/* ---- reading */
+/* ---- Reading a queue. */
 
 void *queue_item_from(const struct idtree *by_id, uint64_t id)
 {
@@ -30,7 +30,7 @@ void *queue_item_from(const struct idtree *by_id, uint64_t id)
 struct message *queue_find(const struct queue *q, uint64_t id)
 {
     if (id > q->last_id) return NULL;
-    struct message *m = queue_first(&q->fresh); /* the one that POP mostly leases */
+    struct message *m = queue_first(&q->fresh); /* POP mostly leases this message. */
     if (m != NULL && m->head.id == id) return m;
     m = idtree_find(&q->timed, id_key(id));
     return m != NULL ? m : idtree_find(&q->fresh, id_key(id));
@@ -97,7 +97,7 @@ int64_t queue_dedup_end_ms(const struct queue *q, const struct dedup *d)
     return queue_id_ms(d->head.id) + q->settings.dedup_window_ms;
 }
 
-/* ---- changing */
+/* ---- Changing a queue. */
 
 static size_t message_bytes(size_t body_len)
 {
@@ -216,7 +216,7 @@ static uint64_t len(const struct engine_value *v)
     return queue_len((const void *)v);
 }
 
-/* Also the bound of what `save` writes: nothing takes more room as an effect than in memory. */
+/* This also bounds what `save` writes, since nothing is larger as an effect than in memory. */
 static size_t bytes(const struct engine_value *v)
 {
     const struct queue *q = (const void *)v;

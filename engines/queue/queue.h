@@ -6,45 +6,48 @@
 #include "shard/ds/idtree.h"
 #include "shard/engine.h"
 
-#define QUEUE_SEQ_BITS 20 /* an id is milliseconds, then so many bits of a sequence number */
+/* An id is a time in milliseconds, followed by this many bits of a sequence number. */
+#define QUEUE_SEQ_BITS 20
 #define QUEUE_NEVER INT64_MAX
-#define QUEUE_SPAN_MAX_MS INT64_C(315360000000) /* ten years: leases, delays, windows */
+/* Leases, delays and windows last at most ten years. */
+#define QUEUE_SPAN_MAX_MS INT64_C(315360000000)
 #define QUEUE_TRIGGER_BYTES_MAX (64u << 10)
 #define QUEUE_BODY_BYTES_MAX (512u << 20)
 
-enum message_state {                     /* logged: never renumber */
-                     MESSAGE_DELAYED,    /* never delivered; ready at due_ms */
-                     MESSAGE_RETURNED,   /* by NACK; ready at due_ms */
-                     MESSAGE_LEASED,     /* ready again at due_ms */
-                     MESSAGE_LAST_LEASE, /* a dead letter at due_ms */
-                     MESSAGE_FRESH,      /* never delivered, ready since it was pushed */
+enum message_state {                     /* These numbers are logged, so they must never change. */
+                     MESSAGE_DELAYED,    /* It was never delivered, and is ready at due_ms. */
+                     MESSAGE_RETURNED,   /* NACK has returned it, and it is ready at due_ms. */
+                     MESSAGE_LEASED,     /* It is ready again at due_ms. */
+                     MESSAGE_LAST_LEASE, /* It becomes a dead letter at due_ms. */
+                     /* It was never delivered, and has been ready since its push. */
+                     MESSAGE_FRESH,
 };
 #define TIMED_STATES MESSAGE_FRESH
 
-struct __attribute__((packed)) message_head { /* as in effects */
+struct __attribute__((packed)) message_head { /* Effects have the same layout. */
     uint64_t id;
     int64_t due_ms;
     uint32_t deliveries;
     uint8_t state;
 };
 struct message {
-    uint32_t snapshot; /* the newest one that has it already, or does not need it */
+    uint32_t snapshot; /* The newest snapshot that already has it, or does not need it. */
     uint32_t len;
     struct message_head head;
-    uint8_t body[]; /* fields and values, as words */
+    uint8_t body[]; /* Its fields and values, as words. */
 };
 
-struct dedup_head { /* as in effects */
+struct dedup_head { /* Effects have the same layout. */
     struct stream_id hash;
-    uint64_t id; /* of the message, which tells when it was pushed */
+    uint64_t id; /* The message's id, which gives the time of its push. */
 };
 struct dedup {
     struct dedup_head head;
     uint32_t snapshot;
 };
 
-struct queue_settings {              /* as in effects */
-    int64_t max_deliveries, max_len; /* 0: no limit */
+struct queue_settings {              /* Effects have the same layout. */
+    int64_t max_deliveries, max_len; /* 0 means no limit. */
     int64_t lease_ms, debounce_ms, dedup_window_ms;
 };
 extern const struct queue_settings queue_defaults;
@@ -53,21 +56,23 @@ struct queue {
     struct engine_value value;
     struct queue_settings settings;
     uint64_t last_id;
-    struct idtree fresh, timed;         /* messages by id; each is in one of the two */
-    struct idtree by_due[TIMED_STATES]; /* the timed ones by {due_ms, id} */
+    struct idtree fresh, timed;         /* The messages by id. Each is in one of the two trees. */
+    struct idtree by_due[TIMED_STATES]; /* The timed messages by {due_ms, id}. */
     struct idtree dedup_by_hash, dedup_by_id;
     size_t item_bytes;
-    struct buf trigger; /* words: a message; or a user, a command and its arguments. Empty: none */
+    /* The trigger's words: a message, or a user, a command and its arguments. It is empty if there
+     * is none. */
+    struct buf trigger;
     int64_t trigger_debounce_ms, trigger_due_ms;
 
     uint32_t snapshot;
     bool frozen, header_saved;
     uint64_t frozen_last_id;
 
-    /* Of this process alone. */
+    /* The remaining fields are local to this process. */
     struct queue_alarm *alarm;
     struct trigger_run *trigger_run;
-    uint32_t trigger_depth; /* how many triggers in a row led to the pending one */
+    uint32_t trigger_depth; /* How many triggers in a row have led to the pending one. */
 };
 extern const struct engine_type queue_type;
 extern const struct engine queue_engine;
@@ -110,7 +115,7 @@ static inline struct bytes message_body(const struct message *m)
     return bytes_view(m->body, m->len);
 }
 
-/* ---- reading. NULL: there is none. */
+/* ---- Reading. A function returns NULL if there is no such message. */
 
 static inline void *queue_first(const struct idtree *t)
 {
@@ -125,7 +130,7 @@ uint64_t queue_count_due(const struct queue *q, enum message_state state, int64_
 uint32_t queue_ready(const struct queue *q, int64_t now_ms, struct message **out, uint32_t max);
 int64_t queue_dedup_end_ms(const struct queue *q, const struct dedup *d);
 
-/* ---- for effects.c. False: no memory, and nothing has changed. */
+/* ---- For effects.c. These return false, with nothing changed, if memory runs out. */
 
 MUST_CHECK bool queue_try_add(struct queue *q, struct message_head head, struct bytes body);
 MUST_CHECK bool queue_try_move(struct queue *q, struct message *m, struct message_head to);

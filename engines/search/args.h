@@ -18,7 +18,7 @@ static inline bool args_next_is(const struct args *a, const char *word)
 {
     return args_left(a) && bytes_is(a->v[a->at], word);
 }
-/* Takes the next one if it is this word, in any case. */
+/* Consumes the next argument if it is this word, in any case. */
 static inline bool args_word(struct args *a, const char *word)
 {
     bool is = args_next_is(a, word);
@@ -59,7 +59,7 @@ MUST_CHECK static inline bool args_double(struct args *a, double *out)
     a->at++;
     return true;
 }
-/* A count, and as many that follow. */
+/* Reads a count, and that many arguments after it. */
 MUST_CHECK static inline bool args_list(struct args *a, struct args *out)
 {
     uint32_t n;

@@ -21,7 +21,7 @@ void search_leave_out_words(struct shard *s);
 /* True if a large index has been built since the last checkpoint, so that a restart would build it
  * again. Any thread may ask. */
 bool search_wants_checkpoint(const struct shard_shared *node, uint32_t shards);
-void search_note_checkpoint(struct shard *s); /* One begins. */
+void search_note_checkpoint(struct shard *s); /* Reports that a checkpoint begins. */
 
 /* A load that applies all engine records in one step collects the saved words in a list of its own
  * instead, on any thread. This returns false if the record is of another kind. */

@@ -1,5 +1,6 @@
-/* engines/search/question.h: what shards ask each other: one byte that says what, the database, the arguments of the command, and
- * what else it needs. Parts of answers begin with '+', or are '-' and the text of an error. */
+/* engines/search/question.h: the requests ("questions") that shards send each other. One has a byte
+ * for its kind, the database, the command's arguments, and whatever else it needs. Each shard's
+ * part of the answer begins with '+', or is '-' and the text of an error. */
 #ifndef MOON_SEARCH_QUESTION_H
 #define MOON_SEARCH_QUESTION_H
 
@@ -7,7 +8,8 @@
 #include "engines/search/query/figures.h"
 #include "engines/search/search.h"
 
-/* One from each shard; in a cluster, of every primary. Joins keep two arrays of them on the stack. */
+/* There is one part from each shard, in a cluster of every primary. Joins keep two arrays of them
+ * on the stack. */
 #define ANSWER_PARTS_MAX 384u
 
 enum question {
@@ -22,10 +24,10 @@ enum question {
     ASK_JUDGE = 'j',
 };
 
-struct asked { /* as it is read; borrowed from the question */
+struct asked { /* A parsed question, which borrows from its bytes. */
     enum question kind;
     uint8_t db;
-    struct bytes *argv; /* in the arena */
+    struct bytes *argv; /* The array is in the arena. */
     uint32_t argc;
     struct reader rest;
 };
@@ -40,9 +42,10 @@ struct bytes copy_bytes(struct bytes text, struct arena *arena);
 /* Asks what FT.INFO asks: an error if there is no such index. */
 void ask_info(struct call *c, struct bytes index, engine_join *join, void *arg);
 
-/* `why` becomes the answer. */
+/* Makes this error the answer. */
 void answer_error(struct buf *out, const char *text);
-/* If a part is an error it is replied, and true. Else the parts go on behind their first byte. */
+/* If a part is an error, replies with it and returns true. Otherwise parts_out gets the parts
+ * without their first byte. */
 bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
                     uint32_t count);
 
@@ -53,14 +56,14 @@ struct kept_parts {
     bool are_long;
     struct buf *taken; /* By part, or NULL: the buffers that were moved here instead of copied. */
 };
-/* `copies`: also short ones are copied into the arena; else those stay where they are. */
+/* With `copies`, short parts are also copied into the arena. Otherwise they stay where they are. */
 struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool copies,
                              struct arena *arena);
 void kept_parts_discard(struct kept_parts *kept); /* As paced_discard(). */
-void kept_parts_free(struct kept_parts *kept);    /* Before their arena. */
+void kept_parts_free(struct kept_parts *kept);    /* Call it before their arena is freed. */
 /* As reply_raw(), but it moves the bytes if it can. It frees `wire`. */
 void reply_take(struct reply *r, struct buf *wire);
-#define LONG_ITEMS 1024u /* hits or rows: sorting and writing more takes several slices */
+#define LONG_ITEMS 1024u /* Sorting and writing more hits or rows than this takes several slices. */
 
 /* Clients look for the words of RediSearch 2, or for those of Redis 8.10 and Valkey. */
 #define ERR_NO_INDEX "Unknown index name: Index not found"
@@ -68,10 +71,10 @@ void reply_take(struct reply *r, struct buf *wire);
 
 /* A question waits until its index has read the keys that were there before it, and spends its own slices on that. */
 struct build_wait {
-    uint32_t timeout_ms; /* 0: no limit */
-    uint64_t begin_ns;   /* 0 at first */
+    uint32_t timeout_ms; /* 0 means no limit. */
+    uint64_t begin_ns;   /* It starts at 0. */
 };
-/* False: call again in the next slice, unless `why` has an error now. */
+/* If it returns false, call again in the next slice, unless `why` has an error now. */
 bool wait_for_index(struct engine_state *e, struct index *ix, const struct engine_answer *a,
                     struct build_wait *w, uint64_t until, struct buf *why);
 
@@ -119,7 +122,7 @@ void profile_end_reply(const struct profile *p, struct reply *r);
 void search__find(struct call *c, bool profiles);
 void search__aggregate(struct call *c, bool profiles);
 
-/* ---- each kind, on each shard. True: call again. */
+/* ---- The answer to each kind, on each shard. These return true to be called again. */
 bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_judge(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);

@@ -4,23 +4,28 @@
 
 #include "shard/exec/spec.h"
 
-enum {                      /* kinds of WAL records; arguments */
-       RECORD_DEFINE = 1,   /* number, name, options of FT.CREATE …: made, or with more fields */
-       RECORD_DROP = 2,     /* number, name */
-       RECORD_ALIAS = 3,    /* number, other name, name: it may have been another's */
-       RECORD_UNALIAS = 4,  /* number, other name */
-       RECORD_WORDS = 5,    /* number, dictionary, words: they are in it */
-       RECORD_UNWORDS = 6,  /* likewise: they are no more */
-       RECORD_SYNONYMS = 7, /* number, index, group, words: they are in it */
-       RECORD_GRAPH = 13,   /* 0, index, field, piece, records: links of vectors (graphs.c) */
-       RECORD_DROP_SCOPE = 14,  /* number, prefix of a workspace: its indexes and dictionaries go */
-       RECORD_CLEAR = 15,       /* none: all is gone, and numbers begin again */
-       RECORD_SAVED_WORDS = 16, /* 0, index, head, body: a piece of its words (index/saved.h) */
+/* The kinds of WAL records, with their arguments. `number` is that of the catalog's change. */
+enum {
+    /* number, name, options of FT.CREATE: creates an index, or adds fields. */
+    RECORD_DEFINE = 1,
+    RECORD_DROP = 2, /* number, name: drops an index. */
+    /* number, alias, name: sets an alias, which may have named another index. */
+    RECORD_ALIAS = 3,
+    RECORD_UNALIAS = 4, /* number, alias: removes an alias. */
+    RECORD_WORDS = 5,   /* number, dictionary, words: adds the words. */
+    RECORD_UNWORDS = 6, /* number, dictionary, words: removes the words. */
+    /* number, index, group, words: adds the words to a group of synonyms. */
+    RECORD_SYNONYMS = 7,
+    RECORD_GRAPH = 13, /* 0, index, field, piece, records: links of vectors (graphs.c) */
+    /* number, prefix of a workspace: drops its indexes and dictionaries. */
+    RECORD_DROP_SCOPE = 14,
+    RECORD_CLEAR = 15,       /* no arguments: drops everything, and restarts the numbers. */
+    RECORD_SAVED_WORDS = 16, /* 0, index, head, body: a piece of its words (index/saved.h) */
 };
 
 /* The checks of arguments that the catalog of a cluster shares with the commands. They return NULL or the error. */
 struct args;
-const char *search_alter_fault(struct args *a); /* takes the words up to the first new field */
+const char *search_alter_fault(struct args *a); /* Consumes the words up to the first new field. */
 struct definition;
 /* True if the first field of FT.ALTER, at which `a` stands, is in the definition. */
 bool search_has_altered(const struct definition *d, const struct args *a);
@@ -37,7 +42,8 @@ cmd_run search_replay_create, search_replay_drop;
 
 /* Logs and applies RECORD_DROP_SCOPE, in a command that runs on every shard. */
 void search_drop_scope(struct exec *x, struct bytes scope);
-/* Drops the indexes that go with a flush of that database (-1: of all), likewise. False: an error was replied. */
+/* Does the same for the indexes that a flush of that database (all for -1) drops. Returns false
+ * after an error reply. */
 bool search_flush_scope(struct exec *x, struct bytes scope, int32_t db);
 
 #endif

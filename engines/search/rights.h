@@ -7,7 +7,8 @@
 struct request;
 struct shard;
 
-/* May the user read, or if `writes` also change, every key that begins with `prefix`? */
+/* Returns true if the user may read, or with `writes` also change, every key that begins with
+ * `prefix`. */
 typedef bool search_may(const void *ctx, struct bytes prefix, bool writes);
 /* Runs on the thread that works on `s`. An index that does not exist needs no right: the command will say that it is unknown. */
 bool search_allows(const struct shard *s, const struct request *rq, search_may *may,

@@ -1,4 +1,5 @@
-/* engines/search/search.c: the engine: what the shard tells of its keys goes into the indexes that cover them. */
+/* engines/search/search.c: the search engine: it applies the shard's changes of keys to the indexes
+ * that cover them. */
 #include "engines/search/search.h"
 #include "engines/engines.h"
 #include "engines/search/index/emptying.h"
@@ -18,9 +19,10 @@
 #include "shard/exec/engines.h"
 
 #define READ_AHEAD_BUCKETS 64u
-#define SCAN_BUCKETS 8u /* between two looks at the clock */
+#define SCAN_BUCKETS 8u /* This many are scanned between two reads of the clock. */
 
-/* ---- what documents had: kept from the moment a key is opened, since the change may be anything */
+/* ---- Documents' former values. They are saved when a key is opened, since the change may be
+ * anything. */
 
 static struct saved *find_saved(struct engine_state *e, const struct db_key *key)
 {
@@ -35,7 +37,8 @@ static struct saved *begin_saved(struct engine_state *e, const struct db_key *ke
 {
     struct saved *s = find_saved(e, key);
     if (s != NULL) s->used = false;
-    s = &e->saved[e->next_saved++ % SAVED_KEYS]; /* in turn: the last ones are whole */
+    /* Entries are reused in turn, so the latest ones are intact. */
+    s = &e->saved[e->next_saved++ % SAVED_KEYS];
     s->used = true;
     s->db = key->db;
     s->key.len = s->values.len = 0;
@@ -43,7 +46,7 @@ static struct saved *begin_saved(struct engine_state *e, const struct db_key *ke
     return s;
 }
 
-/* A length, one more than it is (0: no such field), and the bytes. */
+/* A saved value is its length plus one (0 if the field is missing), and its bytes. */
 #define SPARED UINT32_MAX
 static void save_values(struct saved *s, const struct values *v, uint32_t fields)
 {
@@ -91,7 +94,7 @@ static void save(struct engine_state *e, const struct db_key *key, const struct 
     }
 }
 
-/* ---- told by the shard */
+/* ---- Notifications from the shard. */
 
 static bool is_document(const struct record *r)
 {
@@ -294,7 +297,8 @@ double search_unread(const struct index *ix)
     return (1 - restore_progress(ix)) * (1 - (double)db_scan_slot(ix->cursor) / SLOT_COUNT);
 }
 
-/* An index stays with the number of its database: what lies there from now on is read anew. */
+/* An index stays with the number of its database, so the keys that are there from now on are read
+ * again. */
 static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots)
 {
     (void)slots;
@@ -304,11 +308,12 @@ static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint
 
 static bool flush_request(struct exec *x, int32_t db)
 {
-    bool is_scoped = x->access & ACCESS_SCOPED; /* then the last argument names the workspace */
+    /* In that case the last argument names the workspace. */
+    bool is_scoped = x->access & ACCESS_SCOPED;
     return search_flush_scope(x, is_scoped ? scope_of(x->argv[x->argc - 1]) : BYTES_LIT(""), db);
 }
 
-/* ---- keys that were there before */
+/* ---- Scanning the keys that existed before the index. */
 
 struct scan {
     struct engine_state *e;
@@ -398,7 +403,7 @@ bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
     return !ix->scans;
 }
 
-/* True: more to do. */
+/* Returns true if there is more to do. */
 static bool free_dropped(struct engine_state *e, uint64_t until)
 {
     for (struct index **link = &e->dropped; *link != NULL;) {
@@ -414,7 +419,7 @@ static bool free_dropped(struct engine_state *e, uint64_t until)
     return false;
 }
 
-/* True: more to do. */
+/* Returns true if there is more to do. */
 static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, uint32_t budget_us)
 {
     if (restore_waits(ix)) return false;
@@ -451,7 +456,8 @@ static bool work(struct engine_state *e, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
     bool has_time = true;
-    engine_listen(e->host, e->indexes != NULL); /* after a start: nothing was told before */
+    /* After a start, the engine has not been notified of anything yet. */
+    engine_listen(e->host, e->indexes != NULL);
     if (e->loads) segments_notice(e, false);
     for (const struct index *ix = e->busy; ix != NULL; ix = ix->next_busy)
         if (is_worn(ix)) renumber(e, ix);
@@ -486,7 +492,7 @@ static bool save_some(struct engine_state *e, engine_put *put, void *to)
     return words_save(e, put, to) || graphs_save(e, put, to);
 }
 
-/* ---- life */
+/* ---- The engine's hooks. */
 
 static struct engine_state *open_state(struct engine_host *host)
 {
@@ -668,7 +674,7 @@ static const struct cmd_spec rows[] = {
 };
 // clang-format on
 
-/* The variants of a command share its function, and are told apart by their rows. */
+/* The variants of a command share its function, and are told apart by their specs. */
 bool search_may_repeat(const struct cmd_spec *spec)
 {
     return spec->name[strlen("FT.")] == '_';

@@ -1,4 +1,4 @@
-/* engines/search/search.h: what the engine keeps for a shard, for the files of this room only. */
+/* engines/search/search.h: the engine's state for one shard, which is private to this folder. */
 #ifndef MOON_SEARCH_SEARCH_H
 #define MOON_SEARCH_SEARCH_H
 
@@ -15,19 +15,19 @@ struct alias {
     struct alias *next;
     uint64_t version;
     uint8_t db;
-    struct bytes name, index; /* one block, behind it */
+    struct bytes name, index; /* Both are stored after the struct, in one block. */
 };
 
 struct dictionary {
     struct dictionary *next;
     uint8_t db;
-    struct bytes name; /* behind it */
+    struct bytes name; /* The name is stored after the struct. */
     struct lexicon words;
     uint64_t counted_bytes;
 };
 
-#define SAVED_KEYS 8u /* keys that a command has open at the same time: two */
-struct saved {        /* what the documents of a key had when it was opened */
+#define SAVED_KEYS 8u /* A command has at most two keys open at the same time. */
+struct saved {        /* The values that a key's documents had when it was opened. */
     struct buf key, values;
     uint8_t db;
     bool used;
@@ -45,8 +45,8 @@ struct graphs { /* graphs.c */
 
 struct engine_state {
     struct engine_host *host;
-    struct index *indexes; /* in the order of their making */
-    struct index *dropped; /* to be freed in slices */
+    struct index *indexes; /* They are in the order of their creation. */
+    struct index *dropped; /* These wait to be freed in slices. */
     /* Those that have changed or scan. A dropped one stays until the next slice of work. */
     struct index *busy;
     struct coverage coverage;
@@ -56,28 +56,28 @@ struct engine_state {
     _Atomic bool builds, wants_checkpoint; /* For search_wants_checkpoint(). */
     bool loads;                            /* loading.h */
     uint64_t segments_seen;                /* segments_notice() has looked at so many. */
-    _Atomic bool is_roused;                /* Some index is. */
+    _Atomic bool is_roused;                /* Some index has that flag set. */
     struct alias *aliases;
     struct dictionary *dictionaries;
-    uint64_t version;     /* of the catalog: how often it changed */
-    uint16_t version_log; /* in replay: the log that told of it */
+    uint64_t version;     /* Counts the changes of the catalog. */
+    uint16_t version_log; /* During a replay: the WAL that supplied that version. */
     struct saved saved[SAVED_KEYS];
     uint32_t next_saved;
     struct values was, now;
     /* For search_take_changed(): how many documents have changed, and the hash of the last key. */
     uint64_t changed_docs, changed_key;
-    uint64_t index_bytes; /* the sum of counted_bytes */
+    uint64_t index_bytes; /* The sum of the indexes' counted_bytes. */
     uint64_t bytes, indexes_count, docs_count,
-        restored_docs; /* for INFO: other threads read them */
+        restored_docs; /* These are for INFO, so other threads read them. */
 };
 
 extern const struct engine search_engine;
 
 /* ---- catalog.c: which indexes there are. All shards have the same, by the same commands in the same order. */
 struct index *catalog_find(const struct engine_state *e, uint8_t db, struct bytes name);
-/* … or by one of its other names. */
+/* Finds an index by its name or by an alias. */
 struct index *catalog_look(const struct engine_state *e, uint8_t db, struct bytes name);
-/* Without documents, which are to be read again. */
+/* Replaces the index by an empty one, which reads its documents again. */
 void catalog_restart(struct engine_state *e, struct index **link);
 void catalog_free(struct engine_state *e);
 enum rc catalog_apply(struct engine_state *e, const struct engine_record *u);
@@ -92,7 +92,8 @@ void catalog_log_dict(struct engine_state *e, bool adds, uint8_t db, const struc
 void catalog_log_synonyms(struct engine_state *e, uint8_t db, const struct bytes *argv,
                           uint32_t argc);
 
-/* ---- dicts.c; argv likewise. How many words came or went; a dictionary goes with its last one. */
+/* ---- dicts.c, with the same argv. These return how many words were added or removed. A dictionary
+ * is deleted with its last word. */
 uint32_t dicts_add(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
 uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
 void dicts_drop(struct engine_state *e, const struct dictionary *d);
@@ -107,13 +108,14 @@ bool dict_has(const struct dictionary *d, struct bytes word);
 void graphs_freeze(struct engine_state *e, bool on);
 bool graphs_save(struct engine_state *e, engine_put *put, void *to);
 void graphs_apply(struct engine_state *e, const struct engine_record *u);
-void graphs_work(struct engine_state *e);   /* before the indexes work */
-void graphs_forget(struct engine_state *e); /* the saved links that have come in */
+void graphs_work(struct engine_state *e);   /* It runs before the indexes' own work. */
+void graphs_forget(struct engine_state *e); /* Drops the saved links that have arrived. */
 void graphs_end_loading(struct engine_state *e);
 void graphs_close(struct engine_state *e);
 
 /* ---- search.c */
-/* An index has entered the catalog, or has left it. `scans`: all keys are to be read into it, in `work`. */
+/* These report that an index has entered or left the catalog. With `scans`, background work reads
+ * all keys into it. */
 void search_entered(struct engine_state *e, struct index *ix, bool scans);
 void search_left(struct engine_state *e, const struct index *ix);
 /* Brings the index's share of the statistics and of its workspace's quota up to date. */
@@ -123,7 +125,7 @@ void search_give_work(struct engine_state *e, struct index *ix);
 void search_keep_alive(struct index *ix);
 /* Counts a query for FT.INFO. Dialect 0 is the default. */
 void search_note_use(struct index *ix, uint32_t dialect);
-/* Reads keys into the index until that time. True: it has all its documents. */
+/* Reads keys into the index until that time. Returns true once it has all its documents. */
 bool search_build(struct engine_state *e, struct index *ix, uint64_t until);
 /* Indexes a key that the index lacks, if it is a document. */
 void search_index_key(struct index *ix, const struct db_key *key);

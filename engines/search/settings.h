@@ -11,15 +11,16 @@ enum { ON_TIMEOUT_FAIL, ON_TIMEOUT_RETURN };
 
 struct search_settings {
     _Atomic uint32_t on_timeout;
-    _Atomic int64_t timeout_ms; /* of queries that name none; 0: never */
+    _Atomic int64_t timeout_ms; /* The timeout of queries that name none, or 0 for no limit. */
     _Atomic int64_t default_dialect;
     _Atomic uint32_t default_scorer;                           /* An enum text_scoring. */
-    _Atomic int64_t max_search_results, max_aggregate_results; /* -1: no limit */
+    _Atomic int64_t max_search_results, max_aggregate_results; /* -1 means no limit. */
     _Atomic int64_t min_prefix;
-    _Atomic int64_t max_expansions;    /* kept for clients that raise it; patterns have no limit */
+    /* It exists for clients that raise it; patterns have no limit. */
+    _Atomic int64_t max_expansions;
     _Atomic int64_t max_spent_numbers; /* A shard rebuilds an index that has used up so many. */
     bool unstable_features; /* Clients set it before they use COLLECT, which always works here. */
-    bool flush_drops;       /* fixed at the start, so that all shards decide alike */
+    bool flush_drops;       /* It is fixed at startup, so that all shards decide alike. */
     bool saves_words;
     /* The node sets this while a member of its cluster runs the previous release. */
     _Atomic bool has_older_member;

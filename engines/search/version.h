@@ -11,7 +11,7 @@ struct request;
 struct shard;
 /* Differs after each change of the index's documents on that shard, and after each change of any definition. */
 uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name);
-/* Has the key a prefix of any index? */
+/* Returns true if the key has a prefix of any index. */
 bool search_covers(struct shard *s, const struct db_key *key);
 
 /* Returns how many documents have changed on the shard since the last call. One that changed

@@ -11,11 +11,12 @@
 #define NO_DOC UINT32_MAX
 
 struct doc_window {
-    uint32_t base;               /* its first document, a multiple of WINDOW_DOCS */
-    uint64_t bits[WINDOW_WORDS]; /* who matches: document base + i is bit i % 64 of word i / 64 */
-    double *scores;              /* WINDOW_DOCS of them, for parts to add to; NULL: nobody asks */
+    uint32_t base;               /* Its first document, a multiple of WINDOW_DOCS. */
+    uint64_t bits[WINDOW_WORDS]; /* The matches. Document base + i is bit i % 64 of word i / 64. */
+    /* WINDOW_DOCS scores for parts to add to, or NULL if none are needed. */
+    double *scores;
     const uint64_t
-        *among; /* bits of those that matter; a part may leave out the others; NULL: all */
+        *among; /* The documents that matter, or NULL for all. A part may leave out the others. */
     const uint64_t *scored; /* Likewise, those whose scores matter. The others may score too low. */
     struct verdicts *verdicts; /* Only a phrase uses them. They may be NULL. */
 };
@@ -58,7 +59,7 @@ struct part {
 struct part_ops {
     /* Sets the bits of those that match (all are 0 when it is called) and adds their scores. Called with rising bases. */
     void (*look)(struct part *p, struct doc_window *w);
-    /* The first window at or behind `base` that may have any, as its base; NO_DOC: none. */
+    /* Returns the base of the first window at or after `base` that may have matches, or NO_DOC. */
     uint32_t (*next)(struct part *p, uint32_t base);
     /* About how many match in all: an AND begins with the fewest. */
     uint64_t (*estimate)(const struct part *p);

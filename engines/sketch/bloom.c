@@ -120,7 +120,7 @@ enum rc bloom_add(struct bloom *b, struct exec *x, struct bytes item)
     return RC_OK;
 }
 
-/* ---- the kind */
+/* ---- The hooks of this kind of sketch. */
 
 static bool begin_chain(struct bloom *b, struct bloom_chain chain)
 {

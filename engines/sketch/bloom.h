@@ -17,7 +17,8 @@ struct __attribute__((packed)) bloom_layer {
     double error, bits_per_item;
     uint32_t hashes;
     uint64_t capacity;
-    uint8_t log2_bits; /* Old filters of Redis have a power of two of bits. 0: `bits` counts. */
+    /* Old filters of Redis have a power of two of bits. If this is 0, `bits` counts. */
+    uint8_t log2_bits;
 };
 
 struct bloom {
@@ -26,14 +27,15 @@ struct bloom {
     struct bloom_layer *layers;
 };
 
-struct __attribute__((packed)) bloom_shape { /* the payload of SKETCH_CREATE */
+struct __attribute__((packed)) bloom_shape { /* This is the payload of SKETCH_CREATE. */
     double error;
     uint64_t capacity;
-    uint32_t expansion; /* 0: the filter does not grow */
+    uint32_t expansion; /* If it is 0, the filter does not grow. */
 };
 
 bool bloom_has(const struct bloom *b, struct bytes item);
-/* RC_EXISTS: the filter has it already. RC_NOSPACE: it is full and does not grow. `x` is as for sketch_add_plane(). */
+/* Returns RC_EXISTS if the filter has the item already, and RC_NOSPACE if it is full and does not
+ * grow. `x` is as for sketch_add_plane(). */
 enum rc bloom_add(struct bloom *b, struct exec *x, struct bytes item);
 
 #endif

@@ -1,4 +1,4 @@
-/* engines/sketch/commands.h: the functions behind the rows of commands.c. */
+/* engines/sketch/commands.h: the functions that the command specs in commands.c name. */
 #ifndef MOON_SKETCH_COMMANDS_H
 #define MOON_SKETCH_COMMANDS_H
 

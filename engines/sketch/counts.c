@@ -11,7 +11,7 @@
 #define ROW_STEPS 8u
 #define ERR_MISSING "CMS: key does not exist"
 
-struct counts_head { /* SKETCH_CREATE has it too, with a total of 0 */
+struct counts_head { /* This is also the payload of SKETCH_CREATE, with a total of 0. */
     uint64_t width, depth, total;
 };
 
@@ -61,7 +61,7 @@ static uint32_t increase(struct counts *c, struct bytes item, uint64_t by)
     return least;
 }
 
-/* ---- the kind */
+/* ---- The hooks of this kind of sketch. */
 
 static enum rc check_head(const struct counts_head *h)
 {
@@ -196,7 +196,7 @@ void cms_incrby(struct exec *x)
         else
             reply_error(x->reply, "CMS: INCRBY overflow");
     }
-    x->reply->errored = false; /* the command as a whole did not fail */
+    x->reply->errored = false; /* The command as a whole did not fail. */
 }
 
 void cms_query(struct exec *x)
@@ -270,7 +270,7 @@ static int by_address(const void *a, const void *b)
     return (left > right) - (left < right);
 }
 
-/* A key that is named again only adds to its weight. False: that overflows. */
+/* Merges repeated keys by adding their weights. Returns false if that overflows. */
 static bool join_repeated(struct source *sources, uint32_t *count)
 {
     struct source *last = sources;
@@ -285,7 +285,7 @@ static bool join_repeated(struct source *sources, uint32_t *count)
     return true;
 }
 
-/* False: a sum does not fit its counter. */
+/* Returns false if a sum does not fit its counter. */
 static bool sum_up(struct counts *to, const struct source *sources, uint32_t count)
 {
     int64_t total = 0;

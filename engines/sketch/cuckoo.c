@@ -17,7 +17,7 @@ static struct cuckoo *cuckoo_of(const struct sketch *s)
 
 struct print {
     uint64_t hash;
-    uint8_t byte; /* never 0, which marks a free place */
+    uint8_t byte; /* It is never 0, which marks a free place. */
 };
 
 static struct print print_of(struct bytes item)
@@ -175,7 +175,7 @@ void cuckoo_compact(struct cuckoo *c)
     c->head.deletes = 0;
 }
 
-/* ---- the kind */
+/* ---- The hooks of this kind of sketch. */
 
 static uint64_t next_power_of_two(uint64_t n)
 {

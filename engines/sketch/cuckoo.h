@@ -17,13 +17,13 @@ struct cuckoo {
     struct cuckoo_head head;
 };
 
-struct __attribute__((packed)) cuckoo_shape { /* the payload of SKETCH_CREATE */
+struct __attribute__((packed)) cuckoo_shape { /* This is the payload of SKETCH_CREATE. */
     uint64_t capacity;
     uint16_t bucket_size, max_moves, expansion;
 };
 
 uint64_t cuckoo_count(const struct cuckoo *c, struct bytes item);
-/* RC_NOSPACE: the filter is full and cannot grow. `x` is as for sketch_add_plane(). */
+/* Returns RC_NOSPACE if the filter is full and cannot grow. `x` is as for sketch_add_plane(). */
 enum rc cuckoo_add(struct cuckoo *c, struct exec *x, struct bytes item);
 bool cuckoo_remove(struct cuckoo *c, struct bytes item);
 /* Moves fingerprints into older tables, and drops the newest tables if that empties them. */

@@ -4,9 +4,9 @@
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 
-#define OP_BYTES_MORE 32u /* the head of an operation and its numbers */
-#define ITEM_STEPS                                                                                 \
-    1024u /* Each item may take so many, so that sketches of usual shapes take any number. */
+#define OP_BYTES_MORE 32u /* This covers the head of an operation and its numbers. */
+/* Each item may take this many steps, so that sketches of usual shapes take any number of items. */
+#define ITEM_STEPS 1024u
 #define SMALL_BYTES (64u << 10)
 
 bool sketch_refuse(struct exec *x, const char *error)
@@ -69,12 +69,13 @@ struct sketch *sketch_look(struct exec *x, enum sketch_type type)
                                                                 : NULL;
 }
 
-/* ---- changing */
+/* ---- Changing a sketch. */
 
 bool edit_has_room(struct exec *x, uint64_t bytes)
 {
     if (bytes <= SMALL_BYTES) return true;
-    const struct shard *s = x->shard->origin != NULL ? x->shard->origin : x->shard; /* in a TXN */
+    /* A TXN's shard has an origin. */
+    const struct shard *s = x->shard->origin != NULL ? x->shard->origin : x->shard;
     uint64_t limit = atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed);
     /* Like any write, it may pass the limit by a little, which eviction or the next refusal makes good. */
     if (limit != 0 && bytes > limit / 8 && mem_limited_bytes() + bytes > limit) return false;

@@ -8,14 +8,14 @@
 struct edit {
     struct exec *x;
     struct engine_key key;
-    struct sketch *s; /* NULL: there is no such key */
+    struct sketch *s; /* It is NULL if the key is missing. */
     struct buf effect;
 };
 
 /* Where a function returns false or NULL, it has replied the error. */
 
 bool sketch_refuse(struct exec *x, const char *error);
-const char *sketch_error(enum rc rc); /* for RC_NOMEM and RC_TOOBIG */
+const char *sketch_error(enum rc rc); /* Returns the error for RC_NOMEM or RC_TOOBIG. */
 /* *out is NULL if there is no such key. */
 MUST_CHECK bool sketch_read(struct exec *x, struct bytes key, enum sketch_type type,
                             struct sketch **out);
@@ -42,8 +42,7 @@ void edit_replace(struct edit *e, struct sketch *fresh, const char *event);
 /* Short arguments ask for large planes, so maxmemory and the quota of a workspace are asked before one is made. */
 bool edit_has_room(struct exec *x, uint64_t bytes);
 
-/* Replies a name of an INFO command with its number. */
-/* Charges the command's meter. False: the refusal was replied. */
+/* Charges the command's meter. Returns false after an error reply. */
 MUST_CHECK bool sketch_afford(struct exec *x, uint64_t items, uint64_t steps_each);
 void sketch_reply_field(struct exec *x, const char *name, uint64_t value);
 

@@ -58,10 +58,10 @@ static bool refuse_option(struct exec *x)
 struct insertion {
     struct bloom_shape bloom;
     struct cuckoo_shape cuckoo;
-    uint32_t first; /* the argument that is the first item */
+    uint32_t first; /* The index in argv of the first item. */
     bool no_create, fixed, expands;
-    bool single; /* the reply is no array */
-    bool if_new; /* a cuckoo filter does not take an item that it seems to have */
+    bool single; /* The reply is not an array. */
+    bool if_new; /* A cuckoo filter does not add an item that it seems to have. */
 };
 
 static struct insertion plain_insertion(void)
@@ -117,7 +117,7 @@ static bool take_insert_options(struct exec *x, enum sketch_type type, struct in
     return in->first < x->argc;
 }
 
-/* ---- steps */
+/* ---- Charging the command's meter. */
 
 #define LAYER_STEPS 12u
 
@@ -138,7 +138,7 @@ static bool afford_items(struct exec *x, enum sketch_type type, const struct ske
                              2 * (uint64_t)last->hashes);
 }
 
-/* ---- adding */
+/* ---- Adding items. */
 
 static enum rc add_item(struct edit *e, enum sketch_type type, const struct insertion *in,
                         struct bytes item)
@@ -168,7 +168,8 @@ static void reply_added(struct exec *x, enum sketch_type type, const struct inse
         reply_bool(x->reply, rc == RC_OK);
 }
 
-/* An error ends the reply, and the items behind it are not added. A full cuckoo filter may still have room for other items. */
+/* An error ends the reply, and later items are not added. A full cuckoo filter may still have room
+ * for other items. */
 static void insert(struct exec *x, enum sketch_type type, const struct insertion *in,
                    const char *event)
 {
@@ -196,7 +197,7 @@ static void insert(struct exec *x, enum sketch_type type, const struct insertion
     if (!in->single) reply_array(x->reply, count);
     for (uint32_t i = 0; i < count; i++)
         reply_added(x, type, in, results[i]);
-    if (!in->single) x->reply->errored = false; /* the command as a whole did not fail */
+    if (!in->single) x->reply->errored = false; /* The command as a whole did not fail. */
 }
 
 static void add_one(struct exec *x, enum sketch_type type, bool if_new, const char *event)
@@ -250,7 +251,7 @@ void cf_insertnx(struct exec *x)
     add_with_options(x, TYPE_CUCKOO, true, "cf.insertnx");
 }
 
-/* ---- making */
+/* ---- Creating filters. */
 
 void bf_reserve(struct exec *x)
 {
@@ -289,7 +290,7 @@ void cf_reserve(struct exec *x)
     edit_create(x, TYPE_CUCKOO, PAYLOAD(shape), ERR_EXISTS, "cf.reserve");
 }
 
-/* ---- asking. As in Redis, a key of another type has no items. */
+/* ---- Testing. As in Redis, a key of another type has no items. */
 
 static void reply_members(struct exec *x, enum sketch_type type, bool single)
 {
@@ -438,7 +439,7 @@ void cf_debug(struct exec *x)
     buf_free(&line);
 }
 
-/* ---- deleting */
+/* ---- Deleting items. */
 
 void cf_del(struct exec *x)
 {

@@ -144,7 +144,7 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
     return ops_apply(v, &sketch_of(v)->resume, effect, perform);
 }
 
-/* LOADCHUNK takes the head at position 1, and a piece at the position just behind its end. */
+/* LOADCHUNK takes the head at position 1, and a piece at the position just after its end. */
 bool wording_add_chunk(struct wording *w, uint8_t op, struct bytes in)
 {
     uint64_t offset = 0;
@@ -187,7 +187,7 @@ bool sketch_load_plane(struct rdb_in *in, struct sketch *s)
 
 static bool free_slice(struct engine_value *v, uint32_t max)
 {
-    (void)max; /* a sketch is a few blocks */
+    (void)max; /* A sketch has only a few blocks. */
     sketch_free(sketch_of(v));
     return true;
 }

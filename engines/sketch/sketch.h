@@ -23,7 +23,8 @@ enum sketch_op {
     SKETCH_TIDY
 };
 
-/* Behind the data lies a bit for each page. It is set while the frozen version of the page is not saved. */
+/* The data is followed by a bit for each page, which is set while the page's frozen version is not
+ * saved. */
 struct plane {
     uint8_t *data;
     uint64_t bytes;
@@ -34,16 +35,16 @@ struct sketch {
     const struct sketch_kind *kind;
     bool frozen, head_unsaved;
     struct ops_resume resume;
-    struct sketch_fork *fork; /* NULL: it is none. */
+    struct sketch_fork *fork; /* It is NULL unless this is a fork. */
     /* From here to the end of the kind's struct lies the content, which a head replaces. */
     bool has_head;
     uint32_t planes_count;
     struct plane *planes;
-    size_t bytes; /* what sketch_try_resize() has allocated */
+    size_t bytes; /* The memory that sketch_try_resize() has allocated. */
 };
 
 struct sketch_kind {
-    size_t size; /* of the kind's struct, which begins with a struct sketch */
+    size_t size; /* The size of the kind's struct, which begins with a struct sketch. */
     /* Fills an empty sketch from a SKETCH_HEAD or SKETCH_CREATE. It checks everything, because the bytes may be a client's. */
     enum rc (*build)(struct sketch *s, struct exec *x, uint8_t op, struct bytes in);
     void (*add_head)(const struct sketch *s, struct buf *out);
@@ -70,8 +71,8 @@ void sketch_free(struct sketch *s);
 /* As realloc() and free(), and counted. */
 MUST_CHECK void *sketch_try_resize(struct sketch *s, void *p, size_t old_bytes, size_t bytes);
 void sketch_release(struct sketch *s, void *p, size_t bytes);
-/* Appends a plane of zeros. With `x`, a request, it must also fit maxmemory and the workspace's quota. RC_TOOBIG: it is larger than
- * SKETCH_PLANE_BYTES_MAX, or there are too many. */
+/* Appends a plane of zeros. For a request (`x`), it must also fit maxmemory and the workspace's
+ * quota. Returns RC_TOOBIG if it is larger than SKETCH_PLANE_BYTES_MAX, or there are too many. */
 MUST_CHECK enum rc sketch_add_plane(struct sketch *s, struct exec *x, uint64_t bytes);
 void sketch_drop_last_plane(struct sketch *s);
 /* The rest of the plane in which `offset` lies, if all planes are laid end to end. It is empty behind the last one. */
@@ -119,7 +120,8 @@ uint64_t sketch_digest(const struct engine_value *v);
 /* ---- sketch.c: operations */
 
 enum rc sketch_build(struct sketch *s, struct exec *x, uint8_t op, struct bytes in);
-/* The arguments of LOADCHUNK for a head or a piece. False: the operation is neither. */
+/* Adds the arguments of LOADCHUNK for a head or a piece. Returns false if the operation is
+ * neither. */
 bool wording_add_chunk(struct wording *w, uint8_t op, struct bytes in);
 
 /* ---- for the forms of Redis */

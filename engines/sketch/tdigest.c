@@ -22,9 +22,9 @@ static double share_of(double a, double b, double value)
     return share >= 0 && share <= 1 ? share : 0.5;
 }
 
-/* ---- changing */
+/* ---- Changing a digest. */
 
-/* Returns the place behind all centroids whose mean is not larger. */
+/* Returns the position after all centroids whose mean is not larger. */
 static uint32_t place_of(const struct centroid *all, uint32_t count, double value)
 {
     uint32_t at = 0;
@@ -220,7 +220,7 @@ double tdigest_mean_between(const struct tdigest *t, double low_rank, double hig
     return (double)(sum / (high_rank - low_rank));
 }
 
-/* ---- the kind */
+/* ---- The hooks of this kind of sketch. */
 
 static enum rc begin(struct tdigest *t, uint64_t compression)
 {

@@ -23,7 +23,7 @@ struct tdigest_head { /* The payload of SKETCH_CREATE is the compression alone. 
 struct tdigest {
     struct sketch sketch;
     struct tdigest_head head;
-    double weight; /* of all centroids */
+    double weight; /* The total weight of all centroids. */
     struct centroid *centroids;
     uint32_t count, room;
     uint32_t waiting; /* So many centroids at the end are in order only among themselves. */
@@ -33,7 +33,7 @@ static inline uint64_t tdigest_capacity(const struct tdigest *t)
 {
     return 6 * t->head.compression + 10;
 }
-/* RC_TOOBIG: the digest has TDIGEST_WEIGHT_MAX values. */
+/* Returns RC_TOOBIG if the digest has TDIGEST_WEIGHT_MAX values. */
 enum rc tdigest_add(struct tdigest *t, double value);
 /* Makes room so that tdigest_add() cannot run out of memory for so many values. */
 enum rc tdigest_prepare(struct tdigest *t, uint64_t values);

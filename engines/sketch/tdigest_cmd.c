@@ -24,7 +24,7 @@ static bool succeeded(struct exec *x, enum rc rc)
                                             : sketch_error(rc));
 }
 
-/* All arguments behind the key, as numbers. */
+/* Returns all arguments after the key, as numbers. */
 static double *take_numbers(struct exec *x, const char *error)
 {
     double *numbers = arena_alloc(x->scratch, (x->argc - 2) * sizeof *numbers);
@@ -46,7 +46,7 @@ static bool take_compression(struct exec *x, uint32_t i, uint64_t *out)
     return true;
 }
 
-/* ---- changing */
+/* ---- Commands that change a digest. */
 
 void td_create(struct exec *x)
 {
@@ -165,7 +165,7 @@ void td_merge(struct exec *x)
     exec_log_group_end(x);
 }
 
-/* ---- asking. An empty digest answers nan, and -2 for a rank. */
+/* ---- Reading. An empty digest answers nan, and -2 for a rank. */
 
 /* For a command that walks the centroids for each of its arguments. */
 static const struct tdigest *read_for_walks(struct exec *x)

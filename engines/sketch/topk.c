@@ -23,7 +23,7 @@ static uint64_t place_of(const struct topk *t, uint32_t row, struct bytes item)
            sizeof(struct bucket);
 }
 
-/* ---- asking */
+/* ---- Reading. */
 
 static struct topk_leader *find(const struct topk *t, struct bytes item, uint32_t print)
 {
@@ -48,7 +48,7 @@ uint32_t topk_estimate(const struct topk *t, struct bytes item)
     return most;
 }
 
-/* ---- counting */
+/* ---- Counting items. */
 
 /* A number in [0, 1), by SplitMix64. It is part of the format, so it does not use the shard's generator. */
 static double draw(uint64_t *state)
@@ -153,7 +153,7 @@ enum rc topk_increase(struct topk *t, struct bytes item, struct topk_increment i
     return RC_OK;
 }
 
-/* ---- the kind */
+/* ---- The hooks of this kind of sketch. */
 
 static enum rc check_shape(const struct topk_shape *s)
 {
@@ -252,7 +252,8 @@ const struct sketch_kind topk_kind = {.size = sizeof(struct topk),
                                       .clear = clear,
                                       .word = word};
 
-/* ---- in dumps of Redis. It writes its heap as it lies in memory, and then each name with a NUL behind it. */
+/* ---- In dumps of Redis, which writes its heap as it is in memory, and then each name with a NUL
+ * after it. */
 
 struct stored_leader {
     uint32_t print, len;

@@ -12,14 +12,14 @@
 #define TOPK_INCREMENT_MAX 100000
 
 struct __attribute__((packed))
-topk_shape { /* the payload of SKETCH_CREATE, and the start of the head */
+topk_shape { /* This is the payload of SKETCH_CREATE, and the start of the head. */
     uint32_t k, width, depth;
     double decay;
 };
 
 struct topk_leader {
     uint32_t print, count, len;
-    uint8_t *name; /* NULL if len is 0 */
+    uint8_t *name; /* It is NULL if len is 0. */
 };
 
 struct topk {
@@ -41,11 +41,13 @@ static inline struct bytes topk_name(const struct topk_leader *l)
 {
     return bytes_view(l->name, l->len);
 }
-const struct topk_leader *topk_find(const struct topk *t,
-                                    struct bytes item); /* NULL: it is no leader */
-uint64_t topk_steps(const struct topk *t, uint32_t by); /* for one item, at most */
+/* Returns NULL if the item is not a leader. */
+const struct topk_leader *topk_find(const struct topk *t, struct bytes item);
+/* Returns the most steps that one item can take. */
+uint64_t topk_steps(const struct topk *t, uint32_t by);
 uint32_t topk_estimate(const struct topk *t, struct bytes item);
-/* If an item leaves the list for it, *expelled_out is a copy of its name in `scratch`; both may be NULL. RC_NOMEM: nothing changed. */
+/* If the item pushes another out of the list, *expelled_out is a copy of that name in `scratch`;
+ * both may be NULL. After RC_NOMEM nothing has changed. */
 enum rc topk_increase(struct topk *t, struct bytes item, struct topk_increment inc,
                       struct arena *scratch, struct bytes *expelled_out);
 

@@ -33,10 +33,10 @@ void topk_reserve(struct exec *x)
     edit_create(x, TYPE_TOPK, PAYLOAD(shape), "TopK: key already exists", "topk.reserve");
 }
 
-/* ---- counting */
+/* ---- Commands that count items. */
 
 struct counted {
-    struct bytes item, expelled; /* expelled.data is NULL if no item left the list */
+    struct bytes item, expelled; /* expelled.data is NULL if no item left the list. */
     struct topk_increment inc;
 };
 
@@ -58,7 +58,7 @@ static struct counted *take_items(struct exec *x, uint32_t step, uint32_t count)
     return all;
 }
 
-/* If memory runs out, the error ends the reply, and the items behind it are not counted. */
+/* If memory runs out, the error ends the reply, and later items are not counted. */
 static void count_items(struct exec *x, struct counted *all, uint32_t count, const char *event)
 {
     struct edit e;
@@ -80,7 +80,7 @@ static void count_items(struct exec *x, struct counted *all, uint32_t count, con
             reply_null(x->reply);
     }
     if (done < count) reply_error(x->reply, sketch_error(RC_NOMEM));
-    x->reply->errored = false; /* the command as a whole did not fail */
+    x->reply->errored = false; /* The command as a whole did not fail. */
 }
 
 void topk_add(struct exec *x)
@@ -109,7 +109,7 @@ void topk_replay(struct exec *x)
     count_items(x, one, 1, "topk.incrby");
 }
 
-/* ---- asking */
+/* ---- Reading. */
 
 void topk_query(struct exec *x)
 {

@@ -4,7 +4,7 @@
 
 #define FREED_AT_ONCE 256u
 
-/* ---- the table */
+/* ---- The table of chains. */
 
 static struct bytes name_of(const void *item)
 {

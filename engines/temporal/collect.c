@@ -6,7 +6,7 @@
 #define SWEEPS_PER_RETENTION 8
 #define REST_MS_MIN 100
 #define REST_MS_MAX 10000
-#define KEYS_PER_REST_MS 500u /* keeps sweeps to about a tenth of a shard's time */
+#define KEYS_PER_REST_MS 500u /* This keeps sweeps to about a tenth of a shard's time. */
 /* From this size on a value keeps its image while nobody changes it, so that the next small change need not copy it again. */
 #define LARGE_VALUE_BYTES (64u << 10)
 
@@ -15,11 +15,11 @@ static bool is_obsolete(const struct history *h, const struct chain *c, const st
 {
     if (chain_last(c)->time_ms >= horizon_ms) return false;
     if (horizon_ms == NEVER || (chain_last(c)->flags & (ENTRY_BASE | ENTRY_BACKWARD))) return true;
-    const struct record *r = db_peek(h->shard->ks, key); /* a value on disk stays there */
+    const struct record *r = db_peek(h->shard->ks, key); /* A value on disk stays there. */
     return r == NULL || value_bytes(r) < LARGE_VALUE_BYTES;
 }
 
-/* Whenever the key could expire. */
+/* A history may be forgotten whenever the key could expire. */
 static bool may_forget(const struct history *h, const struct db_key *key)
 {
     const struct shard *s = h->shard;
@@ -36,8 +36,8 @@ static void sweep_step(struct history *h)
         return;
     }
     struct db_key key = chain_key(c);
-    int64_t horizon_ms =
-        slot_horizon(h, key.slot) == NEVER ? 0 : rules_horizon(h, &key); /* it moves: all stays */
+    /* While the slot moves, everything stays. */
+    int64_t horizon_ms = slot_horizon(h, key.slot) == NEVER ? 0 : rules_horizon(h, &key);
     if (is_obsolete(h, c, &key, horizon_ms) && may_forget(h, &key)) {
         history_forget(h, &key);
         return;

@@ -54,10 +54,12 @@ static void run_rules(struct exec *x)
     reply_later_done(x->reply, later, count);
 }
 
-/* Goes to the key's shard, and checks that its history reaches back to *from_ms; -1 becomes the horizon. False: replied. */
+/* Switches to the key's shard, and checks that its history reaches back to *from_ms; -1 becomes the
+ * horizon. Returns false after an error reply. */
 static bool reaches(struct exec *x, const struct db_key *key, int64_t *from_ms)
 {
-    (void)exec_peek(x, key); /* also makes the reply wait for the log, as any read's */
+    /* This also makes the reply wait for the WAL, like that of any read. */
+    (void)exec_peek(x, key);
     struct history *h = history_of(x->shard);
     rules_advance(h);
     int64_t horizon_ms = rules_horizon(h, key);
@@ -80,7 +82,7 @@ bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms, struct reco
 {
     struct db_key key = exec_key(x, name);
     struct buf why = {.tag = MEM_EXEC};
-    (void)exec_peek(x, &key); /* goes to its shard */
+    (void)exec_peek(x, &key); /* Naming the key routes the command to its shard. */
     if (temporal_is_ambiguous(x->shard, at_ms, &why)) {
         reply_errorf(x->reply, "%.*s", (int)why.len, (const char *)why.data);
         buf_free(&why);

@@ -5,20 +5,20 @@
 #include "shard/base/bytes.h"
 
 enum entry_flag {
-    ENTRY_BASE = 1,  /* its result does not depend on earlier entries: DEL, or SET */
-    ENTRY_IMAGE = 2, /* part of a copy of the value, not a change */
+    ENTRY_BASE = 1,  /* Its result does not depend on earlier entries, as with DEL or SET. */
+    ENTRY_IMAGE = 2, /* It is part of a copy of the value, not a change. */
     ENTRY_BACKWARD =
-        4, /* no image precedes it: the value is found from the next one, or from the key */
-    ENTRY_UNDO = 8, /* takes back the change that follows it */
+        4, /* No image precedes it, so the value is found from the next image, or from the key. */
+    ENTRY_UNDO = 8, /* It reverts the change that follows it. */
 };
 /* An effect (shard/exec/opcode.def) without its key. From time_ms on it is logged as it stands. */
 struct entry {
-    uint64_t serial; /* rises with each entry of the shard */
-    uint32_t depth;  /* entries since the last base */
+    uint64_t serial; /* It rises with each entry of the shard. */
+    uint32_t depth;  /* The number of entries since the last base. */
     uint32_t args_bytes;
     int64_t time_ms;
     uint8_t opcode, flags;
-    uint8_t args[]; /* { length u32, bytes } … */
+    uint8_t args[]; /* Each argument is a u32 length and the bytes. */
 };
 
 static inline size_t entry_bytes(size_t args_bytes)
@@ -30,8 +30,8 @@ struct entry *entry_new(int64_t time_ms, uint32_t opcode, uint8_t flags, const s
                         uint32_t argc);
 void entry_free(struct entry *e);
 struct bytes entry_encoded(const struct entry *e);
-struct entry *entry_decode(struct bytes encoded); /* NULL: malformed */
-/* *at begins at 0. False: no more. */
+struct entry *entry_decode(struct bytes encoded); /* Returns NULL if the bytes are malformed. */
+/* *at begins at 0. Returns false after the last argument. */
 bool entry_next_arg(const struct entry *e, uint32_t *at, struct bytes *out);
 
 #endif

@@ -1,4 +1,4 @@
-/* engines/temporal/history_priv.h: what the files of this room share. */
+/* engines/temporal/history_priv.h: what the files of this folder share. */
 #ifndef MOON_TEMPORAL_HISTORY_PRIV_H
 #define MOON_TEMPORAL_HISTORY_PRIV_H
 
@@ -7,7 +7,7 @@
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
 
-#define NEVER INT64_MAX /* the horizon of a key that no rule covers, or whose slot moves */
+#define NEVER INT64_MAX /* The horizon of a key that no rule covers, or whose slot is moving. */
 
 /* The history of a key, oldest first and never empty. Before its first entry the key was absent, unless that is BACKWARD. As long as a chain exists,
  * every change of its key is added to it. */
@@ -16,9 +16,9 @@ struct chain {
     struct entry **entries;
     uint32_t first, end, cap;
     uint32_t key_len;
-    uint64_t change_bytes; /* since the last base, images not counted */
-    uint64_t opened_ticks; /* tells one command from the next */
-    uint64_t forgotten;    /* the serial at which it left the table; 0: it has not */
+    uint64_t change_bytes; /* The size of the changes since the last base, without images. */
+    uint64_t opened_ticks; /* It distinguishes one command from the next. */
+    uint64_t forgotten;    /* The serial at which it left the table, or 0. */
     uint8_t db;
     uint8_t key[];
 };
@@ -26,18 +26,19 @@ struct chain {
 struct rule {
     struct rule *next;
     int64_t retain_ms;
-    int64_t horizon_ms;         /* only rises */
-    struct bytes prefix, index; /* behind it; index.data NULL: set by TEMPORAL.RETAIN */
+    int64_t horizon_ms; /* The horizon only rises. */
+    /* Both are stored after the struct. index.data is NULL for a rule of TEMPORAL.RETAIN. */
+    struct bytes prefix, index;
     uint8_t db;
-    bool source_has_it; /* of the last migration to this node */
+    bool source_has_it; /* The source of the last migration to this node has the rule too. */
 };
 
 struct slot_horizons {
     int64_t ms[SLOT_COUNT], latest_ms;
-    uint32_t moving; /* so many have NEVER */
+    uint32_t moving; /* The number of slots whose horizon is NEVER. */
     uint64_t changes;
-    int64_t source_ms[SLOT_COUNT]; /* of a staged slot, on its source */
-    uint8_t state[SLOT_COUNT];     /* enum temporal_slot */
+    int64_t source_ms[SLOT_COUNT]; /* The horizon of a staged slot on its source. */
+    uint8_t state[SLOT_COUNT];     /* Each is an enum temporal_slot. */
     bool unlogged[SLOT_COUNT], any_unlogged;
 };
 
@@ -47,32 +48,33 @@ struct history {
     struct shard_tap tap;
     bool on, started, paused, owns_slots;
     struct rule *rules;
-    struct slot_horizons *slots;        /* NULL: none has moved */
-    struct table by_key[DATABASES_MAX]; /* of struct chain */
-    struct chain *chains;               /* forgotten ones too, until they are freed */
+    struct slot_horizons *slots;        /* It is NULL until a slot has moved. */
+    struct table by_key[DATABASES_MAX]; /* Each is a table of struct chain. */
+    /* The list includes forgotten chains, until they are freed. */
+    struct chain *chains;
     uint64_t serial;
     int64_t newest_ms;
     int64_t newest_rule_ms; /* The time of the last command that set a rule. */
     int64_t doubt_us,
         doubted_newest_ms; /* The clock's last doubt_until_us, and the time when it was noticed. */
-    int64_t watched_ms;    /* temporal_watch_past() */
+    int64_t watched_ms;    /* The time that temporal_watch_past() watches. */
     uint64_t late_entries;
     int64_t pass_us;
-    size_t iteration_bytes; /* logged in the pass of that time */
-    struct shard *sandbox;  /* where values are rebuilt */
-    struct chain **sweep;   /* where garbage collection goes on; NULL: it rests */
+    size_t iteration_bytes; /* The bytes logged in the event-loop iteration of that time. */
+    struct shard *sandbox;  /* The shard in which values are rebuilt. */
+    struct chain **sweep;   /* Where garbage collection continues, or NULL while it rests. */
     struct timer sweep_timer;
-    struct history_save { /* nothing is freed while it is on */
+    struct history_save { /* The state of a snapshot. Nothing is freed while one runs. */
         bool on;
         uint64_t serial;
         const struct chain *chain;
-        uint32_t done; /* of its entries */
+        uint32_t done; /* The number of the chain's entries that are saved. */
     } save;
     struct {
         uint64_t cursor;
         bool done;
     } purge;
-    struct history_stats { /* other threads read them */
+    struct history_stats { /* Other threads read these. */
         uint64_t bytes, keys, entries, rules, horizon_ms;
     } stats;
 };
@@ -96,21 +98,23 @@ static inline int64_t slot_horizon(const struct history *h, uint16_t slot)
 
 /* ---- temporal.c */
 enum rc history_apply_to_chain(struct history *h, const struct engine_record *u);
-void history_forget(struct history *h, const struct db_key *key); /* its chain; logged */
-struct history *history_of(const struct shard *s); /* NULL in a node without this engine */
+/* Drops the key's chain, and logs that. */
+void history_forget(struct history *h, const struct db_key *key);
+struct history *history_of(const struct shard *s); /* Returns NULL in a node without this engine. */
 bool history_may_log(const struct history *h);
 int64_t history_now_ms(const struct history *h);
-void history_log(void *history, const struct engine_record *u); /* an engine_put */
+void history_log(void *history, const struct engine_record *u); /* This is an engine_put. */
 void history_put_entry(const struct db_key *key, const struct entry *e, engine_put *put, void *to);
 
 /* ---- chain.c */
 struct chain *chain_find(const struct history *h, const struct db_key *key);
-/* Takes the entry. c NULL: the key gets a chain. */
+/* Takes ownership of the entry. If c is NULL, the key gets a new chain. */
 struct chain *chain_append(struct history *h, struct chain *c, const struct db_key *key,
                            struct entry *e);
-uint32_t chain_after(const struct chain *c, int64_t at_ms); /* the first later entry, or `end` */
+/* Returns the first later entry, or `end`. */
+uint32_t chain_after(const struct chain *c, int64_t at_ms);
 void chain_forget(struct history *h, struct chain *c);
-/* Frees some of the entries before `end`. True: more are left. */
+/* Frees some of the entries before `end`. Returns true if more are left. */
 bool chain_trim(struct history *h, struct chain *c, uint32_t end);
 /* Frees a part of a forgotten chain, and in the end unlinks it. */
 void chain_free_some(struct history *h, struct chain **link);
@@ -120,9 +124,9 @@ struct rule **rules_find(struct history *h, const struct rule *like);
 void rules_set(struct history *h, const struct rule *like);
 void rules_set_logged(struct history *h, const struct rule *like);
 MUST_CHECK bool rule_decode(const struct engine_record *u, struct rule *r);
-void rules_change(struct exec *x, struct rule like); /* with the horizon of a command */
+void rules_change(struct exec *x, struct rule like); /* The rule's horizon is the command's time. */
 void rules_free(struct history *h);
-void rules_advance(struct history *h); /* moves horizons with the clock */
+void rules_advance(struct history *h); /* Moves the horizons with the clock. */
 int64_t rules_horizon(const struct history *h, const struct db_key *key);
 void rules_restate(const struct history *h, engine_put *put, void *to);
 
@@ -140,7 +144,7 @@ int64_t history_clock_ms(
 struct steady_memory history_note_doubt(struct history *h);
 int64_t history_time_of_change(const struct history *h, int64_t command_ms);
 void recording_add(struct recording *r, uint32_t opcode, const struct bytes *args, uint32_t argc);
-/* False: this command needs an image. */
+/* Returns false if this command needs an image instead. */
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value);
 void history_switch(struct history *h, bool on);
 bool history_covers(const struct engine_state *e, const struct db_key *key);
@@ -148,7 +152,8 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
 void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);
 
 /* ---- limits.c */
-/* Is there memory for an image of the value? With `may_grow`, maxmemory counts too. */
+/* Returns true if there is memory for an image of the value. With `may_grow`, maxmemory counts
+ * too. */
 bool history_has_room(const struct history *h, const struct record *value, bool may_grow);
 /* True if the key is retained, and its next change needs an image or undo entries. */
 bool history_lacks_image(const struct history *h, const struct db_key *key);

@@ -4,7 +4,7 @@
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
 
-#define RULES_MAX 1024u /* a write to a key without history looks at each */
+#define RULES_MAX 1024u /* A write to a key without history checks every rule. */
 #define WORKSPACE_RULES_MAX 64u
 #define PREFIX_BYTES_MAX 4096u
 #define LARGE_BYTES (1u << 20)

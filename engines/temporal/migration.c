@@ -90,7 +90,7 @@ void temporal_follow_slots(struct shard *s,
     h->purge.done = false;
 }
 
-/* ---- the target */
+/* ---- The target of a slot migration. */
 
 void temporal_pause(struct shard *s, bool on)
 {
@@ -98,7 +98,8 @@ void temporal_pause(struct shard *s, bool on)
     if (h != NULL) h->paused = on;
 }
 
-/* A node without slots has nothing that its own, later horizon protects: it takes the source's. */
+/* A node without slots has nothing that its own, later horizon protects, so it takes the
+ * source's. */
 static void import_rule(struct history *h, const struct rule *theirs)
 {
     struct rule **link = rules_find(h, theirs), removed = *theirs;
@@ -116,7 +117,7 @@ enum rc temporal_import(struct shard *s, const struct engine_record *u)
     struct history *h = history_of(s);
     struct rule rule;
     if (h == NULL || (u->kind == TEMPORAL_RULE) != (u->slot == ENGINE_SLOT_ALL)) return RC_CORRUPT;
-    slot_horizons_log(h); /* replicas must not trim what follows by the rules they have now */
+    slot_horizons_log(h); /* Replicas must not trim what follows by the rules that they have now. */
     if (u->kind == TEMPORAL_RULE) {
         if (!rule_decode(u, &rule)) return RC_CORRUPT;
         import_rule(h, &rule);
@@ -135,7 +136,7 @@ enum rc temporal_import(struct shard *s, const struct engine_record *u)
     return rc;
 }
 
-/* ---- a restore */
+/* ---- Restoring history from a backup. */
 
 bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes index,
                           int64_t horizon_ms)
@@ -171,7 +172,7 @@ bool temporal_may_append(const struct shard *s, const struct engine_record *u)
     return c == NULL || c->end == c->first || ms == 0 || ms >= c->entries[c->end - 1]->time_ms;
 }
 
-/* ---- whoever does not own the slots in the end */
+/* ---- On a node that does not own the slots in the end. */
 
 static void add_key(void *keys, const struct db_key *key)
 {

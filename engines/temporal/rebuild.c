@@ -29,7 +29,7 @@ void history_free_sandbox(struct history *h)
 
 struct rebuild {
     struct shard *sandbox;
-    struct db_key key; /* in database 0 */
+    struct db_key key; /* The sandbox has the key in database 0. */
     const struct chain *chain;
     struct buf args;
 };
@@ -71,13 +71,13 @@ static bool run_forward(struct rebuild *r, uint32_t end)
     const struct chain *c = r->chain;
     if (end == c->first) return true;
     uint32_t depth = c->entries[end - 1]->depth;
-    assert(depth < end - c->first); /* what the horizon needs was not collected */
+    assert(depth < end - c->first); /* What the horizon needs has not been collected. */
     for (uint32_t i = end - 1 - depth; i < end; i++)
         if (!run_entry(r, c->entries[i])) return false;
     return true;
 }
 
-/* From the next image, or else from the value as it is now. */
+/* Rebuilds backwards from the next image, or else from the current value. */
 static bool run_backward(struct rebuild *r, uint32_t end, const struct record *now)
 {
     const struct chain *c = r->chain;

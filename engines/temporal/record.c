@@ -20,7 +20,7 @@ struct recording {
     bool has_base;
 };
 
-/* False: the key is not retained. */
+/* Returns false if the key is not retained. */
 static bool select_key(struct recording *r, struct db_key key)
 {
     const struct slot_horizons *slots = r->history->slots;
@@ -88,7 +88,7 @@ static void add_piece(struct shard_tap *t, const struct journal_head *head, bool
     recording_add(r, head->opcode, args + 1, argc - 1);
 }
 
-/* The whole value; NULL: that there is none. */
+/* Records the whole value, or with NULL, that there is none. */
 static void record_value(struct recording *r, const struct record *value)
 {
     struct value_pieces at = {.begun = false};
@@ -124,8 +124,8 @@ static bool record_undo(struct recording r, const struct record *was)
     uint64_t serial = r.history->serial;
     if (x == NULL || x->spec == NULL || was == NULL || is_image_due(&r, was)) return false;
     r.flags = ENTRY_BACKWARD | ENTRY_UNDO;
-    r.time_ms = history_time_of_change(r.history, x->replay ? x->shard->run.now_ms
-                                                            : x->now_ms); /* TXN replays */
+    /* A TXN commits by a replay. */
+    r.time_ms = history_time_of_change(r.history, x->replay ? x->shard->run.now_ms : x->now_ms);
     if (!recording_add_undo(&r, x, was)) return false;
     log_since(&r, serial);
     return true;
@@ -144,7 +144,7 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
     if (lacks_image(r.chain)) {
         if (!record_undo(r, was)) record_value(&r, was);
     } else if (r.chain->opened_ticks !=
-               h->shard->ticks) { /* else it may have a change that is not logged yet */
+               h->shard->ticks) { /* Otherwise it may have a change that is not logged yet. */
         if (was == NULL || is_image_due(&r, was)) record_value(&r, was);
     }
     if (r.chain != NULL) r.chain->opened_ticks = h->shard->ticks;
@@ -169,7 +169,7 @@ static void record_if_unknown(void *ctx, struct record *value)
         engine_with_value(r->history->host, value, record_scanned, r);
 }
 
-/* The retained keys of a database that have no image yet. */
+/* Records the retained keys of a database that have no image yet. */
 static void record_unknown(struct recording *r, uint8_t db)
 {
     const struct rule *rule = r->history->rules;
@@ -187,7 +187,7 @@ void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uin
 {
     struct history *h = history_from(e);
     struct recording r = {.history = h, .flags = ENTRY_IMAGE};
-    (void)slots; /* only replay flushes some */
+    (void)slots; /* Only a replay flushes single slots. */
     if (!history_may_log(h)) return;
     record_unknown(&r, db);
     if (with >= 0) record_unknown(&r, (uint8_t)with);

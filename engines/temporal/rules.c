@@ -100,7 +100,8 @@ int64_t temporal_index_horizon(const struct shard *s, uint8_t db, struct bytes i
     if (h->slots != NULL && h->slots->moving > 0) return NEVER;
     int64_t moved_ms = h->slots != NULL ? h->slots->latest_ms : 0;
     rules_advance(h);
-    for (const struct rule *r = h->rules; r != NULL; r = r->next) /* those of one index are alike */
+    /* All rules of one index have the same horizon. */
+    for (const struct rule *r = h->rules; r != NULL; r = r->next)
         if (same_owner(r, db, index)) return r->horizon_ms > moved_ms ? r->horizon_ms : moved_ms;
     return NEVER;
 }
@@ -118,7 +119,7 @@ void temporal_explain_horizon(struct buf *why, int64_t at_ms, int64_t horizon_ms
                  at_ms, horizon_ms);
 }
 
-/* ---- the log */
+/* ---- WAL records. */
 
 static void put_rule(const struct rule *r, int64_t horizon_ms, engine_put *put, void *to)
 {

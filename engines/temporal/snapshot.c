@@ -4,7 +4,7 @@
 #include "engines/temporal/history_priv.h"
 #include "shard/base/steady.h"
 
-#define WAIT_MS_MAX 2 /* a shard whose clock is further behind skips ahead */
+#define WAIT_MS_MAX 2 /* A shard whose clock is further behind skips ahead. */
 
 static int64_t time_in(struct bytes text)
 {
@@ -31,7 +31,7 @@ bool history_answer(struct engine_state *e, struct engine_answer *a, uint32_t bu
     return false;
 }
 
-/* False: a node has not answered, which was replied. */
+/* Returns false after an error reply if a node has not answered. */
 static bool latest_of(struct call *c, const struct bytes *parts, uint32_t count, struct bytes *out)
 {
     *out = parts[0];

@@ -139,7 +139,7 @@ enum rc history_apply_to_chain(struct history *h, const struct engine_record *u)
     struct entry *e = entry_decode(u->args[1]);
     if (e == NULL) return RC_CORRUPT;
     (void)chain_append(h, c, &key, e);
-    if (!h->on) history_collect_now(h); /* a snapshot may hold chains whose rule has gone */
+    if (!h->on) history_collect_now(h); /* A snapshot may hold chains whose rule is gone. */
     history_switch(h, true);
     return RC_OK;
 }
@@ -192,7 +192,7 @@ static void freeze(struct engine_state *e, bool on)
     h->save = (struct history_save){.on = on && h->on, .serial = h->serial, .chain = h->chains};
 }
 
-/* True: it has more. */
+/* Returns true if the chain has more entries. */
 static bool save_entries(struct history_save *s, engine_put *put, void *to)
 {
     const struct chain *c = s->chain;
@@ -224,7 +224,7 @@ static bool save(struct engine_state *e, engine_put *put, void *to)
     return s->on;
 }
 
-/* ---- life */
+/* ---- The engine's hooks. */
 
 static struct engine_state *open_state(struct engine_host *host)
 {
@@ -292,7 +292,7 @@ const struct engine temporal_engine = {
     .close = close_state,
     .before = history_before,
     .refusal = history_refusal,
-    .keeps = history_covers, /* eviction would only move the value into its history */
+    .keeps = history_covers, /* Eviction would only move the value into its history. */
     .needs_value = history_covers,
     .flushed = history_flushed,
     .apply = apply,

@@ -6,7 +6,7 @@
 #include "shard/types/set.h"
 #include "shard/types/zset.h"
 
-#define VALUE_BYTES_MIN 1024u /* a smaller value is simply copied */
+#define VALUE_BYTES_MIN 1024u /* A smaller value is simply copied. */
 
 struct undo {
     const struct exec *x;
@@ -61,8 +61,8 @@ static void undo_end(const struct undo *u, struct bytes unused)
 static const struct inverse {
     void (*undo)(const struct undo *u, struct bytes argument);
     enum value_type type;
-    uint32_t from_end, step; /* the arguments that it is given, counted from the last one */
-    uint32_t argc;           /* 0: any */
+    uint32_t from_end, step; /* The arguments that it is given, counted from the last one. */
+    uint32_t argc;           /* 0 means any number. */
 } inverses[HISTORY_KINDS] = {
     [HISTORY_FIELDS] = {undo_field, VALUE_HASH, 0, 1, 0},
     [HISTORY_FIELD_PAIRS] = {undo_field, VALUE_HASH, 1, 2, 0},

@@ -111,7 +111,7 @@ static uint32_t add_plain_until(struct summary *s, const struct sample *samples,
 uint32_t summary_add_until(struct summary *s, const struct sample *samples, uint32_t count,
                            int64_t last, uint32_t work)
 {
-    struct summary own = *s; /* in registers */
+    struct summary own = *s; /* The copy stays in registers. */
     uint32_t i = 0;
     for (; i < count && samples[i].time <= last && (work != 0 || own.count == 0); i++)
         add_sample(&own, samples[i], work);

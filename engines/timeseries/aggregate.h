@@ -26,17 +26,18 @@ enum aggregator_kind {
 
 struct aggregator {
     uint8_t kind;
-    double share;      /* of a percentile: 0 to 1 */
-    struct bytes name; /* borrowed */
+    double share;      /* For a percentile: from 0 to 1. */
+    struct bytes name; /* The name is borrowed. */
 };
-/* False: there is none of that name. */
+/* Returns false if there is no aggregator of that name. */
 bool aggregator_parse(struct bytes name, struct aggregator *out);
-const char *aggregator_name(uint8_t kind); /* in upper case; not of a percentile */
+/* Returns the name in upper case. The kind must not be a percentile. */
+const char *aggregator_name(uint8_t kind);
 
 /* Samples that are NaN count only in `nans`. It is logged as it is, and all zeros is an empty one. */
 struct summary {
     uint64_t count, nans;
-    double sum, mean, squares; /* the last two as in Welford's algorithm */
+    double sum, mean, squares; /* The last two are as in Welford's algorithm. */
     double min, max, first, last;
     /* For the time-weighted average: the area under the line through the samples, from `begin` to `edge`. */
     uint64_t has_edge;

@@ -88,7 +88,7 @@ void coder_add(struct coder *c, uint8_t *data, struct sample s)
 
 /* ---- reading. Behind the end lie zeros, and the position tells afterwards that they were read. */
 
-/* The next 57 bits or more. */
+/* Returns at least the next 57 bits. */
 HOT_INLINE uint64_t peek(const struct decoder *d)
 {
     size_t at = d->coder.bits / 8;
@@ -158,13 +158,13 @@ struct decoder decoder_new(struct sample first, bool raw, struct bytes data)
     struct decoder d = {.coder = coder_new(raw), .data = data};
     d.coder.last = first;
     if (data.len > UINT32_MAX / 16)
-        d.data.len = UINT32_MAX / 16; /* so that the position cannot wrap */
+        d.data.len = UINT32_MAX / 16; /* The limit keeps the position from wrapping. */
     return d;
 }
 
 bool decoder_take(struct decoder *d, struct sample *out, uint32_t count)
 {
-    struct decoder own = *d; /* in registers */
+    struct decoder own = *d; /* The copy stays in registers. */
     for (uint32_t i = 0; i < count; i++, own.coder.count++) {
         bool ok = own.coder.raw          ? take_raw(&own)
                   : own.coder.count == 0 ? own.coder.last.time >= 0
@@ -185,7 +185,7 @@ HOT_INLINE uint64_t word_at(const uint8_t *data, size_t bit)
     return word >> bit % 8;
 }
 
-/* All 64 bits. */
+/* Returns all 64 bits from that position. */
 HOT_INLINE uint64_t whole_word_at(const uint8_t *data, size_t bit)
 {
     return word_at(data, bit) | (uint64_t)data[(bit + 63) / 8] << 1 << (63 - bit % 8);
@@ -195,8 +195,9 @@ struct reader {
     size_t bit;
     int64_t distance;
     uint64_t value, width, trailing;
-    uint64_t
-        short_mask; /* of the window's bits, or 0 if they do not fit one word with the three before them */
+    /* The mask of the window's bits, or 0 if they do not fit one word with the three before
+     * them. */
+    uint64_t short_mask;
 };
 #define SHORT_WIDTH_MAX 54u
 

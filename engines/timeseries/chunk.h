@@ -9,11 +9,11 @@
 
 #define CHUNK_SAMPLES_MAX                                                                          \
     480u /* A change in the middle encodes the whole chunk again, on the stack. */
-#define SAMPLE_BYTES_MAX 19u /* in its worst encoding */
+#define SAMPLE_BYTES_MAX 19u /* The size of a sample in its worst encoding. */
 #define CHUNK_SLACK_BYTES 8u /* The writer stores whole words. */
 
 struct sample {
-    int64_t time; /* never negative */
+    int64_t time; /* It is never negative. */
     double value;
 };
 
@@ -29,7 +29,7 @@ struct coder {
 struct chunk {
     struct sample first;
     struct coder coder;
-    uint16_t room;  /* of `data` */
+    uint16_t room;  /* The size of `data`. */
     uint16_t forks; /* So many series have it besides the first. It does not change meanwhile. */
     uint32_t epoch; /* It differs from its series' epoch while the frozen version is not saved. */
     uint8_t data[];
@@ -52,7 +52,7 @@ struct decoder {
     struct bytes data;
 };
 struct decoder decoder_new(struct sample first, bool raw, struct bytes data);
-/* False: the bytes end too early, or the times do not rise. */
+/* Returns false if the bytes end too early, or the times do not rise. */
 MUST_CHECK bool decoder_take(struct decoder *d, struct sample *out, uint32_t count);
 /* Returns the number of samples. It may stop after the first one that is later than `until`. */
 uint32_t chunk_decode(const struct chunk *c, int64_t until,

@@ -1,4 +1,4 @@
-/* engines/timeseries/commands.h: the functions behind the rows of commands.c. */
+/* engines/timeseries/commands.h: the functions that the command specs in commands.c name. */
 #ifndef MOON_TIMESERIES_COMMANDS_H
 #define MOON_TIMESERIES_COMMANDS_H
 
@@ -6,7 +6,7 @@
 
 /* write_cmd.c */
 cmd_run ts_create, ts_alter, ts_add, ts_madd, ts_incrby, ts_decrby, ts_del;
-void ts_reply_done(struct exec *x, const char *error); /* OK if it is NULL */
+void ts_reply_done(struct exec *x, const char *error); /* Replies OK if `error` is NULL. */
 /* rules.c */
 cmd_run ts_createrule, ts_deleterule;
 /* read_cmd.c */

@@ -41,7 +41,7 @@ static void follow_append(struct rule_state *r, struct sample sample, const stru
 {
     bool draws = r->is_open && r->aggregator == AGG_TWA && previous != NULL &&
                  !isnan(previous->value + sample.value);
-    if (r->is_open && sample.time < r->open) return; /* the newest samples were deleted */
+    if (r->is_open && sample.time < r->open) return; /* The newest samples were deleted. */
     if (!r->is_open || sample.time > bucket_last(r->buckets, r->open)) {
         r->is_open = true;
         r->open = bucket_of(r->buckets, sample.time);
@@ -89,7 +89,7 @@ static void follow_late(const struct series *s, struct rule_state *r, struct sam
                             : !follows_alone(r, *replaced, sample.value, sample.time == last->time);
     if (sample.time < newest) {
         if (r->is_open && is_whole && r->aggregator == AGG_TWA)
-            recompute_newest(s, r); /* its first edge may have moved */
+            recompute_newest(s, r); /* The bucket's first edge may have moved. */
     } else if (!r->is_open || (is_whole && needs_others)) {
         recompute_newest(s, r);
     } else {

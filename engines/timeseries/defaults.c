@@ -6,7 +6,7 @@
 #include "engines/timeseries/rules.h"
 
 #define SUFFIX_BYTES_MAX 64u
-#define RULE_LOG_BYTES 1024u /* three operations, without keys and labels */
+#define RULE_LOG_BYTES 1024u /* This covers three operations, without their keys and labels. */
 
 struct series_defaults series_defaults = {.chunk_size = 4096, .policy = KEEP_BLOCK};
 
@@ -63,7 +63,7 @@ static uint32_t name_destinations(const struct cmd_spec *spec, struct bytes key,
     return policy.count;
 }
 
-/* ---- the setting */
+/* ---- Parsing the setting. */
 
 static struct bytes cut(struct bytes *text, char mark)
 {

@@ -9,7 +9,7 @@ struct series_defaults {
     int64_t retention, ignore_time;
     double ignore_value;
     uint32_t chunk_size, policy;
-    uint32_t raw; /* the encoding of the destinations that the compaction policy makes */
+    uint32_t raw; /* The encoding of the destinations that the compaction policy creates. */
 };
 extern struct series_defaults series_defaults;
 struct series_settings defaults_settings(void);
@@ -19,7 +19,7 @@ const char *defaults_take_policy(struct bytes text, bool apply);
 
 /* What defaults_add_rules() may log for a series with so many bytes of labels. */
 size_t defaults_log_bytes(struct bytes key, size_t labels_bytes);
-/* NULL, or why a new series cannot get the destinations of the policy. */
+/* Returns NULL, or why a new series cannot get the destinations of the policy. */
 const char *defaults_refusal(struct exec *x, struct bytes key, struct bytes labels);
 /* Gives a new series the rules of the policy, and makes their destinations. A rule whose key is taken is left out. */
 const char *defaults_add_rules(struct exec *x, struct bytes key, struct bytes labels);

@@ -155,7 +155,7 @@ static void drop_rule(struct series *s, struct rule *r)
     s->bytes -= sizeof *r;
 }
 
-/* A stale rule for the new name goes. */
+/* A stale rule for the new name is dropped. */
 static enum rc rename_rule(struct series *s, struct bytes in)
 {
     struct bytes old;
@@ -210,7 +210,7 @@ enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in)
     }
 }
 
-/* ---- the type */
+/* ---- The hooks of the value type. */
 
 static struct engine_value *create(void)
 {

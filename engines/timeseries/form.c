@@ -11,7 +11,7 @@ enum { STORED_RAW = 1, STORED_COMPRESSED = 2 };
 
 /* One field of the form. The same list serves reading and writing. */
 struct field {
-    char kind; /* 'u' for 64 bits, 'd' for a double */
+    char kind; /* It is 'u' for 64 bits, or 'd' for a double. */
     void *value;
 };
 #define WHOLE(v)                                                                                   \
@@ -87,7 +87,7 @@ static bool load_bucket(struct rdb_in *in, struct rule_state *r)
         !(b.count >= 0 && b.count < 0x1p62))
         return false;
     if (r->aggregator == AGG_AVG && b.flag)
-        s->sum *= b.count; /* after an overflow Redis keeps the mean */
+        s->sum *= b.count; /* After an overflow Redis keeps the mean. */
     if (r->aggregator == AGG_COUNT_NAN) s->nans = (uint64_t)b.count;
     if (b.count != 1) s->count = (uint64_t)b.count;
     if (r->aggregator == AGG_FIRST && b.flag) s->count = 0;
@@ -174,7 +174,7 @@ static void save_chunk(struct buf *out, struct sample first, const struct coder 
     rdb_module_add_text(out, bytes_view(padded, size));
 }
 
-/* ---- reading */
+/* ---- Reading the RDB form. */
 
 /* Performs an operation, and empties the buffer of its payload. */
 static bool perform(struct rdb_in *in, struct series *s, uint8_t op, struct buf *payload)
@@ -277,7 +277,7 @@ static bool load(struct rdb_in *in, struct rdb_loading l)
     return ok;
 }
 
-/* ---- writing */
+/* ---- Writing the RDB form. */
 
 static void save_head(struct buf *out, const struct series *s, struct bytes key)
 {
@@ -315,8 +315,8 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
         rdb_module_add_signed(out, !r->is_open ? -1 : r->open > 0 ? r->open : 0);
         save_bucket(out, r);
     }
-    rdb_module_add_unsigned(out, s->chunks_count > 0 ? s->chunks_count
-                                                     : 1); /* Redis always has a chunk */
+    /* Redis always has at least one chunk. */
+    rdb_module_add_unsigned(out, s->chunks_count > 0 ? s->chunks_count : 1);
     if (s->chunks_count == 0) save_chunk(out, none.last, &none, NULL, &text);
     for (uint32_t i = 0; i < s->chunks_count; i++)
         save_chunk(out, s->chunks[i]->first, &s->chunks[i]->coder, s->chunks[i]->data, &text);

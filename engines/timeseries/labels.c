@@ -20,7 +20,7 @@ static uint64_t hash_label(struct bytes name, struct bytes value)
 
 static void link_before(struct posting *p, struct posting *next)
 {
-    if (next->next == NULL) next->next = next->previous = next; /* a head that was never used */
+    if (next->next == NULL) next->next = next->previous = next; /* This head was never used. */
     p->next = next;
     p->previous = next->previous;
     p->previous->next = next->previous = p;

@@ -13,13 +13,13 @@
 
 struct posting {
     struct posting *next, *previous;
-    struct series *series; /* NULL: the head of a list, or the place of a scan */
+    struct series *series; /* It is NULL for the head of a list, or the position of a scan. */
     uint64_t hash;
 };
 
 struct engine_state {
     struct engine_host *host;
-    struct label_index *index; /* NULL until the shard has a series */
+    struct label_index *index; /* It is NULL until the shard has a series. */
 };
 extern const struct engine timeseries_engine;
 
@@ -29,13 +29,13 @@ void labels_withdraw(struct series *s);
 /* `to` takes the places of `from`, which has the same labels. A scan meets one of the two, once. */
 void labels_hand_over(struct series *from, struct series *to);
 void labels_close(struct engine_state *e);
-/* False: there is no label of that name. */
+/* Returns false if there is no label of that name. */
 bool labels_find(struct bytes labels, struct bytes name, struct bytes *value_out);
 
 /* ---- filters: name=value, name=(a,b), name= for a series without that label, and each with != */
 
 struct matcher {
-    struct bytes name, *values; /* sorted */
+    struct bytes name, *values; /* The values are sorted. */
     uint32_t count;
     bool negated, any_value;
 };
@@ -48,19 +48,20 @@ const char *filter_parse(const struct bytes *words, uint32_t count, struct arena
                          struct filter *out);
 bool filter_matches(const struct filter *f, struct bytes labels);
 int bytes_order(const void *a,
-                const void *b); /* for qsort() of structs that begin with a struct bytes */
+                const void *b); /* Compares structs that begin with a struct bytes, for qsort(). */
 
 /* Walks the candidates of a filter while series come and go. One whose labels change meanwhile may be met twice. */
 struct label_scan {
     struct label_index *index;
-    const struct matcher *seed; /* NULL: all series */
+    const struct matcher *seed; /* If it is NULL, all series are candidates. */
     uint32_t next_list, lists;
     uint64_t hash;
     struct posting place, *head;
 };
 void label_scan_begin(struct label_scan *scan, const struct engine_state *e,
                       const struct filter *f);
-/* Takes one step. False: the scan is over. Else *out is a candidate or NULL. */
+/* Takes one step, and returns false when the scan is over. Otherwise *out is a candidate or
+ * NULL. */
 bool label_scan_step(struct label_scan *scan, struct series **out);
 void label_scan_end(struct label_scan *scan);
 

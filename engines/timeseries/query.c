@@ -11,12 +11,12 @@
 
 struct asking {
     struct buf question;
-    size_t words_end; /* of the question; pairs or samples follow */
+    size_t words_end; /* The end of the question's words, after which pairs or samples follow. */
 };
 
 struct gathered {
     struct buf found;
-    struct buf passed_on; /* pairs or samples, for the next round */
+    struct buf passed_on; /* The pairs or samples for the next round. */
     struct bytes error;
 };
 

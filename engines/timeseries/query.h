@@ -24,22 +24,22 @@ struct query_head {
     uint8_t kind, round, db;
 };
 enum query_op {
-    QUERY_WORD = 1, /* an argument of the command */
-    QUERY_PAIR,     /* the key of a source as a text, and that of its destination */
-    QUERY_LATEST,   /* a sample, and the key of the destination */
-    QUERY_SERIES,   /* a key and its labels as texts, and rows */
+    QUERY_WORD = 1, /* An argument of the command. */
+    QUERY_PAIR,     /* The key of a source as a text, and that of its destination. */
+    QUERY_LATEST,   /* A sample, and the key of the destination. */
+    QUERY_SERIES,   /* A key and its labels as texts, and then rows. */
 };
 
 struct query {
     enum query_kind kind;
-    struct bytes scope; /* of the client's workspace */
+    struct bytes scope; /* The prefix of the client's workspace. */
     struct range range;
     struct aggregators aggregators;
     struct filter filter;
     bool with_labels, without_empty;
     const struct bytes *selected; /* SELECTED_LABELS */
     uint32_t selected_count;
-    const struct bytes *label; /* of GROUPBY or VALUES; NULL: none */
+    const struct bytes *label; /* The label of GROUPBY or VALUES, or NULL. */
     struct aggregator reducer;
 };
 

@@ -12,7 +12,7 @@
 #include "shard/types/cold.h"
 
 struct latest {
-    struct bytes key; /* first, for bytes_order() */
+    struct bytes key; /* It is the first field, for bytes_order(). */
     struct sample sample;
 };
 
@@ -23,11 +23,11 @@ struct job {
     struct query query;
     struct arena arena;
     struct label_scan scan;
-    struct bytes unread;   /* the operations of the question that ROUND_SOURCES has not seen to */
-    struct latest *latest; /* sorted */
+    struct bytes unread;   /* The question's operations that ROUND_SOURCES has not handled yet. */
+    struct latest *latest; /* They are sorted by key. */
     size_t latest_count;
     struct rows out;
-    struct buf awaited; /* with `waits`: the key of a series that is being read from disk */
+    struct buf awaited; /* With `waits`: the key of a series that is being read from disk. */
     bool waits;
     const char *error;
 };
@@ -81,7 +81,8 @@ static void read_latest(struct job *j)
     qsort(j->latest, j->latest_count, sizeof *j->latest, bytes_order);
 }
 
-/* In ROUND_SOURCES: gives the open bucket of the next pair, if its source is here. False: none is left. */
+/* In ROUND_SOURCES, gives the open bucket of the next pair if its source is here. Returns false if
+ * no pair is left. */
 static bool offer_latest(struct job *j)
 {
     struct bytes destination, source_key;
@@ -97,7 +98,7 @@ static bool offer_latest(struct job *j)
     return true;
 }
 
-/* False: the source is not on this shard, and is asked for. */
+/* Returns false if the source is not on this shard, and has been requested. */
 static bool find_latest(struct job *j, const struct series *s, struct sample *out)
 {
     struct arena_mark mark = arena_mark(&j->arena);
@@ -145,7 +146,7 @@ static void add_series(struct job *j, const struct series *s)
     const struct sample *last = s->is_stand_in ? &s->offloaded_last : series_last(s);
     if (q->kind == QUERY_GET && last != NULL && last->time >= 0 && latest.time < 0 &&
         make_room(j, sizeof latest))
-        buf_add(out, last, sizeof latest); /* without decoding its chunk */
+        buf_add(out, last, sizeof latest); /* This avoids decoding its chunk. */
     else if (q->kind < QUERY_KEYS && j->error == NULL && !s->is_stand_in)
         j->error =
             range_run(&q->range, &q->aggregators, s, latest.time >= 0 ? &latest : NULL, &j->out);

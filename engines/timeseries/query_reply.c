@@ -77,7 +77,7 @@ static void reply_series(struct reply *reply, const struct query *q, const struc
 /* ---- GROUPBY */
 
 struct member {
-    struct bytes value; /* of the label; first, for bytes_order() */
+    struct bytes value; /* The label's value. It is the first field, for bytes_order(). */
     const struct found *series;
 };
 
@@ -90,7 +90,7 @@ static int by_group_and_key(const void *a, const void *b)
 
 /* The series of a group are merged by a heap of their next rows, in which equal times come in the order of the keys. */
 struct head {
-    int64_t rank; /* the time, negated in a reverse range */
+    int64_t rank; /* The time, negated in a reverse range. */
     size_t member;
     double value;
     struct bytes rest;

@@ -33,7 +33,7 @@ struct run {
     int64_t from, to;
     uint32_t work;
     bool keeps_values, counts_nan;
-    struct rows values; /* of a bucket, for percentiles */
+    struct rows values; /* The values of a bucket, for percentiles. */
     /* The numbers around the time that was asked for last. A time of -1: there is none. */
     bool knows_gap;
     struct sample before, after;
@@ -173,7 +173,8 @@ static bool add_bucket(struct run *run, int64_t start, const struct summary *s)
     return true;
 }
 
-/* With EMPTY, buckets reach from the first to the last sample of the series, as far as the range goes. False: there are none. */
+/* With EMPTY, buckets reach from the first to the last sample of the series, as far as the range
+ * goes. Returns false if there are none. */
 static bool span_of_buckets(struct run *run, int64_t *first_out, int64_t *last_out)
 {
     struct buckets b = run->range->buckets;

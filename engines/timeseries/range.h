@@ -9,7 +9,7 @@
 #define RANGE_TIMES_MAX 128u
 
 struct aggregators {
-    uint32_t count; /* 0: samples are given as they are */
+    uint32_t count; /* If it is 0, samples are given as they are. */
     struct aggregator list[RANGE_AGGREGATORS_MAX];
 };
 
@@ -19,9 +19,9 @@ struct range {
     bool reverse, latest, with_empty, by_value;
     double min, max;
     uint32_t times_count;
-    int64_t times[RANGE_TIMES_MAX]; /* sorted */
+    int64_t times[RANGE_TIMES_MAX]; /* They are sorted. */
     struct buckets buckets;
-    int64_t stamp_offset; /* from the start of a bucket to the time that is reported */
+    int64_t stamp_offset; /* The distance from a bucket's start to the time that is reported. */
     /* For the parser: the words of ALIGN and BUCKETTIMESTAMP, and of AGGREGATION one list for each series that is named. */
     const struct bytes *align, *stamp, *lists;
     uint32_t lists_count;
@@ -32,7 +32,7 @@ struct range {
 const char *range_parse_times(struct bytes from, struct bytes to, int64_t *from_out,
                               int64_t *to_out);
 const char *range_begin(struct range *r, const struct bytes *from_and_to, bool reverse);
-/* Takes the option at argv[*at], and moves *at behind it. If it is none of a range, *at stays. */
+/* Parses the option at argv[*at] and advances *at, unless it is not an option of a range. */
 const char *range_take_option(struct range *r, const struct bytes *argv, uint32_t argc,
                               uint32_t *at);
 const char *range_end(struct range *r);
@@ -45,7 +45,7 @@ const char *range_aggregators(const struct range *r, uint32_t i, struct aggregat
 struct rows {
     struct buf cells;
     struct work_memory memory;
-    size_t held_elsewhere; /* what else counts for the same piece of work */
+    size_t held_elsewhere; /* Other memory that counts for the same piece of work. */
 };
 static inline uint32_t row_width(const struct aggregators *a)
 {
@@ -57,7 +57,7 @@ static inline size_t row_bytes(uint32_t width)
 }
 struct rows rows_new(struct bytes key);
 void rows_free(struct rows *rows);
-/* Makes room for so many bytes behind the cells. False: ERR_BUDGET. */
+/* Makes room for this many bytes after the cells. If it returns false, the error is ERR_BUDGET. */
 MUST_CHECK bool rows_make_room(struct rows *rows, size_t bytes);
 /* Appends the rows of a series. `latest` is as for cursor_open(). It returns NULL or the error. */
 const char *range_run(const struct range *r, const struct aggregators *a, const struct series *s,

@@ -187,10 +187,10 @@ void ts_revrange(struct exec *x)
 
 /* ---- TS.NRANGE: one row for each time, with the values of several series */
 
-#define FREE_SERIES 8u /* Behind so many, a key that is named again pays for its samples. */
+#define FREE_SERIES 8u /* Beyond this many, a key that is named again pays for its samples. */
 
 struct column {
-    size_t at, end; /* its rows that are left, in the common cells */
+    size_t at, end; /* Its remaining rows, in the common cells. */
     uint32_t width;
 };
 
@@ -293,7 +293,7 @@ void ts_nrevrange(struct exec *x)
 /* ---- TS.READ */
 
 struct reading {
-    int64_t from, wait_ms, at_least, at_most; /* wait_ms is -1 without BLOCK */
+    int64_t from, wait_ms, at_least, at_most; /* wait_ms is -1 without BLOCK. */
 };
 
 static const char *parse_reading(const struct exec *x, const struct series *s, struct reading *r)

@@ -11,7 +11,7 @@
     "OOM out of memory: the allocator refused to store this change of a time series"
 #define WRITES_FOR_A_RULE 8u /* a removal, a reopening, and the buckets at and beside both ends */
 
-/* ---- one key */
+/* ---- Opening one series. */
 
 struct series *series_peek(struct exec *x, struct bytes key)
 {
@@ -64,7 +64,7 @@ size_t series_log_bytes(const struct series *s, struct bytes key)
     return bytes + (s != NULL ? s->source.len : 0);
 }
 
-/* ---- links */
+/* ---- Links between sources and destinations. */
 
 struct bytes linked_key(struct arena *arena, struct bytes own_key, struct bytes name)
 {
@@ -106,8 +106,8 @@ static const char *refusal_of_destinations(struct exec *x, struct bytes key, con
     return error;
 }
 
-/* A source must not change while a destination cannot follow: it may lie on the other node of a slot move, or the user may not
- * write it. */
+/* A source must not change while a destination cannot follow. That happens if the destination is on
+ * the other node of a slot move, or if the user may not write it. */
 static const char *refusal_to_compact(struct exec *x, struct bytes key, const struct series *s)
 {
     const char *error = refusal_of_destinations(x, key, s);
@@ -185,11 +185,11 @@ struct compaction {
     struct exec *x;
     const struct series *source, *destination;
     const struct rule_state *rule;
-    struct bytes key; /* of the destination */
+    struct bytes key; /* The destination's key. */
     const char *error;
 };
 
-/* False: the rule is stale. */
+/* Returns false if the rule is stale. */
 static bool begin_compaction(struct compaction *c, struct bytes source_key, uint32_t i)
 {
     c->rule = &c->source->rules[i].state;
@@ -254,7 +254,8 @@ static void rewrite_around(struct compaction *c, int64_t from, int64_t to)
         rewrite(c, near.time);
 }
 
-/* What a late sample makes of the value that the destination has. False: the aggregator needs the other samples too. */
+/* Applies a late sample to the value that the destination has. Returns false if the aggregator
+ * needs the other samples too. */
 static bool combine(uint32_t aggregator, double value, double *result)
 {
     if (aggregator == AGG_COUNT || aggregator == AGG_COUNT_NAN || aggregator == AGG_COUNT_ALL)
@@ -270,7 +271,7 @@ static bool combine(uint32_t aggregator, double value, double *result)
 
 /* What a sample means for one destination is decided before the source changes. */
 struct consequence {
-    struct sample sample; /* to be written, unless its time is -1 */
+    struct sample sample; /* The sample to write, unless its time is -1. */
     bool rewrites;
 };
 

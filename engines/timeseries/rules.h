@@ -12,9 +12,9 @@
 
 /* Functions that return a text return NULL or the error, and reply nothing. */
 
-/* NULL: the key is missing or of another type. It counts as no use of the key. */
+/* Returns NULL if the key is missing or of another type. It does not count as a use of the key. */
 struct series *series_peek(struct exec *x, struct bytes key);
-/* NULL: the error was replied. */
+/* Returns NULL after an error reply. */
 struct series *series_read(struct exec *x, struct bytes key);
 /* Performs one operation on a key that is a series or missing, and logs it. Room in the log was reserved. */
 const char *series_change(struct exec *x, struct bytes key, uint8_t op, struct bytes fixed,

@@ -3,8 +3,8 @@
 
 #include "shard/base/assert.h"
 
-#define CHUNK_BYTES_MAX                                                                            \
-    4096u /* whatever CHUNK_SIZE says, because a change in the middle costs the whole chunk */
+/* This holds whatever CHUNK_SIZE says, because a change in the middle costs the whole chunk. */
+#define CHUNK_BYTES_MAX 4096u
 #define FIRST_ROOM 40u
 #define ROOM_AHEAD (SAMPLE_BYTES_MAX + CHUNK_SLACK_BYTES)
 
@@ -202,7 +202,8 @@ enum rc series_put(struct series *s, struct sample sample)
     if (sample.time == coder->last.time && s->can_undo) return write_last(s, s->undo, sample);
     if (sample.time <= coder->last.time) return put_inside(s, sample);
     if (likely(!is_full(s, coder))) return write_last(s, *coder, sample);
-    (void)resize_chunk(s, last, coder_bytes(coder)); /* gives back the room that it will not use */
+    /* Free the room that the full chunk will not use. */
+    (void)resize_chunk(s, last, coder_bytes(coder));
     return splice(s, s->chunks_count, 0, &sample, 1);
 }
 

@@ -21,8 +21,8 @@
 enum duplicate_policy { KEEP_BLOCK = 1, KEEP_LAST, KEEP_FIRST, KEEP_MIN, KEEP_MAX, KEEP_SUM };
 extern const char *const policy_names[KEEP_SUM + 1];
 
-struct series_settings { /* logged as it is */
-    int64_t retention;   /* 0: for ever */
+struct series_settings { /* The struct is logged as it is. */
+    int64_t retention;   /* 0 means forever. */
     int64_t ignore_time;
     double ignore_value;
     uint32_t chunk_size;
@@ -31,10 +31,10 @@ struct series_settings { /* logged as it is */
 
 /* A rule writes a sample into its destination whenever a bucket of its source closes. It counts only while the destination names
  * this series as its source. Names of other keys are kept without the prefix of the workspace. */
-struct rule_state { /* logged as it is */
+struct rule_state { /* The struct is logged as it is. */
     struct buckets buckets;
     uint32_t aggregator, is_open;
-    int64_t open; /* the start of the newest bucket */
+    int64_t open; /* The start of the newest bucket. */
     struct summary summary;
 };
 struct rule {
@@ -48,30 +48,32 @@ struct label_index;
 struct series {
     struct engine_value value;
     struct series_settings settings;
-    bool made; /* False: it is still being loaded. */
+    bool made; /* It is false while the series is still being loaded. */
     bool frozen, head_unsaved;
     bool changed_names; /* Labels or links changed since the last commit. */
     bool has_source, can_undo;
     bool is_stand_in; /* It keeps the labels of an offloaded series in the index (labels.h). */
     uint32_t epoch;
-    struct chunk **chunks; /* in order; none is empty */
+    struct chunk **chunks; /* They are in order, and none is empty. */
     uint32_t chunks_count, chunks_room;
     int64_t
         lost_before; /* The retention has taken samples up to here, although it may be longer now. */
-    uint64_t samples; /* the hidden ones too */
+    uint64_t samples; /* The count includes hidden samples. */
     union {
-        struct coder undo;            /* with can_undo: the last chunk before its last sample */
-        struct sample offloaded_last; /* of a stand-in; its time is -1 if there is none */
+        /* With can_undo: the state of the last chunk before its last sample. */
+        struct coder undo;
+        /* A stand-in's last sample. Its time is -1 if there is none. */
+        struct sample offloaded_last;
     };
-    struct bytes labels; /* names and values in turn, each a text of ops.h */
+    struct bytes labels; /* Alternating names and values, each a text of ops.h. */
     uint32_t labels_count, rules_count;
     struct rule *rules;
     struct bytes source;
     size_t bytes;
     struct ops_resume resume;
     /* labels.c */
-    struct posting *postings;  /* labels_count + 1 */
-    struct label_index *index; /* NULL: it is in none */
+    struct posting *postings;  /* There are labels_count + 1 of them. */
+    struct label_index *index; /* It is NULL if the series is in no index. */
     struct bytes key;
 };
 
@@ -82,7 +84,8 @@ static inline struct series *series_of(const struct engine_value *v)
 {
     return (struct series *)(uintptr_t)v;
 }
-static inline const struct sample *series_last(const struct series *s) /* NULL: it is empty */
+/* Returns NULL if the series is empty. */
+static inline const struct sample *series_last(const struct series *s)
 {
     return s->chunks_count > 0 ? &s->chunks[s->chunks_count - 1]->coder.last : NULL;
 }
@@ -94,7 +97,7 @@ static inline int64_t series_floor(const struct series *s)
     return last != NULL && retention > 0 && last->time > retention ? last->time - retention : 0;
 }
 
-/* Has the series all samples that it was given from this time on? */
+/* Returns true if the series has all samples that it was given from this time on. */
 static inline bool series_is_whole_from(const struct series *s, int64_t time)
 {
     if (time < 0) time = 0;
@@ -112,12 +115,13 @@ MUST_CHECK enum rc series_set_text(struct series *s, struct bytes *text, struct 
 uint32_t series_chunk_at(const struct series *s, int64_t time);
 /* Adds a sample, or replaces the one of that time. It drops no chunk: series_trim() does. */
 MUST_CHECK enum rc series_put(struct series *s, struct sample sample);
-/* Adds samples in rising order into a gap between two chunks. RC_CORRUPT: there is no such gap. */
+/* Adds ascending samples into a gap between two chunks. Returns RC_CORRUPT if there is no such
+ * gap. */
 MUST_CHECK enum rc series_put_run(struct series *s, const struct sample *samples, uint32_t count);
 MUST_CHECK enum rc series_remove(struct series *s, int64_t from, int64_t to);
 void series_trim(struct series *s);
 MUST_CHECK bool series_share_chunks(struct series *s, const struct series *from);
-/* Frees so many chunks from the end. True: none is left. */
+/* Frees this many chunks from the end. Returns true if none is left. */
 bool series_free_chunks(struct series *s, uint32_t max);
 
 /* ---- cursor.c: reading samples. A cursor is good until the series changes. */
@@ -125,11 +129,11 @@ bool series_free_chunks(struct series *s, uint32_t max);
 struct cursor {
     const struct series *series;
     const struct sample
-        *extra; /* NULL, or a sample behind all others: the open bucket, for LATEST */
+        *extra; /* NULL, or a sample after all others: the open bucket, for LATEST. */
     int64_t floor;
     int64_t
         until; /* A caller that never goes beyond the first sample after some time may set that here. */
-    uint32_t chunk; /* whose samples are decoded */
+    uint32_t chunk; /* The chunk whose samples are decoded. */
     uint32_t count, at;
     struct sample samples[CHUNK_SAMPLES_MAX];
 };
@@ -144,7 +148,8 @@ static inline const struct sample *cursor_next(struct cursor *c)
     return likely(++c->at < c->count) ? &c->samples[c->at] : cursor__next_chunk(c);
 }
 const struct sample *cursor_previous(struct cursor *c);
-/* The nearest sample that is not NaN, at or before a time, or at or after it. False: there is none near. */
+/* These give the nearest sample that is not NaN, at or before a time, or at or after it. They
+ * return false if there is none nearby. */
 bool cursor_number_until(struct cursor *c, int64_t time, struct sample *out);
 bool cursor_number_from(struct cursor *c, int64_t time, struct sample *out);
 /* For the time-weighted average: begins an empty summary on the line between the samples around `time`, or draws it on to there. */
@@ -155,26 +160,28 @@ uint64_t series_count(const struct series *s, int64_t from, int64_t to);
 /* ---- effects.c */
 
 enum series_op {
-    SERIES_CREATE = 1,  /* settings, labels */
-    SERIES_ALTER,       /* the same */
-    SERIES_PUT,         /* a sample */
-    SERIES_REMOVE,      /* two times */
-    SERIES_CHUNK,       /* struct chunk_head, its bytes */
-    SERIES_NEW_RULE,    /* struct rule_state, the destination */
-    SERIES_SAVED_RULE,  /* the same */
-    SERIES_DROP_RULE,   /* the destination */
-    SERIES_RENAME_RULE, /* the old destination as a text, the new one */
-    SERIES_SET_SOURCE,  /* the source */
+    SERIES_CREATE = 1,  /* Its payload is the settings and the labels. */
+    SERIES_ALTER,       /* Its payload is the same. */
+    SERIES_PUT,         /* Its payload is a sample. */
+    SERIES_REMOVE,      /* Its payload is two times. */
+    SERIES_CHUNK,       /* Its payload is a struct chunk_head and the chunk's bytes. */
+    SERIES_NEW_RULE,    /* Its payload is a struct rule_state and the destination. */
+    SERIES_SAVED_RULE,  /* Its payload is the same. */
+    SERIES_DROP_RULE,   /* Its payload is the destination. */
+    SERIES_RENAME_RULE, /* Its payload is the old destination as a text, and the new one. */
+    SERIES_SET_SOURCE,  /* Its payload is the source. */
     SERIES_SAVED_SOURCE,
     SERIES_DROP_SOURCE,
-    SERIES_LOST_BEFORE, /* a time */
+    SERIES_LOST_BEFORE, /* Its payload is a time. */
     SERIES_RULED_PUT,   /* These two are SERIES_PUT and SERIES_REMOVE on a series that has rules. */
     SERIES_RULED_REMOVE,
 };
 enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in);
-/* Makes an empty series equal to another of its shard. They share the chunks that neither changes. False: the caller frees it. */
+/* Makes an empty series equal to another of its shard. They share the chunks that neither changes.
+ * If it returns false, the caller frees the series. */
 MUST_CHECK bool series_try_fork(struct engine_value *to, const struct engine_value *from);
-struct rule *series_rule(const struct series *s, struct bytes destination); /* NULL: none */
+/* Returns NULL if there is no such rule. */
+struct rule *series_rule(const struct series *s, struct bytes destination);
 /* Returns the number of labels, or more than SERIES_LABELS_MAX if they are damaged or too many. */
 uint32_t labels_count(struct bytes labels);
 
@@ -209,7 +216,8 @@ int64_t rule_newest(const struct series *s, const struct rule_state *r);
 void rules_follow_removal(struct series *s, int64_t to);
 /* Opens the bucket of the series' newest sample, or none if there is no sample. */
 void rule_reopen(const struct series *s, struct rule_state *r);
-/* What the rule writes for its open bucket if `next` closes it; with NULL, what that has come to so far. False: nothing. */
+/* Gives what the rule writes for its open bucket if `next` closes it or, with NULL, its value so
+ * far. Returns false if that is nothing. */
 bool rule_result(const struct rule_state *r, const struct sample *next, struct sample *out);
 /* The same for a closed bucket, from the samples of the series. */
 bool rule_recompute(const struct series *s, const struct rule_state *r, int64_t start,

@@ -26,8 +26,8 @@ void ts_reply_done(struct exec *x, const char *error)
 struct options {
     struct series_settings settings;
     struct bytes labels;
-    uint16_t on_duplicate;    /* 0: the policy of the series */
-    const struct bytes *time; /* of TIMESTAMP */
+    uint16_t on_duplicate;    /* If it is 0, the series' own policy applies. */
+    const struct bytes *time; /* The argument of TIMESTAMP. */
 };
 
 static const char *take_policy(struct bytes word, uint16_t *out)
@@ -123,8 +123,8 @@ static bool is_upper_case(struct bytes word)
     return true;
 }
 
-/* Clients put options behind the labels, where Redis obeys them and keeps them as labels too. Here that takes capitals, so that a
- * label such as `retention` loses no samples. */
+/* Clients put options after the labels, where Redis obeys them and also keeps them as labels. Moon
+ * obeys them only in capitals, so that a label such as `retention` loses no samples. */
 static const char *take_rest(struct exec *x, uint32_t first, struct options *o)
 {
     bool drops_odd_word = exec_is_foreign(x);
@@ -141,7 +141,7 @@ static const char *take_rest(struct exec *x, uint32_t first, struct options *o)
                        &o->labels);
 }
 
-/* Redis passes over the words that it does not know or has no use for. */
+/* Redis skips the words that it does not know or cannot use. */
 static const char *take_options(struct exec *x, uint32_t i, struct options *o)
 {
     while (i < x->argc) {
@@ -319,7 +319,7 @@ void ts_madd(struct exec *x)
             add_and_reply(x, x->argv[i], s, sample, 0, "ts.add");
     }
     exec_log_group_end(x);
-    x->reply->errored = false; /* the command as a whole did not fail */
+    x->reply->errored = false; /* The command as a whole did not fail. */
 }
 
 static const char *increased(const struct series *s, struct sample *sample)

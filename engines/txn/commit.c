@@ -1,5 +1,6 @@
-/* The commit: if nothing that the transaction has named has changed, its effects are applied as a replica applies them, as one
- * transaction of the logs. Effects hold no clock and no random choice, so what is committed is what the commands answered. */
+/* Commits a transaction. If nothing that it has named has changed, its effects are applied as a
+ * replica applies them, as one transaction of the WALs. Effects hold no clock and no random choice,
+ * so what is committed is what the commands answered. */
 #include "engines/txn/draft_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
@@ -99,7 +100,7 @@ static bool apply_overlay(const struct overlay *o)
     bool ok = true;
     (void)slab_use(s->slab);
     s->events = 0;
-    /* Effects know no time: they would build on an expired value that is still stored. */
+    /* Effects ignore time, so they would build on an expired value that is still stored. */
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
         if (k->written && k->was_absent && db_peek(s->ks, &k->key) != NULL)
             ok &= apply_record(s, &k->key, OP_DEL, &k->key.name, 1);

@@ -132,7 +132,7 @@ bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct 
     return true;
 }
 
-/* ---- what is kept for the commit */
+/* ---- Saving effects and messages for the commit. */
 
 bool draft__fits(struct draft *d, size_t bytes, struct reply *reply)
 {
@@ -242,12 +242,12 @@ void draft_collect(struct shard *s)
     (void)slab_use(own);
 }
 
-/* ---- the engine */
+/* ---- The engine's hooks. */
 
 static void on_change(struct engine_state *e, const struct engine_change *c)
 {
     for (struct txn_key *k = first_named(e, c->key, NULL); k != NULL; k = k->same_name) {
-        bool still_absent = k->was_absent && c->record == NULL; /* it had expired already */
+        bool still_absent = k->was_absent && c->record == NULL; /* The key had expired already. */
         if (k->key.db == c->key->db && k->watched && !still_absent) k->changed = k->stale = true;
     }
     predicates__changed(e, c->key->db, c);

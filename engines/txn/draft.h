@@ -24,35 +24,38 @@ extern const struct engine txn_engine;
 
 struct txn_settings {
     _Atomic int64_t keys_max, bytes_max;
-    _Atomic int64_t idle_s; /* 0: no limit */
+    _Atomic int64_t idle_s; /* 0 means no limit. */
 };
 extern struct txn_settings txn_settings;
 
 /* What a draft has to know of queues. */
 struct draft_queues {
     const struct cmd_spec *push;
-    /* Would it succeed behind so many other messages? False: the error was replied. */
+    /* Returns true if the push would succeed after `ahead` other messages, or else replies with the
+     * error. */
     bool (*may_push)(struct exec *x, uint32_t ahead);
 };
 
 struct draft {
-    struct shard *const *shard; /* all of the node */
+    struct shard *const *shard; /* All shards of the node. */
     const struct draft_queues *queues;
-    struct scope scope; /* of the client's workspace; the rest begins as zero */
+    struct scope scope; /* The client's workspace. The remaining fields start zeroed. */
     struct overlay *overlay[SHARDS_MAX];
-    uint64_t shards, written; /* bits: those with an overlay; with something to commit */
-    uint32_t flags;           /* CMD_DENYOOM if the commit may need memory */
-    uint32_t documents;       /* written keys that an index covers */
+    /* Bit sets of the shards with an overlay, and of those with something to commit. */
+    uint64_t shards, written;
+    uint32_t flags;     /* It has CMD_DENYOOM if the commit may need memory. */
+    uint32_t documents; /* The number of written keys that an index covers. */
     int64_t keys, bytes;
     struct work_memory memory;
     struct saved_list {
         struct saved_args *first, *last;
-    } messages; /* PUBLISH */
+    } messages; /* The messages of PUBLISH. */
 };
 
-/* Runs a command whose keys lie on `shards`. False: it replied an error after which the draft must not be committed. */
+/* Runs a command whose keys are on `shards`. Returns false if it replied with an error after which
+ * the draft must not be committed. */
 bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply);
-/* During draft_run(): is it one of the keys of the command? */
+/* During draft_run(), returns true if this is one of the command's keys. */
 bool draft_is_mounted(const struct draft *d, const struct db_key *key);
 /* Keeps an MQ PUBLISH, which the commit runs as a push. The queue is not watched. False as above. */
 bool draft_keep_push(struct draft *d, const struct request *rq, struct reply *reply);
@@ -66,10 +69,10 @@ struct predicate {
     enum { PREDICATE_NAMES, PREDICATE_INDEX, PREDICATE_DATABASE } kind;
     uint8_t db;
     struct bytes
-        text; /* the pattern of the names behind the draft's scope; the name of the index */
+        text; /* The pattern of the names after the draft's scope, or the name of the index. */
 };
 struct predicate predicate_of(const struct draft *d, const struct request *rq);
-bool draft_watches(const struct draft *d, const struct predicate *p); /* no shard is held */
+bool draft_watches(const struct draft *d, const struct predicate *p); /* No shard is held. */
 void draft_watch(struct draft *d, const struct predicate *p);
 /* Replies to KEYS, SCAN or DBSIZE: `committed`, their reply outside of the transaction, with the draft's changes. */
 void draft_list_keys(const struct draft *d, const struct request *rq, struct bytes committed,
@@ -91,7 +94,7 @@ bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct 
                     void *ctx);
 /* What the commit would add. A partial copy counts whole, so the bytes may be some too many. */
 void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out);
-/* False: the error was replied. */
+/* Returns false after an error reply. */
 MUST_CHECK bool draft_commit(struct draft *d, uint64_t txid, struct reply *reply);
 
 /* Empties the draft. No shard is held: each frees its part in draft_collect(). */

@@ -27,8 +27,8 @@ struct saved_args {
 };
 
 enum copy_kind {
-    COPY_NONE,    /* the stored value is read in place */
-    COPY_PARTIAL, /* partial.c */
+    COPY_NONE,    /* The stored value is read in place. */
+    COPY_PARTIAL, /* See partial.c. */
     COPY_WHOLE,
 };
 
@@ -36,20 +36,21 @@ enum copy_kind {
 struct txn_key {
     struct db_key key;
     struct overlay *overlay;
-    struct txn_key *next, *same_name; /* of the overlay; in engine_state.keys */
+    /* They link the overlay's keys, and those of the same name in engine_state.keys. */
+    struct txn_key *next, *same_name;
     enum copy_kind kind;
-    struct record *copy; /* NULL in a whole copy: the key is absent */
-    int64_t bytes;       /* counted for the copy */
-    int64_t due_ms;      /* when what was read expires; -1: never */
-    bool watched;        /* else it is only a queue that gets messages */
+    struct record *copy; /* In a whole copy, NULL means that the key is missing. */
+    int64_t bytes;       /* The bytes that are counted for the copy. */
+    int64_t due_ms;      /* When the value that was read expires, or -1. */
+    bool watched;        /* Otherwise it is only a queue that gets messages. */
     uint8_t type_before; /* The enum value_type that it had when first read. */
     bool was_absent, written, mounted;
-    bool changed; /* by another client, since it was first read */
-    bool stale;   /* likewise, since the partial copy was made */
+    bool changed; /* Another client has changed it since it was first read. */
+    bool stale;   /* Another client has changed it since the partial copy was made. */
     uint32_t pushes;
     struct partial {
-        struct record *fetched; /* a set: names of the elements that were copied */
-        int64_t omitted;        /* the length of the value less that of the copy */
+        struct record *fetched; /* A set of the names of the elements that were copied. */
+        int64_t omitted;        /* The length of the value, minus that of the copy. */
         uint64_t pops;
     } partial;
     uint8_t name[];
@@ -70,16 +71,17 @@ struct overlay {
 
 struct engine_state {
     struct engine_host *host;
-    struct table keys; /* of all open transactions: the first txn_key of each name */
+    struct table keys; /* The first txn_key of each name, for all open transactions. */
     struct watched_predicate *predicates;
     uint32_t overlays;
-    struct sandbox *sandbox; /* made at first use */
+    struct sandbox *sandbox; /* It is created at first use. */
 };
 
 /* ---- draft.c */
 struct overlay *draft__overlay(struct draft *d, uint64_t shard);
 struct txn_key *draft__find(const struct draft *d, const struct db_key *key);
-/* Finds or adds it, and leaves the thread on the slab of its shard. NULL: the error was replied. */
+/* Finds or adds the key, and leaves the thread on the slab of its shard. Returns NULL after an
+ * error reply. */
 struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct reply *reply);
 /* The committed value; NULL if it is absent or expired. */
 struct record *draft__stored(const struct txn_key *k);
@@ -88,7 +90,7 @@ void draft__drop_copy(struct txn_key *k);
 void draft__set_copy_bytes(struct txn_key *k, int64_t bytes);
 struct saved_args *draft__save(struct draft *d, struct saved_list *list, const struct bytes *argv,
                                uint32_t argc);
-/* Is there room for so many more bytes? False: the error was replied. */
+/* Checks that this many more bytes fit. Returns false after an error reply. */
 bool draft__fits(struct draft *d, size_t bytes, struct reply *reply);
 /* For "%.*s" in an error. */
 #define SHOWN(text) (int)((text).len < 256 ? (text).len : 256), (const char *)(text).data
@@ -100,21 +102,23 @@ MUST_CHECK bool draft__apply(struct shard *s, const struct saved_args *effect);
 
 /* ---- sandbox.c */
 void sandbox__free(struct sandbox *b);
-/* Turns the partial copy of a written key into a whole one. False: the error was replied. */
+/* Turns the partial copy of a written key into a whole one. Returns false after an error reply. */
 bool sandbox__copy_whole(struct draft *d, struct txn_key *k, struct reply *reply);
-/* Does the queue, as the transaction leaves it, take this message and its others? False: the error was replied. */
+/* Checks that the queue, as the transaction leaves it, takes this message and its others. Returns
+ * false after an error reply. */
 bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct reply *reply);
 
 /* ---- partial.c */
-/* Makes or extends k's partial copy for this command. False: it needs the whole value. */
+/* Makes or extends k's partial copy for this command. Returns false if it needs the whole value. */
 bool partial__prepare(struct txn_key *k, const struct record *stored, const struct request *rq);
 /* After the command: corrects a reply that is the length of the copy. */
 void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply);
 
 /* ---- predicate.c */
-/* change NULL: all keys of the database. */
+/* If `change` is NULL, all keys of the database have changed. */
 void predicates__changed(struct engine_state *e, uint8_t db, const struct engine_change *change);
-bool predicates__hold(const struct overlay *o, struct reply *reply); /* false: replied */
+/* Returns false after an error reply. */
+bool predicates__hold(const struct overlay *o, struct reply *reply);
 void predicates__free(struct overlay *o);
 
 #endif

@@ -23,7 +23,8 @@
 #include "shard/types/zset.h"
 
 #define LIST_END_ELEMENTS 64
-#define FILLER BYTES_LIT("\xff txn filler") /* a command that names it gets a whole copy */
+/* A command that names this element gets a whole copy. */
+#define FILLER BYTES_LIT("\xff txn filler")
 
 /* GET and the IF… options read the old value. */
 static bool is_blind_set(const struct request *rq)
@@ -49,7 +50,7 @@ static enum cmd_copy need_of(const struct request *rq)
     return need;
 }
 
-/* ---- a new copy. False: there is none to be had; the caller frees what *copy is. */
+/* ---- A new copy. These return false if none can be made, and the caller then frees *copy. */
 
 static bool copy_list_end(struct record **copy, const struct record *stored, int64_t from)
 {
@@ -107,7 +108,7 @@ static bool begin_copy(struct record **copy, const struct record *stored)
 
 /* ---- elements */
 
-/* 1: copied; 0: the value has no such element; -1: out of memory. */
+/* Returns 1 if the element was copied, 0 if the value lacks it, and -1 if memory runs out. */
 static int copy_element(struct record **copy, const struct record *stored, struct bytes name)
 {
     enum value_type type = record_type(stored);

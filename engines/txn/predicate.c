@@ -6,14 +6,15 @@
 #include "shard/base/glob.h"
 #include "shard/types/value.h"
 
-/* Of a transaction; then it watches the database. Every write of the shard looks at each of them. */
+/* A transaction with more watches the whole database, since every write of the shard checks each
+ * predicate. */
 #define PREDICATES_MAX 16u
 
 struct watched_predicate {
     struct predicate is;
     struct bytes scope;
-    struct watched_predicate *next;                /* of the overlay */
-    struct watched_predicate *next_of_all, **link; /* of the shard */
+    struct watched_predicate *next;                /* Links the overlay's predicates. */
+    struct watched_predicate *next_of_all, **link; /* These link the shard's predicates. */
     uint64_t index_version;
     bool changed;
     struct buf changed_key;
@@ -50,7 +51,7 @@ static bool matches(struct bytes pattern, struct bytes name)
     return bytes_is(pattern, "*") || glob_match(pattern, name, false);
 }
 
-/* ---- watching */
+/* ---- Watching predicates. */
 
 bool draft_watches(const struct draft *d, const struct predicate *p)
 {

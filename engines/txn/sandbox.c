@@ -14,20 +14,20 @@ struct sandbox {
     struct shard shard;
     struct shard_shared shared;
     struct shard_tap tap;
-    struct draft *draft; /* NULL: effects and events are not kept */
-    bool strayed;        /* the command wrote a key that it did not name */
+    struct draft *draft; /* If it is NULL, effects and events are not kept. */
+    bool strayed;        /* The command wrote a key that it did not name. */
 };
 
 struct command {
     struct draft *draft;
     const struct request *rq;
     struct reply *reply;
-    struct txn_key **keys; /* those that are mounted */
+    struct txn_key **keys; /* The keys that are mounted. */
     uint32_t count, room;
     struct cross *sandboxes;
 };
 
-/* ---- what a command would have told */
+/* ---- Keeping a command's effects and events. */
 
 static void keep_effect(struct shard_tap *tap, const struct journal_head *head, bool joined,
                         const struct bytes *args, uint32_t argc)
@@ -88,7 +88,8 @@ static struct sandbox *sandbox_new(struct shard *origin)
     struct shard *s = &b->shard;
     links_txn_has = has_mounted;
     b->tap.record = keep_effect;
-    b->shared.key_holds = 1; /* as on a replica, reads change nothing: they may see stored values */
+    /* As on a replica, reads change nothing, because they may see stored values. */
+    b->shared.key_holds = 1;
     s->origin = origin;
     s->shared = &b->shared;
     s->ks = keyspace_new(DATABASES_MAX);
@@ -131,7 +132,7 @@ static struct shard *enter(struct draft *d, struct shard *origin)
     return &b->shard;
 }
 
-/* False: the command strayed. */
+/* Returns false if the command wrote a key that it did not name. */
 static bool leave(struct shard *s)
 {
     struct sandbox *b = container_of(s, struct sandbox, shard);
@@ -149,7 +150,8 @@ static bool leave(struct shard *s)
 
 /* ---- keys */
 
-/* Makes *r the key's record in its sandbox, and gives back the one that was there. False: out of memory. */
+/* Makes *r the key's record in its sandbox, and gives back the one that was there. Returns false if
+ * memory runs out. */
 static bool exchange(const struct txn_key *k, struct record **r)
 {
     struct keyspace *ks = k->overlay->engine->sandbox->shard.ks;
@@ -206,7 +208,7 @@ static void watch(struct txn_key *k, const struct record *stored)
     k->due_ms = has_expired_fields ? record_expire_ms(stored) : record_due_ms(stored);
 }
 
-/* Copies as much as the command needs. False: the error was replied. */
+/* Copies as much as the command needs. Returns false after an error reply. */
 static bool copy(const struct command *c, struct txn_key *k, const struct record *stored)
 {
     if (!k->watched) watch(k, stored);
@@ -279,7 +281,7 @@ static void unmount(const struct command *c, struct txn_key *k)
 {
     struct record *stored = NULL;
     (void)slab_use(k->overlay->shard->slab);
-    (void)exchange(k, k->kind == COPY_NONE ? &stored : &k->copy); /* only inserts fail */
+    (void)exchange(k, k->kind == COPY_NONE ? &stored : &k->copy); /* Only inserts can fail. */
     k->mounted = false;
     if (k->kind == COPY_PARTIAL) {
         if (!c->reply->errored) partial__correct(k, c->rq, c->reply);
@@ -294,9 +296,9 @@ bool draft_is_mounted(const struct draft *d, const struct db_key *key)
     return k != NULL && k->mounted;
 }
 
-/* ---- a command */
+/* ---- Running one command. */
 
-/* False: it did not run. */
+/* Returns false if the command did not run. */
 static bool run_mounted(struct command c)
 {
     struct shard *home = c.sandboxes->home;

@@ -5,8 +5,8 @@
 #include "engines/vset/vset.h"
 #include "shard/base/xxh3.h"
 
-#define REPEATS_MAX                                                                                \
-    1000000 /* VRANDMEMBER with a negative count: the set does not bound that reply */
+/* VRANDMEMBER with a negative count needs a limit, since the set does not bound its reply. */
+#define REPEATS_MAX 1000000
 
 static const char *const quant_names[] = {
     [QUANT_F32] = "f32", [QUANT_INT8] = "int8", [QUANT_BIN] = "bin"};
@@ -21,7 +21,8 @@ bool vset__read(struct exec *x, struct vset **out)
 {
     struct engine_value *v;
     if (!engine_key_read(x, x->argv[1], &vset_type, &v)) return false;
-    *out = v != NULL && vset_of(v)->names.count > 0 ? vset_of(v) : NULL; /* empty: still loading */
+    /* An empty set is still being loaded. */
+    *out = v != NULL && vset_of(v)->names.count > 0 ? vset_of(v) : NULL;
     return true;
 }
 
@@ -48,9 +49,9 @@ static bool check_argc(struct exec *x, uint32_t max)
     return x->argc <= max;
 }
 
-/* ---- one element */
+/* ---- Commands on one element. */
 
-/* False: replied; also when there is no such element. */
+/* Returns false after a reply, which includes the case that there is no such element. */
 static bool open_element(struct exec *x, struct engine_key *k)
 {
     if (!engine_key_open(x, x->argv[1], &vset_type, k)) return false;
@@ -126,7 +127,7 @@ static void run_vemb(struct exec *x)
     }
 }
 
-/* ---- the set */
+/* ---- Commands on the whole set. */
 
 static void run_vcard(struct exec *x)
 {
@@ -175,14 +176,14 @@ static void run_vinfo(struct exec *x)
     }
 }
 
-/* ---- several elements */
+/* ---- Commands on several elements. */
 
 static void reply_rank(struct exec *x, const struct vset *s, uint64_t rank)
 {
     reply_bulk(x->reply, vset_name(vset_by_rank(s, rank)));
 }
 
-/* Adds a rank to a hash set with linear probing. False: it was there. */
+/* Adds a rank to a hash set with linear probing. Returns false if it was there. */
 static bool add_rank(uint32_t *places, uint64_t size, uint64_t rank)
 {
     uint64_t at = (rank * UINT64_C(0x9e3779b97f4a7c15) >> 32) % size;
@@ -238,7 +239,7 @@ static bool is_bound(struct bytes bound, const char *open_end)
            (bound.len > 0 && (bound.data[0] == '[' || bound.data[0] == '('));
 }
 
-/* How many names lie before a start, or not behind an end. */
+/* Returns how many names are before a start, or not after an end. */
 static uint64_t rank_of_bound(const struct vset *s, struct bytes bound, bool is_end)
 {
     if (s == NULL || bound.data[0] == '-') return 0;

@@ -1,4 +1,5 @@
-/* Every effect may be applied twice, as a replica does that ran out of memory in the midst of several. */
+/* Every effect can be applied twice, because a replica that runs out of memory in the middle of
+ * several applies them again. */
 #include "engines/vset/effects.h"
 
 #include "engines/cdc/json.h"
@@ -11,7 +12,7 @@
 enum effect_kind { EFFECT_SHAPE = 1, EFFECT_PUT, EFFECT_ATTRIBUTES, EFFECT_REMOVE };
 static_assert(sizeof(struct vset_shape) == 16, "frozen, and without padding");
 
-/* ---- writing */
+/* ---- Writing effects. */
 
 static void add_text(struct buf *out, struct bytes text)
 {
@@ -50,7 +51,7 @@ void vset_effect_remove(struct buf *out, struct bytes name)
     add_text(out, name);
 }
 
-/* ---- saving */
+/* ---- Saving a set. */
 
 static void add_element(struct buf *out, const struct vset *s, const struct vset_element *e)
 {
@@ -84,7 +85,7 @@ static void save_before_change(struct vset *s, struct vset_element *e)
     if (!s->frozen || e->epoch == s->epoch) return;
     e->epoch = s->epoch;
     buf_init(&effect, MEM_EXEC);
-    vset_effect_shape(&effect, &s->shape); /* save() may not have begun yet */
+    vset_effect_shape(&effect, &s->shape); /* save() may not have begun yet. */
     add_element(&effect, s, e);
     engine_value_save_early(&s->value, buf_bytes(&effect));
     buf_free(&effect);
@@ -112,7 +113,7 @@ static uint64_t digest(const struct engine_value *v)
     return sum;
 }
 
-/* ---- applying */
+/* ---- Applying effects. */
 
 static bool take(struct bytes *in, size_t len, struct bytes *out)
 {
@@ -237,7 +238,7 @@ static bool as_json(struct bytes effect, struct buf *out)
     return true;
 }
 
-/* ---- the type */
+/* ---- The hooks of the value type. */
 
 static uint64_t count_elements(const struct engine_value *v)
 {

@@ -3,7 +3,7 @@
 #include <float.h>
 #include <math.h>
 
-#define LANES 16u /* loops of this fixed length become SIMD */
+#define LANES 16u /* Loops of this fixed length become SIMD. */
 
 uint32_t embedding_bytes(const struct vset_shape *shape)
 {

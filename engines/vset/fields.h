@@ -44,7 +44,7 @@ void vset_fields_change(struct vset_fields *f, uint32_t number, struct bytes att
 /* Returns the entries of that field, which may be none, or NULL if the index does not cover it. */
 const struct bptree *vset_fields_find(const struct vset_fields *f, struct bytes name);
 bool vset_fields_free_slice(struct vset_fields *f,
-                            uint32_t max); /* True: only `f` itself is left. */
+                            uint32_t max); /* Returns true when only `f` itself is left. */
 
 /* An entry is the score of a tree's item. Entries are in the order of their keys, and then of their numbers. */
 double vset_entry(uint64_t key, uint32_t number);

@@ -10,17 +10,18 @@
 static const uint8_t precedence[] = {
     [OR] = 1, [AND] = 2, [EQ] = 3, [NE] = 3, [LE] = 3, [GE] = 3, [LT] = 3, [GT] = 3, [IN] = 3,
     [ADD] = 4, [SUB] = 4, [MUL] = 5, [DIV] = 5, [MOD] = 5, [POW] = 6, [NOT] = 7};
-static const struct { const char *token; enum op op; } binary[] = { /* before their own prefixes */
+/* An operator comes before those that are its prefixes. */
+static const struct { const char *token; enum op op; } binary[] = {
     {"or", OR}, {"||", OR}, {"and", AND}, {"&&", AND}, {"==", EQ}, {"!=", NE}, {"<=", LE}, {">=", GE}, {"<", LT},
     {">", GT}, {"in", IN}, {"+", ADD}, {"-", SUB}, {"**", POW}, {"*", MUL}, {"/", DIV}, {"%", MOD}};
 // clang-format on
 
-/* ---- compiling */
+/* ---- Compiling a filter. */
 
 struct compiler {
     struct json_reader text;
     struct vset_filter *filter;
-    enum op *waiting; /* operators whose right side is not complete */
+    enum op *waiting; /* The operators whose right side is not complete. */
     uint32_t waiting_count;
 };
 
@@ -69,7 +70,7 @@ static bool read_operator(struct compiler *c)
     for (size_t i = 0; i < COUNT_OF(binary); i++) {
         if (!json_take(&c->text, binary[i].token)) continue;
         enum op op = binary[i].op;
-        emit_waiting(c, precedence[op] + (op == POW)); /* a power binds to the right */
+        emit_waiting(c, precedence[op] + (op == POW)); /* A power binds to the right. */
         c->waiting[c->waiting_count++] = op;
         return true;
     }
@@ -96,7 +97,7 @@ struct vset_filter *vset_filter_compile(struct bytes text, struct arena *arena,
     return f;
 }
 
-/* ---- running */
+/* ---- Running a filter. */
 
 double vset_filter_number(const struct json_value *v)
 {
@@ -154,7 +155,7 @@ static double combine(enum op op, const struct json_value *a, const struct json_
 
 static bool run(struct vset_filter *f, struct bytes attributes)
 {
-    struct json_value *top = f->stack; /* the first free place */
+    struct json_value *top = f->stack; /* It points at the first free place. */
     for (const struct step *s = f->steps; s < f->steps + f->count; s++) {
         if (s->op == LITERAL) {
             *top++ = s->value;

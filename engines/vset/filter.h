@@ -8,10 +8,12 @@
 #define VSET_FILTER_BYTES_MAX 65536u
 
 struct vset_filter;
-/* It lies in the arena and borrows the text, which is within the limit. NULL: a syntax error, where *rest_out begins. */
+/* Compiles a filter into the arena. It borrows the text, which must be within the limit. Returns
+ * NULL for a syntax error, which is where *rest_out begins. */
 MUST_CHECK struct vset_filter *vset_filter_compile(struct bytes text, struct arena *arena,
                                                    struct bytes *rest_out);
-/* Not without attributes, nor if they lack a field that is named anywhere in the expression. */
+/* An element fails if it has no attributes, or lacks a field that is named anywhere in the
+ * expression. */
 bool vset_filter_passes(struct vset_filter *f, struct bytes attributes);
 
 #endif

@@ -11,7 +11,7 @@ enum op { LITERAL, FIELD, OPEN, NOT, OR, AND, EQ, NE, LE, GE, LT, GT, IN, ADD, S
 
 struct step {
     enum op op;
-    struct json_value value; /* LITERAL; FIELD: its name */
+    struct json_value value; /* The value of a LITERAL, or the name of a FIELD. */
 };
 struct vset_filter {
     struct arena *arena;

@@ -31,7 +31,7 @@ bool json_take(struct json_reader *r, const char *token)
 
 /* ---- strings */
 
-/* From the opening quote to behind the closing one. */
+/* Skips from the opening quote to after the closing one. */
 static bool skip_string(struct json_reader *r, bool *escapes_out)
 {
     *escapes_out = false;
@@ -47,7 +47,7 @@ static bool skip_string(struct json_reader *r, bool *escapes_out)
     return false;
 }
 
-/* An escape that JSON lacks stands for the character behind the backslash. */
+/* An escape that JSON lacks stands for the character after the backslash. */
 static struct bytes unescape(struct bytes text, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, text.len), *to = out;
@@ -100,7 +100,7 @@ static bool read_scalar(struct json_reader *r, struct json_value *out)
     return true;
 }
 
-/* To the comma or the bracket behind it. */
+/* Skips to the comma or the bracket after the value. */
 static bool skip_value(struct json_reader *r)
 {
     bool escapes;
@@ -143,7 +143,7 @@ static bool read_name(struct json_reader *r, struct bytes *out)
 
 bool json_first_field(struct json_reader *r, struct bytes *name_out)
 {
-    (void)json_take(r, "\xef\xbb\xbf"); /* the byte order mark of a file */
+    (void)json_take(r, "\xef\xbb\xbf"); /* Skip the byte order mark of a file. */
     return take_byte(r, '{') && read_name(r, name_out);
 }
 

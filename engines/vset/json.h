@@ -10,11 +10,12 @@
 #define JSON_LIST_MAX 65536u
 
 struct json_value {
-    enum { JSON_NULL, JSON_NUMBER, JSON_STRING, JSON_LIST } kind; /* true and false are 1 and 0 */
+    /* true and false are the numbers 1 and 0. */
+    enum { JSON_NULL, JSON_NUMBER, JSON_STRING, JSON_LIST } kind;
     union {
         double number;
         struct bytes string;
-        const struct json_item *list; /* the last item first */
+        const struct json_item *list; /* The last item comes first. */
     };
 };
 struct json_item {
@@ -24,20 +25,21 @@ struct json_item {
 
 struct json_reader {
     const uint8_t *at, *end;
-    struct arena *arena; /* values lie here, or borrow from the text */
+    struct arena *arena; /* Values are allocated here, or borrow from the text. */
 };
 
-/* Skips white space, and returns the byte behind it; -1: the text ends. */
+/* Skips white space, and returns the next byte, or -1 at the end. */
 int json_peek(struct json_reader *r);
 /* Skips white space, and `token` if that comes next; a word must be whole. */
 bool json_take(struct json_reader *r, const char *token);
-/* A scalar, or the scalars of a list. False: anything else. */
+/* Reads a scalar, or the scalars of a list. Returns false for anything else. */
 MUST_CHECK bool json_read(struct json_reader *r, struct json_value *out);
-/* These two walk the fields of an object. Each leaves the reader before the field's value, where the next one expects it.
- * False: there is no further field. */
+/* These two walk the fields of an object, and return false at its end. Each leaves the reader
+ * before the field's value, where the next one expects it. */
 MUST_CHECK bool json_first_field(struct json_reader *r, struct bytes *name_out);
 MUST_CHECK bool json_next_field(struct json_reader *r, struct bytes *name_out);
-/* False: no object, no such field, or json_read() refuses it. */
+/* Returns false if this is not an object, it has no such field, or json_read() refuses the
+ * value. */
 MUST_CHECK bool json_field(struct bytes object, struct bytes name, struct arena *arena,
                            struct json_value *out);
 

@@ -12,7 +12,8 @@
 bool vset_links_save(struct vset *s, uint64_t *cursor, struct buf *out);
 /* Takes what vset_links_save() wrote as attributes, or any other bytes. */
 void vset_links_take(struct vset *s, struct bytes piece);
-/* Once the index has all elements: gives it the links, if as many elements have come as were saved. True: it has got them. */
+/* Once the index has all elements, gives it the links, if as many elements have come as were saved.
+ * Returns true if it has got them. */
 bool vset_links_restore(struct vset *s);
 void vset_links_drop(struct vset *s);
 

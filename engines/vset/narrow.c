@@ -238,7 +238,7 @@ bool vset_narrow_plan(struct vset_narrowing *n, const struct vset *s, struct vse
     return true;
 }
 
-/* ---- gathering */
+/* ---- Collecting the candidates. */
 
 static size_t bitmap_bytes(const struct vset_narrowing *n)
 {

@@ -16,9 +16,11 @@ struct vset_narrowing {
     uint64_t count;         /* About how many elements may pass. */
 };
 
-/* Analyses the filter and sets `count`. False: the index is of no use. It allocates only in the filter's arena. */
+/* Analyses the filter and sets `count`. Returns false if the index does not help. It allocates only
+ * in the filter's arena. */
 bool vset_narrow_plan(struct vset_narrowing *n, const struct vset *s, struct vset_filter *f);
-/* Gathers `bits` for some microseconds. True: call again. Without memory it leaves `bits` NULL. */
+/* Gathers `bits` for some microseconds, and returns true to be called again. Without memory it
+ * leaves `bits` NULL. */
 bool vset_narrow_step(struct vset_narrowing *n, struct vset *s);
 void vset_narrow_end(struct vset_narrowing *n);
 /* The element's attributes have changed, so its entries may have moved behind a reader. */

@@ -6,12 +6,12 @@
 #include "shard/base/assert.h"
 
 #define ELEMENTS_MAX (1u << VSET_NUMBER_BITS)
-#define UNINDEXED_MAX 256u /* a scan of so many costs no more than a search */
+#define UNINDEXED_MAX 256u /* A scan of this many costs no more than a search. */
 #define PUTS_PER_SLICE 8u
 #define FREED_PER_SLICE 256u
 #define SHRUNK_SHARE 4u
-#define RENUMBERED_MAX 65536u /* elements; it is done in one step */
-#define CODED_DIM_MIN 33u     /* shorter vectors lie too close together for codes of 4 bits */
+#define RENUMBERED_MAX 65536u /* Renumbering is one step, so it is limited to this many elements. */
+#define CODED_DIM_MIN 33u     /* Shorter vectors are too close together for codes of 4 bits. */
 /* A VADD may have to wait for one insertion, whose cost grows with these. */
 #define INDEX_M_MAX 128u
 #define INDEX_EF_MAX 1000u
@@ -126,7 +126,7 @@ static void renumber(struct vset *s)
     if (count > 0) begin_fields(s, vset_at(s, 0));
 }
 
-/* True: it is gone. */
+/* Returns true when it is gone. */
 static bool free_old_index(struct vset *s, uint32_t max)
 {
     if (s->old_index != NULL && !vectors_free_slice(s->old_index, &s->index_freed, max))
@@ -281,7 +281,7 @@ static bool replace(struct vset *s, struct vset_element *old, struct vset_elemen
     e->number = old->number;
     if (moves && e->number < s->indexed && !index_put(s, e->number, &e->vector)) return false;
     bool replaced = bptree_try_move(&s->names, 0, old, 0, e, vset_name);
-    assert(replaced); /* the score stays */
+    assert(replaced); /* The score is unchanged, so this cannot fail. */
     return true;
 }
 

@@ -11,11 +11,12 @@
 #include "shard/types/engine_value.h"
 
 struct vset_element {
-    struct embedding vector; /* its data lies behind the name */
-    uint8_t *attributes;     /* NULL: none */
+    struct embedding vector; /* Its data is stored after the name. */
+    uint8_t *attributes;     /* It is NULL if there are none. */
     uint32_t attributes_len, name_len;
     uint32_t number;
-    uint32_t epoch; /* the set's: it is no unsaved part of the frozen version */
+    /* If it equals the set's epoch, the element is not an unsaved part of the frozen version. */
+    uint32_t epoch;
     uint8_t name[];
 };
 
@@ -29,17 +30,17 @@ struct vset {
     struct engine_value value;
     struct vset_shape shape;
     struct bptree names;
-    uintptr_t *slots; /* by number: an element, or (odd) a link in the list of free numbers */
+    uintptr_t *slots; /* By number: an element or, if odd, a link in the list of free numbers. */
     uint32_t slots_count, slots_cap;
-    uint32_t first_free;        /* its number + 1; 0: none */
-    struct vectors *index;      /* NULL: the set has always been small */
+    uint32_t first_free;        /* The first free number + 1, or 0. */
+    struct vectors *index;      /* It is NULL if the set has always been small. */
     struct vectors *old_index;  /* It is being freed, after the set has shrunk. */
-    struct buf signs;           /* room for vset_index_source() */
+    struct buf signs;           /* A buffer for vset_index_source(). */
     struct vset_fields *fields; /* NULL until a set that is not small has attributes. */
     struct vset_narrowing *narrowings;
     struct vset_reader *readers;
     uint32_t indexed, index_freed;
-    uint32_t epoch; /* how often it was frozen */
+    uint32_t epoch; /* Counts how often the set was frozen. */
     bool frozen;
     uint32_t frozen_count; /* Its elements at that time. */
     struct {               /* Saved links that wait for their elements (links.h). */
@@ -54,7 +55,7 @@ static inline struct vset *vset_of(const struct engine_value *v)
 {
     return (struct vset *)(uintptr_t)v;
 }
-/* NULL: that number is free. */
+/* Returns NULL if that number is free. */
 static inline struct vset_element *vset_at(const struct vset *s, uint32_t number)
 {
     return s->slots[number] & 1 ? NULL : (struct vset_element *)s->slots[number];
@@ -70,16 +71,17 @@ static inline struct bytes vset_attributes(const struct vset_element *e)
 }
 
 struct vset_element *vset_by_rank(const struct vset *s,
-                                  uint64_t rank); /* NULL: rank is the count */
-struct vset_element *vset_find(const struct vset *s, struct bytes name); /* s may be NULL */
+                                  uint64_t rank); /* Returns NULL if the rank equals the count. */
+struct vset_element *vset_find(const struct vset *s, struct bytes name); /* s may be NULL. */
 
-/* Commands change a set through effects.h. False: out of memory, nothing changed. `e`: what vset_find() gave. */
+/* Commands change a set through effects.h. `e` is what vset_find() gave. Returns false, with
+ * nothing changed, if memory runs out. */
 MUST_CHECK bool vset_try_put(struct vset *s, struct vset_element *e, struct bytes name,
                              const struct embedding *vector, struct bytes attributes);
 MUST_CHECK bool vset_try_set_attributes(struct vset *s, struct vset_element *e, struct bytes text);
 void vset_remove(struct vset *s, struct vset_element *e);
 
-/* Gives the index one more element. False: there is none to give, or no memory. */
+/* Gives the index one more element. Returns false if there is none to give, or no memory. */
 bool vset_index_next(struct vset *s);
 /* The vector as the index takes it; it may lie in `room`. */
 struct bytes vset_index_blob(const struct vset *s, const struct embedding *vector,

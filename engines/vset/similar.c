@@ -7,13 +7,13 @@
 #include "shard/base/clock.h"
 
 #define CANDIDATES_MIN 64u
-#define SCAN_SHARE 8u           /* finding more than one in so many costs as much as a scan */
-#define FILTER_SCAN_MAX 100000u /* elements: a larger set is scanned only if FILTER-EF asks */
+#define SCAN_SHARE 8u           /* Finding more than one in this many costs as much as a scan. */
+#define FILTER_SCAN_MAX 100000u /* A larger set is scanned only if FILTER-EF asks for it. */
 #define NARROW_SHARE                                                                               \
     16u /* A filter that lets at most one in so many pass is narrowed from the start. */
 #define NARROW_SCAN_MAX 1024u /* So many elements are compared exactly. */
 #define FILTER_EFFORT_MIN 4096u
-#define AHEAD 8u /* elements that are prefetched */
+#define AHEAD 8u /* This many elements are prefetched. */
 #define STEP_US 25u
 #define ROUNDING_MAX 0.001f /* Between the index's exact distances and the set's. */
 
@@ -138,7 +138,7 @@ static void ask(struct vset_search *s)
         const struct vector_query query = index_query(s);
         if (vector_search_new(s->set->index, &query, &s->search) != RC_OK) {
             end_round(s);
-            begin_scan(s, 0); /* a scan needs no memory */
+            begin_scan(s, 0); /* A scan needs no memory. */
             return;
         }
     }
@@ -176,7 +176,7 @@ static void rank(struct vset_search *s)
         begin_round(s, smaller(effort_of(s), 2 * s->candidates * needed / (s->passed + 1)));
 }
 
-/* Moves the scan to the next element that may pass. False: it has only come nearer to one. */
+/* Moves the scan to the next element that may pass. Returns false if it has not reached one yet. */
 static bool skip_excluded(struct vset_search *s)
 {
     const struct vset_narrowing *n = &s->allowed;

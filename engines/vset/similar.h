@@ -8,9 +8,9 @@
 
 struct vset_query {
     struct embedding vector;
-    struct vset_filter *filter; /* NULL: none */
+    struct vset_filter *filter; /* It is NULL if there is none. */
     int64_t count;
-    int64_t ef, filter_ef; /* 0: not given */
+    int64_t ef, filter_ef; /* Each is 0 if it is not given. */
     bool exact;
 };
 
@@ -31,10 +31,12 @@ struct vset_search {
 
 /* The set may change between the calls, but must not be freed before vset_search_end(). */
 void vset_search_begin(struct vset_search *s, struct vset *set, const struct vset_query *q);
-bool vset_search_step(struct vset_search *s, uint32_t budget_us); /* True: call again. */
+/* Returns true to be called again. */
+bool vset_search_step(struct vset_search *s, uint32_t budget_us);
 /* Before the first step. If it returns true, any thread calls vector_plan_step_detached() with s->plan until that is done. */
 bool vset_search_detach(struct vset_search *s);
-/* After the last step. False: one of the best has been changed or removed since it was found. */
+/* Call it after the last step. Returns false if one of the best has been changed or removed since
+ * it was found. */
 bool vset_search_is_current(const struct vset_search *s);
 void vset_search_end(struct vset_search *s); /* It may be called again. */
 

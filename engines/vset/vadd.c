@@ -61,10 +61,10 @@ bool vset__embed(struct exec *x, const struct vset_shape *shape, struct vset_num
 }
 
 struct vadd {
-    struct vset_shape shape; /* as the request has it */
+    struct vset_shape shape; /* The shape that the request asks for. */
     struct vset_numbers numbers;
     struct bytes name;
-    const struct bytes *attributes; /* NULL: they stay */
+    const struct bytes *attributes; /* If it is NULL, the attributes stay. */
 };
 
 static bool parse_options(struct exec *x, uint32_t first, struct vadd *a)
@@ -86,7 +86,8 @@ static bool parse_options(struct exec *x, uint32_t first, struct vadd *a)
             ok = exec_arg_range(x, ++i, 1, VSET_EF_MAX, "ERR invalid EF", &ef);
         else if (more && bytes_is(word, "M"))
             ok = exec_arg_range(x, ++i, VSET_M_MIN, VSET_M_MAX, "ERR invalid M", &m);
-        else if (!bytes_is(word, "CAS")) /* links are made in the background anyway */
+        /* CAS is ignored, since links are made in the background anyway. */
+        else if (!bytes_is(word, "CAS"))
             ok = vset__refuse(x, "ERR invalid option after element");
     }
     a->shape.m = (uint16_t)m;

@@ -17,13 +17,13 @@
 
 struct vsim {
     struct vset_query query;
-    double epsilon; /* scores below 1 - epsilon are left out */
+    double epsilon; /* Scores below 1 - epsilon are left out. */
     bool with_scores, with_attributes, traces;
     struct arena *arena; /* For the query's vector and filter. */
 };
 
 struct vsim_job {
-    struct exec_job deferred; /* first */
+    struct exec_job deferred; /* It must be the first field. */
     struct shared_job shared;
     struct vset_reader reader;
     struct arena arena;

@@ -27,7 +27,7 @@ static size_t count_of(const struct buf *list)
     return list->len / sizeof(void *);
 }
 
-/* NULL: it is absent, and belongs at *at_out. */
+/* Returns NULL if the scope is missing. *at_out is then where it belongs. */
 static void *list_find(const struct buf *list, struct bytes scope, size_t *at_out)
 {
     size_t low = 0, high = count_of(list);
@@ -247,7 +247,7 @@ static void clear(struct engine_state *e)
     undefine_all(e);
 }
 
-/* ---- life */
+/* ---- The engine's hooks. */
 
 static struct engine_state *open_state(struct engine_host *host)
 {

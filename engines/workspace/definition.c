@@ -1,4 +1,5 @@
-/* name [TAGGED | SPREAD] [TOKEN token | HASH hash] [KEYS n] [BYTES n] [OPS n] [ID id] */
+/* Parses a definition: name [TAGGED | SPREAD] [TOKEN token | HASH hash] [KEYS n] [BYTES n] [OPS n]
+ * [ID id] */
 #include "engines/workspace/records.h"
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/num.h"
@@ -25,7 +26,7 @@ bool workspace_token_fits(const struct workspace_definition *def, struct bytes t
     if (!def->has_token) return token.len == 0;
     if (token.len == 0 || token.len > WORKSPACE_TOKEN_MAX) return false;
     hash_token(&def->scope, token, hash);
-    for (size_t i = 0; i < sizeof hash; i++) /* in constant time */
+    for (size_t i = 0; i < sizeof hash; i++) /* The comparison takes constant time. */
         differs |= (uint8_t)(hash[i] ^ def->token_hash[i]);
     return differs == 0;
 }

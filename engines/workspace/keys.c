@@ -5,8 +5,8 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
-#define DEL_RECORD_BYTES 48u /* in the log, beside the key */
-#define SLICE_BUCKETS 256u   /* of a flush: about 1,000 keys */
+#define DEL_RECORD_BYTES 48u /* A DEL takes this much in the WAL, besides its key. */
+#define SLICE_BUCKETS 256u   /* One slice of a flush covers about 1,000 keys. */
 
 struct walk {
     struct exec *x;
@@ -14,7 +14,7 @@ struct walk {
     uint8_t db;
     void (*visit)(struct walk *w, const struct record *r);
     int64_t unseen, found;
-    struct buf doomed; /* struct db_key, with names in scratch */
+    struct buf doomed; /* An array of struct db_key, with names in scratch memory. */
     size_t log_bytes;
     const struct record *drawn;
 };
@@ -41,7 +41,7 @@ static void visit_if_inside(void *ctx, struct record *r)
     w->visit(w, r);
 }
 
-/* One bucket. Cursor 0 begins and ends. */
+/* Scans one bucket. Cursor 0 is both the start and the end. */
 static uint64_t step(struct walk *w, uint64_t cursor)
 {
     if (!scope_is_tagged(w->scope))
@@ -59,7 +59,7 @@ static void walk_all(struct walk *w)
         continue;
 }
 
-/* ---- reading */
+/* ---- Listing a workspace's keys. */
 
 void workspace_run_dbsize(struct exec *x)
 {
@@ -88,7 +88,7 @@ static void draw(struct walk *w, const struct record *r)
         w->drawn = r;
 }
 
-/* From the first bucket behind a random place that has one. */
+/* Takes a key from the first bucket after a random position that has one. */
 void workspace_run_randomkey(struct exec *x)
 {
     struct walk w = walk_new(x, draw);
@@ -103,7 +103,7 @@ void workspace_run_randomkey(struct exec *x)
         reply_null(x->reply);
 }
 
-/* ---- deleting: after the walk, since it merges buckets */
+/* ---- Deleting, which must follow the walk because it merges buckets. */
 
 static void doom(struct walk *w, const struct record *r)
 {
@@ -126,7 +126,7 @@ static void delete_doomed(const struct walk *w)
     }
 }
 
-/* The databases of this FLUSHDB or FLUSHALL. False: the error was replied. */
+/* Gives the databases of this FLUSHDB or FLUSHALL. Returns false after an error reply. */
 static bool parse_flush(struct exec *x, uint32_t *from_out, uint32_t *until_out)
 {
     bool all = x->spec->opcode == OP_FLUSHALL;

@@ -8,7 +8,7 @@ enum workspace_quota workspace_exceeded(const struct workspace *ws, struct works
     if (quota[QUOTA_KEYS] > 0 && growth.keys > 0 &&
         ws->totals->keys + growth.keys > quota[QUOTA_KEYS])
         return QUOTA_KEYS;
-    bool has_history = ws->totals->history_bytes > 0; /* it keeps what a write replaces */
+    bool has_history = ws->totals->history_bytes > 0; /* History keeps what a write replaces. */
     if (has_history && growth.bytes < 0) growth.bytes = 0;
     if (quota[QUOTA_BYTES] > 0 && (growth.bytes > 0 || has_history) &&
         ws->totals->bytes + growth.bytes > quota[QUOTA_BYTES])

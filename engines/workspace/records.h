@@ -6,11 +6,11 @@
 #define WORKSPACE_RECORD_ARGS_MAX 11
 
 enum workspace_record {
-    WORKSPACE_RECORD_DEFINE = 1, /* the arguments of WS CREATE, with ID */
-    WORKSPACE_RECORD_DROP = 2,   /* likewise; its keys follow as DEL */
-    WORKSPACE_RECORD_COUNT =
-        3, /* none: begins a snapshot's WAL records, whose keys may be loaded already */
-    WORKSPACE_RECORD_CLEAR = 4, /* none: no workspace is defined */
+    WORKSPACE_RECORD_DEFINE = 1, /* Its arguments are those of WS CREATE, with ID. */
+    WORKSPACE_RECORD_DROP = 2,   /* Its arguments are the same, and its keys follow as DELs. */
+    /* It has no arguments, and begins a snapshot's records, whose keys may be loaded already. */
+    WORKSPACE_RECORD_COUNT = 3,
+    WORKSPACE_RECORD_CLEAR = 4, /* It has no arguments, and undefines all workspaces. */
 };
 
 #endif

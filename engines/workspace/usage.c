@@ -91,7 +91,7 @@ void workspace_count_index(const struct shard *s, struct bytes name, int64_t byt
 
 struct transfer {
     struct engine_state *e;
-    int32_t from, to; /* databases; -1: none */
+    int32_t from, to; /* These are databases, or -1 for none. */
     uint32_t slot;
 };
 

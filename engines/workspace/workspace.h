@@ -17,12 +17,12 @@
 enum workspace_quota { QUOTA_KEYS, QUOTA_BYTES, QUOTA_OPS, QUOTAS };
 
 struct workspace_definition {
-    struct scope scope; /* len 0: no ID was given */
+    struct scope scope; /* It is empty if no ID was given. */
     bool spread, has_token;
     uint8_t name_len;
     char name[WORKSPACE_NAME_MAX];
     char token_hash[SHA256_TEXT];
-    int64_t quota[QUOTAS]; /* 0: none */
+    int64_t quota[QUOTAS]; /* 0 means no quota. */
 };
 
 /* Counts round trips in windows of time (node/workspace/share.c). */
@@ -31,16 +31,16 @@ struct trip_meter {
     _Atomic uint32_t now, before;
 };
 
-struct workspace_totals { /* shared by all shards of the node */
+struct workspace_totals { /* All shards of the node share these totals. */
     struct scope scope;
     uint32_t references;
     _Atomic int64_t keys, bytes, refusals;
-    _Atomic int64_t history_bytes, index_bytes; /* parts of `bytes` */
-    _Atomic uint64_t ops_until_ns; /* the operations so far have used the quota up to this time */
+    _Atomic int64_t history_bytes, index_bytes; /* These are parts of `bytes`. */
+    _Atomic uint64_t ops_until_ns; /* The operations so far have used the quota up to this time. */
     _Atomic int64_t connections;
     _Atomic uint64_t
-        paid_until_ns; /* its slow commands have used its share of the time up to then */
-    _Atomic uint64_t free_until_ns; /* its holds have used their free allowance up to then */
+        paid_until_ns; /* Its slow commands have used its share of the time up to then. */
+    _Atomic uint64_t free_until_ns; /* Its holds have used their free allowance up to then. */
     struct trip_meter trips;
     /* A flush in slices: how many have begun, whether one runs, whether a shard wants another slice. */
     _Atomic uint32_t flushes;
@@ -52,24 +52,26 @@ struct workspace_usage {
 };
 
 enum workspace_state {
-    WORKSPACE_UNDEFINED, /* only keys with its prefix are known */
+    WORKSPACE_UNDEFINED, /* Only keys with its prefix are known. */
     WORKSPACE_ACTIVE,
     WORKSPACE_DROPPED,
 };
 
-struct workspace { /* on one shard */
+struct workspace { /* A workspace on one shard. */
     struct workspace_definition def;
     enum workspace_state state;
     struct workspace_totals *totals;
-    struct workspace_usage *usage; /* by database */
+    struct workspace_usage *usage; /* It is indexed by database. */
     uint32_t databases;
-    uint32_t empty_s; /* not active and without keys for so long */
+    uint32_t empty_s; /* The seconds for which it has been inactive and without keys. */
     uint64_t purge_cursor;
-    uint64_t pass; /* of the event loop, in which it ran so many commands */
+    uint64_t pass; /* The event-loop iteration in which it last ran commands. */
     uint32_t iteration_commands, unmetered_trips;
-    uint64_t turn_ticks, metered_ns; /* when that turn began; when its trips were last added up */
+    /* When that turn began, and when its round trips were last added up. */
+    uint64_t turn_ticks, metered_ns;
     struct flush_position {
-        uint32_t flush, db; /* of totals->flushes */
+        /* The value of totals->flushes, and the database that is being flushed. */
+        uint32_t flush, db;
         uint64_t cursor;
     } flushed_to;
 };
@@ -77,14 +79,17 @@ struct workspace { /* on one shard */
 extern const struct engine workspace_engine;
 struct shard;
 
-/* ---- catalog.c. Pointers are good until the end of the pass. */
-struct workspace *workspace_find(const struct shard *s, struct bytes scope); /* NULL: unknown */
+/* ---- catalog.c. Pointers are valid until the end of the event-loop iteration. */
+/* Returns NULL for an unknown workspace. */
+struct workspace *workspace_find(const struct shard *s, struct bytes scope);
 struct workspace *workspace_active(const struct shard *s, struct bytes scope);
-struct workspace *workspace_at(const struct shard *s, uint32_t i); /* oldest first; then NULL */
+/* The oldest comes first, and NULL after the last. */
+struct workspace *workspace_at(const struct shard *s, uint32_t i);
 /* Logs and applies a definition, ACTIVE or DROPPED, in a command that runs on every shard. */
 void workspace_put(struct exec *x, const struct workspace_definition *def,
                    enum workspace_state state);
-/* Once a second: forgets workspaces that are long gone. True: some are not active. */
+/* Forgets workspaces that are long gone; call it once a second. Returns true if some are not
+ * active. */
 bool workspaces_sweep(const struct shard *s);
 
 /* ---- definition.c. Parsers return NULL or the error. */
@@ -101,16 +106,17 @@ bool workspace_token_fits(const struct workspace_definition *def, struct bytes t
 /* ---- usage.c */
 /* The history of a key, which may be in no workspace, has grown or shrunk. */
 void workspace_count_history(const struct shard *s, struct bytes key, int64_t bytes);
-/* Likewise the search index of that name. */
+/* Does the same for the search index of that name. */
 void workspace_count_index(const struct shard *s, struct bytes name, int64_t bytes);
 int64_t workspace_keys_in(const struct workspace *ws,
-                          uint32_t db); /* on this shard; ws may be NULL */
+                          uint32_t db); /* Counts the keys on this shard. ws may be NULL. */
 
 /* ---- quota.c */
 struct reply;
-enum workspace_quota workspace_exceeded(const struct workspace *ws,
-                                        struct workspace_usage growth); /* QUOTAS: none */
-/* False: the refusal was replied. The second is for a commit that adds so much. */
+/* Returns QUOTAS if none is exceeded. */
+enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth);
+/* These return false after replying with the refusal. The second is for a commit that adds this
+ * much. */
 bool workspace_admits(const struct workspace *ws, struct workspace_usage growth,
                       struct reply *reply);
 bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
@@ -119,7 +125,8 @@ bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,
     workspace_run_flush_slice;
-/* Deletes the keys of a dropped workspace that it finds in so many buckets. True: call again. */
+/* Deletes the keys of a dropped workspace that it finds in this many buckets. Returns true to be
+ * called again. */
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets);
 
 #endif

@@ -6,14 +6,15 @@
 
 struct engine_state {
     struct engine_host *host;
-    struct buf workspaces; /* pointers, sorted by id */
-    bool counts;           /* from the first workspace on */
-    bool has_inactive;     /* may be set when there is none */
+    struct buf workspaces; /* Pointers to the workspaces, sorted by id. */
+    bool counts;           /* It is set from the first workspace on. */
+    bool has_inactive;     /* It may be set even when there is none. */
 };
 
 /* ---- catalog.c */
 struct workspace *workspace__at(const struct engine_state *e, uint32_t i);
-struct workspace *workspace__get(struct engine_state *e, struct bytes scope); /* made if unknown */
+/* Creates the workspace if it is unknown. */
+struct workspace *workspace__get(struct engine_state *e, struct bytes scope);
 
 /* ---- usage.c */
 void workspace__count_all(struct engine_state *e);

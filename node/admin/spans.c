@@ -77,7 +77,7 @@ static void add_integer(struct buf *out, const char *key, uint64_t value)
     buf_addf(out, "{\"key\":\"%s\",\"value\":{\"intValue\":\"%" PRIu64 "\"}},", key, value);
 }
 
-/* Replaces the comma behind the last element of an array. */
+/* Replaces the comma after the last element of an array. */
 static void end_array(struct buf *out, const char *tail)
 {
     out->len--;

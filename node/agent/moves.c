@@ -6,7 +6,8 @@
 
 #define RETRY_MS 200u
 #define TRIES_MAX 100u /* After these the job waits until the leader records it anew. */
-/* For this long the planner is told that moving this node's slots would not improve the balance. */
+/* For this long, the planner assumes that moving this node's slots would not improve the
+ * balance. */
 #define KEEP_MS 600000u
 
 static struct {
@@ -62,8 +63,8 @@ static void propose(struct loop *l, const struct agent_view *v, const struct age
     mem_free(MEM_CLUSTER, entry, sizeof *entry);
 }
 
-/* The job does not say how many slots are to move, so this node plans the step itself. Until gossip
- * has told it what the leader knew, it may come to another one. */
+/* The job does not say how many slots to move, so this node plans the step itself. It may plan a
+ * different step until gossip has brought it the leader's knowledge. */
 static void try_move(struct loop *l, const struct agent_job *job)
 {
     struct slot_size *sizes = mem_alloc(MEM_CLUSTER, SLOT_COUNT * sizeof *sizes);

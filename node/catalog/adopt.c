@@ -152,7 +152,8 @@ static uint64_t owners_of(const struct slotmap *m)
     return crc64(0, m->group_of, SLOT_COUNT * sizeof *m->group_of);
 }
 
-/* A key could have arrived behind the scan, and have left its source before that one's. */
+/* A key could have arrived here after the scan had passed it, and have left its source before the
+ * source's scan. */
 static bool may_have_missed_keys(const struct worker *w)
 {
     return !tag_rules_equal(&adoption.target, &adoption.rival) &&

@@ -108,7 +108,8 @@ static void run_planner(struct pending *c, planner *run)
     c->destroys |= p.destroys;
 }
 
-/* True if a workspace's change would pass its own share, or the one of all workspaces. */
+/* Returns true if a workspace's change would exceed its own share, or the share of all
+ * workspaces. */
 static bool passes_share(const struct pending *c, int64_t more, int64_t more_bytes)
 {
     const struct defs *base = catalog__wanted;

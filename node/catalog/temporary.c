@@ -15,7 +15,7 @@ static struct {
     struct flow_link *link; /* NULL between two rounds */
     uint32_t kept;          /* The suspects of this round that have not been dropped. */
     uint32_t replies_due;
-    uint8_t db; /* that the connection has selected */
+    uint8_t db; /* the database that the connection has selected */
     bool drops, has_news;
     struct buf name;
     uint64_t idle_ms_max;

@@ -177,7 +177,8 @@ bool intervals_hold(const struct cdc_log *log, bool *stands_out, uint64_t *lag_b
             return rc == RC_CLOSED;
     }
     close_scan(&base);
-    /* These errors may pass, as when no file descriptor is free, so the hold stays up to cdc-max-lag. */
+    /* These errors may be temporary, as when no file descriptor is free. So the hold stays, up to
+     * cdc-max-lag. */
     if ((rc == RC_IO || rc == RC_NOMEM) && cdc_slot_cursor(CDC_BASE_SLOT, &at) == NULL &&
         cdc_lag(log, &at, lag_bytes_out) && *lag_bytes_out <= cdc_max_lag_bytes)
         return false;

@@ -6,7 +6,7 @@
 #include "shard/exec/exec.h"
 
 #define ERR_SLOT "ERR Invalid or out of range slot"
-#define DEL_RECORD_BYTES 32u /* in the WAL, beside the key */
+#define DEL_RECORD_BYTES 32u /* the WAL bytes of a DEL, apart from its key */
 
 struct choice {
     bool slot[SLOT_COUNT];
@@ -68,7 +68,7 @@ static bool none_is_moving(struct exec *x, const struct choice *c)
     return true;
 }
 
-/* ---- deleting */
+/* ---- Deleting the keys of slots. */
 
 struct doomed {
     struct exec *x;

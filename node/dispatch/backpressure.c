@@ -76,7 +76,7 @@ void backpressure__leave(struct conn *c)
 
 /* ---- Resuming queued connections */
 
-/* What connections wait for and can have now. */
+/* A relief lists the awaited resources that have become available. */
 struct relief {
     uint64_t mailboxes, shards;
     uint32_t reasons; /* WAIT_LOG and WAIT_KEY_LOCK. */

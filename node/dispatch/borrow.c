@@ -157,8 +157,8 @@ static bool is_missed(const struct worker *w)
     return false;
 }
 
-/* Giving a shard back costs a write of its WAL. So shards that nobody misses stay borrowed for as
- * long as an iteration may take, and a pipeline of scripts shares those writes. */
+/* Giving a shard back costs a write of its WAL. So a shard that no other thread needs stays
+ * borrowed for as long as an iteration may take, and a pipeline of scripts shares those writes. */
 void borrow_give_back_in_time(struct worker *w)
 {
     assert(w->borrowed != 0);

@@ -14,7 +14,7 @@ struct commit_wait {
     uint64_t shards; /* Mask of the shards whose `lsn` is set. */
     uint64_t lsn[SHARDS_MAX];
 };
-/* Marks a position that lies behind a multi-shard transaction, and so depends on other WALs too. */
+/* Marks a position that follows a multi-shard transaction, and so depends on other WALs too. */
 #define COMMIT_WAIT_CUT (UINT64_C(1) << 63)
 /* Returns the position for commit_wait_begin() if a reply has to wait for position lsn of a held
  * shard's WAL, and otherwise 0. */

@@ -422,7 +422,7 @@ static void step(struct conn *c, uint32_t number, struct join *j)
     buf_free(&out);
 }
 
-/* Has the remaining connection commands run in a later loop iteration. */
+/* Postpones the remaining connection commands to a later loop iteration. */
 static void rest(struct conn *c)
 {
     assert(!multi_of(c)->rests);

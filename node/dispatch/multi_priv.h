@@ -28,7 +28,7 @@ struct multi_work { /* Per-worker state. */
     /* Number of watcher ids issued so far. A watcher is one connection's set of watched keys. */
     uint64_t watchers;
     uint64_t unwatch_on; /* Mask of the shards whose `unwatch` buffer is not empty. */
-    /* By shard: the watcher ids that the shard still has to be told to forget. */
+    /* For each shard, the watcher ids that it has yet to forget. */
     struct buf unwatch[SHARDS_MAX];
 };
 

@@ -121,7 +121,7 @@ static bool add_restore_options(struct exchange *x, struct child *c)
     return true;
 }
 
-/* ---- how moonctl reaches the node */
+/* ---- How moonctl connects to the node. */
 
 #define FOUR(text) text text text text
 #define NODE_ID_PATTERN FOUR(FOUR("[0-9a-f][0-9a-f]") "[0-9a-f][0-9a-f]")

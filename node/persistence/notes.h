@@ -11,8 +11,8 @@ enum note {
     NOTE_BACKUP,   /* The time of the last backup. */
     NOTE_ARCHIVED, /* The time up to which the WAL is archived. */
     NOTE_UNLOGGED, /* Since when a member of a cluster has kept no WAL; 0 while it keeps one. */
-    NOTE_PROVEN,   /* When a trial restore last succeeded, */
-    NOTE_DISPROVEN,   /* and when one last failed. */
+    NOTE_PROVEN,   /* When a trial restore last succeeded. */
+    NOTE_DISPROVEN,   /* When a trial restore last failed. */
     NOTE_GAP,         /* When the archive last left a gap. */
     NOTE_RESTORING,   /* The number that moonctl has given an unfinished restore into this node. */
     NOTE_COPIED_TICK, /* The last tick of the group's change stream at the end of the last copy. */

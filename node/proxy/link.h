@@ -16,7 +16,7 @@ enum frame_type {
 };
 enum link_kind {
     LINK_SHARED,   /* This node has dialled it. Its channels end in upstreams. */
-    LINK_PLAIN,    /* Likewise, but it is one channel without frames. */
+    LINK_PLAIN,    /* The link carries a single channel, without frames. */
     LINK_ACCEPTED, /* Its channels end in peer connections. */
 };
 
@@ -34,7 +34,7 @@ struct proxy_link {
     bool was_up, is_lost;
     bool is_over;  /* It is lost, and its channels have been told. */
     bool is_busy;  /* It is on proxy_worker.busy_links. */
-    bool has_news; /* links__poll() has something to look at. */
+    bool has_news; /* links__poll() has work to do. */
     char address[64];
     /* For each channel a pointer to its upstream or connection, or NULL if this end has closed. */
     struct buf ends;

@@ -121,7 +121,7 @@ struct upstream {
     bool fenced; /* The peer has returned an error, and may refuse all requests until @RESUME. */
     uint32_t silent_s;
     struct buf in;               /* Replies that are still to be read. */
-    struct peer_session session; /* What the last @SESSION command has told the peer. */
+    struct peer_session session; /* The session that the last @SESSION command sent to the peer. */
     uint64_t tracking;  /* The version of the client's CLIENT TRACKING that the peer has, or 0. */
     struct buf scripts; /* The hashes of the scripts that the peer was given. */
     struct fragment *sent, **sent_tail;
@@ -307,7 +307,7 @@ void transaction__unwatch(struct conn *c);
 enum proxy_verdict away__route(struct conn *c, const struct request *rq);
 
 /* ---- Clients that wait for news of other nodes (listeners.c). */
-/* Returns true if the other nodes must be told what c now listens to. */
+/* Returns true if the other nodes must be updated on c's subscriptions. */
 bool listeners__review(struct conn *c);
 void listeners__set_peer(struct proxy_client *p, bool listens);
 void listeners__cron(struct conn *c);

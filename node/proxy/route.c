@@ -426,7 +426,7 @@ bool route__is_proxied(const struct conn *c, const struct request *rq)
            !wants_own_node(c);
 }
 
-/* The admin port reports on its own node, unless it is told otherwise (scope.c). */
+/* The admin port reports on its own node, unless the request has a scope (scope.c). */
 bool route__is_one_address(const struct conn *c)
 {
     return !(c->flags & (CONN_LOCAL | CONN_ADMIN_PORT | CONN_SENTINEL_PORT)) &&

@@ -60,7 +60,7 @@ static struct fragment *take_oldest(struct upstream *u)
 static void upstream_close(struct upstream *u)
 {
     bool was_delivered = u->link != NULL ? u->link->was_up : u->was_delivered;
-    /* What waits for a shared link to come up will still be sent. */
+    /* Requests that wait for a shared link to come up will still be sent. */
     was_delivered |= u->link != NULL && u->link->kind == LINK_SHARED;
     while (u->sent != NULL)
         (was_delivered ? fragment__outcome_unknown : fragment__not_delivered)(take_oldest(u));

@@ -16,8 +16,8 @@ enum broadcast_kind { BROADCAST_PLAIN, BROADCAST_SHARD, BROADCAST_EVENT };
 void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
                      struct bytes message);
 
-/* Who hears a keyspace event. A client of the one address hears the primaries of all groups, and
- * any other client its own node. */
+/* These are the audiences of a keyspace event. A client of the one address hears the primaries of
+ * all groups, and any other client hears its own node. */
 enum hearers { HEARD_BY_ALL, HEARD_AT_ONE_ADDRESS, HEARD_AT_THIS_NODE };
 void channel__publish_event(struct worker *w, enum hearers by, struct bytes channel,
                             struct bytes message);

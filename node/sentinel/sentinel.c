@@ -18,10 +18,11 @@
 #define TELL_MS 1000u
 
 static char master_name[128];
-/* was_asked: a client has sent SENTINEL to this node. is_in_use: to this node or another. */
+/* was_asked is set once a client has sent SENTINEL to this node, and is_in_use once a client has
+ * sent it to any node. */
 static atomic_bool was_asked, is_in_use;
 
-/* The Sentinel ports of the other members, as they have told them. */
+/* These are the Sentinel ports that the other members have announced. */
 static struct {
     pthread_mutex_t lock;
     struct told_port {

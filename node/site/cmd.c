@@ -1,5 +1,6 @@
-/* node/site/cmd.c: the SITE commands. A change of the record travels from the connection's worker
- * through worker 0 to the thread of the Raft log, which proposes it only if nobody was first. */
+/* node/site/cmd.c: the SITE commands. A change of the record goes from the connection's worker
+ * through worker 0 to the thread of the Raft log, which proposes it only if no other change came
+ * first. */
 #include <stdio.h>
 
 #include "node/cluster/cluster.h"

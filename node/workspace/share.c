@@ -31,7 +31,7 @@
 #define LONG_NS (5 * MS_NS)
 #define LONG_BYTES 1000000u
 #define TRIPS_PER_DELAY 200.0
-#define PAUSE_NS_MAX (120 * MS_NS) /* for each delayed round trip */
+#define PAUSE_NS_MAX (120 * MS_NS) /* the longest pause for each delayed round trip */
 /* Holds that take less than this part of the time cause no pause. FREE_BURST_NS can be saved up. */
 #define FREE_ONE_IN 200u
 #define FREE_BURST_NS (2 * MS_NS)
@@ -274,7 +274,7 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         bytes += conn_input(c).len;
         c->active_ms = reactor_now_ms(r);
         workspace__binding(c)->waits_for_turn = false;
-        /* What is parsed beyond the turn would only be parsed again. */
+        /* Requests beyond the turn are not parsed, because they would only be parsed again. */
         c->iteration_commands = ITERATION_CONN_COMMANDS_MAX - ITERATION_COMMANDS - 1;
         conn_resume(c, WAIT_ORDER);
     }

@@ -10,7 +10,7 @@
 
 struct arena_block {
     struct arena_block *prev;
-    size_t bytes; /* with this head */
+    size_t bytes; /* The size includes this header. */
 };
 static_assert(sizeof(struct arena_block) == 16, "what follows is 16-byte aligned");
 
@@ -89,7 +89,8 @@ __attribute__((noinline)) static void rewind_blocks(struct arena *a, struct aren
     }
 #endif
     while (a->head != mark.head) {
-        assert(a->head != NULL); /* a mark of another arena, or one already rewound past */
+        /* This fails for a mark of another arena, or one that was rewound past. */
+        assert(a->head != NULL);
         pop(a);
     }
     a->next = mark.next;

@@ -13,7 +13,8 @@ struct arena_meter {
 struct arena {
     struct arena_block *head;
     uint8_t *next, *end;
-    struct arena_meter *meter; /* NULL: none. It is set while the arena is empty. */
+    /* It is NULL if there is none, and is set while the arena is empty. */
+    struct arena_meter *meter;
 };
 struct arena_mark {
     struct arena_block *head;

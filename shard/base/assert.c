@@ -7,7 +7,8 @@
 
 void assert_fail(const char *expr, const char *file, int line)
 {
-    /* dprintf, not stdio: no lock that the failing thread might hold, no buffer that abort() loses. */
+    /* dprintf takes no lock that the failing thread might hold, and has no buffer that abort()
+     * would lose. */
     (void)dprintf(STDERR_FILENO, "%s:%d: assertion failed: %s\n", file, line, expr);
     abort();
 }

@@ -3,7 +3,7 @@
 #ifndef MOON_BASE_ASSERT_H
 #define MOON_BASE_ASSERT_H
 
-#include <assert.h> /* static_assert only */
+#include <assert.h> /* It is included only for static_assert. */
 
 #include "shard/base/attr.h"
 

@@ -1,8 +1,9 @@
-/* shard/base/attr.h: attributes behind names, and the thread roles that clang -Wthread-safety checks. */
+/* shard/base/attr.h: names for compiler attributes, and the thread roles that clang -Wthread-safety
+ * checks. */
 #ifndef MOON_BASE_ATTR_H
 #define MOON_BASE_ATTR_H
 
-#include <stddef.h> /* offsetof, for container_of */
+#include <stddef.h> /* container_of needs offsetof. */
 
 #define MUST_CHECK __attribute__((warn_unused_result))
 #define COLD __attribute__((cold, noinline))

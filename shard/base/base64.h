@@ -5,7 +5,8 @@
 #include "shard/base/buf.h"
 
 void base64_encode(struct buf *out, struct bytes data);
-/* Appends the bytes. Padding is optional and line breaks are skipped. False: it is not base64. */
+/* Appends the decoded bytes. Padding is optional and line breaks are skipped. Returns false if the
+ * text is not base64. */
 MUST_CHECK bool base64_decode(struct buf *out, struct bytes text);
 
 #endif

@@ -155,7 +155,7 @@ static bool grow(struct work_memory *m, size_t bytes, uint64_t most, uint64_t li
     return true;
 }
 
-/* What may lie idle for long leaves half of the budget to the requests that run. */
+/* Work that may stay idle for long leaves half of the budget to the requests that run. */
 bool work_memory_keep(struct work_memory *m, size_t bytes)
 {
     uint64_t limit = budget_limit(budget_use());
@@ -171,7 +171,8 @@ bool work_memory_change(struct work_memory *m, size_t bytes)
         return true;
     }
     uint64_t limit = budget_limit(budget_use());
-    /* What earlier work has freed is still resident, and another thread's heap cannot reuse it. */
+    /* Memory that earlier work has freed is still resident, and another thread's heap cannot reuse
+     * it. */
     if ((uint64_t)memory_budget.held + bytes - m->held > limit / 8) mem_release_soon();
     return grow(m, bytes, bytes <= OWN_BYTES ? UINT64_MAX : limit, limit);
 }

@@ -20,8 +20,8 @@ struct memory_use budget_use(void);
 uint64_t budget_limit(struct memory_use use);
 /* Returns the part of the work that may count toward maxmemory on a node of so many shards. */
 uint64_t budget_resting_work(struct memory_use use, uint32_t shards);
-/* May a reply of `bytes` grow into a buffer of `buffer_bytes`? One that is no larger than the data it can be about always may,
- * while the process has the memory. */
+/* Returns true if a reply of `bytes` may grow into a buffer of `buffer_bytes`. A reply that is no
+ * larger than the data it can be about always may, while the process has the memory. */
 bool budget_takes_reply(size_t bytes, size_t buffer_bytes);
 /* The workspace of the command that runs on this thread, as in struct work_memory. Its share bounds the reply too. */
 extern _Thread_local uint64_t budget_reply_tenant;
@@ -33,8 +33,8 @@ extern struct budget {
     _Atomic uint64_t maxmemory, work_max, process_bytes;
     /* Without a lower maxmemory, writes are refused while so many bytes are allocated. 0: never. */
     _Atomic uint64_t ceiling;
-    _Atomic int64_t held;            /* by all pieces of work */
-    _Atomic int64_t lasting_as_work; /* budget_count_as_work() */
+    _Atomic int64_t held;            /* The memory that all pieces of work hold. */
+    _Atomic int64_t lasting_as_work; /* See budget_count_as_work(). */
     /* Idle connections and scratch buffers are always there. So much of the work counts toward maxmemory: exec/evict.c. */
     _Atomic uint64_t resting_work;
     _Atomic uint64_t refusals;
@@ -44,12 +44,13 @@ extern struct budget {
 
 struct work_memory {
     size_t held;
-    uint64_t tenant; /* the hash of its workspace's prefix, or 0 */
+    uint64_t tenant; /* The hash of its workspace's prefix, or 0. */
 };
 /* `name` is a key or an index that the work is about. */
 struct work_memory work_memory_for(struct bytes name);
 MUST_CHECK bool work_memory_change(struct work_memory *m, size_t bytes);
-/* The work needs `bytes` in all now. False: it has to fail with ERR_BUDGET. A small request never does, and costs one comparison. */
+/* Declares that the work now needs `bytes` in all. If it returns false, the work must fail with
+ * ERR_BUDGET. A small request never does, and costs one comparison. */
 #define WORK_STEP_BYTES (256u << 10)
 MUST_CHECK static inline bool work_memory_resize(struct work_memory *m, size_t bytes)
 {

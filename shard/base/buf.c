@@ -59,7 +59,7 @@ void buf_addf(struct buf *b, const char *fmt, ...)
         n = vsnprintf(at, (size_t)n + 1, fmt, again);
         assert(n >= 0);
     }
-    b->len += (size_t)n; /* the NUL is not counted */
+    b->len += (size_t)n; /* The NUL is not counted. */
     va_end(again);
     va_end(args);
 }

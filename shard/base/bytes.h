@@ -1,4 +1,5 @@
-/* shard/base/bytes.h: a borrowed view of bytes. Never owns; whoever hands it out says until when. */
+/* shard/base/bytes.h: a borrowed view of bytes. It never owns them; the function that returns one
+ * says how long it is valid. */
 #ifndef MOON_BASE_BYTES_H
 #define MOON_BASE_BYTES_H
 
@@ -8,7 +9,7 @@
 #include <string.h>
 
 struct bytes {
-    const uint8_t *data; /* may be NULL only if len is 0 */
+    const uint8_t *data; /* It may be NULL only if len is 0. */
     size_t len;
 };
 
@@ -16,7 +17,7 @@ static inline struct bytes bytes_view(const void *data, size_t len)
 {
     return (struct bytes){.data = data, .len = len};
 }
-/* Of a NUL-terminated string, the NUL not counted. */
+/* Returns a view of a C string, without its NUL. */
 static inline struct bytes bytes_of(const char *text)
 {
     return bytes_view(text, strlen(text));
@@ -30,7 +31,7 @@ static inline bool bytes_equal(struct bytes a, struct bytes b)
 /* ASCII case-insensitive, for command names and options. */
 bool bytes_equal_nocase(struct bytes a, struct bytes b);
 bool bytes_is(struct bytes a, const char *text_nocase);
-/* memcmp order, shorter first on a common prefix: the order of Redis's sds strings. */
+/* Compares like memcmp, with the shorter first on a common prefix, as Redis orders its strings. */
 int bytes_compare(struct bytes a, struct bytes b);
 
 #endif

@@ -11,9 +11,9 @@
 #include <x86intrin.h>
 #endif
 
-#define CALIBRATE_NS 200000u /* two clock readings of ±50 ns: 0.05 % */
+#define CALIBRATE_NS 200000u /* Two clock readings of ±50 ns then give an error of 0.05 %. */
 
-static uint64_t ns_per_tick_q32; /* 32.32 fixed point; 0: ticks are nanoseconds */
+static uint64_t ns_per_tick_q32; /* It is 32.32 fixed point, or 0 if ticks are nanoseconds. */
 
 static uint64_t read_ns(clockid_t id)
 {

@@ -6,8 +6,8 @@
 #include <stdint.h>
 
 struct clock {
-    int64_t (*wall_us)(void *ctx);  /* since 1970, may jump */
-    uint64_t (*mono_ns)(void *ctx); /* never backwards */
+    int64_t (*wall_us)(void *ctx);  /* The time since 1970, which may jump. */
+    uint64_t (*mono_ns)(void *ctx); /* This time never goes backwards. */
     void *ctx;
 };
 extern const struct clock clock_real;
@@ -24,6 +24,6 @@ static inline uint64_t clock_mono_ns(const struct clock *c)
 uint64_t clock_ticks(void);
 uint64_t clock_ticks_to_ns(uint64_t ticks);
 uint64_t clock_thread_cpu_ns(void);
-uint64_t clock_cpu_ns_of(pthread_t thread); /* 0: the thread has ended */
+uint64_t clock_cpu_ns_of(pthread_t thread); /* Returns 0 if the thread has ended. */
 
 #endif

@@ -18,7 +18,7 @@ bool slab_may_move(const void *p, size_t bytes);
 /* Call it before each cycle. A thrifty cycle leaves nearly full pages and size classes alone, because emptying those costs many
  * copies for little. */
 void mem_begin_moves(bool thrifty);
-/* What this thread has moved so far. */
+/* Counts what this thread has moved so far. */
 extern _Thread_local struct moved {
     uint64_t blocks, bytes, left_alone;
 } mem_moved;
@@ -30,7 +30,8 @@ bool slab_finish_step(void);
 /* After a plan, until it says false: shows a few blocks of the picked runs, one run after the other, free blocks too. `each` may
  * move the block. Afterwards another plan may add further runs. */
 bool slab_sweep_step(void (*each)(void *ctx, void *block, size_t bytes), void *ctx);
-/* The run of blocks that `block` lies in: `count` of `bytes` each, of which `used` are out. Under sanitizers there are none. */
+/* The run that contains a block: `count` blocks of `bytes` each, of which `used` are allocated.
+ * Under sanitizers there are no runs. */
 struct slab_run {
     uint8_t *first;
     uint32_t count, used, bytes;
@@ -40,7 +41,7 @@ struct slab_run slab_run_of(const void *block);
 bool slab_next_run(struct slab_run *out);
 /* Until the next call, the run of that block gets no new blocks, and slab_move() moves its own. `block` may be NULL. */
 void slab_vacate(const void *block);
-/* Gives some pages that hold no block back to the kernel. True: there are more. */
+/* Returns some pages that hold no block to the kernel. Returns true if there are more. */
 bool slab_release_step(void);
 
 /* Resident bytes that are not of files, and how many of them hold nothing. A sanitizer's build always says that one byte does. */

@@ -121,7 +121,7 @@ uint32_t cpu_usable(cpu_set_t *set_out)
 
 /* ---- lists */
 
-/* A number below CPU_SETSIZE; *text moves behind it. */
+/* Parses a number below CPU_SETSIZE, and advances *text. */
 static bool take_number(const char **text, unsigned long *out)
 {
     char *end;

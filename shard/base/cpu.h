@@ -13,7 +13,8 @@ uint32_t cpu_usable(cpu_set_t *set_out);
 /* The quota alone, in whole CPUs, rounded up; UINT32_MAX: none. `groups`: text of /proc/self/cgroup; `root`:
  * /sys/fs/cgroup. */
 uint32_t cpu_quota(const char *groups, const char *root);
-/* "0-3,6", "0-20:4" (every fourth), as server-cpulist of Redis. False: no such list. */
+/* Parses a list like "0-3,6" or "0-20:4" (every fourth), as in Redis's server-cpulist. Returns
+ * false if it is invalid. */
 MUST_CHECK bool cpu_parse_list(const char *text, cpu_set_t *out);
 
 #endif

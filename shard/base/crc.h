@@ -7,7 +7,8 @@
 
 uint16_t crc16(const void *data, size_t len);
 uint32_t crc32c(uint32_t seed, const void *data, size_t len);
-uint32_t crc32c_table(uint32_t seed, const void *data, size_t len); /* the twin, for tests */
+/* This portable twin is for tests. */
+uint32_t crc32c_table(uint32_t seed, const void *data, size_t len);
 uint64_t crc64(uint64_t seed, const void *data, size_t len);
 
 #endif

@@ -16,7 +16,7 @@
 #include "shard/base/limits.h"
 
 struct glob {
-    const uint8_t *next; /* in the pattern */
+    const uint8_t *next; /* The next byte of the pattern. */
     const uint8_t *end;
     bool nocase;
 };
@@ -46,7 +46,7 @@ static bool in_range(const struct glob *g, uint8_t from, uint8_t to, uint8_t c)
     return (int8_t)c >= (int8_t)from && (int8_t)c <= (int8_t)to;
 }
 
-/* Behind the '['. Leaves next behind the ']' or at the end. */
+/* Starts after the '[', and leaves `next` after the ']' or at the end. */
 static bool match_class(struct glob *g, uint8_t c)
 {
     bool found = false;
@@ -90,8 +90,8 @@ bool glob_match(struct bytes pattern, struct bytes text, bool nocase)
     if (text.len == 0) return pattern.len == 0;
     struct glob g = {.next = pattern.data, .end = pattern.data + pattern.len, .nocase = nocase};
     const uint8_t *t = text.data, *text_end = t + text.len;
-    const uint8_t *star_next = NULL,
-                  *star_text = NULL; /* behind the last star; what it left over */
+    /* The pattern after the last star, and the text that the star has left over. */
+    const uint8_t *star_next = NULL, *star_text = NULL;
     uint32_t stars = 0;
     while (t != text_end) {
         if (g.next != g.end && *g.next == '*') {

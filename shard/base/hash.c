@@ -50,8 +50,10 @@ HOT_INLINE uint64_t lower8(uint64_t v)
 {
     const uint64_t ones = 0x0101010101010101;
     uint64_t low7 = v & (0x7f * ones);
-    uint64_t from_a = low7 + (0x80 - 'A') * ones;     /* high bit: byte >= 'A' */
-    uint64_t past_z = low7 + (0x80 - 'Z' - 1) * ones; /* high bit: byte > 'Z' */
+    /* The high bit is set where a byte is >= 'A'. */
+    uint64_t from_a = low7 + (0x80 - 'A') * ones;
+    /* The high bit is set where a byte is > 'Z'. */
+    uint64_t past_z = low7 + (0x80 - 'Z' - 1) * ones;
     uint64_t capital = from_a & ~past_z & ~v & (0x80 * ones);
     return v | capital >> 2;
 }

@@ -7,7 +7,8 @@
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
 
-#define INFO_VALUE_BYTES_MAX 1024 /* of one formatted value; longer ones go through info_str */
+/* This limits one formatted value. Longer ones go through info_str. */
+#define INFO_VALUE_BYTES_MAX 1024
 
 static void begin(struct info_writer *w, const char *name)
 {

@@ -4,23 +4,25 @@
 
 #include <stdint.h>
 
-#include "shard/base/assert.h" /* not <assert.h>: it has no guard and would undo our assert() */
+#include "shard/base/assert.h" /* <assert.h> has no guard, and would undo our assert(). */
 
-#define SHARDS_MAX 64u /* threads of one node: mailboxes are pairs, 64² rings is the most we want */
-#define DATABASES_MAX 256u         /* the reference's limit; db travels as one byte */
-#define RECORD_INLINE_MAX 512u     /* a record (head, key, value) up to this stays one block */
-#define KEY_BYTES_MAX (512u << 20) /* proto-max-bulk-len of Redis */
-#define STRING_BYTES_MAX (UINT32_MAX - 4096u) /* lengths of blobs are u32 in the record */
+#define SHARDS_MAX 64u /* Each pair of shards has a mailbox, and 64² rings is the most we want. */
+#define DATABASES_MAX 256u /* A database's number travels as one byte. */
+/* A record (head, key and value) up to this size stays one block. */
+#define RECORD_INLINE_MAX 512u
+#define KEY_BYTES_MAX (512u << 20)            /* This is Redis's proto-max-bulk-len. */
+#define STRING_BYTES_MAX (UINT32_MAX - 4096u) /* A record stores the length of a blob as a u32. */
 
 /* One event-loop iteration of a shard. */
 #define ITERATION_CONN_BYTES_MAX (64u << 10)
 #define ITERATION_CONN_COMMANDS_MAX 512u
-#define ITERATION_COMMANDS_MAX 4096u /* flat request array of one pass */
+#define ITERATION_COMMANDS_MAX 4096u /* The size of one event-loop iteration's array of requests. */
 #define ITERATION_BUDGET_US 1000u
 #define TASK_SLICE_US 50u
-#define OUT_PAUSE_BYTES (1u << 20) /* of unsent output of a connection: then memory is looked at */
+/* With this much unsent output, a connection's memory is checked. */
+#define OUT_PAUSE_BYTES (1u << 20)
 #define OUT_RESUME_BYTES (256u << 10)
-#define FREE_SLICE_BYTES (64u << 10) /* values above this are freed in slices */
+#define FREE_SLICE_BYTES (64u << 10) /* Larger values are freed in slices. */
 
 /* At a stop, after the logs are closed: how long replies may take to leave, and how long a peer that still
  * talks is listened to after them. */
@@ -41,77 +43,88 @@
 #define RANDOM_DRAWS_MAX (INT64_C(1) << 24)
 
 /* Scripts. What a client can make a script do is bounded by these. */
-#define EVAL_SCRIPTS_MAX 500u               /* of EVAL, kept for EVALSHA: as Redis since 7.4 */
-#define SCRIPTS_BYTES_MAX (64u << 20)       /* texts of all scripts of a node */
-#define SCRIPT_FUNCTIONS_MAX 1024u          /* compiled, of one shard; more are compiled anew */
-#define SCRIPT_STATE_BYTES_MAX (256u << 20) /* memory of Lua, of one shard */
-#define SCRIPT_CALL_BYTES_MAX (1u << 30)    /* arguments of one command */
+/* This many scripts of EVAL are kept for EVALSHA, as in Redis since 7.4. */
+#define EVAL_SCRIPTS_MAX 500u
+#define SCRIPTS_BYTES_MAX (64u << 20) /* This limits the texts of all scripts of a node. */
+/* A shard keeps this many compiled, and compiles others again. */
+#define SCRIPT_FUNCTIONS_MAX 1024u
+#define SCRIPT_STATE_BYTES_MAX (256u << 20) /* This limits Lua's memory on one shard. */
+#define SCRIPT_CALL_BYTES_MAX (1u << 30)    /* This limits the arguments of one command. */
 #define SCRIPT_REPLY_BYTES_MAX (512u << 20)
-#define SCRIPT_REPLY_ELEMENTS_MAX (1u << 24) /* a table counts for 16 */
-#define SCRIPT_REPLY_DEPTH_MAX 1000u         /* 200 bytes of C stack each */
+#define SCRIPT_REPLY_ELEMENTS_MAX (1u << 24) /* A table counts as 16 elements. */
+#define SCRIPT_REPLY_DEPTH_MAX 1000u         /* Each level takes 200 bytes of C stack. */
 
 /* Journal. */
 #define FRAME_BYTES_MAX (1u << 20)
 #define FRAME_HEAD_BYTES 64u
 #define SEGMENT_BYTES (16u << 20)
 #define BLOCK_BYTES 4096u
-#define JOURNAL_SEGMENTS_AHEAD                                                                     \
-    2u /* prepared beyond the one written: two fills of a segment hide one preparation */
-#define JOURNAL_FIRST_BYTES                                                                        \
-    (1u                                                                                            \
-     << 20) /* the first segment of a start, if zeros are written: nobody is answered before it is ready */
+/* This many segments are prepared ahead, so that filling two hides preparing one. */
+#define JOURNAL_SEGMENTS_AHEAD 2u
+/* The first segment is small if zeros must be written, since no reply leaves before it is ready. */
+#define JOURNAL_FIRST_BYTES (1u << 20)
 /* While more than this is not written yet, new writes wait. Those that have begun go on. */
 #define JOURNAL_BEHIND_BYTES (16u << 20)
-#define JOURNAL_RESERVE_FAST_MAX (64u << 10) /* a reservation up to this is one comparison */
+/* A reservation up to this size costs one comparison. */
+#define JOURNAL_RESERVE_FAST_MAX (64u << 10)
 
 /* Mailboxes. */
 #define MAILBOX_BYTES (1u << 20)
-#define ANSWER_INLINE_MAX 256u  /* larger answers travel as a block … */
-#define ANSWER_SPARE_MAX 16384u /* … or in the ring while it is nearly empty */
+#define ANSWER_INLINE_MAX 256u /* Larger answers travel as a separate block. */
+/* Answers up to this size may still use the ring while it is nearly empty. */
+#define ANSWER_SPARE_MAX 16384u
 
 /* Messages of the control plane, before they are unpacked (cluster/wire.h). */
-#define WIRE_MESSAGE_BYTES_MAX (1u << 20) /* a Raft batch is no larger either */
-#define WIRE_DEPTH_MAX 4u                 /* snapshot record, group, member: three */
-#define WIRE_FIELDS_MAX 24u               /* of one message */
+#define WIRE_MESSAGE_BYTES_MAX (1u << 20) /* A Raft batch is no larger either. */
+/* The deepest message has three levels: snapshot record, group and member. */
+#define WIRE_DEPTH_MAX 4u
+#define WIRE_FIELDS_MAX 24u /* The most fields of one message. */
 
 /* Topology: what the control log may build up to. A snapshot of a full one is read into memory whole. */
-#define TOPOLOGY_NODES_MAX 4096u      /* twice the largest cluster the design was simulated for */
-#define TOPOLOGY_GROUPS_MAX 4096u     /* a group has a primary */
-#define TOPOLOGY_MEMBERS_MAX 32u      /* of one group */
-#define TOPOLOGY_RANGES_MAX 8192u     /* every other slot */
-#define TOPOLOGY_MIGRATIONS_MAX 1024u /* open ones */
-#define TOPOLOGY_MIGRATIONS_KEPT 64u  /* finished ones that stay to be asked about */
-#define TOPOLOGY_FORGOTTEN_KEPT 64u   /* nodes whose old incarnations may not come back */
-#define TOPOLOGY_NAME_BYTES_MAX 1024u /* of a user, a library, an index … */
+/* This is twice the largest cluster for which the design was simulated. */
+#define TOPOLOGY_NODES_MAX 4096u
+#define TOPOLOGY_GROUPS_MAX 4096u     /* Every group has a node as its primary. */
+#define TOPOLOGY_MEMBERS_MAX 32u      /* The most members of one group. */
+#define TOPOLOGY_RANGES_MAX 8192u     /* This allows a range for every other slot. */
+#define TOPOLOGY_MIGRATIONS_MAX 1024u /* The most open migrations. */
+#define TOPOLOGY_MIGRATIONS_KEPT 64u  /* This many finished migrations can still be asked about. */
+/* This many forgotten nodes are remembered, so that their old incarnations cannot return. */
+#define TOPOLOGY_FORGOTTEN_KEPT 64u
+#define TOPOLOGY_NAME_BYTES_MAX 1024u /* The longest name of a user, a library or an index. */
 #define TOPOLOGY_VALUE_BYTES_MAX (512u << 10)
 #define TOPOLOGY_ITEMS_MAX 65536u
-#define TOPOLOGY_DEFINE_MAX 4096u /* definitions that one entry changes */
+#define TOPOLOGY_DEFINE_MAX 4096u /* The most definitions that one entry changes. */
 #define TOPOLOGY_ITEMS_BYTES_MAX (256u << 20)
-#define TOPOLOGY_NOTE_BYTES_MAX 256u /* reasons and notes for people, positions */
+#define TOPOLOGY_NOTE_BYTES_MAX 256u /* This limits reasons, notes for people, and positions. */
 #define TOPOLOGY_ADDRESS_BYTES_MAX 255u
-#define TOPOLOGY_BODY_BYTES_MAX 256u /* the struct of any entry or snapshot record, on the stack */
-#define TOPOLOGY_RESERVE_MAX (1u << 20) /* ids handed out at once */
+/* The struct of any entry or snapshot record fits this much stack. */
+#define TOPOLOGY_BODY_BYTES_MAX 256u
+#define TOPOLOGY_RESERVE_MAX (1u << 20) /* The most ids that are handed out at once. */
 
 static_assert(TOPOLOGY_VALUE_BYTES_MAX + TOPOLOGY_NAME_BYTES_MAX < WIRE_MESSAGE_BYTES_MAX,
               "the largest entry fits a message");
 static_assert(2 * TOPOLOGY_RANGES_MAX == 16384u, "slots of the ranges, and gaps between them");
 
 /* The control log (cluster.md §3.2): a few small entries a second. */
-#define RAFT_MEMBERS_MAX 16u        /* 7 voters, 2 standbys, and who joins or leaves */
-#define RAFT_ADDRESS_BYTES_MAX 128u /* "host:port" of a member, NUL included */
-#define RAFT_BATCH_ENTRIES_MAX 256u /* in flight at once; also the longest tail to be undone */
+/* This allows 7 voters, 2 standbys, and members that join or leave. */
+#define RAFT_MEMBERS_MAX 16u
+#define RAFT_ADDRESS_BYTES_MAX 128u /* The longest "host:port" of a member, with its NUL. */
+/* The most entries in flight, which is also the longest tail to undo. */
+#define RAFT_BATCH_ENTRIES_MAX 256u
 #define RAFT_BATCH_BYTES_MAX (1u << 20)
-#define RAFT_ENTRY_BYTES_MAX                                                                       \
-    (640u << 10)             /* payload of one proposal: the largest value and room around it */
-#define RAFT_QUEUE_MAX 4096u /* proposals waiting; beyond, the proposer is refused */
+/* A proposal's payload holds the largest value and its framing. */
+#define RAFT_ENTRY_BYTES_MAX (640u << 10)
+#define RAFT_QUEUE_MAX 4096u /* With this many proposals waiting, further ones are refused. */
 #define RAFT_MESSAGE_BYTES_MAX (RAFT_BATCH_BYTES_MAX + (64u << 10))
-#define RAFT_SNAPSHOT_CHUNK_BYTES (256u << 10) /* on disk */
-#define RAFT_SNAPSHOT_PIECE_BYTES (32u << 10)  /* on the bus: fits a control frame */
+#define RAFT_SNAPSHOT_CHUNK_BYTES (256u << 10) /* The size of a snapshot's chunks on disk. */
+/* A snapshot's piece on the bus fits a control frame. */
+#define RAFT_SNAPSHOT_PIECE_BYTES (32u << 10)
 #define RAFT_SNAPSHOT_BYTES_MAX (512u << 20)
 #define RAFT_SEGMENT_BYTES (4u << 20)
-#define RAFT_HELD_MAX 64u /* messages waiting for our disk; more are dropped, senders repeat */
+/* This many messages may wait for our disk. More are dropped, and their senders repeat them. */
+#define RAFT_HELD_MAX 64u
 #define RAFT_SESSIONS_MAX 4096u
-#define RAFT_SESSION_WINDOW 256u /* unresolved proposals of one proposer */
+#define RAFT_SESSION_WINDOW 256u /* The most unresolved proposals of one proposer. */
 
 static_assert(RAFT_ENTRY_BYTES_MAX < RAFT_BATCH_BYTES_MAX, "an entry fits a batch");
 static_assert(RAFT_BATCH_BYTES_MAX < RAFT_SEGMENT_BYTES, "a batch fits a segment");
@@ -122,25 +135,30 @@ static_assert(TOPOLOGY_VALUE_BYTES_MAX + (64u << 10) < RAFT_ENTRY_BYTES_MAX,
  * 70 KiB (measured), all strangers 5 MiB. A link costs what waits to be sent and one half received message
  * per long channel, all links together no more than the sums below. */
 #define BUS_FRAME_HEAD_BYTES 16u
-#define BUS_FRAME_BYTES_MAX (64u << 10) /* with its head: what goes in front of an urgent message */
+/* This is the most that can be ahead of an urgent message, with its header. */
+#define BUS_FRAME_BYTES_MAX (64u << 10)
 #define BUS_BODY_BYTES_MAX (BUS_FRAME_BYTES_MAX - BUS_FRAME_HEAD_BYTES)
-#define BUS_HELLO_BYTES_MAX 512u                     /* a body before the hello is done */
-#define BUS_MESSAGE_BYTES_MAX RAFT_MESSAGE_BYTES_MAX /* in fragments */
+/* This limits a body before the hello is done. */
+#define BUS_HELLO_BYTES_MAX 512u
+/* A message of this size is sent in fragments. */
+#define BUS_MESSAGE_BYTES_MAX RAFT_MESSAGE_BYTES_MAX
 #define BUS_ASSEMBLY_BYTES_MAX (64u << 20)
-#define BUS_QUEUE_BYTES_MAX                                                                        \
-    (4u << 20) /* of one lane, a link has three: as many full batches of Raft */
+/* Each of a link's three lanes queues this much, which is several full Raft batches. */
+#define BUS_QUEUE_BYTES_MAX (4u << 20)
 #define BUS_QUEUE_MESSAGES_MAX 1024u
 #define BUS_QUEUES_BYTES_MAX (256u << 20)
 #define BUS_PEERS_MAX TOPOLOGY_NODES_MAX
-#define BUS_GUESTS_MAX 1024u /* four times the observers of a voter */
+#define BUS_GUESTS_MAX 1024u /* This is four times the observers of a voter. */
 #define BUS_STRANGERS_MAX 64u
 #define BUS_SEEDS_MAX 64u
 #define BUS_BINDS_MAX 16u
-#define BUS_SEND_BYTES 65536u /* filled at once: what an urgent message may find before it */
+/* This much is sent at once, so an urgent message may find it ahead. */
+#define BUS_SEND_BYTES 65536u
 #define BUS_DIALS_PER_TICK 16u
-#define BUS_ACCEPTS_PER_TICK                                                                       \
-    16u /* from addresses of no peer: a handshake of TLS takes up to a millisecond of the ctl thread */
-#define BUS_LOG_EVERY_MS 10000u /* lines about one kind of refusal, after the first few */
+/* This limits handshakes from unknown addresses, since TLS takes up to a millisecond of the control
+ * thread. */
+#define BUS_ACCEPTS_PER_TICK 16u
+#define BUS_LOG_EVERY_MS 10000u /* After the first few, one kind of refusal is logged this often. */
 #define BUS_LOG_BURST 3u
 
 static_assert(RAFT_SNAPSHOT_PIECE_BYTES + 1024u < BUS_BODY_BYTES_MAX, "a piece fits a frame");

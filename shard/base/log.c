@@ -34,8 +34,9 @@
 #include "shard/base/num.h"
 #include "shard/base/utf8.h"
 
-#define MESSAGE_BYTES_MAX 2048 /* longer messages are cut */
-#define LINE_BYTES_MAX 8192 /* holds any message but one that is mostly escapes: that is cut too */
+#define MESSAGE_BYTES_MAX 2048 /* Longer messages are cut. */
+/* This holds any message except one that is mostly escapes, which is cut too. */
+#define LINE_BYTES_MAX 8192
 #define THREAD_NAME_BYTES 16
 #define FORMAT_BYTES_MAX 512
 #define FIELDS_MAX 8
@@ -51,7 +52,7 @@ static _Thread_local char thread_name[THREAD_NAME_BYTES];
 static char log_path[PATH_MAX];
 static pthread_mutex_t path_lock = PTHREAD_MUTEX_INITIALIZER;
 
-/* ---- where to */
+/* ---- The destination and format of the log. */
 
 static bool full_path(const char *path, char out[PATH_MAX])
 {
@@ -130,7 +131,7 @@ static bool leads_elsewhere(void)
 
 void log_follow(void)
 {
-    if (pthread_mutex_trylock(&path_lock) != 0) return; /* another thread sees to it */
+    if (pthread_mutex_trylock(&path_lock) != 0) return; /* Another thread is doing it already. */
     /* Where the new one cannot be opened the old one is better than none. */
     if (log_path[0] != '\0' && leads_elsewhere()) (void)open_file(log_path);
     pthread_mutex_unlock(&path_lock);
@@ -167,7 +168,7 @@ void log_set_thread(const char *name)
 
 struct field {
     struct bytes name;
-    size_t start, end; /* Where the value lies in the message. */
+    size_t start, end; /* The value's position in the message. */
     bool is_number;
 };
 struct message {
@@ -229,8 +230,9 @@ static size_t format_start(char *out, size_t len, char *format, va_list args)
     return n < MESSAGE_BYTES_MAX ? (size_t)n : MESSAGE_BYTES_MAX - 1;
 }
 
-/* A value lies between the output of the format up to its conversion and the output up to the end of that conversion. So the
- * arguments are never taken apart here, and no text in them can be mistaken for a field. */
+/* A value is the difference between the format's output up to its conversion and up to the end of
+ * that conversion. So the arguments are never taken apart here, and no text in them can be mistaken
+ * for a field. */
 static void format_message(struct message *m, bool with_fields, va_list args)
 {
     if (!with_fields) m->count = 0;
@@ -241,20 +243,20 @@ static void format_message(struct message *m, bool with_fields, va_list args)
     (void)format_start(m->text, strlen(m->format), m->format, args);
 }
 
-/* ---- the line */
+/* ---- Writing one line. */
 
 struct line {
     size_t len;
     char text[LINE_BYTES_MAX];
 };
 
-/* What the line must still be able to take when its message was cut: quote, brace, newline. */
+/* A line whose message was cut must still take a quote, a brace and a newline. */
 #define LINE_TAIL_BYTES 4
 
 static void put(struct line *l, const char *text, size_t len)
 {
     size_t room = sizeof l->text - LINE_TAIL_BYTES - l->len;
-    if (len > room) return; /* an escape is written whole or not at all */
+    if (len > room) return; /* An escape is written whole or not at all. */
     memcpy(l->text + l->len, text, len);
     l->len += len;
 }
@@ -313,7 +315,7 @@ static void put_escaped(struct line *l, uint8_t c, bool json)
         break;
     }
     if (json && c >= 0x80)
-        put_text(l, "\\ufffd"); /* JSON has no way to write a stray byte */
+        put_text(l, "\\ufffd"); /* JSON has no way to write a stray byte. */
     else
         put_hex_byte(l, json ? "\\u00" : "\\x", c);
 }
@@ -471,7 +473,7 @@ static void line_write(const struct line *l)
 void log_write(enum log_level level, const char *room, const char *fmt, ...)
 {
     if (level < log_get_level() || level >= LOG_NOTHING) return;
-    int former_errno = errno; /* callers log and then look at errno */
+    int former_errno = errno; /* Callers log and then read errno. */
     enum log_format format =
         (enum log_format)atomic_load_explicit(&log_format, memory_order_relaxed);
     struct message m;

@@ -9,8 +9,9 @@
 enum log_level { LOG_DEBUG, LOG_VERBOSE, LOG_NOTICE, LOG_WARNING, LOG_NOTHING };
 enum log_format { LOG_TEXT, LOG_LOGFMT, LOG_JSON };
 
-/* path NULL or "": stdout, as Redis does. Returns false if the file cannot be opened; the log then
- * goes where it went. May be called again at any time with another path. */
+/* Opens the log file, or stdout for NULL or "", as Redis does. Returns false if the file cannot be
+ * opened, and the log then stays where it was. It may be called again at any time with another
+ * path. */
 MUST_CHECK bool log_open(const char *path, enum log_level level, enum log_format format);
 /* Opens the file anew if its name leads elsewhere: it was rotated. Every line begins with it; called besides, a
  * file that was deleted gives its space back though nothing is logged. */
@@ -18,8 +19,10 @@ void log_follow(void);
 void log_set_level(enum log_level level);
 void log_set_format(enum log_format format);
 enum log_level log_get_level(void);
-void log_set_role(char role); /* the letter behind the pid: 'M' primary (at start), 'S' replica */
-void log_set_thread(const char *name); /* "shard-0": copied, ≤ 15 bytes */
+/* Sets the letter after the pid: 'M' for a primary (the default), or 'S' for a replica. */
+void log_set_role(char role);
+/* Sets a name like "shard-0", of at most 15 bytes, which is copied. */
+void log_set_thread(const char *name);
 void log_write(enum log_level level, const char *room, const char *fmt, ...) PRINTF_LIKE(3, 4);
 
 #define log_debug(room, ...)                                                                       \

@@ -33,7 +33,7 @@ _Thread_local struct mem__thread mem__self;
 
 static pthread_mutex_t threads_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct mem__thread *threads;
-static int64_t ended[MEM__COUNTERS]; /* left by threads that are gone */
+static int64_t ended[MEM__COUNTERS]; /* The counts of threads that have ended. */
 static atomic_bool has_background;
 static pthread_key_t thread_key;
 static pthread_once_t thread_key_once = PTHREAD_ONCE_INIT;
@@ -134,12 +134,12 @@ static bool heap_background(bool on)
 
 #else
 
-/* One background thread, not one per CPU: if a later one cannot be made (a limit of threads), jemalloc tries again
- * without a pause and writes a line each time. The first one's failure is told to us.
- * One second of grace before dirty pages go back: memory that is reported free should soon be free.
- * Who gives them back: see mem_background(); programs that do not ask for the thread do it in passing. Sizes of one to four
- * pages come from slabs of 16 pages: by default each such block is an extent of its own, which costs
- * 140 bytes beside it (values of 4 KiB, table segments). */
+/* jemalloc's settings. It gets one background thread, not one per CPU: if a later one cannot be
+ * started, jemalloc retries without a pause and logs each time, whereas the first one's failure is
+ * reported to us. Dirty pages return to the kernel after one second, so that memory reported as
+ * free soon is; mem_background() says which thread does that. Sizes of one to four pages come from
+ * slabs of 16 pages, because by default each such block is an extent of its own, with 140 bytes of
+ * overhead (values of 4 KiB, table segments). */
 const char *malloc_conf =
     "background_thread:false,max_background_threads:1,dirty_decay_ms:1000,muzzy_decay_ms:0,"
     "slab_sizes:2048-2048:16|4096-4096:16|8192-8192:16";
@@ -202,7 +202,8 @@ static void heap_stats(struct mem_stats *out)
 {
     uint64_t epoch = 1;
     size_t epoch_bytes = sizeof epoch;
-    (void)mallctl("epoch", &epoch, &epoch_bytes, &epoch, sizeof epoch); /* refreshes the sums */
+    /* This refreshes jemalloc's sums. */
+    (void)mallctl("epoch", &epoch, &epoch_bytes, &epoch, sizeof epoch);
     out->allocated_bytes = heap_stat("stats.allocated");
     out->active_bytes = heap_stat("stats.active");
     out->resident_bytes = heap_stat("stats.resident");
@@ -252,7 +253,8 @@ static bool lies_badly(void *p, size_t bytes)
     if ((uintptr_t)p - (uintptr_t)u.next_slab < u.slab_bytes) return false;
     return (u.blocks - u.free) * u.bin_blocks * 8 <= (u.bin_blocks - u.bin_free) * u.blocks * 9;
 }
-/* Past the thread's cache, which would hand the freed block out again. NULL: the block stays. */
+/* Moves a block, bypassing the thread's cache, which would hand out the freed block again. Returns
+ * NULL if the block stays. */
 static void *heap_move(void *p, size_t bytes)
 {
     bytes = mem__class_bytes(bytes);
@@ -288,7 +290,7 @@ static void thread_leave(void *unused)
         threads = t->next;
     if (t->next != NULL) t->next->prev = t->prev;
     t->prev = t->next = NULL;
-    t->listed = false; /* a later destructor that frees enters again, and leaves again */
+    t->listed = false; /* A later destructor that frees memory enters and leaves again. */
     pthread_mutex_unlock(&threads_lock);
 }
 
@@ -322,7 +324,8 @@ static uint64_t counter_sum(uint32_t counter)
         sum += atomic_load_explicit(&t->live[counter], memory_order_relaxed);
     }
     pthread_mutex_unlock(&threads_lock);
-    return sum > 0 ? (uint64_t)sum : 0; /* a block caught between two threads' counters */
+    /* The sum is negative if a block is caught between two threads' counters. */
+    return sum > 0 ? (uint64_t)sum : 0;
 }
 
 uint64_t mem_live_bytes(enum mem_tag tag)
@@ -390,7 +393,7 @@ const char *mem_tag_name(enum mem_tag tag)
 /* ---- fault injection */
 
 #ifdef MOON_TEST
-static _Thread_local uint32_t fault_nth; /* 0: disarmed or spent */
+static _Thread_local uint32_t fault_nth; /* It is 0 when disarmed or spent. */
 static _Thread_local bool fault_fired;
 
 void mem_fault_arm(uint32_t nth)
@@ -513,7 +516,7 @@ static USES_THREAD_COUNTERS void *resize_raw(enum mem_tag tag, void *p, size_t o
     if (unlikely(new_bytes > PTRDIFF_MAX)) return NULL;
     size_t old_class = mem__class_bytes(old_bytes), new_class = mem__class_bytes(new_bytes);
 #ifdef MOON_SANITIZE
-    heap_check(p, old_bytes); /* and always move, so that a kept pointer is seen */
+    heap_check(p, old_bytes); /* The block always moves, so that a stale pointer is noticed. */
 #else
     if (old_class == new_class) return p;
 #endif
@@ -567,10 +570,11 @@ void mem_stats_read(struct mem_stats *out)
     *out = (struct mem_stats){0};
     heap_stats(out);
     uint64_t runs_bytes = counter_sum(MEM__SLAB_RUNS), mapped_bytes = counter_sum(MEM__SLAB_MAPPED);
-    if (mapped_bytes == 0) return; /* no slabs, or a sanitizer's, which are in its heap */
+    if (mapped_bytes == 0) return; /* There are no slabs, or they are in a sanitizer's heap. */
     out->allocated_bytes += counter_sum(MEM__SLAB);
     out->active_bytes += runs_bytes;
-    out->resident_bytes += runs_bytes; /* upper bound: the tail of a young run is untouched */
+    /* This is an upper bound, since the tail of a new run is untouched. */
+    out->resident_bytes += runs_bytes;
     out->mapped_bytes += mapped_bytes;
 }
 
@@ -626,7 +630,7 @@ static void start_releaser(void)
 {
     (void)sem_init(&release_wanted, 0, 0);
     int error = thread_start("release", release_when_wanted, NULL, NULL);
-    (void)error; /* jemalloc's own thread then does it all. */
+    (void)error; /* jemalloc's own thread then does all the work. */
 }
 
 void mem_release_soon(void)

@@ -13,18 +13,18 @@
 
 enum mem_tag {
     MEM_BASE,
-    MEM_RT,    /* reactor, rings, mailboxes */
-    MEM_CONN,  /* connections, their buffers */
-    MEM_REPLY, /* replies on their way */
-    MEM_DATA,  /* records, blobs, collections: what users stored (slabs included) */
-    MEM_TABLE, /* hash tables and directories over them */
+    MEM_RT,    /* The reactor, rings and mailboxes. */
+    MEM_CONN,  /* Connections and their buffers. */
+    MEM_REPLY, /* Replies that are being sent. */
+    MEM_DATA,  /* What users have stored: records, blobs and collections, with their slabs. */
+    MEM_TABLE, /* Hash tables and their directories. */
     MEM_JOURNAL,
-    MEM_EXEC,    /* scratch, sessions, registries */
-    MEM_NODE,    /* config, logs, statistics */
-    MEM_CLUSTER, /* topology, slot maps, links between nodes */
-    MEM_RAFT,    /* the control log: its entries, libraft's heap */
-    MEM_SCRIPT,  /* Lua states, scripts */
-    MEM_ENGINE,  /* indexes and whatever else engines keep */
+    MEM_EXEC,    /* Scratch memory, sessions and registries. */
+    MEM_NODE,    /* The configuration, logs and statistics. */
+    MEM_CLUSTER, /* The topology, slot maps, and links between nodes. */
+    MEM_RAFT,    /* The Raft log's entries, and libraft's heap. */
+    MEM_SCRIPT,  /* Lua states and scripts. */
+    MEM_ENGINE,  /* Indexes, and whatever else engines keep. */
     MEM_TEST,
     MEM_TAG_COUNT
 };
@@ -48,8 +48,8 @@ COLD void mem_die(size_t bytes) __attribute__((noreturn));
 /* Bytes live under a tag over all threads (approximate while others run). */
 uint64_t mem_live_bytes(enum mem_tag tag);
 uint64_t mem_live_bytes_all(void);
-/* What a limit is about: all but buffers of the log, which have a bound of their own (limits.h) and which no
- * deletion makes smaller. */
+/* Returns the memory that a limit applies to. That is all but the WAL's buffers, which have their
+ * own bound (limits.h) and which no deletion makes smaller. */
 uint64_t mem_limited_bytes(void);
 const char *mem_tag_name(enum mem_tag tag);
 /* Bytes this thread has live under MEM_DATA + MEM_TABLE, slabs included: before/after differences
@@ -62,15 +62,17 @@ struct mem_stats {
     uint64_t allocated_bytes, active_bytes, resident_bytes, mapped_bytes, retained_bytes;
 };
 void mem_stats_read(struct mem_stats *out);
-const char *mem_allocator_name(void); /* "jemalloc"; "libc" under sanitizers */
-uint64_t mem_rss_bytes(void);         /* of the process, from the kernel */
-/* What the allocator says of itself, in its own words, piece by piece. */
+const char *mem_allocator_name(void); /* Returns "jemalloc", or "libc" under sanitizers. */
+/* Returns the process's resident memory, as the kernel reports it. */
+uint64_t mem_rss_bytes(void);
+/* Passes the allocator's own report to `write`, piece by piece. */
 void mem_report(void (*write)(void *ctx, const char *text), void *ctx);
 /* Gives unused pages back to the kernel (MEMORY PURGE). */
 void mem_purge(void);
-/* Freed pages go back to the kernel a second later: by the allocator's own threads (on), or by
- * whichever thread allocates or frees when they are due (off, and at first). A shard allocates seldom, so
- * it then pays for many at once: 1 to 2 ms when 16,384 tables have grown, measured. False: no thread. */
+/* Freed pages return to the kernel a second later. With `on`, the allocator's own thread does that.
+ * By default it is done by whichever thread allocates or frees when they are due, and a shard,
+ * which seldom allocates, then pays for many at once: 1 to 2 ms were measured after 16,384 tables
+ * had grown. Returns false if the thread cannot be started. */
 bool mem_background(bool on);
 
 /* ---- slabs: blocks with 8-byte steps, 8 .. SLAB_BYTES_MAX, in 64 KiB runs; larger sizes fall
@@ -80,8 +82,9 @@ bool mem_background(bool on);
 #define SLAB_BYTES_MAX 1024
 struct slab;
 struct slab *slab_new(void);
-void slab_delete(struct slab *s);      /* every block must be free, or the process about to end */
-struct slab *slab_use(struct slab *s); /* returns the former one */
+/* Every block must be free, unless the process is about to end. */
+void slab_delete(struct slab *s);
+struct slab *slab_use(struct slab *s); /* Returns the slab that was in use before. */
 void *slab_alloc(size_t bytes) __attribute__((returns_nonnull));
 MUST_CHECK void *slab_try_alloc(size_t bytes);
 void slab_free(void *p, size_t bytes);
@@ -94,7 +97,7 @@ static inline size_t slab_good_size(size_t bytes)
 /* ---- fault injection (MOON_TEST builds): the n-th mem_try_ or slab_try_ allocation from now fails. */
 #ifdef MOON_TEST
 void mem_fault_arm(uint32_t nth);
-bool mem_fault_disarm(void); /* true: it fired */
+bool mem_fault_disarm(void); /* Returns true if the fault has fired. */
 #endif
 
 #endif

@@ -11,15 +11,16 @@
  * MEM_DATA. The other two are for mem_stats_read. */
 enum {
     MEM__SLAB = MEM_TAG_COUNT,
-    MEM__LIVE_COUNTERS, /* those up to here add up to what is live */
+    MEM__LIVE_COUNTERS, /* The counters up to here add up to the live memory. */
     MEM__SLAB_RUNS = MEM__LIVE_COUNTERS,
     MEM__SLAB_MAPPED,
     MEM__COUNTERS
 };
 
 struct mem__thread {
-    _Atomic int64_t live[MEM__COUNTERS]; /* one writer, its thread; anybody reads */
-    struct mem__thread *prev, *next;     /* list of all threads, under the lock in mem.c */
+    /* Only its thread writes these, and any thread reads them. */
+    _Atomic int64_t live[MEM__COUNTERS];
+    struct mem__thread *prev, *next; /* These link all threads, under the lock in mem.c. */
     bool listed;
 };
 extern _Thread_local struct mem__thread mem__self __attribute__((tls_model("initial-exec")));
@@ -32,7 +33,7 @@ static inline void mem__count(uint32_t counter, int64_t delta)
 {
     struct mem__thread *t = &mem__self;
     if (unlikely(!t->listed)) mem__thread_enter();
-    /* Load and store, not an atomic add: nobody else writes. */
+    /* A load and a store are enough, since no other thread writes. */
     int64_t live = atomic_load_explicit(&t->live[counter], memory_order_relaxed);
     atomic_store_explicit(&t->live[counter], live + delta, memory_order_relaxed);
 }
@@ -50,7 +51,7 @@ static inline size_t mem__class_bytes(size_t bytes)
 }
 
 #ifdef MOON_TEST
-bool mem__fault(void); /* true: this try_ allocation must fail */
+bool mem__fault(void); /* Returns true if this fallible allocation must fail. */
 #else
 static inline bool mem__fault(void)
 {
@@ -60,10 +61,12 @@ static inline bool mem__fault(void)
 
 /* mem_try_alloc without the fault: for callers that have asked mem__fault() themselves. */
 MUST_CHECK void *mem__alloc(enum mem_tag tag, size_t bytes);
-/* What mem_begin_moves() was told, and whether mem_move() would look at that block. `p` is not read. */
+/* The argument of mem_begin_moves(), and whether mem_move() would look at that block. `p` is not
+ * read. */
 extern _Thread_local bool mem__is_thrifty;
 bool mem__may_move(const void *p, size_t bytes);
-/* May a block grow to this size in an allocator that aborts? Defined in budget.c. */
+/* Returns true if a block may grow to this size in an allocator that aborts. It is defined in
+ * budget.c. */
 bool budget__explains(size_t old_bytes, size_t bytes);
 /* Gives back what the slab set of this thread keeps spare. */
 void slab__purge(void);

@@ -153,7 +153,7 @@ __attribute__((noinline)) static bool parse_by_strtod(struct bytes text, char *c
     errno = 0;
     double v = strtod(copy, &stop);
     if ((size_t)(stop - copy) != text.len || isnan(v)) return false;
-    if (errno == ERANGE && (isinf(v) || v == 0)) return false; /* denormals are welcome */
+    if (errno == ERANGE && (isinf(v) || v == 0)) return false; /* Denormals are accepted. */
     *out = v;
     return true;
 }
@@ -206,7 +206,7 @@ static size_t emit_exponent(char *out, const char *digits, size_t n, int exponen
 
 static size_t emit_point(char *out, const char *digits, size_t n, int power)
 {
-    int whole = (int)n + power; /* digits before the point */
+    int whole = (int)n + power; /* This is the number of digits before the point. */
     if (whole > 0) {
         memcpy(out, digits, (size_t)whole);
         out[whole] = '.';
@@ -261,7 +261,7 @@ size_t num_format_ldouble(char *out, size_t cap, long double v)
     }
     int n = snprintf(out, cap, "%.17Lf", v);
     if (n <= 0 || (size_t)n >= cap) return 0;
-    size_t len = (size_t)n; /* there is always a point */
+    size_t len = (size_t)n; /* The text always has a point. */
     while (out[len - 1] == '0')
         len--;
     if (out[len - 1] == '.') len--;

@@ -5,9 +5,9 @@
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
 
-#define NUM_I64_TEXT_MAX 21 /* "-9223372036854775808" and a NUL */
+#define NUM_I64_TEXT_MAX 21 /* This holds "-9223372036854775808" and a NUL. */
 #define NUM_DOUBLE_TEXT_MAX 32
-#define NUM_LDOUBLE_TEXT_MAX 5120 /* humanfriendly long double: up to 4933 digits */
+#define NUM_LDOUBLE_TEXT_MAX 5120 /* A long double in plain notation has up to 4,933 digits. */
 
 /* Strict, as Redis string2ll: no spaces, no '+', no leading zeros but "0", "-0" refused. */
 MUST_CHECK bool num_parse_i64(struct bytes text, int64_t *out);
@@ -20,10 +20,12 @@ MUST_CHECK bool num_parse_ldouble(struct bytes text, long double *out);
 /* Return the length written, no NUL. */
 size_t num_format_i64(char *out, int64_t v);
 size_t num_format_u64(char *out, uint64_t v);
-/* d2string of 7.2+: text that reads back equal, shortest but for one double in a thousand (see
- * num_shortest.c); "inf", "-inf", "nan", "-0"; integers up to 2^62 in full. Shapes: top of num.c. */
+/* Formats a double as Redis 7.2 and later do: the shortest text that reads back equal, except for
+ * one double in a thousand (num_shortest.c). Integers up to 2^62 are written in full, and "inf",
+ * "-inf", "nan" and "-0" occur. The top of num.c shows the shapes. */
 size_t num_format_double(char *out, double v);
-/* ld2string LD_STR_HUMAN: "%.17Lf", trailing zeros cut, "-0" becomes "0". 0 if it does not fit. */
+/* Formats a long double as Redis does for people: "%.17Lf" without trailing zeros, and "0" for
+ * "-0". Returns 0 if it does not fit. */
 size_t num_format_ldouble(char *out, size_t cap, long double v);
 size_t num_digits_u64(uint64_t v);
 /* Redis memory sizes: "100", "1k"=1000, "1kb"=1024, m, mb, g, gb, t, tb, any case. */

@@ -4,7 +4,7 @@
 
 #include <stddef.h>
 
-#define NUM__DIGITS_MAX 18 /* 17 suffice for every double */
+#define NUM__DIGITS_MAX 18 /* 17 digits suffice for every double. */
 
 /* Digits d1..dn, no leading or needless trailing zero, with v = d1..dn * 10^power, that read back
  * as v. v must be finite and > 0. Returns n. */

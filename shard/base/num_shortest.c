@@ -28,7 +28,7 @@
 #define POWER_FIRST (-348)
 #define POWER_STEP 8
 
-/* value = frac * 2^exp */
+/* Its value is frac * 2^exp. */
 struct scaled {
     uint64_t frac;
     int exp;
@@ -107,11 +107,11 @@ static struct scaled power_for(int exp, int *power_out)
     }
 }
 
-/* What is left of the interval while digits are produced; all in units of 2^exp. */
+/* The rest of the interval while digits are produced, all in units of 2^exp. */
 struct rest {
     uint64_t width;    /* upper - lower */
     uint64_t to_value; /* upper - v */
-    uint64_t gone;     /* upper - what the digits say so far */
+    uint64_t gone;     /* `upper` minus the digits so far. */
 };
 
 /* Lowers the last digit, worth `unit`, while that brings the text nearer to v inside the interval. */
@@ -124,13 +124,14 @@ static void move_last_digit(char *last, struct rest r, uint64_t unit)
     }
 }
 
-/* Digits of upper until the interval is reached. Returns their count; *drop_out is how many decimal
- * places of the scaled number they leave out (negative: how many they go behind its point). */
+/* Produces digits of `upper` until the interval is reached, and returns their count. *drop_out is
+ * how many decimal places of the scaled number they leave out, or if negative, how many they have
+ * after its point. */
 static size_t produce(struct scaled upper, struct rest r, char *digits, int *drop_out)
 {
-    int point = -upper.exp; /* binary digits behind the point */
+    int point = -upper.exp; /* This is the number of binary digits after the point. */
     uint64_t one = (uint64_t)1 << point;
-    uint32_t whole = (uint32_t)(upper.frac >> point); /* point >= 32: it fits */
+    uint32_t whole = (uint32_t)(upper.frac >> point); /* It fits, because point >= 32. */
     uint64_t part = upper.frac & (one - 1);
     size_t n = 0;
     int places = 10;
@@ -146,7 +147,7 @@ static size_t produce(struct scaled upper, struct rest r, char *digits, int *dro
             return n;
         }
     }
-    uint64_t to_value = r.to_value; /* of the places behind the point: ten times more each */
+    uint64_t to_value = r.to_value; /* It grows tenfold for each place after the point. */
     for (;;) {
         part *= 10;
         r.width *= 10;
@@ -170,7 +171,7 @@ size_t num__shortest(double v, char digits[NUM__DIGITS_MAX], int *power_out)
 {
     struct scaled w = of_double(v);
     assert(w.frac != 0);
-    /* Below a power of two the doubles lie twice as close. */
+    /* Below a power of two, the doubles are twice as close. */
     int lower_shift = w.frac == HIDDEN_BIT ? 2 : 1;
     struct scaled upper = normalized((struct scaled){(w.frac << 1) + 1, w.exp - 1});
     struct scaled lower = {(w.frac << lower_shift) - 1, w.exp - lower_shift};
@@ -183,7 +184,7 @@ size_t num__shortest(double v, char digits[NUM__DIGITS_MAX], int *power_out)
     w = times(w, ten);
     upper = times(upper, ten);
     lower = times(lower, ten);
-    upper.frac--; /* each product may be off by one: stay inside */
+    upper.frac--; /* Each product may be off by one, so stay inside the interval. */
     lower.frac++;
 
     struct rest r = {.width = upper.frac - lower.frac, .to_value = upper.frac - w.frac};

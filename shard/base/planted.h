@@ -40,14 +40,14 @@ enum plant {
 };
 
 #ifdef MOON_TEST
-extern uint32_t plant_bits; /* set before other threads begin */
+extern uint32_t plant_bits; /* It is set before other threads begin. */
 #define planted(name) ((plant_bits >> PLANT_##name & 1u) != 0)
 
 void plant(enum plant what);
 void plant_nothing(void);
-/* Words joined by commas. False: one of them is none. */
+/* Takes words joined by commas. Returns false if one of them is unknown. */
 bool plant_words(const char *words);
-const char *plant_text(enum plant what); /* what it does */
+const char *plant_text(enum plant what); /* Describes what the planted bug does. */
 #else
 #define planted(name) false
 #define plant_words(words) ((void)(words), false)

@@ -12,8 +12,11 @@ struct rng {
 void rng_seed(struct rng *r, uint64_t seed);
 void rng_seed_random(struct rng *r);
 uint64_t rng_next(struct rng *r);
-uint64_t rng_below(struct rng *r, uint64_t bound); /* unbiased; bound > 0 */
-void rng_secret(void *out, size_t bytes);          /* from the kernel; aborts if it cannot */
-void rng_hex(char *out, size_t digits);            /* secret hex digits, no NUL: run ids */
+/* The result is unbiased. `bound` must be positive. */
+uint64_t rng_below(struct rng *r, uint64_t bound);
+/* Gets the bytes from the kernel, and aborts if it cannot. */
+void rng_secret(void *out, size_t bytes);
+/* Writes secret hex digits without a NUL, for run ids. */
+void rng_hex(char *out, size_t digits);
 
 #endif

@@ -7,7 +7,7 @@
 
 /* These are the calls that Moon makes outside of what Debian's unit for Redis allows. */
 enum sandbox_calls {
-    SANDBOX_SCHEDULING, /* CPU affinity, priorities and scheduling policies */
+    SANDBOX_SCHEDULING, /* The calls for CPU affinity, priorities and scheduling policies. */
     SANDBOX_CHOWN,      /* fchownat() */
     SANDBOX_KINDS
 };

@@ -8,7 +8,8 @@
 #include "shard/base/rng.h"
 
 enum { DIGITS = 32, TIME_DIGITS = 12, MARK_DIGITS = 8 };
-static const char marks[2][MARK_DIGITS + 1] = {"7c5e9d3b", "7c5e9d3a"}; /* by `tagged` */
+/* They are indexed by `tagged`. */
+static const char marks[2][MARK_DIGITS + 1] = {"7c5e9d3b", "7c5e9d3a"};
 
 static bool has_mark(const void *digits, bool tagged)
 {

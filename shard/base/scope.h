@@ -10,7 +10,7 @@
 #define SCOPE_ID_TEXT 36u
 
 struct scope {
-    uint8_t len; /* 0: none */
+    uint8_t len; /* It is 0 for no scope. */
     char text[SCOPE_BYTES_MAX];
 };
 static inline struct bytes scope_bytes(const struct scope *s)
@@ -22,9 +22,10 @@ static inline bool scope_is_tagged(struct bytes scope)
     return scope.len == SCOPE_BYTES_MAX;
 }
 
-struct bytes scope_of(struct bytes name);    /* empty: it is in no workspace */
-struct bytes scope_strip(struct bytes name); /* what follows scope_of() */
-struct scope scope_copy(struct bytes name);  /* scope_of(), to keep */
+/* The result is empty if the name is in no workspace. */
+struct bytes scope_of(struct bytes name);
+struct bytes scope_strip(struct bytes name); /* Returns what follows scope_of(). */
+struct scope scope_copy(struct bytes name);  /* Returns a copy of scope_of(). */
 /* For these three an empty scope is the whole server: it holds every name, and changes none. */
 bool scope_holds(struct bytes scope, struct bytes name);
 struct bytes scope_add(struct bytes scope, struct bytes name, struct arena *arena);
@@ -32,7 +33,8 @@ struct bytes scope_remove(struct bytes scope, struct bytes name);
 
 /* ---- ids: UUIDs of version 7 */
 struct scope scope_new(bool tagged, int64_t now_ms);
-/* In any case, with or without dashes. False: no UUID. A UUID that is no id of a workspace gives len 0. */
+/* Parses a UUID in any case, with or without dashes, and returns false if it is not one. A UUID
+ * that is not a workspace's id gives len 0. */
 bool scope_from_id(struct bytes id, struct scope *out);
 struct bytes scope_id(struct bytes scope, char out[static SCOPE_ID_TEXT]);
 int64_t scope_created_ms(struct bytes scope);

@@ -30,7 +30,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 #ifdef MOON_SANITIZE
-#include <sanitizer/asan_interface.h> /* without ASan its macros are empty */
+#include <sanitizer/asan_interface.h> /* Without ASan its macros are empty. */
 #endif
 
 #include "shard/base/assert.h"
@@ -39,7 +39,7 @@
 #include "shard/base/mem_priv.h"
 
 #define STEP_BYTES 8u
-#define CLASS_COUNT (SLAB_BYTES_MAX / STEP_BYTES + 1) /* class 0 is not used */
+#define CLASS_COUNT (SLAB_BYTES_MAX / STEP_BYTES + 1) /* Class 0 is not used. */
 #define RUN_BYTES ((size_t)64 << 10)
 #define CHUNK_BYTES ((size_t)2 << 20)
 #define CHUNK_RUNS (CHUNK_BYTES / RUN_BYTES)
@@ -52,7 +52,8 @@ static uint32_t class_of(size_t bytes)
 }
 
 static _Thread_local struct slab *self __attribute__((tls_model("initial-exec")));
-static _Thread_local struct slab *self_private; /* made on first use by a thread without a set */
+/* A thread without a set creates this one on first use. */
+static _Thread_local struct slab *self_private;
 static pthread_key_t private_key;
 static pthread_once_t private_key_once = PTHREAD_ONCE_INIT;
 
@@ -191,7 +192,7 @@ static void block_give(struct slab *s, void *p, size_t bytes)
 {
     struct block_head *head = (struct block_head *)p - 1;
     ASAN_UNPOISON_MEMORY_REGION(head, sizeof *head);
-    assert(head->owner == s); /* as in the real runs below */
+    assert(head->owner == s); /* The real runs below check the same. */
     assert(class_of(head->bytes) == class_of(bytes));
     assert(s->blocks > 0);
     s->blocks--;
@@ -204,25 +205,26 @@ static void block_give(struct slab *s, void *p, size_t bytes)
 #else
 
 struct run {
-    void *free;     /* blocks given back, linked through their first word */
-    uint8_t *fresh; /* first block never handed out, up to end */
+    void *free;     /* The freed blocks, linked through their first word. */
+    uint8_t *fresh; /* The blocks from here to `end` were never allocated. */
     uint8_t *end;
     struct slab *owner;
-    struct run *prev, *next; /* the class's list, if listed */
-    uint32_t used;           /* blocks out */
+    struct run *prev, *next; /* These link the class's list, if the run is in it. */
+    uint32_t used;           /* The number of allocated blocks. */
     uint16_t class;
     /* A leaving run counts as listed, so that no free puts it back. */
     bool listed, leaving, swept;
-    bool dirty_tail; /* pages from `fresh` on may be resident from an earlier use */
+    bool dirty_tail; /* Pages from `fresh` on may be resident from an earlier use. */
 };
 static_assert(sizeof(struct run) <= 64, "a descriptor is one cache line");
 
 struct chunk {
     struct run runs[CHUNK_RUNS];
-    struct chunk *prev, *next;           /* all chunks of the set */
-    struct chunk *open_prev, *open_next; /* those with idle runs */
-    uint32_t idle;                       /* bit per run: no blocks, belongs to no class */
-    uint32_t dirty;                      /* bit per idle run whose pages may be resident */
+    struct chunk *prev, *next;           /* These link all chunks of the set. */
+    struct chunk *open_prev, *open_next; /* These link the chunks with idle runs. */
+    /* A bit for each run that has no blocks and belongs to no class. */
+    uint32_t idle;
+    uint32_t dirty; /* A bit for each idle run whose pages may be resident. */
 };
 static_assert(sizeof(struct chunk) <= CHUNK_HEAD_BYTES, "the head is one page");
 static_assert(CHUNK_RUNS == 32, "one bit per run in a u32");
@@ -231,25 +233,25 @@ static_assert(CHUNK_RUNS == 32, "one bit per run in a u32");
 #define PICKED_BITS 16384u
 #define FILL_LEVELS 16u
 struct class_plan {
-    uint32_t runs
-        [FILL_LEVELS]; /* by how full they are; after the count, how many of them are still to be picked */
+    /* The runs by how full they are. After the count, how many of them are still to be picked. */
+    uint32_t runs[FILL_LEVELS];
     uint64_t free_blocks;
 };
 
 struct slab {
-    struct run *heads[CLASS_COUNT]; /* never NULL: &nothing ends the search */
+    struct run *heads[CLASS_COUNT]; /* A head is never NULL, since &nothing ends the search. */
     struct chunk *chunks;
     struct chunk *open;
-    uint32_t used_runs;   /* of a class */
-    uint32_t dirty_runs;  /* idle, pages perhaps resident */
-    uint32_t idle_chunks; /* chunks whose runs are all idle */
+    uint32_t used_runs;   /* The number of runs that belong to a class. */
+    uint32_t dirty_runs;  /* The number of idle runs whose pages may be resident. */
+    uint32_t idle_chunks; /* The number of chunks whose runs are all idle. */
     enum { PLAN_NONE, PLAN_COUNTS, PLAN_PICKS, PLAN_MADE, PLAN_SHOWS, PLAN_ENDS } phase;
-    struct chunk *plan_at;           /* the next chunk of that phase */
-    uint32_t sweep_run, sweep_block; /* in that chunk */
+    struct chunk *plan_at;           /* The next chunk of that phase. */
+    uint32_t sweep_run, sweep_block; /* The position in that chunk. */
     uint64_t picked[PICKED_BITS /
-                    64];     /* a bit for each picked run, by its address; runs may share one */
-    struct run *vacated;     /* by slab_vacate(); it is leaving, but in no plan */
-    struct class_plan *plan; /* by class, while it is being made */
+                    64];     /* A bit for each picked run, by its address. Runs may share a bit. */
+    struct run *vacated;     /* The run of slab_vacate(), which is leaving but is in no plan. */
+    struct class_plan *plan; /* The plan for each class, while it is being made. */
 };
 
 /* Stands for "no run": no blocks, so every allocation from it takes the slow path. */
@@ -286,7 +288,8 @@ static void *map_aligned(void)
         munmap(p + before + CHUNK_BYTES, CHUNK_BYTES - before);
         p += before;
     }
-    (void)madvise(p, CHUNK_BYTES, MADV_NOHUGEPAGE); /* refused where there are none: as good */
+    /* A kernel without huge pages refuses this, which is just as good. */
+    (void)madvise(p, CHUNK_BYTES, MADV_NOHUGEPAGE);
     return p;
 }
 
@@ -451,7 +454,7 @@ static COLD void run_emptied(struct slab *s, struct run *r)
     run_retire(s, r);
 }
 
-/* ---- the set */
+/* ---- The set of slabs. */
 
 struct slab *slab_new(void)
 {
@@ -604,7 +607,7 @@ void slab_vacate(const void *block)
     r->listed = r->leaving = r->swept = true;
 }
 
-/* False: there is no further chunk. */
+/* Returns false if there is no further chunk. */
 static bool visit_chunk(struct slab *s,
                         void (*visit)(struct slab *s, struct chunk *c, uint32_t index))
 {
@@ -637,7 +640,8 @@ bool slab_plan_step(void)
     return ++s->phase != PLAN_MADE;
 }
 
-/* A move may retire the run and unmap its chunk, so each block is found anew. NULL: the run is done. */
+/* A move may retire the run and unmap its chunk, so each block is found again. Returns NULL when
+ * the run is done. */
 static void *next_to_sweep(struct slab *s, size_t *bytes_out)
 {
     struct chunk *c = s->plan_at;
@@ -717,7 +721,7 @@ bool slab_release_step(void)
     while (c != NULL && c->dirty == 0)
         c = c->open_next;
     if (c != NULL) {
-        open_unlink(s, c); /* so that the next step finds it first */
+        open_unlink(s, c); /* This makes the next step find it first. */
         open_link(s, c);
         for (uint32_t i = 0; i < 4 && c->dirty != 0; i++)
             run_clean(s, c, (uint32_t)__builtin_ctz(c->dirty));
@@ -784,7 +788,8 @@ HOT_INLINE void block_give(struct slab *s, void *p, size_t bytes)
 {
     uint32_t class = class_of(bytes);
     struct run *r = &chunk_of(p)->runs[run_index(p)];
-    assert(r->owner == s); /* blocks go home by message: free lists have no lock */
+    /* Blocks return to their owner by message, because free lists have no lock. */
+    assert(r->owner == s);
     assert(r->class == class);
     assert(r->used > 0);
     *(void **)p = r->free;
@@ -796,7 +801,7 @@ HOT_INLINE void block_give(struct slab *s, void *p, size_t bytes)
 
 #endif
 
-/* ---- both builds */
+/* ---- Functions for builds with and without sanitizers. */
 
 static struct slab *self_get(void)
 {

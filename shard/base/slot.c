@@ -12,7 +12,8 @@
 
 static_assert((SLOT_COUNT & (SLOT_COUNT - 1)) == 0, "slots are taken by mask");
 
-/* False: it has no '{'. Most names have none and are short: eight or 16 bytes are seen at a time, the last ones again. */
+/* Returns false if the key has no '{'. Most keys have none and are short, so eight or 16 bytes are
+ * tested at a time, the last ones twice. */
 static bool may_have_tag(struct bytes key)
 {
     const uint64_t ones = UINT64_C(0x0101010101010101), open = ones * '{';

@@ -6,7 +6,8 @@
 #include "shard/base/bytes.h"
 
 #define SLOT_COUNT 16384u
-#define SLOT_BLOCK 32u /* slots of one block stay on one shard: a migrated range spreads */
+/* The slots of one block stay on one shard, and a migrated range spreads over several. */
+#define SLOT_BLOCK 32u
 
 uint16_t slot_of_key(struct bytes key); /* By the tag rules in force. */
 /* True if all keys that begin with `prefix` have its slot. */

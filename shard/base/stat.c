@@ -12,7 +12,8 @@ static uint32_t bucket_of(uint64_t ns)
     uint32_t exponent = 63u - (uint32_t)__builtin_clzll(ns);
     uint32_t shift = exponent - STAT_SUB_BITS;
     uint32_t index = ((shift + 1) << STAT_SUB_BITS) + (uint32_t)((ns >> shift) & (STEPS - 1));
-    return index < STAT_BUCKETS ? index : STAT_BUCKETS - 1; /* the last one takes all above */
+    /* The last bucket takes all larger values. */
+    return index < STAT_BUCKETS ? index : STAT_BUCKETS - 1;
 }
 
 /* The largest value that falls into the bucket. */

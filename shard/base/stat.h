@@ -42,7 +42,7 @@ static inline uint32_t stat_get32(const uint32_t *at)
 
 /* ---- histograms */
 
-#define STAT_SUB_BITS 5 /* 32 steps per power of two: ≤ 3.2 % error */
+#define STAT_SUB_BITS 5 /* 32 steps for each power of two give an error of at most 3.2 %. */
 #define STAT_BUCKETS ((35 - STAT_SUB_BITS + 1) << STAT_SUB_BITS)
 struct stat_histogram {
     uint64_t count, sum_ns, max_ns;
@@ -51,7 +51,8 @@ struct stat_histogram {
 void stat_add(struct stat_histogram *h, uint64_t ns);
 /* `from` may be another thread's. */
 void stat_merge(struct stat_histogram *into, const struct stat_histogram *from);
-uint64_t stat_percentile(const struct stat_histogram *h, double percent); /* upper edge, ns */
+/* Returns the upper edge of the bucket, in nanoseconds. */
+uint64_t stat_percentile(const struct stat_histogram *h, double percent);
 uint64_t stat_count_below(const struct stat_histogram *h, uint64_t ns);
 void stat_clear(struct stat_histogram *h);
 

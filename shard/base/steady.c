@@ -14,14 +14,14 @@
 #define READING_US 1000 /* Both clocks must be read within this time. */
 
 struct era {
-    int64_t began_us;          /* on the monotonic clock */
+    int64_t began_us;          /* when it began, on the monotonic clock */
     int64_t wall_us, stamp_us; /* Both are added to the monotonic clock. */
 };
 static struct {
     pthread_mutex_t lock;
     struct era eras[ERAS_MAX];
     _Atomic uint64_t count;
-    _Atomic int64_t believed_us; /* the wall_us of the era that is believed */
+    _Atomic int64_t believed_us; /* the wall_us of the era that is trusted */
     struct steady_memory at_start, memory;
     int64_t first_stamp_us; /* the stamp_us of the first era */
     bool went_back;

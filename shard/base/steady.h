@@ -8,9 +8,9 @@
 
 #include "shard/base/buf.h"
 
-struct steady_memory { /* What must survive a restart. */
-    int64_t lead_us;   /* Stamps are so far ahead of the clock, */
-    int64_t since_us;  /* and that holds from this stamp on. */
+struct steady_memory { /* This state must survive a restart. */
+    int64_t lead_us;   /* Stamps are this far ahead of the clock. */
+    int64_t since_us;  /* That lead applies from this stamp on. */
     /* The clock has shown these times twice, or has shown them before it was believed. */
     int64_t doubt_from_us, doubt_until_us;
 };

@@ -45,10 +45,12 @@ static void from_utf16(struct buf *text, bool big_endian)
     struct buf out;
     struct bytes old = buf_bytes(text);
     buf_init(&out, text->tag);
-    (void)buf_room(&out, old.len / 2 * 3); /* growing would leave copies of a secret behind */
+    /* Growing later would leave copies of a secret in memory. */
+    (void)buf_room(&out, old.len / 2 * 3);
     for (size_t at = 0; at < old.len; at += 2) {
         uint32_t ch = unit_at(old, at, big_endian);
-        if (ch >= 0xd800 && ch < 0xdc00 && at + 2 < old.len) { /* the first half of a pair */
+        /* This is the first half of a surrogate pair. */
+        if (ch >= 0xd800 && ch < 0xdc00 && at + 2 < old.len) {
             at += 2;
             ch = 0x10000 + ((ch & 0x3ff) << 10 | (unit_at(old, at, big_endian) & 0x3ff));
         }
@@ -74,7 +76,7 @@ void text_file_decode(struct buf *text)
         } else if (data[at] != '\r') {
             data[to++] = data[at];
         } else if (at + 1 == text->len || (data[at + 1] != '\n' && data[at + 1] != '\r')) {
-            data[to++] = '\n'; /* old Macs end lines so */
+            data[to++] = '\n'; /* Old Macs end lines with a carriage return. */
         }
     }
     text->len = to;

@@ -5,7 +5,8 @@
 
 #include "shard/base/buf.h"
 
-/* Reads and decodes a file into the empty `out`. False: `out` is empty and errno says why, EFBIG above bytes_max. */
+/* Reads and decodes a file into the empty `out`. If it returns false, `out` is empty and errno says
+ * why, which is EFBIG above bytes_max. */
 MUST_CHECK bool text_file_read(const char *path, size_t bytes_max, struct buf *out);
 MUST_CHECK bool text_file_read_fd(int fd, size_t bytes_max, struct buf *out);
 /* Overwrites the text, which may be a secret, and frees it. */

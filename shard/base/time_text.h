@@ -10,6 +10,6 @@ int64_t time_text_parse(const char *text);
 struct time_text {
     char text[40];
 };
-struct time_text time_text_of(int64_t us); /* in UTC, with milliseconds */
+struct time_text time_text_of(int64_t us); /* The text is in UTC, with milliseconds. */
 
 #endif

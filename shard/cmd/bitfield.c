@@ -1,12 +1,12 @@
-/* BITFIELD: numbers of 1 to 64 bits anywhere in a string. Its effect is the command itself: what it writes depends on
- * nothing but the string. */
+/* BITFIELD reads and writes numbers of 1 to 64 bits anywhere in a string. The command itself is
+ * logged, because what it writes depends only on the string. */
 #include "shard/cmd/bit_args.h"
 #include "shard/cmd/cmd.h"
 #include "shard/ds/bits.h"
 #include "shard/exec/exec.h"
 #include "shard/types/str.h"
 
-/* ---- what SETBIT has in common */
+/* ---- Helpers that SETBIT shares. */
 
 bool bit_arg_offset(struct exec *x, uint32_t i, uint32_t width, uint64_t *at_out)
 {
@@ -54,10 +54,10 @@ struct field {
     struct operation *ops;
     uint32_t count;
     bool writes;
-    uint64_t bytes; /* that the string needs to have */
+    uint64_t bytes; /* The length that the string must have. */
 };
 
-/* "u8", "i64". Redis has no u64: replies are signed. */
+/* Parses a type such as "u8" or "i64". Redis has no u64, because replies are signed. */
 static bool read_type(struct exec *x, uint32_t i, struct operation *op)
 {
     struct bytes text = x->argv[i];
@@ -86,7 +86,7 @@ static bool read_overflow(struct exec *x, uint32_t i, enum overflow *overflow)
     return false;
 }
 
-/* The operation that begins at argv[i]; `left` arguments follow. */
+/* Parses the name of the operation at argv[i], which is followed by `left` arguments. */
 static bool read_kind(struct exec *x, uint32_t i, uint32_t left, enum kind *kind)
 {
     static const char *const names[] = {[GET] = "GET", [SET] = "SET", [INCRBY] = "INCRBY"};
@@ -126,7 +126,7 @@ static bool read_operations(struct exec *x, struct field *f)
     return true;
 }
 
-/* ---- numbers, as wide as no operation needs */
+/* ---- Arithmetic, in a type that is wider than any field. */
 
 typedef __int128 wide;
 
@@ -137,7 +137,7 @@ static wide as_number(const struct operation *op, uint64_t bits)
     return (int64_t)(bits << unused) >> unused;
 }
 
-/* To a number of the operation's type. False: it was none. */
+/* Wraps or saturates the number to the operation's type. Returns false if it did not fit. */
 static bool fit(const struct operation *op, wide *number)
 {
     wide max = ((wide)1 << (op->is_signed ? op->width - 1 : op->width)) - 1;
@@ -150,8 +150,8 @@ static bool fit(const struct operation *op, wide *number)
     return false;
 }
 
-/* To SET a signed number. For OVERFLOW SAT of Redis one so far below that its distance to the largest does not fit 64 bits
- * is beyond that one. */
+/* Returns the signed number that SET stores. As in Redis, under OVERFLOW SAT a number whose
+ * distance below the maximum does not fit 64 bits counts as above the maximum. */
 static wide set_signed(const struct operation *op)
 {
     wide max = ((wide)1 << (op->width - 1)) - 1;
@@ -159,12 +159,12 @@ static wide set_signed(const struct operation *op)
     return beyond ? INT64_MAX : op->number;
 }
 
-/* SET and INCRBY. True: something has changed, as it has for all of them if the string grew. */
+/* Runs SET or INCRBY. Returns true if the string has changed, which includes having grown. */
 static bool write_number(struct exec *x, const struct operation *op, uint8_t *bytes, size_t len,
                          bool grown)
 {
     wide old = as_number(op, bits_get(bytes_view(bytes, len), op->at, op->width));
-    /* SET takes a negative number for an unsigned one as what its 64 bits mean: one that is too large. */
+    /* For an unsigned field, SET reads a negative number as 64 unsigned bits, so it overflows. */
     wide number = op->kind == INCRBY ? old + op->number
                   : op->is_signed    ? set_signed(op)
                                      : (wide)(uint64_t)op->number;
@@ -233,11 +233,11 @@ static void run_bitfield(struct exec *x)
         exec_put_back(x, &c);
         return;
     }
-    /* A string that only grew, all that was to be written having failed, is no news. */
+    /* If the string only grew and all writes failed, there is no keyspace event. */
     if (exec_commit(x, &c, NOTIFY_STRING, changed ? "setbit" : NULL)) exec_log_same(x, &c);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 static uint32_t flags_of_bitfield(const struct bytes *argv, uint32_t argc)
 {

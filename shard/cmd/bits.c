@@ -1,4 +1,4 @@
-/* Bitmaps: strings, bit by bit. BITFIELD, which sees numbers in them, is bitfield.c. */
+/* The commands that treat a string as a bitmap. BITFIELD is in bitfield.c. */
 #include "shard/ds/bits.h"
 
 #include "shard/cmd/bit_args.h"
@@ -52,7 +52,8 @@ static void run_getbit(struct exec *x)
 /* ---- a range: BITCOUNT and BITPOS */
 
 struct range {
-    int64_t start, end; /* as given: the last one belongs to it; negative ones count from the end */
+    /* The range as the client gave it: inclusive, and from the end if negative. */
+    int64_t start, end;
     bool in_bits;
 };
 
@@ -65,7 +66,7 @@ static bool read_unit(struct exec *x, uint32_t i, struct range *range)
     return false;
 }
 
-/* In bits, [from, to). False: empty. */
+/* Converts the range to the bits [from, to). Returns false if it is empty. */
 static bool resolve(const struct range *range, struct bytes s, uint64_t *from, uint64_t *to)
 {
     int64_t len = (int64_t)s.len * (range->in_bits ? 8 : 1);
@@ -96,7 +97,7 @@ static void run_bitcount(struct exec *x)
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes s = r == NULL ? bytes_view("", 0) : str_view(r, tmp);
     uint64_t from, to;
-    /* Both before the first bit: resolved, they would mean that one. */
+    /* If both ends are before the first bit, resolve() would clamp them to that bit. */
     bool inverted = range.start < 0 && range.end < 0 && range.start > range.end;
     bool any = !inverted && resolve(&range, s, &from, &to);
     reply_i64(x->reply, any ? (int64_t)bits_count(s, from, to) : 0);
@@ -119,7 +120,7 @@ static void run_bitpos(struct exec *x)
     if (x->argc > 4 && !exec_arg_i64(x, 4, &range.end)) return;
     struct record *r;
     if (!exec_read_as(x, x->argv[1], VALUE_STRING, &r)) return;
-    if (r == NULL) { /* zeros without end */
+    if (r == NULL) { /* A missing key is an endless run of zeros. */
         reply_i64(x->reply, bit ? -1 : 0);
         return;
     }
@@ -146,7 +147,7 @@ static const struct op {
     {"ONE", BITS_ONE, 1}, {"ANDOR", BITS_ANDOR, 2},
 };
 
-/* NULL: replied. */
+/* Returns NULL after an error reply. */
 static const struct op *read_op(struct exec *x, uint32_t sources)
 {
     const struct op *op = NULL;
@@ -165,7 +166,7 @@ static const struct op *read_op(struct exec *x, uint32_t sources)
     return op;
 }
 
-/* Views of the sources, good until the first change. NULL: replied. */
+/* Returns views of the sources, valid until the first change, or NULL after an error reply. */
 static struct bytes *read_sources(struct exec *x, uint32_t count, size_t *longest)
 {
     struct bytes *from = arena_alloc(x->scratch, count * sizeof *from);
@@ -211,7 +212,7 @@ static void run_bitop(struct exec *x)
     store_result(x, x->argv[2], fresh, NOTIFY_STRING, "set");
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 // clang-format off
 #define ONE_KEY .acl = ACL_BITMAP, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "bitmap"

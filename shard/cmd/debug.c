@@ -1,5 +1,5 @@
-/* DEBUG: what tests of clients and servers ask for. Only what does no harm is here; the node refuses all
- * of it unless enable-debug-command allows. */
+/* The DEBUG subcommands that test suites of clients and servers use. Only harmless ones are here,
+ * and the node refuses all of them unless enable-debug-command allows them. */
 #include <errno.h>
 #include <stdio.h>
 #include <time.h>
@@ -15,10 +15,10 @@ static void run_ok(struct call *c)
     reply_ok(c->reply);
 }
 
-/* Longer sleeps than this are a mistake: nobody else is served meanwhile. */
+/* A longer sleep is a mistake, since no other client is served meanwhile. */
 #define SLEEP_S_MAX 3600.0
 
-/* Blocks the shard of the connection with all its clients: that is what it is for. */
+/* Deliberately blocks the connection's shard, with all its clients. */
 static void run_sleep(struct call *c)
 {
     double seconds;
@@ -35,7 +35,7 @@ static void run_sleep(struct call *c)
     reply_ok(c->reply);
 }
 
-#define TEXT_MAX (64 << 20) /* that is made for a test */
+#define TEXT_MAX (64 << 20) /* The longest string that DEBUG generates. */
 
 static void run_stringmatch_len(struct call *c)
 {
@@ -63,7 +63,7 @@ static void run_set_active_expire(struct exec *x)
 static void run_object(struct exec *x)
 {
     struct db_key key = exec_key(x, x->argv[2]);
-    const struct record *r = db_find(x->ks, &key); /* also past its time */
+    const struct record *r = db_find(x->ks, &key); /* This finds expired keys too. */
     if (r == NULL) {
         reply_error(x->reply, ERR_NO_KEY);
         return;
@@ -78,7 +78,8 @@ static void run_object(struct exec *x)
     reply_status(x->reply, text);
 }
 
-/* Forty digits as Redis has them (other ones): equal for equal values, zeros for an absent key. */
+/* Replies with forty hex digits for each key, like Redis but with another hash. Equal values have
+ * equal digests, and a missing key has zeros. */
 static void run_digest_value(struct exec *x)
 {
     reply_array(x->reply, (int64_t)x->argc - 2);
@@ -87,7 +88,7 @@ static void run_digest_value(struct exec *x)
         const struct record *r = exec_peek(x, &key);
         uint64_t digest = r == NULL ? 0 : value_digest(r);
         if (r != NULL && record_expire_ms(r) != -1)
-            digest = ~digest; /* that it expires, not when */
+            digest = ~digest; /* The digest covers that the key expires, but not when. */
         char text[64];
         (void)snprintf(text, sizeof text, "%040llx", (unsigned long long)digest);
         reply_status(x->reply, text);
@@ -100,12 +101,12 @@ static void run_digest_value(struct exec *x)
 #define POPULATE_NUMBER_MAX INT32_MAX
 
 struct populate {
-    int64_t count, size; /* size: of a value, which is cut or filled with zeros; 0: as it is */
+    int64_t count, size; /* Values are cut or padded with zeros to `size`, unless it is 0. */
     char *name, *value;
     size_t prefix_len;
 };
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool read_populate(struct exec *x, struct populate *p)
 {
     struct bytes prefix = x->argc > 3 ? x->argv[3] : BYTES_LIT("key");
@@ -135,7 +136,7 @@ static struct bytes value_of(const struct populate *p, int64_t i)
     return bytes_view(p->value, (size_t)p->size);
 }
 
-/* A key that is there stays. False: replied. */
+/* Adds the key unless it exists. Returns false after an error reply. */
 static bool add_key(struct exec *x, struct bytes name, struct bytes value)
 {
     struct change c;
@@ -153,7 +154,7 @@ static bool add_key(struct exec *x, struct bytes name, struct bytes value)
     return true;
 }
 
-/* Each shard makes those that are its own. */
+/* Each shard creates the keys of its own slots. */
 static void run_populate(struct exec *x)
 {
     struct populate p;
@@ -170,10 +171,10 @@ static void run_populate(struct exec *x)
     reply_ok(x->reply);
 }
 
-/* ---- RELOAD: each value becomes bytes of Redis's format, and what these say takes its place. Nobody is told, nothing is
- * logged. */
+/* ---- RELOAD encodes each value in Redis's format and replaces it by the decoded copy. There are
+ * no events, and nothing is logged. */
 
-struct seen { /* in a step of a scan, which must be over before anything changes */
+struct seen { /* The records of one scan step, which must end before anything changes. */
     struct seen *next;
     struct record *record;
 };
@@ -242,7 +243,8 @@ static bool has_keys(const struct exec *x)
     return false;
 }
 
-/* What is saved is what is there: loading it beside that is a conflict, unless MERGE lets it win. NULL, or the error. */
+/* Parses the options, and returns NULL or an error. Without a flush, the saved keys conflict with
+ * the existing ones, unless MERGE is given. */
 static const char *read_reload(const struct exec *x)
 {
     bool merge = false, beside = false, unsaved = false;
@@ -281,7 +283,7 @@ static void run_reload(struct exec *x)
         reply_error(x->reply, ERR_RELOAD);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define DEBUG_FLAGS                                                                                \
     .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED,                   \

@@ -1,4 +1,4 @@
-/* DUMP and RESTORE: a value as bytes that Redis reads and writes, too. BACKUP.LOAD is RESTORE for
+/* DUMP and RESTORE convert a value to and from Redis's serialization. BACKUP.LOAD is RESTORE for
  * many keys at once. The commands run on the shard of their keys. */
 #include "shard/base/budget.h"
 #include "shard/cmd/cmd.h"
@@ -10,7 +10,7 @@
 #include "shard/types/engine_value.h"
 #include "shard/types/str.h"
 
-#define GROWTH_MAX 256u       /* above what compression gives */
+#define GROWTH_MAX 256u       /* No compressed payload grows by more than this factor. */
 #define RECORD_HEAD_BYTES 64u /* A WAL record of a SET needs less than this beside its arguments. */
 #define GROWTH_FREE_BYTES (1u << 20)
 
@@ -37,8 +37,8 @@ static void run_dump(struct exec *x)
 
 struct restore {
     bool replace, absolute;
-    int64_t idle_s, frequency; /* -1: not said */
-    int64_t expire_ms;         /* -1: never */
+    int64_t idle_s, frequency; /* Each is -1 if it was not given. */
+    int64_t expire_ms;         /* It is -1 if the key does not expire. */
 };
 
 static bool refuse(struct exec *x, const char *error)
@@ -132,7 +132,8 @@ static struct record *build_from_payload(struct exec *x, const struct restore *o
     return r;
 }
 
-/* Its time has passed: what was there goes, and nothing takes its place. */
+/* Handles a RESTORE whose TTL has already passed: the old value is deleted, and nothing is
+ * stored. */
 static void remove_old(struct exec *x)
 {
     struct change c;
@@ -152,7 +153,7 @@ static void put(struct exec *x, const struct restore *o, struct record *r)
         return;
     }
     if (was != VALUE_NONE)
-        exec_notify(x, &key, NOTIFY_NEW, "new"); /* as if it had been deleted and made anew */
+        exec_notify(x, &key, NOTIFY_NEW, "new"); /* The key counts as deleted and created again. */
     if (!exec_put_value(x, key, r, NOTIFY_GENERIC, "restore")) return;
     exec_notify_replaced(x, &key, was, now);
     if (o->idle_s >= 0) db_set_idle(r, (uint64_t)o->idle_s * 1000, x->now_ms);
@@ -238,8 +239,8 @@ static enum loaded load_key(struct exec *x, uint32_t arg, struct rdb_in *in)
     return REFUSED;
 }
 
-/* The keys before one that fails stay loaded. moonctl sends keys of one slot, whose table stays in the CPU's cache, so nothing is
- * prefetched. */
+/* If a key fails, the earlier ones stay loaded. moonctl sends keys of one slot, whose table stays
+ * in the CPU's cache, so nothing is prefetched. */
 static void run_load(struct exec *x)
 {
     struct rdb_in in;
@@ -258,7 +259,7 @@ static void run_load(struct exec *x)
     if (result != REFUSED) reply_i64(x->reply, kept);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define ONE_KEY .keys = {1, 1, 1}, .spread = SPREAD_KEY
 #define RESTORE_ROW                                                                                \

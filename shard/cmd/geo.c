@@ -1,4 +1,5 @@
-/* Places on the earth: a sorted set whose scores are geohashes. Searches: geo_search.c. */
+/* The geo commands, which work on a sorted set whose scores are geohashes. The searches are in
+ * geo_search.c. */
 #include <stdio.h>
 
 #include "shard/cmd/cmd.h"
@@ -38,7 +39,7 @@ void geo_reply_distance(struct exec *x, double distance)
     reply_bulk(x->reply, bytes_view(text, (size_t)len));
 }
 
-/* As many digits as a long double of Redis shows. */
+/* Replies with as many digits as Redis shows for a long double. */
 static void reply_degrees(struct exec *x, double v)
 {
     char text[64] = ",";
@@ -58,7 +59,7 @@ void geo_reply_point(struct exec *x, struct geo_point p)
     reply_degrees(x, p.lat);
 }
 
-/* ---- GEOADD: a ZADD */
+/* ---- GEOADD, which runs as a ZADD. */
 
 static bool is_option(struct bytes word, uint32_t *seen)
 {
@@ -95,7 +96,7 @@ static void run_geoadd(struct exec *x)
     zset_run_add(x);
 }
 
-/* ---- asking */
+/* ---- GEOPOS, GEODIST and GEOHASH. */
 
 static bool read_places(struct exec *x, struct record **r)
 {
@@ -157,7 +158,7 @@ static void run_geodist(struct exec *x)
         reply_null(x->reply);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define PLACES .acl = ACL_GEO, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "geo"
 

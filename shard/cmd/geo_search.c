@@ -1,5 +1,5 @@
-/* Searches for members in an area: GEOSEARCH, and GEORADIUS with its older relatives, which say the same by place among their
- * arguments. What they find is replied or becomes a sorted set. */
+/* Searches for members in an area: GEOSEARCH, and the older GEORADIUS family, which takes the same
+ * inputs as positional arguments. The result is the reply, or is stored as a sorted set. */
 #include <math.h>
 #include <stdlib.h>
 
@@ -14,20 +14,21 @@ enum geo_order { AS_FOUND, NEAREST_FIRST, FARTHEST_FIRST };
 
 struct search {
     struct geo_area area;
-    const char *center_by, *shape_by; /* the word that said it; NULL: none has */
-    const struct record *places;      /* what is searched; NULL: absent */
+    const char *center_by, *shape_by; /* The options that gave the center and the shape, or NULL. */
+    /* The sorted set that is searched, or NULL if the key is missing. */
+    const struct record *places;
     double unit_m;
     uint32_t with;
     enum geo_order order;
-    uint64_t limit; /* 0: none */
-    bool any;       /* the first ones that are found */
+    uint64_t limit; /* COUNT, or 0 for no limit. */
+    bool any;       /* ANY: stop at the first matches. */
     uint32_t store_arg;
     bool store_distances;
 };
 
-/* What the command's name says of its options. */
+/* The options that a command of this family accepts. */
 struct form {
-    uint32_t first; /* argv of the first option */
+    uint32_t first; /* The index in argv of the first option. */
     bool takes_area, takes_store, stores;
 };
 
@@ -68,7 +69,8 @@ static bool parse_box(struct exec *x, uint32_t i, struct search *s)
     return true;
 }
 
-/* argv[i]: how many corners follow. *i_out: its last argument. */
+/* Parses a polygon whose number of corners is at argv[i]. Sets *i_out to the index of its last
+ * argument. */
 static bool parse_polygon(struct exec *x, uint32_t i, struct search *s, uint32_t *i_out)
 {
     int64_t count;
@@ -86,7 +88,7 @@ static bool parse_polygon(struct exec *x, uint32_t i, struct search *s, uint32_t
     return true;
 }
 
-/* The center is this member's place; of an absent key it may be anybody. */
+/* Takes a member's position as the center. If the key is missing, any member is accepted. */
 static bool parse_member(struct exec *x, uint32_t i, struct search *s)
 {
     double score;
@@ -97,7 +99,7 @@ static bool parse_member(struct exec *x, uint32_t i, struct search *s)
     return true;
 }
 
-/* The same word may come again, none that says the same in another way. */
+/* Matches an option. It may be repeated, but may not follow another option for the same purpose. */
 static bool says(struct bytes word, const char *name, const char **by)
 {
     if (!bytes_is(word, name) || (*by != NULL && *by != name)) return false;
@@ -105,7 +107,8 @@ static bool says(struct bytes word, const char *name, const char **by)
     return true;
 }
 
-/* Of FROM… and BY…: how many arguments they took, 0 if it is none of them, -1: replied. */
+/* Parses a FROM… or BY… option. Returns how many arguments it took, 0 for another word, or -1 after
+ * an error reply. */
 static int parse_area(struct exec *x, uint32_t i, struct search *s)
 {
     uint32_t left = x->argc - i - 1, last = i;
@@ -178,7 +181,7 @@ static bool parse_options(struct exec *x, const struct form *form, struct search
     return true;
 }
 
-/* ---- finding */
+/* ---- Finding the members. */
 
 #define FREE_CORNERS                                                                               \
     500u /* Each further corner of a polygon costs a step for each member nearby. */
@@ -191,12 +194,13 @@ struct found {
 struct result {
     struct exec *x;
     const struct search *search;
-    struct found *items; /* sorted and limited: a heap, the item that comes last on top */
+    /* With an order and a limit, this is a heap whose top is the item that comes last. */
+    struct found *items;
     uint64_t count, room;
     bool is_refused;
 };
 
-/* Below 0: a comes first. */
+/* Returns a negative number if `a` comes first. */
 static int compare(const struct found *a, const struct found *b, enum geo_order order)
 {
     int by = (a->distance_m > b->distance_m) - (a->distance_m < b->distance_m);
@@ -260,7 +264,7 @@ static void add(struct result *r, const struct found *f, bool copied)
             sink(r, i);
 }
 
-/* `count` members from a rank on. False: that is enough. */
+/* Tests `count` members from `rank` on. Returns false when enough have been found. */
 static bool look_at(struct result *r, const struct record *places, uint64_t rank, uint64_t count)
 {
     struct zset_iter it;
@@ -284,7 +288,7 @@ static uint64_t count_scores(const struct record *places, double min, double end
     return zset_count_scores(places, &range, first);
 }
 
-/* Which range the center lies in. */
+/* Returns the index of the range that contains the center. */
 static uint32_t find_center(const struct geo_area *a, const struct geo_range *ranges, uint32_t n)
 {
     if (!geo_is_valid(a->center)) return 0;
@@ -294,13 +298,14 @@ static uint32_t find_center(const struct geo_area *a, const struct geo_range *ra
     return 0;
 }
 
-/* From the surroundings of the center on and round: who wants any, or no order, gets them first. */
+/* Searches the center's range first and then wraps around, so that ANY and unordered searches get
+ * nearby members first. */
 static void find(struct result *r, const struct record *places)
 {
     struct geo_range ranges[GEO_RANGES_MAX];
     uint32_t n = geo_ranges(&r->search->area, ranges),
              from = find_center(&r->search->area, ranges, n);
-    if (!record_is_full(places)) { /* as two ranges: it costs less to look at all of it */
+    if (!record_is_full(places)) { /* A small set is cheaper to read whole. */
         double middle = ranges[from].first;
         ranges[0] = (struct geo_range){.first = middle, .end = GEO_SCORES_END};
         ranges[1] = (struct geo_range){.first = 0, .end = middle};
@@ -321,7 +326,7 @@ static void sort(struct result *r)
           r->search->order == NEAREST_FIRST ? nearest_first : farthest_first);
 }
 
-/* ---- answering */
+/* ---- Writing the reply. */
 
 static void reply_found(struct exec *x, const struct result *r)
 {
@@ -337,7 +342,7 @@ static void reply_found(struct exec *x, const struct result *r)
     }
 }
 
-/* NULL: out of memory. */
+/* Builds the sorted set to store. Returns NULL if memory runs out. */
 static struct record *build(struct bytes key, const struct result *r)
 {
     struct record *fresh = zset_try_new(key, -1);
@@ -373,7 +378,7 @@ static void search(struct exec *x, struct search *s, const char *event)
             reply_array(x->reply, 0);
         return;
     }
-    /* The nearest ones are meant, unless any will do. */
+    /* COUNT means the nearest members, unless ANY is given. */
     if (s->limit > 0 && s->order == AS_FOUND && !s->any) s->order = NEAREST_FIRST;
     find(&r, s->places);
     sort(&r);
@@ -387,7 +392,7 @@ static void search(struct exec *x, struct search *s, const char *event)
 
 /* ---- GEOSEARCH, GEOSEARCHSTORE */
 
-/* In the words of the one who asked. */
+/* Replies with an error that spells the command as the client did. */
 static bool refuse_parts(struct exec *x, const char *parts)
 {
     struct bytes name = x->argv[0];
@@ -405,7 +410,8 @@ static bool check(struct exec *x, const struct search *s)
         return false;
     }
     bool polygon = s->shape_by != NULL && s->area.shape == GEO_POLYGON;
-    if (polygon && s->center_by != NULL) return refuse(x, ERR_SYNTAX); /* it has one of its own */
+    /* A polygon has its own center. */
+    if (polygon && s->center_by != NULL) return refuse(x, ERR_SYNTAX);
     if (!polygon && s->center_by == NULL) return refuse_parts(x, "FROMMEMBER or FROMLONLAT");
     if (s->shape_by == NULL) return refuse_parts(x, "BYRADIUS and BYBOX");
     return !s->any || s->limit > 0 || refuse(x, "ERR the ANY argument requires COUNT argument");
@@ -440,7 +446,7 @@ static uint32_t find_keys(const struct bytes *argv, uint32_t argc, uint32_t *pos
     if (argc > 1) positions_out[n++] = 1;
     for (uint32_t i = 5; i + 1 < argc; i++) {
         if (!bytes_is(argv[i], "STORE") && !bytes_is(argv[i], "STOREDIST")) continue;
-        positions_out[1] = ++i; /* the last one counts */
+        positions_out[1] = ++i; /* The last STORE option counts. */
         n = 2;
     }
     return n;
@@ -453,7 +459,7 @@ static void radius(struct exec *x, bool of_member, bool takes_store)
     struct search s = {.places = r, .center_by = "", .shape_by = ""};
     uint32_t at = of_member ? 3 : 4;
     if (!(of_member ? parse_member(x, 2, &s) : geo_arg_point(x, 2, &s.area.center))) return;
-    /* Around a member of an absent key no radius is looked at. */
+    /* If the center is a member of a missing key, the radius is not validated. */
     if ((r != NULL || !of_member) && !parse_radius(x, at, &s)) return;
     run_on(x, &(struct form){.first = at + 2, .takes_store = takes_store}, &s, "georadiusstore");
 }
@@ -478,7 +484,7 @@ static void run_georadiusbymember_ro(struct exec *x)
     radius(x, true, false);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define SEARCHES .acl = ACL_GEO, .spread = SPREAD_KEY, .group = "geo"
 #define STORES                                                                                     \

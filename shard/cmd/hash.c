@@ -1,4 +1,4 @@
-/* Hashes: fields set, read, counted up, drawn and scanned. */
+/* The commands that set, read, increment, sample and scan the fields of a hash. */
 #include "shard/types/hash.h"
 
 #include <math.h>
@@ -8,7 +8,8 @@
 #include "shard/cmd/scan_args.h"
 #include "shard/exec/exec.h"
 
-/* The hash under argv[1], or a new empty one in c->e.record. False: replied. */
+/* Opens the hash at argv[1], or creates an empty one in c->e.record. Returns false after an error
+ * reply. */
 static bool open_hash(struct exec *x, struct change *c)
 {
     if (!exec_open_fields(x, c)) return false;
@@ -34,11 +35,12 @@ static size_t longest_arg(const struct exec *x, uint32_t from)
     return longest;
 }
 
-/* Stores the pairs from argv[2] on. Returns where it stopped: argc, or earlier for want of memory. */
+/* Stores the pairs from argv[2] on. Returns the index at which it stopped: argc, or less if memory
+ * ran out. */
 static uint32_t store_fields(struct exec *x, struct change *c, int64_t *added_out)
 {
     *added_out = 0;
-    /* A single pair is looked at by hash_set() itself. */
+    /* For a single pair, hash_set() checks the encoding itself. */
     if (x->argc > 4 && !hash_try_expect(&c->e.record, longest_arg(x, 2))) return 2;
     uint32_t i = 2;
     for (; i < x->argc; i += 2) {
@@ -49,8 +51,8 @@ static uint32_t store_fields(struct exec *x, struct change *c, int64_t *added_ou
     return i;
 }
 
-/* Without memory for all pairs those before the failing one are stored, logged and told; the reply is
- * the error. False: replied. */
+/* If memory runs out, the earlier pairs stay stored, and are logged and notified. Returns false
+ * after an error reply. */
 static bool set_fields(struct exec *x, int64_t *added_out)
 {
     if (x->argc % 2 != 0) {
@@ -85,7 +87,7 @@ static void run_hmset(struct exec *x)
     if (set_fields(x, &added)) reply_ok(x->reply);
 }
 
-/* Stores one field, which keeps its time, and logs its value. False: replied. */
+/* Stores one field, which keeps its TTL, and logs its value. Returns false after an error reply. */
 static bool set_one(struct exec *x, struct change *c, struct bytes value, const char *event)
 {
     if (unlikely(hash_set_value(&c->e.record, x->argv[2], value) == HASH_NOMEM)) {
@@ -126,7 +128,7 @@ static void run_hdel(struct exec *x)
         if (hash_delete(&c.e.record, x->argv[i])) names[deleted++] = x->argv[i];
     if (deleted > 0) {
         exec_name_fields(x, names, deleted, 1);
-        exec_commit(x, &c, NOTIFY_HASH, "hdel"); /* no insert: cannot fail */
+        exec_commit(x, &c, NOTIFY_HASH, "hdel"); /* Only the commit of a new key can fail. */
         changes_were(x, deleted);
         exec_log_same(x, &c);
     }
@@ -164,7 +166,7 @@ static void run_hincrby(struct exec *x)
     reply_i64(x->reply, value);
 }
 
-/* The field's value plus delta. False: replied. */
+/* Computes the field's value plus delta. Returns false after an error reply. */
 static bool add_float(struct exec *x, const struct record *r, long double delta,
                       long double *sum_out)
 {
@@ -181,7 +183,7 @@ static bool add_float(struct exec *x, const struct record *r, long double delta,
     return false;
 }
 
-/* The result goes to the log: adding again might round otherwise elsewhere. */
+/* The result is logged instead of the increment, which another machine might round differently. */
 static void run_hincrbyfloat(struct exec *x)
 {
     long double delta, sum;
@@ -260,7 +262,7 @@ static void run_hstrlen(struct exec *x)
     reply_i64(x->reply, found ? (int64_t)value.len : 0);
 }
 
-/* How many fields reply_walk() shows. */
+/* Returns how many fields reply_walk() shows. */
 static int64_t live_fields(const struct exec *x, const struct record *r)
 {
     struct hash_times_iter it;
@@ -310,11 +312,11 @@ static void run_hvals(struct exec *x)
     if (r != NULL) reply_walk(x, r, false, true);
 }
 
-/* ---- HRANDFIELD
+/* ---- HRANDFIELD.
  *
- * Distinct fields: a walk that takes each field with the chance that makes all subsets equally likely
- * costs a look at every field. Where fewer than a third are wanted from a table, drawing again whatever
- * was drawn before is cheaper: 1.5 draws per field at most. */
+ * For distinct fields, a walk takes each field with the probability that makes all subsets equally
+ * likely, which reads every field. If fewer than a third of a table are wanted, it is cheaper to
+ * pick at random and retry on duplicates: that takes at most 1.5 picks a field. */
 
 struct draws {
     struct exec *x;
@@ -326,7 +328,8 @@ struct draws {
 static void reply_drawn(const struct draws *d, struct bytes field, struct bytes value)
 {
     struct reply *reply = d->x->reply;
-    if (d->with_values && reply->proto == 3) reply_array(reply, 2); /* RESP2: flat */
+    /* In RESP2 the reply is flat. */
+    if (d->with_values && reply->proto == 3) reply_array(reply, 2);
     reply_bulk(reply, field);
     if (d->with_values) reply_bulk(reply, value);
 }
@@ -362,7 +365,8 @@ static void draw_walking(const struct draws *d)
     assert(wanted == 0);
 }
 
-/* Open addressing over addresses of fields: those of a full hash stay where they are while it is read. */
+/* A set of the addresses of fields, with open addressing. The fields of a full hash do not move
+ * while it is read. */
 struct seen {
     const void **places;
     uint64_t mask;
@@ -380,7 +384,7 @@ static bool seen_add(struct seen *s, const void *p)
     }
 }
 
-/* False: no memory for what was seen; nothing was replied. */
+/* Returns false, without a reply, if there is no memory for the set of picked fields. */
 static bool draw_distinct(const struct draws *d)
 {
     struct seen seen = {.mask = 15};
@@ -425,7 +429,7 @@ static void run_hrandfield_one(struct exec *x)
     draw_repeating(&d);
 }
 
-/* Count and WITHVALUES; false: replied. */
+/* Parses the count and WITHVALUES. Returns false after an error reply. */
 static bool parse_draws(struct exec *x, int64_t *count_out, bool *with_values_out)
 {
     if (!exec_arg_i64(x, 2, count_out)) return false;
@@ -471,7 +475,7 @@ static void reply_scanned(struct exec *x, const struct scan_args *a, struct byte
     if (!a->no_values) reply_bulk(x->reply, value);
 }
 
-/* A packed hash comes whole. */
+/* A packed hash is returned in one call. */
 static void scan_packed(struct exec *x, const struct record *r, const struct scan_args *a)
 {
     struct hash_iter it;
@@ -490,7 +494,8 @@ static void scan_packed(struct exec *x, const struct record *r, const struct sca
     reply_later_done(x->reply, later, a->no_values ? replied : 2 * replied);
 }
 
-/* Views of what a scan met: the cursor, known last, stands first in the reply. */
+/* A view of a field that the scan found. Pairs are collected because the cursor is known last, but
+ * comes first in the reply. */
 struct found_pair {
     struct bytes field, value;
 };
@@ -548,7 +553,7 @@ static void run_hscan(struct exec *x)
         scan_packed(x, r, &args);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define OF_HASH .acl = ACL_HASH, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "hash"
 #define READS .key_flags = KEY_RO | KEY_ACCESS

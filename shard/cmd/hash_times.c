@@ -1,16 +1,17 @@
-/* Fields of hashes that have times: HEXPIRE, HTTL, HPERSIST with their relatives, and HGETEX, HSETEX, HGETDEL. What is due is
- * dropped by exec when the hash is looked at, or by and by (exec/upkeep.c); so a command meets none of it. The log says
- * HPEXPIREAT with the time in milliseconds, for the fields that got one. */
+/* TTLs of hash fields: the HEXPIRE, HTTL and HPERSIST families, and HGETEX, HSETEX and HGETDEL. The
+ * exec layer drops expired fields when the hash is accessed, or in the background (exec/upkeep.c),
+ * so a command sees none. The WAL gets HPEXPIREAT, in milliseconds, for the fields whose TTL was
+ * set. */
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
 
-#define TIME_MS_MAX ((INT64_C(1) << 46) - 1) /* as in Redis */
+#define TIME_MS_MAX ((INT64_C(1) << 46) - 1) /* The limit is that of Redis. */
 
 enum flag {
-    IF_NX = 1 << 0, /* it has none; … */
+    IF_NX = 1 << 0, /* Only if the field has no TTL. */
     IF_XX = 1 << 1,
     IF_GT = 1 << 2,
     IF_LT = 1 << 3,
@@ -29,14 +30,15 @@ enum flag {
 #define ANY_ALL (ALL_NEW | ALL_OLD)
 
 struct fields {
-    uint32_t first, count, step; /* argv of the first one; values follow them if step is 2 */
+    /* `first` is the first field's index in argv. If `step` is 2, a value follows each field. */
+    uint32_t first, count, step;
     uint32_t flags;
-    int64_t time_ms; /* -1: none */
+    int64_t time_ms; /* The expiry time, or -1 for none. */
 };
 
 #define MUST_MATCH "ERR The `numfields` parameter must match the number of arguments"
 
-/* What the words of a command are, and how it says that they are wrong. */
+/* A command's syntax, and the texts of its syntax errors. */
 struct form {
     uint32_t first, step, words;
     const char *bad_count, *too_few, *both;
@@ -95,7 +97,7 @@ static bool parse_flag(struct exec *x, const struct form *form, uint32_t *i, uin
                       &f->time_ms);
 }
 
-/* argv[i]: how many fields follow. */
+/* Parses the list of fields whose length is at argv[i]. */
 static bool parse_fields(struct exec *x, const struct form *form, uint32_t i, struct fields *f)
 {
     int64_t count;
@@ -111,7 +113,7 @@ static bool parse_fields(struct exec *x, const struct form *form, uint32_t i, st
     return true;
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool parse(struct exec *x, const struct form *form, struct fields *f)
 {
     for (uint32_t i = form->first; i < x->argc; i++) {
@@ -131,7 +133,7 @@ static bool parse(struct exec *x, const struct form *form, struct fields *f)
     return f->count > 0 || refuse(x, "ERR missing FIELDS argument");
 }
 
-/* "FIELDS n field …" and nothing else, at argv[2]. */
+/* Parses "FIELDS n field …" at argv[2], and allows nothing after it. */
 static bool parse_plain(struct exec *x, struct fields *f)
 {
     int64_t count;
@@ -149,14 +151,14 @@ static struct bytes field_at(const struct exec *x, const struct fields *f, uint3
     return x->argv[f->first + i * f->step];
 }
 
-/* ---- changes: what was done to which fields, for the log */
+/* ---- Collecting the changed fields, for the WAL. */
 
 #define HEAD_WORDS 4u
 
 struct done {
     struct exec *x;
     struct change c;
-    struct bytes *args; /* room for words; then fields, perhaps with their values */
+    struct bytes *args; /* Space for the leading words, and then the fields, perhaps with values. */
     uint32_t count;
 };
 
@@ -172,7 +174,7 @@ static void note(struct done *d, struct bytes word)
     d->args[HEAD_WORDS + d->count++] = word;
 }
 
-/* "key [word] FIELDS n field …", but HDEL and HSET have no more than the key before their fields. */
+/* Logs "key [word] FIELDS n field …". For HDEL and HSET, only the key precedes the fields. */
 static void log_done(struct done *d, enum opcode op, struct bytes word)
 {
     struct bytes *first = d->args + HEAD_WORDS;
@@ -187,21 +189,21 @@ static void log_done(struct done *d, enum opcode op, struct bytes word)
     exec_log(d->x, &d->c, op, first, (uint32_t)(d->args + HEAD_WORDS + d->count - first));
 }
 
-/* What was done is told and logged, if anything was. */
+/* Commits, notifies and logs the changes, if there were any. */
 static void finish(struct done *d, enum opcode op, struct bytes word, const char *event)
 {
-    if (d->count == 0) { /* a try that failed may have moved it */
+    if (d->count == 0) { /* A failed attempt may have moved the record. */
         exec_put_back(d->x, &d->c);
         return;
     }
     exec_name_fields(d->x, d->args + HEAD_WORDS, d->count, 1);
-    (void)exec_commit(d->x, &d->c, NOTIFY_HASH, event); /* it was there: cannot fail */
+    (void)exec_commit(d->x, &d->c, NOTIFY_HASH, event); /* The key exists, so this cannot fail. */
     log_done(d, op, word);
 }
 
 static const struct bytes no_word;
 
-/* Gives fields a time, or deletes them if it is past. */
+/* Finishes a command that gave fields a TTL, or deleted them because that time had passed. */
 static void finish_times(struct done *d, int64_t time_ms, bool past)
 {
     char when[NUM_I64_TEXT_MAX];
@@ -211,7 +213,7 @@ static void finish_times(struct done *d, int64_t time_ms, bool past)
         finish(d, OP_HPEXPIREAT, bytes_view(when, num_format_i64(when, time_ms)), "hexpire");
 }
 
-/* False: out of memory. */
+/* Returns false if memory runs out. */
 static bool set_or_drop(struct done *d, struct bytes field, int64_t time_ms, bool past)
 {
     if (past)
@@ -239,7 +241,7 @@ static bool holds(uint32_t flags, int64_t old_ms, int64_t new_ms)
     return !(flags & IF_LT) || old_ms == -1 || new_ms < old_ms;
 }
 
-/* False: out of memory; what came before it is done. */
+/* Returns false if memory runs out. The earlier fields stay changed. */
 static bool expire_fields(struct done *d, const struct fields *f, int8_t *codes)
 {
     bool past = is_past(d->x, f->time_ms);
@@ -303,7 +305,8 @@ static void run_hexpireat(struct exec *x)
     expire(x, 1000, true);
 }
 
-/* "key ms n", which only the log says: exec dropped so many whose time had come by then. */
+/* Replays the form "key ms n", which occurs only in the WAL: n fields that had expired by that time
+ * were dropped. */
 static void drop_again(struct exec *x)
 {
     int64_t time_ms, count;
@@ -313,7 +316,7 @@ static void drop_again(struct exec *x)
         return;
     exec_name_fields(x, NULL, 0, 0);
     (void)exec_drop_due_fields(x, &c, time_ms, (uint64_t)count);
-    (void)exec_commit(x, &c, NOTIFY_HASH, "hexpired"); /* it was there: cannot fail */
+    (void)exec_commit(x, &c, NOTIFY_HASH, "hexpired"); /* The key exists, so this cannot fail. */
     exec_log_same(x, &c);
 }
 
@@ -335,7 +338,8 @@ static void tell_times(struct exec *x, int64_t unit_ms, bool absolute)
     reply_array(x->reply, f.count);
     for (uint32_t i = 0; i < f.count; i++) {
         int64_t time_ms = r == NULL ? NO_FIELD : hash_time(r, field_at(x, &f, i));
-        if (time_ms >= 0 && time_ms <= x->now_ms) time_ms = NO_FIELD; /* not dropped yet */
+        /* It has expired, but is not dropped yet. */
+        if (time_ms >= 0 && time_ms <= x->now_ms) time_ms = NO_FIELD;
         if (time_ms >= 0 && !absolute) time_ms -= x->now_ms;
         reply_i64(x->reply, time_ms < 0 ? time_ms : (time_ms + unit_ms - 1) / unit_ms);
     }
@@ -361,7 +365,8 @@ static void run_hpexpiretime(struct exec *x)
     tell_times(x, 1, true);
 }
 
-/* -2: no such field, -1: it has no time, 1: no more; 0: out of memory. */
+/* Returns 1 if the TTL was removed, -1 if the field has none, -2 if there is no such field, and 0
+ * if memory runs out. */
 static int8_t persist(struct done *d, struct bytes field)
 {
     int64_t old_ms = d->c.e.record == NULL ? -2 : hash_time(d->c.e.record, field);
@@ -418,7 +423,7 @@ static void run_hgetdel(struct exec *x)
     finish(&d, OP_HDEL, no_word, "hdel");
 }
 
-/* Without memory a field keeps the time that it has: its value was asked for. */
+/* If memory runs out, HGETEX still returns a field's value, and the field keeps its TTL. */
 static uint64_t cost_of_field(struct exec *x, struct bytes field, const void *record)
 {
     char tmp[NUM_I64_TEXT_MAX];
@@ -460,7 +465,7 @@ static void run_hgetex(struct exec *x)
 
 /* ---- HSETEX */
 
-/* NX and XX are about the key, FNX and FXX about all fields. */
+/* Checks the conditions. NX and XX concern the key, and FNX and FXX concern all fields. */
 static bool all_hold(const struct done *d, const struct fields *f)
 {
     if (d->c.e.record == NULL ? f->flags & IF_XX : f->flags & IF_NX) return false;
@@ -472,7 +477,7 @@ static bool all_hold(const struct done *d, const struct fields *f)
     return true;
 }
 
-/* Until there is no more memory. */
+/* Stores the fields. Returns false if memory runs out. */
 static bool store_fields(struct done *d, const struct fields *f)
 {
     struct record **r = &d->c.e.record;
@@ -488,7 +493,7 @@ static bool store_fields(struct done *d, const struct fields *f)
     return true;
 }
 
-/* The values, then their time. */
+/* Logs the values, and then their TTL. */
 static void log_stored(struct done *d, const struct fields *f)
 {
     char when[NUM_I64_TEXT_MAX];
@@ -563,7 +568,7 @@ static void run_hsetex(struct exec *x)
         store(&d, &f);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define OF_HASH                                                                                    \
     .acl = ACL_HASH, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "hash",                     \

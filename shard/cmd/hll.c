@@ -1,4 +1,5 @@
-/* HyperLogLog: counted sets of a few kilobytes, kept in strings. */
+/* The HyperLogLog commands. A HyperLogLog estimates a set's size in a few kilobytes, and is stored
+ * as a string. */
 #include "shard/ds/hll.h"
 
 #include <stdio.h>
@@ -11,7 +12,7 @@
 #define ERR_NOT_ONE "WRONGTYPE Key is not a valid HyperLogLog string value."
 #define ERR_CORRUPT "INVALIDOBJ Corrupted HLL object detected"
 
-/* False: replied. True with len 0: absent. */
+/* Returns false after an error reply. A missing key gives a string of length 0. */
 static bool read_one(struct exec *x, uint32_t arg, struct bytes *s_out)
 {
     struct record *r;
@@ -24,7 +25,7 @@ static bool read_one(struct exec *x, uint32_t arg, struct bytes *s_out)
     return false;
 }
 
-/* ---- one that is changed */
+/* ---- Changing a HyperLogLog. */
 
 struct edit {
     struct change c;
@@ -42,7 +43,8 @@ static bool in_scratch(struct exec *x, struct edit *e, struct bytes s, uint32_t 
     return true;
 }
 
-/* A dense one is changed where it lies, a sparse one as a copy: it may turn out to be corrupt half way. False: replied. */
+/* A dense value is changed in place. A sparse one is copied, because it may turn out to be corrupt
+ * halfway. Returns false after an error reply. */
 static bool open_one(struct exec *x, struct bytes key, uint32_t raises, struct edit *e)
 {
     const char *error = NULL;
@@ -72,7 +74,7 @@ static bool open_one(struct exec *x, struct bytes key, uint32_t raises, struct e
     return error == NULL;
 }
 
-/* False: replied; the value is as it was. */
+/* Stores the changed value. Returns false after an error reply, with the value unchanged. */
 static bool close_changed(struct exec *x, struct edit *e, const char *event)
 {
     struct record **r = &e->c.e.record;
@@ -93,7 +95,8 @@ static void close_corrupt(struct exec *x, struct edit *e)
     reply_error(x->reply, ERR_CORRUPT);
 }
 
-/* The whole value: what a merge depends on lies elsewhere. Room was reserved. */
+/* Logs the whole value, because a merge depends on other keys. The caller has reserved space in the
+ * WAL. */
 static void log_whole(struct exec *x, const struct edit *e)
 {
     struct bytes args[3] = {e->c.key.name, record_blob(e->c.e.record), BYTES_LIT("KEEPTTL")};
@@ -133,7 +136,7 @@ static void run_pfadd(struct exec *x)
 
 /* ---- PFCOUNT and PFMERGE */
 
-/* All of argv[first …] as one: NULL: replied. */
+/* Returns the merged registers of the keys from argv[first] on, or NULL after an error reply. */
 static uint8_t *merge_all(struct exec *x, uint32_t first, bool *any_dense)
 {
     if (!exec_afford_keys(x, first, x->argc - first)) return NULL;
@@ -151,11 +154,11 @@ static uint8_t *merge_all(struct exec *x, uint32_t first, bool *any_dense)
     return registers;
 }
 
-/* In the value itself, as Redis does it: the next PFCOUNT need not count. */
+/* Caches the estimate in the value, as Redis does, so that the next PFCOUNT need not count. */
 static void keep_estimate(struct exec *x, uint64_t count)
 {
     struct bytes key = x->argv[1];
-    if (shard_keeps_keys(x->shard->shared)) return; /* a replica changes nothing by itself */
+    if (shard_keeps_keys(x->shard->shared)) return; /* A replica changes nothing by itself. */
     if (x->replay || !exec_try_reserve(x, key.len + 64)) return;
     struct change c;
     exec_open(x, key, &c);
@@ -201,7 +204,7 @@ static void run_pfmerge(struct exec *x)
         !open_one(x, x->argv[1], HLL_REGISTERS, &e))
         return;
     bool ok = !any_dense || hll_make_dense(&e.hll);
-    if (ok && any_dense) hll_set_dense(&e.hll, registers); /* the target is one of them */
+    if (ok && any_dense) hll_set_dense(&e.hll, registers); /* The target is one of the sources. */
     for (uint32_t i = 0; ok && !any_dense && i < HLL_REGISTERS; i++)
         if (registers[i] > 0) ok = hll_raise(&e.hll, i, registers[i]) != HLL_CORRUPT;
     if (!ok) {
@@ -216,7 +219,7 @@ static void run_pfmerge(struct exec *x)
 
 /* ---- PFDEBUG and PFSELFTEST */
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool debug_dense(struct exec *x, bool *was_sparse)
 {
     struct edit e;
@@ -249,7 +252,7 @@ static void debug_getreg(struct exec *x, struct bytes s)
     memset(registers, 0, HLL_REGISTERS);
     if (!debug_dense(x, &was_sparse) || !read_one(x, 2, &s)) return;
     bool ok = hll_merge(s, registers);
-    assert(ok); /* a dense one cannot be corrupt */
+    assert(ok); /* A dense value cannot be corrupt. */
     reply_array(x->reply, HLL_REGISTERS);
     for (uint32_t i = 0; i < HLL_REGISTERS; i++)
         reply_i64(x->reply, registers[i]);
@@ -272,7 +275,7 @@ static void debug_decode(struct exec *x, struct bytes s)
     }
     const uint8_t *p = s.data + HLL_HEAD_BYTES, *end = s.data + s.len;
     size_t cap = (size_t)(end - p) * sizeof "v:32,4" + 1,
-           len = 0; /* two bytes of code: "Z:16384" */
+           len = 0; /* Two bytes of code can print as "Z:16384". */
     char *text = arena_alloc(x->scratch, cap);
     for (struct hll_run run; p < end; p += run.bytes) {
         run = hll_run_at(p, end);
@@ -308,8 +311,8 @@ static void run_pfdebug(struct exec *x)
                  (int)(x->argv[1].len < 128 ? x->argv[1].len : 128), (const char *)x->argv[1].data);
 }
 
-#define TEST_ELEMENTS 10000u /* some milliseconds */
-#define TEST_ERROR_MAX 0.04  /* five times the standard error of so many registers */
+#define TEST_ELEMENTS 10000u /* This takes a few milliseconds. */
+#define TEST_ERROR_MAX 0.04  /* This is five times the standard error. */
 
 struct test {
     uint8_t sparse[HLL_SPARSE_BYTES_MAX + 3], dense[HLL_DENSE_BYTES];
@@ -331,7 +334,7 @@ static const char *compare(struct test *t, const struct hll *sparse, const struc
                : NULL;
 }
 
-/* The same elements in both forms; looked at at each power of ten. */
+/* Adds the same elements to a sparse and a dense value, and compares them at each power of ten. */
 static const char *test_both(struct test *t)
 {
     struct hll sparse = {.bytes = t->sparse, .cap = sizeof t->sparse, .sparse_max = UINT64_MAX};
@@ -361,7 +364,7 @@ static void run_pfselftest(struct call *c)
         reply_errorf(c->reply, "TESTFAILED %s", why);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 // clang-format off
 static const struct cmd_key_spec pfmerge_specs[] = {

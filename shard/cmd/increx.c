@@ -10,8 +10,10 @@ enum { BY, LOWER, UPPER, TIME, WORDS_WITH_VALUE };
 
 struct increx {
     struct exec *x;
-    uint32_t at[WORDS_WITH_VALUE];                /* arguments; 0: not given */
-    bool is_float, saturates, persists, only_new; /* ENX: only a key without a time gets one */
+    /* The index in argv of each option's value, or 0 if it is not given. */
+    uint32_t at[WORDS_WITH_VALUE];
+    /* only_new is ENX: only a key without a TTL gets one. */
+    bool is_float, saturates, persists, only_new;
     int64_t time_unit_ms;
     bool time_is_absolute;
     int64_t expire_ms;
@@ -21,7 +23,7 @@ struct increx {
 
 static const struct word {
     const char *name;
-    uint32_t slot; /* of at */
+    uint32_t slot; /* The option's index in increx.at. */
     bool is_float, absolute;
     int64_t unit_ms;
 } words[] = {
@@ -70,7 +72,7 @@ static bool parse(struct increx *o)
     return !(o->persists && (o->at[TIME] != 0 || o->only_new));
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool read_time(struct increx *o)
 {
     o->expire_ms = -1;
@@ -82,7 +84,7 @@ static bool read_time(struct increx *o)
     return false;
 }
 
-/* ---- the change */
+/* ---- Applying the change. */
 
 static void reply_long_double(struct exec *x, long double v)
 {
@@ -112,7 +114,7 @@ static void log_delete(struct exec *x, struct change *c)
     exec_delete(x, c, NOTIFY_GENERIC, "del");
 }
 
-/* The result goes to the log as a SET. False: replied. */
+/* Stores the result and logs it as a SET. Returns false after an error reply. */
 static bool put(struct increx *o, struct change *c, struct bytes value)
 {
     struct exec *x = o->x;
@@ -142,7 +144,7 @@ static bool put(struct increx *o, struct change *c, struct bytes value)
 
 /* ---- integers */
 
-/* An absent bound is `none`. False: replied. */
+/* Parses a bound, or takes `none` if it is not given. Returns false after an error reply. */
 static bool read_int(struct exec *x, uint32_t arg, int64_t none, const char *error, int64_t *out)
 {
     *out = none;

@@ -1,4 +1,4 @@
-/* Keys, whatever they hold: deleting, deadlines, renaming, copying, OBJECT. */
+/* The commands for keys of any type: deleting, expiry, renaming, copying and OBJECT. */
 #include <limits.h>
 
 #include "shard/cmd/cmd.h"
@@ -19,7 +19,7 @@ static void delete_open(struct exec *x, struct change *c)
     exec_delete(x, c, NOTIFY_GENERIC, "del");
 }
 
-/* UNLINK is the same: big values are always freed in slices. */
+/* Runs DEL and UNLINK, which are the same: large values are always freed in slices. */
 static void run_del(struct exec *x)
 {
     int64_t deleted = 0;
@@ -50,7 +50,8 @@ static void run_exists(struct exec *x)
 static void run_touch(struct exec *x)
 {
     int64_t found = 0;
-    x->access &= (uint8_t)~ACCESS_NO_TOUCH; /* CLIENT NO-TOUCH is about all commands but this one */
+    /* CLIENT NO-TOUCH applies to every command but TOUCH. */
+    x->access &= (uint8_t)~ACCESS_NO_TOUCH;
     struct exec_keys keys;
     exec_keys_begin(&keys, 1, 1);
     while (exec_keys_next(x, &keys))
@@ -64,7 +65,7 @@ static void run_type(struct exec *x)
     reply_status(x->reply, r == NULL ? "none" : value_type_name(record_type(r)));
 }
 
-/* ---- deadlines */
+/* ---- Expiry. */
 
 enum expire_flag { EXPIRE_NX = 1 << 0, EXPIRE_XX = 1 << 1, EXPIRE_GT = 1 << 2, EXPIRE_LT = 1 << 3 };
 
@@ -93,7 +94,8 @@ static bool expire_options(struct exec *x, uint32_t *flags_out)
     return error == NULL;
 }
 
-/* Unlike SET … EX any time is good, also a negative one: it lies in the past. */
+/* Parses the expiry time. Unlike SET … EX it accepts any time, and a negative one is in the
+ * past. */
 static bool expire_when(struct exec *x, int64_t unit_ms, bool absolute, int64_t *when_ms_out)
 {
     int64_t when;
@@ -108,7 +110,7 @@ static bool expire_when(struct exec *x, int64_t unit_ms, bool absolute, int64_t 
     return false;
 }
 
-/* No deadline counts as one that never comes. */
+/* Checks NX, XX, GT and LT. A key without a TTL counts as expiring infinitely late. */
 static bool expire_allowed(const struct record *r, uint32_t flags, int64_t when_ms)
 {
     int64_t current_ms = record_expire_ms(r);
@@ -178,7 +180,7 @@ static void reply_deadline(struct exec *x, bool in_ms, bool absolute)
         return;
     }
     int64_t ms = absolute ? when_ms : when_ms - x->now_ms;
-    if (ms < 0) ms = 0; /* an import source sees it past its time */
+    if (ms < 0) ms = 0; /* With CLIENT IMPORT-SOURCE, expired keys are visible. */
     reply_i64(x->reply, in_ms ? ms : ms / 1000 + (ms % 1000 >= 500));
 }
 
@@ -219,8 +221,8 @@ static void run_persist(struct exec *x)
     reply_i64(x->reply, 1);
 }
 
-/* ---- RENAME: the record leaves its key and becomes another's. All that may fail is done before the
- * first change that shows: an absent destination first gets an empty string in its place. */
+/* ---- RENAME moves the record to another key. Whatever may fail is done before the first visible
+ * change, so a missing destination first gets an empty string as a placeholder. */
 
 static bool hold_place(struct exec *x, struct change *to)
 {
@@ -232,16 +234,17 @@ static bool hold_place(struct exec *x, struct change *to)
     return false;
 }
 
-/* The open key vanishes without an event; its record was freed or taken. */
+/* Removes the open key without an event. Its record has been freed or moved. */
 static void remove_open(struct exec *x, struct change *c)
 {
     c->e.record = NULL;
     bool removed = db_commit(x->ks, &c->key, &c->e);
     exec_touch_removed(x, c);
-    assert(removed); /* only inserts allocate */
+    assert(removed); /* Only inserts allocate. */
 }
 
-/* `to` holds a record, which is replaced. False: out of memory, nothing changed. */
+/* Replaces the record of `to`, which must exist. Returns false, with nothing changed, if memory
+ * runs out. */
 static bool move_record(struct exec *x, struct change *from, struct change *to)
 {
     db_open(x->ks, &from->key, &from->e);
@@ -250,7 +253,7 @@ static bool move_record(struct exec *x, struct change *from, struct change *to)
     int64_t bytes = (int64_t)value_bytes(r);
     db_move_bytes(x->ks, &from->key, -bytes);
     remove_open(x, from);
-    db_reopen(x->ks, &to->key, &to->e); /* other changes came since */
+    db_reopen(x->ks, &to->key, &to->e); /* The table has changed since the key was opened. */
     struct record *old = to->e.record;
     to->e.record = r;
     bool stored = exec_commit(x, to, NOTIFY_GENERIC, NULL);
@@ -260,7 +263,7 @@ static bool move_record(struct exec *x, struct change *from, struct change *to)
     return true;
 }
 
-/* DEL of the source and of a former destination, then the value under its new key. */
+/* Logs a DEL of the source and of a former destination, and then the value under its new key. */
 static void log_renamed(struct exec *x, const struct change *from, const struct change *to,
                         bool replaced)
 {
@@ -276,7 +279,8 @@ static size_t renamed_log_bytes(const struct exec *x, const struct record *r)
     return exec_value_log_bytes_as(r, x->argv[2]) + x->argv[1].len + x->argv[2].len + 64;
 }
 
-/* The source and what is there under the new name (or NULL): both are read before either changes. NULL: replied. */
+/* Reads the source, and the target if there is one, before either changes. Returns NULL after an
+ * error reply. */
 static const struct record *read_for_rename(struct exec *x, const struct record **target_out)
 {
     struct db_key from = exec_key(x, x->argv[1]), to = exec_key(x, x->argv[2]);
@@ -288,7 +292,8 @@ static const struct record *read_for_rename(struct exec *x, const struct record 
     return source;
 }
 
-/* A copy under another key, in place of what is there. False: replied, nothing has changed. */
+/* Stores a copy under another key, replacing its value. Returns false after an error reply, with
+ * nothing changed. */
 static bool put_copy(struct exec *x, const struct record *source, struct db_key key,
                      struct change *to, bool *replaced_out)
 {
@@ -298,17 +303,19 @@ static bool put_copy(struct exec *x, const struct record *source, struct db_key 
         exec_reply_nomem(x);
         return false;
     }
-    exec_open_at(x, key, to); /* from here on the source is not read */
+    exec_open_at(x, key, to); /* The source is not read after this. */
     struct record *old = to->e.record;
     to->e.record = copy;
     *replaced_out = old != NULL;
     if (!exec_commit(x, to, NOTIFY_GENERIC, NULL)) return false;
-    db_move_bytes(x->ks, &to->key, (int64_t)value_bytes(copy)); /* made before the slot was open */
+    /* The copy was made before the slot was open, so its bytes are counted here. */
+    db_move_bytes(x->ks, &to->key, (int64_t)value_bytes(copy));
     if (old != NULL) exec_free_rebuilt(x, to, old);
     return true;
 }
 
-/* Keys of two shards: a record stays where its memory is, so the other gets a copy. */
+/* Renames between two shards. A record belongs to its shard's memory, so the other shard gets a
+ * copy. */
 static bool move_copy(struct exec *x, const struct record *source, struct change *from,
                       struct change *to, bool *replaces_out)
 {
@@ -321,7 +328,7 @@ static bool move_copy(struct exec *x, const struct record *source, struct change
     return true;
 }
 
-/* False: replied, nothing has changed. */
+/* Returns false after an error reply, with nothing changed. */
 static bool move_here(struct exec *x, struct change *from, struct change *to, bool *replaces_out)
 {
     exec_open(x, x->argv[2], to);
@@ -339,7 +346,7 @@ static bool move_here(struct exec *x, struct change *from, struct change *to, bo
     return false;
 }
 
-/* False: replied, nothing has changed. */
+/* Returns false after an error reply, with nothing changed. */
 static bool rename_record(struct exec *x, const struct record *source, const struct record *target)
 {
     enum value_type was = target == NULL ? VALUE_NONE : record_type(target);
@@ -367,7 +374,7 @@ static bool rename_record(struct exec *x, const struct record *source, const str
     return true;
 }
 
-/* A value of an engine may name other keys, whose values name its key in turn. */
+/* An engine's value may name other keys, whose values name its key in turn. */
 static bool rename_to(struct exec *x, const struct record *source, const struct record *target)
 {
     const struct engine_value *v = record_is_engine(source) ? engine_value_of(source) : NULL;
@@ -437,8 +444,8 @@ static void copy_to(struct exec *x, const struct record *source, struct db_key k
     struct change to;
     bool replaced;
     if (!put_copy(x, source, key, &to, &replaced)) return;
-    if (replaced)
-        exec_notify(x, &to.key, NOTIFY_NEW, "new"); /* as if it had been deleted and made anew */
+    /* The key counts as deleted and created again. */
+    if (replaced) exec_notify(x, &to.key, NOTIFY_NEW, "new");
     log_renamed(x, NULL, &to, replaced);
     exec_notify(x, &to.key, NOTIFY_GENERIC, "copy_to");
     exec_notify_replaced(x, &to.key, was, now);
@@ -469,7 +476,7 @@ static void run_copy(struct exec *x)
         copy_to(x, source, to);
 }
 
-/* The record itself changes database; slot and key stay. */
+/* Moves the record itself to another database. Its slot and key stay the same. */
 static void move_to(struct exec *x, struct change *from, struct change *to)
 {
     struct record *r = from->e.record;
@@ -482,7 +489,7 @@ static void move_to(struct exec *x, struct change *from, struct change *to)
     struct exec_move move = {.from = &from->key, .to = &to->key};
     x->move = &move;
     bool stored = exec_commit(x, to, NOTIFY_GENERIC, NULL);
-    assert(stored); /* it is there already: this is for what else a commit does */
+    assert(stored); /* The record is already stored. This commit is for its other effects. */
     db_move_bytes(x->ks, &to->key, bytes);
     db_reopen(x->ks, &from->key, &from->e);
     db_move_bytes(x->ks, &from->key, -bytes);
@@ -518,7 +525,8 @@ static void run_move(struct exec *x)
 
 /* ---- OBJECT */
 
-/* NULL: replied. Looking at a key this way leaves its use and the hit counts alone. */
+/* Returns NULL after a null reply. This lookup changes neither the key's access time nor the hit
+ * counts. */
 static const struct record *object_find(struct exec *x)
 {
     struct db_key key = exec_key(x, x->argv[2]);
@@ -549,7 +557,7 @@ static void run_object_freq(struct exec *x)
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked." LFU_TAIL);
 }
 
-/* 0 under policies that need no times of use: none is kept then. */
+/* Replies 0 under eviction policies that keep no access times. */
 static void run_object_idletime(struct exec *x)
 {
     const struct record *r = object_find(x);
@@ -561,8 +569,8 @@ static void run_object_idletime(struct exec *x)
         reply_i64(x->reply, (int64_t)(db_idle_ms(r, x->now_ms) / 1000));
 }
 
-/* Small integers are shared objects in Redis, unless each needs a time of use of its own; clients' tests know the number
- * that stands for them. */
+/* Redis shares small integers unless each key needs its own access time, and clients' tests expect
+ * the reference count of a shared object. */
 static bool shares_integers(const struct exec *x)
 {
     return db_stamps.mode == DB_STAMP_NONE ||
@@ -585,7 +593,7 @@ static void run_object_tier(struct exec *x)
     if (r != NULL) reply_bulk_text(x->reply, record_is_cold(r) ? "disk" : "memory");
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define ONE_KEY .keys = {1, 1, 1}, .spread = SPREAD_KEY
 #define ALL_KEYS .keys = {1, -1, 1}, .spread = SPREAD_SUM

@@ -13,8 +13,8 @@
 #include "shard/cmd/string_run.h"
 #include "shard/types/str.h"
 
-#define LCS_STEPS_BYTES                                                                            \
-    (256u << 10) /* a block has at least so much of them: most texts have one block */
+/* A block has at least this many bytes of steps, so most inputs need one block. */
+#define LCS_STEPS_BYTES (256u << 10)
 
 struct lcs {
     struct bytes a, b;
@@ -23,12 +23,12 @@ struct lcs {
 
     struct bytes down, across;
     bool a_down;
-    size_t words;      /* of steps, per row */
-    size_t block_rows; /* a power of two */
-    size_t block;      /* whose steps are there */
-    uint32_t *row;     /* across.len + 1, as saved */
-    uint32_t *saved;   /* rows before the blocks */
-    uint64_t *steps;   /* bit set: to i - 1 */
+    size_t words;      /* The number of words of `steps` for each row. */
+    size_t block_rows; /* This is a power of two. */
+    size_t block;      /* The block whose steps are in memory. */
+    uint32_t *row;     /* It has across.len + 1 lengths, as each saved row does. */
+    uint32_t *saved;   /* The row before each block. */
+    uint64_t *steps;   /* A set bit leads to i - 1. */
 };
 
 static bool lcs_options(struct exec *x, struct lcs *l)
@@ -68,7 +68,8 @@ static size_t lcs_bytes(const struct lcs *l)
     return l->block_rows * l->words * sizeof *l->steps + (lcs_blocks(l) + 1) * lcs_row_bytes(l);
 }
 
-/* Saved rows and steps take about the same if a block has √(32 × rows). */
+/* Chooses the block size. Saved rows and steps take about the same memory if a block has √(32 ×
+ * rows) rows. */
 static void lcs_plan(struct lcs *l)
 {
     l->a_down = l->a.len >= l->b.len;
@@ -82,7 +83,7 @@ static void lcs_plan(struct lcs *l)
         l->block_rows *= 2;
 }
 
-/* From the row above, which is in l->row, to that of byte `at` of the text that goes down. */
+/* Computes the row for byte `at` of the longer text from the previous row, which is in l->row. */
 static void lcs_fill_row(const struct lcs *l, size_t at, uint64_t *steps)
 {
     const uint8_t *across = l->across.data, byte = l->down.data[at];
@@ -118,7 +119,8 @@ static void lcs_fill(struct lcs *l)
     }
 }
 
-/* Whether L(i - 1, j) > L(i, j - 1). Asked on the way back: no block comes twice. */
+/* Returns true if L(i - 1, j) > L(i, j - 1). It is called while backtracking, so no block is filled
+ * twice. */
 static bool lcs_leads_up(struct lcs *l, size_t i, size_t j)
 {
     size_t at = (l->a_down ? i : j) - 1, k = l->a_down ? j : i;
@@ -143,7 +145,8 @@ static void lcs_reply_range(struct exec *x, const struct lcs *l, size_t a_from, 
     if (l->with_len) reply_i64(x->reply, (int64_t)len);
 }
 
-/* The way back; calls of lcs_reply_range go from the last range to the first. `result` has room for `at` bytes. */
+/* Backtracks, and replies with the ranges from the last to the first. `result` has space for `at`
+ * bytes. */
 static int64_t lcs_walk(struct exec *x, struct lcs *l, uint8_t *result, size_t at)
 {
     size_t i = l->a.len, j = l->b.len, run = 0;
@@ -154,7 +157,7 @@ static int64_t lcs_walk(struct exec *x, struct lcs *l, uint8_t *result, size_t a
             if (result != NULL) result[at - 1] = l->a.data[i - 1];
             at--, i--, j--, run++;
         }
-        /* A run ends where the texts part, or at either text's start. */
+        /* A run ends where the texts differ, or at the start of either. */
         if (run > 0 && (!same || i == 0 || j == 0)) {
             if (l->want_idx && run >= (size_t)l->match_len_min) {
                 lcs_reply_range(x, l, i, j, run);
@@ -202,12 +205,12 @@ void string_run_lcs(struct exec *x)
         return;
     }
     if (!lcs_options(x, &l)) return;
-    /* Reading b may have deleted an expired b, never a; a's view is still good. */
+    /* Reading b may have deleted an expired b, but never a, so the view of a is still valid. */
     l.a = a == NULL ? bytes_view("", 0) : str_view(a, tmp_a);
     l.b = b == NULL ? bytes_view("", 0) : str_view(b, tmp_b);
     lcs_plan(&l);
     uint64_t cells = ((uint64_t)l.a.len + 1) * ((uint64_t)l.b.len + 1);
-    /* Redis has these words for its own limit, which is the one of a workspace here. */
+    /* Redis gives this error at its own limit, which Moon applies in a workspace. */
     if (cells > (x->access & ACCESS_SCOPED ? x->string_bytes_max / 4 : UINT32_MAX)) {
         reply_error(x->reply,
                     "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");

@@ -1,4 +1,5 @@
-/* Lists: both ends, indexes and ranges, search, moving between lists. */
+/* The list commands: pushing and popping, indexes and ranges, searching, and moving between
+ * lists. */
 #include "shard/types/list.h"
 
 #include "shard/cmd/changes.h"
@@ -21,7 +22,7 @@ static bool read_list(struct exec *x, struct record **record_out)
     return exec_read_as(x, x->argv[1], VALUE_LIST, record_out);
 }
 
-/* `count` elements from an index on, towards the tail (step 1) or the head (-1). */
+/* Replies with `count` elements from an index on, towards the tail (step 1) or the head (-1). */
 static void reply_elements(struct exec *x, const struct record *r, int64_t index, int step,
                            uint64_t count)
 {
@@ -37,10 +38,10 @@ static void reply_elements(struct exec *x, const struct record *r, int64_t index
     }
 }
 
-/* ---- the ends */
+/* ---- Pushing and popping. */
 
-/* Without memory for all elements those before the failing one are pushed, logged and told; the reply
- * is the error. */
+/* If memory runs out, the earlier elements stay pushed, and are logged and notified. The reply is
+ * the error. */
 static void push(struct exec *x, enum list_end end, bool only_existing)
 {
     struct change c;
@@ -126,7 +127,7 @@ static void pop(struct exec *x, enum list_end end)
         reply_elements(x, c.e.record, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, n);
     }
     list_drop(&c.e.record, end, n);
-    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* no insert: cannot fail */
+    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* Only the commit of a new key can fail. */
     changes_were(x, n);
     exec_log_same(x, &c);
 }
@@ -141,7 +142,7 @@ static void run_rpop(struct exec *x)
     pop(x, LIST_TAIL);
 }
 
-/* The list that argv[place] names is there. */
+/* Pops from the list at argv[place], which must exist. */
 static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *args)
 {
     struct change c;
@@ -153,14 +154,14 @@ static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *
     reply_array(x->reply, (int64_t)n);
     reply_elements(x, c.e.record, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, n);
     list_drop(&c.e.record, end, n);
-    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* no insert: cannot fail */
+    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* Only the commit of a new key can fail. */
     changes_were(x, n);
     char text[NUM_I64_TEXT_MAX];
     struct bytes logged[2] = {x->argv[place], bytes_view(text, num_format_u64(text, n))};
     exec_log(x, &c, end == LIST_HEAD ? OP_LPOP : OP_RPOP, logged, 2);
 }
 
-/* Of the first list that is there. */
+/* Pops from the first of the lists that exists. */
 static void run_lmpop(struct exec *x)
 {
     struct mpop_args args;
@@ -173,7 +174,7 @@ static void run_lmpop(struct exec *x)
         pop_counted(x, place, &args);
 }
 
-/* ---- the ends, waiting for a list to be there */
+/* ---- Blocking pops. */
 
 static void run_blmpop(struct exec *x)
 {
@@ -198,7 +199,7 @@ static void block_pop(struct exec *x, enum list_end end)
     reply_bulk(x->reply, exec_shown(x, c.key.name));
     reply_end(x, c.e.record, end);
     list_drop(&c.e.record, end, 1);
-    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* no insert: cannot fail */
+    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* Only the commit of a new key can fail. */
     exec_log(x, &c, end == LIST_HEAD ? OP_LPOP : OP_RPOP, &x->argv[place], 1);
 }
 
@@ -238,7 +239,7 @@ static void run_lindex(struct exec *x)
         reply_elements(x, r, index, 1, 1);
 }
 
-/* Start and stop as LRANGE and LTRIM understand them: what they name, within the list. */
+/* The elements that start and stop select in LRANGE and LTRIM, clamped to the list. */
 struct range {
     uint64_t first, count;
 };
@@ -283,7 +284,7 @@ static void run_ltrim(struct exec *x)
     } else {
         list_drop(&c.e.record, LIST_TAIL, len - keep.first - keep.count);
         list_drop(&c.e.record, LIST_HEAD, keep.first);
-        exec_commit(x, &c, NOTIFY_LIST, "ltrim"); /* no insert: cannot fail */
+        exec_commit(x, &c, NOTIFY_LIST, "ltrim"); /* Only the commit of a new key can fail. */
         exec_log_same(x, &c);
     }
     reply_ok(x->reply);
@@ -308,14 +309,14 @@ static void run_lset(struct exec *x)
         exec_abandon(x, &c);
         return;
     }
-    exec_commit(x, &c, NOTIFY_LIST, "lset"); /* no insert: cannot fail */
+    exec_commit(x, &c, NOTIFY_LIST, "lset"); /* Only the commit of a new key can fail. */
     exec_log_same(x, &c);
     reply_ok(x->reply);
 }
 
-/* ---- by value */
+/* ---- Commands that find elements by value. */
 
-/* The first element equal to `wanted`, from the head. */
+/* Finds the first element equal to `wanted`, from the head. */
 static bool find_element(const struct record *r, struct bytes wanted, uint64_t *index_out)
 {
     struct list_iter it;
@@ -349,7 +350,7 @@ static void run_linsert(struct exec *x)
         return;
     }
     uint64_t len = list_len(c.e.record);
-    exec_commit(x, &c, NOTIFY_LIST, "linsert"); /* no insert into the table: cannot fail */
+    exec_commit(x, &c, NOTIFY_LIST, "linsert"); /* Only the commit of a new key can fail. */
     exec_log_same(x, &c);
     reply_i64(x->reply, (int64_t)len);
 }
@@ -363,7 +364,7 @@ static void run_lrem(struct exec *x)
     uint64_t removed = 0, max = count < 0 ? -(uint64_t)count : (uint64_t)count;
     if (c.e.record != NULL) removed = list_remove_equal(&c.e.record, x->argv[3], max, count < 0);
     if (removed > 0) {
-        exec_commit(x, &c, NOTIFY_LIST, "lrem"); /* no insert: cannot fail */
+        exec_commit(x, &c, NOTIFY_LIST, "lrem"); /* Only the commit of a new key can fail. */
         exec_log_same(x, &c);
     }
     reply_i64(x->reply, (int64_t)removed);
@@ -372,9 +373,9 @@ static void run_lrem(struct exec *x)
 /* ---- LPOS */
 
 struct search {
-    int64_t rank;  /* from 1; negative: from the tail */
-    int64_t count; /* -1: not given, 0: all */
-    int64_t max;   /* elements to look at, 0: all */
+    int64_t rank;  /* RANK counts from 1, and from the tail if it is negative. */
+    int64_t count; /* COUNT is -1 if it is not given, and 0 for all matches. */
+    int64_t max;   /* MAXLEN is the number of elements to compare, or 0 for all. */
 };
 
 static bool parse_rank(struct exec *x, uint32_t i, int64_t *rank_out)
@@ -409,7 +410,7 @@ static bool parse_search(struct exec *x, struct search *s)
     return true;
 }
 
-/* Replies the index of each match that counts; returns how many. */
+/* Replies with the index of each selected match, and returns their number. */
 static int64_t search_list(struct exec *x, const struct record *r, const struct search *s)
 {
     struct list_iter it;
@@ -443,7 +444,7 @@ static void run_lpos(struct exec *x)
     }
 }
 
-/* ---- from one list to another, or round */
+/* ---- Moving an element to another list, or within one. */
 
 static void log_move(struct exec *x, const struct change *source, enum list_end from,
                      const struct change *target, enum list_end to, struct bytes element)
@@ -455,15 +456,15 @@ static void log_move(struct exec *x, const struct change *source, enum list_end 
     exec_log_group_end(x);
 }
 
-/* The element comes out of the store: it may be larger than the request for which room was asked. */
+/* Reserves WAL space for the element, which may be larger than the request that was admitted. */
 static bool reserve_move(struct exec *x, struct bytes element)
 {
     return exec_reserve(x, x->argv[1].len + x->argv[2].len + element.len);
 }
 
-/* The target first: pushing may find no memory, dropping never fails. From then on the element is that of the
- * target: the source is not read again, only opened to be changed (the commit of the target may have moved
- * entries of the same slot). */
+/* Pushes to the target first, because pushing can run out of memory and dropping cannot. After that
+ * the element is read from the target. The source is opened again, since the target's commit may
+ * have moved entries of the same slot. */
 static void move_between(struct exec *x, const struct record *source, enum list_end from,
                          enum list_end to)
 {
@@ -487,11 +488,11 @@ static void move_between(struct exec *x, const struct record *source, enum list_
     log_move(x, &s, from, &t, to, element);
     list_drop(&s.e.record, from, 1);
     exec_commit(x, &s, NOTIFY_LIST, pop_event(from));
-    changes_were(x, 0); /* the element has moved: one change, not two */
+    changes_were(x, 0); /* A move counts as one change, not two. */
 }
 
-/* No memory to push what was popped: the room just given up takes it back. Should even that fail, the
- * element is lost, and the log says so. */
+/* Puts a popped element back when there was no memory to push it. The space that it just left
+ * normally takes it. If that fails too, the element is lost, and the pop is logged. */
 static void undo_pop(struct exec *x, struct change *c, enum list_end from, struct bytes element)
 {
     if (list_try_push(&c->e.record, from, element)) {
@@ -504,8 +505,8 @@ static void undo_pop(struct exec *x, struct change *c, enum list_end from, struc
     exec_reply_nomem(x);
 }
 
-/* Source and target are one list. Popped before it is pushed, as the log will replay it: the other way
- * round the list might be one element too long for its encoding for a moment. */
+/* Moves an element within one list. It is popped before it is pushed, as in a replay of the WAL.
+ * Otherwise the list might briefly be too long for its encoding. */
 static void move_round(struct exec *x, enum list_end from, enum list_end to)
 {
     struct change c;
@@ -525,7 +526,7 @@ static void move_round(struct exec *x, enum list_end from, enum list_end to)
             undo_pop(x, &c, from, element);
             return;
         }
-        exec_commit(x, &c, NOTIFY_LIST, NULL); /* no insert: cannot fail */
+        exec_commit(x, &c, NOTIFY_LIST, NULL); /* Only the commit of a new key can fail. */
         log_move(x, &c, from, &c, to, element);
     } else {
         changes_none_but_told(x, &c.key);
@@ -573,7 +574,7 @@ static void run_rpoplpush(struct exec *x)
     move(x, LIST_TAIL, LIST_HEAD);
 }
 
-/* Waits for the source, whatever the target holds. */
+/* Blocks until the source exists, whatever the target holds. */
 static void block_move(struct exec *x, enum list_end from, enum list_end to)
 {
     struct db_key key = exec_key(x, x->argv[1]);
@@ -596,7 +597,7 @@ static void run_brpoplpush(struct exec *x)
     if (exec_arg_timeout(x, 3)) block_move(x, LIST_TAIL, LIST_HEAD);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define OF_LIST .acl = ACL_LIST, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "list"
 #define MOVES                                                                                      \

@@ -1,5 +1,5 @@
-/* LMOVEM and BLMOVEM: several elements from one list to another, or round. They are pushed before they are dropped, because only
- * pushing can fail. */
+/* LMOVEM and BLMOVEM move several elements to another list, or within one. The elements are pushed
+ * before they are dropped, because only pushing can fail. */
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
 #include "shard/types/list.h"
@@ -11,7 +11,8 @@ struct move {
     enum list_end from, to;
     uint64_t count;
     bool exactly, in_bulk;
-    struct bytes *elements; /* copies, in the order in which they are to lie in the target */
+    /* Copies of the elements, in the order that they will have in the target. */
+    struct bytes *elements;
 };
 
 /* ---- arguments */
@@ -48,7 +49,7 @@ static bool parse(struct exec *x, uint32_t options_at, struct move *m)
 
 /* ---- the parts of a move */
 
-/* Returns what they take in the log. */
+/* Copies the elements, and returns their size in the WAL. */
 static size_t copy_elements(struct exec *x, const struct record *source, struct move *m)
 {
     struct list_iter it;
@@ -72,7 +73,7 @@ static struct bytes pushed_element(const struct move *m, uint64_t i)
     return m->elements[m->to == LIST_TAIL ? i : m->count - 1 - i];
 }
 
-/* False: replied, and the list is as it was. */
+/* Returns false after an error reply, with the list unchanged. */
 static bool push_all(struct exec *x, struct change *c, const struct move *m)
 {
     uint64_t pushed = 0;
@@ -114,7 +115,7 @@ static const char *pop_event(const struct move *m)
     return m->from == LIST_HEAD ? "lpop" : "rpop";
 }
 
-/* ---- moves. False: the error was replied. */
+/* ---- Moving. These return false after an error reply. */
 
 static bool move_between(struct exec *x, const struct move *m)
 {
@@ -143,7 +144,7 @@ static bool move_round(struct exec *x, const struct move *asked, uint64_t len)
         list_remove(&c.e.record, m.to == LIST_HEAD ? m.count : len - m.count, m.count);
     else
         list_drop(&c.e.record, m.from, m.count);
-    exec_commit(x, &c, NOTIFY_LIST, push_event(asked)); /* no insert: cannot fail */
+    exec_commit(x, &c, NOTIFY_LIST, push_event(asked)); /* Only the commit of a new key can fail. */
     exec_notify(x, &c.key, NOTIFY_LIST, pop_event(asked));
     exec_log_group_begin(x);
     (m.from == m.to ? log_pop : log_push)(x, &c, &m);
@@ -152,7 +153,8 @@ static bool move_round(struct exec *x, const struct move *asked, uint64_t len)
     return true;
 }
 
-/* Both keys are read before either changes. The source is there, and has enough if it is a list. */
+/* Both keys are read before either changes. The source exists, and if it is a list, it has enough
+ * elements. */
 static void move(struct exec *x, struct move *m)
 {
     struct db_key source_key = exec_key(x, x->argv[1]), target_key = exec_key(x, x->argv[2]);

@@ -1,23 +1,23 @@
-/* shard/cmd/mpop_args.h: "numkeys key [key …] end [COUNT count]", as LMPOP and ZMPOP take it. */
+/* shard/cmd/mpop_args.h: parses "numkeys key [key …] end [COUNT count]" for LMPOP and ZMPOP. */
 #ifndef MOON_CMD_MPOP_ARGS_H
 #define MOON_CMD_MPOP_ARGS_H
 
 #include "shard/exec/exec.h"
 
 struct mpop_args {
-    uint32_t first, keys; /* argv[first …] */
-    bool other_end;       /* the second of the two words */
-    uint64_t count;       /* 1 if not given */
+    uint32_t first, keys; /* The keys start at argv[first]. */
+    bool other_end;       /* The client chose the second of the two ends. */
+    uint64_t count;       /* The default is 1. */
 };
-/* argv[at]: numkeys. False: replied. */
+/* Parses the arguments from numkeys, at argv[at], on. Returns false after an error reply. */
 MUST_CHECK bool mpop_parse(struct exec *x, uint32_t at, const char *end, const char *other_end,
                            struct mpop_args *out);
-/* The first of the keys that is there: its place in argv, 0 if there is none. False: it holds another type, which
- * was replied. As in Redis, nobody looks at those behind it. */
+/* Finds the first key that exists, and sets *place_out to its index in argv, or to 0. Returns false
+ * after an error reply if it has another type. As in Redis, later keys are not checked. */
 MUST_CHECK bool mpop_find(struct exec *x, const struct mpop_args *args, enum value_type type,
                           uint32_t *place_out);
-/* As mpop_find, for a command that waits: false as well if there is none: it waits now, or the null that stands for
- * a timeout was replied. */
+/* Is like mpop_find(), for a blocking command. It also returns false if no key exists: the client
+ * is then blocked, or has got the null reply of a timeout. */
 MUST_CHECK bool mpop_find_or_wait(struct exec *x, const struct mpop_args *args,
                                   enum value_type type, uint32_t *place_out);
 

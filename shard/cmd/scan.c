@@ -1,5 +1,6 @@
-/* Databases as a whole: SCAN, KEYS, RANDOMKEY, DBSIZE; FLUSHDB, FLUSHALL, SWAPDB. Each runs on one shard
- * and sees the slots of that shard only; spec.spread says how the node makes one answer of several. */
+/* The commands on whole databases: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHDB, FLUSHALL and SWAPDB.
+ * Each runs on one shard and sees only that shard's slots. spec.spread says how the node combines
+ * the shards' replies. */
 #include <limits.h>
 
 #include "shard/base/scope.h"
@@ -13,11 +14,11 @@
 
 struct filter {
     struct scan_args args;
-    enum value_type
-        type; /* with args.type; VALUE_NONE: a name that no type has, so nothing is of it */
+    /* The type of args.type. It is VALUE_NONE for an unknown name, which no key matches. */
+    enum value_type type;
 };
 
-/* Records met on a walk. They stay where they are while nothing is changed. */
+/* The records that a walk has found. They do not move while nothing is changed. */
 struct found {
     struct found *next;
     uint32_t count;
@@ -27,7 +28,7 @@ struct found {
 struct walk {
     struct exec *x;
     struct filter filter;
-    int64_t seen; /* before filtering: COUNT is about work */
+    int64_t seen; /* The number of keys before filtering, since COUNT limits work. */
     int64_t kept_count;
     struct found *kept, **kept_tail;
     struct found *expired;
@@ -85,27 +86,27 @@ static void reply_kept(struct walk *w)
             reply_bulk(w->x->reply, exec_shown(w->x, record_key(f->at[i])));
 }
 
-/* After the walk and after what was kept is written: deleting may merge buckets. */
+/* Must run after the walk and after the reply is written, because deleting may merge buckets. */
 static void delete_expired(struct walk *w)
 {
     for (const struct found *f = w->expired; f != NULL; f = f->next) {
         for (uint32_t i = 0; i < f->count; i++) {
             struct db_key key = exec_key(w->x, record_key(f->at[i]));
             const struct record *gone = exec_peek(w->x, &key);
-            assert(gone == NULL); /* looking deletes */
+            assert(gone == NULL); /* The lookup deletes an expired key. */
         }
     }
 }
 
-/* The end of this shard's slots is the start of the next shard's: only the last one ends the scan. The
- * node finds the shard of a cursor by its slot. */
+/* Returns the cursor of the next shard's first slot, or 0 after the last shard. The node finds a
+ * cursor's shard by its slot. */
 static uint64_t place_after_shard(const struct exec *x)
 {
     if (x->shard_index + 1 >= x->shards) return 0;
     return db_scan_from_slot((uint16_t)((x->shard_index + 1) * SLOT_BLOCK));
 }
 
-/* 0: it has reached the slot `until`, or the end. */
+/* Returns the next cursor, or 0 when the scan has reached the slot `until` or the end. */
 static uint64_t scan_until(struct walk *w, uint64_t place, uint32_t until)
 {
     uint64_t steps_max = scan_steps_max(&w->filter.args);
@@ -123,7 +124,7 @@ static uint64_t scan_shard(struct walk *w, uint64_t place)
     return place != 0 ? place : place_after_shard(w->x);
 }
 
-/* All keys of a TAGGED workspace. */
+/* Scans the one slot that holds all keys of a TAGGED workspace. */
 static uint64_t scan_slot(struct walk *w, uint64_t place, uint16_t slot)
 {
     if (db_scan_slot(place) != slot) place = db_scan_from_slot(slot);
@@ -168,7 +169,8 @@ static void run_keys(struct exec *x)
 
 /* ---- RANDOMKEY and DBSIZE */
 
-/* Expired keys are deleted on the way; when the log has no room for that, the search ends some time. */
+/* RANDOMKEY deletes the expired keys that it meets. If the WAL has no space for that, it gives up
+ * after this many tries. */
 #define RANDOM_TRIES_MAX 100
 
 static void run_randomkey(struct exec *x)
@@ -193,8 +195,9 @@ static void run_dbsize(struct exec *x)
     reply_i64(x->reply, (int64_t)db_count_visible(x->ks, x->key.db));
 }
 
-/* ---- FLUSHDB FLUSHALL SWAPDB. Live, a shard holds nothing but its own slots. In replay the WAL record is
- * about the slots of the log that wrote it, which may be some of ours, or none. */
+/* ---- FLUSHDB, FLUSHALL and SWAPDB. A serving shard holds only its own slots. In a replay, the
+ * record concerns the slots of the WAL that it came from, which may be some of this shard's, or
+ * none. */
 
 static bool owns_slot(const void *ctx, uint16_t slot)
 {
@@ -202,7 +205,7 @@ static bool owns_slot(const void *ctx, uint16_t slot)
     return exec_owns_slot(x, slot);
 }
 
-/* Keys that went. */
+/* Returns the number of deleted keys. */
 static uint64_t flush(struct exec *x, uint8_t db)
 {
     uint64_t before = db_count(x->ks, db);
@@ -219,7 +222,7 @@ static uint64_t flush(struct exec *x, uint8_t db)
     return before - db_count(x->ks, db);
 }
 
-/* SYNC and ASYNC are the same: the database is empty at once and its memory comes back in slices. */
+/* SYNC and ASYNC are the same: the database is empty at once, and its memory is freed in slices. */
 static bool flush_options(struct exec *x)
 {
     if (x->argc == 1) return true;
@@ -229,7 +232,8 @@ static bool flush_options(struct exec *x)
     return false;
 }
 
-/* A tap, or a reader of all logs, hears of it from every shard: one shard may speak for the others. */
+/* Returns true if the flush must be logged. Taps and readers of all WALs need it even from an empty
+ * shard, because they may take one shard's record for all. */
 static bool is_told(const struct exec *x, uint64_t keys)
 {
     return keys > 0 || x->shard->taps.first != NULL || x->shard->tx.txid != 0 ||
@@ -251,7 +255,8 @@ static void run_flushall(struct exec *x)
     if (!flush_options(x) || !engines_flush_request(x, -1)) return;
     uint64_t keys = 0;
     for (uint32_t db = 0; db < DATABASES_MAX; db++) {
-        /* Keys beyond `databases` are those of a start with more (replay.c). */
+        /* Databases beyond `databases` can hold keys from a run with a higher setting
+         * (replay.c). */
         if (db >= x->shard->databases && db_count(x->ks, (uint8_t)db) == 0) continue;
         exec_touch_db(x, (uint8_t)db, -1);
         keys += flush(x, (uint8_t)db);
@@ -285,7 +290,7 @@ static void run_swapdb(struct exec *x)
     reply_ok(x->reply);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define FLUSH_HISTORY                                                                              \
     "4.0.0:Added the `ASYNC` flushing mode modifier.\n6.2.0:Added the `SYNC` flushing mode "       \

@@ -7,7 +7,7 @@ bool scan_parse_cursor(struct exec *x, uint32_t i, uint64_t *cursor_out)
     return false;
 }
 
-/* COUNT's argument: a number, but a syntax error below 1. */
+/* Parses COUNT's argument. A number below 1 is a syntax error. */
 static bool parse_count(struct exec *x, uint32_t i, int64_t *count_out)
 {
     if (!exec_arg_i64(x, i, count_out)) return false;

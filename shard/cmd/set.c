@@ -1,5 +1,5 @@
-/* Sets of one key: members in, out, asked for, drawn at random, scanned; and SMOVE, of two. Algebra of several
- * sets: set_algebra.c. */
+/* The commands that add, remove, test, sample and scan the members of one set, and SMOVE. Unions
+ * and the like are in set_algebra.c. */
 #include "shard/types/set.h"
 #include "shard/cmd/changes.h"
 #include "shard/cmd/cmd.h"
@@ -8,8 +8,8 @@
 
 /* ---- adding and removing */
 
-/* Adds argv[from …]; returns how many were new, and in *done_out how many were looked at before memory
- * ran out (argc: all). */
+/* Adds the members from argv[from] on, and returns how many were new. *done_out is the index at
+ * which memory ran out, or argc. */
 static int64_t add_members(struct exec *x, struct record **r, uint32_t from, uint32_t *done_out)
 {
     int64_t added = 0;
@@ -43,7 +43,8 @@ static void run_sadd(struct exec *x)
     else if (!exec_commit(x, &c, NOTIFY_SET, "sadd"))
         return;
     if (added > 0) changes_were(x, (uint64_t)added);
-    if (added > 0) exec_log(x, &c, OP_SADD, x->argv + 1, done - 1); /* exactly what was applied */
+    /* Log exactly what was applied. */
+    if (added > 0) exec_log(x, &c, OP_SADD, x->argv + 1, done - 1);
     if (done < x->argc)
         exec_reply_nomem(x);
     else
@@ -63,14 +64,15 @@ static void run_srem(struct exec *x)
         removed += set_remove(&c.e.record, x->argv[i]);
     if (removed > 0) exec_log_same(x, &c);
     if (removed > 0)
-        (void)exec_commit(x, &c, NOTIFY_SET, "srem"); /* it was there: cannot fail */
+        (void)exec_commit(x, &c, NOTIFY_SET, "srem"); /* The key exists, so this cannot fail. */
     else
         exec_put_back(x, &c);
     if (removed > 0) changes_were(x, (uint64_t)removed);
     reply_i64(x->reply, removed);
 }
 
-/* The destination gains the member: it may find no memory, then nothing has changed. False: replied. */
+/* Adds the member to the destination. Returns false after an error reply, with nothing changed, if
+ * memory runs out. */
 static bool move_in(struct exec *x, struct db_key key, struct bytes member, struct change *to)
 {
     exec_open_at(x, key, to);
@@ -79,7 +81,8 @@ static bool move_in(struct exec *x, struct db_key key, struct bytes member, stru
         exec_abandon(x, to);
         return false;
     }
-    return exec_commit(x, to, NOTIFY_SET, NULL); /* told when the source has lost it, as in Redis */
+    /* As in Redis, the event follows the removal from the source. */
+    return exec_commit(x, to, NOTIFY_SET, NULL);
 }
 
 static void move_out(struct exec *x, struct db_key key, struct bytes member)
@@ -89,10 +92,11 @@ static void move_out(struct exec *x, struct db_key key, struct bytes member)
     struct bytes args[2] = {from.key.name, member};
     exec_log(x, &from, OP_SREM, args, 2);
     (void)set_remove(&from.e.record, member);
-    (void)exec_commit(x, &from, NOTIFY_SET, "srem"); /* the key is there: it cannot fail */
+    (void)exec_commit(x, &from, NOTIFY_SET, "srem"); /* The key exists, so this cannot fail. */
 }
 
-/* Two slots, two WAL records. Both keys are read before either changes. */
+/* The two keys may be in two slots, so there are two WAL records. Both keys are read before either
+ * changes. */
 static void run_smove(struct exec *x)
 {
     struct db_key from = exec_key(x, x->argv[1]), to = exec_key(x, x->argv[2]);
@@ -120,7 +124,7 @@ static void run_smove(struct exec *x)
     reply_i64(x->reply, there);
 }
 
-/* ---- asking */
+/* ---- Reading. */
 
 static void run_sismember(struct exec *x)
 {
@@ -164,9 +168,9 @@ static void run_smembers(struct exec *x)
     reply_members(x, r);
 }
 
-/* ---- drawing */
+/* ---- Random members. */
 
-/* The log gets the chosen members: choosing again would choose others. */
+/* Logs the chosen members, since a replay of SPOP would choose others. */
 static void log_popped(struct exec *x, const struct change *c, struct bytes *args, uint32_t argc)
 {
     exec_log(x, c, OP_SREM, args, argc);
@@ -184,7 +188,7 @@ static void pop_one(struct exec *x, struct change *c)
     (void)exec_commit(x, c, NOTIFY_SET, "spop");
 }
 
-/* All members leave: the key is deleted. */
+/* Pops all members, which deletes the key. */
 static void pop_all(struct exec *x, struct change *c)
 {
     uint64_t popped = set_len(c->e.record);
@@ -196,7 +200,8 @@ static void pop_all(struct exec *x, struct change *c)
     changes_were(x, popped);
 }
 
-/* Open addressing over the addresses of members, which stay where they are in a table while it is read. */
+/* Adds a member's address to a set with open addressing, and returns true if it is new. Members of
+ * a table do not move while it is read. */
 static bool is_drawn_first(const uint8_t **seen, uint64_t mask, struct bytes member)
 {
     for (uint64_t i = (uintptr_t)member.data * UINT64_C(0x9e3779b97f4a7c15) >> 32;; i++) {
@@ -209,7 +214,7 @@ static bool is_drawn_first(const uint8_t **seen, uint64_t mask, struct bytes mem
 
 typedef void member_drawn(struct exec *x, struct bytes member, void *ctx);
 
-/* False: no memory to remember what was drawn; nothing was. */
+/* Returns false, with nothing picked, if there is no memory to remember the picked members. */
 static bool draw_few(struct exec *x, const struct record *r, uint64_t count, member_drawn *drawn,
                      void *ctx)
 {
@@ -229,8 +234,8 @@ static bool draw_few(struct exec *x, const struct record *r, uint64_t count, mem
     return true;
 }
 
-/* `count` different members: by drawing again when few of a table are wanted, else by walking once and taking each
- * with the chance that is left (selection sampling, Knuth 3.4.2 S). */
+/* Picks `count` different members. For a few members of a table it retries on duplicates. Otherwise
+ * it walks the set once, by selection sampling (Knuth 3.4.2, algorithm S). */
 static void draw_distinct(struct exec *x, const struct record *r, uint64_t count,
                           member_drawn *drawn, void *ctx)
 {
@@ -251,7 +256,7 @@ static void draw_distinct(struct exec *x, const struct record *r, uint64_t count
 #define POP_CHUNK 256u
 
 struct popped {
-    struct buf members; /* each after its length, a size_t */
+    struct buf members; /* Each member is preceded by its length, a size_t. */
     bool nomem;
 };
 
@@ -265,7 +270,7 @@ static void keep_popped(struct exec *x, struct bytes member, void *ctx)
     buf_add_bytes(&p->members, member);
 }
 
-/* In WAL records of at most POP_CHUNK members. */
+/* Removes the members, and logs them in records of at most POP_CHUNK members. */
 static void remove_popped(struct exec *x, struct change *c, struct bytes members)
 {
     struct bytes args[POP_CHUNK + 1] = {c->key.name};
@@ -284,7 +289,7 @@ static void remove_popped(struct exec *x, struct change *c, struct bytes members
     exec_log_group_end(x);
 }
 
-/* The members are drawn first, so that the log is asked for no more room than they take. */
+/* The members are picked first, so that only their real size is reserved in the WAL. */
 static void pop_some(struct exec *x, struct change *c, uint64_t count)
 {
     struct popped p = {.members.tag = MEM_EXEC};
@@ -417,7 +422,7 @@ static void run_sscan(struct exec *x)
         return;
     }
     if (!scan_parse_options(x, 3, 0, &args)) return;
-    /* The cursor stands before the members in the reply: they are written behind, then joined. */
+    /* The cursor precedes the members in the reply, so they are collected in a buffer first. */
     struct buf members;
     buf_init(&members, MEM_REPLY);
     struct reply inner = {.out = &members, .proto = x->reply->proto, .muted = x->reply->muted};
@@ -436,7 +441,7 @@ static void run_sscan(struct exec *x)
     buf_free(&members);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 // clang-format off
 #define SET_ROW .acl = ACL_SET, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "set"

@@ -1,5 +1,5 @@
-/* Algebra of several sets: read, counted, stored. In two phases, as the scheduler wants it: first all sources
- * are read, in the order of the arguments, and the result made of them; then one key changes. */
+/* SINTER, SUNION and SDIFF, with their counting and storing forms. First all sources are read, in
+ * the order of the arguments, and the result is built. Only then does one key change. */
 #include "shard/types/set_algebra.h"
 
 #include "shard/cmd/cmd.h"
@@ -9,7 +9,8 @@
 
 enum op { INTER, UNION, DIFF };
 
-/* NULL: replied. The sets of argv[first …], absent ones NULL. They stay valid until the first change. */
+/* Returns the sets from argv[first] on, with NULL for a missing key, or NULL after an error reply.
+ * They stay valid until the first change. */
 static const struct record **read_sets(struct exec *x, uint32_t first, uint32_t count)
 {
     if (!exec_afford_keys(x, first, count)) return NULL;
@@ -22,7 +23,7 @@ static const struct record **read_sets(struct exec *x, uint32_t first, uint32_t 
     return sets;
 }
 
-/* False: out of memory, nothing was told. */
+/* Returns false if memory runs out, before anything has reached the sink. */
 static bool run_op(enum op op, const struct record **sets, uint32_t count,
                    const struct set_sink *sink)
 {
@@ -38,7 +39,7 @@ static bool run_op(enum op op, const struct record **sets, uint32_t count,
     __builtin_unreachable();
 }
 
-/* ---- replied */
+/* ---- Replying with the result. */
 
 struct replying {
     struct reply *reply;
@@ -86,7 +87,7 @@ static void run_sdiff(struct exec *x)
     reply_op(x, DIFF);
 }
 
-/* ---- counted */
+/* ---- Counting the result. */
 
 struct counting {
     uint64_t count, limit;
@@ -142,11 +143,11 @@ static void run_sdiffcard(struct exec *x)
     count_op(x, DIFF);
 }
 
-/* ---- stored */
+/* ---- Storing the result. */
 
 struct storing {
     struct exec *x;
-    struct record *result; /* NULL: out of memory */
+    struct record *result; /* It is NULL if memory has run out. */
 };
 
 static bool added(struct storing *s, bool ok)
@@ -186,7 +187,8 @@ static uint64_t largest_len(const struct record *const *sets, uint32_t count)
     return largest;
 }
 
-/* An empty set in the encoding in which Redis would build the result. NULL: out of memory. */
+/* Returns an empty set in the encoding in which Redis would build the result, or NULL if memory
+ * runs out. */
 static struct record *start_result(struct bytes key, enum op op, const struct record **sets,
                                    uint32_t count)
 {
@@ -194,7 +196,7 @@ static struct record *start_result(struct bytes key, enum op op, const struct re
     return set_try_new_result(key, op == UNION ? largest_len(sets, count) : 0);
 }
 
-/* The result as a set under argv[1]. NULL: out of memory. */
+/* Builds the result as a set for the key argv[1]. Returns NULL if memory runs out. */
 static struct record *make_result(struct exec *x, enum op op, const struct record **sets,
                                   uint32_t count)
 {
@@ -204,7 +206,7 @@ static struct record *make_result(struct exec *x, enum op op, const struct recor
     if (op == UNION) {
         if (record_encoding(s.result) != ENC_HASHTABLE && set_union_in_order(sets, count, &sink))
             return s.result;
-        sink.take = add_any; /* a table finds by itself what it has already */
+        sink.take = add_any; /* A table rejects duplicates by itself. */
         set_each(sets, count, &sink);
     } else if (!run_op(op, sets, count, &sink)) {
         (void)added(&s, false);
@@ -236,7 +238,7 @@ static void run_sdiffstore(struct exec *x)
     store_op(x, DIFF, "sdiffstore");
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 // clang-format off
 #define READS .flags = CMD_READONLY, .acl = ACL_SET, .keys = {1, -1, 1}, .spread = SPREAD_KEY, .key_flags = KEY_RO | KEY_ACCESS, \

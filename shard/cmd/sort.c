@@ -1,5 +1,6 @@
-/* SORT: elements of a list, set or sorted set in the order of their own values or of other keys', which BY and GET name by a
- * pattern. Those lie on any shard: with such a pattern all shards are there (spec.h, any_key). */
+/* SORT orders the elements of a list, set or sorted set by their own values, or by those of other
+ * keys, which BY and GET name with a pattern. Those keys may be on any shard, so with such a
+ * pattern the command holds all shards (any_key in spec.h). */
 #include "shard/cmd/sort.h"
 
 #include <math.h>
@@ -16,12 +17,13 @@
 
 struct sort {
     struct exec *x;
-    struct bytes by;   /* data NULL: the elements themselves */
-    bool as_they_come; /* BY a key that is the same for all */
+    /* The pattern of BY. If its data is NULL, the elements themselves are compared. */
+    struct bytes by;
+    bool as_they_come; /* BY names the same key for all elements, so they are not sorted. */
     bool alpha, descending;
-    int64_t offset, count; /* count < 0: all */
+    int64_t offset, count; /* A negative count means all elements. */
     uint32_t first_get,
-        gets; /* gets: how many GET there are; first_get: argv from where to look for them */
+        gets; /* The number of GET options, and the index in argv from which to look for them. */
     uint32_t store_arg;
     struct sort_ahead *ahead; /* NULL unless this is a look ahead. */
 };
@@ -34,13 +36,15 @@ struct item {
     struct bytes element;
     union {
         double number;
-        struct bytes text; /* alpha; data NULL: its key is absent */
+        /* The text to compare under ALPHA. Its data is NULL if the key is missing. */
+        struct bytes text;
     };
 };
 
 /* ---- arguments */
 
-/* Of the options that take arguments: how many; *what_out: its first letter. */
+/* Returns how many arguments the option at argv[i] takes, and sets *what_out to its first
+ * letter. */
 static uint32_t option_args(const struct bytes *argv, uint32_t argc, uint32_t i, char *what_out)
 {
     static const struct {
@@ -64,7 +68,7 @@ static uint32_t find_keys(const struct bytes *argv, uint32_t argc, uint32_t *pos
     for (uint32_t i = 2; i < argc; i++) {
         uint32_t args = option_args(argv, argc, i, &what);
         if (what == 'S') {
-            positions_out[1] = i + 1; /* the last one counts */
+            positions_out[1] = i + 1; /* The last STORE option counts. */
             n = 2;
         }
         i += args;
@@ -84,7 +88,8 @@ static bool is_pattern(struct bytes text)
     return text.len > 0 && memchr(text.data, '*', text.len) != NULL;
 }
 
-/* A {tag} in front of the star says where all keys of the pattern lie. */
+/* Returns true if the pattern's keys may be in another slot than `key`. A {tag} before the star
+ * fixes their slot. */
 static bool is_elsewhere(struct bytes pattern, struct bytes key)
 {
     const uint8_t *star = memchr(pattern.data, '*', pattern.len);
@@ -128,7 +133,7 @@ static bool parse_option(struct sort *s, uint32_t i, char what, bool stores)
     return false;
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool parse(struct sort *s, bool stores)
 {
     struct exec *x = s->x;
@@ -157,7 +162,8 @@ static struct bytes copy(struct exec *x, struct bytes v)
     return bytes_view(own, v.len);
 }
 
-/* "pre*post->field": the element stands for the star; a field is one only behind it. */
+/* Builds a key's name from "pre*post->field", where the element replaces the star. An arrow names a
+ * field only after the star. */
 static struct bytes name_of(struct exec *x, struct bytes pattern, struct bytes element,
                             struct bytes *field_out)
 {
@@ -178,7 +184,8 @@ static struct bytes name_of(struct exec *x, struct bytes pattern, struct bytes e
     return bytes_view(name, before + element.len + after);
 }
 
-/* A view that lasts as long as nothing changes, or lies in tmp. False: there is none. */
+/* Looks up the value that a pattern names, and returns false if there is none. The view points into
+ * tmp, or lasts until something changes. */
 static bool value_of(const struct sort *s, struct bytes pattern, struct bytes element,
                      char tmp[NUM_I64_TEXT_MAX], struct bytes *out)
 {
@@ -200,7 +207,7 @@ static bool value_of(const struct sort *s, struct bytes pattern, struct bytes el
     return true;
 }
 
-/* ---- elements */
+/* ---- Collecting the elements. */
 
 struct items {
     struct exec *x;
@@ -208,7 +215,7 @@ struct items {
     uint64_t count, room;
 };
 
-/* False: that is all that was wanted. */
+/* Adds an element. Returns false if enough have been collected. */
 static bool add(struct items *to, struct bytes element, const char *tmp)
 {
     if (to->count == to->room) return false;
@@ -252,7 +259,7 @@ static void take_zset(struct items *to, const struct record *r, uint64_t first, 
     }
 }
 
-/* The part that LIMIT leaves of so many. */
+/* Returns how many of `count` elements LIMIT keeps, and the index of the first. */
 static uint64_t window(const struct sort *s, uint64_t count, uint64_t *first_out)
 {
     *first_out = s->offset > 0 ? (uint64_t)s->offset : 0;
@@ -277,9 +284,9 @@ static void take(const struct sort *s, struct items *to, const struct record *r)
         take_zset(to, r, first, descending);
 }
 
-/* ---- order */
+/* ---- Sorting the elements. */
 
-/* False: it is no number. */
+/* Returns false if the text is not a number. */
 static bool to_number(struct exec *x, struct bytes text, double *out)
 {
     if (likely(num_parse_double(text, out))) return true;
@@ -290,7 +297,7 @@ static bool to_number(struct exec *x, struct bytes text, double *out)
     return *end == 0 && !isnan(*out);
 }
 
-/* What each is sorted by. False: replied. */
+/* Finds the value by which each item is sorted. Returns false after an error reply. */
 static bool weigh(struct sort *s, struct items *items)
 {
     struct exec *x = s->x;
@@ -313,7 +320,7 @@ static bool weigh(struct sort *s, struct items *items)
     return true;
 }
 
-/* Equal ones by their elements, so that the order is always the same. */
+/* Ties are broken by the elements, so that the order is always the same. */
 static int by_number(const void *a, const void *b)
 {
     const struct item *x = a, *y = b;
@@ -338,7 +345,7 @@ static void turn(struct items *items)
     }
 }
 
-/* Sorts weighed items, and keeps the part that LIMIT leaves. */
+/* Sorts the items by their values, and keeps those that LIMIT selects. */
 static void arrange(const struct sort *s, struct items *items)
 {
     uint64_t first;
@@ -349,9 +356,9 @@ static void arrange(const struct sort *s, struct items *items)
     if (items->count > 0) items->at += first;
 }
 
-/* ---- answering: the elements, or for each what the GETs name */
+/* ---- The result: the elements, or the values that GET names for each. */
 
-/* argv of the pattern of the next GET from i on. */
+/* Returns the index in argv of the next GET's pattern, from i on. */
 static uint32_t next_get(const struct exec *x, uint32_t i)
 {
     char what;
@@ -364,7 +371,7 @@ static uint32_t next_get(const struct exec *x, uint32_t i)
 
 struct sink {
     struct exec *x;
-    struct bytes *kept; /* to be stored; NULL: replied at once */
+    struct bytes *kept; /* The values to store, or NULL if they are sent as the reply. */
     uint64_t count;
 };
 
@@ -396,7 +403,7 @@ static void put_item(const struct sort *s, struct sink *to, const struct item *i
     }
 }
 
-/* NULL: out of memory. */
+/* Builds the list to store. Returns NULL if memory runs out. */
 static struct record *build(struct bytes key, const struct sink *from)
 {
     struct record *fresh = list_try_new(key, -1);
@@ -433,7 +440,8 @@ static void answer(const struct sort *s, const struct items *items)
         put_item(s, &to, &items->at[i]);
     if (s->store_arg == 0 || (s->gets > 0 && !has_room_for(x, &to))) return;
     struct bytes key = x->argv[s->store_arg];
-    exec_build_for(x, key); /* only now: reading other keys led elsewhere */
+    /* This must come last, because reading other keys has switched to their shards. */
+    exec_build_for(x, key);
     store_result(x, key, build(key, &to), NOTIFY_LIST, "sortstore");
 }
 
@@ -443,7 +451,7 @@ static bool is_sortable(const struct record *r)
     return t == VALUE_LIST || t == VALUE_SET || t == VALUE_ZSET;
 }
 
-/* A set has no order to store, or for a script to rely on. */
+/* A set has no order, so it is sorted if the result is stored or a script could depend on it. */
 static void give_set_an_order(struct sort *s, const struct record *r)
 {
     if (!s->as_they_come || r == NULL || record_type(r) != VALUE_SET) return;
@@ -547,7 +555,7 @@ static void run_sort_ro(struct exec *x)
     sort(x, false);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define SORTS                                                                                      \
     .keys = {1, 1, 1}, .spread = SPREAD_KEY, .any_key = any_key,                                   \

@@ -1,5 +1,5 @@
-/* shard/cmd/sort.h: the keys that a SORT will read, for those who load them beforehand. It runs on
- * the thread that holds the sorted key's shard. */
+/* shard/cmd/sort.h: finds the keys that a SORT will read, so that offloaded ones can be loaded
+ * first. It runs on the thread that holds the sorted key's shard. */
 #ifndef MOON_CMD_SORT_H
 #define MOON_CMD_SORT_H
 

@@ -17,12 +17,12 @@ static void replace(struct exec *x, struct bytes key, struct record *fresh, enum
     int64_t len = (int64_t)value_len(fresh);
     struct db_key to = exec_key(x, key);
     enum value_type was = exec_peek_type(x, &to);
-    /* Beside the value: the destination's DEL, perhaps one more because it has expired. */
+    /* Besides the value, reserve a DEL of the destination, and another in case it has expired. */
     if (!exec_reserve(x, exec_value_log_bytes(fresh) + 2 * key.len + 64)) {
         exec_free_record(x, fresh);
         return;
     }
-    /* From here on a source may be gone: it may be what the destination holds. */
+    /* From here on a source may be gone, since it may be the destination. */
     exec_notify_replaced(x, &to, was, record_type(fresh));
     if (exec_put_value(x, to, fresh, cls, event)) reply_i64(x->reply, len);
 }

@@ -1,4 +1,4 @@
-/* Streams, entry by entry: added, read by ID, deleted, trimmed. */
+/* The commands that add, read, delete and trim the entries of a stream. */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/shard.h"
@@ -8,8 +8,8 @@
 
 struct trimmed {
     uint64_t count;
-    struct record *rest; /* to be freed in the background */
-    struct buf ids;      /* for taps */
+    struct record *rest; /* The trimmed part, which is freed in the background. */
+    struct buf ids;      /* The trimmed IDs, for taps. */
     bool delref;
 };
 
@@ -21,7 +21,7 @@ static struct trimmed trim(const struct exec *x, const struct change *c, struct 
     return t;
 }
 
-/* After its effect was logged. */
+/* Notifies the taps and frees the trimmed part. The effect must have been logged. */
 static void finish_trim(struct exec *x, struct change *c, struct trimmed *t)
 {
     for (const struct shard_tap *tap = x->shard->taps.first; tap != NULL; tap = tap->next)
@@ -36,8 +36,8 @@ static void finish_trim(struct exec *x, struct change *c, struct trimmed *t)
 struct add {
     struct stream_trim_args trim;
     struct stream_id id;
-    uint32_t place;           /* argv of the ID; fields and values follow */
-    bool any_ms, any_seq;     /* "*", "ms-*" */
+    uint32_t place;           /* The index of the ID in argv. Fields and values follow it. */
+    bool any_ms, any_seq;     /* The ID was given as "*" or as "ms-*". */
     bool only_existing;       /* NOMKSTREAM */
     bool idempotent, by_hash; /* IDMP, IDMPAUTO */
     struct bytes producer, iid;
@@ -65,10 +65,10 @@ static bool read_id(struct exec *x, uint32_t i, struct add *a)
     if (!a->any_seq) return stream_arg_id(x, i, 0, &a->id);
     text.len -= 2;
     if (memchr(text.data, '-', text.len) == NULL && stream_parse_id(text, 0, &a->id)) return true;
-    return stream_arg_id(x, i, 0, &a->id); /* replies the error */
+    return stream_arg_id(x, i, 0, &a->id); /* This call replies with the error. */
 }
 
-/* Up to the ID. False: replied. */
+/* Parses the arguments up to the ID. Returns false after an error reply. */
 static bool read_options(struct exec *x, struct add *a)
 {
     const char *error = NULL;
@@ -115,7 +115,7 @@ static bool parse_add(struct exec *x, struct add *a)
     return false;
 }
 
-/* What the entry is called. NULL: well; else why it cannot be. */
+/* Chooses the new entry's ID. Returns NULL, or an error. */
 static const char *choose_id(const struct exec *x, const struct stream *s, struct add *a)
 {
     static const char small[] = "ERR The ID specified in XADD is equal or smaller than the target "
@@ -137,7 +137,8 @@ static const char *choose_id(const struct exec *x, const struct stream *s, struc
     return stream_id_compare(a->id, last) > 0 ? NULL : small;
 }
 
-/* 128 bits of fields and values, in any order of the pairs; the same on every node and after every start. */
+/* Hashes the fields and values to 128 bits. The result is the same in any order of the pairs, on
+ * every node and after every restart. */
 static struct bytes hash_pairs(struct exec *x, const struct bytes *pairs, uint32_t count)
 {
     uint64_t *sum = arena_alloc(x->scratch, 2 * sizeof *sum);
@@ -145,7 +146,8 @@ static struct bytes hash_pairs(struct exec *x, const struct bytes *pairs, uint32
     for (uint32_t i = 0; i < 2 * count; i += 2) {
         uint64_t h[2] = {UINT64_C(0x243f6a8885a308d3), UINT64_C(0x13198a2e03707344)};
         for (uint32_t part = i; part < i + 2; part++) {
-            for (size_t at = 0; at <= pairs[part].len; at += 8) { /* once more than whole words */
+            /* The last round takes the bytes after the whole words. */
+            for (size_t at = 0; at <= pairs[part].len; at += 8) {
                 uint64_t word = pairs[part].len;
                 size_t left = pairs[part].len - at;
                 if (left > 0) memcpy(&word, pairs[part].data + at, left < 8 ? left : 8);
@@ -161,7 +163,7 @@ static struct bytes hash_pairs(struct exec *x, const struct bytes *pairs, uint32
     return bytes_view(sum, 2 * sizeof *sum);
 }
 
-/* One WAL record: with the ID, and how much the trimming left. */
+/* Logs one WAL record, with the chosen ID and the length that trimming left. */
 static void log_add(struct exec *x, const struct change *c, const struct add *a, struct bytes id,
                     bool trimmed)
 {
@@ -187,7 +189,7 @@ static bool try_insert(struct exec *x, struct stream *s, const struct add *a)
     return false;
 }
 
-/* The entry is in. */
+/* Trims, commits, logs and replies, after the entry was added. */
 static void finish_add(struct exec *x, struct change *c, const struct add *a)
 {
     char text[STREAM_ID_TEXT_MAX];
@@ -210,7 +212,7 @@ static size_t pairs_bytes(const struct exec *x, uint32_t place)
     return bytes;
 }
 
-/* It was sent before: it has the ID it got then. */
+/* If the producer has sent this entry before, replies with its ID from then and returns true. */
 static bool is_known(struct exec *x, struct change *c, struct add *a)
 {
     if (c->e.record == NULL || stream_ran_before(x)) return false;
@@ -274,14 +276,14 @@ static void run_xtrim(struct exec *x)
     if (gone.count > 0) {
         struct bytes args[5] = {c.key.name};
         uint32_t n = 1 + stream_trim_effect(x, &t, stream_of(c.e.record)->count, args + 1);
-        exec_commit(x, &c, NOTIFY_STREAM, "xtrim"); /* no insert: cannot fail */
+        exec_commit(x, &c, NOTIFY_STREAM, "xtrim"); /* Only the commit of a new key can fail. */
         exec_log(x, &c, OP_XTRIM, args, n);
         finish_trim(x, &c, &gone);
     }
     reply_i64(x->reply, (int64_t)gone.count);
 }
 
-/* ---- by ID */
+/* ---- Commands that address entries by ID. */
 
 static void run_xlen(struct exec *x)
 {
@@ -333,7 +335,7 @@ static void run_xdel(struct exec *x)
     for (uint32_t i = 2; i < x->argc && c.e.record != NULL; i++)
         gone += stream_remove(stream_of(c.e.record), ids[i]);
     if (gone > 0) {
-        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* no insert: cannot fail */
+        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* Only the commit of a new key can fail. */
         exec_log_same(x, &c);
     }
     reply_i64(x->reply, gone);
@@ -343,7 +345,7 @@ static void run_xdel(struct exec *x)
 
 struct set_id {
     struct stream_id last, max_deleted;
-    int64_t added; /* -1: not given */
+    int64_t added; /* It is -1 if it was not given. */
 };
 
 static bool parse_set_id(struct exec *x, struct set_id *a)
@@ -385,7 +387,7 @@ static const char *refuses_id(const struct stream *s, const struct set_id *a)
     return NULL;
 }
 
-/* No group has read more than there ever was. */
+/* Sets the count of added entries. No group may have read more than that. */
 static void set_added(struct stream *s, int64_t added)
 {
     s->added = (uint64_t)added;
@@ -440,15 +442,15 @@ static void run_xdelex(struct exec *x)
     for (uint32_t i = 0; i < a.count; i++)
         reply_i64(x->reply, stream_delete_by(s, a.ids[i], a.refs));
     if (s->count != count)
-        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* no insert: cannot fail */
+        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* Only the commit of a new key can fail. */
     else if (s->bytes != bytes)
-        exec_commit_aside(x, &c); /* groups forgot entries that were gone */
+        exec_commit_aside(x, &c); /* Groups have dropped references to deleted entries. */
     else
         return;
     exec_log_same(x, &c);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define OF_STREAM .acl = ACL_STREAM, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "stream"
 #define READS .key_flags = KEY_RO | KEY_ACCESS

@@ -46,7 +46,7 @@ bool stream_arg_id(struct exec *x, uint32_t i, uint64_t seq, struct stream_id *o
     return false;
 }
 
-/* False: replied. */
+/* Parses one end of a range. Returns false after an error reply. */
 static bool range_end(struct exec *x, uint32_t i, uint64_t seq, bool *excluded_out,
                       struct stream_id *out)
 {
@@ -264,10 +264,11 @@ const char *stream_trim_close(const struct exec *x, struct stream_trim_args *t)
     if (t->wanted && !t->given)
         return "ERR syntax error, XTRIM must be called with a trimming strategy";
     if (!t->how.blocks && (stream_ran_before(x) || exec_is_foreign(x)))
-        t->how.limit = 0; /* Redis rewrites ~ to the exact result, and leaves LIMIT standing */
+        t->how.limit = 0; /* Redis rewrites ~ to the exact result, but keeps LIMIT. */
     else if (t->limit_given && !t->how.blocks)
         return "ERR syntax error, LIMIT cannot be used without the special ~ option";
-    if (t->how.blocks && !t->limit_given && !x->replay) { /* about a hundred blocks */
+    /* The default limit is about a hundred blocks. */
+    if (t->how.blocks && !t->limit_given && !x->replay) {
         uint64_t limit = UINT64_C(100) * type_limits.stream_node_entries;
         t->how.limit = limit == 0 ? 10000 : limit > 1000000 ? 1000000 : limit;
     }

@@ -1,5 +1,5 @@
-/* shard/cmd/stream_args.h: what commands of streams are told, and what all of them reply. Each call that returns a bool
- * has replied its error when that is false. */
+/* shard/cmd/stream_args.h: the arguments and replies that the stream commands share. A function
+ * that returns false has replied with an error. */
 #ifndef MOON_CMD_STREAM_ARGS_H
 #define MOON_CMD_STREAM_ARGS_H
 
@@ -8,22 +8,22 @@
 
 #define STREAM_ID_TEXT_MAX 42u
 
-/* "ms-seq". Returns its length. */
+/* Writes "ms-seq", and returns its length. */
 size_t stream_id_text(char out[STREAM_ID_TEXT_MAX], struct stream_id id);
 void stream_reply_id(struct reply *r, struct stream_id id);
 
-/* "ms" or "ms-seq"; if the sequence is missing it is `seq`. */
+/* Parses "ms" or "ms-seq". A missing sequence number becomes `seq`. */
 MUST_CHECK bool stream_parse_id(struct bytes text, uint64_t seq, struct stream_id *out);
 MUST_CHECK bool stream_arg_id(struct exec *x, uint32_t i, uint64_t seq, struct stream_id *out);
-/* An end of a range: also "-", "+", and "(id", which excludes it. */
+/* Parses one end of a range, which may also be "-", "+", or "(id" to exclude that ID. */
 MUST_CHECK bool stream_arg_start(struct exec *x, uint32_t i, struct stream_id *out);
 MUST_CHECK bool stream_arg_end(struct exec *x, uint32_t i, struct stream_id *out);
 
-/* KEEPREF, DELREF, ACKED. False: another word; nothing was replied. */
+/* Parses KEEPREF, DELREF or ACKED. Returns false for another word, without a reply. */
 bool stream_refs_of(struct bytes word, enum stream_refs *out);
 
-/* "[KEEPREF | DELREF | ACKED] IDS numids id …" from argv[i] on, in either order; the IDs are read apart, since nobody looks
- * at them if there is no such key. */
+/* The options "[KEEPREF | DELREF | ACKED] IDS numids id …", in either order. The IDs are parsed
+ * separately, because they are not validated if the key is missing. */
 struct stream_ids_args {
     uint32_t first, count;
     enum stream_refs refs;
@@ -31,22 +31,22 @@ struct stream_ids_args {
 };
 MUST_CHECK bool stream_ids_parse(struct exec *x, uint32_t i, struct stream_ids_args *a);
 MUST_CHECK bool stream_ids_read(struct exec *x, struct stream_ids_args *a);
-/* To each of so many IDs that there is no such entry. */
+/* Replies "no such entry" for each of `count` IDs. */
 void stream_reply_all_absent(struct reply *r, uint32_t count);
 
-/* The entry that the iterator is at: its ID, its fields and values. */
+/* Replies with the iterator's current entry: its ID, fields and values. */
 void stream_reply_entry(struct reply *r, struct stream_iter *it);
-void stream_reply_entry_body(struct reply *r,
-                             struct stream_iter *it); /* without the head of the array */
-/* The one with this ID; if it is gone: the ID and nothing. */
+/* Does the same without the array's header. */
+void stream_reply_entry_body(struct reply *r, struct stream_iter *it);
+/* Replies with the entry that has this ID, or with the ID and a null if it was deleted. */
 void stream_reply_entry_of(struct reply *r, const struct stream *s, struct stream_id id);
-/* Up to `count` (0: all) entries as an array. */
+/* Replies with an array of up to `count` entries, or of all if it is 0. */
 void stream_reply_range(struct exec *x, const struct stream *s, struct stream_id from,
                         struct stream_id to, bool back, uint64_t count);
 
-/* The stream under argv[i], NULL if there is none. */
+/* Reads the stream at argv[i]. *out is NULL if the key is missing. */
 MUST_CHECK bool stream_read(struct exec *x, uint32_t i, const struct stream **out);
-/* "NOGROUP …" of a key and a group, and where. */
+/* Replies with a NOGROUP error that names the key and the group, and ends with `where`. */
 void stream_reply_no_group(struct exec *x, struct bytes key, struct bytes group, const char *where);
 
 /* ---- trimming: options of XADD and XTRIM */
@@ -55,17 +55,18 @@ struct stream_trim_args {
     struct stream_trim how;
     bool given, limit_given;
     bool refs_given;
-    bool wanted; /* XTRIM: without it there is nothing to do */
+    bool wanted; /* A trimming option was given. XTRIM needs one. */
 };
-/* If argv[*i] is such an option it is read, and *i is behind it. NULL: it is none, or was well; else the error. */
+/* If argv[*i] is a trimming option, parses it and advances *i. Returns NULL, or an error. */
 const char *stream_trim_option(const struct exec *x, uint32_t *i, struct stream_trim_args *t);
-/* All are read: do they fit together? NULL, or the error. */
+/* Checks that the parsed options fit together. Returns NULL, or an error. */
 const char *stream_trim_close(const struct exec *x, struct stream_trim_args *t);
-/* What was trimmed as options of an effect: down to which length. Returns their number. */
+/* Writes the options that make an effect trim to the length `left`, and returns their number. */
 uint32_t stream_trim_effect(struct exec *x, const struct stream_trim_args *t, uint64_t left,
                             struct bytes out[4]);
-/* It has run elsewhere before: it comes from a log, from Redis's append-only file, or from a primary. Those run without a time,
- * and have forms that a client must not use. */
+/* Returns true if the command has already run elsewhere, and comes from a WAL, Redis's append-only
+ * file or a primary. Such commands run without a current time, and may use forms that clients may
+ * not. */
 static inline bool stream_ran_before(const struct exec *x)
 {
     return x->now_ms == 0;

@@ -1,4 +1,4 @@
-/* XCLAIM and XAUTOCLAIM: what is pending for one consumer becomes another's. */
+/* XCLAIM and XAUTOCLAIM transfer pending entries from one consumer to another. */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/cmd/stream_deliver.h"
@@ -11,23 +11,23 @@ struct claim {
     struct stream_group *group;
     struct stream_consumer *consumer;
     int64_t min_idle;
-    int64_t when_ms;    /* delivered then */
-    int64_t deliveries; /* so often; -1: once more than before */
-    bool ids_only;      /* then it does not count as a delivery */
-    bool by_force;      /* also if it is pending for nobody */
+    int64_t when_ms;    /* The delivery time to record. */
+    int64_t deliveries; /* The delivery count to record, or -1 to increment it. */
+    bool ids_only;      /* JUSTID, under which a claim does not count as a delivery. */
+    bool by_force;      /* FORCE also claims entries that are not pending. */
     struct log_claims log;
-    struct stream_id *taken, *gone; /* gone: their entries are no more */
+    struct stream_id *taken, *gone; /* The claimed IDs, and those whose entries were deleted. */
     uint32_t taken_count, gone_count;
 };
 
-/* ---- both */
+/* ---- Helpers of both commands. */
 
 static struct stream *stream_in(const struct claim *k)
 {
     return stream_of(k->c.e.record);
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool find_group(struct claim *k)
 {
     struct exec *x = k->x;
@@ -38,7 +38,7 @@ static bool find_group(struct claim *k)
     return k->group != NULL;
 }
 
-/* Of at most so many entries. False: replied. */
+/* Prepares a claim of at most this many entries. Returns false after an error reply. */
 static bool begin(struct claim *k, uint64_t entries)
 {
     struct exec *x = k->x;
@@ -68,7 +68,7 @@ static void end(struct claim *k)
     exec_commit_aside(k->x, &k->c);
 }
 
-/* n: NULL if it is pending for nobody. False: no memory. */
+/* Claims one entry. `n` is NULL if it is not pending. Returns false if memory runs out. */
 static bool take(struct claim *k, struct stream_nack *n, struct stream_id id)
 {
     bool again = n != NULL;
@@ -117,7 +117,7 @@ static bool read_min_idle(struct claim *k, const char *error)
 /* ---- XCLAIM */
 
 struct claim_options {
-    struct stream_id last; /* the group was given at least this */
+    struct stream_id last; /* LASTID: the group's last delivered ID is raised to this. */
     struct stream_id *ids;
     uint32_t count;
 };
@@ -127,7 +127,7 @@ static const char *read_number(const struct exec *x, uint32_t i, const char *err
     return num_parse_i64(x->argv[i], out) ? NULL : error;
 }
 
-/* The option at argv[*i], which goes on behind it. False: replied. */
+/* Parses the option at argv[*i] and advances *i. Returns false after an error reply. */
 static bool read_option(struct claim *k, uint32_t *i, struct claim_options *o)
 {
     struct exec *x = k->x;
@@ -158,7 +158,8 @@ static bool read_option(struct claim *k, uint32_t *i, struct claim_options *o)
     return error == NULL;
 }
 
-/* IDs up to the first word that is none, then options. False: replied. */
+/* Parses IDs up to the first word that is not one, and then options. Returns false after an error
+ * reply. */
 static bool read_claim(struct claim *k, struct claim_options *o)
 {
     struct exec *x = k->x;
@@ -184,7 +185,7 @@ static void advance_group(struct claim *k, struct stream_id last)
     arena_rewind(x->scratch, mark);
 }
 
-/* False: no memory. */
+/* Returns false if memory runs out. */
 static bool claim_id(struct claim *k, struct stream_id id)
 {
     struct stream_nack *n = idtree_find(&k->group->pending, id);
@@ -196,7 +197,8 @@ static bool claim_id(struct claim *k, struct stream_id id)
     return take(k, n, id);
 }
 
-/* XCLAIM key group consumer seen { id delivered deliveries } …, each already there or new */
+/* Replays "XCLAIM key group consumer seen {id delivered deliveries}…". Each entry may be pending
+ * already or not. */
 static void replay_claims(struct exec *x)
 {
     struct claim k = {.x = x};
@@ -242,7 +244,7 @@ static uint64_t cost_of_entry(struct exec *x, struct bytes id_bytes, const void 
     return COPY_STEPS(bytes);
 }
 
-/* An entry is replied as often as it is named. */
+/* Charges for repeated IDs, since an entry is in the reply as often as it is named. */
 static bool afford_ids(const struct claim *k, const struct claim_options *o)
 {
     if (k->ids_only || o->count <= FREE_REPEATS) return true;
@@ -267,14 +269,15 @@ static void run_xclaim(struct exec *x)
         return;
     advance_group(&k, o.last);
     for (uint32_t i = 0; i < o.count; i++)
-        if (!claim_id(&k, o.ids[i])) break; /* without memory it stops there */
+        if (!claim_id(&k, o.ids[i])) break; /* It stops here if memory runs out. */
     reply_taken(&k);
     end(&k);
 }
 
 /* ---- XAUTOCLAIM */
 
-#define LOOKS_PER_CLAIM 10u /* no more are looked at for each that is wanted, as in Redis */
+/* As in Redis, at most this many entries are examined for each one that is wanted. */
+#define LOOKS_PER_CLAIM 10u
 
 static bool read_autoclaim(struct claim *k, struct stream_id *start, int64_t *count)
 {
@@ -297,7 +300,7 @@ static bool read_autoclaim(struct claim *k, struct stream_id *start, int64_t *co
     return true;
 }
 
-/* Returns where the next call is to go on: 0-0 at the end. */
+/* Returns the ID at which the next call continues, or 0-0 at the end. */
 static struct stream_id claim_from(struct claim *k, struct stream_id start, uint64_t count)
 {
     uint64_t looks = count > UINT64_MAX / LOOKS_PER_CLAIM ? UINT64_MAX : count * LOOKS_PER_CLAIM;
@@ -315,7 +318,7 @@ static struct stream_id claim_from(struct claim *k, struct stream_id start, uint
             if (!take(k, n, id)) return id;
             count--;
         }
-        idtree_step(&at, false); /* the group's own tree is as it was */
+        idtree_step(&at, false); /* The group's own tree has not changed. */
     }
     return at.leaf == NULL ? STREAM_ID_MIN : idtree_at(at)->id;
 }
@@ -338,7 +341,7 @@ static void run_xautoclaim(struct exec *x)
     end(&k);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define OF_GROUP                                                                                   \
     .acl = ACL_STREAM, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "stream",                 \

@@ -3,7 +3,8 @@
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
 
-/* ---- the effect: how many, not which: a replay finds the same ones */
+/* ---- The effect holds the number of entries and not their IDs, since a replay finds the same
+ * ones. */
 
 #define EFFECT_ARGS 8u
 
@@ -26,15 +27,15 @@ static struct stream *stream_in(const struct stream_delivery *d)
     return stream_of(d->c.e.record);
 }
 
-/* May it give one more after `given`? */
+/* Returns true if one more entry may be delivered after `given`. */
 static bool has_room(const struct stream_delivery *d, uint64_t given, uint64_t max)
 {
     return (max == 0 || given < max) && stream_budget_allows(d->budget, d->x->reply);
 }
 
-/* ---- what was not delivered yet */
+/* ---- Delivering new entries. */
 
-/* Returns how many; fewer if there is no memory. */
+/* Returns the number of delivered entries, which is smaller if memory runs out. */
 static uint64_t give_new(struct stream_delivery *d, uint64_t max, bool wide)
 {
     struct stream *s = stream_in(d);
@@ -75,8 +76,8 @@ static void reply_claimed(const struct stream_delivery *d, const struct stream_n
     reply_i64(r, (int64_t)n->deliveries);
 }
 
-/* Those of others, or its own, that have been pending for long. The log names them, because a copy made by CDC has other
- * times of delivery and would choose other ones. Older logs only count them. */
+/* Delivers entries of any consumer that have been pending for long. The WAL names them, because a
+ * copy made by CDC has other delivery times and would choose others. Older WALs only count them. */
 static uint64_t give_idle(struct stream_delivery *d, uint64_t max, int64_t until_ms)
 {
     struct stream *s = stream_in(d);
@@ -113,7 +114,7 @@ void stream_deliver_new(struct stream_delivery *d, int64_t idle_ms)
     if (fresh > 0) log_delivery(d, fresh, d->noack ? "NOACK" : NULL, NULL);
 }
 
-/* ---- what is pending */
+/* ---- Delivering pending entries again. */
 
 static uint64_t give_again(struct stream_delivery *d, uint64_t max, struct stream_id after)
 {
@@ -124,7 +125,7 @@ static uint64_t give_again(struct stream_delivery *d, uint64_t max, struct strea
         struct stream_nack *n = idtree_at(at)->item;
         stream_reply_entry_of(d->x->reply, s, n->id);
         stream_budget_spend(d->budget);
-        /* Without memory its time stays. */
+        /* If memory runs out, the entry keeps its delivery time. */
         if (stream_has(s, n->id) &&
             stream_try_pend(s, d->group, d->consumer, n->id, d->when_ms) != NULL)
             stream_nack_again(n);
@@ -137,8 +138,8 @@ void stream_deliver_again(struct stream_delivery *d, struct stream_id after)
     struct reply_later list = reply_later(d->x->reply, '*');
     uint64_t count = give_again(d, d->max, after);
     reply_later_done(d->x->reply, list, (int64_t)count);
-    if (count == 0) return;             /* nothing changed */
-    exec_commit_uncounted(d->x, &d->c); /* as in Redis, which does not even log it */
+    if (count == 0) return;             /* Nothing has changed. */
+    exec_commit_uncounted(d->x, &d->c); /* Redis does not count this change, or even log it. */
     log_delivery(d, count, "HISTORY", &after);
 }
 
@@ -166,7 +167,7 @@ struct stream_consumer *stream_make_consumer(struct exec *x, struct bytes key,
 
 /* ---- replay */
 
-/* XREADGROUP key group consumer time count [NOACK | CLAIM | HISTORY after] */
+/* Replays "XREADGROUP key group consumer time count [NOACK | CLAIM | HISTORY after]". */
 void stream_redeliver(struct exec *x)
 {
     struct stream_delivery d = {.x = x};

@@ -1,15 +1,16 @@
-/* shard/cmd/stream_deliver.h: entries go to a consumer of a group: a stream's part of XREADGROUP, and its effect in the
- * log. */
+/* shard/cmd/stream_deliver.h: delivers entries to a consumer of a group. This is one stream's share
+ * of XREADGROUP, and its effect in the WAL. */
 #ifndef MOON_CMD_STREAM_DELIVER_H
 #define MOON_CMD_STREAM_DELIVER_H
 
 #include "shard/exec/exec.h"
 #include "shard/types/stream.h"
 
-/* MAXCOUNT and MAXSIZE: what is left of them for the streams of one reply. The first entry is always given. */
+/* What remains of MAXCOUNT and MAXSIZE for the streams of one reply. The first entry is always
+ * delivered. */
 struct stream_budget {
     uint64_t entries;
-    size_t until; /* the length of the reply's buffer */
+    size_t until; /* The length at which the reply's buffer is full. */
     bool begun;
 };
 static inline bool stream_budget_allows(const struct stream_budget *b, const struct reply *r)
@@ -25,23 +26,25 @@ static inline void stream_budget_spend(struct stream_budget *b)
 
 struct stream_delivery {
     struct exec *x;
-    struct change c; /* open */
+    struct change c; /* The stream's key, which is open. */
     struct stream_group *group;
     struct stream_consumer *consumer;
     int64_t when_ms;
-    uint64_t max;                 /* entries; 0: all */
-    struct stream_budget *budget; /* NULL: none */
-    bool noack;                   /* they are not pending afterwards */
+    uint64_t max;                 /* The most entries to deliver, or 0 for all. */
+    struct stream_budget *budget; /* It is NULL if there is no budget. */
+    bool noack;                   /* NOACK: the entries do not become pending. */
 };
-/* The next ones; idle_ms not negative: before them those that have been pending as long, each with how long and how
- * often. Replies them as an array, commits and logs. */
+/* Delivers new entries: replies with them as an array, commits and logs. Unless idle_ms is
+ * negative, they are preceded by the entries that have been pending that long, each with its idle
+ * time and delivery count. */
 void stream_deliver_new(struct stream_delivery *d, int64_t idle_ms);
-/* The same with what is pending for the consumer after an ID; of what is gone the ID alone. */
+/* Does the same with the consumer's pending entries after an ID. A deleted entry is shown by its ID
+ * alone. */
 void stream_deliver_again(struct stream_delivery *d, struct stream_id after);
-/* In replay: an effect of these. */
+/* Replays an effect of those two functions. */
 void stream_redeliver(struct exec *x);
 
-/* NULL: no memory, replied. */
+/* Returns NULL after an error reply if memory runs out. */
 struct stream_consumer *stream_make_consumer(struct exec *x, struct bytes key,
                                              struct stream_group *g, struct bytes name);
 

@@ -1,12 +1,14 @@
-/* XGROUP: groups of a stream and their consumers. Its effects all bear the name of the container (exec/opcode.def). */
+/* XGROUP manages a stream's groups and their consumers. The effects of all subcommands are logged
+ * as XGROUP (exec/opcode.def). */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/cmd/stream_deliver.h"
 #include "shard/exec/log_stream.h"
 
-/* ---- what the subcommands share */
+/* ---- Helpers of the subcommands. */
 
-/* The stream under argv[2], and the group of argv[3], or NULL. False: replied. */
+/* Opens the stream at argv[2] and finds the group argv[3], or NULL. Returns false after an error
+ * reply. */
 static bool open_group(struct exec *x, struct change *c, struct stream_group **group_out)
 {
     *group_out = NULL;
@@ -21,7 +23,7 @@ static bool open_group(struct exec *x, struct change *c, struct stream_group **g
     return false;
 }
 
-/* The same, and the group must be there. */
+/* Does the same, but the group must exist. */
 static bool open_known_group(struct exec *x, struct change *c, struct stream_group **group_out)
 {
     if (!open_group(x, c, group_out)) return false;
@@ -42,13 +44,13 @@ static void log_place(struct exec *x, const struct change *c, const char *word,
 
 /* ---- CREATE and SETID */
 
-struct place { /* where a group begins to read */
+struct place { /* The position at which a group begins to read. */
     struct stream_id last;
     int64_t read;
     bool makes_stream;
 };
 
-/* Options behind the ID. False: replied. */
+/* Parses the options after the ID. Returns false after an error reply. */
 static bool read_place(struct exec *x, bool creates, struct place *p)
 {
     *p = (struct place){.read = STREAM_READ_UNKNOWN};
@@ -71,7 +73,8 @@ static bool read_place(struct exec *x, bool creates, struct place *p)
     return true;
 }
 
-/* "$" is the end of the stream as it is now; SETID takes "-" and "+", too. False: replied. */
+/* Parses the ID, where "$" is the stream's current end. SETID also takes "-" and "+". Returns false
+ * after an error reply. */
 static bool read_last(struct exec *x, bool creates, const struct change *c, struct stream_id *out)
 {
     struct bytes text = x->argv[4];
@@ -85,7 +88,7 @@ static bool read_last(struct exec *x, bool creates, const struct change *c, stru
     return true;
 }
 
-/* Opens it, also if there is none and one is to be made. */
+/* Opens the stream, which may be missing if MKSTREAM is given. */
 static bool open_for_create(struct exec *x, const struct place *p, struct change *c,
                             struct stream_group **group_out)
 {
@@ -95,7 +98,7 @@ static bool open_for_create(struct exec *x, const struct place *p, struct change
     return true;
 }
 
-/* NULL: no memory, replied; nothing has changed. */
+/* Returns NULL after an error reply, with nothing changed, if memory runs out. */
 static struct stream_group *make_group(struct exec *x, struct change *c, struct bytes name,
                                        const struct place *p)
 {
@@ -157,7 +160,7 @@ static void destroy(struct exec *x, struct change *c, struct stream_group *g, st
     struct bytes args[] = {c->key.name, BYTES_LIT("DESTROY"), name};
     stream_group_remove(stream_of(c->e.record), g, &rest);
     exec_commit_aside(x, c);
-    exec_wake(x, c); /* who waits as its consumer is told */
+    exec_wake(x, c); /* Clients that are blocked on the group get an error. */
     exec_notify(x, &c->key, NOTIFY_STREAM, "xgroup-destroy");
     exec_log(x, c, OP_XGROUP, args, COUNT_OF(args));
     if (rest != NULL) exec_free_replaced(x, c, rest);
@@ -206,7 +209,7 @@ static void run_delconsumer(struct exec *x)
     reply_i64(x->reply, (int64_t)pending);
 }
 
-/* ---- replay: the container's own row */
+/* ---- Replay, which uses the spec of XGROUP itself. */
 
 static bool replay_place(struct exec *x, struct change *c, struct stream_group *g)
 {
@@ -235,7 +238,7 @@ static bool replay_consumer(struct exec *x, struct change *c, struct stream_grou
     return true;
 }
 
-/* XGROUP key word group … as opcode.def has them */
+/* Replays "XGROUP key word group …", as opcode.def describes it. */
 static void replay_xgroup(struct exec *x)
 {
     struct change c;
@@ -264,7 +267,7 @@ static void replay_xgroup(struct exec *x)
     }
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define OF_GROUP .acl = ACL_STREAM, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .group = "stream"
 

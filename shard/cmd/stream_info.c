@@ -1,8 +1,8 @@
-/* XINFO: what a stream, its groups and their consumers are like. */
+/* XINFO describes a stream, its groups and their consumers. */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 
-/* ---- pieces */
+/* ---- Helpers for the replies. */
 
 static void put_count(struct reply *r, const char *name, uint64_t n)
 {
@@ -25,7 +25,7 @@ static void put_known(struct reply *r, const char *name, int64_t n)
         reply_i64(r, n);
 }
 
-/* How far a group has read. */
+/* Replies with how far a group has read. */
 static void put_progress(struct reply *r, const struct stream *s, const struct stream_group *g)
 {
     put_id(r, "last-delivered-id", g->last);
@@ -93,14 +93,14 @@ static void reply_stream(struct reply *r, const struct stream *s, int64_t now_ms
     put_end(r, "last-entry", s, true);
 }
 
-/* ---- STREAM … FULL: up to `max` of each list; 0: all */
+/* ---- STREAM … FULL shows up to `max` items of each list, or all if it is 0. */
 
 static uint64_t bounded(uint64_t count, uint64_t max)
 {
     return max != 0 && count > max ? max : count;
 }
 
-/* with_name: of a group; else of one consumer. */
+/* Replies with pending entries. `with_name` adds the consumer, for a group's list. */
 static void put_pending(struct reply *r, const char *name, const struct idtree *pending,
                         uint64_t max, bool with_name)
 {
@@ -161,9 +161,9 @@ static void reply_full(struct exec *x, const struct stream *s, uint64_t max)
         reply_full_group(r, s, stream_names_at(&s->groups, i), max);
 }
 
-#define FULL_COUNT 10 /* preset of COUNT */
+#define FULL_COUNT 10 /* The default of COUNT. */
 
-/* [FULL [COUNT count]] False: replied. */
+/* Parses "[FULL [COUNT count]]". Returns false after an error reply. */
 static bool read_full(struct exec *x, bool *full_out, int64_t *max_out)
 {
     *full_out = x->argc > 3;
@@ -182,7 +182,7 @@ static bool read_full(struct exec *x, bool *full_out, int64_t *max_out)
     return true;
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool read_known(struct exec *x, const struct stream **s_out)
 {
     if (!stream_read(x, 2, s_out)) return false;
@@ -252,7 +252,7 @@ static void run_consumers(struct exec *x)
     }
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define OF_KEY                                                                                     \
     .flags = CMD_READONLY, .acl = ACL_STREAM, .keys = {2, 2, 1}, .spread = SPREAD_KEY,             \

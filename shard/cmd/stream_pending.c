@@ -1,10 +1,10 @@
-/* What is pending in a group: XPENDING shows it, XACK and XACKDEL end it. */
+/* XPENDING shows a group's pending entries, and XACK and XACKDEL acknowledge them. */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 
 /* ---- XACK, XACKDEL */
 
-/* The group of argv[2], or NULL. False: replied. */
+/* Finds the group argv[2], or NULL. Returns false after an error reply. */
 static bool open_group(struct exec *x, struct change *c, struct stream_group **group_out)
 {
     *group_out = NULL;
@@ -32,13 +32,13 @@ static void run_xack(struct exec *x)
     reply_i64(x->reply, acked);
 }
 
-/* Acknowledged; what is deleted then depends on the other groups. */
+/* Acknowledges an entry. Whether it is then deleted depends on the other groups. */
 static enum stream_deleted ack_and_delete(struct stream *s, struct stream_group *g,
                                           struct stream_id id, enum stream_refs refs)
 {
     if (!stream_ack(s, g, id)) return STREAM_ABSENT;
     enum stream_deleted done = stream_delete_by(s, id, refs);
-    return done == STREAM_ABSENT ? STREAM_DELETED : done; /* the entry was gone before */
+    return done == STREAM_ABSENT ? STREAM_DELETED : done; /* The entry had been deleted before. */
 }
 
 static void run_xackdel(struct exec *x)
@@ -64,22 +64,22 @@ static void run_xackdel(struct exec *x)
     if (stream_of(c.e.record)->count == before)
         exec_commit_aside(x, &c);
     else
-        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* no insert: cannot fail */
+        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* Only the commit of a new key can fail. */
     exec_log_same(x, &c);
 }
 
 /* ---- XPENDING */
 
-struct range { /* of what is shown */
+struct range { /* The pending entries that XPENDING is to show. */
     struct stream_id from, to;
     int64_t min_idle;
     uint64_t count;
     bool given;
-    const struct bytes *consumer; /* NULL: of all */
+    const struct bytes *consumer; /* It is NULL for all consumers. */
 };
 
-/* [[IDLE min-idle-time] start end count [consumer]] Without IDLE two more words are not looked at, as in Redis. False:
- * replied. */
+/* Parses "[[IDLE min-idle-time] start end count [consumer]]". As in Redis, two further words are
+ * ignored without IDLE. Returns false after an error reply. */
 static bool read_range(struct exec *x, struct range *r)
 {
     int64_t count;
@@ -170,7 +170,7 @@ static void run_xpending(struct exec *x)
         reply_pending(x, g, k != NULL ? &k->pending : &g->pending, &a);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define OF_GROUP .acl = ACL_STREAM, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "stream"
 

@@ -1,10 +1,11 @@
-/* What is known of producers: XCFGSET, and XIDMPRECORD, which files of Redis hold. */
+/* The commands for idempotent producers: XCFGSET, and XIDMPRECORD, which occurs in Redis's
+ * files. */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 
-/* ---- XCFGSET; in the log also what else there is no command for */
+/* ---- XCFGSET. In the WAL it also carries the state that no other command sets. */
 
-/* In replay: what producers sent. */
+/* Replays the IDs that producers have sent. */
 static bool record_iids(struct exec *x, struct stream *s)
 {
     for (uint32_t i = 3; i + 2 < x->argc; i += 3) {
@@ -18,7 +19,7 @@ static bool record_iids(struct exec *x, struct stream *s)
     return true;
 }
 
-/* In replay: some dozens of entries as they were packed. */
+/* Replays one block of a few dozen entries, as they were packed. */
 static void replay_node(struct exec *x)
 {
     struct change c;
@@ -103,7 +104,7 @@ static void run_xcfgset(struct exec *x)
 
 /* ---- XIDMPRECORD key producer iid id */
 
-/* NULL: it may be recorded. */
+/* Returns NULL if the ID may be recorded, or else an error. */
 static const char *refuse_record(const struct exec *x, const struct stream *s, struct stream_id id)
 {
     struct stream_id known;
@@ -139,7 +140,7 @@ static void run_xidmprecord(struct exec *x)
     reply_ok(x->reply);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 #define OF_STREAM                                                                                  \
     .acl = ACL_STREAM, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "stream",                 \

@@ -1,6 +1,8 @@
-/* XREAD and XREADGROUP: what came after an ID, of several streams; with BLOCK they wait if there is nothing.
+/* XREAD and XREADGROUP read the entries after an ID from several streams. With BLOCK they wait if
+ * there are none.
  *
- * Who waits is given what the key that woke him has. His IDs are kept (exec_keep): "$" means the end when he asked. */
+ * A blocked client gets the entries of the key that woke it. Its IDs are saved (exec_keep), so "$"
+ * means the end of the stream when the command arrived. */
 #include <stdio.h>
 
 #include "shard/cmd/cmd.h"
@@ -12,24 +14,26 @@
 #include "shard/exec/meter.h"
 
 struct reading {
-    uint32_t first, keys; /* argv of the first key; as many IDs stand behind them */
+    /* The index in argv of the first key, and the number of keys. As many IDs follow them. */
+    uint32_t first, keys;
     bool of_group, noack, waits;
-    uint64_t max;                 /* entries of each stream; 0: all */
-    int64_t idle;                 /* CLAIM: entries pending as long; -1: none */
-    struct stream_budget *budget; /* NULL: none */
+    uint64_t max; /* The most entries from each stream, or 0 for all. */
+    /* CLAIM takes entries that have been pending this long; -1 without it. */
+    int64_t idle;
+    struct stream_budget *budget; /* It is NULL if there is no budget. */
     struct bytes group, consumer;
-    uint32_t from, until; /* keys that are looked at now */
+    uint32_t from, until; /* The range of keys that this run looks at. */
 };
 
-/* One of the streams. */
+/* One of the streams that are read. */
 struct source {
-    const struct stream *stream; /* NULL: there is none */
+    const struct stream *stream; /* It is NULL if the key is missing. */
     struct stream_id after;
     bool serves;
-    /* Of XREADGROUP; history: it is given what is pending for it. */
+    /* The fields of XREADGROUP. With `history`, the consumer gets its pending entries. */
     bool history;
     struct stream_group *group;
-    struct stream_consumer *consumer; /* NULL: there is none yet */
+    struct stream_consumer *consumer; /* It is NULL until the consumer is created. */
 };
 
 /* ---- arguments */
@@ -75,11 +79,11 @@ static const char *read_budget(const struct exec *x, bool of_size, struct bytes 
 #define ONLY_GROUPS(option)                                                                        \
     "ERR The " option " option is only supported by XREADGROUP. You called XREAD instead."
 
-/* The option at argv[*i], which goes on behind it. */
+/* Parses the option at argv[*i] and advances *i. */
 static const char *read_option(const struct exec *x, uint32_t *i, struct reading *a)
 {
     struct bytes word = x->argv[*i],
-                 next = x->argv[*i + 1]; /* there are keys and IDs, or an error below */
+                 next = x->argv[*i + 1]; /* It exists, because keys and IDs follow. */
     int64_t number;
     *i += 2;
     if (bytes_is(word, "BLOCK")) {
@@ -106,7 +110,7 @@ static const char *read_option(const struct exec *x, uint32_t *i, struct reading
     return a->of_group ? NULL : ONLY_GROUPS("NOACK");
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool parse(struct exec *x, struct reading *a)
 {
     const char *error = NULL;
@@ -151,7 +155,7 @@ static bool read_after(struct exec *x, uint32_t at, struct source *s)
     return true;
 }
 
-/* Streams and what is read of them. False: replied. */
+/* Finds the streams, and where to read in each. Returns false after an error reply. */
 static bool find_sources(struct exec *x, const struct reading *a, struct source *s,
                          uint32_t *serving_out)
 {
@@ -171,7 +175,7 @@ static bool find_sources(struct exec *x, const struct reading *a, struct source 
     return true;
 }
 
-/* There is nothing. */
+/* Blocks the client, or replies with a null, because no stream has entries. */
 static void wait_for_entries(struct exec *x, const struct reading *a, const struct source *s)
 {
     if (a->waits) {
@@ -193,7 +197,7 @@ static void begin_reply(struct exec *x, uint32_t streams)
         reply_array(x->reply, streams);
 }
 
-/* Its entries follow. */
+/* Begins a stream's part of the reply. Its entries follow. */
 static void name_stream(struct exec *x, struct bytes key)
 {
     if (x->reply->proto != 3) reply_array(x->reply, 2);
@@ -262,7 +266,8 @@ static bool read_group_id(struct exec *x, uint32_t at, struct source *s)
         return false;
     }
     if (!stream_arg_id(x, at, 0, &s->after)) return false;
-    s->history = stream_id_compare(s->after, STREAM_ID_MAX) < 0; /* that one is ">" to Redis */
+    /* Redis treats the highest ID as ">". */
+    s->history = stream_id_compare(s->after, STREAM_ID_MAX) < 0;
     return true;
 }
 
@@ -312,7 +317,7 @@ static uint64_t count_idle(const struct exec *x, const struct reading *a, const 
     return count;
 }
 
-/* Room in the log for WAL records of each stream: what the request asked for is enough for one. */
+/* Reserves WAL space for every stream's records. The request's own reservation covers only one. */
 static bool reserve(struct exec *x, const struct reading *a, const struct source *s)
 {
     size_t bytes = 0;
@@ -335,7 +340,8 @@ static void serve_group(struct exec *x, const struct reading *a, const struct so
                                 .budget = a->budget,
                                 .noack = a->noack};
     exec_open(x, key, &d.c);
-    if (a->budget != NULL) a->budget->begun = false; /* A stream that is named gives an entry. */
+    /* Each stream in the reply gives at least one entry. */
+    if (a->budget != NULL) a->budget->begun = false;
     name_stream(x, key);
     if (s->history)
         stream_deliver_again(&d, s->after);
@@ -351,11 +357,12 @@ static void tell_offload(struct exec *x, struct bytes name)
     db_will_change(x->ks, &key);
 }
 
-/* They are made even if there is nothing for them. False: no memory, replied. */
+/* Creates the consumers, even if there are no entries for them. Returns false after an error reply
+ * if memory runs out. */
 static bool make_consumers(struct exec *x, const struct reading *a, struct source *s)
 {
     for (uint32_t i = a->from; i < a->until; i++) {
-        /* A stream that is named twice has it by now. */
+        /* If a stream is named twice, the consumer exists by now. */
         if (s[i].consumer == NULL) s[i].consumer = stream_consumer_find(s[i].group, a->consumer);
         if (s[i].consumer == NULL)
             s[i].consumer = stream_make_consumer(x, x->argv[a->first + i], s[i].group, a->consumer);
@@ -366,7 +373,7 @@ static bool make_consumers(struct exec *x, const struct reading *a, struct sourc
     return true;
 }
 
-/* A stream may be named twice: what is there for the second is seen when it is its turn. */
+/* A stream may be named twice, so each one's entries are looked up only when its turn comes. */
 static void serve_several(struct exec *x, const struct reading *a, const struct source *s)
 {
     struct reply_later list = reply_later(x->reply, x->reply->proto == 3 ? '%' : '*');
@@ -418,7 +425,7 @@ static void run_xreadgroup(struct exec *x)
     if (several) exec_log_group_end(x);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 static const struct cmd_key_spec read_keys[] = {
     {.flags = KEY_RO | KEY_ACCESS,

@@ -1,20 +1,20 @@
-/* XNACK: what is pending for a consumer goes back to its group, for whoever claims it first. In the log it is a claim by
- * nobody (stream_nobody()). */
+/* XNACK returns a consumer's pending entries to their group, where any consumer can claim them. The
+ * WAL records it as a claim by a nameless consumer (stream_nobody()). */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
 
-enum mode { SILENT, FAIL, FATAL }; /* what the delivery counts for */
+enum mode { SILENT, FAIL, FATAL }; /* How the release changes an entry's delivery count. */
 
 struct release {
     enum mode mode;
-    uint32_t first, count; /* IDs */
+    uint32_t first, count; /* The position of the IDs in argv. */
     struct stream_id *ids;
-    int64_t deliveries; /* so often; -1: as the mode says */
-    bool by_force;      /* also if it is pending for nobody */
+    int64_t deliveries; /* The delivery count to record, or -1 to follow the mode. */
+    bool by_force;      /* FORCE also releases entries that are not pending. */
 };
 
-/* ---- what is asked. False: replied. */
+/* ---- Parsing. These return false after an error reply. */
 
 static bool read_mode(struct exec *x, enum mode *out)
 {
@@ -46,7 +46,7 @@ static bool read_count(struct exec *x, uint32_t *i, struct release *r)
     return true;
 }
 
-/* The option at argv[*i], which goes on behind it. */
+/* Parses the option at argv[*i] and advances *i. */
 static bool read_option(struct exec *x, uint32_t *i, struct release *r)
 {
     struct bytes word = x->argv[*i];
@@ -82,7 +82,7 @@ static bool read_release(struct exec *x, struct release *r)
     return true;
 }
 
-/* ---- what is done */
+/* ---- Releasing. */
 
 static uint64_t deliveries_after(const struct release *r, uint64_t before)
 {
@@ -91,7 +91,7 @@ static uint64_t deliveries_after(const struct release *r, uint64_t before)
     return before - (r->mode == SILENT && before > 0);
 }
 
-/* NULL: no memory. */
+/* Returns the group's nameless consumer, or NULL if memory runs out. */
 static struct stream_consumer *make_nobody(struct exec *x, struct change *c, struct stream_group *g)
 {
     struct stream_consumer *k = stream_consumer_find(g, BYTES_LIT(""));
@@ -103,7 +103,7 @@ static struct stream_consumer *make_nobody(struct exec *x, struct change *c, str
     return k;
 }
 
-/* Returns how many; fewer if there is no memory. */
+/* Returns the number of released entries, which is smaller if memory runs out. */
 static int64_t release_all(struct exec *x, struct change *c, struct stream_group *g,
                            const struct release *r)
 {
@@ -147,7 +147,7 @@ static void run_xnack(struct exec *x)
     int64_t done = release_all(x, &c, g, &r);
     exec_log_group_end(x);
     exec_commit_aside(x, &c);
-    exec_wake(x, &c); /* who waits for what others had may have it now */
+    exec_wake(x, &c); /* A client that is blocked with CLAIM may take them now. */
     reply_i64(x->reply, done);
 }
 

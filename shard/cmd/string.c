@@ -1,4 +1,5 @@
-/* Strings: GET, counters, ranges; and the rows of those that write whole strings (string_set.c) and of LCS. */
+/* GET, counters and ranges of strings. This file also has the specs of the commands in
+ * string_set.c, and of LCS. */
 #include <math.h>
 
 #include "shard/cmd/cmd.h"
@@ -188,7 +189,7 @@ static void run_decrby(struct exec *x)
     add_integer(x, -delta);
 }
 
-/* The result goes to the log as a SET: adding again might round otherwise elsewhere. */
+/* The result is logged as a SET, because another machine might round the sum differently. */
 static void run_incrbyfloat(struct exec *x)
 {
     struct change c;
@@ -219,7 +220,7 @@ static void run_incrbyfloat(struct exec *x)
     reply_bulk(x->reply, result);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 static uint32_t flags_of_set(const struct bytes *argv, uint32_t argc)
 {

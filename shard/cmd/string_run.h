@@ -1,10 +1,10 @@
-/* shard/cmd/string_run.h: commands of strings whose rows stand in string.c. */
+/* shard/cmd/string_run.h: the string commands whose specs are in string.c. */
 #ifndef MOON_CMD_STRING_RUN_H
 #define MOON_CMD_STRING_RUN_H
 
 #include "shard/exec/exec.h"
 
-void string_reply(struct exec *x, const struct record *r); /* NULL: null */
+void string_reply(struct exec *x, const struct record *r); /* Replies with a null if r is NULL. */
 
 /* string_set.c */
 void string_run_set(struct exec *x);

@@ -1,4 +1,4 @@
-/* Writing whole strings: SET with its family, GETEX, deletes under a condition, several keys at once. */
+/* The commands that write whole strings: the SET family, GETEX, conditional deletes, and MSET. */
 #include <stdio.h>
 
 #include "shard/base/xxh3.h"
@@ -17,9 +17,9 @@ enum set_flag {
     SET_PX = 1 << 6,
     SET_EXAT = 1 << 7,
     SET_PXAT = 1 << 8,
-    SET_IFEQ = 1 << 9, /* the value is, or is not, this one … */
+    SET_IFEQ = 1 << 9, /* These two compare the value. */
     SET_IFNE = 1 << 10,
-    SET_IFDEQ = 1 << 11, /* … or has this digest */
+    SET_IFDEQ = 1 << 11, /* These two compare the value's digest. */
     SET_IFDNE = 1 << 12,
 };
 #define SET_ANY_TTL (SET_KEEPTTL | SET_PERSIST | SET_EX | SET_PX | SET_EXAT | SET_PXAT)
@@ -29,9 +29,9 @@ enum set_flag {
 
 struct set_options {
     uint32_t flags;
-    uint32_t time_arg;  /* 0: none */
-    uint32_t match_arg; /* of a condition on the value; 0: none */
-    int64_t expire_ms;  /* -1: none */
+    uint32_t time_arg;  /* The index of the time in argv, or 0. */
+    uint32_t match_arg; /* The index in argv of the value or digest to compare, or 0. */
+    int64_t expire_ms;  /* It is -1 for no expiry. */
 };
 
 enum option_of { OF_SET = 1, OF_GETEX = 2, OF_MSETEX = 4, OF_DELEX = 8 };
@@ -61,7 +61,8 @@ static const struct option *find_option(struct bytes word, enum option_of of)
     return NULL;
 }
 
-/* One of a kind; the same one again: the last counts. */
+/* Options of one kind exclude each other. The same option may be repeated, and then the last
+ * counts. */
 static bool goes_with(uint32_t flags, uint32_t flag)
 {
     uint32_t kind = flag & SET_ANY_TTL         ? SET_ANY_TTL
@@ -70,15 +71,15 @@ static bool goes_with(uint32_t flags, uint32_t flag)
     return (flags & kind & ~flag) == 0;
 }
 
-/* Which argument of the options keeps the one that follows `flag`; NULL: none does. */
+/* Returns the field that records the argument of `flag`, or NULL if it takes none. */
 static uint32_t *argument_of(struct set_options *o, uint32_t flag)
 {
     if (flag & (SET_EX | SET_PX | SET_EXAT | SET_PXAT)) return &o->time_arg;
     return flag & SET_OF_VALUE ? &o->match_arg : NULL;
 }
 
-/* argv[from …]; false: "syntax error" was replied. Times are read later: Redis checks them after the
- * syntax of all options. */
+/* Parses the options from argv[from] on, and returns false after a syntax error. Times are parsed
+ * later, because Redis checks the syntax of all options first. */
 static bool parse_options(struct exec *x, uint32_t from, enum option_of of, struct set_options *o)
 {
     *o = (struct set_options){.expire_ms = -1};
@@ -122,7 +123,7 @@ static bool is_value(const struct record *r, bool by_digest, struct bytes match)
     return bytes_is(match, digits);
 }
 
-/* What a condition asks of the string that is there. False: replied. */
+/* Tests a condition on the existing string. Returns false after an error reply. */
 static bool check_value(struct exec *x, const struct set_options *o, const struct record *old,
                         bool *holds_out)
 {
@@ -136,7 +137,8 @@ static bool check_value(struct exec *x, const struct set_options *o, const struc
     return true;
 }
 
-/* An absent key is no value at all. *holds_out; false: replied. */
+/* Tests the conditions and sets *holds_out. A missing key equals no value. Returns false after an
+ * error reply. */
 static bool judge(struct exec *x, const struct set_options *o, const struct record *old,
                   bool *holds_out)
 {
@@ -165,7 +167,7 @@ void string_run_digest(struct exec *x)
 
 /* ---- writing one string */
 
-/* Stores value under the open key (any type is overwritten). False: replied. */
+/* Stores the value under the open key, replacing any type. Returns false after an error reply. */
 static bool store(struct exec *x, struct change *c, struct bytes value, int64_t expire_ms)
 {
     struct record *old = c->e.record;
@@ -196,7 +198,7 @@ static bool store(struct exec *x, struct change *c, struct bytes value, int64_t 
     return exec_commit(x, c, NOTIFY_STRING, "set");
 }
 
-/* SET key value [PXAT ms] as the effect. */
+/* Logs the effect "SET key value [PXAT ms]". */
 static void log_set(struct exec *x, const struct change *c, struct bytes value, int64_t expire_ms)
 {
     char text[NUM_I64_TEXT_MAX];
@@ -220,13 +222,13 @@ __attribute__((flatten)) static void set_plain(struct exec *x, struct bytes key,
     reply_ok(x->reply);
 }
 
-/* A deadline that has passed already deletes instead: SET … PXAT in the past. */
+/* An expiry time that has already passed makes SET delete the key. */
 static bool in_the_past(const struct exec *x, int64_t expire_ms)
 {
     return expire_ms >= 0 && expire_ms <= exec_passed_ms(x);
 }
 
-/* The value of an open key, as GET tells of it. */
+/* Replies with an open key's value as GET does, with its keymiss event. */
 static void reply_open(struct exec *x, const struct change *c)
 {
     if (c->e.record == NULL) exec_notify(x, &c->key, NOTIFY_KEY_MISS, "keymiss");
@@ -344,7 +346,7 @@ void string_run_getex(struct exec *x)
     bool persists = (o.flags & SET_PERSIST) && record_expire_ms(c.e.record) >= 0;
     if (o.time_arg == 0 && !persists) return;
     if (!record_try_set_expire(&c.e.record, o.expire_ms))
-        return; /* no memory: the deadline stays */
+        return; /* Memory has run out, so the TTL stays. */
     if (!exec_commit(x, &c, NOTIFY_GENERIC, persists ? "persist" : "expire")) return;
     char text[NUM_I64_TEXT_MAX];
     struct bytes args[2] = {c.key.name};
@@ -354,7 +356,7 @@ void string_run_getex(struct exec *x)
 
 /* ---- deleting under a condition */
 
-/* Of a key that is there. False: replied. */
+/* Tests the condition on an existing key. Returns false after an error reply. */
 static bool may_delete(struct exec *x, const struct record *r, bool *holds_out)
 {
     const struct option *found = find_option(x->argv[2], OF_DELEX);
@@ -393,7 +395,7 @@ void string_run_delifeq(struct exec *x)
     reply_i64(x->reply, holds);
 }
 
-/* ---- several keys */
+/* ---- Commands on several keys. */
 
 static bool check_pairs(struct exec *x)
 {
@@ -443,7 +445,7 @@ void string_run_msetnx(struct exec *x)
 
 /* ---- MSETEX */
 
-/* Is every key there, or (absent) none of them? */
+/* Returns true if all keys exist, or with `absent`, if none does. */
 static bool all_are(struct exec *x, uint32_t keys, bool absent)
 {
     for (uint32_t i = 0; i < keys; i++) {

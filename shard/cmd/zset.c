@@ -1,5 +1,5 @@
-/* Sorted sets, member by member: scores set and counted up, ranks, the lowest and highest popped, members
- * drawn at random, scanned. Ranges: zset_range.c. */
+/* The commands on single members of sorted sets: scores, ranks, pops, random members and ZSCAN.
+ * Ranges are in zset_range.c. */
 #include "shard/types/zset.h"
 
 #include <math.h>
@@ -20,15 +20,16 @@ static bool read_zset(struct exec *x, struct record **record_out)
 
 /* ---- ZADD and ZINCRBY */
 
-#define ZADD_CH (1u << 8) /* beside enum zset_how */
+#define ZADD_CH (1u << 8) /* This flag extends enum zset_how. */
 
 struct zadd {
-    uint32_t how;   /* enum zset_how, ZADD_CH */
-    uint32_t first; /* argv of the first score; a member follows each */
+    uint32_t how;   /* The bits of enum zset_how, and ZADD_CH. */
+    uint32_t first; /* The index in argv of the first score. A member follows each score. */
     uint32_t pairs;
-    double *scores; /* in scratch; once applied the results, NAN where nothing changed */
+    /* In scratch memory. Once applied they are the results, with NAN where nothing changed. */
+    double *scores;
     uint32_t added, moved;
-    enum zset_result last; /* of the last pair that was looked at */
+    enum zset_result last; /* The result of the last pair that was applied. */
 };
 
 static const struct option {
@@ -46,7 +47,7 @@ static uint32_t option_flag(struct bytes word)
     return 0;
 }
 
-/* Why the options cannot be, NULL if they can. */
+/* Returns an error if the options conflict, or else NULL. */
 static const char *conflict(const struct zadd *z)
 {
     bool nx = z->how & ZSET_NX, gt = z->how & ZSET_GT, lt = z->how & ZSET_LT;
@@ -59,7 +60,8 @@ static const char *conflict(const struct zadd *z)
     return NULL;
 }
 
-/* False: replied. ZINCRBY comes through here too, as in Redis, where "ZINCRBY k nx m" is a syntax error. */
+/* Returns false after an error reply. ZINCRBY is parsed here too, so as in Redis "ZINCRBY k nx m"
+ * is a syntax error. */
 static bool parse_zadd(struct exec *x, struct zadd *z)
 {
     uint32_t i = 2;
@@ -79,8 +81,8 @@ static bool parse_zadd(struct exec *x, struct zadd *z)
     return true;
 }
 
-/* Makes the record if there is none, in the encoding that the pairs will need: Redis goes by their number
- * and the first member's length. False: out of memory. */
+/* Creates the record if needed, in the encoding that the pairs will need. Like Redis, it goes by
+ * their number and the first member's length. Returns false if memory runs out. */
 static bool make_room(struct exec *x, struct change *c, const struct zadd *z)
 {
     size_t first_bytes = 0;
@@ -100,7 +102,8 @@ static void apply_zadd(struct exec *x, struct change *c, struct zadd *z)
         z->added += z->last == ZSET_ADDED;
         z->moved += z->last == ZSET_MOVED;
         if (z->last == ZSET_ADDED || z->last == ZSET_MOVED) continue;
-        /* An increment's result is replied, changed or not; it is a pair alone and logged by `last`. */
+        /* An increment keeps its result for the reply even if nothing changed. It is a single pair,
+         * and `last` decides whether it is logged. */
         if (!(z->how & ZSET_INCR)) *score = NAN;
         if (unlikely(z->last == ZSET_NOMEM)) {
             for (k++; k < z->pairs; k++)
@@ -110,8 +113,8 @@ static void apply_zadd(struct exec *x, struct change *c, struct zadd *z)
     }
 }
 
-/* Members that changed and their scores now, as one ZADD without options. Scores that were given stand as
- * they were sent. */
+/* Logs the changed members and their new scores as one ZADD without options. Scores that the client
+ * gave keep their text. */
 static void log_zadd(struct exec *x, const struct change *c, const struct zadd *z)
 {
     uint32_t changed = z->added + z->moved;
@@ -205,14 +208,14 @@ static void run_zrem(struct exec *x)
         removed += zset_remove(&c.e.record, x->argv[i]);
     if (removed > 0) exec_log_same(x, &c);
     if (removed > 0)
-        (void)exec_commit(x, &c, NOTIFY_ZSET, "zrem"); /* it was there: cannot fail */
+        (void)exec_commit(x, &c, NOTIFY_ZSET, "zrem"); /* The key exists, so this cannot fail. */
     else
         exec_put_back(x, &c);
     if (removed > 0) changes_were(x, (uint64_t)removed);
     reply_i64(x->reply, removed);
 }
 
-/* ---- asking */
+/* ---- Reading. */
 
 static void run_zcard(struct exec *x)
 {
@@ -290,7 +293,7 @@ static void run_zrevrank(struct exec *x)
 
 /* ---- ZPOPMIN and ZPOPMAX */
 
-#define POP_CHUNK 128u /* members per record of the WAL */
+#define POP_CHUNK 128u /* The most members in one WAL record. */
 
 /* Replies `n` members from the lowest (or highest) end and logs them as removed. */
 static void tell_popped(struct exec *x, const struct change *c, bool highest, uint32_t n,
@@ -306,7 +309,8 @@ static void tell_popped(struct exec *x, const struct change *c, bool highest, ui
         if (pairs) reply_array(x->reply, 2);
         reply_bulk(x->reply, args[i]);
         reply_double(x->reply, score);
-        if (args[i].data != (const uint8_t *)tmp) continue; /* it lies in the record, which waits */
+        /* The view points into the record, which changes only later. */
+        if (args[i].data != (const uint8_t *)tmp) continue;
         uint8_t *own = arena_alloc(x->scratch, args[i].len);
         memcpy(own, tmp, args[i].len);
         args[i].data = own;
@@ -315,7 +319,7 @@ static void tell_popped(struct exec *x, const struct change *c, bool highest, ui
     arena_rewind(x->scratch, mark);
 }
 
-/* Names the members in the log, not their ranks: a reader of the log learns what left. */
+/* Logs the members and not their ranks, so that a reader of the WAL learns what was removed. */
 static void pop_members(struct exec *x, struct change *c, bool highest, uint64_t count, bool pairs)
 {
     bool grouped = count > POP_CHUNK;
@@ -328,11 +332,11 @@ static void pop_members(struct exec *x, struct change *c, bool highest, uint64_t
     }
     if (grouped) exec_log_group_end(x);
     (void)exec_commit(x, c, NOTIFY_ZSET,
-                      highest ? "zpopmax" : "zpopmin"); /* it was there: cannot fail */
+                      highest ? "zpopmax" : "zpopmin"); /* The key exists, so this cannot fail. */
     changes_were(x, count);
 }
 
-/* What the log takes for `count` members from one end. */
+/* Returns the WAL space for popping `count` members from one end. */
 static size_t pop_log_bytes(const struct change *c, bool highest, uint64_t count)
 {
     const struct record *r = c->e.record;
@@ -365,7 +369,8 @@ static void pop_generic(struct exec *x, bool highest)
     }
     uint64_t len = zset_len(c.e.record), n = (uint64_t)count < len ? (uint64_t)count : len;
     if (!exec_reserve(x, pop_log_bytes(&c, highest, n))) return;
-    bool pairs = x->reply->proto > 2 && x->argc == 3; /* without a count RESP3 is flat as well */
+    /* Without a count, the reply is flat in RESP3 too. */
+    bool pairs = x->reply->proto > 2 && x->argc == 3;
     reply_array(x->reply, (int64_t)(pairs ? n : 2 * n));
     pop_members(x, &c, highest, n, pairs);
 }
@@ -380,7 +385,8 @@ static void run_zpopmax(struct exec *x)
     pop_generic(x, true);
 }
 
-/* The sorted set that argv[place] names is there. Pairs in both protocols. */
+/* Pops from the sorted set at argv[place], which must exist. Replies with pairs in both
+ * protocols. */
 static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *args)
 {
     struct change c;
@@ -393,7 +399,7 @@ static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *
     pop_members(x, &c, args->other_end, n, true);
 }
 
-/* Of the first sorted set that is there. */
+/* Pops from the first of the sorted sets that exists. */
 static void run_zmpop(struct exec *x)
 {
     struct mpop_args args;
@@ -405,7 +411,7 @@ static void run_zmpop(struct exec *x)
         pop_counted(x, place, &args);
 }
 
-/* ---- BZPOPMIN, BZPOPMAX, BZMPOP: waiting for a sorted set to be there */
+/* ---- The blocking pops: BZPOPMIN, BZPOPMAX and BZMPOP. */
 
 static void run_bzmpop(struct exec *x)
 {
@@ -443,7 +449,7 @@ static void run_bzpopmax(struct exec *x)
 /* ---- ZRANDMEMBER */
 
 /* A set of ranks: open addressing, at most half full; 0 is an empty place, so rank + 1 is stored. */
-#define DRAWN_MAX (1u << 18) /* 4 MiB of scratch */
+#define DRAWN_MAX (1u << 18) /* This many take 4 MiB of scratch memory. */
 
 struct drawn {
     uint64_t *places;
@@ -475,7 +481,7 @@ static void reply_rank_drawn(struct exec *x, const struct record *r, uint64_t ra
     zset_reply_member(x->reply, member, score, with_scores);
 }
 
-/* Few of many: Floyd's way to draw `count` different ranks below len, one draw each. */
+/* Picks a few different ranks by Floyd's algorithm, with one random number each. */
 static void reply_few(struct exec *x, const struct record *r, uint64_t count, bool with_scores)
 {
     uint64_t len = zset_len(r), places = 4;
@@ -494,7 +500,7 @@ static void reply_few(struct exec *x, const struct record *r, uint64_t count, bo
     }
 }
 
-/* Many: one walk, taking each with the chance that is left (selection sampling, Knuth 3.4.2 S). */
+/* Picks many members in one walk, by selection sampling (Knuth 3.4.2, algorithm S). */
 static void reply_many(struct exec *x, const struct record *r, uint64_t count, bool with_scores)
 {
     struct zset_iter it;
@@ -510,7 +516,7 @@ static void reply_many(struct exec *x, const struct record *r, uint64_t count, b
     }
 }
 
-/* Below a tenth of the set single draws are cheaper than the walk. */
+/* For less than a tenth of the set, single picks are cheaper than the walk. */
 static bool is_few(uint64_t count, uint64_t len)
 {
     return count < len / 10 && count <= DRAWN_MAX;
@@ -529,14 +535,14 @@ static void reply_drawn(struct exec *x, const struct record *r, int64_t count, b
             reply_many(x, r, n, with_scores);
         return;
     }
-    zset_reply_head(x->reply, (uint64_t)-count, with_scores); /* any member, any number of times */
+    zset_reply_head(x->reply, (uint64_t)-count, with_scores); /* A negative count allows repeats. */
     for (; count < 0; count++) {
         struct bytes member = zset_random(r, x->rng, tmp, &score);
         zset_reply_member(x->reply, member, score, with_scores);
     }
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool parse_randmember(struct exec *x, int64_t *count_out)
 {
     if (!exec_arg_i64(x, 2, count_out)) return false;
@@ -612,7 +618,7 @@ static void run_zscan(struct exec *x)
         return;
     }
     if (!scan_parse_options(x, 3, SCAN_NOSCORES, &args)) return;
-    /* The cursor stands before the members in the reply: they are written behind, then joined. */
+    /* The cursor precedes the members in the reply, so they are collected in a buffer first. */
     struct buf members;
     buf_init(&members, MEM_REPLY);
     struct reply inner = {.out = &members, .proto = x->reply->proto, .muted = x->reply->muted};
@@ -631,7 +637,7 @@ static void run_zscan(struct exec *x)
     buf_free(&members);
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 // clang-format off
 #define ZSET_ROW .acl = ACL_SORTEDSET, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "sorted-set"

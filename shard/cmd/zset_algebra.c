@@ -1,5 +1,5 @@
-/* Algebra of several sorted sets (and sets: their members have score 1): replied, counted, stored. In two phases,
- * as the scheduler wants it: all sources are read, then one key changes. */
+/* ZUNION, ZINTER and ZDIFF, with their counting and storing forms. The members of a plain set have
+ * the score 1. All sources are read before one key changes. */
 #include "shard/types/zset_algebra.h"
 
 #include <math.h>
@@ -17,18 +17,18 @@ enum ends { REPLIED, COUNTED, STORED };
 struct form {
     enum op op;
     enum ends ends;
-    const char *event; /* STORED */
+    const char *event; /* The keyspace event, for STORED. */
 };
 struct query {
     const struct form *form;
     uint32_t count;
-    struct zset_source *sources; /* in scratch */
+    struct zset_source *sources; /* They are in scratch memory. */
     enum zset_aggregate how;
     bool with_scores;
-    int64_t limit; /* COUNTED; 0: none */
+    int64_t limit; /* The LIMIT of COUNTED, or 0. */
 };
 
-/* ---- arguments, in Redis's order: how many keys, the keys, what comes after them */
+/* ---- Arguments, checked in Redis's order: the number of keys, the keys, and then the options. */
 
 static void reply_no_keys(struct exec *x)
 {
@@ -39,7 +39,7 @@ static void reply_no_keys(struct exec *x)
     reply_errorf(x->reply, "ERR at least 1 input key is needed for '%.*s' command", (int)n, name);
 }
 
-/* argv[at]. False: replied. */
+/* Parses the number of keys at argv[at]. Returns false after an error reply. */
 static bool parse_count(struct exec *x, uint32_t at, uint32_t *count_out)
 {
     int64_t count;
@@ -56,7 +56,8 @@ static bool parse_count(struct exec *x, uint32_t at, uint32_t *count_out)
     return true;
 }
 
-/* argv[at …]. False: replied. What is read stays valid until the first change. */
+/* Reads the keys from argv[at] on, which stay valid until the first change. Returns false after an
+ * error reply. */
 static bool read_sources(struct exec *x, uint32_t at, struct query *q)
 {
     if (!exec_afford_keys(x, at, q->count)) return false;
@@ -96,7 +97,7 @@ static bool parse_aggregate(struct exec *x, uint32_t at, struct query *q)
     return false;
 }
 
-/* argv[i …]. False: replied. */
+/* Parses the options from argv[i] on. Returns false after an error reply. */
 static bool parse_options(struct exec *x, uint32_t i, struct query *q)
 {
     enum ends ends = q->form->ends;
@@ -122,7 +123,8 @@ static bool parse_options(struct exec *x, uint32_t i, struct query *q)
     return true;
 }
 
-/* argv[at]: the number of keys. False: replied. */
+/* Parses everything from the number of keys, at argv[at], on. Returns false after an error
+ * reply. */
 static bool parse(struct exec *x, uint32_t at, struct query *q)
 {
     return parse_count(x, at, &q->count) && read_sources(x, at + 1, q) &&
@@ -139,7 +141,7 @@ static const struct record **records_of(struct exec *x, const struct query *q)
     return records;
 }
 
-/* False: out of memory. */
+/* Returns false if memory runs out. */
 static bool combine(struct exec *x, const struct query *q, struct gather *out)
 {
     switch (q->form->op) {
@@ -249,7 +251,7 @@ static void run_zdiffstore(struct exec *x)
     run_form(x, &(struct form){.op = DIFF, .ends = STORED, .event = "zdiffstore"});
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 // clang-format off
 #define READS .arity = -3, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, .acl = ACL_SORTEDSET, .spread = SPREAD_KEY, \

@@ -1,5 +1,5 @@
-/* Ranges of a sorted set, by rank, score or member: read, counted, removed, stored. Whatever the words of
- * a range, it comes down to a run of ascending ranks, walked upwards or downwards. */
+/* The commands that read, count, remove and store a range of a sorted set, by rank, score or
+ * member. Every range is converted to consecutive ranks, which are walked upwards or downwards. */
 #include "shard/types/zset.h"
 
 #include <math.h>
@@ -16,22 +16,22 @@ enum range_by { BY_RANK, BY_SCORE, BY_LEX };
 struct range {
     enum range_by by;
     bool downwards, with_scores;
-    int64_t offset, limit; /* limit negative: all */
-    int64_t start, stop;   /* BY_RANK, as given */
+    int64_t offset, limit; /* A negative limit means all members. */
+    int64_t start, stop;   /* The ranks of BY_RANK, as the client gave them. */
     struct zset_range scores;
     struct zset_lex lex;
 };
 
 /* A run of members in the order of the reply. */
 struct run {
-    uint64_t first_rank; /* ascending rank of the first one */
+    uint64_t first_rank; /* The ascending rank of the first member. */
     uint64_t count;
 };
 
 /* ---- bounds */
 
-/* "(" makes a bound open. What follows is strtod's: leading blanks, no digits at all and numbers that
- * overflow are fine here, and nothing after a NUL is seen. */
+/* Parses a score, where "(" makes the bound exclusive. The number follows strtod(): leading blanks,
+ * an empty text and overflow are accepted, and a NUL ends it. */
 static bool parse_score(struct exec *x, struct bytes text, double *out, bool *open_out)
 {
     *open_out = text.len > 0 && text.data[0] == '(';
@@ -44,7 +44,7 @@ static bool parse_score(struct exec *x, struct bytes text, double *out, bool *op
     return *end == 0 && !isnan(*out);
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool parse_scores(struct exec *x, uint32_t min, uint32_t max, struct zset_range *out)
 {
     if (parse_score(x, x->argv[min], &out->min, &out->min_open) &&
@@ -67,7 +67,7 @@ static bool parse_lex_bound(struct bytes text, struct lex_bound *out)
     switch (out->kind) {
     case '-':
     case '+':
-        return text.len == 1 || text.data[1] == 0; /* Redis looks at one character as a C string */
+        return text.len == 1 || text.data[1] == 0; /* Redis compares it as a C string. */
     case '[':
     case '(':
         return true;
@@ -76,7 +76,7 @@ static bool parse_lex_bound(struct bytes text, struct lex_bound *out)
     }
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool parse_lex(struct exec *x, uint32_t min, uint32_t max, struct zset_lex *out)
 {
     struct lex_bound low, high;
@@ -98,11 +98,11 @@ static bool parse_lex(struct exec *x, uint32_t min, uint32_t max, struct zset_le
 
 /* ---- options of ZRANGE and its relatives */
 
-/* What the command's name says already; the words for the rest are then unknown to it. */
+/* What a command's name already fixes. It does not accept the options for that. */
 struct form {
-    uint32_t first; /* argv of the first bound */
+    uint32_t first; /* The index in argv of the first bound. */
     bool any_by, any_direction;
-    bool stores; /* no WITHSCORES */
+    bool stores; /* It stores its result, and so has no WITHSCORES. */
 };
 
 static bool parse_limit(struct exec *x, uint32_t i, struct range *q)
@@ -110,7 +110,7 @@ static bool parse_limit(struct exec *x, uint32_t i, struct range *q)
     return exec_arg_i64(x, i, &q->offset) && exec_arg_i64(x, i + 1, &q->limit);
 }
 
-/* argv[i …]. False: replied. */
+/* Parses the options from argv[i] on. Returns false after an error reply. */
 static bool parse_options(struct exec *x, uint32_t i, const struct form *form, struct range *q)
 {
     bool by_known = !form->any_by, direction_known = !form->any_direction;
@@ -137,7 +137,8 @@ static bool parse_options(struct exec *x, uint32_t i, const struct form *form, s
     return true;
 }
 
-/* False: replied. Downwards, scores and members are given with the higher bound first. */
+/* Returns false after an error reply. In a downward range of scores or members, the higher bound
+ * comes first. */
 static bool parse_bounds(struct exec *x, uint32_t first, struct range *q)
 {
     uint32_t min = q->downwards ? first + 1 : first, max = q->downwards ? first : first + 1;
@@ -169,7 +170,8 @@ static bool parse_range(struct exec *x, const struct form *form, struct range *q
 
 /* ---- from a range to ranks */
 
-/* Negative places count from the end, in the order of the reply. */
+/* Clamps a range of positions, which count in the order of the reply, and from the end if
+ * negative. */
 static struct run clip(int64_t start, int64_t stop, uint64_t members)
 {
     int64_t len = (int64_t)members;
@@ -207,7 +209,7 @@ static struct run find_run(const struct record *r, const struct range *q)
     return run;
 }
 
-/* ---- reading */
+/* ---- Reading ranges. */
 
 static void reply_run(struct exec *x, const struct record *r, const struct run *run,
                       const struct range *q)
@@ -289,9 +291,9 @@ static void run_zlexcount(struct exec *x)
     count_generic(x, BY_LEX);
 }
 
-/* ---- removing */
+/* ---- Removing ranges. */
 
-/* The log gets the ranks as they are now, whatever words named the range. */
+/* Logs the range as ranks, however the client gave it. */
 static void log_removed(struct exec *x, const struct change *c, const struct run *run)
 {
     char first[NUM_I64_TEXT_MAX], last[NUM_I64_TEXT_MAX];
@@ -314,10 +316,10 @@ static void remove_generic(struct exec *x, enum range_by by, const char *event)
         log_removed(x, &c, &run);
         if (run.count == zset_len(c.e.record)) {
             exec_notify(x, &c.key, NOTIFY_ZSET, event);
-            exec_delete(x, &c, NOTIFY_GENERIC, "del"); /* freed in slices */
+            exec_delete(x, &c, NOTIFY_GENERIC, "del"); /* The set is freed in slices. */
         } else {
             zset_remove_ranks(&c.e.record, run.first_rank, run.count);
-            (void)exec_commit(x, &c, NOTIFY_ZSET, event); /* it was there: cannot fail */
+            (void)exec_commit(x, &c, NOTIFY_ZSET, event); /* The key exists, so this cannot fail. */
         }
         changes_were(x, run.count);
     }
@@ -341,7 +343,7 @@ static void run_zremrangebylex(struct exec *x)
 
 /* ---- ZRANGESTORE */
 
-/* The run as a sorted set under another key. NULL: out of memory. */
+/* Copies the run into a sorted set for another key. Returns NULL if memory runs out. */
 static struct record *copy_run(struct exec *x, const struct record *r, const struct run *run,
                                bool downwards, struct bytes key)
 {
@@ -376,7 +378,7 @@ static void run_zrangestore(struct exec *x)
                      "zrangestore");
 }
 
-/* ---- the rows */
+/* ---- Command specs. */
 
 // clang-format off
 #define ZSET_ROW .acl = ACL_SORTEDSET, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "sorted-set"

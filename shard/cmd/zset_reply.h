@@ -5,7 +5,7 @@
 
 #include "shard/resp/reply.h"
 
-/* Head of the reply; `count` calls of zset_reply_member() follow. */
+/* Begins the reply. `count` calls of zset_reply_member() must follow. */
 static inline void zset_reply_head(struct reply *r, uint64_t count, bool with_scores)
 {
     reply_array(r, (int64_t)(with_scores && r->proto == 2 ? count * 2 : count));

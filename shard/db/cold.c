@@ -2,7 +2,7 @@
 
 #include "shard/db/db_priv.h"
 
-#define SWEEP_BUCKETS 8u /* whose records are fetched into the cache together */
+#define SWEEP_BUCKETS 8u /* The records of this many buckets are prefetched together. */
 
 void db_set_tier(struct keyspace *ks, struct db_tier *t)
 {
@@ -70,7 +70,7 @@ static void show_item(void *ctx, void *item)
     s->each(s->ctx, s->slot, item);
 }
 
-/* Moves the hand on to a bucket that exists, and returns its table. NULL: there is none left. */
+/* Moves the hand on to a bucket that exists, and returns its table, or NULL if none is left. */
 static const struct table *table_at(const struct keyspace *ks, struct db_hand *hand)
 {
     for (; hand->db < ks->databases; *hand = (struct db_hand){.db = hand->db + 1}) {
@@ -93,7 +93,7 @@ bool db_sweep(const struct keyspace *ks, struct db_hand *hand, db_sampled *each,
     uint32_t end = hand->bucket + SWEEP_BUCKETS;
     if (end > t->buckets) end = t->buckets;
     for (uint32_t i = hand->bucket; i < end + SWEEP_BUCKETS && i < t->buckets; i++)
-        table_prefetch_bucket(t, i); /* a bucket's index is one of its hashes */
+        table_prefetch_bucket(t, i); /* A bucket's index is one of its hashes. */
     for (uint32_t i = hand->bucket; i < end; i++)
         table_bucket_each(t, i, prefetch_item, NULL);
     for (; hand->bucket < end; hand->bucket++)

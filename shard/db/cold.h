@@ -18,10 +18,11 @@ struct db_tier {
     bool (*reads)(struct db_tier *t, const struct record *r);
     /* The key may be about to change. */
     void (*opened)(struct db_tier *t, const struct db_key *key);
-    /* A walk has come to a cold record: some later save_step() passes it to db_walk_save(). True: more to do. */
+    /* A walk has reached a cold record, which a later save_step() passes to db_walk_save().
+     * save_step() returns true if there is more to do. */
     void (*save_later)(struct db_tier *t, uint8_t db, uint16_t slot, const struct record *r);
     bool (*save_step)(struct db_tier *t);
-    uint64_t unsaved; /* such records */
+    uint64_t unsaved; /* The number of such records. */
     /* Bytes above maxmemory that neither offloading nor time will free. Only for these does the policy evict or refuse. */
     int64_t (*excess)(struct db_tier *t);
     /* Between two records of a WAL or a snapshot, which no admission holds back. built_bytes: of a value that was made
@@ -32,7 +33,7 @@ struct db_tier {
 #define DB_UNSAVED_MAX 32768u
 
 void db_set_tier(struct keyspace *ks, struct db_tier *t);
-struct db_tier *db_tier(const struct keyspace *ks); /* NULL: none */
+struct db_tier *db_tier(const struct keyspace *ks); /* Returns NULL if the keyspace has none. */
 void db_keep_up(const struct keyspace *ks, size_t built_bytes);
 
 /* Returns false if the key's value is on disk, and starts reading it. The value then stays in
@@ -49,19 +50,22 @@ void db_load(struct keyspace *ks, const struct db_key *key, struct db_entry *ent
 /* For a scan that needs values: calls `each` with r, or with a resident copy that lasts for the call. */
 void db_with_value(const struct keyspace *ks, struct record *r,
                    void (*each)(void *ctx, struct record *r), void *ctx);
-/* The same key and value in another record: nobody is told, and the caller frees the old one. */
+/* Puts the same key and value in another record. Nothing is notified, and the caller frees the old
+ * one. */
 void db_replace(struct keyspace *ks, const struct db_key *key, struct record *r);
 
 /* A clock hand over all keys, in the order of a walk. Zeroed, it stands at the start. */
 struct db_hand {
     uint32_t db, slot, bucket;
 };
-/* Shows the keys of the next few buckets, all of database hand->db. False: the lap is over, and the hand at the start. */
+/* Visits the keys of the next few buckets, all of database hand->db. Returns false when the lap is
+ * over, with the hand back at the start. */
 bool db_sweep(const struct keyspace *ks, struct db_hand *hand, db_sampled *each, void *ctx);
 
-/* After db_walk_begin(): cold values of other slots than these (bits; NULL: all) are left out, unread. */
+/* After db_walk_begin(), skips the cold values outside these slots without reading them. `slots` is
+ * a bit set, or NULL for all. */
 void db_walk_only(struct keyspace *ks, const uint64_t *slots);
-bool db_walk_is_wanted(const struct keyspace *ks); /* false: given up */
+bool db_walk_is_wanted(const struct keyspace *ks); /* Returns false if the walk was given up. */
 bool db_walk_has_buckets(const struct keyspace *ks);
 void db_walk_save(struct keyspace *ks, uint8_t db, uint16_t slot, const struct record *r);
 bool db_walk_holds(const struct keyspace *ks, const struct record *r);

@@ -1,10 +1,11 @@
-/* A lap of compaction goes through the buckets in order. It changes no content, so nobody is told. A bucket that a table splits or
- * merges meanwhile may be left out until the next lap. A large value is noted by its name and done in steps of its own. */
+/* A lap of compaction goes through the buckets in order. It changes no content, so nothing is
+ * notified. A bucket that a table splits or merges meanwhile may be left out until the next lap. A
+ * large value is noted by its name, and done in steps of its own. */
 #include "shard/ds/compact.h"
 #include "shard/db/db_priv.h"
 #include "shard/db/upkeep.h"
 
-#define STEPS_AT_ONCE 4u /* of a value, before it counts as large */
+#define STEPS_AT_ONCE 4u /* A value that needs more steps counts as large. */
 
 struct visit {
     struct keyspace *ks;
@@ -18,7 +19,7 @@ static bool must_stay(struct keyspace *ks, const struct db_lap *lap, const struc
            (lap->is_held != NULL && lap->is_held(lap->ctx, r));
 }
 
-/* True: there is more. */
+/* Returns true if there is more. */
 static bool compact_some(struct record *r, struct value_cursor *cursor)
 {
     for (uint32_t i = 0; i < STEPS_AT_ONCE; i++)

@@ -4,7 +4,7 @@
 #include "shard/db/db_priv.h"
 #include "shard/types/cold.h"
 
-#define GARBAGE_AT_ONCE 64u /* elements of a flushed value that are freed in one go */
+#define GARBAGE_AT_ONCE 64u /* This many elements of a flushed value are freed at once. */
 
 uint64_t db__hash_of(const void *item)
 {
@@ -35,7 +35,7 @@ static bool database_fill(struct database *db)
     return true;
 }
 
-/* The memory belongs to no slot, so open entries leave it out. False: there is none. */
+/* The memory belongs to no slot, so open entries leave it out. Returns false if memory runs out. */
 COLD static bool make_block(struct keyspace *ks, struct database *db, uint32_t slot)
 {
     int64_t before = mem_thread_data_bytes();
@@ -170,7 +170,7 @@ COLD static void tell_open(struct keyspace *ks, const struct db_key *key, struct
     if (ks->walk.held != NULL) db__walk_release(ks, r);
     if (ks->tier != NULL) ks->tier->opened(ks->tier, key);
     if (ks->on_open == NULL) return;
-    ks->on_open(ks->on_open_ctx, key, r); /* first: it may load the value */
+    ks->on_open(ks->on_open_ctx, key, r); /* This comes first, because it may load the value. */
     entry->before = (struct db_before){.type = r != NULL ? record_type(r) : VALUE_NONE,
                                        .expire_ms = r != NULL ? record_expire_ms(r) : -1,
                                        .bytes = r != NULL ? value_stored_bytes(r) : 0};
@@ -392,12 +392,12 @@ void db_note_read(struct keyspace *ks, const struct db_key *key)
 
 /* ---- whole databases */
 
-/* What a flushed database was, being given back. */
+/* The former contents of a flushed database, while they are freed. */
 struct db_garbage {
-    struct keyspace *ks; /* was its */
+    struct keyspace *ks; /* The keyspace that it belonged to. */
     struct database db;
     uint32_t slot;
-    struct record *big; /* out of its table, freed in slices of its own */
+    struct record *big; /* A value that is out of its table, and is freed in slices of its own. */
 };
 
 /* Not by a copy of the whole: others may be reading the counts. */
@@ -472,7 +472,8 @@ bool db_garbage_free_slice(struct db_garbage *g, uint32_t max_items)
 {
     struct database *db = &g->db;
     if (unlikely(db->walk.open) && db__walk_step(g->ks, db, &max_items)) return false;
-    if (unlikely(g->ks->walk.held != NULL)) return false; /* it may be one of these */
+    /* The value that the walk holds may be one of these. */
+    if (unlikely(g->ks->walk.held != NULL)) return false;
     while (g->slot < SLOT_COUNT) {
         bool used = has_block(db, g->slot);
         if (used && !garbage_slot(g, &max_items)) return false;
@@ -556,7 +557,7 @@ static void swap_slot(struct keyspace *ks, struct database *a, struct database *
 static void database_fill_or_die(struct database *db)
 {
     bool filled = db->blocks != NULL || database_fill(db);
-    assert(filled); /* of a fixed size, as mem_alloc() */
+    assert(filled); /* The size is fixed, so this aborts as mem_alloc() does. */
 }
 
 struct db_garbage *db_detach_slots(struct keyspace *ks, uint8_t db, db_slot_chosen *chosen,
@@ -592,7 +593,7 @@ void db_swap_slots(struct keyspace *ks, uint8_t a, uint8_t b, db_slot_chosen *ch
     }
 }
 
-/* ---- check */
+/* ---- Checking the invariants. */
 
 struct check {
     const struct keyspace *ks;

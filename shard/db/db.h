@@ -1,6 +1,7 @@
-/* shard/db/db.h: the keyspace of one shard: per slot and database one struct table of records,
- * counters, deadlines. The only door to find a key and to put a changed one back. One owner thread.
- * Knows no command, no journal, no client: what a change means to others is told by exec. */
+/* shard/db/db.h: the keyspace of one shard: a struct table of records for each slot and database,
+ * with counters and expiry times. It is the only way to find a key, and to store a changed one. One
+ * thread uses it at a time. It knows no command, WAL or client; the exec layer notifies others of a
+ * change. */
 #ifndef MOON_DB_DB_H
 #define MOON_DB_DB_H
 
@@ -12,7 +13,8 @@
 struct keyspace;
 
 struct keyspace *keyspace_new(uint32_t databases);
-void keyspace_free(struct keyspace *ks); /* at once: tests and process end */
+/* Frees everything at once, for tests and at the end of the process. */
+void keyspace_free(struct keyspace *ks);
 
 /* A key, addressed: computed once per command. */
 struct db_key {
@@ -26,7 +28,8 @@ static inline struct db_key db_key(uint8_t db, struct bytes name)
     return (struct db_key){
         .name = name, .hash = hash_bytes(name), .slot = slot_of_key(name), .db = db};
 }
-/* False: db_count_deadlines() has found no key or field with a time, and none was given one since. */
+/* Returns false if db_count_deadlines() has found no key or field with a TTL, and none has got one
+ * since. */
 bool db_may_expire(const struct keyspace *ks);
 void db_count_deadlines(struct keyspace *ks);
 
@@ -43,19 +46,23 @@ void db_prefetch_records(const struct table_bucket **buckets, uint64_t *hashes, 
 
 /* A found or missing key, to be changed: valid until the next change of the same slot and database. */
 struct db_entry {
-    struct record *record; /* NULL: absent. Types may move it; db_commit() stores the new place */
-    struct record *was;    /* as found */
+    /* It is NULL if the key is missing. A type may move it, and db_commit() stores the new
+     * address. */
+    struct record *record;
+    struct record *was; /* The record as it was found. */
     struct table_pos pos;
-    int64_t bytes_before; /* mem_thread_data_bytes() at open, for the slot's counters */
-    /* Of `was`, which may be gone at commit: */
-    uint8_t times_before;  /* RECORD_EXPIRES, RECORD_TIMED; 0: the next two say nothing */
-    int64_t expire_before; /* -1: none */
-    int64_t due_before;    /* record_due_ms() */
-    struct
-        db_before { /* of the key as db_open() found it; only while db_on_open() tells somebody */
+    /* mem_thread_data_bytes() when the key was opened, for the slot's counters. */
+    int64_t bytes_before;
+    /* These describe `was`, which may be gone at the commit. */
+    /* Its RECORD_EXPIRES and RECORD_TIMED. If it is 0, the next two are not set. */
+    uint8_t times_before;
+    int64_t expire_before; /* It is -1 for no expiry. */
+    int64_t due_before;    /* Its record_due_ms(). */
+    /* The key as db_open() found it. It is filled only while db_on_open() has a listener. */
+    struct db_before {
         enum value_type type;
         int64_t expire_ms;
-        size_t bytes; /* value_bytes() */
+        size_t bytes; /* Its value_bytes(). */
     } before;
 };
 /* Read: the record or NULL. Expired ones are returned: the caller knows the time. */
@@ -66,18 +73,19 @@ struct record *db_peek(const struct keyspace *ks, const struct db_key *key);
 void db_open_key(struct keyspace *ks, const struct db_key *key, struct db_entry *entry_out);
 /* The same of an entry that was opened, after other changes of its slot: what was before stays what it was. */
 void db_reopen(struct keyspace *ks, const struct db_key *key, struct db_entry *entry);
-/* Told of each db_open(), the one door to a change, before anything can move: whoever needs the old value reads it now
- * (NULL: the key is absent). fn NULL: nobody. */
+/* A listener for db_open(), which precedes every change. It runs before anything can move, so it
+ * can read the old value, which is NULL for a missing key. A NULL function removes the listener. */
 typedef void db_opened(void *ctx, const struct db_key *key, const struct record *was);
 void db_on_open(struct keyspace *ks, db_opened *fn, void *ctx);
 
-/* A walk over all keys as they are now, while they go on changing (walk.c). `save` is told of each key once, in no order:
- * by db_walk_step(), or from inside of the db_open(), flush or swap that is about to change it, so it must change nothing
- * here. One at a time: not before db_walk_step() has said false. */
+/* A walk over all keys as they are now, while they go on changing (walk.c). `save` gets each key
+ * once, in no order: from db_walk_step(), or from inside the db_open(), flush or swap that is about
+ * to change it. So it must change nothing here. A new walk may begin only after db_walk_step() has
+ * returned false. */
 typedef void db_saved(void *ctx, uint8_t db, uint16_t slot, const struct record *r);
 void db_walk_begin(struct keyspace *ks, db_saved *save, void *ctx);
-bool db_walk_step(struct keyspace *ks, uint32_t buckets); /* true: more to do */
-/* Nobody is told any more; the steps still have to be taken, and are short. */
+bool db_walk_step(struct keyspace *ks, uint32_t buckets); /* Returns true if there is more to do. */
+/* Stops calling `save`. The remaining steps must still be taken, and are short. */
 void db_walk_give_up(struct keyspace *ks);
 /* `save` need not read a big value at once: the record stays as it is until db_walk_let_go(), or until `changes` is called,
  * which reads the rest there and then and is the end of it. The next walk begins when nothing is held. */
@@ -92,30 +100,33 @@ void db_walk_let_go(struct keyspace *ks, struct db_held *h);
  * open and its commit: an old record that is taken to be freed in slices leaves (value_bytes()), a
  * record renamed into another slot leaves one (before its commit) and enters the other (after it). */
 void db_move_bytes(struct keyspace *ks, const struct db_key *key, int64_t bytes);
-/* Makes the table say what entry->record says: inserts, replaces the pointer, or removes (NULL; the
- * old record must have been freed or taken by the caller). Keeps counts, bytes and deadlines. False:
- * an insert found no memory; entry->record is still the caller's. Afterwards the entry is as freshly
- * opened: it may be changed and committed again. */
+/* Stores entry->record in the table: it inserts it, replaces the pointer, or for NULL removes the
+ * key, whose old record the caller must have freed or taken. It updates counts, bytes and expiry
+ * times. Returns false if an insert runs out of memory, and the record is then still the caller's.
+ * Afterwards the entry may be changed and committed again. */
 MUST_CHECK bool db_commit(struct keyspace *ks, const struct db_key *key, struct db_entry *entry);
 
-uint64_t db_count(const struct keyspace *ks, uint8_t db);         /* keys, expired ones included */
-uint64_t db_count_expires(const struct keyspace *ks, uint8_t db); /* keys with an expiry */
-uint64_t db_count_timed(const struct keyspace *ks, uint8_t db);   /* hashes with times of fields */
+/* Counts the keys, including expired ones. */
+uint64_t db_count(const struct keyspace *ks, uint8_t db);
+/* Counts the keys with an expiry. */
+uint64_t db_count_expires(const struct keyspace *ks, uint8_t db);
+/* Counts the hashes with field TTLs. */
+uint64_t db_count_timed(const struct keyspace *ks, uint8_t db);
 int64_t db_average_ttl_ms(const struct keyspace *ks, uint8_t db,
-                          int64_t now_ms); /* estimate, as INFO */
+                          int64_t now_ms); /* The result is an estimate, as in INFO. */
 uint64_t db_slot_count(const struct keyspace *ks, uint8_t db, uint16_t slot);
 struct db_slot_stats {
-    uint64_t keys, bytes;   /* bytes: records, values and the slot's share of tables */
-    uint64_t reads, writes; /* as counted by db_note_read() and by commits */
+    uint64_t keys, bytes;   /* `bytes` counts records, values and the slot's share of tables. */
+    uint64_t reads, writes; /* db_note_read() and commits count these. */
 };
-/* Of all databases. */
+/* The statistics cover all databases. */
 void db_slot_stats(const struct keyspace *ks, uint16_t slot, struct db_slot_stats *out);
-uint64_t db_data_bytes(const struct keyspace *ks); /* all slots */
+uint64_t db_data_bytes(const struct keyspace *ks); /* Returns the total of all slots. */
 /* So many bytes of data are nobody's value, or (negative) are no more: what is being saved may need a copy. */
 void db_grew_beside(struct keyspace *ks, int64_t bytes);
 /* Rises by what changes allocate; what is deleted leaves it alone. For differences. */
 int64_t db_grown_bytes(const struct keyspace *ks);
-/* For whoever keeps statistics per slot; db_find() itself touches no counter. */
+/* Counts a read for the slot's statistics. db_find() itself touches no counter. */
 void db_note_read(struct keyspace *ks, const struct db_key *key);
 
 /* Records that scans and samples show may be cold (cold.h).
@@ -139,17 +150,22 @@ struct record *db_random(const struct keyspace *ks, uint8_t db, struct rng *rng)
 typedef void db_sampled(void *ctx, uint16_t slot, struct record *r);
 void db_sample(const struct keyspace *ks, uint8_t db, bool expiring, uint32_t want, struct rng *rng,
                db_sampled *each, void *ctx);
-/* Is this record, seen under that hash a while ago, there still? It may have been freed since: it is not looked at. (Another
- * one of nearly the same hash may lie in its place: that is there, too.) */
+/* Returns true if a record that was seen earlier under that hash is still there. It is not read, so
+ * it may have been freed. Another record with nearly the same hash may have its address, and then
+ * counts as there. */
 bool db_holds(const struct keyspace *ks, uint8_t db, uint16_t slot, uint64_t hash,
               const struct record *r);
 
 /* Empties a database in O(1): the tables are handed over for freeing in slices. */
 struct db_garbage;
-struct db_garbage *db_detach(struct keyspace *ks, uint8_t db);        /* NULL if it was empty */
-bool db_garbage_free_slice(struct db_garbage *g, uint32_t max_items); /* true: all gone */
-int64_t db_garbage_bytes(const struct db_garbage *g);                 /* when it was handed over */
-uint64_t db_garbage_keys(const struct db_garbage *g);                 /* likewise */
+/* Returns NULL if the database was empty. */
+struct db_garbage *db_detach(struct keyspace *ks, uint8_t db);
+/* Returns true when everything is freed. */
+bool db_garbage_free_slice(struct db_garbage *g, uint32_t max_items);
+/* Returns its size when it was detached. */
+int64_t db_garbage_bytes(const struct db_garbage *g);
+/* Returns its keys when it was detached. */
+uint64_t db_garbage_keys(const struct db_garbage *g);
 void db_swap(struct keyspace *ks, uint8_t a, uint8_t b);
 /* The same for the slots that `chosen` says: O(slots), and O(keys) of them if keys expire. */
 typedef bool db_slot_chosen(const void *ctx, uint16_t slot);
@@ -158,26 +174,27 @@ struct db_garbage *db_detach_slots(struct keyspace *ks, uint8_t db, db_slot_chos
 void db_swap_slots(struct keyspace *ks, uint8_t a, uint8_t b, db_slot_chosen *chosen,
                    const void *ctx);
 
-/* Active expiry: calls `each` for records due at now_ms (record_due_ms()), at most max_buckets buckets looked at;
- * found by the earliest deadlines kept per bucket, segment and slot, so nothing is sampled and idle
- * cost is a few µs. `each` may delete that very record through db_open/db_commit (or leave it: then
- * it is offered again by a later call). True: more may be due, the next call goes on from there;
- * false: the whole keyspace has been looked at since the last false. */
+/* Active expiry: calls `each` for the records that are due at now_ms (record_due_ms()), and
+ * examines at most max_buckets buckets. The earliest expiry is kept for each bucket, segment and
+ * slot, so nothing is sampled and an idle call costs a few µs. `each` may delete that record
+ * through db_open() and db_commit(); otherwise a later call offers it again. Returns true if more
+ * may be due, and the next call continues from there. False means that the whole keyspace was
+ * covered since the last false. */
 bool db_expire_due(struct keyspace *ks, int64_t now_ms, uint32_t max_buckets,
                    void (*each)(void *ctx, uint8_t db, uint16_t slot, struct record *r), void *ctx);
 
-/* LRU / LFU stamp of a record on access, if the policy keeps one; cheap no-op otherwise. One setting
- * per process, changed between passes only. */
+/* The LRU or LFU stamp that a record gets on access, if the policy keeps one. There is one setting
+ * for the process, which changes only between event-loop iterations. */
 enum db_stamp {
     DB_STAMP_NONE,
-    DB_STAMP_LRM, /* when it was last changed; those behind: or read */
+    DB_STAMP_LRM, /* It records the last change. The later kinds also record reads. */
     DB_STAMP_LRU,
     DB_STAMP_LFU
 };
 struct db_stamps {
     enum db_stamp mode;
-    uint32_t lfu_log_factor;    /* lfu-log-factor */
-    uint32_t lfu_decay_minutes; /* lfu-decay-time; 0: never */
+    uint32_t lfu_log_factor;    /* The setting lfu-log-factor. */
+    uint32_t lfu_decay_minutes; /* The setting lfu-decay-time, where 0 means never. */
 };
 extern struct db_stamps db_stamps;
 void db__touch(struct record *r, int64_t now_ms, struct rng *rng);
@@ -200,6 +217,6 @@ uint8_t db_frequency(const struct record *r, int64_t now_ms);
 /* How little the record was used, by the stamp that is kept: more is less useful. What was not used since the start is least. */
 uint32_t db_disuse(const struct record *r, int64_t now_ms);
 
-bool keyspace_check(const struct keyspace *ks); /* tests, DEBUG */
+bool keyspace_check(const struct keyspace *ks); /* It is for tests and DEBUG. */
 
 #endif

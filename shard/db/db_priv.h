@@ -33,44 +33,47 @@ extern const struct slot_block db__no_block;
 
 struct deadlines; /* expire.c */
 
-struct walk_place { /* how far a walk over the keyspace is in a database: walk.c */
-    bool open;      /* buckets behind it may not be saved yet */
-    uint8_t db;     /* its number when the walk began */
+struct walk_place { /* How far a walk over the keyspace has come in a database (walk.c). */
+    bool open;      /* Later buckets may not be saved yet. */
+    uint8_t db;     /* The database's number when the walk began. */
     uint32_t slot, bucket;
 };
 
 struct database {
-    struct slot_block **blocks; /* NULL: no key since the start or the last flush */
+    /* It is NULL if there was no key since the start or the last flush. */
+    struct slot_block **blocks;
     uint64_t *groups;
-    struct deadlines *deadlines; /* NULL: no expiry since then */
-    int64_t bytes;               /* sum over counters */
-    uint64_t keys;               /* this and what follows: stat_get() of other threads */
+    struct deadlines *deadlines; /* It is NULL if there was no expiry since then. */
+    int64_t bytes;               /* The sum of its slots' counters. */
+    /* Other threads read this and the following fields with stat_get(). */
+    uint64_t keys;
     uint64_t expires;
-    uint64_t timed;          /* hashes with times of fields */
-    uint64_t expire_base_ms; /* the first expiry of those that are there */
-    uint64_t expire_sum_ms;  /* of all expiries less the base, modulo 2^64; for the average */
+    uint64_t timed;          /* The number of hashes with field TTLs. */
+    uint64_t expire_base_ms; /* The expiry of the first of the current keys that got one. */
+    /* The sum of all expiries minus the base, modulo 2^64, for the average. */
+    uint64_t expire_sum_ms;
     struct walk_place walk;
 };
 
 struct keyspace {
     uint32_t databases;
-    uint64_t expire_at; /* where active expiry goes on; see expire.c */
-    int64_t epoch_ms;   /* zero of the deadlines' units; -1: not set yet */
-    int64_t attributed; /* bytes ever given to slots: open entries may overlap */
+    uint64_t expire_at; /* Where active expiry continues; see expire.c. */
+    int64_t epoch_ms;   /* The time from which deadlines count, or -1 until it is set. */
+    int64_t attributed; /* The bytes ever attributed to slots, since open entries may overlap. */
     int64_t quiet_ms;   /* Deadlines from this time on leave has_deadlines alone; 0: none do. */
-    bool has_deadlines; /* db_may_expire() */
-    bool tells;         /* of each db_open(): to on_open, the walk or the tier */
-    db_opened *on_open; /* NULL: nobody is told */
+    bool has_deadlines; /* See db_may_expire(). */
+    bool tells;         /* Each db_open() must notify on_open, the walk or the tier. */
+    db_opened *on_open; /* It is NULL if there is no listener. */
     void *on_open_ctx;
-    struct db_tier *tier; /* NULL: all values are in memory */
+    struct db_tier *tier; /* It is NULL if all values are in memory. */
     struct db_walk {
-        db_saved *save; /* NULL: it was given up */
+        db_saved *save; /* It is NULL if the walk was given up. */
         void *ctx;
-        uint32_t
-            open;     /* databases that are not done, also such as were emptied since; 0: no walk */
-        uint8_t mark; /* what saved and new buckets carry */
+        /* The databases that are not done, including emptied ones. It is 0 without a walk. */
+        uint32_t open;
+        uint8_t mark; /* The mark that saved and new buckets carry. */
         struct db_held *held;
-        const uint64_t *slots; /* db_walk_only() */
+        const uint64_t *slots; /* See db_walk_only(). */
     } walk;
     const bool *hidden; /* hidden.h */
     struct database db[];
@@ -102,7 +105,7 @@ COLD void db__walk_release(struct keyspace *ks, const struct record *r);
 void db__settle_telling(struct keyspace *ks);
 /* The same of a whole slot, at once. */
 COLD void db__walk_slot(struct keyspace *ks, struct database *db, uint16_t slot);
-/* At most so many buckets. False: the walk is done with it. */
+/* Walks at most this many buckets. Returns false when the walk is done with the database. */
 bool db__walk_step(struct keyspace *ks, struct database *db, uint32_t *buckets);
 /* Enough cold values wait to be saved: the walk pauses. */
 static inline bool db__walk_is_ahead(const struct keyspace *ks)
@@ -120,12 +123,12 @@ bool db__walk_check(const struct keyspace *ks, const struct table *t);
 
 /* First slot from `slot` on that has keys, SLOT_COUNT if none: at most 64 heads and 256 groups. */
 uint32_t db__slot_with_keys(const struct database *db, uint32_t slot);
-/* Of a database that has keys: one, by their number. */
+/* Picks a slot of a database that has keys, weighted by its number of keys. */
 uint32_t db__random_slot(const struct database *d, struct rng *rng);
 
 /* ---- expire.c */
 
-/* A record of this expiry lies in bucket `home` now. */
+/* Notes that bucket `home` now has a record with this expiry. */
 void db__deadline_add(struct keyspace *ks, struct database *db, uint16_t slot, uint32_t home,
                       int64_t expire_ms);
 /* The slot's table had `before` buckets and may have one more or one less now. */

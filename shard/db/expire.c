@@ -26,7 +26,7 @@
 
 #define ARRAY_BUCKETS 64u
 #define FAN 64u
-#define DUE_MAX 64u /* due records handed out per look at a bucket */
+#define DUE_MAX 64u /* One visit of a bucket hands out at most this many due records. */
 
 #define BRANCH_BUCKETS (FAN * FAN)
 
@@ -50,7 +50,8 @@ struct slot_group {
 
 struct deadlines {
     uint32_t groups[GROUPS];
-    struct slot_group *group[GROUPS]; /* NULL: none of its slots ever had a deadline */
+    /* A group is NULL if none of its slots ever had a deadline. */
+    struct slot_group *group[GROUPS];
 };
 
 static uint32_t earliest_of(const struct deadlines *d, uint32_t slot)
@@ -71,7 +72,7 @@ static void **buckets_place(struct deadlines *d, uint32_t slot)
     struct slot_group **g = &d->group[slot / GROUP_SLOTS];
     if (unlikely(*g == NULL)) {
         *g = mem_zalloc(MEM_TABLE, sizeof **g);
-        memset((*g)->earliest, 0xff, sizeof(*g)->earliest); /* NONE */
+        memset((*g)->earliest, 0xff, sizeof(*g)->earliest); /* This sets every entry to NONE. */
     }
     return &(*g)->buckets[slot % GROUP_SLOTS];
 }
@@ -112,7 +113,7 @@ static void none_free(uint32_t *p, uint32_t count)
     mem_free(MEM_TABLE, p, count * sizeof *p);
 }
 
-/* ---- one slot */
+/* ---- The deadlines of one slot. */
 
 /* In steps of 8 bytes: every other split moves the array. */
 static uint32_t array_cap(uint32_t buckets)
@@ -130,7 +131,7 @@ static void branch_add(struct tree *t)
         t->cap = cap;
     }
     struct branch *b = mem_zalloc(MEM_TABLE, sizeof *b);
-    memset(b->low, 0xff, sizeof b->low); /* NONE */
+    memset(b->low, 0xff, sizeof b->low); /* This sets every entry to NONE. */
     t->high[t->branches] = NONE;
     t->branch[t->branches++] = b;
 }
@@ -157,7 +158,7 @@ static struct tree *tree_of_array(uint32_t *array, uint32_t buckets)
 {
     struct tree *t = mem_zalloc(MEM_TABLE, sizeof *t);
     tree_grow(t, buckets);
-    t->branch[0]->leaf[0] = array; /* array_cap(64) is one leaf */
+    t->branch[0]->leaf[0] = array; /* An array for 64 buckets is exactly one leaf. */
     t->branch[0]->low[0] = t->high[0] = min_of(array, FAN);
     return t;
 }
@@ -251,12 +252,12 @@ static uint32_t slot_next_due(const void *p, uint32_t buckets, uint32_t from, ui
     return at < buckets ? at : UINT32_MAX;
 }
 
-/* ---- one database */
+/* ---- The deadlines of one database. */
 
 static struct deadlines *deadlines_new(void)
 {
     struct deadlines *d = mem_zalloc(MEM_TABLE, sizeof *d);
-    memset(d->groups, 0xff, sizeof d->groups); /* NONE */
+    memset(d->groups, 0xff, sizeof d->groups); /* This sets every entry to NONE. */
     return d;
 }
 
@@ -503,7 +504,7 @@ static uint64_t next_due(const struct keyspace *ks, uint32_t now, uint64_t place
 
 struct look {
     int64_t now_ms;
-    int64_t earliest_ms; /* INT64_MAX: none */
+    int64_t earliest_ms; /* It is INT64_MAX if there is none. */
     uint32_t count;
     struct record *due[DUE_MAX];
 };
@@ -521,9 +522,9 @@ static void look_earliest(void *ctx, void *item)
     if (due_ms != -1 && due_ms < l->earliest_ms) l->earliest_ms = due_ms;
 }
 
-/* Hands out what is due in a bucket and makes its deadline exact. Deleting may merge buckets and even
- * empty the slot, so where things lie is asked again afterwards. True: buckets were merged, and keys
- * with them into others. */
+/* Hands out a bucket's due records, and makes its deadline exact. Deleting may merge buckets and
+ * even empty the slot, so positions are looked up again afterwards. Returns true if buckets were
+ * merged, which moves keys into others. */
 static bool visit(struct keyspace *ks, uint64_t place, struct look *l,
                   void (*each)(void *ctx, uint8_t db, uint16_t slot, struct record *r), void *ctx)
 {
@@ -579,7 +580,7 @@ bool db_expire_due(struct keyspace *ks, int64_t now_ms, uint32_t max_buckets,
     return false;
 }
 
-/* ---- check */
+/* ---- Checking the invariants. */
 
 struct check {
     const struct keyspace *ks;

@@ -1,12 +1,14 @@
-/* shard/db/hidden.h: slots whose keys are here but belong to another node, so commands about the whole database pass them over. */
+/* shard/db/hidden.h: slots whose keys are here but belong to another node, so that commands on the
+ * whole database skip them. */
 #ifndef MOON_DB_HIDDEN_H
 #define MOON_DB_HIDDEN_H
 
 #include "shard/db/db.h"
 
-void db_hide_slots(struct keyspace *ks, const bool *by_slot); /* borrowed; NULL: none */
+/* The array is borrowed, and may be NULL. */
+void db_hide_slots(struct keyspace *ks, const bool *by_slot);
 uint64_t db_count_in(const struct keyspace *ks, uint8_t db, const bool *by_slot);
-bool db_has_keys_in(const struct keyspace *ks, const bool *by_slot); /* in any database */
+bool db_has_keys_in(const struct keyspace *ks, const bool *by_slot); /* It checks all databases. */
 
 /* As their namesakes in db.h, without the hidden slots. */
 uint64_t db_count_visible(const struct keyspace *ks, uint8_t db);

@@ -26,7 +26,8 @@ static void take_item(void *ctx, void *item)
 {
     struct sample *s = ctx;
     struct record *r = item;
-    if (s->expiring && !(r->flags & RECORD_EXPIRES)) return; /* in the bucket of one that does */
+    /* This key only shares a bucket with one that expires. */
+    if (s->expiring && !(r->flags & RECORD_EXPIRES)) return;
     s->found++;
     s->each(s->ctx, s->slot, r);
 }
@@ -59,7 +60,7 @@ static void take_slot(struct sample *s, uint32_t slot)
 {
     uint32_t buckets = db__table(s->db, slot)->buckets;
     s->slot = (uint16_t)slot;
-    s->looks++; /* it may have no key: a deadline was left behind */
+    s->looks++; /* The slot may have no key, if a stale deadline was left. */
     if (buckets == 0) return;
     uint32_t first = (uint32_t)rng_below(s->rng, buckets);
     take_buckets(s, slot, first, buckets);

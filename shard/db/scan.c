@@ -55,7 +55,8 @@ uint64_t db_scan(const struct keyspace *ks, uint8_t db, uint64_t cursor,
 
 uint16_t db_scan_slot(uint64_t cursor)
 {
-    return (uint16_t)(cursor >> POSITION_BITS & (SLOT_COUNT - 1)); /* a client may send anything */
+    /* A client may send any cursor. */
+    return (uint16_t)(cursor >> POSITION_BITS & (SLOT_COUNT - 1));
 }
 
 uint64_t db_scan_from_slot(uint16_t slot)

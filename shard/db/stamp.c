@@ -5,7 +5,8 @@
 #include "shard/db/db_priv.h"
 
 #define LRU_MASK 0xffffffu
-#define LFU_START 5u /* a new key outlives one that was hit never since it decayed */
+/* With this count, a new key outlives one that was not used since its count decayed. */
+#define LFU_START 5u
 
 struct db_stamps db_stamps = {.mode = DB_STAMP_NONE, .lfu_log_factor = 10, .lfu_decay_minutes = 1};
 

@@ -17,13 +17,14 @@ bool db_postpone_expiry(struct keyspace *ks, int64_t until_ms);
 /* One lap of compaction over all keys. Zeroed, it stands at the start. */
 struct db_lap {
     uint32_t db, slot, bucket;
-    struct buf later; /* names of large values of that database, each followed by its length */
-    struct value_cursor cursor; /* in the last of them */
+    struct buf later; /* The names of that database's large values, each followed by its length. */
+    struct value_cursor cursor; /* The position in the last of them. */
     /* Returns true if a pointer to that record is in use, so it must not move. May be NULL. */
     bool (*is_held)(void *ctx, const struct record *r);
     void *ctx;
 };
-/* Moves the records of one bucket, or a few parts of a large value. False: the lap is over. */
+/* Moves the records of one bucket, or a few parts of a large value. Returns false when the lap is
+ * over. */
 bool db_compact_step(struct keyspace *ks, struct db_lap *lap);
 /* Moves a slab block if it is the record of a key. It may hold anything else, or nothing. */
 void db_compact_block(struct keyspace *ks, struct db_lap *lap, void *block, size_t bytes);

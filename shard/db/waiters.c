@@ -9,22 +9,22 @@
  *                          │       │
  *  waiting w ── entries: entry ─ entry             in no order */
 struct wait_entry {
-    struct wait_entry *next, **link; /* of the key */
+    struct wait_entry *next, **link; /* These link the key's queue. */
     struct wait_entry *of_waiting;
     struct wait_key *key;
     struct waiting *who;
     uint32_t place;
-    uint32_t round; /* in which it was passed */
+    uint32_t round; /* The round in which it was skipped. */
 };
 struct wait_key {
-    struct wait_key *next; /* of the table's chain */
+    struct wait_key *next; /* Links the table's chain. */
     struct wait_entry *head, **tail;
     struct wait_key *ready_next;
-    bool ready;     /* in the list of ready keys */
-    bool taken;     /* by waiters_take_ready() */
-    bool mixed;     /* not all in the queue wait for the same type */
-    uint32_t round; /* counts how often it was taken; never 0 then */
-    uint32_t anys;  /* who are told when it is gone */
+    bool ready;     /* It is in the list of ready keys. */
+    bool taken;     /* waiters_take_ready() has taken it. */
+    bool mixed;     /* Not all of its waiters wait for the same type. */
+    uint32_t round; /* Counts how often it was taken, and is never 0 after that. */
+    uint32_t anys;  /* The number of waiters that are woken when it is deleted. */
     uint64_t hash;
     uint16_t slot;
     uint8_t db;
@@ -98,7 +98,7 @@ static void free_if_unused(struct waiters *ws, struct wait_key *k)
     mem_free(MEM_EXEC, k, sizeof *k + k->len);
 }
 
-/* ---- who waits */
+/* ---- Adding and removing waiters. */
 
 /* Both lists have it, so the search ends with the shorter one. */
 static struct wait_entry *entry_of(const struct waiting *who, const struct wait_key *k)
@@ -242,7 +242,8 @@ struct waiting *waiters_first(const struct wait_key *k, enum value_type type, ui
     if (planted(LAST_WAITER_FIRST)) return last_of(k, type, place_out);
     for (const struct wait_entry *e = k->head; e != NULL; e = e->next) {
         if (!wants(e, type)) continue;
-        if (e->round == k->round) return NULL; /* the first of those that were passed */
+        /* The queue has come round to the skipped waiters. */
+        if (e->round == k->round) return NULL;
         *place_out = e->place;
         return e->who;
     }
@@ -275,14 +276,14 @@ void waiters_release(struct waiters *ws, struct wait_key *k)
 void waiters_put_back(struct waiters *ws, struct wait_key *k)
 {
     k->taken = false;
-    if (k->ready) return; /* it became so again meanwhile */
+    if (k->ready) return; /* It has become ready again meanwhile. */
     k->ready = true;
     k->ready_next = ws->ready_head;
     if (ws->ready_head == NULL) ws->ready_tail = &k->ready_next;
     ws->ready_head = k;
 }
 
-/* ---- tests */
+/* ---- Checking the invariants. */
 
 static bool check_key(const struct wait_key *k, uint32_t *entries)
 {

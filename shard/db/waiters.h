@@ -16,22 +16,22 @@ struct wait_key;
 struct waiting {
     struct wait_entry *entries;
     enum value_type type;
-    bool any; /* … and when it is gone, or holds another */
+    bool any; /* It is also woken when the key is deleted, or gets another type. */
 };
 struct waiters {
-    uint32_t count; /* pairs of key and waiting */
-    uint32_t keys,
-        keys_any; /* for which somebody waits; by one who is told when it is gone. Others may read them */
+    uint32_t count; /* The number of pairs of key and waiter. */
+    /* The keys with any waiter, and with one that a deletion wakes. Other threads may read them. */
+    uint32_t keys, keys_any;
     uint32_t cap;
-    struct wait_key **table; /* chained, by hash */
+    struct wait_key **table; /* A hash table with chains. */
     struct wait_key *ready_head, **ready_tail;
 };
 
 void waiters_init(struct waiters *ws);
-void waiters_free(struct waiters *ws); /* those who wait are forgotten, not told */
+void waiters_free(struct waiters *ws); /* The waiters are forgotten, not woken. */
 
-/* `who` waits for the key too, behind all who do already; `place` comes back when it is served. Nothing if it
- * waits for that key already. False: no memory, nothing changed. */
+/* Adds `who` to the end of the key's queue, unless it is there already. `place` is given back when
+ * it is served. Returns false, with nothing changed, if memory runs out. */
 MUST_CHECK bool waiters_try_add(struct waiters *ws, struct waiting *who, const struct db_key *key,
                                 uint32_t place);
 /* It waits for nothing any more. */
@@ -41,19 +41,21 @@ void waiters_drop(struct waiters *ws, struct waiting *who);
 void waiters_ready(struct waiters *ws, const struct db_key *key);
 void waiters_ready_db(struct waiters *ws, uint8_t db);
 
-/* The first ready key, which stays valid until it is released (or put back: it is the first again); NULL: none. */
+/* Returns the first ready key, or NULL. It stays valid until it is released, or put back as the
+ * first. */
 struct wait_key *waiters_take_ready(struct waiters *ws);
-struct db_key waiters_address(const struct wait_key *k); /* borrows the name of k */
-/* Who has waited longest for the key to hold that type (VALUE_NONE: to be gone); NULL: nobody, or only such as
- * were passed since the key was taken. */
+struct db_key waiters_address(const struct wait_key *k); /* The result borrows the name of k. */
+/* Returns the longest waiter for the key to hold that type (or to be gone, for VALUE_NONE). Returns
+ * NULL if there is none, apart from those skipped since the key was taken. */
 struct waiting *waiters_first(const struct wait_key *k, enum value_type type, uint32_t *place_out);
-/* There was nothing for the first one, who goes on waiting: those behind are looked at. Once all were, the order is as before. */
+/* Skips the first waiter, for which there was nothing, so that later ones get their turn. Once all
+ * were skipped, the order is as before. */
 void waiters_pass(struct wait_key *k, const struct waiting *who);
 /* All in the key's queue wait for the same type. */
 bool waiters_are_alike(const struct wait_key *k);
 void waiters_release(struct waiters *ws, struct wait_key *k);
 void waiters_put_back(struct waiters *ws, struct wait_key *k);
 
-bool waiters_check(const struct waiters *ws); /* tests */
+bool waiters_check(const struct waiters *ws); /* It is for tests. */
 
 #endif

@@ -146,7 +146,7 @@ bool db_walk_step(struct keyspace *ks, uint32_t buckets)
     for (uint32_t i = 0; i < ks->databases; i++)
         if (ks->db[i].walk.open && db__walk_step(ks, &ks->db[i], &buckets)) return true;
     if (saves_cold || (ks->tier != NULL && ks->tier->unsaved > 0)) return true;
-    return ks->walk.open != 0; /* what was emptied is saved by who frees it */
+    return ks->walk.open != 0; /* An emptied database is saved by the code that frees it. */
 }
 
 void db_walk_only(struct keyspace *ks, const uint64_t *slots)

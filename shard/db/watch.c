@@ -5,7 +5,7 @@
 struct pair {
     struct watched *key;
     struct watcher *watcher;
-    struct pair *of_key, *of_watcher; /* next ones */
+    struct pair *of_key, *of_watcher; /* These link the pairs of one key, and of one watcher. */
     bool expired;
 };
 struct watched {
@@ -213,7 +213,7 @@ void watches_free(struct watches *ws)
     *ws = (struct watches){.count = 0};
 }
 
-/* ---- keys change */
+/* ---- Reacting to changed keys. */
 
 void watch_all(struct watches *ws, watch_hear *hear, void *ctx)
 {
@@ -230,7 +230,7 @@ void watch_touch(struct watches *ws, const struct db_key *key, bool is_there)
     if (k == NULL) return;
     for (struct pair *p = k->pairs; p != NULL; p = p->of_key) {
         if (p->expired && !is_there)
-            p->expired = false; /* it read as absent before: nothing has changed */
+            p->expired = false; /* The key already read as missing, so nothing has changed. */
         else
             p->watcher->changed = true;
     }

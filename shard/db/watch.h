@@ -10,17 +10,19 @@ struct watcher;
 /* Somebody who wants to hear of every change: of a key (any database), of a whole database (key NULL). */
 typedef void watch_hear(void *ctx, const struct db_key *key);
 struct watches {
-    uint32_t count; /* pairs of watcher and key, and one for who hears of all */
+    /* The number of pairs of watcher and key, plus one for a listener to all keys. */
+    uint32_t count;
     watch_hear *hear;
     void *hear_ctx;
     uint32_t keys, keys_cap, watchers, watchers_cap;
-    struct watched **key;       /* chained, by hash */
-    struct watcher **by_number; /* chained */
+    struct watched **key;       /* A hash table with chains. */
+    struct watcher **by_number; /* Another hash table with chains. */
 };
 void watches_free(struct watches *ws);
-void watch_all(struct watches *ws, watch_hear *hear, void *ctx); /* NULL: no longer */
+void watch_all(struct watches *ws, watch_hear *hear, void *ctx); /* NULL removes the listener. */
 
-/* `expired`: it is past its time now, so that its removal will not be a change. False: no memory, nothing added. */
+/* `expired` says that the key has expired already, so that its removal will not be a change.
+ * Returns false, with nothing added, if memory runs out. */
 MUST_CHECK bool watch_add(struct watches *ws, uint64_t watcher, const struct db_key *key,
                           bool expired);
 /* Forgets all keys of a watcher; true if one of them was changed. */

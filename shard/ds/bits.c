@@ -11,12 +11,13 @@ static uint64_t load_word(const uint8_t *p)
     return word;
 }
 
-/* ---- counted */
+/* ---- Counting bits. */
 
 static uint64_t count_bytes(const uint8_t *p, size_t len)
 {
     uint64_t a = 0, b = 0;
-    for (; len >= 16; p += 16, len -= 16) { /* two sums: neither add waits for the other */
+    /* With two sums, neither addition waits for the other. */
+    for (; len >= 16; p += 16, len -= 16) {
         a += (uint64_t)__builtin_popcountll(load_word(p));
         b += (uint64_t)__builtin_popcountll(load_word(p + 8));
     }
@@ -37,12 +38,12 @@ uint64_t bits_count(struct bytes s, uint64_t from, uint64_t to)
            count_bytes(s.data + first + 1, last - first - 1);
 }
 
-/* ---- found */
+/* ---- Finding a bit. */
 
 uint64_t bits_find(struct bytes s, bool bit, uint64_t from, uint64_t to)
 {
     assert(to <= (uint64_t)s.len * 8);
-    uint64_t flip = bit ? 0 : UINT64_MAX; /* then it is always a 1 that is looked for */
+    uint64_t flip = bit ? 0 : UINT64_MAX; /* After the flip, the search is always for a 1. */
     uint64_t at = from;
     while (at < to) {
         if ((at & 7) == 0 && to - at >= 64) {
@@ -61,13 +62,13 @@ uint64_t bits_find(struct bytes s, bool bit, uint64_t from, uint64_t to)
     return BITS_NONE;
 }
 
-/* ---- as numbers */
+/* ---- Reading and writing numbers. */
 
 uint64_t bits_get(struct bytes s, uint64_t at, uint32_t width)
 {
     assert(width >= 1);
     assert(width <= 64);
-    uint8_t near[9] = {0}; /* 64 bits from the middle of a byte on touch nine */
+    uint8_t near[9] = {0}; /* 64 bits that start within a byte span nine bytes. */
     size_t first = at / 8;
     if (first < s.len)
         memcpy(near, s.data + first, s.len - first < sizeof near ? s.len - first : sizeof near);
@@ -88,17 +89,17 @@ void bits_put(uint8_t *s, uint64_t at, uint32_t width, uint64_t value)
     }
 }
 
-/* ---- combined: in blocks that stay in the cache while all sources go over them */
+/* ---- Combining strings, in blocks that stay in the cache while all sources are applied. */
 
 #define BLOCK_BYTES_MAX 4096u
 
 struct block {
     size_t at, len;
-    uint8_t any[BLOCK_BYTES_MAX];   /* set in any source so far … */
-    uint8_t twice[BLOCK_BYTES_MAX]; /* … and in more than one of them */
+    uint8_t any[BLOCK_BYTES_MAX];   /* The bits that are set in any source so far. */
+    uint8_t twice[BLOCK_BYTES_MAX]; /* The bits that are set in more than one. */
 };
 
-/* The part of a source that lies in the block. */
+/* Returns the part of a source that falls into the block. */
 static struct bytes part_of(struct bytes s, const struct block *b)
 {
     if (s.len <= b->at) return bytes_view("", 0);
@@ -135,7 +136,7 @@ static void xor_in(uint8_t *restrict to, struct bytes s, const struct block *b)
         to[i] ^= p.data[i];
 }
 
-/* `any` and `twice` of these sources. */
+/* Computes `any` and `twice` for these sources. */
 static void gather(struct block *b, const struct bytes *from, uint32_t count)
 {
     memset(b->any, 0, b->len);
@@ -149,7 +150,7 @@ static void gather(struct block *b, const struct bytes *from, uint32_t count)
     }
 }
 
-/* The first source, which is in `to`, against the others. */
+/* Combines the first source, which is in `to`, with the others. */
 static void against_others(enum bits_op op, uint8_t *restrict to, const struct block *b)
 {
     for (size_t i = 0; i < b->len; i++) {

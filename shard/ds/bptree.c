@@ -1,15 +1,19 @@
-/* Leaf of 1 KiB:   prev, next | count, cap | scores f64[cap] | items' low 32 bits[cap] | high 16 bits[cap]
- * Inner node:      count, cap | the same three arrays | children[cap] | entries below each[cap]
+/* The layout of the tree's nodes:
  *
- * Arrays by field, so that a binary search runs over packed scores: five to ten cache lines, fetched
- * together when the descent has chosen the leaf. Entry i > 0 of an inner node is the smallest entry
- * below child i, exactly; entry 0 is not used. An insertion never changes it (a new entry that is
- * smaller than all of a leaf goes to the leaf before), a removal of the first one does.
+ *   leaf of 1 KiB   prev, next | count, cap | scores f64[cap] | items' low 32 bits[cap] |
+ *                   items' high 16 bits[cap]
+ *   inner node      count, cap | the same three arrays | children[cap] | entries below each[cap]
  *
- * A full leaf first shares with a neighbour of the same parent, then splits: random insertions fill
- * leaves to four fifths and not two thirds. At the edges of the tree it splits off the new entry alone,
- * so that rising (or falling) scores fill leaves entirely. A leaf under a quarter joins a neighbour if
- * they then leave a quarter free. A tree of one leaf has a smaller leaf that doubles. */
+ * Each field has its own array, so that a binary search runs over packed scores: five to ten cache
+ * lines, which are prefetched together once the descent has chosen the leaf. Entry i > 0 of an
+ * inner node is exactly the smallest entry below child i; entry 0 is unused. An insertion never
+ * changes it, since an entry that is smaller than all of a leaf goes into the previous leaf.
+ * Removing a leaf's first entry does.
+ *
+ * A full leaf first shares with a sibling and only then splits, so random insertions fill leaves to
+ * four fifths instead of two thirds. At the edges of the tree only the new entry is split off, so
+ * that rising or falling scores fill leaves entirely. A leaf that is under a quarter full joins a
+ * neighbour if that leaves a quarter free. A tree's only leaf starts smaller and doubles. */
 #include "shard/ds/bptree.h"
 
 #include "shard/base/assert.h"
@@ -19,7 +23,7 @@
 #define LEAF_CAP 71u
 #define LEAF_CAP_FIRST 4u
 #define INNER_CAP 68u
-#define HEIGHT_MAX 10u /* 2^32 entries in quarter-full nodes are 8 levels */
+#define HEIGHT_MAX 10u /* 2^32 entries in quarter-full nodes need 8 levels. */
 
 struct leaf {
     struct leaf *prev, *next;
@@ -38,7 +42,7 @@ struct inner {
 static_assert(sizeof(struct leaf) + LEAF_CAP * 14 <= 1024, "a leaf is a slab block");
 static_assert(sizeof(struct inner) <= 1792, "a size class of the allocator");
 
-/* Entries of a node of either kind. */
+/* The entries of a leaf or an inner node. */
 struct entries {
     double *scores;
     uint32_t *low;
@@ -46,7 +50,7 @@ struct entries {
 };
 
 struct path {
-    struct inner *node[HEIGHT_MAX]; /* from the root down */
+    struct inner *node[HEIGHT_MAX]; /* The nodes, from the root down. */
     uint32_t index[HEIGHT_MAX];
     uint32_t depth;
 };
@@ -159,20 +163,20 @@ static void leaf_insert(struct leaf *l, uint32_t at, double score, const void *i
 
 /* ---- search */
 
-/* "Entries before this": by score alone, by score and key, or by key alone. */
+/* A position to search for: by score alone, by score and key, or by key alone. */
 struct probe {
     double score;
     struct bytes key;
-    bptree_key_fn key_of; /* NULL: by score alone */
+    bptree_key_fn key_of; /* It is NULL for a search by score alone. */
     bool keys_only;
-    bool inclusive; /* entries equal to it count as before it */
+    bool inclusive; /* Entries that equal the probe count as before it. */
 };
 
-/* How many of the rising scores are below (or_equal: or equal to) score. */
+/* Returns how many of the sorted scores are below `score`, or with `or_equal`, not above it. */
 static uint32_t scores_before(const double *scores, uint32_t n, double score, bool or_equal)
 {
     const double *base = scores;
-    while (n > 0) { /* the compiler turns the choice into a conditional move */
+    while (n > 0) { /* The compiler turns the choice into a conditional move. */
         uint32_t half = n / 2;
         bool right = or_equal ? base[half] <= score : base[half] < score;
         base = right ? base + half + 1 : base;
@@ -181,7 +185,8 @@ static uint32_t scores_before(const double *scores, uint32_t n, double score, bo
     return (uint32_t)(base - scores);
 }
 
-/* First of the entries [low, high), which differ by key alone, that is not before the probe. */
+/* Returns the first of the entries [low, high) that is not before the probe. They differ only in
+ * their keys. */
 static uint32_t keys_before(struct entries e, uint32_t low, uint32_t high, const struct probe *p)
 {
     while (low < high) {
@@ -196,7 +201,7 @@ static uint32_t keys_before(struct entries e, uint32_t low, uint32_t high, const
     return low;
 }
 
-/* Number of entries among [first, count) that are before the probe, plus first. */
+/* Returns `first` plus the number of entries in [first, count) that are before the probe. */
 static uint32_t entries_before(struct entries e, uint32_t first, uint32_t count,
                                const struct probe *p)
 {
@@ -207,8 +212,8 @@ static uint32_t entries_before(struct entries e, uint32_t first, uint32_t count,
     return keys_before(e, low, low + scores_before(e.scores + low, count - low, p->score, true), p);
 }
 
-/* For the two lowest levels, which do not stay in the cache: scores, over which the search goes; of a
- * leaf all, for a change moves entries in all its arrays. */
+/* Prefetches a node of the two lowest levels, which do not stay in the cache. A search needs an
+ * inner node's scores; a change moves entries in all of a leaf's arrays. */
 static void prefetch_node(const void *node, bool leaf)
 {
     size_t bytes = leaf ? leaf_bytes(LEAF_CAP) : offsetof(struct inner, low);
@@ -216,8 +221,8 @@ static void prefetch_node(const void *node, bool leaf)
         __builtin_prefetch((const char *)node + at);
 }
 
-/* The leaf in which the entries before the probe end. path may be NULL; before_out (may be NULL):
- * entries in the leaves to the left. */
+/* Returns the leaf in which the entries before the probe end. *before_out gets the number of
+ * entries in earlier leaves. `path` and `before_out` may be NULL. */
 static struct leaf *descend(const struct bptree *t, const struct probe *p, struct path *path,
                             uint64_t *before_out)
 {
@@ -247,7 +252,8 @@ static uint32_t before_in_leaf(const struct leaf *l, const struct probe *p)
     return entries_before(leaf_entries(l), 0, l->count, p);
 }
 
-/* Index of the item in its leaf: by score, then by its address, so that no other item is read. */
+/* Returns the item's index in its leaf. It compares scores and then addresses, so no other item is
+ * read. */
 static uint32_t index_of(const struct leaf *l, double score, const void *item)
 {
     struct entries e = leaf_entries(l);
@@ -265,7 +271,8 @@ void bptree_prefetch(const struct bptree *t, double score)
     if (t->root != NULL) (void)descend(t, &p, NULL, NULL);
 }
 
-/* What a descent by rank reads: counts and children; of a leaf its head and items. */
+/* Prefetches what a descent by rank reads: an inner node's counts and children, or a leaf's header
+ * and items. */
 static void prefetch_rank(const void *node, bool leaf)
 {
     size_t from = leaf ? leaf_bytes(0) + LEAF_CAP * sizeof(double) : offsetof(struct inner, child);
@@ -275,7 +282,7 @@ static void prefetch_rank(const void *node, bool leaf)
         __builtin_prefetch((const char *)node + at);
 }
 
-/* The leaf with entry `rank` < count, and its index there. */
+/* Returns the leaf that holds the entry of that rank, and its index there. */
 static struct leaf *descend_rank(const struct bptree *t, uint64_t rank, struct path *path,
                                  uint32_t *at_out)
 {
@@ -331,7 +338,7 @@ uint64_t bptree_count_keys(const struct bptree *t, struct bytes key, bool inclus
 
 /* ---- insertion */
 
-/* Nodes that a split will need, asked for before anything changes. */
+/* The nodes that a split will need. They are allocated before anything changes. */
 struct spares {
     struct leaf *leaf;
     struct inner *inner[HEIGHT_MAX];
@@ -347,7 +354,7 @@ static bool spares_try_get(struct bptree *t, const struct path *path, struct spa
         level--;
         wanted++;
     }
-    if (level == 0) wanted++; /* a new root */
+    if (level == 0) wanted++; /* The split needs a new root. */
     assert(t->height + 1 < HEIGHT_MAX);
     for (; s->count < wanted; s->count++) {
         s->inner[s->count] = inner_try_new(t);
@@ -361,10 +368,10 @@ out_free:
     return false;
 }
 
-/* A node that was split off to the right of its twin. */
+/* A new node that was split off to the right of an existing one. */
 struct split {
     void *right;
-    double score; /* its smallest entry */
+    double score; /* The new node's smallest entry. */
     void *item;
     uint32_t left_sum, right_sum;
 };
@@ -379,8 +386,8 @@ static void inner_insert(struct inner *n, uint32_t at, const struct split *s)
     n->count++;
 }
 
-/* Makes room in full node n for a child at index `at` by moving its right part to a new one; at the
- * tree's right edge that part is the new child alone. `s` becomes the split of n. */
+/* Splits the full node n into `fresh`, to insert a child at index `at`. At the tree's right edge,
+ * only the new child moves. `s` then describes the split of n. */
 static void inner_split(struct inner *n, uint32_t at, struct inner *fresh, struct split *s)
 {
     uint32_t keep = at == n->count ? n->count : n->count / 2;
@@ -406,7 +413,7 @@ static void add_to_sums(const struct path *path, uint32_t levels, int32_t delta)
         path->node[i]->below[path->index[i]] += (uint32_t)delta;
 }
 
-/* Hangs a split of the node below path's end into the parents. */
+/* Inserts a split of the node below the path into its ancestors, splitting them as needed. */
 static void split_rise(struct bptree *t, const struct path *path, struct split s,
                        struct spares *spares)
 {
@@ -494,7 +501,8 @@ static void shift_left(struct inner *parent, uint32_t left_index, uint32_t n)
     parent->below[left_index + 1] -= n;
 }
 
-/* Evens a full leaf out with a neighbour that has an eighth free. True: done, search again. */
+/* Moves entries of a full leaf to a neighbour that has an eighth free. If it returns true, the
+ * caller must search again. */
 static bool try_share(const struct path *path, const struct leaf *l, uint32_t at)
 {
     if (path->depth == 0) return false;
@@ -529,7 +537,7 @@ static bool root_leaf_try_grow(struct bptree *t)
 struct place {
     const struct leaf *leaf;
     uint32_t at;
-    bool rebuilt; /* other entries changed their places too */
+    bool rebuilt; /* Other entries have moved too. */
 };
 
 static bool try_insert(struct bptree *t, double score, void *item, bptree_key_fn key_of,
@@ -569,7 +577,7 @@ bool bptree_try_insert(struct bptree *t, double score, void *item, bptree_key_fn
 
 /* ---- removal */
 
-/* The first entry below path's first `levels` nodes is another one now. */
+/* Updates the separator after the first entry below the path's first `levels` nodes has changed. */
 static void set_first(const struct path *path, uint32_t levels, double score, const void *item)
 {
     for (uint32_t level = levels; level > 0; level--) {
@@ -586,8 +594,8 @@ static void inner_remove(struct inner *n, uint32_t at)
     n->count--;
 }
 
-/* Takes the child at the end of path out of its parents, where it was the last entry's leaf or an
- * emptied node; the child itself is freed already. */
+/* Removes the child at the end of the path, which is empty and already freed, from its
+ * ancestors. */
 static void child_gone(struct bptree *t, const struct path *path)
 {
     for (uint32_t level = path->depth; level > 0; level--) {
@@ -621,7 +629,7 @@ static void join_inners(struct bptree *t, struct inner *n, uint32_t i)
     struct inner *left = n->child[i], *right = n->child[i + 1];
     uint32_t at = left->count;
     copy_children(left, at, right, 0, right->count);
-    /* Entry 0 is not kept up in a node, but here it becomes one between two children. */
+    /* Entry 0 of a node is not maintained, but here it becomes a separator between two children. */
     struct entries parent = inner_entries(n);
     set_entry(inner_entries(left), at, parent.scores[i + 1], item_at(parent, i + 1));
     left->count += right->count;
@@ -647,7 +655,7 @@ static void rebalance(struct bptree *t, const struct path *path)
         if (i + 1 == n->count) i--;
         if (child_count(n, i, leaves) + child_count(n, i + 1, leaves) > cap * 3 / 4) {
             if (i == 0 || i != path->index[level - 1]) return;
-            i--; /* the other neighbour */
+            i--; /* Try the other neighbour. */
             if (child_count(n, i, leaves) + child_count(n, i + 1, leaves) > cap * 3 / 4) return;
         }
         if (leaves) {
@@ -715,12 +723,12 @@ void *bptree_remove_at(struct bptree *t, uint64_t rank)
     return remove_from(t, l, at, &path);
 }
 
-/* Is the order kept if entry `at` gets this score, and can that be seen here? */
+/* Returns true if this leaf alone shows that entry `at` keeps its position with the new score. */
 static bool stays(const struct leaf *l, uint32_t at, double score)
 {
     struct entries e = leaf_entries(l);
     if (score == e.scores[at]) return true;
-    /* Where scores are equal, keys decide: left to the general way. */
+    /* With equal scores the keys decide, which is left to the general path. */
     if (at > 0 ? !(e.scores[at - 1] < score) : l->prev != NULL) return false;
     return at + 1 < l->count ? score < e.scores[at + 1] : l->next == NULL;
 }
@@ -737,7 +745,8 @@ bool bptree_try_move(struct bptree *t, double score, const void *item, double ne
         if (at == 0) set_first(&path, path.depth, new_score, new_item);
         return true;
     }
-    /* In before out, for only the first can fail: for a moment the key is there twice. */
+    /* Insert before removing, because only inserting can fail. For a moment the key is there
+     * twice. */
     struct place place;
     if (!try_insert(t, new_score, new_item, key_of, &place)) return false;
     if (place.rebuilt) {
@@ -768,7 +777,7 @@ uint64_t bptree_compact(struct bptree *t, uint64_t rank)
 
 /* ---- walks */
 
-/* Items that a walk has under way: each is a miss of its own. */
+/* A walk prefetches this many items, since each is a cache miss of its own. */
 #define ITEMS_AHEAD 8u
 
 static void prefetch_item(const struct leaf *l, uint32_t index)
@@ -828,11 +837,11 @@ bool bptree_free_slice(struct bptree *t, uint64_t max)
     return t->root == NULL;
 }
 
-/* ---- check */
+/* ---- Checking the invariants. */
 
 struct check {
     bptree_key_fn key_of;
-    const struct leaf *leaf; /* the last one seen */
+    const struct leaf *leaf; /* The last leaf that was visited. */
     double score;
     void *item;
     uint64_t bytes;
@@ -882,7 +891,7 @@ static bool walk_check(const struct bptree *t, struct check *c)
     }
 }
 
-/* Smallest entry and number of entries below a node `height` levels high. */
+/* Returns the number of entries below a node of that height, and the smallest of them. */
 static uint64_t measure(void *node, uint32_t height, double *score_out, void **item_out)
 {
     if (height == 1) {

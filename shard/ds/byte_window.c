@@ -7,7 +7,7 @@
 
 struct window_chunk {
     uint64_t offset;
-    struct buf bytes; /* It grows only for what is joined. */
+    struct buf bytes; /* It grows only when bytes are joined to it. */
 };
 
 static uint64_t end_of(const struct window_chunk *c)

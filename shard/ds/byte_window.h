@@ -14,17 +14,19 @@ struct byte_window {
 };
 /* Frees everything; the next byte is at `offset`. */
 void byte_window_reset(struct byte_window *w, uint64_t offset);
-/* Appends `len` bytes in one chunk, for the caller to fill. With `joined` that is the chunk of the bytes before them. */
+/* Appends `len` bytes in one chunk, for the caller to fill. With `joined`, they go into the same
+ * chunk as the previous bytes. */
 uint8_t *byte_window_extend(struct byte_window *w, size_t len, bool joined);
 void byte_window_add(struct byte_window *w, struct bytes b);
-/* At most `max` bytes from begin <= offset < end on, valid until the next change. *more_out: their chunk goes on. */
+/* Returns at most `max` bytes from `offset`, which must be in the window. They are valid until the
+ * next change. *more_out says whether their chunk continues. */
 struct bytes byte_window_view(const struct byte_window *w, uint64_t offset, size_t max,
                               bool *more_out);
 /* Appends at most `max` bytes from *at on, and moves *at. */
 void byte_window_read(const struct byte_window *w, uint64_t *at, size_t max, struct buf *out);
 /* Frees the chunks that end at or before `offset`, so `begin` stays at the start of a chunk. */
 void byte_window_trim(struct byte_window *w, uint64_t offset);
-/* The same, but `begin` rises to `offset` itself. */
+/* Does the same, but `begin` rises to `offset` itself. */
 void byte_window_drop_before(struct byte_window *w, uint64_t offset);
 
 #endif

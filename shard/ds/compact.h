@@ -1,4 +1,5 @@
-/* shard/ds/compact.h: the containers move their own blocks off sparse pages (base/compact.h), a little with each call. */
+/* shard/ds/compact.h: lets containers move their blocks off sparse pages (base/compact.h), a little
+ * in each call. */
 #ifndef MOON_DS_COMPACT_H
 #define MOON_DS_COMPACT_H
 
@@ -7,10 +8,12 @@
 #include "shard/ds/quicklist.h"
 #include "shard/ds/table.h"
 
-/* One home bucket with its chain. `move` returns the new place of each item, and must not change the table. */
+/* Compacts one home bucket and its chain. `move` returns each item's new address, and must not
+ * change the table. */
 void table_compact(struct table *t, uint32_t home_index, void *(*move)(void *ctx, void *item),
                    void *ctx);
-/* The nodes down to the entry of that rank; the chunk of the element with that index. Both return the first one after them. */
+/* These compact the nodes down to the entry of a rank, or the chunk of the element at an index.
+ * Both return the first position after what they covered. */
 uint64_t bptree_compact(struct bptree *t, uint64_t rank);
 uint64_t quicklist_compact(struct quicklist *ql, uint64_t index);
 

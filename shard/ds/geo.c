@@ -5,7 +5,7 @@
 #include "shard/base/assert.h"
 
 #define EARTH_RADIUS_M 6372797.560856
-#define STEPS 26u /* bits of each coordinate */
+#define STEPS 26u /* The number of bits for each coordinate. */
 #define CELLS (UINT64_C(1) << STEPS)
 
 static double radians(double degrees)
@@ -23,14 +23,14 @@ bool geo_is_valid(struct geo_point p)
     return fabs(p.lon) <= GEO_LON_MAX && fabs(p.lat) <= GEO_LAT_MAX;
 }
 
-/* ---- cells: a coordinate cut into 2^26 steps. The very last degree is a step of its own: 2^26. */
+/* ---- Cells. A coordinate is cut into 2^26 steps, and its maximum is a step of its own. */
 
 static uint32_t cell_of(double v, double max)
 {
     return (uint32_t)((v + max) / (2 * max) * (double)CELLS);
 }
 
-/* The middle of a cell. */
+/* Returns the coordinate of a cell's middle. */
 static double cell_place(uint32_t cell, double max)
 {
     double from = -max + cell / (double)CELLS * (2 * max),
@@ -64,7 +64,7 @@ double geo_score(struct geo_point p)
                     bits_apart(cell_of(p.lon, GEO_LON_MAX)) << 1);
 }
 
-/* What a conversion gives on x86, where C leaves it open. */
+/* Converts a score as x86 does, also where C leaves the result undefined. */
 static uint64_t score_bits(double score)
 {
     if (score >= 0x1p64) return 0;
@@ -85,10 +85,10 @@ void geo_text(struct geo_point p, char out[static GEO_TEXT_BYTES])
     uint64_t bits = bits_apart(cell_of(p.lat, 90)) | bits_apart(cell_of(p.lon, GEO_LON_MAX)) << 1;
     for (uint32_t i = 0; i + 1 < GEO_TEXT_BYTES; i++)
         out[i] = letters[bits >> (2 * STEPS - 5 * (i + 1)) & 31];
-    out[GEO_TEXT_BYTES - 1] = '0'; /* two bits are left, and not told */
+    out[GEO_TEXT_BYTES - 1] = '0'; /* Only two bits are left, and Redis shows them as 0. */
 }
 
-/* ---- distances: haversine */
+/* ---- Distances, by the haversine formula. */
 
 double geo_distance_m(struct geo_point a, struct geo_point b)
 {
@@ -101,7 +101,7 @@ double geo_distance_m(struct geo_point a, struct geo_point b)
 
 /* ---- areas */
 
-/* The corners as points in space: their mean lies below the center. */
+/* Treats the corners as points in space. Their mean is directly below the center. */
 void geo_center(struct geo_area *a)
 {
     double x = 0, y = 0, z = 0;
@@ -115,7 +115,7 @@ void geo_center(struct geo_area *a)
         (struct geo_point){.lon = degrees(atan2(y, x)), .lat = degrees(atan2(z, hypot(x, y)))};
 }
 
-/* As on a flat map: an odd number of edges lies east of it. */
+/* Tests as on a flat map: a point is inside if an odd number of edges is east of it. */
 static bool in_polygon(const struct geo_area *a, struct geo_point p)
 {
     bool inside = false;
@@ -128,7 +128,7 @@ static bool in_polygon(const struct geo_area *a, struct geo_point p)
     return inside;
 }
 
-/* The width counts on the latitude of the place. */
+/* The width is measured at the latitude of the point. */
 static bool in_box(const struct geo_area *a, struct geo_point p)
 {
     return EARTH_RADIUS_M * fabs(radians(p.lat) - radians(a->center.lat)) <= a->height_m / 2 &&
@@ -144,19 +144,20 @@ bool geo_has(const struct geo_area *a, struct geo_point p, double *distance_m_ou
     return a->shape != GEO_CIRCLE || *distance_m_out <= a->radius_m;
 }
 
-/* ---- the cells of an area
+/* ---- The cells of an area.
  *
- * Its bounds are one rectangle of cells, or two where it crosses the date line. The world is quartered, in the order of
- * scores, down to cells of about a quarter of that; those that touch a rectangle are wanted, neighbours as one range. */
+ * Its bounds are one rectangle of cells, or two if it crosses the date line. The world is quartered
+ * recursively, in the order of scores, down to cells of about a quarter of that size. Those that
+ * touch a rectangle are taken, and adjacent ones form one range. */
 
-#define MARGIN 1e-7 /* degrees, more than all roundings; a centimetre */
+#define MARGIN 1e-7 /* This is about a centimetre in degrees, and more than all rounding errors. */
 
-struct span { /* of cells; both are in it */
+struct span { /* A range of cells that includes both ends. */
     uint32_t first, last;
 };
 struct cover {
     struct span lat, lon[2];
-    uint32_t lons, level; /* level: of the cells taken, as a power of two */
+    uint32_t lons, level; /* `level` is the size of the cells to take, as a power of two. */
     struct geo_range *out;
     uint32_t count;
 };
@@ -168,7 +169,8 @@ static struct span span_of(double from, double to, double max)
     return (struct span){.first = cell_of(from, max), .last = cell_of(to, max)};
 }
 
-/* The degrees of longitude that an arc takes which begins at that latitude and goes east or west; 180: all of them. */
+/* Returns the degrees of longitude that an arc spans from that latitude eastwards or westwards. 180
+ * means all. */
 static double degrees_east(double rad, double lat)
 {
     double share = sin(rad / 2) / cos(radians(lat));
@@ -201,7 +203,8 @@ static void bound_polygon(struct cover *c, const struct geo_area *a)
     c->lon[c->lons++] = span_of(low.lon, high.lon, GEO_LON_MAX);
 }
 
-/* A circle is taken for the box around it: on its northernmost latitude that is wider than it needs. */
+/* A circle is bounded like the box around it, which is wider than needed at its northernmost
+ * latitude. */
 static void bound_box(struct cover *c, const struct geo_area *a)
 {
     double height_m = a->shape == GEO_BOX ? a->height_m / 2 : a->radius_m,
@@ -248,7 +251,7 @@ static void quarter(struct cover *c, uint32_t lat, uint32_t lon, uint32_t level)
 
 uint32_t geo_ranges(const struct geo_area *a, struct geo_range out[static GEO_RANGES_MAX])
 {
-    struct cover c = {.out = out, .level = 1}; /* the highest scores are even */
+    struct cover c = {.out = out, .level = 1}; /* The highest scores are even. */
     if (a->shape == GEO_POLYGON)
         bound_polygon(&c, a);
     else
@@ -258,7 +261,7 @@ uint32_t geo_ranges(const struct geo_area *a, struct geo_range out[static GEO_RA
         if (c.lon[i].last - c.lon[i].first > widest) widest = c.lon[i].last - c.lon[i].first;
     while (widest >> c.level >= 4)
         c.level++;
-    quarter(&c, 0, 0, STEPS + 1); /* one more: the very last degrees */
+    quarter(&c, 0, 0, STEPS + 1); /* One more level covers the maximum degrees. */
     static_assert(2 * (STEPS + 1) == 54, "GEO_SCORES_END");
     assert(c.count > 0);
     return c.count;

@@ -9,12 +9,12 @@
 
 #define INDEX_BITS 14u
 #define REST_BITS (64u - INDEX_BITS)
-#define VALUE_MASK 63u /* of a dense register */
+#define VALUE_MASK 63u /* The bits of a dense register. */
 
 enum { FORM_AT = 4, FORM_DENSE = 0, FORM_SPARSE = 1 };
 #define OUTDATED (UINT64_C(1) << 63)
 
-/* ---- the head */
+/* ---- The header. */
 
 bool hll_is_dense(struct bytes s)
 {
@@ -29,7 +29,7 @@ bool hll_is_one(struct bytes s)
 
 size_t hll_room_bytes(size_t len, uint32_t raises)
 {
-    size_t bytes = len + 3 * (size_t)raises; /* a run becomes three */
+    size_t bytes = len + 3 * (size_t)raises; /* Raising a register can split one run into three. */
     if (bytes > HLL_SPARSE_BYTES_MAX) bytes = HLL_SPARSE_BYTES_MAX + 3;
     return bytes < HLL_DENSE_BYTES ? HLL_DENSE_BYTES : bytes;
 }
@@ -38,7 +38,7 @@ void hll_clear(struct hll *h)
 {
     memset(h->bytes, 0, HLL_HEAD_BYTES);
     memcpy(h->bytes, "HYLL\1", 5);
-    memcpy(h->bytes + HLL_HEAD_BYTES, "\x7f\xff", 2); /* 16384 zeros */
+    memcpy(h->bytes + HLL_HEAD_BYTES, "\x7f\xff", 2); /* This encodes 16,384 zeros. */
     h->len = HLL_HEAD_BYTES + 2;
 }
 
@@ -84,13 +84,15 @@ enum hll_done hll_raise(struct hll *h, uint32_t index, uint8_t value)
 enum hll_done hll_add(struct hll *h, struct bytes element)
 {
     uint64_t hash = murmur64(element, 0xadc83b19u);
-    uint64_t rest = hash >> INDEX_BITS | UINT64_C(1) << REST_BITS; /* ends somewhere */
+    /* The extra bit ends the run of zeros. */
+    uint64_t rest = hash >> INDEX_BITS | UINT64_C(1) << REST_BITS;
     return hll_raise(h, hash & (HLL_REGISTERS - 1), (uint8_t)(__builtin_ctzll(rest) + 1));
 }
 
 /* ---- all registers */
 
-/* Eight of them lie in six bytes, read with the two in front: halves are moved apart, then quarters, then each. */
+/* Spreads eight registers from six bytes into eight. It also reads the two bytes before them, and
+ * moves halves apart, then quarters, then single registers. */
 static inline uint64_t spread_eight(const uint8_t *p)
 {
     uint64_t x;
@@ -110,7 +112,7 @@ static void pack_eight(uint64_t x, uint8_t *p)
     memcpy(p, &x, 6);
 }
 
-#define AT_ONCE 512u /* registers: what is spread stays near until it is compared */
+#define AT_ONCE 512u /* This many spread registers stay in the cache until they are compared. */
 
 static void raise_all(uint8_t *restrict registers, const uint8_t *restrict to)
 {
@@ -182,7 +184,7 @@ bool hll_make_dense(struct hll *h)
 
 /* ---- the estimate: Otmar Ertl, New cardinality estimation algorithms for HyperLogLog sketches (2017), algorithm 6 */
 
-/* What registers without any zero tell, corrected: x is the share of zeros. */
+/* Returns the correction for registers that are zero. x is their share. */
 static double sigma(double x)
 {
     if (x == 1.0) return INFINITY;
@@ -196,7 +198,7 @@ static double sigma(double x)
     return sum;
 }
 
-/* The same for full ones. */
+/* Returns the correction for saturated registers. */
 static double tau(double x)
 {
     if (x == 0.0 || x == 1.0) return 0;
@@ -212,7 +214,8 @@ static double tau(double x)
 
 uint64_t hll_estimate(const uint8_t registers[static HLL_REGISTERS])
 {
-    uint32_t with[4][VALUE_MASK + 1] = {{0}}; /* four: neighbours are often equal */
+    /* Four histograms avoid stalls, since neighbours are often equal. */
+    uint32_t with[4][VALUE_MASK + 1] = {{0}};
     for (uint32_t i = 0; i < HLL_REGISTERS; i += 4) {
         with[0][registers[i] & VALUE_MASK]++;
         with[1][registers[i + 1] & VALUE_MASK]++;
@@ -227,6 +230,6 @@ uint64_t hll_estimate(const uint8_t registers[static HLL_REGISTERS])
         z = (z + with[0][i]) * 0.5;
     z += m * sigma(with[0][0] / m);
     double count = 0.721347520444481703680 * m * m / z; /* 1 / (2 ln 2) */
-    /* Registers that no element makes: what Redis answers on x86. */
+    /* No elements can produce such registers. Answer as Redis does on x86. */
     return count < 0x1p63 ? (uint64_t)llround(count) : UINT64_C(1) << 63;
 }

@@ -1,11 +1,11 @@
-/* Sparse HyperLogLogs: a register is raised by splitting the run it lies in; then equal neighbours are joined, as far and in
- * the order that Redis joins them, so that the bytes are the same. */
+/* Sparse HyperLogLogs. A register is raised by splitting its run. Equal neighbours are then joined
+ * exactly as Redis joins them, so that the bytes are the same. */
 #include "shard/base/assert.h"
 #include "shard/ds/hll_priv.h"
 
 #define SHORT_ZEROS_MAX 64u
-#define VALUES_MAX 4u /* of one run that are not zero */
-#define JOIN_STEPS 5u /* runs looked at after a change, from the one before it on */
+#define VALUES_MAX 4u /* The most non-zero registers in one run. */
+#define JOIN_STEPS 5u /* After a change this many runs are examined, from the previous one on. */
 
 struct hll_run hll_run_at(const uint8_t *p, const uint8_t *end)
 {
@@ -36,25 +36,26 @@ static uint8_t *put_run(uint8_t *out, uint32_t count, uint32_t value)
     return out;
 }
 
-/* Eight codes of one byte at once: how many registers they are, or 0 if one has a second byte. */
+/* Returns the number of registers in eight one-byte codes, or 0 if one of them has a second
+ * byte. */
 static uint32_t count_eight(const uint8_t *p)
 {
     const uint64_t each = 0x0101010101010101u, low = 0x00ff00ff00ff00ffu;
     uint64_t w;
     memcpy(&w, p, sizeof w);
     if (~w >> 1 & w & each * 0x40) return 0;
-    uint64_t values = (w >> 7 & each) * 0x3c; /* of these codes only two bits are the count */
+    uint64_t values = (w >> 7 & each) * 0x3c; /* In these codes only two bits are the count. */
     uint64_t counts = (w & each * 0x3f & ~values) + each;
     return (uint32_t)(((counts & low) + (counts >> 8 & low)) * 0x0001000100010001u >> 48);
 }
 
 struct place {
-    uint8_t *at, *before; /* before: the run in front; NULL: there is none */
-    uint32_t first;       /* the run's first register */
+    uint8_t *at, *before; /* `before` is the previous run, or NULL. */
+    uint32_t first;       /* The index of the run's first register. */
     struct hll_run run;
 };
 
-/* False: corrupt, the runs end before that register. */
+/* Finds a register's run. Returns false if the runs end before it, which means corruption. */
 static bool find(const struct hll *h, uint32_t index, struct place *place)
 {
     uint8_t *p = h->bytes + HLL_HEAD_BYTES, *end = h->bytes + h->len, *before = NULL;
@@ -80,7 +81,7 @@ static bool find(const struct hll *h, uint32_t index, struct place *place)
     return false;
 }
 
-/* Joins neighbours of one value that fit in one run. */
+/* Joins adjacent runs of one value if they fit in one code. */
 static void join(struct hll *h, uint8_t *p)
 {
     const uint8_t *end = h->bytes + h->len;
@@ -116,7 +117,8 @@ enum hll_done hll__raise_sparse(struct hll *h, uint32_t index, uint8_t value, bo
         *full_out = true;
         return HLL_SAME;
     }
-    if (len > h->cap) return HLL_CORRUPT; /* only more runs than registers take so much */
+    /* Only a value with more runs than registers gets this long. */
+    if (len > h->cap) return HLL_CORRUPT;
     uint8_t *rest = place.at + place.run.bytes;
     memmove(place.at + bytes, rest, (size_t)(h->bytes + h->len - rest));
     memcpy(place.at, codes, bytes);

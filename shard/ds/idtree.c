@@ -16,7 +16,8 @@
 #define CAP_FIRST 4u
 #define HEIGHT_MAX 16u
 
-/* From the leaf (0) up to the root: the child that was taken, or where the entry is or would be. */
+/* A path from the leaf (level 0) up to the root. `at` is the child that was taken, or in the leaf,
+ * where the entry is or would be. */
 struct path {
     struct idtree_node *node[HEIGHT_MAX];
     uint32_t at[HEIGHT_MAX];
@@ -58,7 +59,7 @@ static void remove_at(struct idtree_node *n, uint32_t at)
     memmove(&n->entries[at], &n->entries[at + 1], (n->count - at) * sizeof *n->entries);
 }
 
-/* How many entries are below the ID. */
+/* Returns how many entries are below the ID. */
 static uint32_t below(const struct idtree_node *n, struct stream_id id)
 {
     uint32_t low = 0, high = n->count;
@@ -72,7 +73,7 @@ static uint32_t below(const struct idtree_node *n, struct stream_id id)
     return low;
 }
 
-/* The last child whose ID is not above this one; the first one's own is not looked at. */
+/* Returns the last child whose ID is not above this one. The first child's ID is ignored. */
 static uint32_t child_for(const struct idtree_node *n, struct stream_id id)
 {
     uint32_t low = 1, high = n->count;
@@ -106,7 +107,7 @@ static struct idtree_node *leaf_for(const struct idtree *t, struct stream_id id)
     return n;
 }
 
-/* ---- adding */
+/* ---- Adding IDs. */
 
 static bool try_plant(struct idtree *t, struct idtree_entry e)
 {
@@ -118,7 +119,7 @@ static bool try_plant(struct idtree *t, struct idtree_entry e)
     return true;
 }
 
-/* The root is a small leaf. */
+/* Doubles the root while it is a small leaf. */
 static bool try_grow(struct idtree *t)
 {
     struct idtree_node *old = t->root, *fresh = node_try_new(t, old->cap * 2u);
@@ -132,14 +133,15 @@ static bool try_grow(struct idtree *t)
     return true;
 }
 
-/* Nodes for all that has to be split, linked by `next`. False: no memory, none is left. */
+/* Allocates the nodes for all splits, linked by `next`. Returns false, with none allocated, if
+ * memory runs out. */
 static bool try_spare(struct idtree *t, const struct path *p, struct idtree_node **spare_out)
 {
     uint32_t wanted = 0;
     *spare_out = NULL;
     while (wanted < t->height && p->node[wanted]->count == CAP)
         wanted++;
-    if (wanted == t->height) wanted++; /* a new root */
+    if (wanted == t->height) wanted++; /* The split needs a new root. */
     for (; wanted > 0; wanted--) {
         struct idtree_node *n = node_try_new(t, CAP);
         if (n == NULL) break;
@@ -243,7 +245,7 @@ bool idtree_try_add(struct idtree *t, struct stream_id id, void *item)
     return true;
 }
 
-/* ---- removing */
+/* ---- Removing IDs. */
 
 static void unlink_leaf(struct idtree *t, struct idtree_node *leaf)
 {
@@ -257,7 +259,7 @@ static void unlink_leaf(struct idtree *t, struct idtree_node *leaf)
         leaf->next->prev = leaf->prev;
 }
 
-/* The child below `level` is gone, and so are the nodes whose last one it was. */
+/* Removes the freed child below `level`, and the nodes that become empty by that. */
 static void drop_child(struct idtree *t, const struct path *p, uint32_t level)
 {
     for (; level < t->height; level++) {
@@ -277,7 +279,7 @@ static void drop_child(struct idtree *t, const struct path *p, uint32_t level)
     }
 }
 
-/* The leaf of p and its neighbour, if they have the same parent and are nearly empty. */
+/* Joins the path's leaf with a sibling if both are nearly empty. */
 static void join(struct idtree *t, struct path *p)
 {
     struct idtree_node *parent = p->node[1];
@@ -343,10 +345,10 @@ uint64_t idtree_leaf_bytes(const struct idtree_node *leaf)
 uint64_t idtree_nodes(const struct idtree *t)
 {
     uint64_t full = node_bytes(CAP);
-    return (t->bytes + full - 1) / full; /* only one that is alone is smaller */
+    return (t->bytes + full - 1) / full; /* Only a tree's single leaf is smaller. */
 }
 
-/* ---- looking */
+/* ---- Lookups. */
 
 void *idtree_find(const struct idtree *t, struct stream_id id)
 {
@@ -378,10 +380,10 @@ struct idtree_cursor idtree_until(const struct idtree *t, struct stream_id id)
     return (struct idtree_cursor){.leaf = leaf, .index = leaf == NULL ? 0 : leaf->count - 1u};
 }
 
-/* ---- check */
+/* ---- Checking the invariants. */
 
 struct walk {
-    const struct idtree_node *leaf; /* the next one by its links */
+    const struct idtree_node *leaf; /* The leaf that the links say is next. */
     struct stream_id last;
     uint64_t count, bytes;
     bool any;

@@ -1,7 +1,8 @@
-/* shard/ds/idtree.h: a B+ tree of (ID, item), ordered by the 128 bits of the ID: the blocks of a stream, and what was
- * read of it. Made for IDs that rise: appending fills leaves to the brim and removing from the front costs no
- * moving about, so a queue takes 25 bytes an entry. Leaves are linked, and the first ones can be taken out whole. One
- * owner thread. Owns its nodes, never the items. */
+/* shard/ds/idtree.h: a B+ tree of (ID, item), ordered by the 128-bit ID. It holds a stream's
+ * blocks, and its pending entries. It is made for rising IDs: appending fills leaves completely,
+ * and removing from the front moves nothing, so a queue takes 25 bytes an entry. Leaves are linked,
+ * and the first ones can be taken out whole. One thread uses a tree. The tree owns its nodes, but
+ * not the items. */
 #ifndef MOON_DS_IDTREE_H
 #define MOON_DS_IDTREE_H
 
@@ -25,7 +26,7 @@ static inline bool stream_id_is_zero(struct stream_id id)
 {
     return (id.ms | id.seq) == 0;
 }
-/* Neither end has one beyond it. */
+/* The highest ID has no next one, and the lowest has no previous one. */
 static inline struct stream_id stream_id_next(struct stream_id id)
 {
     return (struct stream_id){.ms = id.ms + (id.seq == UINT64_MAX), .seq = id.seq + 1};
@@ -41,30 +42,32 @@ struct idtree_entry {
 };
 struct idtree_node {
     uint16_t count, cap;
-    /* Of a leaf; sums that its owner keeps of the items in it. Only where all IDs are appended. */
+    /* In a leaf, the tree's owner may keep sums over the items here, if it only ever appends. */
     uint64_t sum, sum_bytes;
     struct idtree_node *prev, *next;
     struct idtree_entry entries[];
 };
 struct idtree {
-    struct idtree_node *root; /* NULL: empty */
+    struct idtree_node *root; /* It is NULL if the tree is empty. */
     struct idtree_node *first, *last;
     uint64_t count;
-    uint64_t bytes;  /* memory of all nodes */
-    uint32_t height; /* 1: the root is a leaf */
+    uint64_t bytes;  /* The memory of all nodes. */
+    uint32_t height; /* It is 1 if the root is a leaf. */
 };
 
-/* False: out of memory, nothing changed. The ID must not be there. */
+/* Adds a new ID. Returns false, with nothing changed, if memory runs out. */
 MUST_CHECK bool idtree_try_add(struct idtree *t, struct stream_id id, void *item);
-void *idtree_find(const struct idtree *t, struct stream_id id); /* NULL: not there */
-void *idtree_remove(struct idtree *t, struct stream_id id);     /* likewise */
+/* Returns NULL if the ID is missing. */
+void *idtree_find(const struct idtree *t, struct stream_id id);
+/* Returns the removed item, or NULL. */
+void *idtree_remove(struct idtree *t, struct stream_id id);
 
-/* A place in the order; invalid after any change. */
+/* A position in the tree. Any change invalidates it. */
 struct idtree_cursor {
-    struct idtree_node *leaf; /* NULL: past either end */
+    struct idtree_node *leaf; /* It is NULL past either end. */
     uint32_t index;
 };
-/* The first entry at or above the ID; the last one at or below it. */
+/* These return the first entry at or above the ID, and the last one at or below it. */
 struct idtree_cursor idtree_from(const struct idtree *t, struct stream_id id);
 struct idtree_cursor idtree_until(const struct idtree *t, struct stream_id id);
 static inline struct idtree_entry *idtree_at(struct idtree_cursor c)
@@ -81,14 +84,14 @@ static inline void idtree_step(struct idtree_cursor *c, bool back)
     c->index = back && c->leaf != NULL ? c->leaf->count - 1u : 0;
 }
 
-/* Takes the first leaf out; the caller frees it, and has its items. */
+/* Takes the first leaf out of the tree. The caller then owns it and its items. */
 struct idtree_node *idtree_take_leaf(struct idtree *t);
 void idtree_free_leaf(struct idtree_node *leaf);
 uint64_t idtree_leaf_bytes(const struct idtree_node *leaf);
 
-/* Nodes of all levels. */
+/* Returns the number of nodes on all levels. */
 uint64_t idtree_nodes(const struct idtree *t);
-/* Every invariant; for tests and DEBUG. */
+/* Checks all invariants, for tests and DEBUG. */
 MUST_CHECK bool idtree_check(const struct idtree *t);
 
 #endif

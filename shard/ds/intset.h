@@ -1,8 +1,9 @@
-/* shard/ds/intset.h: a small set of integers as a sorted array, all of one width. Pure: works on a
- * blob, allocates nothing.
+/* shard/ds/intset.h: a small set of integers as a sorted array of one width. The functions work on
+ * a blob and allocate nothing.
  *
- * Blob: count (low 30 bits) and width (0, 1, 2: two, four, eight bytes) in one u32 | integers, rising.
- * What follows them is slack. Widths grow with the largest member and never shrink, as in Redis. */
+ * A blob begins with a u32 that holds the count (low 30 bits) and the width (0, 1 or 2, for two,
+ * four or eight bytes). The integers follow in ascending order, and then unused space. As in Redis,
+ * the width grows with the largest member and never shrinks. */
 #ifndef MOON_DS_INTSET_H
 #define MOON_DS_INTSET_H
 
@@ -39,16 +40,17 @@ static inline size_t intset_bytes(uint32_t width, uint32_t count)
 }
 /* Writes an empty set into INTSET_HEAD_BYTES bytes. */
 void intset_init(uint8_t *blob);
-/* Member `index` < count in rising order. */
+/* Returns the member at `index`, in ascending order. */
 int64_t intset_get(struct bytes blob, uint32_t index);
-/* Index of v; if it is absent (false), of the first larger member. */
+/* Finds the index of v. If v is missing, returns false and gives the index of the first larger
+ * member. */
 bool intset_find(struct bytes blob, int64_t v, uint32_t *index_out);
-/* The blob has room for count members of this width, which is wider than the present one. */
+/* Converts the members to a greater width. The blob must have space for that. */
 void intset_widen(uint8_t *blob, uint32_t width);
-/* Before member `index`; the blob has room and width for it. */
+/* Inserts v before the member at `index`. The blob must have the space and the width for it. */
 void intset_insert(uint8_t *blob, uint32_t index, int64_t v);
 void intset_remove(uint8_t *blob, uint32_t index);
-/* For bytes of any origin: reads nothing outside. */
+/* Validates untrusted bytes, without reading outside them. */
 bool intset_check(struct bytes blob);
 
 #endif

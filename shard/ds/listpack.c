@@ -1,5 +1,5 @@
-/* The format is in the header. Heads are written once into struct lp_item, so that looking an element
- * up is a comparison of bytes: nothing is decoded on the way. */
+/* The format is described in listpack.h. An element is encoded once into a struct lp_item, so a
+ * lookup compares bytes and decodes nothing. */
 #include "shard/ds/listpack.h"
 
 #include <math.h>
@@ -13,7 +13,8 @@ enum {
     HEAD_F64 = 0xf5,
 };
 #define STR12_MAX 4095u
-#define DOUBLE_TEXT_MAX 8u /* longer texts of doubles take no less than the 8 bytes themselves */
+/* A double's text is stored only if it is no longer than the double itself. */
+#define DOUBLE_TEXT_MAX 8u
 
 static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "integers are stored by memcpy");
 
@@ -39,7 +40,8 @@ static uint8_t *back_write(uint8_t *at, size_t len)
     return at + n;
 }
 
-/* Reads at most `room` bytes before `end`; returns how many the field takes, 0 if malformed. */
+/* Reads an entry's back length from at most `room` bytes before `end`. Returns the size of that
+ * field, or 0 if it is malformed. */
 static size_t back_read(const uint8_t *end, size_t room, size_t *len_out)
 {
     if (room == 0) return 0;
@@ -126,7 +128,7 @@ void lp_item_text(struct bytes element, struct lp_item *out)
 void lp_item_double(double v, struct lp_item *out)
 {
     assert(!isnan(v));
-    /* -0.0 is no integer: it must come back with its sign. */
+    /* -0.0 is not stored as an integer, because it must keep its sign. */
     if (v > -0x1p63 && v < 0x1p63 && v == (double)(int64_t)v && !(v == 0 && signbit(v))) {
         lp_item_int((int64_t)v, out);
         return;
@@ -152,7 +154,8 @@ uint8_t *lp_write(uint8_t *at, const struct lp_item *item)
 
 /* ---- entries */
 
-/* Head + payload of an entry of which `room` ≥ 1 bytes are there; 0 if the head is none or cut off. */
+/* Returns the length of an entry's head and payload, given `room` ≥ 1 readable bytes, or 0 if the
+ * head is invalid or truncated. */
 static size_t entry_len(const uint8_t *entry, size_t room)
 {
     uint8_t b = entry[0];
@@ -217,7 +220,7 @@ bool lp_int(const uint8_t *entry, int64_t *out)
     return true;
 }
 
-/* Bytes before the payload of a string; 0 if it is none. */
+/* Returns the length of a string's head, or 0 if the entry is not a string. */
 static size_t string_head(uint8_t b)
 {
     if (b >= 0x80 && b < 0xc0) return 1;
@@ -234,8 +237,8 @@ struct bytes lp_text(const uint8_t *entry, char tmp[NUM_I64_TEXT_MAX])
     return bytes_view(entry + head, entry_len(entry, SIZE_MAX) - head);
 }
 
-/* "-12.345": at most 8 digits over a power of ten, both exact doubles, so the division rounds once
- * and rightly. False for other forms. */
+/* Parses a text like "-12.345" as at most 8 digits over a power of ten. Both are exact doubles, so
+ * the division rounds once and correctly. Returns false for other forms. */
 static bool short_decimal(struct bytes text, double *out)
 {
     static const double power[] = {1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8};

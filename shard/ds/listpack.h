@@ -27,19 +27,20 @@
 
 #define LP_HEAD_BYTES 4u
 #define LP_PAD 0xffu
-/* More than any entry adds to the text it holds. */
+/* An entry is at most this much longer than its text. */
 #define LP_ENTRY_OVERHEAD_MAX 10u
 
-/* An element made ready for writing and comparing. Borrows the text it was made of. */
+/* An element that is encoded for writing and comparing. It borrows its text. */
 struct lp_item {
-    struct bytes text; /* payload that follows head; empty for numbers and short doubles */
-    size_t size;       /* of the whole entry */
+    struct bytes text; /* The payload after the head. It is empty for numbers and short doubles. */
+    size_t size;       /* The size of the whole entry. */
     uint8_t head[9];
     uint8_t head_len;
 };
 void lp_item_text(struct bytes element, struct lp_item *out);
 void lp_item_int(int64_t v, struct lp_item *out);
-/* As integer if it is one, as text if that takes 8 bytes or less, else binary. Not NaN. */
+/* Encodes a double as an integer if it is one, as text if that takes at most 8 bytes, or else in
+ * binary. It must not be NaN. */
 void lp_item_double(double v, struct lp_item *out);
 
 /* Writes item->size bytes; returns their end. */
@@ -61,8 +62,8 @@ static inline const uint8_t *lp_next(const uint8_t *entry)
 /* The entry that ends where `end` points. */
 const uint8_t *lp_before(const uint8_t *end);
 
-/* Equal bytes; the last ones first, for the names of fields differ there. A call of memcmp costs more
- * than the comparison of a usual one. */
+/* Compares bytes, the last ones first, because field names tend to differ there. Calling memcmp
+ * would cost more than the usual comparison. */
 static inline bool lp__same(const uint8_t *a, const uint8_t *b, size_t n)
 {
     if (likely(n >= 8)) {
@@ -91,11 +92,12 @@ static inline bool lp_matches(const uint8_t *entry, const struct lp_item *item)
     return lp__same(entry + item->head_len, item->text.data, item->text.len);
 }
 
-/* The text; integers are written into tmp. Not for doubles in binary. */
+/* Returns the entry's text; an integer is written into tmp. The entry must not be a binary
+ * double. */
 struct bytes lp_text(const uint8_t *entry, char tmp[NUM_I64_TEXT_MAX]);
 /* True if the entry is an integer. */
 MUST_CHECK bool lp_int(const uint8_t *entry, int64_t *out);
-/* Of what lp_item_double made. */
+/* Decodes an entry that lp_item_double() made. */
 double lp_double(const uint8_t *entry);
 
 /* ---- blobs */
@@ -122,16 +124,16 @@ static inline const uint8_t *lp_end(struct bytes blob)
         end--;
     return end;
 }
-/* Entry `index` < count of the range; walks from the nearer end. */
+/* Returns the range's entry at `index`, walking from the nearer end. */
 const uint8_t *lp_seek(const uint8_t *begin, const uint8_t *end, uint64_t count, uint64_t index);
-/* First entry equal to item among each `stride`-th, NULL if none. */
+/* Returns the first entry that equals `item` among every `stride`-th, or NULL. */
 const uint8_t *lp_find(const uint8_t *begin, const uint8_t *end, const struct lp_item *item,
                        uint32_t stride);
 
-/* Are these bytes a range of well-formed entries, each in its one encoding? For bytes of any origin:
- * reads nothing outside, O(len). */
+/* Returns true if untrusted bytes are well-formed entries, each in its canonical encoding. It takes
+ * O(len), and reads nothing outside them. */
 MUST_CHECK bool lp_check_entries(struct bytes entries, uint64_t *count_out);
-/* The same for a blob, its count and padding included. */
+/* Does the same for a blob, with its count and padding. */
 MUST_CHECK bool lp_check(struct bytes blob);
 
 #endif

@@ -17,7 +17,8 @@
 #include "shard/base/mem.h"
 #include "shard/ds/compact.h"
 
-#define GROWN_CHUNKS 4u /* from here on new chunks start at the size that the others have come to */
+/* With this many chunks, new ones start at the average size of the others. */
+#define GROWN_CHUNKS 4u
 
 /* ---- tree */
 
@@ -28,8 +29,8 @@ static uint64_t sum_of(const struct ql_chunk *c)
 
 static void set_weight(struct ql_chunk *c, uint32_t weight)
 {
-    uint64_t delta =
-        (uint64_t)weight - c->weight; /* wraps, and so do the sums, to the right value */
+    /* The difference may wrap, and the sums then wrap to the right value. */
+    uint64_t delta = (uint64_t)weight - c->weight;
     c->weight = weight;
     for (; c != NULL; c = c->parent)
         c->sum += delta;
@@ -49,7 +50,7 @@ static void replace_child(struct quicklist *ql, struct ql_chunk *parent, struct 
     if (fresh != NULL) fresh->parent = parent;
 }
 
-/* c takes the place of its parent. */
+/* Rotates c into the position of its parent. */
 static void rotate_up(struct quicklist *ql, struct ql_chunk *c)
 {
     struct ql_chunk *p = c->parent, *moved;
@@ -118,7 +119,7 @@ static void set_count(struct quicklist *ql, struct ql_chunk *c, uint32_t count)
     if (!is_end(ql, c)) set_weight(c, count);
 }
 
-/* An unlinked chunk with its entries to come at offset `at`. */
+/* Returns an unlinked, empty chunk whose entries will start at offset `at`. */
 static struct ql_chunk *chunk_try_new(struct quicklist *ql, size_t cap, size_t at)
 {
     assert(cap <= UINT32_MAX);
@@ -128,7 +129,8 @@ static struct ql_chunk *chunk_try_new(struct quicklist *ql, size_t cap, size_t a
     memset(c, 0, sizeof *c);
     c->cap = (uint32_t)cap;
     c->begin = c->end = (uint32_t)at;
-    /* The keyed hash, for who knew the priorities could ask for a tree that is a list. */
+    /* The hash is keyed, because a client that knew the priorities could make the tree
+     * degenerate. */
     uintptr_t seed[2] = {(uintptr_t)c, (uintptr_t)ql->count};
     c->priority = (uint32_t)hash_bytes(bytes_view(seed, sizeof seed));
     ql->bytes += mem_good_size(block_of(c->cap));
@@ -222,7 +224,7 @@ static bool chunk_fits(const struct ql_chunk *c, size_t item_bytes, struct ql_li
     return fits(ql_used(c), c->count, item_bytes, limit);
 }
 
-/* Capacity of a chunk that is about to hold `need` bytes. */
+/* Returns the capacity for a chunk that is about to hold `need` bytes. */
 static size_t cap_for(const struct quicklist *ql, size_t need, size_t block_wish,
                       struct ql_limit limit)
 {
@@ -234,9 +236,10 @@ static size_t cap_for(const struct quicklist *ql, size_t need, size_t block_wish
     return (block < most ? block : most) - block_of(0);
 }
 
-/* ---- ends */
+/* ---- Operations at the ends of a list. */
 
-/* Room of `bytes` at one end of c; c may move. False: full (*full_out) or out of memory. */
+/* Makes space for `bytes` at one end of the chunk, which may move. Returns false if it is full
+ * (*full_out) or memory runs out. */
 static bool end_try_room(struct quicklist *ql, struct ql_chunk **chunk, bool at_head, size_t bytes,
                          struct ql_limit limit, bool *full_out)
 {
@@ -245,7 +248,8 @@ static bool end_try_room(struct quicklist *ql, struct ql_chunk **chunk, bool at_
     if ((at_head ? c->begin : c->cap - c->end) >= bytes) return true;
     uint32_t used = ql_used(c), slack = c->cap - used, other = slack / 4;
     if (slack >= c->cap / 4 && slack - other >= bytes) {
-        /* Some slack stays at the other end: pushing at both in turn must not slide each time. */
+        /* Some slack stays at the other end, so that alternating pushes do not slide the entries
+         * each time. */
         chunk_slide(c, at_head ? slack - other : other);
         return true;
     }
@@ -336,7 +340,7 @@ void quicklist_drop(struct quicklist *ql, bool at_head, uint64_t count)
     }
 }
 
-/* ---- the middle */
+/* ---- Operations in the middle of a list. */
 
 struct ql_chunk *quicklist_locate(const struct quicklist *ql, uint64_t index,
                                   uint32_t *index_in_chunk_out)
@@ -375,7 +379,8 @@ static uint32_t entry_offset(const struct ql_chunk *c, uint32_t index)
     return (uint32_t)(lp_seek(ql_begin(c), ql_end(c), c->count, index) - c->data);
 }
 
-/* Opens a gap of `bytes` before offset *at; c may move, *at becomes where the gap lies. */
+/* Opens a gap of `bytes` before offset *at. The chunk may move, and *at becomes the gap's
+ * offset. */
 static bool gap_try_open(struct quicklist *ql, struct ql_chunk **chunk, uint32_t *at,
                          uint32_t bytes, struct ql_limit limit)
 {
@@ -424,7 +429,8 @@ static bool chunk_try_insert(struct quicklist *ql, struct ql_chunk *c, uint32_t 
     return true;
 }
 
-/* The entries from offset `at` on, with the item before them if `with`, as a new chunk. */
+/* Returns a new chunk with the entries from offset `at` on, preceded by `with` unless that is
+ * NULL. */
 static struct ql_chunk *split_try_right(struct quicklist *ql, const struct ql_chunk *c, uint32_t at,
                                         uint32_t count, const struct lp_item *with)
 {
@@ -497,7 +503,7 @@ bool quicklist_try_set(struct quicklist *ql, uint64_t index, const struct lp_ite
     if (fresh < old) {
         uint32_t end = c->end;
         gap_close(c, at, old - fresh);
-        if (c->end == end) at += old - fresh; /* the entries before it moved up */
+        if (c->end == end) at += old - fresh; /* The earlier entries have moved up. */
     }
     lp_write(c->data + at, item);
     return true;
@@ -596,7 +602,7 @@ uint64_t quicklist_remove_equal(struct quicklist *ql, const struct lp_item *item
             unlink_free(ql, c);
         } else if (n > 0) {
             chunk_remove_matches(ql, c, item, from_tail ? matches - n : 0, n);
-            /* With the one already visited: what lies ahead must stay where it is. */
+            /* Join only with the chunk already visited, because those ahead must not move. */
             try_join(ql, from_tail ? c : c->prev, limit);
         }
         c = following;

@@ -1,43 +1,45 @@
-/* shard/ds/quicklist.h: a long sequence of packed elements: chunks of listpack entries, linked in
- * order and counted by a tree, so that an index is found in O(log chunks + chunk) and both ends cost
- * O(1). An element that is larger than a chunk may be gets a chunk of its own. One owner thread. */
+/* shard/ds/quicklist.h: a long sequence of packed elements. Chunks of listpack entries are linked
+ * in order and counted by a tree, so an index is found in O(log chunks + chunk size), and both ends
+ * cost O(1). An element that exceeds the chunk size gets a chunk of its own. One thread uses a
+ * list. */
 #ifndef MOON_DS_QUICKLIST_H
 #define MOON_DS_QUICKLIST_H
 
 #include "shard/base/attr.h"
 #include "shard/ds/listpack.h"
 
-/* A block of bytes with slack at both ends: entries lie in data[begin, end). */
+/* A block of bytes with slack at both ends. Its entries are in data[begin, end). */
 struct ql_chunk {
     struct ql_chunk *prev, *next;
     struct ql_chunk *left, *right, *parent;
-    uint64_t sum;             /* weights of this subtree */
-    uint32_t weight;          /* count, but 0 in the first and the last chunk */
-    uint32_t priority;        /* no child has a higher one */
-    uint32_t cap, begin, end; /* bytes of data */
+    uint64_t sum;             /* The sum of the weights in this subtree. */
+    uint32_t weight;          /* It equals `count`, but is 0 in the first and the last chunk. */
+    uint32_t priority;        /* No child has a higher priority. */
+    uint32_t cap, begin, end; /* These count bytes of `data`. */
     uint32_t count;
     uint8_t data[];
 };
 
 struct quicklist {
-    struct ql_chunk *head, *tail, *root; /* NULL: empty */
-    uint64_t count;                      /* elements */
-    uint64_t bytes;                      /* memory of all chunks */
+    struct ql_chunk *head, *tail, *root; /* They are NULL if the list is empty. */
+    uint64_t count;                      /* The number of elements. */
+    uint64_t bytes;                      /* The memory of all chunks. */
     uint32_t chunks;
-    uint32_t flags; /* the owner's */
+    uint32_t flags; /* The list's owner may use these. */
 };
 
-/* How large chunks may grow; asked at each change, so that a new setting works from then on. */
+/* How large chunks may grow. Each change is given the limit, so a new setting applies from then
+ * on. */
 struct ql_limit {
-    uint32_t block_bytes; /* chunk with its head, > QL_BLOCK_MIN */
-    uint32_t count;       /* elements, > 0 */
+    uint32_t block_bytes; /* The size of a chunk with its header, above QL_BLOCK_MIN. */
+    uint32_t count;       /* The most elements in a chunk, at least 1. */
 };
 #define QL_BLOCK_MIN 256u
 
 void quicklist_init(struct quicklist *ql);
 /* Frees up to max_chunks chunks; true when none is left. */
 bool quicklist_free_slice(struct quicklist *ql, uint32_t max_chunks);
-/* A copy into an empty list. False: out of memory, the copy is empty. */
+/* Copies into an empty list. Returns false, with the copy empty, if memory runs out. */
 MUST_CHECK bool quicklist_try_copy(const struct quicklist *source, struct quicklist *target);
 
 MUST_CHECK bool quicklist_try_push(struct quicklist *ql, bool at_head, const struct lp_item *item,
@@ -47,7 +49,7 @@ MUST_CHECK bool quicklist_try_adopt(struct quicklist *ql, struct bytes entries, 
 /* Drops `count` ≤ ql->count elements from an end. */
 void quicklist_drop(struct quicklist *ql, bool at_head, uint64_t count);
 
-/* The new element gets `index` ≤ count. */
+/* Inserts an element so that it has `index`, which may equal the count. */
 MUST_CHECK bool quicklist_try_insert(struct quicklist *ql, uint64_t index,
                                      const struct lp_item *item, struct ql_limit limit);
 MUST_CHECK bool quicklist_try_set(struct quicklist *ql, uint64_t index, const struct lp_item *item,
@@ -73,7 +75,7 @@ static inline uint32_t ql_used(const struct ql_chunk *c)
     return c->end - c->begin;
 }
 
-/* Every invariant; for tests and DEBUG. */
+/* Checks all invariants, for tests and DEBUG. */
 MUST_CHECK bool quicklist_check(const struct quicklist *ql);
 
 #endif

@@ -39,7 +39,8 @@
 #define GROW_DEN 20u
 #define SHRINK_ENTRIES_X2 7u
 
-/* Buckets of an array: the size classes of the allocator that are multiples of 64 up to 4 KiB. */
+/* The sizes of an array in buckets: the allocator's size classes that are multiples of 64, up to 4
+ * KiB. */
 static const uint8_t ARRAY_ROOM[] = {1,  2,  3,  4,  5,  6,  7,  8,  10, 12,
                                      14, 16, 20, 24, 28, 32, 40, 48, 56, 64};
 #define ARRAY_ROOM_LAST (COUNT_OF(ARRAY_ROOM) - 1)
@@ -65,7 +66,8 @@ static void set_room(struct table *t, bool segmented, uint32_t room)
     t->flags = ((t->flags & 0xffc0u) | room << 1 | (segmented ? TABLE__SEGMENTED : 0u)) & 0xffffu;
 }
 
-/* Longest chain ever, for table_random: 0: 1 bucket, 1: 2, 2: up to 4, 3: more. */
+/* Records the longest chain so far, for table_random(): 0 for one bucket, 1 for two, 2 for up to
+ * four, and 3 for more. */
 static void note_chain(struct table *t, uint32_t buckets)
 {
     uint32_t class = buckets <= 2 ? buckets - 1 : buckets <= 4 ? 2 : 3;
@@ -88,7 +90,7 @@ static void set_link(struct table_bucket *b, struct table_bucket *next)
     b->meta |= TABLE__LINK;
 }
 
-/* Entries in a bucket, the link not counted. */
+/* Returns the number of entries in a bucket, without the link. */
 static uint32_t bucket_used(const struct table_bucket *b)
 {
     uint32_t n = b->meta & TABLE__LINK ? TABLE__ENTRIES - 1 : TABLE__ENTRIES;
@@ -143,7 +145,7 @@ static size_t dir_bytes(uint32_t places)
     return sizeof(struct table__dir) + (size_t)places * sizeof(void *);
 }
 
-/* Places in the topmost directory. */
+/* Returns the capacity of the topmost directory. */
 static uint32_t dir_places(uint32_t room)
 {
     return 1u << (room > TABLE__PAGE_SHIFT ? room - TABLE__PAGE_SHIFT : room);
@@ -162,7 +164,7 @@ static uint64_t array_overflows(const struct table *t)
     return n;
 }
 
-/* A full array becomes the first segment. */
+/* Turns a full array into the first segment of a directory. */
 static bool array_to_dir(struct table *t)
 {
     struct table__dir *d = mem_try_alloc(MEM_TABLE, dir_bytes(2));
@@ -180,7 +182,8 @@ static bool array_to_dir(struct table *t)
     return true;
 }
 
-/* Twice the segments. One page becomes the first of two levels; else the topmost level doubles. */
+/* Doubles the directory. A full page becomes the first page of two levels; otherwise the topmost
+ * level doubles. */
 static bool dir_grow(struct table *t)
 {
     uint32_t room = table__room(t);
@@ -223,7 +226,7 @@ static bool segment_add(struct table *t, uint32_t segment)
     return true;
 }
 
-/* Half the segments, when a quarter is used; also undoes what dir_grow() built. */
+/* Halves the directory when only a quarter is used, which undoes dir_grow(). */
 static void dir_shrink(struct table *t, uint32_t segments)
 {
     uint32_t room = table__room(t);
@@ -237,7 +240,7 @@ static void dir_shrink(struct table *t, uint32_t segments)
         d = page;
     } else {
         d = mem_try_resize(MEM_TABLE, d, dir_bytes(places), dir_bytes(places / 2));
-        if (d == NULL) return; /* later then */
+        if (d == NULL) return; /* It can shrink later. */
     }
     set_root(t, d);
     set_room(t, true, room - 1);
@@ -262,7 +265,7 @@ static void segment_drop(struct table *t, uint32_t segment)
     mem_free(MEM_TABLE, d, dir_bytes(dir_places(room)));
 }
 
-/* ---- room for one bucket more, or less */
+/* ---- Adding and dropping a bucket. */
 
 static bool array_grow(struct table *t)
 {
@@ -283,7 +286,7 @@ static bool array_grow(struct table *t)
     return true;
 }
 
-/* Appends an empty bucket; it is no entry's home before the caller has made it so. */
+/* Appends an empty bucket. The caller then moves entries into it. */
 static bool bucket_add(struct table *t)
 {
     uint32_t n = t->buckets;
@@ -299,7 +302,7 @@ static bool bucket_add(struct table *t)
     return true;
 }
 
-/* Gives the last bucket back; it is empty and without chain. */
+/* Frees the last bucket, which must be empty and have no chain. */
 static void bucket_drop(struct table *t)
 {
     uint32_t n = --t->buckets;
@@ -317,14 +320,14 @@ static void bucket_drop(struct table *t)
     if (room < 2 || n > ARRAY_ROOM[room - 2]) return;
     void *p = mem_try_resize(MEM_TABLE, (void *)(uintptr_t)t->root, ARRAY_ROOM[room] * BUCKET_BYTES,
                              ARRAY_ROOM[room - 1] * BUCKET_BYTES);
-    if (p == NULL) return; /* stays larger until the next one */
+    if (p == NULL) return; /* The array stays larger until the next drop. */
     set_root(t, p);
     set_room(t, false, room - 1);
 }
 
 /* ---- moving the entries of a chain */
 
-/* Where entries go: a dense chain being written. */
+/* Writes entries into a dense chain. */
 struct writer {
     struct table_bucket *at;
     uint32_t used;
@@ -332,9 +335,9 @@ struct writer {
 };
 
 struct pour {
-    struct table_bucket *spare; /* linked through entry[0] */
+    struct table_bucket *spare; /* Spare buckets, linked through entry[0]. */
     struct writer low, high;
-    uint32_t bit; /* hash bit that sends an entry high; 64: none does */
+    uint32_t bit; /* The hash bit that sends an entry to `high`, or 64 for none. */
     table_hash_fn hash_of;
 };
 
@@ -402,7 +405,7 @@ static void pour_end(struct pour *p, struct table *t)
     if (p->high.at != NULL) note_chain(t, p->high.buckets);
 }
 
-/* One step of growth; nothing happens if there is no memory for the bucket. */
+/* Grows the table by one bucket, unless there is no memory for it. */
 static void split(struct table *t, table_hash_fn hash_of)
 {
     uint32_t n = t->buckets;
@@ -426,8 +429,8 @@ static uint32_t chain_count(const struct table_bucket *b)
     return n;
 }
 
-/* One step of shrinking: the last bucket goes back to where it was split from. Buckets of different
- * walk marks stay apart: a snapshot has saved one and not the other. */
+/* Shrinks the table by merging the last bucket into the one that it was split from. Buckets with
+ * different walk marks stay apart, because a snapshot has saved one and not the other. */
 static void merge(struct table *t)
 {
     uint32_t n = t->buckets - 1;
@@ -536,7 +539,7 @@ static void chain_remove(struct table *t, const struct table_pos *pos)
 
 void table_remove(struct table *t, const struct table_pos *pos, table_hash_fn hash_of)
 {
-    (void)hash_of; /* a merge asks for no hash bit; the parameter keeps the room to */
+    (void)hash_of; /* A merge needs no hash bits. */
     assert(t->count > 0);
     assert(pos->home_index < t->buckets);
     assert(pos->bucket->entry[pos->entry] != 0);
@@ -575,8 +578,8 @@ struct probe {
     const struct table_bucket *bucket;
     uint64_t entry;
     union {
-        uint32_t tag;     /* It is looked for in `bucket`. */
-        uint32_t matches; /* These entries of `bucket` have it. */
+        uint32_t tag;     /* The tag to look for in `bucket`. */
+        uint32_t matches; /* The entries of `bucket` that have the tag. */
     };
 };
 
@@ -711,7 +714,7 @@ static uint32_t reverse_bits(uint32_t v)
     return __builtin_bswap32(v);
 }
 
-/* Hash bits that all entries of a bucket share. */
+/* Returns the number of hash bits that all entries of a bucket share. */
 static uint32_t bucket_bits(const struct table *t, uint32_t index)
 {
     uint32_t level = 31u - (uint32_t)__builtin_clz(t->buckets);
@@ -734,9 +737,10 @@ uint64_t table_scan(const struct table *t, uint64_t cursor, void (*each)(void *c
 void *table_random(const struct table *t, struct rng *rng)
 {
     if (t->count == 0) return NULL;
-    /* Every place of every possible bucket is equally likely, so every entry is. Chains of more than
-     * eight buckets, which keyed hashing does not make, give only their first eight. Most draws hit no
-     * entry: in large tables, where each is a cache miss, some are drawn at once. */
+    /* Every position in every possible bucket is equally likely, and so is every entry. A chain of
+     * more than eight buckets, which keyed hashing does not produce, offers only its first eight.
+     * Most picks hit no entry, so large tables, where each is a cache miss, make several at
+     * once. */
     static const uint8_t places[] = {7, 14, 28, 56};
     uint32_t place_count = places[t->flags >> 6 & 3], draws = t->flags & TABLE__SEGMENTED ? 6 : 1;
     for (;;) {
@@ -767,7 +771,8 @@ bool table_drain(struct table *t, uint32_t max, void (*each)(void *ctx, void *it
         struct table_bucket *last = chain_last(home, &before, &buckets);
         uint32_t used = bucket_used(last);
         if (used == 0) {
-            bucket_drop(t); /* as a merge with an empty bucket: the table stays whole */
+            /* This is like a merge with an empty bucket, so the table stays valid. */
+            bucket_drop(t);
             continue;
         }
         if (max-- == 0) return true;
@@ -821,7 +826,7 @@ void table_bucket_set_expires(struct table *t, uint32_t home_index, bool on)
     b->meta = (uint8_t)(on ? b->meta | TABLE__EXPIRES : b->meta & ~TABLE__EXPIRES);
 }
 
-/* ---- check */
+/* ---- Checking the invariants. */
 
 static bool check_item(const struct table *t, const struct table_bucket *b, uint32_t e,
                        uint32_t index, table_key_fn key_of, table_hash_fn hash_of)
@@ -832,7 +837,7 @@ static bool check_item(const struct table *t, const struct table_bucket *b, uint
         return false;
     if (table__index(t, hash) != index) return false;
     return table_find(t, hash, key_of(item), key_of, NULL) ==
-           item; /* no second entry of this key */
+           item; /* The key must have no second entry. */
 }
 
 static bool check_chain(const struct table *t, uint32_t index, table_key_fn key_of,

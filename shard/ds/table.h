@@ -1,14 +1,15 @@
-/* shard/ds/table.h: linear-hashing table of pointers, the one hash table of Moon: a slot's keys, the
- * fields of a big hash, the members of big sets and sorted sets (Litwin 1980).
+/* shard/ds/table.h: Moon's hash table of pointers, with linear hashing (Litwin 1980). It holds a
+ * slot's keys, the fields of a large hash, and the members of large sets and sorted sets.
  *
- * 64-byte buckets: 7 entries of 48-bit pointer + the low 16 hash bits, 7 tag bytes (hash bits 16–23),
- * one meta byte (overflow link in use, two walk marks, "some key here expires"). One bucket is split
- * per growth step, so no call ever rehashes more than one bucket; entries move only by split or merge.
- * Up to 64 buckets: one array; above: 4 KiB segments of 64 buckets under a two-level directory.
- * The head is 16 bytes, so that a shard's 16,384 slot heads stay in L2. One owner thread.
+ * A bucket has 64 bytes: 7 entries of a 48-bit pointer and the low 16 hash bits, 7 tag bytes (hash
+ * bits 16–23), and one meta byte (overflow link in use, two walk marks, "some key here expires").
+ * Each step of growth splits one bucket, so no call rehashes more than that, and entries move only
+ * in a split or merge. Up to 64 buckets form one array; more are kept in 4 KiB segments under a
+ * two-level directory. The head has 16 bytes, so that a shard's 16,384 slot heads stay in the L2
+ * cache. One thread uses a table.
  *
- * What a read needs (find, both prefetches) is inline here, so that key_of, known where it is called,
- * is inlined too; everything that changes a table is in table.c, where the layout is drawn. */
+ * Lookups and prefetches are inline here, so that the caller's key_of is inlined too. Everything
+ * that changes a table is in table.c, which also shows the layout. */
 #ifndef MOON_DS_TABLE_H
 #define MOON_DS_TABLE_H
 
@@ -24,10 +25,11 @@
 
 struct table_bucket;
 struct table {
-    uint64_t root : 48;  /* bucket array, or directory above 64 buckets; 0: empty table */
-    uint64_t flags : 16; /* bit 0: segmented, 15: TABLE_WATCHED. Bits 8–14 belong to the owner */
-    uint32_t buckets;    /* in use, without overflow buckets */
-    uint32_t count;      /* entries */
+    uint64_t root : 48; /* The bucket array, or the directory above 64 buckets; 0 if empty. */
+    /* Bit 0 means segmented, and bit 15 is TABLE_WATCHED. The owner may use bits 8–14. */
+    uint64_t flags : 16;
+    uint32_t buckets; /* The buckets in use, without overflow buckets. */
+    uint32_t count;   /* The number of entries. */
 };
 static_assert(sizeof(struct table) == 16, "hot slot head");
 
@@ -36,30 +38,32 @@ typedef struct bytes (*table_key_fn)(const void *item);
 /* The item's hash, needed when the stored 24 bits do not suffice to split (over 2^24 buckets). */
 typedef uint64_t (*table_hash_fn)(const void *item);
 
-/* Where an entry lies; valid until the next insert, remove or split of the same table. */
+/* The position of an entry, valid until the table's next insert, remove or split. */
 struct table_pos {
-    struct table_bucket *bucket; /* maybe an overflow bucket */
-    struct table_bucket *home;   /* first bucket of the chain */
+    struct table_bucket *bucket; /* This may be an overflow bucket. */
+    struct table_bucket *home;   /* The first bucket of the chain. */
     uint32_t home_index;
-    uint32_t entry; /* 0–6 */
+    uint32_t entry; /* The index in the bucket, from 0 to 6. */
 };
 
-/* NULL if absent; then pos_out says nothing. pos_out may be NULL. */
+/* Returns the key's item, or NULL, and then *pos_out is undefined. pos_out may be NULL. */
 HOT_INLINE void *table_find(const struct table *t, uint64_t hash, struct bytes key,
                             table_key_fn key_of, struct table_pos *pos_out);
-/* Is this very item an entry, which was one of that hash? It is not looked at, and may have been freed. */
+/* Returns true if this item is stored under that hash. The item is not read, so it may have been
+ * freed. */
 bool table_holds(const struct table *t, uint64_t hash, const void *item);
-/* The caller knows that the key is absent. May split one bucket. False only if memory ran out
- * (no entry changed). pos_out (may be NULL) is valid after the split. */
+/* Inserts an item whose key must be absent, and may split one bucket. Returns false, with nothing
+ * changed, if memory runs out. pos_out may be NULL, and is valid after the split. */
 MUST_CHECK bool table_insert(struct table *t, uint64_t hash, void *item, table_hash_fn hash_of,
                              struct table_pos *pos_out);
 void table_replace(struct table *t, const struct table_pos *pos,
-                   void *item); /* same key and hash */
-/* May merge one bucket (shrinking at low load). */
+                   void *item); /* The new item must have the same key and hash. */
+/* Removes an entry, and may merge one bucket if the load is low. */
 void table_remove(struct table *t, const struct table_pos *pos, table_hash_fn hash_of);
-/* Sweeps of a batch: the bucket's line, then the line of the item whose tag and hash bits match. True:
- * none does and the chain goes on; the overflow bucket's line is under way instead, and
- * table_prefetch_overflow() in a further sweep gets the item's (one key in six: worth it). */
+/* These prefetch for a batch of keys, one sweep each: first the bucket, then the item whose tag and
+ * hash bits match. If none matches and the chain continues, the second sweep prefetches the
+ * overflow bucket and returns true. table_prefetch_overflow() then gets the item in a third sweep,
+ * which one key in six needs. */
 HOT_INLINE const struct table_bucket *table_prefetch_bucket(const struct table *t, uint64_t hash);
 /* The same sweeps for a caller that keeps the buckets, which are valid until the table changes. It
  * prefetches the item in b, or else prefetches and returns b's overflow bucket, if there is one. */
@@ -74,7 +78,7 @@ HOT_INLINE void table_prefetch_overflow(const struct table *t, uint64_t hash);
  * the table. */
 uint64_t table_scan(const struct table *t, uint64_t cursor, void (*each)(void *ctx, void *item),
                     void *ctx);
-/* A fair random entry (rejection over buckets and chains), NULL if empty. */
+/* Returns a uniformly random entry, or NULL if the table is empty. */
 void *table_random(const struct table *t, struct rng *rng);
 /* Removes all entries in slices: hands out up to `max` items per call and frees emptied buckets;
  * returns false when the table is empty and all its memory is returned. */
@@ -82,8 +86,8 @@ bool table_drain(struct table *t, uint32_t max, void (*each)(void *ctx, void *it
 /* Pre-sizes an empty table for `count` entries. */
 MUST_CHECK bool table_reserve(struct table *t, uint32_t count);
 size_t
-table_bytes(const struct table *t); /* memory of buckets and directory, O(1) or O(segments) */
-/* Every invariant; for tests and DEBUG. */
+table_bytes(const struct table *t); /* Returns the memory of the buckets and the directory. */
+/* Checks all invariants, for tests and DEBUG. */
 bool table_check(const struct table *t, table_key_fn key_of, table_hash_fn hash_of);
 
 /* The "some entry of this bucket chain expires" bit, kept by db/expire. A split gives it to both
@@ -94,49 +98,50 @@ void table_bucket_set_expires(struct table *t, uint32_t home_index, bool on);
  * marks are not merged, the first bucket of a table has none. */
 static inline uint8_t table_bucket_mark(const struct table *t, uint32_t home_index);
 static inline void table_bucket_set_mark(struct table *t, uint32_t home_index, uint8_t mark);
-/* A table with this flag tells table_watcher before the entries of a home bucket change, or what they point to: the functions
- * above do, and whoever changes an item where it lies. table_drain() does not. */
+/* A table with this flag notifies table_watcher before a home bucket's entries, or their items,
+ * change. The functions above do that, except for table_drain(), and so must a caller that changes
+ * an item in place. */
 enum { TABLE_WATCHED = 1 << 15 };
 extern void (*table_watcher)(struct table *t, uint32_t home_index);
 static inline void table_will_change(struct table *t, uint32_t home_index)
 {
     if (unlikely(t->flags & TABLE_WATCHED)) table_watcher(t, home_index);
 }
-/* Entries of one home bucket with its overflow chain. */
+/* Calls `each` for the entries of one home bucket and its overflow chain. */
 void table_bucket_each(const struct table *t, uint32_t home_index,
                        void (*each)(void *ctx, void *item), void *ctx);
-/* When buckets grew from n to n + 1, bucket n was split off this one; when they shrank from n + 1 to
- * n, bucket n was merged into it. n > 0. */
+/* Returns the bucket from which bucket n was split off, and into which it is merged again. n must
+ * be positive. */
 static inline uint32_t table_split_source(uint32_t n)
 {
     return n & ~(UINT32_C(1) << (31 - __builtin_clz(n)));
 }
 
-/* ---- layout, for the inline functions below and for table.c; nobody else looks inside */
+/* ---- The layout, which is private to the inline functions below and to table.c. */
 
 #define TABLE__ENTRIES 7u
-#define TABLE__SEGMENT_SHIFT 6u /* 64 buckets, 4 KiB */
-#define TABLE__PAGE_SHIFT 9u    /* 512 segments below one directory page */
+#define TABLE__SEGMENT_SHIFT 6u /* A segment has 64 buckets, or 4 KiB. */
+#define TABLE__PAGE_SHIFT 9u    /* A directory page names 512 segments. */
 #define TABLE__PTR_MASK ((UINT64_C(1) << 48) - 1)
 
-enum { TABLE__SEGMENTED = 1 }; /* table.flags; bits 1–5: room, 6–7: longest chain, see table.c */
+enum { TABLE__SEGMENTED = 1 }; /* A bit of table.flags. See table.c for bits 1–7. */
 enum {
     TABLE__LINK = 1,
     TABLE__WALK_A = 2,
     TABLE__WALK_B = 4,
     TABLE__EXPIRES = 8
-}; /* bucket.meta */
+}; /* These are the bits of bucket.meta. */
 
 struct table_bucket {
-    uint64_t entry[TABLE__ENTRIES]; /* pointer below, hash bits 0–15 above; 0: free */
+    uint64_t entry[TABLE__ENTRIES]; /* A pointer, with hash bits 0–15 above it; 0 if free. */
     uint8_t tag[TABLE__ENTRIES];    /* hash bits 16–23 */
     uint8_t meta;
 };
 static_assert(sizeof(struct table_bucket) == 64, "a bucket is one cache line");
 
 struct table__dir {
-    uint64_t overflows; /* overflow buckets of the table; counted in its topmost directory */
-    void *at[];         /* segments, or pages of them */
+    uint64_t overflows; /* The table's overflow buckets, counted in its topmost directory. */
+    void *at[];         /* The segments, or pages of segments. */
 };
 
 HOT_INLINE uint32_t table__room(const struct table *t)
@@ -144,7 +149,8 @@ HOT_INLINE uint32_t table__room(const struct table *t)
     return (uint32_t)t->flags >> 1 & 31u;
 }
 
-/* Lowest bits of the hash: one bit more for buckets that have been split in this round. */
+/* Returns a hash's bucket: its lowest bits, with one more for buckets that were split in this
+ * round. */
 HOT_INLINE uint32_t table__index(const struct table *t, uint64_t hash)
 {
     uint32_t mask = UINT32_MAX >> __builtin_clz((t->buckets - 1) | 1);
@@ -165,7 +171,7 @@ HOT_INLINE struct table_bucket *table__bucket(const struct table *t, uint32_t in
     return (struct table_bucket *)d->at[segment] + (index & ((1u << TABLE__SEGMENT_SHIFT) - 1));
 }
 
-/* Bit e: entry e may be one of a hash with this tag. A link in entry 6 is never reported. */
+/* Returns a mask whose bit e is set if entry e has this tag. A link in entry 6 never matches. */
 HOT_INLINE uint32_t table__match(const struct table_bucket *b, uint8_t tag)
 {
     uint64_t tags;
@@ -179,7 +185,7 @@ HOT_INLINE uint32_t table__match(const struct table_bucket *b, uint8_t tag)
     uint64_t zero = ~(((x & UINT64_C(0x7f7f7f7f7f7f7f7f)) + UINT64_C(0x7f7f7f7f7f7f7f7f)) | x |
                       UINT64_C(0x7f7f7f7f7f7f7f7f));
     return (uint32_t)((zero >> 7) * UINT64_C(0x0102040810204080) >> 56) &
-           used; /* gathers the bits */
+           used; /* The multiplication gathers the bits. */
 #endif
 }
 

@@ -27,7 +27,7 @@ struct waiter {
 struct waiter_part {
     struct waiting in;
     struct waiter *waiter;
-    /* Of a command that polls: its timer, and its keys. */
+    /* A command that polls has a timer and its keys here. */
     struct timer timer;
     struct shard *shard;
     uint32_t first, end;

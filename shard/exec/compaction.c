@@ -40,7 +40,8 @@
 #define PAID_BYTES_MAX (UINT64_C(1) << 20)
 #define POOR_NS_PER_BYTE 4u /* A lap that takes longer to move a byte is mostly searching. */
 #define PROGRAM_BYTES (11u << 20)
-#define MARGIN_BYTES (4u << 20) /* for what is written before a cycle has had its effect */
+/* This leaves room for what is written before a cycle takes effect. */
+#define MARGIN_BYTES (4u << 20)
 #define LITTLE_BYTES (128u << 10)
 #define STEP_BYTES (32u << 10)
 #define PROBES 8u /* Blocks of a run that tell whether it is worth scanning. */

@@ -17,7 +17,8 @@
 /* A value of up to this many elements is freed at once, which takes a few microseconds. Larger
  * ones go to the background task. */
 #define FREE_AT_ONCE_MAX 64
-#define FIELDS_AT_ONCE_MAX 256u /* expired ones, by a command that does not need them gone */
+/* A command deletes at most this many expired fields, unless it needs them all gone. */
+#define FIELDS_AT_ONCE_MAX 256u
 /* With so much waiting for that task, a client that makes copies frees them itself. */
 #define FREEING_BYTES_MAX (8 << 20)
 

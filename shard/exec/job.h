@@ -11,7 +11,8 @@
 struct exec_job {
     /* Called for a deferred job when its wait ends, with or without a reply. */
     void (*release)(struct exec_job *job);
-    /* For a command with CMD_SELDOM_JOB: does the command's later runs. False: the command must now do its work without the job. */
+    /* A command with CMD_SELDOM_JOB continues here in its later runs. Returns false if the command
+     * must now do its work without the job. */
     bool (*resume)(struct exec *x);
     /* Set by a job that waits on argv[2]: its next run is its last, and has the shard of argv[1] too. */
     bool needs_source;
@@ -33,7 +34,8 @@ void exec_defer(struct exec *x, struct exec_job *job);
 void exec_defer_on(struct exec *x, struct exec_job *job, uint32_t place);
 /* Returns the command's job, or NULL in its first run. */
 struct exec_job *exec_deferred(const struct exec *x);
-/* A command with CMD_SELDOM_JOB begins with this. True: it has a job, and that has done this run. */
+/* A command with CMD_SELDOM_JOB calls this first. It returns true if the command has a job, which
+ * has then done this run. */
 bool exec_job_resumes(struct exec *x);
 /* Counts the node's values that are too large for such a command to handle in one run. Engines keep it. */
 extern _Atomic uint64_t exec_job_large_values;

@@ -18,12 +18,14 @@ struct exec_meter {
     bool is_open, is_unlimited;
 };
 struct exec_meter *exec_meter(const struct exec *x);
-/* These two reply nothing. False: the command has to fail, with ERR_STEPS or ERR_BUDGET. Memory counts until the command ends. */
+/* These two functions send no reply. If they return false, the command must fail with ERR_STEPS or
+ * ERR_BUDGET. The memory counts until the command ends. */
 MUST_CHECK bool exec_spend(struct exec *x, uint64_t steps);
 MUST_CHECK bool exec_take_memory(struct exec *x, size_t bytes);
 
-/* For a command that works through a value each time that it is named: it pays for the repeats. `cost` gives the steps for one of the
- * `count` names. Call these two before the first change. False: ERR_STEPS was replied. */
+/* These charge for the repeats of a command that works through a value each time that it is named.
+ * `cost` gives the steps for one of the `count` names. Call them before the first change. They
+ * return false after replying with ERR_STEPS. */
 typedef uint64_t exec_cost(struct exec *x, struct bytes name, const void *ctx);
 exec_cost exec_cost_of_key;
 #define FREE_REPEATS 8u

@@ -10,7 +10,7 @@
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
-#define LOOK_MS 100 /* between two looks at the flags that end the waiting */
+#define LOOK_MS 100 /* The flags that end a wait are checked this often. */
 #define ATTEMPTS_MAX 32u
 #define READ_BYTES (256u << 10)
 #define PARSED_BYTES_PER_MS (64u << 10)
@@ -83,7 +83,7 @@ struct attempts {
     char ips[ATTEMPTS_MAX][64];
     struct pollfd sockets[ATTEMPTS_MAX]; /* The descriptor is negative once an attempt is over. */
     uint32_t count, begun, failed;
-    int error; /* of the last failure */
+    int error; /* The error of the last failure. */
 };
 
 static void add_address(void *attempts, const char *ip)

@@ -22,14 +22,14 @@ enum link_failure {
 extern const atomic_bool *link_stopping;
 
 struct link {
-    int fd;                         /* non-blocking; -1: there is none */
-    int64_t idle_ms_max;            /* 0: no limit */
-    const atomic_bool *interrupted; /* NULL, or set by another thread to end all waiting */
-    const char *error;              /* why a call has failed */
+    int fd;                         /* A non-blocking socket, or -1. */
+    int64_t idle_ms_max;            /* 0 means no limit. */
+    const atomic_bool *interrupted; /* If not NULL, another thread sets it to end all waiting. */
+    const char *error;              /* Why the last call has failed. */
     enum link_failure failure;
-    struct tls *tls; /* NULL: plain */
+    struct tls *tls; /* It is NULL for a plain connection. */
     struct buf in, out, sealed;
-    size_t used; /* of `in`: replies that were read */
+    size_t used; /* The bytes of `in` that hold replies which were read. */
     struct arena values;
     struct arena_mark empty;
 };
@@ -45,11 +45,12 @@ void link_add(struct link *l, const struct bytes *argv, uint32_t argc);
     link_add(l, (const struct bytes[]){__VA_ARGS__},                                               \
              sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
 MUST_CHECK bool link_send(struct link *l);
-/* Appends to `in` what comes within wait_ms, which may be nothing. False: the link is over. */
+/* Appends to `in` what arrives within wait_ms, which may be nothing. Returns false if the link has
+ * ended. */
 MUST_CHECK bool link_receive(struct link *l, int wait_ms);
 /* The bytes of the next reply, until the next call. */
 MUST_CHECK bool link_read_bytes(struct link *l, struct bytes *out);
-/* The next reply; it stays until the next call. False: none came in time. */
+/* Reads the next reply, which is valid until the next call. Returns false if none came in time. */
 MUST_CHECK bool link_read(struct link *l, struct resp_value *out);
 
 #endif

@@ -7,9 +7,9 @@
 #include "shard/types/value.h"
 
 #define HEAD_BYTES (2 * sizeof(uint32_t))
-#define CHUNK_ELEMENTS 512u /* some 50 µs to put back */
+#define CHUNK_ELEMENTS 512u /* Decoding this many takes about 50 µs. */
 
-/* ---- out */
+/* ---- Encoding a value. */
 
 static void set_parts(struct encoder *e, size_t a, size_t b)
 {
@@ -75,7 +75,7 @@ static bool next_element(struct encoder *e, struct bytes *name, struct bytes *va
     }
 }
 
-/* False: not all of it had room. */
+/* Returns false if not all of it fitted. */
 static bool put_part(struct bytes *part, struct buf *out, size_t max)
 {
     size_t n = part->len < max - out->len ? part->len : max - out->len;
@@ -100,7 +100,7 @@ bool encoder_next(struct encoder *e, struct buf *out, size_t max)
     return true;
 }
 
-/* ---- in */
+/* ---- Decoding a value. */
 
 static struct record *new_blob(const struct record *like, enum value_encoding e, uint32_t len)
 {

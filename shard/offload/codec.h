@@ -26,8 +26,8 @@ static inline bool codec_takes(const struct record *r)
 /* Zeroed at first. Good as long as the value does not change; it must not move. */
 struct encoder {
     const struct record *record;
-    uint64_t left;        /* elements that are not begun */
-    struct bytes part[3]; /* what is left of the current one: lengths, name, value */
+    uint64_t left;        /* The number of elements that are not begun. */
+    struct bytes part[3]; /* The rest of the current element: its lengths, name and value. */
     uint32_t head[2];
     double score;
     char digits[2][NUM_I64_TEXT_MAX];
@@ -39,22 +39,23 @@ struct encoder {
         struct stream_encoder stream;
         struct engine_cursor engine;
     } at;
-    struct buf effects; /* the current element of an engine's value */
+    struct buf effects; /* The current element of an engine's value. */
 };
 void encoder_begin(struct encoder *e, const struct record *r);
-/* Appends until `out` has `max` bytes (8 or more), or enough elements for one slice. True: there is more. */
+/* Appends until `out` has `max` bytes (at least 8), or enough elements for one slice. Returns true
+ * if there is more. */
 bool encoder_next(struct encoder *e, struct buf *out, size_t max);
-void encoder_end(struct encoder *e); /* also if it is given up */
+void encoder_end(struct encoder *e); /* Call it even if the encoding is given up. */
 
 /* Zeroed at first. It ends the process when there is no memory, as mem_alloc() does. */
 struct decoder {
     struct record *record;
-    uint32_t filled;  /* of a blob */
-    struct buf carry; /* the start of an element that goes on in the next chunk */
+    uint32_t filled;  /* The bytes of a blob that are filled. */
+    struct buf carry; /* The start of an element that continues in the next chunk. */
     struct stream_decoder stream;
 };
 /* The record gets the key, type, expiry and stamp of `like`. */
 void decoder_feed(struct decoder *d, const struct record *like, struct bytes chunk);
-struct record *decoder_end(struct decoder *d); /* always RECORD_OUT */
+struct record *decoder_end(struct decoder *d); /* The record always has RECORD_OUT. */
 
 #endif

@@ -4,7 +4,7 @@
 #include "shard/offload/tier_priv.h"
 
 #define FREE_BLOCKS_WANTED 8u
-#define SMALL_FILE_BLOCKS 32u /* up to here the file just grows */
+#define SMALL_FILE_BLOCKS 32u /* Up to this size the file just grows. */
 
 static bool is_sparse(const struct store *s)
 {
@@ -72,7 +72,7 @@ static void begin(struct tier *t)
         store_read(&c->read, whole, NULL, NULL);
 }
 
-/* What is live in one block needs one free block at most, and spilling always leaves one. */
+/* The live data of one block needs at most one free block, and spilling always leaves one. */
 void compact__step(struct tier *t)
 {
     struct compaction *c = &t->compaction;

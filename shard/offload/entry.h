@@ -10,14 +10,14 @@
 
 #include "shard/offload/store.h"
 
-#define ENTRY_CHUNK_BYTES (31u << 10) /* eight fit into a block */
+#define ENTRY_CHUNK_BYTES (31u << 10) /* Eight of these fit into a block. */
 #define ENTRY_KEY_BYTES_MAX 4096u
 
 /* Views; those that a function here sets are good until its next call. */
 struct entry {
     struct bytes key, payload;
     uint32_t number;
-    uint16_t unpacked_len; /* 0: the payload is not compressed */
+    uint16_t unpacked_len; /* It is 0 if the payload is not compressed. */
 };
 
 void entry_pack(struct store *s, struct entry *e, struct bytes chunk);

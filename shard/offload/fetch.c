@@ -2,9 +2,9 @@
  * overwritten, deleted or moved on disk meanwhile, and what was read is used only if the key still names the same bytes. */
 #include "shard/offload/tier_priv.h"
 
-#define READING_MAX 128u /* fetches of a shard that have reads under way */
-#define LARGE_CHUNKS_MAX                                                                           \
-    96u /* of the values of several chunks among them; one more may be of any size */
+#define READING_MAX 128u /* The most fetches of a shard that have reads in flight. */
+/* This limits the values of several chunks among them. One more may be of any size. */
+#define LARGE_CHUNKS_MAX 96u
 #define CHAINS_MIN 256u
 #define POLL_NS 200000u
 #define LINGER_MS 50u
@@ -12,11 +12,11 @@
 struct tier_fetch {
     struct tier_fetch *next, *queue_next;
     struct tier *tier;
-    struct db_key key; /* its name lies in the stub */
+    struct db_key key; /* Its name points into the stub. */
     struct record *stub;
     struct loader *loader;
-    struct record *unchanged; /* the key's record, from the load until the key is opened */
-    struct tier_pin *waiting; /* NULL: the read is over */
+    struct record *unchanged; /* The key's record, from the load until the key is opened. */
+    struct tier_pin *waiting; /* It is NULL once the read is over. */
     int64_t transient_bytes;
     uint32_t pins;
     bool queued;
@@ -39,7 +39,7 @@ static struct tier_fetch *pop(struct fetch_queue *q)
     return f;
 }
 
-/* ---- by key */
+/* ---- Tracking fetches by key. */
 
 static struct tier_fetch **chain_of(const struct fetches *all, uint64_t hash)
 {
@@ -83,7 +83,7 @@ void fetch__opened(struct tier *t, uint64_t hash)
         if (f->key.hash == hash) f->unchanged = NULL;
 }
 
-/* ---- reading */
+/* ---- Reading values from disk. */
 
 static void queue_if_steppable(void *ctx)
 {

@@ -3,7 +3,7 @@
 #include "shard/offload/tier_priv.h"
 #include "shard/types/value.h"
 
-#define FREE_AT_ONCE_MAX 64u /* elements */
+#define FREE_AT_ONCE_MAX 64u /* A value of up to this many elements is freed at once. */
 
 /* ---- hints for other threads */
 
@@ -42,11 +42,12 @@ void tier__free_value(struct tier *t, struct record *r)
         shard_free_record(t->shard, r);
         return;
     }
-    while (!value_free_slice(r, UINT32_MAX)) /* a snapshot that walks it gets the rest first */
+    /* A snapshot that is walking the value gets the rest first. */
+    while (!value_free_slice(r, UINT32_MAX))
         continue;
 }
 
-/* Of two records with RECORD_OUT, one of which is cold. */
+/* Both records have RECORD_OUT, and one of them is cold. */
 static void swap_values(struct record *a, struct record *b)
 {
     struct record_out out = *record_out(a);

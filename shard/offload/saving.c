@@ -39,7 +39,7 @@ void saving__add(struct db_tier *plug, uint8_t db, uint16_t slot, const struct r
     (void)slab_use(own);
 }
 
-/* Saves the first of the list as `value`; NULL: nobody wants it any more. */
+/* Saves the first key of the list with this value, which is NULL if it is no longer wanted. */
 static void save_first(struct tier *t, struct unsaved **list, struct record *value)
 {
     struct unsaved *u = *list;
@@ -53,7 +53,7 @@ static void save_first(struct tier *t, struct unsaved **list, struct record *val
     t->plug.unsaved--;
 }
 
-/* False: the walk is still reading the last value. */
+/* Returns false while the walk is still reading the last value. */
 static bool free_shown(struct tier *t)
 {
     struct saving *s = &t->saving;

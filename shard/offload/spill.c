@@ -1,6 +1,6 @@
-/* Which values go to disk. A clock hand passes over all keys; of every 64 resident values that it meets, the half that
- * was used least goes. Unlike random samples, a lap can tell that nothing is left, and it writes values in the order in which
- * a snapshot will ask for them. */
+/* Chooses the values that go to disk. A clock hand passes over all keys, and of every 64 resident
+ * values it takes the half that was used least. Unlike random samples, a lap can tell that nothing
+ * is left, and it writes values in the order in which a snapshot will ask for them. */
 #include <stdlib.h>
 
 #include "shard/offload/tier_priv.h"
@@ -14,7 +14,7 @@
 #define POOR_LAP_KEYS 2000u
 
 struct candidate {
-    struct record *record; /* perhaps freed since: db_holds() */
+    struct record *record; /* It may have been freed since, so check it with db_holds(). */
     uint64_t hash;
     uint32_t disuse;
     uint16_t slot;
@@ -80,7 +80,7 @@ static void go_on_writing(struct tier *t)
         spill__abandon(s);
 }
 
-/* ---- choosing */
+/* ---- Choosing the values to offload. */
 
 static bool may_go(const struct record *r)
 {
@@ -116,9 +116,9 @@ static void take_victim(struct tier *t)
     memcpy(&c, s->pool.data + s->pool.len, sizeof c);
     if (--s->victims == 0) s->pool.len = 0;
     if (!db_holds(t->shard->ks, c.db, c.slot, c.hash, c.record) || !may_go(c.record)) return;
-    if (!takes_all(s) && disuse_of(t, c.record) < c.disuse) return; /* used since */
+    if (!takes_all(s) && disuse_of(t, c.record) < c.disuse) return; /* It has been used since. */
     struct bytes name = record_key(c.record);
-    c.hash = hash_bytes(name); /* another key may lie at that address by now */
+    c.hash = hash_bytes(name); /* Another key may have that address by now. */
     if (is_in_use(t, &c)) {
         s->lap.met_busy = true;
         if (!fetch__is_pinned(t, c.hash)) tier__add_missed(t, (int64_t)value_bytes(c.record));

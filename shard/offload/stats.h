@@ -6,17 +6,18 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* One set for the process, changed between passes only. */
+/* There is one set for the process, which changes only between event-loop iterations. */
 extern struct tier_settings {
     bool enabled; /* Values may go to disk. */
     bool in_use;  /* It was enabled at some time, so the shards have tiers. */
     char dir[PATH_MAX];
-    uint32_t threshold; /* percent of maxmemory above which values are offloaded; 0: all, always */
+    /* The percentage of maxmemory above which values are offloaded. With 0, all always are. */
+    uint32_t threshold;
     uint64_t min_value_bytes;
-    uint64_t max_disk_bytes; /* of all shards; 0: no limit */
+    uint64_t max_disk_bytes; /* The limit for all shards together, or 0 for none. */
 } tier_settings;
 
-/* Of one shard; uint64_t only. Other threads read them with stat_get(). */
+/* One shard's statistics, all uint64_t. Other threads read them with stat_get(). */
 struct tier_stats {
     uint64_t cold_keys, live_bytes, file_bytes, direct_files;
     uint64_t spills, spilled_bytes, written_bytes, write_errors, compactions;

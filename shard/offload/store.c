@@ -17,7 +17,8 @@
 #define PAGE_BYTES 4096u
 #define WRITES_MAX 8u
 #define SPARE_BLOCKS 12u /* So many free blocks keep their space on disk. */
-#define FAILED_MAX 16u   /* blocks that stay in memory because the disk refused them */
+/* At most this many blocks stay in memory because the disk refused them. */
+#define FAILED_MAX 16u
 /* Left free for the log, which may share the file system: a twentieth of it, at most this. */
 #define SPARE_BYTES_MAX (UINT64_C(1) << 30)
 /* Buffers have a bound of their own and, like those of the log, do not count against maxmemory. */
@@ -115,7 +116,7 @@ void store_set_aside(struct block *b)
 
 /* ---- the file */
 
-/* What direct I/O must be aligned to. */
+/* Returns the alignment that direct I/O needs. */
 static uint32_t alignment_of(int fd)
 {
 #ifdef STATX_DIOALIGN
@@ -159,7 +160,7 @@ bool store_has_file(struct store *s)
 static bool file_system_has_room(const struct store *s)
 {
     struct statvfs fs;
-    if (fstatvfs(s->fd, &fs) != 0) return true; /* the write will tell */
+    if (fstatvfs(s->fd, &fs) != 0) return true; /* If this is unknown, the write will show. */
     return fs.f_bavail >= fs.f_blocks / 20 || fs.f_bavail * fs.f_frsize >= SPARE_BYTES_MAX;
 }
 
@@ -222,7 +223,7 @@ bool store_has_free(struct store *s, uint32_t blocks)
     return s->failed_count < FAILED_MAX;
 }
 
-/* ---- writing */
+/* ---- Writing blocks. */
 
 bool store_is_busy(const struct store *s)
 {
@@ -303,12 +304,12 @@ void store_tend(struct store *s)
     shrink(s);
     while (s->set_aside != NULL)
         list_by_use(s->set_aside);
-    if (s->writing > 0) return; /* one of them may be the last retry */
+    if (s->writing > 0) return; /* One of the writes in flight may be the last retry. */
     for (struct block *b = s->failed; b != NULL && !store_is_busy(s); b = b->next)
         start_write(s, b);
 }
 
-/* ---- reading */
+/* ---- Reading blocks. */
 
 void store_lost(struct extent at, const char *why)
 {
@@ -332,7 +333,7 @@ static uint64_t start_of(const struct store_read *r)
     return position_of(r->at.block) + r->at.offset - lead_of(r);
 }
 
-/* True: the block is still in memory, and the data is there. */
+/* Returns true if the block is still in memory, so that the data is available at once. */
 static bool begin_read(struct store_read *r, struct extent at)
 {
     struct store *s = at.block->store;
@@ -365,7 +366,7 @@ static void on_read(struct io_op *op, int32_t result)
     if (result == (int32_t)r->buffer_bytes)
         r->data = r->buffer + lead_of(r);
     else
-        read_blocking(r); /* a second try */
+        read_blocking(r); /* This is a second attempt. */
     if (r->done != NULL) r->done(r->ctx);
 }
 

@@ -12,18 +12,19 @@
 #include "shard/types/cold.h"
 
 #define STORE_BLOCK_BYTES (256u << 10)
-#define STORE_GRADES 8u /* written blocks are listed by how many eighths of them are live */
+#define STORE_GRADES 8u /* Written blocks are listed by how many eighths of them are live. */
 
 struct block {
-    struct cold_owner owner; /* first */
+    struct cold_owner owner; /* It must be the first field. */
     struct store *store;
-    struct block *next, **link; /* in one of the store's lists; link NULL: in none */
-    struct block_write *write;  /* its bytes, until they are on disk */
-    struct unsaved *unsaved;    /* saving.c: what a snapshot wants of it */
+    /* These link one of the store's lists. `link` is NULL if it is in none. */
+    struct block *next, **link;
+    struct block_write *write; /* Its bytes, until they are on disk. */
+    struct unsaved *unsaved;   /* The values in it that a snapshot wants (saving.c). */
     struct block *unsaved_next;
-    uint64_t serial; /* another one each time it is filled */
+    uint64_t serial; /* It changes each time the block is filled. */
     uint32_t index, used;
-    uint32_t live; /* bytes, once for each reference to them */
+    uint32_t live; /* The live bytes, counted once for each reference. */
     bool graded;
 };
 
@@ -35,9 +36,9 @@ struct extent {
 struct store {
     struct io *io;
     struct tier_stats *stats;
-    uint32_t shards; /* each gets an equal share of the size limit */
+    uint32_t shards; /* Each shard gets an equal share of the size limit. */
     int fd;          /* -1 until the file is created. */
-    uint32_t align;  /* of reads and writes */
+    uint32_t align;  /* The alignment of reads and writes. */
     uint32_t blocks; /* Holes do not count. */
     uint32_t free_count, writing, failed_count;
     uint64_t serials;
@@ -49,7 +50,7 @@ struct store {
     struct cipher *encrypts, *decrypts;
     uint8_t cipher_head[CIPHER_HEAD_BYTES];
     struct buf packed, plain, unpacked;
-    uint32_t incompressible; /* chunks since the last one that was compressed */
+    uint32_t incompressible; /* The number of chunks since the last one that was compressed. */
 };
 
 /* Creates an unnamed file in the directory. Returns -1 and sets errno if that fails. */
@@ -66,11 +67,11 @@ bool store_has_free(struct store *s, uint32_t blocks);
 bool store_is_busy(const struct store *s);
 /* Room for an entry, to be filled at once. The caller has seen a free block, and owns a reference to *at_out. */
 uint8_t *store_append(struct store *s, uint32_t bytes, struct extent *at_out);
-void store_flush(struct store *s); /* writes the open block though it is not full */
+void store_flush(struct store *s); /* Writes the open block even though it is not full. */
 
 void extent_retain(struct extent e);
 void extent_release(struct extent e);
-/* Of a cold record whose value is one entry; the record owns a reference. */
+/* Returns the extent of a cold record whose value is one entry. The record owns a reference. */
 static inline struct extent extent_of(const struct record_out *place)
 {
     return (struct extent){.block = place->ptr, .offset = place->len, .bytes = place->cap};
@@ -82,20 +83,20 @@ static inline struct record_out extent_place(struct extent e)
 
 /* The emptiest written block with fewer than so many eighths live, or NULL. */
 struct block *store_emptiest(const struct store *s, uint32_t eighths);
-void store_set_aside(struct block *b); /* store_emptiest() leaves it out for a while */
+void store_set_aside(struct block *b); /* store_emptiest() then skips the block for a while. */
 
 /* A read keeps its block from being used again until store_read_end(). If it fails the process ends. */
 struct store_read {
     struct io_op op;
     struct extent at;
-    const uint8_t *data;     /* NULL: not there yet */
-    void (*done)(void *ctx); /* may be NULL; not called if the data was there at once */
+    const uint8_t *data;     /* It is NULL until the data has arrived. */
+    void (*done)(void *ctx); /* It may be NULL, and is not called if the data was there at once. */
     void *ctx;
     uint8_t *buffer;
     uint32_t buffer_bytes;
 };
 void store_read(struct store_read *r, struct extent at, void (*done)(void *ctx), void *ctx);
-void store_read_now(struct store_read *r, struct extent at); /* blocks */
+void store_read_now(struct store_read *r, struct extent at); /* This call blocks. */
 void store_read_end(struct store_read *r);
 COLD void store_lost(struct extent at, const char *why) __attribute__((noreturn));
 

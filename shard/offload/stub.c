@@ -3,7 +3,7 @@
 #include "shard/base/stat.h"
 
 struct chunk_list {
-    struct cold_owner owner; /* first */
+    struct cold_owner owner; /* It must be the first field. */
     uint32_t stubs, count;
     struct extent chunk[];
 };
@@ -26,7 +26,7 @@ static void release_list(const struct record_out *place)
     mem_free(MEM_EXEC, list, list_bytes(list->count));
 }
 
-/* NULL: the value is one chunk, and has no stand-in. */
+/* Returns NULL if the value is one chunk, and has no stand-in. */
 static struct chunk_list *list_of(const struct record *stub)
 {
     const struct cold_owner *owner = record_out(stub)->ptr;

@@ -17,7 +17,7 @@ void stub_free(struct record *stub);
 uint32_t stub_chunks(const struct record *stub);
 struct extent stub_chunk(const struct record *stub, uint32_t number);
 void stub_move_chunk(struct record *stub, uint32_t number, struct extent to);
-/* Is r, which may be NULL or resident, a stub of the same bytes on disk? */
+/* Returns true if r, which may be NULL or resident, is a stub of the same bytes on disk. */
 bool stub_is_same(const struct record *stub, const struct record *r);
 
 /* A resident record of the stub's key and value. Blocks. */
@@ -27,7 +27,7 @@ struct record *stub_read_now(const struct record *stub);
 #define LOADER_READS 4u
 struct loader {
     const struct record *stub;
-    void (*can_step)(void *ctx); /* a read has finished; may be NULL */
+    void (*can_step)(void *ctx); /* Is called when a read has finished. It may be NULL. */
     void *ctx;
     uint32_t started, fed;
     struct decoder decoder;

@@ -16,14 +16,16 @@
 #define TICK_MS 100u
 #define RETRY_TICKS 10u
 #define STEPS_PER_CLOCK 4u
-#define HURRY_FACTOR 10u           /* of a slice, when memory is at its limit */
-#define KEEP_UP_BYTES (128 << 10)  /* of growth between two looks at the memory, while loading */
-#define WARN_AGAIN_MS (600 * 1000) /* without a full disk */
+/* A slice is this many times longer when memory is at its limit. */
+#define HURRY_FACTOR 10u
+#define KEEP_UP_BYTES (128 << 10) /* While loading, memory is checked after this much growth. */
+/* The warning is repeated after this long without a full disk. */
+#define WARN_AGAIN_MS (600 * 1000)
 
 /* Bits of shards. */
 static _Atomic uint64_t full_shards, drained_shards;
 static _Atomic int64_t last_full_ms;
-static _Atomic int64_t transient_bytes, missed_bytes; /* of all shards */
+static _Atomic int64_t transient_bytes, missed_bytes; /* These are totals of all shards. */
 
 static uint64_t bit_of(const struct tier *t)
 {
@@ -130,7 +132,7 @@ static bool is_behind(struct db_tier *plug)
     return tier_is_behind(tier__of(plug));
 }
 
-/* ---- the work */
+/* ---- Background work. */
 
 static bool wants_to_spill(const struct tier *t)
 {
@@ -153,7 +155,7 @@ static bool can_spill(struct tier *t)
     return room;
 }
 
-/* False: there is nothing to do, or it waits for the disk. */
+/* Returns false if there is nothing to do, or it waits for the disk. */
 static bool step(struct tier *t)
 {
     if (store_is_busy(&t->store)) return false;

@@ -12,9 +12,10 @@ struct tier;
 MUST_CHECK bool tier_can_use(const char *dir);
 /* The shard may have data already, and the caller may be another thread that holds it. */
 struct tier *tier_open(struct shard *s);
-/* At the start of each pass: takes in what was read, and looks at the memory in use. */
+/* Takes in what was read, and checks the memory in use. Call it at the start of each event-loop
+ * iteration. */
 void tier_poll(struct tier *t);
-bool tier_pending(const struct tier *t); /* tier_poll() has work */
+bool tier_pending(const struct tier *t); /* Returns true if tier_poll() has work. */
 /* The node is over maxmemory and offloading will mend that: clients' writes should wait. */
 bool tier_is_behind(const struct tier *t);
 
@@ -24,12 +25,12 @@ bool tier_disk_is_full(void);
 
 /* A request's claim on one cold key: the value is read, and stays in memory until tier_unpin(). */
 struct tier_pin {
-    void (*ready)(struct tier_pin *p); /* called by a later tier_poll() */
+    void (*ready)(struct tier_pin *p); /* A later tier_poll() calls it. */
     struct tier_pin *next;
     struct tier_fetch *fetch;
 };
 void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p);
-void tier_unpin(struct tier *t, struct tier_pin *p); /* not before `ready` */
+void tier_unpin(struct tier *t, struct tier_pin *p); /* It must not be called before `ready`. */
 
 /* The key's record if it is cold and not expired, else NULL. For the thread that works on the shard. */
 const struct record *tier_find_cold(struct tier *t, const struct db_key *key);

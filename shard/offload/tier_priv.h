@@ -14,27 +14,29 @@ struct fetch_queue {
 };
 
 struct fetches {
-    struct tier_fetch **chains; /* by the key's hash */
+    struct tier_fetch **chains; /* They are indexed by the key's hash. */
     uint32_t chains_count, count, reading, large_chunks;
-    struct fetch_queue small, large, steppable; /* the first two: not started yet */
-    struct tier_pin *lingering;                 /* of fetch__in_background(), once they are ready */
+    /* The fetches in the first two queues have not started yet. */
+    struct fetch_queue small, large, steppable;
+    /* The pins of fetch__in_background(), once they are ready. */
+    struct tier_pin *lingering;
     struct timer sweep;
 };
 
 struct spill {
     struct db_hand hand;
-    struct buf pool;  /* of struct candidate */
-    uint32_t victims; /* so many at its end are chosen */
+    struct buf pool;  /* An array of struct candidate. */
+    uint32_t victims; /* This many at its end are chosen. */
     struct lap {
         uint64_t keys, candidates;
         int64_t missed_before;
         bool met_busy, is_open, is_swept;
     } lap;
-    uint32_t laps_over; /* laps begun since the node was last under maxmemory */
-    bool may_find;      /* something has changed since a lap began that found nothing */
+    uint32_t laps_over; /* The laps begun since the node was last under maxmemory. */
+    bool may_find;      /* Something has changed since the start of a lap that found nothing. */
     uint64_t rest_until_ms;
     /* The value that is being written. */
-    struct record *record; /* NULL: none */
+    struct record *record; /* It is NULL if there is none. */
     struct db_key key;
     int64_t record_bytes;
     struct encoder encoder;
@@ -42,40 +44,41 @@ struct spill {
 };
 
 struct compaction {
-    struct store_read read; /* of the whole block; at.block NULL: none */
+    struct store_read read; /* The read of the whole block. at.block is NULL if there is none. */
     uint32_t offset;
-    uint32_t databases; /* those behind have no keys */
+    uint32_t databases; /* Later databases have no keys. */
 };
 
 struct saving {
-    struct block *first, *last; /* blocks with unsaved values of one chunk */
+    struct block *first, *last; /* The blocks with unsaved values of one chunk. */
     struct saving_read {
         struct store_read read;
-        struct unsaved *values; /* NULL: not in use */
+        struct unsaved *values; /* It is NULL while this is not in use. */
     } reads[SAVING_READS];
-    struct unsaved *large, *loading; /* values of several chunks, one at a time */
+    /* The values of several chunks, which are loaded one at a time. */
+    struct unsaved *large, *loading;
     struct loader loader;
-    int64_t transient_bytes; /* of that value */
-    struct record *shown;    /* given to the walk, which may hold it */
+    int64_t transient_bytes; /* The memory of that value. */
+    struct record *shown;    /* The value that was given to the walk, which may still hold it. */
 };
 
 struct tier {
-    struct db_tier plug; /* first */
+    struct db_tier plug; /* It must be the first field. */
     struct shard *shard;
-    _Atomic uint32_t *hints; /* tier_seems_resident(); NULL in a node of one shard */
+    _Atomic uint32_t *hints; /* For tier_seems_resident(). It is NULL in a node of one shard. */
     struct store store;
     struct task task;
     struct timer tick;
     uint32_t ticks;
     /* Bytes of the node, as last weighed: all memory over the threshold, and lasting memory over maxmemory. */
     int64_t over_threshold, over_limit;
-    bool is_tight;            /* all memory is over maxmemory */
-    int64_t missed_bytes;     /* tier__add_missed() */
-    int64_t kept_up_to;       /* db_grown_bytes() */
-    uint64_t last_opened;     /* the hash of that key */
-    uint64_t min_value_bytes; /* the setting, as last seen */
-    bool loaded_now;          /* tier__load_now() ran since the last poll */
-    bool keeps_up;            /* inside of keep_up() */
+    bool is_tight;            /* The total memory is over maxmemory. */
+    int64_t missed_bytes;     /* See tier__add_missed(). */
+    int64_t kept_up_to;       /* The last value of db_grown_bytes(). */
+    uint64_t last_opened;     /* The hash of the key that was opened last. */
+    uint64_t min_value_bytes; /* The setting, as it was last seen. */
+    bool loaded_now;          /* tier__load_now() has run since the last poll. */
+    bool keeps_up;            /* keep_up() is running. */
     struct fetches fetches;
     struct spill spill;
     struct compaction compaction;
@@ -95,7 +98,7 @@ static inline bool tier__takes_all(void)
 
 /* ---- tier.c */
 void tier__set_drained(
-    struct tier *t); /* it has offloaded all that it can, and that was not enough */
+    struct tier *t); /* It has offloaded all that it can, and that was not enough. */
 /* Bytes of values that are in memory only for a request or a snapshot. */
 void tier__add_transient(int64_t bytes);
 /* Bytes of values that could go to disk, though a lap may have passed them: they were in use, or came back behind the hand. */
@@ -123,10 +126,11 @@ void fetch__opened(struct tier *t, uint64_t hash);
 /* ---- spill.c. A step appends one entry at most, for which the caller has seen room. */
 void spill__init(struct spill *s);
 void spill__step(struct tier *t);
-void spill__abandon(struct spill *s); /* the value that is being written stays in memory */
+void spill__abandon(struct spill *s); /* The value that is being written stays in memory. */
 
 /* ---- compact.c */
-bool compact__is_due(struct tier *t); /* it can make room, now or when its read is done */
+/* Returns true if it can make room, now or when its read is done. */
+bool compact__is_due(struct tier *t);
 bool compact__can_step(struct tier *t);
 void compact__step(struct tier *t);
 

@@ -39,7 +39,7 @@ bool rdb_open(struct rdb_file *f, struct rdb_in *in)
                        f->version, RDB_VERSION_MAX, RDB_VERSION_VALKEY);
 }
 
-/* ---- what is no key */
+/* ---- Entries that are not keys. */
 
 static bool take_db(struct rdb_file *f)
 {
@@ -113,7 +113,7 @@ static enum rdb_what end(struct rdb_file *f)
 
 /* ---- one thing after the other */
 
-/* False: it is not about the next key, or it is damaged. */
+/* Returns false if the opcode is not about the next key, or it is damaged. */
 static bool take_small(struct rdb_file *f, uint8_t opcode, bool *ok)
 {
     switch (opcode) {

@@ -13,22 +13,25 @@
 #include "shard/types/engine_value.h"
 
 struct rdb_loading {
-    struct engine_value *value; /* empty at first; its memory is counted afterwards */
+    struct engine_value *value; /* It starts empty, and its memory is counted afterwards. */
     struct bytes key;
     uint32_t version;
 };
 
 struct rdb_form {
     const char
-        *module; /* the name of the module type: 9 characters. NULL: the value is an RDB_ARRAY */
+        *module; /* The module type's name of 9 characters, or NULL if the value is an RDB_ARRAY. */
     /* Versions from `oldest` to `newest` are read, and others are refused by name. `written` lies between them. */
     uint16_t oldest, newest, written;
-    /* The bytes may be a client's. False: `in` has failed, or else the value counts as damaged; it is freed as it is.
-     * rdb_fail() with RC_UNSUPPORTED or RC_NOMEM gives another reason. */
+    /* The bytes may come from a client. If it returns false and `in` has not failed, the value
+     * counts as damaged; it is freed as it is. rdb_fail() with RC_UNSUPPORTED or RC_NOMEM gives
+     * another reason. */
     bool (*load)(struct rdb_in *in, struct rdb_loading l);
-    /* All of the value at once; it is called again for each long text of rdb_module_add_own_text(). NULL: this form is only read. */
+    /* Saves the whole value at once, and is called again for each long text of
+     * rdb_module_add_own_text(). It is NULL if this form is only read. */
     void (*save)(struct buf *out, const struct engine_value *v, struct bytes key);
-    /* False: `load` would not give this value back, so it is written as effects, which only Moon reads. NULL: all fit. */
+    /* Returns false if `load` would not give this value back. Such a value is written as effects,
+     * which only Moon reads. If this is NULL, all values fit. */
     bool (*fits)(const struct engine_value *v);
     /* Instead of all three, for a module type that Moon keeps in a plain key type. *out is freed by the caller, also after a failure. */
     bool (*load_record)(struct rdb_in *in, struct bytes key, int64_t expire_ms,
@@ -37,7 +40,8 @@ struct rdb_form {
 /* Makes the one form with `load_record` known, before any shard runs. */
 void rdb_form_register(const struct rdb_form *form);
 
-/* The form in which the value of r is written. NULL: r is no engine's, or it is written as effects. */
+/* Returns the form in which the value of r is written, or NULL if r belongs to no engine or is
+ * written as effects. */
 const struct rdb_form *rdb_form_of(const struct record *r);
 
 enum rdb_part {
@@ -48,7 +52,8 @@ enum rdb_part {
     RDB_PART_DOUBLE,
     RDB_PART_TEXT
 };
-/* What comes next. Any whole number is RDB_PART_UNSIGNED, and damage is RDB_PART_END. */
+/* Returns the kind of the next part. Every integer is RDB_PART_UNSIGNED, and damaged input is
+ * RDB_PART_END. */
 enum rdb_part rdb_module_peek(struct rdb_in *in);
 MUST_CHECK bool rdb_module_skip_part(struct rdb_in *in);
 
@@ -63,7 +68,8 @@ void rdb_module_add_signed(struct buf *out, int64_t v);
 void rdb_module_add_float(struct buf *out, float v);
 void rdb_module_add_double(struct buf *out, double v);
 void rdb_module_add_text(struct buf *out, struct bytes v);
-/* The same for a text that lies in the value itself. A long one is written in pieces, without a copy. */
+/* Adds a string that is stored in the value itself. A long string is written in pieces, without a
+ * copy. */
 void rdb_module_add_own_text(struct buf *out, struct bytes v);
 
 #endif

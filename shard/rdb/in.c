@@ -33,7 +33,7 @@ static void note(struct rdb_in *in, uint64_t offset, enum rc rc, const char *fmt
     in->rc = rc;
     in->bad_at = offset;
     (void)vsnprintf(in->bad, sizeof in->bad, fmt, args);
-    in->at = in->end; /* nothing can be taken any more: rdb_need_more() looks at rc */
+    in->at = in->end; /* No further read succeeds, because rdb_need_more() checks rc. */
 }
 
 bool rdb_fail_at(struct rdb_in *in, uint64_t offset, enum rc rc, const char *fmt, ...)

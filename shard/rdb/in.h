@@ -12,23 +12,25 @@
 enum rdb_place { RDB_PASSING, RDB_KEPT, RDB_VALUE, RDB_NAME, RDB_REWRITTEN, RDB_PLACES };
 
 struct rdb_in {
-    const uint8_t *at, *end; /* the bytes that are there */
-    uint64_t end_offset;     /* of `end` in the whole */
-    uint64_t size;           /* of the whole */
-    /* Lets at least `need` bytes lie from `at` on, which may move; the size was looked at. NULL: all are there. False: it
-     * set `rc` and `bad`. */
+    const uint8_t *at, *end; /* the bytes that are buffered */
+    uint64_t end_offset;     /* the offset of `end` in the input */
+    uint64_t size;           /* the size of the whole input */
+    /* Buffers at least `need` bytes from `at` on, and may move `at`. The caller has checked the
+     * size. Returns false after setting `rc` and `bad`. It is NULL if the whole input is in
+     * memory. */
     bool (*more)(struct rdb_in *in, size_t need);
-    bool may_seek; /* what is skipped need not be read: `more` goes on at end_offset */
-    bool sums;     /* `crc` is wanted: crc64 of all that was taken */
-    /* The server log is told what is left out. A file that is read several times sets this once. */
+    bool may_seek; /* Skipped bytes need not be read: `more` continues at end_offset. */
+    bool sums;     /* Whether to compute `crc`, the crc64 of all bytes consumed. */
+    /* Whether omitted data is reported in the server log. A file that is read several times sets
+     * this for one pass only. */
     bool reports;
-    const uint8_t *summed; /* up to here */
+    const uint8_t *summed; /* The checksum covers the bytes before this one. */
     uint64_t crc;
     enum rc rc;
     uint64_t bad_at;
     char bad[200];
     struct buf text[RDB_PLACES];
-    struct buf templates, template_offsets; /* of hashes that share their names: templates.c */
+    struct buf templates, template_offsets; /* the field names that hashes share; see templates.c */
 };
 
 void rdb_in_init(struct rdb_in *in, struct bytes all);
@@ -68,15 +70,17 @@ MUST_CHECK bool rdb_skip(struct rdb_in *in, uint64_t len);
 /* ---- as Redis writes them. Little endian, but lengths. */
 MUST_CHECK bool rdb_take_u32(struct rdb_in *in, uint32_t *out);
 MUST_CHECK bool rdb_take_u64(struct rdb_in *in, uint64_t *out);
-MUST_CHECK bool rdb_take_double(struct rdb_in *in, double *out); /* 8 bytes */
-MUST_CHECK bool rdb_take_text_double(struct rdb_in *in,
-                                     double *out); /* of the oldest sorted sets */
+/* Reads a binary double of 8 bytes. */
+MUST_CHECK bool rdb_take_double(struct rdb_in *in, double *out);
+/* The oldest sorted sets store scores as text. */
+MUST_CHECK bool rdb_take_text_double(struct rdb_in *in, double *out);
 MUST_CHECK bool rdb_take_length(struct rdb_in *in, uint64_t *out);
 /* A string in whatever form. */
 MUST_CHECK bool rdb_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out);
 MUST_CHECK bool rdb_skip_text(struct rdb_in *in);
 
-/* LZF, as Redis packs strings. False: these bytes are not so many packed ones. */
+/* Decompresses LZF, which Redis uses for strings. Returns false unless the input expands to exactly
+ * out_len bytes. */
 MUST_CHECK bool rdb_unpack(struct bytes packed, uint8_t *out, size_t out_len);
 /* The most that can come of a packed byte: 264 of three. */
 #define RDB_PACKED_RATIO_MAX 88u

@@ -1,8 +1,9 @@
-/* The layout is that of files which RediSearch 2.0 to 8.0 wrote (versions 17 to 24). Later versions have added numbers behind a
- * field and behind an index, so numbers are passed over where a text must come. An index that does not fit is named and left out.
+/* This file reads index definitions as RediSearch 2.0 to 8.0 wrote them (versions 17 to 24). Later
+ * versions add numbers after a field and after an index, so the reader skips numbers where it
+ * expects a string. An index that does not match the layout is reported and left out.
  *
  *   index   name | flags | fields | rule | [stop words] | [synonyms] | timeout | aliases
- *   field   name | [path] | type | options | place among the sortable ones | what its type has */
+ *   field   name | [path] | type | options | position among the sortable fields | options of its type */
 #include "shard/rdb/indexes.h"
 
 #include "shard/base/codec.h"
@@ -40,7 +41,7 @@ const char *const index_languages[] = {
 struct reader {
     struct rdb_in *in;
     uint32_t version;
-    bool lost; /* the parts are not as expected; nothing more is taken */
+    bool lost; /* The input did not match the layout, so reading has stopped. */
     /* Words are a varint length and bytes. A command is the varint count of its words, and these. */
     struct words {
         struct buf all;
@@ -49,7 +50,7 @@ struct reader {
     struct buf *out;
 };
 
-/* ---- parts */
+/* ---- Reading the parts of module data. */
 
 static bool comes(struct reader *r, enum rdb_part part)
 {
@@ -88,7 +89,7 @@ static void pass_numbers(struct reader *r)
         r->lost = !rdb_module_skip_part(r->in);
 }
 
-/* ---- words */
+/* ---- Building the words of a command. */
 
 static void add(struct words *to, struct bytes word)
 {
@@ -173,7 +174,8 @@ static const char *choose(struct reader *r, const char *const *names, size_t cou
     return names[v < count ? v : 0];
 }
 
-/* Older versions have an initial capacity before the three numbers. Newer ones have a fraction, EPSILON, right behind them. */
+/* Older versions store an initial capacity before the three numbers. Newer versions store a
+ * fraction, EPSILON, right after them. */
 static void read_graph_options(struct reader *r, struct words *options)
 {
     uint64_t n[4] = {0};

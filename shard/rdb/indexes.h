@@ -17,7 +17,7 @@ struct rdb_synonym {
 struct rdb_index {
     struct bytes name;
     const struct bytes *options,
-        *aliases; /* The options are the words of FT.CREATE behind the name. */
+        *aliases; /* The options are the arguments of FT.CREATE after the name. */
     const struct rdb_synonym *synonyms; /* sorted by word */
     size_t options_count, aliases_count, synonyms_count;
 };

@@ -4,7 +4,7 @@
 
 enum { TEXT = 1, NUMERIC = 2, GEO = 4, TAG = 8, VECTOR = 16, GEOSHAPE = 32 };
 enum { FLAT, HNSW, TIERED };
-enum { /* the flags of an index */
+enum { /* These are the flags of an index. */
        OFFSETS = 1,
        FIELD_BITS = 2,
        STOP_WORDS = 8,

@@ -37,7 +37,7 @@ struct writer {
     struct buf fields;
 };
 
-/* ---- words */
+/* ---- Reading the words of a command. */
 
 static struct bytes take(struct writer *w)
 {

@@ -15,16 +15,17 @@
 #include "shard/types/value.h"
 #include "shard/types/zset.h"
 
-/* What a file says of a number of elements sizes a table up to here; beyond, it grows as they come. */
+/* A table is sized in advance for at most this many of the elements that a file announces. Beyond
+ * that it grows as they arrive. */
 #define EXPECT_MAX 65536u
-#define TIME_MS_MAX ((UINT64_C(1) << 46) - 1) /* of a field, as in Redis */
+#define TIME_MS_MAX ((UINT64_C(1) << 46) - 1) /* the latest expiry time of a field, as in Redis */
 
 struct build {
     struct rdb_in *in;
     struct record *r;
     struct bytes key;
     int64_t expire_ms;
-    uint64_t from; /* where the value begins */
+    uint64_t from; /* the offset at which the value begins */
 };
 
 static bool no_memory(struct build *b)
@@ -63,7 +64,7 @@ static bool add_to_hash(struct build *b, struct bytes field, struct bytes value)
     return result == HASH_UPDATED ? twice(b) : no_memory(b);
 }
 
-/* 0: none. */
+/* A time_ms of 0 means that the field does not expire. */
 static bool add_timed(struct build *b, struct bytes field, struct bytes value, uint64_t time_ms)
 {
     if (time_ms > TIME_MS_MAX)
@@ -153,7 +154,7 @@ static bool load_timed_hash(struct build *b)
     return true;
 }
 
-/* count | (field | value | time i64, -1: none)… */
+/* The layout is: count | (field | value | expiry time i64, or -1)… */
 static bool load_valkey_hash(struct build *b)
 {
     uint64_t count, time_ms;
@@ -229,7 +230,7 @@ static bool load_packed(struct build *b, enum value_type type, enum rdb_packing 
     return rdb_take_text(b->in, RDB_PASSING, &blob) && add_packed(b, type, packing, blob, at);
 }
 
-/* earliest time u64 | a listpack of field, value, time (0: none) … */
+/* The layout is: earliest expiry time u64 | a listpack of field, value, expiry time (or 0) … */
 static bool load_timed_listpack(struct build *b)
 {
     struct rdb_packed p;
@@ -269,7 +270,7 @@ static bool load_chunks(struct build *b, bool ziplists)
     return true;
 }
 
-/* ---- all kinds */
+/* ---- Loading a value of any type. */
 
 static bool refuse(struct rdb_in *in, uint8_t type)
 {

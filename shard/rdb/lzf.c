@@ -43,7 +43,7 @@ static uint32_t slot_of(const uint8_t *p)
     return three * 2654435761u >> (32 - SLOTS_LOG2);
 }
 
-/* NULL: no room. */
+/* Returns NULL if the output has no room. */
 static uint8_t *put_literals(uint8_t *to, const uint8_t *end, const uint8_t *from, size_t len)
 {
     while (len > 0 && to != NULL) {
@@ -71,7 +71,8 @@ static uint8_t *put_same(uint8_t *to, const uint8_t *end, size_t back, size_t le
 
 size_t rdb_pack(struct bytes text, uint8_t *out, size_t cap)
 {
-    uint32_t last[1 << SLOTS_LOG2] = {0}; /* where such three bytes stood last, and 1 */
+    /* the last position of each hash of three bytes, plus 1 */
+    uint32_t last[1 << SLOTS_LOG2] = {0};
     const uint8_t *from = text.data, *end = out + cap;
     uint8_t *to = out;
     size_t at = 0, literals = 0;

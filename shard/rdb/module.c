@@ -1,5 +1,5 @@
-/* module number | (kind, what it says)* | 0. Data beside the keys has the moment when it is read behind the number, as an
- * unsigned one. */
+/* The layout is: module number | (kind, content)* | 0. Auxiliary data has an unsigned number after
+ * the module number, which says when it is loaded. */
 #include "shard/rdb/module.h"
 
 #include "shard/rdb/rdb.h"
@@ -32,7 +32,7 @@ const struct rdb_form *rdb_form_of(const struct record *r)
     return form->fits == NULL || form->fits(v) ? form : NULL;
 }
 
-/* ---- writing */
+/* ---- Writing module values. */
 
 void rdb_module_add_unsigned(struct buf *out, uint64_t v)
 {
@@ -69,11 +69,11 @@ void rdb_module_add_text(struct buf *out, struct bytes v)
     rdb_add_text(out, v);
 }
 
-/* A form is written without its long texts. A stretch is what lies between two of them. */
+/* A form is written without its long strings. A stretch is the output between two long strings. */
 static _Thread_local struct stretch {
     uint32_t wanted, texts; /* The wanted stretch follows so many long texts. */
     size_t from, to;
-    struct bytes text; /* the one behind it */
+    struct bytes text; /* the long string after the stretch */
 } stretch;
 
 void rdb_module_add_own_text(struct buf *out, struct bytes v)
@@ -138,7 +138,8 @@ static void save_outline(struct buf *out, const struct record *r)
     rdb_save_module_end(out);
 }
 
-/* Appends one stretch, and returns the long text that follows it, which is empty behind the last one. */
+/* Appends one stretch and returns the long string that follows it. That string is empty after the
+ * last stretch. */
 static struct bytes save_stretch(struct buf *out, const struct record *r, uint32_t wanted)
 {
     size_t start = out->len;
@@ -166,7 +167,7 @@ bool rdb_save_module(struct buf *out, const struct record *r, struct rdb_pieces 
     return rest->len > 0;
 }
 
-/* ---- reading */
+/* ---- Reading module values. */
 
 static bool take_kind(struct rdb_in *in, uint64_t wanted)
 {
@@ -240,8 +241,8 @@ void rdb_form_register(const struct rdb_form *form)
 }
 
 struct reader {
-    const struct engine_type *type; /* NULL: the form makes a record of its own */
-    const struct rdb_form *form;    /* NULL: the strings are effects */
+    const struct engine_type *type; /* NULL if the form builds its own record */
+    const struct rdb_form *form;    /* NULL if the strings are effects */
     uint32_t version;
 };
 

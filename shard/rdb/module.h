@@ -10,9 +10,10 @@ uint64_t rdb_module_id(const struct engine_type *type);
 void rdb_save_module_effect(struct buf *out, struct bytes effect);
 /* The number of any module type, whose name has 9 characters. */
 void rdb_module_add_name(struct buf *out, const char *name, uint32_t version);
-void rdb_module_add_c_text(struct buf *out, struct bytes text); /* with a zero byte behind it */
+/* Adds the string with a terminating zero byte. */
+void rdb_module_add_c_text(struct buf *out, struct bytes text);
 void rdb_save_module_end(struct buf *out);
-/* Appends until `out` has `end` bytes, or more. True: that was not all. */
+/* Appends until `out` has at least `end` bytes. Returns true if more remains. */
 struct rdb_pieces;
 MUST_CHECK bool rdb_save_module(struct buf *out, const struct record *r, struct rdb_pieces *p,
                                 size_t end);
@@ -26,7 +27,8 @@ MUST_CHECK bool rdb_skip_any_module(struct rdb_in *in, char name_out[static 10])
 #define RDB_MODULE_NAME_BYTES 10u
 MUST_CHECK bool rdb_take_module_name(struct rdb_in *in, char name_out[static RDB_MODULE_NAME_BYTES],
                                      uint32_t *version_out);
-MUST_CHECK bool rdb_module_skip_parts(struct rdb_in *in); /* all that are left, and the end */
+/* Skips the remaining parts and the end marker. */
+MUST_CHECK bool rdb_module_skip_parts(struct rdb_in *in);
 /* An RDB_ARRAY, by the form that has no module. */
 MUST_CHECK bool rdb_load_array(struct rdb_in *in, struct bytes key, int64_t expire_ms,
                                struct record **out);

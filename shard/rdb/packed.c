@@ -29,7 +29,7 @@ static size_t left(const struct rdb_packed *p)
     return (size_t)(p->end - p->at);
 }
 
-/* ---- heads */
+/* ---- Reading headers. */
 
 static bool start_listed(struct rdb_packed *p, size_t blob_len, size_t head)
 {
@@ -219,7 +219,7 @@ enum rdb_packed_next rdb_packed_next(struct rdb_packed *p, struct bytes *out)
     return RDB_PACKED_BAD;
 }
 
-/* ---- writing */
+/* ---- Writing listpacks. */
 
 /* The same heads and payloads; another way back. */
 static uint32_t add_elements(struct buf *out, struct bytes elements)

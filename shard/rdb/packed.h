@@ -13,13 +13,13 @@ enum rdb_packing { RDB_ZIPMAP, RDB_ZIPLIST, RDB_INTSET, RDB_LISTPACK };
 struct rdb_packed {
     const uint8_t *at, *end;
     enum rdb_packing packing;
-    uint32_t count; /* as the head says; UINT32_MAX: it does not */
+    uint32_t count; /* the count from the header, or UINT32_MAX if it has none */
     uint32_t seen;
-    uint32_t before; /* ziplist: size of the entry before; intset: width */
-    bool value;      /* zipmap: a value comes next */
+    uint32_t before; /* the size of the previous entry of a ziplist, or the width of an intset */
+    bool value;      /* Whether the next entry of a zipmap is a value. */
     char tmp[3][NUM_I64_TEXT_MAX];
 };
-/* False: the head is damaged. */
+/* Returns false if the header is damaged. */
 MUST_CHECK bool rdb_packed_start(struct rdb_packed *p, enum rdb_packing packing, struct bytes blob);
 enum rdb_packed_next { RDB_PACKED_BAD, RDB_PACKED_END, RDB_PACKED_ONE };
 /* A listpack of these numbers, and then of elements packed as ds/listpack.h tells. */

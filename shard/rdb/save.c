@@ -16,8 +16,8 @@
 
 #define LENGTH_BYTES_MAX 9u
 #define INT32_TEXT_MAX 11u
-#define PLAIN_VERSION 8u /* Redis 4 */
-#define FILE_VERSION 10u /* Redis 7.0 */
+#define PLAIN_VERSION 8u /* Redis 4 reads this version. */
+#define FILE_VERSION 10u /* Redis 7.0 reads this version. */
 #define UNSUMMED_VERSION 15u
 
 /* ---- lengths and strings, as in.c reads them */
@@ -56,10 +56,10 @@ _Thread_local size_t rdb_plain_below;
 /* Shorter texts gain nothing. */
 #define PACK_BYTES_MIN 21u
 #define PACK_GAIN_MIN 4u
-#define PACK_BYTES_MAX (256u << 10) /* in pieces: about a millisecond */
+#define PACK_BYTES_MAX (256u << 10) /* Compressing this much takes about a millisecond. */
 #define PACK_HEAD_MAX (1 + 2 * LENGTH_BYTES_MAX)
 
-/* False: it does not become shorter. */
+/* Returns false if compression does not shorten the string. */
 static bool add_packed(struct buf *out, struct bytes v)
 {
     size_t at = out->len;
@@ -90,7 +90,8 @@ void rdb_add_text(struct buf *out, struct bytes v)
 
 /* ---- values */
 
-/* Each appends elements until out has `end` bytes. True: that was not all. */
+/* Each of these functions appends elements until `out` has `end` bytes, and returns true if more
+ * remain. */
 
 static bool save_list(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
 {
@@ -116,7 +117,8 @@ static bool save_set(struct buf *out, const struct record *r, struct rdb_pieces 
     return true;
 }
 
-/* With times: earliest time u64 | count | (time less the earliest, and 1, or 0: none | field | value)… */
+/* A hash with expiring fields is: earliest time u64 | count | (time - earliest + 1, or 0 for none |
+ * field | value)… */
 static void begin_hash(struct buf *out, const struct record *r, struct rdb_pieces *p)
 {
     struct hash_times_iter times;
@@ -252,7 +254,7 @@ void rdb_save_elements(struct buf *out, const struct value_walk *w, void *const 
 
 void rdb_save_value(struct buf *out, const struct record *r)
 {
-    struct rdb_pieces p; /* its iterators are large */
+    struct rdb_pieces p; /* This is not zeroed, because its iterators are large. */
     p.begun = false;
     bool more = rdb_save_piece(out, r, &p, SIZE_MAX);
     assert(!more);
@@ -267,7 +269,7 @@ size_t rdb_value_bytes_max(const struct record *r)
                LENGTH_BYTES_MAX + 1;
     size_t elements = record_type(r) == VALUE_STRING ? 1 : (size_t)value_len(r);
     size_t each = 2 * (LENGTH_BYTES_MAX + NUM_I64_TEXT_MAX) + LENGTH_BYTES_MAX;
-    if (record_type(r) == VALUE_STREAM) elements *= 2; /* what is pending is named twice */
+    if (record_type(r) == VALUE_STREAM) elements *= 2; /* A pending entry is written twice. */
     return value_bytes(r) + LENGTH_BYTES_MAX + PACK_HEAD_MAX + elements * each;
 }
 
@@ -277,7 +279,7 @@ static uint16_t version_of(uint8_t type)
 {
     if (type == RDB_ARRAY) return 14;                 /* Redis 8.8 */
     if (type == RDB_HASH_TIMES) return 12;            /* Redis 7.4 */
-    return type == RDB_STREAM_2 ? 10 : PLAIN_VERSION; /* 7.0 */
+    return type == RDB_STREAM_2 ? 10 : PLAIN_VERSION; /* Redis 7.0 */
 }
 
 /* `crc` is that of the bytes before `from`. */

@@ -107,7 +107,7 @@ bool rdb_skip_value(struct rdb_in *in, uint8_t type)
     case RDB_MODULE:
     case RDB_MODULE_1:
         return rdb_skip_module(in);
-    default: /* of no kind that could be loaded: the refusal names it */
+    default: /* The type cannot be loaded either, and the error names it. */
         return rdb_load_value(in, type, bytes_view("", 0), -1, &none);
     }
 }

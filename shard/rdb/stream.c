@@ -30,7 +30,7 @@ static bool no_memory(struct rdb_in *in)
     return rdb_fail(in, RC_NOMEM, "no memory for a stream");
 }
 
-/* ---- reading */
+/* ---- Reading a stream. */
 
 static uint64_t get_u64(const uint8_t *p)
 {
@@ -118,10 +118,11 @@ static bool load_entries(struct rdb_in *in, struct stream *s)
 static bool load_counters(struct rdb_in *in, uint8_t type, struct stream *s)
 {
     uint64_t entries;
-    struct stream_id first, newest = s->last; /* of those that are there */
+    /* These IDs cover only the entries that still exist. */
+    struct stream_id first, newest = s->last;
     if (!rdb_take_length(in, &entries) || !take_id(in, &s->last)) return false;
     if (stream_id_compare(s->last, newest) < 0) return damaged(in, "the last ID");
-    s->added = entries; /* test versions of Redis 5 counted more than there were */
+    s->added = entries; /* Prereleases of Redis 5 counted too many entries. */
     if (type == RDB_STREAM_1) return true;
     return take_id(in, &first) && take_id(in, &s->max_deleted) && rdb_take_length(in, &s->added);
 }
@@ -250,7 +251,8 @@ static bool take_producers(struct rdb_in *in, struct stream *s)
     if (!rdb_take_length(in, &duration_s) || !rdb_take_length(in, &size) ||
         !rdb_take_length(in, &count))
         return false;
-    if (duration_s < 1 || duration_s > 86400 || size < 1 || size > 10000) /* as XCFGSET */
+    /* These are the limits of XCFGSET. */
+    if (duration_s < 1 || duration_s > 86400 || size < 1 || size > 10000)
         return damaged(in, "the settings for producers");
     bool preset = duration_s == STREAM_IDMP_DURATION_S && size == STREAM_IDMP_SIZE && count == 0;
     if (s != NULL && !preset && !stream_idmp_try_set(s, (uint32_t)duration_s, (uint32_t)size))
@@ -278,7 +280,7 @@ bool rdb_load_stream(struct rdb_in *in, uint8_t type, struct stream *s)
     return ok && (type < RDB_STREAM_4 || take_producers(in, s));
 }
 
-/* ---- passing */
+/* ---- Skipping a stream. */
 
 static bool skip_pairs(struct rdb_in *in, uint64_t bytes, uint64_t lengths)
 {
@@ -326,7 +328,7 @@ bool rdb_skip_stream(struct rdb_in *in, uint8_t type)
     return type < RDB_STREAM_4 || take_producers(in, NULL);
 }
 
-/* ---- writing: RDB_STREAM_2 */
+/* ---- Writing a stream as RDB_STREAM_2. */
 
 static void add_id(struct buf *out, struct stream_id id)
 {

@@ -1,7 +1,10 @@
-/*   a template     ID | count | names
- *   a value        [form of the names | a listpack of them, or their count and each] | [ID] | its values
+/* This file reads hashes that share their field names through templates.
  *
- * The values are strings, or one listpack that begins with an ID. Names are kept as a u64 count and plain strings. */
+ *   a template     ID | count | names
+ *   a value        [encoding of the names | a listpack of them, or their count and each name] | [ID] | its values
+ *
+ * The values are strings, or one listpack that begins with an ID. In memory, the names are a u64
+ * count and plain strings. */
 #include "shard/rdb/templates.h"
 
 #include "shard/base/codec.h"
@@ -9,7 +12,7 @@
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
 
-#define TEMPLATES_MAX (1u << 22) /* Redis numbers them from 0 on */
+#define TEMPLATES_MAX (1u << 22) /* Redis numbers its templates from 0. */
 enum { NAMES_PACKED, NAMES_PLAIN };
 
 static bool damaged(struct rdb_in *in)
@@ -70,7 +73,7 @@ static struct bytes template_of(const struct rdb_in *in, uint64_t id)
                    : bytes_view(in->templates.data + at - 1, in->templates.len - at + 1);
 }
 
-/* `packed` NULL: the values follow in the file. */
+/* If `packed` is NULL, the values follow in the file. */
 static bool join(struct rdb_in *in, struct bytes names, struct rdb_packed *packed)
 {
     struct buf *out = &in->text[RDB_REWRITTEN];

@@ -6,7 +6,7 @@ enum rdb_type {
     RDB_STRING = 0,
     RDB_LIST = 1,
     RDB_SET = 2,
-    RDB_ZSET_TEXT = 3, /* scores as text */
+    RDB_ZSET_TEXT = 3, /* Its scores are stored as text. */
     RDB_HASH = 4,
     RDB_ZSET = 5,
     RDB_MODULE_1 = 6,
@@ -24,13 +24,14 @@ enum rdb_type {
     RDB_STREAM_2 = 19,
     RDB_SET_LISTPACK = 20,
     RDB_STREAM_3 = 21,
-    RDB_HASH_TIMES_1 = 22, /* fields that expire; two forms of versions that were not released */
+    /* Two unreleased versions of Redis wrote hashes with expiring fields this way. */
+    RDB_HASH_TIMES_1 = 22,
     RDB_HASH_LISTPACK_TIMES_1 = 23,
     RDB_HASH_TIMES = 24,
     RDB_HASH_LISTPACK_TIMES = 25,
-    RDB_STREAM_4 = 26, /* with the IDs of producers: Redis 8.6 */
-    RDB_STREAM_5 = 27, /* and with released entries (XNACK): Redis 8.8 */
-    RDB_ARRAY = 28,    /* Redis 8.8 */
+    RDB_STREAM_4 = 26, /* Redis 8.6 added the IDs of producers. */
+    RDB_STREAM_5 = 27, /* Redis 8.8 added released entries (XNACK). */
+    RDB_ARRAY = 28,    /* Redis 8.8 added arrays. */
     /* Hashes that share their names, from Redis 8.10 on. Those with an ID name a template of the file. */
     RDB_HASH_NAMES_LISTPACK = 29,
     RDB_HASH_ID_LISTPACK = 30,
@@ -38,7 +39,7 @@ enum rdb_type {
     RDB_HASH_ID = 32,
     RDB_TYPE_COUNT,
     RDB_HASH_TIMES_VALKEY =
-        128, /* so named here only: Valkey gave it a number that Redis had used */
+        128, /* This number is Moon's own, because Valkey reused one of Redis's. */
 };
 /* An RDB_ARRAY: count | 1 and the index inserted last, or 0 | for each element its index, one of these, and its value. */
 enum rdb_element {
@@ -49,15 +50,15 @@ enum rdb_element {
 };
 enum rdb_opcode {
     RDB_OP_TEMPLATE = 242,
-    RDB_OP_KEY_METADATA = 243, /* of modules */
-    RDB_OP_SLOT = 244,         /* slot, keys, keys that expire */
+    RDB_OP_KEY_METADATA = 243, /* Modules attach metadata to keys. */
+    RDB_OP_SLOT = 244,         /* a slot, its key count and its count of expiring keys */
     RDB_OP_FUNCTION = 245,
     RDB_OP_FUNCTION_1 = 246,
     RDB_OP_MODULE_AUX = 247,
     RDB_OP_IDLE = 248,
     RDB_OP_FREQUENCY = 249,
     RDB_OP_AUX = 250,
-    RDB_OP_SIZES = 251, /* of the database: keys, keys that expire */
+    RDB_OP_SIZES = 251, /* the key count of the database and its count of expiring keys */
     RDB_OP_EXPIRE_MS = 252,
     RDB_OP_EXPIRE = 253,
     RDB_OP_DB = 254,

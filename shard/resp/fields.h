@@ -7,15 +7,16 @@
 
 /* Takes off *rest what stands before the next separator, or all, and returns it without blanks around it. */
 struct bytes fields_cut(struct bytes *rest, char separator);
-/* Takes `prefix` off *text, in any case. False: it does not begin so. */
+/* Removes `prefix` from *text, ignoring case. Returns false if the text does not begin with it. */
 bool fields_skip(struct bytes *text, const char *prefix);
 
-/* The next line "name:value". False: there is none. */
+/* Reads the next "name:value" line. Returns false if none is left. */
 bool fields_next(struct bytes *rest, struct bytes *name_out, struct bytes *value_out);
-/* Of the line with that name; empty, or 0, if there is none. */
+/* These return the value of the line with that name, or an empty text or 0 if there is no such
+ * line. */
 struct bytes fields_text(struct bytes info, const char *name);
 double fields_number(struct bytes info, const char *name);
-double fields_keys(struct bytes info); /* of all databases */
+double fields_keys(struct bytes info); /* Returns the number of keys in all databases. */
 /* The same in a value of the form "calls=3,usec=12". */
 struct bytes fields_item_text(struct bytes list, const char *name);
 double fields_item(struct bytes list, const char *name);
@@ -25,7 +26,8 @@ struct fields_replica {
     struct bytes state;
     double lag_bytes;
 };
-/* The replica of that number, from 0, in a primary's INFO. False: it has fewer. */
+/* Reads replica number `index`, counted from 0, from a primary's INFO. Returns false if the primary
+ * has fewer replicas. */
 bool fields_replica(struct bytes info, uint32_t index, struct fields_replica *out);
 
 /* The value of a key in a map, or in an array of keys and values. A null reply if there is none. */

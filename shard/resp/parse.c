@@ -1,16 +1,17 @@
-/* shard/resp/parse.c: requests of clients.
+/* shard/resp/parse.c: the parser of client requests.
  *
- *   *3 CRLF $3 CRLF SET CRLF $1 CRLF k CRLF $1 CRLF v CRLF      multibulk, what libraries send
- *   SET k "a \x00 value" LF                                     inline, what people type
+ *   *3 CRLF $3 CRLF SET CRLF $1 CRLF k CRLF $1 CRLF v CRLF      multibulk, which libraries send
+ *   SET k "a \x00 value" LF                                     inline, which people type
  *
- * Two readers of multibulk. resp__parse_fast() (parse.h) wants the whole request in sight and fills argv in one
- * pass; it is all that a pipelined connection ever runs. Whatever it does not like (incomplete,
- * wrong, over a limit) it leaves untouched to the careful reader, which knows every error, keeps its
- * place between calls and allocates only when the last byte is there.
+ * Multibulk has two parsers. resp__parse_fast() in parse.h needs the whole request in the buffer
+ * and fills argv in one pass. A pipelined connection runs nothing else. It leaves a request that is
+ * incomplete, malformed or over a limit to the slow parser. The slow parser reports every error,
+ * keeps its position between calls, and allocates only once the last byte has arrived.
  *
- * Two oddities of Redis are kept, because clients can see them: it looks for line ends as in a C
- * string, so a NUL in a header or inline line hides the rest until the line is over 64 KiB, and the
- * bytes where LF (headers) or CRLF (arguments) belong are skipped unread. */
+ * Two quirks of Redis are kept, because clients can observe them. Redis searches for line ends as
+ * in a C string, so a NUL in a header or an inline line hides the rest until the line exceeds 64
+ * KiB. It also skips, without checking them, the LF after a header and the CRLF after an
+ * argument. */
 #include "shard/resp/parse.h"
 
 #include <stdio.h>
@@ -104,7 +105,8 @@ static enum resp_result bulk_len_check(struct resp_parser *p, const struct resp_
     return RESP_DONE;
 }
 
-/* The argument that begins at p->resume_at, header and bytes; moves resume_at behind it. */
+/* Reads the header and the bytes of the argument at p->resume_at, and advances resume_at past
+ * it. */
 static enum resp_result read_bulk(struct resp_parser *p, const struct resp_limits *limits,
                                   const uint8_t *in, size_t len)
 {
@@ -170,7 +172,7 @@ static enum resp_result parse_multibulk(struct resp_parser *p, const struct resp
     return done(p);
 }
 
-/* ---- inline */
+/* ---- Inline requests. */
 
 static bool is_space(uint8_t c)
 {
@@ -215,7 +217,8 @@ static bool quote_closed(struct split *s)
     return s->at == s->end || is_space(*s->at);
 }
 
-/* After the opening quote. False: never closed, or text behind the closing quote. */
+/* Reads on after the opening quote. Returns false if the quote is never closed, or if text follows
+ * the closing quote. */
 static bool split_double_quoted(struct split *s)
 {
     for (; s->at < s->end; s->at++) {
@@ -283,7 +286,8 @@ static enum resp_result parse_inline(struct resp_parser *p, struct arena *args, 
     size_t line_len = end > 0 && in[end - 1] == '\r' ? end - 1 : end;
     struct arena_mark mark = arena_mark(args);
     struct split s = {.at = in, .end = in + line_len};
-    struct bytes *argv = arena_alloc(args, (line_len / 2 + 1) * sizeof *argv); /* "a b c" */
+    /* "a b c" has the most arguments for its length. */
+    struct bytes *argv = arena_alloc(args, (line_len / 2 + 1) * sizeof *argv);
     uint32_t argc = 0;
     for (;;) {
         while (s.at < s.end && is_space(*s.at))

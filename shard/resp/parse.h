@@ -10,17 +10,21 @@
 /* Before AUTH Redis allows 10 arguments of 16384 bytes ("unauthenticated multibulk length"); the
  * parser applies that itself when `authenticated` is false, whatever the other two fields say. */
 struct resp_limits {
-    int64_t multibulk_max; /* "Protocol error: invalid multibulk length" above */
-    int64_t bulk_max;      /* proto-max-bulk-len */
+    int64_t multibulk_max; /* A larger count gets "Protocol error: invalid multibulk length". */
+    int64_t bulk_max;      /* the setting proto-max-bulk-len */
     bool authenticated;
 };
 enum resp_result {
-    RESP_DONE, /* one request; consumed bytes in request.wire_bytes; argc may be 0 (empty line, "*0") */
-    RESP_MORE, /* incomplete: call again with the same start and more bytes */
-    RESP_BAD /* protocol error: parser.error says what ("Protocol error: …", no "ERR", no CRLF) */
+    /* One request of request.wire_bytes bytes was parsed. argc is 0 for an empty line and for
+     * "*0". */
+    RESP_DONE,
+    RESP_MORE, /* The request is incomplete. Call again with the same start and more bytes. */
+    RESP_BAD   /* parser.error has the message, "Protocol error: …", without "ERR" and CRLF. */
 };
 struct resp_request {
-    struct bytes *argv; /* in the arena: views into the input, or what was unquoted, in the arena */
+    /* The array is in the arena. An argument points into the input, or into the arena if it was
+     * unquoted. */
+    struct bytes *argv;
     uint32_t argc;
     size_t wire_bytes;
 };
@@ -28,21 +32,23 @@ struct resp_request {
  * costs linear time. Zero-initialised; reset by the parser after DONE. Limits must not change while
  * a request is under way. */
 struct resp_parser {
-    size_t resume_at;  /* offset of the first argument not yet complete, 0: header not understood */
-    size_t scanned_to; /* the line under way does not end before this offset */
-    int64_t args_left; /* of a multibulk under way */
-    size_t bytes_wanted; /* total bytes below which another call is useless (a hint for reading) */
+    /* the offset of the first incomplete argument, or 0 before the header is parsed */
+    size_t resume_at;
+    size_t scanned_to;   /* The current line does not end before this offset. */
+    int64_t args_left;   /* how many arguments of the current multibulk are missing */
+    size_t bytes_wanted; /* Another call is useless until the input has this many bytes. */
     uint32_t args_seen;
-    const char *error; /* borrowed until the next RESP_BAD of this thread */
+    const char *error; /* valid until this thread's next RESP_BAD */
 };
 
 /* The reader of whole requests is here, for it is a tenth of what a GET costs, and the connection's loop takes it in. */
-#define RESP_ARG_BYTES_MIN 6u /* "$0\r\n\r\n" */
-#define RESP_HEAD_BYTES_MAX                                                                        \
-    12u /* '$' or '*', at most 8 digits, CRLF: what resp__read_count() may look at */
+#define RESP_ARG_BYTES_MIN 6u /* The shortest argument is "$0" and two CRLFs. */
+/* resp__read_count() reads at most '$' or '*', 8 digits and CRLF. */
+#define RESP_HEAD_BYTES_MAX 12u
 
-/* Number of a header at `at` ('*' or '$' passed over), CR after it. Up to 8 digits, no leading zero.
- * Returns the offset behind LF, NULL if it is not that. RESP_HEAD_BYTES_MAX must be readable. */
+/* Parses the number of the header at `at`, which is just after its '*' or '$'. Returns the position
+ * after the LF, or NULL unless the number has 1 to 8 digits, no leading zero and a CR after it.
+ * RESP_HEAD_BYTES_MAX bytes must be readable. */
 HOT_INLINE const uint8_t *resp__read_count(const uint8_t *at, uint32_t *count_out)
 {
     uint32_t count = (uint32_t)at[1] - '0';
@@ -114,7 +120,7 @@ out_rewind:
     return false;
 }
 
-/* What that one leaves: requests in pieces, inline ones, errors. */
+/* Parses what the fast parser leaves: partial requests, inline requests and errors. */
 enum resp_result resp__parse(struct resp_parser *p, const struct resp_limits *limits,
                              struct arena *args, const uint8_t *in, size_t len,
                              struct resp_request *out);
@@ -126,7 +132,7 @@ HOT_INLINE enum resp_result resp_parse(struct resp_parser *p, const struct resp_
                                        struct arena *args, const uint8_t *in, size_t len,
                                        struct resp_request *out)
 {
-    /* bytes_wanted is set by every RESP_MORE: 0 says that nothing of this request was seen yet. */
+    /* Every RESP_MORE sets bytes_wanted, so 0 means that this request is new. */
     if (likely(p->bytes_wanted == 0) && likely(resp__parse_fast(limits, args, in, len, out)))
         return RESP_DONE;
     return resp__parse(p, limits, args, in, len, out);

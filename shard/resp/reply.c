@@ -9,8 +9,8 @@
 #include "shard/base/assert.h"
 #include "shard/base/budget.h"
 
-#define HEAD_BYTES_MAX 24u /* type, sign and 19 digits, CRLF */
-#define LATER_BYTES 6u     /* "*NNN\r\n", the header that reply_later() makes room for */
+#define HEAD_BYTES_MAX 24u /* a type byte, a sign, 19 digits and CRLF */
+#define LATER_BYTES 6u     /* reply_later() leaves room for a header with three digits. */
 
 #define ASKS_FROM_BYTES (4u << 20) /* A smaller buffer just grows. */
 
@@ -23,7 +23,7 @@ static bool dropped(const struct reply *r)
     return unlikely(r->muted) || unlikely(r->out == NULL);
 }
 
-/* False: the reply is too large, and is muted from here on. */
+/* Returns false if the reply is too large. It is muted from then on. */
 static COLD bool grow_within_budget(struct reply *r, size_t more)
 {
     struct buf *out = r->out;
@@ -189,7 +189,7 @@ void reply_errorf(struct reply *r, const char *fmt, ...)
     va_start(ap, fmt);
     int len = vsnprintf(text, sizeof text, fmt, ap);
     va_end(ap);
-    assert(len >= 0); /* fmt is ours: it cannot be invalid */
+    assert(len >= 0); /* The format is a literal of ours, so it is valid. */
     if ((size_t)len < sizeof text) {
         write_line(r, '-', trim_newlines(bytes_view(text, (size_t)len)));
         return;

@@ -8,14 +8,15 @@
 #include "shard/base/num.h"
 
 struct reply {
-    struct buf *out; /* borrowed */
-    uint8_t proto;   /* 2 or 3 */
-    bool muted;      /* drop everything: replay, CLIENT REPLY OFF */
-    bool errored;    /* an error was written: statistics, EXEC */
-    bool pushed;     /* it confirms a subscription: CLIENT REPLY does not hide it */
-    /* The command only reads, so a reply that passes the memory budget may be refused; and it was. See reply_refuse_large(). */
+    struct buf *out; /* The caller owns this buffer. */
+    uint8_t proto;   /* the RESP version, 2 or 3 */
+    bool muted;      /* All output is dropped, as during replay and after CLIENT REPLY OFF. */
+    bool errored;    /* An error was written. The statistics and EXEC need to know. */
+    bool pushed;     /* The reply confirms a subscription, so CLIENT REPLY does not hide it. */
+    /* may_refuse is set if the command only reads, so that a reply over the memory budget can be
+     * refused. too_large is set once it was refused. See reply_refuse_large(). */
     bool may_refuse, too_large;
-    size_t start; /* where in out the reply of the command that runs begins */
+    size_t start; /* the offset in `out` at which the current command's reply begins */
 };
 
 /* After a command whose reply is `too_large`, and was muted from there on: puts the error in its place. */
@@ -30,19 +31,22 @@ void reply_errorf(struct reply *r, const char *fmt, ...) PRINTF_LIKE(2, 3);
 void reply_i64(struct reply *r, int64_t v);
 void reply_bulk(struct reply *r, struct bytes v);
 void reply_bulk_text(struct reply *r, const char *text);
-void reply_bulk_i64(struct reply *r, int64_t v); /* the number as a bulk string */
+void reply_bulk_i64(struct reply *r, int64_t v); /* Writes the number as a bulk string. */
 /* Room for a bulk of exactly len bytes, to be filled by the caller; NULL when muted. */
 void *reply_bulk_space(struct reply *r, size_t len);
-void reply_null(struct reply *r);       /* "$-1" or "_" */
-void reply_null_array(struct reply *r); /* "*-1" or "_" */
+void reply_null(struct reply *r);       /* Writes "$-1" in RESP2 and "_" in RESP3. */
+void reply_null_array(struct reply *r); /* Writes "*-1" in RESP2 and "_" in RESP3. */
 void reply_array(struct reply *r, int64_t count);
-void reply_map(struct reply *r, int64_t pairs);  /* RESP2: array of 2 × pairs */
-void reply_set(struct reply *r, int64_t count);  /* RESP2: array */
-void reply_push(struct reply *r, int64_t count); /* RESP2: array */
-void reply_double(struct reply *r, double v);    /* RESP2: bulk string of num_format_double */
-void reply_bool(struct reply *r, bool v);        /* RESP2: 1 / 0 */
-void reply_big_number(struct reply *r, struct bytes digits);                /* RESP2: bulk */
-void reply_verbatim(struct reply *r, const char ext[3], struct bytes text); /* RESP2: bulk */
+void reply_map(struct reply *r, int64_t pairs); /* In RESP2 this is an array of 2 × pairs items. */
+void reply_set(struct reply *r, int64_t count); /* In RESP2 this is an array. */
+void reply_push(struct reply *r, int64_t count); /* In RESP2 this is an array. */
+/* In RESP2 this is a bulk string from num_format_double(). */
+void reply_double(struct reply *r, double v);
+void reply_bool(struct reply *r, bool v); /* In RESP2 this is 1 or 0. */
+/* In RESP2 this is a bulk string. */
+void reply_big_number(struct reply *r, struct bytes digits);
+/* In RESP2 this is a bulk string. */
+void reply_verbatim(struct reply *r, const char ext[3], struct bytes text);
 /* Deferred aggregate: reserve the header now, say the count later. `type` one of '*', '%', '~'
  * (count in elements for '*','~', pairs for '%'). Nesting allowed, the innermost is done first. Costs
  * a move of what was written since, unless the count has three digits: know the count if you can. */

@@ -3,7 +3,7 @@
 #include "shard/base/base64.h"
 #include "shard/base/utf8.h"
 
-#define EXACT_INTEGER_MAX ((INT64_C(1) << 53) - 1) /* JavaScript rounds larger ones */
+#define EXACT_INTEGER_MAX ((INT64_C(1) << 53) - 1) /* JavaScript rounds larger integers. */
 
 void to_json_text(struct buf *out, struct bytes text)
 {

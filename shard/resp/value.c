@@ -12,13 +12,14 @@
 static_assert(sizeof(struct resp_value) <= 60,
               "the header promises 20 bytes per byte; an element takes at least 3");
 
-/* What one head says. `children`: values that follow and belong to it. */
+/* A token is one parsed header. `children` counts the following values that belong to it. */
 struct token {
     struct resp_value value;
     uint32_t children;
 };
 
-/* The line behind the type byte, without CRLF. `at_out`: behind it. 1, 0, -1 as in the header. */
+/* Reads the line after the type byte, without its CRLF, and sets *at_out past it. Returns 1, 0 or
+ * -1, as value.h describes. */
 static int read_line(const uint8_t *in, size_t len, struct bytes *line_out, size_t *at_out)
 {
     size_t seen = len > RESP_VALUE_LINE_MAX ? RESP_VALUE_LINE_MAX : len;
@@ -172,7 +173,7 @@ static int read_token(const uint8_t *in, size_t len, struct token *t, size_t *us
 
 int64_t resp_value_skip(const uint8_t *in, size_t len)
 {
-    uint32_t left[RESP_VALUE_DEPTH_MAX]; /* values still to come, per open aggregate */
+    uint32_t left[RESP_VALUE_DEPTH_MAX]; /* how many values each open aggregate still expects */
     int depth = 0;
     size_t at = 0;
     do {

@@ -24,16 +24,17 @@ enum resp_type {
 };
 struct resp_value {
     enum resp_type type;
-    bool null;       /* "$-1", "*-1", "_" */
-    int64_t integer; /* also bool */
+    bool null;       /* set for "$-1", "*-1" and "_" */
+    int64_t integer; /* A boolean is stored here too. */
     double number;
-    struct bytes text;        /* view into the input; verbatim: without "txt:" */
-    struct resp_value *items; /* in the arena; a map has 2 × count items */
+    /* It points into the input. A verbatim string has no "txt:" prefix. */
+    struct bytes text;
+    struct resp_value *items; /* They are in the arena. A map has 2 × count items. */
     uint32_t count;
 };
 #define RESP_VALUE_DEPTH_MAX 64
-#define RESP_VALUE_LINE_MAX (64u << 10) /* a status, error or number */
-#define RESP_VALUE_BULK_MAX (1LL << 32) /* above any string a server can hold */
+#define RESP_VALUE_LINE_MAX (64u << 10) /* the longest status, error or number */
+#define RESP_VALUE_BULK_MAX (1LL << 32) /* This exceeds any string that a server can hold. */
 #define RESP_VALUE_COUNT_MAX INT32_MAX
 
 /* 1: parsed, *used_out bytes; 0: incomplete; -1: not RESP, nesting over 64, or over the limits above.

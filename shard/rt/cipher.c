@@ -36,7 +36,7 @@ void cipher_hmac(struct bytes key, struct bytes text, uint8_t out[static CIPHER_
     assert(done != NULL);
 }
 
-/* ---- the file */
+/* ---- The key file. */
 
 static void derive(const struct key *k, const void *from, size_t len, uint8_t out[static KEY_BYTES])
 {
@@ -117,7 +117,7 @@ bool cipher_has_first_key(const uint8_t head[static CIPHER_HEAD_BYTES])
     return keys_count > 0 && memcmp(head, keys[0].id, ID_BYTES) == 0;
 }
 
-/* ---- texts */
+/* ---- Encrypting and decrypting. */
 
 static struct cipher *make(const struct key *k, const uint8_t *head)
 {
@@ -196,7 +196,8 @@ enum rc cipher_decrypt(struct cipher **c, const uint8_t head[static CIPHER_HEAD_
     return ok == 1 && EVP_CipherFinal_ex((*c)->ctx, out + n, &n) == 1 ? RC_OK : RC_CORRUPT;
 }
 
-/* No file has this beside its text, so what a client has had sealed cannot pass for a part of one. */
+/* No file uses this associated data, so a text that was sealed for a client cannot pass for part of
+ * a file. */
 #define ABOUT_SEALED BYTES_LIT("moon sealed text")
 
 bool cipher_seal(struct buf *out, struct bytes text)

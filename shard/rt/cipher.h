@@ -18,7 +18,7 @@
 /* RC_NOTFOUND, RC_INVALID: *why says what is wrong. `writes`: what is written from now on is encrypted. */
 MUST_CHECK enum rc cipher_load(const char *path, bool writes, struct buf *why);
 bool cipher_writes(void);
-/* Was the text with this head encrypted by the key that writes? */
+/* Returns whether the text with this header was encrypted with the key that is used for writing. */
 bool cipher_has_first_key(const uint8_t head[static CIPHER_HEAD_BYTES]);
 
 struct cipher;
@@ -32,14 +32,15 @@ void cipher_encrypt(struct cipher *c, uint64_t number, struct bytes about, uint8
 MUST_CHECK enum rc cipher_decrypt(struct cipher **c, const uint8_t head[static CIPHER_HEAD_BYTES],
                                   uint64_t number, struct bytes about, struct bytes text,
                                   const uint8_t tag[static CIPHER_TAG_BYTES], uint8_t *out);
-void cipher_free(struct cipher *c); /* NULL: nothing */
+void cipher_free(struct cipher *c); /* NULL is allowed. */
 
-/* One text by itself, with head and tag. Both append to `out`. False: out of memory. The errors are those of cipher_decrypt(). */
+/* These two encrypt and decrypt a standalone text with its own header and tag, and append to `out`.
+ * cipher_seal() returns false if memory runs out. Decryption fails as cipher_decrypt() does. */
 MUST_CHECK bool cipher_seal(struct buf *out, struct bytes text);
 MUST_CHECK enum rc cipher_unseal(struct buf *out, struct bytes sealed);
 
 #define CIPHER_HMAC_BYTES 32u
 void cipher_hmac(struct bytes key, struct bytes text,
-                 uint8_t out[static CIPHER_HMAC_BYTES]); /* with SHA-256 */
+                 uint8_t out[static CIPHER_HMAC_BYTES]); /* The hash is SHA-256. */
 
 #endif

@@ -1,6 +1,6 @@
-/* shard/rt/inbox.h: a list that any thread adds to and one thread takes whole, in the order of adding. The link
- * lies in what is added, so adding never fails and needs no room; what is in a list must not be added again
- * before it was taken. */
+/* shard/rt/inbox.h: a list to which any thread adds, and which one thread takes whole, in the order
+ * of insertion. The link is embedded in the item, so adding never fails or allocates. An item must
+ * not be added again before it has been taken. */
 #ifndef MOON_RT_INBOX_H
 #define MOON_RT_INBOX_H
 
@@ -38,7 +38,7 @@ static inline bool inbox_pending(const struct inbox *in)
     return atomic_load_explicit(&in->newest, memory_order_seq_cst) != NULL;
 }
 
-/* The oldest, linked to those that came after it; NULL: none. */
+/* Returns the oldest item, linked to the later ones, or NULL if the inbox is empty. */
 static inline struct inbox_link *inbox_take(struct inbox *in)
 {
     if (atomic_load_explicit(&in->newest, memory_order_relaxed) == NULL) return NULL;

@@ -19,10 +19,10 @@ static bool power_of_two(uint32_t n)
 
 enum rc io_open(const struct io_opts *opts, struct io **out, const char **why_out)
 {
-    assert(opts->kind != IO_SIM); /* made by tests/sim */
+    assert(opts->kind != IO_SIM); /* Only tests/sim creates that kind. */
     assert(power_of_two(opts->entries));
     assert(power_of_two(opts->buffers));
-    assert(opts->buffers <= 32768); /* the kernel's limit for a buffer ring */
+    assert(opts->buffers <= 32768); /* This is the kernel's limit for a buffer ring. */
     assert(opts->buffer_bytes >= 512);
     *why_out = NULL;
     if (opts->kind != IO_EPOLL) {

@@ -17,7 +17,7 @@ enum io_kind { IO_AUTO, IO_URING, IO_EPOLL, IO_SIM };
 
 /* One asynchronous file operation; embedded in what waits for it and kept until `done` was called. */
 struct io_op {
-    void (*done)(struct io_op *op, int32_t result); /* bytes or 0, or -errno */
+    void (*done)(struct io_op *op, int32_t result); /* The result is a byte count, 0, or -errno. */
     uint64_t backend[6];
 };
 
@@ -31,22 +31,23 @@ struct io_stream_events {
     void (*on_close)(struct io_stream *s, int32_t err);
     /* The send in flight is over: all bytes went out (0), or -errno. */
     void (*on_sent)(struct io_stream *s, int32_t err);
-    /* io_stream_close() is complete, nothing refers to the stream or its buffers any more: free it. */
+    /* io_stream_close() has completed. Nothing refers to the stream or its buffers any more, so the
+     * owner may free it. */
     void (*on_gone)(struct io_stream *s);
 };
 struct io_stream {
     const struct io_stream_events *events;
     int fd;
-    uint32_t slot;            /* backend: direct descriptor or table index */
-    uint32_t state;           /* backend */
-    const uint8_t *send_data; /* backend: the send in flight */
+    uint32_t slot;            /* the backend's direct descriptor or table index */
+    uint32_t state;           /* private to the backend */
+    const uint8_t *send_data; /* the backend's send in flight */
     size_t send_left;
     void *backend_next;
     uint64_t backend[4];
 };
 struct io_listener {
     void (*on_accept)(struct io_listener *l,
-                      int fd); /* fd owned by the callee; non-blocking, cloexec */
+                      int fd); /* The callee owns fd, which is non-blocking and close-on-exec. */
     int fd;
     uint64_t backend[4];
 };
@@ -58,15 +59,16 @@ struct io_ops {
      * bound), dispatches all that is there. Returns the number dispatched; a signal may end the wait
      * early with 0. */
     uint32_t (*turn)(struct io *io, int64_t timeout_us);
-    void (*wake)(struct io *io); /* any thread: the running or next waiting turn returns */
+    /* Any thread may call this. It ends the current or the next wait. */
+    void (*wake)(struct io *io);
 
     /* Takes fd if RC_OK (a socket that is still connecting may be given too: the first on_sent or
      * on_close tells how it went); receives at once. The owner set s->events, the rest is ours. */
     enum rc (*stream_open)(struct io *io, struct io_stream *s, int fd);
     /* One send in flight per stream; `data` borrowed until on_sent. */
     void (*stream_send)(struct io *io, struct io_stream *s, const uint8_t *data, size_t len);
-    void (*stream_pause)(
-        struct io *io, struct io_stream *s); /* stop receiving; what is under way may still come */
+    /* Stops receiving. Data that is already in flight may still arrive. */
+    void (*stream_pause)(struct io *io, struct io_stream *s);
     void (*stream_resume)(struct io *io, struct io_stream *s);
     /* Aborts a send in flight (its bytes stay borrowed until on_gone). After this call no callback of
      * the stream comes but on_gone, in a later turn. */
@@ -82,9 +84,9 @@ struct io_ops {
     int64_t (*stream_peek)(struct io *io, struct io_stream *s, void *into, size_t len);
     void (*stream_take)(struct io *io, struct io_stream *s, void *into, size_t len);
     enum rc (*listen)(struct io *io, struct io_listener *l,
-                      int fd); /* takes a bound, listening fd */
-    void (*unlisten)(struct io *io,
-                     struct io_listener *l); /* cancels, closes; no callback follows a return */
+                      int fd); /* Takes ownership of a bound, listening fd. */
+    /* Cancels and closes the listener. No callback runs after this returns. */
+    void (*unlisten)(struct io *io, struct io_listener *l);
 
     /* Files, asynchronous. The iovec array and its bytes are borrowed until done. dsync: RWF_DSYNC. */
     void (*write)(struct io *io, struct io_op *op, int fd, const struct iovec *iov, uint32_t count,
@@ -109,36 +111,37 @@ struct io_ops {
      * blocks only while the kernel throttles writers for dirty pages (docs/adr). */
     int64_t (*file_pwritev)(struct io *io, int fd, const struct iovec *iov, uint32_t count,
                             uint64_t offset);
-    int (*file_sync)(struct io *io, int fd); /* fdatasync; on a directory fsync */
+    int (*file_sync)(struct io *io, int fd); /* Calls fdatasync, or fsync on a directory. */
     int (*file_truncate)(struct io *io, int fd, uint64_t len);
     int64_t (*file_size)(struct io *io, int fd);
     int (*file_rename)(struct io *io, const char *from, const char *to);
     int (*file_unlink)(struct io *io, const char *path);
-    int (*file_mkdir)(struct io *io, const char *path); /* 0 also if it is there */
+    /* Returns 0 if the directory already exists. */
+    int (*file_mkdir)(struct io *io, const char *path);
     /* Calls back with each name of the directory, "." and ".." left out. */
     int (*file_list)(struct io *io, const char *path, void (*each)(void *ctx, const char *name),
                      void *ctx);
-    int (*file_lock)(struct io *io,
-                     int fd); /* exclusive, advisory; -EWOULDBLOCK if held elsewhere */
+    /* Takes an exclusive advisory lock. Returns -EWOULDBLOCK if another process holds it. */
+    int (*file_lock)(struct io *io, int fd);
 };
 /* Told around the one moment of a turn in which the thread waits and touches nothing of its own: between the
  * two calls somebody else may work on what belongs to it (reactor.h: the run token). */
 struct io_rest {
-    void (*leave)(
-        struct io_rest *rest); /* what this turn starts is with the kernel, or goes there now */
-    void (*back)(struct io_rest *rest); /* before anything is dispatched */
+    /* This is called once the turn has prepared its operations for the kernel. */
+    void (*leave)(struct io_rest *rest);
+    void (*back)(struct io_rest *rest); /* This is called before any completion is dispatched. */
 };
 struct io {
     const struct io_ops *ops;
-    struct io_rest *rest; /* NULL: nobody is told */
-    bool asked;           /* file operations wait for the next turn to be started */
+    struct io_rest *rest; /* NULL if nobody needs these callbacks */
+    bool asked;           /* Some file operations are waiting for the next turn to start them. */
 };
 
 struct io_opts {
     enum io_kind kind;
-    uint32_t entries;      /* ring size, power of two */
-    uint32_t buffers;      /* receive buffers in the ring, power of two, ≤ 32,768 */
-    uint32_t buffer_bytes; /* ≥ 512; what one on_data brings at most */
+    uint32_t entries;      /* the size of the ring, a power of two */
+    uint32_t buffers;      /* the number of receive buffers, a power of two up to 32,768 */
+    uint32_t buffer_bytes; /* the most that one on_data call delivers, at least 512 */
 };
 /* IO_AUTO: io_uring if the kernel grants what we need, else epoll and *why_out says what was refused
  * and the remedy (static text; NULL if io_uring was taken). IO_URING: RC_UNSUPPORTED and *why_out

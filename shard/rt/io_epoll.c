@@ -35,15 +35,16 @@
 #define READERS_MAX 8u
 
 enum stream_state {
-    SENDING = 1 << 0, /* on_sent is owed */
-    BLOCKED = 1 << 1, /* the socket took no more: waits for EPOLLOUT */
+    SENDING = 1 << 0, /* on_sent has not been called yet. */
+    BLOCKED = 1 << 1, /* The socket is full, and the stream waits for EPOLLOUT. */
     PAUSED = 1 << 2,
     CLOSING = 1 << 3,
-    ENDED = 1 << 4,    /* on_close was told */
-    QUEUED = 1 << 5,   /* on todo */
-    READABLE = 1 << 6, /* not read to its end since the last edge */
-    READY = 1 << 7,    /* on the ready list */
-    HANGUP = 1 << 8,   /* an end or error follows the bytes: a short read is not the last one */
+    ENDED = 1 << 4,    /* on_close was called. */
+    QUEUED = 1 << 5,   /* The stream is on the todo list. */
+    READABLE = 1 << 6, /* The socket has not been drained since the last edge. */
+    READY = 1 << 7,    /* The stream is on the ready list. */
+    /* An EOF or an error follows the data, so a short read is not the last read. */
+    HANGUP = 1 << 8,
 };
 /* Low bits of epoll_event.data.ptr tell what it points to. */
 enum tag { TAG_STREAM, TAG_LISTENERS, TAG_WAKE };
@@ -61,7 +62,7 @@ struct lane {
 struct epoll_io {
     struct io__base base;
     struct io__todo todo;
-    struct io_stream *ready_head, *ready_tail; /* linked by backend[0] */
+    struct io_stream *ready_head, *ready_tail; /* The list is linked through backend[0]. */
     struct io__listeners listeners;
     int epoll_fd, wake_fd;
     uint8_t *pool;
@@ -70,7 +71,7 @@ struct epoll_io {
     pthread_mutex_t lock;
     /* Reads overlap and never wait for a sync. All other operations run in order. */
     struct lane reads, others;
-    struct io__ops outbox; /* done, the result in io__request.count */
+    struct io__ops outbox; /* finished operations, with their results in io__request.count */
     bool quit;
     struct epoll_event events[EPOLL_EVENTS_MAX];
 };
@@ -97,7 +98,7 @@ static void *helper_main(void *arg)
         while (l->inbox.head == NULL && !e->quit)
             pthread_cond_wait(&l->work, &e->lock);
         struct io_op *op = io__ops_pop(&l->inbox);
-        if (op == NULL) break; /* quit, and everything asked for is done */
+        if (op == NULL) break; /* The helper was told to quit, and no request is left. */
         pthread_mutex_unlock(&e->lock);
         io__request(op)->count = (uint64_t)(int64_t)io__request_run(io__request(op));
         pthread_mutex_lock(&e->lock);
@@ -187,7 +188,7 @@ static uint32_t ops_done(struct epoll_io *e)
     return count;
 }
 
-/* ---- streams: sending */
+/* ---- Sending on streams. */
 
 static void stream_queue(struct epoll_io *e, struct io_stream *s)
 {
@@ -239,14 +240,14 @@ static void stream_finish(struct epoll_io *e, struct io_stream *s)
 static uint32_t streams_start(struct epoll_io *e)
 {
     uint32_t count = 0;
-    struct io__todo todo = e->todo; /* callbacks may queue others: those wait for the next turn */
+    struct io__todo todo = e->todo; /* Streams that the callbacks queue wait for the next turn. */
     e->todo = (struct io__todo){0};
     for (struct io_stream *s = io__todo_pop(&todo); s != NULL; s = io__todo_pop(&todo), count++) {
         s->state &= ~(uint32_t)QUEUED;
         if (!(s->state & CLOSING)) {
             if ((s->state & SENDING) && !(s->state & BLOCKED)) send_some(e, s);
         } else if (s->state & READY) {
-            stream_queue(e, s); /* still linked there: this turn takes it off */
+            stream_queue(e, s); /* It is still on that list, and this turn removes it. */
         } else {
             stream_finish(e, s);
         }
@@ -254,7 +255,7 @@ static uint32_t streams_start(struct epoll_io *e)
     return count;
 }
 
-/* ---- streams: receiving */
+/* ---- Receiving on streams. */
 
 static struct io_stream *ready_next(const struct io_stream *s)
 {
@@ -306,8 +307,7 @@ static void recv_some(struct epoll_io *e, struct io_stream *s)
         }
         if ((size_t)n < cap && !(s->state & HANGUP)) s->state &= ~(uint32_t)READABLE;
         share -= (size_t)n;
-        e->pool_used +=
-            ((size_t)n + 63) & ~(size_t)63; /* a cache line is never shared by two streams */
+        e->pool_used += ((size_t)n + 63) & ~(size_t)63; /* Two streams never share a cache line. */
         s->events->on_data(s, into, (size_t)n);
     }
 }
@@ -423,7 +423,7 @@ static void epoll_unlisten(struct io *io, struct io_listener *owner)
     io__unlisten(&epoll_of(io)->listeners, owner);
 }
 
-/* ---- turn */
+/* ---- One turn of the event loop. */
 
 static uint32_t on_wake(struct epoll_io *e)
 {
@@ -455,7 +455,8 @@ static int wait_events(struct epoll_io *e, int64_t timeout_us)
     struct timespec ts = {.tv_sec = timeout_us / 1000000, .tv_nsec = timeout_us % 1000000 * 1000};
     int n =
         epoll_pwait2(e->epoll_fd, e->events, EPOLL_EVENTS_MAX, timeout_us < 0 ? NULL : &ts, NULL);
-    if (n < 0 && (errno == ENOSYS || errno == EPERM)) { /* before 5.11, or a filter that is older */
+    /* The kernel is older than 5.11, or a seccomp filter does not know the call. */
+    if (n < 0 && (errno == ENOSYS || errno == EPERM)) {
         int64_t ms = timeout_us < 0 ? -1 : (timeout_us + 999) / 1000;
         n = epoll_wait(e->epoll_fd, e->events, EPOLL_EVENTS_MAX,
                        ms > INT32_MAX ? INT32_MAX : (int)ms);

@@ -125,7 +125,7 @@ int io__file_list(struct io *io, const char *path, void (*each)(void *ctx, const
     for (struct dirent *e = readdir(d); e != NULL; e = readdir(d)) {
         bool self = strcmp(e->d_name, ".") == 0 || strcmp(e->d_name, "..") == 0;
         if (!self) each(ctx, e->d_name);
-        errno = 0; /* readdir() tells its end from its errors by errno only */
+        errno = 0; /* Only errno distinguishes the end of readdir() from an error. */
     }
     int rc = -errno;
     closedir(d);
@@ -138,7 +138,7 @@ int io__file_lock(struct io *io, int fd)
     return flock(fd, LOCK_EX | LOCK_NB) == 0 ? 0 : -errno;
 }
 
-/* ---- asynchronous */
+/* ---- Running asynchronous requests. */
 
 static void queue(struct io *io, struct io_op *op, struct io__request request)
 {

@@ -1,9 +1,10 @@
-/* shard/rt/io_listen.c: listeners of both backends: an epoll of their own, which the backend waits for as for any
- * other descriptor, and accept4().
+/* shard/rt/io_listen.c: the listeners of both backends. They have their own epoll instance, on
+ * which the backend waits as on any other descriptor, and they use accept4().
  *
- * Under io_uring, too, though it could accept by itself: a request holds its socket until the ring is torn down,
- * some time after the process is gone. Who was killed would listen on beside its successor, and reset whoever
- * reached it. An epoll holds nothing: the port is free when the process is. */
+ * io_uring could accept by itself, but its request holds the socket until the ring is torn down,
+ * some time after the process has exited. A killed process would then keep listening beside its
+ * successor, and reset the clients that reached it. An epoll instance holds no reference, so the
+ * port is free as soon as the process exits. */
 #include "shard/rt/io_priv.h"
 
 #include <errno.h>
@@ -16,13 +17,13 @@
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
 
-#define ACCEPTS_MAX 128 /* per listener and turn */
+#define ACCEPTS_MAX 128 /* the most connections that one listener accepts in a turn */
 #define EVENTS_MAX 32
 
 struct io__listener {
-    struct io_listener *owner; /* NULL: unlistened, freed by the next turn */
+    struct io_listener *owner; /* NULL once the listener is closed; the next turn frees it */
     struct io__listener *next;
-    uint64_t retry_ns; /* 0: registered */
+    uint64_t retry_ns; /* when to register it again, or 0 if it is registered */
     int fd;
 };
 
@@ -135,7 +136,7 @@ void io__unlisten(struct io__listeners *ls, struct io_listener *owner)
     assert(l->owner == owner);
     (void)watch(ls, l, EPOLL_CTL_DEL, 0);
     (void)close(l->fd);
-    l->owner = NULL; /* an event of this turn may still point to it */
+    l->owner = NULL; /* An event of this turn may still point to the listener. */
     ls->dirty = true;
     owner->fd = -1;
 }

@@ -30,12 +30,13 @@ struct io__request {
     uint16_t kind;
     uint16_t dsync;
     union {
-        const struct iovec *iov; /* write: `count` of them */
-        void *into;              /* read */
-        const char *path;        /* open */
+        const struct iovec *iov; /* the `count` vectors of a write */
+        void *into;              /* the buffer of a read */
+        const char *path;        /* the path of an open */
     };
-    uint64_t count;  /* iovecs, or bytes of a read or fallocate, or the mode of an open */
-    uint64_t offset; /* or the flags of an open */
+    /* the number of iovecs, the bytes of a read or fallocate, or the mode of an open */
+    uint64_t count;
+    uint64_t offset; /* An open keeps its flags here. */
 };
 static_assert(sizeof(struct io__request) <= sizeof(((struct io_op *)0)->backend),
               "request lives in the op");
@@ -68,7 +69,8 @@ static inline struct io_op *io__ops_pop(struct io__ops *q)
     return op;
 }
 
-/* What every backend begins with: the file operations asked for since the last turn. */
+/* Every backend's struct begins with this. It holds the file operations that were requested since
+ * the last turn. */
 struct io__base {
     struct io io;
     struct io__ops ops;
@@ -144,10 +146,11 @@ static inline void io__todo_push_front(struct io__todo *q, struct io_stream *s)
 struct io__listener;
 struct io__listeners {
     struct io__listener *first;
-    int epoll_fd; /* readable: call io__accept() */
-    bool dirty;   /* call io__listeners_start() before the turn waits */
+    int epoll_fd; /* Call io__accept() when this is readable. */
+    bool dirty;   /* If this is set, call io__listeners_start() before the turn waits. */
 };
-MUST_CHECK int io__listeners_open(struct io__listeners *ls); /* 0 or -errno; close in both cases */
+/* Returns 0 or -errno. Close the listeners in both cases. */
+MUST_CHECK int io__listeners_open(struct io__listeners *ls);
 void io__listeners_close(struct io__listeners *ls);
 MUST_CHECK enum rc io__listen(struct io__listeners *ls, struct io_listener *owner, int fd);
 void io__unlisten(struct io__listeners *ls, struct io_listener *owner);

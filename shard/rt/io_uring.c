@@ -32,23 +32,23 @@
 /* Kernel memory, 8-16 B each; connections beyond use their plain descriptor. */
 #define URING_FIXED_MAX 16384u
 #define URING_CQ_MIN 8192u
-#define URING_GROUP 0 /* the one buffer group */
+#define URING_GROUP 0 /* the ID of the only buffer group */
 #define SLOT_NONE UINT32_MAX
 
 enum tag { TAG_RECV, TAG_SEND, TAG_ACCEPT, TAG_OP, TAG_WAKE, TAG_IGNORE };
 #define TAG_MASK 7ull
 
 enum stream_state {
-    RECEIVING = 1 << 0,   /* multishot receive is in the kernel */
-    SENDING = 1 << 1,     /* on_sent is owed */
-    SEND_FLYING = 1 << 2, /* its send is in the kernel */
+    RECEIVING = 1 << 0,   /* A multishot receive is in the kernel. */
+    SENDING = 1 << 1,     /* on_sent has not been called yet. */
+    SEND_FLYING = 1 << 2, /* A send is in the kernel. */
     PAUSED = 1 << 3,
     CLOSING = 1 << 4,
-    ENDED = 1 << 5,  /* on_close was told */
-    QUEUED = 1 << 6, /* on todo */
+    ENDED = 1 << 5,  /* on_close was called. */
+    QUEUED = 1 << 6, /* The stream is on the todo list. */
     RECV_CANCELLED = 1 << 7,
     SEND_CANCELLED = 1 << 8,
-    NEW = 1 << 9, /* it has not been given a slot yet */
+    NEW = 1 << 9, /* The stream has no slot yet. */
 };
 
 struct uring {
@@ -57,15 +57,16 @@ struct uring {
     unsigned enter_flags;
     struct io__todo todo;
     struct io__listeners listeners;
-    bool accepts, accept_armed; /* there was a listener; its poll is in the kernel */
+    /* whether a listener was ever added, and whether its poll is in the kernel */
+    bool accepts, accept_armed;
 
     struct io_uring_buf_ring *buf_ring;
     uint8_t *buffers;
     uint32_t buffer_count, buffer_bytes;
-    uint16_t *used; /* ids handed out since the turn began */
+    uint16_t *used; /* the IDs of the buffers that were handed out in this turn */
     uint32_t used_count;
 
-    uint32_t *free_slots; /* stack of free entries of the fixed-file table */
+    uint32_t *free_slots; /* a stack of the free entries of the fixed-file table */
     uint32_t free_count, fixed_count;
     int wake_fd;
     bool wake_armed;
@@ -82,7 +83,8 @@ static uint64_t tagged(const void *p, enum tag tag)
     return (uint64_t)(uintptr_t)p | (uint64_t)tag;
 }
 
-/* NULL: the ring is full and the kernel takes no more now; try again next turn. */
+/* Returns NULL if the ring is full and the kernel accepts no more now. The caller tries again in
+ * the next turn. */
 static struct io_uring_sqe *take_sqe(struct uring *u, uint64_t user_data)
 {
     struct io_uring_sqe *sqe = io_uring_get_sqe(&u->ring);
@@ -91,7 +93,7 @@ static struct io_uring_sqe *take_sqe(struct uring *u, uint64_t user_data)
         sqe = io_uring_get_sqe(&u->ring);
         if (sqe == NULL) return NULL;
     }
-    sqe->user_data = user_data; /* the prep calls leave it alone */
+    sqe->user_data = user_data; /* The io_uring_prep functions do not overwrite it. */
     return sqe;
 }
 
@@ -161,7 +163,8 @@ static void slot_give(struct uring *u, struct io_stream *s)
     int none = -1;
     if (s->slot == SLOT_NONE) return;
     int rc = io_uring_register_files_update(&u->ring, s->slot, &none, 1);
-    if (rc == 1) u->free_slots[u->free_count++] = s->slot; /* else it is lost, not shared */
+    /* A slot that cannot be cleared is never reused. */
+    if (rc == 1) u->free_slots[u->free_count++] = s->slot;
     s->slot = SLOT_NONE;
 }
 
@@ -173,7 +176,8 @@ static void stream_finish(struct uring *u, struct io_stream *s)
     s->events->on_gone(s);
 }
 
-/* Queues what the stream wants and the kernel does not know yet. False: no room, call again. */
+/* Submits the stream's operations that the kernel does not have yet. Returns false if the ring is
+ * full, and must then be called again. */
 static bool stream_start(struct uring *u, struct io_stream *s)
 {
     if (unlikely(s->state & NEW)) slot_take(u, s);
@@ -195,7 +199,7 @@ static bool stream_start(struct uring *u, struct io_stream *s)
 static uint32_t streams_start(struct uring *u)
 {
     uint32_t gone = 0;
-    struct io__todo todo = u->todo; /* callbacks may queue others: those wait for the next turn */
+    struct io__todo todo = u->todo; /* Streams that the callbacks queue wait for the next turn. */
     u->todo = (struct io__todo){0};
     for (struct io_stream *s = io__todo_pop(&todo); s != NULL; s = io__todo_pop(&todo)) {
         s->state &= ~(uint32_t)QUEUED;
@@ -220,7 +224,7 @@ static void on_recv(struct uring *u, struct io_stream *s, int32_t res, uint32_t 
 {
     if (!(flags & IORING_CQE_F_MORE)) {
         s->state &= ~(uint32_t)RECEIVING;
-        stream_queue(u, s); /* armed again, or finished, by the next turn */
+        stream_queue(u, s); /* The next turn rearms or finishes the stream. */
     }
     const uint8_t *data = NULL;
     if (flags & IORING_CQE_F_BUFFER) {
@@ -438,10 +442,10 @@ static void reads_start(struct uring *u)
 {
     if (u->todo.head == NULL || io__request(u->base.ops.head)->kind != IO__READ) return;
     ops_start(u);
-    (void)io_uring_submit(&u->ring); /* what it leaves goes with the sends */
+    (void)io_uring_submit(&u->ring); /* Whatever this leaves is submitted with the sends. */
 }
 
-/* ---- turn */
+/* ---- One turn of the event loop. */
 
 static void buffers_recycle(struct uring *u)
 {
@@ -653,7 +657,7 @@ static int buffers_open(struct uring *u, const struct io_opts *opts)
     io_uring_buf_ring_init(u->buf_ring);
     for (uint32_t i = 0; i < u->buffer_count; i++)
         u->used[i] = (uint16_t)i;
-    u->used_count = u->buffer_count; /* the first turn gives them all */
+    u->used_count = u->buffer_count; /* The first turn hands all buffers to the kernel. */
     return 0;
 }
 
@@ -671,7 +675,7 @@ static void fixed_open(struct uring *u)
     u->fixed_count = count;
     u->free_slots = mem_alloc(MEM_RT, count * sizeof *u->free_slots);
     while (u->free_count < count) {
-        u->free_slots[u->free_count] = count - 1 - u->free_count; /* lowest slot on top */
+        u->free_slots[u->free_count] = count - 1 - u->free_count; /* The lowest slot is on top. */
         u->free_count++;
     }
 }
@@ -679,7 +683,7 @@ static void fixed_open(struct uring *u)
 static void uring_free(struct io *io)
 {
     struct uring *u = uring_of(io);
-    /* What is still under way must not write into memory that others get next. */
+    /* Operations still in flight must not write into memory that is about to be reused. */
     struct io_uring_sync_cancel_reg reg = {.fd = -1,
                                            .flags =
                                                IORING_ASYNC_CANCEL_ANY | IORING_ASYNC_CANCEL_ALL,

@@ -3,10 +3,12 @@
 #ifndef MOON_RT_IO_URING_COMPAT_H
 #define MOON_RT_IO_URING_COMPAT_H
 
-/* io_uring_params.features, Linux 6.14. We need no attributes; the bit tells that resources are released
- * one by one (since 6.13, which has no bit of its own). */
+/* Linux 6.14 sets this bit in io_uring_params.features. Moon needs no attributes, but the bit shows
+ * that the kernel releases resources one by one. Linux 6.13 introduced that without a bit of its
+ * own. */
 #define COMPAT_FEAT_RW_ATTR (1u << 16)
-/* Linux 6.15: whoever sleeps in io_uring_enter() need not count as waiting for a disk. */
+/* Since Linux 6.15, a thread that sleeps in io_uring_enter() need not count as waiting for a
+ * disk. */
 #define COMPAT_FEAT_NO_IOWAIT (1u << 17)
 #define COMPAT_ENTER_NO_IOWAIT (1u << 7)
 /* The type of the sizes of io_uring_prep_fallocate(). The liburing that states no version is 2.3. */

@@ -23,32 +23,35 @@
 #include "shard/base/limits.h"
 #include "shard/base/mem.h"
 
-#define LINE 128 /* pairs of lines are fetched together */
+#define LINE 128 /* The CPU fetches cache lines in pairs. */
 #define HEAD_BYTES 8u
 #define AHEAD_BYTES 1024u
 #define SKIP UINT32_MAX
-#define REST_BYTES                                                                                 \
-    ((uint64_t)64 << 10) /* touched since the last rest: below, giving back is not worth a call */
+/* Releasing the ring's pages is not worth a system call unless this many bytes were touched. */
+#define REST_BYTES ((uint64_t)64 << 10)
 
 struct mailbox {
-    _Alignas(LINE) _Atomic uint64_t published; /* written by the producer, read by the consumer */
-    _Alignas(LINE) _Atomic uint64_t taken;     /* the other way round */
+    /* The producer writes this, and the consumer reads it. */
+    _Alignas(LINE) _Atomic uint64_t published;
+    /* The consumer writes this, and the producer reads it. */
+    _Alignas(LINE) _Atomic uint64_t taken;
 
-    _Alignas(LINE) uint64_t tail; /* producer: pushed, perhaps not yet published */
-    uint64_t reserved_at;         /* where the reserved message will lie (after a skip) */
+    _Alignas(LINE) uint64_t tail; /* the end of what the producer has pushed, published or not */
+    uint64_t reserved_at;         /* the position of the reserved message, after any skip */
     uint64_t reserved_bytes;
     uint64_t taken_seen;
-    uint64_t rested_at, looked_at; /* tail when the ring was last given back, and last looked at */
+    /* `tail` when the pages were last released, and at the last check */
+    uint64_t rested_at, looked_at;
 
-    _Alignas(LINE) uint64_t head; /* consumer: handed out, perhaps not yet released */
+    _Alignas(LINE) uint64_t head; /* the end of what the consumer has read, released or not */
     uint64_t published_seen;
 
-    _Alignas(LINE) uint64_t size; /* both, never written */
+    _Alignas(LINE) uint64_t size; /* Both sides read these, and neither writes them. */
     uint8_t *ring;
 };
 struct head {
-    uint32_t bytes; /* or SKIP */
-    uint32_t used;  /* ring bytes of head and message */
+    uint32_t bytes; /* the size of the message, or SKIP */
+    uint32_t used;  /* the bytes that the header and the message take in the ring */
 };
 static_assert(sizeof(struct head) == HEAD_BYTES, "messages start 8-byte aligned");
 
@@ -73,7 +76,7 @@ struct mailbox *mailbox_new(size_t bytes)
                       MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
     if (ring == MAP_FAILED) mem_die(bytes);
     (void)madvise(ring, bytes,
-                  MADV_NOHUGEPAGE); /* neighbours would share one: 2 MiB for a message */
+                  MADV_NOHUGEPAGE); /* With huge pages, one message would make 2 MiB resident. */
     m->ring = ring;
     return m;
 }
@@ -95,7 +98,8 @@ static uint64_t with_skip(const struct mailbox *m, uint64_t need)
 static uint64_t room_fresh(struct mailbox *m)
 {
     m->taken_seen = atomic_load_explicit(&m->taken, memory_order_acquire);
-    assert(m->tail - m->taken_seen <= m->size); /* more would mean a consumer ran past us */
+    /* Otherwise the consumer would have overtaken the producer. */
+    assert(m->tail - m->taken_seen <= m->size);
     return m->size - (m->tail - m->taken_seen);
 }
 
@@ -124,7 +128,7 @@ void mailbox_push(struct mailbox *m, size_t bytes)
     /* The consumer has had these lines: we fetch those of the next message before it is written. */
     for (uint64_t ahead = 0; ahead < used && ahead < AHEAD_BYTES; ahead += 64)
         __builtin_prefetch((uint8_t *)head_at(m, m->tail + ahead), 1);
-    m->reserved_at = 0; /* a second push without a reserve is caught above */
+    m->reserved_at = 0; /* This lets the assertion above catch a second push without a reserve. */
     m->reserved_bytes = 0;
 }
 
@@ -141,7 +145,8 @@ void mailbox_rest(struct mailbox *m)
     m->looked_at = m->tail;
     if (moved || m->tail - m->rested_at < REST_BYTES) return;
     if (atomic_load_explicit(&m->taken, memory_order_acquire) != m->tail) return;
-    (void)madvise(m->ring, m->size, MADV_DONTNEED); /* nobody reads it, and only we write */
+    /* The ring is empty, and only this thread writes to it. */
+    (void)madvise(m->ring, m->size, MADV_DONTNEED);
     m->rested_at = m->tail;
 }
 
@@ -158,7 +163,8 @@ static size_t room_from(const struct mailbox *m, uint64_t taken)
 
 size_t mailbox_room(const struct mailbox *m)
 {
-    size_t room = room_from(m, m->taken_seen); /* asked per message: spares the other core's line */
+    /* This runs for every message, so it avoids the other core's cache line. */
+    size_t room = room_from(m, m->taken_seen);
     if (room == m->size / 4) return room;
     return room_from(m, atomic_load_explicit(&m->taken, memory_order_seq_cst));
 }

@@ -4,8 +4,8 @@
 
 #include "shard/base/attr.h"
 
-/* Lines of sd_notify(3): "READY=1\nSTATUS=…". Nothing happens without NOTIFY_SOCKET in the environment; nobody
- * waits for an answer. */
+/* Sends lines in the format of sd_notify(3), such as "READY=1", without waiting for an answer. It
+ * does nothing unless NOTIFY_SOCKET is set in the environment. */
 void notify_service(const char *fmt, ...) PRINTF_LIKE(1, 2);
 
 #endif

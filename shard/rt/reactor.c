@@ -1,18 +1,19 @@
-/* shard/rt/reactor.c: one turn of a core:
+/* shard/rt/reactor.c: the event loop of a core. One turn is:
  *
  *   io_turn (send what the last turn left, sleep if there is nothing to do, dispatch completions)
  *   → pass → timers → tasks
  *
- * Sleeping. `sleeping` is published before the handler is asked for the last time whether a message
- * waits; a peer publishes its message before it looks at `sleeping`. All four accesses are sequentially
- * consistent, so one of the two sees the other and no message is slept over. The first peer to
- * take the flag back rings; the others, and all peers of a running core, pay one load.
+ * A core publishes `sleeping` before it checks for messages for the last time, and a peer publishes
+ * its message before it reads `sleeping`. All four accesses are sequentially consistent, so one of
+ * the two threads sees the other's write, and no core sleeps on a waiting message. The first peer
+ * that clears the flag wakes the core. Every other sender pays only one load.
  *
- * The run token is free between the last thing a turn does before its system call and the first it does after: its
- * thread takes it back before it looks at a completion. Whoever has it then gives it back within the 50 µs or
- * so that a wake would have cost it.
+ * The run token is free while the thread is in its system call. The thread takes the token back
+ * before it handles any completion. A borrower returns the token within about 50 µs, which is what
+ * waking the thread would have cost it.
  *
- * A core whose peers owe it answers spins for spin_us first: waking it would cost them more (45 µs). */
+ * A core that expects answers from its peers spins for spin_us before it sleeps, because waking it
+ * would cost them more (45 µs). */
 #include "shard/rt/reactor.h"
 
 #include <sched.h>
@@ -26,7 +27,7 @@
 #define LONG_TURN_NS 1000000u
 /* The CPU clock is read after this long. A tick is a nanosecond or less. */
 #define CPU_READ_TICKS LONG_TURN_NS
-/* Tasks get at most this share of a turn; with requests waiting the next pass comes soon enough. */
+/* Tasks get at most this much time in a turn, so that waiting requests are served soon. */
 #define TASKS_TOTAL_US (4 * TASK_SLICE_US)
 /* No sleep is longer: a clock or a wake that fails shows as a late timer, not as a dead core. */
 #define SLEEP_US_MAX 1000000
@@ -42,7 +43,7 @@ static inline void cpu_relax(void)
 #endif
 }
 
-#define PAUSES 2000u /* some 50 µs; then the CPU may be needed by the one that is waited for */
+#define PAUSES 2000u /* This is about 50 µs. After that, the awaited thread may need this CPU. */
 
 /* The other thread is in a long command or waits for its disk. Each nap is longer, so waking late adds little to the wait. */
 static void nap(uint32_t naps)
@@ -76,10 +77,10 @@ void reactor_reclaim(struct reactor *r, enum reactor_token from)
 }
 
 #define PATIENT_NAPS 4u
-#define PATIENT_NAP 25u /* 250 µs */
+#define PATIENT_NAP 25u /* This makes 250 µs. */
 
-/* A thread that nobody has woken and that has no clients has nothing urgent to do. So it
- * lets a borrower finish its iteration, instead of spinning until it is cut short. */
+/* A thread that has no clients and was not woken has nothing urgent to do. So it lets a borrower
+ * finish its iteration, instead of spinning and interrupting it. */
 static bool reclaim_patiently(struct reactor *r)
 {
     for (uint32_t i = 0; i < PATIENT_NAPS && atomic_load(&r->sleeping); i++) {
@@ -104,7 +105,7 @@ void reactor_yield(struct reactor *r)
     reactor_reclaim(r, TOKEN_PAUSED);
 }
 
-/* A pass must follow, because it finds what a borrower has left for this thread. */
+/* A pass must follow this call, to find the work that a borrower left for this thread. */
 static uint32_t turn_lending(struct reactor *r, int64_t timeout_us)
 {
     r->io->rest = r->lendable ? &r->rest : NULL;
@@ -113,7 +114,7 @@ static uint32_t turn_lending(struct reactor *r, int64_t timeout_us)
     return count;
 }
 
-/* ---- life */
+/* ---- Running, stopping and waking. */
 
 void reactor_read_clocks(struct reactor *r)
 {
@@ -163,7 +164,8 @@ static bool answers_expected(const struct reactor *r)
 static int64_t sleep_bound_us(const struct reactor *r)
 {
     if (r->tasks.count > 0 || r->tasks_ran) return 0;
-    uint64_t mono_ns = clock_mono_ns(r->clock); /* the pass took its time since the last reading */
+    /* The pass has taken time since the clock was last read. */
+    uint64_t mono_ns = clock_mono_ns(r->clock);
     uint64_t wait_ms = timer_wait_ms(r->timers, mono_ns / 1000000);
     if (wait_ms >= SLEEP_US_MAX / 1000) return SLEEP_US_MAX;
     if (wait_ms == 0) return 0;
@@ -263,7 +265,7 @@ void reactor_run(struct reactor *r)
 {
     while (!atomic_load_explicit(&r->stop, memory_order_acquire))
         reactor_turn(r, true);
-    atomic_store_explicit(&r->stop, false, memory_order_relaxed); /* turns may sleep again */
+    atomic_store_explicit(&r->stop, false, memory_order_relaxed); /* Later turns may sleep again. */
 }
 
 void reactor_stop(struct reactor *r)
@@ -276,7 +278,7 @@ void reactor_wake(struct reactor *r)
 {
     if (likely(!atomic_load_explicit(&r->sleeping, memory_order_seq_cst))) return;
     if (!atomic_exchange_explicit(&r->sleeping, false, memory_order_seq_cst))
-        return; /* another did */
+        return; /* Another thread has woken it. */
     if (current != NULL) stat_bump(&current->wakes_sent, 1);
     io_wake(r->io);
 }

@@ -1,5 +1,5 @@
-/* shard/rt/reactor.h: the loop of one core: completions → pass (messages, requests, log, sends) →
- * timers → tasks → sleep. Owned by one thread. */
+/* shard/rt/reactor.h: the event loop of one core, which one thread owns. It runs completions → pass
+ * (messages, requests, log, sends) → timers → tasks → sleep. */
 #ifndef MOON_RT_REACTOR_H
 #define MOON_RT_REACTOR_H
 
@@ -15,8 +15,9 @@ struct reactor_handler {
     void *ctx;
     /* Once per turn, after completions: drain mailboxes, run requests, flush. */
     void (*pass)(void *ctx);
-    /* Before sleeping: true if a message waits or the pass left work over (checked after `sleeping`
-     * was published, and again and again while spinning: keep it to a few loads). */
+    /* Returns true if a message is waiting or the pass left work undone. The reactor calls this
+     * after it has published `sleeping`, and repeatedly while it spins, so it must cost only a few
+     * loads. */
     bool (*pending)(void *ctx);
     /* True while answers of peers are outstanding: spin up to spin_us before sleeping. */
     bool (*expecting)(void *ctx);
@@ -33,28 +34,32 @@ struct reactor {
     struct reactor_handler handler;
     uint32_t core;
     uint32_t spin_us;
-    int64_t wall_us; /* one reading per turn, or reactor_read_clocks() */
+    int64_t wall_us; /* The clocks are read once per turn, and by reactor_read_clocks(). */
     uint64_t mono_ns;
-    atomic_bool sleeping;   /* peers: publish, then reactor_wake() */
-    _Atomic uint32_t token; /* enum reactor_token */
+    atomic_bool sleeping;   /* A peer publishes its message, then calls reactor_wake(). */
+    _Atomic uint32_t token; /* an enum reactor_token */
     /* The number of threads that wait for the token, and how often one has taken it while it was offered. */
     _Atomic uint32_t wanted, grants;
     /* Its own thread waits for the token, so no other thread may take it. */
     atomic_bool reclaims;
     struct io_rest rest;
-    bool lendable;   /* it leaves its token free in the kernel; set before it runs */
+    /* The thread frees its token while it is in the kernel. Set this before it runs. */
+    bool lendable;
     bool is_patient; /* Its thread has no clients. Only that thread uses this. */
     atomic_bool stop;
-    bool tasks_ran; /* in the last turn: what they answered leaves with the next pass */
-    uint64_t turns, sleeps, wakes_sent; /* others read them with stat_get() */
-    uint64_t spin_ns; /* spent spinning for answers, the turn that ended it not counted */
-    uint32_t
-        iteration_cpu_every; /* measure every n-th pass with work: reading the CPU clock is a system call */
+    bool tasks_ran; /* Tasks ran in the last turn, and the next pass sends their replies. */
+    uint64_t turns, sleeps, wakes_sent; /* Other threads read these with stat_get(). */
+    /* the time spent spinning for answers, without the turn that ended the spin */
+    uint64_t spin_ns;
+    /* Only every n-th busy pass is measured, because reading the CPU clock is a system call. */
+    uint32_t iteration_cpu_every;
     /* The thread's CPU time in the measured turns. Its maximum covers every turn of a millisecond or more. */
     struct stat_histogram iteration_cpu;
-    /* clock_ticks() at the end of the last turn; and when the CPU clock was read last, with what it showed. */
+    /* These are clock_ticks() at the end of the last turn, clock_ticks() when the CPU clock was
+     * last read, and that reading. */
     uint64_t turn_end_ticks, cpu_read_ticks, cpu_read_ns;
-    /* The time spent in passes, timers and tasks, waiting for a CPU included. Other threads read it and cpu_read_ns. */
+    /* This is the time spent in passes, timers and tasks, including waits for a CPU. Other threads
+     * read it and cpu_read_ns. */
     uint64_t work_ticks;
     /* NULL, or called at the end of a turn that took the thread a millisecond or more. */
     void (*on_long_turn)(struct reactor *r, uint64_t cpu_ns);
@@ -63,10 +68,12 @@ struct reactor {
 void reactor_init(struct reactor *r, uint32_t core, struct io *io, const struct clock *clock,
                   struct reactor_handler handler);
 void reactor_fini(struct reactor *r);
-void reactor_turn(struct reactor *r, bool may_sleep); /* one turn; tests call it directly */
-void reactor_read_clocks(struct reactor *r);          /* in a turn that takes long */
-void reactor_run(struct reactor *r);                  /* until reactor_stop(); may be run again */
-void reactor_stop(struct reactor *r);                 /* any thread */
+void reactor_turn(struct reactor *r, bool may_sleep); /* Runs one turn. Tests call it directly. */
+/* A long turn calls this to refresh the time. */
+void reactor_read_clocks(struct reactor *r);
+/* Runs until reactor_stop(), and may be called again. */
+void reactor_run(struct reactor *r);
+void reactor_stop(struct reactor *r); /* Any thread may call this. */
 /* Any thread, after publishing a message: wakes the core only if it sleeps. */
 void reactor_wake(struct reactor *r);
 /* ---- the run token: any thread may work on a core whose token it took, as its own thread would, and owes its
@@ -95,7 +102,8 @@ MUST_CHECK static inline bool reactor_try_reclaim(struct reactor *r, enum reacto
         atomic_store_explicit(&r->reclaims, !taken, memory_order_release);
     return taken;
 }
-void reactor_reclaim(struct reactor *r, enum reactor_token from); /* waits for it */
+/* Waits until the token is free. */
+void reactor_reclaim(struct reactor *r, enum reactor_token from);
 static inline bool reactor_is_wanted(const struct reactor *r)
 {
     return atomic_load_explicit(&r->wanted, memory_order_relaxed) != 0;
@@ -106,7 +114,7 @@ static inline void reactor_give(struct reactor *r, enum reactor_token to)
 {
     atomic_store_explicit(&r->token, to, memory_order_release);
 }
-/* True: there is work that only the core's own thread can do. */
+/* Returns true if there is work that only the core's own thread can do. */
 static inline bool reactor_owed(const struct reactor *r)
 {
     return r->tasks.count > 0 || r->io->asked;

@@ -183,7 +183,8 @@ int sock_listen_unix(const char *path, uint32_t mode, uint32_t group, int backlo
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0) return -errno;
     if (bind(fd, (const void *)&name, sizeof name) != 0) goto out_close;
-    /* Before listen(): nobody may slip in under the mode of the umask. */
+    /* The group and the mode are set before listen(), so that nobody connects under the umask's
+     * mode. */
     if (group != SOCK_GROUP_SAME && !give_to_group(path, group)) goto out_unlink;
     if (mode != 0 && chmod(path, (mode_t)mode) != 0) goto out_unlink;
     if (listen(fd, backlog) != 0) goto out_unlink;
@@ -228,11 +229,11 @@ void sock_end_output(int fd)
 
 size_t sock_unreceived_bytes(int fd)
 {
-    int bytes = 0; /* the end itself counts as one, and its receipt comes late */
+    int bytes = 0; /* The FIN counts as one byte, and its acknowledgement comes late. */
     return ioctl(fd, SIOCOUTQ, &bytes) != 0 || bytes <= 1 ? 0 : (size_t)bytes;
 }
 
-/* ---- names */
+/* ---- The addresses of a socket. */
 
 union name {
     struct sockaddr any;
@@ -295,7 +296,7 @@ int64_t sock_peek(int fd, void *into, size_t len)
 void sock_take(int fd, void *into, size_t len)
 {
     ssize_t n = recv(fd, into, len, MSG_DONTWAIT);
-    assert(n == (ssize_t)len); /* nobody else reads it */
+    assert(n == (ssize_t)len); /* No other thread reads this socket. */
 }
 
 int64_t sock_try_send(int fd, const void *data, size_t len)
@@ -322,7 +323,7 @@ uint16_t sock_local_port(int fd)
     return n.any.sa_family == AF_INET6 ? ntohs(n.v6.sin6_port) : 0;
 }
 
-/* ---- scopes */
+/* ---- Classifying addresses. */
 
 static enum sock_scope scope_v4(uint32_t a)
 {

@@ -27,9 +27,11 @@ int sock_connect_error(int fd);
 enum sock_family { SOCK_BOTH, SOCK_IPV4, SOCK_IPV6 };
 void sock_resolve(const char *name, enum sock_family preferred,
                   void (*each)(void *ctx, const char *ip), void *ctx);
-int sock_pair(int ends_out[2]); /* connected to each other, non-blocking; 0 or -errno */
+/* Creates two connected, non-blocking sockets. Returns 0 or -errno. */
+int sock_pair(int ends_out[2]);
 void sock_set_nodelay(int fd);
-void sock_set_keepalive(int fd, uint32_t seconds); /* 0: off; interval and count as Redis */
+/* 0 turns keepalive off. The interval and the count are Redis's. */
+void sock_set_keepalive(int fd, uint32_t seconds);
 /* "127.0.0.1:6379", "[::1]:6379", "/path:0" for Unix; always terminated. */
 void sock_peer_name(int fd, char *out, size_t cap);
 void sock_local_name(int fd, char *out, size_t cap);
@@ -39,21 +41,22 @@ void sock_end_output(int fd);
 void sock_end_both(int fd);
 /* Bytes that were written and that the peer's machine does not have yet. 0 also if that is not known. */
 size_t sock_unreceived_bytes(int fd);
-int sock_take_connection(int listening_fd); /* non-blocking; -1: nobody waits */
+/* Accepts without blocking. Returns -1 if no connection is waiting. */
+int sock_take_connection(int listening_fd);
 /* Without waiting. What is there, which stays there; or -errno. Takes so many bytes that were seen. Sends what fits. */
 int64_t sock_peek(int fd, void *into, size_t len);
 void sock_take(int fd, void *into, size_t len);
-int64_t sock_try_send(int fd, const void *data, size_t len); /* returns what send() does */
-bool sock_peer_is_loopback(int fd);                          /* Unix sockets count as loopback */
+int64_t sock_try_send(int fd, const void *data, size_t len); /* Returns the result of send(). */
+bool sock_peer_is_loopback(int fd);                          /* Unix sockets count as loopback. */
 uint16_t sock_local_port(int fd);
 
 /* How far an address reaches. */
 enum sock_scope {
-    SOCK_NO_ADDRESS, /* not numeric, nor "*" or "::*" */
+    SOCK_NO_ADDRESS, /* The text is not a numeric address, "*" or "::*". */
     SOCK_LOOPBACK,
-    SOCK_PRIVATE, /* RFC 1918 and 6598, link-local, unique local */
+    SOCK_PRIVATE, /* RFC 1918, RFC 6598, link-local and unique local addresses */
     SOCK_PUBLIC,
-    SOCK_ANY, /* of a listener: wherever this machine is reached */
+    SOCK_ANY, /* a listener on every address of this machine */
 };
 enum sock_scope sock_scope_of(const char *address);
 

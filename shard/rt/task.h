@@ -1,5 +1,5 @@
-/* shard/rt/task.h: budgeted background work of a core, round robin: one slice of the tasks that have
- * work per pass, each told its budget. */
+/* shard/rt/task.h: the background work of a core. In each pass, the tasks that have work run one
+ * slice each, round robin and within a time budget. */
 #ifndef MOON_RT_TASK_H
 #define MOON_RT_TASK_H
 
@@ -7,20 +7,22 @@
 #include <stdint.h>
 
 struct task {
-    bool (*run)(struct task *t, uint32_t budget_us); /* true: more to do, call again next pass */
+    /* Returns true if work remains. It is then called again in the next pass. */
+    bool (*run)(struct task *t, uint32_t budget_us);
     struct task *next;
     bool queued;
     const char *name;
-    uint64_t cpu_ns, slice_ns_max; /* statistics, kept by the runner */
+    uint64_t cpu_ns, slice_ns_max; /* The runner keeps these statistics. */
 };
 struct clock;
 struct task_queue {
-    const struct clock *clock; /* the reactor's, so that a simulated run is repeatable */
+    /* This is the reactor's clock, so that a simulated run is repeatable. */
+    const struct clock *clock;
     struct task *head, **tail;
     uint32_t count;
 };
 void task_queue_init(struct task_queue *q, const struct clock *clock);
-void task_wake(struct task_queue *q, struct task *t); /* idempotent */
+void task_wake(struct task_queue *q, struct task *t); /* Waking a task twice is harmless. */
 /* Runs each queued task once, one slice each, at most total_us in all; who was not reached is first
  * next time. Returns true if any has more to do. */
 bool task_run(struct task_queue *q, uint32_t total_us);

@@ -1,13 +1,14 @@
-/* shard/rt/timer.c: a wheel of eleven levels with 64 slots: six bits of the time per level, so every
- * 64-bit time has its place and there is no "too far".
+/* shard/rt/timer.c: a timer wheel with eleven levels of 64 slots. Each level covers six bits of the
+ * time, so every 64-bit time has a place.
  *
- * A timer lies on the level of the highest six-bit digit in which its time differs from the wheel's, in
- * the slot of its own digit. Hence all timers of a level come before those of the levels above, slots
- * of a level in order of their number, and the first used slot of the lowest used level holds the
- * earliest ones. Arming and cancelling are O(1); a timer sinks at most ten times. Advancing goes from
- * used slot to used slot, never tick by tick: a clock that jumps ahead by years costs what is due.
+ * A timer is on the level of the highest six-bit digit in which its time differs from the wheel's
+ * time, in the slot of its own digit. So all timers of a level fire before those of higher levels,
+ * and the first used slot of the lowest used level holds the earliest timers. Arming and cancelling
+ * are O(1), and a timer moves down at most ten times. The wheel advances from one used slot to the
+ * next, so a clock that jumps ahead by years costs only the timers that are due.
  *
- * Order inside a slot is order of arming, and sinking keeps it: equal times fire first in, first out. */
+ * A slot keeps its timers in the order of arming, and so does moving down. Timers with equal times
+ * therefore fire first in, first out. */
 #include "shard/rt/timer.h"
 
 #include <stddef.h>
@@ -24,9 +25,9 @@ struct list {
 };
 struct timer_wheel {
     uint64_t now_ms;
-    struct list due;       /* armed for a time that had passed: the next advance fires them */
-    struct list firing;    /* taken out by the advance that runs */
-    uint64_t used[LEVELS]; /* a bit per slot that is not empty */
+    struct list due;       /* timers that were armed for a past time; the next advance fires them */
+    struct list firing;    /* timers that the current advance has taken out */
+    uint64_t used[LEVELS]; /* one bit for each slot that has timers */
     struct list slot[LEVELS][SLOTS];
 };
 
@@ -55,7 +56,7 @@ static void list_remove(struct list *l, struct timer *t)
     t->prev_link = NULL;
 }
 
-/* Everything of `from` behind everything of `to`. */
+/* Moves all timers of `from` to the end of `to`. */
 static void list_append(struct list *to, struct list *from)
 {
     if (from->head == NULL) return;
@@ -115,7 +116,7 @@ void timer_cancel(struct timer_wheel *w, struct timer *t)
 {
     if (!timer_armed(t)) return;
     if (t->at_ms <= w->now_ms) {
-        /* The list matters only for the last of it: who points to our link? */
+        /* The list matters only if the timer is its last entry, which the tail pointer shows. */
         list_remove(w->due.tail == &t->next ? &w->due : &w->firing, t);
         return;
     }
@@ -164,7 +165,7 @@ static void take_slot(struct timer_wheel *w, uint32_t level, uint32_t i, uint64_
 
 void timer_advance(struct timer_wheel *w, uint64_t now_ms)
 {
-    assert(w->firing.head == NULL); /* not from a callback */
+    assert(w->firing.head == NULL); /* A callback must not call this function. */
     list_append(&w->firing, &w->due);
     uint32_t level = 0, i = 0;
     uint64_t at_ms = 0;

@@ -1,9 +1,10 @@
-/* shard/rt/tls.c: OpenSSL between two memory BIOs. Between nodes there are no session tickets and no resumption: links
- * are few and long, and without them no bytes of one connection mean anything in another. Clients come often and may
- * resume. Early data, which anybody could send again, nobody may.
+/* shard/rt/tls.c: OpenSSL between two memory BIOs. Links between nodes use no session tickets and
+ * no resumption: they are few and long-lived, and this way no bytes of one connection are valid in
+ * another. Clients connect often and may resume. Early data is never accepted, because anybody
+ * could replay it.
  *
- * SSL_get_error() judges by the thread's queue of errors as well: it must be empty before each call it is asked
- * about, whatever other sessions, or callbacks between two calls, have left there. */
+ * SSL_get_error() also consults the thread's error queue. So the queue is cleared before each call
+ * that it examines, since other sessions and callbacks may have left errors there. */
 #include "shard/rt/tls.h"
 
 #include <dirent.h>
@@ -24,12 +25,12 @@
 #include "shard/base/text_file.h"
 #include "shard/base/xxh3.h"
 
-#define PIECE_BYTES 16384 /* what a record of TLS holds at most */
+#define PIECE_BYTES 16384 /* the most plaintext that a TLS record holds */
 #define PEM_BYTES_MAX (64u << 20)
 
 struct tls_context {
-    SSL_CTX *server, *client; /* client NULL: it only serves */
-    X509 *known;              /* NULL, or tls_files.known_cert */
+    SSL_CTX *server, *client; /* `client` is NULL if the context only accepts connections. */
+    X509 *known;              /* the certificate from tls_files.known_cert, or NULL */
 };
 /* Guards the fields of all contexts against tls_context_replace(). */
 static pthread_rwlock_t replacing = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
@@ -37,7 +38,7 @@ static pthread_rwlock_t replacing = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZ
 struct tls {
     SSL *ssl;
     X509 *known;
-    BIO *in, *out; /* ssl owns them */
+    BIO *in, *out; /* `ssl` owns both. */
     char why[160];
 };
 
@@ -72,7 +73,8 @@ static int give_pass(char *into, int size, int writing, void *pass)
     return (int)len;
 }
 
-/* Takes what a PEM file holds. False: OpenSSL has the error. */
+/* Loads the contents of a PEM file into the context. On failure, OpenSSL's error queue has the
+ * cause. */
 typedef bool pem_user(SSL_CTX *ctx, BIO *pem, const char *pass);
 
 /* OpenSSL's own readers of files know no UTF-16, which PowerShell's > writes. */
@@ -116,14 +118,14 @@ static bool use_chain(SSL_CTX *ctx, BIO *pem, const char *pass)
         X509_free(cert);
     }
     if (!ok || ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) return false;
-    ERR_clear_error(); /* that was the end of the file */
+    ERR_clear_error(); /* That error only marks the end of the file. */
     return true;
 }
 
 static bool use_key(SSL_CTX *ctx, BIO *pem, const char *pass)
 {
     void *pass_copy = NULL;
-    memcpy(&pass_copy, &pass, sizeof pass); /* it is only read */
+    memcpy(&pass_copy, &pass, sizeof pass); /* OpenSSL only reads the password. */
     EVP_PKEY *key = PEM_read_bio_PrivateKey(pem, NULL, give_pass, pass_copy);
     bool ok = key != NULL && SSL_CTX_use_PrivateKey(ctx, key) == 1;
     EVP_PKEY_free(key);
@@ -206,7 +208,7 @@ static int on_verify(int ok, X509_STORE_CTX *chain)
     return passes;
 }
 
-/* What holds for whoever is on the other side. */
+/* Applies the settings that hold for nodes and clients alike. */
 static enum rc set_common(SSL_CTX *ctx, const struct tls_files *f, char *why_out, size_t why_bytes)
 {
     (void)X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(ctx),
@@ -420,7 +422,7 @@ enum rc tls_dialer_new(const struct tls_files *f, const struct tls_clients *rule
     return RC_OK;
 }
 
-/* ---- renewing */
+/* ---- Certificate lifetimes and renewal. */
 
 static int64_t seconds_until(const struct tls_context *c, const ASN1_TIME *(*moment)(const X509 *))
 {
@@ -511,7 +513,7 @@ bool tls_ca_seconds_left(const struct tls_context *c, int64_t *out)
 void tls_context_free(struct tls_context *c)
 {
     if (c == NULL) return;
-    SSL_CTX_free(c->server); /* sessions count as references */
+    SSL_CTX_free(c->server); /* Each session holds its own reference. */
     SSL_CTX_free(c->client);
     X509_free(c->known);
     mem_free(MEM_RT, c, sizeof *c);
@@ -530,7 +532,7 @@ struct tls *tls_new(struct tls_context *c, bool server)
     t->in = BIO_new(BIO_s_mem());
     t->out = BIO_new(BIO_s_mem());
     if (t->ssl == NULL || t->in == NULL || t->out == NULL) goto out_free;
-    (void)BIO_set_mem_eof_return(t->in, -1); /* empty means: not yet */
+    (void)BIO_set_mem_eof_return(t->in, -1); /* An empty BIO means "try again", not EOF. */
     (void)BIO_set_mem_eof_return(t->out, -1);
     SSL_set_bio(t->ssl, t->in, t->out);
     (void)SSL_set_app_data(t->ssl, t);
@@ -550,7 +552,7 @@ out_free:
 
 bool tls_expect_name(struct tls *t, const char *name)
 {
-    char copy[256]; /* OpenSSL's macro casts const away */
+    char copy[256]; /* OpenSSL's macro casts const away. */
     (void)snprintf(copy, sizeof copy, "%s", name);
     if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(t->ssl), name) == 1) return true;
     return SSL_set1_host(t->ssl, name) == 1 && SSL_set_tlsext_host_name(t->ssl, copy) == 1;
@@ -569,7 +571,7 @@ bool tls_ready(const struct tls *t)
     return SSL_is_init_finished(t->ssl) == 1;
 }
 
-/* What SSL_get_error() is not content with, in words. */
+/* Describes in words the error that SSL_get_error() reported. */
 static enum rc session_over(struct tls *t, int error, const char **why_out)
 {
     if (error == SSL_ERROR_ZERO_RETURN) return RC_CLOSED;
@@ -600,7 +602,7 @@ static enum rc shake(struct tls *t, const char **why_out)
 enum rc tls_receive(struct tls *t, struct bytes in, bool (*plain)(void *ctx, struct bytes text),
                     void *ctx, const char **why_out)
 {
-    uint8_t piece[PIECE_BYTES / 2]; /* frames on our stacks stay ≤ 16 KiB */
+    uint8_t piece[PIECE_BYTES / 2]; /* No stack frame of ours may exceed 16 KiB. */
     assert(in.len <= INT32_MAX);
     if (in.len > 0 && BIO_write(t->in, in.data, (int)in.len) != (int)in.len) return RC_NOMEM;
     enum rc rc = shake(t, why_out);

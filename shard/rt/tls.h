@@ -13,14 +13,14 @@ struct tls;
 
 /* Paths of PEM files; NULL or "" is none. Read by tls_context_new() only. */
 struct tls_files {
-    const char *cert, *key, *key_pass; /* shown to who connects */
+    const char *cert, *key, *key_pass; /* presented to peers that connect to this node */
     const char *client_cert, *client_key,
-        *client_key_pass; /* to whom we connect; none: those above */
+        *client_key_pass; /* presented when this node connects; the ones above by default */
     /* These hold the authorities that may sign the other side's certificate, and their revocation lists. One of both is needed. */
     const char *ca_file, *ca_dir;
     /* A dialer accepts a server that shows this very certificate, whatever its names, dates and issuer. */
     const char *known_cert;
-    const char *ciphersuites; /* of TLS 1.3, as OpenSSL names them; none: its choice */
+    const char *ciphersuites; /* OpenSSL's names of TLS 1.3 suites; its own choice by default */
 };
 /* Between nodes: TLS 1.3 with certificates on both sides, no session is ever resumed. RC_INVALID: why_out names the
  * file, or the setting by its directive. Blocking. */
@@ -29,15 +29,17 @@ MUST_CHECK enum rc tls_context_new(const struct tls_files *files, struct tls_con
 /* For those who come to a server: they choose more. */
 enum tls_ask { TLS_ASK_NO, TLS_ASK_YES, TLS_ASK_OPTIONAL };
 struct tls_clients {
-    enum tls_ask ask;      /* them for a certificate */
-    const char *protocols; /* "TLSv1.2 TLSv1.3"; none: these two */
-    const char *ciphers;   /* up to TLS 1.2 */
-    const char *dh_params; /* a file; none: OpenSSL's choice */
-    bool own_order;        /* of ciphers, not the client's */
-    bool resume;           /* sessions, of which so many are kept for so long; 0: no bound */
+    enum tls_ask ask;      /* whether clients are asked for a certificate */
+    const char *protocols; /* "TLSv1.2 TLSv1.3", which is also the default */
+    const char *ciphers;   /* the ciphers for TLS 1.2 and older */
+    const char *dh_params; /* the path of a file; OpenSSL's choice by default */
+    bool own_order;        /* The server's order of ciphers wins over the client's. */
+    /* whether sessions resume, and how many are cached for how long; 0 is no limit */
+    bool resume;
     uint32_t sessions_max, session_s;
 };
-/* Of files, ca_* are needed only if clients are asked, client_* not at all. Else as above. */
+/* This is the same for a context that serves clients. It needs files->ca_* only if clients are
+ * asked for a certificate, and ignores files->client_*. */
 MUST_CHECK enum rc tls_clients_new(const struct tls_files *files, const struct tls_clients *rules,
                                    struct tls_context **out, char *why_out, size_t why_bytes);
 /* For connecting to a server of any make: a certificate is shown if files name one. Of the rules, `protocols` and
@@ -56,16 +58,17 @@ bool tls_ca_seconds_left(const struct tls_context *c, int64_t *out);
 /* Sessions made of it live on. NULL is fine. */
 void tls_context_free(struct tls_context *c);
 
-/* One side of one connection. NULL: no memory. */
+/* Creates one side of one connection. Returns NULL if memory runs out. */
 MUST_CHECK struct tls *tls_new(struct tls_context *c, bool server);
 /* Before the handshake: the server's certificate must be made out to this host name or IP address. */
 MUST_CHECK bool tls_expect_name(struct tls *t, const char *name);
-void tls_free(struct tls *t); /* NULL is fine */
+void tls_free(struct tls *t); /* NULL is allowed. */
 
-/* What the network brought; plain text goes to `plain` piece by piece, borrowed for the call, until it
- * returns false. Afterwards tls_send() has answers of the handshake, or the alert that says goodbye.
- * RC_CLOSED: the other side ended the session. RC_INVALID: it is over, *why_out says why (for people, valid
- * until the next call of tls_…). */
+/* Takes bytes from the network, and passes the plaintext to `plain` piece by piece until that
+ * returns false. A piece is valid only during the call. Afterwards tls_send() may have handshake
+ * messages or a closing alert to send. Returns RC_CLOSED if the peer ended the session, and
+ * RC_INVALID if the session failed. *why_out then has a readable cause, which is valid until the
+ * next call of a tls_ function. */
 MUST_CHECK enum rc tls_receive(struct tls *t, struct bytes in,
                                bool (*plain)(void *ctx, struct bytes text), void *ctx,
                                const char **why_out);
@@ -83,7 +86,7 @@ void tls_each_name(const struct tls *t, uint32_t kinds, bool (*each)(void *ctx, 
                    void *ctx);
 /* Returns true if a DNS name or URI of the other side's certificate matches one of these globs, which spaces separate. The known certificate matches any. */
 bool tls_is_named(const struct tls *t, const char *patterns);
-/* Appends the common name of its subject. False: it has none, or several. */
+/* Appends the common name from the peer's certificate. Returns false unless it has exactly one. */
 bool tls_common_name(const struct tls *t, struct buf *out);
 
 #endif

@@ -58,7 +58,7 @@ static struct source **link_of(const char sha[static SHA1_TEXT])
     return link;
 }
 
-/* ---- holdings */
+/* ---- The share of the cache that each holder has. */
 
 static bool is_permanent(struct holder by)
 {
@@ -142,7 +142,7 @@ static void add_holder(struct source *s, struct holder by)
     join(s, by);
 }
 
-/* ---- use */
+/* ---- The interface of the cache. */
 
 struct source *script__cache_find(const char sha[static SHA1_TEXT])
 {
@@ -162,7 +162,7 @@ static struct source *add(const struct source *like, struct bytes text, struct h
     *s = (struct source){.refs = 1, .flags = like->flags, .skip = like->skip, .len = text.len};
     memcpy(s->sha, like->sha, SHA1_TEXT);
     if (text.len > 0) memcpy(s->text, text.data, text.len);
-    *link_of(s->sha) = s; /* the end of its bucket */
+    *link_of(s->sha) = s; /* The source goes at the end of its bucket. */
     join(s, by);
     bytes += size;
     count++;

@@ -1,4 +1,5 @@
-/* redis.call and redis.pcall: a command of a script runs as any other one of its shard, by shard_run(). */
+/* This file implements redis.call and redis.pcall. A script's command runs through shard_run(),
+ * like any other command of its shard. */
 #include <math.h>
 #include <stdio.h>
 
@@ -23,7 +24,8 @@ static struct bytes number_text(lua_State *l, int at, struct arena *arena)
     return bytes_view(text, (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.17g", n));
 }
 
-/* Views into strings that stay on the stack. NULL: one is neither text nor number. */
+/* Returns the arguments, which point into strings on the Lua stack. Returns NULL if one is neither
+ * a string nor a number. */
 static const struct bytes *read_args(lua_State *l, uint32_t argc, struct arena *arena)
 {
     struct bytes *argv = arena_alloc(arena, argc * sizeof *argv);
@@ -108,7 +110,7 @@ static const char *run_here(struct script *s, const struct request *rq, struct r
     return "This command is about connections or the server; it cannot be used in scripts yet";
 }
 
-/* ---- one command */
+/* ---- Running one command. */
 
 static const struct cmd_spec *find_spec(const struct bytes *argv, uint32_t argc)
 {
@@ -135,7 +137,8 @@ static uint64_t shards_of(const struct shard *s)
     return s->run.cross == NULL ? UINT64_C(1) << s->index : s->run.cross->mask;
 }
 
-/* What the script did so far stays, and becomes part of a transaction over all its shards. */
+/* Adds these shards to the script's. Its earlier writes stay, and become part of a transaction over
+ * all its shards. */
 static bool widen(struct script *s, uint64_t shards)
 {
     if (!script__host()->widen(s->shard, shards, !s->run->committed)) return false;
@@ -143,7 +146,8 @@ static bool widen(struct script *s, uint64_t shards)
     return true;
 }
 
-/* Finds the keys, and takes their shards. False: the script is to run again. */
+/* Finds the command's keys and takes their shards. Returns false if the script must be run
+ * again. */
 static bool place(struct script *s, struct request *rq, struct arena *arena)
 {
     const struct cmd_spec *spec = rq->spec;
@@ -171,7 +175,7 @@ static bool place(struct script *s, struct request *rq, struct arena *arena)
     return likely((wanted & ~mine) == 0) || widen(s, wanted & ~mine);
 }
 
-/* False: the script is to run again. */
+/* Returns false if the script must be run again. */
 static bool may_commit(struct script *s, const struct request *rq)
 {
     const struct script_host *host = script__host();
@@ -205,8 +209,9 @@ static const char *measure(struct request *rq)
     return NULL;
 }
 
-/* The first write is admitted for all that follow: from here on the script is not stopped half way, and its effects are one
- * group of the log. False: the refusal was replied. */
+/* Admits the first write on behalf of all later ones. From here on the script is not stopped
+ * halfway, and its effects form one group in the log. Returns false after replying with the
+ * refusal. */
 static bool begin_writing(struct script *s, const struct request *rq, struct reply *reply)
 {
     struct run *r = s->run;
@@ -239,7 +244,8 @@ static const char *confine(struct script *s, struct request *rq)
     return s->run->scope.len == 0 ? NULL : script__host()->confine(s->shard, s->run->scope, rq);
 }
 
-/* NULL: the reply is in s->inner, or the script is to run again; else why the command did not run. */
+/* Returns why the command did not run. Returns NULL if its reply is in s->inner, or if the script
+ * must be run again. */
 static const char *run_command(struct script *s, const struct bytes *argv, uint32_t argc)
 {
     struct run *r = s->run;
@@ -331,7 +337,7 @@ int script__pcall(lua_State *l)
     return call(l, false);
 }
 
-/* redis.acl_check_cmd: might whoever sent the script run that? */
+/* Implements redis.acl_check_cmd, which tells whether the script's caller may run a command. */
 int script__acl_check_cmd(lua_State *l)
 {
     struct script *s = script__of(l);

@@ -90,7 +90,7 @@ static struct token next_token(struct bytes text, const struct token *before)
     return t;
 }
 
-/* False: there are too many, or some that the proof does not know. */
+/* Returns false if there are too many tokens, or a token that the analysis does not know. */
 static bool read_tokens(struct bytes text, struct token *all)
 {
     uint32_t count = 0, depth = 0, open[TOKENS_MAX];
@@ -131,7 +131,8 @@ static const struct token *after(const struct token *t)
     return t + t->span + 1;
 }
 
-/* What ends before t is a target of an assignment, or a variable of a loop: the list that it is in leads to `=` or `in`. */
+/* Returns whether the expression before t is assigned to, or is a loop variable. That is so if its
+ * list ends in `=` or `in`. */
 static bool is_target(const struct token *t)
 {
     if (!is(t, ",")) return is(t, "=") || is(t, "in");
@@ -208,7 +209,7 @@ static bool unpacks_keys(const struct token *t)
            is(t + 4, ")");
 }
 
-/* t is at the parenthesis of a call. */
+/* t must point to the opening parenthesis of a call. */
 static bool calls_declared(const struct token *all, const struct token *t)
 {
     if (!is(t, "(") || t[1].kind != STRING || t[1].text.data[0] == '[' || t[1].text.len < 2)

@@ -11,14 +11,14 @@
 #define TABLE_COSTS 16u
 #define STACK_LIMIT "ERR reached lua stack limit"
 
-/* ---- to Lua */
+/* ---- Converting replies to Lua values. */
 
 struct wire {
     lua_State *l;
     const uint8_t *at, *end;
 };
 
-/* What stands between the type byte and CRLF. */
+/* Reads the text between the type byte and CRLF. */
 static bool read_line(struct wire *w, struct bytes *line_out)
 {
     const uint8_t *cr = memchr(w->at, '\r', (size_t)(w->end - w->at));
@@ -111,7 +111,7 @@ static bool push_keyed(struct wire *w, int64_t count, bool is_map, uint32_t dept
             lua_pushboolean(w->l, true);
         else if (!push_value(w, depth))
             return false;
-        if (lua_isnil(w->l, -2)) return false; /* no key in Lua */
+        if (lua_isnil(w->l, -2)) return false; /* Lua does not allow nil as a key. */
         lua_rawset(w->l, -3);
     }
     wrap(w->l, is_map ? "map" : "set");
@@ -142,7 +142,7 @@ static bool push_counted(struct wire *w, char type, int64_t n, uint32_t depth)
     }
 }
 
-/* What stands in front of a reply, an attribute or a push, is not for scripts. */
+/* Skips an attribute or a push that precedes a reply, because scripts do not see them. */
 static bool pass_over(struct wire *w, int64_t values, uint32_t depth)
 {
     if (values < 0 || values > w->end - w->at) return false;
@@ -311,7 +311,8 @@ static void write_big_number(struct writer *w)
     r->out->len += len + 2;
 }
 
-/* An error that redis.pcall gave was counted then, and whoever sends the reply counts it again. */
+/* Takes back the count of an error from redis.pcall, because it is counted again when the reply is
+ * sent. */
 static void count_off(struct writer *w, const char *text)
 {
     struct shard *s = script__of(w->l)->shard;
@@ -329,14 +330,15 @@ static void write_error_table(struct writer *w, uint32_t depth)
 {
     const char *text = lua_tostring(w->l, -1);
     write_error(w, text, depth);
-    lua_insert(w->l, -2); /* the table to the top */
+    lua_insert(w->l, -2); /* Move the table to the top. */
     bool counted = field(w->l, COUNTED) == LUA_TBOOLEAN;
     lua_pop(w->l, 1);
     lua_insert(w->l, -2);
     if (counted && depth == 0) count_off(w, text);
 }
 
-/* What a table says it is by a field of that name; it is at the top. */
+/* Writes the table at the top of the stack if a field such as `err` or `ok` gives its reply
+ * type. */
 static bool write_named(struct writer *w, uint32_t depth)
 {
     static const struct {

@@ -10,7 +10,8 @@
 
 #define NO_SUCH_SCRIPT "NOSCRIPT No matching script. Please use EVAL."
 #define HOOK_INSTRUCTIONS 100000
-#define CALLS_DEEP_MAX 20000 /* as in Lua 5.1; looked at every HOOK_INSTRUCTIONS */
+/* This is Lua 5.1's limit. It is checked every HOOK_INSTRUCTIONS instructions. */
+#define CALLS_DEEP_MAX 20000
 #define SCRIPT_GARBAGE_BYTES (256u << 10)
 
 static uint64_t now_ns(void)
@@ -43,8 +44,8 @@ static const char *why_ended(const struct script *s)
                                : "Script killed by user with SCRIPT KILL...";
 }
 
-#define STOPPED_NS                                                                                 \
-    (5000 * UINT64_C(1000000)) /* so long a stop of the node waits, whatever the limit */
+/* A stopping node waits this long for a script, whatever its time limit. */
+#define STOPPED_NS (5000 * UINT64_C(1000000))
 
 static bool may_go_on(const struct script *s, struct run *r)
 {
@@ -212,10 +213,11 @@ static int run_protected(lua_State *l)
     return 0;
 }
 
-/* ---- around it */
+/* ---- The commands around a script. */
 
-/* What a script leaves counts as used memory, and would refuse others their writes. While scripts are small Lua's own
- * steps keep up. Its table of strings and its stack shrink by half each time. */
+/* Collects a script's garbage, which counts as used memory and could make other clients' writes
+ * fail. Lua's incremental steps suffice for small scripts. Each collection halves Lua's string
+ * table and stack. */
 static void collect(struct script *s)
 {
     if (likely(s->bytes <= 2 * s->bytes_kept + SCRIPT_GARBAGE_BYTES)) return;
@@ -245,9 +247,9 @@ static void run(struct script *s, struct run *r)
     struct shard *sh = s->shard;
     size_t start = r->reply->out->len;
     enum shard_pressure pressure = sh->pressure;
-    bool outer_runs_to_end = sh->runs_to_end; /* of the EXEC that it is a part of */
+    bool outer_runs_to_end = sh->runs_to_end; /* The script may be part of an EXEC. */
     if (unlikely(pressure != PRESSURE_NONE) && !r->read_only)
-        (void)shard_make_room(sh); /* now: once it runs, it finds the keys that are there */
+        (void)shard_make_room(sh); /* Evict now, so that no key disappears while the script runs. */
     if (r->allow_oom) sh->pressure = PRESSURE_NONE;
     s->run = r;
     script__reset_cjson(s);
@@ -283,7 +285,7 @@ static void run(struct script *s, struct run *r)
     sh->runs_to_end = outer_runs_to_end;
 }
 
-/* What the flags in a script's first line do not allow. */
+/* Returns false if the flags in the script's first line do not let it run now. */
 static bool may_run(struct shard *s, uint32_t flags, bool read_only, struct reply *reply)
 {
     if (!(flags & SCRIPT_HAS_FLAGS)) return true;
@@ -387,7 +389,8 @@ void script__execute(struct exec *x, struct script *s, struct run *r, uint32_t f
     r->slot = r->one_slot && r->keys_count > 0 ? slot_of_key(r->keys[0]) : SCRIPT_NO_SLOT;
     uint64_t ticks = sh->ticks;
     run(s, r);
-    sh->ticks = ticks; /* the commands inside have moved it: the script's time is all of it */
+    /* The inner commands advanced this, but the script is charged for the whole time. */
+    sh->ticks = ticks;
 }
 
 static struct holder holder_of(struct bytes scope, bool loads)
@@ -531,7 +534,7 @@ static void cmd_help(struct exec *x)
     spec_run_help(&(struct call){.spec = x->spec, .reply = x->reply});
 }
 
-/* ---- the table */
+/* ---- The command table. */
 
 // clang-format off
 #define ROW .acl = ACL_SCRIPTING, .group = "scripting"

@@ -95,7 +95,7 @@ static struct library *make_javascript_library(const struct exec *x, struct byte
     return NULL;
 }
 
-/* NULL: *why has the error. */
+/* Returns NULL with the error in *why. */
 static struct library *make_library(struct exec *x, struct bytes text, bool replace,
                                     struct buf *why)
 {
@@ -119,7 +119,8 @@ static struct library *make_library(struct exec *x, struct bytes text, bool repl
     return NULL;
 }
 
-/* These three read the arguments of their command. False: replied. */
+/* These three functions parse the arguments of their command. They return false after replying with
+ * an error. */
 static bool parse_load(const struct exec *x, enum library_policy *policy)
 {
     *policy = x->replay != 0 ? LIBRARY_REPLACE : LIBRARY_APPEND;
@@ -177,7 +178,8 @@ static void cmd_load(struct exec *x)
     struct library *l = make_library(x, text, policy == LIBRARY_REPLACE, &why);
     if (l != NULL && libraries_put(&l, 1, policy, &why)) {
         log_effect(x, OP_FUNCTION_LOAD, &text);
-        reply_bulk(x->reply, buf_bytes(&l->name)); /* whoever could remove it comes after us */
+        /* Any command that could remove the library runs after this one. */
+        reply_bulk(x->reply, buf_bytes(&l->name));
     } else {
         if (l != NULL) library_drop(l);
         reply_why(x, &why);
@@ -368,7 +370,7 @@ static void cmd_dump(struct exec *x)
     buf_free(&out);
 }
 
-/* new: pointers to libraries. */
+/* Appends pointers to the payload's libraries to `new`. */
 static void read_payload(struct exec *x, struct bytes inside, struct buf *new, struct buf *why)
 {
     struct rdb_in in;
@@ -405,7 +407,7 @@ static void restore(struct exec *x, struct bytes inside, enum library_policy pol
     struct library **all = (struct library **)(void *)new.data;
     uint32_t count = (uint32_t)(new.len / sizeof *all);
     bool ok = why.len == 0 && exec_reserve(x, log_bytes(all, count));
-    bool refused = why.len == 0 && !ok; /* and replied */
+    bool refused = why.len == 0 && !ok; /* A refusal has already been sent as the reply. */
     if (ok) ok = put_and_log(x, all, count, policy, &why);
     if (ok) reply_ok(x->reply);
     for (uint32_t i = 0; !ok && i < count; i++)
@@ -478,7 +480,7 @@ void script_each_library(void (*each)(void *ctx, struct bytes text), void *ctx)
     libraries_each(visit_one, &v);
 }
 
-/* ---- the table */
+/* ---- The command table. */
 
 // clang-format off
 #define ROW .acl = ACL_SCRIPTING, .group = "scripting", .since = "7.0.0"

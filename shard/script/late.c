@@ -5,7 +5,7 @@
 #include "shard/base/clock.h"
 #include "shard/script/script_priv.h"
 
-#define LISTEN_NS (10u * UINT64_C(1000000)) /* how often those who wait are heard */
+#define LISTEN_NS (10u * UINT64_C(1000000)) /* how often the waiting connections are served */
 #define COMMAND_ARGS_MAX 32u
 
 struct late {
@@ -61,7 +61,7 @@ static void begin(struct run *r)
     (void)pthread_mutex_unlock(&lock);
 }
 
-/* Publishes whether it has written. True: it was killed before that. */
+/* Publishes whether the script has written. Returns true if it was killed before it wrote. */
 static bool exchange_news(struct run *r)
 {
     (void)pthread_mutex_lock(&lock);
@@ -111,7 +111,7 @@ void script__late_over(struct run *r)
     mem_free(MEM_SCRIPT, l, sizeof *l);
 }
 
-/* ---- any thread */
+/* ---- Functions for any thread. */
 
 static const char *busy_text(const struct late *l)
 {

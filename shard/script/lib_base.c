@@ -1,4 +1,5 @@
-/* The functions without a table, as Lua 5.1 has them. What scripts may only read is behind a view: sandbox.c. */
+/* This file has the base functions of Lua 5.1. Tables that scripts may only read are wrapped in
+ * views (sandbox.c). */
 #include <ctype.h>
 #include <stdlib.h>
 
@@ -100,7 +101,7 @@ static int next_pair(lua_State *l)
     script__real_table(l, 1);
     if (lua_type(l, 2) == LUA_TNUMBER) script__normalize_key(l, 2);
     if (!lua_next(l, 1)) return lua_pushnil(l), 1;
-    if (lua_isinteger(l, -2)) { /* the one place where tables hand out integers */
+    if (lua_isinteger(l, -2)) { /* This is the only place where a table yields an integer. */
         lua_pushnumber(l, lua_tonumber(l, -2));
         lua_replace(l, -3);
     }
@@ -184,7 +185,7 @@ static int set_metatable(lua_State *l)
     bool has_gc = false;
     if (type == LUA_TTABLE) {
         lua_pushliteral(l, "__gc");
-        has_gc = lua_rawget(l, 2) != LUA_TNIL; /* stays at 3 */
+        has_gc = lua_rawget(l, 2) != LUA_TNIL; /* The result stays at index 3. */
     }
     if (has_gc) {
         lua_pushliteral(l, "__gc");
@@ -202,7 +203,7 @@ static int set_metatable(lua_State *l)
     return 1;
 }
 
-/* ---- code */
+/* ---- Loading code. */
 
 static int load_text(lua_State *l, struct bytes text, const char *name)
 {
@@ -280,7 +281,7 @@ static int collect(lua_State *l)
 
 static int running(lua_State *l)
 {
-    return lua_pushthread(l) ? 0 : 1; /* the first one is none, in 5.1 */
+    return lua_pushthread(l) ? 0 : 1; /* In Lua 5.1 the main thread is no coroutine. */
 }
 
 static const luaL_Reg functions[] = {{"tostring", to_string},

@@ -3,8 +3,9 @@
 
 static uint32_t bits(lua_State *l, int at)
 {
-    /* The sum has no bits behind the point left: its lowest 32 are those of the number, whatever its sign. */
-    double n = luaL_checknumber(l, at) + 6755399441055744.0; /* 2^52 + 2^51 */
+    /* Adding this constant leaves no fraction, so the lowest 32 bits of the sum are those of the
+     * number, whatever its sign. */
+    double n = luaL_checknumber(l, at) + 6755399441055744.0; /* The constant is 2^52 + 2^51. */
     uint64_t all;
     memcpy(&all, &n, sizeof all);
     return (uint32_t)all;

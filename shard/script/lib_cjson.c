@@ -11,7 +11,8 @@
 
 #include "shard/script/script_priv.h"
 
-#define DEPTH_MAX 2600 /* whatever a script allows: 200 bytes of C stack each */
+/* Scripts cannot raise this limit. Each level takes 200 bytes of the C stack. */
+#define DEPTH_MAX 2600
 
 static const struct json_config at_first = {.sparse_ratio = 2,
                                             .sparse_safe = 10,
@@ -58,7 +59,7 @@ static void refuse(struct encoder *e, int at, const char *why)
 
 static void put_escaped(struct encoder *e, unsigned char c)
 {
-    static const char letters[] = "btn\0fr"; /* of 8 to 13 */
+    static const char letters[] = "btn\0fr"; /* the escapes of the bytes 8 to 13 */
     char text[8] = {'\\', (char)c};
     if (c >= 8 && c <= 13 && c != 11)
         text[1] = letters[c - 8];
@@ -73,7 +74,7 @@ static void put_string(struct encoder *e, int at)
     const char *text = lua_tolstring(e->l, at, &len);
     put_byte(e, '"');
     script__work(e->l, len);
-    size_t plain = 0; /* where what is copied as it is began */
+    size_t plain = 0; /* the start of the bytes that need no escaping */
     for (size_t i = 0; i < len; i++) {
         unsigned char c = (unsigned char)text[i];
         if (likely(c >= 32 && c != '"' && c != '\\' && c != '/' && c != 127)) continue;
@@ -219,14 +220,14 @@ enum token {
     OBJECT_END,
     ARRAY_BEGIN,
     ARRAY_END,
-    STRING, /* pushed, as NUMBER is */
+    STRING, /* Its value is on the stack, like that of a NUMBER. */
     NUMBER,
     BOOLEAN,
     NONE,
     COLON,
     COMMA,
     END,
-    WRONG, /* wrong says how */
+    WRONG, /* `wrong` has the error. */
 };
 static const char *const token_names[] = {"T_OBJ_BEGIN", "T_OBJ_END", "T_ARR_BEGIN", "T_ARR_END",
                                           "T_STRING",    "T_NUMBER",  "T_BOOLEAN",   "T_NULL",
@@ -261,7 +262,8 @@ static int32_t hex4(const char *p)
     return n;
 }
 
-/* d->at: at the backslash of \uXXXX, or of two for one character. False: it means none. */
+/* Decodes the escape \uXXXX at d->at, or a surrogate pair of them. Returns false if it is no valid
+ * character. */
 static bool unescape_unicode(struct decoder *d, struct buf *out)
 {
     int32_t c = hex4(d->at + 2);
@@ -286,7 +288,7 @@ static bool unescape_unicode(struct decoder *d, struct buf *out)
 static enum token read_string(struct decoder *d)
 {
     static const char from[] = "\"\\/bfnrt", to[] = "\"\\/\b\f\n\r\t";
-    struct buf *out = NULL; /* none while there is nothing to unescape */
+    struct buf *out = NULL; /* The buffer is set up at the first escape. */
     const char *begin = ++d->at;
     for (;;) {
         d->at += strcspn(d->at, "\"\\");
@@ -315,7 +317,8 @@ static enum token read_string(struct decoder *d)
     return STRING;
 }
 
-/* strtod() takes more than JSON has: a plus, zeros in front, hexadecimal numbers, inf, nan. */
+/* strtod() accepts more than JSON does: a plus sign, leading zeros, hexadecimal numbers, inf and
+ * nan. */
 static bool is_invalid_number(const char *p)
 {
     if (*p == '+') return true;
@@ -539,7 +542,7 @@ static int decode_invalid_numbers(lua_State *l)
     return choice_option(l, 1, &config_of(l)->decode_invalid, off_on);
 }
 
-/* ---- the table */
+/* ---- The cjson table. */
 
 static int new_table(lua_State *l);
 
@@ -569,7 +572,7 @@ static void push_table(lua_State *l)
     lua_setfield(l, -2, "_VERSION");
 }
 
-/* cjson.new(): a table with settings of its own. */
+/* Implements cjson.new(), which returns a table with its own settings. */
 static int new_table(lua_State *l)
 {
     struct json_config *c = lua_newuserdatauv(l, sizeof *c, 0);

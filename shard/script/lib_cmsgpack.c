@@ -2,7 +2,7 @@
  * fraction are packed as integers, tables with the keys 1 to n as arrays. */
 #include "shard/script/script_priv.h"
 
-#define PACK_DEPTH_MAX 16 /* deeper tables become nil */
+#define PACK_DEPTH_MAX 16 /* Deeper tables are packed as nil. */
 #define UNPACK_DEPTH_MAX 2000u
 
 /* ---- pack */
@@ -67,7 +67,8 @@ static void put_text(struct packer *p)
     p->out->len += len;
 }
 
-/* fixed: the type of up to 15; the next one has 16 bits, the one after it 32. */
+/* `fixed` is the type byte for counts up to 15, `larger` is the one for 16-bit counts, and larger +
+ * 1 is the one for 32-bit counts. */
 static void put_count(struct packer *p, uint8_t fixed, uint8_t larger, size_t n)
 {
     if (n < 16)
@@ -78,7 +79,7 @@ static void put_count(struct packer *p, uint8_t fixed, uint8_t larger, size_t n)
         put(p, larger + 1, n, 4);
 }
 
-/* Counts the pairs. True: their keys are 1 to that. */
+/* Counts the table's pairs, and returns true if their keys are exactly 1 to that count. */
 static bool is_array(lua_State *l, size_t *pairs_out)
 {
     double max = 0;
@@ -271,7 +272,7 @@ static void push_value(struct unpacker *u)
     u->depth--;
 }
 
-/* limit 0 from the begin: all, and no offset in front. */
+/* With a limit and an offset of 0, this unpacks everything and returns no leading offset. */
 static int unpack_from(lua_State *l, int64_t limit, int64_t offset)
 {
     size_t len;

@@ -28,7 +28,7 @@ TWO(math_pow, pow)
 TWO(math_atan2, atan2)
 TWO(math_fmod, fmod)
 
-/* sign: 1 for the greatest, -1 for the least. */
+/* `sign` is 1 for the maximum and -1 for the minimum. */
 static int extreme(lua_State *l, double sign)
 {
     double found = luaL_checknumber(l, 1);

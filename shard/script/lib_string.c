@@ -5,14 +5,14 @@
 #include "shard/script/script_priv.h"
 
 #define FLAGS "-+ #0"
-#define ITEM_MAX 512 /* one number: "%99.99f" of the largest is shorter */
+#define ITEM_MAX 512 /* This holds any formatted number, even the largest with "%99.99f". */
 
 /* ---- format */
 
 /* The script wrote the format; read_item() let through what the types below fit. */
 #pragma GCC diagnostic ignored "-Wformat-nonliteral"
 
-struct item { /* from '%' to its letter */
+struct item { /* An item is one conversion, from its '%' to its letter. */
     char text[24];
     char letter;
 };
@@ -130,7 +130,7 @@ static int format(lua_State *l)
     return 1;
 }
 
-/* ---- others */
+/* ---- The other string functions. */
 
 static int rep(lua_State *l)
 {

@@ -1,10 +1,11 @@
-/* The table `struct`: values to and from bytes, by a format.
+/* This file implements the table `struct`, which converts values to and from bytes according to a
+ * format.
  *
- *     > <    big, little end first (at first as the machine)     b h i l T    signed, of 1 2 4 8 8 bytes; i3: of 3
- *     !4     values stand at multiples of their size, up to 4    B H I L      unsigned
- *     x      a byte 0                                            f d          float, double
- *     s      text with a NUL behind it                           c5 c0        5 bytes; all of the text, and back as
- *                                                                             many as the number before it says */
+ *     > <    big or little endian (native by default)     b h i l T    signed, of 1 2 4 8 8 bytes; i3 has 3
+ *     !4     align values to their size, up to 4          B H I L      unsigned
+ *     x      a zero byte                                  f d          float, double
+ *     s      a string that ends in NUL                    c5 c0        5 bytes; c0 packs the whole string, and
+ *                                                                      unpacks as many as the previous number */
 #include <limits.h>
 
 #include "shard/script/script_priv.h"
@@ -70,7 +71,7 @@ static int size_of(struct format *f, char letter)
     }
 }
 
-/* What is no value changes how the next ones are read. */
+/* Handles a letter that stands for no value, but changes how the following values are read. */
 static void control(struct format *f, char letter)
 {
     switch (letter) {
@@ -90,7 +91,8 @@ static void control(struct format *f, char letter)
     }
 }
 
-/* at: where the value would stand. False: the format ends. */
+/* Reads the next option, whose value would be at offset `at`. Returns false at the end of the
+ * format. */
 static bool next_option(struct format *f, size_t at, struct option *out)
 {
     for (char letter; (letter = *f->at) != 0;) {
@@ -145,7 +147,7 @@ static int pack(lua_State *l)
     struct format f = format_at(l, 1);
     struct buf *out = script__text(l);
     struct option o;
-    lua_pushnil(l); /* what stands behind the last argument */
+    lua_pushnil(l); /* This marks the end of the arguments. */
     for (int arg = 2; next_option(&f, out->len, &o);) {
         put_int(&f, out, 0, o.padding);
         if (o.letter == 'x')

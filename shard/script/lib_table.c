@@ -4,7 +4,7 @@
 
 #include "shard/script/script_priv.h"
 
-#define ORDERED_MAX 2048u /* keys of a table whose order is that of 5.1 */
+#define ORDERED_MAX 2048u /* Tables with up to this many keys are iterated in Lua 5.1's order. */
 
 static lua_Integer length(lua_State *l)
 {
@@ -69,7 +69,7 @@ static int concat(lua_State *l)
                               luaL_typename(l, -1), (int)i);
         luaL_addvalue(&b);
         script__work(l, 16);
-        if (i == last) break; /* it may be the largest there is */
+        if (i == last) break; /* `last` may be the largest integer. */
         luaL_addlstring(&b, between, between_len);
     }
     luaL_pushresult(&b);
@@ -155,7 +155,7 @@ static void sort_range(lua_State *l, lua_Integer low, lua_Integer high)
         order_three(l, low, high);
         if (high - low <= 2) return;
         lua_Integer at = part(l, low, high);
-        if (at - low < high - at) { /* the smaller half calls, so this is never deep */
+        if (at - low < high - at) { /* Recursing on the smaller half keeps the depth low. */
             sort_range(l, low, at - 1);
             low = at + 1;
         } else {
@@ -176,7 +176,7 @@ static int sort(lua_State *l)
     return 0;
 }
 
-/* ---- what 5.1 still had */
+/* ---- Functions that Lua 5.1 still had. */
 
 static int getn(lua_State *l)
 {
@@ -200,7 +200,8 @@ static int maxn(lua_State *l)
     return 1;
 }
 
-/* Calls the function at 2 with the pair at the top. True: it gave something, which is at the top. */
+/* Calls the function at index 2 with the pair on top of the stack. Returns true if it returned a
+ * value, which is then on top. */
 static bool call_with_pair(lua_State *l)
 {
     lua_pushvalue(l, 2);
@@ -247,7 +248,8 @@ static void grow_as_51(lua_State *l, int table, size_t count)
     lua_pushnil(l);
     while (lua_next(l, table)) {
         lua_pop(l, 1);
-        lua_pushvalue(l, -1); /* one key stays, the other leads on */
+        /* One copy of the key is stored, and the other continues the iteration. */
+        lua_pushvalue(l, -1);
     }
     while (lua_gettop(l) > larger) {
         lua_pushvalue(l, -1);
@@ -263,7 +265,8 @@ void script__add_pair(lua_State *l, size_t *count)
     lua_pushvalue(l, -2);
     bool is_new = lua_type(l, -1) == LUA_TNIL || lua_rawget(l, table) == LUA_TNIL;
     lua_pop(l, 1);
-    if (lua_type(l, -2) != LUA_TSTRING) *count = ORDERED_MAX; /* part of it may be an array */
+    /* Part of the table may be an array. */
+    if (lua_type(l, -2) != LUA_TSTRING) *count = ORDERED_MAX;
     if (is_new && *count < ORDERED_MAX) {
         if (*count >= 2 && (*count & (*count - 1)) == 0) grow_as_51(l, table, *count);
         ++*count;

@@ -10,17 +10,17 @@
 #include "shard/resp/fields.h"
 
 #define BUCKETS 4096u
-#define FUNCTIONS_MAX 4096u /* of a library */
+#define FUNCTIONS_MAX 4096u /* the most functions in one library */
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 /* Under the lock. */
-static struct library **all; /* by name */
+static struct library **all; /* sorted by name */
 static uint32_t all_count, all_cap;
 static size_t text_bytes;
 static struct library_function *buckets[BUCKETS];
 static _Atomic uint64_t version = 1;
 
-/* ---- one */
+/* ---- One library. */
 
 struct library *library_new(struct bytes name, struct bytes text, size_t skip)
 {
@@ -93,7 +93,7 @@ bool library_is_name(struct bytes text)
     return text.len > 0;
 }
 
-/* Takes "name=value" and the space behind it from the start of the line. */
+/* Removes "name=value" and the space after it from the start of the line. */
 static bool take_field(struct bytes *line, const char *name, struct bytes *value_out)
 {
     struct bytes word = fields_cut(line, ' ');

@@ -4,11 +4,12 @@
 #include "shard/script/script_priv.h"
 
 #define CHUNK_NAME "@user_function"
-#define LOAD_NS_MAX (500u * UINT64_C(1000000)) /* as Redis */
+#define LOAD_NS_MAX (500u * UINT64_C(1000000)) /* Redis has the same limit. */
 
 struct loading {
-    struct library *library; /* its functions are added, unless it has them */
-    struct buf refs;         /* int: of the callbacks, in the order of the functions */
+    struct library *library; /* The functions are added to it, unless it already has them. */
+    /* the callbacks' registry references (int), in the order of the functions */
+    struct buf refs;
     struct buf *why;
 };
 
@@ -18,7 +19,7 @@ struct registration {
     struct bytes name, description;
     bool described;
     uint32_t flags;
-    int callback; /* index on the stack; 0: none yet */
+    int callback; /* its index on the stack, or 0 if none was given yet */
 };
 
 static int raise(lua_State *l, const char *error)
@@ -78,7 +79,7 @@ static void read_named(lua_State *l, struct registration *r)
     }
 }
 
-/* What is read stays on the stack: four pairs at most, for names are not there twice. */
+/* The values stay on the stack. There are at most four pairs, because keys are unique. */
 static void read_table(lua_State *l, struct registration *r)
 {
     luaL_checkstack(l, 16, NULL);
@@ -119,7 +120,7 @@ int script__register_function(lua_State *l)
     if (!library_is_name(r.name)) return raise(l, BAD_LIBRARY_NAME);
     (void)buf_room(&loading->refs, sizeof(int));
     lua_pushvalue(l, r.callback);
-    int ref = luaL_ref(l, LUA_REGISTRYINDEX); /* an error before this line leaves nothing behind */
+    int ref = luaL_ref(l, LUA_REGISTRYINDEX); /* An error before this line leaks nothing. */
     buf_add(&loading->refs, &ref, sizeof ref);
     if (loading->library == NULL) return 0;
     const char *error = library_add(loading->library, r.name, r.described ? &r.description : NULL,

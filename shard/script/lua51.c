@@ -40,8 +40,9 @@ struct expression {
     int if_true, if_false;
 };
 enum { EXPRESSION_FLOAT = 5, EXPRESSION_INT = 6 };
-#define STRING_HEAD 24 /* before the bytes of a string … */
-#define STRING_WORD 10 /* … and in it: which word of the language it is; 0: a name */
+#define STRING_HEAD 24 /* the size of a Lua string's header */
+/* the offset in that header of the reserved word's number, which is 0 for a name */
+#define STRING_WORD 10
 
 void *luaS_newlstr(lua_State *l, const char *text, size_t len);
 const char *luaO_pushfstring(lua_State *l, const char *format, ...);
@@ -112,7 +113,7 @@ size_t script__number_text(char out[static SCRIPT_NUMBER_TEXT], double n)
 
 void __wrap_luaO_tostring(lua_State *l, struct tvalue *o)
 {
-    char text[SCRIPT_NUMBER_TEXT]; /* at most 40 bytes: always a short string */
+    char text[SCRIPT_NUMBER_TEXT]; /* With at most 40 bytes, this is always a short string. */
     size_t len = script__number_text(text, o->tag == TAG_INT ? (double)o->v.i : o->v.n);
     *o = (struct tvalue){.v.gc = luaS_newlstr(l, text, len), .tag = TAG_SHORT_STRING};
 }
@@ -120,7 +121,7 @@ void __wrap_luaO_tostring(lua_State *l, struct tvalue *o)
 int64_t script__to_i64(double n)
 {
     if (n > -9223372036854775808.0 && n < 9223372036854775808.0) return (int64_t)n;
-    return INT64_MIN; /* what the machine makes of it in Redis */
+    return INT64_MIN; /* Redis's cast gives this value on x86. */
 }
 
 uint64_t script__to_u64(double n)
@@ -163,7 +164,7 @@ void __wrap_luaK_indexed(void *function, struct expression *table, struct expres
     __real_luaK_indexed(function, table, key);
 }
 
-/* ---- words */
+/* ---- Error messages in the words of Lua 5.1. */
 
 /* " (local 'x')" of 5.4 stands in front in 5.1. */
 static const char *type_error(lua_State *l, va_list args)
@@ -182,7 +183,7 @@ static const char *type_error(lua_State *l, va_list args)
 /* Text that is no number, in arithmetic: 5.1 names the type of the operand that is wrong. */
 static const char *string_error(lua_State *l, va_list args)
 {
-    va_arg(args, const char *); /* the operation */
+    va_arg(args, const char *); /* Skip the name of the operation. */
     const char *a = va_arg(args, const char *), *b = va_arg(args, const char *);
     bool is_b = strcmp(a, "number") == 0 || (strcmp(b, "number") != 0 && strcmp(b, "string") != 0);
     return __real_luaO_pushfstring(l, "attempt to perform arithmetic on a %s value", is_b ? b : a);
@@ -237,7 +238,7 @@ static const char *in_51(const char *text)
     return text;
 }
 
-/* What the compiler says. 5.1 quotes every token, <eof> and <name>, too. */
+/* Words a compiler error as Lua 5.1 does, which quotes every token, even <eof> and <name>. */
 static const char *compiler_error(lua_State *l, const char *format, va_list args)
 {
     const char *a = va_arg(args, const char *);

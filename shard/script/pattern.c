@@ -1,13 +1,15 @@
-/* string.find, match, gmatch, gsub: patterns as Lua 5.1 has them. Lua's own matcher cannot be interrupted, and a pattern of
- * some stars tries for hours; this one counts its steps, so that the time limit of scripts holds here, too.
+/* This file implements string.find, match, gmatch and gsub with the patterns of Lua 5.1. Lua's own
+ * matcher cannot be interrupted, and a pattern with a few stars can run for hours. This matcher
+ * counts its steps, so the time limit of scripts applies to it.
  *
- * A pattern ends at its first NUL, as in 5.1; %z means one. */
+ * A pattern ends at its first NUL, as in Lua 5.1, and %z matches a NUL. */
 #include <ctype.h>
 
 #include "shard/script/script_priv.h"
 
 #define CAPTURES_MAX 32u
-#define DEPTH_MAX 2000u /* of match(): 100 bytes of C stack each */
+/* This limits the recursion of match(). Each level takes 100 bytes of the C stack. */
+#define DEPTH_MAX 2000u
 #define OPEN (-1)
 #define POSITION (-2)
 #define SPECIALS "^$*+?.([%-"
@@ -18,13 +20,13 @@ struct matching {
     uint32_t depth, count;
     struct {
         const char *at;
-        ptrdiff_t len; /* or OPEN, POSITION */
+        ptrdiff_t len; /* the length, or OPEN or POSITION */
     } captures[CAPTURES_MAX];
 };
 
 static const char *match(struct matching *m, const char *s, const char *p);
 
-/* ---- one character */
+/* ---- Matching one character. */
 
 /* Behind the class that begins at p. */
 static const char *class_end(struct matching *m, const char *p)
@@ -83,7 +85,7 @@ static bool is_of_class(int c, int class)
     return islower(class) ? is : !is;
 }
 
-/* p: at '[', last: at ']'. */
+/* p points to the '[' of the set, and `last` to its ']'. */
 static bool is_in_set(int c, const char *p, const char *last)
 {
     bool found = true;
@@ -169,13 +171,13 @@ static const char *close_capture(struct matching *m, const char *s, const char *
     return to;
 }
 
-/* %1: what that capture holds, once more. NULL: it is not there. */
+/* Matches a back reference such as %1. Returns NULL if the captured text does not follow. */
 static const char *repeated(struct matching *m, const char *s, int digit)
 {
     int i = digit - '1';
     if (i < 0 || i >= (int)m->count || m->captures[i].len == OPEN)
         luaL_error(m->l, "invalid capture index");
-    size_t len = (size_t)m->captures[i].len; /* a position is longer than any text */
+    size_t len = (size_t)m->captures[i].len; /* A position capture becomes longer than any text. */
     if ((size_t)(m->end - s) < len || memcmp(m->captures[i].at, s, len) != 0) return NULL;
     return s + len;
 }
@@ -205,9 +207,10 @@ static bool at_frontier(struct matching *m, const char *s, const char *p, const 
     return !is_in_set(before, p, *behind - 1) && is_in_set(now, p, *behind - 1);
 }
 
-/* ---- the whole */
+/* ---- Matching a whole pattern. */
 
-/* What is neither repeated nor captured goes on in this loop; else it is done and *result set. */
+/* Matches one item. An item that is neither repeated nor captured lets the caller's loop continue.
+ * Any other item completes the match and sets *result. */
 static bool step(struct matching *m, const char **s, const char **p, const char **result)
 {
     *result = NULL;
@@ -246,7 +249,7 @@ static bool step(struct matching *m, const char **s, const char **p, const char 
     }
 }
 
-/* NULL: no match; else where it ends. */
+/* Returns the end of the match, or NULL if there is no match. */
 static const char *match(struct matching *m, const char *s, const char *p)
 {
     const char *result = NULL;
@@ -280,7 +283,8 @@ static void push_capture(struct matching *m, uint32_t i, const char *s, const ch
 {
     if (i >= m->count) {
         if (i != 0) luaL_error(m->l, "invalid capture index");
-        lua_pushlstring(m->l, s, (size_t)(e - s)); /* the whole match */
+        /* Without captures, the result is the whole match. */
+        lua_pushlstring(m->l, s, (size_t)(e - s));
         return;
     }
     ptrdiff_t len = m->captures[i].len;
@@ -291,7 +295,7 @@ static void push_capture(struct matching *m, uint32_t i, const char *s, const ch
         lua_pushlstring(m->l, m->captures[i].at, (size_t)len);
 }
 
-/* s NULL: no capture gives nothing, not the whole match. */
+/* If s is NULL, a pattern without captures pushes nothing instead of the whole match. */
 static int push_captures(struct matching *m, const char *s, const char *e)
 {
     uint32_t n = m->count == 0 && s != NULL ? 1 : m->count;
@@ -301,7 +305,7 @@ static int push_captures(struct matching *m, const char *s, const char *e)
     return (int)n;
 }
 
-/* ---- functions */
+/* ---- The Lua functions. */
 
 static struct matching matching(lua_State *l, int text_at, int pattern_at)
 {
@@ -361,7 +365,8 @@ static int next_match(lua_State *l)
         m.count = 0;
         const char *e = match(&m, s, p);
         if (e == NULL) continue;
-        lua_pushnumber(l, (lua_Number)(e - m.text + (e == s))); /* never twice at one place */
+        /* An empty match advances by one, so that no position matches twice. */
+        lua_pushnumber(l, (lua_Number)(e - m.text + (e == s)));
         lua_replace(l, lua_upvalueindex(3));
         return push_captures(&m, s, e);
     }

@@ -73,7 +73,7 @@ static int sha1hex(lua_State *l)
     return 1;
 }
 
-/* What a script says goes to the log in one line of bounded length; it may be anything. */
+/* A script can log any bytes, so its message is written as one line of bounded length. */
 static int write_log(lua_State *l)
 {
     int n = lua_gettop(l);
@@ -115,7 +115,7 @@ static int setresp(lua_State *l)
 
 static int replicate_commands(lua_State *l)
 {
-    lua_pushboolean(l, true); /* effects are what is logged, always */
+    lua_pushboolean(l, true); /* Moon always logs a script's effects. */
     return 1;
 }
 

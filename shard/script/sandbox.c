@@ -1,14 +1,14 @@
-/* What a script sees. The real tables of globals and of libraries are out of its reach; it gets empty tables in front of
- * them whose metatables read from the real ones and refuse to be written to or replaced. So no script leaves anything
- * behind for the next one. */
+/* This file builds the environment of scripts. A script cannot reach the real tables of globals and
+ * libraries. It gets empty proxy tables, whose metatables read from the real tables and refuse
+ * every write. So no script can leave anything behind for the next one. */
 #include "shard/base/clock.h"
 #include "shard/script/script_priv.h"
 
 #define READ_ONLY "Attempt to modify a readonly table"
 
 static const char
-    marker; /* its address: the real table, in metatables of tables that scripts only read */
-static const char globals; /* its address: the real globals, in the registry */
+    marker; /* Its address is the key of the real table in the metatable of a read-only view. */
+static const char globals; /* Its address is the key of the real globals in the registry. */
 
 /* ---- tables that are only read */
 
@@ -96,7 +96,7 @@ void script__push_load_globals(lua_State *l)
     lua_rawsetp(l, LUA_REGISTRYINDEX, &key);
 }
 
-/* ---- the whole */
+/* ---- Building the sandbox. */
 
 /* Seconds, to measure by, for TIME stands still. */
 static int clock_now(lua_State *l)
@@ -129,7 +129,7 @@ static const struct {
     {LUA_OSLIBNAME, open_os},
 };
 
-/* getmetatable(_G) gives something to look at, which cannot be changed either. */
+/* getmetatable(_G) returns a table that scripts can read but not change. */
 static void show_metatable(lua_State *l)
 {
     lua_getmetatable(l, -1);

@@ -14,7 +14,7 @@
 #include "shard/script/library.h"
 #include "shard/script/script.h"
 
-#define SCRIPT_KEEP_BYTES (64u << 10) /* of the buffer for inner replies */
+#define SCRIPT_KEEP_BYTES (64u << 10) /* The buffer for inner replies keeps this much memory. */
 #define NOT_ENOUGH_MEMORY "OOM not enough memory for this script"
 
 /* ---- shebang.c: "#!lua flags=no-writes,allow-oom" in a script's first line */
@@ -22,44 +22,49 @@ enum script_flag {
     SCRIPT_NO_WRITES = 1u << 0,
     SCRIPT_ALLOW_OOM = 1u << 1,
     SCRIPT_CROSS_SLOT = 1u << 3,
-    SCRIPT_HAS_FLAGS =
-        1u << 2, /* there is such a line: what the flags do not allow is refused beforehand */
+    /* The script has a shebang line, so whatever its flags forbid is refused before it starts. */
+    SCRIPT_HAS_FLAGS = 1u << 2,
     SCRIPT_ALLOW_STALE = 1u << 4,
     SCRIPT_NO_CLUSTER = 1u << 5,
-    SCRIPT_CONFINED = 1u << 6, /* not said but found: script__is_confined() */
+    /* Scripts cannot declare this flag. script__is_confined() infers it. */
+    SCRIPT_CONFINED = 1u << 6,
 };
 #define SCRIPT_FLAGS_COUNT 5u
-extern const struct script_flag_name { /* as scripts say them */
+extern const struct script_flag_name { /* These are the names by which scripts declare the flags. */
     const char *name;
     uint32_t flag;
 } script__flags[SCRIPT_FLAGS_COUNT];
-/* *skip_out: bytes of that line. False: *why holds what is wrong with it. */
+/* Parses the shebang line, and sets *skip_out to its length. Returns false with the error in
+ * *why. */
 MUST_CHECK bool script__shebang(struct bytes text, uint32_t *flags_out, size_t *skip_out,
                                 struct buf *why);
 
-/* "#!lua name=mylib", the first line of a library. False: *why has the error. */
+/* Parses the first line of a library, such as "#!lua name=mylib". Returns false with the error in
+ * *why. */
 MUST_CHECK bool script__library_line(struct bytes text, struct buf *name_out, size_t *skip_out,
                                      struct buf *why);
 
 /* ---- cache.c: the scripts of the node. Immutable once there; counted references. Any thread. */
 struct source {
     _Atomic uint32_t refs;
-    uint32_t flags;          /* enum script_flag */
+    uint32_t flags;          /* bits of enum script_flag */
     struct holding *holding; /* Under the lock: whose it is. */
     char sha[SHA1_TEXT];
-    struct source *next;          /* of its bucket */
-    struct source *older, *newer; /* of its holding, in the order they came */
+    struct source *next;          /* the next source in the same bucket */
+    struct source *older, *newer; /* the sources of the same holder, in the order of arrival */
     size_t skip, len;
     uint8_t text[];
 };
-/* NULL: unknown. The caller owns a reference: script__source_drop(). */
+/* Returns NULL if the script is unknown. The caller releases its reference with
+ * script__source_drop(). */
 struct source *script__cache_find(const char sha[static SHA1_TEXT]);
-/* Who adds a script. */
+/* A holder identifies who adds a script. */
 struct holder {
     uint64_t tenant; /* The hash of its workspace's prefix, or 0. */
     bool loads;      /* It uses SCRIPT LOAD, not EVAL. */
 };
-/* Adds it, unless it is there. NULL: no room. The caller owns a reference. */
+/* Adds the script unless it is already cached, and returns a reference for the caller. Returns NULL
+ * if the cache has no room. */
 struct source *script__cache_add(const struct source *like, struct bytes text, struct holder by);
 void script__source_drop(struct source *s);
 /* Counts the flushes: what a shard compiled before one is void. */
@@ -68,15 +73,15 @@ void script__cache_flush(void);
 uint32_t script__cache_count(void);
 
 /* ---- state.c: the Lua state of a shard */
-extern size_t script__bytes_max;       /* that one may take; tests lower it */
-struct function {                      /* a script that this shard compiled */
-    struct function *by_sha, *by_text; /* next of the bucket */
+extern size_t script__bytes_max;       /* the memory limit of one script, which tests lower */
+struct function {                      /* A function is a script that this shard has compiled. */
+    struct function *by_sha, *by_text; /* the next functions in the same buckets */
     struct source *source;
     uint64_t text_hash;
-    int ref; /* in the registry */
+    int ref; /* its reference in the Lua registry */
 };
 #define FUNCTION_BUCKETS 1024u
-struct callable { /* a function of a library that this shard compiled */
+struct callable { /* A callable is a library function that this shard has compiled. */
     struct callable *next;
     struct library *library;
     const struct library_function *function;
@@ -84,70 +89,74 @@ struct callable { /* a function of a library that this shard compiled */
 };
 #define CALLABLE_BUCKETS 64u
 
-/* What cjson does: lib_cjson.c. */
+/* These are the settings of cjson (lib_cjson.c). */
 struct json_config {
     int sparse_convert, sparse_ratio, sparse_safe;
     int encode_depth, decode_depth, precision;
-    int encode_invalid, decode_invalid; /* 0: refuses them, 1: as they are, 2: as null */
-    int keep_buffer;                    /* changes nothing here */
+    /* Invalid numbers are refused (0), passed through (1) or turned into null (2). */
+    int encode_invalid, decode_invalid;
+    int keep_buffer; /* This is accepted and has no effect. */
 };
 
 struct late;
 struct run;
 struct script {
     lua_State *lua;
-    lua_State *running; /* this one or a coroutine of it */
+    lua_State *running; /* the main state or one of its coroutines */
     struct shard *shard;
-    struct run *run;   /* NULL: none is running */
-    size_t bytes;      /* that Lua holds */
-    size_t bytes_kept; /* of them after the last collection */
-    /* Of the running script: what Lua held when it began, and what it has taken since. */
+    struct run *run;   /* NULL unless a script is running */
+    size_t bytes;      /* the memory that Lua holds */
+    size_t bytes_kept; /* what Lua held after the last collection */
+    /* These are the memory that Lua held when the running script began, and what the script has
+     * allocated since. */
     size_t bytes_before;
     struct work_memory memory;
-    size_t work; /* since the clock was read last: script__work() */
+    size_t work; /* the work since the clock was last read; see script__work() */
     uint64_t generation;
     uint32_t functions;
     struct function *by_sha[FUNCTION_BUCKETS], *by_text[FUNCTION_BUCKETS];
-    uint64_t libraries; /* libraries_version() when those were compiled */
+    uint64_t libraries; /* libraries_version() when the callables were compiled */
     struct callable *callables[CALLABLE_BUCKETS];
-    bool has_given;          /* globals KEYS and ARGV are those of the last script */
-    struct loading *loading; /* load.c; NULL: no library is being loaded */
+    bool has_given;          /* The globals KEYS and ARGV still hold the last script's values. */
+    struct loading *loading; /* NULL unless a library is being loaded; see load.c */
     struct buf inner;        /* the reply of a command that the script called */
-    struct buf text;         /* that a C function is building: script__text() */
+    struct buf text;         /* the string that a C function is building; see script__text() */
     struct json_config json;
-    uint64_t random; /* 48 bits: of math.random */
+    uint64_t random; /* the 48-bit state of math.random */
 };
 /* One execution of a script. */
 struct run {
-    const struct bytes *argv; /* the command */
+    const struct bytes *argv; /* the command that started the script */
     uint32_t argc;
-    struct bytes name; /* digest of the script, or name of the function */
-    int ref;           /* in the registry */
-    bool is_function;  /* gets keys and arguments as parameters */
+    struct bytes name; /* the digest of the script, or the name of the function */
+    int ref;           /* its reference in the Lua registry */
+    bool is_function;  /* A function gets its keys and arguments as parameters. */
     struct reply *reply;
     const struct bytes *keys, *args;
     uint32_t keys_count, args_count;
     struct bytes
-        scope; /* the prefix of the caller's workspace, which came as a last argument; empty: none */
+        scope; /* the prefix of the caller's workspace, passed as a last argument, or empty */
     uint8_t db;
-    bool one_slot; /* in cluster mode all its keys are of `slot` */
+    bool one_slot; /* In cluster mode, all its keys must be in `slot`. */
     uint16_t slot;
-    uint8_t proto;  /* of replies inside the script: redis.setresp */
-    uint8_t access; /* enum exec_access */
+    uint8_t proto;  /* the RESP version of replies inside the script, set by redis.setresp */
+    uint8_t access; /* an enum exec_access */
     bool read_only, allow_oom, confined;
-    bool wrote;     /* a write command was called */
-    bool timed_out; /* sticky: whatever it catches, it ends */
+    bool wrote;     /* The script has called a write command. */
+    bool timed_out; /* Once this is set the script ends, even if it catches the error. */
     bool failed;
-    bool over_budget;            /* the node refused it memory */
-    bool committed;              /* it has done something that cannot be done twice */
-    bool again;                  /* it ends without a reply, and its caller runs it again */
-    bool own_group;              /* of the log, which this run began */
-    uint64_t start_ns, limit_ns; /* 0: none */
-    struct late *late;           /* set once it takes longer than that: late.c */
+    bool over_budget; /* The node refused the script more memory. */
+    bool committed;   /* The script has done something that cannot be repeated. */
+    /* The script ends without a reply, and its caller runs it again. */
+    bool again;
+    bool own_group;              /* This run began the current group in the log. */
+    uint64_t start_ns, limit_ns; /* A limit of 0 means no limit. */
+    struct late *late;           /* set once the script exceeds its limit; see late.c */
     uint64_t listened_ns;
 };
 
-/* The state of this shard, made if there is none; after a SCRIPT FLUSH anew. NULL: no memory. */
+/* Returns this shard's Lua state, which is created on first use and after SCRIPT FLUSH. Returns
+ * NULL if memory runs out. */
 struct script *script__state(struct shard *s);
 static inline struct script *script__of(lua_State *l)
 {
@@ -155,12 +164,13 @@ static inline struct script *script__of(lua_State *l)
     memcpy(&s, lua_getextraspace(l), sizeof s);
     return s;
 }
-/* The function of a script, compiled if need be; NULL: the error was replied. */
+/* Returns the function of a script, and compiles it if necessary. Returns NULL after replying with
+ * an error. */
 const struct function *script__function_of_text(struct script *s, struct bytes text,
                                                 struct holder by, struct reply *reply);
-/* What a client calls a script by, in small letters. False: that is no digest. */
+/* Converts a digest from a client to lower case. Returns false if the text is no digest. */
 MUST_CHECK bool script__sha_of(struct bytes text, char out[static SHA1_TEXT]);
-/* NULL without a reply: nobody knows this script. */
+/* Returns NULL without a reply if the script is unknown. */
 const struct function *script__function_of_sha(struct script *s, struct bytes sha,
                                                struct reply *reply);
 
@@ -177,10 +187,11 @@ int script__load(lua_State *l, struct bytes text, const char *name);
 
 /* ---- load.c: libraries of functions */
 
-/* Makes the functions of l known to it, by running its text. False: *why has the error. */
+/* Registers the library's functions in this state by running its source. Returns false with the
+ * error in *why. */
 MUST_CHECK bool script__load_library(struct script *s, struct library *l, bool timed,
                                      struct buf *why);
-/* NULL: *why has the error. */
+/* Returns NULL with the error in *why. */
 const struct callable *script__callable(struct script *s, struct bytes name, struct buf *why);
 void script__forget_callables(struct script *s);
 int script__register_function(lua_State *l);
@@ -190,15 +201,16 @@ int script__register_function(lua_State *l);
 
 /* ---- eval.c: one execution */
 
+/* These describe the keys of "numkeys key …". */
 #define EVAL_FLAGS                                                                                 \
     (CMD_NOSCRIPT | CMD_STALE | CMD_SKIP_MONITOR | CMD_NO_MANDATORY_KEYS | CMD_MOVABLE_KEYS)
-extern const struct cmd_key_spec script__keys_rw[1], script__keys_ro[1]; /* "numkeys key …" */
+extern const struct cmd_key_spec script__keys_rw[1], script__keys_ro[1];
 
 /* The flags are those of the script or function. x is the command: its time is what the script took. */
 void script__execute(struct exec *x, struct script *s, struct run *r, uint32_t flags);
-/* "numkeys key … arg …", from argument 2 on. False: the error was replied. */
+/* Parses "numkeys key … arg …" from argument 2 on. Returns false after replying with an error. */
 MUST_CHECK bool script__take_args(const struct exec *x, struct run *r, const char *not_a_number);
-int script__on_error(lua_State *l); /* an error becomes a table that says where it happened */
+int script__on_error(lua_State *l); /* Turns an error into a table that says where it happened. */
 
 /* ---- late.c: scripts that take longer than busy-reply-threshold */
 #define SCRIPT_BUSY_EVAL                                                                           \
@@ -206,21 +218,25 @@ int script__on_error(lua_State *l); /* an error becomes a table that says where 
 #define SCRIPT_BUSY_FUNCTION                                                                       \
     "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
 /* The script does; asked again and again from then on. */
-void script__mark_counted(lua_State *l); /* the error at the top */
-/* May the running script hold so many bytes beside those of Lua? */
+void script__mark_counted(lua_State *l); /* Marks the error on top of the stack. */
+/* Returns whether the running script may hold this many bytes in addition to Lua's. */
 bool script__fits_budget(struct script *s, size_t more);
 bool script__is_killed(struct run *r);
-/* Before the first write. False: it has been killed. Otherwise it cannot be killed any more. */
+/* Call this before the first write. It returns false if the script was killed. Otherwise the script
+ * can no longer be killed. */
 bool script__may_write(struct run *r);
-bool script__is_stopped(const struct run *r); /* with the node; may not return */
+/* Returns true if the node is stopping. It may not return at all. */
+bool script__is_stopped(const struct run *r);
 void script__late_over(struct run *r);
-void script__kill(struct reply *reply, bool is_function); /* SCRIPT KILL, FUNCTION KILL */
-/* Begins the reply of FUNCTION STATS, a map of two. False: it was an error. */
+/* Implements SCRIPT KILL and FUNCTION KILL. */
+void script__kill(struct reply *reply, bool is_function);
+/* Begins the reply of FUNCTION STATS, which is a map of two entries. Returns false if it replied
+ * with an error. */
 MUST_CHECK bool script__reply_running(struct reply *reply);
 
 /* ---- eval.c: the time limit */
 #define SCRIPT_WORK_MAX (1u << 20)
-void script__start_clock(struct script *s); /* s->run has a limit */
+void script__start_clock(struct script *s); /* s->run must have a time limit. */
 /* Raises an error that ends the script whatever it catches. */
 int script__end_now(lua_State *l);
 /* Reads the clock, and raises an error if the script has no time left. */
@@ -238,12 +254,13 @@ void script__count_large(struct script *s, size_t bytes);
 
 /* ---- lua51.c: numbers and words of Lua 5.1 */
 #define SCRIPT_NUMBER_TEXT 40u
-size_t script__number_text(char out[static SCRIPT_NUMBER_TEXT], double n); /* %.14g; no NUL */
-int64_t script__to_i64(double n); /* cut; what is out of range becomes the least one */
+/* Formats n with %.14g, without a NUL. */
+size_t script__number_text(char out[static SCRIPT_NUMBER_TEXT], double n);
+int64_t script__to_i64(double n); /* Truncates n. A number out of range becomes INT64_MIN. */
 uint64_t script__to_u64(double n);
-/* lua_next() knows a whole number as an integer only: makes it one. */
+/* Converts a whole float key to an integer, which is the only form that lua_next() accepts. */
 void script__normalize_key(lua_State *l, int at);
-void script__free_goto(lua_State *l); /* 5.1 has no goto: it is a name */
+void script__free_goto(lua_State *l); /* Makes `goto` an ordinary name, as it is in Lua 5.1. */
 
 /* ---- source51.c: the text that means for 5.4 what `text` means for 5.1; in `room`, if it is another. */
 struct bytes script__translate(struct bytes text, struct buf *room);
@@ -257,10 +274,11 @@ bool script__is_confined(struct bytes code);
 void script__sandbox(lua_State *l);
 /* Pushes the table of globals that scripts only read. */
 void script__push_globals(lua_State *l);
-void script__push_load_globals(lua_State *l); /* of a library while it is loaded */
-/* Puts the table at the top behind a view that cannot be written to; it is replaced by that view. */
+/* Pushes the globals that a library sees while it loads. */
+void script__push_load_globals(lua_State *l);
+/* Replaces the table on top of the stack with a read-only view of it. */
 void script__protect(lua_State *l);
-/* If a view is there: puts what lies behind it in its place; raises an error. */
+/* Replaces a view at that index with its real table. It may raise an error. */
 void script__real_table(lua_State *l, int at);
 void script__check_writable(lua_State *l, int at);
 
@@ -289,7 +307,7 @@ int script__gmatch(lua_State *l);
 int script__gsub(lua_State *l);
 
 /* ---- redis_lib.c: the table `redis` */
-void script__open_redis(lua_State *l); /* pushes it */
+void script__open_redis(lua_State *l); /* Pushes the table `redis`. */
 void script__open_load_redis(lua_State *l);
 const struct script_host *script__host(void);
 /* Pushes {err=…}: "msg" gets ERR in front, "-CODE msg" stays. */
@@ -303,7 +321,8 @@ int script__acl_check_cmd(lua_State *l);
 /* ---- convert.c */
 /* Pushes what one complete reply of ours means in Lua; returns the bytes it took, 0 if it is none. */
 size_t script__push_reply(lua_State *l, struct bytes wire);
-/* Writes the value at the top as a reply; pops it. False: it is over the bounds, and the reply is to be replaced. */
+/* Pops the value on top of the stack and writes it as a reply. Returns false if it exceeds the
+ * limits, and the caller must then replace the reply. */
 MUST_CHECK bool script__reply_value(lua_State *l, struct reply *reply, uint8_t script_proto);
 
 #endif

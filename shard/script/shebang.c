@@ -107,8 +107,8 @@ static size_t unquote(struct bytes in, char quote, uint8_t *out)
     return 2;
 }
 
-/* The next word of the line; parts of it may be quoted. False: quotes do not match. No more words: *word is empty and
- * *some_out false. */
+/* Reads the next word of the line, parts of which may be quoted. Returns false if the quotes do not
+ * match. At the end of the line, *word is empty and *some_out is false. */
 static bool quoted_word(struct bytes *line, struct buf *word, bool *some_out)
 {
     size_t at = 0;

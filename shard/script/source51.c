@@ -7,14 +7,14 @@
  * The table is made by a nameless method of strings (lib_string.c): no script can have put another in its place. */
 #include "shard/script/script_priv.h"
 
-#define DEPTH_MAX 200u /* of functions in functions: what the compiler takes, too */
+#define DEPTH_MAX 200u /* the deepest nesting of functions, which is also the compiler's limit */
 
-struct frame {       /* a function, or the script itself */
-    uint32_t opened; /* blocks that wait for their `end` */
+struct frame {       /* A frame is a function, or the script itself. */
+    uint32_t opened; /* how many blocks still lack their `end` */
     bool vararg, says_dots, says_arg;
-    size_t insert; /* its place among the inserts */
+    size_t insert; /* its index among the inserts */
 };
-/* What comes behind the parameters of a function; NULL: nothing. */
+/* An insert is the text to add after the parameters of a function, or NULL if nothing is added. */
 struct insert {
     size_t at;
     const char *text;
@@ -204,7 +204,8 @@ static void end_function(struct translation *t)
     t->depth--;
 }
 
-/* Up to the parenthesis behind the parameters. False: there is none, which is for the compiler to tell. */
+/* Reads up to the parenthesis that closes the parameters. Returns false if it is missing, which the
+ * compiler then reports. */
 static bool parameters(struct translation *t)
 {
     struct frame *f = top(t);
@@ -233,7 +234,7 @@ static void says_arg(struct translation *t)
         }
 }
 
-/* False: nothing more is to be changed. */
+/* Returns false if the rest of the source is to stay unchanged. */
 static bool word(struct translation *t, bool is_field)
 {
     size_t len = 1;

@@ -6,13 +6,15 @@
 #include "shard/script/script_priv.h"
 
 #define CHUNK_NAME "@user_script"
-#define LARGE_BYTES 4096u /* to fill so much takes longer than an instruction of Lua should */
+/* Filling this many bytes takes longer than one Lua instruction should. */
+#define LARGE_BYTES 4096u
 
 size_t script__bytes_max = SCRIPT_STATE_BYTES_MAX;
 
 /* ---- memory */
 
-/* A script that has written would lose what it took out, so it may pass the budget while its size is in proportion to the data. */
+/* Ending a script that has written would lose the data that it has removed. So it may exceed the
+ * budget, as long as its size is in proportion to the data. */
 bool script__fits_budget(struct script *s, size_t more)
 {
     size_t bytes = s->bytes + more;
@@ -30,7 +32,7 @@ bool script__fits_budget(struct script *s, size_t more)
 static void *allocate(void *ctx, void *p, size_t old, size_t wanted)
 {
     struct script *s = ctx;
-    if (p == NULL) old = 0; /* then it tells the type of what is to be made */
+    if (p == NULL) old = 0; /* For a new object, Lua passes its type in `old`. */
     if (wanted == 0) {
         mem_free(MEM_SCRIPT, p, old);
         s->bytes -= old;
@@ -38,7 +40,7 @@ static void *allocate(void *ctx, void *p, size_t old, size_t wanted)
     }
     void *to;
     if (wanted <= old) {
-        to = mem_resize(MEM_SCRIPT, p, old, wanted); /* Lua counts on it that this cannot fail */
+        to = mem_resize(MEM_SCRIPT, p, old, wanted); /* Lua assumes that shrinking never fails. */
     } else {
         if (s->bytes + (wanted - old) > script__bytes_max || !script__fits_budget(s, wanted - old))
             return NULL;
@@ -46,7 +48,7 @@ static void *allocate(void *ctx, void *p, size_t old, size_t wanted)
                        : mem_try_resize(MEM_SCRIPT, p, old, wanted);
         if (to == NULL) return NULL;
     }
-    s->bytes += wanted - old; /* wraps right when it shrinks */
+    s->bytes += wanted - old; /* Unsigned wraparound makes this correct when the block shrinks. */
     if (wanted >= LARGE_BYTES) script__count_large(s, wanted);
     return to;
 }
@@ -74,7 +76,7 @@ static int panic(lua_State *l)
     return 0;
 }
 
-/* ---- life */
+/* ---- Creating and closing a state. */
 
 static int open_protected(lua_State *l)
 {

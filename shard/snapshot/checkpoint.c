@@ -77,7 +77,7 @@ static bool run(struct task *t, uint32_t budget_us)
     return false;
 }
 
-/* ---- life */
+/* ---- Starting a checkpoint. */
 
 void snap_checkpoint_init(struct snap_checkpoint *c)
 {

@@ -11,23 +11,24 @@
 #include "shard/journal/checkpoint.h"
 #include "shard/snapshot/effects.h"
 
-struct snap_checkpoint { /* the caller's memory, for as long as the shard lives */
+/* The caller owns this struct, and keeps it for as long as the shard lives. */
+struct snap_checkpoint {
     struct shard *shard;
     /* From the task: nothing of it is under way any more. rc: its part is whole; or why not (RC_CLOSED: given up). */
     void (*over)(struct snap_checkpoint *c, enum rc rc);
-    const atomic_bool *stops; /* it gives up soon after this was set, by any thread */
+    const atomic_bool *stops; /* The checkpoint gives up soon after any thread sets this. */
 
     struct journal_checkpoint *cp;
-    struct journal *log; /* NULL: none is under way */
+    struct journal *log; /* NULL unless a checkpoint is running */
     struct task task;
-    struct timer tick; /* while it waits for the disk */
+    struct timer tick; /* armed while the checkpoint waits for the disk */
     struct snap_effects walk;
     bool walked, gives_up;
     /* Pacing. The shard's commands are counted in windows of time. */
     uint64_t window_ms, window_commands, first_lsn, first_wal_lsn;
     bool is_serving;
 };
-/* shard, over and stops are set. */
+/* The caller must have set `shard`, `over` and `stops`. */
 void snap_checkpoint_init(struct snap_checkpoint *c);
 void snap_checkpoint_begin(struct snap_checkpoint *c, struct journal_checkpoint *cp);
 

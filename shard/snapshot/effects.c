@@ -4,10 +4,11 @@
 #include "shard/exec/engines.h"
 #include "shard/types/str.h"
 
-#define HELD_MAX 16u     /* big values read at a time; more are read at once */
-#define WALK_BUCKETS 16u /* of a value */
+/* At most this many large values are read in steps. Further ones are read all at once. */
+#define HELD_MAX 16u
+#define WALK_BUCKETS 16u /* how many buckets of a value one step reads */
 #define RECORD_BYTES (64u << 10)
-#define PIECES_AT_ONCE 4u /* of a value, before it is held */
+#define PIECES_AT_ONCE 4u /* A value with more pieces than this is read in steps. */
 
 /* ---- keys */
 

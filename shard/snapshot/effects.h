@@ -8,12 +8,14 @@
 
 struct snap_effects {
     struct shard *shard;
-    struct shard_tap out;  /* told in steps, and inside a command that is about to change a key */
-    const uint64_t *slots; /* bits of those that are wanted; NULL: all */
-    bool with_engines;     /* engines_save() is told too */
+    /* It gets the effects in steps, and also inside a command that is about to change a key. */
+    struct shard_tap out;
+    const uint64_t *slots; /* a bitmap of the wanted slots, or NULL for all slots */
+    bool with_engines;     /* Whether engines_save() is called too. */
 
     struct snap_walk walk;
-    uint64_t keys, keys_total; /* saved, and there at the begin; others read them with stat_get() */
+    /* the keys saved so far and the keys at the start, which other threads read with stat_get() */
+    uint64_t keys, keys_total;
 };
 /* Starts while no shard works; the fields above `walk` are set. */
 void snap_effects_begin(struct snap_effects *c);

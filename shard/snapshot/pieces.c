@@ -9,8 +9,8 @@
 #define PIECE_BYTES (256u << 10)
 #define AHEAD_BYTES (8u << 20)
 #define TICK_MS 2u
-#define PATIENCE_MS 1000u /* for a writer that takes nothing */
-#define WALK_BUCKETS 32u  /* of a value, between two looks at the clock */
+#define PATIENCE_MS 1000u /* how long the snapshot waits for a writer that makes no progress */
+#define WALK_BUCKETS 32u  /* how many buckets of a value are read between two checks of the clock */
 
 static void give(struct snap_pieces *p, struct buf *bytes, const void *key, bool more)
 {
@@ -25,7 +25,7 @@ static void give_gathered(struct snap_pieces *p)
     p->db = -1;
 }
 
-/* ---- large ones */
+/* ---- Large values. */
 
 static struct snap_pieces *owner_of(const struct snap_held *h)
 {
@@ -49,7 +49,7 @@ static void wait_for_writer(struct snap_pieces *p)
     }
 }
 
-/* False: all of it is given. */
+/* Returns false once the whole value is written. */
 static bool take_piece(struct snap_held *h)
 {
     struct snap_pieces *p = owner_of(h);
@@ -70,12 +70,12 @@ static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count
     owner_of(h)->out->elements(&h->bytes, w, nodes, count);
 }
 
-/* ---- all */
+/* ---- Starting and running a snapshot. */
 
 static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *r)
 {
     struct snap_pieces *p = ctx;
-    struct snap_key k; /* not zeroed as a whole: its iterators are large */
+    struct snap_key k; /* This is not zeroed, because its iterators are large. */
     struct buf large;
     stat_bump(&p->keys, 1);
     if (record_expired(r, p->now_ms) || (p->out->wants != NULL && !p->out->wants(db, r))) return;

@@ -1,5 +1,6 @@
-/* shard/snapshot/pieces.h: a shard's keys as they were at one moment, by whoever takes them (struct snap_out), as pieces of a
- * file that all shards share. A task in slices, on the thread that works on the shard. */
+/* shard/snapshot/pieces.h: writes a snapshot of a shard's keys through a struct snap_out, as pieces
+ * of a file that all shards share. It is a task that runs in slices on the thread that works on the
+ * shard. */
 #ifndef MOON_SNAPSHOT_PIECES_H
 #define MOON_SNAPSHOT_PIECES_H
 
@@ -7,32 +8,35 @@
 
 struct snap_piece {
     struct buf bytes;
-    const void *
-        key; /* NULL, or of one large value, whose pieces have the same: they follow each other in the file */
-    bool more; /* of that value */
+    /* NULL, or the ID of a large value, all of whose pieces must be adjacent in the file */
+    const void *key;
+    bool more; /* More pieces of that value follow. */
 };
-struct snap_pieces { /* the caller's memory, for as long as the shard lives */
+struct snap_pieces { /* The caller owns this struct, and keeps it for as long as the shard lives. */
     struct shard *shard;
     /* Takes the bytes, which it frees: any time, also in the midst of a command. */
     void (*piece)(struct snap_pieces *p, const struct snap_piece *piece);
-    void (*over)(
-        struct snap_pieces *p);      /* there are no more; from the task. The next walk may begin */
-    const _Atomic uint64_t *waiting; /* bytes that are not written yet: it does not hurry */
-    const atomic_bool *stops;        /* nothing more is wanted: it is over soon */
+    /* The task calls this after the last piece. The next snapshot may then begin. */
+    void (*over)(struct snap_pieces *p);
+    /* the bytes that are not written yet, which slow the snapshot down */
+    const _Atomic uint64_t *waiting;
+    const atomic_bool *stops; /* Setting this ends the snapshot soon. */
 
-    struct snap_out *out; /* NULL: none is under way */
-    struct buf bytes;     /* gathered */
+    struct snap_out *out; /* NULL unless a snapshot is running */
+    struct buf bytes;     /* the bytes of the next piece */
     int32_t db;
     struct snap_walk walk;
-    _Atomic uint64_t
-        held_waiting; /* bytes of them that are not written yet; kept by whoever takes the pieces */
-    int64_t now_ms;   /* what expired by then is left out */
+    /* the unwritten bytes of large values, which the receiver of the pieces updates */
+    _Atomic uint64_t held_waiting;
+    int64_t now_ms;    /* Keys that had expired by this time are left out. */
     bool writer_hangs; /* The shard has waited for it in vain. */
     struct task task;
-    struct timer tick;         /* while others are to write */
-    uint64_t keys, keys_total; /* seen, and there at the begin; others read them with stat_get() */
+    struct timer tick; /* armed while the snapshot waits for the writer */
+    /* the keys seen so far and the keys at the start, which other threads read with stat_get() */
+    uint64_t keys, keys_total;
 };
-void snap_pieces_init(struct snap_pieces *p); /* what stands above is set */
+/* The caller must have set the fields before `out`. */
+void snap_pieces_init(struct snap_pieces *p);
 /* While no shard works. `out` is borrowed until it is over. */
 void snap_pieces_begin(struct snap_pieces *p, struct snap_out *out, int64_t now_ms);
 

@@ -3,10 +3,12 @@
 #include "shard/exec/engines.h"
 #include "shard/types/value.h"
 
-#define STEP_BUCKETS 8u /* between two looks at the clock */
-#define LEFT_MIN 1000u  /* elements; fewer are saved faster than all are copied */
+#define STEP_BUCKETS 8u /* how many buckets are saved between two checks of the clock */
+/* Saving fewer remaining elements than this is faster than copying the list. */
+#define LEFT_MIN 1000u
 
-/* Moves `at` to a copy of the list. NULL: it is no list, or writing the rest is cheaper. */
+/* Moves `at` to a copy of the list. Returns NULL if the record is no list, or if writing the rest
+ * is cheaper. */
 static struct record *copy_list(struct keyspace *ks, const struct record *r, struct list_iter *at)
 {
     if (record_type(r) != VALUE_LIST || !record_is_full(r)) return NULL;

@@ -1,5 +1,6 @@
-/* shard/types/cold.h: a record whose value is on disk (RECORD_COLD, ENC_COLD). Key, type, expiry and stamp are as ever, and
- * it can be freed, overwritten or given another expiry. Its record_out says where the value lies, in terms of shard/offload. */
+/* shard/types/cold.h: a record whose value is on disk (RECORD_COLD, ENC_COLD). It keeps its key,
+ * type, expiry and stamp, and can be freed, overwritten or given another expiry. Its record_out
+ * holds the value's location, which shard/offload interprets. */
 #ifndef MOON_TYPES_COLD_H
 #define MOON_TYPES_COLD_H
 
@@ -8,7 +9,7 @@
 
 struct engine_value;
 
-/* The head of whatever record_out.ptr of a cold record points to. */
+/* The struct that a cold record's record_out.ptr points to begins with this. */
 struct cold_owner {
     void (*release)(const struct record_out *place);
     struct engine_value
@@ -26,13 +27,13 @@ static inline void cold_release(const struct record *r)
     owner->release(record_out(r));
 }
 
-/* What the value takes on disk. */
+/* Returns the value's size on disk. */
 static inline uint32_t cold_disk_bytes(const struct record *r)
 {
     return record_out(r)->cap;
 }
 
-/* Of any record: what it takes in memory and on disk together. */
+/* Returns the size of any record, in memory and on disk together. */
 static inline size_t value_stored_bytes(const struct record *r)
 {
     return value_bytes(r) + (record_is_cold(r) ? cold_disk_bytes(r) : 0);

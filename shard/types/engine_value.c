@@ -1,4 +1,5 @@
-/* Values of engines as one more full encoding (types_priv.h), and the walk over a frozen one (value_walk.h). */
+/* Implements engines' values as one more full encoding (types_priv.h), and the walk over a frozen
+ * value (value_walk.h). */
 #include "shard/types/engine_value.h"
 
 #include "shard/types/types_priv.h"
@@ -24,7 +25,8 @@ const struct engine_type *engine_type_by_id(uint32_t id)
 
 /* ---- making and changing */
 
-/* Slots and eviction measure a value by what the thread's data bytes did, and expect value_bytes() to agree. */
+/* Slots and eviction measure a value by the change in the thread's data bytes, so this makes that
+ * agree with value_bytes(). */
 void engine_value_recount(struct engine_value *v, int64_t data_before)
 {
     int64_t bytes = (int64_t)v->type->bytes(v);
@@ -91,7 +93,7 @@ void engine_value_dequeue(struct engine_value *v)
     engine_value_rest(v);
 }
 
-/* ---- saving */
+/* ---- Saving a value. */
 
 bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct bytes effect),
                        void *ctx)
@@ -100,7 +102,7 @@ bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct by
     struct buf piece;
     bool more = true, ok = true;
     buf_init(&piece, MEM_EXEC);
-    (void)buf_room(&piece, 1); /* an empty piece has an address too */
+    (void)buf_room(&piece, 1); /* Even an empty piece needs an address. */
     while (more && ok) {
         more = v->type->save(v, &cursor, &piece);
         if (more && piece.len < ENGINE_PIECE_BYTES) continue;
@@ -164,7 +166,7 @@ static size_t full_bytes(const void *full)
     return (size_t)((const struct engine_value *)full)->counted;
 }
 
-/* Few elements may hold much: old versions, or an index that has not shrunk. */
+/* A value with few elements may hold much memory: old versions, or an index that has not shrunk. */
 static uint64_t full_cost(const void *full)
 {
     return full_len(full) + full_bytes(full) / 4096;
@@ -188,7 +190,7 @@ static bool apply_to_copy(void *copy, struct bytes effect)
 
 static void *full_try_copy(const void *full)
 {
-    struct engine_value *v = (struct engine_value *)(uintptr_t)full; /* only read */
+    struct engine_value *v = (struct engine_value *)(uintptr_t)full; /* It is only read. */
     struct engine_value *copy = create(v->type);
     if (engine_value_save(v, apply_to_copy, copy)) return copy;
     while (!full_free_slice(copy, UINT32_MAX))

@@ -14,7 +14,7 @@
 #include "shard/types/record.h"
 
 #define ENGINE_TYPE_FIRST 6u
-#define ENGINE_TYPE_LAST 31u /* but for VALUE_NONE */
+#define ENGINE_TYPE_LAST 31u /* VALUE_NONE is in this range, but is no engine's type. */
 #define ENGINE_PIECE_BYTES (32u << 10)
 
 struct db_key;
@@ -22,104 +22,121 @@ struct exec;
 struct rdb_form;
 struct value_walk;
 struct engine_link {
-    struct engine_link *next, *prev; /* NULL: in no list */
+    struct engine_link *next, *prev; /* They are NULL outside a list. */
 };
-/* What a value needs only while it is being saved or has work. It lies apart, so that small values stay small. */
+/* The state that a value needs only while it is being saved or has work. It is separate, so that
+ * small values stay small. */
 struct engine_activity {
     struct engine_value *value;
-    struct value_walk *walk;  /* that saves the frozen version; NULL: none */
-    struct engine_link queue; /* of its shard's values that want `work` */
+    struct value_walk *walk;  /* The walk that saves the frozen version, or NULL. */
+    struct engine_link queue; /* Links the shard's values that want `work`. */
     void *frozen;             /* A type may keep its frozen version here. */
 };
-struct engine_value { /* the keyspace's part: a type does not touch it */
+struct engine_value { /* The keyspace owns these fields. A type must not change them. */
     const struct engine_type *type;
-    struct engine_activity *activity; /* NULL: it has none */
-    int64_t counted;                  /* bytes at the last commit */
-    int64_t retagged;                 /* of them, moved from MEM_ENGINE to MEM_DATA */
+    struct engine_activity *activity; /* It is NULL while the value is idle. */
+    int64_t counted;                  /* The value's size at the last commit. */
+    /* The part of that which was moved from MEM_ENGINE to MEM_DATA. */
+    int64_t retagged;
 };
 
 struct engine_cursor {
-    bool
-        frozen; /* save the frozen version; else the current one, which does not change meanwhile */
-    uint64_t at[3]; /* the type's own; zero at first */
+    /* Save the frozen version. Otherwise save the current one, which does not change meanwhile. */
+    bool frozen;
+    uint64_t at[3]; /* The type's own position, which starts zeroed. */
 };
 
 /* Receives the commands that an effect stands for. */
 struct engine_commands {
     void (*add)(struct engine_commands *to, const struct bytes *words, uint32_t count);
-    struct bytes key; /* word 1 of every command */
+    struct bytes key; /* The key, which is word 1 of every command. */
     /* Set for change capture: the commands must give the very same value, also if the type draws random numbers. */
     bool exact;
 };
 #define ENGINE_COMMAND_WORDS_MAX 1024u
 
 struct engine_type {
-    const char *name;      /* as TYPE and SCAN TYPE have it */
-    const char *dump_name; /* the module type in dumps: 9 characters of A-Z a-z 0-9 - _ */
-    uint8_t id; /* its enum value_type, ENGINE_TYPE_FIRST … LAST; logged, so never reused */
-    bool may_be_empty; /* else RESTORE refuses an empty value; commands delete theirs themselves */
+    const char *name;      /* The name in TYPE and SCAN TYPE. */
+    const char *dump_name; /* The module type in dumps: 9 characters of A-Z, a-z, 0-9, - and _. */
+    /* Its enum value_type, from ENGINE_TYPE_FIRST to LAST. It is logged, so it is never reused. */
+    uint8_t id;
+    /* Without this, RESTORE refuses an empty value. Commands delete empty values themselves. */
+    bool may_be_empty;
     bool never_evicted;
     bool
         may_be_offloaded; /* It has no `work`, and nothing points at a value unless it has `stand_in`. */
 
-    struct engine_value *(*create)(void); /* empty and small: cannot fail */
-    /* Frees about `max` elements; true: the value is gone. No other hook follows the first call. */
+    struct engine_value *(*create)(void); /* Returns a small, empty value, and cannot fail. */
+    /* Frees about `max` elements, and returns true when the value is gone. No other hook is called
+     * after the first call. */
     bool (*free_slice)(struct engine_value *v, uint32_t max);
-    /* The bytes may be a client's (RESTORE). RC_CORRUPT, RC_NOMEM: the value stays consistent, and after RC_NOMEM a replica
-     * applies the same effect again. */
+    /* Applies an effect, which may come from a client (RESTORE). After RC_CORRUPT or RC_NOMEM the
+     * value must be consistent. After RC_NOMEM a replica applies the same effect again. */
     enum rc (*apply)(struct engine_value *v, struct bytes effect);
-    /* Appends the effects of the next element, or of a few; may append none. True: there is more. */
+    /* Appends the effects of the next few elements, or none. Returns true if there is more. */
     bool (*save)(struct engine_value *v, struct engine_cursor *cursor, struct buf *out);
-    /* From on to off, `save` with cursor->frozen shows the value as it is now, while commands go on changing it. A versioned
-     * type pins a version; another calls engine_value_save_early(). One at a time; it may end before all is saved. */
+    /* While the value is frozen, `save` with cursor->frozen must show it as it was at the freeze,
+     * although commands go on changing it. A versioned type pins a version; others call
+     * engine_value_save_early(). There is one freeze at a time, and it may end before everything is
+     * saved. */
     void (*freeze)(struct engine_value *v, bool on);
-    /* Optional: a slice of upkeep that changes no content and allocates MEM_ENGINE only. Scheduled by each commit of the
-     * key. True: call again. */
+    /* Optional. Does a slice of upkeep, which changes no content and allocates only MEM_ENGINE.
+     * Each commit of the key schedules it. Returns true to be called again. */
     bool (*work)(struct engine_value *v, uint32_t budget_us);
-    /* Optional: moves a few of its blocks (shard/base/compact.h), and perhaps the value itself. `at` is zero at first, and must
-     * stay valid whatever changes between two calls. The value is not frozen. True: call again. */
+    /* Optional. Moves a few of the value's blocks (shard/base/compact.h), and perhaps the value
+     * itself, which is not frozen. `at` starts zeroed, and must stay valid whatever changes between
+     * two calls. Returns true to be called again. */
     bool (*compact)(struct engine_value **v, uint64_t at[static 2]);
     /* Optional: the value is being committed under this key, by any command or by replay. It is not logged yet. */
     void (*committed)(struct engine_value *v, const struct exec *x, const struct db_key *key);
 
-    /* Optional, for values that an index points at. `stand_in` makes a small value, or NULL, that has the place of v in the index
-     * while v is on disk. `hand_over` moves that place from either of the two to the other. The keyspace frees the stand-in. */
+    /* Optional, for values that an index points at. `stand_in` makes a small value, or NULL, that
+     * represents v in the index while v is on disk. `hand_over` moves the index entry from either
+     * of the two to the other. The keyspace frees the stand-in. */
     struct engine_value *(*stand_in)(const struct engine_value *v);
     void (*hand_over)(struct engine_value *from, struct engine_value *to);
 
-    /* Optional, for values that name each other's keys: name i, without the prefix of the workspace. False: there is none. */
+    /* Optional, for values that name each other's keys. Gives the i-th name, without the
+     * workspace's prefix, or returns false if there is none. */
     bool (*link)(const struct engine_value *v, uint32_t i, struct bytes *name_out);
-    /* Optional, for such values (shard/exec/links.h): the error that refuses a RENAME, or NULL; and what
-     * follows one. Neither is called in replay. */
+    /* Optional, for such values (shard/exec/links.h). The first returns the error that refuses a
+     * RENAME, or NULL, and the second runs after a RENAME. Neither is called in a replay. */
     const char *(*may_rename)(struct exec *x, const struct engine_value *v, struct bytes key);
     void (*renamed)(struct exec *x, struct bytes from, struct bytes to);
 
     /* Optional: how Redis and Valkey store such a value (shard/rdb/form.h). Dumps and DUMP are written in the first form. */
     const struct rdb_form *forms;
     uint8_t forms_count;
-    /* Optional: says an effect as commands of Redis, for change capture and for a redis-server that replicates this node. It
-     * sees no value. False: it has added nothing; then the first gets the effect itself, and the second the whole value. */
+    /* Optional. Translates an effect into Redis commands, for CDC and for a redis-server that
+     * replicates this node. It has no access to the value. If it returns false it must have added
+     * nothing; CDC then gets the effect itself, and the replica the whole value. */
     bool (*as_commands)(struct bytes effect, struct engine_commands *to);
-    /* Optional: says an effect to consumers of changes as JSON objects, each followed by a comma (docs/guides/cdc.md). It sees no
-     * value and runs on any thread. False: what it has added is void. */
+    /* Optional. Translates an effect into JSON objects for CDC, each followed by a comma
+     * (docs/guides/cdc.md). It has no access to the value, and runs on any thread. If it returns
+     * false, its output is discarded. */
     bool (*as_json)(struct bytes effect, struct buf *out);
 
-    /* Optional: these make DUMP, or COPY within a database, a job (shard/exec/job.h). False: the command does its work at once. */
+    /* Optional. These run DUMP, or COPY within a database, as a job (shard/exec/job.h). If they
+     * return false, the command does its work at once. */
     bool (*begin_dump)(struct exec *x, const struct record *source);
     bool (*begin_copy)(struct exec *x, const struct record *source, bool replaces);
 
     /* These three are O(1). */
-    uint64_t (*len)(const struct engine_value *v); /* elements */
-    size_t (*bytes)(const struct engine_value *v); /* all its memory; never more than it has */
-    size_t (*saved_bytes)(const struct engine_value *v); /* never less than `save` appends in all */
+    uint64_t (*len)(const struct engine_value *v); /* Returns the number of elements. */
+    /* Returns its memory, and never overestimates. */
+    size_t (*bytes)(const struct engine_value *v);
+    /* Returns an upper bound of all that `save` appends. */
+    size_t (*saved_bytes)(const struct engine_value *v);
 
-    uint64_t (*digest)(const struct engine_value *v); /* of the content, the same on any node */
-    bool (*check)(const struct engine_value *v);      /* walks the structure: tests, DEBUG */
+    /* Returns a hash of the content, which is the same on any node. */
+    uint64_t (*digest)(const struct engine_value *v);
+    /* Checks the structure, for tests and DEBUG. */
+    bool (*check)(const struct engine_value *v);
 };
 
-/* Before any shard runs. The node does it for the `types` of its engines. */
+/* Must be called before any shard runs. The node does that for the `types` of its engines. */
 void engine_type_register(const struct engine_type *type);
-const struct engine_type *engine_type_by_id(uint32_t id); /* NULL: none */
+const struct engine_type *engine_type_by_id(uint32_t id); /* Returns NULL for an unknown id. */
 
 static inline bool record_is_engine(const struct record *r)
 {
@@ -134,22 +151,25 @@ static inline struct engine_value *engine_value_of(const struct record *r)
 struct engine_activity *engine_value_activity(struct engine_value *v);
 void engine_value_rest(struct engine_value *v);
 
-/* While frozen: saves a part of the frozen version now, because it is about to change. */
+/* Saves a part of the frozen version now, because it is about to change. The value must be
+ * frozen. */
 void engine_value_save_early(struct engine_value *v, struct bytes effect);
 
 /* ---- for the keyspace */
 
-/* With an empty value. NULL: out of memory. */
+/* Returns a record with an empty value, or NULL if memory runs out. */
 MUST_CHECK struct record *engine_record_try_new(const struct engine_type *type, struct bytes key,
                                                 int64_t expire_ms);
-/* After a change: has all its memory counted as data. data_before: mem_thread_data_bytes() before the change. */
+/* Counts all of the value's memory as data after a change. `data_before` is mem_thread_data_bytes()
+ * before the change. */
 void engine_value_recount(struct engine_value *v, int64_t data_before);
 MUST_CHECK enum rc engine_value_apply(struct engine_value *v,
-                                      struct bytes effect); /* and recounts */
-/* The current version in pieces: at least one, all but the last of ENGINE_PIECE_BYTES or more. False: `each` said so. */
+                                      struct bytes effect); /* This also recounts the value. */
+/* Passes the current version to `each` in one or more pieces, all but the last of at least
+ * ENGINE_PIECE_BYTES. Returns false if `each` does. */
 bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct bytes effect),
                        void *ctx);
-/* Never less than these pieces take with `overhead` bytes around each. */
+/* Returns an upper bound of these pieces' size, with `overhead` bytes for each. */
 size_t engine_value_saved_bytes(const struct engine_value *v, size_t overhead);
 void engine_value_dequeue(struct engine_value *v);
 

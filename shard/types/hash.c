@@ -1,5 +1,6 @@
-/* Packed: a listpack of field, value, field, value, … in order of insertion. Full: hash_full.c. With times: hash_timed.c. The
- * earliest time stands in the record, so that whoever finds it sees at once that something is due. */
+/* A packed hash is a listpack of alternating fields and values, in the order of insertion. The full
+ * encoding is in hash_full.c, and packed hashes with TTLs are in hash_timed.c. The record holds the
+ * earliest expiry time, so a lookup sees at once that a field has expired. */
 #include "shard/types/hash.h"
 
 #include "shard/ds/listpack.h"
@@ -35,7 +36,7 @@ out_free:
     return false;
 }
 
-/* The earliest time stands in the record. */
+/* Stores the earliest expiry time in the record. */
 static void note_due(struct record *r)
 {
     struct bptree_cursor first;
@@ -47,7 +48,7 @@ static void note_due(struct record *r)
     record_out(r)->due_ms = any ? (int64_t)time_ms : 0;
 }
 
-/* ---- both */
+/* ---- Both encodings. */
 
 static const uint8_t *find_packed(const struct record *r, struct bytes field)
 {
@@ -117,7 +118,7 @@ static enum hash_set_result packed_set(struct record **r, struct bytes field, st
     return hash_full_set(hash_full(*r), field, value, false);
 }
 
-/* It has room for one more field. */
+/* Sets a field of a packed hash with TTLs, which must have room for one more field. */
 static enum hash_set_result timed_set(struct record **r, struct bytes field, struct bytes value,
                                       bool keeps)
 {
@@ -185,7 +186,7 @@ bool hash_delete(struct record **r, struct bytes field)
     return removed;
 }
 
-/* ---- times */
+/* ---- TTLs of fields. */
 
 int64_t hash_time(const struct record *r, struct bytes field)
 {

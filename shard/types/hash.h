@@ -1,8 +1,8 @@
-/* shard/types/hash.h: hashes. Encodings: listpack (field, value, …), hashtable (struct table of
- * field-value nodes). Fields may have times (Unix, in milliseconds), from which on they are to be dropped: what is due,
- * record_due_ms() tells; nothing here looks at a clock.
+/* shard/types/hash.h: hashes, encoded as a listpack of fields and values, or as a struct table of
+ * field-value nodes. A field may have an expiry time, in Unix milliseconds. record_due_ms() gives
+ * the earliest; nothing here reads a clock.
  *
- * Bytes given to a changing call must not lie inside the record that it changes. */
+ * Bytes that are passed to a changing call must not point into the record that it changes. */
 #ifndef MOON_TYPES_HASH_H
 #define MOON_TYPES_HASH_H
 
@@ -12,50 +12,55 @@
 #include "shard/types/record.h"
 #include "shard/types/window.h"
 
-MUST_CHECK struct record *hash_try_new(struct bytes key, int64_t expire_ms); /* empty */
+/* Returns an empty hash. */
+MUST_CHECK struct record *hash_try_new(struct bytes key, int64_t expire_ms);
 uint64_t hash_len(const struct record *r);
-/* Borrowed until the hash changes; integers of packed hashes are written into tmp. */
+/* The value is borrowed until the hash changes. An integer of a packed hash is written into tmp. */
 MUST_CHECK bool hash_get(const struct record *r, struct bytes field, char tmp[NUM_I64_TEXT_MAX],
                          struct bytes *value_out);
 bool hash_has(const struct record *r, struct bytes field);
 enum hash_set_result { HASH_NOMEM = -1, HASH_UPDATED, HASH_ADDED };
-/* A field or value too long, or one field too many, converts to the full encoding first. The field has no time then. */
+/* Sets a field and removes its TTL. If the field or value is too long, or there are too many
+ * fields, the hash is first converted to the full encoding. */
 enum hash_set_result hash_set(struct record **r, struct bytes field, struct bytes value);
-/* The same; a field that is there keeps its time. */
+/* Does the same, but an existing field keeps its TTL. */
 enum hash_set_result hash_set_value(struct record **r, struct bytes field, struct bytes value);
-/* For a command that stores several fields: converts at once if one of them, the longest of
- * longest_bytes, is too long for a packed hash. False: out of memory, nothing changed. */
+/* Converts the hash before several fields are stored, if `longest_bytes` is too long for a packed
+ * one. Returns false, with nothing changed, if memory runs out. */
 MUST_CHECK bool hash_try_expect(struct record **r, size_t longest_bytes);
-/* True: it was there. The last field may go: an empty hash is the caller's to delete. */
+/* Returns true if the field existed. If the hash becomes empty, the caller must delete it. */
 bool hash_delete(struct record **r, struct bytes field);
 
-/* -2: no such field, -1: it has none. */
+/* Returns a field's expiry time, -1 if it has none, or -2 if there is no such field. */
 int64_t hash_time(const struct record *r, struct bytes field);
-/* Past its time but not dropped, as on a replica: readers treat the field as absent. */
+/* Returns true if the field has expired but is not dropped yet, as on a replica. Readers treat it
+ * as missing. */
 static inline bool hash_is_expired(const struct record *r, struct bytes field, int64_t now_ms)
 {
     if (likely(!record_is_due(r, now_ms))) return false;
     int64_t time_ms = hash_time(r, field);
     return time_ms >= 0 && time_ms <= now_ms;
 }
-/* -1: none. The field is there. False: out of memory, nothing changed. */
+/* Sets an existing field's expiry time, or removes it with -1. Returns false, with nothing changed,
+ * if memory runs out. */
 MUST_CHECK bool hash_try_set_time(struct record **r, struct bytes field, int64_t time_ms);
-uint64_t hash_times(const struct record *r); /* how many fields have one */
-/* Drops up to `max` fields whose time has come, the earliest first, equal ones by name. Returns how many. */
+uint64_t hash_times(const struct record *r); /* Returns how many fields have a TTL. */
+/* Drops up to `max` expired fields, by time and then by name. Returns their number. */
 uint64_t hash_drop_due(struct record *r, int64_t now_ms, uint64_t max);
-struct hash_times_iter { /* the fields that have times, in that order; invalid after any change */
+/* Iterates over the fields with a TTL, in that order. Any change invalidates it. */
+struct hash_times_iter {
     struct bptree_cursor cursor;
-    const struct record *packed; /* NULL: the cursor is used */
+    const struct record *packed; /* It is NULL if the cursor is used instead. */
     const uint8_t *last;
-    char tmp[NUM_I64_TEXT_MAX]; /* a field that is a number lies here, until the next call */
+    char tmp[NUM_I64_TEXT_MAX]; /* Holds a numeric field's text until the next call. */
 };
 void hash_times_start(const struct record *r, struct hash_times_iter *it_out);
 MUST_CHECK bool hash_times_next(struct hash_times_iter *it, struct bytes *field_out,
                                 int64_t *time_ms_out);
 
-struct hash_iter { /* invalid after any change */
+struct hash_iter { /* Any change of the hash invalidates an iterator. */
     const struct record *record;
-    uint64_t at; /* offset in a packed hash */
+    uint64_t at; /* The offset in a packed hash. */
     struct window window;
 };
 void hash_iter_start(const struct record *r, struct hash_iter *it_out);
@@ -63,10 +68,10 @@ void hash_iter_start(const struct record *r, struct hash_iter *it_out);
 MUST_CHECK bool hash_iter_next(struct hash_iter *it, char tmp_f[NUM_I64_TEXT_MAX],
                                char tmp_v[NUM_I64_TEXT_MAX], struct bytes *field_out,
                                struct bytes *value_out);
-/* SCAN step: packed hashes come whole (next cursor 0). Returns the next cursor. */
+/* Does one step of HSCAN and returns the next cursor. A packed hash takes a single step. */
 uint64_t hash_scan(const struct record *r, uint64_t cursor,
                    void (*each)(void *ctx, struct bytes field, struct bytes value), void *ctx);
-/* A random field with its value; the hash is not empty. */
+/* Picks a random field and its value. The hash must not be empty. */
 void hash_random(const struct record *r, struct rng *rng, char tmp_f[NUM_I64_TEXT_MAX],
                  char tmp_v[NUM_I64_TEXT_MAX], struct bytes *field_out, struct bytes *value_out);
 

@@ -21,14 +21,14 @@ enum { NODE_LARGE = 1, NODE_OUT = 2, NODE_TIMED = 4 };
 /* ---- nodes */
 
 struct layout {
-    size_t bytes; /* of the node, rounded as slabs do */
+    size_t bytes; /* The node's size, rounded to a slab class. */
     uint8_t form;
 };
 
 struct node_view {
     struct bytes field, value;
     struct layout is;
-    uint8_t *value_at; /* inline value, or the pointer to it */
+    uint8_t *value_at; /* The inline value, or the pointer to it. */
 };
 
 static size_t node_head(uint8_t form)
@@ -129,7 +129,8 @@ static void node_set_lengths(uint8_t *p, uint8_t form, size_t field_len, size_t 
     }
 }
 
-/* time_ms -1: none. Returns the node, NULL when out of memory. *bytes_out: all it takes. */
+/* Returns a new node, or NULL if memory runs out. time_ms is -1 for no TTL. *bytes_out is its total
+ * memory. */
 static void *node_try_new(struct bytes field, struct bytes value, int64_t time_ms,
                           size_t *bytes_out)
 {
@@ -174,7 +175,7 @@ static size_t node_free(void *node)
     return bytes;
 }
 
-/* ---- the whole */
+/* ---- The hash as a whole. */
 
 struct hash_full *hash_full_try_new(uint64_t count)
 {
@@ -198,7 +199,7 @@ static void drain_one(void *ctx, void *item)
 static bool full_free_slice(void *full, uint32_t max)
 {
     struct hash_full *h = full;
-    /* The order goes first: its nodes are not looked at, nor those of the table by it. */
+    /* The tree is freed first, which reads none of the table's nodes. */
     if (h->due.count > 0 && !bptree_free_slice(&h->due, max)) return false;
     if (table_drain(&h->fields, max, drain_one, h)) return false;
     assert(h->node_bytes == 0);
@@ -235,7 +236,8 @@ bool hash_full_try_add(struct hash_full *h, struct bytes field, struct bytes val
     return try_add(h, hash_bytes(field), field, value);
 }
 
-/* In the order by time: `node`, of time `before`, is to be `fresh`, of time `after` (-1: none). */
+/* Replaces `node` (expiry `before`) by `fresh` (expiry `after`) in the order by time. -1 means no
+ * TTL. */
 static bool try_reorder(struct hash_full *h, void *node, int64_t before, void *fresh, int64_t after)
 {
     if (before != -1 && after != -1)
@@ -245,7 +247,7 @@ static bool try_reorder(struct hash_full *h, void *node, int64_t before, void *f
     return after == -1 || bptree_try_insert(&h->due, (double)after, fresh, hash_node_field);
 }
 
-/* A node with this value and time in the place of another one of the same field. */
+/* Replaces a field's node by a new one with this value and expiry time. */
 static bool try_replace(struct hash_full *h, const struct table_pos *pos, void *node,
                         struct bytes value, int64_t before, int64_t after)
 {
@@ -310,7 +312,7 @@ bool hash_full_try_set_time(struct hash_full *h, struct bytes field, int64_t tim
     return true;
 }
 
-/* ---- for all types */
+/* ---- The operations that every full encoding has. */
 
 static uint64_t full_len(const void *full)
 {
@@ -392,7 +394,7 @@ static void *move_node(void *full, void *node)
     int64_t time_ms = view_time(node, &v);
     memcpy(to, node, v.is.bytes);
     bool moved = try_reorder(full, node, time_ms, to, time_ms);
-    assert(moved); /* The time stays. */
+    assert(moved); /* The time is unchanged, so this cannot fail. */
     slab_free(node, v.is.bytes);
     return to;
 }

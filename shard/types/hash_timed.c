@@ -8,9 +8,9 @@
 #include "shard/types/packed_priv.h"
 
 #define TIME_ENTRY_BYTES 10u
-#define TIME_AT 1u /* after the entry's head */
+#define TIME_AT 1u /* The time follows the entry's head. */
 
-/* Its highest byte is 0 or 0xff, so it never reads as a number. */
+/* A time's highest byte is 0 or 0xff, so it is never packed as a number. */
 void hash_timed_item(const int64_t *time_ms, struct lp_item *out)
 {
     lp_item_text(bytes_view(time_ms, sizeof *time_ms), out);
@@ -56,7 +56,7 @@ bool hash_timed_try_begin(struct record **r)
     return true;
 }
 
-/* In place: what the times took becomes padding, which the next change gives back. */
+/* Removes the times in place. Their space becomes padding, which the next change frees. */
 static void strip_times(struct record *r)
 {
     struct bytes blob = record_blob(r);

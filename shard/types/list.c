@@ -1,7 +1,8 @@
-/* Three states: a listpack blob in the record; chunks that OBJECT ENCODING still calls listpack
- * (LIST_QUICK); chunks. The rules by which the name changes are Redis 7.4's and are
- * checked where it checks them: growing before a push, insert or set, shrinking after a removal or
- * set, to half the limit so that a list at the edge does not change back and forth. */
+/* A list has three states: a listpack blob in the record; chunks that OBJECT ENCODING still calls a
+ * listpack; and chunks that it calls a quicklist (LIST_QUICK). The name changes by Redis 7.4's
+ * rules, at the same moments: before a push, insert or set when growing, and after a removal or set
+ * when shrinking. Shrinking goes by half the limit, so that a list at the limit does not switch
+ * back and forth. */
 #include "shard/types/list.h"
 
 #include "shard/ds/compact.h"
@@ -10,11 +11,12 @@
 #include "shard/types/types_priv.h"
 #include "shard/types/value.h"
 
-/* Blobs stay inline with a key of usual length; an eighth of a chunk would be copied otherwise. */
+/* A blob of this size stays inline with a key of usual length. A larger one would cost more to copy
+ * on each change. */
 #define BLOB_BYTES_MAX 448u
-#define BLOB_BYTES_BACK 224u     /* a chunked list at or under this becomes a blob again */
-#define REDIS_LISTPACK_FRAME 7u  /* head and end byte that Redis counts in */
-#define REDIS_SAFETY_BYTES 8192u /* bound of a node when the limit is a count */
+#define BLOB_BYTES_BACK 224u     /* A chunked list of at most this size becomes a blob again. */
+#define REDIS_LISTPACK_FRAME 7u  /* Redis counts a listpack's header and end byte. */
+#define REDIS_SAFETY_BYTES 8192u /* A node's size limit when the setting is a count. */
 
 /* In quicklist.flags: the list is a quicklist by Redis's rules. Without it the list is one that Redis
  * would keep in a single listpack; we chunk it already when it no longer fits its record, so that
@@ -37,7 +39,8 @@ static struct ql_limit chunk_limit(void)
                              .count = size == 0 ? 1u : (uint32_t)size};
 }
 
-/* More than a single listpack may hold? part 2: half of that, for shrinking. */
+/* Returns true if this is more than one listpack may hold. With `part` 2 it uses half the limit,
+ * for shrinking. */
 static bool exceeds(uint64_t bytes, uint64_t count, uint32_t part)
 {
     int32_t size = type_limits.list_listpack_size;
@@ -46,7 +49,7 @@ static bool exceeds(uint64_t bytes, uint64_t count, uint32_t part)
     return count > (size == 0 ? 1u : (uint32_t)size) / part;
 }
 
-/* ---- states */
+/* ---- Changing the encoding. */
 
 static bool is_full(const struct record *r)
 {
@@ -64,7 +67,7 @@ bool list_is_quick(const struct record *r)
     return is_full(r) && (list_full(r)->flags & LIST_QUICK);
 }
 
-/* The size that Redis's one listpack would have. */
+/* Returns the size that the list would have as one listpack in Redis. */
 static uint64_t packed_size(const struct record *r)
 {
     uint64_t bytes = REDIS_LISTPACK_FRAME;
@@ -95,7 +98,7 @@ out_free:
     return false;
 }
 
-/* Before an element of this length joins (or replaces one, which counts the same). */
+/* Changes the state if needed, before an element of this length is added or replaces another. */
 static bool try_grow(struct record **r, size_t element_len)
 {
     if (list_is_quick(*r)) return true;
@@ -116,7 +119,8 @@ bool list_try_unpack(struct record **r, bool quick)
     return true;
 }
 
-/* Back into the record. Without memory for that the list stays as it is: no harm. */
+/* Turns the chunks back into a blob. If there is no memory for that, the list just stays as it
+ * is. */
 static void pack(struct record **r)
 {
     struct quicklist *ql = list_full(*r);
@@ -140,7 +144,7 @@ static void shrink(struct record **r)
     if (ql->head == NULL || ql_used(ql->head) <= BLOB_BYTES_BACK) pack(r);
 }
 
-/* ---- ends */
+/* ---- Operations at the ends of a list. */
 
 struct record *list_try_new(struct bytes key, int64_t expire_ms)
 {
@@ -178,7 +182,7 @@ bool list_peek(const struct record *r, enum list_end end, char tmp[NUM_I64_TEXT_
     return true;
 }
 
-/* Where entry `index` ≤ count of a blob begins. */
+/* Returns the address of a blob's entry, or of its end if `index` is the count. */
 static const uint8_t *blob_entry(struct bytes blob, uint64_t index)
 {
     uint32_t count = lp_count(blob);
@@ -229,7 +233,7 @@ bool list_iter_start(const struct record *r, int64_t index, int step, struct lis
     return true;
 }
 
-/* The bytes in which the next entry lies. False: the walk is over. */
+/* Finds the bytes that hold the next entry. Returns false at the end of the walk. */
 static bool iter_base(struct list_iter *it, const uint8_t **base_out)
 {
     const struct ql_chunk *c = it->chunk;
@@ -259,7 +263,7 @@ bool list_iter_next(struct list_iter *it, char tmp[NUM_I64_TEXT_MAX], struct byt
     return true;
 }
 
-/* ---- the middle */
+/* ---- Operations in the middle of a list. */
 
 bool list_try_set(struct record **r, int64_t index, struct bytes element)
 {
@@ -301,7 +305,7 @@ void list_remove(struct record **r, uint64_t index, uint64_t count)
     }
 }
 
-/* In a blob of some hundred bytes each removal may move the rest. */
+/* A blob has only a few hundred bytes, so each removal may simply move the rest. */
 static uint64_t blob_remove_equal(struct record **r, const struct lp_item *item, uint64_t max,
                                   bool from_tail)
 {
@@ -336,7 +340,7 @@ uint64_t list_remove_equal(struct record **r, struct bytes element, uint64_t cou
     return removed;
 }
 
-/* ---- for all types */
+/* ---- The operations that every full encoding has. */
 
 static uint64_t full_len(const void *full)
 {

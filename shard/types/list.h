@@ -12,38 +12,41 @@
 
 enum list_end { LIST_HEAD, LIST_TAIL };
 
-MUST_CHECK struct record *list_try_new(struct bytes key, int64_t expire_ms); /* empty */
+/* Returns an empty list. */
+MUST_CHECK struct record *list_try_new(struct bytes key, int64_t expire_ms);
 uint64_t list_len(const struct record *r);
-bool list_is_quick(const struct record *r); /* a quicklist by Redis's rules */
-/* Into the full encoding, whatever its size. False: out of memory. */
+bool list_is_quick(const struct record *r); /* Returns true if Redis would call it a quicklist. */
+/* Converts to the full encoding, whatever the size. Returns false if memory runs out. */
 MUST_CHECK bool list_try_unpack(struct record **r, bool quick);
 MUST_CHECK bool list_try_push(struct record **r, enum list_end end, struct bytes element);
-/* The end's element (borrowed until the list changes; integers are written into tmp). False: empty. */
+/* Reads the element at one end, or returns false if the list is empty. It is borrowed until the
+ * list changes, and an integer is written into tmp. */
 MUST_CHECK bool list_peek(const struct record *r, enum list_end end, char tmp[NUM_I64_TEXT_MAX],
                           struct bytes *out);
-/* Drops `count` elements from an end (≤ len). Cannot fail. An empty list is the caller's to delete. */
+/* Drops `count` existing elements from one end, and cannot fail. If the list becomes empty, the
+ * caller must delete it. */
 void list_drop(struct record **r, enum list_end end, uint64_t count);
 
-/* Iteration from an index (0 … len-1, negative from the tail as Redis) in a direction. The iterator
- * is invalid after any change. */
+/* Iterates from an index in either direction. A negative index counts from the tail. Any change
+ * invalidates the iterator. */
 struct list_iter {
     const struct record *record;
-    const void *chunk; /* NULL in a packed list */
-    uint64_t index;    /* of the element that comes next */
-    uint32_t at;       /* where it begins, or (backwards) ends */
-    int8_t step;       /* +1, -1 */
+    const void *chunk; /* It is NULL in a packed list. */
+    uint64_t index;    /* The index of the next element. */
+    uint32_t at;       /* The offset of its start, or of its end when going backwards. */
+    int8_t step;       /* It is +1 or -1. */
 };
 MUST_CHECK bool list_iter_start(const struct record *r, int64_t index, int step,
                                 struct list_iter *it_out);
 MUST_CHECK bool list_iter_next(struct list_iter *it, char tmp[NUM_I64_TEXT_MAX], struct bytes *out);
 
 MUST_CHECK bool list_try_set(struct record **r, int64_t index,
-                             struct bytes element); /* index must exist */
+                             struct bytes element); /* The index must exist. */
 /* Inserts so that the new element has `index` (0 … len). */
 MUST_CHECK bool list_try_insert(struct record **r, uint64_t index, struct bytes element);
 /* Removes `count` elements from `index` on. */
 void list_remove(struct record **r, uint64_t index, uint64_t count);
-/* LREM: up to `count` equal elements (0: all) from head, or from the tail if from_tail. */
+/* Removes up to `count` equal elements (all if it is 0), from the head or the tail, for LREM. */
 uint64_t list_remove_equal(struct record **r, struct bytes element, uint64_t count, bool from_tail);
 
 #endif

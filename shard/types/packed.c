@@ -1,13 +1,13 @@
-/* Growing asks for memory first and then moves bytes; shrinking moves bytes first and then gives
- * memory back, which may fail for a record that would have to move to a smaller block. Then the blob
- * keeps its length and carries padding until a later change finds memory. */
+/* Growing allocates first and then moves bytes. Shrinking moves bytes first and then frees memory,
+ * which can fail if the record has to move to a smaller block. The blob then keeps its length and
+ * is padded until a later change finds memory. */
 #include "shard/types/packed_priv.h"
 
 static void give_back(struct record **r, size_t used)
 {
     if (record_try_resize_blob(r, (uint32_t)used)) return;
     if ((*r)->flags & RECORD_OUT) {
-        record_out(*r)->len = (uint32_t)used; /* cap remembers what is allocated */
+        record_out(*r)->len = (uint32_t)used; /* `cap` still has the allocated size. */
         return;
     }
     struct bytes blob = record_blob(*r);
@@ -24,7 +24,8 @@ uint8_t *packed_try_splice(struct record **r, size_t used, size_t at, size_t cut
     if (used_after > blob.len && !record_try_resize_blob(r, (uint32_t)used_after)) return NULL;
     uint8_t *p = packed_bytes(*r) + at;
     if (tail > 0 && room != cut) memmove(p + room, p + cut, tail);
-    if (record_blob(*r).len > used_after) give_back(r, used_after); /* shorter now, or was padded */
+    /* The blob has shrunk, or was padded. */
+    if (record_blob(*r).len > used_after) give_back(r, used_after);
     return packed_bytes(*r) + at;
 }
 

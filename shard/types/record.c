@@ -1,16 +1,16 @@
-/* shard/types/record.c: blocks of keys and values; the layout is drawn in record.h.
+/* shard/types/record.c: allocates and changes records, whose layout is shown in record.h.
  *
- * Blocks and blobs are asked for at their full size class (slab_good_size), so "fits where it is" is
- * a comparison of classes, and what is given back at free follows from the head alone. Whatever needs
- * another layout (expiry bytes, record_out, another key) builds a new block, moves the value over and
- * frees the old one last: a failure leaves the old one untouched. */
+ * Blocks and blobs are allocated at their full size class (slab_good_size), so whether a value fits
+ * in place is a comparison of classes, and the size to free follows from the head alone. A change
+ * of layout (an expiry, record_out, another key) builds a new block, moves the value and frees the
+ * old block last, so a failure leaves the old one untouched. */
 #include "shard/types/record.h"
 
 #include "shard/base/assert.h"
 #include "shard/types/types_priv.h"
 
-/* A blob that shrank below this share of its room is moved back: packed collections near the limit
- * would otherwise change place at every other command. */
+/* A shrinking blob moves back inline only below this size. Otherwise packed collections near the
+ * limit would move at every other command. */
 #define INLINE_AGAIN_MAX (RECORD_INLINE_MAX * 3 / 4)
 
 static uint8_t *value_at(const struct record *r)
@@ -31,7 +31,8 @@ size_t record_block_bytes(const struct record *r)
 void *record_blob_try_alloc(uint32_t len, uint32_t *cap_out)
 {
     size_t good = slab_good_size(len == 0 ? 1 : len);
-    if (good > UINT32_MAX) good = UINT32_MAX; /* same class, but record_out counts in 32 bits */
+    /* The class is the same, but record_out.cap has 32 bits. */
+    if (good > UINT32_MAX) good = UINT32_MAX;
     void *p = slab_try_alloc(good);
     if (p != NULL) *cap_out = (uint32_t)good;
     return p;
@@ -42,7 +43,7 @@ void record_blob_free(void *ptr, uint32_t cap)
     if (ptr != NULL) slab_free(ptr, cap);
 }
 
-/* Half as much again when a blob grows: a row of appends copies each byte a bounded number of times. */
+/* A blob grows by half, so that repeated appends copy each byte a bounded number of times. */
 static uint32_t grown_cap(uint32_t cap, uint32_t len)
 {
     uint64_t grown = (uint64_t)cap + cap / 2;
@@ -74,7 +75,7 @@ static bool blob_resize(struct record_out *o, uint32_t len)
     if (len > o->cap) {
         return blob_move(o, grown_cap(o->cap, len), len) || blob_move(o, len, len);
     }
-    /* Giving room back may fail: then it is kept. */
+    /* If moving to a smaller blob fails, the larger one is kept. */
     if (len < o->cap / 2 && blob_move(o, len, len)) return true;
     o->len = len;
     return true;
@@ -139,8 +140,8 @@ struct record *record_try_new_blob(struct bytes key, enum value_type t, enum val
     return r;
 }
 
-/* The same key, type and stamps in another layout, expiry as given; record_out is taken over if both
- * have one. */
+/* Returns a block with the same type and stamps in another layout, with the given expiry. It takes
+ * over record_out if both have one. */
 static struct record *block_try_remake(const struct record *r, struct bytes key, uint32_t value_len,
                                        bool out, int64_t expire_ms)
 {

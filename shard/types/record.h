@@ -23,7 +23,7 @@ enum value_type {
     VALUE_ZSET,
     VALUE_HASH,
     VALUE_STREAM,
-    /* 6 to 14 and 16 to 31: types of engines (engine_value.h) */
+    /* The values 6 to 14 and 16 to 31 are types of engines (engine_value.h). */
     VALUE_NONE = 15
 };
 enum value_encoding {
@@ -43,28 +43,28 @@ enum {
     RECORD_EXPIRES = 1,
     RECORD_OUT = 2,
     RECORD_LONG_KEY = 4,
-    RECORD_TIMED = 8, /* a hash some of whose fields have times: record_due_ms() has the earliest */
-    RECORD_TYPE_HIGH = 16, /* the fifth bit of its type */
-    RECORD_COLD = 32,      /* its value is on disk: cold.h */
+    RECORD_TIMED = 8, /* Some fields of this hash have TTLs. record_due_ms() gives the earliest. */
+    RECORD_TYPE_HIGH = 16, /* This is the fifth bit of the type. */
+    RECORD_COLD = 32,      /* The value is on disk (cold.h). */
 };
 
 struct record {
-    uint8_t kind; /* type in the low 4 bits, encoding in the high 4 */
+    uint8_t kind; /* The type is in the low 4 bits, and the encoding in the high 4. */
     uint8_t flags;
-    uint8_t lru[3];     /* LRU clock or LFU counter; 0 when the policy needs none */
-    uint8_t key_len;    /* unless RECORD_LONG_KEY */
-    uint16_t value_len; /* inline bytes */
+    uint8_t lru[3];     /* The LRU clock or LFU counter, or 0 if the policy needs neither. */
+    uint8_t key_len;    /* It is unused with RECORD_LONG_KEY. */
+    uint16_t value_len; /* The length of an inline value. */
 };
 static_assert(sizeof(struct record) == 8, "head of every key");
 
 struct record_out {
     void *ptr;
     union {
-        struct {          /* strings, packed blobs */
-            uint32_t len; /* bytes in use */
-            uint32_t cap; /* bytes allocated (given back at free) */
+        struct {          /* This form is for strings and packed blobs. */
+            uint32_t len; /* The bytes in use. */
+            uint32_t cap; /* The allocated bytes, which are needed to free it. */
         };
-        int64_t due_ms; /* full encodings: free for the type */
+        int64_t due_ms; /* In a full encoding, the type may use this field. */
     };
 };
 static_assert(sizeof(struct record_out) == 16, "as drawn above");
@@ -80,7 +80,7 @@ static inline enum value_encoding record_encoding(const struct record *r)
 static inline void record_set_kind(struct record *r, enum value_type t, enum value_encoding e)
 {
     r->kind = (uint8_t)(((unsigned)t & 15) | (unsigned)e << 4);
-    r->flags |= (uint8_t)t & RECORD_TYPE_HIGH; /* a record with such a type never gets another */
+    r->flags |= (uint8_t)t & RECORD_TYPE_HIGH; /* A record of such a type never gets another one. */
 }
 static inline bool record_is_cold(const struct record *r)
 {
@@ -103,7 +103,7 @@ static inline struct bytes record_key(const struct record *r)
     if (unlikely(r->flags & RECORD_LONG_KEY)) memcpy(&len, p - 4, 4);
     return bytes_view(p, len);
 }
-/* -1: never. */
+/* Returns -1 if the key does not expire. */
 static inline int64_t record_expire_ms(const struct record *r)
 {
     int64_t ms = -1;
@@ -120,7 +120,7 @@ static inline struct record_out *record_out(const struct record *r)
 }
 #define RECORD_TIMES (RECORD_EXPIRES | RECORD_TIMED)
 int64_t record__packed_due_ms(const struct record *r) __attribute__((pure)); /* hash_timed.c */
-/* The first time at which the record, or a field of a hash, is to go; -1: never. */
+/* Returns the earliest time at which the record or one of its hash fields expires, or -1. */
 static inline int64_t record_due_ms(const struct record *r)
 {
     int64_t ms = record_expire_ms(r);
@@ -144,7 +144,7 @@ static inline struct bytes record_blob(const struct record *r)
     return bytes_view(key.data + key.len, r->value_len);
 }
 
-/* Full encodings: record_out.ptr is a structure of the type; all others are blobs. */
+/* Returns true if record_out.ptr is a structure of the value's type. All other values are blobs. */
 static inline bool record_is_full(const struct record *r)
 {
     enum value_encoding e = record_encoding(r);
@@ -158,35 +158,35 @@ static inline bool record_fits_inline(size_t key_len, size_t value_len, bool exp
     return value_len <= sizeof(struct record_out) ||
            (value_len < RECORD_INLINE_MAX && rest + value_len <= RECORD_INLINE_MAX);
 }
-/* Blobs: the only way to get and to give back what a blob's record_out.ptr points to. cap_out is for
- * record_out.cap: at least len, and no byte of the allocator's size class is left unused. */
+/* Only these functions may allocate and free a blob's record_out.ptr. *cap_out, for record_out.cap,
+ * is the whole size class, and at least `len`. */
 MUST_CHECK void *record_blob_try_alloc(uint32_t len, uint32_t *cap_out);
 void record_blob_free(void *ptr, uint32_t cap);
 
-/* A record without value: type and encoding as said, inline value of value_len bytes, uninitialised
- * (record_fits_inline() says whether it may), or RECORD_OUT with a zeroed record_out if
- * `out`. expire_ms -1: none. NULL: out of memory. */
+/* Returns a record without a value, or NULL if memory runs out. With `out` it has a zeroed
+ * record_out. Otherwise it has value_len uninitialised inline bytes, which record_fits_inline()
+ * must allow. expire_ms is -1 for no expiry. */
 MUST_CHECK struct record *record_try_new(struct bytes key, enum value_type t, enum value_encoding e,
                                          uint32_t value_len, bool out, int64_t expire_ms);
-/* Makes the blob value_len bytes long, keeping the common prefix: moves between inline and out of
- * line as the size asks (growing out-of-line blobs with slack in record_out.cap). False: no memory,
- * nothing changed. Not for full encodings. */
+/* Resizes a blob and keeps its common prefix. It moves inline or out of line as the size requires,
+ * and an out-of-line blob grows with slack. Returns false, with nothing changed, if memory runs
+ * out. */
 MUST_CHECK bool record_try_resize_blob(struct record **r, uint32_t value_len);
-/* A record with a copy of `value` as its blob, inline or out of line as it fits. */
+/* Returns a record whose blob is a copy of `value`, inline if it fits. */
 MUST_CHECK struct record *record_try_new_blob(struct bytes key, enum value_type t,
                                               enum value_encoding e, struct bytes value,
                                               int64_t expire_ms);
-/* Turns a blob record into one whose record_out.ptr is `full` (the blob is freed), and back is never
- * needed. Keeps key, expiry, lru. */
+/* Frees a record's blob, and makes `full` its record_out.ptr. The key, expiry and stamp stay. */
 MUST_CHECK bool record_try_set_full(struct record **r, enum value_encoding e, void *full);
 /* Adds, changes or (-1) removes the expiry. */
 MUST_CHECK bool record_try_set_expire(struct record **r, int64_t expire_ms);
-/* Same value under another key (RENAME): takes the value over; *r becomes the renamed record. */
+/* Gives the record another key, for RENAME. *r becomes the renamed record. */
 MUST_CHECK bool record_try_rename(struct record **r, struct bytes key);
-/* Frees record and value whole. Large values: value.h value_free_slice. */
+/* Frees the record and its value at once. For large values, see value_free_slice(). */
 void record_free(struct record *r);
-/* Only the block of the record itself; its blob or full value must be gone or taken. */
+/* Frees only the record's own block. Its blob or full value must have been freed or taken over. */
 void record_free_shell(struct record *r);
-size_t record_block_bytes(const struct record *r); /* of the record's own slab block */
+/* Returns the size of the record's own slab block. */
+size_t record_block_bytes(const struct record *r);
 
 #endif

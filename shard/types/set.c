@@ -1,6 +1,7 @@
-/* Full: one slab node per member: length u8 (255: a u32 follows) | member. When and to what a set
- * converts is Redis 7.4's: integers stay an intset up to its limit; the first other member makes a
- * listpack of it if both limits of listpacks hold, else a table. Nothing converts back. */
+/* A full set has one slab node for each member: a length u8 (if it is 255, a u32 follows) and the
+ * member. Sets convert as in Redis 7.4. Integers stay an intset up to its limit. The first other
+ * member makes it a listpack if both limits of listpacks allow, or else a table. No set converts
+ * back. */
 #include "shard/types/set.h"
 
 #include "shard/base/hash.h"
@@ -13,8 +14,8 @@
 #define LEN_LONG 255u
 
 struct set_full {
-    struct table members; /* of nodes */
-    uint64_t node_bytes;  /* as allocated */
+    struct table members; /* The members' nodes. */
+    uint64_t node_bytes;  /* The allocated size of the nodes. */
 };
 static_assert(offsetof(struct set_full, members) == 0, "value.c looks it up");
 
@@ -68,14 +69,14 @@ struct bytes set_node_member(const void *node)
     return node_member(node);
 }
 
-/* ---- full */
+/* ---- The full encoding. */
 
 static struct set_full *set_full(const struct record *r)
 {
     return record_out(r)->ptr;
 }
 
-/* An empty one sized for so many members. NULL: out of memory. */
+/* Returns an empty set that is sized for this many members, or NULL if memory runs out. */
 static struct set_full *full_try_new(uint64_t expected)
 {
     struct set_full *s = slab_try_alloc(sizeof *s);
@@ -177,7 +178,8 @@ static bool intset_to_listpack(struct record **r)
     return true;
 }
 
-/* Would all members be short enough for a listpack? The outermost integers are the longest. */
+/* Returns true if all members are short enough for a listpack. The lowest and highest have the
+ * longest texts. */
 static bool intset_is_short(struct bytes set)
 {
     uint32_t count = intset_count(set);
@@ -187,7 +189,7 @@ static bool intset_is_short(struct bytes set)
            num_format_i64(text, intset_get(set, count - 1)) <= type_limits.set_listpack_value;
 }
 
-/* ---- all encodings */
+/* ---- Operations for every encoding. */
 
 static enum value_encoding encoding(const struct record *r)
 {
@@ -214,7 +216,7 @@ struct record *set_try_new(struct bytes key, struct bytes first, uint64_t expect
         struct record *r = packed_try_new(key, VALUE_SET, expire_ms);
         if (r == NULL) return NULL;
         record_set_kind(r, VALUE_SET, ENC_INTSET);
-        intset_init(packed_bytes(r)); /* as long as the head of a listpack */
+        intset_init(packed_bytes(r)); /* An intset's header is as long as a listpack's. */
         return r;
     }
     if (expected <= type_limits.set_listpack_entries)
@@ -309,7 +311,7 @@ static int intset_add(struct record **r, struct bytes member)
     return to_full(r, (uint64_t)count + 1) ? full_add(set_full(*r), member) : -1;
 }
 
-/* It is not there. */
+/* The member must not exist yet. */
 static int listpack_add_absent(struct record **r, struct bytes member, const struct lp_item *item)
 {
     struct bytes blob = record_blob(*r);
@@ -442,7 +444,7 @@ struct bytes set_random(const struct record *r, struct rng *rng, char tmp[NUM_I6
     return lp_text(lp_seek(lp_begin(blob), lp_end(blob), lp_count(blob), index), tmp);
 }
 
-/* ---- members on their way */
+/* ---- Members that pass between sets. */
 
 void set_member_of(struct set_member *m_out, struct bytes text)
 {
@@ -505,7 +507,7 @@ bool set_has_member(const struct record *r, struct set_member *m)
     }
 }
 
-/* Where that is all there is to it. False: set_add() has to look. */
+/* Returns true if the member can simply be added to an intset. Otherwise set_add() must decide. */
 static bool takes_number(const struct record *r, struct set_member *m)
 {
     return encoding(r) == ENC_INTSET && set_member_is_number(m) &&
@@ -568,7 +570,7 @@ struct record *set_try_new_like(struct bytes key, const struct record *r)
     }
 }
 
-/* ---- for all types */
+/* ---- The operations that every full encoding has. */
 
 static uint64_t full_len(const void *full)
 {

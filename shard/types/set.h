@@ -10,24 +10,24 @@
 #include "shard/types/record.h"
 #include "shard/types/window.h"
 
-/* An empty set in the encoding that fits its first member, as Redis chooses it: the caller adds that
- * member too. `expected` members to come (0: unknown). */
+/* Returns an empty set in the encoding that Redis chooses for this first member, which the caller
+ * must then add. `expected` is the number of members to come, or 0 if unknown. */
 MUST_CHECK struct record *set_try_new(struct bytes key, struct bytes first, uint64_t expected,
                                       int64_t expire_ms);
-/* Before `count` members are added: a packed set for which that alone is too many converts at once.
- * False: out of memory, nothing changed. */
+/* Converts a packed set before `count` members are added, if that alone is too many. Returns false,
+ * with nothing changed, if memory runs out. */
 MUST_CHECK bool set_try_expect(struct record **r, uint64_t count);
-MUST_CHECK bool set_try_unpack(struct record **r); /* whatever its size */
+MUST_CHECK bool set_try_unpack(struct record **r); /* Converts to a table, whatever the size. */
 uint64_t set_len(const struct record *r);
 bool set_has(const struct record *r, struct bytes member);
-/* 1 added, 0 was there, -1 out of memory. */
+/* Returns 1 if the member was added, 0 if it existed, and -1 if memory runs out. */
 int set_add(struct record **r, struct bytes member);
-/* True: it was there. An empty set is the caller's to delete. */
+/* Returns true if the member existed. If the set becomes empty, the caller must delete it. */
 bool set_remove(struct record **r, struct bytes member);
 
-struct set_iter { /* invalid after any change */
+struct set_iter { /* Any change of the set invalidates an iterator. */
     const struct record *record;
-    uint64_t at; /* index in an intset, offset in a listpack */
+    uint64_t at; /* The index in an intset, or the offset in a listpack. */
     struct window window;
 };
 void set_iter_start(const struct record *r, struct set_iter *it_out);
@@ -35,14 +35,14 @@ void set_iter_start(const struct record *r, struct set_iter *it_out);
 MUST_CHECK bool set_iter_next(struct set_iter *it, char tmp[NUM_I64_TEXT_MAX],
                               struct bytes *member_out);
 
-/* A member on its way from one set to others: what is not known of it yet is made when somebody needs it,
- * once. An intset's member never becomes text while it meets intsets only. Stays where it is (the text may
- * lie in tmp), valid until its source changes. */
+/* A member that is passed from one set to others. Its text, hash and number are each computed once,
+ * when first needed, so an intset's member never becomes text among intsets. The struct must not
+ * move, since the text may be in tmp, and is valid until its source changes. */
 enum { SET_KNOWS_TEXT = 1, SET_KNOWS_HASH = 2, SET_KNOWS_NUMBER = 4, SET_IS_NUMBER = 8 };
 struct set_member {
-    struct bytes text; /* set_member_text() */
-    uint64_t hash;     /* set_member_hash() */
-    int64_t number;    /* set_member_is_number() */
+    struct bytes text; /* Read it with set_member_text(). */
+    uint64_t hash;     /* Read it with set_member_hash(). */
+    int64_t number;    /* It is valid after set_member_is_number(). */
     uint8_t knows;
     char tmp[NUM_I64_TEXT_MAX];
 };
@@ -54,18 +54,19 @@ MUST_CHECK bool set_iter_next_member(struct set_iter *it, struct set_member *m_o
 bool set_has_member(const struct record *r, struct set_member *m);
 /* As set_add(). */
 int set_add_member(struct record **r, struct set_member *m);
-/* The caller knows that it is not there. False: out of memory, nothing changed. */
+/* Adds a member that must not exist yet. Returns false, with nothing changed, if memory runs
+ * out. */
 MUST_CHECK bool set_add_absent(struct record **r, struct set_member *m);
-/* An empty set for a result of unknown members that come one by one, no fewer than at_least. */
+/* Returns an empty set for a result of at least `at_least` members that are not known yet. */
 MUST_CHECK struct record *set_try_new_result(struct bytes key, uint64_t at_least);
-/* An empty set in the encoding that a new one would have once it held all members of r. */
+/* Returns an empty set in the encoding that a new one would have with all members of r. */
 MUST_CHECK struct record *set_try_new_like(struct bytes key, const struct record *r);
 
-/* Of a node of the table that a large set is. */
+/* Returns the member in a node of a large set's table. */
 struct bytes set_node_member(const void *node);
 uint64_t set_scan(const struct record *r, uint64_t cursor,
                   void (*each)(void *ctx, struct bytes member), void *ctx);
-/* The set is not empty. */
+/* The set must not be empty. */
 struct bytes set_random(const struct record *r, struct rng *rng, char tmp[NUM_I64_TEXT_MAX]);
 
 #endif

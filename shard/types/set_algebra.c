@@ -1,8 +1,9 @@
-/* All three are one walk: take members of a set in batches, and let each other set in turn drop those that it
- * has, or those that it lacks. In a batch the misses of a big table overlap; the set that drops most comes
- * first. A union is the largest set, then of each other one what no set before it has: no memory, no copies,
- * and for few sets fewer look-ups than a table of everything takes. Where there are many sets their members
- * are gathered first: for a union all, for a difference those that are taken away. */
+/* All three operations are one walk: take a set's members in batches, and let each other set in
+ * turn drop those that it has, or lacks. Within a batch the cache misses of a large table overlap,
+ * and the set that drops most comes first. A union is the largest set, and then from each other set
+ * what no earlier one has. That needs no memory, and for few sets fewer lookups than one table of
+ * everything. With many sets, members are gathered first: all of them for a union, and those to
+ * subtract for a difference. */
 #include "shard/types/set_algebra.h"
 
 #include <stdlib.h>
@@ -15,9 +16,9 @@
 
 /* Gathering a member costs about two look-ups: one to find that it is new, one to put it there. */
 #define GATHER_COST 2.0
-/* Elements of a listpack that are passed in the time of one look-up in a table. */
+/* This many elements of a listpack are scanned in the time of one lookup in a table. */
 #define LISTPACK_STEP 64.0
-/* Of more sets asking those before it cannot pay. */
+/* With more sets than this, searching the earlier ones never pays. */
 #define IN_ORDER_MAX 16u
 
 /* ---- order of sources */
@@ -28,7 +29,7 @@ static int by_len(const void *a, const void *b)
                         *y = *(const struct record *const *)b;
     uint64_t x_len = value_len(x), y_len = value_len(y);
     if (x_len != y_len) return x_len < y_len ? -1 : 1;
-    return (x > y) - (x < y); /* equal ones side by side */
+    return (x > y) - (x < y); /* Repeated sets end up adjacent. */
 }
 
 static int by_len_down(const void *a, const void *b)
@@ -36,7 +37,7 @@ static int by_len_down(const void *a, const void *b)
     return by_len(b, a);
 }
 
-/* Sorted, without those that are absent and without repetition; returns how many are left. */
+/* Sorts the sets, and removes missing and repeated ones. Returns how many are left. */
 static uint32_t arrange(const struct record **sets, uint32_t count,
                         int (*order)(const void *, const void *))
 {
@@ -49,7 +50,7 @@ static uint32_t arrange(const struct record **sets, uint32_t count,
     return left;
 }
 
-/* What asking a set once costs, in look-ups in a table. */
+/* Returns the cost of one lookup in this set, in units of a table lookup. */
 static double cost_of(const struct record *r)
 {
     return record_encoding(r) == ENC_LISTPACK ? 1 + (double)value_len(r) / LISTPACK_STEP : 1;
@@ -57,7 +58,7 @@ static double cost_of(const struct record *r)
 
 /* ---- the walk */
 
-/* Keeps those that r, the i-th source, has (wanted), or those that it lacks. */
+/* Keeps the batch's members that r, the i-th source, has (if `wanted`) or lacks. */
 static void filter(struct batch *b, const struct batch_indexes *x, uint32_t i,
                    const struct record *r, bool wanted)
 {
@@ -71,7 +72,7 @@ static void filter(struct batch *b, const struct batch_indexes *x, uint32_t i,
 
 #define STEPS_MAX 8u
 
-/* The same for two intsets: both rise, so the search goes on where it ended. */
+/* Does the same for two intsets. Both are sorted, so each search continues where the last ended. */
 static void filter_numbers(struct batch *b, const struct record *r, bool wanted)
 {
     struct bytes blob = record_blob(r);
@@ -102,7 +103,7 @@ static void batch_subtract(struct batch *b, const struct gather *g)
     b->count = kept;
 }
 
-/* False: the sink wants no more. */
+/* Passes the batch to the sink. Returns false if the sink wants no more. */
 static bool batch_tell(struct batch *b, const struct set_sink *sink)
 {
     if (sink->prefetch != NULL)
@@ -113,7 +114,7 @@ static bool batch_tell(struct batch *b, const struct set_sink *sink)
     return true;
 }
 
-/* Members of `source` that all of `others` have (wanted), or that none has. */
+/* Passes on the members of `source` that all of `others` have (if `wanted`), or that none has. */
 static bool walk(const struct record *source, const struct record *const *others, uint32_t count,
                  bool wanted, const struct set_sink *sink)
 {
@@ -142,7 +143,7 @@ void set_each(const struct record *const *sets, uint32_t count, const struct set
         if (sets[i] != NULL && !walk(sets[i], NULL, 0, true, sink)) return;
 }
 
-/* ---- gathering */
+/* ---- Collecting the members. */
 
 struct gathering {
     struct gather *gather;
@@ -164,7 +165,8 @@ static void prefetch_one(void *ctx, struct set_member *m)
     gather_prefetch(g->gather, set_member_hash(m));
 }
 
-/* All members of the sets, the first of which is the largest. False: out of memory, nothing to free. */
+/* Gathers all members of the sets, of which the first is the largest. Returns false, with nothing
+ * to free, if memory runs out. */
 static bool gather_all(struct gather *out, const struct record *const *sets, uint32_t count)
 {
     struct gathering g = {.gather = out};
@@ -263,7 +265,7 @@ void set_inter(const struct record **sets, uint32_t count, const struct set_sink
 
 /* ---- union */
 
-/* Is asking the sets before it, for every member, cheaper than gathering? */
+/* Returns true if searching the earlier sets for every member is cheaper than gathering. */
 static bool asking_pays(const struct record *const *sets, uint32_t count)
 {
     double asked = 0, gathered = 0, before = 0;
@@ -276,7 +278,7 @@ static bool asking_pays(const struct record *const *sets, uint32_t count)
     return asked <= gathered;
 }
 
-/* Of each set what none before it has. */
+/* Passes on the members of each set that no earlier set has. */
 static void ask_those_before(const struct record *const *sets, uint32_t count,
                              const struct set_sink *sink)
 {
@@ -325,7 +327,7 @@ static bool has_first_again(const struct record *const *sets, uint32_t count)
     return false;
 }
 
-/* Is asking every other set cheaper than gathering what they hold? */
+/* Returns true if searching every other set is cheaper than gathering their members. */
 static bool asking_others_pays(const struct record *first, const struct record *const *others,
                                uint32_t count)
 {

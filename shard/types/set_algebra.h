@@ -1,33 +1,34 @@
-/* shard/types/set_algebra.h: what is in all of several sets, in any, in the first only. Sources are read and
- * never changed; each member of the result is told once. Absent sets are NULL. Sorted sets are sets here, too:
- * a member comes with the score that it has in the set it was taken from (1 in one without scores), which
- * means something for set_diff(): those of the first, in its order. */
+/* shard/types/set_algebra.h: intersection, union and difference of sets. The sources are not
+ * changed, and missing ones are NULL. Each member of the result reaches the sink once. Sorted sets
+ * count as sets here: a member comes with its score in the set that it was taken from, or 1. For
+ * set_diff() these are the first set's scores, in its order. */
 #ifndef MOON_TYPES_SET_ALGEBRA_H
 #define MOON_TYPES_SET_ALGEBRA_H
 
 #include "shard/types/set.h"
 
 struct set_sink {
-    bool (*take)(void *ctx, struct set_member *m, double score); /* false: no more, please */
-    /* Before some members are taken, each is shown here: to load what taking it will read. May be NULL. */
+    bool (*take)(void *ctx, struct set_member *m, double score); /* Returns false to stop. */
+    /* Is called for each member of a batch before it is taken, to prefetch what taking it will
+     * read. May be NULL. */
     void (*prefetch)(void *ctx, struct set_member *m);
     void *ctx;
 };
 
-/* `sets` is put into another order. */
+/* This reorders `sets`. */
 void set_inter(const struct record **sets, uint32_t count, const struct set_sink *sink);
-/* False: out of memory, nothing was told. */
+/* Returns false if memory runs out, before anything has reached the sink. */
 MUST_CHECK bool set_union(const struct record **sets, uint32_t count, const struct set_sink *sink);
 MUST_CHECK bool set_diff(const struct record **sets, uint32_t count, const struct set_sink *sink);
-/* The union with members in the order in which the sets, as given, have them first; needs no memory. False: so
- * many sets that set_each() is the better way to it; nothing was told. */
+/* Computes the union in the order of first occurrence, without allocating. Returns false, with
+ * nothing passed on, if there are so many sets that set_each() is better. */
 MUST_CHECK bool set_union_in_order(const struct record *const *sets, uint32_t count,
                                    const struct set_sink *sink);
-/* All members of all sets, those of several sets several times: for a sink that sees to it itself. */
+/* Passes on all members of all sets, with duplicates, for a sink that removes those itself. */
 void set_each(const struct record *const *sets, uint32_t count, const struct set_sink *sink);
 
-/* Does Redis make this difference by copying the first set and removing from the copy what is in the others?
- * Then the result has the encoding of such a copy (set_try_new_like()). Of sets only. */
+/* Returns true if Redis computes this difference by copying the first set and removing members. The
+ * result then has the encoding of such a copy (set_try_new_like()). It is only for plain sets. */
 bool set_diff_is_copy(const struct record *const *sets, uint32_t count);
 
 #endif

@@ -1,6 +1,6 @@
-/* Asking a listpack for a member is a walk over it. Where many are asked for its entries are indexed first, on the
- * stack: that is one walk, and after it a look-up compares one entry. The hash has no key: at worst, all
- * entries in one chain, a look-up is a walk again. */
+/* A lookup in a listpack scans it. Before many lookups, its entries are indexed on the stack in one
+ * scan, and each lookup then compares one entry. The hash has no key: at worst all entries collide,
+ * and a lookup is a scan again. */
 #include "shard/types/set_batch_priv.h"
 
 #include "shard/ds/listpack.h"
@@ -10,11 +10,11 @@
 /* Below this a table stays in the cache anyway. */
 #define PREFETCH_LEN_MIN 2048u
 
-/* From so many entries on, asked for so many members, an index of a listpack pays. */
+/* An index of a listpack pays from this many entries and this many lookups on. */
 #define INDEXED_LEN_MIN 8u
 #define INDEXED_ASKED_MIN 4u
 #define INDEXED_LEN_MAX (BATCH_PLACES / 2)
-#define INDEXED_ENTRY_MAX 128u /* longer entries are left out: finding one is a walk */
+#define INDEXED_ENTRY_MAX 128u /* Longer entries are not indexed, so finding one takes a scan. */
 
 void batch_start(const struct record *r, struct batch_source *s_out)
 {
@@ -47,7 +47,7 @@ static uint32_t fill_packed(struct batch *b, struct batch_source *s)
     return n;
 }
 
-/* The order has scores and pointers to nodes, which lie anywhere. */
+/* The tree has the scores and pointers to the nodes, which are scattered in memory. */
 static uint32_t fill_full(struct batch *b, struct batch_source *s)
 {
     void *nodes[BATCH];
@@ -82,7 +82,7 @@ void batch_prefetch(struct batch *b, const struct record *r)
 
 /* ---- listpacks */
 
-/* Of 2 bytes at least. */
+/* There must be at least 2 bytes. */
 static inline uint64_t load_start(const uint8_t *p, size_t n)
 {
     uint64_t v;
@@ -97,7 +97,7 @@ static inline uint64_t load_end(const uint8_t *end, size_t n)
     return n >= 8 ? load_start(end - 8, 8) : n >= 4 ? load_start(end - 4, 4) : end[-1];
 }
 
-/* Of an entry as it is written. Names differ at their ends. */
+/* Hashes an encoded entry. It includes the last bytes, where names tend to differ. */
 static inline uint32_t place_of(const uint8_t *entry, size_t size)
 {
     uint64_t h = load_start(entry, size) * UINT64_C(0x9e3779b97f4a7c15);
@@ -131,7 +131,7 @@ void batch_index(struct batch_indexes *x, uint32_t i, const struct record *r, ui
     }
 }
 
-/* The entry of a packed set; NULL: not there. */
+/* Returns the entry in a packed set, or NULL. */
 static const uint8_t *find_indexed(const struct batch_index *x, struct bytes blob,
                                    const struct lp_item *item)
 {
@@ -160,7 +160,7 @@ static bool find_packed(const struct batch_index *x, const struct record *r, str
     return true;
 }
 
-/* ---- */
+/* ---- Lookups. */
 
 bool batch_find(const struct batch_indexes *x, uint32_t i, const struct record *r,
                 struct set_member *m, double *score_out)

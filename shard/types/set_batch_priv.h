@@ -8,7 +8,7 @@
 
 #define BATCH 16u
 
-struct batch_source { /* sorted sets are walked in their order */
+struct batch_source { /* A sorted set is walked in its order. */
     const struct record *record;
     union {
         struct set_iter set;
@@ -18,17 +18,17 @@ struct batch_source { /* sorted sets are walked in their order */
 };
 struct batch {
     struct set_member members[BATCH];
-    double scores[BATCH]; /* as in the source; of a set's members 1 */
-    uint8_t left[BATCH];  /* places of those that are still in */
-    uint32_t count;       /* of them */
+    double scores[BATCH]; /* The scores in the source, or 1 for a plain set. */
+    uint8_t left[BATCH];  /* The indexes of the members that remain. */
+    uint32_t count;       /* The length of `left`. */
 };
 
-/* A listpack that is asked often: where its entries (of a sorted set: members) are, by a hash of their bytes. */
+/* An index for a listpack that is searched often. It finds members by a hash of their bytes. */
 #define BATCH_PLACES 512u
 struct batch_index {
-    uint16_t places[BATCH_PLACES]; /* offset of an entry; 0: free (there is the head) */
+    uint16_t places[BATCH_PLACES]; /* An entry's offset, or 0 if free. No entry is at offset 0. */
 };
-/* Of the first few of several sources, on the caller's stack. */
+/* The indexes of the first few sources, on the caller's stack. */
 #define BATCH_INDEXES 4u
 struct batch_indexes {
     bool made[BATCH_INDEXES];
@@ -40,11 +40,11 @@ static inline bool batch_takes(const struct record *r)
     return record_type(r) == VALUE_SET || record_type(r) == VALUE_ZSET;
 }
 void batch_start(const struct record *r, struct batch_source *s_out);
-/* The next members; count is 0 at the end. */
+/* Fills the batch with the next members. Its count is 0 at the end. */
 void batch_fill(struct batch *b, struct batch_source *s);
-/* r is the i-th of the sources that will be asked for `members` members: makes an index if that pays. */
+/* Makes an index of r, the i-th source, if that pays for `members` lookups. */
 void batch_index(struct batch_indexes *x, uint32_t i, const struct record *r, uint64_t members);
-/* Is it a member of r, the i-th source, and with which score? */
+/* Returns true if m is a member of r, the i-th source, and gives its score. */
 MUST_CHECK bool batch_find(const struct batch_indexes *x, uint32_t i, const struct record *r,
                            struct set_member *m, double *score_out);
 /* Starts loading what looking for the batch in r will read. */

@@ -8,7 +8,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-#define COUNT_MAX (1u << 30) /* entries, so that places of the index fit 32 bits */
+#define COUNT_MAX (1u << 30) /* The most entries, so that positions in the index fit 32 bits. */
 #define CAP_MIN 16u
 #define TEXT_BLOCK_BYTES 4080u
 #define RUN_MIN 12u
@@ -19,7 +19,7 @@ struct gather_text {
     uint8_t bytes[];
 };
 
-/* ---- room */
+/* ---- Memory. */
 
 static size_t entries_bytes(uint32_t cap)
 {
@@ -159,7 +159,7 @@ struct gather_entry *gather_put(struct gather *g, uint64_t hash, struct bytes me
     return e;
 }
 
-/* ---- order */
+/* ---- Sorting the entries. */
 
 static bool comes_before(const struct gather_entry *a, const struct gather_entry *b)
 {
@@ -168,7 +168,7 @@ static bool comes_before(const struct gather_entry *a, const struct gather_entry
     return bytes_compare(gather_member(a), gather_member(b)) < 0;
 }
 
-/* Where the run that begins at `from` ends, made at least RUN_MIN long. */
+/* Returns the end of the run that begins at `from`, after extending it to at least RUN_MIN. */
 static uint32_t make_run(struct gather_entry *e, uint32_t from, uint32_t count)
 {
     uint32_t end = from + 1;
@@ -194,7 +194,7 @@ static void merge(const struct gather_entry *a, const struct gather_entry *a_end
     if (b < b_end) memcpy(to, b, (size_t)(b_end - b) * sizeof *b);
 }
 
-/* Merges neighbouring runs pairwise from one array into the other; how many runs that leaves. */
+/* Merges adjacent runs pairwise into the other array. Returns how many runs remain. */
 static uint32_t merge_pass(const struct gather_entry *from, struct gather_entry *to, uint32_t *ends,
                            uint32_t runs)
 {

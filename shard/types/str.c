@@ -6,11 +6,11 @@
 #include "shard/base/assert.h"
 
 #define EMBSTR_BYTES_MAX 44u
-#define INT_TEXT_MAX 20u /* longer texts are not worth the attempt: no integer has them */
+#define INT_TEXT_MAX 20u /* No integer has a longer text. */
 
 struct form {
     enum value_encoding encoding;
-    struct bytes bytes; /* to be stored; those of an int lie in `v` */
+    struct bytes bytes; /* The bytes to store. For an integer they are in `v`. */
     int64_t v;
 };
 
@@ -44,7 +44,7 @@ struct record *str_try_new(struct bytes key, struct bytes value, int64_t expire_
     return record_try_new_blob(key, VALUE_STRING, form.encoding, form.bytes, expire_ms);
 }
 
-/* Same layout and same size class: nothing needs to move. */
+/* Overwrites the value without moving it, if the layout and size class stay the same. */
 static bool set_in_place(struct record *r, const struct form *form, int64_t expire_ms)
 {
     size_t len = form->bytes.len;

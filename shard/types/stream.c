@@ -1,6 +1,6 @@
-/* Entries of streams. The format of a block is told in stream_priv.h. The block at the end grows as entries come, and is
- * cut to its size when the next one is begun; the others never move. When blocks are begun is Redis's rule, by sizes as
- * Redis would have them: what "~" leaves when trimming depends on it. */
+/* Stores the entries of streams, in the blocks that stream_priv.h describes. The last block grows
+ * as entries arrive, and is cut to size when the next one begins; the others never move. A block
+ * begins when it would in Redis, by Redis's sizes, because trimming with "~" depends on that. */
 #include "shard/types/stream.h"
 
 #include "shard/ds/listpack.h"
@@ -8,9 +8,9 @@
 #include "shard/types/types_priv.h"
 #include "shard/types/value.h"
 
-#define REDIS_LISTPACK_FRAME 7u     /* its head and end byte, which Redis counts in */
-#define BLOCK_BYTES_MAX (1u << 30)  /* also if the setting allows more */
-#define ENTRY_NUMBERS_BYTES_MAX 60u /* flags, ms, seq, n, the way back */
+#define REDIS_LISTPACK_FRAME 7u     /* Redis counts a listpack's header and end byte. */
+#define BLOCK_BYTES_MAX (1u << 30)  /* This holds even if the setting allows more. */
+#define ENTRY_NUMBERS_BYTES_MAX 60u /* This covers the flags, ms, seq, n and the count back. */
 
 /* ---- memory */
 
@@ -19,7 +19,7 @@ size_t stream__block_bytes(const struct stream_block *b)
     return sizeof *b + b->cap;
 }
 
-/* room: bytes of data. */
+/* Returns a block with at least `room` bytes of data. */
 static struct stream_block *block_try_new(size_t room)
 {
     size_t bytes = slab_good_size(sizeof(struct stream_block) + room);
@@ -42,7 +42,7 @@ static void block_free(struct stream *s, struct idtree_node *leaf, struct stream
     slab_free(b, stream__block_bytes(b));
 }
 
-/* The block at the end gets another size. */
+/* Moves the last block to an allocation of another size. */
 static struct stream_block *tail_try_move(struct stream *s, struct stream_block *old, size_t room)
 {
     struct stream_block *b = block_try_new(room);
@@ -57,7 +57,7 @@ static struct stream_block *tail_try_move(struct stream *s, struct stream_block 
     return b;
 }
 
-/* ---- adding */
+/* ---- Adding entries. */
 
 static size_t int_size(int64_t v)
 {
@@ -68,7 +68,7 @@ static size_t int_size(int64_t v)
 
 static inline uint8_t *put_int(uint8_t *p, int64_t v)
 {
-    if (likely(v >= 0 && v < 128)) { /* head and way back, one byte each */
+    if (likely(v >= 0 && v < 128)) { /* The head and the back length take one byte each. */
         p[0] = (uint8_t)v;
         p[1] = 1;
         return p + 2;
@@ -85,7 +85,7 @@ static inline uint8_t *put_text(uint8_t *p, struct bytes text)
     return lp_write(p, &item);
 }
 
-/* Does an entry with so many bytes of text still belong into this block? */
+/* Returns true if an entry with this much text still goes into the block. */
 static bool belongs(const struct stream_block *b, size_t text_bytes)
 {
     uint64_t max_bytes = type_limits.stream_node_bytes, max_count = type_limits.stream_node_entries;
@@ -102,7 +102,7 @@ static struct stream_block *begin_block(struct stream *s, struct stream_id id,
     if (last != NULL) {
         struct stream_block *b = last->entries[last->count - 1].item;
         if (slab_good_size(sizeof *b + b->used) < stream__block_bytes(b))
-            (void)tail_try_move(s, b, b->used); /* else it keeps what it has */
+            (void)tail_try_move(s, b, b->used); /* If this fails, the block keeps its slack. */
     }
     struct stream_block *b = block_try_new(room);
     if (b == NULL) return NULL;
@@ -162,7 +162,7 @@ bool stream_try_add(struct stream *s, struct stream_id id, const struct bytes *p
     }
     struct idtree_node *last = s->blocks.last;
     struct stream_block *b = last == NULL ? NULL : last->entries[last->count - 1].item;
-    /* More than it can take: what remains is given back when the block is full. */
+    /* This is an upper bound. The rest is freed when the block is full. */
     size_t room = text + 2 * (size_t)count * LP_ENTRY_OVERHEAD_MAX + ENTRY_NUMBERS_BYTES_MAX;
     if (b == NULL || !belongs(b, text)) {
         size_t head = names + (size_t)count * LP_ENTRY_OVERHEAD_MAX + ENTRY_NUMBERS_BYTES_MAX;
@@ -180,7 +180,7 @@ bool stream_try_add(struct stream *s, struct stream_id id, const struct bytes *p
     return true;
 }
 
-/* ---- reading */
+/* ---- Reading entries. */
 
 static inline int64_t take_int(const uint8_t **p)
 {
@@ -200,7 +200,7 @@ static const struct stream_block *block_at(struct idtree_cursor at)
     return idtree_at(at)->item;
 }
 
-/* p: where an entry begins. Returns its flags. */
+/* Reads the entry that begins at p, and returns its flags. */
 static int64_t read_entry(struct stream_iter *it, const struct stream_block *b, const uint8_t *p)
 {
     it->entry = p;
@@ -227,7 +227,7 @@ static const uint8_t *entry_end(const struct stream_iter *it)
     return p;
 }
 
-/* The entry that ends there. */
+/* Returns the entry that ends at `end`. */
 static const uint8_t *entry_before(const uint8_t *end)
 {
     const uint8_t *p = lp_before(end), *count = p;
@@ -322,7 +322,7 @@ struct stream_id stream_last_entry(const struct stream *s)
     return stream_iter_next(&it) ? it.id : STREAM_ID_MIN;
 }
 
-/* ---- deleting */
+/* ---- Deleting entries. */
 
 static void find_first(struct stream *s)
 {
@@ -341,7 +341,7 @@ static void drop_block(struct stream *s, struct idtree_cursor at)
     (void)idtree_remove(&s->blocks, id);
 }
 
-/* The entry it stands at; not the last one alive in its block. */
+/* Marks the iterator's entry as deleted. It must not be the last live one in its block. */
 static void mark_deleted(struct stream *s, const struct stream_iter *it)
 {
     struct stream_block *b = idtree_at(it->at)->item;
@@ -389,32 +389,33 @@ static bool within_limit(const struct stream_trim *how, uint64_t gone, uint64_t 
     return how->limit == 0 || gone + more <= how->limit;
 }
 
-/* Leaves of up to 32 blocks at a time: they are not looked at but later, by who frees them. */
+/* Trims whole leaves of up to 32 blocks each. The blocks are not read until they are freed
+ * later. */
 static void cut_leaves(struct stream *s, const struct stream_trim *how, uint64_t *gone,
                        struct record **rest_out)
 {
     struct idtree_node *leaf;
     while ((leaf = s->blocks.first) != s->blocks.last) {
         const struct stream_block *next = leaf->next->entries[0].item;
-        /* The leaf ends below the next one's first ID: at most that is enough. */
+        /* The next leaf's first ID is an upper bound of this leaf's IDs. */
         bool all = how->max_len != UINT64_MAX ? s->count - leaf->sum >= how->max_len
                                               : stream_id_compare(next->first, how->min_id) <= 0;
         if (!all || !within_limit(how, *gone, leaf->sum)) break;
         if (*rest_out == NULL) *rest_out = stream__try_new_rest();
-        if (*rest_out == NULL) break; /* then block by block */
+        if (*rest_out == NULL) break; /* Without memory, trimming continues block by block. */
         struct stream *rest = stream_of(*rest_out);
         (void)idtree_take_leaf(&s->blocks);
         *gone += leaf->sum;
         s->count -= leaf->sum;
         s->bytes -= leaf->sum_bytes;
         rest->bytes += leaf->sum_bytes + idtree_leaf_bytes(leaf);
-        rest->count += leaf->count; /* blocks */
+        rest->count += leaf->count; /* Here `count` counts blocks. */
         leaf->next = rest->loose;
         rest->loose = leaf;
     }
 }
 
-/* The entry is about to be trimmed. */
+/* Updates the groups for an entry that is about to be trimmed. */
 static void forget_entry(struct stream *s, const struct stream_trim *how, struct stream_id id)
 {
     if (how->refs == STREAM_KEEPREF || s->groups.count == 0) return;
@@ -488,7 +489,7 @@ static bool acked_search_ends(struct acked_search *a, const struct stream *s,
     return false;
 }
 
-/* One by one: within a block, or because groups have a say. */
+/* Trims entry by entry, within a block or because groups must be consulted. */
 static void cut_entries(struct stream *s, const struct stream_trim *how, uint64_t *gone)
 {
     struct stream_iter it;
@@ -502,7 +503,8 @@ static void cut_entries(struct stream *s, const struct stream_trim *how, uint64_
             if (how->refs == STREAM_ACKED && acked_search_ends(&search, s, how, &it)) return;
             if (how->refs == STREAM_ACKED && stream_is_wanted(s, it.id)) continue;
             forget_entry(s, how, it.id);
-            again = block_at(it.at)->live == 1; /* the iterator goes with the block */
+            /* Deleting a block's last entry invalidates the iterator. */
+            again = block_at(it.at)->live == 1;
             from = it.id;
             delete_at(s, &it);
             ++*gone;

@@ -1,8 +1,9 @@
-/* shard/types/stream.h: streams: entries in the order of their IDs, each some fields and values; groups of consumers,
- * which remember what they were given until they acknowledge it; producers, whose repeated messages are known.
+/* shard/types/stream.h: streams. A stream has entries of fields and values, in the order of their
+ * IDs. Consumer groups remember what they delivered until it is acknowledged, and producers'
+ * repeated messages are recognised.
  *
- * Entries lie packed in blocks of some kilobytes, in a tree by their first ID (stream.c has the format). Calls that may
- * fail for want of memory have then changed nothing. A stream without entries stays. */
+ * Entries are packed in blocks of a few kilobytes, in a tree by their first ID (stream_priv.h has
+ * the format). A call that runs out of memory changes nothing. An empty stream is not deleted. */
 #ifndef MOON_TYPES_STREAM_H
 #define MOON_TYPES_STREAM_H
 
@@ -13,24 +14,25 @@
 #include "shard/ds/idtree.h"
 #include "shard/types/record.h"
 
-#define STREAM_READ_UNKNOWN INT64_C(-1) /* how many entries a group has read */
+#define STREAM_READ_UNKNOWN INT64_C(-1) /* It is not known how many entries a group has read. */
 
 struct stream_idmp;
 struct stream {
     struct idtree blocks;
-    uint64_t count; /* entries */
-    uint64_t added; /* ever */
+    uint64_t count; /* The number of entries. */
+    uint64_t added; /* The number of entries that were ever added. */
     struct stream_id first, last, max_deleted;
     struct bptree groups;
-    struct stream_idmp *idmp;  /* NULL: no producer ever named itself, all is preset */
-    struct idtree_node *loose; /* of what waits to be freed: leaves of blocks */
-    uint64_t bytes;            /* blocks and all that hangs off groups and idmp */
+    struct stream_idmp *idmp;  /* It is NULL until a producer is named or a default is changed. */
+    struct idtree_node *loose; /* Leaves of blocks that are waiting to be freed. */
+    uint64_t bytes;            /* The memory of the blocks, the groups and idmp. */
 };
 static inline struct stream *stream_of(const struct record *r)
 {
     return record_out(r)->ptr;
 }
-MUST_CHECK struct record *stream_try_new(struct bytes key, int64_t expire_ms); /* empty */
+/* Returns an empty stream. */
+MUST_CHECK struct record *stream_try_new(struct bytes key, int64_t expire_ms);
 
 /* ---- entries */
 
@@ -39,71 +41,77 @@ MUST_CHECK struct record *stream_try_new(struct bytes key, int64_t expire_ms); /
 /* The ID must be above s->last; `pairs` holds fields and values in turn. */
 MUST_CHECK bool stream_try_add(struct stream *s, struct stream_id id, const struct bytes *pairs,
                                uint32_t count);
-/* False: it is not there. */
+/* Returns false if there is no such entry. */
 bool stream_remove(struct stream *s, struct stream_id id);
 MUST_CHECK bool stream_has(const struct stream *s, struct stream_id id);
 MUST_CHECK bool stream_has_after(const struct stream *s, struct stream_id id);
-/* Zero in an empty one. */
+/* Returns 0-0 for an empty stream. */
 struct stream_id stream_last_entry(const struct stream *s);
 
-/* Entries from … to, or backwards. Invalid after any change but of groups. */
+/* Iterates over a range of entries in either direction. Any change except of groups invalidates
+ * it. */
 struct stream_iter {
     struct idtree_cursor at;
-    const uint8_t *next; /* in the current block; NULL: at its begin or, backwards, end */
+    /* The position in the current block; NULL at its start or, backwards, its end. */
+    const uint8_t *next;
     struct stream_id from, to;
     bool back;
-    /* Of the current entry. */
+    /* These fields describe the current entry. */
     struct stream_id id;
-    const uint8_t *entry; /* its packed form */
-    const uint8_t *value; /* what stream_iter_pair() reads next */
-    const uint8_t *names; /* of fields, if they are those of the block; else NULL */
+    const uint8_t *entry; /* Its packed form. */
+    const uint8_t *value; /* What stream_iter_pair() reads next. */
+    const uint8_t *names; /* The field names if they are the block's own, or else NULL. */
     uint32_t pairs;
 };
 void stream_iter_start(const struct stream *s, struct stream_id from, struct stream_id to,
                        bool back, struct stream_iter *it);
 MUST_CHECK bool stream_iter_next(struct stream_iter *it);
-/* Called it->pairs times after each next. */
+/* Reads a field and its value. Call it it->pairs times for each entry. */
 void stream_iter_pair(struct stream_iter *it, char tmp_f[NUM_I64_TEXT_MAX],
                       char tmp_v[NUM_I64_TEXT_MAX], struct bytes *field, struct bytes *value);
 
-/* What becomes of what groups remember of an entry that is deleted. */
+/* What happens to the groups' references to an entry that is deleted. */
 enum stream_refs {
-    STREAM_KEEPREF, /* nothing */
-    STREAM_DELREF,  /* it goes, too */
-    STREAM_ACKED,   /* if any group has not read and acknowledged the entry, it is not deleted */
+    STREAM_KEEPREF, /* They stay. */
+    STREAM_DELREF,  /* They are deleted too. */
+    STREAM_ACKED,   /* The entry is deleted only if all groups have read and acknowledged it. */
 };
-/* From the first entry on. */
+/* How to trim a stream, from its first entry on. */
 struct stream_trim {
-    uint64_t max_len;        /* ends at this length; UINT64_MAX: by min_id alone */
-    struct stream_id min_id; /* ends at this ID */
-    uint64_t limit;          /* removes no more than this; 0: any number */
-    bool blocks;             /* whole blocks only */
+    /* Trimming stops at this length. With UINT64_MAX only min_id counts. */
+    uint64_t max_len;
+    struct stream_id min_id; /* Trimming stops at this ID. */
+    uint64_t limit;          /* The most entries to remove, or 0 for no limit. */
+    bool blocks;             /* Remove only whole blocks. */
     enum stream_refs refs;
-    struct buf *ids_out; /* may be NULL; gets the IDs that go, if groups have a say */
+    /* If not NULL, it gets the removed IDs whenever they depend on the groups. */
+    struct buf *ids_out;
 };
-/* Returns how many went. What takes long to free is left in *rest_out, for value_free_slice(); else NULL. */
+/* Returns the number of removed entries. *rest_out is NULL, or a record that is slow to free, for
+ * value_free_slice(). */
 uint64_t stream_trim(struct stream *s, const struct stream_trim *how, struct record **rest_out);
 
 /* ---- groups. Their names and those of consumers are in order in the trees. */
 
 struct stream_group {
-    struct stream_id last; /* delivered */
-    int64_t read;          /* entries up to it since the first one ever, or STREAM_READ_UNKNOWN */
-    struct idtree pending; /* of struct stream_nack */
-    struct idtree times;   /* the same by { delivered_ms, order }: who has waited longest */
-    uint64_t orders;       /* given so far */
+    struct stream_id last; /* The last delivered ID. */
+    /* The number of entries ever added up to that ID, or STREAM_READ_UNKNOWN. */
+    int64_t read;
+    struct idtree pending; /* The pending entries by ID, as struct stream_nack. */
+    struct idtree times;   /* The same by {delivered_ms, order}, so the oldest comes first. */
+    uint64_t orders;       /* The number of `order` values given out so far. */
     struct bptree consumers;
-    uint64_t bytes; /* all of it */
+    uint64_t bytes; /* All of the group's memory. */
     uint32_t name_len;
     uint8_t name[];
 };
 struct stream_consumer {
-    int64_t seen_ms, active_ms; /* last asked; last given something, or -1 */
-    struct idtree pending;      /* the same items */
+    int64_t seen_ms, active_ms; /* When it last asked, and when it last got entries (or -1). */
+    struct idtree pending;      /* Its share of the group's pending entries. */
     uint32_t name_len;
     uint8_t name[];
 };
-struct stream_nack { /* delivered and not acknowledged */
+struct stream_nack { /* An entry that was delivered and not yet acknowledged. */
     struct stream_consumer *consumer;
     struct stream_id id;
     int64_t delivered_ms;
@@ -118,7 +126,7 @@ static inline struct bytes stream_consumer_name(const struct stream_consumer *c)
 {
     return bytes_view(c->name, c->name_len);
 }
-/* Given once more; what was set to the greatest count stays there. */
+/* Counts one more delivery. The count saturates. */
 static inline void stream_nack_again(struct stream_nack *n)
 {
     n->deliveries += n->deliveries < INT64_MAX;
@@ -127,64 +135,65 @@ static inline void stream_nack_again(struct stream_nack *n)
 struct stream_group *stream_group_find(const struct stream *s, struct bytes name);
 MUST_CHECK struct stream_group *stream_group_try_new(struct stream *s, struct bytes name,
                                                      struct stream_id last, int64_t read);
-/* It goes on after `last`, and has read so many, or what there ever was. */
+/* Makes the group continue after `last`. `read` is clamped to the number of entries ever added. */
 void stream_group_place(const struct stream *s, struct stream_group *g, struct stream_id last,
                         int64_t read);
-/* What takes long to free is left in *rest_out, as above. */
+/* Leaves in *rest_out what is slow to free, as stream_trim() does. */
 void stream_group_remove(struct stream *s, struct stream_group *g, struct record **rest_out);
 struct stream_consumer *stream_consumer_find(const struct stream_group *g, struct bytes name);
 MUST_CHECK struct stream_consumer *stream_consumer_try_new(struct stream *s, struct stream_group *g,
                                                            struct bytes name, int64_t now_ms);
-/* What was released (XNACK) is pending for nobody: it stands under a consumer without a name who was never seen, and whom
- * nobody is told of. He is the first of all. NULL: there is none. */
+/* Returns the consumer that holds released entries (XNACK), or NULL. It has an empty name, so it
+ * sorts first, and it is never shown to clients. */
 struct stream_consumer *stream_nobody(const struct stream_group *g);
 void stream_consumer_remove(struct stream *s, struct stream_group *g, struct stream_consumer *c);
-/* Walks either tree of names. */
+/* Returns the group or consumer of that rank in a tree of names. */
 void *stream_names_at(const struct bptree *names, uint64_t rank);
 
-/* The entry is the consumer's, delivered at that time; how often is the caller's to set (0 for a new one). NULL: no
- * memory. */
+/* Makes the entry pending for the consumer, delivered at that time. The caller sets the delivery
+ * count, which starts at 0. Returns NULL if memory runs out. */
 MUST_CHECK struct stream_nack *stream_try_pend(struct stream *s, struct stream_group *g,
                                                struct stream_consumer *c, struct stream_id id,
                                                int64_t when_ms);
-/* False: its entry is gone, which was found when somebody asked for what is pending for long. */
+/* Returns false if a search for idle entries has found that this one's entry is deleted. */
 MUST_CHECK bool stream_nack_is_timed(const struct stream_group *g, const struct stream_nack *n);
-/* Is one pending since then or longer, whose entry is still there? */
+/* Returns true if an existing entry has been pending since `until_ms` or longer. */
 MUST_CHECK bool stream_has_pending(const struct stream *s, const struct stream_group *g,
                                    int64_t until_ms);
-/* That one; of equal times the one that was pended first. Those before it, whose entries are gone, are not met again.
- * NULL: none. */
+/* Returns the oldest such entry, or NULL. Ties go to the one that became pending first. Older ones
+ * whose entries are deleted are not visited again. */
 struct stream_nack *stream_oldest_pending(struct stream *s, struct stream_group *g,
                                           int64_t until_ms);
 bool stream_ack(struct stream *s, struct stream_group *g, struct stream_id id);
-/* Is it pending anywhere, or still to be read by a group? */
+/* Returns true if the entry is pending in any group, or some group has yet to read it. */
 bool stream_is_wanted(const struct stream *s, struct stream_id id);
-/* All groups forget it. */
+/* Removes the entry from all groups' pending lists. */
 void stream_forget(struct stream *s, struct stream_id id);
-/* Deletes an entry, minding what groups know of it. */
+/* The result of deleting an entry with regard to the groups' references. */
 enum stream_deleted { STREAM_ABSENT = -1, STREAM_DELETED = 1, STREAM_STILL_WANTED = 2 };
 enum stream_deleted stream_delete_by(struct stream *s, struct stream_id id, enum stream_refs refs);
 
-/* Redis's counting of what a group has read: an ID's number since the first entry ever, or STREAM_READ_UNKNOWN … */
+/* Returns an ID's position since the first entry ever, as Redis counts it, or
+ * STREAM_READ_UNKNOWN. */
 int64_t stream_read_at(const struct stream *s, struct stream_id id);
-/* … is an entry after `id` missing, so that counting on is wrong? */
+/* Returns true if an entry after `id` was deleted, so that counting on from it would be wrong. */
 bool stream_has_gap(const struct stream *s, struct stream_id id);
-/* How many a group has still to read, or STREAM_READ_UNKNOWN. */
+/* Returns how many entries a group has yet to read, or STREAM_READ_UNKNOWN. */
 int64_t stream_group_lag(const struct stream *s, const struct stream_group *g);
-/* A group is given the entry. */
+/* Records that the entry was delivered to the group. */
 void stream_group_advance(const struct stream *s, struct stream_group *g, struct stream_id id);
 
-/* ---- producers: an ID that one of them gave to a message is known for some time */
+/* ---- Producers. The ID that a producer gave to a message is remembered for some time. */
 
 struct stream_idmp {
     uint32_t duration_s, max_size;
     uint64_t added, duplicates, tracked;
-    uint64_t next; /* producer to be looked at, whether it is still there */
+    uint64_t next; /* The next producer to check for inactivity. */
     struct bptree producers;
 };
 struct stream_iid {
     struct stream_iid *newer;
-    struct stream_id id; /* of the entry; its ms say when */
+    struct stream_id id; /* The entry's ID, whose ms part gives the age. */
     uint32_t name_len;
     uint8_t name[];
 };
@@ -197,15 +206,15 @@ struct stream_producer {
 #define STREAM_IDMP_DURATION_S 100u
 #define STREAM_IDMP_SIZE 100u
 
-/* True: it was sent at most so long before now_ms, and has this ID. */
+/* Returns true, with the entry's ID, if the message was sent recently enough to be remembered. */
 MUST_CHECK bool stream_idmp_find(const struct stream *s, struct bytes producer, struct bytes iid,
                                  int64_t now_ms, struct stream_id *id_out);
-/* Remembers it; what is older than allowed at the time of id, or too much, is forgotten. */
+/* Remembers a message. It forgets those that are too old at the time of `id`, or too many. */
 MUST_CHECK bool stream_idmp_try_add(struct stream *s, struct bytes producer, struct bytes iid,
                                     struct stream_id id);
-/* Takes the newest one of the producer back: its entry found no memory. */
+/* Forgets the producer's newest message, after its entry ran out of memory. */
 void stream_idmp_forget(struct stream *s, struct bytes producer);
-/* New settings; all is forgotten. */
+/* Changes the settings, and forgets all messages. */
 MUST_CHECK bool stream_idmp_try_set(struct stream *s, uint32_t duration_s, uint32_t max_size);
 
 /* ---- for who writes streams elsewhere and reads them back (DUMP, RDB)
@@ -224,12 +233,13 @@ MUST_CHECK bool stream_idmp_try_set(struct stream *s, uint32_t duration_s, uint3
 /* A run of entries: what one listpack of a stream in Redis holds, without its first two elements, which are live and dead.
  * The elements are packed as ds/listpack.h tells: integers and texts as in Redis, another way back. */
 struct stream_node {
-    struct stream_id first; /* base of the IDs in it */
+    struct stream_id first; /* The base of the IDs in it. */
     uint32_t live, dead;
     struct bytes elements;
 };
-void stream_node_at(struct idtree_cursor at, struct stream_node *out); /* borrows */
-/* Behind all others. RC_CORRUPT: this is none, or not behind them; RC_NOMEM. Then nothing has changed. */
+void stream_node_at(struct idtree_cursor at, struct stream_node *out); /* *out borrows the block. */
+/* Appends a node. Returns RC_CORRUPT if it is invalid or its IDs are not the highest, or RC_NOMEM.
+ * Nothing has changed then. */
 MUST_CHECK enum rc stream_try_add_node(struct stream *s, const struct stream_node *n);
 
 #endif

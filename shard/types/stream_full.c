@@ -1,11 +1,12 @@
-/* Streams as any type: made, copied, checked, and freed in slices. */
+/* The operations that streams share with all types: creating, copying, checking, and freeing in
+ * slices. */
 #include "shard/base/assert.h"
 #include "shard/ds/compact.h"
 #include "shard/ds/listpack.h"
 #include "shard/types/stream_priv.h"
 #include "shard/types/types_priv.h"
 
-/* ---- making */
+/* ---- Creating a stream. */
 
 struct record *stream_try_new(struct bytes key, int64_t expire_ms)
 {
@@ -25,7 +26,7 @@ struct record *stream__try_new_rest(void)
     return stream_try_new(bytes_view(NULL, 0), -1);
 }
 
-/* ---- freeing */
+/* ---- Freeing a stream. */
 
 static void free_leaf(struct stream *s, struct idtree_node *leaf)
 {
@@ -59,7 +60,7 @@ static bool full_free_slice(void *full, uint32_t max)
     return true;
 }
 
-/* ---- the rest */
+/* ---- Copying, checking and compacting. */
 
 static uint64_t full_len(const void *full)
 {
@@ -118,7 +119,7 @@ static bool check_block(const struct stream_block *b)
            lp_check_entries(bytes_view(b->data, b->used), &elements);
 }
 
-/* Sums as told. */
+/* Checks the sums that a leaf keeps. */
 static bool check_leaf(const struct idtree_node *leaf)
 {
     uint64_t live = 0, bytes = 0;

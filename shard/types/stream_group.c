@@ -1,5 +1,5 @@
-/* Groups of consumers. What was delivered and not acknowledged (a nack) stands in two trees, the group's and its consumer's,
- * under the ID of its entry, which may be gone. */
+/* Consumer groups. An entry that was delivered and not acknowledged (a nack) is in two trees, the
+ * group's and its consumer's, under the entry's ID. The entry itself may have been deleted. */
 #include "shard/base/assert.h"
 #include "shard/types/stream_priv.h"
 
@@ -35,7 +35,8 @@ void stream__name_remove(struct bptree *names, const void *item, bptree_key_fn k
 {
     uint64_t before = names->bytes;
     bptree_remove(names, 0, item, key_of);
-    *bytes += names->bytes - before; /* wraps, and so does the sum, to the right value */
+    /* The difference may wrap, and the sum then wraps to the right value. */
+    *bytes += names->bytes - before;
 }
 
 struct bytes stream__group_key(const void *item)
@@ -130,7 +131,7 @@ static bool free_pending(struct stream_group *g, struct idtree *t, bool nacks, u
         if (*max == 0) return false;
         uint64_t before = t->bytes;
         struct idtree_node *leaf = idtree_take_leaf(t);
-        g->bytes += t->bytes - before; /* inner nodes may go, too */
+        g->bytes += t->bytes - before; /* Inner nodes may have been freed too. */
         for (uint32_t i = 0; i < leaf->count && nacks; i++)
             nack_free(g, leaf->entries[i].item);
         *max -= *max < leaf->count ? *max : leaf->count;
@@ -238,7 +239,7 @@ void stream_consumer_remove(struct stream *s, struct stream_group *g, struct str
     count_since(s, g, before);
 }
 
-/* ---- what is pending */
+/* ---- Pending entries. */
 
 static void drop_nack(struct stream_group *g, struct stream_nack *n)
 {
@@ -266,7 +267,7 @@ out:
     return NULL;
 }
 
-/* To another consumer, or delivered again. */
+/* Moves a pending entry to another consumer, or records a new delivery. */
 static bool nack_try_move(struct stream_group *g, struct stream_nack *n, struct stream_consumer *c,
                           int64_t when_ms)
 {
@@ -414,9 +415,10 @@ void stream_group_advance(const struct stream *s, struct stream_group *g, struct
     g->last = id;
 }
 
-/* ---- copying, checking */
+/* ---- Copying and checking groups. */
 
-/* In the order of their times, which stays so. Those whose entries are gone come last. */
+/* Copies the pending entries in the order of their times, which preserves it. Those whose entries
+ * are deleted come last. */
 static bool try_copy_pending(const struct stream_group *from, const struct idtree *t,
                              struct stream *to, struct stream_group *g)
 {

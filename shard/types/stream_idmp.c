@@ -1,5 +1,5 @@
-/* Producers and the IDs that they gave to their messages: by name, and from the oldest to the newest. An ID's age counts
- * from the ms of its entry's, so that replay forgets the same ones. */
+/* Keeps the IDs that producers gave to their messages, by name and from the oldest to the newest.
+ * An ID's age counts from the ms part of its entry's ID, so that a replay forgets the same ones. */
 #include "shard/base/assert.h"
 #include "shard/types/stream_priv.h"
 
@@ -92,7 +92,8 @@ static struct stream_producer *try_take_producer(struct stream *s, struct bytes 
     return p;
 }
 
-/* One that was known and is over goes: it is older than those that stay. */
+/* Forgets expired IDs. That includes an earlier use of `iid`, which is older than those that
+ * stay. */
 static void forget(struct stream *s, struct stream_producer *p, struct bytes iid, uint64_t now_ms)
 {
     const struct stream_idmp *m = s->idmp;
@@ -101,7 +102,7 @@ static void forget(struct stream *s, struct stream_producer *p, struct bytes iid
         drop_oldest(s, p);
 }
 
-/* Two others a time are looked at, so that those who never come again are not kept for ever. */
+/* Checks two other producers in each call, so that those that never return are not kept forever. */
 static void forget_silent(struct stream *s, uint64_t now_ms)
 {
     struct stream_idmp *m = s->idmp;

@@ -1,4 +1,5 @@
-/* Blocks of streams as nodes that others write and read back, which may then say anything: every element is checked. */
+/* Exports and imports the blocks of streams. An imported node is untrusted, so every element is
+ * validated. */
 #include "shard/base/assert.h"
 #include "shard/ds/listpack.h"
 #include "shard/types/stream_priv.h"
@@ -31,7 +32,7 @@ void stream_node_at(struct idtree_cursor at, struct stream_node *out)
                                 .elements = bytes_view(b->data, b->used)};
 }
 
-/* ---- checking */
+/* ---- Validating nodes. */
 
 struct reader {
     const uint8_t *at, *end;
@@ -59,11 +60,11 @@ static void skip(struct reader *r, int64_t count)
 }
 
 struct found {
-    struct stream_id first, last; /* first: that is not deleted */
+    struct stream_id first, last; /* `first` is the first entry that is not deleted. */
     uint32_t live, dead;
 };
 
-/* names: fields of the first entry. */
+/* `names` is the number of fields of the first entry. */
 static void check_entry(struct reader *r, struct stream_id base, int64_t names, struct found *f)
 {
     struct stream_id id = base;

@@ -15,20 +15,20 @@
  * ms and seq count from the block's first ID; the last number is how many elements to go back. Flag 1: deleted. The flags
  * take two bytes whatever they are, so nothing moves when an entry is deleted. */
 struct stream_block {
-    struct stream_id first; /* as in the tree */
-    uint32_t live, dead;    /* entries */
-    uint32_t begin;         /* of the first entry in data */
-    uint32_t used, cap;     /* bytes of data */
+    struct stream_id first; /* The block's key in the tree. */
+    uint32_t live, dead;    /* The numbers of live and deleted entries. */
+    uint32_t begin;         /* The offset of the first entry in `data`. */
+    uint32_t used, cap;     /* These count bytes of `data`. */
     uint8_t data[];
 };
 enum { ENTRY_DELETED = 1, ENTRY_SAME_FIELDS = 2 };
 
-size_t stream__block_bytes(const struct stream_block *b); /* of memory */
+size_t stream__block_bytes(const struct stream_block *b); /* Returns the block's memory. */
 
-/* A copy at the end, but for the counts of the stream itself. */
+/* Appends a copy of a block, without updating the stream's own counts. */
 MUST_CHECK bool stream__try_append_block(struct stream *s, const struct stream_block *head,
                                          const uint8_t *data);
-/* A stream that is only to be freed. NULL: no memory. */
+/* Returns a stream that only holds things to be freed, or NULL if memory runs out. */
 struct record *stream__try_new_rest(void);
 /* Frees about max elements' worth; true when it is gone. */
 bool stream__free_group_slice(struct stream *s, struct stream_group *g, uint32_t *max);
@@ -39,9 +39,9 @@ bool stream__check_groups(const struct stream *s, uint64_t *bytes);
 bool stream__check_idmp(const struct stream *s, uint64_t *bytes);
 
 struct bytes stream__group_key(const void *item);
-/* The item with this name in a tree of names (score 0); NULL: none. */
+/* Returns the item with this name in a tree of names, whose scores are all 0, or NULL. */
 void *stream__name_find(const struct bptree *names, struct bytes name, bptree_key_fn key_of);
-/* Adds, counting the tree's memory. */
+/* Adds an item, and adds the tree's growth to *bytes. */
 MUST_CHECK bool stream__name_try_add(struct bptree *names, void *item, bptree_key_fn key_of,
                                      uint64_t *bytes);
 void stream__name_remove(struct bptree *names, const void *item, bptree_key_fn key_of,

@@ -1,5 +1,6 @@
-/* shard/types/types_priv.h: what the files of this room share and nobody else sees: the full encodings
- * of the types, as value.c and record.c need them. One table per type, beside its full encoding. */
+/* shard/types/types_priv.h: the operations of full encodings, which value.c and record.c need and
+ * which are private to this folder. Each type defines one table of them, next to its full
+ * encoding. */
 #ifndef MOON_TYPES_TYPES_PRIV_H
 #define MOON_TYPES_TYPES_PRIV_H
 
@@ -8,12 +9,12 @@
 /* `full` is record_out.ptr of a full encoding. Those of hashes, sets and sorted sets begin with their
  * struct table. */
 struct full_ops {
-    uint64_t (*len)(const void *full);  /* elements */
-    size_t (*bytes)(const void *full);  /* all its memory, O(1) */
-    uint64_t (*cost)(const void *full); /* steps that freeing takes */
+    uint64_t (*len)(const void *full);  /* Returns the number of elements. */
+    size_t (*bytes)(const void *full);  /* Returns all its memory, in O(1). */
+    uint64_t (*cost)(const void *full); /* Returns the number of steps that freeing takes. */
     /* Frees up to `max` steps' worth; true when `full` itself is gone. */
     bool (*free_slice)(void *full, uint32_t max);
-    void *(*try_copy)(const void *full); /* NULL: out of memory */
+    void *(*try_copy)(const void *full); /* Returns NULL if memory runs out. */
     bool (*check)(const void *full);
     /* Optional: one step of value_compact(). It may move `full` itself. */
     bool (*compact)(void **full, uint64_t at[static 2]);
@@ -25,7 +26,7 @@ extern const struct full_ops list_full_ops, hash_full_ops, set_full_ops, zset_fu
 bool full_compact_table(void **full, size_t bytes, uint64_t at[static 2],
                         void *(*move)(void *full, void *node), size_t tree_offset);
 
-/* Of the type of a full record. Defined in value.c. */
+/* Returns the operations of a full record's type. It is defined in value.c. */
 const struct full_ops *full_ops_of(const struct record *r);
 /* Frees the structure at record_out.ptr, whatever its size; not the record. */
 void full_free(struct record *r);
@@ -37,6 +38,7 @@ void engine_walk_begin(struct value_walk *w, struct engine_value *v);
 bool engine_walk_step(struct value_walk *w);
 
 struct engine_value;
-struct value_walk *engine_value_walk(const struct engine_value *v); /* NULL: none saves it */
+/* Returns the walk that is saving it, or NULL. */
+struct value_walk *engine_value_walk(const struct engine_value *v);
 
 #endif

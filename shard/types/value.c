@@ -112,7 +112,7 @@ const char *value_encoding_name(const struct record *r)
         [ENC_HASHTABLE] = "hashtable",
         [ENC_SKIPLIST] = "skiplist",
         [ENC_STREAM] = "stream",
-        [ENC_ENGINE] = "raw", /* as values of modules in Redis */
+        [ENC_ENGINE] = "raw", /* Redis says "raw" for values of modules. */
     };
     enum value_encoding e = record_encoding(r);
     assert((size_t)e < COUNT_OF(names));
@@ -123,7 +123,7 @@ const char *value_encoding_name(const struct record *r)
     return names[e];
 }
 
-/* Elements of a listpack entry's worth: pairs count once. */
+/* Returns the number of listpack entries for one element of this type. */
 static uint32_t entries_per_element(enum value_type t)
 {
     return t == VALUE_HASH || t == VALUE_ZSET ? 2 : 1;
@@ -146,7 +146,7 @@ size_t value_bytes(const struct record *r)
     return bytes + (r->flags & RECORD_OUT ? slab_good_size(record_out(r)->cap) : 0);
 }
 
-/* ---- copying, freeing */
+/* ---- Copying and freeing values. */
 
 struct record *value_try_copy(const struct record *r, struct bytes key)
 {
@@ -188,7 +188,7 @@ bool value_free_slice(struct record *r, uint32_t max)
     return true;
 }
 
-/* ---- loading ahead */
+/* ---- Prefetching. */
 
 /* All but lists and streams begin with their table (types_priv.h). */
 static const struct table *table_of(const struct record *r)
@@ -217,7 +217,7 @@ void value_prefetch_overflow(const struct record *r, uint64_t element_hash)
 
 /* ---- digest */
 
-/* A good 64-bit mix, keyed by nothing: two nodes must come to the same. */
+/* Mixes 64 bits well. It has no key, because two nodes must get the same digest. */
 static uint64_t mix(uint64_t h, uint64_t v)
 {
     h = (h ^ v) * UINT64_C(0x9e3779b97f4a7c15);
@@ -286,7 +286,7 @@ static uint64_t digest_zset(const struct record *r)
     char tmp[NUM_I64_TEXT_MAX];
     zset_iter_start(r, 0, 1, &it);
     while (zset_iter_next(&it, tmp, &member, &score)) {
-        score += 0.0; /* -0 is 0: a packed set does not keep it */
+        score += 0.0; /* This turns -0 into 0, as a packed set does. */
         memcpy(&bits, &score, sizeof bits);
         sum += mix(mix_bytes(3, member), bits);
     }
@@ -298,7 +298,8 @@ static uint64_t mix_id(uint64_t h, struct stream_id id)
     return mix(mix(h, id.ms), id.seq);
 }
 
-/* Not when consumers were last seen: they ask without changing anything. */
+/* The digest leaves out when consumers were last seen, since a read changes that without a
+ * write. */
 static uint64_t digest_group(uint64_t h, const struct stream_group *g)
 {
     h = mix(mix_id(mix_bytes(h, stream_group_name(g)), g->last), (uint64_t)g->read);
@@ -355,7 +356,7 @@ uint64_t value_digest(const struct record *r)
     }
 }
 
-/* ---- check */
+/* ---- Checking the invariants. */
 
 static bool zset_blob_sorted(const struct record *r)
 {

@@ -8,7 +8,7 @@
 #include "shard/types/value.h"
 #include "shard/types/zset_priv.h"
 
-/* Few at a time, of all shards; looked at only for tables that are watched. */
+/* The walks of all shards. There are few at a time, and only watched tables look here. */
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static struct value_walk *walks;
 
@@ -71,7 +71,7 @@ static void on_change(struct table *t, uint32_t home_index)
     give(w);
 }
 
-/* ---- life */
+/* ---- Beginning and ending a walk. */
 
 bool value_walk_fits(const struct record *r)
 {
@@ -96,7 +96,8 @@ void value_walk_begin(struct value_walk *w, const struct record *r)
         engine_walk_begin(w, engine_value_of(r));
         return;
     }
-    w->mark = table_bucket_mark(t, 0) ^ TABLE__WALK_A; /* all buckets have the same between walks */
+    /* Between walks all buckets have the same mark. */
+    w->mark = table_bucket_mark(t, 0) ^ TABLE__WALK_A;
     lock();
     table_watcher = on_change;
     w->next = walks;

@@ -1,11 +1,12 @@
-/* shard/types/value_walk.h: all elements of a large set, hash or sorted set as they were when the walk began, a few at a time,
- * whatever happens to the value meanwhile: what is about to change is seen before.
+/* shard/types/value_walk.h: visits all elements of a large set, hash or sorted set as they were
+ * when the walk began, a few at a time. The value may change meanwhile, because elements are
+ * visited just before they change.
  *
- * The elements lie in a struct table whose buckets carry marks as those of a keyspace do (db/walk.c). A value that is deleted
- * is freed as the walk goes on. Elements come in the order of the table.
+ * The elements are in a struct table whose buckets carry marks, as those of a keyspace do
+ * (db/walk.c). They come in the table's order. A deleted value is freed as the walk advances.
  *
- * A large value of an engine is walked too. Its elements are effects (value_element.name), and `see` is told of the end by a
- * count of 0. */
+ * An engine's large value can be walked too. Its elements are effects (value_element.name), and
+ * `see` gets a count of 0 at the end. */
 #ifndef MOON_TYPES_VALUE_WALK_H
 #define MOON_TYPES_VALUE_WALK_H
 
@@ -13,31 +14,33 @@
 #include "shard/types/engine_value.h"
 
 #define VALUE_WALK_NODES 64u
-/* Smaller ones are quickly taken whole. */
+/* Smaller values are quick to save whole. */
 #define VALUE_WALK_LEN_MIN 1024u
 
-struct value_walk { /* stays where it is until it is over */
-    /* Some elements, borrowed for the call: in steps, and in the midst of a command. */
+struct value_walk { /* A walk must not move until it has ended. */
+    /* Receives some elements, borrowed for the call. It is called from steps, and in the middle of
+     * commands. */
     void (*see)(struct value_walk *w, void *const *nodes, uint32_t count);
     struct value_walk *next;
-    struct table *table;         /* NULL: all were seen */
-    struct engine_value *engine; /* instead of a table */
+    struct table *table;         /* It is NULL once all elements were visited. */
+    struct engine_value *engine; /* An engine's value is walked instead of a table. */
     struct engine_cursor cursor;
     enum value_type type;
-    uint64_t len; /* when it began */
+    uint64_t len; /* The number of elements when the walk began. */
     uint32_t bucket, count;
     uint8_t mark;
-    bool quiet; /* nobody wants to see the rest */
+    bool quiet; /* The remaining elements are not wanted. */
     void *nodes[VALUE_WALK_NODES];
 };
 static inline bool value_walk_is_engine(const struct value_walk *w)
 {
     return w->type >= ENGINE_TYPE_FIRST;
 }
-/* Can it be walked? Not lists, streams and strings, small values, nor hashes with times of fields. */
+/* Returns true if the value can be walked. Lists, streams, strings, small values and hashes with
+ * field TTLs cannot. */
 bool value_walk_fits(const struct record *r);
 void value_walk_begin(struct value_walk *w, const struct record *r);
-/* True: more to do. */
+/* Returns true if there is more to do. */
 bool value_walk_step(struct value_walk *w, uint32_t buckets);
 /* An element: a member; a field and its value; a member and its score. */
 struct value_element {
@@ -46,7 +49,8 @@ struct value_element {
 };
 struct value_element value_walk_element(const struct value_walk *w, const void *node);
 
-/* Before a value is freed. False: a walk needs it still, and did about `max` of what it has to do. */
+/* Must be called before a value is freed. Returns false if a walk still needs it, after advancing
+ * that walk by about `max`. */
 bool value_walk_lets_go(const struct record *r, uint32_t max);
 
 #endif

@@ -12,7 +12,7 @@ static void fill_one(void *ctx, void *item)
     struct fill *f = ctx;
     if (f->seen++ < f->w->skip || f->w->filled == WINDOW_ITEMS) return;
     f->w->items[f->w->filled++] = item;
-    __builtin_prefetch(item); /* the items of a chain are misses of their own: let them overlap */
+    __builtin_prefetch(item); /* Each item of a chain is a cache miss, so let them overlap. */
 }
 
 static void refill(struct window *w)

@@ -9,14 +9,14 @@
 #define WINDOW_ITEMS 16
 struct window {
     const struct table *table;
-    uint32_t bucket; /* home bucket to be read next */
-    uint32_t skip;   /* entries of that bucket already handed out */
+    uint32_t bucket; /* The home bucket to read next. */
+    uint32_t skip;   /* How many of that bucket's entries were returned already. */
     uint32_t next, filled;
     void *items[WINDOW_ITEMS];
 };
 
 void window_start(struct window *w, const struct table *t);
-/* The next item, NULL at the end. The table must not have changed since the start. */
+/* Returns the next item, or NULL at the end. The table must not have changed since the start. */
 void *window_next(struct window *w);
 
 #endif

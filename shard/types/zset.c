@@ -1,6 +1,6 @@
-/* Packed: a listpack of member, score, member, score, … in order of (score, member). Full: zset_full.c.
- * Converts as Redis 7.4 does: one member too many or too long makes it full, nothing makes it packed. And
- * as there, a packed set keeps -0 as 0. */
+/* A packed sorted set is a listpack of alternating members and scores, ordered by score and then
+ * member. The full encoding is in zset_full.c. As in Redis 7.4, one member too many or too long
+ * converts a set, none converts back, and a packed set stores -0 as 0. */
 #include "shard/types/zset.h"
 
 #include "shard/types/packed_priv.h"
@@ -13,11 +13,11 @@ static bool is_full(const struct record *r)
     return record_encoding(r) == ENC_SKIPLIST;
 }
 
-/* ---- packed */
+/* ---- The listpack encoding. */
 
 static void score_item(double score, struct lp_item *out)
 {
-    lp_item_double(score + 0.0, out); /* -0 + 0 is 0 */
+    lp_item_double(score + 0.0, out); /* Adding 0 turns -0 into 0. */
 }
 
 static const uint8_t *pair_next(const uint8_t *pair)
@@ -38,7 +38,7 @@ static const uint8_t *find_packed(const struct record *r, struct bytes member)
     return lp_find(lp_begin(blob), lp_end(blob), &item, 2);
 }
 
-/* The first pair, from `pair` on, that comes after (score, member). */
+/* Returns the first pair, from `pair` on, that comes after (score, member). */
 static const uint8_t *place_for(const uint8_t *pair, const uint8_t *end, double score,
                                 struct bytes member)
 {
@@ -51,7 +51,7 @@ static const uint8_t *place_for(const uint8_t *pair, const uint8_t *end, double 
     return pair;
 }
 
-/* Is (score, member) in order at the pair, if that gets the score? */
+/* Returns true if the pair keeps its position when it gets this score. */
 static bool stays(struct bytes blob, const uint8_t *pair, double score, struct bytes member)
 {
     const uint8_t *begin = lp_begin(blob), *end = lp_end(blob), *next = pair_next(pair);
@@ -79,14 +79,14 @@ static bool packed_move(struct record **r, const uint8_t *pair, const struct lp_
     const uint8_t *place = place_for(lp_begin(blob), lp_end(blob), score, member);
     size_t added = items[0].size + items[1].size, old_at = (size_t)(pair - blob.data);
     if (place <= pair) old_at += added;
-    /* In before out: only the first can fail. */
+    /* Insert before removing, because only inserting can fail. */
     if (!packed_try_put(r, place, 0, items, 2, 2)) return false;
     const uint8_t *old = record_blob(*r).data + old_at;
     packed_cut(r, old, (size_t)(pair_next(old) - old), 2);
     return true;
 }
 
-/* The packed set becomes a full one. */
+/* Converts the packed set to the full encoding. */
 static bool convert(struct record **r, uint64_t expected)
 {
     struct bytes blob = record_blob(*r);
@@ -131,7 +131,7 @@ static enum zset_result packed_update(struct record **r, struct bytes member, ui
     return zset_full_try_add(zset_full(*r), member, *score) ? ZSET_ADDED : ZSET_NOMEM;
 }
 
-/* How many pairs come before the bound, by score or (scores all equal) by member. */
+/* These count the pairs before a bound, by score or, if all scores are equal, by member. */
 static uint64_t packed_scores_before(struct bytes blob, double score, bool inclusive)
 {
     uint64_t n = 0;
@@ -153,7 +153,7 @@ static uint64_t packed_members_before(struct bytes blob, struct bytes member, bo
     return n;
 }
 
-/* Where pair `rank` ≤ count begins. */
+/* Returns the address of the pair of that rank, or of the end. */
 static const uint8_t *packed_pair(struct bytes blob, uint64_t rank)
 {
     uint32_t entries = lp_count(blob);
@@ -161,7 +161,7 @@ static const uint8_t *packed_pair(struct bytes blob, uint64_t rank)
                                : lp_seek(lp_begin(blob), lp_end(blob), entries, rank * 2);
 }
 
-/* ---- both */
+/* ---- Both encodings. */
 
 struct record *zset_try_new(struct bytes key, int64_t expire_ms)
 {

@@ -129,7 +129,7 @@ bool zset_union(struct zset_source *sources, uint32_t count, enum zset_aggregate
 
 /* ---- intersection */
 
-/* Keeps those that another source has, too; `scores` is what has come together. */
+/* Keeps the members that another source has too, and aggregates its scores into `scores`. */
 static void intersect(struct batch *b, double *scores, const struct batch_indexes *x,
                       const struct zset_source *sources, uint32_t source, enum zset_aggregate how)
 {
@@ -200,15 +200,15 @@ bool zset_diff(const struct record **sources, uint32_t count, struct gather *out
     return finish(out, ok && !d.failed);
 }
 
-/* ---- built */
+/* ---- Building the result. */
 
 static void pair_items(const struct gather_entry *e, struct lp_item items[2])
 {
     lp_item_text(gather_member(e), &items[0]);
-    lp_item_double(e->score + 0.0, &items[1]); /* as zset.c: a packed set keeps -0 as 0 */
+    lp_item_double(e->score + 0.0, &items[1]); /* As in zset.c, a packed set stores -0 as 0. */
 }
 
-/* Bytes of a listpack of all; SIZE_MAX: it may not be one. */
+/* Returns the size of a listpack of all members, or SIZE_MAX if they may not be packed. */
 static size_t packed_size(const struct gather *g)
 {
     size_t bytes = LP_HEAD_BYTES;
@@ -239,7 +239,7 @@ static struct record *build_packed(struct record *r, const struct gather *g, siz
     return r;
 }
 
-/* In order, so that leaves are full. */
+/* Members are added in order, so that the leaves are full. */
 static struct record *build_full(struct record *r, const struct gather *g)
 {
     struct zset_full *z = zset_full_try_new(g->count);

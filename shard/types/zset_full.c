@@ -66,7 +66,7 @@ double zset_node_score(const void *node)
     }
 }
 
-/* The score has the node's form. */
+/* The score must fit the form that the node has. */
 static void node_set_score(void *node, double score)
 {
     uint8_t *p = node;
@@ -120,7 +120,7 @@ static void node_free(struct zset_full *z, void *node)
     slab_free(node, size);
 }
 
-/* ---- the set */
+/* ---- Operations on the whole set. */
 
 struct zset_full *zset_full_try_new(uint64_t expected)
 {
@@ -154,7 +154,7 @@ bool zset_full_try_add(struct zset_full *z, struct bytes member, double score)
     return try_add(z, hash_bytes(member), member, score);
 }
 
-/* The member stands at pos as `old` and gets another score. */
+/* Gives another score to the member whose node `old` is at `pos`. */
 static bool change_score(struct zset_full *z, const struct table_pos *pos, void *old,
                          struct bytes member, double score)
 {
@@ -181,7 +181,7 @@ enum zset_result zset_full_update(struct zset_full *z, struct bytes member, uint
 {
     uint64_t hash = hash_bytes(member);
     table_prefetch_bucket(&z->members, hash);
-    /* Where it goes to, needed whether the member is new or not. */
+    /* The score's leaf is needed whether or not the member is new. */
     if (!(how & ZSET_INCR)) bptree_prefetch(&z->order, *score);
     struct table_pos pos;
     void *old = table_find(&z->members, hash, member, node_member, &pos);
@@ -236,7 +236,7 @@ uint64_t zset_full_keys_before(const struct zset_full *z, struct bytes member, b
     return bptree_count_keys(&z->order, member, inclusive, node_member);
 }
 
-/* ---- for all types */
+/* ---- The operations that every full encoding has. */
 
 static void drain_one(void *ctx, void *item)
 {
@@ -265,7 +265,7 @@ static size_t full_bytes(const void *full)
     return slab_good_size(sizeof *z) + table_bytes(&z->members) + z->order.bytes + z->node_bytes;
 }
 
-/* In order, so that the copy's leaves are full. */
+/* Members are copied in order, so that the copy's leaves are full. */
 static void *try_copy(const void *full)
 {
     const struct zset_full *z = full;
@@ -320,7 +320,7 @@ static void *move_node(void *full, void *node)
     double score = zset_node_score(memcpy(to, node, size));
     bool moved = bptree_try_move(&((struct zset_full *)full)->order, score, node, score, to,
                                  zset_node_member);
-    assert(moved); /* The score stays. */
+    assert(moved); /* The score is unchanged, so this cannot fail. */
     slab_free(node, size);
     return to;
 }

@@ -10,9 +10,9 @@
 #include "shard/types/zset.h"
 
 struct zset_full {
-    struct table members; /* of zset nodes, by member */
-    struct bptree order;  /* the same nodes by score and member */
-    uint64_t node_bytes;  /* as allocated */
+    struct table members; /* The nodes, by member. */
+    struct bptree order;  /* The same nodes, by score and member. */
+    uint64_t node_bytes;  /* The allocated size of the nodes. */
 };
 static_assert(offsetof(struct zset_full, members) == 0, "value.c looks it up");
 
@@ -20,10 +20,11 @@ static inline struct zset_full *zset_full(const struct record *r)
 {
     return record_out(r)->ptr;
 }
-/* NULL: out of memory. */
+/* Returns NULL if memory runs out. */
 MUST_CHECK struct zset_full *zset_full_try_new(uint64_t expected);
 void zset_full_free(struct zset_full *z);
-/* Of a member that is absent. False: out of memory, nothing changed. */
+/* Adds a member that must not exist yet. Returns false, with nothing changed, if memory runs
+ * out. */
 MUST_CHECK bool zset_full_try_add(struct zset_full *z, struct bytes member, double score);
 enum zset_result zset_full_update(struct zset_full *z, struct bytes member, uint32_t how,
                                   double *score);
@@ -35,8 +36,8 @@ uint64_t zset_full_keys_before(const struct zset_full *z, struct bytes member, b
 struct bytes zset_node_member(const void *node);
 double zset_node_score(const void *node);
 
-/* For a member that is there with score `old`: ZSET_MOVED if it is to get *score (made the sum for
- * ZSET_INCR), else why not. */
+/* Applies the options to an existing member with the score `old`. Returns ZSET_MOVED if it is to
+ * get *score (the sum, for ZSET_INCR), or else the reason why not. */
 static inline enum zset_result zset_judge(uint32_t how, double old, double *score)
 {
     if (unlikely(how != 0)) {

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What the admin port costs the shards, and how long a projection takes. MOON_BIN names the node."""
+"""Measures what the admin port costs the shards, and how long a projection takes. MOON_BIN names the node."""
 import contextlib
 import os
 import pathlib
@@ -25,7 +25,7 @@ def shard_seconds(node):
 
 
 def name_of(task):
-    with contextlib.suppress(OSError):  # threads of connections come and go
+    with contextlib.suppress(OSError):  # A connection's thread may end at any moment.
         return (task / "comm").read_text()
     return ""
 
@@ -41,7 +41,7 @@ def watched(node):
     admin = node.admin
     for _ in range(CONSOLES):
         threading.Thread(target=open_events(admin).makefile("rb").read, daemon=True).start()
-    with open_events(admin):  # the stuck one
+    with open_events(admin):  # This stream is never read.
         cpu, begin = shard_seconds(node), time.monotonic()
         for second in range(SECONDS):
             admin.metrics()

@@ -27,7 +27,7 @@ from servers import Failed, Server, binaries, find_references, version_of  # noq
 from stats import median  # noqa: E402
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-SETTLE_SECONDS = 0.2  # background freeing and rehashing of what was just flushed or loaded
+SETTLE_SECONDS = 0.2  # This gives background freeing and rehashing time to finish.
 
 
 def parse_options(args=None):
@@ -98,7 +98,7 @@ class Bench:
                 server.start()
             self.key, self.data = key, "none"
         if self.data != row.data:
-            self.data = None  # unknown while loading
+            self.data = None  # The data is unknown while it loads.
             for server in self.servers:
                 server.empty()
                 for load in DATASETS[row.data]:
@@ -161,12 +161,12 @@ class Bench:
         return run
 
     def rounds_of(self, row):
-        """For each round, the run of each server."""
+        """Returns each server's run in each round."""
         self.start_pair(row)
         rounds = []
         rate = self.half_rate(row) if row.half_rate else 0
         for i in range(self.options.pairs):
-            order = self.servers if i % 2 == 0 else self.servers[::-1]  # A B, B A, …: a drift hits both alike
+            order = self.servers if i % 2 == 0 else self.servers[::-1]  # The order alternates, so that a drift of the machine affects both alike.
             rounds.append({server: self.run_side(server, row, rate) for server in order})
         return rounds
 
@@ -211,7 +211,7 @@ class Bench:
             server.stop()
 
     def bytes_per_item(self, row):
-        """Of Moon, then of each reference."""
+        """Returns the figure for Moon, and then for each reference."""
         figures = []
         for server in (self.moon_server("moon", 1, PERSISTENCE["off"]), *self.reference_servers(PERSISTENCE["off"])):
             if row.conns:

@@ -71,7 +71,7 @@ int main(void)
         "WITH range(1, 99999) AS l RETURN any(x IN l WHERE any(y IN l WHERE x + y < 0))",
     };
     const char *with = "CYPHER id=";
-    mem_background(true); /* as in a node */
+    mem_background(true); /* A node runs with this setting too. */
     cache = gquery_cache_new();
     graph = graph_new();
     run("CREATE INDEX FOR (p:P) ON (p.id)", 0);

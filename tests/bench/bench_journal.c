@@ -1,6 +1,7 @@
-/* tests/bench/bench_journal.c: what a log costs: ns and bytes per SET of 16 and 64 bytes, from
- * reservation to the end of the pass, by commands per pass; then how fast a start checks and replays
- * what was written. Files go to JOURNAL_BENCH_DIR (a new folder under /tmp). */
+/* tests/bench/bench_journal.c: measures the WAL: the time and the bytes of a SET of 16 and of 64
+ * bytes, from its reservation to the end of the iteration, for several batch sizes. It then
+ * measures how fast a start checks and replays those files. They go to JOURNAL_BENCH_DIR, which is
+ * a new folder under /tmp by default. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -67,7 +68,8 @@ static void wait_for_disk(struct bench *b)
         (void)io_turn(b->io, 1000);
 }
 
-/* Fills memory only: the pass is timed apart, completions and syncs are taken between. */
+/* Times the appends and the end of each iteration separately. Completions and syncs happen between
+ * the measurements. */
 static void run_passes(struct bench *b, uint32_t per_pass)
 {
     uint64_t best_append = UINT64_MAX;
@@ -126,7 +128,7 @@ static void run_start(struct bench *b, uint64_t bytes)
     journal_set_close(b->set);
 }
 
-/* One SET per pass, each waited for: what a single client under `always` gets from this disk. */
+/* Waits for each SET before the next, as a single client does under `appendfsync always`. */
 static void run_always(struct bench *b)
 {
     struct stat_histogram *h = mem_zalloc(MEM_TEST, sizeof *h);

@@ -1,5 +1,5 @@
-/* tests/bench/bench_resp.c: what a pass pays per request for the wire: parsing a pipelined SET and
- * GET, and writing the replies that commands write most. Prints ns per item, the best of some rounds. */
+/* tests/bench/bench_resp.c: measures the parsing of pipelined SETs and GETs, and the writing of the
+ * commonest replies. It prints the nanoseconds for each item in the best round. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -10,7 +10,7 @@
 #include "shard/resp/parse.h"
 #include "shard/resp/reply.h"
 
-#define PIPELINE 64u /* requests in the buffer, as one pass of a pipelining client sees them */
+#define PIPELINE 64u /* The buffer holds this many requests, as it does for a pipelining client. */
 #define LAPS 20000u
 #define ROUNDS 7
 

@@ -1,4 +1,5 @@
-/* What the reactor's parts cost: a message between cores, a timer, a request over both backends. */
+/* Measures the parts of the reactor: a message between cores, a timer, and a request on each
+ * backend. */
 #include <errno.h>
 #include <poll.h>
 #include <pthread.h>
@@ -28,7 +29,8 @@ static void pin(uint32_t core)
 /* ---- mailbox: 64-byte messages there, 16-byte answers back, batches of 64, both sides spinning */
 
 #define MESSAGES 100000u
-#define ROUNDS 20 /* the best counts: on a busy machine the others show the scheduler */
+/* The best round counts, because on a busy machine the others measure the scheduler. */
+#define ROUNDS 20
 struct boxes {
     struct mailbox *there, *back;
     uint32_t batch;
@@ -196,7 +198,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 {
     struct echo *e = container_of(s, struct echo, s);
     if (e->views == COUNT_OF(e->data))
-        return; /* a closed-loop client never has so much under way */
+        return; /* A closed-loop client never has this much in flight. */
     e->data[e->views] = data;
     e->len[e->views++] = len;
     mark(e);
@@ -205,7 +207,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 static void on_close(struct io_stream *s, int32_t err)
 {
     (void)err;
-    container_of(s, struct echo, s)->busy = true; /* nothing is sent any more */
+    container_of(s, struct echo, s)->busy = true; /* This stops further sends. */
     io_stream_close(server.io, s);
 }
 

@@ -84,7 +84,7 @@ static void find_batch(const struct keyspace *ks, const struct db_key *batch, ui
 }
 
 static struct name names[KEYS];
-static struct db_key keys[KEYS]; /* read in order, as requests lie in a buffer */
+static struct db_key keys[KEYS]; /* The keys are read in order, like requests in a buffer. */
 
 static double find_ns(const struct keyspace *ks, uint32_t batch, enum sweeps sweeps)
 {
@@ -194,7 +194,7 @@ static void memory_child(uint32_t value_bytes, int64_t expire_ms)
     uint64_t rss = mem_rss_bytes(), table = mem_live_bytes(MEM_TABLE),
              data = mem_live_bytes(MEM_DATA);
     (void)filled("key:", count, bytes_view(value, value_bytes),
-                 expire_ms); /* the process ends with it */
+                 expire_ms); /* The record is freed when the process ends. */
     double n = (double)count;
     printf("%5u B%s: %7.1f RSS  (table %.1f, records and values %.1f)\n", value_bytes,
            expire_ms < 0 ? "        " : " expires", (double)(mem_rss_bytes() - rss) / n,
@@ -274,7 +274,7 @@ static void touch(size_t megabytes)
     size_t bytes = megabytes << 20;
     uint8_t *p = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     assert(p != MAP_FAILED);
-    (void)madvise(p, bytes, MADV_NOHUGEPAGE); /* as slabs */
+    (void)madvise(p, bytes, MADV_NOHUGEPAGE); /* Slabs use no huge pages either. */
     uint64_t before = clock_thread_cpu_ns();
     for (size_t at = 0; at < bytes; at += 4096) {
         p[at] = 1;

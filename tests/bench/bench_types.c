@@ -66,7 +66,7 @@ static uint32_t scattered(uint32_t i)
 
 #define BATCH 16u
 
-/* As a pass runs a pipeline: sweeps that load ahead, then the commands. */
+/* Runs the commands as a worker runs a pipeline: it prefetches first, and then executes. */
 static void bench_batches(const char *what, bool (*run)(struct bytes element))
 {
     char text[BATCH][32];
@@ -219,7 +219,7 @@ static void bench_list(struct bytes element)
     start();
     for (uint32_t i = 0; i < N; i++) {
         assert(list_try_push(&record, LIST_TAIL, element));
-        if (i % 100 == 0) continue; /* a short queue that grows a little */
+        if (i % 100 == 0) continue; /* This keeps the queue short, but lets it grow a little. */
         assert(list_peek(record, LIST_HEAD, tmp, &out));
         list_drop(&record, LIST_HEAD, 1);
     }

@@ -21,7 +21,7 @@
 enum { DIM = 384, K = 10, QUERIES = 1000, ROUNDS = 7 };
 
 struct rows {
-    float *data; /* as most clients send them */
+    float *data; /* Most clients send vectors as floats. */
     uint32_t count;
 };
 
@@ -64,7 +64,7 @@ static float draw(struct rng *r)
     return (float)sum / 65536 - 6;
 }
 
-/* Of any seed, around the same centers. */
+/* Draws rows around the same centers, whatever the seed. */
 static struct rows rows_draw(uint32_t count, uint64_t seed)
 {
     enum { CENTERS = 1000 };

@@ -23,8 +23,8 @@ ARGUMENTS = ["--appendonly", "yes", "--appendfsync", "no", "--auto-aof-rewrite-p
 MEASURES = ("cpu_us", "wal_bytes", "replica_bytes")
 # Below these, differences are noise or a longer number.
 FLOORS = {"cpu_us": 10, "wal_bytes": 256, "replica_bytes": 256}
-FASTER = 4  # times the growth of the reference
-ALONE_GROWTH_MAX = 20  # of a command that the reference lacks
+FASTER = 4  # The cost may grow this many times as fast as the reference's.
+ALONE_GROWTH_MAX = 20  # This limit applies to commands that the reference lacks.
 BATCH_US, REPEATS_MAX, FILL_STEP = 20_000, 200, 20_000
 
 
@@ -117,7 +117,7 @@ def counters(server, connection):
 
 
 def measure(server, connection, recipe, size):
-    """Of one run of the recipe. A cheap one is repeated, and the cheapest of three batches counts."""
+    """Measures one run of the recipe. A cheap recipe is repeated, and the cheapest of three batches counts."""
     dump = connection.run([["DUMP", "k"]])[0] if "{dump}" in recipe else None
 
     def commands(i):
@@ -138,7 +138,7 @@ def measure(server, connection, recipe, size):
 
 
 def measure_all(server, sections, sizes):
-    """recipe → its figures at each size, or the error."""
+    """Maps each recipe to its figures at each size, or to its error."""
     connection, found = Connection(server), {}
     start_feed(server)
     for filler, recipes in sections:
@@ -168,7 +168,7 @@ def grows_faster(what, ours, theirs):
 
 
 def verdict(recipe, ours, theirs, sizes):
-    """What is wrong; empty if nothing is."""
+    """Describes what is wrong, or returns an empty text."""
     if isinstance(ours, str):
         return ours
     faster = [what for what in (MEASURES[:1] if recipe[0] == "=" else MEASURES) if grows_faster(what, ours, theirs)]

@@ -29,7 +29,7 @@ def key_on(shard, shards):
 
 
 def refused(server):
-    """Rounds; None: this server does not tell."""
+    """Returns the number of refused rounds, or None if the server does not report it."""
     lines = server.bulk("INFO", "shards").decode().splitlines()
     fields = [dict(pair.split("=") for pair in line.split(":", 1)[1].split(",")) for line in lines if line.startswith("shard")]
     return sum(int(f["refused"]) for f in fields) if "refused" in fields[0] else None

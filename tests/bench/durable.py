@@ -63,7 +63,7 @@ def load(server, ctl, keys):
 
 
 def under_writes(server, ctl, keys, seconds, step):
-    """p99, longest pass and most memory while `step` runs, or for that long."""
+    """Returns the p99, the longest iteration and the peak memory while `step` runs, or during `seconds`."""
     server.must("CONFIG", "RESETSTAT")
     writers = Writers(server, ctl, keys, 1)
     writers.start()
@@ -115,7 +115,7 @@ def disk_bytes(server):
     for name in os.listdir(log):
         try:
             total += os.stat(os.path.join(log, name)).st_blocks * 512
-        except FileNotFoundError:  # removed just now
+        except FileNotFoundError:  # The file was removed just now.
             pass
     return total
 
@@ -132,7 +132,7 @@ def measure_disk(server, ctl, options):
     writers.stop()
     while facts(server)["aof_rewrite_in_progress"] != "0":
         time.sleep(0.1)
-    logged = writers.requests * 87  # of a SET, docs/operating/node.md
+    logged = writers.requests * 87  # A SET takes 87 bytes in the WAL (docs/operating/node.md).
     return {"disk, times the data": disk_bytes(server) / live, "disk: most at a time": most / live, "disk: all that was logged": logged / live,
             "disk: checkpoints": int(facts(server)["aof_rewrites"])}
 

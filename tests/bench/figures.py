@@ -19,8 +19,8 @@ def table(head, rows):
 @dataclasses.dataclass
 class Row:
     name: str
-    costs: tuple  # Moon's, then those of the peers; lower is better
-    more: tuple   # further cells
+    costs: tuple  # Moon's cost, and then those of the peers. Lower is better.
+    more: tuple   # further cells of the row
 
     @property
     def ratio(self):

@@ -29,7 +29,7 @@ def main(nodes):
         worker.call("GRAPH.QUERY", "g", f"UNWIND range(1, {nodes}) AS i CREATE ()")
         for _ in range(10):
             worker.call("GRAPH.QUERY", "g", f"MATCH (a) WITH a, toInteger(rand() * {nodes}) AS i MATCH (b) WHERE id(b) = i CREATE (a)-[:R {{w: rand()}}]->(b)")
-        time.sleep(1)  # old versions are freed in the background
+        time.sleep(1)  # Old versions are freed in the background.
         end = time.monotonic() + 1
         report("idle", bystander, lambda: time.monotonic() > end)
         for call in CALLS:

@@ -81,7 +81,7 @@ def measure(binary, ctl, keys, tag_keys, step, connections, tell=lambda line: No
         try:
             server.start()
         finally:
-            del os.environ["MOON_PASS_CPU_EVERY"]  # of other servers the usual
+            del os.environ["MOON_PASS_CPU_EVERY"]  # The servers must run with their usual setting.
         try:
             out = {}
             for title, name, count in (("spread", "k", keys), ("one_slot", "{tag}", tag_keys)):

@@ -23,7 +23,7 @@ BATCH = re.compile(rb">(\d+)\r\n\$3\r\ncdc\r\n\$\d+\r\n([\d-]+)\r\n")
 
 
 def cpu_us(server):
-    """Of all other threads, and of the reader of the log."""
+    """Returns the CPU time of the CDC reader, after that of all other threads."""
     sums = [0, 0]
     for task in Path(f"/proc/{server.pid}/task").iterdir():
         sums[(task / "comm").read_text() == "cdc\n"] += int((task / "schedstat").read_text().split()[0]) / 1000

@@ -128,7 +128,7 @@ def moon(args):
 
 def redis(args):
     settings = ["--cluster-enabled", "yes", "--appendonly", args.appendonly,
-                "--rdbcompression", "no"]  # the values are random
+                "--rdbcompression", "no"]  # The values are random, so compression would not help.
     with contextlib.ExitStack() as stack:
         source, target = (stack.enter_context(start_oracle(settings)) for _ in range(2))
         clients = source.client(), target.client()
@@ -149,7 +149,7 @@ def main():
     parser.add_argument("--pipeline", type=int, default=10, help="keys in one MIGRATE; 10 is redis-cli's default")
     parser.add_argument("--moon-only", action="store_true")
     args = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # the servers end too
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # Exiting normally also ends the servers.
     ours = moon(args)
     if not args.moon_only:
         print(f"moon has {redis(args) / ours:.1f} times the rate")

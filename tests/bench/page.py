@@ -36,7 +36,7 @@ ROOT = pathlib.Path(bench.ROOT)
 PAGE, README, CHARTS = "docs/reference/benchmarks.md", "README.md", "docs/reference/benchmarks"
 NEEDS = {"redis": "Redis", "valkey": "Valkey", "stack": "Redis with RediSearch, RedisJSON, RedisBloom and RedisTimeSeries",
          "falkordb": "Redis with FalkorDB", "corpus": "the corpus for search (see search.py)"}
-KEY_ROWS = {  # a row of rows.py, and its name on the page
+KEY_ROWS = {  # This maps a row of rows.py to its name on the page.
     "GET p1": "GET, no pipeline", "GET p16": "GET", "SET p1": "SET, no pipeline", "SET p16": "SET", "MSET 10 p16": "MSET of 10 keys",
     "GET 1 KiB p16": "GET of 1 KiB", "SET 1 KiB p16": "SET of 1 KiB", "INCR p16": "INCR", "HSET p16": "HSET", "HGET p16": "HGET",
     "SADD p16": "SADD", "ZADD 1 M members p16": "ZADD", "ZRANGE 10 p16": "ZRANGE of 10 members", "LPUSH p16": "LPUSH", "XADD p16": "XADD",
@@ -67,7 +67,7 @@ class Sizes:
     keys: int = 1_000_000
     texts: int = 60_000
     vectors: int = 20_000
-    graph_nodes: int = 16_000  # these fill the room that FalkorDB allocates ahead
+    graph_nodes: int = 16_000  # This many nodes fill the space that FalkorDB preallocates.
 
 
 TINY = Sizes(1, 0.05, 5000, 1000, 2000, 300)
@@ -97,7 +97,7 @@ class Run:
         self.programs = {name: shlex.split(getattr(options, name) or "") for name in NEEDS if name != "corpus"}
         self.bench = bench.Bench(bench.parse_options(["--pairs", str(sizes.rounds), "--seconds", str(sizes.seconds), "--keys", str(sizes.keys),
                                                       "--warmup", str(sizes.seconds / 3)]), [self.programs["redis"], self.programs["valkey"]])
-        self.rates = {}  # the name of a row of keys() → commands a second of each server
+        self.rates = {}  # This maps the name of a row of keys() to each server's commands per second.
 
     def server(self, name, arguments=PERSISTENCE["off"], tag="", shards=1):
         if name == "moon":
@@ -115,7 +115,7 @@ class Run:
                 server.stop()
 
     def in_turns(self, servers, measure):
-        """For each server, its runs. The order alternates, so that a drift of the machine hits all alike."""
+        """Returns the runs of each server. The order alternates, so that a drift of the machine affects all alike."""
         rounds = [{server: measure(server) for server in servers[::-1 if i % 2 else 1]} for i in range(self.sizes.rounds)]
         return [[runs[server] for runs in rounds] for server in servers]
 
@@ -211,9 +211,9 @@ class Run:
         with self.running(*(self.server(name, arguments, f"-{i}") for i in range(6)), port=free_port) as nodes:
             subprocess.run(["redis-cli", "--cluster", "create", *(f"127.0.0.1:{node.port}" for node in nodes), "--cluster-replicas", "1",
                             "--cluster-yes"], capture_output=True, check=True, timeout=60)
-            for key in ("b", "c", "a")[:self.sizes.rounds]:  # one in the slots of each primary
+            for key in ("b", "c", "a")[:self.sizes.rounds]:  # There is one key in the slots of each primary.
                 wait_for("the cluster", lambda: sum(map(is_linked, nodes)) == 3 and all(b"state:ok" in n.bulk("CLUSTER", "INFO") for n in nodes))
-                time.sleep(2)  # a replica that has just connected may not be promoted yet
+                time.sleep(2)  # A replica that has just connected may not be promotable yet.
 
                 def owners(among, key=key):
                     return [node for node in among if node.command("SET", key, "1").startswith(b"+")]
@@ -275,7 +275,7 @@ class Run:
 
 
 CORE = ("redis", "valkey")
-SECTIONS = {  # the method of Run → what it needs, and the title of its chart
+SECTIONS = {  # This maps each method of Run to what it needs, and to the title of its chart.
     "keys": (CORE, "CPU per command: Moon divided by the better of Redis and Valkey"),
     "latency": (CORE, None),
     "shards": ((), None),
@@ -330,7 +330,7 @@ def parse_options():
 
 def main():
     options, began = parse_options(), time.monotonic()
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)  # for the idle connections
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)  # The idle connections need many descriptors.
     run, results = Run(options, TINY if options.tiny else Sizes()), {}
     conditions = run.conditions(options.needs)
     for name in options.sections:

@@ -58,7 +58,7 @@ def moon_pair(args, keys):
 
 @contextlib.contextmanager
 def redis_pair(keys):
-    settings = ["--repl-diskless-sync-delay", 0, "--repl-diskless-load", "on-empty-db", "--rdbcompression", "no"]  # its fastest
+    settings = ["--repl-diskless-sync-delay", 0, "--repl-diskless-load", "on-empty-db", "--rdbcompression", "no"]  # These are its fastest settings.
     with start_oracle(settings) as primary, start_oracle(settings) as replica:
         load(primary, keys)
         yield primary, pin(replica, LAST)
@@ -92,7 +92,7 @@ def latency(args):
         return bench(primary.server, "-t", "get", "-r", args.keys, *pace, "-d", 0.2)["latency_us"]
 
     with moon_pair(args, args.keys) as (primary, replica):
-        for thread in os.listdir(f"/proc/{replica.server.pid}/task"):  # it must not delay the generator
+        for thread in os.listdir(f"/proc/{replica.server.pid}/task"):  # The replica must not delay the load generator.
             os.sched_setscheduler(int(thread), os.SCHED_IDLE, os.sched_param(0))
         without, during = [reads() for _ in range(args.rounds)], []
         replica.call("CLUSTER", "REPLICATE", primary.id)
@@ -165,7 +165,7 @@ def main():
     parser.add_argument("--one-client", action="store_true", help="latency: one request at a time, so a stall counts once")
     parser.add_argument("--appendonly", choices=("no", "yes"), default="no", help="of Moon; redis-server has no log")
     args = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # the servers end too
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # Exiting normally also ends the servers.
     parts[args.part](args)
 
 

@@ -18,7 +18,7 @@ def commit_of(root):
     try:
         done = subprocess.run(["git", "describe", "--always", "--dirty", "--abbrev=12"], cwd=root, capture_output=True,
                               text=True, check=False)
-    except FileNotFoundError:  # a fresh system has no git
+    except FileNotFoundError:  # A fresh system has no git.
         return "unknown"
     return done.stdout.strip() or "unknown"
 
@@ -48,7 +48,7 @@ def wait_share(run):
 
 
 def cpu(run):
-    """Without what shards spend spinning for each other's answers: that is told apart (spin)."""
+    """Returns the CPU time without the time that shards spin for each other's answers, which is reported separately."""
     return run["server"]["cpu_us_per_request"] * (1 - run.get("spin_share", 0))
 
 

@@ -31,18 +31,18 @@ PERSISTENCE = {
 @dataclass
 class Row:
     name: str
-    load: list  # arguments of moonctl bench that name the commands
+    load: list  # the arguments of moonctl bench that name the commands
     pipeline: int
     target: float = None
     data: str = "keys-64"
     persistence: str = "off"
     metric: str = "cpu"
-    before: tuple = ()     # commands sent to the server before each run
-    fill: tuple = ()       # loads run before each run (what the run will pop)
-    requests: bool = False  # a fixed number of requests: the data would run out, or grow too far
-    group: str = ""        # rows of a group share one target for their geometric mean
-    half_rate: bool = False  # open loop, at half of what the second side can do
-    shards: tuple = (1, 1)  # (1, 1): Moon and the reference; else both sides are Moon
+    before: tuple = ()     # commands that are sent to the server before each run
+    fill: tuple = ()       # loads that run before each run, to provide what it will pop
+    requests: bool = False  # Run a fixed number of requests, because the data would run out or grow too large.
+    group: str = ""        # The rows of a group share one target for their geometric mean.
+    half_rate: bool = False  # Run in an open loop, at half the rate that the second side can reach.
+    shards: tuple = (1, 1)  # (1, 1) compares Moon with the reference. With other numbers, both sides are Moon.
 
 
 def simple(name, load, **more):
@@ -98,11 +98,11 @@ GROUPS = {"simple": ("INCR HSET HGET SADD LPUSH LPOP ZSCORE p16, geometric mean"
 @dataclass
 class MemoryRow:
     name: str
-    load: list     # sequential load of `count` items
+    load: list     # a load that writes `count` items in sequence
     count: int
-    target: float  # bytes of RSS per item
-    base: list = None  # measure the difference to this load instead of to an empty server
-    conns: int = 0     # idle connections instead of items
+    target: float  # the goal, in resident bytes per item
+    base: list = None  # If this is set, the growth is measured from this load instead of from an empty server.
+    conns: int = 0     # If this is set, idle connections are measured instead of items.
 
 
 def keys(size, target, count=KEYS):

@@ -55,7 +55,7 @@ class Corpus:
         return sum(map(operator.mul, a, b)) / math.hypot(*a) / math.hypot(*b)
 
     def recall(self, found, truth):
-        """By distance: a document as near as the last true one is a hit. Queries whose truth is incomplete do not count."""
+        """Measures recall by distance: a document as near as the last true one is a hit. Queries with an incomplete truth do not count."""
         known = [(q, docs, true) for q, (docs, true) in enumerate(zip(found, truth)) if len(true) == K or len(true) >= len(docs) > 0]
         hits = sum(doc in true or self.cosine(q, doc) >= self.cosine(q, true[-1]) - 1e-6 for q, docs, true in known for doc in docs)
         return hits / sum(len(true) for _, _, true in known)
@@ -139,7 +139,7 @@ def knn(blob, options="", only="*"):
 
 
 def text_queries(corpus):
-    """By class; the words are those of the typed queries, and the most common ones of the documents."""
+    """Returns the queries by class. Their words come from the typed queries and from the commonest words of the documents."""
     typed = [words for line in corpus.typed if len(words := re.findall(r"\b[a-z]{6,}\b", line)) >= 2][:96]
     sample = [d["text"].lower() for d in corpus.docs[:3000]]
     common = collections.Counter(w for text in sample for w in sorted(set(re.findall(r"\b[a-z]{6,}\b", text))))
@@ -235,7 +235,7 @@ class Bench:
 
 
 def get_p99(side, heavy, seconds=0.5):
-    """µs by the clock, of GETs one by one, while another connection keeps a heavy query under way."""
+    """Returns the p99 of single GETs in µs, while another connection keeps a heavy query running."""
     times, get = [], encode(("GET", "nothing"))
     with Client(side.port, timeout=600) as other:
         if heavy:

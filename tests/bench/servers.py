@@ -45,12 +45,12 @@ def cpu_us_of(pid):
 
 
 class Server:
-    """side: its name in messages. binary: a program, or the list of words that start it. cpus: the set it may run on."""
+    """`side` is its name in messages, `binary` is a program or a command line, and `cpus` is the set of CPUs that it may use."""
 
     def __init__(self, side, binary, folder, cpus, arguments):
         self.side, self.binary, self.folder, self.cpus, self.arguments = side, binary, folder, cpus, arguments
         self.process, self.port = None, 0
-        self.log_path = folder + ".log"  # not in the folder: it is the server's
+        self.log_path = folder + ".log"  # The log is outside the folder, which belongs to the server.
 
     def start(self, port=None):
         shutil.rmtree(self.folder, ignore_errors=True)
@@ -72,7 +72,7 @@ class Server:
         return self
 
     def argv(self):
-        no_dump = [] if "--save" in self.arguments else ["--save", ""]  # at its end, either
+        no_dump = [] if "--save" in self.arguments else ["--save", ""]  # The server must not write a dump at its end either.
         program = self.binary if isinstance(self.binary, list) else [self.binary]
         return [*program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder, *no_dump, *self.arguments]
 
@@ -128,7 +128,7 @@ class Server:
         return cpu_us_of(self.process.pid)
 
     def spin_us(self):
-        """What Moon's shards have spent waiting for each other's answers without sleeping."""
+        """Returns the time that Moon's shards have spent spinning for each other's answers."""
         return sum(int(us) for us in re.findall(r"spin_usec=(\d+)", self.bulk("INFO", "shards").decode()))
 
     def rss_bytes(self):

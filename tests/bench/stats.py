@@ -15,13 +15,12 @@ def geometric_mean(values):
 
 
 def median_interval(values, confidence=0.95):
-    """(low, high, coverage) of the median from order statistics: no assumption about the
-    distribution but independent draws. With fewer than 6 values even the extremes cover less than
-    95 %: then they are returned with the coverage that they have."""
+    """Returns (low, high, coverage) for the median, from order statistics. It assumes only that the draws are independent. With fewer than
+    6 values even the extremes cover less than 95 %, and they are returned with their actual coverage."""
     ordered = sorted(values)
     n = len(ordered)
     best = (ordered[0], ordered[-1], 1 - 2 * 0.5 ** n)
-    below = 0.0  # P(fewer than `rank` of n values lie below the median)
+    below = 0.0  # This is the probability that fewer than `rank` of n values are below the median.
     for rank in range(1, n // 2 + 1):
         below += math.comb(n, rank - 1) * 0.5 ** n
         coverage = 1 - 2 * below

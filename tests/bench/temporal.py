@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What the history of keys costs one shard, in CPU time of the server: tests/bench/temporal.py. MOON_BIN names the server."""
+"""Measures what the history of keys costs one shard, in CPU time of the server. MOON_BIN names the server."""
 import os
 import re
 import tempfile

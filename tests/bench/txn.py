@@ -28,7 +28,7 @@ def cpu_us(server):
 
 
 def cost(server, trips, repeats):
-    """Of these round trips: the least of three rounds."""
+    """Returns the lowest cost of these round trips in three rounds."""
     rounds = []
     with server.client(timeout=120) as client:
         for _ in range(3):

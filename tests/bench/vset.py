@@ -46,14 +46,14 @@ class Side:
             return
         cpu, used, last = self.cpu_us(), self.info("used_memory"), 0
         self.run([("VADD", KEY, "FP32", blob, i, "SETATTR", f'{{"n": {i % 1000}}}') for i, blob in enumerate(vectors)])
-        while self.cpu_us() - last > 10_000:  # links made in the background count too
+        while self.cpu_us() - last > 10_000:  # Links that are built in the background count too.
             last = self.cpu_us()
             time.sleep(1)
         assert self.client.call("VCARD", KEY) == len(vectors)
         print(f"{self.port}: VADD {(last - cpu) / len(vectors):.0f} µs, {(self.info('used_memory') - used) / len(vectors):.0f} B", flush=True)
 
     def recall(self, commands):
-        """By score: an element as near as the last true one is a hit."""
+        """Measures recall by score: an element as near as the last true one is a hit."""
         found, truth = ([list(map(float, reply[1::2])) for reply in self.run([(*c, "WITHSCORES", *exact) for c in commands])[0]]
                         for exact in ((), ("TRUTH",)))
         return sum(score >= true[-1] - 1e-6 for scores, true in zip(found, truth) for score in scores) / sum(map(len, truth))

@@ -11,7 +11,7 @@ from moonlib.server import ROOT
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 SECONDS_MAX = 1200
-# What there must be, what builds, and the start of a program.
+# For each language, this has the required tools, the build command, and the command that starts a program.
 LANGUAGES = {
     "python": (["python3"], [[sys.executable, "-m", "venv", "env"], ["env/bin/python", "-m", "pip", "install", "-q", "-r", "requirements.txt"]],
                ["env/bin/python"]),
@@ -23,7 +23,7 @@ LANGUAGES = {
 
 
 def stamp(language):
-    """Of all its files, and of who builds them."""
+    """Returns a digest of the language's files and of its build tools."""
     digest = hashlib.sha256(repr((ROOT, LANGUAGES[language])).encode())
     for folder, folders, files in os.walk(f"{HERE}/{language}"):
         folders.sort()
@@ -56,5 +56,5 @@ def build(language):
 
 
 def command(language, program):
-    """(argv, folder) of a program of that language."""
+    """Returns (argv, folder) for a program in that language."""
     return [*LANGUAGES[language][2], program], build(language)

@@ -10,7 +10,7 @@ SECONDS_MAX = 600
 
 
 class Served:
-    """kind: `redis`, or the number of Moon's shards."""
+    """A server for the clients. `kind` is `redis`, or the number of Moon's shards."""
 
     def __init__(self, kind, certs, folder):
         self.kind, self.certs, self.folder = kind, certs, folder
@@ -22,7 +22,7 @@ class Served:
         with self.cluster.client() as c:
             c.call_raw("CONFIG", "SET", "cluster-allow-cross-slot", "no")  # The same programs run on redis-server.
             c.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-            until(lambda: b"cluster_state:ok" in c.call("CLUSTER", "INFO"))  # redis-server takes some seconds
+            until(lambda: b"cluster_state:ok" in c.call("CLUSTER", "INFO"))  # redis-server takes a few seconds.
 
     def start_kind(self, args, folder, port):
         if self.kind == "redis":
@@ -30,7 +30,7 @@ class Served:
         return start_moon(shards=self.kind, args=args, folder=folder, port=port, appendonly="yes" if folder else "no")
 
     def start(self):
-        # What a program stored before a restart is there again, whoever keeps it how.
+        # Whichever server runs, a program's data must survive a restart.
         args = ["--tls-port", self.tls_port, *self.certs.args(self.certs.pair), "--shutdown-on-sigterm", "save"]
         return self.start_kind(args, self.folder, self.port)
 
@@ -68,7 +68,7 @@ class Served:
                     else:
                         lines.append(line)
                 program.wait()
-            finally:  # after a failed restart the program still waits, and the timer would keep Python from exiting
+            finally:  # After a failed restart the program still waits, and the timer would keep Python from exiting.
                 watchdog.cancel()
                 program.kill()
         return lines, program.returncode

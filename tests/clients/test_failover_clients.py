@@ -21,11 +21,11 @@ from moonlib.groups import groups_of, in_sync, serving, set_mode
 from moonlib.server import dying_with_us, free_port, start_oracle
 from moonlib.together import until
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(1500)]  # they may have to build
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1500)]  # The clients may have to be built first.
 
 KEYS = 12
-AWAY_SECONDS = 20  # a node comes back when all clients go on without it, or after this time
-CALM_SECONDS = 6  # between events: Lettuce reads the slot map at most once in 5 s
+AWAY_SECONDS = 20  # A node comes back once all clients work without it, or after this time.
+CALM_SECONDS = 6  # Events are this far apart, because Lettuce reads the slot map at most once in 5 s.
 BUILT = {"ioredis": ("node", "through_failover.mjs"), "go-redis": ("go", "bin/throughfailover"),
          "jedis": ("java", "clients.ThroughFailover"), "lettuce": ("java", "clients.ThroughFailover")}
 TUNED = ("ioredis-tuned", "go-redis-tuned", "lettuce-tuned")
@@ -105,9 +105,9 @@ def sigstop(primary, _):
 
 
 def go_through_events(writers, groups, wait_in_sync):
-    """Yields each event, who passed errors on, and who stalled while the node was away. Afterwards all must go on."""
+    """Yields each event, the clients that reported errors, and those that stalled while the node was away. Afterwards all must work."""
     for event, group in ((planned, 1), (sigterm, 0), (sigkill_and_restart, 2), (sigkill, 1), (sigstop, 2)):
-        members = wait_in_sync(groups[group])  # group 0 has the only node that the clients were told of
+        members = wait_in_sync(groups[group])  # Group 0 has the only node whose address the clients were given.
         time.sleep(CALM_SECONDS)
         last = {writer: len(writer.writes) - 1 for writer in writers}
         for writer in writers:
@@ -130,7 +130,7 @@ def test_on_moon():
         with writing(cluster.nodes[0].port) as writers:
             for event, failed, waiting in go_through_events(writers, groups, in_sync):
                 assert not waiting & {"redis-py", "jedis", *TUNED}, event.__name__
-                if event in (planned, sigterm):  # on a busy machine short timeouts fire, and Lettuce is late to read the map
+                if event in (planned, sigterm):  # On a busy machine short timeouts fire, and Lettuce reads the map late.
                     assert waiting | failed <= {"lettuce", *TUNED}, event.__name__
                 refused = [error for writer in writers for error in writer.errors if "LOADING" in error or "CLUSTERDOWN" in error]
                 assert not refused, event.__name__

@@ -20,7 +20,7 @@ PROGRAMS = {
 }
 
 
-@pytest.mark.timeout(1500)  # the first one builds
+@pytest.mark.timeout(1500)  # The first test builds the programs.
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_library(served, name):
     argv, folder = command(*PROGRAMS[name])
@@ -28,14 +28,14 @@ def test_library(served, name):
 
 
 @pytest.mark.timeout(1500)
-@pytest.mark.parametrize("served", [1, 4], indirect=True)  # redis-server has no graphs
+@pytest.mark.parametrize("served", [1, 4], indirect=True)  # redis-server has no graphs.
 def test_falkordb_and_langchain(served):
     argv, folder = command("python", "graphs.py")
     served.passes(argv, cwd=folder)
 
 
 @pytest.mark.timeout(1500)
-@pytest.mark.parametrize("served", [1, 4], indirect=True)  # redis-server has no JSON and no search
+@pytest.mark.parametrize("served", [1, 4], indirect=True)  # redis-server has no JSON and no search.
 @pytest.mark.parametrize("program", ["documents.py", "vector_stores.py"])
 def test_frameworks_that_keep_documents(served, program):
     argv, folder = command("python", program)

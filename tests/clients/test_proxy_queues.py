@@ -12,7 +12,7 @@ from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.server import free_port
 from served import Served
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(1500)]  # the first one builds
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1500)]  # The first test builds the programs.
 
 
 class OneAddress(Served):

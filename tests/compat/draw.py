@@ -8,7 +8,7 @@ import random
 
 KINDS = "shltzx"
 KEYS_PER_KIND = 3
-SPREAD_KEYS = 40  # of strings only: enough for every shard to own several
+SPREAD_KEYS = 40  # This many string keys let every shard own several.
 
 VALUES = ["", "a", "b", "foo", "hello world", "0", "1", "10", "-5", "3.14", "1e5", "abc", "ABC", " 7", "7 ", "007",
           "9223372036854775807", "-9223372036854775808", "9223372036854775808", "x" * 44, "y" * 45, "z" * 64,
@@ -22,7 +22,7 @@ FLOATS = ["0", "1", "-1", "2", "3", "0.5", "1.5", "2.5", "3.14", "-2.25", "10", 
           "17179869184", "123456.789", "1e17", "1e21", "5e-324", "1.7976931348623157e308", "inf", "-inf", "+inf"]
 FLOATS_EDGE = ["nan", "abc", "", "1e309", " 1", "1 ", "0x10", "-0", "--1", "1e", "infinity", "Inf"]
 PATTERNS = ["*", "?1", "[hz]?", "{t}*", "*1", "nomatch", "h*", "[^s]1", "[s-t]*", "\\*", "*[12]", "f?", "*a*", ""]
-# What may stand in the place of any argument. No small positive number: it could become a time to live.
+# These may replace any argument. There is no small positive number, because it could become a TTL.
 JUNK = ["", "abc", "-1", "0", "1.5", "9223372036854775807", "-9223372036854775808", "nosuch", "*"]
 JUNK_TAGGED = ["{t}junk", "{t}s1", "{t}z1"]
 
@@ -68,7 +68,7 @@ class Draw:
     def key(self, kind, tagged=False):
         roll = self.rng.random()
         if roll > 0.97:
-            kind = "n"  # seldom written
+            kind = "n"  # Keys of this kind are seldom written.
         elif roll > 0.92:
             kind = self.rng.choice(KINDS)
         return self.exactly(kind, tagged)
@@ -85,7 +85,7 @@ class Draw:
         return self.key(self.rng.choice(KINDS))
 
     def spread(self, kind=None):
-        """A key without tag: two of them mostly lie in different slots and on different shards."""
+        """Draws a key without a hash tag. Two such keys are usually in different slots and on different shards."""
         if self.chance(0.5):
             return f"{kind or self.rng.choice(KINDS)}{self.rng.randint(1, KEYS_PER_KIND)}"
         return f"s{self.rng.randint(1, SPREAD_KEYS)}"
@@ -104,7 +104,7 @@ class Draw:
         return self.several(lambda: self.key(self.one(*kinds), tagged), 1, most)
 
     def counted_keys(self, kinds, most=3, tagged=False):
-        """numkeys key [key …], numkeys wrong at times."""
+        """Draws `numkeys key [key …]`, sometimes with a wrong numkeys."""
         keys = self.keys(kinds, most, tagged)
         count = len(keys) if self.chance(0.93) else self.one(0, -1, len(keys) + 1, len(keys) - 1, "abc", "")
         return [count, *keys]
@@ -159,13 +159,13 @@ class Draw:
         return self.rng.randint(0, 6)
 
     def signed_count(self):
-        """Of RANDMEMBER: never so negative that the answer fills memory."""
+        """Draws a count for the RANDMEMBER commands. It is never so negative that the reply fills the memory."""
         if self.chance(0.08):
             return self.rng.choice(["abc", "", "9223372036854775808", "-9223372036854775808", "1.5"])
         return self.rng.randint(-8, 8)
 
     def offset(self):
-        """Into a string: small, or refused. What lies between would allocate gigabytes."""
+        """Draws an offset into a string that is either small or refused. One in between would allocate gigabytes."""
         if self.chance(0.1):
             return self.rng.choice(["-1", "abc", "", "9223372036854775807", "4294967296", "1.5", "536870912"])
         return self.rng.choice([0, 0, 1, 2, 5, 10, 60, 300])
@@ -187,8 +187,7 @@ class Draw:
         return seconds * 1000 if isinstance(seconds, int) else seconds
 
     def at_seconds(self, past=True):
-        """SET keeps a key whose time has passed until somebody looks, so DBSIZE may count it for a
-        while: no past for SET."""
+        """Draws a Unix time. SET gets no past time, because it keeps such a key until it is accessed, and DBSIZE may count it meanwhile."""
         if self.chance(0.15):
             return self.rng.choice(["0", "-1", "abc", "", "9223372036854775807", "1.5", *(["1", "1000000000"] if past else [])])
         self.unique += 1

@@ -13,7 +13,7 @@ from moonlib.resp import Disconnected, encode, encode_one, parse
 
 SCAN_CALLS_MAX = 20000
 DEATH_SECONDS_MAX = 60.0
-DATABASES = range(4)  # as many as generators name
+DATABASES = range(4)  # The generators use this many databases.
 LISTPACK_ENTRIES_MAX, LISTPACK_BYTES_MAX = 128, 64
 
 Mismatch = collections.namedtuple("Mismatch", "index command oracle moon why")
@@ -69,7 +69,7 @@ class Pair:
     def reset(self):
         try:
             self.empty()
-        except Disconnected:  # of the end of a run before, seen only now
+        except Disconnected:  # The connection ended in an earlier run, which shows only now.
             self.revive()
             self.empty()
 
@@ -88,7 +88,7 @@ class Pair:
             try:
                 self.m.send(data)
                 moon = [self.m.read_raw() for _ in commands]
-            except (Disconnected, ValueError) as error:  # gone, silent, or not RESP
+            except (Disconnected, ValueError) as error:  # The server is gone, silent, or does not speak RESP.
                 raise Died(str(error)) from error
             return [self.o.read_raw() for _ in commands], moon
 
@@ -110,7 +110,7 @@ class Pair:
         return self.run_batch(batch, len(commands))
 
     def run_batch(self, batch, end):
-        """`end`: index behind the batch's last command."""
+        """Runs a batch. `end` is the index after its last command."""
         if not batch:
             return None
         try:
@@ -135,7 +135,7 @@ class Pair:
     # ---- all that is stored
 
     def compare_data(self):
-        """What differs in the stored data, as text, or None."""
+        """Describes how the stored data differs, or returns None."""
         try:
             return self.compare_databases()
         except (Disconnected, ValueError) as error:
@@ -227,7 +227,7 @@ def scan_of(kind):
         if why or oracle.is_error:
             return why
         if encode_one(command[cursor_at]) != b"0":
-            return None  # a cursor that nobody gave: any portion is right
+            return None  # For a cursor that no server returned, any portion is right.
         found_o = scan_all(pair.o, command, oracle, cursor_at)
         found_m = scan_all(pair.m, command, moon, cursor_at)
         if kind == "pairs":
@@ -245,7 +245,7 @@ CONTENTS = {
     b"string": ("GET",), b"hash": ("HGETALL",), b"list": ("LRANGE", 0, -1), b"set": ("SMEMBERS",),
     b"zset": ("ZRANGE", 0, -1, "WITHSCORES"), b"stream": ("XRANGE", "-", "+"),
 }
-ORDERED_ENCODINGS = {b"listpack", b"intset"}  # of hashes and sets: order of insertion, order of value
+ORDERED_ENCODINGS = {b"listpack", b"intset"}  # Hashes and sets in these encodings are ordered, by insertion or by value.
 
 Stored = collections.namedtuple("Stored", "type encoding pttl content")
 

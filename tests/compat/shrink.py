@@ -10,7 +10,7 @@ PLAIN_WORD = re.compile(rb"[A-Za-z0-9_.:{}+\-*?\[\]()]+\Z")
 
 
 def quote(word):
-    """As redis-cli reads it."""
+    """Quotes a word so that redis-cli reads it back."""
     data = encode_one(word)
     if PLAIN_WORD.match(data):
         return data.decode()
@@ -27,7 +27,7 @@ def as_cli(commands):
 
 
 class Failure:
-    """What went wrong first in a sequence: `kind` tells equal failures from others."""
+    """The first thing that went wrong in a sequence. Failures with the same `kind` count as equal."""
 
     def __init__(self, index, kind, text):
         self.index, self.kind, self.text = index, kind, text

@@ -20,7 +20,7 @@ class Stage:
         self.control.call("FLUSHALL")
         self.clients = [server.client(resp=resp) for _ in range(clients)]
         self.ids = [client.call("CLIENT", "ID") for client in self.clients]
-        self.owed = {}  # replies still to come, by index; who is owed some waits
+        self.owed = {}  # This counts the outstanding replies of each client. A client with any is blocked.
 
     @property
     def waits(self):
@@ -37,8 +37,8 @@ class Stage:
         raise AssertionError("no blocked_clients in INFO")
 
     def step(self, index, *commands, until_all=False, least=0):
-        """Sends to one client that does not wait (several: in one packet). What came, by client: [(index, raw)]. until_all:
-        nobody waits for long. least: so many will come."""
+        """Sends the commands in one packet to a client that is not blocked. Returns what arrived, as [(index, raw)]. With until_all, no
+        client stays blocked for long. `least` is the number of replies to wait for."""
         assert index not in self.waits, commands
         self.clients[index].send(b"".join(map(encode, commands)))
         self.owed[index] = len(commands)
@@ -60,14 +60,15 @@ class Stage:
             self.owed = {i: n for i, n in self.owed.items() if n}
             more_comes = self.owed and (until_all or len(came) < least)
             quiet = quiet + 1 if not more_comes and self.at_rest() else 0
-            # Somebody may wait again before the replies to what he sent in between have left.
+            # A client may block again before the replies to its earlier commands have been sent.
             if quiet > (2 if any(n > 1 for n in self.owed.values()) or (self.owed and len(came) > 2) else 0):
                 return sorted(came, key=lambda reply: reply[0])
             select.select([self.clients[i].socket for i in self.owed], [], [], 1 if more_comes else 0.0005)
         raise AssertionError(f"no rest: owed {self.owed}, blocked {self.blocked()}, came {came}")
 
     def at_rest(self):
-        """What a command over several shards made ready is served by each shard before anything else: DBSIZE asks all."""
+        """Waits until all blocked clients that can be served are served. Each shard does that before anything else, and DBSIZE asks all
+        shards."""
         if len(self.owed) != self.blocked():
             return False
         if not self.owed:

@@ -7,7 +7,7 @@ import pytest
 
 from moonlib.server import start_moon, start_oracle
 
-WORDS = [  # 7.0, 7.4
+WORDS = [  # These are words of Redis 7.0 and 7.4.
     (r"this user has no permissions to run the '([^']*)' command", r"User alice has no permissions to run the '\1' command"),
     (r"this user has no permissions to access one of the (key|channel)s used as arguments", r"No permissions to access a \1"),
     (r"The user executing the script can't access at least one of the keys mentioned in the command arguments",
@@ -26,7 +26,7 @@ def in_new_words(raw, user="alice"):
     return re.sub(r"^\$\d+", "$", text)
 
 
-# Who says what; @ stands for a new connection. Rules whose text 7.0 and 7.4 print alike.
+# Each line names a connection and its command, and @ stands for a new connection. Redis 7.0 and 7.4 print these rules alike.
 SCRIPT = """
 root ACL SETUSER alice reset on >secret ~own:* %R~read:* %W~write:* +@all -keys -config|get -debug
 alice AUTH alice wrong
@@ -219,7 +219,7 @@ def draw_rules(draw, categories):
 
 
 def test_drawn_rights(full):
-    """What rules allow, by DRYRUN; and what is printed of a user gives the same user again."""
+    """Compares what drawn rules allow, by ACL DRYRUN. A user's printed rules must also recreate the same user."""
     draw = random.Random("rights")
     with start_oracle() as oracle, start_moon(shards=2) as moon, oracle.client() as theirs, moon.client() as ours:
         categories = [c.decode() for c in theirs.call("ACL", "CAT")]

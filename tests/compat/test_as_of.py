@@ -22,7 +22,7 @@ READS = {b"string": ("GET",), b"list": ("LRANGE", 0, -1), b"set": ("SMEMBERS",),
          b"zset": ("ZRANGE", 0, -1, "WITHSCORES"), b"stream": ("XRANGE", "-", "+")}
 
 
-@functools.lru_cache(maxsize=4096)  # most values are the same at most moments
+@functools.lru_cache(maxsize=4096)  # Most values are the same at most moments.
 def comparable(reply):
     """The bytes of a RESP3 reply, without the order of a set or a map, the count that a HyperLogLog caches, and the sign of a
     zero score, which a small sorted set does not keep."""

@@ -1,4 +1,4 @@
-"""Blocking commands beside redis-server: several clients in a scripted order; who gets what must be the same."""
+"""Compares blocking commands with redis-server. Several clients act in a scripted order, and each must get the same replies."""
 import random
 
 import pytest
@@ -8,7 +8,7 @@ from pair import Pair
 from stage import Stage
 
 SHARDS = [1, 2, 4]
-T = "{t}"  # keys of one slot
+T = "{t}"  # This tag puts keys into one slot.
 
 
 def both(oracle, moon, clients, resp, script):
@@ -167,8 +167,8 @@ def test_scripts(oracle, moons, shards, resp, name):
 
 
 class Play:
-    """Draws steps. It must know who waits: it plays on the oracle as it draws. No SWAPDB: of several keys that it makes
-    ready at once Redis takes any first."""
+    """Draws steps. It plays them on the oracle as it draws, to know which clients are blocked. It draws no SWAPDB, because Redis serves the
+    keys that become ready at once in any order."""
 
     LISTS = [T + "a", T + "b", T + "c", "x", "y", "z"]
     ZSETS = [T + "p", T + "q", "s"]

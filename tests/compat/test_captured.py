@@ -21,7 +21,7 @@ def run_sink(source, target):
 
 
 def write_the_rest(c, n):
-    """In a database that contents() is not asked about."""
+    """Writes into a database that contents() does not read."""
     for command in [("SELECT", 16), ("VADD", "vectors", "VALUES", 2, n, 1, n), ("GRAPH.QUERY", "graph", f"CREATE (:A {{n: {n}}})"),
                     ("MQ", "CREATE", "queue"), ("MQ", "PUSH", "queue", "n", n), ("SELECT", 0), ("HSET", "fields", "stays", 1),
                     ("HSETEX", "fields", "PX", 1, "FIELDS", 1, "goes", 5), ("XADD", "empty", "MAXLEN", 0, "*", "f", 1),
@@ -37,7 +37,7 @@ def state(node):
         found.pop("0/cdc-sink:cursor", None)
         for entry in found.values():
             if isinstance(entry, dict) and entry["type"] == "stream":
-                for group in entry["value"]["groups"].values():  # XREADGROUP cannot tell when it ran
+                for group in entry["value"]["groups"].values():  # The change of an XREADGROUP does not record when it ran.
                     group["pending"] = [[*pending[:2], pending[-1]] for pending in group["pending"]]
         return found | {"engines": c.pipeline([("SELECT", 16), ("DEBUG", "DIGEST-VALUE", *OF_ENGINES)])}
 

@@ -95,7 +95,7 @@ def test_every_command_is_documented(moon):
         arity, words = infos[name][1], 1 + name.count("|")
         takes_arguments = arity < 0 or arity > words
         if takes_arguments and b"subcommands" not in doc and name not in SYNTAX_WITHOUT_ARGUMENTS:
-            if not doc.get(b"arguments"):  # none, or a syntax text that cannot be parsed
+            if not doc.get(b"arguments"):  # The command has no arguments, or its syntax cannot be parsed.
                 wrong.append(f"{name}: no arguments")
     assert not wrong, "\n".join(wrong)
 

@@ -70,7 +70,7 @@ def test_populate(oracle, shards):
 
 @pytest.mark.parametrize("shards", [1, 4])
 def test_reload_options(oracle, moons, shards):
-    """What is saved is what is there, so MERGE has it win over itself. Without MERGE redis-server would not survive NOFLUSH."""
+    """The saved data equals the current data, so MERGE replaces each key by itself. Without MERGE, redis-server would crash on NOFLUSH."""
     with oracle.client() as o, moons.get(shards).client() as m:
         filled(o, m)
         digest = m.call("DEBUG", "DIGEST")

@@ -21,7 +21,7 @@ from shrink import find_failures
 SEED = int(os.environ.get("MOON_COMPAT_SEED", "1"))
 LENGTH = 600
 FULL_FACTOR = 20
-BATCHES = {1: {2: 64, 3: 7}, 2: {2: 500, 3: 64}, 4: {2: 64, 3: 500}}  # commands sent at once, by shards and protocol
+BATCHES = {1: {2: 64, 3: 7}, 2: {2: 500, 3: 64}, 4: {2: 64, 3: 500}}  # This is the number of commands sent at once, by shards and protocol.
 
 NOT_IN_REFERENCE, TESTED_ELSEWHERE, COMING = map(families.mapping, ("NOT_IN_REFERENCE", "TESTED_ELSEWHERE", "COMING"))
 # Without keys in their arguments, but about data all the same.
@@ -39,7 +39,7 @@ def test_same_replies(oracle, moons, full, shards, io, resp, family):
     seed = f"{SEED} {family} {resp} {shards} {io}"
     length = LENGTH * (2 if family == "all" else 1) * (FULL_FACTOR if full else 1)
     commands = generators.draw_sequence(seed, length, with_data(names), exclude=lacking)
-    # What is too rare for this draw comes once all the same; early, since it may empty all.
+    # A command that is too rare for this draw is still sent once. It comes early, because it may empty the database.
     drawn = {"|".join(map(str, words[:count])).upper() for words in commands for count in (1, 2)}
     for name in sorted(set(generators.FAMILIES.get(family, ())) - drawn - lacking):
         commands[100:100] = generators.draw_sequence(seed, 1, [name])
@@ -86,14 +86,14 @@ def data_commands(client):
 
 
 def test_lists_of_exceptions_are_true(oracle):
-    """What is excused as unknown to the reference is unknown to it."""
+    """Every command that is excused as unknown to the reference must really be unknown to it."""
     with oracle.client() as o:
         known = [n for n, info in zip(NOT_IN_REFERENCE, o.call("COMMAND", "INFO", *NOT_IN_REFERENCE)) if info is not None]
     assert not known, f"the reference does have {known}"
 
 
 def shard_of(key, shards):
-    """As shard/base/slot.h: blocks of 32 slots are dealt out in turn."""
+    """Returns the key's shard as shard/base/slot.h does, which assigns blocks of 32 slots in turn."""
     key = key.encode() if isinstance(key, str) else key
     tag = key[key.index(b"{") + 1:key.index(b"}")] if b"{" in key else key
     return binascii.crc_hqx(tag, 0) % 16384 // 32 % shards
@@ -102,7 +102,7 @@ def shard_of(key, shards):
 @pytest.mark.parametrize("shards", [2, 4])
 @pytest.mark.parametrize("name", sorted(families.listing("SPREAD_FREELY")))
 def test_keys_of_several_shards_are_drawn(name, shards):
-    """Commands whose keys may lie anywhere meet every shard, and often several at once."""
+    """Commands whose keys may be anywhere must reach every shard, and often several at once."""
     keys_of = [words[1::2 if name.startswith("MSET") else 1] for words in generators.draw_sequence(f"spread {name}", 300, [name])]
     owners = [{shard_of(key, shards) for key in keys if isinstance(key, str)} for keys in keys_of]
     assert set().union(*owners) == set(range(shards))
@@ -110,7 +110,7 @@ def test_keys_of_several_shards_are_drawn(name, shards):
     assert sum(len(o) == shards for o in owners) > len(owners) / 20
 
 
-APART = [  # two keys of different shards, whatever their number
+APART = [  # Each pair of keys is on two shards, whatever the number of shards.
     ["RENAME", "s1", "s2"], ["RENAMENX", "s1", "s2"], ["COPY", "s1", "s2"], ["MSETNX", "s1", "a", "s2", "b"],
     ["LCS", "s1", "s2"], ["SMOVE", "t1", "t2", "1"], ["LMOVE", "l1", "l2", "LEFT", "LEFT"], ["RPOPLPUSH", "l1", "l2"],
     ["ZRANGESTORE", "z1", "z2", "0", "-1"], ["SINTER", "t1", "t2"], ["SUNION", "u1", "u2"], ["SDIFF", "t1", "t2"],
@@ -133,7 +133,7 @@ HOLDS = {"s": ["GET"], "t": ["SMEMBERS"], "l": ["LRANGE", "0", "-1"], "z": ["ZRA
 def test_keys_of_several_shards(oracle, moons, shards, command, in_multi):
     """Each command that runs over several shards does so at least once, from every core, with what it makes read back."""
     assert all(shard_of(kind + "1", shards) != shard_of(kind + "2", shards) for kind in "stlzu")
-    for _ in range(shards):  # connections are dealt to the cores in turn
+    for _ in range(shards):  # Connections are assigned to the workers in turn.
         pair = Pair(oracle, moons.get(shards), 2)
         pair.reset()
         commands = [["MULTI"], command, ["EXEC"]] if in_multi else [command]

@@ -128,14 +128,14 @@ LIBRARIES = [
     "return {cmsgpack.unpack(cmsgpack.pack(1,'a',{1,2}))}", "return cmsgpack.unpack('\\204')", "return struct.pack('>I4bs',1,2,'x')", "return {struct.unpack('>HH','\\0\\1\\0\\2')}", "return struct.size('bhil')",
     "return bit.band(5,3)", "return bit.tohex(-1)", "return bit.lshift(1,31)", "return redis.sha1hex(cjson.encode({a=1}))",
 ]
-# What Lua 5.4 does in another way, and what is not there: docs/reference/compatibility/scripts.md.
-DIFFERENT = {  # script: how Moon's reply begins
+# These differ in Lua 5.4 or are missing. See docs/reference/compatibility/scripts.md.
+DIFFERENT = {  # This maps a script to the start of Moon's reply.
     "return 7//2": b":3",
     "return #setmetatable({}, {__len=function() return 5 end})": b":5",
-    "for i=3,1,0 do end": b"-ERR user_script:1: 'for' step is zero script:",  # the reference never ends
-    "local a='x' return a+1": b"-ERR user_script:1: attempt to perform arithmetic on a string value script:",  # 5.1 names the variable
-    "return string.dump(function() end)": b"$",  # what loadstring() refuses, as in 7.4
-    "return os.time()": b"-ERR user_script:1: attempt to call field 'time' (a nil value) script:",  # 7.4 has os.clock()
+    "for i=3,1,0 do end": b"-ERR user_script:1: 'for' step is zero script:",  # The reference loops for ever.
+    "local a='x' return a+1": b"-ERR user_script:1: attempt to perform arithmetic on a string value script:",  # Lua 5.1 names the variable.
+    "return string.dump(function() end)": b"$",  # loadstring() refuses the result, as in Redis 7.4.
+    "return os.time()": b"-ERR user_script:1: attempt to call field 'time' (a nil value) script:",  # Redis 7.4 has os.clock().
     "return redis.set_repl(redis.REPL_NONE)": b"-ERR redis.set_repl() of other than REPL_ALL is not available: all effects are logged script:",
     # A table without a text: the reference ends at this.
     "error({})": b"-ERR unknown error script:",
@@ -203,7 +203,7 @@ def test_drawn_commands_in_scripts(oracle, moons, full, shards, resp):
     failures = []
     for command in commands:
         if name_of(command).startswith("XREAD") and any(str(word).upper() == "BLOCK" for word in command):
-            continue  # since 7.2 scripts may say it, and do not wait
+            continue  # Since Redis 7.2, scripts may call this command, and it does not block.
         text = rng.choice(CALLERS)
         words = ["EVAL", text, 0, *command] if rng.random() < 0.9 else [*command]
         if rng.random() < 0.05:
@@ -260,7 +260,7 @@ def test_commands(oracle, moons, resp):
 # ---- scripts that are in use, in the form their authors gave them but for names and comments
 
 RELEASE = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end"
-REAL = {  # name: script, calls of it: how many keys, keys and arguments; or another command
+REAL = {  # Each name has a script and its calls. A call is a count of keys with keys and arguments, or another command.
     "redlock release": (RELEASE, [["SET", "lock", "me", "NX", "PX", "90000"], [1, "lock", "you"], [1, "lock", "me"], [1, "lock", "me"]]),
     "redlock extend": ("if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('pexpire',KEYS[1],ARGV[2]) else return 0 end",
                        [["SET", "lock", "me"], [1, "lock", "me", 90000], [1, "lock", "you", 1]]),
@@ -430,7 +430,7 @@ USES = ["return (%s)..''", "return tostring(%s)", "return %s", "return {%s}", "r
         "return t[%s]", "return redis.call('echo', %s)", "return table.concat({%s, 1}, ',')", "return #s:rep(math.max(0, math.min(50, %s)))", "local n=0 for i=math.max(0,%s),5 do n=n+1 if n>9 then break end end return n",
         "return cjson.encode({%s})", "return cmsgpack.pack(%s)", "return struct.pack('>ilbd', %s, 1, 2, 3)", "return (%s) < 100", "return (%s) == 1", "return select(math.max(-9,math.min(4,%s)), 'a','b','c')"]
 EXPRESSIONS = 1500
-ARITHMETIC = b"attempt to perform arithmetic on"  # only 5.1 names the variable, if it is text
+ARITHMETIC = b"attempt to perform arithmetic on"  # Only Lua 5.1 names the variable if it is a string.
 
 
 def draw_expression(rng, depth):

@@ -29,7 +29,7 @@ class Ear:
         return self
 
     def run_all(self, commands):
-        """(reply, what was told) of each, where one thread does everything: a message behind each command parts their events."""
+        """Returns (reply, events) for each command, on a server with one thread. A message after each command separates their events."""
         for at in range(0, len(commands), BATCH):
             some = commands[at:at + BATCH]
             replies = self.speaker.pipeline_raw([words for command in some for words in (command, ("PUBLISH", "__key", MARK))])
@@ -94,7 +94,7 @@ def test_same_events(family, shards, oracle, moons):
             except (Disconnected, ValueError) as error:
                 pytest.fail(f"command {index} {command}: {error}", pytrace=False)
             if ours != theirs:
-                continue  # replies have tests of their own, which know where they differ
+                continue  # Replies have their own tests, which know where they differ.
             if shards > 1:
                 told_there, told_here = sorted(told_there), sorted(told_here)
             assert told_here == told_there, f"command {index} {command}: {ours!r}"

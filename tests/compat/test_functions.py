@@ -55,7 +55,7 @@ wrong 1 l|err 0|raise 0|old 0|twice 0 21|map 1 h|read 0""".replace("\n", "|").sp
 
 
 def play(server, resp):
-    """(what was sent, what came back)"""
+    """Returns pairs of a command and its reply."""
     said = []
     with server.client(resp=resp) as c:
         def send(*words):

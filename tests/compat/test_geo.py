@@ -1,4 +1,4 @@
-"""What the generators leave open of searches by place: the order that ASC and DESC ask for, and COUNT … ANY."""
+"""Tests what the generators leave open in geo searches: the order of ASC and DESC, and COUNT … ANY."""
 import random
 
 import pytest

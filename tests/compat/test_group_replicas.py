@@ -29,13 +29,13 @@ def test_replicas_equal_their_primary(full):
         before = [copies(node) for node in replicas]
         for seed in range(1, 100 if full else 3):
             run(primary, seed, 1000)
-            run(replicas[1], -seed, 300)  # nothing that a replica takes may change it
+            run(replicas[1], -seed, 300)  # No command that a replica accepts may change its data.
             assert_equal(primary, *replicas)
-        assert [copies(node) for node in replicas] == before  # a copy would hide what went wrong
+        assert [copies(node) for node in replicas] == before  # A full sync would hide a divergence.
 
 
 class Load(threading.Thread):
-    """Random commands, and numbers pushed to 64 lists, on whoever takes them."""
+    """Sends random commands, and pushes numbers to 64 lists, on whichever node accepts them."""
 
     def __init__(self, nodes, seed):
         super().__init__(daemon=True)

@@ -32,7 +32,7 @@ class Proxy:
         self.open = True
         threading.Thread(target=self.accept, daemon=True).start()
 
-    # what Pair needs of a server
+    # This is all that Pair needs from a server.
     def client(self, **more):
         return Client(self.port, **more)
 

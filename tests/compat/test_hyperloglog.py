@@ -6,7 +6,7 @@ import pytest
 from moonlib.setups import usually
 from pair import Pair
 
-HEAD = b"HYLL\x01" + bytes(10)  # sparse; the next byte is 0 or says by 0x80 that the estimate is outdated
+HEAD = b"HYLL\x01" + bytes(10)  # This header is sparse. The next byte is 0, or 0x80 if the cached estimate is outdated.
 EMPTY = HEAD + b"\x00\x7f\xff"
 STALE = HEAD + b"\x80"
 DENSE = b"HYLL" + bytes(11) + b"\x80" + bytes(12288)
@@ -52,7 +52,7 @@ def test_random_runs(oracle, moons):
             pair.reset()
             elements = [str(rng.randrange(10000)) for _ in range(20)]
             commands = [["SET", "k", STALE + codes], ["PFADD", "k", *elements]]
-            if registers == 16384:  # else a refused PFADD leaves half of its changes in Redis, none in Moon
+            if registers == 16384:  # Otherwise a refused PFADD leaves half of its changes in Redis, and none in Moon.
                 commands += [["GET", "k"], ["PFCOUNT", "k"], ["PFMERGE", "to", "k"], ["GET", "to"]]
             assert pair.run(commands) is None, bytes(codes)
     finally:

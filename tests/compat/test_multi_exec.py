@@ -1,6 +1,5 @@
-"""Transactions on redis-server and on Moon: drawn blocks of MULTI … EXEC with errors, DISCARD and WATCH in them, while a
-second connection changes keys in between. Every reply must agree, those inside of EXEC's by the rules of their commands,
-and afterwards all stored data. Keys lie on one shard and on several."""
+"""Compares transactions with redis-server. It draws MULTI … EXEC blocks with errors, DISCARD and WATCH, while a second connection changes
+keys in between. Every reply must agree, and afterwards all stored data. The keys are on one shard and on several."""
 import random
 import time
 
@@ -107,7 +106,7 @@ def draw_block(rng, commands, a, b, outcomes):
         a.call("DISCARD")
 
 
-DIRECTED = {  # what b does between WATCH and EXEC of a, and before it
+DIRECTED = {  # Each case says what client b does before a's WATCH, and between that and a's EXEC.
     "absent and made": ([], [["SET", "w", "1"]]),
     "deleted": ([["SET", "w", "1"]], [["DEL", "w"]]),
     "same value": ([["SET", "w", "1"]], [["SET", "w", "1"]]),
@@ -164,7 +163,7 @@ def test_watched_key_that_expires(oracle, moons, shards, was_late, ask):
     try:
         for client in (first.o, first.m):
             client.call("DEBUG", "SET-ACTIVE-EXPIRE", "0")
-        for life_ms in (60, 240, 960, 3840, 15360):  # on a busy machine it may be over before WATCH
+        for life_ms in (60, 240, 960, 3840, 15360):  # On a busy machine the key may expire before the WATCH.
             b.call("SET", "w", "1", "PX", str(life_ms))
             if was_late:
                 sleep_past(b, life_ms)

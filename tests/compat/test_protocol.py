@@ -35,7 +35,7 @@ def answer(port, data, half_close=True):
     """All that the server says to `data` until it closes."""
     with socket.create_connection(("127.0.0.1", port), timeout=REPLY_SECONDS_MAX) as s:
         said = b""
-        with contextlib.suppress(OSError):  # it may answer and close before all is sent
+        with contextlib.suppress(OSError):  # The server may answer and close before everything is sent.
             s.sendall(data)
             if half_close:
                 s.shutdown(socket.SHUT_WR)
@@ -98,7 +98,7 @@ def test_a_request_in_single_bytes(moons):
 
 @pytest.mark.parametrize("shards", [1, 2])
 def test_a_half_closed_pipeline_is_answered_whole(oracle, moons, shards):
-    """printf '…' | nc: the end of the input is no reason to forget what came before it."""
+    """A client that closes its output, as `printf … | nc` does, still gets replies to everything that it sent."""
     data = b"".join(b"GET key%d\r\n" % i for i in range(1000))
     for _ in range(20):
         check(oracle, moons.get(shards), data)

@@ -1,5 +1,5 @@
-"""Random commands on a primary leave its replicas equal: Moon and redis-server on either side, and behind each other.
-MOON_REFERENCE_BIN may name a newer Redis, or Valkey."""
+"""Random commands on a primary must leave its replicas equal. Moon and redis-server take either role, also in chains. MOON_REFERENCE_BIN
+may name a newer Redis, or Valkey."""
 import random
 from contextlib import ExitStack
 
@@ -17,7 +17,7 @@ LATER_MS = 4102444800000
 
 
 def newer_commands(rng):
-    """What redis-server 7.0 lacks, so that no generator draws it."""
+    """Returns commands that no generator draws, because redis-server 7.0 lacks them."""
     key, field, entry = f"h{rng.randint(1, 3)}", f"f{rng.randint(1, 3)}", f"{rng.randint(1, 6)}-0"
     refs = rng.choice(["KEEPREF", "DELREF", "ACKED"])
     return [("HSETEX", key, "PXAT", LATER_MS + rng.randint(0, 9), "FIELDS", 2, field, 1, "f4", 2), ("HINCRBY", key, field, 1),
@@ -57,8 +57,8 @@ def without_field_times(client):
 
 
 def as_redis_replicates(client):
-    """redis-server tells its replicas neither how much a group has read, nor that pending entries were read again, nor of a
-    consumer that got nothing. When a HyperLogLog turns dense is each server's own choice."""
+    """Drops what redis-server does not replicate: how much a group has read, rereads of pending entries, and consumers that got nothing.
+    Each server also decides for itself when a HyperLogLog turns dense."""
     found = contents(client)
     for name, entry in found.items():
         if isinstance(entry, dict) and entry["type"] == "string" and entry["value"].startswith("HYLL"):
@@ -98,8 +98,8 @@ def test_moon_between_two_of_redis(diskless, shards, log):
         assert_equal(primary, moon)
         primary.pipeline([("SELECT", 5), ("SET", "in", "five"), ("WAIT", 1, 0)])
         follow(redis, middle.port)
-        primary.call("SET", "still in", "five")  # no SELECT precedes it in the stream
+        primary.call("SET", "still in", "five")  # No SELECT precedes this command in the stream.
         for seed in range(ROUNDS):
             assert_equal(primary, moon, redis, read=as_redis_replicates)
-            write(primary, 100 + seed, exclude={"SORT"})  # which redis-server may refuse by chance, also as a replica: families/sort.py
+            write(primary, 100 + seed, exclude={"SORT"})  # redis-server may refuse a SORT by chance, even as a replica. See families/sort.py.
         assert syncs(primary) == syncs(moon) == (1, 0)

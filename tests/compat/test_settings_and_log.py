@@ -26,7 +26,7 @@ def start(folder, settings, shards):
 def fill(client, seed):
     for words in draw_sequence(seed, 400, exclude={*families.listing("BLOCKING"), "FLUSHALL", "FLUSHDB"}):
         client.call_raw(*words)
-    for key in client.call("KEYS", "*"):  # none shall go meanwhile
+    for key in client.call("KEYS", "*"):  # No key may expire meanwhile.
         if client.call("PEXPIRETIME", key) >= 0:
             client.call("PEXPIREAT", key, FAR_MS)
 

@@ -1,4 +1,4 @@
-"""Pub/sub beside redis-server: several clients in a scripted order; what each is answered and told must be the same."""
+"""Compares pub/sub with redis-server. Several clients act in a scripted order, and each must get the same replies and messages."""
 import pytest
 
 from moonlib.setups import crossing
@@ -50,7 +50,7 @@ SCRIPTS = {
         ("c", "PUBSUB", "SHARDCHANNELS", "a", "b"), ("c", "SPUBLISH", "x"), ("c", "SSUBSCRIBE")],
 }
 
-# Settings, then the script. A tracking client is in RESP3, or has somebody who is told in its place.
+# Each case has settings and a script. A tracking client uses RESP3, or redirects its invalidations to another client.
 EVENTS = {
     "by key and by name": ("KEA", [
         ("a", "PSUBSCRIBE", "__key*"), ("c", "SET", "k", "v"), ("c", "SET", "k", "v", "EX", "100"), ("c", "EXPIRE", "k", "0"), ("c", "RPUSH", "l", "1", "2"),

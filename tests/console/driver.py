@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 from moonlib.admin import Admin, start_with_admin
 from moonlib.packages import node_modules
 
-WAIT_MS = 100_000  # bounds a hang
+WAIT_MS = 100_000  # This only bounds a hang.
 expect.set_options(timeout=WAIT_MS)
 
 
@@ -60,7 +60,7 @@ class Driver:
             expect(self.dialog).to_be_hidden()
 
     def run(self, commands):
-        """In the view Console."""
+        """Runs the commands in the Console view."""
         self.fill("Command", commands)
         self.click("Run")
 

@@ -116,7 +116,7 @@ def test_history(ui, db):
     ui.fill("Time", str(times[0]))
     ui.click("Read")
     ui.sees("cheap", card="Value")
-    ui.click("Read")  # the field shows the time as a date now
+    ui.click("Read")  # The field now shows the time as a date.
     ui.click("Restore")
     ui.submit("Restore")
     assert db.hgetall("price:tea") == {b"cup": b"cheap"}

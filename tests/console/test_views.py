@@ -196,7 +196,7 @@ def test_login(ui):
         ui.open("console")
         ui.run("INCR visits")
         ui.sees("(integer) 1")
-        assert len(ui.problems) == 1 and "401" in ui.problems.pop()  # the wrong password
+        assert len(ui.problems) == 1 and "401" in ui.problems.pop()  # The wrong password caused this problem.
 
         ui.click("Log out", ui.page)
         ui.log_in("reader", "pw")

@@ -1,6 +1,5 @@
-"""kill -9 while consumers wait and movers carry elements between shards. An element that was pushed and acknowledged
-is given to one consumer or is still there, but for those that were on their way to a consumer when the node died: at
-most one for each. Nothing is given twice, ever."""
+"""Kills the node while consumers are blocked and movers carry elements between shards. An acknowledged element must go to one consumer or
+still be there. Only one element per consumer may be lost in flight, and none is ever delivered twice."""
 import os
 import random
 import threading
@@ -29,8 +28,8 @@ class Worker(threading.Thread):
                 while True:
                     self.work(client)
         except (Disconnected, OSError):
-            pass  # the server was killed
-        except Exception as error:  # told by the test
+            pass  # The server was killed.
+        except Exception as error:  # The test reports this error.
             self.failures.append(repr(error))
 
 

@@ -1,5 +1,5 @@
-"""kill -9 while one log holds its part of a transaction and another does not: all of it is dropped with what came behind
-it, nobody had been told of either, and what one recovery dropped stays dropped, however often the node is killed again."""
+"""Kills the node while one WAL has its part of a transaction and another does not. The transaction and everything after it must be dropped,
+no client may have seen any of it, and it must stay dropped however often the node is killed again."""
 import contextlib
 import pathlib
 import select
@@ -49,7 +49,8 @@ def until_logs_have(f, word, logs):
 
 
 def leave_half(f, soon=SOON):
-    """True for what was told, within `soon`, though it may be dropped: a write behind the half, a read of it."""
+    """Leaves half a transaction in the WAL. For a later write and a read of it, returns whether a reply came within `soon` although it may
+    be dropped."""
     pair = Pair(f.node)
     writer, behind, reader = pair.on(1), pair.on(0), pair.on(0)  # A thread writes its own WAL last.
     assert writer.call("MSET", pair.a, "old", pair.b, "old") == b"OK"
@@ -160,7 +161,7 @@ def stands_between(f, pair, writer, log, new):
 
 @pytest.mark.parametrize("log", [0, 1])
 def test_a_thread_that_is_killed_between_two_logs(faulty, log):
-    """The other shard's log is written first. Where its token is, nobody else reads what it did."""
+    """The other shard's WAL is written first. No other thread can read the changes while this one holds that shard's token."""
     f = faulty(2, "everysec", DEBUG)
     pair = Pair(f.node)
     writer, readers = pair.on(0), [pair.on(0), pair.on(1)]
@@ -188,7 +189,7 @@ def test_one_of_two_logs_cannot_be_written(faulty, log):
     f.tell("fail", log=log)
     with pytest.raises(ReplyError, match="IOERR .* outcome is unknown"):
         writer.call("MSET", pair.a, "new", pair.b, "new")
-    assert reader.call("MGET", pair.a, pair.b) == [b"new", b"new"]  # memory is newer than the disk
+    assert reader.call("MGET", pair.a, pair.b) == [b"new", b"new"]  # Memory is ahead of the disk.
     for c in (writer, reader):
         with pytest.raises(ReplyError, match="MISCONF"):
             c.call("MSET", pair.a, "newer", pair.b, "newer")

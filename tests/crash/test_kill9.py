@@ -53,19 +53,19 @@ class Writer(threading.Thread):
             key = f"l:{n}"
             value = state.sent.get(key, 0) + 1
             return ("RPUSH", key, value), [(key, value)]
-        if kind == 4:  # whole or not at all: State.check compares the two
+        if kind == 4:  # This must be atomic. State.check compares the two keys.
             keys = [f"t:{{{n}}}a", f"t:{{{n}}}b"]
             value = state.sent.get(keys[0], 0) + 1
             return ("EXEC", *[("SET", key, value) for key in keys]), [(key, value) for key in keys]
-        if kind in (5, 6):  # the same over several shards: on two, on three, on all by their number
+        if kind in (5, 6):  # This must be atomic too, over two, three or all shards.
             keys = [f"m:{n}:{kind}:{k}" for k in range(2 + kind % 5 * 4)]
             value = state.sent.get(keys[0], 0) + 1
             return ("MSET", *[x for key in keys for x in (key, value)]), [(key, value) for key in keys]
-        if kind == 7:  # what is deleted stays so: State.check finds one of them
+        if kind == 7:  # A deleted key must stay deleted. State.check finds exactly one of the two.
             key = f"g:{n}"
             value = state.sent.get(key, 0) + 1
             return ("EXEC", ("DEL", f"{key}:{value - 1}"), ("SET", f"{key}:{value}", "x" * self.rng.choice([1, 100, 60000]))), [(key, value)]
-        if kind == 8:  # of any shards: State.check counts the sum
+        if kind == 8:  # The keys are on any shards. State.check verifies the sum.
             source, target = self.rng.sample(accounts(n), 2)
             key = f"x:{n}"
             value = state.sent.get(key, 0) + 1
@@ -103,7 +103,7 @@ class Writer(threading.Thread):
                         for key, value in settled:
                             self.state.acked[key] = max(value, self.state.acked.get(key, 0))
         except (Disconnected, OSError, EOFError, TimeoutError):
-            pass  # the server was killed
+            pass  # The server was killed.
 
 
 class Rewriter(threading.Thread):
@@ -120,14 +120,14 @@ class Rewriter(threading.Thread):
                     self.begun += client.call_raw("BGREWRITEAOF").startswith(b"+")
                     time.sleep(self.rng.choice([0, 0.002, 0.02]))
         except (Disconnected, OSError, EOFError, TimeoutError):
-            pass  # the server was killed
+            pass  # The server was killed.
 
 
 class State:
     def __init__(self):
         self.sent, self.acked, self.known = {}, {}, {}
-        self.failures = []  # of its writer: what was not acknowledged though nobody was killed yet
-        self.checked = 0  # acknowledged writes that a start was asked for
+        self.failures = []  # These are its writer's errors from before the kill.
+        self.checked = 0  # This counts the acknowledged writes that were verified after a restart.
 
     def check(self, client, where):
         for key in sorted(self.sent):

@@ -1,4 +1,4 @@
-"""kill -9 while values go to disk, come back and are read for a checkpoint. test_offload_matrix.py is the long form."""
+"""Kills the node while values are offloaded, loaded and read for a checkpoint. test_offload_matrix.py is the long form."""
 from test_kill9 import SEED, Rewriter, State, Writer
 
 from moonlib.offload import ALL_COLD, count
@@ -7,7 +7,7 @@ from moonlib.together import until
 
 SETUPS = [(2, "uring", "everysec"), (4, "epoll", "always"), (1, "uring", "no"), (3, "epoll", "everysec")]
 WRITERS = 3
-LOADS = 100  # of cold values before each kill
+LOADS = 100  # This many cold values are loaded before each kill.
 
 
 def kill_at_work(node, client, states, where):

@@ -1,5 +1,5 @@
-"""CONFIG SET appendfsync from `always` to another level while a write is under way: what waits for that write, and what
-comes behind it in memory, is told when the kernel has it. kill -9 before that loses nothing that was told."""
+"""Changes appendfsync from `always` to another policy while a write is in flight. Replies that wait for that write, or for later ones, must
+leave only once the kernel has the data. So a kill before that loses nothing acknowledged."""
 import pytest
 
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
@@ -55,7 +55,7 @@ def test_it_is_told_when_the_write_ends(faulty, policy, shards):
     first, later, conns = change_while_writing(f, policy)
     f.heal()
     assert [c.read_raw() for c in conns] == [b"+OK\r\n", b"+OK\r\n", b"+OK\r\n", b"$3\r\nnew\r\n"]
-    # From here on the new level holds: a disk that hangs in syncs alone keeps nobody waiting.
+    # From here on the new policy holds, so a disk that hangs only in syncs delays no reply.
     f.tell("hang", log=0)
     for c in conns:
         assert c.call("SET", first, "newer") == b"OK"
@@ -71,7 +71,7 @@ def test_it_is_told_when_the_write_ends(faulty, policy, shards):
 
 
 def test_it_fails_after_the_change(faulty):
-    """Their outcome is unknown, and nobody waits for ever."""
+    """The outcome of the waiting writes is unknown, and no client waits for ever."""
     f = faulty(1, "always")
     first, _, conns = change_while_writing(f, "everysec")
     f.tell("fail", log=0)

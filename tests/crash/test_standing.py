@@ -19,8 +19,8 @@ def lines(*commands):
 
 
 def come_to_stand(f, pair, writer):
-    """The thread of shard 1 writes a string to pair.b, works on for a moment, and comes to stand for who began before
-    that, its batch not at its end. From now on its log cannot be written."""
+    """Makes the thread of shard 1 write a string to pair.b, and then pause in the middle of its batch for an earlier request. From then on
+    its WAL cannot be written."""
     f.tell("stall", log=1)
     writer.send(lines(("SET", pair.b, "a string"), ("DEBUG", "SLEEP", NAP), ("RENAME", pair.b2, pair.a2)))
     until_one_stands(f.node)

@@ -25,8 +25,8 @@ SEED = int(os.environ.get("MOON_SEED", "1"))
 SHARDS = (1, 4, 2)
 POLICIES = ("always", "everysec", "no")
 WRITERS = 3
-RUN_SECONDS = 3  # a step that does not come; then the node is killed wherever it is
-# What the call is about, and up to which one of them it may be.
+RUN_SECONDS = 3  # If the step has not come by then, the node is killed wherever it is.
+# Each pair is a word that selects file calls, and the highest count of them at which to kill.
 AT_WORK = (("rename", 4), ("unlink", 12), ("create", 12), ("MANIFEST", 12), ("rdb", 12), ("/log/", 4000))
 AT_START = (("rename", 2), ("unlink", 8), ("create", 6), ("MANIFEST", 4), ("/log/", 40))
 
@@ -45,7 +45,7 @@ class Saver(threading.Thread):
                     client.call_raw("BGSAVE", "SCHEDULE")
                     time.sleep(0.05)
         except (Disconnected, OSError, EOFError, TimeoutError):
-            pass  # the node was killed
+            pass  # The node was killed.
 
 
 class Backups(threading.Thread):
@@ -61,7 +61,7 @@ class Backups(threading.Thread):
 
 
 def check_backups(folder):
-    """What got its name is whole. Returns how many did."""
+    """Checks that every backup with a final name is complete, and returns their number."""
     made = sorted(name for name in os.listdir(folder) if not name.endswith(".part")) if folder.exists() else []
     for name in made[-5:]:
         done = subprocess.run([MOONCTL, "backup", "verify", str(folder / name), "--key-file", f"{folder}.keys"], capture_output=True, text=True, check=False,
@@ -110,7 +110,7 @@ def test_killed_at_any_step(faulty, monkeypatch, library, tmp_path):
         f.die(call, word)
         try:
             node = f.start()
-        except StartFailed:  # so early
+        except StartFailed:  # The kill came during the start.
             drawn[f"start: {word}"] += 1
             continue
         threads = [Writer(i, states[i], node.port, rng.random()) for i in range(WRITERS)]

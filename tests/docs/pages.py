@@ -34,7 +34,7 @@ def all_pages():
 
 def blocks_and_markers(text):
     lines = enumerate(text.splitlines(), 1)
-    margin, after_blank = 0, True  # margin: where the text of the current list item begins
+    margin, after_blank = 0, True  # The margin is the column where the text of the current list item begins.
     for number, line in lines:
         indent = len(line) - len(line.lstrip(" "))
         if fence := FENCE.match(line):

@@ -58,7 +58,7 @@ class Variables:
     """Texts of a page that stand for values which differ in each run."""
 
     def __init__(self):
-        self.values = {}  # text → its real value, or None before a reply has shown it
+        self.values = {}  # This maps a variable's text to its real value, or to None until a reply has shown it.
 
     def names(self):
         return "|".join(map(re.escape, sorted(self.values, key=len, reverse=True))) or "(?!)"

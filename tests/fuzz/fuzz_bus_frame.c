@@ -37,7 +37,8 @@ static bool on_hold(void *ctx, size_t more)
 {
     struct told *t = ctx;
     t->held += more;
-    return t->held <= 600000; /* of all messages, until now: now and then it is full */
+    /* The limit covers all messages so far, so it is reached now and then. */
+    return t->held <= 600000;
 }
 
 static void on_ignored(void *ctx)

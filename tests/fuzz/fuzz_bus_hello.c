@@ -55,7 +55,7 @@ static void decode(uint32_t which, struct bytes in)
 
 struct world {
     uint32_t ups, messages;
-    bool answered; /* a hello or an answer to one carried our nonce */
+    bool answered; /* A hello, or the answer to one, contained our nonce. */
 };
 
 static enum bus_refusal on_judge(void *ctx, struct bus_talk *t, const char **why_out)
@@ -99,7 +99,7 @@ static void on_unknown(void *ctx)
     (void)ctx;
 }
 
-/* Whether these bytes carry our nonce somewhere: then they may be a good hello. */
+/* Returns true if the bytes contain our nonce, in which case they may be a valid hello. */
 static bool carries(struct bytes body, struct bus_nonce nonce)
 {
     return memmem(body.data, body.len, &nonce, sizeof nonce) != NULL;

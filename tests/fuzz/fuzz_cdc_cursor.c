@@ -1,4 +1,5 @@
-/* The input, with a right checksum behind it, as a cursor: what is accepted is written and read again as the same. */
+/* Parses the input as a cursor, after appending a correct checksum. An accepted cursor must survive
+ * being written and read again. */
 #include "node/cdc/cursor.h"
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"

@@ -103,7 +103,7 @@ static void run(struct bytes line, uint8_t proto)
     const struct cmd_spec *spec = find(argv[0]);
     if (spec == NULL) return;
     if (spec->arity > 0 ? argc != (uint32_t)spec->arity : argc < (uint32_t)-spec->arity) return;
-    struct cmd_spec row = *spec; /* all are counted as one */
+    struct cmd_spec row = *spec; /* All commands share one row of statistics. */
     row.id = 0;
     struct request rq = {.spec = &row, .argv = argv, .argc = argc, .wire_bytes = 1 << 16};
     if (spec_key_positions(spec, argv, argc, at) > 0) rq.key = db_key(0, argv[at[0]]);
@@ -115,7 +115,8 @@ static void run(struct bytes line, uint8_t proto)
     check_reply();
 }
 
-#define CHECK_EVERY 64u /* inputs: a look at all slots takes longer than one of them */
+/* Checking all slots takes longer than running an input, so it is done once in this many inputs. */
+#define CHECK_EVERY 64u
 
 /* Key by key: a flush gives back the tables, which costs as much. */
 static void check_and_empty(void)

@@ -1,5 +1,5 @@
-/* What the admin port reads, each input in all roles. Checked: a request means the same however it is cut into pieces,
- * a command becomes one whole RESP array, and a reply becomes valid JSON. */
+/* Feeds each input to every parser of the admin port. A request must mean the same however it is
+ * split, a command must become one whole RESP array, and a reply must become valid JSON. */
 #include "node/commands.h"
 #include "node/http/commands.h"
 #include "node/http/frame.h"

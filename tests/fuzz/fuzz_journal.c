@@ -94,7 +94,8 @@ static void wrap_frames(struct buf *log, const uint8_t *p, size_t n)
         journal_frame_encode(frame, &h);
         memcpy(frame + FRAME_HEAD_BYTES, p + 3, length);
         crc = journal_frame_seal(frame, p[0], synced, 0, crc);
-        if ((p[0] & 0x80) != 0) frame[FRAME_HEAD_BYTES - 1] ^= 1; /* a bad one, others may follow */
+        /* Damage this frame. Others may follow it. */
+        if ((p[0] & 0x80) != 0) frame[FRAME_HEAD_BYTES - 1] ^= 1;
         log->len += FRAME_HEAD_BYTES + length;
         p += 3 + length;
         n -= 3 + length;
@@ -127,7 +128,7 @@ static enum rc recover(struct io_sim *sim, struct io *io, bool repair)
             set, io,
             &(struct journal_replay_opts){.shard = 0, .shards = 1, .apply = touch, .ctx = &sum},
             &why);
-        assert(rc == RC_OK); /* what the check took replays */
+        assert(rc == RC_OK); /* Whatever passed the check must replay. */
         rc = journal_set_start(set, &why);
         assert(rc == RC_OK);
         journal_set_close(set);
@@ -170,7 +171,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     assert(rc == RC_OK || rc == RC_CORRUPT || mode == 0);
     rc = recover(sim, io, true);
     assert(rc == RC_OK || mode == 0);
-    if (rc == RC_OK) rc = recover(sim, io, false); /* a repaired log is whole */
+    if (rc == RC_OK) rc = recover(sim, io, false); /* A repaired WAL must pass the check. */
     assert(rc == RC_OK || mode == 0);
     buf_free(&file);
     buf_free(&log);

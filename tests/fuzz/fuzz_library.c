@@ -51,11 +51,12 @@ static const struct cmd_spec *find(const char *word)
     assert(false);
 }
 
-/* FUNCTION word …; the reply is in node.out. False: an error. */
+/* Runs FUNCTION with this subcommand, and leaves the reply in node.out. Returns false on an
+ * error. */
 static bool run(const char *word, const struct bytes *args, uint32_t argc)
 {
     struct bytes argv[8] = {BYTES_LIT("FUNCTION"), bytes_of(word)};
-    struct cmd_spec row = *find(word); /* all are counted as one */
+    struct cmd_spec row = *find(word); /* All commands share one row of statistics. */
     row.id = 0;
     for (uint32_t i = 0; i < argc; i++)
         argv[2 + i] = args[i];

@@ -84,7 +84,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (struct record *r; (r = db_random(target.ks, 0, &target.rng)) != NULL;) {
         struct bytes key = record_key(r);
         assert(value_check(r));
-        bool staged = import_record(OP_DEL, &key, 1); /* refused in other slots */
+        bool staged = import_record(OP_DEL, &key, 1); /* The import refuses keys of other slots. */
         assert(staged);
     }
     return 0;

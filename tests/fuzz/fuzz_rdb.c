@@ -1,5 +1,5 @@
-/* Files of any origin: whatever is read is a sound value; and who only passes a value comes to the same end as who
- * builds it, with all bytes there or a few at a time. */
+/* Reads arbitrary RDB files. Every value that loads must be sound. Skipping a value must end at the
+ * same offset as loading it, whether the input arrives whole or a few bytes at a time. */
 #include "shard/rdb/rdb.h"
 #include "shard/types/value.h"
 
@@ -8,7 +8,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 struct sliding_input {
     struct rdb_in in;
     const uint8_t *data;
-    uint8_t *copy; /* just what is there: a step beyond is found */
+    uint8_t *copy; /* This holds exactly the available bytes, so ASan catches a read past them. */
     size_t len;
 };
 

@@ -10,9 +10,9 @@
 
 #define REQUESTS_MAX 4096u
 
-/* What one run over the stream came to. */
+/* This is the result of one run over the stream. */
 struct outcome {
-    uint64_t digest; /* of all requests in order */
+    uint64_t digest; /* a hash of all requests, in order */
     uint32_t requests;
     size_t consumed;
     enum resp_result end;

@@ -42,7 +42,7 @@ static bool read_definition(const struct bytes *argv, uint32_t argc, struct buf 
 
 static uint32_t split(struct bytes text, struct bytes *argv)
 {
-    uint32_t argc = 3; /* the command, the index, a query */
+    uint32_t argc = 3; /* The arguments begin with the command, the index and a query. */
     argv[0] = argv[1] = BYTES_LIT("i");
     argv[2] = BYTES_LIT("a @b:{c}");
     while (text.len > 0 && argc < ARGS_MAX) {

@@ -42,7 +42,7 @@ static void show(struct text *t, const struct text_term *q, struct bytes value)
     struct highlighter *h = highlighter_new(t, q, 1);
     buf_init(&out, MEM_TEST);
     highlight(h, value, BYTES_LIT(""), BYTES_LIT(""), &out);
-    assert(bytes_equal(buf_bytes(&out), value)); /* nothing is lost */
+    assert(bytes_equal(buf_bytes(&out), value)); /* No byte of the value may be lost. */
     summarize(h, value, &how, &out);
     buf_free(&out);
     highlighter_free(h);
@@ -86,9 +86,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     while (text_work(t, 1000)) {
     }
     assert(ask(t, &q) == 0);
-    assert(text_bytes(t) < empty + 65536); /* room to gather a document */
+    /* The index keeps a buffer for collecting one document. */
+    assert(text_bytes(t) < empty + 65536);
     text_free(t);
-    struct buf sum; /* counts that another node might send */
+    struct buf sum; /* These are counts that another node might send. */
     buf_init(&sum, MEM_TEST);
     if (text_counts_add(&sum, bytes_view(data, size)) == RC_OK)
         assert(text_counts_add(&sum, BYTES_LIT("")) == RC_OK);

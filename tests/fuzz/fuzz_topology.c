@@ -81,7 +81,7 @@ static struct topology *some_state(void)
     return t;
 }
 
-/* { [type u8] length u16 bytes }… */
+/* The input is a sequence of { [type u8] length u16 bytes }. */
 static void entries(const uint8_t *p, size_t n, bool bodies)
 {
     struct topology *t = some_state();
@@ -95,7 +95,7 @@ static void entries(const uint8_t *p, size_t n, bool bodies)
         } else {
             struct buf bytes;
             buf_init(&bytes, MEM_TEST);
-            /* level 1, type, body: three fields of the envelope */
+            /* These bytes begin the envelope's three fields: level 1, the type and the body. */
             const uint8_t start[] = {0x08, 1, 0x10, (uint8_t)(p[0] & 0x7f), 0x3a};
             buf_add(&bytes, start, sizeof start);
             for (size_t left = length; true; left >>= 7) {

@@ -1,4 +1,5 @@
-/* What node/main.c defines, for a target that links the node but starts nothing. Include it once. */
+/* Defines what node/main.c would, for a fuzz target that links the node but does not start it.
+ * Include it once. */
 #ifndef MOON_TESTS_FUZZ_WITHOUT_MAIN_H
 #define MOON_TESTS_FUZZ_WITHOUT_MAIN_H
 

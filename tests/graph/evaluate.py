@@ -1,11 +1,11 @@
-"""What Cypher means, in the plainest way: a row is a dict, a clause maps rows to rows, a pattern tries every node and edge."""
+"""The simplest possible evaluator of Cypher. A row is a dict, a clause maps rows to rows, and a pattern tries every node and edge."""
 import operator
 from dataclasses import dataclass, field
 
 
 @dataclass(eq=False)
 class Entity:
-    names: set  # labels, or the one type
+    names: set  # a node's labels, or a relationship's one type
     properties: dict
     ends: tuple = ()
 
@@ -20,11 +20,11 @@ class Model:
 @dataclass
 class Element:
     """A node or relationship of a pattern."""
-    variable: str  # or ""
+    variable: str  # empty if the element has no variable
     names: list
-    properties: dict  # of expressions: functions of a row
+    properties: dict  # Each value is an expression, which is a function of a row.
     direction: str = ""  # "<", ">" or ""
-    hops: tuple = None  # least and most, for a variable length
+    hops: tuple = None  # the minimum and maximum of a variable length
 
 
 class TooLarge(Exception):
@@ -75,7 +75,7 @@ def bind(element, entity, row):
 
 
 def walks(model, element, node, row, used, length=0):
-    """(last node, row, edges used) of each way along one relationship of a pattern."""
+    """Yields (last node, row, edges used) for each way along one relationship of a pattern."""
     model.steps += 1
     if model.steps > 3000:
         raise TooLarge
@@ -117,7 +117,7 @@ AGGREGATES = {
 
 
 def grouped(rows, keys, aggregates):
-    """keys: expressions by name; aggregates: (function, expression) by name."""
+    """Groups the rows. `keys` maps names to expressions, and `aggregates` maps names to (function, expression)."""
     groups = {} if keys else {(): []}
     for row in rows:
         groups.setdefault(tuple(sort_key(key(row)) for key in keys.values()), []).append(row)

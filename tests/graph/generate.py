@@ -207,7 +207,7 @@ class Query:
             self.order()
 
     def order(self):
-        """By all columns, so that there is one right answer."""
+        """Orders by all columns, so that there is only one right answer."""
         keys = [(variable(name) if name[0] == "v" else property_of(name, "id"), self.chance(0.5)) for name in self.rng.sample(self.scope, len(self.scope))]
         for key, descending in reversed(keys):
             self.rows.sort(key=lambda row, key=key: ev.sort_key(key(row)), reverse=descending)

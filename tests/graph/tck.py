@@ -36,7 +36,7 @@ def read_steps(text, example):
 
 
 def scenarios(kit, folder):
-    """(name, text, example). "Match1:7#2" is the second example of scenario [7] in Match1.feature."""
+    """Yields (name, text, example). "Match1:7#2" is the second example of scenario [7] in Match1.feature."""
     for path in sorted(kit.namelist()):
         if not path.startswith(f"features/{folder}/") or not path.endswith(".feature"):
             continue
@@ -113,7 +113,7 @@ def canonical(value, arrange=list):
     if isinstance(value, list):
         return f"[{', '.join(arrange(canonical(item, arrange) for item in value))}]"
     if not isinstance(value, dict):
-        return repr(value + 0.0 if isinstance(value, float) else value)  # -0.0 is 0.0
+        return repr(value + 0.0 if isinstance(value, float) else value)  # Adding 0.0 turns -0.0 into 0.0.
     if set(value) == {"id", "labels", "properties"}:
         return f"({sorted(value['labels'])} {canonical(value['properties'], arrange)})"
     if "src_node" in value:

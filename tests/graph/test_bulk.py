@@ -19,7 +19,7 @@ def value(v):
 
 
 def blob(name, keys, rows, ends=0):
-    """With ends=2, each row begins with two node ids."""
+    """Encodes rows for GRAPH.BULK. With ends=2, each row begins with two node ids."""
     head = name.encode() + b"\0" + struct.pack("<I", len(keys)) + b"".join(key.encode() + b"\0" for key in keys)
     return head + b"".join(struct.pack(f"<{ends}Q", *row[:ends]) + b"".join(map(value, row[ends:])) for row in rows)
 

@@ -1,4 +1,4 @@
-"""What FalkorDB adds to openCypher, and the words of its errors, which its users' programs match."""
+"""Tests FalkorDB's additions to openCypher, and the texts of its errors, which its users' programs match."""
 import pytest
 
 from moonlib.resp import ReplyError

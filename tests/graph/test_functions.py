@@ -70,7 +70,7 @@ def test_time_zones_are_pythons(g):
     some = ["America/New_York", "Australia/Lord_Howe", "Europe/Dublin", "America/Santiago", "Asia/Kathmandu", "UTC"]
     for name in sorted(name for name in zoneinfo.available_timezones() if name[0].isupper()) if FULL else some:
         zone, instants = zoneinfo.ZoneInfo(name), [rng.randrange(-3 * 10**9, 6 * 10**9) for _ in range(200)]
-        if name in some:  # each hour of a month in which clocks change, past the end of the table
+        if name in some:  # Test each hour of a month in which the clocks change, beyond the end of the zone's table.
             instants += [int(datetime(2090, 3, 8, tzinfo=timezone.utc).timestamp()) + 3600 * hour for hour in range(720)]
         got = g.value("[s IN $instants | datetime({epochSeconds: s, timezone: $name}).offsetSeconds]", instants=instants, name=name)
         assert got == [datetime.fromtimestamp(s, zone).utcoffset().total_seconds() for s in instants], name

@@ -17,7 +17,7 @@ def fixture_kit():
         yield kit
 
 
-@pytest.mark.timeout(600)  # the first one may have to fetch the kit
+@pytest.mark.timeout(600)  # The first test may have to fetch the kit.
 @pytest.mark.parametrize("folder", ["clauses", "expressions", "useCases"])
 def test_scenarios(kit, g, folder):
     chosen, failures = list(tck.scenarios(kit, folder))[::1 if FULL else 10], {}

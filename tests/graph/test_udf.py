@@ -200,7 +200,7 @@ def test_changing_libraries_needs_the_rights_of_function(node):
 
 
 def redeploy_lua(c):
-    """Does what a program does that knows only Lua, on a node that has the library `t`."""
+    """Redeploys as a program would that knows only Lua, on a node that has the library `t`."""
     c.call("FUNCTION", "LOAD", library("t1"))
     dump = c.call("FUNCTION", "DUMP")
     assert b"javascript" not in dump and c.call("FUNCTION", "STATS")[3][1] == [b"libraries_count", 1, b"functions_count", 1]

@@ -18,12 +18,12 @@ from linear import tell
 from moonlib.server import ROOT, start_moon
 from workload import BY_GRAPH, draw_kinds, make_groups
 
-CHECKERS = 2  # processes
-TOLD_MAX = 3  # groups
-SETUPS = [(3, 3, 6), (3, 3, 6), (3, 3, 1), (2, 8, 2), (4, 1, 12)]  # processes, connections of each, pipeline at most
-KILLED_AT_ONCE = 0.2  # of all starts
-AT_WORK = ("kill", "stop at work")  # endings that clients notice
-STARTS_MAX = 25  # on one folder: what there is to recover grows with each
+CHECKERS = 2  # the number of checking processes
+TOLD_MAX = 3  # At most this many failing groups are reported.
+SETUPS = [(3, 3, 6), (3, 3, 6), (3, 3, 1), (2, 8, 2), (4, 1, 12)]  # Each setup is the processes, the connections of each, and the longest pipeline.
+KILLED_AT_ONCE = 0.2  # This share of the starts is killed at once.
+AT_WORK = ("kill", "stop at work")  # Clients notice these endings.
+STARTS_MAX = 25  # A folder is reused this often at most, because each start has more to recover.
 FAILED_FOLDER = os.path.join(ROOT, "build", "history")
 
 Lap = collections.namedtuple("Lap", "where groups initial histories")

@@ -40,7 +40,7 @@ def encode(words):
 
 
 def parse(raw, at):
-    """(value, where the next begins)"""
+    """Returns the value, and the offset at which the next one begins."""
     end = raw.find(b"\r\n", at)
     if end < 0:
         raise Incomplete
@@ -79,7 +79,7 @@ class Connection:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def begin(self, answer=None):
-        """Sends the next pipeline. False: it went away, and another took its place."""
+        """Sends the next pipeline. Returns False if the connection has left and another took its place."""
         self.batch = self.steps_of.send(answer)
         self.replies, self.partly = [], []
         words = []
@@ -99,7 +99,7 @@ class Connection:
     def leave(self, data):
         rng = self.session.rng
         self.socket.sendall(data[:len(data) if rng.random() < 0.5 else rng.randrange(len(data))])
-        if rng.random() < 0.5:  # a reset instead of an end
+        if rng.random() < 0.5:  # Sometimes the connection is reset instead of closed.
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.end()
         self.open(self.session.next())
@@ -127,13 +127,13 @@ class Connection:
             self.partly.append(value)
             if len(self.partly) < len(step.command.commands) + 2:
                 return
-            # What queueing refused says more than the EXECABORT that follows.
+            # An error from queueing says more than the EXECABORT that follows.
             value = next((x for x in self.partly if isinstance(x, Err)), value)
             self.partly = []
         value = shape(step.command, value)
         self.replies.append(value)
         if isinstance(value, Err) and STOPS in value.text:
-            return  # refused, so it is no part of the history
+            return  # A refused command is not part of the history.
         if step.group is not None:
             self.history.append((step.group, Op(self.conn, self.sent, now, step.command, value, step.since)))
         elif value != "OK":
@@ -149,7 +149,7 @@ class Connection:
 
 
 def serve(connections, deadline):
-    """Until the deadline or until the server closed all. True: it closed some."""
+    """Serves until the deadline, or until the server has closed all connections. Returns True if it closed any."""
     poll, by_fd, lost = select.poll(), {}, False
 
     def go_on(connection, answer):
@@ -195,10 +195,10 @@ def serve(connections, deadline):
 
 
 def client_process(pipe, port, sessions, seconds):
-    gc.disable()  # histories only grow
+    gc.disable()  # Histories only grow, so collecting garbage would be wasted.
     try:
         connections = [Connection(port, session) for session in sessions]
-    except OSError:  # killed already
+    except OSError:  # The process was already killed.
         pipe.send(([], True, []))
         return
     try:
@@ -206,7 +206,7 @@ def client_process(pipe, port, sessions, seconds):
         failures = [c.failure for c in connections if c.failure]
         history = [entry for connection in connections for entry in connection.history]
         pipe.send((history, lost, failures))
-    except Exception:  # told where the test sees it
+    except Exception:  # The error is passed to the test.
         pipe.send(([], False, [traceback.format_exc()]))
     finally:
         for connection in connections:

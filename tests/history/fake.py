@@ -19,8 +19,8 @@ class World:
         self.bug = BUGS[bug] if bug else None
         self.known = frozenset(key for group in groups for key in group.keys)
         self.db, self.clock, self.lap = {}, 0, 0
-        self.touched = collections.Counter()  # per key, how often it was changed: what WATCH looks at
-        self.lost = []  # effects that a crash dropped: none of them may come back
+        self.touched = collections.Counter()  # This counts the changes of each key, for WATCH.
+        self.lost = []  # These are the effects that a crash dropped. None of them may come back.
 
     def tick(self):
         self.clock += self.rng.randint(1, 20)
@@ -54,10 +54,10 @@ class World:
             self.log.append(changed)
         self.touched.update(changed.keys())
         return reply
-        yield  # a generator like the others
+        yield  # This makes the function a generator like the others.
 
     def crash(self):
-        """Keeps all that somebody was told of, and of the rest a beginning."""
+        """Keeps everything that a client has seen, and a prefix of the rest."""
         kept = self.rng.randint(self.gate, len(self.log))
         log, dropped = self.log[:kept], self.log[kept:]
         if self.bug and self.bug.crash:
@@ -96,7 +96,7 @@ class Connection:
         return self.told in self.replies
 
     def tell(self):
-        """What is ready, in order: all that ran until now is on disk."""
+        """Sends the ready replies in order. Everything that has run so far is on disk."""
         while self.ready_to_tell():
             step = self.batch[self.told]
             if step.group is not None:
@@ -155,7 +155,7 @@ class Connection:
 
 # ---- planted bugs
 
-REFUSED = Exec(((b"", b""),), ())  # a watched key that never has this value
+REFUSED = Exec(((b"", b""),), ())  # It watches a key that never has this value.
 
 
 class Bug:
@@ -308,7 +308,7 @@ def not_isolated_script(world, command):
 
 
 def served_twice(world, command):
-    """Who waits is given an element that another one takes too."""
+    """Gives a blocked client an element that another client also takes."""
     if command[0] not in ("BLPOP", "BLMOVE") or command[1] not in world.db:
         return (yield from world.whole(command))
     scratch = dict(world.db)

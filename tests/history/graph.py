@@ -18,7 +18,7 @@ Edge = collections.namedtuple("Edge", "target why key version")
 
 
 class Anomaly(Exception):
-    """What no order of any operations explains; its text tells."""
+    """An anomaly is something that no order of the operations explains. Its text describes it."""
 
 
 class History:
@@ -61,7 +61,7 @@ class History:
                     raise Anomaly(f"acknowledged and lost, {show(key)} lacks {show(version)}: {tell(op, self.origin)}")
 
     def reads_of(self, op):
-        """(key, version) of what it saw."""
+        """Returns (key, version) for everything that the operation saw."""
         for one, reply in parts(op):
             if one[0] == "MGET":
                 yield from zip(one[1:], reply)
@@ -80,7 +80,7 @@ class Registers(History):
 
     def order_of(self, key, first, _last):
         mine = [(i, version) for i, writes in enumerate(self.writes) for name, version in writes if name == key]
-        # By connection the history holds operations as they were sent; a stable order by time keeps pipelines.
+        # The history has each connection's operations in the order of sending, so a stable sort by time keeps pipelines in order.
         mine.sort(key=lambda entry: self.ops[entry[0]].sent)
         return [first] + [version for _, version in mine]
 
@@ -115,7 +115,7 @@ def model_op(at, command, reply):
 
 
 def parts(op):
-    """(command, reply) of what it consists of; without a reply: commands only."""
+    """Returns (command, reply) for each part of the operation. Without a reply, it returns only the commands."""
     if isinstance(op.command, model.Exec):
         replies = op.reply if op.done is not None else [None] * len(op.command.commands)
         return zip(op.command.commands, replies)
@@ -214,7 +214,7 @@ STARTS_MAX = 400
 
 
 def smallest_cycle(edges, count):
-    """A cycle with fewest operations, as a list of (node, Edge out of it), moments left out; None: there is none."""
+    """Returns a cycle with the fewest operations as a list of (node, outgoing Edge), without moments. Returns None if there is no cycle."""
     best = None
     for members in components(edges):
         for start in sorted(node for node in members if node < count)[:STARTS_MAX]:
@@ -250,7 +250,7 @@ def walk_back(start, node, edge, came, count):
 
 
 def check(kind, keys, initial, ops, final):
-    """None, or what to tell."""
+    """Returns a description of the anomaly, or None."""
     try:
         history = (Lists if kind == "append" else Registers)(keys, initial, ops, final)
         edges = build(history)

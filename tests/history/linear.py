@@ -19,21 +19,22 @@ import collections
 import model
 
 Op = collections.namedtuple("Op", "conn sent done command reply since", defaults=(None,))
-# `done` is None if no reply came. `since`, of an EXEC behind WATCH: when WATCH was sent and answered.
+# `done` is None if no reply came. For an EXEC after WATCH, `since` is when the WATCH was sent and answered.
 
 STEPS_MAX = 400_000
-SHORTEN_STEPS_MAX = 5_000  # per try
+SHORTEN_STEPS_MAX = 5_000  # This limits each attempt to shorten a history.
 NEVER = float("inf")
 
 Verdict = collections.namedtuple("Verdict", "ok decided steps path state stuck")
-# path: the longest order found, as indexes; state: what it left; stuck: (index, reply expected) of who could come next
+# `path` is the longest order found, `state` is its result, and `stuck` has (index, expected reply) for each operation that could come
+# next.
 
 
 class Search:
     """Operations by index: first those with a reply, by the time they were sent, then those without."""
 
     def __init__(self, keys, initial, ops, final=None):
-        """`initial`, `final`: dicts. `final` was read when all was quiet; None: not read."""
+        """`initial` and `final` are dicts. `final` was read after all operations, and is None if it was not read."""
         self.keys, self.known_keys = tuple(keys), frozenset(keys)
         self.start = tuple(initial.get(key) for key in keys)
         self.end = None if final is None else tuple(final.get(key) for key in keys)
@@ -50,7 +51,7 @@ class Search:
         self.applied = {}
 
     def find_before(self):
-        """Per operation, those of its connection that come first though they were under way at the same time."""
+        """For each operation, finds those of its connection that must precede it although they were in flight together."""
         before, under_way = [None] * len(self.ops), collections.defaultdict(list)
         for i in sorted(range(len(self.ops)), key=lambda i: (self.sent[i], i)):
             op = self.ops[i]
@@ -61,7 +62,7 @@ class Search:
         return before
 
     def apply(self, i, state):
-        """(the state after it or None if it does not fit, the reply expected)"""
+        """Returns the state after the operation, or None if it does not fit, and the expected reply."""
         found = self.applied.get((i, state))
         if found is None:
             found = self.applied[i, state] = self.apply_new(i, state)
@@ -73,7 +74,7 @@ class Search:
         expected = model.run(db, op.command)
         if op.done is not None and expected != op.reply:
             refused = op.reply is None and isinstance(op.command, model.Exec) and op.command.watched
-            return (state if refused else None), expected  # needless refusals: see wrong_refusals()
+            return (state if refused else None), expected  # wrong_refusals() looks for needless refusals.
         after = tuple(map(db.get, self.keys))
         return (state if after == state else after), expected
 
@@ -87,8 +88,8 @@ class Search:
         return True
 
     def look(self, base, bits, extra, state, path):
-        """Takes what changes nothing. Returns what is done then, and who may come next: choices (by the time of
-        their replies) and those whose replies do not fit."""
+        """Applies the operations that change nothing. Returns what is done then, the operations that may come next in the order of their
+        replies, and those whose replies do not fit."""
         while True:
             horizon, i, choices, stuck, took = NEVER, base, [], [], False
             while i < self.told and self.sent[i] <= horizon:
@@ -133,7 +134,7 @@ class Search:
             count = base + bits.bit_count()
             if count > best[0]:
                 best = (count, path, state, stuck)
-            choices.sort(reverse=True)  # who was answered first is tried first
+            choices.sort(reverse=True)  # The operation that was answered first is tried first.
             for _, i, after in choices:
                 if i < self.told:
                     stack.append((base, bits | 1 << (i - base), extra, after, (i, path)))
@@ -152,7 +153,8 @@ class Search:
 
 
 def check(keys, initial, ops, final=None, steps_max=STEPS_MAX):
-    """None if linearizable, else what to tell: text. A search given up is told too: it proves nothing."""
+    """Returns None if the history is linearizable, and otherwise a description. A search that gave up is reported too, because it proves
+    nothing."""
     search = Search(keys, initial, ops, final)
     verdict = search.run(steps_max)
     if verdict.ok:
@@ -163,9 +165,9 @@ def check(keys, initial, ops, final=None, steps_max=STEPS_MAX):
 
 
 def shortest_failing(keys, initial, ops, final, search, verdict):
-    """The shortest prefix in time that fails alone: what is under way at its end counts as not answered."""
+    """Finds the shortest prefix in time that fails by itself. Operations in flight at its end count as unanswered."""
     ends = sorted(op.done for op in ops if op.done is not None)
-    low, high = 0, len(ends)  # high: the whole, with `final`
+    low, high = 0, len(ends)  # `high` begins as the whole history, including `final`.
     while low < high:
         middle = (low + high) // 2
         cut = ends[middle]
@@ -181,8 +183,8 @@ def shortest_failing(keys, initial, ops, final, search, verdict):
 
 
 def wrong_refusals(keys, ops):
-    """EXEC answered nil though nobody else can have touched a watched key since WATCH, or did not though somebody
-    must have (the search sees values only, which may be as before): text, or None."""
+    """Describes an EXEC that answered nil although no other client can have touched a watched key, or that succeeded although one must
+    have. The search cannot find these, because it sees only values. Returns None if there is none."""
     known = frozenset(keys)
     writes = [(op, model.keys_of(op.command, known)) for op in ops if not model.is_read(op.command)]
     for op in ops:
@@ -213,7 +215,7 @@ def must_touch(op, watched):
 # ---- telling
 
 TOLD_BEFORE = 12
-SHOWN_MAX = 20  # items of a list
+SHOWN_MAX = 20  # At most this many items of a list are shown.
 
 
 def explain(search, verdict, final):

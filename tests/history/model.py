@@ -6,7 +6,7 @@ are int, bytes, None, "OK", Err, list, or frozenset where order means nothing.
 """
 import collections
 
-TYPES = {"s": bytes, "l": tuple, "e": frozenset, "z": frozenset}  # by the letter in a key's name: workload.py
+TYPES = {"s": bytes, "l": tuple, "e": frozenset, "z": frozenset}  # A letter in the key's name gives its type. See workload.py.
 
 
 class Err(collections.namedtuple("Err", "text")):
@@ -18,7 +18,7 @@ NO_KEY = Err("ERR no such key")
 
 
 class Exec(collections.namedtuple("Exec", "watched commands")):
-    """MULTI … EXEC as one operation. `watched`: pairs of a key and the value that its client read behind WATCH."""
+    """MULTI … EXEC as one operation. `watched` has pairs of a key and the value that its client read after WATCH."""
     __slots__ = ()
 
 
@@ -185,7 +185,7 @@ def cmd_lmpop(db, _numkeys, *rest):
     return None
 
 
-# What waits for an element: it comes at some moment, or there was a moment without any.
+# A blocking command either gets an element at some moment, or there was a moment without any.
 
 def cmd_blmpop(db, _timeout, *rest):
     return cmd_lmpop(db, *rest)
@@ -282,7 +282,7 @@ def cmd_zrem(db, key, *members):
 
 
 def ranked(pairs):
-    """As ZRANGE 0 -1 WITHSCORES answers."""
+    """Returns the reply of ZRANGE 0 -1 WITHSCORES."""
     return [x for member, score in sorted(pairs, key=lambda p: (p[1], p[0])) for x in (member, b"%d" % score)]
 
 
@@ -398,7 +398,8 @@ def is_read(command):
 
 
 NOTHING_DONE = {"SETNX", "MSETNX", "RENAMENX", "COPY", "DEL", "UNLINK", "SADD", "SREM", "SMOVE", "ZREM", "LPOP", "RPOP", "LMOVE",
-                "RPOPLPUSH", "LMPOP", "GETDEL", "ZMPOP", "BLPOP", "BRPOP", "BLMPOP", "BLMOVE", "BRPOPLPUSH"}  # by a reply of 0 or nil
+                # These show with a reply of 0 or nil that they changed nothing.
+                "RPOPLPUSH", "LMPOP", "GETDEL", "ZMPOP", "BLPOP", "BRPOP", "BLMPOP", "BLMOVE", "BRPOPLPUSH"}
 
 
 def changed_nothing(command, reply):
@@ -422,7 +423,7 @@ def shape(command, reply):
 
 
 def value_read(command, reply):
-    """The value of a key as a dict of keys holds it (None: no key), from the reply of what read it whole."""
+    """Converts the reply of a command that read a whole key into the model's value, or None if the key is missing."""
     if command[0] == "ZRANGE":
         reply = frozenset((m, int(s)) for m, s in zip(reply[::2], reply[1::2]))
     elif command[0] == "LRANGE":

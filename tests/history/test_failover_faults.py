@@ -22,7 +22,7 @@ from moonlib.network import network
 from moonlib.resp import Client, Disconnected, ReplyError
 from moonlib.slots import crc16
 
-KEYS = 4  # of a group, in one round
+KEYS = 4  # Each group gets this many keys in a round.
 
 
 def keys_in(slots, prefix):
@@ -31,7 +31,7 @@ def keys_in(slots, prefix):
 
 
 def other_work(tag, n):
-    """A pipeline whose replies nobody judges: all members must end with the same data, however it was cut short."""
+    """Returns a pipeline whose replies are not checked. All members must end with the same data, wherever it was cut short."""
     a, b, c, d, e, f = (b"{%s}%d" % (tag, i) for i in range(6))
     return [("RPUSH", a, n, n), ("BLMOVE", a, b, "LEFT", "RIGHT", 0.01), ("SADD", c, n, -n), ("SPOP", c), ("MULTI",), ("HINCRBY", d, n % 7, 1),
             ("LTRIM", b, -20, -1), ("EXEC",), ("EVAL", "redis.call('XADD', KEYS[1], 'MAXLEN', 20, '*', 'n', math.random())", 1, e),
@@ -43,12 +43,12 @@ class Load:
 
     def __init__(self, members, keys):
         self.keys, self.ops, self.wrong = keys, [], []
-        self.writes = []  # acknowledged: (sent, answered, by whom)
+        self.writes = []  # Each acknowledged write is (sent, answered, node).
         self.numbers = itertools.count()
         self.over = threading.Event()
         self.threads = []
         for node, spared in zip(members, keys):
-            # Reads wait behind writes that cannot be committed; a stale one shows at a key that this node does not write.
+            # Reads queue behind writes that cannot commit. So a stale read can only show on a key that this node does not write.
             written = [key for key in keys if key != spared]
             for work in ((written, True), (written, False), ([spared], False)):
                 self.threads.append(threading.Thread(target=self.run, args=(node, *work)))
@@ -80,7 +80,7 @@ class Load:
             self.ops.append(op)
             raise
         except ReplyError as error:
-            if error.text.startswith(b"IOERR"):  # outcome unknown
+            if error.text.startswith(b"IOERR"):  # The outcome is unknown.
                 self.ops.append(op)
             elif not error.text.startswith(NOT_NOW):
                 self.wrong.append(error)
@@ -104,7 +104,7 @@ class Load:
         assert not self.wrong
         seen = {op.reply for op in self.ops} | set(final.values())
         for key in self.keys:
-            # A write without a reply that nobody saw explains nothing, and doubles the search.
+            # An unanswered write that no read saw explains nothing, and doubles the search.
             ops = [op for op in self.ops if op.command[1] == key and (op.done is not None or op.command[-1] in seen)]
             complaint = linear.check([key], {}, ops, {key: final[key]})
             assert complaint is None, complaint
@@ -162,7 +162,7 @@ def isolate(s):
 
 
 def mute(s):
-    """It hears all, and nobody hears it."""
+    """The node receives everything, but nothing that it sends arrives."""
     s.net.drop(s.victim.server.host, *(host for host in s.net.hosts if host != s.victim.server.host))
     yield s.others
     s.net.heal()
@@ -183,7 +183,7 @@ def full_disk(s):
             with contextlib.suppress(OSError):
                 while True:
                     file.write(bytes(1 << 20))
-            ask(s.members, "SET", b"{%s}filler" % s.key, bytes(1 << 19))  # uses up what its log has reserved
+            ask(s.members, "SET", b"{%s}filler" % s.key, bytes(1 << 19))  # This uses up the space that its WAL has preallocated.
     yield s.others
     os.unlink(ballast)
     ask(s.members, "DEL", b"{%s}filler" % s.key)
@@ -212,7 +212,7 @@ def small_disk(folder):
 
 class Campaign:
     def __init__(self, net, cluster, layout):
-        """layout: of each group, the shards of its members and its mode."""
+        """`layout` gives, for each group, the shards of its members and its mode."""
         self.net, self.cluster = net, cluster
         self.slots = [range(i * SLOTS // len(layout), (i + 1) * SLOTS // len(layout)) for i in range(len(layout))]
         self.times, self.finals, self.operations = collections.defaultdict(list), [], 0
@@ -276,7 +276,7 @@ def campaign(layout, small_disks=False):
 
 
 def test_a_primary_is_killed_paused_and_cut_off():
-    # With a minimum of 2 a replica can be promoted even if a busy machine has just made it leave the set.
+    # With a minimum of 2, a replica can be promoted even if a busy machine has just made it leave the in-sync set.
     with campaign([((2, 1, 1), "sync min-in-sync 2")]) as c:
         for fault in (kill, pause, isolate, planned):
             c.round(fault, 0, at_primary=True)
@@ -293,7 +293,7 @@ def test_async_loses_only_the_tail_that_info_names():
                 if n == 100:
                     assert client.call("WAIT", 2, 0) == 2
                     c.net.isolate(primary.server.host)
-                client.call("RPUSH", "list", b"%01000d" % n)  # until its lease ends
+                client.call("RPUSH", "list", b"%01000d" % n)  # The node accepts writes until its lease ends.
                 acknowledged.append(n)
                 time.sleep(0.005)
         kept = [int(n) for n in ask(members[1:], "LRANGE", "list", 0, -1)]

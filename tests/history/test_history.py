@@ -30,7 +30,7 @@ def places():
 
 def run(campaign, seconds):
     try:
-        campaign.run(seconds, 0 if IS_LONG else 200 * seconds + 1)  # a busy machine takes longer for them
+        campaign.run(seconds, 0 if IS_LONG else 200 * seconds + 1)  # A busy machine needs longer for this many operations.
     finally:
         print(campaign.summary())
     assert sum(campaign.operations.values()) > 200 * seconds, "hardly anything was asked: the test says nothing"

@@ -16,8 +16,8 @@ EVENTS = 600
 
 
 def laps(seed, kinds, bug):
-    """Two laps with a crash behind each: what the checkers say of them, per group."""
-    kinds = kinds | {"register"} if "owned" in kinds else kinds  # all connections need something to do
+    """Runs two laps with a crash after each, and returns the checkers' verdict for each group."""
+    kinds = kinds | {"register"} if "owned" in kinds else kinds  # Every connection needs something to do.
     groups = [group for group in make_groups(EVERYTHING, copies=1) if group.kind in kinds][:4]
     world = fake.World(seed, groups, bug=bug)
     stored = {}

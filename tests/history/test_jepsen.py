@@ -13,6 +13,6 @@ def test_the_checkers_tell_valid_histories_from_invalid_ones():
 
 @pytest.mark.parametrize("option", ["--minutes=2", "--planted"])
 def test_a_run_passes(option):
-    with network(0):  # says why it skips where namespaces cannot be made
+    with network(0):  # This skips the test, with the reason, where namespaces cannot be made.
         pass
     print(run(ROOT / "jepsen/run.sh", option))

@@ -33,7 +33,7 @@ def start_half_cold(settings, folder):
         on_failure.callback(server.kill)
         c.call("SELECT", 1)
         c.pipeline([["SETRANGE", key, BALLAST_BYTES - 1, "x"] for key in BALLAST])
-        limit_memory(c, -len(BALLAST) * BALLAST_BYTES // 3)  # clients' buffers and the offload threshold make it a half
+        limit_memory(c, -len(BALLAST) * BALLAST_BYTES // 3)  # With the clients' buffers and the offload threshold, this comes to about half.
         until(lambda: count(c, "cold_keys") > len(BALLAST) // 4)
         on_failure.pop_all()
     return server
@@ -45,7 +45,7 @@ def read_ballast(server, over, seen):
     with contextlib.suppress(Disconnected, OSError), server.client() as ballast, server.client() as judged:
         ballast.call("SELECT", 1)
         while not over.is_set():
-            ballast.call("TOUCH", *BALLAST)  # else the judged keys are always the most recently used
+            ballast.call("TOUCH", *BALLAST)  # Otherwise the checked keys would always be the most recently used.
             assert set(ballast.pipeline([["STRLEN", key] for key in rng.sample(BALLAST, 64)])) == {BALLAST_BYTES}
             for name, client, keys in ("ballast", ballast, BALLAST), ("judged", judged, judged.call("KEYS", "*")):
                 seen[name].update(client.pipeline([["OBJECT", "TIER", key] for key in rng.sample(keys, min(8, len(keys)))]))

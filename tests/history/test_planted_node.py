@@ -20,7 +20,7 @@ from workload import EVERYTHING
 # Each is found among the first 20,000 on two cores that are free, but where twelve threads want them one in 30,000 to 60,000
 # shows it, and they take longer, too: so not seconds are bounded.
 OPERATIONS_MAX = int(os.environ.get("MOON_PLANTED_OPERATIONS", "600000"))
-# By mistake: the kinds of operations that would show it, and the numbers of shards.
+# For each mistake, these are the kinds of operations that would show it, and the numbers of shards.
 MISTAKES = {
     "lose-part": ({"owned"}, (2, 4)),
     "watch-unchecked": ({"bank", "counter"}, (1, 4)),
@@ -50,7 +50,7 @@ def test_a_planted_mistake_is_found(plant, tmp_path, monkeypatch, mistake):
 def test_without_one_nothing_is_found(plant, tmp_path):
     plant(None)
     laps = laps_of(tmp_path, {"tuple", "versions", "rename", "owned", "bank", "counter"}, (1, 2, 4))
-    laps.run(1)  # three laps at least
+    laps.run(1)  # At least three laps run.
     print(laps.summary())
 
 
@@ -88,7 +88,8 @@ def test_writes_of_one_pipeline_are_seen_in_order(plant):
 
 
 def overtakes(pair):
-    """Does the second write of a pipeline run while the shard of the first one still sleeps? INFO needs no shard, so it can tell."""
+    """Returns whether the second write of a pipeline runs while the first one's shard still sleeps. INFO shows that without needing a
+    shard."""
     writer, reader = pair.on(1), pair.on(1)
     reader.call("DEL", pair.a, pair.b)
     sleeper = pair.stop(0)
@@ -105,14 +106,14 @@ def test_a_write_waits_for_the_shard_of_the_one_before_it(plant, mistake):
     plant(mistake)
     with start_moon(shards=2, args=[*DEBUG, "--shard-lending", "no"]) as node:
         pair = Pair(node)
-        tries = 20 if mistake else 1  # a busy machine may let the sleep pass before the reader has asked
+        tries = 20 if mistake else 1  # On a busy machine the sleep may end before the reader has asked.
         assert any(overtakes(pair) for _ in range(tries)) == (mistake is not None)
 
 
 # ---- turns of those who wait: no order of operations tells them
 
 def served(node):
-    """Who got which element: five wait one after the other, then five come."""
+    """Blocks five clients in turn, pushes five elements, and returns which client got which."""
     with node.client() as control:
         waiting = []
         for _ in range(5):

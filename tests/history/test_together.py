@@ -20,7 +20,7 @@ from moonlib.server import start_moon
 SECONDS = float(os.environ.get("MOON_TOGETHER_SECONDS", "3"))
 SEED = int(os.environ.get("MOON_SEED") or "1")
 SHARDS = 4
-PAUSE = 0.002  # else the clients of the history get nothing done
+PAUSE = 0.002  # Without this pause, the clients of the history get nothing done.
 BESIDE = {
     "facts": [("INFO", "everything"), ("INFO", "shards"), ("INFO", "commandstats"), ("CLIENT", "LIST"), ("CLIENT", "INFO"),
               ("CLIENT", "LIST", "TYPE", "normal"), ("SLOWLOG", "GET", "20"), ("LATENCY", "HISTOGRAM"), ("COMMAND", "COUNT"), ("DBSIZE",)],
@@ -71,7 +71,7 @@ def noise(node):
                     step(control, rng)
                     time.sleep(PAUSE)
         except (Disconnected, OSError):
-            pass  # it was ended
+            pass  # The connection was closed.
         except ReplyError as error:
             if b"shutting down" not in error.text:
                 errors.append(f"{name}: {error}")
@@ -82,7 +82,7 @@ def noise(node):
                 try:
                     control.call(*command)
                 except ReplyError as error:
-                    if not error.text.startswith(b"ERR no such key"):  # flushed meanwhile
+                    if not error.text.startswith(b"ERR no such key"):  # The key may have been flushed meanwhile.
                         raise ReplyError(b"%s: %s" % (str(command).encode(), error.text)) from error
         return step
 

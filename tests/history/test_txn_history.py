@@ -101,7 +101,7 @@ def lap(node, number, ops):
 
 
 def judge(folder, laps):
-    """None, or the anomaly."""
+    """Returns the anomaly, or None."""
     ops = []
     for number in range(laps + 1):
         args = ["--appendfsync", "always" if number % 3 == 1 else "everysec"]

@@ -14,7 +14,7 @@ from moonlib.slots import crc16
 # MULTI; "one" shard (a {tag}); None: not at all yet. A kind moves up when the commands it draws have landed. A third of
 # the groups lies on one shard all the same.
 PLACES = {
-    "register": "many",  # of one key each: the shard does not matter
+    "register": "many",  # Each operation has one key, so the shard does not matter.
     "queue": "many",
     "members": "many",
     "owned": "many",
@@ -36,10 +36,10 @@ PLACES = {
 }
 SPLIT = {"MGET", "MSET", "DEL", "UNLINK", "EXISTS", "TOUCH"}
 EVERYTHING = dict.fromkeys(PLACES, "many")
-BY_GRAPH = {"versions", "append"}  # kinds judged by graph.py, the others by linear.py
+BY_GRAPH = {"versions", "append"}  # graph.py checks these kinds, and linear.py checks the others.
 
 Group = collections.namedtuple("Group", "name kind place keys")
-Step = collections.namedtuple("Step", "group command since", defaults=(None,))  # group None: not part of a history
+Step = collections.namedtuple("Step", "group command since", defaults=(None,))  # A step without a group is not part of any history.
 
 SHARDS_MAX = 8
 MEMBERS = [b"m%d" % i for i in range(6)]
@@ -47,12 +47,12 @@ SIDES = [b"LEFT", b"RIGHT"]
 
 
 def shard_of(key):
-    """With SHARDS_MAX shards; modulo a divisor of it, with fewer."""
+    """Returns the key's shard among SHARDS_MAX. For a divisor of that number, take the result modulo the divisor."""
     return crc16(key) % 16384 // 32 % SHARDS_MAX
 
 
 def key_names(group, types, place, turn):
-    """Neighbours lie on different shards at every count up to SHARDS_MAX, or all on one."""
+    """Returns names whose neighbours are on different shards for every count up to SHARDS_MAX, or that are all on one shard."""
     for i, kind in enumerate(types):
         if place == "one":
             yield b"{%s}:%s%d" % (group, kind.encode(), i)
@@ -200,7 +200,7 @@ def waiters(session, group):
 
 @kind("lll", 3)
 def handers(session, group):
-    """Who waits for an element to put it elsewhere, where the next one may be waiting."""
+    """Yields commands that wait for an element and move it to a list on which another client may be waiting."""
     rng, keys = session.rng, group.keys
     a, b = rng.choice(keys), rng.choice(keys)
     if rng.random() < 0.6:
@@ -262,7 +262,7 @@ def one_of_mixed(session, group):
 
 @kind("s" * 16, 4)
 def versions(session, group):
-    """Each key has one writer: the order of its versions is known, whoever reads."""
+    """Each key has one writer, so the order of its versions is known to every reader."""
     rng = session.rng
     mine = [key for i, key in enumerate(group.keys) if i * session.clients // len(group.keys) == session.conn]
     if mine and rng.random() < 0.5:
@@ -272,7 +272,7 @@ def versions(session, group):
 
 @kind("sssss", 10)
 def owned(session, group):
-    """Of one connection alone: nobody can come in between, so what is half there was torn by a crash."""
+    """Only one connection uses these keys. So a half-applied write can only have been torn by a crash."""
     if sum(group.name.encode()) % session.clients != session.conn:
         return None
     rng, keys = session.rng, group.keys
@@ -316,12 +316,12 @@ def make_groups(places, copies=3, lap=0):
 
 # ---- one connection
 
-LEAVES_MAX = 4  # per client and lap: what they leave unanswered may happen at any time after
+LEAVES_MAX = 4  # A client leaves at most this often in a lap, because its unanswered commands may take effect at any later time.
 
 
 class Session:
-    """What one connection sends. batches() is a generator of pipelines; it is sent (when each was sent, when it
-    was answered, the replies)."""
+    """A session is what one connection sends. batches() yields pipelines, and is sent back the times of sending, the times of the replies,
+    and the replies."""
 
     def __init__(self, seed, groups, conn, clients, lap, depth, kinds=EVERYTHING, leaves=0.001):
         """`kinds`: of the groups that it asks about."""
@@ -333,15 +333,15 @@ class Session:
         self.numbers = itertools.count(lap * 10**14 + conn * 10**11 + 1000, 1000)
 
     def fresh(self):
-        """A value that nobody else writes, a number so that INCR works on it; the next ones come by INCR."""
+        """Returns a value that no other session writes. It is a number, so that INCR can produce the next ones."""
         return b"%d" % next(self.numbers)
 
     def wants_to_leave(self):
         return self.conn // self.clients < LEAVES_MAX and self.rng.random() < self.leaves
 
     def next(self):
-        """Of the connection that takes its place. It has another number, so it never writes versions: the last of
-        its predecessor may be under way."""
+        """Returns the session of the connection that replaces this one. It never writes versions, because its predecessor's last write may
+        still be in flight."""
         return Session(*self.made_of)
 
     def draw(self):
@@ -361,16 +361,16 @@ class Session:
                 yield [self.draw() for _ in range(self.rng.randint(1, self.depth))]
 
     def compare_and_set(self):
-        """WATCH some keys, read them, and set them only if nobody changed them meanwhile."""
+        """Watches some keys, reads them, and sets them only if no other client changed them meanwhile."""
         rng, i = self.rng, self.rng.choice(self.watchable)
         group = self.groups[i]
         keys = rng.sample(group.keys, rng.randint(1, min(3, len(group.keys))))
         readers = [reader_of(type_of(key), key) for key in keys]
         sent, answered, replies = yield [Step(None, ("WATCH", *keys)), *(Step(i, reader) for reader in readers)]
         if any(isinstance(reply, Err) for reply in replies):
-            return  # the history tells
+            return  # The history records the error.
         values = [value_read(reader, reply) for reader, reply in zip(readers, replies[1:])]
-        if rng.random() < 0.3:  # time for others
+        if rng.random() < 0.3:  # This gives other clients time to interfere.
             yield [step for step in (self.draw() for _ in range(3)) if not isinstance(step.command, Exec)] or [
                 Step(i, readers[0])]
         changes = tuple(self.change_of(key, value) for key, value in zip(keys, values))

@@ -65,7 +65,7 @@ void certs_open(struct certs *c)
 {
     memset(c, 0, sizeof *c);
     (void)snprintf(c->dir, sizeof c->dir, "/tmp/moon-test-certs-XXXXXX");
-    const char *dir = mkdtemp(c->dir); /* and the name of the CA: no two are alike */
+    const char *dir = mkdtemp(c->dir); /* The folder's unique name is also the name of the CA. */
     assert(dir != NULL);
     (void)snprintf(c->ca, sizeof c->ca, "%s/ca.pem", c->dir);
     EVP_PKEY *key = EVP_EC_gen("P-256");

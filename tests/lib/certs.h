@@ -7,7 +7,7 @@
 #define CERTS_PATH_BYTES 128
 
 struct certs {
-    char dir[64]; /* made by certs_open(), removed with all in it by certs_close() */
+    char dir[64]; /* certs_open() creates this folder, and certs_close() deletes it. */
     char ca[CERTS_PATH_BYTES];
     void *ca_cert, *ca_key;
     uint32_t made;
@@ -17,8 +17,9 @@ struct cert {
 };
 void certs_open(struct certs *c);
 void certs_close(struct certs *c);
-/* Made out to subjectAltName `names` as OpenSSL writes it ("DNS:a,URI:b"); NULL: to nobody. Valid from now
- * on for `seconds`; less than 0: it was until then. `pass`: the key is locked by it; NULL: it is not. */
+/* Issues a certificate for `names`, a subjectAltName such as "DNS:a,URI:b", or for no name if that
+ * is NULL. It is valid for `seconds` from now, and has already expired if that is negative. If
+ * `pass` is not NULL, it encrypts the key. */
 struct cert certs_make(struct certs *c, const char *names, long seconds, const char *pass);
 
 #endif

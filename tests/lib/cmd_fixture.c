@@ -10,7 +10,7 @@
 #include "shard/exec/engines.h"
 #include "tests/lib/probe_engine.h"
 
-static uint32_t alive; /* shards of this program */
+static uint32_t alive; /* the number of shards that this program has open */
 static uint64_t bytes_before;
 
 static uint64_t live_bytes(void)
@@ -255,7 +255,7 @@ void fixture_free(struct fixture *f)
 
 /* ---- requests */
 
-/* "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n" */
+/* Returns the size of the request as a RESP array. */
 static uint32_t wire_size(const struct bytes *argv, uint32_t argc)
 {
     size_t n = 3 + num_digits_u64(argc);

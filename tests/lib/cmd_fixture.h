@@ -25,16 +25,16 @@
 struct fixture {
     struct shard shard;
     struct shard_shared shared;
-    int64_t now_ms; /* moved by fixture_advance() only */
-    /* What the session of a client would say: set freely between requests. */
+    int64_t now_ms; /* Only fixture_advance() changes the time. */
+    /* These fields stand for a client's session. A test may change them between requests. */
     uint8_t db;
-    uint8_t proto;  /* 2 (at first) or 3 */
-    uint8_t access; /* enum exec_access */
+    uint8_t proto;  /* the RESP version, initially 2 */
+    uint8_t access; /* an enum exec_access */
     /* The rest belongs to cmd_fixture.c. */
     struct clock clock;
     struct journal_set *set;
-    struct fixture *first;  /* of those that share a log directory: the one that owns it */
-    struct cmd_spec *specs; /* copies of the rows, numbered */
+    struct fixture *first;  /* the fixture that owns the shared WAL directory */
+    struct cmd_spec *specs; /* numbered copies of the command specs */
     uint32_t spec_count, top_count;
     const struct cmd_spec **by_opcode;
     struct buf out, events, text;
@@ -44,14 +44,15 @@ struct fixture {
 /* A shard of its own with the commands of these tables. */
 #define fixture_new(...)                                                                           \
     fixture_open((const struct cmd_table *const[]){__VA_ARGS__, NULL}, 0, 1, NULL)
-/* Shard `index` of `count`. `first`: another shard of the same node, whose log directory it shares; NULL:
- * this is the first one, which is freed last. `tables` ends with NULL. */
+/* Opens shard `index` of `count`. `first` is the shard of the same node whose WAL directory it
+ * shares, or NULL for that shard itself, which must be freed last. `tables` ends with NULL. */
 struct fixture *fixture_open(const struct cmd_table *const *tables, uint32_t index, uint32_t count,
                              struct fixture *first);
-void fixture_free(struct fixture *f); /* after fixture_check() */
+void fixture_free(struct fixture *f); /* Runs fixture_check() first. */
 
-/* Runs one request as the node would: finds the row (a subcommand's in its container), checks the arity,
- * ends the pass (unless shard_tx_begin() was called: then the caller does). The reply is valid until the next request. Arguments are C strings. */
+/* Runs one request as the node would: it finds the command spec, checks the arity, and ends the
+ * iteration. After shard_tx_begin() the caller ends the iteration instead. The arguments are C
+ * strings, and the reply is valid until the next request. */
 #define run(f, ...) fixture_run((f), (const char *const[]){__VA_ARGS__, NULL})
 struct bytes fixture_run(struct fixture *f, const char *const *args);
 struct bytes fixture_run_bytes(struct fixture *f, const struct bytes *argv, uint32_t argc);
@@ -64,14 +65,16 @@ void fixture_expect(struct fixture *f, const char *wire, const char *const *args
 /* Units logged since the last call, one per line: "SET k v"; the database in front unless 0: "1:DEL k". */
 #define expect_log(f, lines) fixture_expect_text((lines), fixture_log(f), "log", __FILE__, __LINE__)
 const char *fixture_log(struct fixture *f);
-/* Events told since the last call, in order: "set k\nexpire k\n". "keymiss" and "new" are left out. */
+/* Checks the keyspace events since the last call, given in order with one on each line, such as
+ * "set k". "keymiss" and "new" are left out. */
 #define expect_events(f, lines)                                                                    \
     fixture_expect_text((lines), fixture_events(f), "events", __FILE__, __LINE__)
 const char *fixture_events(struct fixture *f);
 void fixture_expect_text(const char *want, const char *got, const char *what, const char *file,
                          int line);
 
-/* Time passes; nothing else happens: keys expire when they are looked at, or in fixture_upkeep(). */
+/* Advances the clock and nothing else. Keys expire when they are accessed, or in
+ * fixture_upkeep(). */
 void fixture_advance(struct fixture *f, int64_t ms);
 /* Runs expiry and the freeing of values until nothing is left to do. */
 void fixture_upkeep(struct fixture *f);

@@ -10,10 +10,10 @@
 enum { RECORD_ADD = 1, RECORD_CLEAR = 2 };
 
 #define CHAINS 4096u
-#define DIGEST_ITEMS_MAX                                                                           \
-    256u /* of larger values only the size is compared: tests make many changes to some */
+/* For larger values only the size is compared, because some tests change them very often. */
+#define DIGEST_ITEMS_MAX 256u
 
-struct item { /* a key, or a counter */
+struct item { /* An item is a key or a counter. */
     struct item *next;
     uint64_t digest;
     int64_t count;
@@ -222,7 +222,7 @@ static void run_add(struct exec *x)
     int64_t n;
     if (!exec_arg_i64(x, 2, &n)) return;
     struct change c;
-    exec_open(x, x->argv[1], &c); /* only so that the command is on the shard of the key */
+    exec_open(x, x->argv[1], &c); /* Opening the key only ties the command to that key's shard. */
     exec_put_back(x, &c);
     struct engine_state *e = engine_state_of(x, &probe_engine);
     struct engine_record u = {

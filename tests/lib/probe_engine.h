@@ -13,11 +13,11 @@
 
 extern const struct engine probe_engine;
 extern const struct cmd_table probe_cmds;
-extern const struct engine *const probe_engines[]; /* it alone */
+extern const struct engine *const probe_engines[]; /* a list that contains only this engine */
 
 /* Calls since the last time, one per line: "before k string\nwritten k string>string\n". The first call begins it. */
 const char *probe_trace(struct engine_state *e);
-int64_t probe_sum(const struct engine_state *e); /* of its counters */
+int64_t probe_sum(const struct engine_state *e); /* Returns the sum of its counters. */
 /* From now on writes of more bytes than this are refused. 0: none is. */
 void probe_refuse_over(struct engine_state *e, size_t bytes);
 

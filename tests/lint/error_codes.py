@@ -16,8 +16,8 @@ def literals(source):
 
 
 def error_codes(sources):
-    """code → (path, line). A text that begins with a word in capitals counts, unless that word belongs to the syntax of some
-    command. Even then it counts if the text is replied as it stands, or a whole sentence follows the word."""
+    """Maps each error code to (path, line). A text counts if it begins with a word in capitals that is not part of any command's syntax. A
+    word of the syntax counts too if the text is replied as it stands, or if a whole sentence follows it."""
     texts = [(source.path, *found) for source in sources for found in literals(source)]
     keywords = {word for _, _, before, text in texts
                 if re.search(r"\.(syntax|name) = $", before) or re.fullmatch(r'[A-Z_]+"|[^"]*\[.*', text)

@@ -33,7 +33,7 @@ def prose_of(path, text):
 
 
 def anchors_of(markdown):
-    """As GitHub makes them from headings."""
+    """Returns the anchors that GitHub makes from the headings."""
     seen = collections.Counter()
     for heading in re.findall(r"^#+ +(.*?) *$", CODE_BLOCK.sub("", markdown), re.M):
         anchor = re.sub(r"[^\w -]", "", re.sub(r"\]\([^)]*\)", "", heading).lower()).replace(" ", "-")

@@ -17,13 +17,13 @@ import shutil
 import subprocess
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-VENV = os.path.join(HERE, "../../build/venv/bin")  # of deploy/setup, with the tools of tests/requirements.txt
+VENV = os.path.join(HERE, "../../build/venv/bin")  # deploy/setup creates this, with the tools of tests/requirements.txt.
 # Beside the compiler's cache, and as that of use to a fresh clone.
 KNOWN = os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "moon-lint")
 KNOWN_MAX = 20000
-BATCH = 16  # files: clang's tools take as long to start as to read a small one
+BATCH = 16  # Files are checked in batches, because clang's tools take as long to start as to read a small file.
 
-# As compilers, linters and type checkers write it. The column, where there is one, is of no use here.
+# Compilers, linters and type checkers report in this format. The column is ignored.
 FIND = re.compile(r"^([^\s:]+):(\d+):(?:\d+:)? *(.*)$", re.M)
 
 
@@ -36,7 +36,7 @@ def find_tool(name):
 
 
 def run(tree, argv):
-    """What the tool says, in the root of the tree. One that fails without a word for any line has not done its work."""
+    """Runs the tool in the root of the tree and returns its output. A tool that fails without naming any line has not done its work."""
     tool = find_tool(argv[0])
     if tool is None:
         raise Missing(argv[0])
@@ -48,7 +48,7 @@ def run(tree, argv):
 
 
 def finds_in(out, notes=True):
-    """(path, line, why) for each line that tells of one. Compilers' notes only explain what stands above them."""
+    """Returns (path, line, why) for each finding. A compiler's notes only explain the finding above them."""
     return [(path, int(line), why) for path, line, why in FIND.findall(out) if notes or not why.startswith("note: ")]
 
 
@@ -63,7 +63,7 @@ def read(*path):
 
 
 def state_of(tree, source):
-    """Of the file and all files of the tree that it includes, directly or through others."""
+    """Returns a digest of the file and of all files of the tree that it includes, directly or indirectly."""
     seen, left = {}, [source.path]
     while left:
         path = left.pop()

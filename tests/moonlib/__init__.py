@@ -1,1 +1,1 @@
-"""What the Python tests share: starting servers (server.py) and speaking RESP (resp.py)."""
+"""The Python tests share these modules, for example to start servers (server.py) and to speak RESP (resp.py)."""

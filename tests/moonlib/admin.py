@@ -62,7 +62,7 @@ class Admin:
 
 
 def start_with_admin(args=(), **more):
-    """As start_moon(); the node's `admin` is its admin port."""
+    """Works like start_moon(), and sets the node's `admin` to its admin port."""
     port = free_port()
     node = start_moon(args=["--admin-port", port, *args], **more)
     node.admin = Admin(port)

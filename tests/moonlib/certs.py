@@ -46,7 +46,7 @@ class Certificates:
         return str(cert), str(key)
 
     def context(self, pair=None):
-        """Of a client that trusts this CA and shows pair."""
+        """Returns the TLS context of a client that trusts this CA and presents `pair`."""
         context = ssl.create_default_context(cafile=self.ca)
         context.check_hostname = False
         if pair is not None:

@@ -19,12 +19,12 @@ SLOTS = 16384
 
 
 def soon(happens):
-    """until() for what takes messages between nodes: asked less often."""
+    """Works like until(), but polls less often, for conditions that need messages between nodes."""
     return until(happens, pause=0.025)
 
 
 class Line(NamedTuple):
-    """Of CLUSTER NODES."""
+    """One line of CLUSTER NODES."""
     address: str
     flags: set
     primary: str
@@ -58,7 +58,7 @@ class Node:
 
     def kill(self):
         self.server.kill()
-        self.server.stop()  # closes its clients, and reads what sanitizers said
+        self.server.stop()  # This closes its clients, and reads the sanitizers' reports.
 
     def stop(self):
         return self.server.stop()
@@ -110,8 +110,8 @@ class Cluster:
         self.options = options
         self.folder = tempfile.mkdtemp(prefix="moon-cluster-")
         self.started = []
-        self.nodes = []  # members
-        self.primaries = []  # as start_cluster() made them, by rising slots
+        self.nodes = []  # the members of the cluster
+        self.primaries = []  # the primaries that start_cluster() made, in the order of their slots
 
     def __enter__(self):
         return self
@@ -153,7 +153,7 @@ class Cluster:
         return [node for node in self.nodes if node.id in view and view[node.id].primary == primary.id]
 
     def with_role(self, *roles):
-        """In the control log: leader, follower, observer."""
+        """Returns the nodes with one of these roles in the Raft log: leader, follower or observer."""
         return [node for node in self.alive() if node.info()["raft_role"] in roles]
 
     def leader(self):

@@ -1,4 +1,4 @@
-"""For tests that copy a whole database: a client for a node or a cluster, writes of every kind, and all that a database holds."""
+"""Helpers for tests that copy a whole database: a client for a node or a cluster, writes of every kind, and a reader of all data."""
 import contextlib
 import datetime
 import os
@@ -69,7 +69,7 @@ class Running:
 
 
 def now():
-    """A moment that lies between what was answered before and what is asked for later."""
+    """Returns a time that is after every earlier reply and before every later request."""
     time.sleep(0.002)
     text = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     time.sleep(0.002)

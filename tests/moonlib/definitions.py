@@ -1,4 +1,4 @@
-"""What a node has defined, in a form that can be compared; and commands that define things at random."""
+"""Reads a node's definitions in a form that can be compared, and draws random commands that define things."""
 import subprocess
 
 from moonlib.cluster import soon
@@ -49,7 +49,7 @@ def all_agree(nodes):
         try:
             views = [defined(node.connection) for node in nodes]
         except ReplyError:
-            return None  # a replica is loading
+            return None  # A replica is loading.
         return all(view == views[0] for view in views) and views[0]
     return soon(agreed)
 

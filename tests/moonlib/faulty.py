@@ -1,4 +1,4 @@
-"""Nodes on a disk that can be told to hang and to fail (faulty_disk.c), and the fixtures for them."""
+"""Starts nodes on a disk that can be made to hang or fail (faulty_disk.c), and provides fixtures for them."""
 import os
 import subprocess
 
@@ -23,7 +23,7 @@ class Faulty:
             self.node = self.start()
 
     def start(self):
-        # io_uring asks the kernel itself: nobody can stand between.
+        # io_uring bypasses libc, so the preloaded library cannot intercept it.
         return start_moon(shards=self.shards, io="epoll", appendonly="yes", folder=str(self.folder), args=self.args)
 
     def tell(self, what, log=None):

@@ -1,5 +1,6 @@
-/* A wall clock that can be told to jump, for one process: loaded before libc, it adds the seconds that the file named by
- * MOON_CLOCK holds (64 bits, rewritten in place at any time). The machine's clock is not touched. */
+/* This library makes the wall clock of one process jump. It is preloaded, and adds the seconds in
+ * the file that MOON_CLOCK names: a 64-bit integer, which may be rewritten in place at any time.
+ * The machine's clock is not changed. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -26,8 +27,8 @@ __attribute__((constructor)) static void map_offset(void)
 
 int clock_gettime(clockid_t id, struct timespec *now)
 {
-    if (real == NULL)
-        return (int)syscall(SYS_clock_gettime, id, now); /* the allocator asks early */
+    /* The allocator calls this before the library is initialized. */
+    if (real == NULL) return (int)syscall(SYS_clock_gettime, id, now);
     int rc = real(id, now);
     if (rc == 0 && id == CLOCK_REALTIME) now->tv_sec += *offset_seconds;
     return rc;

@@ -41,7 +41,7 @@ static int order(char *word)
 static void may_die(const char *call, const char *name)
 {
     static atomic_long calls;
-    static long last = -1; /* the order is for the life of the process */
+    static long last = -1; /* The count runs over the whole life of the process. */
     static char word[100];
     if (last < 0) {
         const char *path = getenv("MOON_FAULT");
@@ -54,7 +54,7 @@ static void may_die(const char *call, const char *name)
     if (last > 0 && meant && atomic_fetch_add(&calls, 1) + 1 >= last) kill(getpid(), SIGKILL);
 }
 
-/* True: the call fails. */
+/* Returns true if the call must fail. */
 static int fails(int fd, int may_hang)
 {
     char link[64], name[512], word[100];

@@ -52,7 +52,8 @@ static void before_write(int fd, const struct iovec *iov, int count, off_t offse
     if (u.length == 0) return;
     char path[64], *old = malloc((size_t)u.length);
     snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
-    int reader = open(path, O_RDONLY | O_CLOEXEC); /* fd may be write-only */
+    /* The file is reopened because fd may be write-only. */
+    int reader = open(path, O_RDONLY | O_CLOEXEC);
     u.kept = old != NULL ? pread(reader, old, (size_t)u.length, offset) : -1;
     if (u.kept < 0) abort();
     append(u, old);

@@ -5,7 +5,7 @@ A query is a tree: ("word", w), ("prefix", w), ("tag", t), ("range", lo, hi), ("
 import math
 import re
 
-WORDS = "kiwi plum fig lime pear nut corn rye oat hop".split()  # no stop words, and no two of one stem
+WORDS = "kiwi plum fig lime pear nut corn rye oat hop".split()  # None of these is a stop word, and no two have the same stem.
 TAGS = ["red", "green", "dark blue", "a-b", "x/y"]
 K1, B = 1.2, 0.75
 
@@ -32,7 +32,7 @@ class Documents:
     """Hashes with the fields text, tag and num, as an index over them has them."""
 
     def __init__(self):
-        self.fields = {}  # key → {name: value}
+        self.fields = {}  # This maps each key to its fields.
 
     def indexed(self):
         """Without those that have something else than a number in `num`: they are not in the index."""

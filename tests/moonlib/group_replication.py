@@ -1,4 +1,4 @@
-"""For tests of replication in a cluster: equal data, counts of resyncs, and a proxy that disturbs the flows alone."""
+"""Helpers for tests of replication in a cluster. They compare data, count resyncs, and disturb only the replication links with a proxy."""
 import contextlib
 import socket
 import threading
@@ -8,8 +8,8 @@ from moonlib.contents import contents
 from moonlib.resp import ReplyError
 from moonlib.server import free_port
 
-STEADY = ["--cluster-lease-time", "60000"]  # outlasts any stall of the machine
-KIND_AT, KIND_TAG = 56, 0x28  # in a HELLO frame; a control link leaves the field out
+STEADY = ["--cluster-lease-time", "60000"]  # This lease outlasts any stall of the machine.
+KIND_AT, KIND_TAG = 56, 0x28  # These locate the link's kind in a HELLO frame. A control link omits the field.
 
 
 def replication(node):
@@ -61,9 +61,9 @@ class BusProxy:
         self.listener = socket.create_server(("127.0.0.1", self.port))
         self.flows = []
         self.refuses = False
-        self.passes = threading.Event()  # clear: what the primary sends waits here
+        self.passes = threading.Event()  # While this is clear, the primary's bytes are held back.
         self.passes.set()
-        self.to_primary = self.to_replica = None  # or a function that changes the bytes of flows
+        self.to_primary = self.to_replica = None  # A test may set these to functions that change the bytes of the flows.
         threading.Thread(target=self.accept, daemon=True).start()
 
     def close(self):

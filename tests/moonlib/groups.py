@@ -1,11 +1,11 @@
-"""Groups of a cluster (moonlib/cluster.py), each as the list of its members. On a busy machine a failover may come that no
-test asked for, so nothing here remembers who is primary."""
+"""Helpers for the groups of a cluster (moonlib/cluster.py), each of which is a list of its members. A busy machine can cause a failover
+that no test asked for, so nothing here remembers which member is primary."""
 import contextlib
 
 from moonlib.cluster import soon
 from moonlib.resp import Disconnected, ReplyError
 
-NOT_NOW = (b"MOVED", b"CLUSTERDOWN", b"LOADING", b"NOREPLICAS", b"MISCONF", b"TRYAGAIN")  # the command has not run
+NOT_NOW = (b"MOVED", b"CLUSTERDOWN", b"LOADING", b"NOREPLICAS", b"MISCONF", b"TRYAGAIN")  # After these errors, the command has not run.
 
 
 def group_info(node):
@@ -47,7 +47,7 @@ def hand_over(replica):
 
 
 def ask(members, *words):
-    """The reply of whoever is primary, to a command that may be repeated."""
+    """Sends a command that is safe to repeat, and returns the reply of whichever member is primary."""
     def reply():
         with contextlib.suppress(Disconnected), serving(members).client() as client:
             try:

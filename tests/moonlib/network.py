@@ -1,5 +1,5 @@
-"""Several hosts on one machine: a network namespace each, joined by a bridge that lies in one more. The thread that enters
-`network()`, and threads that it starts, live in that one meanwhile; the machine's own network is not touched."""
+"""Simulates several hosts on one machine. Each has a network namespace, and a bridge in one more namespace joins them. The thread that
+enters `network()` runs in that namespace, and so do the threads that it starts. The machine's own network is not touched."""
 import contextlib
 import ctypes
 import os
@@ -47,7 +47,7 @@ class Network:
                 ip("netns", "del", name, check=False)
 
     def prefix(self, host):
-        """Of a command that is to run there."""
+        """Returns the words that make a command run on that host."""
         return ["ip", "netns", "exec", self.names[host]]
 
     def drop(self, source, *targets):

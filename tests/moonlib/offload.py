@@ -26,7 +26,7 @@ def chill(client, *keys):
 
 def limit_memory(client, more):
     """Sets maxmemory to so many bytes above what is in use, and returns it."""
-    client.pipeline([["SET", f"first{i}", 1] for i in range(50)])  # the tables of a database come with its first key
+    client.pipeline([["SET", f"first{i}", 1] for i in range(50)])  # A database allocates its tables with its first key.
     limit = number(client, "used_memory") - number(client, "mem_not_counted_for_evict") + more
     client.call("CONFIG", "SET", "maxmemory", limit)
     return limit

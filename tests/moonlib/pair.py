@@ -8,7 +8,7 @@ from moonlib.slots import key_on
 from moonlib.together import until_at_rest
 
 DEBUG = ("--enable-debug-command", "yes")
-NAP = 0.6  # of a shard that stands still
+NAP = 0.6  # A paused shard sleeps for this many seconds.
 
 
 def shard_of_conn(sleeper, askers, shards):
@@ -33,7 +33,7 @@ class Pair:
         self.node = node
         self.a, self.a2 = key_on(0, 2, "a"), key_on(0, 2, "other-a")
         self.b, self.b2 = key_on(1, 2, "b"), key_on(1, 2, "other-b")
-        self.conns = [node.client() for _ in range(4)]  # dealt in turn
+        self.conns = [node.client() for _ in range(4)]  # Connections are assigned to the shards in turn.
         # After two pairs it begins anew with the shard of the first.
         self.next_shard = shard_of_conn(self.conns[0], self.conns[1::2], 2)
 
@@ -56,7 +56,7 @@ class Pair:
             if not has_reply(probe):
                 return c
             probe.read_raw()
-        return self.stop(shard)  # the test was held up, and has missed it
+        return self.stop(shard)  # The test was held up and missed the pause.
 
     def close(self):
         for c in self.conns:

@@ -11,7 +11,7 @@ NODE = os.environ.get("MOON_PLANTED_BIN") or os.path.join(ROOT, "build", "asan",
 
 @pytest.fixture(name="plant")
 def fixture_plant(monkeypatch):
-    """plant(word): nodes started from here on have that mistake. None: they have none."""
+    """After plant(word), new nodes have that mistake. After plant(None), they have none."""
     if not os.path.exists(NODE):
         pytest.fail(f"{NODE} is missing: make MODE=asan {os.path.relpath(NODE, ROOT)}")
 

@@ -4,7 +4,7 @@ import itertools
 from moonlib.contents import contents
 from moonlib.together import until
 
-AT_ONCE = ["--repl-diskless-sync-delay", "0"]  # for redis-server
+AT_ONCE = ["--repl-diskless-sync-delay", "0"]  # redis-server needs this to sync at once.
 MARKS = itertools.count()
 
 
@@ -13,7 +13,7 @@ def info(client, section="replication"):
 
 
 def syncs(primary):
-    """(full, partial)"""
+    """Returns the counts of full and of partial syncs."""
     stats = info(primary, "stats")
     return int(stats["sync_full"]), int(stats["sync_partial_ok"])
 
@@ -28,7 +28,7 @@ def follow(replica, port):
 
 
 def catch_up(primary, *replicas):
-    """By a write, not by offsets, which are under test."""
+    """Waits until the replicas have a new write. It does not use offsets, because those are under test."""
     mark = b"%d" % next(MARKS)
     primary.call("SELECT", 0)
     primary.call("SET", "mark", mark)

@@ -78,7 +78,7 @@ class Member:
             return None
 
     def status(self, seconds=HANG_SECONDS):
-        """None: it says nothing."""
+        """Returns the member's status, or None if it does not answer."""
         answer = self.call("status", seconds)
         return None if answer is None else json.loads(answer)
 
@@ -113,8 +113,8 @@ class Member:
 
 class RaftCluster:
     def __init__(self, count, folder, hosts=None, prefix=None, folders=None, args=(), certs=None):
-        """hosts: an address per member; prefix: words before its command, per member; folders: its own place;
-        certs: the bus speaks TLS."""
+        """`hosts`, `prefix` and `folders` give each member its address, the words before its command, and its folder. With `certs` the bus
+        uses TLS."""
         hosts = hosts or ["127.0.0.1"] * count
         ports = [free_port() for _ in range(count)]
         nodes = [f"{n + 1:02x}" * 20 for n in range(count)]
@@ -195,7 +195,7 @@ class Writers(threading.Thread):
                 self.acknowledged.add(name)
                 self.latest_ms.append((time.monotonic() - began) * 1000)
             elif not answer.startswith("unknown"):
-                self.wrong.append((name, answer))  # refused: it was applied twice
+                self.wrong.append((name, answer))  # A refusal means that the entry was applied twice.
 
     def end(self):
         self.done = True

@@ -7,7 +7,7 @@ import socket
 import ssl
 import time
 
-HANG_SECONDS = 60  # what has not happened by then never will, however busy the machine is
+HANG_SECONDS = 60  # Whatever has not happened by then never will, however busy the machine is.
 RECV_BYTES = 1 << 16
 BLOBS, LINES, ATTRIBUTES = frozenset(b"$!="), frozenset(b"+-:,#_("), ord("|")
 VALUES_PER_ITEM = {**dict.fromkeys(b"*~>", 1), **dict.fromkeys(b"%|", 2)}
@@ -135,7 +135,7 @@ def parse(raw):
 
 
 def to_python(node):
-    """bytes, int, float, bool, None, list, dict (of a map), ReplyError."""
+    """Converts a reply to bytes, int, float, bool, None, list, dict or ReplyError."""
     kind, held = node.kind, node.held
     if kind in "$:+_":
         return held
@@ -154,7 +154,7 @@ def to_python(node):
 
 
 def value_of(raw):
-    """to_python(parse(raw)), with a short way for what nearly all replies are."""
+    """Returns to_python(parse(raw)), with a shortcut for the commonest replies."""
     kind = raw[:1]
     if kind == b"+":
         return raw[1:-2]
@@ -188,7 +188,7 @@ class Client:
     def __init__(self, port, host="127.0.0.1", resp=2, timeout=HANG_SECONDS, pid=None, tls=None):
         self.timeout, self.pid = timeout, pid
         self.buffer = bytearray()
-        self.at = 0  # of the buffer: what lies before was given out
+        self.at = 0  # The bytes of the buffer before this offset have been consumed.
         self.socket = socket.create_connection((host, port), timeout=timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls:
@@ -213,8 +213,8 @@ class Client:
             raise Disconnected(f"send: {error}") from error
 
     def fill(self, deadline, tell=False):
-        """What is there is taken however late this is: an answer that came while the test itself did not run is one. tell:
-        an answer was expected, so what the server did instead is told."""
+        """Reads what has arrived, even after the deadline, since the test itself may have been held up. With `tell`, a missing reply is
+        reported with the server's state."""
         left = deadline - time.monotonic()
         self.socket.settimeout(max(left, 0))
         try:
@@ -239,7 +239,7 @@ class Client:
         if missing:
             deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
             while missing:
-                passed = end - self.at  # fill() may move the buffer
+                passed = end - self.at  # fill() may move the buffer.
                 self.fill(deadline, tell=timeout is None)
                 end, missing = skip(self.buffer, self.at + passed, missing)
         raw = bytes(self.buffer[self.at:end])
@@ -254,7 +254,7 @@ class Client:
         return bytes(self.buffer[self.at - count:self.at])
 
     def read_all(self):
-        """What the server still says until it closes."""
+        """Reads everything until the server closes the connection."""
         deadline = time.monotonic() + self.timeout
         try:
             while True:

@@ -45,8 +45,8 @@ def moonctl_binary():
 
 
 def reference_binary():
-    """redis-server. Debian's redis-tools holds it under the name redis-check-rdb; by the name it is
-    called with the program knows what it is."""
+    """Returns the path of redis-server. Debian's redis-tools contains it as redis-check-rdb, and the program picks its role by the name
+    that it is called with."""
     given = os.environ.get("MOON_REFERENCE_BIN")
     if given and os.path.exists(given):
         return given
@@ -73,8 +73,8 @@ def is_free(port):
 
 
 def free_port():
-    """It, and the port of a bus 10,000 above, lie below the ports that the kernel gives to connections: one of those
-    in use or in TIME_WAIT cannot be listened on. None comes twice soon; another lane of tests/run has other ones."""
+    """Returns a free port. It and the bus port 10,000 above it are below the kernel's ephemeral ports, which may be in use or in TIME_WAIT.
+    A port is not repeated soon, and each lane of tests/run has its own range."""
     while True:
         port = PORTS_FIRST + next(PORTS_TAKEN) % PORTS_COUNT
         if is_free(port) and is_free(port + 10000):
@@ -121,7 +121,7 @@ class Server:
             return f.read().decode("utf-8", "replace")
 
     def sanitizers_report(self):
-        """Of a program built with them; None: nothing found."""
+        """Returns what the sanitizers have reported, or None."""
         with open(self.log_path, encoding="utf-8", errors="replace") as f:
             found = SANITIZERS_SAY.search(f.read())
         return found and found.group(0)[:LOG_TAIL_BYTES]
@@ -138,7 +138,7 @@ class Server:
             except ReplyError as error:
                 if error.text.startswith(b"NOAUTH"):
                     return
-            except (OSError, Disconnected):  # not listening yet
+            except (OSError, Disconnected):  # The server is not listening yet.
                 pass
             time.sleep(0.01)
         status = self.process.poll()
@@ -148,7 +148,7 @@ class Server:
 
     def signal(self, number):
         self.process.send_signal(number)
-        if number == signal.SIGSTOP and self.is_alive():  # on a busy machine its threads run on for a while
+        if number == signal.SIGSTOP and self.is_alive():  # On a busy machine its threads keep running for a while.
             os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def stop(self):
@@ -158,7 +158,7 @@ class Server:
         self.clients.clear()
         if self.is_alive():
             self.signal(signal.SIGTERM)
-            self.signal(signal.SIGCONT)  # a test may have left it paused
+            self.signal(signal.SIGCONT)  # A test may have left the server paused.
             try:
                 self.process.wait(HANG_SECONDS)
             except subprocess.TimeoutExpired:
@@ -182,7 +182,7 @@ class Server:
 
 
 def start(argv_of, folder, port, host="127.0.0.1"):
-    """argv_of(port, folder) → argv. A port that someone took meanwhile is another try."""
+    """Starts the command that argv_of(port, folder) returns. If another process has taken the port, it tries again."""
     own_folder = folder is None
     if own_folder:
         folder = tempfile.mkdtemp(prefix="moon-test-")
@@ -218,7 +218,8 @@ def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="n
     MOON_TEST_ARGS: settings for every node.
     The admin port is closed unless the test names one or asks for the default, because all lanes would compete for 9100."""
     io = io or os.environ.get("MOON_TEST_IO")
-    thrown_away = folder is None and appendonly == "no" and not {"--save", "--config"} & set(map(str, args))  # no dump at its end
+    # Such a node writes no dump when it stops.
+    thrown_away = folder is None and appendonly == "no" and not {"--save", "--config"} & set(map(str, args))
     has_admin_port = default_admin_port or {"--admin-port", "--config"} & set(map(str, args))
 
     def argv(chosen, where):
@@ -233,7 +234,7 @@ def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="n
 
 
 def start_oracle(args=(), folder=None, port=None):
-    """redis-server without persistence."""
+    """Starts redis-server without persistence."""
     binary = reference_binary()
 
     def argv(chosen, where):

@@ -1,4 +1,4 @@
-"""What a service of systemd puts around a program: a filter of system calls that kills, and the notify socket."""
+"""Imitates what a systemd service puts around a program: a fatal filter of system calls, and the notify socket."""
 import ctypes
 import os
 import platform

@@ -12,11 +12,11 @@ import os
 
 IOS = ("epoll", "uring")
 FULL = bool(os.environ.get("MOON_TEST_FULL"))
-DRAW_SECONDS = 3 if FULL else 0.5  # for tests that keep several clients and shards busy meanwhile
+DRAW_SECONDS = 3 if FULL else 0.5  # Tests that keep several clients and shards busy run for this long.
 
 
 def few(setups, full=FULL):
-    """As few as meet each value of each parameter, the last ones first: they have the most shards."""
+    """Returns the fewest setups that cover each value of each parameter. It prefers the last ones, which have the most shards."""
     setups = list(setups)
     unmet = {value for setup in setups for value in enumerate(setup)}
     chosen = []
@@ -33,12 +33,12 @@ def alternating(*choices, first="epoll", more=()):
 
 
 def meeting(one, other):
-    """Of all pairs of the two with a backend, chosen so that both backends meet every value."""
+    """Pairs the values of the two lists and adds a backend, so that both backends meet every value."""
     return few((a, b, IOS[(i + k) % 2]) for i, a in enumerate(one) for k, b in enumerate(other))
 
 
 def crossing(*parameters):
-    """Of all combinations."""
+    """Returns a selection of all combinations."""
     return few(itertools.product(*parameters))
 
 

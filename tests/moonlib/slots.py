@@ -12,7 +12,7 @@ def crc16(data):
 
 
 def shard_of(key, shards):
-    """Of a key without a {tag}."""
+    """Returns the shard of a key without a hash tag."""
     return crc16(key.encode()) % 16384 // 32 % shards
 
 

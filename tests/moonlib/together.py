@@ -50,7 +50,7 @@ def until_at_rest(pid):
         return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks]
 
     def rests():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a thread has ended
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # A thread may have ended.
             first = look()
             return all(state == "S" for state, _ in first) and look() == first
 

@@ -9,7 +9,7 @@ MARK = b"is that all?"
 
 
 def is_push(node):
-    """In RESP2 a message is an array like any other. Confirmations of subscriptions stand where replies do."""
+    """In RESP2 a message is an ordinary array. Confirmations of subscriptions count as replies."""
     return node.kind in ">*" and bool(node.held) and node.held[0].held in PUSHED
 
 

@@ -58,8 +58,8 @@ def starved_ns(files):
 
 
 class Stopwatch:
-    """For work that the server's threads and this one do in turn: seconds without those for which one of them was ready
-    to run and waited for a CPU. Of a thread that has ended counts what was known of it last."""
+    """Times work that the server's threads and this thread do in turn. It leaves out the time in which one of them waited for a CPU. For a
+    thread that has ended, its last known value counts."""
 
     def __init__(self, pid):
         self.files = schedstat_files(pid)
@@ -88,7 +88,7 @@ class Stopwatch:
 
 
 def cpu_seconds(client):
-    """Of its server, so far."""
+    """Returns the CPU time that the client's server has used so far."""
     return sum(map(float, re.findall(rb"used_cpu_(?:sys|user):([\d.]+)", client.call("INFO", "cpu"))))
 
 
@@ -97,8 +97,8 @@ def used_memory(client):
 
 
 def used_at_rest(client, seconds_max=SILENT_SECONDS):
-    """used_memory once it stands still: all that a node holds of replies that nobody reads. The resident set says what the
-    allocator keeps besides, and that depends on which threads were late."""
+    """Returns used_memory once it has stopped changing, which includes all unread replies. The resident size would also show what the
+    allocator keeps, which depends on the timing of threads."""
     seen, until = [], time.monotonic() + seconds_max
     while len(seen) < 4 or max(seen[-4:]) - min(seen[-4:]) > 1 << 20:
         assert time.monotonic() < until, f"it does not come to rest: {seen[-10:]}"
@@ -117,7 +117,7 @@ def connect(port, password):
 
 
 def ping(s):
-    """What went wrong, or None."""
+    """Returns what went wrong, or None."""
     try:
         s.sendall(b"PING\r\n")
         answer = s.recv(100)

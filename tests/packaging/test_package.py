@@ -1,4 +1,4 @@
-"""make deb, make install-service, make docs and the container image."""
+"""Tests make deb, make install-service, make docs and the container image."""
 import json
 import pathlib
 import shlex
@@ -46,7 +46,7 @@ def test_systemd_has_nothing_to_say_about_the_unit(programs, tmp_path):
     said("make", "install-service", f"BIN={programs}", f"DESTDIR={tmp_path}", "PREFIX=/opt")
     unit = tmp_path / "opt/lib/systemd/system/moon.service"
     unit.write_text(unit.read_text().replace("/opt/", f"{tmp_path}/opt/"))
-    assert said("systemd-analyze", "verify", unit) == ""  # it exits with 0 on unknown keys
+    assert said("systemd-analyze", "verify", unit) == ""  # The output is checked, because the tool exits with 0 on unknown keys.
     said("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit)
 
 
@@ -61,7 +61,7 @@ def test_the_image_is_built_and_serves(tmp_path):
          "--tag=localhost/moon", ".")
     container = said(*buildah, "from", "--pull-never", "localhost/moon").split()[-1]
     entry = shlex.join(json.loads(said(*buildah, "inspect", "--type=image", "localhost/moon"))["Docker"]["config"]["Entrypoint"])
-    for words in ("", "--bind 0.0.0.0", "moon --bind 0.0.0.0 --appendonly yes"):  # what follows the image in `docker run`
+    for words in ("", "--bind 0.0.0.0", "moon --bind 0.0.0.0 --appendonly yes"):  # These words follow the image in `docker run`.
         script = f"{entry} {words} & {entry} moonctl health --wait 60s && moonctl shell SET kept yes && id -u && kill $! && wait $!"
         output = said("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh",
                       *buildah, "run", "--isolation=chroot", container, "sh", "-ec", script)

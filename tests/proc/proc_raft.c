@@ -119,7 +119,8 @@ static void burst_call_done(struct ctl_call *call, const struct ctl_result *resu
     burst.took_us[burst.round++] = now_us() - burst.round_us;
 }
 
-/* Not from a callback: a round begins when the one before was told whole. */
+/* Must not run in a callback: a round begins only after all results of the previous one were
+ * reported. */
 static void burst_round(void)
 {
     char name[32];
@@ -314,7 +315,7 @@ int main(int argc, char **argv)
     (void)snprintf(announce, sizeof announce, "%s:%u", binds[0], (unsigned)port);
     o.ctl.clock = &clock_real;
     o.ctl.patience_ms =
-        60000; /* tests count what is never answered as lost time, not as an error */
+        60000; /* The tests treat an unanswered proposal as lost time, not as an error. */
     o.bus = (struct bus_opts){.binds = binds,
                               .binds_count = 1,
                               .port = (uint16_t)port,
@@ -325,7 +326,7 @@ int main(int argc, char **argv)
     if (tls.cert != NULL && tls_context_new(&tls, &o.bus.tls, why, sizeof why) != RC_OK)
         die("cannot start:", why);
     (void)signal(SIGPIPE, SIG_IGN);
-    (void)signal(SIGXFSZ, SIG_IGN); /* a limit of the size of files is a full disk */
+    (void)signal(SIGXFSZ, SIG_IGN); /* A limit on the file size stands in for a full disk. */
     (void)setvbuf(stdout, NULL, _IOLBF, 1 << 16);
     if (loop_open(&o, &loop, why, sizeof why) != RC_OK) die("cannot start:", why);
     printf("ready\n");

@@ -23,9 +23,9 @@
 
 static struct link {
     int fd;
-    size_t due; /* bytes of replies */
+    size_t due; /* the bytes of replies that are still expected */
     uint64_t sent_ns;
-    struct stat_histogram *kind; /* of its last request */
+    struct stat_histogram *kind; /* the histogram for its last request */
 } links[CONNECTIONS_MAX];
 static struct stat_histogram hot, cold, other;
 static struct rng rng;
@@ -132,7 +132,7 @@ int main(int argc, char **argv)
     need(keys > 0 && connections <= CONNECTIONS_MAX && pipeline <= PIPELINE_MAX &&
              fabs(exponent - 1) > 1e-6,
          "at most 1024 connections, a pipeline of 64, and an exponent other than 1");
-    rng_seed_random(&rng); /* a run must not find the keys of the last one in memory */
+    rng_seed_random(&rng); /* A run must not find the keys of the previous run in memory. */
     for (size_t i = 0; i < sizeof noise; i++)
         noise[i] = (char)rng_next(&rng);
     int poller = epoll_create1(0);

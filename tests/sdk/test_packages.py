@@ -22,7 +22,7 @@ def readme_code(sdk, node):
 
 @pytest.mark.parametrize("source", ["wheel", "git"])
 def test_python_readme(node, tmp_path, source):
-    if source == "wheel":  # with the oldest redis-py that the package accepts
+    if source == "wheel":  # The wheel is tested with the oldest redis-py that it accepts.
         run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", tmp_path, PYTHON_SDK)
         python = python_with(tmp_path, *tmp_path.glob("*.whl"), "redis==6.0.0")
     else:
@@ -49,7 +49,7 @@ def test_rust_options(protocol):
 
 
 def test_rust_follows_a_cluster():
-    cargo("test", "--locked", "--no-run", cwd=RUST_SDK)  # before the nodes run, whose leases would suffer
+    cargo("test", "--locked", "--no-run", cwd=RUST_SDK)  # Build before the nodes start, because the load would endanger their leases.
     with start_cluster(3, 2, appendonly="yes", args=["--appendfsync", "no"]) as cluster:
         first, _, third = (in_sync(group)[0] for group in groups_of(cluster))
         cluster.wait_ok()
@@ -79,7 +79,7 @@ def test_rust_readme(node, tmp_path, source):
     app = tmp_path / "app"
     cargo("new", "--vcs=none", app)
     (app / "src/main.rs").write_text(readme_code(RUST_SDK, node) + RUST_MAIN)
-    shutil.copy(RUST_SDK / "Cargo.lock", app)  # so that the dependencies are not built a second time
+    shutil.copy(RUST_SDK / "Cargo.lock", app)  # The same lock file keeps the dependencies from being built twice.
     cargo("add", "moondb", *where, cwd=app)
     cargo("add", "tokio", "--features=rt", cwd=app)
     assert cargo("run", cwd=app, CARGO_PROFILE_DEV_DEBUG="false").startswith("doc:1 ")

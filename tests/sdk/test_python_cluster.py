@@ -129,7 +129,7 @@ def test_a_transaction_runs_where_its_keys_are(plain):
             tx.mq.publish(f"{tag}queue", {"n": 1})
             assert plain.get(f"{tag}n") is None
         assert plain.get(f"{tag}n") == "1" and plain.mq.info(f"{tag}queue").length == 1
-    assert plain.txn.run(lambda tx: tx.ping() and tx.incr("{a}n")) == 2  # its first command has no key
+    assert plain.txn.run(lambda tx: tx.ping() and tx.incr("{a}n")) == 2  # The transaction's first command has no key.
     with plain.txn.begin(key="{c}") as tx:
         assert tx.ping() and tx.incr("{c}n") == 2
     with pytest.raises(redis.ResponseError, match="one hash tag"):
@@ -202,7 +202,7 @@ def test_clients_outlive_the_node_that_they_were_given():
                     tx.incr("n")
                     first.kill()
                     tx.incr("n")
-                loop.run(asyncio.sleep(0.01))  # a loop that runs notices the closed sockets
+                loop.run(asyncio.sleep(0.01))  # A running loop notices the closed sockets.
                 assert (client.incr("n"), loop.run(awaited.incr("n")), tenant.incr("n")) == (3, 4, 2)
                 client.mq.push("jobs", {"job": "1"})
                 assert consumer.result()[0].fields == {"job": "1"}
@@ -242,5 +242,5 @@ def test_a_write_whose_reply_is_lost_is_not_sent_again(plain, cluster):
     node = cluster.primaries[2]
     assert isinstance(cut_when_blocked("blpop", lambda: plain.blpop("{a}list", 60)), redis.ConnectionError)
     plain.delete("{a}stream")
-    with MoonClient.from_url(url_of(node), **OPTIONS) as client:  # a read is repeated
+    with MoonClient.from_url(url_of(node), **OPTIONS) as client:  # A read is retried.
         assert "{a}stream" in str(cut_when_blocked("xread", lambda: client.xread({"{a}stream": 0}, block=60_000)))

@@ -14,7 +14,7 @@ VECTOR = "VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
 
 
 def fill(client):
-    """item:n is at (n, 0), and costs less the farther it is."""
+    """Stores items. item:n is at (n, 0), and costs less the farther out it is."""
     schema = {"$.title AS title": "TEXT", "$.price AS price": "NUMERIC", "$.parts[*]['e m'] AS part": VECTOR}
     client.vector.create_index("shop", dim=2, prefix="item:", on="JSON", extra_schema=schema)
     for n in range(12):

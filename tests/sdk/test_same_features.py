@@ -24,7 +24,7 @@ METHODS = {
     "mq.trigger": "trigger trigger_command", "workspace.list_workspaces": "list", "temporal.hgetall": "get",
     "cdc.read": "read read_envelopes",
 }
-# What the signature of such a method, or a type that it takes, calls a Python argument. "" marks one that Rust does not need.
+# This maps a Python argument to its name in the Rust method or in a type that it takes. "" marks one that Rust does not need.
 ARGUMENTS = {
     "field_name": "field", "vector_field": "field|vector_field", "filter_expr": "filter", "retain_ms": "retain|retention",
     "session_key": "session", "expand_graph": "graph", "expand_depth": "depth", "graph_name": "graph", "cache_prefix": "prefix",
@@ -42,7 +42,7 @@ def source(module):
 
 
 def signatures(module, of=r"\w+Commands"):
-    """Of the public functions in `impl XCommands`."""
+    """Returns the signatures of the public functions in `impl XCommands`."""
     body = "".join(re.findall(rf"^impl {of} \{{\n(.*?)^\}}", source(module), re.S | re.M))
     return dict(re.findall(r"pub (?:async )?fn (\w+)(.*?) \{\n", body, re.S))
 

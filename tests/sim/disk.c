@@ -21,8 +21,9 @@ struct page {
     uint8_t data[PAGE];
 };
 struct slot {
-    struct page *now, *safe; /* NULL: a hole, reads as zeros */
-    bool dirty;              /* on the file's dirty list: a sync moves now to safe */
+    struct page *now, *safe; /* NULL is a hole, which reads as zeros. */
+    /* The slot is on the file's dirty list, and a sync copies `now` to `safe`. */
+    bool dirty;
 };
 struct disk_file {
     uint32_t refs;
@@ -32,7 +33,7 @@ struct disk_file {
     uint32_t slots;
     uint32_t *dirty;
     uint32_t dirty_count, dirty_cap;
-    struct disk_file *twin; /* during disk_copy(): what became of it there */
+    struct disk_file *twin; /* the file's copy, during disk_copy() */
 };
 
 struct name {
@@ -48,24 +49,24 @@ enum change_kind { CHANGE_ADD, CHANGE_REMOVE, CHANGE_RENAME };
 struct change {
     enum change_kind kind;
     char path[PATH_MAX_BYTES], to[PATH_MAX_BYTES];
-    struct disk_file *file; /* held */
+    struct disk_file *file; /* A reference is held. */
     uint64_t number;
 };
 struct disk {
     struct rng rng;
-    uint64_t capacity_pages, used_pages; /* pages of `now` that are no holes */
+    uint64_t capacity_pages, used_pages; /* A page is used if it is no hole in `now`. */
     struct names now, safe;
-    struct change *changes; /* in order */
+    struct change *changes; /* oldest first */
     uint32_t change_count, change_cap;
     uint64_t change_number;
 };
 struct disk_sync {
-    struct disk_file *file; /* held */
+    struct disk_file *file; /* A reference is held. */
     uint64_t size;
     uint32_t count;
     uint32_t *index;
-    struct page **page;     /* as they were when the sync began; held */
-    uint64_t change_number; /* of a directory: changes up to this one */
+    struct page **page;     /* references to the pages as they were when the sync began */
+    uint64_t change_number; /* A directory's sync covers the changes up to this one. */
 };
 
 /* ---- growing arrays */
@@ -129,7 +130,7 @@ static void slot_dirty(struct disk_file *f, uint32_t i)
     f->dirty[f->dirty_count++] = i;
 }
 
-/* False: the disk is full. A hole becomes a page of zeros. */
+/* Turns a hole into a page of zeros. Returns false if the disk is full. */
 static bool slot_fill(struct disk *d, struct disk_file *f, uint32_t i)
 {
     slots_need(f, i + 1);
@@ -264,7 +265,7 @@ int disk_truncate(struct disk *d, struct disk_file *f, uint64_t size)
     if (f->dir) return -EISDIR;
     if (size < f->size_now && size % PAGE != 0 && size / PAGE < f->slots &&
         f->slot[size / PAGE].now != NULL) {
-        /* What is cut off must read as zeros if the file grows again. */
+        /* The truncated bytes must read as zeros if the file grows again. */
         struct page *p = slot_writable(d, f, (uint32_t)(size / PAGE));
         memset(p->data + size % PAGE, 0, PAGE - size % PAGE);
     }
@@ -454,7 +455,7 @@ static void names_remove(struct names *names, struct disk *d, const char *path)
 
 static void names_add(struct names *names, struct disk *d, const char *path, struct disk_file *f)
 {
-    disk_hold(f); /* first: it may be the one that is replaced */
+    disk_hold(f); /* Hold it first, because it may be the file that is replaced. */
     names_remove(names, d, path);
     names->at = grown(names->at, &names->cap, names->count + 1, sizeof *names->at);
     struct name *n = &names->at[names->count++];
@@ -566,7 +567,7 @@ int disk_rename(struct disk *d, const char *from, const char *to)
     struct disk_file *f = names_find(&d->now, source);
     if (f == NULL) return -ENOENT;
     if (f->dir)
-        return -EINVAL; /* nobody renames directories; their contents would have to follow */
+        return -EINVAL; /* Moon renames no directories, so the simulation does not support that. */
     const struct disk_file *there = names_find(&d->now, target);
     if (there != NULL && there->dir) return -EISDIR;
     rc = parent_check(d, target);
@@ -741,7 +742,7 @@ void disk_free(struct disk *d)
     for (uint32_t i = 0; i < d->change_count; i++)
         if (d->changes[i].file != NULL) disk_release(d, d->changes[i].file);
     mem_free(MEM_TEST, d->changes, d->change_cap * sizeof *d->changes);
-    assert(d->used_pages == 0); /* else a file is still held */
+    assert(d->used_pages == 0); /* Otherwise a reference to a file has leaked. */
     mem_free(MEM_TEST, d, sizeof *d);
 }
 

@@ -13,10 +13,11 @@
 #include "shard/base/attr.h"
 
 struct disk;
-struct disk_file; /* a file or directory; lives while it is named or held */
+struct disk_file; /* A file or directory exists while it has a name or a reference. */
 
-struct disk *disk_new(uint64_t seed, uint64_t capacity_bytes); /* 0: no bound */
-void disk_free(struct disk *d);                                /* nothing may be held any more */
+struct disk *disk_new(uint64_t seed, uint64_t capacity_bytes); /* A capacity of 0 is unlimited. */
+/* All references must have been released. */
+void disk_free(struct disk *d);
 /* The same disk once more, with its own dice. Nothing of the copy is held. */
 struct disk *disk_copy(struct disk *d, uint64_t seed);
 /* Power loss: afterwards the medium is all there is. What is held must be released, not used. */
@@ -32,9 +33,10 @@ MUST_CHECK int disk_mkdir(struct disk *d, const char *path);
 MUST_CHECK int disk_list(struct disk *d, const char *path,
                          void (*each)(void *ctx, const char *name), void *ctx);
 bool disk_is_dir(const struct disk_file *f);
-const char *disk_name(const struct disk *d,
-                      const struct disk_file *f); /* NULL: unlinked; until the next change */
-bool *disk_lock(struct disk_file *f);             /* who opens files keeps the advisory lock here */
+/* The name is valid until the next change, and is NULL if the file is unlinked. */
+const char *disk_name(const struct disk *d, const struct disk_file *f);
+/* Returns the flag that stands for the file's advisory lock. */
+bool *disk_lock(struct disk_file *f);
 
 /* Contents. Bytes moved (fewer if the disk is full or the file ends), or -errno. */
 int64_t disk_write(struct disk *d, struct disk_file *f, const void *data, size_t len,
@@ -43,16 +45,17 @@ int64_t disk_read(struct disk *d, struct disk_file *f, void *into, size_t len, u
 uint64_t disk_size(const struct disk_file *f);
 MUST_CHECK int disk_truncate(struct disk *d, struct disk_file *f, uint64_t size);
 MUST_CHECK int disk_allocate(struct disk *d, struct disk_file *f, uint64_t offset, uint64_t len);
-/* Damage to the medium, seen at once. False: no such file or beyond its end. */
+/* Flips one bit, which readers see at once. Returns false if the file is missing or too short. */
 bool disk_flip_bit(struct disk *d, const char *path, uint64_t bit);
 
-/* What a sync guarantees is what was written when it began. It ends once. Failed: nobody knows
- * which pages arrived, and the kernel forgets that the others did not. */
+/* A sync covers what was written before it began, and ends exactly once. After a failed sync it is
+ * unknown which pages reached the disk, and the kernel forgets that the others are dirty. */
 struct disk_sync;
 struct disk_sync *disk_sync_begin(struct disk *d, struct disk_file *f);
 void disk_sync_done(struct disk *d, struct disk_sync *s);
 void disk_sync_failed(struct disk *d, struct disk_sync *s);
-void disk_sync_dropped(struct disk *d, struct disk_sync *s); /* power went before it did anything */
+/* The power failed before the sync had any effect. */
+void disk_sync_dropped(struct disk *d, struct disk_sync *s);
 /* As a write with RWF_DSYNC leaves it: these bytes and the size that shows them. */
 void disk_persist(struct disk *d, struct disk_file *f, uint64_t offset, uint64_t len);
 

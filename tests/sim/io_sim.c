@@ -11,7 +11,7 @@
 #include "shard/base/rng.h"
 #include "tests/sim/disk.h"
 
-#define FD_BASE (1 << 20) /* never mistaken for a real descriptor */
+#define FD_BASE (1 << 20) /* This keeps simulated descriptors apart from real ones. */
 #define DELAY_US_MIN 20u
 #define DELAY_US_MAX 2000u
 #define DIRECT_BYTES 4096u
@@ -24,7 +24,7 @@ struct sim_io {
     bool woken;
 };
 struct sim_fd {
-    struct disk_file *file; /* held; NULL: free */
+    struct disk_file *file; /* a held reference, or NULL if the descriptor is free */
     int flags;
     bool locks;
 };
@@ -34,8 +34,8 @@ struct request {
     struct sim_io *io;
     struct io_op *op;
     uint64_t due_ns, number;
-    int preset;             /* 0, or the error it ends with */
-    struct disk_file *file; /* held; NULL with a preset, and for open and close */
+    int preset;             /* the error that the request will end with, or 0 */
+    struct disk_file *file; /* a held reference; NULL for open and close, and with a preset error */
     struct disk_sync *sync;
     const struct iovec *iov;
     uint32_t iov_count;
@@ -47,7 +47,7 @@ struct request {
 };
 struct fault {
     uint32_t ops;
-    uint64_t left; /* 0: none armed */
+    uint64_t left; /* 0 if no fault is armed */
     int err;
     bool sticky, fired;
 };
@@ -60,7 +60,7 @@ struct io_sim {
     uint64_t now_ns, number, ops, off_in;
     bool off;
     struct fault fault;
-    struct request *request; /* under way, no order */
+    struct request *request; /* the requests in flight, in no order */
     uint32_t request_count, request_cap;
     struct sim_fd *fd;
     uint32_t fd_cap;
@@ -215,7 +215,7 @@ static uint64_t delay_ns(struct io_sim *sim)
     return (min + rng_below(&sim->rng, max - min + 1)) * 1000;
 }
 
-/* The power failed while it was under way: did any of it reach the disk? */
+/* Decides how much of a request reached the disk before the power failed. */
 static void leave_half(struct io_sim *sim, struct disk *disk, struct disk_file *file,
                        const struct request *r)
 {
@@ -305,7 +305,7 @@ static struct request *request_first(struct io_sim *sim, const struct sim_io *io
 
 static uint32_t dispatch_due(struct io_sim *sim, struct sim_io *io)
 {
-    uint64_t number = sim->number; /* what callbacks ask for belongs to the next turn */
+    uint64_t number = sim->number; /* Requests that the callbacks make belong to the next turn. */
     uint32_t count = 0;
     struct request *r = request_first(sim, io, number);
     while (r != NULL && r->due_ns <= sim->now_ns && !sim->off) {
@@ -503,7 +503,7 @@ static void sim_free_io(struct io *io)
     struct sim_io *gone = (void *)io;
     struct io_sim *sim = gone->sim;
     for (uint32_t i = 0; i < sim->request_count; i++)
-        assert(sim->request[i].io != gone); /* still waited for */
+        assert(sim->request[i].io != gone); /* No request of this io may still be in flight. */
     struct sim_io **link = &sim->ios;
     while (*link != gone)
         link = &(*link)->next;
@@ -538,7 +538,7 @@ static const struct io_ops sim_ops = {
     .file_lock = file_lock,
 };
 
-#define START_WALL_US 1767225600000000ll /* 2026-01-01 */
+#define START_WALL_US 1767225600000000ll /* This is 2026-01-01. */
 
 static uint64_t sim_mono_ns(void *ctx)
 {
@@ -677,7 +677,7 @@ void io_sim_fault(struct io_sim *sim, uint32_t ops, uint64_t nth, int err, bool 
 {
     assert(nth > 0);
     assert(err < 0);
-    assert(err != -EBADF); /* those two mean that the call itself was wrong */
+    assert(err != -EBADF); /* That error would mean that the call itself was wrong. */
     assert(err != -EINVAL);
     sim->fault = (struct fault){.ops = ops, .left = nth, .err = err, .sticky = sticky};
 }

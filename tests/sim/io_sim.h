@@ -1,10 +1,11 @@
-/* tests/sim/io_sim.h: the io table over a simulated machine: a disk in memory (disk.h), a clock that
- * only the test and waiting move, completions in an order drawn by the seed, faults on demand. One
- * machine may have several struct io, one per simulated thread; all run on the test's thread.
+/* tests/sim/io_sim.h: the io table on a simulated machine. It has a disk in memory (disk.h), a
+ * clock that only the test and waiting advance, completions in an order that the seed decides, and
+ * faults on demand. A machine may have one struct io for each simulated thread, but they all run on
+ * the test's thread.
  *
- * Time. io_turn(io, t) dispatches what is due; if nothing is, it lets time pass until something is, at
- * most t µs (t < 0: to the next completion; with none under way it returns 0). Blocking calls take no
- * time. Files only: the stream calls of the table are not there. */
+ * io_turn(io, t) dispatches what is due. If nothing is due, it advances the clock until something
+ * is, by at most t µs. With t < 0 it advances to the next completion, or returns 0 if none is in
+ * flight. Blocking calls take no time. Only files are simulated, not streams. */
 #ifndef MOON_TESTS_SIM_IO_SIM_H
 #define MOON_TESTS_SIM_IO_SIM_H
 
@@ -14,21 +15,24 @@
 struct io_sim;
 
 struct io_sim_opts {
-    uint64_t disk_bytes;                 /* 0: no bound; else ENOSPC beyond */
-    uint32_t delay_us_min, delay_us_max; /* of a completion; max 0: 20..2,000 */
-    bool short_io;     /* now and then reads and writes move fewer bytes than asked */
-    bool check_direct; /* O_DIRECT: refuse (EINVAL) what is not a multiple of 4,096 B at 512 B */
+    uint64_t disk_bytes; /* Writes beyond this size get ENOSPC. 0 is unlimited. */
+    /* the delay of a completion; 20 to 2,000 if the maximum is 0 */
+    uint32_t delay_us_min, delay_us_max;
+    bool short_io; /* Reads and writes sometimes move fewer bytes than requested. */
+    /* With O_DIRECT, EINVAL refuses a request that is not a multiple of 4,096 B, aligned to 512
+     * B. */
+    bool check_direct;
 };
 
-/* opts may be NULL: an endless disk without faults. */
+/* If opts is NULL, the disk is unlimited and has no faults. */
 struct io_sim *io_sim_new(uint64_t seed, const struct io_sim_opts *opts);
-void io_sim_free(struct io_sim *sim); /* after io_free() of all its io */
+void io_sim_free(struct io_sim *sim); /* Call io_free() on all its ios first. */
 struct io *io_sim_open(struct io_sim *sim);
 const struct clock *io_sim_clock(struct io_sim *sim);
 void io_sim_advance(struct io_sim *sim,
-                    uint64_t us); /* no callbacks: the next io_turn() has them */
+                    uint64_t us); /* No callback runs until the next io_turn(). */
 
-/* Of operations asked for from now on. */
+/* Sets the delay of future operations. */
 void io_sim_set_delay(struct io_sim *sim, uint32_t us_min, uint32_t us_max);
 /* When the next completion is due, on the machine's clock; UINT64_MAX: none is under way. */
 uint64_t io_sim_next_ns(const struct io_sim *sim);
@@ -36,8 +40,8 @@ uint64_t io_sim_next_ns(const struct io_sim *sim);
 /* Power loss now. Operations under way never complete (their io_op is the caller's again), every
  * descriptor is closed, the disk holds what survived. The io stay usable: this is the next start. */
 void io_sim_crash(struct io_sim *sim);
-/* What a power loss at this moment could leave behind, as a machine of its own; the first one goes on
- * undisturbed. Pages are shared: thousands of these per second. */
+/* Returns a new machine with what a power loss could leave on the disk now. The original keeps
+ * running. The two share their pages, so thousands of copies a second are possible. */
 struct io_sim *io_sim_crash_copy(struct io_sim *sim, uint64_t seed);
 /* Power is lost in the middle of the nth file operation from now (1: the next): it and all later ones
  * fail with -EIO, asynchronous ones never complete. Then call io_sim_crash(). 0: never. */
@@ -48,7 +52,7 @@ bool io_sim_is_off(const struct io_sim *sim);
 enum {
     IO_SIM_WRITE = 1 << 0,
     IO_SIM_READ = 1 << 1,
-    IO_SIM_SYNC = 1 << 2,  /* fdatasync, fsync, file_sync; not dsync writes */
+    IO_SIM_SYNC = 1 << 2,  /* fdatasync, fsync and file_sync, but not writes with O_DSYNC */
     IO_SIM_ALLOC = 1 << 3, /* fallocate */
     IO_SIM_OPEN = 1 << 4,
     IO_SIM_META = 1 << 5, /* rename, unlink, mkdir, truncate, list, lock */
@@ -58,9 +62,10 @@ enum {
  * after it, until io_sim_heal(). A write that fails with -EIO may have written a part; with -ENOSPC it
  * writes a part (and says how much) or nothing. One fault at a time. */
 void io_sim_fault(struct io_sim *sim, uint32_t ops, uint64_t nth, int err, bool sticky);
-bool io_sim_heal(struct io_sim *sim);          /* no more faults; true if it fired */
-uint64_t io_sim_ops(const struct io_sim *sim); /* file operations so far, all kinds */
-/* Damages the medium. False: no such file, or beyond its end. */
+/* Disarms the fault, and returns true if it has fired. */
+bool io_sim_heal(struct io_sim *sim);
+uint64_t io_sim_ops(const struct io_sim *sim); /* Returns the number of file operations so far. */
+/* Flips one bit on the disk. Returns false if the file is missing or too short. */
 bool io_sim_flip_bit(struct io_sim *sim, const char *path, uint64_t bit);
 
 #endif

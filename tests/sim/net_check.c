@@ -11,7 +11,7 @@
 #include "shard/base/mem.h"
 #include "tests/sim/net_priv.h"
 
-static struct net *the_net; /* one per process */
+static struct net *the_net; /* A process runs one network. */
 
 struct net *net__of(const struct node *node)
 {
@@ -180,12 +180,13 @@ static void check_entry(struct net *n, uint32_t place, const struct rl *rl, uint
 static void check_log(struct net *n, uint32_t place, const struct rl *rl)
 {
     struct node *node = &n->node[place];
-    if (rl->meta_done != rl->meta_number) return; /* nothing of it has left this node's memory */
+    /* The node's newest state is still only in its memory. */
+    if (rl->meta_done != rl->meta_number) return;
     uint64_t last = rl__last_index(rl);
     uint64_t last_term = rl__term_of(rl, last);
     if (last == node->seen_last && last_term == node->seen_last_term) return;
     uint64_t from = rl->log.first;
-    /* What was seen before and is still as it was need not be looked at again. */
+    /* Entries that were checked before and have not changed are skipped. */
     if (last > node->seen_last && node->seen_last >= from &&
         rl__term_of(rl, node->seen_last) == node->seen_last_term)
         from = node->seen_last + 1;
@@ -200,7 +201,7 @@ static void check_log(struct net *n, uint32_t place, const struct rl *rl)
     node->seen_last_term = last_term;
 }
 
-/* What anyone calls committed stays what it is. */
+/* Checks that an entry never changes once any node has called it committed. */
 static void check_committed(struct net *n, uint32_t place, const struct rl *rl)
 {
     struct node *node = &n->node[place];
@@ -208,7 +209,7 @@ static void check_committed(struct net *n, uint32_t place, const struct rl *rl)
     if (commit >= NET_INDEX_MAX) net_fail(n, "the log of the test is too long");
     for (uint64_t i = node->seen_commit + 1; i <= commit; i++) {
         uint64_t term = rl__term_of(rl, i);
-        if (term == 0) continue; /* covered by a snapshot */
+        if (term == 0) continue; /* A snapshot has replaced this entry. */
         if (n->at[i].term == 0) {
             n->at[i].term = term;
             n->at[i].commit_term = rl->term;
@@ -228,7 +229,8 @@ static void check_members(struct net *n, uint32_t place, const struct rl *rl)
     uint64_t index = n->node[place].seen_members;
     const struct store_entry *e = rl__entry(rl, index);
     struct rl_members in_log, in_use;
-    if (rl->meta_done != rl->meta_number) return; /* check_log() has not read the newest entries */
+    /* check_log() has not read the newest entries yet. */
+    if (rl->meta_done != rl->meta_number) return;
     if (e == NULL || index > rl->stored || rl__disk_appends(rl)) return;
     if (!members_decode(e->payload, &in_log))
         net_fail(n, "node %u has a configuration that cannot be read", place);
@@ -243,8 +245,8 @@ static void check_members(struct net *n, uint32_t place, const struct rl *rl)
 
 /* ---- leaders */
 
-/* Who wins a term by votes that come late, when a later one has its leader and commits already, need not
- * have what that one committed. */
+/* Checks that a leader has all committed entries. A node can win its term by late votes while a
+ * later term is already committing, and it need not have that later term's entries. */
 static void check_complete(struct net *n, uint32_t place, const struct rl *rl)
 {
     uint64_t last = rl__last_index(rl), lead_term = rl->term;
@@ -294,7 +296,7 @@ void net__check(struct net *n, uint32_t place)
     the_net = n;
     const struct rl *rl = n->node[place].rl;
     if (rl == NULL) return;
-    if (io_sim_is_off(n->node[place].sim)) { /* the power went in the middle of an operation */
+    if (io_sim_is_off(n->node[place].sim)) { /* The power failed in the middle of an operation. */
         net__down(n, place, true);
         net__after(n, EVENT_START, net__spread(n, 700), place, n->node[place].life);
         return;

@@ -130,7 +130,8 @@ static uint32_t some_ranges(struct draw *d)
 {
     uint32_t count = 1 + (uint32_t)below(d, 2);
     uint32_t at = (uint32_t)below(d, 24) * 16;
-    if (below(d, 12) == 0) { /* what redis-cli --cluster create gives to one of three */
+    /* `redis-cli --cluster create` gives such a range to one of three nodes. */
+    if (below(d, 12) == 0) {
         uint32_t third = (uint32_t)below(d, 3);
         uint32_t last = third == 2 ? SLOT_COUNT - 1 : (third + 1) * 5461 - 1;
         d->ranges[0] = (struct topo_range){(uint16_t)(third * 5461), (uint16_t)last};
@@ -145,7 +146,7 @@ static uint32_t some_ranges(struct draw *d)
     return count;
 }
 
-/* Slots of one owner; NULL: of nobody. */
+/* Draws a range of slots with one owner, and returns that owner or NULL. */
 static const struct topo_group *owned_range(struct draw *d)
 {
     struct topo_range range;
@@ -178,7 +179,7 @@ static void draw_node_entry(struct draw *d)
 {
     uint32_t n = (uint32_t)below(d, DRAW_NODES);
     struct topo_member m = alive(d, draw_node_id(n));
-    /* Who makes requests stays: what was asked is forgotten with the node. */
+    /* Nodes that make requests never leave, because their requests would be forgotten with them. */
     uint32_t leaver = NET_CLIENTS + (uint32_t)below(d, DRAW_NODES - NET_CLIENTS);
     switch (below(d, 8)) {
     case 0:
@@ -393,7 +394,7 @@ void draw_entry(struct rng *r, const struct topology *t, struct draw_request *re
     }
     if (kind == 0)
         draw_garbage(d);
-    else if (kind == 1 && request->last.len > 0) /* the same request in another proposal */
+    else if (kind == 1 && request->last.len > 0) /* Repeat the last request in another proposal. */
         buf_add_bytes(out, buf_bytes(&request->last));
     else if (kind < 8)
         draw_node_entry(d);

@@ -139,13 +139,13 @@ static void flip(struct net *n, uint32_t place, struct pick *p)
     char path[128];
     (void)snprintf(path, sizeof path, "/raft/%s", p->name);
     int fd = node->io->ops->file_open(node->io, path, 0, 0);
-    if (fd < 0) return; /* the power loss took it */
+    if (fd < 0) return; /* The power loss has removed the file. */
     int64_t bytes = node->io->ops->file_size(node->io, fd);
     (void)node->io->ops->file_close(node->io, fd);
     if (bytes <= 0) return;
     uint64_t bit = rng_below(&n->rng, (uint64_t)bytes * 8);
     if (!io_sim_flip_bit(node->sim, path, bit)) return;
-    node->lost = true; /* until it starts all the same */
+    node->lost = true; /* The node counts as lost unless it starts nevertheless. */
     n->faults++;
     net_note(n, place, p->name, bit / 8, bit % 8);
 }
@@ -180,7 +180,8 @@ static void start(struct net *n, uint32_t place, uint32_t life)
 {
     struct node *node = &n->node[place];
     if (!node->exists || node->life != life) return;
-    if (node->rl != NULL && node->rl->failed) { /* somebody gave it a new disk cable */
+    /* A node whose disk failed is restarted with a working disk. */
+    if (node->rl != NULL && node->rl->failed) {
         bool power = rng_below(&n->rng, 2) == 0;
         (void)io_sim_heal(node->sim);
         net__down(n, place, power);
@@ -210,13 +211,13 @@ static void cut(struct net *n)
     uint32_t a = any_node(n), b = any_node(n);
     uint64_t us = net__spread(n, 1200);
     switch (rng_below(&n->rng, 3)) {
-    case 0: /* one way */
+    case 0: /* Cut one direction of a link. */
         n->cut[a][b] = true;
         break;
-    case 1: /* one node */
+    case 1: /* Isolate one node. */
         net_isolate(n, a, true);
         break;
-    default: /* two camps */
+    default: /* Split the nodes into two sides. */
         for (uint32_t i = 0; i < n->nodes; i++)
             for (uint32_t j = 0; j < n->nodes; j++)
                 if ((i <= a) != (j <= a)) n->cut[i][j] = true;
@@ -264,7 +265,7 @@ static bool choose_change(struct net *n, const struct rl_status *s, struct rl_ch
     for (uint32_t i = 0; i < s->members.count; i++)
         voters += s->members.at[i].role == RL_VOTER;
     const struct rl_member *m = find_member(&s->members, node->id);
-    /* Whether voters have failed is a guess of the leader: it must be safe when it is wrong. */
+    /* The leader only guesses whether voters have failed, so a wrong guess must be safe. */
     *c = (struct rl_change){.id = node->id, .some_failed = s->term % 2 == 0};
     if (m == NULL) {
         (void)snprintf(address, address_bytes, "n%llu", (unsigned long long)node->id);
@@ -276,7 +277,7 @@ static bool choose_change(struct net *n, const struct rl_status *s, struct rl_ch
     if (voter && voters <= 2) return false;
     if (rng_below(&n->rng, 4) == 0) {
         c->kind = RL_REMOVE;
-        node->removing = true; /* if it happens */
+        node->removing = true; /* The removal may still be refused. */
         return true;
     }
     c->kind = RL_ASSIGN;
@@ -378,7 +379,7 @@ void net__heal(struct net *n)
             if (io_sim_is_off(node->sim)) io_sim_crash(node->sim);
             net__open(n, i, false);
         }
-        /* disk_faulted stays: an operation that is under way may still end with the fault. */
+        /* disk_faulted stays set, because an operation in flight may still end with the fault. */
     }
     net_note(n, 0, "all faults are over", n->faults, 0);
 }

@@ -12,7 +12,8 @@
 #include "tests/sim/net_raft.h"
 
 #define JOBS_MAX 16
-#define SECONDS_MAX 120 /* of CPU time, of one seed: it hangs. It may be long until it gets them. */
+/* A seed that uses this much CPU time counts as hung. Its wall time may be much longer. */
+#define SECONDS_MAX 120
 
 struct job {
     pid_t pid;
@@ -20,7 +21,7 @@ struct job {
     uint64_t seed;
 };
 
-struct report { /* of a run that passed */
+struct report { /* A run that passed sends this report. */
     uint64_t steps, sums[NET_SUMS];
 };
 static_assert(sizeof(struct report) <= PIPE_BUF, "it fits the pipe though nobody reads yet");
@@ -91,7 +92,7 @@ static void finish(struct job *job, struct net_counts *out, bool quiet, int stat
     job->pid = 0;
 }
 
-uint32_t net_fork_jobs; /* 0: as many as there are CPUs */
+uint32_t net_fork_jobs; /* 0 means one job for each CPU. */
 
 void net_fork_seeds(uint64_t first, uint32_t count, uint64_t (*run)(uint64_t seed), bool quiet,
                     struct net_counts *out)

@@ -6,7 +6,7 @@
 #include "tests/sim/net_raft.h"
 #include "tests/sim/net_topology.h"
 
-#define NET_RUNS_MAX 4096u /* terms that have a leader */
+#define NET_RUNS_MAX 4096u /* the most terms that can have a leader */
 #define NET_INDEX_MAX 65536u
 
 enum event_kind {
@@ -27,13 +27,13 @@ struct event {
     enum event_kind kind;
     uint32_t a, b;
     uint64_t from, to;
-    uint8_t *data; /* owned */
+    uint8_t *data; /* The event owns these bytes. */
     uint32_t bytes;
 };
 
 /* The model that the log feeds: a chain over all that was applied. */
 struct model {
-    uint64_t index, chain, count; /* of the last command */
+    uint64_t index, chain, count; /* These describe the last applied command. */
 };
 struct proposal {
     struct rl_call call;
@@ -42,47 +42,52 @@ struct proposal {
     bool busy;
 };
 struct operation {
-    uint64_t counter; /* 0: free */
+    uint64_t counter; /* 0 if the operation is free */
     uint64_t payload_seed;
     uint32_t bytes;
-    struct buf entry; /* of the topology */
+    struct buf entry; /* the encoded topology entry */
     bool resolved;
-    struct proposal try[2]; /* the second: the same once more, elsewhere, on purpose */
+    /* The second proposal deliberately repeats the first on another node. */
+    struct proposal try[2];
 };
 struct client {
     uint64_t next_counter, resolved;
-    uint32_t hint; /* place of who may lead */
+    uint32_t hint; /* the position of the node that is believed to lead */
     struct operation op[NET_WINDOW];
 };
 struct node {
     uint64_t id;
-    bool exists, lost; /* lost: its disk is damaged, it stays away */
+    bool exists, lost; /* A lost node has a damaged disk, and stays down. */
     bool frozen, removing;
     struct rl *rl;
     struct io_sim *sim;
     struct io *io;
     struct model model;
-    struct topology *topology; /* NULL: down, or none in this run */
-    uint32_t life;             /* counts starts: ticks of an earlier one are stale */
+    struct topology *topology; /* NULL if the node is down, or if the run has no topology */
+    /* This counts the starts, so that ticks from an earlier start are ignored. */
+    uint32_t life;
     int64_t rate_ppm;
     uint64_t offset_ms, paused_until_us, step_in_life;
     bool disk_faulted;
     uint64_t stopped_at_us;
-    /* checks */
+    /* The checks keep their progress in these fields. */
     uint64_t seen_last, seen_last_term, seen_members, seen_commit;
     uint64_t led_term;
     struct rl_call admin;
     bool admin_busy;
 };
-/* What is known of an index. */
+/* This is what the checks know about one Raft index. */
 struct at_index {
-    uint64_t chain, prev_index; /* commands that were applied: chain up to and with it */
+    uint64_t chain, prev_index; /* the hash chain of the applied commands, including this one */
     uint64_t client, counter;
-    uint64_t term;        /* of the committed entry; 0: not known to be committed */
-    uint64_t commit_term; /* of who committed it first: leaders of later terms must have it */
+    /* the term of the committed entry, or 0 if none is known to be committed */
+    uint64_t term;
+    /* the term in which it was first committed; leaders of later terms must have it */
+    uint64_t commit_term;
     bool applied;
 };
-struct by_term { /* log matching: (index, term) → what it holds, and what is before it */
+/* For the log matching property, this maps (index, term) to the entry and its predecessor. */
+struct by_term {
     uint64_t index, term, hash, prev_term;
 };
 struct note {
@@ -103,31 +108,32 @@ struct net {
     uint32_t nodes;
     uint64_t next_id;
     bool cut[NET_NODES_MAX][NET_NODES_MAX];
-    bool calm;  /* no faults any more */
-    bool quiet; /* nothing new is proposed */
+    bool calm;  /* No more faults are injected. */
+    bool quiet; /* No more entries are proposed. */
     enum net_verdict (*filter)(void *ctx, const struct net_message *m);
     void *filter_ctx;
     struct event **kept;
     uint32_t kept_count, kept_cap;
     struct client client[NET_CLIENTS];
-    struct at_index *at; /* NET_INDEX_MAX */
+    struct at_index *at; /* This has NET_INDEX_MAX elements. */
     uint64_t applied, committed;
-    struct by_term *terms; /* open hash */
+    struct by_term *terms; /* a hash table with open addressing */
     uint32_t term_count, term_cap;
     struct {
         uint64_t term, id;
     } lead[NET_RUNS_MAX];
     uint32_t leads;
-    uint8_t *counters[NET_CLIENTS]; /* applied once */
-    struct world *world;            /* NULL: nothing but the model is behind the log */
+    uint8_t *counters[NET_CLIENTS]; /* These record that each request is applied only once. */
+    struct world *world;            /* NULL if only the model is applied from the log */
     struct note note[NET_EVENTS_KEPT];
     uint64_t notes;
-    uint64_t faults; /* that really happened */
+    uint64_t faults; /* the number of faults that took effect */
 };
 
 void net__push(struct net *n, struct event e);
 void net__after(struct net *n, enum event_kind kind, uint64_t us, uint32_t a, uint32_t b);
-uint64_t net__spread(struct net *n, uint32_t mean_ms); /* µs, exponential-like */
+/* Draws a roughly exponential delay, in µs. */
+uint64_t net__spread(struct net *n, uint32_t mean_ms);
 void net__open(struct net *n, uint32_t place, bool bootstrap);
 void net__renew(struct net *n, uint32_t place);
 void net__down(struct net *n, uint32_t place, bool power);

@@ -284,7 +284,7 @@ void net__open(struct net *n, uint32_t place, bool bootstrap)
         refused(n, place, rc, why);
         return;
     }
-    node->lost = false; /* it mended itself */
+    node->lost = false; /* The node has repaired its disk. */
     net_note(n, place, "started", node->life, 0);
     net__after(n, EVENT_TICK, rng_below(&n->rng, TICK_MS * 1000), place, node->life);
     net__check(n, place);
@@ -296,8 +296,8 @@ void net__down(struct net *n, uint32_t place, bool power)
     if (node->rl == NULL) return;
     machine_now(n, place);
     struct rl *rl = node->rl;
-    /* It may have gone in the middle of an operation, and nobody has looked since. While it stops it must not go:
-     * no disk would answer any more, and a power loss is another event. */
+    /* The power may have failed during an operation without anything noticing yet. It must not fail
+     * during a clean stop, because the disk would never answer. */
     power = power || io_sim_is_off(node->sim);
     if (!power) io_sim_crash_at(node->sim, 0);
     if (power) {
@@ -328,7 +328,8 @@ static void node_make(struct net *n, uint32_t place)
     node->offset_ms = rng_below(&n->rng, 1000000);
     int err = node->io->ops->file_mkdir(node->io, DIR);
     assert(err == 0);
-    int fd = node->io->ops->file_open(node->io, "", 0, 0); /* the root: DIR's name is durable */
+    /* Syncing the root makes the name of DIR durable. */
+    int fd = node->io->ops->file_open(node->io, "", 0, 0);
     if (fd >= 0) {
         err = node->io->ops->file_sync(node->io, fd);
         assert(err == 0);

@@ -9,7 +9,7 @@
 #include "tests/lib/draws.h"
 #include "tests/sim/net_priv.h"
 
-struct plan { /* of a migration, as it was applied */
+struct plan { /* This is a migration's plan as it was applied. */
     struct topo_range ranges[4];
     uint32_t ranges_count;
     struct topo_id target;
@@ -17,13 +17,13 @@ struct plan { /* of a migration, as it was applied */
 struct world {
     struct net *n;
     uint32_t hash_every;
-    uint64_t *result; /* by index; 0: not applied */
-    uint64_t *hash;   /* by version; 0: not known */
+    uint64_t *result; /* indexed by Raft index; 0 if the entry is not applied */
+    uint64_t *hash;   /* indexed by version; 0 if the hash is not known */
     struct topo_id owner[SLOT_COUNT];
     uint64_t epoch[DRAW_GROUPS];
     struct plan plan[DRAW_MIGRATIONS];
-    uint64_t reserved[3];       /* the next id of a kind */
-    uint8_t *done[NET_CLIENTS]; /* by counter of a request: was applied */
+    uint64_t reserved[3];       /* the next id of each kind */
+    uint8_t *done[NET_CLIENTS]; /* whether each request was applied, indexed by its counter */
     struct draw_request request[NET_CLIENTS];
     struct topology *empty; /* what a client sees of a node that is down */
 };
@@ -202,7 +202,7 @@ static struct topo_id loser_of(const struct world *w, uint32_t type, const void 
     return first_loser(w, p->ranges, p->ranges_count, p->target);
 }
 
-/* Who lost slots is told apart from who still has them by its epoch. */
+/* Checks that a group which has lost slots has a new epoch. */
 static void check_epochs(struct world *w, uint32_t place, const struct topology *t,
                          struct topo_id loser)
 {

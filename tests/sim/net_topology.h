@@ -1,22 +1,23 @@
-/* tests/sim/net_topology.h: cluster/topology behind the simulated log: entries as a client would draw them,
- * what each node makes of them, and books of what was decided.
+/* tests/sim/net_topology.h: runs cluster/topology on top of the simulated Raft log. It draws
+ * entries as clients would, applies them on each node, and records what was decided.
  *
- * Checked: at one version all nodes have one state (by hash) and gave one result; a slot has the owner that
- * the entries gave it, never two, and an owner that lost one has a new epoch; a request is applied once
- * however often and through whatever proposal it came; a snapshot restores to the state it was made of. */
+ * It checks that all nodes have the same state and result at each version. A slot must have exactly
+ * the owner that the entries gave it, and an owner that lost a slot must have a new epoch. A
+ * request must be applied once, however often it was proposed. A snapshot must restore the state
+ * that it was made from. */
 #ifndef MOON_TESTS_NET_TOPOLOGY_H
 #define MOON_TESTS_NET_TOPOLOGY_H
 
 #include "cluster/topology/topology.h"
 #include "tests/sim/net_raft.h"
 
-#define DRAW_NODES 8u /* the first NET_CLIENTS make requests */
+#define DRAW_NODES 8u /* The first NET_CLIENTS of these nodes make requests. */
 #define DRAW_GROUPS 6u
 #define DRAW_MIGRATIONS 64u
 
 struct node;
 
-/* Of a proposer: its node in the topology, and its requests so far. */
+/* This is a proposer's node in the topology, and its requests so far. */
 struct draw_request {
     uint32_t node;
     uint64_t counter;
@@ -28,12 +29,13 @@ void draw_entry(struct rng *r, const struct topology *t, struct draw_request *re
 struct topo_id draw_node_id(uint32_t n);
 struct topo_id draw_group_id(uint32_t n);
 
-struct world; /* the books of one run */
+struct world; /* A world records the decisions of one run. */
 struct world *world_new(struct net *n);
 void world_free(struct world *w);
 
-void world_begin(struct world *w, struct node *node); /* an empty state: the node starts */
-void world_end(struct world *w, struct node *node);   /* the node is gone */
+void world_begin(struct world *w, struct node *node); /* Gives a starting node an empty state. */
+/* Frees the state of a node that has stopped. */
+void world_end(struct world *w, struct node *node);
 /* The next entry of a client that looks at a node. */
 void world_draw(struct world *w, uint32_t client, uint32_t place, struct buf *out);
 /* Returns what all nodes must get alike. */

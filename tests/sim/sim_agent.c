@@ -16,13 +16,13 @@
 #define HOSTS_MAX 160u
 #define ROUNDS_WITH_FAULTS 60u
 #define ROUNDS_MAX 1500u
-#define QUIET_ROUNDS 12u   /* longer than anything that the world delays */
-#define REPLACE_AFTER_S 8u /* a round is a second */
-#define BLOCKS 64u         /* slots of one block have the same size */
+#define QUIET_ROUNDS 12u   /* This is longer than any delay in the simulation. */
+#define REPLACE_AFTER_S 8u /* One round is one second. */
+#define BLOCKS 64u         /* The slots of one block have the same size. */
 
 struct host {
     bool alive;
-    bool took_last_copy; /* it lost its disk while no replica was in sync */
+    bool took_last_copy; /* The host lost its disk while no replica was in sync. */
     uint32_t died, name;
     char zone[2], machine[16], hostname[24];
     struct node_vitals vitals;
@@ -454,7 +454,7 @@ static bool asks_for_a_node(const struct agent_view *v)
     return is_starved && asks;
 }
 
-/* True: the agent has nothing to do. */
+/* Returns true if the agent has nothing to do. */
 static bool run_agent(bool checks)
 {
     struct agent_view v;

@@ -12,11 +12,11 @@
 #include "shard/base/log.h"
 #include "tests/sim/cluster/nodes.h"
 
-#define NODE_TIMEOUT_MS 15000u /* the default, for figures */
+#define NODE_TIMEOUT_MS 15000u /* The figures are measured with the default timeout. */
 #define NODE_TIMEOUT_MS_TEST 5000u
 #define IDLE_MS 3000u
-#define IDLE_BYTES_PER_S_MAX 2500u /* the goal for an observer: 20 kbit/s */
-#define RECOVERY_MS_MAX 8000u      /* the goal after losing half of the primaries */
+#define IDLE_BYTES_PER_S_MAX 2500u /* The goal for an idle observer is 20 kbit/s. */
+#define RECOVERY_MS_MAX 8000u      /* This is the goal after half of the primaries are lost. */
 #define DETECTION_MS_MAX (nodes.timeout_ms + 3000u)
 #define GOSSIP_MS_MAX 10000u
 #define SETTLE_MS_MAX 20000u
@@ -24,8 +24,9 @@
 #define IDLE_LINKS_MAX 28u
 
 static bool prints_figures;
-static uint64_t began_ms;             /* of the fault or change under way */
-static bool lost[TOPOLOGY_NODES_MAX]; /* stopped, or cut off from the majority */
+static uint64_t began_ms; /* when the current fault or change began */
+/* whether each node is stopped or cut off from the majority */
+static bool lost[TOPOLOGY_NODES_MAX];
 static uint64_t wanted_version;
 static uint32_t subject; /* the host that a scenario is about */
 
@@ -259,7 +260,7 @@ static void change_at(uint32_t host, struct bytes value)
     require(chore.rest_until_ms == 0, "a change is applied");
 }
 
-/* Of a group without a voter, whose members both run. */
+/* Returns the primary of a group that has no voter and whose members are both running. */
 static uint32_t some_primary(void)
 {
     for (;;) {
@@ -451,7 +452,7 @@ static void catch_up(void)
 {
     static const uint8_t large[300 << 10];
     require(miss_entries(3, BYTES_LIT("missed")) == 0, "a short gap is filled from the backlog");
-    if (nodes.count > 200) return; /* gigabytes would be under way */
+    if (nodes.count > 200) return; /* With more nodes, gigabytes would be in flight. */
     require(miss_entries(4, bytes_view(large, sizeof large)) > 0, "a long gap takes a snapshot");
 }
 

@@ -15,8 +15,9 @@
 #include "tests/sim/group/world.h"
 
 #define SEEDS draws_usual_or_full(100, 4000)
-#define GUARD_SEEDS 5000u                   /* tried at most, until one fails without the guard */
-#define GUARD_COMMIT_WAIT GROUP_GUARD_COUNT /* of node/replication/group */
+/* At most this many seeds are tried to find one that fails without the guard. */
+#define GUARD_SEEDS 5000u
+#define GUARD_COMMIT_WAIT GROUP_GUARD_COUNT /* This guard belongs to node/replication/group. */
 #define GUARDS (GUARD_COMMIT_WAIT + 1)
 
 #define GUARD_RULE(name, rule) rule,
@@ -71,14 +72,14 @@ static void tally(bool ok)
     failed += !ok;
 }
 
-static void switch_off(uint32_t guard) /* GUARDS: none */
+static void switch_off(uint32_t guard) /* Passing GUARDS switches no guard off. */
 {
     group_guards_off = guard < GROUP_GUARD_COUNT ? 1u << guard : 0;
     plant_nothing();
     if (guard == GUARD_COMMIT_WAIT) plant(PLANT_ACK_EARLY);
 }
 
-/* Some seed violates safety without the guard, and passes with it. */
+/* Returns true if some seed violates safety without the guard, and passes with it. */
 static bool is_needed(uint32_t guard)
 {
     struct world_counts counts = {0};
@@ -96,7 +97,7 @@ static bool is_needed(uint32_t guard)
     return false;
 }
 
-/* False: the seeds met too little to prove anything. */
+/* Returns false if the seeds exercised too little to prove anything. */
 static bool run_seeds(uint64_t first, uint64_t count, struct world_focus focus)
 {
     struct world_counts c = {0};

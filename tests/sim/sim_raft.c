@@ -29,10 +29,10 @@ const char *__asan_default_options(void)
 
 /* Seeds beyond the first ones that failed once. */
 static const uint64_t failed_once[] = {
-    351,   /* new members arrive while a term is on its way to the disk */
-    44612, /* a removed member's power goes while it stops */
-    55302, /* two power losses in the start that mends a torn copy of meta */
-    98268, /* as 44612 */
+    351,   /* New members arrive while a term is being written to the disk. */
+    44612, /* A removed member loses power while it stops. */
+    55302, /* The power fails twice during the start that repairs a torn copy of meta. */
+    98268, /* This is another case like 44612. */
 };
 
 static uint64_t run_seed(uint64_t seed)
@@ -45,7 +45,7 @@ static uint64_t run_seed(uint64_t seed)
     return steps;
 }
 
-/* Of all finished seeds: says the same on a busy machine. */
+/* Returns the CPU time of all finished seeds, which a busy machine does not distort. */
 static double cpu_seconds(void)
 {
     struct rusage u;
@@ -64,7 +64,7 @@ static void run_failed_once(struct net_counts *counts)
     }
 }
 
-/* What the seeds are about. */
+/* Prints which kinds of runs the seeds produce. */
 static void print_kinds(uint64_t first, uint64_t count)
 {
     uint32_t three = 0, five = 0, changing = 0, snapshots = 0;
@@ -133,7 +133,7 @@ int main(int argc, char **argv)
         printf("sim: 1 passed, 0 failed\n");
         return 0;
     }
-    log_set_level(LOG_NOTHING); /* disks fail by the hundred */
+    log_set_level(LOG_NOTHING); /* Otherwise hundreds of disk failures would be logged. */
     struct net_counts counts;
     net_fork_seeds(first, (uint32_t)count, run_seed, false, &counts);
     double took = cpu_seconds();

@@ -76,7 +76,7 @@ static struct net_opts calm(uint32_t voters, uint32_t spares)
 static struct net *stage(uint64_t seed, const struct net_opts *o)
 {
     struct net *n = net_new(seed, o);
-    n->calm = true; /* only what the schedule does */
+    n->calm = true; /* Only the schedule causes faults. */
     return n;
 }
 
@@ -274,7 +274,7 @@ static void old_term(struct net *n)
     rule(n, &r, up_to_limit);
     must_elect(n, A);
     (void)stored(n, B, limit, 1500);
-    net_run_ms(n, 300); /* counted, it would be committed now */
+    net_run_ms(n, 300); /* If the leader counted that entry, it would be committed by now. */
     net_crash(n, A);
     net_start(n, C);
     rule(n, &r, NULL);
@@ -310,17 +310,17 @@ static void false_answer(struct net *n, bool late)
     net_run_ms(n, 30);
     net_isolate(n, A, true);
     rule(n, &r, c_to_d_only);
-    n->cut[B][C] = !late; /* its vote is not wanted; its answers later are */
+    n->cut[B][C] = !late; /* Its vote must not arrive, but its later answers must. */
     must_elect(n, C);
     n->cut[B][C] = false;
-    (void)applied(n, C, next, 4500); /* B has not got it: C and D are two of five */
+    (void)applied(n, C, next, 4500); /* B lacks the entry, and C and D are only two of five. */
     net_crash(n, C);
     net_crash(n, D);
     rule(n, &r, NULL);
     net_isolate(n, A, false);
     io_sim_set_delay(net_disk(n, B), 100, 200);
-    net_run_ms(n, 3000); /* what B's disk still had to do */
-    net_stop(n, A);      /* it leads no more */
+    net_run_ms(n, 3000); /* B's disk finishes its pending writes. */
+    net_stop(n, A);      /* This ends A's leadership. */
     net_start(n, A);
     must_elect(n, A);
     reunite(n);
@@ -444,7 +444,7 @@ static void overlap(struct net *n)
     net_run_ms(n, 300);
     if (change(n, A, RL_ADD, 3, RL_SPARE) != RC_OK) net_fail(n, "add is refused");
     (void)net_run_until(n, admin_over, NULL, 1000);
-    net_run_ms(n, 300); /* every voter must have it before the next */
+    net_run_ms(n, 300); /* Every voter must have this change before the next one. */
     rule(n, &r, copy_first);
     if (change(n, A, RL_ASSIGN, 3, RL_STANDBY) != RC_OK) net_fail(n, "assign is refused");
     (void)net_run_until(n, admin_over, NULL, 1000);
@@ -611,7 +611,7 @@ static void change_rules(struct net *n)
     if (!stored(n, A, last_index(n, A), 500)) net_fail(n, "not stored at A");
     net_isolate(n, A, true);
     rule(n, &r, b_to_d_only);
-    must_elect(n, B); /* nothing of its term is committed: C does not get it */
+    must_elect(n, B); /* No entry of B's term is committed, because C does not receive it. */
     enum rc rc = change(n, B, RL_REMOVE, A, RL_SPARE);
     net_run_ms(n, 200);
     if (rc == RC_OK) {
@@ -622,7 +622,7 @@ static void change_rules(struct net *n)
     net_crash(n, D);
     rule(n, &r, NULL);
     net_isolate(n, A, false);
-    net_stop(n, A); /* it leads no more */
+    net_stop(n, A); /* This ends A's leadership. */
     net_start(n, A);
     (void)elect(n, A);
     reunite(n);
@@ -669,7 +669,7 @@ static void transfer_vote(struct net *n)
     n->cut[B][A] = n->cut[C][A] = false;
     if (r.hits == 0) net_fail(n, "no TIMEOUT_NOW was sent");
     rule(n, &r, NULL);
-    n->cut[C][A] = true; /* A does not learn of C as a leader meanwhile */
+    n->cut[C][A] = true; /* Meanwhile A must not learn that C is the leader. */
     net_release(n);
     net_run_ms(n, 150);
     reunite(n);
@@ -813,7 +813,8 @@ int main(int argc, char **argv)
 {
     const char *only = argc > 1 ? argv[1] : NULL;
     uint32_t passed = 0, failed = 0;
-    if (argc > 2) { /* one schedule, in this process: its name, `on` or `off`, seed */
+    /* The arguments run one schedule in this process: its name, `on` or `off`, and a seed. */
+    if (argc > 2) {
         for (uint32_t i = 0; i < COUNT_OF(scenarios); i++)
             if (strcmp(scenarios[i].name, only) == 0) now = &scenarios[i];
         uint64_t seed = argc > 3 ? strtoull(argv[3], NULL, 10) : 1;
@@ -829,7 +830,7 @@ int main(int argc, char **argv)
         bool is_needed = (now->needed_by & THIS_VERSION) != 0;
         net_fork_seeds(1, ROUNDS, run_one, false, &with);
         if (is_needed) net_fork_seeds(1, ROUNDS, run_off, true, &without);
-        /* What a power loss leaves is drawn: not every round of every schedule can break. */
+        /* What survives a power loss is random, so a schedule does not fail in every round. */
         bool good = with.failed == 0 && without.failed >= ROUNDS / 2;
         printf("%s guard %2u %-23s on: %u of %u pass", good ? "ok  " : "FAIL", now->guard,
                now->name, with.passed, ROUNDS);

@@ -80,7 +80,7 @@ def large_value(kind, key):
 
 
 def indexes(tag):
-    """What the commands of search find: an index of hashes and one of JSON, each with small documents, and words."""
+    """Returns commands that give searches something to find: an index of hashes and one of JSON, each with small documents and words."""
     return [*[("HSET", f"h:doc{i}{tag}", "text", f"red a w{i} w{i}x a " * 3, "tag", f"red,t{i}", "number", i, "vector", vector(i)) for i in range(1000)],
             ("FT.CREATE", "hashes", "PREFIX", 1, "h:", *SCHEMA), ("FT.ALIASADD", "alias", "hashes"), ("FT.CREATE", "second", "ON", "JSON", "PREFIX", 1, "j:", *JSON_SCHEMA),
             ("FT.DICTADD", "words", *(f"w{i}" for i in range(1000)))]

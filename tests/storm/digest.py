@@ -59,7 +59,7 @@ def digest(client, databases):
 
 
 def at_rest(read):
-    """What `read` returns once nothing changes by time any more."""
+    """Returns the result of `read` once it no longer changes with time."""
     def twice():
         before = read()
         time.sleep(SHORT_TIMES_SECONDS)

@@ -111,7 +111,7 @@ class Draw:
         self.table, self.rng = table, random.Random(seed)
         self.group = None
         self.tag = None  # Set: all keys are of one slot, as a cluster demands.
-        self.heard = {}  # The last replies that later commands use, by command: recipes.HEARD
+        self.heard = {}  # This keeps the last reply of each command that later commands build on. See recipes.HEARD.
 
     def chance(self, probability):
         return self.rng.random() < probability

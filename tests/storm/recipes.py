@@ -1,4 +1,4 @@
-"""What the syntax of a command does not tell: arguments that depend on each other, and texts in a language of their own."""
+"""Recipes for what a command's syntax does not describe: arguments that depend on each other, and texts in their own language."""
 HOUR_MS = 3_600_000
 LEFT_OUT = {
     "wait": "it waits for replicas", "waitaof": "it waits for replicas", "migrate": "it needs another node",
@@ -8,7 +8,7 @@ LEFT_OUT = {
     "himport|discardall": "most HIMPORT SET would then fail", "ft.config": "it is a setting", "graph.config": "it is a setting",
     **{name: "it changes the connection" for name in ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")},
 }
-# What fills the keyspace is frequent, what empties it rare.
+# Commands that fill the keyspace are frequent, and those that empty it are rare.
 WEIGHTS = {"flushdb": 0.01, "swapdb": 0.05, "function|flush": 0.1, "graph.udf|flush": 0.1, "graph.udf|load": 0.2,
            "graph.delete": 0.1, "graph.drop": 0.1, "mq|drop": 0.1,
            "ws|create": 0.1, "del": 0.5, "unlink": 0.5, "hset": 12, "xadd": 10, "xgroup|create": 4, "xreadgroup": 4, "graph.query": 6,

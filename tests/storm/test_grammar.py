@@ -11,7 +11,8 @@ def test_every_command_is_drawn_valid():
         draw = Draw(Table(docs), seed=1)
         refusals = dict.fromkeys(draw.table.names)
         for turn in range(ROUNDS_MAX):
-            client.call("CONFIG", "SET", "maxmemory-policy", ("allkeys-lru", "allkeys-lfu")[turn % 2])  # OBJECT IDLETIME and FREQ
+            # OBJECT IDLETIME and OBJECT FREQ each need their own policy.
+            client.call("CONFIG", "SET", "maxmemory-policy", ("allkeys-lru", "allkeys-lfu")[turn % 2])
             names = [*refusals, *[None] * 100]
             requests = [draw.command(name) for name in names]
             for name, request, reply in zip(names, requests, client.pipeline(requests)):

@@ -1,4 +1,4 @@
-"""What a storm runs on: a node with its replicas, or a cluster. A world draws its settings, has events, and compares its copies."""
+"""A world is what a storm runs on: a node with its replicas, or a cluster. It draws its settings, has events, and compares its copies."""
 import contextlib
 import random
 import re
@@ -139,7 +139,7 @@ class NodeWorld(World):
         self.node.client().call("CLIENT", "KILL", "TYPE", "replica")
 
     def fail_over(self):
-        """To the replica that is a Moon, and back."""
+        """Fails over to the replica that is a Moon, and back."""
         for old, new in ((self.node, self.replica), (self.replica, self.node)):
             with self.killing(), old.client() as primary, new.client() as replica:
                 until(lambda primary=primary, new=new: primary.pipeline([("FAILOVER", "TO", "127.0.0.1", new.port)]) == [b"OK"], pause=0.05)

@@ -10,7 +10,7 @@ from moonlib.setups import FULL, IOS
 class Nodes:
     def __init__(self):
         self.running = {}
-        self.refused = {}  # io → why
+        self.refused = {}  # This maps a refused backend to the reason.
 
     def get(self, shards, io):
         key = (shards, io)
@@ -42,7 +42,7 @@ def nodes():
     pool.stop()
 
 
-# What one command of one shard does to one of another is the same whoever brought the bytes.
+# How commands on two shards affect each other does not depend on the I/O backend.
 @pytest.fixture(name="pair", params=IOS if FULL else IOS[1:])
 def fixture_pair(request):
     with start_moon(shards=2, io=request.param, args=DEBUG) as node:

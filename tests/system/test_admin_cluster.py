@@ -1,4 +1,4 @@
-"""What the admin port does for the console: keys and figures of other nodes, operations, the timeline, traces and settings."""
+"""Tests what the admin port does for the console: keys and figures of other nodes, operations, the timeline, traces and settings."""
 import base64
 import contextlib
 import json
@@ -48,7 +48,7 @@ def test_keys_are_forwarded_and_other_commands_cover_the_cluster_only_if_asked(c
 
 
 def test_a_member_exports_each_series_once(cluster):
-    assert "moon_cluster_current_epoch" in cluster.admin.metrics()  # which asserts it
+    assert "moon_cluster_current_epoch" in cluster.admin.metrics()  # metrics() also checks the format.
 
 
 def test_a_node_as_the_scope(cluster):

@@ -196,7 +196,7 @@ def test_slots_whose_only_copy_is_lost_are_named_with_the_next_step(mode):
             done = moonctl(survivor, verb, "-o", "json", code=10)
             assert f"CLUSTER FAILOVER TAKEOVER on 127.0.0.1:{survivor.port}" in done.stdout, done
         moonctl(survivor, "cluster", "set", "--yes", "--replace-after", "2s")
-        if mode == "sync":  # acknowledged writes are given up only by an operator
+        if mode == "sync":  # Only an operator may give up acknowledged writes.
             soon(lambda: not table(survivor, "AGENT", "PLAN"))
             assert "unserved" in problems(survivor)
             survivor.call("CLUSTER", "FAILOVER", "TAKEOVER")
@@ -229,7 +229,7 @@ def test_a_cluster_expects_its_replicas_before_it_serves_and_forms_without_warni
 
 @pytest.mark.parametrize("joined", [5, 6])
 def test_the_first_layout_ends_although_a_node_loses_its_disk(joined):
-    """With five the layout has not begun. The sixth node is the first to get a role, so the layout is then under way."""
+    """With five nodes the layout has not begun. The sixth node is the first to get a role, so the layout is then in progress."""
     with Cluster() as cluster:
         args = seeded(cluster, 5)
         soon(lambda: all(len(node.view()) == 5 and node.info()["raft_role"] in ("leader", "follower") for node in cluster.nodes))

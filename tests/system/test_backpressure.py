@@ -135,7 +135,7 @@ def test_a_connection_that_reads_late_is_served_to_its_end(io):
 def test_a_silent_pipeline_ends_with_its_connection(io):
     """Answers of other shards that are not sent still lead to the close."""
     with start_moon(shards=2, io=io) as node, node.client() as c:
-        for n in range(20):  # keys of its own tell that a connection was taken
+        for n in range(20):  # Each connection's own keys show that it was accepted.
             with socket.create_connection(("127.0.0.1", node.port)) as s:
                 data = encode(["CLIENT", "REPLY", "OFF"])
                 data += b"".join(encode(["SET", f"k{n}:{i}", "v"]) for i in range(20))
@@ -185,7 +185,7 @@ def one_connection_per_shard(port, shards):
 
 @pytest.mark.parametrize("pipeline, io", crossing(("large", "small-then-large"), IOS))
 def test_answers_of_other_shards_cost_their_bytes_and_little_more(io, pipeline):
-    """Of clients that do not read; the second pipeline looks harmless for a long time."""
+    """The clients do not read their replies. The second pipeline looks harmless for a long time."""
     with start_moon(shards=2, io=io) as node, node.client() as a, node.client() as b:
         keys = [key_on(0, 2), key_on(1, 2)]
         for key, letter in zip(keys, (b"a", b"b")):

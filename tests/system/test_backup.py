@@ -28,7 +28,7 @@ def create(node, folder):
 
 
 def now():
-    """A moment that lies between what was answered before and what is asked for later."""
+    """Returns a time that is after every earlier reply and before every later request."""
     time.sleep(0.002)
     text = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     time.sleep(0.002)
@@ -80,7 +80,7 @@ def test_what_has_not_changed_is_shared(tmp_path):
     for name in os.listdir(f"{first}/log"):
         links = os.stat(f"{first}/log/{name}").st_nlink
         assert links == (2 if os.path.getsize(f"{first}/log/{name}") > 1 << 20 else 1), name
-    for part in os.listdir(f"{first}/log"):  # the second one stands alone
+    for part in os.listdir(f"{first}/log"):  # The second backup must not depend on the first.
         os.unlink(f"{first}/log/{part}")
     assert ctl("backup", "verify", second)[0] == 0
 
@@ -119,7 +119,7 @@ def test_refusals(tmp_path, small_disk):
         code, _, err = ctl("backup", "create", disk / "b", "-p", node.port)
         assert code == 1 and "No space left" in err
         assert ctl("backup", "list", disk / "b")[0] == 3
-    code, _, err = ctl("backup", "create", tmp_path / "b2", "--dir", tmp_path)  # stopped
+    code, _, err = ctl("backup", "create", tmp_path / "b2", "--dir", tmp_path)  # The node is stopped.
     assert code == 0, err
 
 
@@ -153,7 +153,7 @@ def test_back_to_a_moment(shards, tmp_path):
         code, _, err = ctl("pitr", "restore", moments[1], tmp_path / "none", "-p", node.port)
         assert code == 5 and "reaches back to" in err and not (tmp_path / "none").exists()
         code, _, err = ctl("pitr", "restore", "2025-11-31T00:00:00Z", tmp_path / "none", "-p", node.port)
-        assert code == 2 and "is no time" in err  # and not 1 December
+        assert code == 2 and "is no time" in err  # It must not be read as 1 December.
         code, out, _ = ctl("pitr", "list", "-p", node.port, "--from", folder)
         assert code == 0 and "up to now" in out
         for n, moment in enumerate(moments):

@@ -17,7 +17,7 @@ from moonlib.watch import Watch
 
 SETUPS = usually((1, "epoll"), (2, "uring"), of=[(1, "epoll"), (2, "uring"), (4, "epoll"), (1, "uring")])
 REPLY_SECONDS_MAX = SETTLE_SECONDS_MAX = 60.0
-SLACK_BYTES = 1 << 20  # of used_memory, per shard: buffers that grew once
+SLACK_BYTES = 1 << 20  # used_memory may stay higher by this much for each shard, because of buffers that have grown.
 MB = 1 << 20
 
 
@@ -27,14 +27,14 @@ def facts(c):
 
 
 class Calm:
-    """Around an abuse: somebody pings all the time, and afterwards all is as before."""
+    """Wraps an abuse. Another client pings throughout, and afterwards everything must be as before."""
 
     def __init__(self, node, shards):
         self.node, self.shards = node, shards
 
     def __enter__(self):
         with self.node.client() as c:
-            # What a shard sets aside for its first keys and commands is not given back.
+            # A shard never frees what it allocates for its first keys and commands.
             c.pipeline([("SET", f"warm:{i}", "x" * 1000) for i in range(100)])
             c.call("FLUSHALL")
             self.before = int(facts(c)["used_memory"])
@@ -120,7 +120,7 @@ AFTER = encode(["GET", "k"])
 
 def said_to(port, data):
     with Client(port, timeout=REPLY_SECONDS_MAX) as c:
-        with contextlib.suppress(OSError, Disconnected):  # it may answer and close before all is sent
+        with contextlib.suppress(OSError, Disconnected):  # The server may answer and close before everything is sent.
             c.send(data)
             c.socket.shutdown(socket.SHUT_WR)
         return c.read_all()
@@ -153,8 +153,8 @@ def test_errors_of_one_pass_do_not_mix(node):
 # ---- words that ask for more than there is
 
 LARGE = 2**63 - 1
-EVIL = "*a" * 40 + "b"  # of glob: each star may end anywhere
-TOO_MUCH = [  # and how the answer begins
+EVIL = "*a" * 40 + "b"  # In this glob pattern, each star may end anywhere.
+TOO_MUCH = [  # Each input is paired with the start of its reply.
     (["SETRANGE", "new", 536870912, "x"], b"-ERR string exceeds maximum"), (["SETRANGE", "new", LARGE, "x"], b"-ERR string exceeds maximum"),
     (["SETBIT", "new", 2**32, 1], b"-ERR bit offset"), (["BITFIELD", "new", "SET", "u8", f"#{LARGE}", 1], b"-ERR bit offset"),
     (["SRANDMEMBER", "set", -LARGE], b"-ERR value is out of range"), (["HRANDFIELD", "hash", -LARGE], b"-ERR value is out of range"),
@@ -208,7 +208,7 @@ def test_announced_and_never_sent(node):
 
 def test_inline_without_end(node):
     with node.client() as c:
-        with contextlib.suppress(Disconnected):  # it may answer and close before all is sent
+        with contextlib.suppress(Disconnected):  # The server may answer and close before everything is sent.
             c.send(b"x" * 70000)
         assert c.read_all() == b"-ERR Protocol error: too big inline request\r\n"
 
@@ -304,7 +304,7 @@ def test_a_hundred_thousand_requests_before_the_first_reply_is_read(node):
     with node.client() as c:
         c.socket.setblocking(False)
         sent, received = 0, 0
-        while sent < len(data):  # as much as goes, then a little reading
+        while sent < len(data):  # Send as much as the socket takes, and then read a little.
             try:
                 sent += c.socket.send(data[sent:])
             except BlockingIOError:

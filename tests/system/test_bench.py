@@ -39,7 +39,7 @@ def test_median_and_its_interval():
     assert median([3, 1, 2]) == 2
     assert median([4, 1, 2, 3]) == 2.5
     assert median_interval(range(1, 10)) == (2, 8, 1 - 20 / 512)
-    assert median_interval([5, 1, 3]) == (1, 5, 0.75)  # too few for 95 %: the extremes, and what they cover
+    assert median_interval([5, 1, 3]) == (1, 5, 0.75)  # With too few values for 95 %, it returns the extremes and their coverage.
     assert median_interval([7.0]) == (7.0, 7.0, 0.0)
     assert abs(geometric_mean([1, 4, 2]) - 2) < 1e-12
 
@@ -181,7 +181,7 @@ def test_growth_adds_little_to_a_pass():
     out = measure(moon, MOONCTL, 300_000, 300_000, 100_000, 4)
     assert set(out) == {"spread", "one_slot"}
     for title, rows in out.items():
-        assert rows["passes"] > 1000, (title, rows)  # each one was measured
+        assert rows["passes"] > 1000, (title, rows)  # Every iteration was measured.
         assert 0 < rows["pass_p99_usec"]["insert"]["median"] <= rows["pass_max_usec"]["insert"]["max"], (title, rows)
         assert rows["added_p999_usec"] < 1000, (title, rows)
         longest = rows["pass_max_usec"]

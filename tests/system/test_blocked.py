@@ -1,5 +1,5 @@
-"""Connections that wait in blocking commands: when they go on, who is served, and how they leave. What the commands
-say is held against redis-server in tests/compat/test_blocking.py."""
+"""Tests blocked connections: when they continue, which is served, and how they leave. tests/compat/test_blocking.py compares the replies
+with redis-server."""
 import random
 import select
 import statistics
@@ -33,7 +33,7 @@ def until_blocked(client, count):
 
 
 def goes_on(deadline, enough):
-    """Until the deadline, and behind it while a busy machine has done too little."""
+    """Returns True until the deadline, and after it while a busy machine has done too little."""
     return time.monotonic() < deadline + (0 if enough else 60)
 
 
@@ -70,7 +70,7 @@ def test_timeouts_are_kept(nodes, shards, io):
             for command, client in zip(commands, clients):
                 asked.append((time.monotonic(), watch.now()))
                 client.send(encode([*command, timeout]))
-            for client in clients:  # they are due one soon after the other
+            for client in clients:  # Their timeouts expire in quick succession.
                 assert client.read_raw() in (b"*-1\r\n", b"$-1\r\n")
                 at, began = asked.pop(0)
                 assert time.monotonic() - at >= timeout, "too early"
@@ -105,7 +105,7 @@ def test_who_leaves_takes_nothing(nodes, shards, io):
     closes, killed, times_out, half, unblocked, stays = clients = [node.client() for _ in commands]
     ids = [client.call("CLIENT", "ID") for client in clients]
 
-    def begin(client, number, command):  # not by a count of all: the time of one may be over at any moment
+    def begin(client, number, command):  # This does not count all blocked clients, because any of them may time out at any moment.
         client.send(encode(command))
         until(lambda: b"flags=b " in control.call("CLIENT", "LIST", "ID", number) or client is times_out and has_answer(client))
 
@@ -115,7 +115,7 @@ def test_who_leaves_takes_nothing(nodes, shards, io):
     until(lambda: not control.call("CLIENT", "LIST", "ID", ids[0]))
     assert control.call("CLIENT", "KILL", "ID", ids[1]) == 1
     assert killed.read_all() == b""
-    half.socket.shutdown(1)  # nobody will read what comes
+    half.socket.shutdown(1)  # No reply will be read.
     assert half.read_all() == b""
     assert control.call("CLIENT", "UNBLOCK", ids[4], "ERROR") == 1
     assert unblocked.read_raw() == b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"
@@ -124,7 +124,7 @@ def test_who_leaves_takes_nothing(nodes, shards, io):
     assert control.call("RPUSH", keys[-1], "a", "b") == 2
     assert stays.read_raw() == b"*2\r\n$%d\r\n%s\r\n$1\r\nb\r\n" % (len(keys[-1]), keys[-1].encode())
     assert control.call("LRANGE", keys[-1], 0, -1) == [b"a"]
-    assert unblocked.call("BLPOP", keys[-1], 0) == [keys[-1].encode(), b"a"]  # and goes on
+    assert unblocked.call("BLPOP", keys[-1], 0) == [keys[-1].encode(), b"a"]  # The connection still works.
     assert times_out.call("PING") == b"PONG"
 
 
@@ -173,7 +173,7 @@ class Mover(threading.Thread):
                     source, target = self.rng.sample(self.keys, 2)
                     ends = [self.rng.choice(["LEFT", "RIGHT"]) for _ in range(2)]
                     self.moved += client.call("BLMOVE", source, target, *ends, self.rng.choice([0.002, 0.05])) is not None
-        except Exception as error:  # told by the test
+        except Exception as error:  # The test reports this error.
             self.failures.append(repr(error))
 
 
@@ -206,7 +206,7 @@ def test_moves_keep_every_element(shards, appendonly):
 
 @pytest.mark.parametrize("shards, io", crossing((2, 4), IOS))
 def test_nobody_comes_between_a_push_and_who_waits(nodes, shards, io):
-    """Neither what its own connection sends behind the push nor what others ask for, wherever they live."""
+    """Neither a later command of the pushing connection nor a command of any other client may take the element first."""
     node = nodes.get(shards, io)
     control = node.client()
     source, target = key_on(0, shards, "between"), key_on(1, shards, "beyond")
@@ -234,9 +234,9 @@ def encode_bulk(value):
 
 
 def test_a_move_gives_to_who_waits_where_it_pushes(pair):
-    """BLPOP has found its first key empty, and its second is still to be tried on the other shard, when an element moves from
-    the second to the first, by a command that has the whole node to itself: so it is given at the first. Else the one behind
-    it would be taken at the second, as if the move had been and had not."""
+    """BLPOP has found its first key empty, and has yet to try its second on the other shard. A command that holds the whole node then moves
+    an element from the second key to the first, so BLPOP must get it there. Otherwise it would take the next element of the second key, as
+    if the move had both happened and not happened."""
     mover = pair.on(1)
     mover.call("CONFIG", "SET", "shard-lending", "no")
     for _ in range(3 if FULL else 1):
@@ -247,7 +247,7 @@ def test_a_move_gives_to_who_waits_where_it_pushes(pair):
         waiter.send(encode(["BLPOP", pair.a, pair.b, 0]))
         other.send(encode(["MSET", pair.a2, 1, pair.b2, 1]))
         time.sleep(0.05)
-        mover.send(encode(["LMOVE", pair.b, pair.a, "LEFT", "RIGHT"]))  # waits for the MSET, with nobody beside it
+        mover.send(encode(["LMOVE", pair.b, pair.a, "LEFT", "RIGHT"]))  # This waits for the MSET, and nothing else does.
         answers = [to_python(parse(c.read_raw())) for c in (waiter, mover, other, sleeper)]
         assert answers[:2] in ([[pair.a.encode(), b"first"], b"first"], [[pair.b.encode(), b"first"], b"second"]), answers
 
@@ -293,7 +293,7 @@ def test_moves_that_cross(shards, io):
         def guarded(seed):
             try:
                 storm(seed)
-            except Exception as error:  # told by the test
+            except Exception as error:  # The test reports this error.
                 failures.append(repr(error))
 
         threads = [threading.Thread(target=guarded, args=(seed,), daemon=True) for seed in range(6)]
@@ -327,13 +327,13 @@ def test_a_stop_ends_all_waits(tmp_path, shards, fsync):
         control.send(encode(["SHUTDOWN"]))
         for client in clients[3:]:
             assert client.read_all() == b""
-        node.process.wait(60)  # the shortest wait is of 600 s
+        node.process.wait(60)  # The shortest timeout of a blocked client is 600 s.
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node:
         assert node.client().call("DBSIZE") == 0
 
 
 class Consumer(threading.Thread):
-    """Pops until it is told to stop; now and then it gives up early, or is unblocked, or comes anew."""
+    """Pops until it is asked to stop. Sometimes it times out early, is unblocked, or reconnects."""
 
     def __init__(self, node, keys, seed):
         super().__init__(daemon=True)
@@ -363,13 +363,13 @@ class Consumer(threading.Thread):
                 if self.rng.random() < 0.05:
                     client.close()
                     client = self.node.client()
-        except Exception as error:  # told by the test
+        except Exception as error:  # The test reports this error.
             self.failures.append(repr(error))
 
 
 @pytest.mark.parametrize("shards, io", alternating(*SHARDS, first="uring"))
 def test_each_element_goes_to_one(nodes, shards, io):
-    """Pushes, timeouts and CLIENT UNBLOCK race for those who wait on several shards."""
+    """Pushes, timeouts and CLIENT UNBLOCK race for clients that are blocked on several shards."""
     node = nodes.get(shards, io)
     rng = random.Random(7)
     keys = [key_on(s % shards, shards, f"q{s}:") for s in range(4)]
@@ -432,11 +432,11 @@ def test_redis_py(nodes, shards):
 def test_what_is_there_is_given_however_short_the_time(io):
     """The time of a wait for keys of a busy shard was once over before it was asked."""
     with start_moon(shards=2, io=io, args=("--enable-debug-command", "yes")) as node:
-        clients = [node.client() for _ in range(2)]  # one on each shard
+        clients = [node.client() for _ in range(2)]  # There is one client on each shard.
         keys = [key_on(s, 2) for s in range(2)]
         for round_number in range(4):
             sleeper, asker = clients if round_number % 2 == 0 else reversed(clients)
-            for key in keys:  # on the sleeping shard lies one of them
+            for key in keys:  # One of the keys is on the sleeping shard.
                 asker.call("RPUSH", key, "x")
             for key in keys:
                 sleeper.send(encode(["DEBUG", "SLEEP", "0.15"]))

@@ -62,7 +62,7 @@ def test_a_node_challenges_who_connects(io):
             s.sendall(b"PING\r\n" * 5)
             assert read_frame(s) is None
         wait_log(node, r"refused \(bad-frame\): it does not speak the cluster bus protocol")
-        with node.client() as c:  # clients do not notice
+        with node.client() as c:  # Clients are not affected.
             assert c.call("PING") == b"PONG"
 
 
@@ -86,7 +86,7 @@ def test_tls_with_certificates_on_both_sides(certs):
             assert s.getpeercert()["subjectAltName"] == (("DNS", "moon-0.example"),)
             assert read_frame(s)[1] == 1
         with contextlib.suppress(ssl.SSLError, ConnectionError), connect_tls(certs, bus, None) as s:
-            assert read_frame(s) is None  # without a certificate
+            assert read_frame(s) is None  # A peer without a certificate gets nothing.
         wait_log(node, r"refused \(tls\): .*certificate")
         with connect(bus) as s:
             s.sendall(b"PING\r\n" * 5)

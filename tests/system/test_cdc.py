@@ -308,7 +308,7 @@ def test_a_slot_keeps_snapshot_and_log_until_it_lags_too_far(tmp_path):
         assert not list(tmp_path.glob("log/log-00000001-*"))
         assert re.match("CURSORTOOOLD .*cursor 0", refusal(c, "CDC.READ", "*", inside))
         assert [event["op"] for event in read_all(c, 0)[1]] == ["r"] * 3
-        c.send(encode(["CDC.READ", "*", end(c), "BLOCK", 0]))  # which must not hold up the stop
+        c.send(encode(["CDC.READ", "*", end(c), "BLOCK", 0]))  # This blocked read must not delay the stop.
 
 
 @pytest.mark.full
@@ -345,7 +345,7 @@ def keys_by_stream(c):
 def test_each_primary_has_its_stream_through_a_migration_and_a_failover():
     with start_cluster(2, 1, args=["--appendonly", "yes", "--cluster-lease-time", 10000]) as cluster:
         (source, _), (target, heir) = map(in_sync, groups_of(cluster))
-        keys = {b"{b}%d" % i for i in range(100)}  # of slot 3300
+        keys = {b"{b}%d" % i for i in range(100)}  # These keys are in slot 3300.
         for key in keys:
             source.call("SET", key, 1)
         source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 3300, 3300, "NODE", target.id)

@@ -23,7 +23,7 @@ from moonlib.slots import crc16
 
 
 class Consumer(threading.Thread):
-    """Applies the stream to a node of its own. It asks any member, and never drops a repeat: there must be none behind a cursor."""
+    """Applies the stream to its own node. It asks any member, and never drops a repeated change, because none may follow a cursor."""
 
     def __init__(self, servers, slot="copy", limit=2000):
         super().__init__(daemon=True)
@@ -124,7 +124,7 @@ def begin(cluster):
 
 
 def test_a_new_group_waits_for_the_earlier_changes_of_its_slots():
-    """The consumer is far behind on the source when the new group has its first changes."""
+    """The consumer lags far behind on the source when the new group has its first changes."""
     with start_cluster(1, 0, shards=1, **OPTIONS) as cluster, Consumer(cluster.nodes, limit=1) as consumer:
         source = cluster.nodes[0]
         source.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")

@@ -17,7 +17,7 @@ from moonlib.watch import Stopwatch
 from test_disk_faults import fill, fixture_small_disk  # noqa: F401 (a fixture)
 
 SHARDS = (1, 2, 4)
-PREPARED = 48 << 20  # of a log: segments made ready
+PREPARED = 48 << 20  # Each WAL preallocates this much.
 STARTED = b"Background append only file rewriting started"
 
 
@@ -32,7 +32,7 @@ def disk_bytes(folder):
     for name in os.listdir(log):
         try:
             total += os.stat(os.path.join(log, name)).st_blocks * 512
-        except FileNotFoundError:  # removed just now
+        except FileNotFoundError:  # The file was removed just now.
             pass
     return total
 
@@ -56,12 +56,12 @@ def test_overwritten_keys_leave_the_disk_bounded(shards, io, tmp_path):
         for i in range(rounds):
             c.pipeline([("SET", f"k{k}", f"{i}:{value}") for k in range(keys)])
             if i % 10 == 0:
-                time.sleep(0.4)  # a look at the sizes is taken each second
+                time.sleep(0.4)  # The node checks the sizes once a second.
                 size = int(facts(c)["aof_current_size"])
                 most = max(most, size)
-                until(lambda: int(facts(c)["aof_current_size"]) <= written // 3, pause=0.02)  # no race with a busy disk
+                until(lambda: int(facts(c)["aof_current_size"]) <= written // 3, pause=0.02)  # Waiting avoids a race with a busy disk.
         wait_rewritten(c, 2)
-        c.call("CONFIG", "SET", "auto-aof-rewrite-percentage", 0)  # none begins before the one that is asked for
+        c.call("CONFIG", "SET", "auto-aof-rewrite-percentage", 0)  # No automatic checkpoint may begin before the requested one.
         done = int(wait_rewritten(c, 2)["aof_rewrites"])
         assert most < written * 2 // 3
         assert c.call("BGREWRITEAOF") == STARTED
@@ -78,7 +78,7 @@ def test_overwritten_keys_leave_the_disk_bounded(shards, io, tmp_path):
 def test_asked_for(shards, fsync, tmp_path):
     args = ["--appendfsync", fsync]
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node:
-        c = node.client()  # a disk may take long
+        c = node.client()  # A disk may take long.
         c.pipeline([("SET", f"k{i % 100}", i) for i in range(500)])
         c.call("PEXPIREAT", "k1", 4102444800000)
         c.call("SELECT", 3)
@@ -115,7 +115,7 @@ class Mover(threading.Thread):
 
     def __init__(self, node, number, pause=0):
         super().__init__(daemon=True)
-        self.pause = 0 if FULL else pause  # of one that has to go on for seconds
+        self.pause = 0 if FULL else pause  # This slows down a load that has to last for seconds.
         self.client, self.number, self.ends, self.moved = node.client(), number, False, 0
 
     def run(self):
@@ -191,7 +191,7 @@ def test_large_values_while_they_change(shards, tmp_path):
         c.pipeline([("HPEXPIREAT", "hash", 4102444800000 + i % 7, "FIELDS", 1, f"f{i}") for i in range(3000)])
         for count in range(1, 5 if FULL else 3):
             assert c.call("BGREWRITEAOF") == STARTED
-            if count % 2 == 0:  # a part of each is saved by now
+            if count % 2 == 0:  # By now a part of each value is saved.
                 time.sleep(0.002 * count)
                 c.pipeline([("LPOP", "list"), ("RPUSH", "list", f"n{count}"), ("SREM", "set", f"m{count}"), ("HINCRBY", "hash", "f7", 1),
                             ("ZREMRANGEBYRANK", "zset", 5, 9), ("SETRANGE", "string", 1000 * count, "xyz"), ("RENAME", "set", "set'"),
@@ -257,7 +257,7 @@ def test_a_full_disk(small_disk):
         f = wait_over(c)
         assert (f["aof_last_bgrewrite_status"], f["aof_rewrites_consecutive_failures"]) == ("err", "1")
         assert "no space left" in node.log_tail()
-        assert c.call("SET", "more", "1") == b"OK"  # its files are gone again
+        assert c.call("SET", "more", "1") == b"OK"  # Its files are gone again.
         os.unlink(where / "ballast")
         assert c.call("BGREWRITEAOF") == STARTED
         f = wait_rewritten(c, 1)
@@ -281,7 +281,7 @@ def test_a_log_that_is_switched_on_late(shards, fsync, tmp_path):
         assert c.call("CONFIG", "SET", "appendonly", "yes") == b"OK"
         node.kill()
     with start_moon(appendonly="yes", **late) as node, node.client() as c:
-        assert (c.call("GET", "k"), c.call("DBSIZE")) in ((b"old", 2), (None, 1000))  # the kill may come late
+        assert (c.call("GET", "k"), c.call("DBSIZE")) in ((b"old", 2), (None, 1000))  # The kill may come late.
     with start_moon(**late) as node, node.client() as c:
         c.pipeline([("SET", f"n{i}", i) for i in range(1000)])
         assert c.call("CONFIG", "SET", "appendonly", "yes") == b"OK"
@@ -301,7 +301,7 @@ def until_enabled(c, value):
 
 @pytest.mark.parametrize("shards, fsync", crossing((1, 3), ("always", "everysec")))
 def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
-    """What it held is in the dump, which the next start reads, whatever it says of the log."""
+    """The WAL's data is in the dump, which the next start reads whatever its settings say about the WAL."""
     options = {"shards": shards, "folder": str(tmp_path)}
     with start_moon(appendonly="yes", **options, args=["--appendfsync", fsync]) as node:
         c, movers = node.client(), [Mover(node, n, pause=0.04) for n in range(3)]
@@ -310,7 +310,7 @@ def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
         for switched in range(2):
             assert c.call("CONFIG", "SET", "appendonly", "no") == b"OK"
             until_enabled(c, "0")
-            until(lambda: disk_bytes(tmp_path) <= 1 << 20, pause=0.05)  # the log is gone
+            until(lambda: disk_bytes(tmp_path) <= 1 << 20, pause=0.05)  # The WAL is deleted.
             if switched == 0:
                 assert c.call("CONFIG", "SET", "appendonly", "yes") == b"OK"
                 until_enabled(c, "1")

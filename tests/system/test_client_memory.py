@@ -1,4 +1,4 @@
-"""maxmemory-clients: who uses the most is closed when all connections use too much."""
+"""Tests maxmemory-clients: when all connections use too much memory, the one that uses the most is closed."""
 import pytest
 
 from moonlib.resp import Disconnected
@@ -25,7 +25,7 @@ def test_the_largest_goes(shards):
         assert spared.call("CLIENT", "NO-EVICT", "on") == b"OK"
         number = greedy.call("CLIENT", "ID")
         for client in (spared, greedy):
-            client.send(b"GET k\r\n" * 300)  # and reads nothing: what the kernel does not take counts
+            client.send(b"GET k\r\n" * 300)  # The client reads nothing, so what the kernel does not take counts against it.
         until(lambda: number not in ids(c))
         assert evicted(c) == 1
         assert [other.call("PING") for other in small] == [b"PONG"] * 10

@@ -69,7 +69,7 @@ def test_cli_scans(cli):
 
 
 def test_cli_takes_its_look_around(cli):
-    """What redis-cli asks by itself: big keys, memory, one reading of the statistics."""
+    """Tests the commands that redis-cli sends by itself, for big keys, memory and statistics."""
     cli("SET", "big", "x" * 1000)
     cli("RPUSH", "list", *"abcdef")
     assert "1000 bytes" in cli("--bigkeys")

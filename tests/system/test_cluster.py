@@ -1,5 +1,5 @@
-"""A cluster of one beside redis-server's (7.0.15): replies, errors and their order; slots decide who runs what;
-what was answered outlives kill -9; damage refuses the start."""
+"""Compares a cluster of one node with that of redis-server 7.0.15, including the order of errors. It also tests that slots decide what
+runs, that acknowledged changes survive kill -9, and that damage prevents the start."""
 import json
 import os
 import re
@@ -39,7 +39,7 @@ def fixture_moons(request):
 
 @pytest.fixture(name="pair")
 def fixture_pair(oracle, moons):
-    """(redis, moon), both new: no slots, epoch 0."""
+    """Returns a new Redis and a new Moon, both without slots and at epoch 0."""
     for server in (oracle, moons):
         with server.client() as c:
             c.call("FLUSHALL")
@@ -267,11 +267,11 @@ KEYED = words("""
 
 
 def test_who_may_run_what(pair):
-    same(pair, KEYED)  # no slots
+    same(pair, KEYED)  # The node has no slots.
     same(pair, words("CLUSTER ADDSLOTSRANGE 0 15494"))
-    same(pair, KEYED)  # slots, but not those of a
+    same(pair, KEYED)  # The node has slots, but not that of the key a.
     same(pair, words("CLUSTER ADDSLOTS 15495"))
-    same(pair, KEYED)  # that of a, but not all
+    same(pair, KEYED)  # The node has the slot of the key a, but not all slots.
     same(pair, words("CONFIG SET cluster-allow-reads-when-down yes"))
     same(pair, KEYED)
     same(pair, words("CONFIG SET cluster-allow-reads-when-down no\nCONFIG SET cluster-require-full-coverage no"))
@@ -296,11 +296,11 @@ LATE_KEYS = [["EVAL", *rest] for rest in [
 
 
 def test_keys_of_scripts(pair):
-    same(pair, LATE_KEYS)  # no slots
+    same(pair, LATE_KEYS)  # The node has no slots.
     same(pair, words("CLUSTER ADDSLOTSRANGE 0 15494\nCLUSTER ADDSLOTSRANGE 15496 16383\nCONFIG SET cluster-require-full-coverage no"))
     with pair[0].client() as redis:
         wait_ok(redis)
-    same(pair, LATE_KEYS)  # not that of a
+    same(pair, LATE_KEYS)  # The node lacks the slot of the key a.
     same(pair, words("CLUSTER ADDSLOTS 15495\nCONFIG SET cluster-require-full-coverage yes"))
     same(pair, LATE_KEYS)
 
@@ -392,7 +392,7 @@ def test_keys_of_a_slot(moons):
             assert len(listed) == 50
             found |= set(listed)
         assert found == names
-        # In the order of the pipeline, whatever shard has the slot.
+        # The commands run in the order of the pipeline, whichever shard has the slot.
         replies = c.pipeline_raw([["DEL", "{k0}0"], ["CLUSTER", "COUNTKEYSINSLOT", c.call("CLUSTER", "KEYSLOT", "k0")]])
         assert replies == [b":1\r\n", b":49\r\n"]
         c.call("FLUSHALL")
@@ -427,7 +427,7 @@ def test_scan_of_the_cluster(moons):
         [cursor, _] = c.call("CLUSTERSCAN", "x-{k2}-0", "COUNT", 5)
         assert b"{" in cursor and cursor.split(b"-")[-1] != b"0"
         other_process = b"ffffffff0" + cursor[cursor.index(b"-"):]
-        assert len(c.call("CLUSTERSCAN", other_process, "COUNT", 1000)[1]) == 50  # from the slot's begin
+        assert len(c.call("CLUSTERSCAN", other_process, "COUNT", 1000)[1]) == 50  # The scan starts again at the beginning of the slot.
         c.call("CLUSTER", "DELSLOTS", slot)
         assert c.call_raw("CLUSTERSCAN", cursor).startswith(b"-CLUSTERDOWN")
         c.call("CLUSTER", "ADDSLOTS", slot)
@@ -517,14 +517,14 @@ def test_with_cluster_mode_off():
         for command, one, other in zip(commands, ours, theirs):
             assert one == other, command
         assert raw(moon, [["CLUSTER", "MYSHARDID"]]) == [OFF]
-        assert os.path.exists(os.path.join(moon.folder, "raft", "meta.0"))  # the log is kept all the same
+        assert os.path.exists(os.path.join(moon.folder, "raft", "meta.0"))  # The Raft log is kept nevertheless.
 
 
 # ---- order and workers
 
 @pytest.mark.parametrize("shards, io", crossing((1, 3), IOS))
 def test_what_follows_a_change_sees_it(nodes_with, shards, io):
-    """In its pipeline, and on connections of other workers after the reply."""
+    """Later commands see a change, both in the same pipeline and on connections of other workers after the reply."""
     moon = nodes_with(shards, io)
     others = [moon.client() for _ in range(2 * shards)]
     with moon.client() as c:
@@ -565,7 +565,7 @@ def fixture_nodes_with():
 
 
 def test_many_clients_change_at_once(nodes_with):
-    """Each slot is given out once, whoever asks."""
+    """Each slot is assigned only once, however many clients ask for it."""
     moon = nodes_with(2, "epoll")
     clients = [moon.client() for _ in range(8)]
     for slot in range(100):
@@ -609,7 +609,7 @@ def test_slots_and_epoch_outlive_kill(tmp_path):
             assert c.call("CLUSTER", "MYSHARDID") == shard
             assert (c.call("CLUSTER", "SLOTS"), epochs(c)) == before
     moon.stop()
-    assert not [name for name in os.listdir(tmp_path / "raft") if name.startswith("snap")]  # a few entries
+    assert not [name for name in os.listdir(tmp_path / "raft") if name.startswith("snap")]  # A few entries need no snapshot.
 
 
 def epochs(client):
@@ -657,7 +657,7 @@ def test_both_copies_of_meta_damaged(tmp_path):
         path = tmp_path / "raft" / copy
         path.write_bytes(path.read_bytes()[:100] + b"x" + path.read_bytes()[101:])
         if copy == "meta.0":
-            start_moon(args=ON, folder=folder).stop()  # the other copy is whole, and this one is mended
+            start_moon(args=ON, folder=folder).stop()  # The other copy is intact, so this one is repaired.
             assert b"x" not in path.read_bytes()[100:101]
             path.write_bytes(path.read_bytes()[:100] + b"x" + path.read_bytes()[101:])
     with pytest.raises(StartFailed) as failed:
@@ -761,7 +761,7 @@ def test_moonctl_raft_status(tmp_path):
     with start_moon(folder=str(tmp_path), args=ON) as moon, moon.client() as c:
         me = c.call("CLUSTER", "MYID").decode()
 
-        def is_told():  # what is told of the log lags behind it
+        def is_told():  # The reported status lags behind the Raft log.
             told = json.loads(raft_status(moon, "-o", "json").stdout)
             return told == {"schema": "moonctl.raft.status/1", "role": "leader", "leader": me, "term": told["term"], "members": 1, "failure": "",
                             "commit_index": told["applied_index"], "applied_index": told["applied_index"], "snapshot_index": 0,
@@ -778,7 +778,7 @@ def test_moonctl_raft_status(tmp_path):
         assert refused.returncode == 5
         assert "cluster support disabled" in refused.stderr
         assert "cluster-enabled yes" in refused.stderr
-    assert raft_status(moon).returncode == 1  # nobody is there any more
+    assert raft_status(moon).returncode == 1  # The node is gone.
 
 
 def test_a_port_too_high_for_the_bus(tmp_path):
@@ -796,7 +796,7 @@ def test_a_full_disk_refuses_changes_and_keeps_serving(tmp_path):
                            check=False)
     if tried.returncode != 0:
         pytest.skip(f"no file system may be mounted here: {tried.stderr.strip()}")
-    even = range(0, 16384, 2)  # many ranges: an entry of many bytes
+    even = range(0, 16384, 2)  # Many ranges make a large entry.
     try:
         with start_moon(args=[*ON, "--cluster-require-full-coverage", "no"], folder=str(where)) as moon, moon.client() as c:
             assert c.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383) == b"OK"
@@ -804,25 +804,25 @@ def test_a_full_disk_refuses_changes_and_keeps_serving(tmp_path):
                 while True:
                     f.write(b"b" * 4096)
             with pytest.raises(ReplyError, match="No space left"):
-                for _ in range(100):  # until the segment is full
+                for _ in range(100):  # Repeat until the segment is full.
                     c.call("CLUSTER", "DELSLOTS", *even)
                     c.call("CLUSTER", "ADDSLOTS", *even)
             before = c.call_raw("CLUSTER", "SLOTS")
             with pytest.raises(ReplyError, match="No space left"):
                 c.call("CLUSTER", "BUMPEPOCH" if b"my_epoch:0\r" in c.call("CLUSTER", "INFO") else "RESET")
-            assert c.call("SET", "a", 1) == b"OK"  # slot 15495
+            assert c.call("SET", "a", 1) == b"OK"  # The key is in slot 15495.
             assert c.call_raw("CLUSTER", "SLOTS") == before and before[:1] == b"*"
             (where / "ballast").unlink()
         with start_moon(args=ON, folder=str(where)) as moon, moon.client() as c:
             assert c.call_raw("CLUSTER", "SLOTS").startswith((b"*1\r\n", b"*8192\r\n"))
-            c.call("FLUSHALL")  # the key was saved at the stop
+            c.call("FLUSHALL")  # The key was saved at the stop.
             c.call("CLUSTER", "FLUSHSLOTS")
     finally:
         subprocess.run(["umount", "-l", str(where)], check=True)
 
 
 def test_stop_under_changes(tmp_path):
-    """What was answered before a SIGTERM is there after it."""
+    """Every change that was acknowledged before a SIGTERM survives it."""
     moon = start_moon(shards=2, args=ON, folder=str(tmp_path))
     clients = [moon.client() for _ in range(4)]
     for slot in range(400):
@@ -833,7 +833,7 @@ def test_stop_under_changes(tmp_path):
         try:
             while c.read_raw() == b"+OK\r\n":
                 answered += 1
-        except (Disconnected, OSError):  # the end of the connection, however it is told
+        except (Disconnected, OSError):  # The connection has ended, with either error.
             pass
     moon.process.wait(60)
     with start_moon(args=ON, folder=str(tmp_path)) as again, again.client() as c:

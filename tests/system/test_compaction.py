@@ -86,7 +86,7 @@ def test_a_cache_whose_sizes_drift_keeps_near_its_limit(documents):
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "volatile-ttl", "allkeys-random"])
 def test_eviction_frees_whole_pages_and_spares_the_useful_keys_in_them(policy):
-    """Every twentieth key is useful, so it lies among keys that go."""
+    """Every twentieth key is in use, so it is stored among keys that get evicted."""
     with start_moon(args=[*DEBUG, "--maxmemory-policy", policy, "--lfu-log-factor", 0, "--lfu-decay-time", 0]) as node, node.client() as c:
         def restore(i):
             use = {"allkeys-lru": ("IDLETIME", 1000 if i % 20 else 0), "allkeys-lfu": ("FREQ", 1 if i % 20 else 99)}.get(policy, ())

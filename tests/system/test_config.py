@@ -18,7 +18,7 @@ from moonlib.together import until
 VALUES = ("", "abc", "-1", "0", "1", "2", "3", "yes", "no", "YES", "99999999999999999999", "1gb", "1.5", "a b", "50%",
           "101%", "-100", "1 2", "1001", "70000", "true")
 
-# Where Moon answers otherwise, and why. Values: those concerned; None: all.
+# These list where Moon answers differently, and why. Each names the values concerned, or None for all.
 RANGE = "a larger value would not be kept: sizes end at 2^63"
 KNOWN = {
     "activedefrag": (("yes", "YES"), "Debian's redis-server cannot"),
@@ -34,15 +34,15 @@ KNOWN = {
     "tls-cluster": (None, "is read at the start"),
     "tls-replication": (("yes", "YES"), "certificates are read when the link is made"),
 }
-# Shown only to who asks for them by name.
+# CONFIG GET shows these only if they are asked for by name.
 HIDDEN = ("cluster-ping-interval", "key-load-delay", "log-discard-after",
           "loading-process-events-interval-bytes", "lua-enable-deprecated-api",
           "rdb-key-save-delay", "replay-for-restore", "use-exit-on-panic", "watchdog-period")
 OTHER_PRESETS = {
     "lazyfree-lazy-eviction", "lazyfree-lazy-expire", "lazyfree-lazy-server-del", "lazyfree-lazy-user-del",
-    "lazyfree-lazy-user-flush", "replica-lazy-flush", "slave-lazy-flush", "repl-backlog-size",  # as Valkey
-    "activedefrag", "active-defrag-ignore-bytes",  # compaction is on, and starts earlier
-    "syslog-ident", "dir", "port", "save", "enable-debug-command",  # the harness gives other ones
+    "lazyfree-lazy-user-flush", "replica-lazy-flush", "slave-lazy-flush", "repl-backlog-size",  # These defaults are Valkey's.
+    "activedefrag", "active-defrag-ignore-bytes",  # Compaction is on by default, and starts earlier.
+    "syslog-ident", "dir", "port", "save", "enable-debug-command",  # The harness sets these differently.
 }
 
 
@@ -56,7 +56,7 @@ def get(client, name):
 
 
 def rows():
-    """name → note of all directives, from the program itself."""
+    """Maps the name of every directive to its note, as the program itself lists them."""
     text = subprocess.run([moon_binary(), "--help"], capture_output=True, text=True, check=True, timeout=60).stdout
     found = {}
     for line in text.splitlines():
@@ -75,7 +75,7 @@ def test_a_name_is_given_once():
 # ---- beside redis-server
 
 def answers(server, names):
-    """(name, value) → what CONFIG SET answers, and what is read back then."""
+    """Maps (name, value) to the reply of CONFIG SET and the value that is read back."""
     found = {}
     with server.client() as c:
         before = settings(c)
@@ -129,7 +129,7 @@ def test_errors_come_in_the_order_of_redis(protected):
         with oracle.client() as theirs, moon.client() as ours:
             for words in ERRORS:
                 if words == ("dir", "/") and protected == "yes":
-                    continue  # Redis moves there, Moon refuses: its log stays where it is
+                    continue  # Redis changes its directory, but Moon refuses because its WAL cannot move.
                 wanted = theirs.call_raw("CONFIG", "SET", *words)
                 assert ours.call_raw("CONFIG", "SET", *words) == wanted, words
             for words in (("CONFIG",), ("CONFIG", "SET"), ("CONFIG", "GET"), ("CONFIG", "NOSUCH"), ("CONFIG", "REWRITE"),
@@ -178,7 +178,7 @@ def test_each_directive_is_as_its_row_says(tmp_path):
         for name, note in notes.items():
             now = get(c, name)
             if name in ("port", "tls-port", "bind", "requirepass", "dir", "appendonly", "disk-offload-dir"):
-                continue  # have tests of their own
+                continue  # These have their own tests.
             raw = c.call_raw("CONFIG", "SET", name, now)
             if b"immutable" in raw:
                 immutable.add(name)
@@ -193,7 +193,7 @@ def test_each_directive_is_as_its_row_says(tmp_path):
                 refused.add(name)
                 assert raw[:1] == b"-" and get(c, name) == now, (name, raw)
                 continue
-            if b"immutable" in raw:  # Moon's own, which take the value that they have
+            if b"immutable" in raw:  # Moon's own immutable settings accept their current value.
                 immutable.add(name)
                 continue
             assert raw == b"+OK\r\n", (name, value, raw)
@@ -220,8 +220,8 @@ def start_text(tmp_path, text, *args, env=None):
 
 
 def test_each_directive_is_read_from_a_file(tmp_path):
-    """Those that cannot be set later too. What promises something that is not there is refused, with the reason;
-    what has no effect is told once, or not at all."""
+    """This includes directives that cannot be set later. One that promises something that Moon lacks is refused with the reason. One
+    without effect is reported at most once."""
     notes = rows()
     with start_moon() as node, node.client() as c:
         values = {}
@@ -230,7 +230,7 @@ def test_each_directive_is_read_from_a_file(tmp_path):
             number = re.fullmatch(r"-?\d+", now)
             values[name] = (now, other_value(c, name, now) if not number else now)
     lines = [name + " " + (now or '""') + "\n" for name, (now, _) in values.items()]
-    for text in ["".join(lines), *(lines if FULL else [])]:  # each fault of a file is told
+    for text in ["".join(lines), *(lines if FULL else [])]:  # Every fault of a file is reported.
         same, _ = start_text(tmp_path, text)
         assert same.returncode == 0, same.stderr
     for name, note in notes.items():
@@ -251,7 +251,7 @@ def test_what_has_no_effect_is_told_once(tmp_path):
             assert log.count(f"'{name}' is accepted but has no effect here") == 1, (name, log)
         assert "rdbcompression" not in log and "syslog" not in log
         c.call("CONFIG", "SET", "aof-load-truncated", "yes", "rdbcompression", "yes")
-        c.call("CONFIG", "SET", "aof-load-truncated", "yes")  # as it is
+        c.call("CONFIG", "SET", "aof-load-truncated", "yes")  # This is already its value.
         time.sleep(0.1)
         assert node.log_tail().count("CONFIG SET: 'aof-load-truncated' is accepted but has no effect here") == 1
         assert "rdbcompression" not in node.log_tail()
@@ -458,7 +458,7 @@ def test_settings_from_all_sides_at_once():
                         c.call("CONFIG", "SET", "availability-zone", value, "requirepass", "")
                         seen = get(c, "availability-zone")
                         assert re.fullmatch(r"\d-x*", seen), seen
-            except Exception as error:  # a thread's failure is the test's
+            except Exception as error:  # A failure in a thread fails the test.
                 failures.append(repr(error))
 
         threads = [threading.Thread(target=turn, args=(i,)) for i in range(8)]
@@ -494,10 +494,10 @@ def test_oom_score():
         assert score() == base
         for mode, wanted in (("yes", base + 5), ("absolute", 5), ("relative", base + 5), ("no", base), ("relative", base + 5)):
             if wanted < base:
-                continue  # only the privileged may lower it
+                continue  # Only a privileged process may lower it.
             assert c.call("CONFIG", "SET", "oom-score-adj", mode) == b"OK"
             assert score() == wanted, mode
-        assert get(c, "oom-score-adj") == "yes"  # as Redis calls it
+        assert get(c, "oom-score-adj") == "yes"  # Redis reports this value as "yes".
         assert c.call_raw("CONFIG", "SET", "oom-score-adj", "no", "port", "abc")[:1] == b"-"
         assert score() == base + 5
     with start_moon(args=["--oom-score-adj", "relative", "--oom-score-adj-values", "3", "0", "0"]) as node:
@@ -505,7 +505,8 @@ def test_oom_score():
 
 
 def test_what_is_read_back_may_be_written_back():
-    """As tools do that save all settings and restore them: Redis refuses its own immutable ones, Moon's are no news to them."""
+    """Some tools save all settings and restore them. They know that Redis refuses its immutable ones, but must not meet new refusals from
+    Moon."""
     with start_oracle() as oracle, oracle.client() as c:
         theirs = {name.replace("_", "-") for name in settings(c)}
     with start_moon() as node, node.client() as c:
@@ -645,7 +646,7 @@ def test_rewrite_of_everything(tmp_path):
     """The next start reads it and finds nothing changed."""
     config = tmp_path / "moon.conf"
     config.write_text("hz 12\nsave 5 5\n")
-    args = ["--config", config, "--enable-debug-command", "yes", "--admin-port", 0]  # once named, 9100 would have to be free
+    args = ["--config", config, "--enable-debug-command", "yes", "--admin-port", 0]  # If the file named port 9100, that port would have to be free.
     with start_moon(args=args) as node, node.client() as c:
         c.call("CONFIG", "SET", "shutdown-on-sigterm", "force nosave now force")
         assert get(c, "shutdown-on-sigterm") == "nosave now force"

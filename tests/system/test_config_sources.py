@@ -12,7 +12,8 @@ from moonlib.resp import Client, Disconnected
 from moonlib.server import free_port, moon_binary, reference_binary, start_moon
 from moonlib.together import until
 
-# What redis.conf of Debian 12, Redis 5 to 8 and Valkey spell out and Moon might take amiss, and what their CONFIG REWRITE adds.
+# These lines of the stock redis.conf of Debian 12, Redis 5 to 8 and Valkey might trouble Moon. The list includes what their CONFIG REWRITE
+# adds.
 STOCK = """\
 # Redis configuration file example.
 bind 127.0.0.1 -::1
@@ -57,7 +58,7 @@ SHOWN = ("port", "bind", "save", "requirepass", "timeout", "hz", "maxclients", "
 
 
 def check(*words, stdin=None, env=None, cwd=None):
-    """moon --check-config: status and what it says."""
+    """Runs moon --check-config, and returns its status and output."""
     run = subprocess.run([moon_binary(), *map(str, words)], input=stdin, capture_output=True, timeout=60, check=False, cwd=cwd,
                          env={**os.environ, **(env or {})})
     return run.returncode, (run.stdout + run.stderr).decode()
@@ -75,7 +76,7 @@ FORMS = {
     "cr": lambda t: t.replace("\n", "\r").encode(),
     "mark": lambda t: b"\xef\xbb\xbf" + t.encode(),
     "mark and crlf": lambda t: b"\xef\xbb\xbf" + t.replace("\n", "\r\n").encode(),
-    "utf-16": lambda t: t.replace("\n", "\r\n").encode("utf-16"),  # PowerShell: echo … > moon.conf
+    "utf-16": lambda t: t.replace("\n", "\r\n").encode("utf-16"),  # PowerShell's `echo … > moon.conf` writes this.
     "utf-16 be": lambda t: b"\xfe\xff" + t.encode("utf-16-be"),
     "utf-16 without a mark": lambda t: t.encode("utf-16-le"),
     "no last line end": lambda t: t.rstrip("\n").encode(),
@@ -143,7 +144,7 @@ def test_renamed_commands(tmp_path):
             process.kill()
     assert [sorted(raw.split(b"\r\n")) for raw in found[0]] == [sorted(raw.split(b"\r\n")) for raw in found[1]]
     with start_moon(folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
-        assert c.call("GET", "k") == b"5"  # written as GET, logged as SET
+        assert c.call("GET", "k") == b"5"  # The renamed command was sent as GET, but logged as SET.
         assert c.call("COMMAND", "COUNT") == len(c.call("COMMAND"))
 
 
@@ -167,7 +168,7 @@ def shown(client):
 
 
 def settings_of(port, process):
-    """None: it did not start."""
+    """Returns the server's settings, or None if it did not start."""
     deadline = time.monotonic() + 60
     while process.poll() is None:
         assert time.monotonic() < deadline, "neither up nor gone"
@@ -180,20 +181,20 @@ def settings_of(port, process):
                     return shown(c)
                 found = [word for word in PASSWORDS if c.call_raw("AUTH", word) == b"+OK\r\n"]
                 return {**shown(c), "requirepass": found[0]}
-        except (OSError, Disconnected):  # not yet, or the listener of one that was killed
+        except (OSError, Disconnected):  # The server is not listening yet, or this is the listener of a killed one.
             time.sleep(0.01)
     return None
 
 
 def start_both(folder, text="", words=(), stdin="", env=None):
-    """What both answer to CONFIG GET when they are started with a file and what follows it."""
+    """Starts Redis and Moon with a file and further arguments, and returns their replies to CONFIG GET."""
     found = []
     for binary in (reference_binary(), moon_binary()):
         port, config = free_port(), folder / "redis.conf"
         config.write_text(f"port {port}\nbind 127.0.0.1\ndir {folder}\nsyslog-ident x\n{text}\n")
         with subprocess.Popen([binary, config, *words], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, cwd=folder,
                               stderr=subprocess.DEVNULL, env={**os.environ, **(env or {})}) as process:
-            with contextlib.suppress(BrokenPipeError):  # it has ended without reading it
+            with contextlib.suppress(BrokenPipeError):  # The server has ended without reading its input.
                 process.stdin.write(stdin.encode())
                 process.stdin.close()
             try:
@@ -216,7 +217,7 @@ def start_both(folder, text="", words=(), stdin="", env=None):
     "requirepass x\nuser default on #2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881 ~* &* +@all",
     "lua-replicate-commands yes", "list-max-ziplist-entries 512", 'logfile ""', "include no*.conf", "include part.conf",
     "include part.conf\ntimeout 3", "appendfsync ALWAYS", "syslog-ident 'a b'",
-    # refused by both
+    # Both servers refuse these.
     'requirepass "a', "requirepass a b", 'requirepass "a"b', "timeout", "save 900", "hz 1 2", "include a b", "include nosuch.conf",
     "user", "nosuch 1"))
 def test_lines_mean_what_they_mean_to_redis(tmp_path, text):
@@ -233,7 +234,7 @@ def test_lines_mean_what_they_mean_to_redis(tmp_path, text):
     ["--timeout", "5", "-"], ["--bind", "127.0.0.1", "127.0.0.2"], ["--bind", "127.0.0.1 127.0.0.2"], ["--include", "part.conf"],
     ["--supervised", "systemd", "--daemonize", "no"], ["--loglevel", "verbose"], ["--user", "default on nopass ~* &* +@all"],
     ["--user", "default", "on", "nopass", "~*", "&*", "+@all"], ["--replicaof", "no", "one"],
-    # refused by both
+    # Both servers refuse these.
     ["--timeout"], ["--timeout", "--hz", "20"], ["--requirepass", "--port", "7"], ["-timeout", "5"], ["--nosuch", "1"], ["extra"],
     ["--timeout", "5", "6"], ["--timeout=5"], ["--requirepass 'x"]))
 def test_command_lines_of_redis(tmp_path, words):
@@ -248,10 +249,10 @@ def test_command_lines_of_redis(tmp_path, words):
     ("timeout abc", ["--timeout", "5"], {}), ("timeout abc", [], {"MOON_TIMEOUT": "5"}), ("timeout abc\ntimeout 5", [], {}),
     ("maxmemory-policy allkeys-lru", ["--maxmemory-policy", "noeviction"], {}), ("", ["--timeout", "5"], {"MOON_TIMEOUT": "abc"}),
     ("replicaof 10.0.0.1 6379", ["--replicaof", "no", "one"], {}), ("aclfile /etc/users.acl\naclfile ''", [], {}),
-    # Kubernetes and Docker, for services called moon, moon-tls, moon-cluster and redis
+    # Kubernetes and Docker set these for services called moon, moon-tls, moon-cluster and redis.
     ("", [], {"MOON_PORT": "tcp://10.96.12.7:6379", "MOON_SERVICE_HOST": "10.96.12.7", "MOON_SERVICE_PORT": "6379",
               "MOON_PORT_6379_TCP": "tcp://10.96.12.7:6379", "MOON_PORT_6379_TCP_PORT": "6379"}),
-    ("", [], {"MOON_PORT": "", "MOON_BIND": "", "MOON_APPENDONLY": ""}),  # compose: ${PORT:-}
+    ("", [], {"MOON_PORT": "", "MOON_BIND": "", "MOON_APPENDONLY": ""}),  # Docker Compose sets empty values for ${PORT:-}.
     ("", ["--port", "7000"], {"MOON_PORT": "udp://[fd00::7]:6379", "MOON_TLS_PORT": "tcp://10.96.12.7:6379"}),
     ("", [], {"MOON_CLUSTER_PORT": "tcp://10.96.12.7:6379", "REDIS_PORT": "tcp://10.96.12.7:6379", "MOON_ADMIN_PORT": "sctp://1:2"})))
 def test_what_is_overridden_is_no_reason_to_refuse(tmp_path, text, words, env):
@@ -261,7 +262,7 @@ def test_what_is_overridden_is_no_reason_to_refuse(tmp_path, text, words, env):
 
 
 def test_variables_that_nearly_are_settings(tmp_path):
-    """Of the others some come from Kubernetes and some are nobody's business."""
+    """Some of the other variables come from Kubernetes, and some have nothing to do with Moon."""
     env = {"MOON_MAXMEMROY": "1gb", "MOON_SLAVE_PRIORITY": "7", "MOON_SERVICE_HOST": "10.96.12.7", "MOON_NAME": "/web/moon", "MOON_": "x",
            "MOON_" + "X" * 100: "y"}
     (tmp_path / "moon.conf").write_text("")
@@ -296,7 +297,7 @@ def test_every_fault_is_told_once(tmp_path):
 
 
 def test_a_file_of_redis_survives_its_own_rewriting(tmp_path):
-    """As CONFIG REWRITE of redis-server leaves it, also with a password; and what Moon makes of it."""
+    """Moon reads a file that redis-server's CONFIG REWRITE has written, also with a password, and then rewrites it itself."""
     theirs = tmp_path / "redis.conf"
     for password in ("", "s e#cret"):
         theirs.write_text("timeout 5\n")
@@ -345,7 +346,7 @@ def test_a_stock_file_keeps_its_data(tmp_path):
             assert c.call("GET", "a") == wanted
             c.call("SET", "a", "1")
             assert b"data_is_kept:1\r" in c.call("INFO", "persistence")
-            c.call("CONFIG", "REWRITE")  # redis-server would ignore its dump.rdb beside `appendonly yes`
+            c.call("CONFIG", "REWRITE")  # redis-server would ignore its dump.rdb with `appendonly yes`.
         assert "\nappendonly no\n" in (tmp_path / "redis.conf").read_text()
         assert "'appendonly no' is not followed" in stop(process)
 
@@ -390,7 +391,7 @@ def test_daemonize(tmp_path):
 @pytest.mark.parametrize("words, env", ((["--supervised", "systemd", "--daemonize", "no"], {}),
                                         (["--supervised", "auto"], {"NOTIFY_SOCKET": "/nonexistent/notify"})))
 def test_under_a_supervisor_it_stays(tmp_path, words, env):
-    """As Debian's unit calls redis-server with a file that says `daemonize yes`."""
+    """Debian's unit starts redis-server this way, with a file that says `daemonize yes`."""
     port, process = run_stock(tmp_path, "daemonize yes\n", *words, env=env)
     assert settings_of(port, process)
     assert "Ready to accept" in stop(process)

@@ -48,7 +48,7 @@ def test_a_draw_costs_by_its_count(node, add, draw):
         drawn = c.pipeline([[draw, "small", 60]] * 300)
     assert all(len(set(members)) == 60 for members in drawn)
     times = collections.Counter(member for members in drawn for member in members)
-    assert len(times) == 600 and max(times.values()) < 75  # 30 are expected
+    assert len(times) == 600 and max(times.values()) < 75  # About 30 are expected.
 
 
 def test_spop_logs_what_it_pops(tmp_path):

@@ -1,4 +1,4 @@
-"""What the TCK does not ask of Cypher: plans, limits, errors with their place, and the clauses that it lacks."""
+"""Tests what the TCK leaves out: plans, limits, the positions of errors, and clauses that it lacks."""
 import random
 import re
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""enable-debug-command: who may run DEBUG, in Redis's words and in Redis's order of checks."""
+"""Tests which clients enable-debug-command lets run DEBUG, with Redis's error texts and order of checks."""
 import subprocess
 
 import pytest

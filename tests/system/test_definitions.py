@@ -79,7 +79,7 @@ def test_tools_may_send_a_command_to_every_node(shared):
                            (("ACL", "SETUSER", "tool", "on", ">old", ">new", "(~a +get)"), b"OK"), (("ACL", "SETUSER", "tool", "<old"), b"OK")]:
         assert [node.call(*command) for node in shared.nodes] == [reply] * 4
     assert len(shared.nodes[2].call("ACL", "GETUSER", "tool")[-1]) == 1
-    for node in shared.nodes:  # a repetition on one node is an error, as in Redis; so is a mistake
+    for node in shared.nodes:  # Repeating the command on one node is an error, as in Redis, and so is a malformed command.
         assert "already exists" in node.error("FUNCTION", "LOAD", library("tool"))
         assert "already exists" in node.error("FUNCTION", "LOAD", library("tool", 2))
         assert "does not exist" in node.error("ACL", "SETUSER", "tool", "<mistyped")
@@ -106,7 +106,7 @@ def test_changes_through_all_nodes_at_once_lose_none(shared):
 
 def test_large_definitions(shared):
     node, other = shared.primaries
-    words = [f"{i:0100}" for i in range(20000)]  # more than one entry of the log holds
+    words = [f"{i:0100}" for i in range(20000)]  # This is more than one Raft entry holds.
     assert node.call("FT.DICTADD", "large", *words) == len(words)
     assert sorted(other.call("FT.DICTDUMP", "large")) == [word.encode() for word in words]
     assert other.call("FT.DICTDEL", "large", *words, "absent") == len(words)
@@ -160,18 +160,18 @@ def test_they_outlast_restarts_and_reach_nodes_that_were_away():
         away.kill()
         first.call("FUNCTION", "LOAD", "REPLACE", library("one", 2))
         first.call("FT.DROPINDEX", "idx")
-        first.call("FT.CREATE", "idx", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT", "n", "NUMERIC")  # without its alias and synonyms
+        first.call("FT.CREATE", "idx", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT", "n", "NUMERIC")  # The new index has no alias and no synonyms.
         first.call("FT.DICTDEL", "d0", "ant")
         first.call("TEMPORAL.RETAIN", "h:", 0)
         first.call("ACL", "DELUSER", "app")
         first.call("ACL", "SETUSER", "later", "on", ">pw")
-        assert first.error("WS", "DROP", workspace).startswith("CLUSTERDOWN")  # its keys on that node would stay
+        assert first.error("WS", "DROP", workspace).startswith("CLUSTERDOWN")  # The drop is refused, because the keys on the missing node would stay.
         expected = defined(first.connection)
         first.kill()
         second.kill()
         away.start()
         assert not is_ready(away) and moonctl(away, "health").returncode == 10
-        first.start()  # these two keep no data
+        first.start()  # These two nodes keep no data.
         second.start()
         assert all_agree(cluster.nodes) == expected
         assert all_agree([cluster.add(), cluster.add(away)]) == expected
@@ -435,7 +435,7 @@ def test_an_old_file_gives_way_and_an_edited_one_counts(tmp_path):
         a.call("CONFIG", "SET", "maxmemory", "200mb", "CLUSTER")
         restart()
         assert logs_in(b, "app", "second") and not logs_in(b, "gone", "pw") and setting(b, "maxmemory") == str(200 << 20)
-        b.call("CONFIG", "REWRITE")  # that is no edit
+        b.call("CONFIG", "REWRITE")  # Rewriting the file does not count as an edit.
         a.call("ACL", "SETUSER", "app", "resetpass", ">third")
         restart()
         assert logs_in(a, "app", "third")
@@ -502,7 +502,7 @@ def test_passwords_and_the_secret_rotate_while_a_node_is_down():
         node.call("CLUSTER", "ROTATESECRET")
         assert logs_in(other, "brand-new") and not logs_in(other, "old")
         other.kill()
-        other.start(login=("brand-new",))  # its command line still has the old one
+        other.start(login=("brand-new",))  # Its command line still has the old password.
         away.server = start_moon(args=["--cluster-enabled", "yes", "--requirepass", "old"], folder=away.folder, port=away.port)
         soon(lambda: logs_in(away, "brand-new"))
         late = cluster.start_node()
@@ -527,7 +527,7 @@ def test_a_rolling_restart_rotates_the_password():
     with start_cluster(primaries=3, args=["--requirepass", "one", "--masterauth", "stable"], login=("one",)) as cluster:
         a, b, c = cluster.nodes
         restart(a, "two")
-        restart(b, "one")  # it crashed before its turn
+        restart(b, "one")  # It crashed before its turn.
         restart(b, "two")
         soon(lambda: c.info()["definitions_awaited"] == "1")
         assert valid(a, b, c) == ["one", "two"] and "still valid" in moonctl(a, "doctor", login="two").stdout

@@ -20,7 +20,7 @@ from moonlib.watch import Stopwatch
 
 POLICIES = ("always", "everysec", "no")
 SHARDS = (1, 2, 4)
-SEGMENT = 16 << 20  # of a log; three of them are there before one is needed
+SEGMENT = 16 << 20  # This is the size of a WAL segment. Three are preallocated.
 UNKNOWN = b"-IOERR the log failed while this was being written: its outcome is unknown\r\n"
 
 
@@ -78,7 +78,7 @@ def fill(where, leave):
             try:
                 os.posix_fallocate(f.fileno(), os.fstat(f.fileno()).st_size, min(left, 1 << 20))
             except OSError as error:
-                if error.errno != errno.ENOSPC:  # a running node may have taken the room meanwhile
+                if error.errno != errno.ENOSPC:  # A running node may have taken the space meanwhile.
                     raise
 
 
@@ -88,7 +88,7 @@ def write_until_refused(node, key, model, value):
     held = []
 
     def is_held(c):
-        """Not merely late: the log refuses, and the node has nothing left to do."""
+        """Returns whether the reply is held for good, not just late: the WAL refuses writes, and the node is idle."""
         with node.client() as other:
             if facts(other)["journal_refusing_shards"] == "0":
                 return False
@@ -126,14 +126,14 @@ def test_a_full_disk(small_disk, io, shards, fsync):
                 model[key] = 0
         until_prepared(node, shards)
         fill(where, 1 << 20)
-        # One log runs out of room …
+        # One WAL runs out of space.
         held = write_until_refused(node, keys[0], model, value)
         with node.client() as c:
             until(lambda: facts(c)["journal_refusing_shards"] != "0", pause=0.02)
             f = facts(c)
             assert (f["journal_refusing_shards"], f["aof_last_write_status"]) == ("1", "err")
             assert f["journal_memory_newer_than_disk"] == "0"
-            # … and no shard takes a write, while all of them read.
+            # Now no shard accepts a write, but all of them serve reads.
             for key in keys:
                 for command in (("SET", key, "x"), ("DEL", key), ("APPEND", key, "x"), ("EXPIRE", key, 100)):
                     raw = c.call_raw(*command)
@@ -151,7 +151,7 @@ def test_a_full_disk(small_disk, io, shards, fsync):
             f = facts(c)
             assert (f["journal_refusing_shards"], f["aof_last_write_status"]) == ("0", "ok")
             for number in held:
-                model[keys[0]] = number  # its answer found nobody; it is in the log now
+                model[keys[0]] = number  # No client got its reply, but the write is in the WAL now.
             for key in keys:
                 assert c.call("APPEND", key, "!") > 0
             before = {key: c.call("GET", key) for key in keys}
@@ -182,7 +182,7 @@ def test_a_disk_that_is_full_of_wal_is_freed_by_deleting_keys(small_disk, shards
 
 @pytest.mark.parametrize("shards, fsync", crossing((1, 2), POLICIES))
 def test_killed_on_a_full_disk(small_disk, shards, fsync):
-    """What was acknowledged before it was full is there after kill -9 and a start with room."""
+    """Writes that were acknowledged before the disk filled up survive kill -9 and a start with free space."""
     where = small_disk(shards * 6 * SEGMENT)
     data = where / "data"
     data.mkdir()
@@ -266,7 +266,7 @@ class Asker:
 
 
 def commands_of(keys, number):
-    """The second client of a shard asks the other way round: its own shard's replies wait behind another's."""
+    """The second client of a shard uses the reverse order, so that its own shard's replies wait behind another shard's."""
     found = []
     for key in keys if number < len(keys) else reversed(keys):
         found += [("SET", key, number), ("GET", key), ("APPEND", key, "!"), ("STRLEN", key), ("INCR", f"{{{key}}}n")]
@@ -275,8 +275,7 @@ def commands_of(keys, number):
 
 @pytest.mark.parametrize("shards", SHARDS)
 def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
-    """appendfsync always: the log of shard 0 gets EIO while replies of all kinds wait for it, on connections
-    of every shard."""
+    """Under `appendfsync always`, the WAL of shard 0 gets EIO while replies of all kinds wait for it, on connections of every shard."""
     f = faulty(shards, "always")
     keys = keys_of(shards)
     with f.node.client() as c:
@@ -305,13 +304,13 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
             mine = command[1].strip("{}n") == keys[0] or command[1] == keys[0]
             if mine:
                 assert raw == UNKNOWN, (command, raw)
-            elif raw != UNKNOWN:  # behind a held one of its connection the other's outcome may be lost, too
+            elif raw != UNKNOWN:  # A reply that follows a held one on its connection may lose its outcome too.
                 assert raw[:1] in b"+:$", (command, raw)
                 if command[0] == "SET":
                     acknowledged[command[1]] = True
     assert reader.take(1) == [UNKNOWN]
     with f.node.client() as c:
-        now = {key: c.call("GET", key) for key in keys}  # from memory, at once
+        now = {key: c.call("GET", key) for key in keys}  # These reads are served from memory at once.
         assert now[keys[0]] != b"before"
         for key in keys:
             assert c.call_raw("SET", key, "x").startswith(b"-MISCONF Errors writing to the log: input/output error")
@@ -320,7 +319,7 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
         assert seen["journal_refusing_shards"] == "1"
         assert b"errorstat_IOERR:count=" in c.call("INFO", "errorstats")
     f.heal()
-    time.sleep(1.2)  # a second's tick tries nothing again: the kernel may have dropped the pages
+    time.sleep(1.2)  # The next tick retries nothing, because the kernel may have dropped the pages.
     with f.node.client() as c:
         assert c.call_raw("SET", keys[-1], "x").startswith(b"-MISCONF")
     for asker in askers:
@@ -336,8 +335,8 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
 
 @pytest.mark.parametrize("shards, fsync", crossing((2, 4), ("always", "everysec")))
 def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
-    """The log of shard 0 lacks its part: what other shards hold for its sake must not wait for ever, and nothing
-    of it, nor behind it, may have been acknowledged."""
+    """The WAL of shard 0 lacks its part of a transaction. The replies that other shards hold for it must not wait for ever, and neither it
+    nor any later write may be acknowledged."""
     f = faulty(shards, fsync)
     keys = keys_of(shards)
     mset = ("MSET", *[x for key in keys for x in (key, "after")])
@@ -368,7 +367,7 @@ def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
     watch = Stopwatch(f.node.pid)
     with f.node.client() as c:
         for key in keys:
-            assert c.call("GET", key).rstrip(b"!") in (b"before", b"after")  # from memory
+            assert c.call("GET", key).rstrip(b"!") in (b"before", b"after")  # The read is served from memory.
             assert c.call_raw("SET", key, "x").startswith(b"-MISCONF")
         assert c.call_raw(*mset).startswith(b"-MISCONF")
         assert len(c.call("MGET", *keys)) == shards
@@ -421,7 +420,7 @@ def test_the_policy_is_changed_after_a_log_failed(faulty, shards, before):
 
 
 def test_replies_of_both_protocols(faulty):
-    """What is replaced are whole replies, whatever their form: maps, errors, nulls, nested arrays."""
+    """Held replies are replaced whole, whether they are maps, errors, nulls or nested arrays."""
     f = faulty(1, "always")
     with f.node.client() as c:
         c.call("HSET", "h", "a", 1, "b", 2)
@@ -463,7 +462,7 @@ def test_a_start_on_a_full_disk(small_disk, shards, fsync, killed):
     with start_moon(shards=shards + 1, appendonly="yes", folder=str(data), args=args) as node, node.client() as c:
         for key in keys_of(shards):
             assert c.call("GET", key) == b"kept"
-        fill(where, 0)  # a kill leaves files that were made ready: their room was taken
+        fill(where, 0)  # A kill leaves the preallocated files, which take up space.
         if not killed:
             assert c.call_raw("SET", "k", "x").startswith(b"-MISCONF Errors writing to the log: no space left on device")
         os.unlink(where / "ballast")
@@ -481,7 +480,7 @@ def test_a_dump_on_a_full_disk(small_disk):
     with start_moon(appendonly="yes", folder=str(data), args=["--save", ""]) as node, node.client() as c:
         for i in range(60):
             assert c.call("SET", f"k{i}", "v" * (200 << 10)) == b"OK"
-        assert c.call("SAVE") == b"OK" and (data / "dump.rdb").stat().st_size < 1 << 20  # it shrinks
+        assert c.call("SAVE") == b"OK" and (data / "dump.rdb").stat().st_size < 1 << 20  # The dump has shrunk.
         assert c.call("CONFIG", "SET", "rdbcompression", "no") == b"OK"
         until_prepared(node, 1)
         fill(where, 2 << 20)

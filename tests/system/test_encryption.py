@@ -32,7 +32,7 @@ def fixture_keys(tmp_path):
 def write(c, word, count=300):
     c.pipeline([("SET", f"{word}{i}", f"{SECRET}{i}") for i in range(count)])
     c.call("RPUSH", f"{word}-list", *[f"{SECRET}{i}" * 10 for i in range(5000)])
-    c.call("SET", f"{word}-large", SECRET * 150_000)  # over several frames
+    c.call("SET", f"{word}-large", SECRET * 150_000)  # This value spans several frames.
 
 
 def check(c, word, count=300):
@@ -62,7 +62,7 @@ def test_nothing_can_be_read(shards, fsync, tmp_path, keys):
         assert code == 0, err
         code, _, err = ctl("export", "rdb", tmp_path / "dump.rdb", "-p", node.port)
         assert code == 0, err
-    with start_moon(shards=shards + 1, **options) as node, node.client() as c:  # after a clean stop
+    with start_moon(shards=shards + 1, **options) as node, node.client() as c:  # This start follows a clean stop.
         check(c, "b")
         assert c.call("GET", "a1") is None
     assert files_with(tmp_path, SECRET) == [str(tmp_path / "dump.rdb")]
@@ -105,7 +105,7 @@ def test_keys_change(tmp_path, keys):
     options = {"shards": 2, "folder": str(data), "appendonly": "yes"}
     old = open(keys, encoding="ascii").read()
     new = secrets.token_hex(32) + "\n"
-    with start_moon(**options) as node, node.client() as c:  # plain at first
+    with start_moon(**options) as node, node.client() as c:  # The first start is unencrypted.
         write(c, "a")
     for content, plain in ((old, False), (f"\ufeff# new\r\n{new.upper()}\n{old}", False), (new, False), (new, True)):
         with open(keys, "w", encoding="utf-8", newline="") as f:

@@ -1,5 +1,5 @@
-"""An engine in a real node, tests/proc/proc_engine.c: it follows all keys and holds counters of its own. PROBE.CHECK
-compares what it was told with what is there, on every shard."""
+"""Tests an engine in a real node (tests/proc/proc_engine.c), which follows all keys and keeps its own counters. PROBE.CHECK compares its
+view with the actual keys on every shard."""
 import os
 import random
 
@@ -17,7 +17,7 @@ KEYS = [f"k{i}" for i in range(24)]
 def fixture_start(request, monkeypatch):
     assert os.path.exists(PROGRAM), "make MODE=asan proc-programs"
     monkeypatch.setenv("MOON_BIN", PROGRAM)
-    monkeypatch.setenv("ASAN_OPTIONS", "detect_leaks=0")  # a node leaves its data to the end of the process
+    monkeypatch.setenv("ASAN_OPTIONS", "detect_leaks=0")  # A node does not free its data before it exits.
     nodes = []
 
     def start(*args, **more):
@@ -92,7 +92,7 @@ def test_replay(start, tmp_path):
 
 
 def test_questions_among_other_commands(start):
-    """The reply has its place among the others', also in EXEC; what comes behind it is not seen by it."""
+    """The reply comes in order among the others, also in EXEC, and does not see later commands."""
     node = start()
     with node.client() as c:
         for key in KEYS:

@@ -1,4 +1,4 @@
-"""maxmemory: what goes, how near the node stays to the limit, who is told."""
+"""Tests maxmemory: which keys are evicted, how close the node stays to the limit, and which clients are notified."""
 import bisect
 import itertools
 import random
@@ -13,7 +13,7 @@ from moonlib.setups import usually
 from moonlib.together import until
 
 MIB = 1 << 20
-SLACK = 1 << 16  # the answer that is being written
+SLACK = 1 << 16  # This allows for the reply that is being written.
 POLICIES = ("allkeys-lru", "allkeys-lfu", "allkeys-random", "allkeys-lrm", "volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl")
 
 
@@ -23,7 +23,7 @@ def info(client, section="everything"):
 
 
 def counted(client):
-    """What the limit is about."""
+    """Returns the memory that counts against the limit."""
     now = info(client, "memory")
     return int(now["used_memory"]) - int(now["mem_not_counted_for_evict"])
 
@@ -44,7 +44,7 @@ def chunks(numbers, size):
 def all_keys(client):
     cursor, keys = b"0", set()
     while True:
-        lines = client.call_raw("SCAN", cursor, "COUNT", 1000).split(b"\r\n")  # no key has a line end
+        lines = client.call_raw("SCAN", cursor, "COUNT", 1000).split(b"\r\n")  # No key contains a line break.
         cursor = lines[2]
         keys.update(lines[5::2])
         if cursor == b"0":
@@ -54,14 +54,14 @@ def all_keys(client):
 @pytest.mark.parametrize("shards,policy", [(4, "allkeys-lru")] +
                          [(1, policy) for policy in usually("volatile-lfu", "allkeys-random", "allkeys-lrm", of=POLICIES)])
 def test_writes_go_on_near_the_limit(shards, policy, tmp_path):
-    """What was evicted is gone after a restart, too."""
-    limit = (6 if shards == 1 else 8) * MIB  # four shards and their tables take 5.5 without any key
+    """Evicted keys stay gone after a restart."""
+    limit = (6 if shards == 1 else 8) * MIB  # Four shards and their tables take 5.5 MiB without any key.
     args = ["--maxmemory", limit, "--maxmemory-policy", policy]
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node, node.client() as c:
         write(c, range(50_000), "x" * 100, "EX", "10000")
         until(lambda: counted(c) < limit + MIB / 2, pause=0.01)
         assert counted(c) > limit - MIB
-        c.call("CONFIG", "SET", "maxmemory", 0)  # the answers, too, need memory
+        c.call("CONFIG", "SET", "maxmemory", 0)  # The replies need memory too.
         now = info(c)
         assert now["maxmemory_policy"] == policy
         assert int(now["evicted_keys"]) == 50_000 - c.call("DBSIZE") > 5000
@@ -104,7 +104,7 @@ def test_only_keys_with_an_expiry_go():
             for i in range(10_000):
                 c.call("SET", f"more{i}", "x" * 100)
         assert "expires=0" in info(c)["db0"]
-        assert c.call("DEL", "k0") == 1  # what shrinks is never refused
+        assert c.call("DEL", "k0") == 1  # A command that frees memory is never refused.
         c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-random")
         write(c, range(10_000, 20_000))
 
@@ -116,7 +116,7 @@ def test_the_soonest_go_first():
         limit = counted(c) - 1_000_000
         c.call("CONFIG", "SET", "maxmemory", limit)
         until(lambda: counted(c) <= limit + SLACK, pause=0.01)
-        c.call("CONFIG", "SET", "maxmemory", 0)  # nothing more goes while the rest is counted
+        c.call("CONFIG", "SET", "maxmemory", 0)  # No more keys may be evicted while the rest are counted.
         left = [c.call("EXISTS", *(f"k{i}" for i in range(start, start + 5000))) for start in range(0, 20_000, 5000)]
         gone = [5000 - n for n in left]
         # Some 6,500 go: by chance a quarter of them would be of the first 5,000, and half of the last 10,000.
@@ -201,7 +201,7 @@ def test_use_is_told():
         time.sleep(2.1)
         assert 2 <= c.call("OBJECT", "IDLETIME", "k") <= time.monotonic() - began + 1
         c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lrm")
-        c.call("GET", "k")  # was not changed
+        c.call("GET", "k")  # The key was not changed.
         assert c.call("OBJECT", "IDLETIME", "k") >= 2
         c.call("CONFIG", "SET", "maxmemory-policy", "volatile-lru")
         # Whole seconds are told, and one may end between the two.

@@ -1,5 +1,5 @@
-"""EXEC with commands about the connection that ask all shards (SLOWLOG, CLIENT LIST, CONFIG): however many, and whatever
-else is under way, they wait for room and answer what they would alone."""
+"""Tests EXEC with connection commands that ask all shards (SLOWLOG, CLIENT LIST, CONFIG). However many there are, and whatever else is in
+flight, they wait for capacity and give their usual replies."""
 import pytest
 
 from moonlib.pair import DEBUG, Pair
@@ -9,7 +9,7 @@ from moonlib.setups import IOS, crossing
 from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
 
-MANY = 3000  # more than fit between two shards
+MANY = 3000  # This is more than a mailbox between two shards holds.
 ASKING = [("SLOWLOG", "LEN"), ("CONFIG", "RESETSTAT"), ("INFO", "server"), ("CLIENT", "SETNAME", "name"), ("CLIENT", "NO-TOUCH", "off")]
 
 
@@ -33,10 +33,10 @@ def check_asked(rest, times):
 
 @pytest.mark.parametrize("io, where", crossing(IOS, ["none", "0", "1", "both"]))
 def test_more_than_there_is_room_for(io, where):
-    """The data lies on the shard of the connection, on another, on both."""
+    """The data is on the connection's shard, on another shard, or on both."""
     with start_moon(shards=2, io=io) as node:
         keys = {"none": [], "0": [key_on(0, 2)], "1": [key_on(1, 2)], "both": [key_on(0, 2), key_on(1, 2)]}[where]
-        conns = [node.client() for _ in range(2)]  # one lives on the shard of the key
+        conns = [node.client() for _ in range(2)]  # One of these connections is on the key's shard.
         for c in conns:
             data = [("INCR", key) for key in keys]
             send_exec(c, *data, *ASKING * (MANY // len(ASKING)), *data)
@@ -45,7 +45,7 @@ def test_more_than_there_is_room_for(io, where):
             rest = read_exec(c, MANY + 2 * len(keys))
             check_asked(rest, MANY // len(ASKING))
             began.append(rest[:4 * len(keys)])
-        assert sorted(began) == [b":1\r\n" * len(keys), b":3\r\n" * len(keys)]  # one after the other
+        assert sorted(began) == [b":1\r\n" * len(keys), b":3\r\n" * len(keys)]  # The transactions ran one after the other.
         for key in keys:
             assert conns[0].call("GET", key) == b"4"
 
@@ -68,7 +68,7 @@ def test_what_comes_behind_runs_behind(pair):
     assert other.call("GET", pair.a) == b"0"
     assert read_exec(c, MANY + 1).endswith(b":0\r\n+OK\r\n")
     assert [c.read_raw() for _ in range(5)] == [b"+OK\r\n", b"+OK\r\n", b"+OK\r\n", b"+QUEUED\r\n", b"*1\r\n$1\r\n1\r\n"]
-    assert other.call("GET", pair.a) == b"0"  # that was in database 1
+    assert other.call("GET", pair.a) == b"0"  # That write went to database 1.
     assert nap.read_raw() == b"+OK\r\n"
 
 
@@ -99,7 +99,7 @@ def test_who_leaves_while_it_waits_for_room(pair, how):
 
 
 def test_kills_from_within(pair):
-    """Of another that waits for room, and of its own."""
+    """An EXEC kills another connection that waits for capacity, and its own."""
     victim, c = pair.on(0), pair.on(0)
     ids = [x.call("CLIENT", "ID") for x in (victim, c)]
     nap = pair.stop(1)

@@ -26,7 +26,7 @@ def wait_state(node, state):
 
 
 def refusal(node, *words):
-    """As Node.error(), on a connection that may be closed instead."""
+    """Works like Node.error(), but the connection may be closed instead."""
     with node.client() as client:
         try:
             client.call(*words)
@@ -37,7 +37,7 @@ def refusal(node, *words):
 
 @pytest.fixture(name="steady", scope="module")
 def fixture_steady():
-    """With leases that outlast any stall of the machine: only what a test asks for happens."""
+    """The leases outlast any stall of the machine, so only the failovers that a test asks for happen."""
     with one_group(others=3, appendonly="no", args=["--cluster-lease-time", "30000"]) as cluster:
         yield cluster
 
@@ -110,7 +110,7 @@ def test_clients_are_not_sent_to_a_dead_replica_and_redirected_by_a_restarted_on
     replica.kill()
     soon(lambda: not primary.view()[replica.id].connected)
     assert replica.id not in str(primary.call("CLUSTER", "SLOTS"))
-    for node in steady.others:  # so that nobody confirms its map
+    for node in steady.others:  # With the others stopped, no node confirms its slot map.
         node.signal(signal.SIGSTOP)
     with replica.start().client() as client:
         client.send(b"GET k\r\n")
@@ -149,7 +149,7 @@ def test_a_stop_does_not_wait_for_a_handover_that_cannot_be(first, why):
 
 @pytest.mark.full
 def test_a_broken_link_to_the_leader_starts_the_election():
-    """By silence alone no election begins within half a second. Prints the times."""
+    """Silence alone would start no election within half a second. The test prints the times."""
     elections, failovers = [], []
     with one_group(members=3, others=0) as cluster:
         for _ in range(20):
@@ -174,7 +174,7 @@ def test_the_lease_time_can_be_raised_node_by_node():
     with one_group(args=["--cluster-lease-time", "5000"]) as cluster:
         primary, replica = in_sync(cluster.group)
         primary.call("CONFIG", "SET", "cluster-lease-time", 600000)
-        time.sleep(4)  # longer than the replica bears silence
+        time.sleep(4)  # This is longer than the replica tolerates silence.
         assert group_info(replica)["state"] == "following"
 
 
@@ -187,7 +187,7 @@ def test_without_a_majority_data_is_served_and_nothing_changes():
             node.kill()
         assert replica.error("CLUSTER", "FAILOVER", "FORCE").startswith("NOQUORUM")
         assert primary.error("CLUSTER", "GROUP", "MODE", "sync").startswith("NOQUORUM")
-        primary.signal(signal.SIGSTOP)  # a false alarm must not end the group
+        primary.signal(signal.SIGSTOP)  # A false alarm must not stop the group.
         wait_state(replica, "primary-gone")
         primary.signal(signal.SIGCONT)
         ask([primary], "SET", "k", "v")
@@ -212,7 +212,7 @@ def test_too_few_in_sync_refuse_writes_and_serve_reads():
         replica.start()
         primary, replica = in_sync(cluster.group)
         replica.kill()
-        for words in (("SET", "k", "undecided"), ("GET", "k")):  # nobody waits for ever
+        for words in (("SET", "k", "undecided"), ("GET", "k")):  # No client waits for ever.
             assert "no answer in time" not in refusal(primary, *words)
         soon(lambda: primary.error("CLUSTER", "GROUP", "MODE", "sync") == "")
         ask([primary], "SET", "k", "alone")
@@ -244,7 +244,7 @@ def test_no_failover_waits_for_force():
     with one_group(args=["--cluster-replica-no-failover", "yes"]) as cluster:
         primary, replica = in_sync(cluster.group)
         assert "nofailover" in primary.view()[replica.id].flags
-        replica.call("CLUSTER", "FAILOVER", "FORCE")  # also beside a primary that lives
+        replica.call("CLUSTER", "FAILOVER", "FORCE")  # FORCE also works while the primary is alive.
         assert in_sync(cluster.group) == [replica, primary]
         replica.kill()
         assert "please use CLUSTER FAILOVER FORCE" in primary.error("CLUSTER", "FAILOVER")

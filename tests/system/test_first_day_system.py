@@ -1,4 +1,4 @@
-"""What a node asks of the system, and what it leaves to others there: CPUs, memory, ports, files, the service manager."""
+"""Tests what a node asks of the system and what it leaves to others: CPUs, memory, ports, files and the service manager."""
 import grp
 import os
 import pathlib
@@ -63,7 +63,7 @@ def test_shards_are_pinned_when_asked():
 @pytest.mark.skipif(platform.machine() not in FORBIDDEN, reason="numbers of system calls are not known here")
 @pytest.mark.parametrize("args", [[], ["--shards", "0"], ["--server-cpulist", "0"], ["--cluster-enabled", "yes"]], ids=" ".join)
 def test_it_lives_in_the_service_of_debians_redis(tmp_path, monkeypatch, args):
-    """It kills who asks for a CPU, a priority or another owner of a file."""
+    """That service kills a process that sets its CPU affinity, its priority or the owner of a file."""
     settings = tmp_path / "moon.conf"
     settings.write_text("maxclients 100\n")
     monkeypatch.setenv("MOON_BIN", filtered(moon_binary(), tmp_path, settings))
@@ -150,7 +150,7 @@ def test_systemd_is_told_of_a_load(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("fsync", ["everysec", "always"])
 def test_a_small_maxmemory_is_for_data(fsync):
-    """Rings and buffers nobody has touched were counted: the first write was refused."""
+    """Untouched rings and buffers must not count as used memory, or the first write would be refused."""
     args = ["--maxmemory", "16mb", "--appendfsync", fsync]
     with start_moon(shards=8, appendonly="yes", args=args) as node, node.client() as c:
         assert all(reply == b"OK" for reply in c.pipeline([("SET", f"k{i}", "x" * 100) for i in range(8000)]))
@@ -172,13 +172,13 @@ def test_lcs_of_long_texts_takes_little():
         c.call("MSET", "a", "ab" * 3000, "b", "ba" * 3000)
         before = peak(node)
         assert len(c.call("LCS", "a", "b")) == 5999
-        assert peak(node) - before < 32 * MIB  # it was 144
+        assert peak(node) - before < 32 * MIB  # The fault that this guards against took 144 MiB.
 
 
 # ---- ports
 
 def test_who_was_killed_does_not_listen():
-    """Its ring did, up to a second: who connected was reset, though a new node was there."""
+    """The io_uring of a killed node could keep listening for up to a second, and reset clients although a new node was there."""
     for _ in range(5):
         node = start_moon(io="uring", shards=2)
         clients = [node.client() for _ in range(20)]
@@ -199,7 +199,7 @@ def test_clients_come_through_a_restart():
 # ---- files
 
 def test_the_log_file_is_followed(tmp_path):
-    """logrotate renames it and, with Debian's settings for Redis, sends no signal."""
+    """logrotate renames the file and, with Debian's settings for Redis, sends no signal."""
     log, rotated = tmp_path / "moon.log", tmp_path / "moon.log.1"
     with start_moon(args=["--logfile", str(log)]) as node, node.client() as c:
         log.rename(rotated)

@@ -76,7 +76,7 @@ def test_a_redis_cluster_of_three_moves_into_four_under_load(tmp_path):
         with Writer(source, redis_writes) as writer, follow(tmp_path, source[1], target.nodes[0]) as run:
             counter.start()
             await_following(run, target.nodes[2])
-            with source[2].client() as c:  # a broken link, and a flush of one group
+            with source[2].client() as c:  # Break a link, and flush one group.
                 c.call("CLIENT", "KILL", "TYPE", "replica")
                 writer.go_on()
                 c.call("FLUSHALL")

@@ -20,7 +20,7 @@ def names(c):
 
 @pytest.mark.parametrize("kill", [False, True])
 def test_libraries_are_there_after_a_start(tmp_path, kill):
-    """With whatever number of shards, and as the last command left them."""
+    """The libraries are as the last command left them, whatever the number of shards."""
     expected = []
     for turn, shards in enumerate((3, 1, 4, 2)):
         with start_moon(shards=shards, folder=str(tmp_path), appendonly="yes") as node, node.client() as c:

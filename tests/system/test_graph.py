@@ -72,7 +72,7 @@ def fill(c, count=600):
 
 
 def begin(node, c, *command):
-    """A client whose command is under way, and its id."""
+    """Returns a client whose command is running, and its id."""
     other = node.client(resp=3, timeout=120)
     number = other.call("CLIENT", "ID")
     other.send(encode(command))
@@ -284,7 +284,7 @@ def test_memory_comes_back_when_the_last_reader_has_gone(node, c):
     until(lambda: info(c, "blocked_clients") == "0" and int(info(c, "used_memory")) < before + 10e6, pause=0.05)
 
 
-@pytest.mark.full  # it has a second to answer
+@pytest.mark.full  # The node has only a second to answer.
 def test_a_client_that_sends_no_more_is_answered(c):
     c.send(b"".join(encode(("GRAPH.QUERY", key, "UNWIND range(1, 2000) AS i CREATE ()")) for key in (HERE, FAR)))
     c.socket.shutdown(socket.SHUT_WR)
@@ -295,7 +295,7 @@ def test_no_write_commits_while_writes_are_paused(node, c):
     c.call("GRAPH.CREATE", HERE)
     first, number = begin(node, c, "GRAPH.QUERY", HERE, ENDLESS_WRITE)
     with first, node.client(timeout=120) as second:
-        while True:  # until the first one has begun to write, and the second one waits
+        while True:  # Wait until the first statement has begun to write, and the second is waiting.
             count = c.call("GRAPH.INFO", HERE)[b"node_count"]
             second.send(encode(("GRAPH.ADDNODE", HERE, "A")))
             until(lambda count=count: info(c, "blocked_clients") == "2" or c.call("GRAPH.INFO", HERE)[b"node_count"] > count)

@@ -20,7 +20,7 @@ GET_ALL = "#!lua flags=allow-cross-slot-keys,no-writes\nlocal r = {} for i, k in
 
 
 def samples():
-    many = range(1500)  # saved in pieces
+    many = range(1500)  # Values of this size are saved in pieces.
     return [*(("SET", f"k{i}", i) for i in range(200)), ("SET", "long", "x" * 1_200_000), ("SET", "timed", 1, "EX", 9000),
             ("RPUSH", "list", *many), ("SADD", "set", *many), ("HSET", "hash", *many), ("ZADD", "zset", *many),
             ("HSET", "doc:1", "t", "moon"), ("HEXPIRE", "doc:1", 9000, "FIELDS", 1, "t"), ("XADD", "stream", "*", "a", 1),
@@ -37,7 +37,7 @@ def proxied(shards, **options):
 
 @pytest.fixture(name="pair", scope="module")
 def fixture_pair(library, tmp_path_factory):
-    """A primary of two shards and a replica of more, whose disk can be told to hang."""
+    """Starts a primary with two shards, and a replica with more whose disk can be made to hang."""
     order = tmp_path_factory.mktemp("disk") / "order"
     with proxied(2, appendonly="yes", args=[*STEADY, "--appendfsync", "no"]) as cluster:
         cluster.disk = order
@@ -73,7 +73,7 @@ def test_a_full_sync_replaces_keys_functions_and_indexes(group):
     write(primary, [("VADD", "vectors", "VALUES", 2, 1, 0, "east"), ("FT.SUGADD", "words", "moon", 1)])
     write(primary, [("FUNCTION", "DELETE", "old"), ("FUNCTION", "LOAD", LIBRARY % ("new", "new")), ("DEL", "k1"),
                     ("FT.DROPINDEX", "old"), ("FT.CREATE", "new", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT")])
-    replica.start(shards=3)  # with another number of shards it has no position
+    replica.start(shards=3)  # With another number of shards, the replica has no position.
     caught_up(primary, replica)
     primary.call("VADD", "vectors", "VALUES", 2, 0, 1, "north")
     caught_up(primary, replica)

@@ -107,7 +107,7 @@ def fill_streams(add, word):
 
 @pytest.fixture(scope="module", name="dump")
 def fixture_dump(tmp_path_factory):
-    """(folder with a dump.rdb of redis-server, what is in it)"""
+    """Returns a folder with a dump.rdb from redis-server, and the dump's contents."""
     folder = tmp_path_factory.mktemp("dump")
     with start_oracle(folder=str(folder)) as server, server.client() as c:
         fill(c)
@@ -191,13 +191,13 @@ def test_an_import_that_was_killed_begins_anew(dump, tmp_path, shards):
 # ---- append-only files
 
 def redis_log(folder, *args):
-    """redis-server with a log and without snapshots, on that folder."""
+    """Starts redis-server in that folder, with an append-only file and without snapshots."""
     return start_oracle(folder=str(folder), args=["--appendonly", "yes", "--appendfsync", "no", *args])
 
 
 @pytest.fixture(scope="module", name="log")
 def fixture_log(tmp_path_factory):
-    """(folder with an append-only file of two parts, what is in it)"""
+    """Returns a folder with an append-only file of two parts, and its contents."""
     folder = tmp_path_factory.mktemp("log")
     with redis_log(folder) as server, server.client() as c:
         fill(c)
@@ -214,7 +214,7 @@ def fixture_log(tmp_path_factory):
         c.call("SWAPDB", 3, 4)
         c.call("FUNCTION", "LOAD", LIBRARY)
         until(lambda: c.call("EXISTS", "soon") == 0)
-    with redis_log(folder) as server, server.client() as c:  # of streams it does not log all that it knows
+    with redis_log(folder) as server, server.client() as c:  # redis-server does not log everything that it knows about streams.
         held = contents(c)
     return folder / "appendonlydir", held
 
@@ -265,7 +265,7 @@ def last_part(folder):
     (b"#TS:17", "a command"),
 ])
 def test_a_log_that_was_cut_off_keeps_what_comes_later(log, tmp_path, tail, words):
-    """redis-server leaves an open MULTI in the file, and loses what is written behind it at the next start."""
+    """redis-server leaves an open MULTI in the file, and at its next start loses what was written after it."""
     source, held = log
     shutil.copytree(source, tmp_path / "appendonlydir")
     with open(last_part(tmp_path), "ab") as f:
@@ -310,7 +310,7 @@ def test_a_foreign_file_is_refused_in_a_line(tmp_path, content, told):
 
 
 def module_aux(name, *parts):
-    """What a module saves beside the keys. Its texts end with a zero byte, as those of RediSearch do."""
+    """Builds a module's auxiliary data. Its strings end with a zero byte, as those of RediSearch do."""
     letters = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
     number = sum(letters.index(letter) << 6 * place for place, letter in enumerate(reversed(name))) << 10
     saved = (b"\x05%c%s\0" % (len(part) + 1, part.encode()) if isinstance(part, str) else b"\x02\x80" + part.to_bytes(4, "big") for part in (1, *parts))

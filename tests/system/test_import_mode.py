@@ -1,4 +1,4 @@
-"""import-mode: keys stay past their time for the tool that copies another server."""
+"""Tests import-mode, in which expired keys stay visible to the tool that copies another server."""
 import pytest
 
 from moonlib.resp import ReplyError

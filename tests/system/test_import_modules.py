@@ -1,4 +1,4 @@
-"""What Redis 8 has beyond the plain types comes along: by a file, an append-only file and REPLICAOF."""
+"""Tests that Redis 8's module types are imported from a dump, from an append-only file and by REPLICAOF."""
 import contextlib
 import re
 import shlex

@@ -134,7 +134,7 @@ def allocator_threads(node):
             with open(f"{folder}/{task}/comm", encoding="ascii") as f:
                 names.append(f.read().strip())
         except FileNotFoundError:
-            pass  # ended meanwhile
+            pass  # The thread has ended meanwhile.
     return sum(name.startswith("jemalloc_bg") for name in names)
 
 

@@ -18,7 +18,7 @@ from moonlib.together import until, until_at_rest
 from test_disk_faults import UNKNOWN, fill, fixture_small_disk, until_prepared  # noqa: F401 (fixture)
 
 MIB = 1 << 20
-PIECES = 140 if FULL else 70  # of a MiB each: more than the three segments that a log prepares
+PIECES = 140 if FULL else 70  # Each piece is 1 MiB, which makes more than the three segments that a WAL preallocates.
 PIECE = b"x" * MIB
 WRITE_ALL = "local v = string.rep('x', 2^20) for _, k in ipairs(ARGV) do redis.call('SET', k, v) end return #ARGV"
 WRITE_KEYS = WRITE_ALL.replace("ARGV", "KEYS")
@@ -78,7 +78,8 @@ def hung_pair(faulty):
 
 
 def until_prepared_segments_are_full(f):
-    """Of log 0. It is seen in the files, because a shard answers nothing while its replies wait for the log."""
+    """Waits until the preallocated segments of WAL 0 are full. It watches the files, because a shard does not answer while its replies wait
+    for the WAL."""
     def ends_in_data(path):
         with path.open("rb") as file:
             file.seek(max(0, path.stat().st_size - 4096))
@@ -100,7 +101,7 @@ def test_no_reply_leaves_before_the_kernel_has_all_of_it(faulty, way, home):
     assert writer.call("SETRANGE", pair.a, PIECES * MIB, "x") == PIECES * MIB + 1
     for other in others:
         assert other.pipeline([("MULTI",), ("INCR", pair.a2)]) == [b"OK", b"QUEUED"]
-    until_at_rest(f.node.pid)  # a shard that sleeps is borrowed
+    until_at_rest(f.node.pid)  # Only a sleeping shard is borrowed.
     writer.send(encode(WAYS[way](keys)[0] if way == "script" else ("COPY", pair.a, keys[0])))
     until_prepared_segments_are_full(f)
     for other in others:
@@ -137,7 +138,7 @@ def test_a_pipeline_of_short_requests_that_log_much_waits_for_the_disk(faulty, w
     writer.send(encode(request) * count)
     until_prepared_segments_are_full(f)
     until_at_rest(f.node.pid)
-    assert resident_bytes(f.node) - before < 140 * MIB  # of 240
+    assert resident_bytes(f.node) - before < 140 * MIB  # The transaction has 240 MiB.
     f.heal()
     assert [writer.read_raw() for _ in range(count)] == [b":1\r\n"] * count
 

@@ -1,5 +1,5 @@
-"""A shard that sleeps is worked on by who has work for it: nobody is woken, order and writes hold, and what only
-its own thread can do is still done soon."""
+"""Tests borrowing, in which a thread runs its work on a sleeping shard without waking it. Order and writes must hold, and work that only
+the shard's own thread can do must still be done soon."""
 import itertools
 import math
 import random
@@ -15,7 +15,7 @@ from moonlib.setups import FULL, IOS, crossing, name_of
 from moonlib.slots import key_on, shards_of
 from moonlib.together import until, until_at_rest
 
-SETUPS = [*[(2, io) for io in IOS], (4, "epoll")]  # how a shard sleeps is a matter of the backend
+SETUPS = [*[(2, io) for io in IOS], (4, "epoll")]  # Each backend puts a shard to sleep in its own way.
 
 
 def counters(client):
@@ -43,7 +43,7 @@ def freed_objects(client):
 
 
 def settle():
-    time.sleep(0.05)  # shards fall asleep
+    time.sleep(0.05)  # The shards fall asleep.
 
 
 def assert_lent(client, work, lends, wakes=math.inf):
@@ -103,7 +103,7 @@ def test_the_switch(node):
 
 # ---- commands over several shards
 
-MANY = 200  # times the keys of all shards: more arguments than what is run in place
+MANY = 200  # This many keys for each shard make a command too large to run in place.
 
 
 def over_all_shards(c, keys, i):
@@ -121,7 +121,7 @@ def over_all_shards(c, keys, i):
 
 
 def assert_they_wake_nobody(c, keys, rounds):
-    done = 8 * rounds  # commands
+    done = 8 * rounds  # This is the number of commands.
     assert_lent(c, lambda: [over_all_shards(c, keys, i) for i in range(rounds)], lends=done * (len(keys) - 1) * 0.9, wakes=done / 10)
 
 
@@ -247,7 +247,7 @@ def test_time_is_brought_along(node):
 
 
 def unlinked(c, keys, often):
-    """Of the first ones whose shard slept, so that they were unlinked in place: whether somebody was woken for it."""
+    """For the first keys that were unlinked in place on a sleeping shard, returns whether a thread was woken."""
     woken = []
     for key in keys:
         settle()
@@ -267,14 +267,14 @@ def test_large_values_are_freed_soon(node):
     shards, often, seen = shards_of(node), 10, []
     with node.client() as c:
         for shard in range(shards):
-            keys = [key_on(shard, shards, f"big{i}-") for i in range(25)]  # on a busy machine not all of them find it asleep
+            keys = [key_on(shard, shards, f"big{i}-") for i in range(25)]  # On a busy machine, not every command finds the shard asleep.
             c.call("SADD", keys[0], *(f"e{n}" for n in range(1000)))
             assert c.pipeline([("COPY", keys[0], key) for key in keys[1:]]) == [1] * len(keys[1:])
             freed = freed_objects(c)
             seen.append(unlinked(c, keys, often))
             freed += len(keys) - c.call("EXISTS", *keys)
             until(lambda freed=freed: freed_objects(c) >= freed)
-    assert sum(not woken for woken in seen) == 1, seen  # the connection's own shard
+    assert sum(not woken for woken in seen) == 1, seen  # Only the connection's own shard needs no wake.
     assert all(sum(woken) >= 0.8 * len(woken) for woken in seen), seen
 
 
@@ -301,7 +301,7 @@ def test_slow_commands_name_their_client(node):
 
 @pytest.mark.parametrize("io", IOS)
 def test_what_was_answered_survives_a_kill(io, tmp_path):
-    """Without gates a reply leaves when the kernel has the write, whoever made it."""
+    """Without a commit wait, a reply leaves once the kernel has the write, whichever thread made it."""
     written = {}
 
     def work():
@@ -392,7 +392,7 @@ class Talker(threading.Thread):
                 self.done += len(drawn)
                 if self.rng.randrange(3) == 0:
                     time.sleep(self.rng.choice((0.0002, 0.001, 0.004, 0.02)))
-        except Exception as error:  # told by the test
+        except Exception as error:  # The test reports this error.
             self.error = error
 
 

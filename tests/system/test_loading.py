@@ -40,7 +40,7 @@ def fixture_data(tmp_path_factory):
 
 
 def digest(folder):
-    """Of all files of the log, with their names."""
+    """Returns a digest of all WAL files and their names."""
     found = {}
     for where, _, names in os.walk(os.path.join(folder, "log")):
         for name in names:
@@ -66,7 +66,7 @@ class Loading:
     def __enter__(self):
         try:
             with connect(self.server) as c:
-                c.call_raw("PING")  # waits in the backlog until the load is shown
+                c.call_raw("PING")  # This waits in the backlog until the node reports that it is loading.
         except BaseException:
             self.server.kill()
             raise
@@ -85,7 +85,7 @@ class Loading:
 
 
 def connect(server):
-    """As soon as it is bound."""
+    """Connects as soon as the port is bound."""
     def attempt():
         assert server.is_alive(), server.log_tail()
         with contextlib.suppress(ConnectionRefusedError):
@@ -101,7 +101,7 @@ def facts(client):
 
 @pytest.fixture(scope="module", name="oracle")
 def fixture_oracle(tmp_path_factory):
-    """redis-server, loading without end."""
+    """Starts a redis-server that loads for ever."""
     folder = tmp_path_factory.mktemp("oracle")
     with start_oracle(folder=str(folder)) as server, server.client() as c:
         for base in range(0, KEYS, 2000):
@@ -132,7 +132,7 @@ def test_commands_are_answered_as_by_redis(data, tmp_path, oracle):
         for command, ours, theirs in asked:
             got, wanted = kind(ours.read_raw()), kind(theirs.read_raw())
             if got.startswith(b"-ERR unknown ") and not wanted.startswith(b"-ERR unknown "):
-                continue  # Moon lacks it
+                continue  # Moon lacks this command.
             compared += 1
             assert got == wanted, command
         assert compared > 50
@@ -144,7 +144,7 @@ def test_every_command_is_refused_or_not_by_its_flag(data, tmp_path):
         for row in c.call("COMMAND"):
             name, arity, flags = row[0], row[1], row[2]
             if name in (b"shutdown", b"quit", b"debug") or row[9]:
-                continue  # end it or the connection; subcommands have their own
+                continue  # These would end the server or the connection, and subcommands are tested separately.
             with node.client() as one:
                 raw = one.call_raw(name, *["1"] * (abs(arity) - 1))
             assert (raw == LOADING) == (b"loading" not in flags), (name, raw)
@@ -166,7 +166,7 @@ def facts_of_a_load(node):
 
 @pytest.mark.parametrize("shards", (1, 2, 3))
 def test_info_tells_how_far_it_is(data, tmp_path, shards):
-    for seconds in (3, 3, 10, 10, 30):  # a test that is held up misses the beginning
+    for seconds in (3, 3, 10, 10, 30):  # A test that is held up misses the start of the load.
         before = time.time()
         shutil.rmtree(tmp_path / "copy", ignore_errors=True)
         with Loading(data, tmp_path, shards=shards, seconds=seconds) as node:
@@ -184,7 +184,8 @@ def test_info_tells_how_far_it_is(data, tmp_path, shards):
         share = 100 * int(f["loading_loaded_bytes"]) / int(f["loading_total_bytes"])
         assert abs(float(f["loading_loaded_perc"]) - share) < 0.1
         rest = (int(f["loading_total_bytes"]) - int(f["loading_loaded_bytes"])) / (int(f["loading_loaded_bytes"]) + 1)
-        assert 0 <= int(f["loading_eta_seconds"]) <= 1 + rest * (f["asked_until"] - before + 1)  # as long for each byte as so far
+        # The estimate assumes that each byte takes as long as the bytes so far.
+        assert 0 <= int(f["loading_eta_seconds"]) <= 1 + rest * (f["asked_until"] - before + 1)
     assert "replaying" in log and f"{KEYS} keys loaded" in log
 
 
@@ -229,7 +230,7 @@ def test_a_large_log_is_left_at_once_while_it_is_checked(tmp_path):
     argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", folder, *whole]
     before, stopped_early = digest(folder), 0
     for wait in [*usually(0.05, of=(0.02, 0.05, 0.1, 0.15)), *[0] * 10]:
-        if wait == 0 and stopped_early:  # those are for a test that was held up
+        if wait == 0 and stopped_early:  # The longer waits are only for a test that was held up.
             break
         server = Server(argv, port, folder, False)
         try:
@@ -264,11 +265,11 @@ def test_connections_live_on_when_the_data_is_there(data, tmp_path):
             assert b"errorstat_LOADING:count=" in c.call("INFO", "errorstats")
 
 
-QUIET_SECONDS = 0.1  # node/persistence/load.c
+QUIET_SECONDS = 0.1  # This value is from node/persistence/load.c.
 
 
 def test_little_data_is_never_shown_as_loading(tmp_path):
-    """Who connects before it is loaded waits in the backlog and gets an answer, no LOADING."""
+    """A client that connects before the data is loaded waits in the backlog, and gets its reply instead of LOADING."""
     folder = str(tmp_path)
     with start_moon(shards=2, appendonly="yes", folder=folder) as node, node.client() as c:
         c.call("SET", "k", "v")
@@ -279,7 +280,7 @@ def test_little_data_is_never_shown_as_loading(tmp_path):
         try:
             with connect(server) as c:
                 while (raw := c.call_raw("GET", "k")) == LOADING and begin + QUIET_SECONDS < time.monotonic() < begin + 60:
-                    time.sleep(0.01)  # the machine is so busy that little data takes long
+                    time.sleep(0.01)  # The machine is so busy that even a little data takes long.
                 assert raw == b"$1\r\nv\r\n"
         finally:
             server.stop()
@@ -317,7 +318,7 @@ def test_memory_is_bounded_while_it_loads(data, tmp_path, io):
                     unsent[i], left = unsent[i][sent:], left - sent
                 with contextlib.suppress(BlockingIOError):
                     assert i % 2 == 0 or s.recv(1 << 16)
-        assert used_memory(c) - before < (len(socks) * 8 + 48) << 20  # with io_uring the input of each may take 8 MB
+        assert used_memory(c) - before < (len(socks) * 8 + 48) << 20  # With io_uring, each connection's input may take 8 MB.
         assert c.call("CLIENT", "ID") > 0
         assert facts(c)["loading"] == "1"
 
@@ -331,7 +332,7 @@ def fixture_much(tmp_path_factory):
     folder, at_once = tmp_path_factory.mktemp("much"), 5000
     with start_moon(shards=2, appendonly="yes", folder=str(folder), args=["--appendfsync", "no"]) as node, node.client() as c:
         requests = b"".join(encode(["SET", f"key:###:{i}", i]) for i in range(at_once))
-        for number in range(MANY // at_once):  # encode() and a reply at a time took most of the test
+        for number in range(MANY // at_once):  # Encoding and reading one command at a time would take most of the test's time.
             c.send(requests.replace(b"###", b"%03d" % number))
             assert c.read_bytes(5 * at_once) == b"+OK\r\n" * at_once
     return folder
@@ -349,7 +350,7 @@ def ask_while_it_replays(much, tmp_path, shards):
         asked, slowest = 0, 0.0
         end = time.monotonic() + 120
         with connect(server) as c:
-            raw = c.call_raw("PING")  # the first waits in the backlog
+            raw = c.call_raw("PING")  # The first request waits in the backlog.
             watch = Stopwatch(server.pid)
             while raw == LOADING:
                 begin = watch.seconds()
@@ -366,7 +367,7 @@ def ask_while_it_replays(much, tmp_path, shards):
 @pytest.mark.parametrize("shards", usually(1, of=(1, 2)))
 def test_answers_come_soon_while_it_replays(much, tmp_path, shards):
     """At full speed, no delay set: slices of the replay leave room for clients."""
-    for _ in range(5):  # a stall spoils one; a replay in one piece would spoil all
+    for _ in range(5):  # A stall spoils one attempt, but a replay in one piece would spoil all.
         asked, slowest = ask_while_it_replays(much, tmp_path, shards)
         if asked > 10 and slowest < 0.5:
             break
@@ -435,14 +436,14 @@ def test_threads_that_ask_during_the_load_all_get_their_answer(data, tmp_path):
 
 def test_what_was_only_made_ready_does_not_count(tmp_path):
     """Segments are written ahead of their use; a node that was killed leaves them."""
-    folder = tmp_path / "copy"  # where Loading looks for it
+    folder = tmp_path / "copy"  # Loading expects the folder here.
     folder.mkdir()
     with start_moon(shards=4, appendonly="yes", folder=str(folder)) as node, node.client() as c:
         for base in range(0, KEYS, 2000):
             c.pipeline([("SET", f"k{i}", f"v{i}") for i in range(base, base + 2000)])
         node.kill()
     lies_there = sum(os.path.getsize(folder / "log" / name) for name in os.listdir(folder / "log"))
-    assert lies_there > 40 << 20  # three segments of 4 MB for each shard
+    assert lies_there > 40 << 20  # Each shard has three segments of 4 MB.
     with Loading(None, tmp_path, shards=4) as node:
         with node.client() as c:
             assert KEYS * 15 < int(facts(c)["loading_total_bytes"]) < 3 << 20
@@ -464,7 +465,7 @@ def test_requests_that_arrive_while_the_log_is_opened_stay_apart(data, tmp_path,
         until(lambda: list(node.folder.glob("log/log-00000002-*")))
         for number, c in enumerate(clients):
             c.send(b"ECHO %d\r\n" % number)
-            until_at_rest(node.server.pid)  # so that each is read into the buffer of the one before
+            until_at_rest(node.server.pid)  # Waiting lets each request reuse the buffer of the previous one.
         order.unlink()
         assert [c.read_raw(60).split()[-1] for c in clients] == [b"0", b"1", b"2"]
 

@@ -20,9 +20,9 @@ from moonlib.resp import Client, encode, parse, to_python
 from moonlib.server import ROOT, StartFailed, free_port, moon_binary, start_moon
 from moonlib.together import together
 
-FIRST, LAST = "b", "a"  # keys of the slots 3300 and 15495
+FIRST, LAST = "b", "a"  # These keys are in the slots 3300 and 15495.
 IMPATIENT = ["--cluster-node-timeout", 300]
-PATIENT = ["--cluster-replica-no-failover", "yes", "--cluster-lease-time", 10000]  # roles stay, however busy the machine is
+PATIENT = ["--cluster-replica-no-failover", "yes", "--cluster-lease-time", 10000]  # With these settings the roles stay, however busy the machine is.
 FIXTURE = os.path.join(ROOT, "tests", "fixtures", "member-v1")
 
 
@@ -153,7 +153,7 @@ def test_add_node_and_del_node(six):
 
 
 def test_a_replica_that_catches_up_while_it_is_forgotten():
-    """The leader gets the primary's word that the replica is in sync, and behind it a FORGET that was chosen without knowing that."""
+    """The leader gets the primary's report that the replica is in sync, and then a FORGET that was planned without knowing that."""
     with start_cluster(primaries=3, args=PATIENT) as cluster:
         leader = cluster.leader()
         primary = next(node for node in cluster.primaries if node is not leader)
@@ -284,7 +284,7 @@ def test_seeds_make_one_cluster_that_outlives_its_processes():
         node.start()
         assert len(node.view()) == 3
         assert node.error("GET", FIRST).startswith("CLUSTERDOWN"), "no majority has confirmed its map"
-        others[0].port = None  # it comes back at another address
+        others[0].port = None  # It comes back at another address.
         for other in others:
             other.start()
         cluster.settle()
@@ -503,7 +503,7 @@ def test_a_large_cluster_is_quiet_and_outlives_its_leader():
             time.sleep(1)
             return int(observer.info()["stats_messages_sent"]) - before
 
-        soon(lambda: messages_in_a_second() < 40)  # statuses to all would be 140
+        soon(lambda: messages_in_a_second() < 40)  # Sending a status to every node would make 140.
 
         def rest():
             """An observer keeps links to five voters, its group and its partners in gossip."""
@@ -515,7 +515,7 @@ def test_a_large_cluster_is_quiet_and_outlives_its_leader():
         subscribers = [node.client() for node in cluster.nodes]
         for subscriber in subscribers:
             subscriber.call("SUBSCRIBE", "news")
-        for i in range(20):  # all nodes dial each other at once
+        for i in range(20):  # All nodes dial each other at once.
             for n, node in enumerate(cluster.nodes):
                 node.call("PUBLISH", "news", f"{n} {i}")
         for subscriber in subscribers:

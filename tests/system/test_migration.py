@@ -20,7 +20,7 @@ from moonlib.together import until
 FULL = os.environ.get("MOON_TEST_FULL") == "1"
 MOONCTL = os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
 ARGS = ["--enable-debug-command", "yes", "--appendonly", "yes", "--cluster-lease-time", 10000]
-TAGS = ["{06S}", "{Qi}", "{5L5}", "{4Iu}"]  # of the slots 0 to 3
+TAGS = ["{06S}", "{Qi}", "{5L5}", "{4Iu}"]  # These tags hash to the slots 0 to 3.
 STATES = [b"connecting", b"snapshotting", b"replicating", b"switching"]
 
 
@@ -129,7 +129,8 @@ def load(node, name):
 def fixture_cluster():
     assert [crc16(tag[1:-1].encode()) % SLOTS for tag in TAGS] == [0, 1, 2, 3]
     with start_cluster(primaries=2, shards=2, args=ARGS) as cluster:
-        cluster.primaries.insert(1, cluster.add(shards=3, args=[*ARGS, "--shard-lending", "no"]))  # all goes by mailbox there
+        # On that node, all requests between shards go by mailbox.
+        cluster.primaries.insert(1, cluster.add(shards=3, args=[*ARGS, "--shard-lending", "no"]))
         yield cluster
 
 
@@ -217,7 +218,7 @@ def test_refusals_and_cancel(cluster):
 
 
 def unit(opcode, *args):
-    """Of slot 0, as in docs/internals/formats/journal.md; below 128 bytes."""
+    """Builds a WAL record of slot 0, as in docs/internals/formats/journal.md. It must be below 128 bytes."""
     body = bytes([0, opcode, *[1] * (opcode > 127), 0, 0]) + b"".join(bytes([len(arg)]) + arg.encode() for arg in args)
     return bytes([len(body)]) + body
 
@@ -276,7 +277,7 @@ def test_a_restarted_target_purges_its_replica_too():
         soon(lambda: source.error("CLUSTER", "CANCELSLOTMIGRATIONS") and newest(source)[b"state"] not in STATES)
         replica.kill()
         replica.start()
-        target.start(args=[*ARGS, "--key-load-delay", 300000])  # it hears of the end while it loads
+        target.start(args=[*ARGS, "--key-load-delay", 300000])  # The target learns of the migration's end while it loads.
         in_sync([target, replica])
         soon(lambda: count_in(target, 0) == count_in(replica, 0) == 0)
 
@@ -393,7 +394,7 @@ if FULL:
             source.connection.pipeline(writes)
             begin(source, target, 3300, 3300)
             assert outcome(source) == outcome(target) == b"success"
-            time.sleep(2.5)  # a node looks once a second
+            time.sleep(2.5)  # A node checks once a second.
             assert "aof_rewrites:0" in target.text("INFO", "persistence")
             target.connection.pipeline(writes * 2)
             soon(lambda: "aof_rewrites:0" not in target.text("INFO", "persistence"))

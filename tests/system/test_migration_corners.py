@@ -12,7 +12,7 @@ from moonlib.resp import encode
 from moonlib.setups import FULL
 from test_migration import ARGS, MOONCTL, at, begin, count_in, newest, outcome, sides
 
-SLOT = 3300  # of b and {b}
+SLOT = 3300  # This is the slot of b and {b}.
 
 
 @pytest.fixture(name="cluster", scope="module")
@@ -86,7 +86,7 @@ def test_a_waiter_on_the_target_stays_when_the_slot_comes(pair):
     source, target = pair
     mark(source, target)
     waiter = waiter_on(target)
-    target.call("CLUSTER", "SETSLOT", SLOT + 1, "STABLE")  # another map, with the same mark
+    target.call("CLUSTER", "SETSLOT", SLOT + 1, "STABLE")  # This makes a new slot map with the same mark.
     give(source, target)
     target.call("RPUSH", "{b}list", "x")
     assert waiter.read_raw().endswith(b"$1\r\nx\r\n")
@@ -125,7 +125,7 @@ def test_a_key_that_a_timeout_left_on_both_sides_is_replaced(pair):
     answer = migrate(source, target, "b", timeout_ms=100)
     target.signal(signal.SIGCONT)
     assert answer.startswith(b"-IOERR")
-    assert migrate(source, target, "b", "COPY", "REPLACE") == b"+OK\r\n"  # whether or not the first one has arrived
+    assert migrate(source, target, "b", "COPY", "REPLACE") == b"+OK\r\n"  # This works whether or not the first copy has arrived.
     assert source.call("SET", "b", "new", "GET") == b"old"
     assert b"BUSYKEY" in migrate(source, target, "b") and migrate(source, target, "b", "REPLACE") == b"+OK\r\n"
     give(source, target)
@@ -133,7 +133,7 @@ def test_a_key_that_a_timeout_left_on_both_sides_is_replaced(pair):
 
 
 def test_keys_expire_at_their_time_although_they_move(pair):
-    """Some die before the snapshot reaches them, some on the way and some behind the handover."""
+    """Some keys expire before the snapshot reaches them, some in transit, and some after the handover."""
     source, target = pair
     now_ms = int(time.time() * 1000)
     deadlines = {f"{{b}}{i}": now_ms + i // 5 for i in range(5000)}
@@ -149,11 +149,11 @@ def test_keys_expire_at_their_time_although_they_move(pair):
 
 
 def test_a_flood_of_writes_during_the_snapshot(pair):
-    """As fast as the source takes them, also to keys that the snapshot has not reached."""
+    """Writes come as fast as the source takes them, also to keys that the snapshot has not reached."""
     source, target = pair
     keys = [f"{{b}}{i}" for i in range(200000 if FULL else 20000)]
     fill = "for i = ARGV[1], ARGV[1] + 9999 do redis.call('hset', '{b}' .. i, 'pad', ARGV[2]) end"
-    for first in range(0, len(keys), 10000):  # a script cannot wait for a log that is behind
+    for first in range(0, len(keys), 10000):  # The keys go in batches, because a script cannot wait for a lagging WAL.
         source.call("EVAL", fill, 1, "b", first, os.urandom(500))
     hot = keys[::len(keys) // 500]
     burst, writer = b"".join(encode(["HINCRBY", key, "n", 1]) for key in hot) * 4, source.client()
@@ -226,7 +226,7 @@ def test_a_waiter_on_the_target_is_sent_back_when_that_is_deposed(groups):
 def test_moonctl_goes_on_through_a_failover(groups, side):
     (source, _), (target, _) = groups
     source.call("SET", "b", "kept")
-    target.call("CLIENT", "PAUSE", 600000, "WRITE")  # the first migration cannot end
+    target.call("CLIENT", "PAUSE", 600000, "WRITE")  # This keeps the first migration from ending.
     with subprocess.Popen([MOONCTL, "slots", "move", "2500-4000", "--to", at(target), "-p", str(target.port), "--yes"]) as process:
         soon(lambda: source.info()["migrations_active"] == "1")
         groups[side].pop(0).kill()

@@ -31,7 +31,7 @@ def test_all_keys_move(source, target):
 
 
 def same(one, other):
-    """redis-server sends how long a key has to live, not until when."""
+    """Compares two values. redis-server sends a key's remaining TTL, not its expiry time."""
     near = {key: {**value, "expires": other[key]["expires"]} for key, value in one.items() if abs(value["expires"] - other[key]["expires"]) < 60000}
     return near == other
 
@@ -51,7 +51,7 @@ def test_errors_are_those_of_redis():
             for c in (theirs, ours):
                 c.call("SET", "k", "v")
             for call in calls:
-                for _ in range(5):  # on a busy machine a short time may be over a step sooner
+                for _ in range(5):  # On a busy machine a short TTL may expire a step early.
                     wanted, got = (c.call_raw("MIGRATE", "127.0.0.1", *call) for c in (theirs, ours))
                     if got == wanted:
                         break
@@ -75,7 +75,7 @@ def test_others_are_served_while_the_target_is_silent():
 
 @pytest.mark.parametrize("shards, io", crossing((1, 2), IOS))
 def test_no_write_is_lost(shards, io, tmp_path):
-    """What is counted here before the key goes is there, what is counted later begins anew."""
+    """Increments from before the key moves must be on the target, and later ones start again from zero."""
     with start_oracle() as to_node, start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path)) as node:
         with node.client() as c, node.client() as writer, to_node.client() as there:
             for number in range(30):
@@ -123,5 +123,5 @@ def test_a_stop_does_not_wait_for_the_target(tmp_path):
         c.call("SET", "k", "v")
         c.send(b"MIGRATE 127.0.0.1 %d k 0 600000\r\n" % mute.getsockname()[1])
         held = mute.accept()
-        assert node.stop() == 0  # or it was killed, long before that time is over
+        assert node.stop() == 0  # Otherwise it was killed, long before that time ran out.
         held[0].close()

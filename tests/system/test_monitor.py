@@ -1,4 +1,4 @@
-"""MONITOR: what is told of commands, from any shard, in which order, and what not."""
+"""Tests MONITOR: which commands it shows from any shard, in which order, and which it hides."""
 import re
 
 import pytest
@@ -20,7 +20,7 @@ def fixture_node(request, nodes):
 @pytest.fixture(name="monitor")
 def fixture_monitor(node):
     with node.client() as c:
-        # While the monitor of the test before is there, commands are told of, and may come late.
+        # While the previous test's monitor is still connected, commands are reported and may arrive late.
         until(lambda: b" flags=O" not in c.call("CLIENT", "LIST"))
         assert c.call("MONITOR") == b"OK"
         yield c

@@ -1,4 +1,4 @@
-"""moonctl against real nodes, by docs/operating/moonctl.md. The verbs about files, bench and raft have tests of their own."""
+"""Tests moonctl against real nodes, as docs/operating/moonctl.md describes it. The verbs for files, bench and raft have their own tests."""
 import concurrent.futures
 import contextlib
 import json

@@ -40,7 +40,7 @@ def test_compare_and_set(node):
             with redis.Redis(port=node.port, socket_timeout=60) as r:
                 for _ in range(rounds):
                     r.transaction(lambda pipe: (v := int(pipe.get(key) or 0), pipe.multi(), pipe.set(key, v + 1)), key)
-        except Exception as error:  # of a thread: reported below
+        except Exception as error:  # A thread's error is reported below.
             failures.append(error)
 
     threads = [threading.Thread(target=add, args=(i,)) for i in range(4)]
@@ -68,7 +68,7 @@ def test_nobody_sees_half(node):
     try:
         with node.client() as c:
             seen, end = set(), time.monotonic() + 60
-            while len(seen) <= 3 and time.monotonic() < end:  # the writer may begin late
+            while len(seen) <= 3 and time.monotonic() < end:  # The writer may start late.
                 seen |= {tuple(c.call("MGET", *keys)) for _ in range(500)}
     finally:
         stop.set()
@@ -116,7 +116,7 @@ def test_watched_keys_of_all_shards(node):
             other.call("APPEND", changed, "x")
             assert c.pipeline([("MULTI",), *[("GET", key) for key in keys], ("EXEC",)])[-1] is None
             assert c.pipeline([("MULTI",), ("GET", keys[0]), ("EXEC",)])[-1] is not None, "what was watched is forgotten"
-        for key in keys:  # one after the other, with a transaction of one shard at the end
+        for key in keys:  # Write the keys one by one, and end with a transaction on one shard.
             c.call("WATCH", key)
         assert c.pipeline([("MULTI",), ("SET", keys[0], 1), ("EXEC",)])[-1] == [b"OK"]
         c.call("WATCH", *keys)
@@ -129,7 +129,8 @@ def test_watched_key_of_another_shard_that_expires(node):
     a, b = apart(node)[:2]
     with node.client() as c:
         for asked in (False, True):
-            until(lambda: c.pipeline([("UNWATCH",), ("SET", b, 1, "PX", 500), ("WATCH", b), ("EXISTS", b)])[-1] == 1)  # watched in time
+            # The key was watched before it expired.
+            until(lambda: c.pipeline([("UNWATCH",), ("SET", b, 1, "PX", 500), ("WATCH", b), ("EXISTS", b)])[-1] == 1)
             time.sleep(0.55)
             if asked:
                 assert c.call("GET", b) is None
@@ -153,7 +154,7 @@ class Loop(threading.Thread):
                 while not self.over.is_set():
                     self.step(c)
                     self.rounds += 1
-        except Exception as error:  # of a thread: raised in stop()
+        except Exception as error:  # stop() raises the thread's error.
             self.error = error
 
     def stop(self):
@@ -226,7 +227,7 @@ def test_sums_stay_while_clients_transfer(node):
 
 
 def test_two_want_the_barrier_at_once(node):
-    """From every core, in pipelines: each is alone while it runs, nobody waits for ever."""
+    """Pipelines on every core ask for the barrier. Each must run alone, and none may wait for ever."""
     keys = apart(node, "b", 4)
 
     def step(c):
@@ -235,7 +236,7 @@ def test_two_want_the_barrier_at_once(node):
 
     loops = [Loop(node, step) for _ in range(5)]
     time.sleep(1 if FULL else 0.4)
-    until(lambda: all(loop.rounds or not loop.is_alive() for loop in loops))  # else nothing has met, and the test says nothing
+    until(lambda: all(loop.rounds or not loop.is_alive() for loop in loops))  # Otherwise nothing has overlapped, and the test proves nothing.
     for loop in loops:
         loop.stop()
     with node.client() as c:
@@ -305,7 +306,7 @@ def test_queue_is_bounded(shards):
 
 @pytest.mark.parametrize("shards", [1, 2, 4])
 def test_always_holds_the_reply_until_the_logs_have_it(tmp_path, shards):
-    """Of one shard and of all; with a command about the connection among them, and without."""
+    """The transactions span one shard or all, with and without a connection command."""
     server = start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=["--appendfsync", "always"])
     keys = [key_on(s, shards) for s in range(shards)]
     with server.client() as c:
@@ -348,7 +349,7 @@ def test_inner_commands_are_counted(node):
     ["HELLO", "3", "AUTH", "default", "wrong"], ["HELLO", "3", "AUTH", "nobody", "right"], ["HELLO", "3", "SETNAME", "two words"], ["HELLO", "3", "NOSUCH"],
     ["HELLO", "4"], ["HELLO", "3", "AUTH", "default", "right"], ["HELLO", "3", "SETNAME", "one"], ["HELLO"], ["HELLO", "2"]], ids=" ".join)
 def test_a_protocol_that_was_refused_is_not_spoken(greeting):
-    """What stands behind HELLO in a transaction is answered in the protocol that is in force then."""
+    """Commands after HELLO in a transaction are answered in the protocol that is in force at that point."""
     with start_moon(shards=2, args=["--requirepass", "right"]) as node, node.client() as c:
         c.call("AUTH", "right")
         for tag in tags(node):

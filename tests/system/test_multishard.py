@@ -23,7 +23,7 @@ SOON = NAP / 3
 # ---- directed
 
 def may_be_awake(stopped):
-    """A shard that was stopped behind that moment: on a busy machine the test may look too late."""
+    """Returns whether a shard that was paused at that moment may have resumed. On a busy machine the test may look too late."""
     return time.monotonic() - stopped >= NAP
 
 
@@ -50,7 +50,7 @@ def test_a_command_that_waits_for_a_shard_holds_nothing_and_shows_no_half(pair, 
 def test_later_commands_of_a_connection_wait_behind_one_that_waits(pair, order):
     other, bystander = pair.on(0), pair.on(0)
     bystander.call("CONFIG", "SET", "pipeline-order", order)
-    before = bystander.call("INFO", "keyspace")  # names no key, so it waits for nobody
+    before = bystander.call("INFO", "keyspace")  # This names no key, so it does not wait.
     stopped = time.monotonic()
     pair.stop(1)
     other.send(encode(["MSET", pair.a, "new", pair.b, "new"]) + encode(["APPEND", pair.a, "1"]) + encode(["SET", pair.a2, "later"]))
@@ -75,7 +75,7 @@ def test_commands_that_wait_for_a_shard_run_in_the_order_of_their_arrival(pair):
 
 
 def test_crossing_queues(pair):
-    """Each queues its own part first, behind a shard that stands still: both come to an end, in one order."""
+    """Each transaction queues its own part first, behind a paused shard. Both must finish, in one order."""
     one, two = pair.on(0), pair.on(1)
     for _ in range(3):
         nap0, nap1 = pair.stop(0), pair.stop(1)
@@ -208,7 +208,7 @@ def test_nobody_is_refused_for_what_others_want(node):
 
 
 def test_clients_that_leave_while_others_wait(node):
-    """Transactions of theirs wait behind others, and hold up more."""
+    """The transactions of the leaving clients wait behind others, and hold up further ones."""
     until, numbers = time.monotonic() + 1.5 * DRAW_SECONDS, iter(range(10**9))
 
     def stay(c):
@@ -321,7 +321,7 @@ def test_one_of_many_sets_all_new_keys(node):
             rng = random.Random(number)
             for i in range(rounds):
                 barrier.wait(60)
-                order = rng.sample(range(5), 3) + [9]  # each has a key that all have
+                order = rng.sample(range(5), 3) + [9]  # All transactions share one key.
                 if c.call("MSETNX", *[w for k in order for w in (f"{i}-{k}", number)]):
                     wins.append((i, number, order))
         return run
@@ -335,7 +335,7 @@ def test_one_of_many_sets_all_new_keys(node):
 
 
 class Own:
-    """What a client must be answered about keys that it alone writes."""
+    """Models the replies that a client must get for keys that only it writes."""
 
     def __init__(self, rng, prefix):
         self.rng, self.held = rng, {}
@@ -411,7 +411,7 @@ def test_large_replies_of_a_pipeline_cost_their_bytes_and_little_more(node):
             c.call("SET", k, b"v" * (1 << 16))
         before = used_at_rest(other)
         c.send(encode(["MGET", *keys]) * count)
-        # 32 replies are under way before the size of the first is known: 16 MB, in parts and put together.
+        # 32 replies are in flight before the size of the first is known. That is 16 MB, once in parts and once assembled.
         assert used_at_rest(other) - before < (count * 8 << 16) * 1.1 + (48 << 20)
         for _ in range(count):
             assert len(c.read_raw()) > 8 << 16

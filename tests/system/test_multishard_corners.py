@@ -1,4 +1,4 @@
-"""Corners of transactions over several shards, each the scene of a bug that was mended."""
+"""Tests corner cases of transactions over several shards. Each guards against a bug that was fixed."""
 import socket
 import struct
 import threading
@@ -18,7 +18,7 @@ SHARDS = 4
 
 
 def ask(c, *command):
-    """Not for its reply: what is sent next comes behind it."""
+    """Sends a command without reading its reply, so that whatever is sent next comes after it."""
     c.send(encode(command))
     until_at_rest(c.pid)
 
@@ -47,14 +47,14 @@ def test_who_leaves_while_its_exec_waits_watches_no_longer(pair):
 
 
 def by_home(node):
-    conns = [node.client() for _ in range(SHARDS + 2)]  # dealt in turn: the last but one lives where the first does
+    conns = [node.client() for _ in range(SHARDS + 2)]  # Connections are assigned in turn, so the last but one shares the first one's shard.
     first = shard_of_conn(conns[0], [*conns[1:SHARDS], conns[-1]], SHARDS)
     return {(first + i) % SHARDS: c for i, c in enumerate(conns[:SHARDS])}
 
 
 def second_of_home(node, homes):
     """One more of each, when by_home() was the last that connected."""
-    order = [*homes] * 2  # it made two more, and they are dealt in turn
+    order = [*homes] * 2  # Two more connections were made, and they are assigned in turn.
     return {home: node.client() for home in order[2:SHARDS + 2]}
 
 
@@ -87,7 +87,7 @@ def run(keys, name, *args):
     return len(keys) if name == "DBSIZE" else sum(value is not None for value in values)
 
 
-# What waits, and what comes behind it, over shards that have nothing else to do.
+# Each pair is a command that waits and one that follows it, on shards that are otherwise idle.
 WAITING = [(("SET", "a", "1"), ("MGET", "a", "c")), (("GET", "a"), ("MSET", "a", "2", "c", "2")), (("GETDEL", "a"), ("EXISTS", "a", "c")),
            (("APPEND", "a", "1"), ("DEL", "a", "c")), (("GETDEL", "a"), ("MSETNX", "a", "3", "c", "3")), (("GETDEL", "a"), ("DBSIZE",)),
            (("SET", "a", "4"), ("RENAME", "a", "c"))]
@@ -109,7 +109,7 @@ def test_a_command_over_several_shards_comes_behind_one_that_waits_for_a_key_of_
     for _ in range(2 if FULL else 1):
         homes[0].call("FLUSHALL")
         ask(homes[1], "DEBUG", "SLEEP", str(NAP))
-        ask(homes[3], *[names.get(word, word) for word in others])  # granted on the shard of a, not on that of b
+        ask(homes[3], *[names.get(word, word) for word in others])  # This gets its lock on the shard of a, but not on that of b.
         homes[home].send(b"".join(encode([names.get(word, word) for word in command]) for command in (first, second)))
         replies = [to_python(parse(homes[home].read_raw())) for _ in range(2)]
         assert homes[3].read_raw() == b"+OK\r\n" and homes[1].read_raw() == b"+OK\r\n"
@@ -120,7 +120,7 @@ def test_a_command_over_several_shards_comes_behind_one_that_waits_for_a_key_of_
 
 @pytest.mark.parametrize("home", [0, 2])
 def test_and_behind_one_that_waits_for_its_own_connection_alone(homes, home):
-    """SET waits behind GET, which waits for a transaction that has nothing to do with the rest."""
+    """SET waits behind GET, which waits for an unrelated transaction."""
     a, b, c, d = key_on(0, SHARDS, "a"), key_on(1, SHARDS, "b"), key_on(3, SHARDS, "c"), key_on(0, SHARDS, "d")
     ask(homes[1], "DEBUG", "SLEEP", str(NAP))
     ask(homes[3], "MSET", a, "T", b, "T")
@@ -129,14 +129,14 @@ def test_and_behind_one_that_waits_for_its_own_connection_alone(homes, home):
 
 
 def test_many_requests_that_wait_for_a_shard_are_all_answered():
-    """More of them than a mailbox takes wait for a shard that stands, and their other keys lie on one that does not."""
+    """More requests than a mailbox holds wait for a paused shard, and their other keys are on a running one."""
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
         writers = [node.client() for _ in range(10 * SHARDS)]
         pairs = [(key_on(1, SHARDS, f"{n}-"), key_on(2, SHARDS, f"{n}-")) for n in range(200)]
         for c in writers:
             for pair in pairs[:5]:
-                c.call("MGET", *pair)  # how many it may have open grows by small replies
+                c.call("MGET", *pair)  # Small replies raise the number of requests that the connection may have in flight.
         ask(homes[2], "DEBUG", "SLEEP", "1.5")
         for c in writers:
             c.send(b"".join(encode(["MGET", *pair]) for pair in pairs))
@@ -167,13 +167,13 @@ def test_a_thread_serves_others_while_a_request_waits_for_a_shard(waits):
 @pytest.mark.parametrize("held", ["of none", "long"])
 @pytest.mark.parametrize("command", ["MGET", "RENAME"])
 def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command, held):
-    """In a message it takes no room, so both begin at one place. A write of one of them waits meanwhile."""
+    """An empty key takes no space in a message, so it starts where the next key does. A write to one of them waits meanwhile."""
     key, other = key_on(0, SHARDS, "long-name"), key_on(1, SHARDS)
     values = {"of none": b"1", "long": b"2"}
     homes[0].call("MSET", "", values["of none"], key, values["long"])
     ask(homes[1], "DEBUG", "SLEEP", str(NAP))
     homes[0].send(encode(["PING"]) + encode(["MSET", key if held == "long" else "", "new", other, "new"]))
-    assert homes[0].read_raw() == b"+PONG\r\n"  # its shard has read both
+    assert homes[0].read_raw() == b"+PONG\r\n"  # Its shard has now read both requests.
     until_at_rest(homes[0].pid)
     reply = homes[2].call(command, "", key)
     assert homes[0].read_raw() == b"+OK\r\n"
@@ -192,7 +192,8 @@ def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command,
 def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, home):
     """EXEC with a script in it, which waits for one that runs on another shard and then wants the one of the key."""
     watched, own = key_on(2, SHARDS, "watched"), key_on(2, SHARDS, "own")
-    # By its first write it has the right to roam, which the script in the EXEC needs too: that names its key in ARGV.
+    # The first write gives this script the right to take more shards. The script in the EXEC needs that right too, because its key is in
+    # ARGV.
     script = "redis.call('incr', KEYS[1]) for i = 1, 30000000 do end redis.call('set', ARGV[1], 'changed') return redis.call('del', ARGV[2])"
     shown, wanted = 0, 2 if FULL else 1
     for late in range(20):
@@ -201,7 +202,7 @@ def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, h
         homes[0].send(encode(["EVAL", script, 1, key_on(0, SHARDS), watched, own]))
         time.sleep(0.05 * (1 + late - shown))
         replies = homes[home].call("EXEC"), homes[0].read_raw()
-        assert replies in ((None, b":0\r\n"), ([1], b":1\r\n"))  # the second: the script was late, and saw what EXEC did
+        assert replies in ((None, b":0\r\n"), ([1], b":1\r\n"))  # In the second case the script ran late, and saw the result of EXEC.
         assert homes[home].call("GET", own) is None
         shown += replies[0] is None
         if shown == wanted:
@@ -240,13 +241,13 @@ def test_what_was_seen_of_a_transaction_has_happened_on_all_its_shards(asks):
         elif asks == "WATCH":
             assert late.pipeline([["WATCH", a], ["MULTI"], ["SET", a2, "set"], ["EXEC"]])[-1] == [b"OK"]
         else:
-            assert a.encode() in late.call("SCAN", "0", "COUNT", "1000")[1]  # begins with shard 0
+            assert a.encode() in late.call("SCAN", "0", "COUNT", "1000")[1]  # The scan begins with shard 0.
         assert homes[2].read_raw() == b"+OK\r\n" and len(parse(homes[3].read_raw()).held) == len(long)
 
 
 @pytest.mark.parametrize("thief", ["LMOVE", "EXEC"])
 def test_who_has_everything_to_himself_takes_nothing_from_who_waits(thief):
-    """His first command makes a key that somebody waits for, his second would take it away."""
+    """The transaction's first command fills a key on which a client is blocked, and its second command would empty it again."""
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
         waiter = second_of_home(node, homes)[0]
@@ -255,7 +256,7 @@ def test_who_has_everything_to_himself_takes_nothing_from_who_waits(thief):
         waiter.send(encode(["BLPOP", key, 0]))
         until(lambda: b"blocked_clients:1\r" in homes[0].call("INFO", "clients"))
         ask(homes[1], "DEBUG", "SLEEP", str(NAP))
-        ask(homes[3], "MSET", key_on(0, SHARDS, "x"), "1", key_on(1, SHARDS, "y"), "1")  # granted on shard 0
+        ask(homes[3], "MSET", key_on(0, SHARDS, "x"), "1", key_on(1, SHARDS, "y"), "1")  # This gets its lock on shard 0.
         take = ["LMOVE", key, target, "LEFT", "LEFT"]
         second = [take] if thief == "LMOVE" else [["MULTI"], take, ["EXEC"]]
         homes[0].send(b"".join(encode(command) for command in [["LMOVE", source, key, "LEFT", "LEFT"], *second]))
@@ -326,14 +327,14 @@ def passed_while_he_waits(how):
 
 @pytest.mark.parametrize("how", ("RENAME", "EXEC"))
 def test_who_has_everything_to_himself_needs_no_room(how):
-    """The mailbox to the other shard is always full, of commands that wait for him, and something is always under way. Some
-    1,600 are in a full mailbox, and one round trip is enough; more pass while the test is late with its next one."""
+    """The mailbox to the other shard is always full of commands that wait for this transaction, and some request is always in flight. A
+    full mailbox holds about 1,600, and one round trip must be enough. More get through if the test sends its next command late."""
     assert any(passed_while_he_waits(how) < 3000 for _ in range(3))
 
 
 def test_who_waits_for_everything_to_himself_is_not_forgotten_behind_others():
-    """On his shard so many have something to be run that each comes to its turn in one pass out of several, and something is
-    always under way."""
+    """The transaction's shard has so many ready connections that each runs only once in several iterations, and some request is always in
+    flight."""
     with start_moon(shards=2, args=(*DEBUG, "--shard-lending", "no")) as node:
         pair = Pair(node)
         renamer, writers, sleepers = pair.on(0), [pair.on(1) for _ in range(4)], [pair.on(0) for _ in range(6)]
@@ -411,8 +412,8 @@ def until_all_go_on(counters):
 
 @pytest.mark.parametrize("shards", [2, 4])
 def test_readers_that_do_not_read_stop_no_transaction_of_others(shards):
-    """What is refused often takes its turn, one after the other; the turn of who takes no replies is not waited for, and
-    who leaves before its turn does not bring forward the next."""
+    """Transactions that are often refused take turns. The turn of a client that reads no replies is not waited for, and a client that
+    leaves before its turn does not advance the next one."""
     with start_moon(shards=shards) as node:
         keys = [key_on(s, shards) for s in range(shards)]
         mset = ["MSET", *[word for key in keys for word in (key, "v")]]
@@ -444,10 +445,10 @@ def test_readers_that_do_not_read_stop_no_transaction_of_others(shards):
 
 def test_select_inside_exec_needs_no_room_in_the_mailboxes_of_others():
     """EXEC waits on shard 1 for a transaction that shard 2 holds up; meanwhile requests fill what shard 0 may send there."""
-    gets = 4000  # more than twice of what may be under way
+    gets = 4000  # This is more than twice what may be in flight.
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
-        asking = [node.client() for _ in range(2 * SHARDS)]  # some of them on shard 0
+        asking = [node.client() for _ in range(2 * SHARDS)]  # Some of these are on shard 0.
         key, held = key_on(1, SHARDS), key_on(2, SHARDS)
         homes[0].call("SET", held, "v")
         homes[0].pipeline([["MULTI"], ["SELECT", "3"], ["SET", key, "in 3"], ["CLIENT", "NO-TOUCH", "on"]])

@@ -136,7 +136,7 @@ def test_a_script_waits_for_undeclared_keys_until_it_has_written(c):
     assert count(c, "blocking_loads") == blocking
     assert c.call("EVAL", "redis.call('INCR', 'runs') return redis.call('GET', 'k11')", 0) == value("11 0")
     assert (c.call("GET", "runs"), count(c, "blocking_loads")) == (b"1", blocking + 1)
-    assert c.call("EVAL", total, 0, 20, 99) == 90_000  # more keys than restarts
+    assert c.call("EVAL", total, 0, 20, 99) == 90_000  # The script reads more keys than it may restart.
     assert count(c, "blocking_loads") == blocking + 1 + 80 - 64
 
 
@@ -250,13 +250,13 @@ def test_the_file_shrinks_when_values_go(io):
             c.call("MSET", *(word for i in range(at, at + 250) for word in (f"k{i}", value(f"{i} 0", 8000))))
         until(lambda: count(c, "cold_keys") == 1900)
         check(c, [*range(0, 4000, 10), *range(4000, 5500, 7)], 8000)
-        assert offload_file(node).stat().st_size < size + 8 * MB  # the holes are filled again
+        assert offload_file(node).stat().st_size < size + 8 * MB  # The holes in the file are reused.
         c.call("FLUSHALL")
         until(lambda: space() < 4 * MB)
 
 
 def change_cold_values(c, r):
-    """c writes to a primary, and its replica r has all values on disk."""
+    """c writes to a primary whose replica r has all values on disk."""
     names = [f"{{a}}{i}" for i in range(300)]
     c.pipeline([["HSET", name, "v", value(name)] for name in names] + [["JSON.SET", "{a}json", "$", '{"n":1}']])
     until_cold(r, *names, "{a}json")
@@ -313,7 +313,7 @@ def test_a_workspace_counts_its_values_wherever_they_are(node, c):
     blocking = count(c, "blocking_loads")
     assert inside.pipeline([["GET", "raw"], ["HLEN", "hash"], ["SET", "zeros", 0], ["EXPIRE", "set", 9000]]) == [value(1), 1501, b"OK", 1]
     assert count(c, "blocking_loads") == blocking
-    c.call("EVAL", "return redis.call('RPUSH', ARGV[1], 1)", 0, ws.prefix + b"quick")  # loaded while it is open
+    c.call("EVAL", "return redis.call('RPUSH', ARGV[1], 1)", 0, ws.prefix + b"quick")  # The value is loaded while the transaction is open.
     inside.call("DEL", *names)
     assert ws.info()["bytes"] == alone
 
@@ -457,7 +457,7 @@ def test_half_dead_blocks_are_used_again():
     with start_moon(args=[*ON, "--disk-offload-max-size", 12 * MB]) as node:
         c = node.client()
         limit_memory(c, 2 * MB)
-        for at in range(0, 3000, 750):  # 24 MB, of which every fifth value stays
+        for at in range(0, 3000, 750):  # This writes 24 MB, of which every fifth value stays.
             assert set(fill(c, range(at, at + 750), 8000)) == {b"OK"}
             c.call("DEL", *(f"k{i}" for i in range(at, at + 750) if i % 5))
         check(c, range(0, 3000, 5), 8000)
@@ -503,7 +503,7 @@ def test_a_full_file_system_loses_nothing(small_disk, tmp_path, io, filler):
         c = node.client()
         limit = limit_memory(c, 2 * MB)
         replies = fill(c, range(600), 8000)
-        if filler == "another program":  # it also takes the room of blocks that the node has counted on
+        if filler == "another program":  # The other program also takes the blocks that the node had counted on.
             with (disk / "rest").open("wb", buffering=0) as file:
                 file.write(bytes(8 * MB))
         replies += fill(c, range(600, 2000), 8000)
@@ -575,7 +575,7 @@ def test_the_policy_applies_when_nothing_can_go_and_not_before():
     with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
         c = node.client()
         limit_memory(c, 2 * MB)
-        for i in range(100):  # the other shard has nothing to offload
+        for i in range(100):  # The other shard has nothing to offload.
             c.call("SET", f"{{one}}{i}", value(i, 60_000))
         assert number(c, "evicted_keys") == 0
         c.call("CONFIG", "SET", "maxmemory-policy", "noeviction", "disk-offload-min-value-size", MB)

@@ -18,7 +18,7 @@ from moonlib.together import together, until
 SETUPS = crossing((1, 2, 4), IOS)
 SEEDS = range(4)
 COMMANDS = 1500 if FULL else 600
-BIG = 300_000  # a few of them on their way to a connection make a shard give requests back
+BIG = 300_000  # A few values of this size on their way to a connection make a shard hand requests back.
 
 
 @pytest.fixture(name="node", params=SETUPS, ids=name_of)
@@ -29,7 +29,7 @@ def fixture_node(request, nodes):
 # ---- drawn pipelines beside a model
 
 class Model:
-    """What one client that nobody disturbs must be answered, in bytes."""
+    """Models the exact replies that one undisturbed client must get."""
 
     def __init__(self, databases):
         self.dbs = {db: {} for db in databases}
@@ -247,7 +247,7 @@ def connections_by_shard(node):
     """Two that live on shard 0 and two on shard 1: connections are dealt out in turn."""
     conns = [node.client() for _ in range(4)]
     for c in conns:
-        c.call("PING")  # it has arrived
+        c.call("PING")  # The reply shows that the connection has arrived.
     return (conns[0::2], conns[1::2]) if shard_of_conn(conns[0], conns[1::2], 2) == 0 else (conns[1::2], conns[0::2])
 
 
@@ -276,15 +276,16 @@ def test_what_waits_for_all_earlier_ones(by_shard, order, name):
         requests.insert(1, WAITERS[name][0])
         replies.insert(1, WAITERS[name][1])
     slept = False
-    while not slept:  # for ever if the observer were not on shard 0; else the machine was so busy that it looked too late
+    # This repeats if the machine was so busy that the observer looked too late. It would never end unless the observer is on shard 0.
+    while not slept:
         sleeper.send(encode(["DEBUG", "SLEEP", "0.6"]))
         time.sleep(0.1)
         asker.send(b"".join(map(encode, requests)))
         time.sleep(0.1)
-        observer.call("PING")  # a shard that stood still may read the observer before the asker
+        observer.call("PING")  # A shard that was paused may read the observer's request before the asker's.
         ran = observer.call("EXISTS", here) == 1
-        observer.call("PING")  # and answer it first
-        slept = not has_reply(sleeper) and not has_reply(asker)  # who is answered came before the sleep
+        observer.call("PING")  # It may also answer the observer first.
+        slept = not has_reply(sleeper) and not has_reply(asker)  # A client that already has its reply came before the sleep.
         assert [asker.read_raw() for _ in replies] == replies
         assert sleeper.read_raw() == b"+OK\r\n"
         assert asker.call("MGET", here, there) == [b"1", b"1"]
@@ -330,10 +331,11 @@ def test_a_connection_that_ends_in_the_middle_leaves_a_prefix_on_each_shard(node
     with node.client() as c:
         pushes = push_numbers([f"{{{tag}}}##" for tag in lists_of(node, "list")], 4000 // shards_of(node))
         for i in range(30 if FULL else 10):
-            keys = [f"{{{tag}}}{i:02}" for tag in lists_of(node, "list")]  # what shards still have of the last one may run later
+            # Use new keys, because the shards may still run requests of the previous round.
+            keys = [f"{{{tag}}}{i:02}" for tag in lists_of(node, "list")]
             s = socket.create_connection(("127.0.0.1", node.port))
             s.sendall(b"PING\r\n")
-            assert s.recv(7) == b"+PONG\r\n"  # it is in the list
+            assert s.recv(7) == b"+PONG\r\n"  # The connection is now in the list.
             s.sendall(pushes[:rng.randrange(100, 100_000)].replace(b"##", b"%02d" % i))
             if rng.random() < 0.5:
                 s.recv(rng.randrange(1, 1000))
@@ -374,7 +376,7 @@ def test_connections_that_end_with_large_answers_under_way_leave_nothing(node):
 # ---- pipeline-order strict, as a node begins
 
 def pairs_of(node):
-    """Of keys on different shards, in both directions."""
+    """Returns pairs of keys on different shards, in both directions."""
     shards = shards_of(node)
     return [(key_on(a, shards, f"p{a}{b}{n}a"), key_on(b, shards, f"p{a}{b}{n}b"))
             for a in range(shards) for b in range(shards) if a != b for n in range(12 // shards)]
@@ -472,7 +474,8 @@ def test_writes_of_one_pipeline_are_answered_one_by_one(nodes, setup):
 
 
 def test_a_job_is_there_before_its_number(nodes):
-    """Producers send payload and number in one pipeline, as many queues do; who takes the number finds the payload."""
+    """Producers send a payload and its number in one pipeline, as many queues do. A consumer that takes the number must find the
+    payload."""
     node, missing, jobs = nodes.get(4, "epoll"), [], 1500 if FULL else 400
 
     def produce(who):
@@ -511,11 +514,11 @@ def seconds_of(work):
 
 @pytest.mark.speed
 def test_always_does_not_wait_for_the_disk_between_requests():
-    """What was asked earlier has to have run, not to be on disk: else a pipeline takes as long as its requests one by one."""
+    """An earlier request must have run, but need not be on disk. Otherwise a pipeline would take as long as its requests one by one."""
     requests = [("SET", f"k{i}", "x") for i in range(400)]
     with start_moon(shards=8, appendonly="yes", args=["--appendfsync", "always"]) as node, node.client() as c:
         shares = []
-        while not shares or (min(shares) > 0.3 and len(shares) < 20):  # others may use the disk
+        while not shares or (min(shares) > 0.3 and len(shares) < 20):  # Other programs may be using the disk.
             at_once = seconds_of(lambda: c.pipeline(requests))
             shares.append(at_once / seconds_of(lambda: [c.call(*request) for request in requests]))
         assert min(shares) <= 0.3, shares

@@ -1,4 +1,4 @@
-"""cli/examples/package-search, as a user runs it."""
+"""Runs cli/examples/package-search as a user would."""
 import os
 import re
 import subprocess

@@ -1,4 +1,4 @@
-"""CLIENT PAUSE: who waits, what happens meanwhile, and who goes on."""
+"""Tests CLIENT PAUSE: which clients wait, what happens meanwhile, and which continue."""
 import time
 
 import pytest
@@ -69,7 +69,7 @@ def test_the_longer_and_stricter_counts(node):
 
 def test_nothing_runs_out_meanwhile(node):
     with node.client() as c:
-        c.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)  # however late the pause begins
+        c.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)  # No key may expire before the pause, however late that begins.
         c.call("SET", "k", "v", "PX", "30")
         c.call("CLIENT", "PAUSE", LONG_MS, "WRITE")
         before = info(c, "expired_keys")

@@ -1,4 +1,4 @@
-"""cluster-mode proxy, and searches over all primaries (docs/operating/proxy.md). The reference is one node with all keys."""
+"""Tests proxy mode and searches over all primaries (docs/operating/proxy.md). The reference is one node with all keys."""
 import random
 import resource
 import struct
@@ -13,7 +13,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 
 PROXY = ["--cluster-mode", "proxy"]
-KEYS = ["{b}", "{c}", "{a}"]  # of the first, second and third primary
+KEYS = ["{b}", "{c}", "{a}"]  # These tags belong to the first, second and third primary.
 NEAR, FAR = KEYS[0], KEYS[2]
 CREATE = ["FT.CREATE", "ix", "PREFIX", 1, "doc:", "SCHEMA", "text", "TEXT", "n", "NUMERIC", "SORTABLE", "tag", "TAG",
           "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2"]
@@ -160,7 +160,7 @@ def test_a_watch_whose_connection_is_lost_counts_as_changed(nodes):
     own = connect(nodes[2])
     own.call("CLIENT", "CAPA", "node")
     for line in own.call("CLIENT", "LIST").decode().splitlines():
-        if " cmd=watch " in line:  # later tests use the others
+        if " cmd=watch " in line:  # Later tests use the other connections.
             own.call("CLIENT", "KILL", "ID", line.split()[0].removeprefix("id="))
     soon(lambda: client.call_raw("GET", FAR) == b"$-1\r\n")
     assert client.pipeline([("MULTI",), ("INCR", FAR), ("EXEC",)])[-1] is None
@@ -212,7 +212,7 @@ def test_a_forwarded_command_waits_for_a_long_script():
         soon(lambda: "it has begun" in far.log())
         client.send(encode(["WATCH", FAR]) + encode(["INCR", FAR]))
         killer = connect(far)
-        for _ in range(3):  # meanwhile the request arrives
+        for _ in range(3):  # The request arrives meanwhile.
             front.call("PING")
             assert killer.call_raw("GET", FAR).startswith(b"-BUSY")
         killer.call("SCRIPT", "KILL")

@@ -17,7 +17,7 @@ from moonlib.setups import FULL
 from moonlib.together import until
 
 MOONCTL = os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
-SLOT = 3300  # of {b}
+SLOT = 3300  # This is the slot of {b}.
 COUNT = ["FT.SEARCH", "ix", "*", "LIMIT", 0, 0]
 
 
@@ -83,7 +83,7 @@ def test_a_new_primary_gets_indexes_and_functions_with_its_first_slots(move):
                         ("HSET", "{b}", "t", "moon")]:
             old.call(*command)
         new = cluster.add()
-        for pair in (old, new), (new, old), (old, new):  # the second time it has them already
+        for pair in (old, new), (new, old), (old, new):  # The second time, the target already has the slots.
             cluster.settle()
             move(*pair)
         cluster.settle()
@@ -195,14 +195,14 @@ def test_a_majority_leaves_with_its_replicas_and_strangers_are_refused():
         first.kill()
         replica.kill()
         cluster.nodes = [second]
-        cluster.add()  # takes a majority of the control log
+        cluster.add()  # Adding a node needs a majority of the Raft log.
         assert second.call("GET", "b") == b"1"
 
 
 @pytest.mark.full
 def test_the_asked_node_leaves_together_with_a_failed_one():
     with start_cluster(primaries=2, args=["--cluster-node-timeout", 2000]) as cluster:
-        failed, asked = sorted([cluster.add(), cluster.add()], key=lambda node: node.id)  # the higher id leaves first
+        failed, asked = sorted([cluster.add(), cluster.add()], key=lambda node: node.id)  # The node with the higher id leaves first.
         cluster.settle()
         failed.kill()
         soon(lambda: "fail" in asked.view()[failed.id].flags)

@@ -272,7 +272,7 @@ def test_min_replicas_and_stale_data(two):
     p.call("CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 1000)
     r.call("CONFIG", "SET", "replica-serve-stale-data", "no")
     catch_up(p, r)
-    r.call("REPLICAOF", "127.0.0.1", two.replica.port)  # itself: that link never comes up
+    r.call("REPLICAOF", "127.0.0.1", two.replica.port)  # A link to itself never comes up.
     assert refused(r, "GET", "mark").startswith("MASTERDOWN")
     until(lambda: isinstance(p.pipeline([("SET", "k", 1)])[0], ReplyError))
     assert refused(p, "SET", "k", 1).startswith("NOREPLICAS") and p.call("GET", "mark")
@@ -287,7 +287,7 @@ def test_a_sibling_follows_the_promoted_replica_without_a_full_sync(two, servers
     sibling = servers["redis"].client()
     follow(sibling, two.primary.port)
     catch_up(two.p, sibling)
-    sibling.call("REPLICAOF", "127.0.0.1", servers["redis"].port)  # it stays behind
+    sibling.call("REPLICAOF", "127.0.0.1", servers["redis"].port)  # The sibling falls behind.
     catch_up(two.p, two.r)
     full, partial = syncs(two.r)
     two.r.call("REPLICAOF", "NO", "ONE")

@@ -25,7 +25,7 @@ def read_command(stream):
 
 
 class Primary:
-    """Has the client's node follow it, and answers the handshake up to PSYNC."""
+    """A fake primary. It makes the client's node follow it, and answers the handshake up to PSYNC."""
 
     def __init__(self, client):
         self.listener = socket.create_server(("127.0.0.1", 0))
@@ -109,7 +109,7 @@ def test_a_replica_stops_at_a_write_that_it_cannot_apply(node, c, command):
 
 
 def test_a_stream_of_redis_8_8_with_producers_and_released_entries(c):
-    value = bytes.fromhex(  # as its DUMP has it
+    value = bytes.fromhex(  # This is the value as DUMP encodes it.
         "011000000000000000010000000000000001c34042406d116d0000002300060100010101816602000102200a05000181760204200a4000a00a4001a0"
         "0a0cf4fe3f7a10f35a000009dfff02e00813e0003ce0012680440101ff068100005af3107a3fff020101000006010167030303030000000000000001"
         "00000000000000010000000000000000010000000000000002000000000000000237648baca201000001000000000000000300000000000000030000"
@@ -224,7 +224,7 @@ def test_damaged_streams_leave_the_node_alive(node, c):
     c.pipeline(commands)
     link, stream = replica_link(node, ("SYNC",))
     with link, stream:
-        rdb = stream.read(int(next_line(stream)[1:]))[:-8] + bytes(8)  # without its checksum
+        rdb = stream.read(int(next_line(stream)[1:]))[:-8] + bytes(8)  # Replace the checksum with zeros.
         c.pipeline([("FLUSHALL",), ("FT.DROPINDEX", "i"), *commands, ("PUBLISH", "the", "end")])
         good = FULLRESYNC + b"$%d\r\n" % len(rdb) + rdb + b"".join(map(encode, iter(lambda: read_command(stream), [b"PUBLISH", b"the", b"end"])))
     rng = random.Random(1)

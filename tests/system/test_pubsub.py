@@ -18,7 +18,7 @@ def fixture_node(request, nodes):
 
 
 def told(client):
-    """What the parts of a push hold."""
+    """Returns the contents of the next push."""
     return [part.held for part in parse(client.read_raw()).held]
 
 
@@ -34,7 +34,7 @@ def take(pubsub, count):
 @pytest.mark.parametrize("protocol", (2, 3))
 def test_redis_py(node, protocol):
     with redis.Redis(port=node.port, socket_timeout=60, protocol=protocol) as client, client.pubsub() as listener:
-        until(lambda: client.pubsub_numpat() == 0)  # the listener of the test before has gone
+        until(lambda: client.pubsub_numpat() == 0)  # Wait until the previous test's listener has gone.
         listener.subscribe("news")
         listener.psubscribe("n*")
         assert [m["data"] for m in take(listener, 2)] == [1, 2]
@@ -75,7 +75,7 @@ def test_messages_of_one_publisher_keep_their_order(node):
 
 
 def test_own_messages_come_behind_the_reply(node):
-    """As since Redis 7.2: never inside the array of EXEC."""
+    """As since Redis 7.2, a message never appears inside the reply of EXEC."""
     c = node.client(resp=3)
     c.call_raw("SUBSCRIBE", "x")
     c.send(b"".join(map(encode, (["MULTI"], ["PUBLISH", "x", "1"], ["PUBLISH", "x", "2"], ["EXEC"]))))
@@ -95,7 +95,7 @@ def test_several_channels_in_multi_are_refused(node):
 
 
 def test_nothing_after_subscribe_is_lost(node):
-    """Who was told that he has subscribed gets every message from then on; who leaves gets what came before."""
+    """A client gets every message after its subscription is confirmed, and every message before it unsubscribes."""
     publisher, c = node.client(), node.client()
     for i in range(300):
         assert c.call_raw("SUBSCRIBE", "quick").startswith(b"*3")
@@ -116,7 +116,7 @@ def test_who_does_not_read_costs_itself_only(setup):
         reader = threading.Thread(target=lambda: heard.extend(told(brisk)[2][:8] for _ in range(2000)))
         reader.start()
         for sent in range(2000):
-            until(lambda sent=sent: sent - len(heard) < 40)  # who reads stays below the limit, also if his thread is late
+            until(lambda sent=sent: sent - len(heard) < 40)  # The reading client must stay below the limit, even if its thread is late.
             publisher.call("PUBLISH", "x", b"%08d" % sent + b"." * 20000)
         reader.join()
         assert heard == [b"%08d" % i for i in range(2000)]
@@ -142,7 +142,7 @@ def test_events_of_what_takes_the_place_of_another(node):
         c.call("CONFIG", "SET", "notify-keyspace-events", "")
 
 
-# As Redis 8.8 tells them.
+# These are the events that Redis 8.8 sends.
 FIELD_EVENTS = [
     ("HSET h a 1 ccc 3", "hset", "1:a,3:ccc"), ("HDEL h a none", "hdel", "1:a"), ("HINCRBY h n 1", "hincrby", "1:n"), ("HSETNX h q 1", "hset", "1:q"),
     ("HEXPIRE h 100 FIELDS 2 ccc n", "hexpire", "3:ccc,1:n"), ("HPERSIST h FIELDS 1 n", "hpersist", "1:n"), ("HGETDEL h FIELDS 1 n", "hdel", "1:n"),

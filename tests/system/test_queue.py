@@ -207,7 +207,7 @@ def test_a_trigger_has_the_rights_of_its_user(node, c):
     for client, kept in (worker, b"none"), (c, b"command"):
         client.call("RESTORE", "q2", 0, c.call("DUMP", "q"), "REPLACE")
         assert Queue(c, "q2").info("trigger") == kept
-        for key in "q3", "q4", "q5", "q6":  # on both shards
+        for key in "q3", "q4", "q5", "q6":  # These keys are on both shards.
             client.pipeline([["TXN", "BEGIN"], ["RESTORE", key, 0, c.call("DUMP", "q"), "REPLACE"], ["TXN", "COMMIT"]])
             assert Queue(c, key).info("trigger") == kept
     c.call("ACL", "SETUSER", "worker", "-incr")
@@ -290,7 +290,8 @@ def test_the_first_format_is_read(c):
 
 
 class Workload:
-    """Of one queue, by one client, which notes what it was told and what stayed open. Every fifth message is never acknowledged."""
+    """One client works on one queue, and records its replies and the requests that stayed unanswered. It never acknowledges every fifth
+    message."""
 
     def __init__(self, key):
         self.key, self.sent, self.deliveries, self.acked, self.unsure = key, 0, Counter(), set(), set()
@@ -307,7 +308,7 @@ class Workload:
                 self.unsure.remove(n)
 
     def produce(self, q):
-        q("PUSH", "n", self.sent, "DEDUP", self.sent, "DELAY", self.sent % 4 * 10)  # repeated if the answer was lost
+        q("PUSH", "n", self.sent, "DEDUP", self.sent, "DELAY", self.sent % 4 * 10)  # The push is repeated if its reply was lost.
         self.sent += 1
 
     def run(self, node):
@@ -348,4 +349,4 @@ def test_kills_lose_nothing_and_repeat_nothing_acknowledged(tmp_path, kills):
             work_until_killed(node, loads, rng)
     with start_moon(shards=2, folder=str(tmp_path), appendonly="yes") as node:
         for load in loads:
-            assert load.judge(node) <= 3 * kills  # dead with a last delivery unseen: a kill took the reply of one POP
+            assert load.judge(node) <= 3 * kills  # A message can be dead without its last delivery being seen, if a kill lost the reply of that POP.

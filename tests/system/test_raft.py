@@ -55,7 +55,7 @@ def wait_for_leader(cluster, victim, took):
 
 
 def one_round(cluster, rng, took):
-    """Kills or pauses the leader or another, waits until somebody leads, brings it back."""
+    """Kills or pauses the leader or another member, waits until there is a leader, and brings the member back."""
     leader = cluster.leader()
     victim = leader if rng.random() < 0.6 else rng.choice([m for m in cluster.members if m is not leader])
     kill = rng.random() < 0.5
@@ -93,7 +93,7 @@ def test_kills_and_pauses(tmp_path, count, tls):
         check_all(cluster, writers, report)
         for m in cluster.members:
             m.stop()
-    if ROUNDS and took:  # beside other tests it is enough that somebody leads
+    if ROUNDS and took:  # When other tests run too, any leader is enough, however long it took.
         assert percentile(took, .99) <= LEADER_SECONDS_P99
 
 
@@ -200,7 +200,7 @@ def test_a_burst(tmp_path):
         assert rate >= 1000 or not (FULL or ROUNDS)
         cluster.agreed()
         assert all(m.status()["snapshot"] > 0 for m in cluster.members)
-        for m in cluster.members:  # a start from a snapshot must find its way back as well as one from an empty state
+        for m in cluster.members:  # A member must recover from a snapshot as well as from an empty state.
             m.kill()
             m.start()
             cluster.agreed()

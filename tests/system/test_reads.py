@@ -14,7 +14,7 @@ from moonlib.slots import key_on
 from moonlib.together import client_of, together, until, until_at_rest
 from moonlib.watch import used_at_rest
 
-SIZES = (0, 1, 300, 5000, 20000, 1 << 20)  # in the answer, in the room that is spare, as a block
+SIZES = (0, 1, 300, 5000, 20000, 1 << 20)  # These sizes travel in the answer itself, in the mailbox's spare room, and as a separate block.
 
 
 @pytest.fixture(name="node", params=alternating(2, 4), ids=name_of)
@@ -37,7 +37,7 @@ def shards_of(node):
 
 
 def spread_keys(node, per_shard=1, prefix="k"):
-    """Of each shard in turn."""
+    """Returns keys of each shard in turn."""
     shards = shards_of(node)
     return [key_on(s, shards, f"{prefix}{i}-") for i in range(per_shard) for s in range(shards)]
 
@@ -162,7 +162,7 @@ def test_counters_count_each_once(node):
 # ---- those that a connection sends one behind the other
 
 def drawn_mgets(rng, keys, count):
-    """Of one key, of some on one shard, of most on several; of more than go together."""
+    """Draws MGETs of one key, of several keys on one shard or on many, and of more keys than one batch holds."""
     return [["MGET", *rng.choices(keys, k=rng.choice((1, 2, 10, 10, 10, 40 if n % 7 else 300)))] for n in range(count)]
 
 
@@ -204,7 +204,8 @@ def test_what_stands_between_them(node):
 
 
 def test_a_pipeline_of_reads_beside_a_writer(node):
-    """Of a pipeline some meet a writer; what they see is whole and in order, what the others see is what is there."""
+    """Some reads of a pipeline meet a writer. They must see its writes whole and in order, and the other reads must see the stored
+    values."""
     shards = shards_of(node)
     pair, quiet = spread_keys(node, 1, "met"), spread_keys(node, 2, "unmet")
     one = [key_on(shards - 1, shards, "one1-"), key_on(shards - 1, shards, "one2-")]
@@ -251,8 +252,8 @@ def test_a_write_behind_a_read_is_not_seen_by_it(node):
 
 
 def test_long_pipelines_beside_writers(node):
-    """Each has keys of its own, whose values are known, and reads beside them a pair that somebody writes: whole, and never
-    older than what its connection has seen."""
+    """Each client has its own keys with known values, and also reads a pair that another client writes. The pair must be whole, and never
+    older than what the connection has seen."""
     pair = spread_keys(node, 1, "pair")
     done = threading.Event()
 
@@ -299,8 +300,8 @@ def test_long_pipelines_beside_writers(node):
 
 
 def test_a_read_behind_requests_that_were_given_back_is_answered(node):
-    """Nobody reads: the other shard gives back GETs of large values, and must not run what came behind them. Its refusal is
-    the last that the connection hears before these are sent again."""
+    """The client does not read, so the other shard hands back GETs of large values, and must not run the requests after them. That refusal
+    is the last message that the connection gets before they are sent again."""
     keys = spread_keys(node, 1, "big")
     with node.client() as c:
         for key in keys:
@@ -361,7 +362,7 @@ def test_keys_that_expire_together_are_seen_together(node):
 def test_what_expired_before_is_merely_absent(node):
     """Whether the read removes it or not."""
     keys = spread_keys(node, 2, "late")
-    conns = [node.client() for _ in range(shards_of(node))]  # on all shards
+    conns = [node.client() for _ in range(shards_of(node))]  # There is a connection on every shard.
     conns[0].call("DEBUG", "SET-ACTIVE-EXPIRE", "0")
     try:
         for c in conns:
@@ -410,7 +411,7 @@ def test_flushes_swaps_scripts_and_transactions_are_whole(node):
 
 
 def test_an_element_that_moves_is_in_one_place(node):
-    """LMOVE to and fro; and what is pushed for one who waits (BLMOVE) is never seen where it was pushed."""
+    """An element moves back and forth by LMOVE. An element that is pushed for a blocked BLMOVE is never seen in its source."""
     a, b = spread_keys(node, 1, "list")[:2]
     pushed, taken = spread_keys(node, 1, "blocked")[:2]
     done = threading.Event()
@@ -470,7 +471,7 @@ def test_clients_that_leave_in_the_middle(node, how):
                 if how == "kill":
                     assert killer.call("CLIENT", "KILL", "ID", number) == 1
                 if how == "reset":
-                    c.socket.setsockopt(1, 13, b"\1\0\0\0\0\0\0\0")  # SO_LINGER of no time
+                    c.socket.setsockopt(1, 13, b"\1\0\0\0\0\0\0\0")  # This sets SO_LINGER to zero, so that closing resets the connection.
                 c.close()
                 node.clients.remove(c)
             assert set(killer.call("MGET", *keys)) <= {b"w", b"v" * 2000}
@@ -496,12 +497,12 @@ def read_copies(c, expected, count):
 
 @pytest.mark.parametrize("value_bytes,count", ((400, 40000), (1 << 16, 160), (1 << 20, 24)))
 def test_a_client_that_does_not_read_costs_its_replies_and_no_more(node, value_bytes, count):
-    """What is under way between shards is bounded beside them."""
+    """The requests in flight between shards are bounded too."""
     keys = spread_keys(node, 8 // shards_of(node), f"big{value_bytes}-")
     with node.client() as c, node.client() as other:
         for k in keys:
             c.call("SET", k, b"v" * value_bytes)
-        whole = c.call_raw("MGET", *keys)  # from now on it is known how large they are
+        whole = c.call_raw("MGET", *keys)  # From now on the node knows how large the replies are.
         before = used_at_rest(other)
         sender = threading.Thread(target=c.send, args=(encode(["MGET", *keys]) * count,))
         sender.start()
@@ -527,7 +528,7 @@ def test_a_large_reply_leaves_no_memory_behind(node):
             c.send(encode(["MGET", *keys]))
             read_copies(c, b"*%d\r\n" % len(keys), 1)
             read_copies(c, bulk, len(keys))
-        until(lambda: of_clients(c) - before <= 4 << 20, pause=0.2)  # what is idle for a second is given back
+        until(lambda: of_clients(c) - before <= 4 << 20, pause=0.2)  # Memory that is idle for a second is released.
         c.call("DEL", *keys)
 
 

@@ -13,7 +13,7 @@ from moonlib.server import ROOT, start_moon, start_oracle
 from moonlib.together import until
 
 COUNT = 600
-NAMES_BYTES = 400  # of one RENAME, with a frame of the WAL around it
+NAMES_BYTES = 400  # This bounds the WAL bytes of one RENAME, including its frame.
 DEBUG = ["--enable-debug-command", "yes"]
 PLAIN = {
     "string": lambda k: [["SET", k, "x" * 300_000, "PXAT", 4102444800000]],
@@ -70,7 +70,7 @@ def test_a_restart_with_any_number_of_shards_has_the_values(tmp_path):
     for shards in (1, 4, 3):
         with start(tmp_path, shards) as node, node.client() as c:
             assert c.call("DEBUG", "DIGEST") == digest
-            if shards == 4:  # some of these are inside a shard of four, and between two of three
+            if shards == 4:  # Some of these renames stay within a shard of four, but cross shards when there are three.
                 run(c, [["RENAME", "zset:last", "z0"], *(["RENAME", f"z{i}", f"z{i + 1}"] for i in range(40))])
                 digest = c.call("DEBUG", "DIGEST")
             if shards == 3:
@@ -98,7 +98,7 @@ def test_replicas_get_the_names():
         renames = rename_around(c, PLAIN)
         assert_equal(c, to_moon, to_redis)
         assert int(info(c)["master_repl_offset"]) - before < renames * NAMES_BYTES
-        run(c, [*ALL["queue"]("q"), ["RENAME", "q", "list:last"]])  # Redis has no queues
+        run(c, [*ALL["queue"]("q"), ["RENAME", "q", "list:last"]])  # Redis has no queues.
         catch_up(c, to_moon, to_redis)
         assert to_moon.call("MQ", "LEN", "list:last") == 200 and to_redis.call("EXISTS", "list:last") == 0
         assert info(to_redis, "stats")["unexpected_error_replies"] == "0"
@@ -127,7 +127,7 @@ def test_change_capture_never_lacks_a_value(tmp_path):
         assert captured(c, "MATCH", "old") == [("SET", "old"), ("DEL", "old")]
         with pytest.raises(ReplyError, match="CURSORTOOOLD .* BGREWRITEAOF"):
             captured(c, "MATCH", "new")
-        c.call("RENAME", "new", "seen")  # while it is used, the value is logged
+        c.call("RENAME", "new", "seen")  # While this is in use, the whole value is logged.
         assert until(lambda: captured(c, "MATCH", "seen")) == [("SET", "seen")]
 
 

@@ -79,7 +79,7 @@ def test_start_and_check_name_the_same_place(stopped):
     folder, name, at = stopped
     text = refusal(folder)
     named = place_in(text, name)
-    assert at - 4096 < named <= at, (named, at)  # the frame begins shortly before its damaged byte
+    assert at - 4096 < named <= at, (named, at)  # The frame begins shortly before its damaged byte.
     assert f"moonctl data repair {folder}" in text
     before = state(folder)
     code, out, _ = run(moon_binary(), "--check-log", folder)
@@ -100,7 +100,7 @@ def test_repair_needs_consent(stopped):
 
 
 def check_prefix(moon):
-    """What was before the damage is there, what follows it is not."""
+    """Checks that the writes before the damage are there, and that those after it are not."""
     with moon.client() as c:
         assert c.call("DBSIZE") == 200
         assert c.call("GET", "key:0000") == VALUE
@@ -113,10 +113,10 @@ def test_repair_cuts_and_the_node_serves_what_was_before(stopped):
     code, out, err = run(MOONCTL, "data", "repair", "--yes", folder)
     assert code == 0 and "repaired" in out, (out, err)
     assert run(MOONCTL, "data", "check", folder)[0] == 0
-    assert run(MOONCTL, "data", "repair", folder, "--yes")[0] == 0  # nothing left to do
+    assert run(MOONCTL, "data", "repair", folder, "--yes")[0] == 0  # There is nothing left to repair.
     with start_moon(folder=folder, appendonly="yes") as moon:
         check_prefix(moon)
-        assert run(MOONCTL, "data", "repair", folder, "--yes")[0] == 5  # in use
+        assert run(MOONCTL, "data", "repair", folder, "--yes")[0] == 5  # The directory is in use.
         with moon.client() as c:
             c.call("SET", "after", "repair")
     with start_moon(folder=folder, appendonly="yes") as moon, moon.client() as c:

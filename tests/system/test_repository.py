@@ -112,7 +112,7 @@ def test_no_failing_request_makes_a_verb_lie_or_delete(tmp_path):
             restore(URL, target, "--replace", env=env)
             return call(target, "MGET", "a", "b", "c") == [b"backed up", b"shared", b"archived"]
 
-        verbs = {  # the words, and what must hold after exit 0
+        verbs = {  # Each verb has its arguments, and a check of what must hold after exit status 0.
             "list": (("backup", "list", URL), lambda out: out == shown),
             "verify": (("backup", "verify", URL), lambda out: out.count("is intact") == len(names)),
             "keep": (("backup", "prune", URL, "--keep", "2w"), lambda out: bucket.objects == before),

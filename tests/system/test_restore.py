@@ -109,7 +109,7 @@ def through_failover_and_move(tmp_path, url, primaries, into, env=None):
             move_slots(groups[0][0], groups[1][0], 100, 2000)
             groups[1][0].call("BGREWRITEAOF")
             mark()
-            groups[0][0].kill()  # the node that the archiver was given
+            groups[0][0].kill()  # This is the node whose address the archiver was given.
             mark()
             hand_over(groups[1][1])
             mark()
@@ -142,7 +142,7 @@ def test_a_backup_is_of_one_moment_and_from_replicas(tmp_path):
             in_sync(members)
         ends = threading.Event()
 
-        def count():  # The keys lie in different groups, and b never passes a.
+        def count():  # The keys are in different groups, and b never exceeds a.
             with Anywhere(source.nodes) as c:
                 while not ends.is_set():
                     c.call("INCR", "a")
@@ -240,7 +240,8 @@ def test_a_restore_from_the_archive_has_the_users_of_its_moment(tmp_path):
 
 
 def test_a_flush_is_undone(tmp_path):
-    """With an archive, through a restart of the node and of the archiver; and without one, from a backup that is made afterwards."""
+    """Undoes a flush from an archive, across restarts of the node and of the archiver. Then it does so without an archive, from a later
+    backup."""
     url, data = tmp_path / "backups", tmp_path / "data"
     data.mkdir()
     port, argv = free_port(), ("backup", "run", url, "--interval", "100ms")
@@ -488,7 +489,7 @@ def test_a_recovery_target_counts_once(shards, tmp_path):
             yield c
 
     with started() as c:
-        c.pipeline([("SET", f"{{a}}{i}", i) for i in range(6)])  # in one frame
+        c.pipeline([("SET", f"{{a}}{i}", i) for i in range(6)])  # These writes go into one frame.
         moment = now()
         c.call("MSET", "late", 1, "{a}6", 6)
         source = soon(lambda: [e["source"] for e in map(json.loads, c.call("CDC.READ", "*", 0)[1:]) if e["after"]["key"] == "{a}2"])[0]

@@ -43,7 +43,7 @@ def test_redis_reads_it(shards, io, tmp_path):
         assert c.call("BGSAVE") == BEGUN
         f = wait_saved(c, 1)
         assert f["rdb_last_bgsave_status"] == "ok"
-        assert int(f["rdb_changes_since_last_save"]) <= 2  # keys that expired
+        assert int(f["rdb_changes_since_last_save"]) <= 2  # Only expired keys may count as changes.
         assert before <= c.call("LASTSAVE") <= time.time()
         moon = contents(c)
         c.pipeline([("SET", f"later{i}", 1) for i in range(10)])
@@ -72,7 +72,7 @@ def test_of_one_moment(shards, tmp_path):
 
 
 def large_contents(c):
-    """Of the next test; contents() would take seconds. Where the order is given, the bytes of replies do."""
+    """Reads the data of the next test, for which contents() would take seconds. Where the order is fixed, it compares the raw replies."""
     found = [c.call("INFO", "keyspace").split(b"db0:")[1].split(b",")[:2], c.call_raw("MGET", *[f"k:{k}" for k in range(20000)])]
     for i in range(2):
         fields = c.call_raw("HGETALL", f"hash{i}").split()[2::2]
@@ -109,7 +109,7 @@ def test_large_values_come_in_pieces(shards, tmp_path):
 
 
 def test_replies(tmp_path):
-    """As redis-server 7.0.15 and Valkey 9.1 answer."""
+    """The replies are those of redis-server 7.0.15 and Valkey 9.1."""
     with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
         c = node.client()
         with pytest.raises(ReplyError, match="ERR syntax error"):
@@ -171,7 +171,7 @@ def test_without_a_log_a_signal_saves(tmp_path):
         node = start_moon(shards=1 + i, folder=str(tmp_path))
         c = node.client()
         assert c.call("INCR", "starts") == i + 1
-        if i == 2:  # it cannot: the node goes on, and a second signal ends it
+        if i == 2:  # The save fails, so the node keeps running until a second signal ends it.
             (tmp_path / f"temp-{node.pid}.rdb").mkdir()
             node.signal(number)
             until(lambda c=c: facts(c)["rdb_last_bgsave_status"] != "ok", pause=0.02)

@@ -45,9 +45,9 @@ def test_scripts_of_redis_py(node):
         pipe = r.pipeline()
         for tag in tags(node):
             script(keys=[tag + "n"], args=[1, "y"], client=pipe)
-        if shards_of(node) == 1:  # redis-py wraps it in MULTI
+        if shards_of(node) == 1:  # redis-py wraps the script in MULTI.
             assert [reply[0] for reply in pipe.execute()] == [6]
-        with r.lock(tags(node)[-1] + "lock", timeout=600):  # EVALSHA of its release
+        with r.lock(tags(node)[-1] + "lock", timeout=600):  # Releasing the lock uses EVALSHA.
             assert r.exists(tags(node)[-1] + "lock")
         assert not r.exists(tags(node)[-1] + "lock")
 
@@ -83,7 +83,7 @@ def test_flush_beside_scripts(node):
                     assert c.call("EVAL", f"return {{KEYS[1], {n}}}", 1, tag) == [tag.encode(), n]
                     raw = c.call_raw("EVALSHA", sha(f"return {{KEYS[1], {n}}}"), 1, tag)
                     assert raw.startswith((b"*2\r\n", b"-NOSCRIPT ")), raw
-        except Exception as error:  # of a thread: reported below
+        except Exception as error:  # A thread's error is reported below.
             failures.append(error)
 
     threads = [threading.Thread(target=run, args=(n,)) for n in range(4)]
@@ -131,7 +131,7 @@ def test_keys_that_are_not_declared(node):
     """Run again with all shards, as nothing was written yet."""
     keys = [tag + "n" for tag in tags(node)]
     with node.client() as c:
-        for key in keys:  # whichever shard the connection lives on
+        for key in keys:  # This must work whichever shard the connection is on.
             c.call("SET", key, "0")
             assert c.call("EVAL", "return redis.call('set', ARGV[1], 'here')", 0, key) == b"OK"
             assert c.call("EVAL", "return redis.call('get', ARGV[1])", 0, key) == b"here"
@@ -174,8 +174,8 @@ def test_keys_that_turn_up_after_a_write(shards, lending):
 
 
 def test_scripts_that_cross(node):
-    """Each writes where it said, and then where another one has written: sums are kept, nobody waits for ever. (With more shards
-    than CPUs, and other work on these, one takes a tenth of a second.)"""
+    """Each script writes its declared key, and then one that another script has written. The sums must hold, and no script may wait for
+    ever. With more shards than free CPUs, a script can take a tenth of a second."""
     keys = [tag + str(i) for tag in tags(node) for i in range(2)]
     script = "redis.call('decrby', KEYS[1], ARGV[2]) redis.call('incrby', ARGV[1], ARGV[2]) return redis.call('get', KEYS[1])"
     total = "local sum = redis.call('get', KEYS[1]) for _, k in ipairs(ARGV) do sum = sum + redis.call('get', k) end return sum"
@@ -201,7 +201,7 @@ def test_scripts_that_cross(node):
                     else:
                         assert client.call("EVAL", total, 1, a, *(k for k in keys if k != a)) == 100 * len(keys)
                     done[seed] += 1
-        except Exception as error:  # told by the test
+        except Exception as error:  # The test reports this error.
             failures.append(repr(error))
 
     threads = [threading.Thread(target=storm, args=(seed,), daemon=True) for seed in range(4)]
@@ -238,7 +238,7 @@ def test_sums_are_kept(node):
                     else:
                         assert c.call("EVAL_RO", total, len(keys), *keys) == 100 * len(keys)
                     done.append(n)
-        except Exception as error:  # of a thread: reported below
+        except Exception as error:  # A thread's error is reported below.
             failures.append(error)
 
     with node.client() as c:
@@ -324,7 +324,7 @@ def started(c, *words):
 
 @pytest.mark.parametrize("shards, io", [(1, "epoll"), (1, None), (3, None)])
 def test_endless_scripts_are_killed(shards, io):
-    """By a client of whatever shard; all are told that the node is busy."""
+    """A client on any shard can kill the script, and all clients hear that the node is busy."""
     with start_moon(shards=shards, io=io, args=LATE) as node, node.client() as c:
         others = [node.client() for _ in range(2 * shards)]
         for text in ("while true do end", "while true do pcall(function() while true do end end) end", "while true do pcall(redis.call, 'ping') end"):
@@ -345,7 +345,7 @@ def test_endless_scripts_are_killed(shards, io):
 
 @pytest.mark.parametrize("shards, io", [(1, "epoll"), (1, None), (3, None)])
 def test_requests_that_arrive_together_with_an_endless_script_are_answered(shards, io):
-    """The node is stopped while they are sent, so it reads them all in one pass: some before the script, some behind it."""
+    """The node is paused while the requests are sent, so it reads them all in one iteration: some before the script, and some after it."""
     with start_moon(shards=shards, io=io, args=LATE) as node:
         clients = [node.client() for _ in range(7)]
         assert [c.call("PING") for c in clients] == [b"PONG"] * 7
@@ -455,7 +455,7 @@ def test_rights_while_a_script_takes_long():
 @pytest.mark.parametrize("shards, io", usually((2, "uring"), of=[(1, "epoll"), (2, "uring")]))
 def test_memory_ends_the_script_only(nodes, shards, io):
     node = nodes.get(shards, io)
-    with node.client(timeout=90) as c:  # filling a script's memory takes seconds of CPU
+    with node.client(timeout=90) as c:  # Filling a script's memory takes seconds of CPU time.
         for text in ("local s = 'x' while true do s = s .. s end", "local t = {} while true do t[#t+1] = {} end", "return string.rep('x', 2^31)",
                      "local function f() return f() + 1 end return f()", "local t = {} for i = 1, 40 do t = {t, t} end return t",
                      "return {string.rep('x', 2^20), string.rep('x', 2^33)}", "return loadstring('return ' .. string.rep('(', 100000))()",
@@ -472,7 +472,7 @@ def test_out_of_memory_is_refused_before_the_first_write():
         with pytest.raises(ReplyError, match="^OOM command not allowed when used memory > 'maxmemory'. script: [0-9a-f]{40}, on @user_script:1.$"):
             c.call("EVAL", "return redis.call('set','a','b')", 0)
         assert c.call("EVAL", "return redis.call('get','n')", 0) == b"1"
-        assert c.call("EVAL", "redis.call('del','n') return redis.call('set','a','b')", 0) == b"OK"  # not half of it
+        assert c.call("EVAL", "redis.call('del','n') return redis.call('set','a','b')", 0) == b"OK"  # The script must not run halfway.
         assert c.call("EVAL", "#!lua flags=allow-oom\nreturn redis.call('set','a','c')", 0) == b"OK"
         assert c.call("EVAL", "#!lua flags=no-writes\nreturn redis.call('get','a')", 0) == b"c"
         with pytest.raises(ReplyError, match="^OOM allow-oom flag is not set on the script"):
@@ -489,8 +489,8 @@ def test_inner_commands_are_counted(node):
 
 @pytest.mark.parametrize("shards, fsync", crossing([1, 2], ["everysec", "always"]))
 def test_a_script_is_whole_after_kill(tmp_path, shards, fsync):
-    """Each run writes three keys, and sizes that let its effects lie on both sides of a frame's end. After kill -9 all three are of one
-    run; with `always` of the last one that was answered, or of one after it."""
+    """Each run writes three keys, with sizes that put its effects on both sides of a frame's end. After kill -9 all three must come from
+    one run. Under `always` that is the last acknowledged run, or a later one."""
     text = "for i = 1, 3 do redis.call('set', KEYS[1] .. i, ARGV[1] .. ':' .. string.rep('x', ARGV[2])) end return ARGV[1]"
     answered = [0] * shards
     server = start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=["--appendfsync", fsync])
@@ -502,7 +502,7 @@ def test_a_script_is_whole_after_kill(tmp_path, shards, fsync):
                 for n in range(1, 1_000_000):
                     assert c.call("EVAL", text, 1, bases[s], n, (n * 7919) % 300_000) == b"%d" % n
                     answered[s] = n
-        except (OSError, Exception):  # the kill
+        except (OSError, Exception):  # The node was killed.
             pass
 
     threads = [threading.Thread(target=write, args=(s,)) for s in range(shards)]

@@ -120,7 +120,7 @@ def test_pages_over_equal_values_neither_repeat_nor_lose(db):
         for page in range(0, 50, 7):
             seen += ids(ft.search(Query("*").sort_by("n", asc=asc).paging(page, 7)))
         assert len(set(seen)) == len(seen) == 50
-        assert {int(k[1:]) % 5 for k in seen[40:]} == {0}  # without a value: last, either way
+        assert {int(k[1:]) % 5 for k in seen[40:]} == {0}  # Documents without a value come last in both directions.
 
 
 def test_errors_that_clients_look_for(db):
@@ -221,7 +221,7 @@ def test_rows_by_and_by(db):
         db.hset(f"k{i}", "n", i)
     result = ft.aggregate(AggregateRequest("*").load("@n").cursor(10))
     seen = rows_of(result)
-    db.hset("k3", "n", 77)  # what was found stays as it was
+    db.hset("k3", "n", 77)  # The hits that were already found stay as they were.
     while result.cursor.cid:
         result = ft.aggregate(result.cursor)
         seen += rows_of(result)
@@ -243,7 +243,8 @@ def test_a_filter_chooses_the_documents(db):
 
 
 def write_hashes(node, count, fields):
-    """k0, k1, …, with the number for each # in the fields. Inline: redis-py takes long to encode so many."""
+    """Writes the hashes k0, k1, …, with each # in the fields replaced by the number. It sends inline commands, because redis-py is slow to
+    encode so many."""
     with node.client() as c:
         for start in range(0, count, 1500):
             numbers = range(start, min(count, start + 1500))
@@ -319,7 +320,7 @@ def maps_in(reply):
 
 @pytest.mark.parametrize("more_fields", [0, 1000])
 @pytest.mark.parametrize("query, name, value", [
-    ("FT.SEARCH i NEAREST RETURN 3 a d a", b"d", b"0"),  # LangChain asks like this
+    ("FT.SEARCH i NEAREST RETURN 3 a d a", b"d", b"0"),  # LangChain sends this form.
     ("FT.SEARCH i NEAREST", b"d", b"own"),
     ("FT.SEARCH i * RETURN 6 a AS x d AS x", b"x", b"own"),
     ("FT.AGGREGATE i * LOAD * APPLY 1 AS d", b"d", b"1"),
@@ -434,7 +435,7 @@ def test_what_is_optional_scores_only_if_all_of_it_matches(db):
 
 def test_expired_documents_are_not_counted_before_they_are_removed(db):
     make_films(db)
-    db.hset("f:a", "t", "war again")  # it has a second number now
+    db.hset("f:a", "t", "war again")  # The document now has a second number in the index.
     db.pexpire("f:b", 600_000)
     db.pexpire("f:c", 1)
     time.sleep(0.005)
@@ -475,7 +476,7 @@ def test_a_write_refused_for_memory_leaves_the_index_as_it_was(db):
     db.config_set("maxmemory", 1)
     try:
         with pytest.raises(redis.exceptions.OutOfMemoryError):
-            until(lambda: db.hset("fruit:kiwi", "price", 3))  # until its shard has seen the limit
+            until(lambda: db.hset("fruit:kiwi", "price", 3))  # Retry until its shard has seen the new limit.
         with pytest.raises(redis.exceptions.OutOfMemoryError):
             db.hset("fruit:kiwi", "name", "pear")
         assert ft.search("pear").total == 0 and ids(ft.search("kiwi")) == ["fruit:kiwi"]

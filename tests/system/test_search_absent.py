@@ -1,4 +1,4 @@
-"""What a search answers about a field, a value or a dictionary that is not there."""
+"""Tests what a search answers about a field, a value or a dictionary that does not exist."""
 import pytest
 
 from moonlib.server import start_moon

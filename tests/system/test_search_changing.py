@@ -55,7 +55,7 @@ def nearest(c):
 
 
 def many_nearest(c):
-    """So many hits are reported in several slices."""
+    """This many hits are reported in several slices."""
     for query in ("@status:{open}=>[KNN 2500 @v $b AS distance]", "@status:{open} @v:[VECTOR_RANGE 1e9 $b]=>{$YIELD_DISTANCE_AS: distance}"):
         check(hits(c.call("FT.SEARCH", "i", query, "SORTBY", "distance", "LIMIT", 0, 200, *ORIGIN)), 200)
 

@@ -1,4 +1,4 @@
-"""What users of RediSearch 8 and Valkey Search write: dialects, words, shapes, scores, steps, and sorts that are long."""
+"""Tests the syntax of RediSearch 8 and Valkey Search: dialects, words, shapes, scores, steps and long sorts."""
 import math
 import random
 import struct

@@ -99,7 +99,7 @@ def test_indexes_come_back_after_a_restart(shards, then, tmp_path):
         c.call("FT.ALIASADD", "other", "i")
         for _ in range(200):
             change(rng, c, docs)
-        if shards == 4:  # definitions are told again in a checkpoint
+        if shards == 4:  # A checkpoint restates the definitions.
             c.call("BGREWRITEAOF")
             until(lambda: b"aof_rewrite_in_progress:0" in c.call("INFO", "persistence"))
             c.call("FT.CREATE", "j", *SCHEMA)
@@ -135,21 +135,21 @@ def test_definitions_are_whole_or_gone_after_a_crash(tmp_path):
     for _ in range(6 if FULL else 4):
         with start_moon(shards=4, appendonly="yes", folder=folder) as node, node.client() as c:
             there = {name.decode() for name in c.call("FT._LIST")}
-            for name in names:  # every shard is asked, and one without it would say so
+            for name in names:  # Every shard is asked, and a shard without the index would report that.
                 if name in there:
                     assert dict(zip(*[iter(c.call("FT.INFO", name))] * 2))[b"index_name"] == name.encode()
                     assert c.call("FT.SEARCH", name, "*") == [0]
                 else:
                     with pytest.raises(ReplyError, match="Unknown index name"):
                         c.call("FT.INFO", name)
-            assert made <= there  # what was answered
+            assert made <= there  # Every acknowledged index exists.
             commands = []
             for name in rng.sample(names, 4):
                 commands.append(("FT.DROPINDEX", name) if name in there else ("FT.CREATE", name, *SCHEMA))
             c.pipeline(commands[:2])
             made = there ^ {command[1] for command in commands[:2]}
             made -= {command[1] for command in commands[2:]}
-            c.send(b"".join(encode(command) for command in commands[2:]))  # and these may or may not be there
+            c.send(b"".join(encode(command) for command in commands[2:]))  # These commands may or may not take effect.
             node.kill()
 
 
@@ -170,7 +170,7 @@ def test_the_nearest_are_the_nearest(shards, kind):
                 c.call("DEL", key)
                 docs.pop(key, None)
             elif key in docs and rng.random() < 0.3:
-                c.call("HSET", key, "t", f"word{step}")  # its vector stays where it is
+                c.call("HSET", key, "t", f"word{step}")  # The document's vector does not move.
             else:
                 docs[key] = ([rng.gauss(0, 1) for _ in range(16)], rng.choice(["a", "b"]))
                 c.call("HSET", key, "v", blob(docs[key][0]), "tag", docs[key][1])

@@ -39,7 +39,7 @@ def create(c, metric="L2", kind="FLOAT32"):
 
 
 def make_line(c):
-    """d:0 to d:19, each at its number."""
+    """Stores d:0 to d:19, each at the position of its number."""
     create(c)
     c.pipeline([("HSET", f"d:{i}", "v", dense(i, 0), "kind", "odd" if i % 2 else "even", "t", f"text{i}") for i in range(20)])
 
@@ -50,7 +50,7 @@ def fields(flat):
 
 
 def column(reply, name, kind=float):
-    """[(key, one of its fields)]"""
+    """Returns each key with one of its fields."""
     return [(key.decode(), kind(fields(flat)[name])) for key, flat in zip(reply[1::2], reply[2::2]) if isinstance(flat, list)]
 
 
@@ -62,7 +62,7 @@ def test_sparse_vectors_are_ranked_by_their_dot_product(c):
 
     create(c)
     for step in range(400):
-        if step == 200:  # on one shard the later documents lie in a second window
+        if step == 200:  # With one shard, the later documents are in a second window.
             c.pipeline([("HSET", "filler", "t", i) for i in range(4100)])
         key, change = f"d:{rng.randrange(90)}", rng.random()
         if change < 0.7:
@@ -114,7 +114,8 @@ def test_three_legs_in_every_spelling(c):
     best = hybrid("SCORER TFIDF YIELD_SCORE_AS words VSIM @v $q YIELD_SCORE_AS near SPARSE @s $s YIELD_SCORE_AS dot "
                   "COMBINE LINEAR 8 ALPHA 0.1 BETA 0.2 GAMMA 0.7 YIELD_SCORE_AS all")[0]
     words = float(c.call("FT.SEARCH", "i", "war", "SCORER", "TFIDF", "WITHSCORES", "INKEYS", 1, "b")[2])
-    assert [float(best[name]) for name in ("words", "near", "dot", "all")] == pytest.approx([words, 1 / 5, 4, 0.1 + 0.2 * 5 / 9 + 0.7])  # TFIDF ties a and b
+    # TFIDF gives a and b the same score.
+    assert [float(best[name]) for name in ("words", "near", "dot", "all")] == pytest.approx([words, 1 / 5, 4, 0.1 + 0.2 * 5 / 9 + 0.7])
     search = "FT.SEARCH i war HYBRID VECTOR @v $q SPARSE @s $s FUSION RRF "
     reply = ask(search + "WEIGHTS 0 2 3")
     assert column(reply, "__rrf_score") == rrf("dcba", "bdac", weights=(2, 3))
@@ -136,7 +137,7 @@ def test_a_semantic_cache(node, c):
 
     hit = [1, b"cache:a", [b"__vec_score", b"0.25", b"cache_hit", b"true", b"answer", b"cached"]]
     with node.client(resp=3) as resp3:
-        assert ask(5, "RETURN", 1, "answer") == hit == ask(5, "RETURN", 1, "answer", client=resp3)  # though d:5 is nearer
+        assert ask(5, "RETURN", 1, "answer") == hit == ask(5, "RETURN", 1, "answer", client=resp3)  # This is the hit although d:5 is nearer.
     assert column(ask(0), "cache_hit", bytes) == [(f"d:{i}", b"false") for i in range(3)]
     assert len(ask(0, "FALLBACK", "KNN", 12, "NOCONTENT")) == 1 + 12
     assert column(ask(0, "FILTER", "@kind:{odd}", "LIMIT", 1, 5), "__vec_score") == [("d:3", 9), ("d:5", 25)]
@@ -177,7 +178,7 @@ def test_navigating_by_links(c):
 
 
 def make_graph(c):
-    """d:0 -> d:10 <- a node without a key -> d:15 -> gone -> d:19, and d:0 -> d:1."""
+    """Builds the paths d:0 -> d:10 <- a node without a key -> d:15 -> gone -> d:19, and d:0 -> d:1."""
     c.call("GRAPH.QUERY", "kb", "CREATE (:Doc {_key: 'd:1'})<-[:R]-(:Doc {_key: 'd:0'})-[:R]->({_key: 'd:10'})<-[:S]-()-[:S]->(:Doc {_key: 'd:15'})"
            "-[:R]->({_key: 'gone'})-[:R]->({_key: 'd:19'})")
 

@@ -1,4 +1,4 @@
-"""A TEMPORARY index goes with its documents when nobody has used it for its time, and not before."""
+"""A TEMPORARY index is dropped with its documents once it has been unused for its timeout, and not before."""
 import time
 
 from moonlib.cluster import start_cluster

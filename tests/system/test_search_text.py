@@ -62,7 +62,7 @@ def test_phrases(db):
     ft = make_stories(db)
     assert ft.search('"hello world"').total == 0
     assert ft.search('"hello helping"').total == 1
-    assert ft.search('"held the words"').total == 1  # a stop word inside
+    assert ft.search('"held the words"').total == 1  # The phrase contains a stop word.
     assert ft.search(Query("hello world").slop(1).in_order()).total == 1
     assert ft.search(Query("world hello").slop(1).in_order()).total == 0
 

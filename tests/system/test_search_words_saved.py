@@ -132,7 +132,7 @@ def test_changes_after_the_checkpoint(folder, shards):
         c.pipeline([("HSET", f"d{i}", "n", 15, "g", "g1") for i in range(100, 200)])
         c.pipeline([("HSET", "d200", "n", "invalid"), ("RENAME", "d201", "dmoved"), ("SET", "d202", "text"), ("FT.SYNUPDATE", "i", "s", "zebra", "w7")])
     with start(folder, shards) as node, node.client() as c:
-        # With other shards, one that starts late may miss what another has read for it.
+        # With another number of shards, a shard that starts late may miss what another has read for it.
         assert restored(c) == DOCS - 103 or (shards == 5 and restored(c) > 0)
         assert counts(c, "i")[::3] == [DOCS - 2, 1]
         assert_as_if_built(c)
@@ -243,7 +243,7 @@ def churn(c, r, count, docs):
 
 
 def test_writes_while_the_words_are_saved_and_loaded(tmp_path):
-    """A dump has no WAL behind it that would mend a document whose postings were cleared away during the save."""
+    """No WAL follows a dump, so nothing could repair a document whose postings were removed during the save."""
     r, docs = random.Random(2), 8000
     with start(tmp_path, 1, ["--save", ""], appendonly="no") as node, node.client() as c:
         c.call("FT.CREATE", "i", *SPREAD)

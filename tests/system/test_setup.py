@@ -1,4 +1,4 @@
-"""deploy/setup as a person uses it: a node in the foreground, Ctrl-C, a taken port, missing packages."""
+"""Tests deploy/setup as a person uses it: a node in the foreground, Ctrl-C, a port in use, and missing packages."""
 import os
 import re
 import select

@@ -15,7 +15,7 @@ from moonlib.slots import key_on, shards_of
 from moonlib.together import until, until_at_rest
 
 SHARDS = [1, 2, 4]
-LONG_EDGES_US = [(((1 << 26) + (1 << 19) << k) - 1) // 1000 for k in range(10)]  # 67633, 135266, …
+LONG_EDGES_US = [(((1 << 26) + (1 << 19) << k) - 1) // 1000 for k in range(10)]  # The edges are 67633, 135266, and so on.
 
 
 @pytest.fixture(scope="module", params=SHARDS, ids=lambda n: f"{n}-shards")
@@ -111,10 +111,10 @@ def test_who_asked_is_known_wherever_it_ran(moon, client, lending):
 def test_who_left_is_nobody(moon, client):
     """The entry comes home when its connection is gone."""
     if shards_of(moon) == 1:
-        return  # runs to its end before anything is heard of the close
+        return  # The command runs to its end before the node notices the close.
     client.call("CONFIG", "SET", "shard-lending", "no")
     sleeper = moon.client()
-    for _ in range(50):  # on a busy machine the sleep may begin after their commands, or end before they have left
+    for _ in range(50):  # On a busy machine the sleep may begin after their commands, or end before they have left.
         others = [moon.client() for _ in range(shards_of(moon))]
         sleeper.send(encode(["DEBUG", "SLEEP", "0.3"]))
         time.sleep(0.05)
@@ -189,7 +189,7 @@ def test_reset(client):
     assert client.call("SLOWLOG", "GET", "-1") == []
     client.call("CONFIG", "SET", "slowlog-log-slower-than", "0")
     client.call("SET", "k", "v")
-    assert client.call("SLOWLOG", "GET", "1")[0][0] > last  # ids are not given again
+    assert client.call("SLOWLOG", "GET", "1")[0][0] > last  # Ids are not reused.
 
 
 def test_threshold(client):
@@ -198,7 +198,7 @@ def test_threshold(client):
     client.call("SET", "k", "v")
     client.call("DEBUG", "SLEEP", "0.03")
     assert [b"DEBUG", b"SLEEP", b"0.03"] in arguments(client.call("SLOWLOG", "GET"))
-    assert all(entry[2] >= 15000 for entry in client.call("SLOWLOG", "GET"))  # the SET only if its thread stood still
+    assert all(entry[2] >= 15000 for entry in client.call("SLOWLOG", "GET"))  # The SET is listed only if its thread was held up.
     nothing(client)
     client.call("SLOWLOG", "RESET")
     client.call("DEBUG", "SLEEP", "0.03")
@@ -257,13 +257,13 @@ def test_histogram_adds_up_over_all_shards(moon):
     for i in range(30):
         client.call("GET", f"key:{i}")
     found = histogram(client, "get", "SET", "get", "nosuch", "strlen")
-    assert list(found) == [b"get", b"set"]  # in the order asked for; strlen did not run
+    assert list(found) == [b"get", b"set"]  # The commands come in the requested order, and STRLEN never ran.
     assert found[b"set"][0] == 100
     assert found[b"get"][0] == 30
     for calls, buckets in found.values():
         edges, counts = list(buckets), list(buckets.values())
         assert edges == sorted(edges)
-        assert counts == sorted(set(counts))  # rising
+        assert counts == sorted(set(counts))  # The counts must rise.
         assert counts[-1] == calls
         assert set(edges) <= {1, 2, 4, 8, 16, 33, 66, 132, 264, 528, 1056, 2113, 4227, 8454, 16908, 33816, *LONG_EDGES_US}
 
@@ -273,7 +273,7 @@ def test_histogram_puts_a_call_where_redis_does(client, oracle):
         everything(c)
         c.call("CONFIG", "RESETSTAT")
         c.call("DEBUG", "SLEEP", "0.05")
-        (took_us,) = [entry[2] for entry in c.call("SLOWLOG", "GET") if entry[3][0] == b"DEBUG"]  # on a busy machine more
+        (took_us,) = [entry[2] for entry in c.call("SLOWLOG", "GET") if entry[3][0] == b"DEBUG"]  # It may be longer on a busy machine.
         flat = c.call("LATENCY", "HISTOGRAM", "debug")[1]
         assert took_us >= 50_000
         assert flat == [b"calls", 1, b"histogram_usec", [next(edge for edge in LONG_EDGES_US if edge >= took_us), 1]]
@@ -341,7 +341,7 @@ def test_monitor_keeps_what_took_long(moon):
         c.call("CONFIG", "SET", "latency-monitor-threshold", "20")
         for seconds in ("0.03", "0.06"):
             c.call("DEBUG", "SLEEP", seconds)
-        c.call("CONFIG", "SET", "latency-monitor-threshold", "0")  # else a look that is held up is a sample
+        c.call("CONFIG", "SET", "latency-monitor-threshold", "0")  # Otherwise a delayed query would itself become a sample.
         ((name, at, last, most),) = c.call("LATENCY", "LATEST")
         samples = c.call("LATENCY", "HISTORY", "command")
         assert name == b"command" and [at, last] == samples[-1] and most >= 60
@@ -459,7 +459,7 @@ def test_a_shard_that_waits_for_the_disk_of_another_sleeps(faulty):
     f.tell("stall", log=0)
     writer.send(encode(["SET", pair.a, 1]))
     until_at_rest(f.node.pid)
-    mover.send(encode(["RENAME", pair.a, pair.b]))  # pauses all shards
+    mover.send(encode(["RENAME", pair.a, pair.b]))  # This command pauses all shards.
     until_at_rest(f.node.pid)
 
     def rests():

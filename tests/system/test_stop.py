@@ -17,9 +17,9 @@ from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
 from moonlib.watch import Stopwatch
 
-SEND_SECONDS = 2  # STOP_SEND_MS: who has not read by then is closed without the rest
+SEND_SECONDS = 2  # This is STOP_SEND_MS. A client that has not read its replies by then is disconnected.
 DEPTH = 200
-COUNTERS = 5  # keys of one client: on several shards
+COUNTERS = 5  # Each client has this many keys, on several shards.
 
 
 def log_is_whole(folder):
@@ -159,7 +159,7 @@ def test_transactions_are_answered_and_kept_whole(tmp_path, shards, fsync):
 
 
 def read_through_a_stop(io, shards):
-    """What came, and whether it was taken within the time that a node waits."""
+    """Returns the replies, and whether they were read within the time that a stopping node waits."""
     with start_moon(shards=shards, io=io) as node:
         with node.client() as c:
             for i in range(4):
@@ -185,7 +185,7 @@ def read_through_a_stop(io, shards):
 
 @pytest.mark.parametrize("shards, io", crossing((1, 2), IOS))
 def test_a_large_reply_is_delivered_to_its_end(io, shards):
-    """Much more than a socket takes at once, and input that will never be run behind it."""
+    """The reply is much larger than a socket takes at once, and is followed by input that will never run."""
     for _ in range(10):
         got, in_time = read_through_a_stop(io, shards)
         if in_time:
@@ -237,7 +237,7 @@ def test_the_server_log_counts_the_replies_that_were_not_delivered(io):
         assert node.process.wait(60) == 0
         received = c.read_all().count(b"v\r\n")
         unsent = int(re.search(r"1 clients did not read their replies: closed with (\d+) replies unsent", node.log_tail()).group(1))
-        assert received < 400 <= received + unsent <= 400 + 11  # io_uring reports a send of a megabyte only as a whole
+        assert received < 400 <= received + unsent <= 400 + 11  # io_uring reports a send of a megabyte only when all of it is done.
 
 
 def read_to_the_end(s):
@@ -260,12 +260,12 @@ def test_requests_that_a_shard_gave_back_are_run_and_kept_or_not_run(tmp_path, i
     try:
         with node.client() as c:
             c.call("MSET", *[word for key in big for word in (key, b"v" * (1 << 20))])
-        socks = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(4)]  # two on each shard
+        socks = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(4)]  # There are two connections on each shard.
         for i, s in enumerate(socks):
             s.settimeout(60)
             s.sendall(b"".join(encode(["RPUSH", numbers[i // 2], f"{i}"]) + encode(["GET", big[i // 2]]) for _ in range(60)))
         until_answers(*socks)
-        until_at_rest(node.pid)  # what they send ahead of that is run
+        until_at_rest(node.pid)  # The requests that they have sent so far are run.
         begin = time.monotonic()
         node.signal(signal.SIGTERM)
         time.sleep(0.1)
@@ -276,7 +276,7 @@ def test_requests_that_a_shard_gave_back_are_run_and_kept_or_not_run(tmp_path, i
         assert node.process.wait(60) == 0
         took = time.monotonic() - begin
         late = "did not read their replies" in node.log_tail()
-        assert late == (not reads) or took >= SEND_SECONDS  # too busy a machine to read 240 MB
+        assert late == (not reads) or took >= SEND_SECONDS  # The machine may be too busy to read 240 MB in time.
         for s in socks:
             s.close()
     finally:
@@ -295,7 +295,7 @@ def test_requests_that_a_shard_gave_back_are_run_and_kept_or_not_run(tmp_path, i
 
 @pytest.mark.parametrize("io", IOS)
 def test_idle_clients_do_not_delay_the_stop(io):
-    for _ in range(10):  # a stall spoils one; a node that lingers (STOP_LINGER_MS) does so each time
+    for _ in range(10):  # A stall spoils one attempt, but a node that lingers (STOP_LINGER_MS) does so every time.
         with start_moon(shards=2, io=io) as node:
             idle = [node.client() for _ in range(50)]
             for client in idle:
@@ -337,15 +337,15 @@ def test_no_connection_is_served_once_the_stop_began(tmp_path):
     with start_moon(shards=2) as node, node.client() as c:
         c.call("SET", "k", b"v" * (1 << 20))
         with socket.create_connection(("127.0.0.1", node.port)) as s:
-            s.sendall(encode(["GET", "k"]) * 100)  # holds the stop for a while
+            s.sendall(encode(["GET", "k"]) * 100)  # These replies delay the stop for a while.
             until_answers(s)
             node.signal(signal.SIGTERM)
-            assert c.read_all() == b""  # the stop has begun
+            assert c.read_all() == b""  # The stop has begun.
             time.sleep(0.2)
             try:
                 with Client(node.port, timeout=3) as late:
                     with pytest.raises((Disconnected, ReplyError)):
                         late.call("PING")
             except OSError:
-                pass  # refused: as good
+                pass  # A refused connection is fine too.
         assert node.process.wait(60) == 0

@@ -195,7 +195,7 @@ def plain(value):
 
 def ask(client, line):
     reply = plain(to_python(client.call_node(*shlex.split(line))))
-    return reply[0][7:] if line.startswith("XINFO GROUPS") else reply  # from last-delivered-id on
+    return reply[0][7:] if line.startswith("XINFO GROUPS") else reply  # Compare the fields from last-delivered-id on.
 
 
 @pytest.mark.parametrize("table", [REFERENCES, RELEASED, TRIMMING, OPTIONS, LAG], ids=["references", "released", "trimming", "options", "lag"])

@@ -10,7 +10,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 
 RULE = "bull:*:"
-DIGESTS = ["--enable-debug-command", "yes"]  # by which contents() compares a queue
+DIGESTS = ["--enable-debug-command", "yes"]  # contents() needs DEBUG to compare a queue.
 KEYS = [f"bull:mail:{n}" for n in range(40)]
 TAKE = "local id = redis.call('RPOP', KEYS[1]) return redis.call('HSET', id, 'state', 'active')"
 

@@ -141,7 +141,7 @@ def test_spans_wait_for_a_collector_that_is_absent_or_busy():
 def test_a_collector_that_hangs_delays_neither_requests_nor_the_stop():
     with collecting([400]) as collector, start_moon(args=["--otel-endpoint", collector.url, *ALL_ARE_SLOW]) as node:
         c = node.client()
-        until(lambda: counters(c)["dropped"] > 0)  # the refused batch is not sent again
+        until(lambda: counters(c)["dropped"] > 0)  # The refused batch is not sent again.
         collector.open.clear()
         assert c.pipeline([("INCR", "n")] * 6000)[-1] == 6000
         assert counters(c)["queued"] <= 2048 and counters(c)["dropped"] > 3000

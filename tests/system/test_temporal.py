@@ -75,7 +75,7 @@ def test_a_snapshot_separates_the_writes_of_a_pipeline(c):
     c.pipeline([("MULTI",), ("TEMPORAL.RETAIN", "", DAY), ("MSET", "a", 0, "b", 0), ("EXEC",)])
     times = c.pipeline([("INCR", "a"), ("INCR", "b"), ("TEMPORAL.SNAPSHOT_AT",)] * 20)[2::3]
     assert [(int(get(c, "a", ms)), int(get(c, "b", ms))) for ms in times] == [(n, n) for n in range(1, 21)]
-    assert len(c.call("TEMPORAL.HISTORY", "a")) == 21  # also the change at the very horizon
+    assert len(c.call("TEMPORAL.HISTORY", "a")) == 21  # This includes the change exactly at the horizon.
 
 
 def test_a_transaction_has_one_time(c, node):
@@ -366,7 +366,7 @@ def test_history_moves_with_its_slot():
         cluster.settle()
 
         def move(source, target):
-            def has_moved():  # a migration right after a failover may be given up
+            def has_moved():  # A migration right after a failover may be abandoned.
                 source.error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
                 pushes.append(source.error("RPUSH", "{b}list", "x"))
                 return pushes[-1].startswith("MOVED") and pushes[-1].endswith(f":{target.port}")

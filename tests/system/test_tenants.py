@@ -1,4 +1,4 @@
-"""What one workspace does costs the others neither their keys nor their time."""
+"""Nothing that one workspace does may cost the others their keys or their time."""
 import hashlib
 import itertools
 import time

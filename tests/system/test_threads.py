@@ -72,7 +72,7 @@ def test_distant_ttls_do_not_wake_a_thread_ten_times_a_second():
 
 @pytest.mark.parametrize("io", IOS)
 def test_a_light_load_wakes_no_other_thread(io):
-    """What job queues do, with the log on. A thread that wakes for its timer may be sent a message meanwhile."""
+    """Runs the load of a job queue, with the WAL on. A thread that wakes for its timer may get a message meanwhile."""
     keys = [key_on(s, 8) for s in range(8)]
     roam = "redis.call('RPUSH', KEYS[1], 'x') return redis.call('INCR', ARGV[1])"
     with node_of(8, "load", io=io, appendonly="yes") as node, node.client() as c, node.client() as taker:

@@ -19,12 +19,12 @@ def fixture_node(request, nodes):
     return nodes.get(*request.param)
 
 
-LIFE = 100000  # ms
-TRIES = 5  # a thread that is held up behind its look at the clock lags too, but not each time
+LIFE = 100000  # This TTL is in milliseconds.
+TRIES = 5  # A thread that is held up after reading the clock lags too, but not on every try.
 
 
 def lags(conn, key, *before):
-    """By how many ms the time at which a SET runs is behind that of a TIME in front of it, which is read there and then."""
+    """Returns how many milliseconds a SET's time lags behind that of the preceding TIME, which reads the clock directly."""
     *_, now, ok, due = conn.pipeline([*before, ["TIME"], ["SET", key, "v", "PX", LIFE], ["PEXPIRETIME", key]])
     assert ok == b"OK"
     return int(now[0]) * 1000 + int(now[1]) // 1000 - (due - LIFE)
@@ -53,7 +53,7 @@ def test_what_waited_while_all_shards_stood_has_its_whole_time(pair):
             late.append(lags(conn, key_on(1, 2, f"writer{number}-")))
 
     c.call("CONFIG", "SET", "busy-reply-threshold", 0)
-    steps = int(2e6 * (0.6 if FULL else 0.45) / min(stand(2000000) for _ in range(3)))  # seconds
+    steps = int(2e6 * (0.6 if FULL else 0.45) / min(stand(2000000) for _ in range(3)))  # This many steps take about half a second.
     for _ in range(TRIES):
         done.clear()
         late.clear()
@@ -77,13 +77,13 @@ def test_time_does_not_go_back(pair):
     late, writer = pair.on(0), pair.on(1)
     shown = 0
     for _ in range(20):
-        time.sleep(0.05)  # they fall asleep
+        time.sleep(0.05)  # The shards fall asleep.
         late.send(encode(["DEBUG", "SLEEP", "0.3"]) + encode(["GET", pair.b2]) + encode(["PTTL", pair.b]))
         time.sleep(0.15)
         assert writer.pipeline([["SET", pair.b, "v", "PX", LIFE], ["SET", pair.b2, "seen"]]) == [b"OK"] * 2
         ok, seen, left = (read(late) for _ in range(3))
         assert ok == b"OK" and seen in (b"seen", None) and left <= LIFE
-        if seen:  # else the writer was late
+        if seen:  # Otherwise the writer came too late.
             assert left > LIFE / 2
             shown += 1
         assert writer.call("DEL", pair.b, pair.b2) == 2

@@ -1,4 +1,4 @@
-"""TLS of clients: who comes in, as whom, and what happens to those who speak something else."""
+"""Tests TLS for clients: which are accepted, as which user, and what happens to those that speak another protocol."""
 import contextlib
 import os
 import re
@@ -50,7 +50,7 @@ def client(node, context, **more):
 
 
 def refused(node, context):
-    """What TLS 1.3 refuses the client learns when it reads."""
+    """Under TLS 1.3, the client learns of a refusal only when it reads."""
     with pytest.raises((ssl.SSLError, Disconnected, ConnectionError)):
         client(node, context).call("PING")
     return True
@@ -138,7 +138,7 @@ def test_sessions_are_resumed_and_know_their_user(certs, pair):
         with node.client() as root:
             root.call("ACL", "SETUSER", "alice", "on", "~*", "+@all")
             context = certs.context(alice)
-            context.maximum_version = ssl.TLSVersion.TLSv1_2  # Python has the session as soon as it is there
+            context.maximum_version = ssl.TLSVersion.TLSv1_2  # With TLS 1.2, Python has the session right after the handshake.
             session, resumed = None, 0
             for _ in range(2 * SHARDS):
                 with socket.create_connection(("127.0.0.1", node.tls_port)) as plain, context.wrap_socket(plain, session=session) as s:
@@ -229,7 +229,7 @@ def test_new_certificates_without_a_new_start(certs, pair):
         before = serial_of(node, context)
         second = certs.make("second", "DNS:second")
         with pytest.raises(ReplyError, match="Unable to update TLS configuration"):
-            root.call("CONFIG", "SET", "tls-cert-file", second[0])  # without its key
+            root.call("CONFIG", "SET", "tls-cert-file", second[0])  # The new certificate is set without its key.
         wait_log(node, "key .*mismatch")
         assert root.call("CONFIG", "GET", "tls-cert-file")[1] == pair[0].encode()
         assert serial_of(node, context) == before
@@ -258,7 +258,7 @@ def test_the_port_comes_and_goes(certs, pair):
 
 
 def test_only_tls(certs, pair):
-    """port 0: what tells of the port tells of this one."""
+    """With `port 0`, everything that reports the port must report the TLS port."""
     port = free_port()
     with start_moon(args=["--tls-port", port, *certs.args(pair)]) as node, Client(port, tls=certs.context(pair)) as c:
         assert c.call("CONFIG", "SET", "port", "0") == b"OK"
@@ -295,7 +295,7 @@ def say(port, data, seconds=60):
     """All that comes back."""
     heard = b""
     with socket.create_connection(("127.0.0.1", port), timeout=seconds) as s:
-        with contextlib.suppress(ConnectionError):  # it may answer and close before all is sent
+        with contextlib.suppress(ConnectionError):  # The server may answer and close before everything is sent.
             s.sendall(data)
         with contextlib.suppress(ConnectionError, socket.timeout):
             while data := s.recv(1 << 16):

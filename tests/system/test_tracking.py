@@ -1,4 +1,4 @@
-"""Copies of keys in clients: redis-py's own cache, readers on all shards while others write, limits, and who is gone."""
+"""Tests client-side caching: redis-py's own cache, readers on all shards while others write, limits, and disconnected clients."""
 import random
 import threading
 
@@ -17,7 +17,7 @@ SETUPS = crossing((1, 4), ("epoll", "uring"))
 @pytest.fixture(name="node", params=SETUPS, ids=str)
 def fixture_node(request, nodes):
     node = nodes.get(*request.param)
-    with node.client() as c:  # that all is gone is told behind the reply: not to the clients of this test
+    with node.client() as c:  # The invalidation of a flush follows its reply, and must not reach this test's clients.
         for _ in range(2):
             c.call("DBSIZE")
     return node
@@ -39,14 +39,14 @@ def test_redis_py_keeps_copies(node):
 
 
 class Copies:
-    """A client that keeps what it reads until it is told that it changed."""
+    """A client that caches what it reads until it gets an invalidation."""
 
     def __init__(self, node, *how):
         self.client, self.kept = node.client(resp=3), {}
         assert self.client.call("CLIENT", "TRACKING", "ON", *how) == b"OK"
 
     def read(self):
-        """The next reply; what is told before it is applied."""
+        """Returns the next reply, after applying the invalidations that precede it."""
         while True:
             reply = parse(self.client.read_raw())
             if reply.kind != ">":
@@ -143,7 +143,7 @@ def test_keys_that_run_out_are_told(node):
 
 
 def test_scripts_track_what_they_read(node):
-    """As since Redis 7.2: not all keys that they declare."""
+    """As since Redis 7.2, keys that are only declared are not tracked."""
     copies = Copies(node)
     with node.client() as c:
         for word in ("EVAL", "EVAL_RO"):
@@ -155,7 +155,7 @@ def test_scripts_track_what_they_read(node):
 
 
 def test_all_is_gone(node):
-    """In the protocol of who is told."""
+    """The invalidation comes in the protocol of its receiver."""
     with node.client() as told, node.client(resp=3) as c:
         number = told.call("CLIENT", "ID")
         told.call("SUBSCRIBE", "__redis__:invalidate")
@@ -168,7 +168,7 @@ def test_all_is_gone(node):
 
 
 def test_told_behind_the_reply(node):
-    """What a transaction read is told of from that read on; what a waiting command changed when it has its answer."""
+    """A key that a transaction has read is tracked from that read on. The change of a blocked command is reported once it has its reply."""
     with node.client(resp=3) as c, node.client() as other:
         c.call("CLIENT", "TRACKING", "ON")
         c.send(b"".join(map(encode, (["MULTI"], ["SET", "{t}a", "1"], ["GET", "{t}a"], ["EXEC"], ["PING"]))))

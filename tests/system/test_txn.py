@@ -107,7 +107,7 @@ def test_a_refused_command_or_a_failed_write_stops_the_commit(a):
         assert isinstance(replies[2], ReplyError) and str(replies[4]).startswith("EXECABORT") and replies[5] == 0, line
 
 
-CONFLICTS = [  # what the transaction does; what may happen meanwhile; what may not; what is named
+CONFLICTS = [  # Each case has the transaction's commands, harmless concurrent commands, conflicting ones, and the name in the error.
     ("GET s", "SET other 1", "SET s 1", "key 's'"),
     ("SET s 2", "GET s", "DEL s", "key 's'"),
     ("EXISTS none", "DEL none", "SET none 1", "key 'none'"),
@@ -161,7 +161,7 @@ def test_expiry(a, b):
         run(a, ABORT)
     until(lambda: int((now := b.call("TIME"))[0]) * 1000 + int(now[1]) // 1000 > replies[2])
     fails(a, COMMIT, "TXNCONFLICT key 'lock' has expired")
-    run(b, "CLIENT PAUSE 600000 WRITE")  # the expired value stays stored
+    run(b, "CLIENT PAUSE 600000 WRITE")  # The pause keeps the expired value stored.
     assert run(a, BEGIN, "GET lock")[1] is None
     run(b, "CLIENT UNPAUSE")
     assert run(a, "RPUSH lock x", COMMIT, "LRANGE lock 0 -1", "TTL lock") == [1, b"OK", [b"x"], -1]
@@ -313,7 +313,7 @@ def test_indexes_of_a_graph_show_own_writes_only_to_the_writer(a, b, size):
     run(b, f"GRAPH.QUERY g 'UNWIND range(1, {size}) AS i CREATE (:N {{t: \"old\"}})'", "GRAPH.QUERY g 'CREATE FULLTEXT INDEX FOR (n:N) ON (n.t)'")
     for ending, found in (ABORT, []), (COMMIT, [[b"new"]]):
         run(a, BEGIN, "GRAPH.QUERY g 'CREATE (:N {t: \"new\"})'")
-        fails(b, "GRAPH.QUERY g 'CREATE ({a: 1 / 0})'", "zero")  # its rollback starts the upkeep of the index
+        fails(b, "GRAPH.QUERY g 'CREATE ({a: 1 / 0})'", "zero")  # The rollback of this statement starts the upkeep of the index.
         assert [client.call(*search)[1] for client in (b, a, b)] == [[], [[b"new"]], []]
         assert run(a, ending, search)[1][1] == found
 
@@ -408,7 +408,7 @@ def test_encrypted_checkpoints_and_dumps_hold_whole_commits(tmp_path, log):
 
 @pytest.mark.parametrize("shards", [1, 4] if FULL else [4])
 def test_a_search_matches_all_documents_of_a_commit_or_none(shards):
-    ended, old = [], 20000 if FULL else 0  # so many take several slices
+    ended, old = [], 20000 if FULL else 0  # This many documents take several slices.
 
     def write(c):
         try:
@@ -429,7 +429,7 @@ def test_a_search_matches_all_documents_of_a_commit_or_none(shards):
 
 
 def test_a_repeated_search_is_answered_while_its_shard_waits_for_the_disk():
-    """The repeat begins while held answers are released, and its own answer is held behind newer writes."""
+    """The repeated search begins while held answers are released, and its own answer waits behind newer writes."""
     ended = []
 
     def commit(c):
@@ -490,7 +490,7 @@ def test_slots_that_move_or_are_elsewhere():
     with start_cluster(primaries=2, shards=2, args=["--cluster-mode", "proxy", "--cluster-lease-time", 10000]) as cluster:
         source, target = cluster.primaries
         c = source.client()
-        run(c, BEGIN, "SET {06S} 1", "SET b 1", COMMIT, BEGIN)  # slots 0 and 3300
+        run(c, BEGIN, "SET {06S} 1", "SET b 1", COMMIT, BEGIN)  # The keys are in the slots 0 and 3300.
         run(c, "SET a 1")
         fails(c, "SET b 3", "CROSSSLOT")
         fails(c, "FT.SEARCH i *", "READCOMMITTED")

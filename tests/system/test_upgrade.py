@@ -72,7 +72,7 @@ def replace(node, binary, groups):
 
 
 @pytest.mark.full
-@pytest.mark.timeout(1800)  # it may have to build the release
+@pytest.mark.timeout(1800)  # The test may have to build the release.
 def test_a_large_cluster_keeps_all_links_until_its_upgrade_is_finished():
     with start_cluster(primaries=34, binary=released_binary(LEVEL_1), shards=1) as cluster:
         def upgrade_nodes(nodes):
@@ -92,7 +92,7 @@ def test_a_large_cluster_keeps_all_links_until_its_upgrade_is_finished():
                     assert to_python(parse(subscriber.read_raw()))[2].decode() == publisher.id
 
         upgrade_nodes(cluster.nodes[::2])
-        time.sleep(20)  # longer than a link may be idle at level 2
+        time.sleep(20)  # This is longer than a link may be idle at level 2.
         soon(lambda: all(len(node.call("CLUSTER", "LINKS")) == 33 for node in cluster.nodes))
         all_hear(cluster.nodes[-1])
         all_hear(cluster.nodes[-2])
@@ -103,7 +103,7 @@ def test_a_large_cluster_keeps_all_links_until_its_upgrade_is_finished():
 
 
 @pytest.mark.full
-@pytest.mark.timeout(1800)  # it may have to build the release
+@pytest.mark.timeout(1800)  # The test may have to build the release.
 def test_a_released_cluster_is_upgraded_under_load_goes_back_and_finishes():
     old = released_binary(LEVEL_1)
     with start_cluster(primaries=3, replicas=1, binary=old, appendonly="yes", shards=2) as cluster:
@@ -119,7 +119,7 @@ def test_a_released_cluster_is_upgraded_under_load_goes_back_and_finishes():
         for step, node in enumerate(cluster.nodes):
             replace(node, None, groups)
             load.goes_on()
-            for group in groups:  # old and new primaries pass it on to each other
+            for group in groups:  # Old and new primaries pass it on to each other.
                 assert ask(group, "FT.DICTADD", "d0", f"{step}-{group[0].port}") == 1
             if step == 3:
                 refused = upgrade(node, "finish", "--yes")
@@ -187,7 +187,7 @@ def test_a_locked_cluster_gets_its_secret(lock, tmp_path):
             each.stop()
             each.start(binary=None)
             cluster.wait_ok()
-            if lock == "requirepass":  # a released source has no other way to log in
+            if lock == "requirepass":  # A source of an earlier release has no other way to log in.
                 moved = moonctl(node, "slots", "move", f"{step},{6000 + step}", "--to", cluster.nodes[2].id, "--yes", login="pw")
                 assert moved.returncode == 0, moved.stderr
         assert node.info()["admission"] == ("password" if lock == "requirepass" else "anybody")

@@ -76,7 +76,7 @@ def test_replies_are_those_of_redis(node, resp):
         for line in (FIXTURES / "vset-redis-8.2.3/replies.txt").read_text().splitlines():
             command, _, replies = line.partition(" => ")
             ours, theirs = c.call_node(*shlex.split(command)), parse(ast.literal_eval(replies)[resp - 2])
-            if command.startswith("VINFO") and theirs.held:  # without the values that describe its own graph
+            if command.startswith("VINFO") and theirs.held:  # Leave out the values that describe the server's own graph.
                 ours.held, theirs.held = ([*r.held[:11], *r.held[12:15], r.held[16]] for r in (ours, theirs))
             if not alike(ours, theirs):
                 different.append((command, ours, theirs))
@@ -194,7 +194,7 @@ def test_generic_commands(c):
 
 
 def sealed(value):
-    """With the version and the CRC-64 of a DUMP payload."""
+    """Appends the version and the CRC-64 of a DUMP payload."""
     data, crc = value + b"\x08\0", 0
     for byte in data:
         crc ^= byte

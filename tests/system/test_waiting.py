@@ -36,7 +36,7 @@ ssize_t pwritev2(int fd, const struct iovec *iov, int count, off_t offset, int f
 
 
 def cpu_seconds(pid, thread):
-    """Of the threads of that name."""
+    """Returns the CPU time of the threads with that name."""
     ticks = 0
     for task in os.listdir(f"/proc/{pid}/task"):
         with open(f"/proc/{pid}/task/{task}/stat", encoding="ascii") as f:
@@ -55,7 +55,7 @@ def by_shard(node):
     """Two connections, the first on shard 0, the second on shard 1: they are dealt out in turn."""
     conns = [node.client() for _ in range(4)]
     for c in conns:
-        c.call("PING")  # it has arrived
+        c.call("PING")  # The reply shows that the connection has arrived.
     a, b = conns[:2]
     return (a, b) if shard_of_conn(a, conns[1::2], 2) == 0 else (b, a)
 
@@ -96,7 +96,7 @@ def test_who_waits_for_a_busy_shard_sleeps(io, bytes_each):
         watch = Stopwatch(node.pid)
         thread.join(60)
         assert not thread.is_alive() and not errors, errors
-        assert watch.seconds() < 0.9, "not woken"  # the longest sleep is a second
+        assert watch.seconds() < 0.9, "not woken"  # A thread sleeps for at most a second.
 
 
 def exchange(s, data, count):
@@ -157,7 +157,7 @@ def test_large_requests_for_a_busy_shard_are_not_gathered(io):
         most = 0
         while True:
             grown = rss_bytes(node.pid) - before
-            if time.monotonic() >= sleeps_until:  # what the allocator keeps afterwards is another matter
+            if time.monotonic() >= sleeps_until:  # Memory that the allocator keeps afterwards does not count.
                 break
             most = max(most, grown)
             time.sleep(0.01)
@@ -191,7 +191,7 @@ def test_who_waits_for_a_slow_disk_sleeps(monkeypatch, slow_disk, tmp_path, shar
     monkeypatch.setenv("ASAN_OPTIONS", os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0")
     with start_moon(shards=shards, io="epoll", appendonly="yes") as node:
         monkeypatch.delenv("LD_PRELOAD")
-        is_slow.touch()  # not sooner: the start writes a lot
+        is_slow.touch()  # The disk becomes slow only now, because the start writes a lot.
         value, each = b"v" * (1 << 20), 40
         socks = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(4)]
 
@@ -205,7 +205,7 @@ def test_who_waits_for_a_slow_disk_sleeps(monkeypatch, slow_disk, tmp_path, shar
             t.start()
         until(lambda: any(map(has_reply, socks)))
         time.sleep(1)
-        until_at_rest(node.pid)  # what it takes in before it waits is work
+        until_at_rest(node.pid)  # The node is busy reading input before it begins to wait.
         before, since = sum(cpu_seconds(node.pid, f"shard-{i}") for i in range(shards)), time.monotonic()
         time.sleep(2)
         spent = sum(cpu_seconds(node.pid, f"shard-{i}") for i in range(shards)) - before

@@ -12,7 +12,7 @@ from moonlib.groups import in_sync
 from moonlib.resp import encode, value_of
 from moonlib.server import ROOT, start_moon
 
-NEAR, FAR, FAR_SLOT = "b", "a", 15495  # of the first and the second primary
+NEAR, FAR, FAR_SLOT = "b", "a", 15495  # These keys belong to the first and the second primary.
 INDEX = ("FT.CREATE", "ix", "PREFIX", 1, "doc:", "SCHEMA", "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
 
 

@@ -82,7 +82,7 @@ def test_behind_a_command_that_waits(node):
 
 
 def test_many_small_requests_behind_a_command_that_waits(node):
-    """What was kept meanwhile is run in a time that grows with it, not with its square."""
+    """The requests that were buffered meanwhile must run in linear time, not quadratic."""
     count = 1000000
     s = write_all(node, encode(["BLPOP", "jobs", "0"]) + encode(["PING"]) * count)
     with node.client() as c:
@@ -107,7 +107,7 @@ def test_over_the_output_limit_the_connection_ends():
         c.call("SET", "big", b"v" * (1 << 20))
         read_all(write_all(node, encode(["GET", "big"]) * 15), bulk(b"v" * (1 << 20)) * 15)
         s = write_all(node, encode(["GET", "big"]) * 60)
-        until_at_rest(node.pid)  # or the connection may not be in the list yet
+        until_at_rest(node.pid)  # Otherwise the connection may not be in the list yet.
         until(lambda: c.call("CLIENT", "LIST").count(b"\n") == 1, pause=0.02)
         s.close()
 
@@ -119,7 +119,7 @@ def used_by_clients(c):
 def discard(s, count):
     """With MSG_TRUNC the kernel copies nothing, so this reader is faster than the node."""
     room = bytearray(8 << 20)
-    s.settimeout(None)  # MSG_WAITALL needs a blocking socket
+    s.settimeout(None)  # MSG_WAITALL needs a blocking socket.
     while count > 0:
         taken = s.recv_into(room, min(count, len(room)), socket.MSG_TRUNC | socket.MSG_WAITALL)
         assert taken > 0
@@ -140,7 +140,7 @@ def test_replies_behind_a_backlog_do_not_gather_in_one_buffer():
         c.call("SET", "big", value)
         socks = [write_all(node, encode(["GET", "big"]) * count) for _ in range(2)]
         until(lambda: used_by_clients(c) > 90 << 20)
-        time.sleep(0.9)  # once a second the node lets those go on who have room again: that is to be while they read
+        time.sleep(0.9)  # Once a second the node resumes clients that have room again. That must happen while they read.
         with ThreadPoolExecutor() as pool:
             readers = [pool.submit(discard, s, len(bulk(value)) * count) for s in socks]
             while not all(reader.done() for reader in readers):

@@ -136,7 +136,7 @@ def test_streams_of_a_slot_that_arrives_reach_redis():
         source, target = stack.enter_context(start_cluster(2)).nodes
         primary, replica = stack.enter_context(target.server.client()), stack.enter_context(start_oracle()).client()
         follow(replica, target.port)
-        keys = [f"{{b}}{name}" for name in SHAPES]  # slot 3300
+        keys = [f"{{b}}{name}" for name in SHAPES]  # These keys are in slot 3300.
         with source.server.client() as client:
             for key, shape in zip(keys, SHAPES.values()):
                 build(client, key, shape)

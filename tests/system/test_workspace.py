@@ -352,7 +352,7 @@ def test_cluster_with_moving_slots_and_a_new_primary():
         in_sync([third, replica])
         hand_over(replica)
         cluster.settle()
-        until(lambda: all(ws.info()["keys"] == 50 for ws, _ in spaces), pause=0.05)  # the source has dropped its copies
+        until(lambda: all(ws.info()["keys"] == 50 for ws, _ in spaces), pause=0.05)  # Wait until the source has dropped its copies.
         assert_whole(replica, spaces)
         for ws, _ in spaces:
             replica.call("WS", "DROP", ws.id)

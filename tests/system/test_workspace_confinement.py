@@ -35,7 +35,7 @@ def servers():
 
 @functools.cache
 def table(server):
-    """name → (has keys, its documentation)"""
+    """Maps each command's name to whether it has keys, and to its documentation."""
     client = server.client(resp=3)
     docs = client.call("COMMAND", "DOCS")
     docs.update({name: sub for doc in docs.values() for name, sub in doc.get(b"subcommands", {}).items()})
@@ -65,7 +65,7 @@ def calls(name, doc):
                          for optional in [0, 1, *[0.4] * (20 if FULL else 1)])
 
 
-WAYS = {  # the commands that run a call, and which of them answers for it
+WAYS = {  # Each way has the commands that run a call, and the index of the one that carries its reply.
     "plain": lambda call: ([call], 0),
     "txn": lambda call: ([["TXN", "BEGIN"], call, ["TXN", "COMMIT"]], 1),
     "script": lambda call: ([["EVAL", "return redis.pcall(unpack(ARGV))", 0, *call]], 0),

@@ -266,7 +266,7 @@ def test_over_to_the_second_site_and_back(trips, tmp_path):
 
 
 @pytest.mark.full
-@pytest.mark.timeout(1800)  # it may have to build the release
+@pytest.mark.timeout(1800)  # The test may have to build the release.
 def test_a_cluster_of_the_previous_version_upgrades_node_by_node():
     with start_cluster(primaries=1, replicas=2, appendonly="yes", binary=released_binary(LEVEL_2)) as cluster:
         set_mode(cluster.nodes, "sync")

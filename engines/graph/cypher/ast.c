@@ -1,4 +1,4 @@
-/* engines/graph/cypher/ast.c: symbols, and the making of expressions. */
+/* engines/graph/cypher/ast.c: interns symbols and builds expressions. */
 #include "engines/graph/cypher/ast.h"
 
 #include <strings.h>

@@ -10,10 +10,10 @@
 struct symbol {
     struct bytes text;
     struct symbol *same_bucket;
-    struct variable *variable; /* while checking: its latest declaration */
-    struct name *names[3];     /* by enum graph_names */
+    struct variable *variable; /* Its latest declaration, during checking. */
+    struct name *names[3];     /* They are indexed by enum graph_names. */
     uint32_t parameter;        /* 1 + its index in statement.parameters, or 0 */
-    uint32_t position;         /* while duplicates are dropped from a list: 1 + where it stands */
+    uint32_t position;         /* While a list is deduplicated: 1 + its position there. */
 };
 struct symbols {
     struct symbol **buckets;
@@ -34,13 +34,13 @@ struct names {
 };
 
 struct variable {
-    struct symbol *symbol; /* NULL: anonymous */
-    uint32_t slot;         /* rises in the order of declaration */
-    uint32_t origin;       /* the slot of the variable that it only renames, else its own */
+    struct symbol *symbol; /* It is NULL for an anonymous variable. */
+    uint32_t slot;         /* Slots rise in the order of declaration. */
+    uint32_t origin;       /* The slot of the variable that it only renames, or else its own. */
     uint32_t types;
-    uint32_t last_use;             /* a clause's `step`; 0: never read */
-    bool local;                    /* of a comprehension */
-    bool inspected;                /* a property of it is read */
+    uint32_t last_use;             /* The `step` of the last clause that reads it, or 0. */
+    bool local;                    /* It belongs to a comprehension. */
+    bool inspected;                /* Some property of it is read. */
     const struct element *element; /* The part of a pattern that declares it, or NULL. */
     struct variable *previous, *shadowed;
 };
@@ -51,29 +51,30 @@ struct scope {
 };
 
 enum expr_kind {
-    EXPR_LITERAL,   /* value */
-    EXPR_VARIABLE,  /* symbol, variable */
-    EXPR_PARAMETER, /* symbol */
+    EXPR_LITERAL,   /* Uses `value`. */
+    EXPR_VARIABLE,  /* Uses `symbol` and `variable`. */
+    EXPR_PARAMETER, /* Uses `symbol`. */
     EXPR_PROPERTY,  /* args[0].name */
     EXPR_HAS_LABEL, /* args[0]:name */
     EXPR_LIST,
-    EXPR_MAP,            /* keys, a value for each */
-    EXPR_MAP_PROJECTION, /* the same, and last the subject; op: with .* */
+    EXPR_MAP,            /* Has `keys`, and an argument for each. */
+    EXPR_MAP_PROJECTION, /* The same, with the subject last; `op` is set for .* */
     EXPR_OR,
     EXPR_XOR,
     EXPR_AND,
     EXPR_NOT,
     EXPR_IS_NULL,
-    EXPR_COMPARE, /* op: enum gv_comparison */
-    EXPR_OPERATE, /* op: enum gv_operator */
+    EXPR_COMPARE, /* `op` is an enum gv_comparison. */
+    EXPR_OPERATE, /* `op` is an enum gv_operator. */
     EXPR_NEGATE,
-    EXPR_PREVIOUS, /* prev(args[0]); index */
+    EXPR_PREVIOUS, /* prev(args[0]), which uses `index`. */
     EXPR_SLICE,
-    EXPR_CASE,      /* (subject if op), when, then, …, else */
-    EXPR_FUNCTION,  /* function */
-    EXPR_AGGREGATE, /* op: enum aggregate; the result is in `variable` */
-    EXPR_ITERATE,   /* op: enum iteration; args by ITERATE_… */
-    EXPR_SUBQUERY,  /* op: enum subquery; query; args: the outer variables that it reads */
+    EXPR_CASE,      /* The arguments are the subject (if `op`), when, then, …, else. */
+    EXPR_FUNCTION,  /* Uses `function`. */
+    EXPR_AGGREGATE, /* `op` is an enum aggregate, and the result is in `variable`. */
+    EXPR_ITERATE,   /* `op` is an enum iteration, and ITERATE_… index the arguments. */
+    /* `op` is an enum subquery. The arguments are the outer variables that `query` reads. */
+    EXPR_SUBQUERY,
     EXPR_KIND_COUNT
 };
 enum aggregate {
@@ -107,9 +108,9 @@ struct expr {
     enum expr_kind kind;
     uint8_t op;
     bool distinct;
-    bool aggregates, random; /* itself or something below it */
+    bool aggregates, random; /* These hold for the expression itself or for any part of it. */
     uint32_t at, height;
-    uint32_t types; /* that it may have; 0 until it is checked */
+    uint32_t types; /* The types that it may have; 0 until it is checked. */
     struct exprs args;
     union {
         struct gvalue value;
@@ -122,7 +123,7 @@ struct expr {
         const struct gfunction *function;
         struct {
             struct query *query;
-            uint32_t index; /* in statement.subqueries, or below previous_count */
+            uint32_t index; /* Its index in statement.subqueries, or among the calls of prev(). */
         };
     };
 };
@@ -136,7 +137,7 @@ void subquery_return(struct compiler *cc, struct expr *subquery, struct expr *re
 /* Fails unless the call has that many arguments. A `max` of 255 means any number. */
 void expr_need_arguments(struct compiler *cc, const struct expr *e, const char *name, uint32_t min,
                          uint32_t max);
-/* Whether it is a call of this function. */
+/* Returns true if `e` is a call of this function. */
 bool expr_calls(const struct expr *e, const char *function);
 
 enum direction { DIRECTION_OUT = 1, DIRECTION_IN = 2, DIRECTION_BOTH = 3 };
@@ -147,15 +148,16 @@ struct element {
     uint32_t at;
     struct symbol *symbol;
     struct variable *variable;
-    bool declares;       /* its variable is new here */
-    struct names labels; /* or types */
-    bool any_label;      /* A|B */
+    bool declares;       /* Its variable is new here. */
+    struct names labels; /* For a relationship, these are its types. */
+    bool any_label;      /* The labels are alternatives, as in A|B. */
     struct expr *properties, *where;
     enum direction direction;
     bool variable_length;
     uint32_t hops_min, hops_max;
-    struct variable *hop;   /* variable length: each relationship in turn, while it is tested */
-    struct variable *given; /* variable length: the list that was bound before */
+    /* For variable length: each relationship in turn, while it is tested. */
+    struct variable *hop;
+    struct variable *given; /* For variable length: the list, if it was bound before. */
 };
 enum shortest { SHORTEST_NO, SHORTEST_ONE, SHORTEST_ALL };
 struct path {
@@ -163,7 +165,7 @@ struct path {
     struct symbol *symbol;
     struct variable *variable;
     enum shortest shortest;
-    ARRAY(struct element *) elements; /* node, relationship, node, … */
+    ARRAY(struct element *) elements; /* Nodes and relationships alternate. */
 };
 
 /* A column of WITH, RETURN or YIELD. */
@@ -171,9 +173,9 @@ struct item {
     uint32_t at;
     struct expr *expr;
     struct symbol *symbol;
-    bool named; /* by AS, or by being a variable */
+    bool named; /* It has a name, by AS or by being a variable. */
     struct variable *variable;
-    uint32_t column; /* YIELD: of the procedure */
+    uint32_t column; /* For YIELD: the procedure's column. */
 };
 struct sort_key {
     struct expr *expr;
@@ -191,7 +193,7 @@ struct update {
     enum update_kind kind;
     struct expr *entity, *value;
     struct name *key;
-    struct expr *computed_key; /* n[key], in place of `key` */
+    struct expr *computed_key; /* For n[key], this replaces `key`. */
     struct names labels;
 };
 #define CYPHER_EDGE_HAS_NO_LABELS                                                                  \
@@ -226,13 +228,14 @@ struct clause {
     uint32_t at;
     struct clause *next;
     bool optional, distinct, star, writes;
-    bool scoped; /* CALL (a, b) { … } */
+    bool scoped; /* It has the form CALL (a, b) { … }. */
     ARRAY(struct path *) paths;
-    ARRAY(struct item) items; /* UNWIND and FOREACH have one: the list and its variable */
+    ARRAY(struct item) items; /* UNWIND and FOREACH have one item: the list and its variable. */
     ARRAY(struct sort_key) order;
     struct expr *where, *skip, *limit;
-    struct exprs exprs; /* what DELETE deletes; arguments of CALL; options of an index */
-    struct updates updates, on_create; /* MERGE: `updates` is ON MATCH */
+    /* What DELETE deletes, the arguments of CALL, or the options of an index. */
+    struct exprs exprs;
+    struct updates updates, on_create; /* In MERGE, `updates` is ON MATCH. */
     struct query *query;
     const struct gprocedure *procedure;
     ARRAY(struct graph_index_spec) indexes;
@@ -242,11 +245,11 @@ struct clause {
         bool has_header;
     } csv;
 
-    /* From the checker. */
-    struct scope scope;            /* before it */
-    uint32_t step, where_step;     /* rise through the statement */
-    uint32_t first_slot, end_slot; /* what it declares */
-    struct variable *declared;     /* the last in scope after it */
+    /* The checker sets the following fields. */
+    struct scope scope;            /* The scope before the clause. */
+    uint32_t step, where_step;     /* These numbers rise through the statement. */
+    uint32_t first_slot, end_slot; /* The slots of the variables that it declares. */
+    struct variable *declared;     /* The last variable in scope after it. */
     struct exprs aggregates;
 };
 
@@ -258,7 +261,7 @@ struct query {
     ARRAY(struct branch) branches;
     bool distinct, writes;
     bool is_pattern;             /* It was written as a bare pattern, which declares no variable. */
-    const struct clause *result; /* the first branch's RETURN; NULL: no columns */
+    const struct clause *result; /* The first branch's RETURN, or NULL if there are no columns. */
 };
 
 struct statement {
@@ -272,14 +275,15 @@ struct statement {
     const char *extension; /* If it uses what openCypher forbids, the error for --strict. */
 };
 
-/* `CYPHER a=1 b='x'` in front of a statement. */
+/* The parameters of `CYPHER a=1 b='x'` before a statement. */
 struct parameters {
     struct gv_entry *at;
     uint32_t count;
-    uint32_t end; /* where the statement begins in the text */
+    uint32_t end; /* The offset at which the statement itself begins. */
 };
 
-/* The passes, over cc->text, which must outlive their results. `out` is all zero at first. */
+/* The compiler's passes. They read cc->text, which must outlive their results. `out` must start
+ * zeroed. */
 void cypher_read_parameters(struct compiler *cc, struct parameters *out);
 void cypher_parse(struct compiler *cc, struct statement *out);
 void cypher_check(struct compiler *cc, struct statement *s);

@@ -1,4 +1,5 @@
-/* engines/graph/cypher/check_clause.c: what each clause declares and may refer to, and how clauses may be put together. */
+/* engines/graph/cypher/check_clause.c: checks what each clause declares and refers to, and how
+ * clauses are combined. */
 #include "engines/graph/cypher/checker_priv.h"
 #include "engines/graph/procedures/procedures.h"
 
@@ -193,7 +194,8 @@ static void check_updates(struct checker *k, const struct updates *updates)
     }
 }
 
-/* CREATE, MERGE, SET and REMOVE. The nodes of a path are made before its relationships. */
+/* Checks CREATE, MERGE, SET and REMOVE. The nodes of a path are created before its
+ * relationships. */
 static void check_write(struct checker *k, struct clause *c)
 {
     for (uint32_t i = 0; i < c->paths.count; i++) {

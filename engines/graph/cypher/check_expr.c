@@ -257,7 +257,7 @@ static uint32_t check_test(struct checker *k, struct expr *e)
     return BOOL;
 }
 
-/* A kind has a function of its own, or takes and gives fixed types. */
+/* Each kind of expression either has its own check, or takes and gives fixed types. */
 static const struct rule {
     uint32_t (*check)(struct checker *k, struct expr *e);
     uint32_t takes, gives;
@@ -292,13 +292,13 @@ void check__expr_because(struct checker *k, struct expr *e, uint32_t types, cons
     if (e == NULL) return;
     compiler_work(k->cc, 1);
     if (e->kind == EXPR_SUBQUERY && e->op == SUBQUERY_PATTERN && types != BOOL && e->types == 0) {
-        /* As in FalkorDB, a pattern that is no condition is the list of its paths. */
+        /* As in FalkorDB, a pattern that is not a condition is the list of its paths. */
         e->op = SUBQUERY_COLLECT;
         subquery_return(k->cc, e, NULL);
         k->statement->extension = "A pattern can only be a condition: write EXISTS { … }, COUNT { "
                                   "… } or [pattern | value]";
     }
-    if (e->types == 0) { /* the b of a < b < c comes by twice */
+    if (e->types == 0) { /* The b of a < b < c is visited twice. */
         const struct rule *rule = &rules[e->kind];
         if (rule->check == NULL) check_args(k, e, rule->takes);
         e->types = rule->check != NULL ? rule->check(k, e) : rule->gives;

@@ -1,5 +1,6 @@
-/* engines/graph/cypher/check_projection.c: WITH and RETURN. ORDER BY and WHERE see the variables of before beside the new
- * columns. After grouping or DISTINCT the old ones are gone: expressions that repeat a column are made to read it. */
+/* engines/graph/cypher/check_projection.c: checks WITH and RETURN. ORDER BY and WHERE see the
+ * earlier variables as well as the new columns. After grouping or DISTINCT the earlier ones are
+ * gone, so expressions that repeat a column are rewritten to read it. */
 #include <stdlib.h>
 
 #include "engines/graph/cypher/checker_priv.h"
@@ -33,7 +34,8 @@ static bool same_expr(struct checker *k, const struct expr *a, const struct expr
     return true;
 }
 
-/* The grouping key or aggregate that `e` repeats. Beside an aggregate only variables and properties count as keys. */
+/* Returns the grouping key or aggregate that `e` repeats. Next to an aggregate, only variables and
+ * properties count as keys. */
 static struct variable *find_computed(struct checker *k, const struct clause *c,
                                       const struct expr *e, bool beside_aggregate)
 {
@@ -86,7 +88,8 @@ static bool reads_variable(struct checker *k, const struct clause *c, const stru
     return false;
 }
 
-/* FalkorDB lets DISTINCT sort by what is no column. Many rows become one, so the key is the first of their values in that order. */
+/* FalkorDB lets DISTINCT sort by an expression that is not a column. Many rows become one, so the
+ * key is the first of their values in that order. */
 static bool aggregate_key(struct checker *k, struct clause *c, struct sort_key *key)
 {
     if (key->expr->random || !reads_variable(k, c, key->expr, true) ||

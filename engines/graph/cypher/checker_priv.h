@@ -1,5 +1,6 @@
-/* engines/graph/cypher/checker_priv.h: scopes and types. Slots are given out in rising order, so "declared before the last
- * WITH" and "declared outside of this subquery" are comparisons of numbers. */
+/* engines/graph/cypher/checker_priv.h: the checker's scopes and types. Slots are assigned in rising
+ * order, so "declared before the last WITH" and "declared outside this subquery" are comparisons of
+ * numbers. */
 #ifndef MOON_GRAPH_CHECKER_PRIV_H
 #define MOON_GRAPH_CHECKER_PRIV_H
 
@@ -10,11 +11,11 @@
 /* The branch of a query that is being checked. */
 struct frame {
     struct frame *outer;
-    uint32_t first_slot; /* lower slots belong to outer frames */
-    uint32_t floor;      /* its own below this were dropped by a WITH */
+    uint32_t first_slot; /* Lower slots belong to outer frames. */
+    uint32_t floor;      /* A WITH has dropped this frame's variables below this slot. */
     bool sees_outer;
-    const struct clause *owner; /* CALL or FOREACH, or NULL */
-    struct expr *subquery;      /* or NULL */
+    const struct clause *owner; /* The enclosing CALL or FOREACH, or NULL. */
+    struct expr *subquery;      /* The enclosing subquery expression, or NULL. */
 };
 
 struct checker {
@@ -23,8 +24,9 @@ struct checker {
     struct frame *frame;
     struct variable *last;
     uint32_t step;
-    struct exprs *aggregates;      /* where they are listed; NULL where none may stand */
-    const char *no_aggregates;     /* Says why none may, if there is a special reason. */
+    /* The list that collects aggregates, or NULL where none are allowed. */
+    struct exprs *aggregates;
+    const char *no_aggregates;     /* Says why none are allowed, if there is a special reason. */
     const struct symbol *creating; /* The name of the new element whose properties are checked. */
     bool merges_node;              /* That element is a node of a MERGE. */
 };
@@ -35,7 +37,7 @@ struct variable *check__declare(struct checker *k, struct symbol *symbol, uint32
 void check__export(struct checker *k, struct variable *v);
 /* Ends the scope of all that were declared after `last`. */
 void check__forget(struct checker *k, const struct variable *last);
-/* The variable of that name, now noted as used; NULL if none is in scope. */
+/* Returns the variable of that name and marks it as used, or NULL if none is in scope. */
 struct variable *check__use(struct checker *k, const struct symbol *symbol);
 void check__is_new(struct checker *k, const struct symbol *symbol, uint32_t at);
 

@@ -1,4 +1,5 @@
-/* engines/graph/cypher/compiler.c: errors with their place, and arrays in pools. */
+/* engines/graph/cypher/compiler.c: reports errors with their position, and grows arrays in
+ * pools. */
 #include "engines/graph/cypher/compiler.h"
 
 #include <stdarg.h>
@@ -7,7 +8,8 @@
 #include "shard/base/utf8.h"
 
 #define QUOTED_BYTES_MAX 48
-#define PIECE_BYTES ((size_t)16 << 10) /* copied or cleared between two chances to suspend */
+/* This much is copied or cleared between two chances to suspend. */
+#define PIECE_BYTES ((size_t)16 << 10)
 #define ARRAY_ITEMS_MIN 2
 
 bool compiler_run(struct compiler *cc, void (*pass)(struct compiler *cc, void *arg), void *arg)
@@ -53,7 +55,7 @@ void compiler_fail_as(struct compiler *cc, const char *error_class, uint32_t at,
     compiler_abort(cc);
 }
 
-/* Without a source it clears. */
+/* Copies `source` in pieces, or clears the target if that is NULL. */
 static void *fill(struct gctx *c, uint8_t *target, const uint8_t *source, size_t bytes)
 {
     for (size_t done = 0; target != NULL && done < bytes; done += PIECE_BYTES) {
@@ -77,7 +79,7 @@ void *gpool_room(struct gctx *c, struct gpool *pool, void *items, size_t count, 
     if (count == 0) return gpool_alloc(c, pool, ARRAY_ITEMS_MIN * item_bytes);
     if (count < ARRAY_ITEMS_MIN || (count & (count - 1)) != 0) return items;
     size_t bytes =
-        count <= INT32_MAX ? 2 * count * item_bytes : SIZE_MAX / 2; /* counts are 32 bits */
+        count <= INT32_MAX ? 2 * count * item_bytes : SIZE_MAX / 2; /* Counts have 32 bits. */
     return fill(c, gpool_alloc(c, pool, bytes), items, count * item_bytes);
 }
 

@@ -1,4 +1,4 @@
-/* engines/graph/cypher/lexer.c: text to tokens, one at a time. */
+/* engines/graph/cypher/lexer.c: splits text into tokens, one at a time. */
 #include "engines/graph/cypher/lexer.h"
 
 #include <math.h>
@@ -6,16 +6,16 @@
 
 #include "shard/base/utf8.h"
 
-#define FLOAT_TEXT_MAX 1100 /* the smallest double, written out in full */
+#define FLOAT_TEXT_MAX 1100 /* The smallest double is this long when written out in full. */
 
-/* -1 past the end. Every loop reads through here, so a huge token cannot hold the shard. */
+/* Returns -1 past the end. Every loop reads through here, so a huge token cannot hold the shard. */
 static inline int byte_at(struct compiler *cc, uint32_t at)
 {
     if (unlikely(at % 1024 == 1023)) compiler_work(cc, 256);
     return at < cc->text.len ? cc->text.data[at] : -1;
 }
 
-/* 99 for what is no digit of any base. */
+/* Returns the digit's value, or 99 if the character is not a digit in any base. */
 static unsigned digit_at(struct compiler *cc, uint32_t at)
 {
     int b = byte_at(cc, at);
@@ -24,7 +24,7 @@ static unsigned digit_at(struct compiler *cc, uint32_t at)
     return b >= 'a' && b <= 'z' ? (unsigned)(b - 'a' + 10) : 99;
 }
 
-/* The character beyond ASCII at `at`; returns its length. */
+/* Decodes the non-ASCII character at `at`, and returns its length. */
 static uint32_t decode(struct compiler *cc, uint32_t at, uint32_t *code_out)
 {
     const uint8_t *p = cc->text.data + at;
@@ -43,13 +43,14 @@ static bool is_wide_blank(uint32_t code)
            code == 0x202f || code == 0x205f || code == 0x3000 || code == 0xfeff;
 }
 
-/* Length of the character at `at` if it can be part of a word, else 0. */
+/* Returns the length of the character at `at` if it can be part of a word, or else 0. */
 static uint32_t letter_at(struct compiler *cc, uint32_t at)
 {
     int b = byte_at(cc, at);
     if (b < 0x80) return b == '_' || digit_at(cc, at) < 36;
     uint32_t code, len = decode(cc, at, &code);
-    bool punctuation = code >= 0x2000 && code <= 0x206f; /* typographic dashes and quotes */
+    /* This range has the typographic dashes and quotes. */
+    bool punctuation = code >= 0x2000 && code <= 0x206f;
     return is_wide_blank(code) || punctuation ? 0 : len;
 }
 
@@ -117,7 +118,7 @@ static void read_number(struct compiler *cc, struct token *t)
     if (t->end == first || letter_at(cc, t->end) > 0) compiler_fail(cc, t->start, "Invalid number");
 }
 
-/* The digits of \uXXXX or \UXXXXXXXX at *at. */
+/* Reads the digits of \uXXXX or \UXXXXXXXX at *at. */
 static uint32_t read_code(struct compiler *cc, uint32_t *at)
 {
     uint32_t digits = byte_at(cc, *at + 1) == 'u' ? 4 : 8, code = 0;

@@ -23,18 +23,19 @@ enum {
 struct token {
     int kind;
     uint32_t start, end;
-    uint32_t span; /* of an opening bracket: tokens to its closing one, or 0; set by the parser */
+    /* For an opening bracket, the parser sets the distance to its closing one, or 0. */
+    uint32_t span;
     union {
-        struct bytes text; /* names and strings, without quotes and escapes */
+        struct bytes text; /* The text of a name or string, without quotes and escapes. */
         uint64_t magnitude;
         double real;
     };
 };
 
-/* The first token of cc->text at or after `from`. */
+/* Returns the first token of cc->text at or after `from`. */
 struct token token_read(struct compiler *cc, uint32_t from);
 struct gvalue token_number(struct compiler *cc, const struct token *t, bool negative);
-/* The value of true, false or null; false for other tokens. */
+/* Gives the value of true, false or null. Returns false for other tokens. */
 bool token_constant(const struct token *t, struct gvalue *out);
 _Noreturn void token_unexpected(struct compiler *cc, const struct token *t, const char *expected);
 

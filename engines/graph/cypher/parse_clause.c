@@ -1,4 +1,4 @@
-/* engines/graph/cypher/parse_clause.c: clauses, queries, and the statement as a whole. */
+/* engines/graph/cypher/parse_clause.c: parses clauses, queries, and the statement as a whole. */
 #include "engines/graph/cypher/parser_priv.h"
 #include "engines/graph/procedures/procedures.h"
 
@@ -274,7 +274,7 @@ static void parse_index(struct parser *p, struct clause *c)
         take_word(p, "RANGE");
     expect_word(p, "INDEX");
     if (token_is_name(p->t) && (token_is(p->t + 1, "FOR") || token_is(p->t + 1, "IF")))
-        p->t++; /* indexes are known by label and property, not by a name */
+        p->t++; /* The name is skipped: indexes are known by label and property. */
     spec.lenient = take_word(p, "IF");
     if (spec.lenient && c->kind == CLAUSE_CREATE_INDEX) expect_word(p, "NOT");
     if (spec.lenient) expect_word(p, "EXISTS");
@@ -371,7 +371,8 @@ struct query *parse__query(struct parser *p)
     return q;
 }
 
-/* Into the scratch pool. Brackets are paired whatever their shape: the parser finds the wrong ones. */
+/* Reads all tokens into the scratch pool. Brackets are paired whatever their shape; the parser
+ * finds mismatches. */
 static const struct token *read_tokens(struct compiler *cc)
 {
     uint32_t open[CYPHER_NESTING_MAX], depth = 0;

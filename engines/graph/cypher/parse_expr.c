@@ -1,4 +1,5 @@
-/* engines/graph/cypher/parse_expr.c: expressions, by precedence climbing. Every form that holds a pattern becomes a subquery. */
+/* engines/graph/cypher/parse_expr.c: parses expressions by precedence climbing. Every form that
+ * holds a pattern becomes a subquery. */
 #include "engines/graph/cypher/parser_priv.h"
 #include "engines/graph/udf/udf.h"
 
@@ -45,7 +46,7 @@ static const struct infix {
     {TOKEN_WORD, LEVEL_PREDICATE, EXPR_OPERATE, GV_ENDS_WITH, "ENDS", "WITH"},
 };
 
-/* In the order of their enums. */
+/* These names are in the order of their enums. */
 const char *const aggregate_names[] = {
     "count",          "sum", "avg", "min", "max", "collect", "stDev", "stDevP", "percentileCont",
     "percentileDisc", NULL};
@@ -370,7 +371,7 @@ static struct expr *parse_bare_atom(struct parser *p)
     struct gvalue constant;
     if (token_constant(p->t, &constant) && take(p, TOKEN_WORD)) return literal(p, constant);
     if (token_is_name(p->t)) return parse_named(p);
-    bool negative = take(p, '-'); /* parse_prefix() leaves it only before a number */
+    bool negative = take(p, '-'); /* parse_prefix() leaves a minus only before a number. */
     if (token_is_number(p->t)) return literal(p, token_number(p->cc, p->t++, negative));
     if (negative) token_unexpected(p->cc, p->t, "a number");
     if (take(p, TOKEN_STRING)) return literal(p, gv_string(p->t[-1].text));

@@ -1,4 +1,5 @@
-/* engines/graph/cypher/parse_pattern.c: names, and patterns such as p = (a:Label {key: 1})-[r:TYPE*1..3]->(b). */
+/* engines/graph/cypher/parse_pattern.c: parses names, and patterns such as p = (a:Label {key:
+ * 1})-[r:TYPE*1..3]->(b). */
 #include "engines/graph/cypher/parser_priv.h"
 
 struct symbol *parse__symbol(struct parser *p)

@@ -1,5 +1,6 @@
-/* engines/graph/cypher/parser_priv.h: recursive descent over an array of tokens. It never backtracks: where a pattern and
- * an expression begin alike, it looks behind the closing bracket, whose place every opening one knows. */
+/* engines/graph/cypher/parser_priv.h: a recursive-descent parser over an array of tokens. It never
+ * backtracks: where a pattern and an expression begin alike, it looks past the closing bracket,
+ * whose position every opening one records. */
 #ifndef MOON_GRAPH_PARSER_PRIV_H
 #define MOON_GRAPH_PARSER_PRIV_H
 
@@ -9,9 +10,9 @@
 struct parser {
     struct compiler *cc;
     struct statement *statement;
-    const struct token *t; /* the next one; the last is TOKEN_END */
+    const struct token *t; /* The next token. The last one is TOKEN_END. */
     uint32_t nesting;
-    uint32_t height_max; /* of the expressions of the subquery being read */
+    uint32_t height_max; /* The greatest height among the expressions of the current subquery. */
 };
 
 static inline bool take(struct parser *p, int kind)
@@ -41,7 +42,7 @@ static inline void descend(struct parser *p)
         compiler_fail(p->cc, p->t->start, "The query is nested more than %d levels deep",
                       CYPHER_NESTING_MAX);
 }
-/* The text from a token up to the last one taken. */
+/* Returns the text from a token up to the last one consumed. */
 static inline struct bytes text_since(const struct parser *p, const struct token *first)
 {
     return bytes_view(p->cc->text.data + first->start, p->t[-1].end - first->start);
@@ -53,13 +54,13 @@ struct name *parse__name(struct parser *p, enum graph_names kind);
 /* Keeps each name once, with the last of its values if there are any. */
 void parse__drop_duplicates(struct names *names, struct exprs *values);
 struct path *parse__path(struct parser *p);
-/* Whether a node followed by a relationship begins at `t`. */
+/* Returns true if a node followed by a relationship begins at `t`. */
 bool parse__is_pattern(const struct token *t);
 enum shortest parse__shortest_kind(const struct token *t);
 
 /* parse_expr.c */
 struct expr *parse__expr(struct parser *p);
-struct expr *parse__where(struct parser *p); /* NULL if there is no WHERE */
+struct expr *parse__where(struct parser *p); /* Returns NULL if there is no WHERE. */
 struct expr *parse__postfix(struct parser *p);
 struct expr *parse__atom(struct parser *p);
 struct expr *parse__variable(struct parser *p);
@@ -67,6 +68,6 @@ struct bytes parse__dotted_name(struct parser *p);
 
 /* parse_clause.c */
 struct query *parse__query(struct parser *p);
-void parse__match(struct parser *p, struct clause *c); /* after the keyword */
+void parse__match(struct parser *p, struct clause *c); /* The keyword has been consumed. */
 
 #endif

@@ -1,4 +1,4 @@
-/* engines/graph/cypher/scope.c: which variable a name means. */
+/* engines/graph/cypher/scope.c: resolves names to variables. */
 #include "engines/graph/cypher/checker_priv.h"
 
 void check__export(struct checker *k, struct variable *v)

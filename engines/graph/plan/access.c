@@ -46,7 +46,8 @@ double plan__selectivity(const struct planner *p, const struct variable *v)
     return share;
 }
 
-/* Reads a condition as "v.key, or id(v), against a value that is known", into the key and one bound of `s`. */
+/* Reads a condition that compares v.key, or id(v), with a known value into the key and one bound of
+ * `s`. */
 static bool read_bound(const struct planner *p, const struct expr *e, struct seek *s)
 {
     bool compares = e->kind == EXPR_COMPARE && e->op != GV_NE;
@@ -94,8 +95,9 @@ static bool has_index(const struct planner *p, const struct seek *s)
            (points && graph_has_unique(p->cc->c->txn, index_of(p, s)));
 }
 
-/* The scan `a` as a seek by what `e` says; no type if there is no such seek. A seek is always rated below the scan, however few
- * entities there are now: the statement may be about to add millions. */
+/* Turns the scan `a` into a seek by the condition `e`. The result has no type if that is
+ * impossible. A seek is always rated below the scan, however few entities there are now, since the
+ * statement may be about to add millions. */
 static struct access seek_by(const struct planner *p, struct access a, const struct expr *e)
 {
     struct seek *s = &a.seek;
@@ -118,7 +120,7 @@ static struct access seek_by(const struct planner *p, struct access a, const str
     return a;
 }
 
-/* A seek for each choice of an OR; for an AND among them, that of its best term. */
+/* Makes a seek for each branch of an OR. A branch that is an AND uses its best term. */
 static struct access seek_any(const struct planner *p, struct access scan, const struct expr *any)
 {
     struct access all = {.type = &op_any_seek, .seek = scan.seek};
@@ -167,7 +169,7 @@ static struct access seek_drawn(const struct planner *p, const struct seek *scan
     return (struct access){0};
 }
 
-/* What the condition makes of a scan; no type if it does not help. */
+/* Narrows a scan by the condition. The result has no type if the condition does not help. */
 static struct access narrow(const struct builder *b, struct access scan,
                             struct condition *condition)
 {
@@ -186,7 +188,7 @@ static struct access narrow(const struct builder *b, struct access scan,
     return a;
 }
 
-/* How many of the label's first nodes repeat an earlier one's value of the key. */
+/* Returns how many of the label's first nodes repeat an earlier one's value of the key. */
 static uint32_t sample_repeats(const struct planner *p, const struct seek *s)
 {
     struct gctx *c = p->cc->c;
@@ -230,7 +232,7 @@ static void try_label(const struct builder *b, struct seek seek, struct conditio
     for (uint32_t i = 0; i < uses.count; i++) {
         compiler_work(b->p->cc, 2);
         if (i > 0 && uses.at[i] == uses.at[i - 1])
-            continue; /* it reads the variable several times */
+            continue; /* The condition reads the variable several times. */
         plan__keep_cheaper(b->p, best, narrow(b, scan, uses.at[i]));
     }
 }

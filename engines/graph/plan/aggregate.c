@@ -6,15 +6,15 @@
 #define SCALE 0x1p-64
 
 struct accumulator {
-    int64_t count; /* of values that were not null */
+    int64_t count; /* The number of values that were not null. */
     union {
         struct {
             struct gvalue value;
-            double scaled; /* avg: the sum times SCALE, for when the sum overflows */
+            double scaled; /* For avg: the sum times SCALE, in case the sum overflows. */
         };
         struct {
             double mean, squares;
-        }; /* Welford's method */
+        }; /* These are for Welford's method. */
         struct {
             struct collection values;
             double percentile;
@@ -23,8 +23,8 @@ struct accumulator {
 };
 
 struct grouping {
-    struct row_table groups; /* payload: an accumulator for each aggregate */
-    struct row_table seen;   /* for DISTINCT: a value and its accumulator's address */
+    struct row_table groups; /* Each row's payload is an accumulator for each aggregate. */
+    struct row_table seen;   /* For DISTINCT: pairs of a value and its accumulator's address. */
     struct gvalue *key;
 };
 

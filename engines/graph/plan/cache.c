@@ -49,7 +49,7 @@ static void compile_statement(struct compiler *cc, void *arg)
     cypher_check(cc, &s->statement);
 }
 
-/* Takes a reference. What stood at `way` is overwritten. */
+/* Puts the statement first in its set and takes a reference. The entry at `way` is overwritten. */
 static struct cached_statement *put_first(struct cached_statement **set, size_t way,
                                           struct cached_statement *s)
 {

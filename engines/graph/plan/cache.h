@@ -1,5 +1,6 @@
-/* engines/graph/plan/cache.h: statements by their text, each with its plans for the graphs it last ran on. Both are
- * counted references, so a suspended query keeps what the cache has dropped. */
+/* engines/graph/plan/cache.h: caches statements by their text, each with its plans for the graphs
+ * that it last ran on. Both are reference-counted, so a suspended query keeps what the cache has
+ * dropped. */
 #ifndef MOON_GRAPH_CACHE_H
 #define MOON_GRAPH_CACHE_H
 
@@ -8,14 +9,14 @@
 
 #define CACHE_SETS 64
 #define CACHE_WAYS 4
-#define CACHE_PLANS 4 /* of one statement */
+#define CACHE_PLANS 4 /* The most plans of one statement. */
 
 struct cached_plan {
     struct plan plan;
     struct gpool pool;
     uint32_t references;
     uint64_t schema_stamp;
-    uint64_t entities; /* of the graph, when it was made */
+    uint64_t entities; /* The size of the graph when the plan was made. */
 };
 struct cached_statement {
     struct statement statement;
@@ -25,7 +26,7 @@ struct cached_statement {
     struct bytes text;
     struct cached_plan *plans[CACHE_PLANS];
 };
-/* All zero is empty. In each set the one used last comes first. */
+/* A zeroed cache is empty. In each set, the most recently used statement comes first. */
 struct statement_cache {
     struct cached_statement *sets[CACHE_SETS][CACHE_WAYS];
 };

@@ -84,7 +84,7 @@ static bool eval_list(struct run *r, const struct expr *e, struct gvalue *out)
     return out->items != NULL && gv_nest(r->c, out);
 }
 
-/* The entries of `base`, and over them those written. */
+/* Builds a map from the entries of `base`, overridden by those in the expression. */
 static bool build_map(struct run *r, const struct expr *e, struct gvalue base, struct gvalue *out)
 {
     struct gv_entry *entries =
@@ -120,7 +120,7 @@ static bool eval_map_projection(struct run *r, const struct expr *e, struct gval
     return (!e->op || gv_properties(r->c, *out, &base)) && build_map(r, e, base, out);
 }
 
-/* How often each truth came up. */
+/* Counts how often each truth value has occurred. */
 struct tally {
     uint32_t of[TRUTH_FAILED];
 };
@@ -245,7 +245,7 @@ static bool comprehend(struct run *r, const struct expr *e, struct gvalue list, 
     return collection_value(r, result, out);
 }
 
-/* Frees all that was made since the mark but `v`. */
+/* Frees everything that was allocated since the mark, except `v`. */
 static bool compact(struct run *r, struct run_mark mark, struct gvalue *v)
 {
     struct gpool aside = {0};
@@ -314,6 +314,6 @@ bool eval_compound(struct run *r, const struct expr *e, struct gvalue *out)
     if (!gctx_work(r->c, 1 + (size_t)e->args.count) || !evaluators[e->kind](r, e, out))
         return false;
     if (!value_borrows(*out)) run_discard(r, mark);
-    r->kept = mark.kept; /* the operators of a subquery have ended */
+    r->kept = mark.kept; /* The operators of a subquery have ended by now. */
     return true;
 }

@@ -1,5 +1,6 @@
-/* engines/graph/plan/explain.c: a plan as text, in the form that FalkorDB's clients parse: an operator a line, and under it,
- * four blanks further in, those that feed it. And the counting for PROFILE. */
+/* engines/graph/plan/explain.c: prints a plan in the form that FalkorDB's clients parse: one
+ * operator a line, with its inputs below it, indented by four spaces. It also counts rows and time
+ * for PROFILE. */
 #include <inttypes.h>
 
 #include "engines/graph/plan/run.h"
@@ -49,7 +50,7 @@ static void describe_traversal(struct buf *line, const struct traversal *t)
     add_symbol(line, t->direction == DIRECTION_IN ? ")<-[" : ")-[", e->symbol);
     for (uint32_t i = 0; i < e->labels.count; i++)
         add_symbol(line, i == 0 ? ":" : ",",
-                   e->labels.at[i]->symbol); /* clients split the line at bars */
+                   e->labels.at[i]->symbol); /* Clients split the line at bars. */
     if (e->variable_length) buf_addf(line, "*%u..", e->hops_min);
     if (e->variable_length && e->hops_max != HOPS_UNBOUNDED) buf_addf(line, "%u", e->hops_max);
     add_symbol(line, t->direction == DIRECTION_OUT ? "]->(" : "]-(", t->to->symbol);

@@ -9,10 +9,11 @@
 struct hops {
     uint32_t node;
     enum direction direction;
-    uint32_t list; /* of the node's: twice the index of the type, plus 1 for incoming */
+    /* Which of the node's lists is read: twice the type's index, plus 1 for incoming. */
+    uint32_t list;
     uint32_t next, count;
     uint64_t cursor;
-    bool skips_loops; /* a loop is both outgoing and incoming, and counts once */
+    bool skips_loops; /* A loop is both outgoing and incoming, but must count once. */
     struct graph_hop batch[HOPS_BATCH];
 };
 
@@ -23,7 +24,7 @@ static inline void hops_open(struct hops *h, uint32_t node, enum direction direc
     h->list = h->next = h->count = 0;
     h->cursor = 0;
 }
-/* False at the end, or if the query has failed. */
+/* Returns false at the end, or if the query has failed. */
 bool hops_next(struct run *r, const struct traversal *t, struct hops *h, struct graph_hop *out);
 
 static inline enum direction direction_reversed(enum direction d)

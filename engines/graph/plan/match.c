@@ -6,10 +6,11 @@
 #include "engines/graph/plan/hops.h"
 #include "engines/graph/plan/planner_priv.h"
 
-#define PATTERN_NODES_MAX 2000 /* planning is quadratic */
-#define HOPS_GUESSED 4         /* of a path without an upper bound */
+#define PATTERN_NODES_MAX 2000 /* The limit is needed because planning is quadratic. */
+#define HOPS_GUESSED 4         /* The assumed length of a path without an upper bound. */
 #define FEW_NODES_SHARE 0.06 /* A scan that keeps a smaller share of the nodes is a narrow start. */
-#define ROW_COST 8           /* of a row that goes on, against an entity that is only looked at */
+/* The cost of a row that is passed on, relative to an entity that is only examined. */
+#define ROW_COST 8
 
 /* A relationship of the pattern with its ends. */
 struct segment {
@@ -27,7 +28,7 @@ struct matcher {
     ARRAY(struct segment) segments;
     ARRAY(const struct element *) nodes;
     struct slots taken;
-    bool is_first; /* one row has come so far, and those of this clause go straight to the next */
+    bool is_first; /* Only one row reaches this clause, and its rows go straight to the next. */
 };
 
 static bool is_pending(const struct matcher *m, const struct variable *v)
@@ -107,7 +108,7 @@ static struct expr *equality(struct matcher *m, struct expr *a, struct expr *b)
     return e;
 }
 
-/* all(hop IN relationships WHERE test) */
+/* Builds `all(hop IN relationships WHERE test)`. */
 static struct expr *for_all_hops(struct matcher *m, const struct element *edge, struct expr *test)
 {
     struct expr *e = expr_new(m->cc, EXPR_ITERATE, edge->at, expr_of_variable(m->cc, edge->hop),
@@ -191,7 +192,7 @@ static void add_hop_tests(struct matcher *m, const struct segment *s, struct tra
     }
 }
 
-/* Whether it makes no difference how often a row leaves this clause. */
+/* Returns true if it makes no difference how often a row leaves this clause. */
 static bool ignores_duplicates(const struct matcher *m)
 {
     const struct clause *next = m->clause->next;
@@ -252,7 +253,7 @@ static void plan_segment(struct matcher *m, struct segment *s)
     t.from_bound = !is_pending(m, t.from);
     t.to_bound = !is_pending(m, t.to) || t.to == t.from;
     if (s->path->shortest ==
-        SHORTEST_NO) { /* a shortest path does not depend on the rest of the pattern */
+        SHORTEST_NO) { /* A shortest path does not depend on the rest of the pattern. */
         t.taken = m->taken;
         APPEND(m->cc, m->taken, s->edge->variable->slot);
     }
@@ -266,7 +267,7 @@ static void plan_segment(struct matcher *m, struct segment *s)
     s->planned = true;
 }
 
-/* Rows that come out for each that goes in. */
+/* Estimates the rows that come out for each that goes in. */
 static double guess_rows(const struct matcher *m, const struct segment *s)
 {
     const struct element *e = s->edge;
@@ -352,7 +353,7 @@ static bool plan_start(struct matcher *m)
     return true;
 }
 
-/* They come last, when both ends and all that their tests may read are bound. */
+/* Shortest paths are planned last, when both ends and all that their tests may read are bound. */
 static bool plan_shortest_path(struct matcher *m)
 {
     for (uint32_t i = 0; i < m->segments.count; i++) {

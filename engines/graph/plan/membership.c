@@ -1,23 +1,25 @@
-/* engines/graph/plan/membership.c: `x IN list` where the list is long and the same for many rows: it is put into a hash table.
+/* engines/graph/plan/membership.c: evaluates `x IN list` with a hash table, if the list is long and
+ * the same for many rows.
  *
- * A list without variables is the same for the whole statement. One in a variable is the same while the operator op_fixed_list
- * runs, which the planner puts before the MATCH that reads it. */
+ * A list without variables is the same for the whole statement. One in a variable is the same while
+ * the operator op_fixed_list runs, which the planner puts before the MATCH that reads it. */
 #include <math.h>
 
 #include "engines/graph/plan/rows.h"
 #include "engines/graph/plan/run.h"
 
 #define HASHED_ITEMS_MIN 16
-#define WALKS_BEFORE_HASHING 2 /* a table costs as much as some walks through the list */
-#define CONSTANT_LISTS_MAX 64  /* of a statement: they are looked for one by one */
+#define WALKS_BEFORE_HASHING 2 /* Building a table costs as much as a few walks through the list. */
+/* A statement's lists are searched one by one, so their number is limited. */
+#define CONSTANT_LISTS_MAX 64
 
 struct membership {
     struct membership *next;
     const struct expr *expr;
     bool varies, has_null;
     uint32_t walks;
-    struct gvalue list;     /* once it is hashed */
-    struct row_table items; /* empty: not yet */
+    struct gvalue list;     /* It is set once the list is hashed. */
+    struct row_table items; /* It is empty until then. */
 };
 
 static bool fixed_list(struct run *r, const struct op *op)
@@ -41,7 +43,7 @@ static bool is_constant(const struct expr *e)
     return e->kind != EXPR_VARIABLE && e->kind != EXPR_SUBQUERY && !e->random;
 }
 
-/* NULL: its list is walked. */
+/* Returns NULL if the expression's list is to be walked instead. */
 static struct membership *membership_of(struct run *r, const struct expr *e)
 {
     bool is_variable = e->args.at[1]->kind == EXPR_VARIABLE;
@@ -73,7 +75,7 @@ static bool hash_list(struct run *r, struct membership *m, struct gvalue list)
     return true;
 }
 
-/* For these, equal and the same in a table mean one thing. */
+/* For these values, Cypher's equality is the same as equality in a table. */
 static bool is_plain(struct gvalue v)
 {
     return v.type == GV_FLOAT

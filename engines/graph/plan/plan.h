@@ -13,16 +13,16 @@
 
 #include "engines/graph/cypher/ast.h"
 
-#define PLAN_OPERATORS_MAX 20000 /* they call each other, so this bounds the stack */
+#define PLAN_OPERATORS_MAX 20000 /* Operators call each other, so this bounds the stack. */
 
 struct run;
 struct op;
 
 struct op_type {
-    const char *name; /* NULL: EXPLAIN leaves it out */
+    const char *name; /* If it is NULL, EXPLAIN leaves the operator out. */
     bool (*run)(struct run *r, const struct op *op);
     bool (*take)(struct run *r, const struct op *op, void *state);
-    enum { SHOWS_NAME, SHOWS_SEEK, SHOWS_TRAVERSAL } shows; /* in EXPLAIN */
+    enum { SHOWS_NAME, SHOWS_SEEK, SHOWS_TRAVERSAL } shows; /* What EXPLAIN shows of it. */
 };
 
 struct chain {
@@ -38,9 +38,10 @@ struct seek {
     const struct variable *variable;
     bool edges;
     const struct name *label, *key;
-    const struct expr *equal, *among, *prefix, *low, *high; /* without a key: of the id */
-    ARRAY(struct seek) choices;                             /* what any of these finds */
-    bool descending;                                        /* of an ordered scan */
+    const struct expr *equal, *among, *prefix, *low, *high; /* Without a key, these bound the id. */
+    /* The seek finds whatever any of these finds. */
+    ARRAY(struct seek) choices;
+    bool descending; /* The direction of an ordered scan. */
 };
 
 /* A condition on every relationship, or every node, of a path of variable length. */
@@ -52,30 +53,31 @@ struct hop_test {
 struct traversal {
     const struct element *edge;
     const struct variable *from, *to;
-    enum direction direction; /* seen from `from` */
-    bool backwards;           /* from the right of the pattern to its left */
+    enum direction direction; /* The direction as seen from `from`. */
+    bool backwards;           /* It goes from the right of the pattern to its left. */
     bool from_bound, to_bound;
-    bool needs_list; /* of variable length: somebody reads the relationships */
+    bool needs_list; /* For variable length: the query reads the list of relationships. */
     bool all_shortest;
-    bool prefetches;    /* the nodes that it reaches will be read */
-    struct slots taken; /* relationships, and lists of them, that this MATCH has used already */
+    bool prefetches; /* The nodes that it reaches will be read. */
+    /* The relationships, and lists of them, that this MATCH has already used. */
+    struct slots taken;
     ARRAY(struct hop_test) tests;
-    const struct seek *target; /* another way to find `to`, by `equal`; may be NULL */
+    const struct seek *target; /* Another way to find `to`, by `equal`, or NULL. */
 };
 
 struct op {
     const struct op_type *type;
     struct op *next, *previous;
-    uint32_t index; /* a sink has its owner's */
+    uint32_t index; /* A sink has its owner's index. */
     const struct clause *clause;
-    bool is_presorted; /* Sort: rows come in the order of its first key */
+    bool is_presorted; /* For Sort: rows arrive in the order of its first key. */
     ARRAY(struct chain) inputs;
     union {
-        const struct op *owner; /* sink */
+        const struct op *owner; /* For a sink: the operator that takes its rows. */
         struct seek seek;
         struct traversal traversal;
         struct exprs conditions;
-        struct slots slots; /* Eager, Sort, Merge: what they keep of a row */
+        struct slots slots; /* What Eager, Sort and Merge keep of a row. */
         const struct path *path;
         const struct query *query;
         const struct expr *subquery, *membership;
@@ -102,8 +104,9 @@ struct plan {
     const struct statement *statement;
     bool no_indexes, no_optimizer;
     struct chain main;
-    const struct op **subqueries; /* by expr.index */
-    uint32_t *name_ids;           /* by name.index; GRAPH_NONE: the graph had no such name */
+    const struct op **subqueries; /* They are indexed by expr.index. */
+    /* They are indexed by name.index. GRAPH_NONE means that the graph had no such name. */
+    uint32_t *name_ids;
     uint32_t op_count;
 };
 

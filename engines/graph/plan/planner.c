@@ -1,6 +1,6 @@
-/* engines/graph/plan/planner.c: clauses to operators. In Cypher a clause sees all that earlier clauses wrote and nothing of
- * later ones; rows, however, travel one at a time. So where several rows may pass, an Eager stands between a clause that
- * writes and its neighbours. */
+/* engines/graph/plan/planner.c: turns clauses into operators. In Cypher a clause sees all that
+ * earlier clauses wrote and nothing of later ones, but rows travel one at a time. So where several
+ * rows may pass, an Eager separates a clause that writes from its neighbours. */
 #include "engines/graph/plan/planner_priv.h"
 
 static void plan_query(struct builder *b, const struct query *q);
@@ -40,7 +40,7 @@ static struct op *wrap(struct builder *b, const struct op_type *type, const stru
     return op;
 }
 
-/* For a chain that runs once for each row of `b`. */
+/* Returns a builder for a chain that runs once for each row of `b`. */
 static struct builder nested(const struct builder *b, bool writes)
 {
     return (struct builder){
@@ -84,7 +84,7 @@ static void plan_where(struct builder *b, const struct clause *c)
     APPEND(b->p->cc, op->conditions, c->where);
 }
 
-/* MATCH (n:Label) or ()-[r:TYPE]->(), only to be counted: the graph knows. */
+/* Plans a MATCH (n:Label) or ()-[r:TYPE]->() that is only counted, from the graph's own counts. */
 static bool plan_count(struct builder *b, const struct clause *c)
 {
     const struct clause *next = c->next;

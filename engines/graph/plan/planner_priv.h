@@ -1,4 +1,5 @@
-/* engines/graph/plan/planner_priv.h: the planner: clauses in planner.c, patterns in match.c, where they start in access.c. */
+/* engines/graph/plan/planner_priv.h: what the planner's files share. Clauses are planned in
+ * planner.c, patterns in match.c, and their starting points in access.c. */
 #ifndef MOON_GRAPH_PLANNER_PRIV_H
 #define MOON_GRAPH_PLANNER_PRIV_H
 
@@ -7,7 +8,7 @@
 /* One of the terms that AND joins in a WHERE, or a label or property of the pattern. */
 struct condition {
     struct expr *expr;
-    uint32_t waits; /* uses of variables that are not bound yet */
+    uint32_t waits; /* The number of its uses of variables that are not bound yet. */
     bool placed;
 };
 struct conditions {
@@ -16,48 +17,50 @@ struct conditions {
 };
 /* A variable of the pattern that is being planned. */
 struct binding {
-    bool pending;           /* no operator sets it yet */
-    struct conditions uses; /* a condition for each time that it is read */
+    bool pending;           /* No operator sets it yet. */
+    struct conditions uses; /* The conditions that read it, once for each use. */
 };
 
 struct planner {
     struct compiler *cc;
     struct plan *plan;
-    struct binding *bindings; /* by slot */
+    struct binding *bindings; /* They are indexed by slot. */
 };
 
 /* A chain under construction. */
 struct builder {
     struct planner *p;
     struct chain chain;
-    bool many;        /* more than one row may come out of it */
-    bool read, wrote; /* the graph, since the last Eager */
-    bool repeated;    /* the chain is run for each row of another */
-    bool stable;      /* the graph does not change between the rows that reach a MATCH */
-    const struct clause *presorted; /* rows come in the order of its first sort key */
-    bool only_exists;               /* nobody asks for more than whether there is a row */
+    bool many;        /* More than one row may come out of it. */
+    bool read, wrote; /* It has read or written the graph since the last Eager. */
+    bool repeated;    /* The chain runs once for each row of another. */
+    bool stable;      /* The graph does not change between the rows that reach a MATCH. */
+    const struct clause *presorted; /* Rows arrive in the order of this clause's first sort key. */
+    bool only_exists;               /* Only the existence of a row matters. */
 };
 
 struct op *plan__append(struct builder *b, const struct op_type *type, const struct clause *c);
 void plan__match(struct builder *b, const struct clause *c);
 
 struct access {
-    const struct op_type *type; /* NULL: there is none */
+    const struct op_type *type; /* It is NULL if there is no such access. */
     struct seek seek;
-    double cost;                  /* entities looked at */
-    struct condition *implied[2]; /* what needs no Filter then */
+    double cost;                  /* The estimated number of entities examined. */
+    struct condition *implied[2]; /* The conditions that need no Filter with this access. */
 };
-/* The cheapest way to find a node or relationship without a neighbour. */
+/* Returns the cheapest way to find a node or relationship without a neighbour. */
 struct access plan__access(const struct builder *b, const struct element *e, bool is_edge);
-/* Makes `a`, the first access of the query, read an index in the order that the WITH or RETURN `next` wants its first few rows in.
- * False: there is no such index, or `a` is better. */
+/* Makes `a`, the query's first access, read an index in the order in which the WITH or RETURN
+ * `next` wants its first few rows. Returns false if there is no such index, or `a` is better as it
+ * is. */
 bool plan__order(const struct planner *p, const struct clause *next, struct access *a);
 void plan__keep_cheaper(const struct planner *p, struct access *best, struct access a);
-/* The share of all entities that is guessed to pass the conditions that wait only for this variable. */
+/* Estimates the share of all entities that pass the conditions which wait only for this
+ * variable. */
 double plan__selectivity(const struct planner *p, const struct variable *v);
-/* How many nodes or relationships have the label or type; NULL: any. */
+/* Returns how many nodes or relationships have the label or type, or any if it is NULL. */
 double plan__count(const struct planner *p, bool edges, const struct name *name);
-/* Whether all variables that it reads are bound. */
+/* Returns true if all variables that `e` reads are bound. */
 bool plan__is_ready(const struct planner *p, const struct expr *e);
 
 static inline bool expr_is(const struct expr *e, const struct variable *v)

@@ -12,8 +12,8 @@
 
 #define WORK_BETWEEN_CLOCKS 512
 #define IDLE_QUERIES_MAX 16
-#define TEXT_BYTES_MAX ((size_t)1 << 30) /* places in it are 32 bits */
-#define SHALLOW_OPERATORS_MAX 500        /* the stack of a larger plan goes back to the system */
+#define TEXT_BYTES_MAX ((size_t)1 << 30) /* Offsets in the text have 32 bits. */
+#define SHALLOW_OPERATORS_MAX 500        /* The stack of a larger plan is returned to the system. */
 
 struct gquery_cache {
     struct statement_cache statements;
@@ -33,8 +33,8 @@ struct gquery {
     struct run run;
     enum gquery_state state;
     bool was_cached;
-    bool running;                    /* it has frames on its stack */
-    uint64_t started, slice_started; /* clock_ticks() */
+    bool running;                    /* It has frames on its stack. */
+    uint64_t started, slice_started; /* These are values of clock_ticks(). */
     uint32_t budget_us;
 };
 
@@ -154,7 +154,7 @@ static void fiber_main(void *arg)
         q->running = true;
         run_to_end(q);
         q->run.profile = NULL;
-        q->options.timeout_ms = 0; /* the work is done */
+        q->options.timeout_ms = 0; /* The work is done, so it can no longer time out. */
         q->options.is_killed = NULL;
         pool_release(&q->c, &q->run.pool);
         pool_release(&q->c, &q->c.scratch);

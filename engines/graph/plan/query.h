@@ -18,22 +18,23 @@ void gquery_cache_free(struct gquery_cache *cache);
 enum gquery_mode { GQUERY_RUN, GQUERY_EXPLAIN, GQUERY_PROFILE };
 struct gquery_options {
     enum gquery_mode mode;
-    bool no_indexes, no_optimizer; /* the same rows the slow way */
+    bool no_indexes, no_optimizer; /* These give the same rows by the slow way. */
     bool strict;                   /* It refuses what openCypher forbids. */
-    uint64_t timeout_ms;           /* since gquery_new(); 0: none */
-    size_t memory_bytes_max;       /* 0: no cap */
-    struct work_memory memory;     /* empty; it names the workspace */
-    bool may_read_files;           /* LOAD CSV is allowed */
+    uint64_t timeout_ms;           /* It counts from gquery_new(); 0 means no limit. */
+    size_t memory_bytes_max;       /* 0 means no limit. */
+    struct work_memory memory;     /* It is empty, and only names the workspace. */
+    bool may_read_files;           /* LOAD CSV is allowed. */
     int64_t now_us;
     uint64_t seed;
-    /* Takes each row, borrowed for the call; of EXPLAIN and PROFILE each line instead, as one string. It runs on the
-     * query's stack. False: stop, with an error if it called gctx_fail(). */
+    /* Takes each row, which is borrowed for the call. For EXPLAIN and PROFILE it takes each line as
+     * one string. It runs on the query's stack. Returning false stops the query, with an error if
+     * gctx_fail() was called. */
     bool (*row)(void *arg, struct gctx *c, const struct gvalue *values, uint32_t count);
     /* If set, runs on the query's stack after the last row. */
     bool (*finish)(void *arg, struct gctx *c);
     /* If set, it is asked on the query's stack from time to time. */
     bool (*is_killed)(void *arg);
-    bool no_statement; /* there is no text: only `finish` runs, in slices and under the limits */
+    bool no_statement; /* There is no text: only `finish` runs, in slices and under the limits. */
     void *arg;
 };
 enum gquery_state { GQUERY_SUSPENDED, GQUERY_PARSED, GQUERY_DONE, GQUERY_FAILED };
@@ -42,15 +43,17 @@ struct gquery;
 /* Copies the text, which may begin with `CYPHER a=1 …`. */
 struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
                           const struct gquery_options *options);
-/* Works for about budget_us; 0: without a pause. */
+/* Works for about budget_us, or without a pause if that is 0. */
 enum gquery_state gquery_step(struct gquery *q, uint32_t budget_us);
-/* For a query that gets no steps. False: its time is over, and it has that error. */
+/* Checks a query that gets no steps. If its time is over, sets that error and returns false. */
 bool gquery_check_timeout(struct gquery *q, uint64_t now_ticks);
-/* In any state. A suspended query is unwound first, so its transaction must not have ended yet. */
+/* Frees a query in any state. A suspended one is unwound first, so its transaction must still be
+ * open. */
 void gquery_free(struct gquery *q);
-struct gctx *gquery_context(struct gquery *q); /* its `error` after GQUERY_FAILED */
+/* After GQUERY_FAILED, the context has the `error`. */
+struct gctx *gquery_context(struct gquery *q);
 
-/* From GQUERY_PARSED on. No columns: there is no RETURN. */
+/* These are valid from GQUERY_PARSED on. A query without RETURN has no columns. */
 bool gquery_writes(const struct gquery *q);
 /* True if the rest of it reads nothing but its transaction's version, so that any thread may run it. A procedure may read the
  * full-text and vector indexes, which have no versions. */

@@ -146,5 +146,5 @@ struct row_entry *row_table_add(struct run *r, struct row_table *t, const struct
 void pool_release(struct gctx *c, struct gpool *pool)
 {
     while (gpool_drop_block(c, pool))
-        (void)gctx_work(c, 16); /* also after a timeout */
+        (void)gctx_work(c, 16); /* It goes on even after a timeout. */
 }

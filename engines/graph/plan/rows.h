@@ -11,9 +11,10 @@ struct row_list {
     const struct sort_key *keys;
     uint32_t key_count;
     struct gvalue **rows;
-    size_t count, allocated; /* the rows between the two are used again */
+    size_t count, allocated; /* The rows between these two counts are reused. */
 };
-/* The place of the next row, for its keys; row_list_commit() adds it, with the slots of the current row. */
+/* Returns the next row, for the caller to fill in its keys. row_list_commit() then adds it, with
+ * the slots of the current row. */
 struct gvalue *row_list_reserve(struct run *r, struct row_list *list);
 void row_list_commit(struct run *r, struct row_list *list);
 /* The `take` of an operator whose state is a list without keys. */
@@ -21,25 +22,26 @@ bool row_list_take(struct run *r, const struct op *op, void *list);
 void row_list_restore(struct run *r, const struct row_list *list, size_t index);
 int row_list_order(struct run *r, const struct row_list *list, const struct gvalue *a,
                    const struct gvalue *b);
-bool row_list_sort(struct run *r, struct row_list *list); /* stable */
+bool row_list_sort(struct run *r, struct row_list *list); /* The sort is stable. */
 
 struct row_entry {
-    struct row_entry *same_bucket, *next; /* `next`: in the order of adding */
+    /* `next` links the entries in the order in which they were added. */
+    struct row_entry *same_bucket, *next;
     uint64_t hash;
-    struct gvalue key[]; /* and then the payload, zero at first */
+    struct gvalue key[]; /* The payload follows the key, and starts zeroed. */
 };
-/* The first three fields are its user's to set. */
+/* A hash table of rows. The caller sets the first three fields. */
 struct row_table {
     struct gpool *pool;
     uint32_t width;
     size_t payload_bytes;
     struct row_entry **buckets, *first, *last;
     size_t count, capacity;
-    bool added; /* by the last row_table_add() */
+    bool added; /* The last row_table_add() has added a row. */
 };
 struct row_entry *row_table_find(struct run *r, const struct row_table *t,
                                  const struct gvalue *key);
-/* Finds or adds. NULL: the query has failed. */
+/* Finds or adds a row. Returns NULL if the query has failed. */
 struct row_entry *row_table_add(struct run *r, struct row_table *t, const struct gvalue *key);
 static inline void *row_payload(const struct row_table *t, struct row_entry *e)
 {

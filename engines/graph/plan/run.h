@@ -22,13 +22,14 @@ struct run {
     const struct plan *plan;
     const struct gquery_options *options;
     struct gvalue *row, *parameters;
-    void **states;             /* by op.index */
-    struct gpool pool;         /* until the statement ends */
-    uint64_t kept;             /* counts run_keep() */
-    struct previous *previous; /* by expr.index */
+    void **states;             /* They are indexed by op.index. */
+    struct gpool pool;         /* It lasts until the statement ends. */
+    uint64_t kept;             /* The number of calls of run_keep(). */
+    struct previous *previous; /* They are indexed by expr.index. */
     const struct op *stopped_by;
     struct membership *fixed_lists, *constant_lists; /* membership.c */
-    struct op_profile *profile;                      /* by op.index; NULL unless it is asked for */
+    /* They are indexed by op.index. It is NULL without PROFILE. */
+    struct op_profile *profile;
     uint32_t profiled_op;
     uint64_t profiled_since;
 };
@@ -72,12 +73,12 @@ static inline bool run_op(struct run *r, const struct op *op)
 {
     return unlikely(r->profile != NULL) ? run_profiled(r, op) : op->type->run(r, op);
 }
-/* Hands the row on. */
+/* Passes the row to the next operator. */
 static inline bool run_next(struct run *r, const struct op *op)
 {
     return gctx_work(r->c, 1) && run_op(r, op->next);
 }
-/* The same from a loop. */
+/* Does the same from within a loop, and frees what the row has allocated. */
 static inline bool run_emit(struct run *r, const struct op *op)
 {
     struct run_mark mark = run_mark(r);
@@ -87,14 +88,14 @@ static inline bool run_emit(struct run *r, const struct op *op)
 }
 /* Runs one of its inputs, whose rows go to its `take` with this state. */
 bool run_input(struct run *r, const struct op *op, uint32_t input, void *state);
-/* For `take` to return: no more rows, and no error. */
+/* `take` returns this to ask for no more rows, without an error. */
 static inline bool run_stop(struct run *r, const struct op *op)
 {
     r->stopped_by = op;
     return false;
 }
 
-/* The columns of a WITH, RETURN or YIELD. */
+/* Returns the columns of a WITH, RETURN or YIELD. */
 static inline struct gvalue *run_columns(const struct run *r, const struct clause *c)
 {
     return r->row + (c->items.count > 0 ? c->items.at[0].variable->slot : 0);
@@ -106,7 +107,7 @@ static inline uint32_t run_name(const struct run *r, const struct name *name)
     return likely(id != GRAPH_NONE) ? id
                                     : graph_name_find(r->c->txn, name->kind, name->symbol->text);
 }
-/* Whether this statement has deleted the entity. */
+/* Returns true if this statement has deleted the entity. */
 static inline bool run_deleted(const struct run *r, struct gvalue entity)
 {
     return r->plan->statement->query->writes && !graph_exists(r->c->txn, entity);
@@ -124,9 +125,9 @@ static inline bool eval(struct run *r, const struct expr *e, struct gvalue *out)
 }
 enum truth { TRUTH_FALSE, TRUTH_TRUE, TRUTH_NULL, TRUTH_FAILED };
 enum truth eval_truth(struct run *r, const struct expr *e);
-/* A value of this type, or null, whose `len` is 0. */
+/* Evaluates to a value of this type, or to a null whose `len` is 0. */
 bool eval_typed(struct run *r, const struct expr *e, enum gv_type type, struct gvalue *out);
-/* Into the scratch pool. */
+/* Evaluates all expressions into the scratch pool. */
 struct gvalue *eval_all(struct run *r, struct exprs exprs);
 /* Evaluates the count of SKIP or LIMIT, which is 0 if e is NULL. */
 bool eval_count(struct run *r, const struct expr *e, uint64_t *out);
@@ -140,7 +141,8 @@ struct collection {
 bool collection_add(struct run *r, struct collection *list, struct gvalue v);
 bool collection_value(struct run *r, struct collection list, struct gvalue *out);
 
-/* scan.c: the nodes that a seek by `equal` finds. False: there are more than *count, or the query has failed. */
+/* Gives the nodes that a seek by `equal` finds (scan.c). Returns false if there are more than
+ * *count, or the query has failed. */
 bool run_seek_few(struct run *r, const struct seek *s, uint32_t *ids, uint32_t *count);
 
 /* membership.c: `x IN list` */

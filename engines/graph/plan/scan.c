@@ -47,7 +47,7 @@ static bool emit_once(struct run *r, const struct op *op, uint32_t id, struct ro
 
 /* One seek of an operator, which may have several. */
 struct seeking {
-    struct graph_walk walk; /* first */
+    struct graph_walk walk; /* It must be the first field. */
     struct run *r;
     const struct op *op;
     const struct seek *seek;
@@ -67,7 +67,8 @@ static bool seek_range(const struct seeking *k, struct gvalue low, struct gvalue
     uint32_t count;
     if (!graph_index_seek(r->c, index, low, high, &ids, &count)) return false;
     for (uint32_t i = 0; i < count; i++) {
-        if (k->seek->among != NULL) { /* no Filter follows: it would walk the list for every row */
+        /* No Filter follows, since that would walk the list for every row. */
+        if (k->seek->among != NULL) {
             struct gvalue v;
             if (!graph_property(r->c, index.edges ? gv_edge(ids[i]) : gv_node(ids[i]), index.key,
                                 &v))
@@ -80,7 +81,7 @@ static bool seek_range(const struct seeking *k, struct gvalue low, struct gvalue
     return true;
 }
 
-/* GRAPH_NONE: no entity has it. */
+/* Returns the id that a value names, or GRAPH_NONE if no entity has it. */
 static uint32_t id_named(const struct run *r, bool edges, struct gvalue v)
 {
     double number = gv_is_number(v) ? gv_double(v) : -1;
@@ -90,7 +91,7 @@ static uint32_t id_named(const struct run *r, bool edges, struct gvalue v)
                                                                                       : GRAPH_NONE;
 }
 
-/* By the index, or without a key by the id. */
+/* Seeks in the index or, without a key, by the id. */
 static bool seek_equal(const struct seeking *k, struct gvalue v)
 {
     if (!gctx_work(k->r->c, 8)) return false;
@@ -108,7 +109,8 @@ static bool seek_among(const struct seeking *k)
     return ok;
 }
 
-/* The range of the strings with a prefix. False: the query has failed, or the prefix is no string. */
+/* Gives the range of strings with a prefix. Returns false if the query has failed, or the prefix is
+ * not a string. */
 static bool eval_prefix(struct run *r, const struct expr *prefix, struct gvalue *low,
                         struct gvalue *high)
 {
@@ -144,7 +146,7 @@ static bool seek_ids(const struct seeking *k, struct gvalue low, struct gvalue h
     return gctx_work(c, 4);
 }
 
-/* False: the query has failed, or an end is null, so that nothing lies in the range. */
+/* Returns false if the query has failed, or if a bound is null, which makes the range empty. */
 static bool eval_range(struct run *r, const struct seek *s, struct gvalue *low, struct gvalue *high)
 {
     *low = *high = gv_null();
@@ -210,7 +212,7 @@ static bool emit_all_without_key(struct run *r, const struct op *op)
     return true;
 }
 
-/* Without a range, the entities that lack the key come too: null sorts behind all values. */
+/* Without a range, the entities that lack the key are included: null sorts after all values. */
 static bool ordered_scan(struct run *r, const struct op *op)
 {
     const struct seek *s = &op->seek;
@@ -226,7 +228,7 @@ static bool ordered_scan(struct run *r, const struct op *op)
 }
 
 struct few {
-    struct graph_walk walk; /* first */
+    struct graph_walk walk; /* It must be the first field. */
     uint32_t *ids, count, room;
 };
 
@@ -262,7 +264,7 @@ const struct op_type op_edge_id_seek = {"EdgeByIdSeek", .run = seek, .shows = SH
 const struct op_type op_index_scan = {"Node By Index Scan", .run = seek, .shows = SHOWS_SEEK};
 const struct op_type op_edge_index_scan = {"Edge By Index Scan", .run = seek, .shows = SHOWS_SEEK};
 
-/* An index for the time of the statement: nodes by the hash of a property. */
+/* A temporary index for one statement, which finds nodes by the hash of a property. */
 struct join {
     struct row_table table;
     bool built;
@@ -291,7 +293,8 @@ static bool add_to_join(struct run *r, const struct op *op, uint32_t node)
     return true;
 }
 
-/* The first row scans: it may be the only one. So do all, if the table would take much of the query's memory. */
+/* The first row uses a scan, since it may be the only one. All rows do if the table would take much
+ * of the query's memory. */
 static bool hash_join(struct run *r, const struct op *op)
 {
     const uint64_t bytes_per_node = 128;

@@ -4,21 +4,21 @@
 
 struct visit {
     uint32_t depth;
-    const struct link *links; /* the ways here from the level before */
+    const struct link *links; /* The ways to this node from the previous level. */
 };
 struct link {
     uint32_t edge;
     const struct visit *from;
     const struct link *next;
 };
-/* The table lists its nodes in the order found, so it is the queue as well. */
+/* A breadth-first search. The table lists its nodes in the order found, so it is also the queue. */
 struct search {
     struct row_table visited;
-    struct row_entry *level; /* the first node of the deepest level; NULL: it is empty */
+    struct row_entry *level; /* The first node of the deepest level, or NULL if that is empty. */
     size_t level_count;
     uint32_t depth;
     enum direction direction;
-    bool came_back; /* to the start */
+    bool came_back; /* The search has reached its start again. */
 };
 
 static bool search_open(struct run *r, struct search *s, struct gpool *pool, struct gvalue start,
@@ -73,8 +73,8 @@ static bool emit_reached(struct run *r, const struct op *op, struct gvalue node)
     return run_emit(r, op);
 }
 
-/* The length of a trail that leads back to the start: out by one relationship, and home without that one. It is that of the shortest one, or
- * of `any`. 0: there is none. */
+/* Returns the length of a trail that leaves the start by one relationship and returns without it:
+ * the shortest such trail or, with `any`, the first found. Returns 0 if there is none. */
 static uint32_t cycle_length(struct run *r, const struct traversal *t, bool any)
 {
     uint32_t slot = t->edge->variable->slot, found = 0, most = t->edge->hops_max;
@@ -97,7 +97,8 @@ static uint32_t cycle_length(struct run *r, const struct traversal *t, bool any)
     return found;
 }
 
-/* Each end of a trail once, where the query does not care how many trails lead there. hops_min is 0 or 1. */
+/* Emits each end of a trail once, for queries that do not care how many trails lead there. hops_min
+ * is 0 or 1. */
 static bool reachable(struct run *r, const struct op *op)
 {
     const struct traversal *t = &op->traversal;

@@ -8,14 +8,14 @@
 struct sorter {
     struct row_list list;
     uint64_t wanted;
-    const struct gvalue *cutoff; /* enough rows are known that come no later than this one */
+    const struct gvalue *cutoff; /* Enough rows are known that sort no later than this one. */
 };
 
 static bool hold_and_emit(struct run *r, const struct op *op, struct row_list *list)
 {
     uint64_t kept = r->kept;
     bool ok = run_input(r, op, 0, list) && (list->key_count == 0 || row_list_sort(r, list));
-    r->kept = kept; /* our caller may free the rows, unless a later operator keeps them */
+    r->kept = kept; /* The caller may free the rows, unless a later operator keeps them. */
     for (size_t i = 0; ok && i < list->count; i++) {
         row_list_restore(r, list, i);
         ok = run_emit(r, op);

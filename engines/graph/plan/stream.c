@@ -58,7 +58,7 @@ static bool count_through(struct run *r, const struct op *op, int64_t from, int6
 static bool unwind(struct run *r, const struct op *op)
 {
     const struct expr *e = op->clause->items.at[0].expr;
-    if (expr_calls(e, "range")) { /* needs no list */
+    if (expr_calls(e, "range")) { /* A range is produced without building a list. */
         const struct gvalue *args = eval_all(r, e->args);
         if (args == NULL) return false;
         struct gvalue step = e->args.count > 2 ? args[2] : gv_int(1);

@@ -61,7 +61,8 @@ bool hops_next(struct run *r, const struct traversal *t, struct hops *h, struct 
 
 static bool expand_into(struct run *r, const struct op *op);
 
-/* From a node with many relationships, the few nodes that an index finds at the other end are the shorter way. */
+/* From a node with many relationships, it is faster to start at the few nodes that an index finds
+ * at the other end. */
 static bool traverse(struct run *r, const struct op *op)
 {
     const struct traversal *t = &op->traversal;
@@ -151,7 +152,7 @@ const struct op_type op_edge_ends = {"Edge Ends", .run = edge_ends, .shows = SHO
  * earlier ones: a step that is taken back is always first in its chain. */
 struct step {
     struct step *back, *ahead, *same_bucket;
-    uint32_t edge; /* that led here */
+    uint32_t edge; /* The relationship that led here. */
     struct hops hops;
 };
 struct trail {

@@ -73,7 +73,8 @@ static bool create_paths(struct run *r, const struct clause *c)
     for (uint32_t i = 0; i < c->paths.count; i++) {
         const struct path *path = c->paths.at[i];
         struct run_mark mark = run_mark(r);
-        for (uint32_t first = 0; first < 2; first++) /* nodes, then relationships */
+        /* Nodes are created first, and then relationships. */
+        for (uint32_t first = 0; first < 2; first++)
             for (uint32_t j = first; j < path->elements.count; j += 2)
                 if (!create_element(r, path, j, c->kind == CLAUSE_MERGE)) return false;
         run_discard(r, mark);
@@ -82,7 +83,7 @@ static bool create_paths(struct run *r, const struct clause *c)
     return true;
 }
 
-/* One operator for a run of CREATE clauses, of which scripts have thousands. */
+/* One operator runs consecutive CREATE clauses, of which scripts have thousands. */
 static bool create(struct run *r, const struct op *op)
 {
     for (const struct clause *c = op->clause; c != NULL && c->kind == CLAUSE_CREATE; c = c->next)

@@ -9,7 +9,7 @@
 
 #define DAMPING 0.85
 #define PAGERANK_ROUNDS_MAX 100
-#define PAGERANK_TOLERANCE 1e-7 /* the sum of all changes in a round */
+#define PAGERANK_TOLERANCE 1e-7 /* It applies to the sum of all changes in a round. */
 
 /* Nodes are numbered from 0 in the order of their ids. Node v leads to targets[starts[v]] … targets[starts[v + 1] - 1]. */
 struct csr {
@@ -94,7 +94,7 @@ static inline bool within(struct gctx *c, const struct csr *g, uint32_t v, uint3
     return edge < g->starts[v + 1] && (edge % 16 != 0 || gctx_work(c, 8));
 }
 
-/* Likewise, of a loop over nodes. */
+/* Does the same for a loop over nodes. */
 static inline bool below(struct gctx *c, uint32_t v, uint32_t count)
 {
     return v < count && !c->failed && gctx_work(c, 1);
@@ -191,11 +191,12 @@ bool gproc__components(struct gctx *c, struct gprocedure_call *call)
 
 struct forest {
     struct gidset types;
-    uint32_t *unreached; /* by id: not 0 for a chosen node that is in no tree yet */
-    uint32_t key;        /* of the weight */
+    uint32_t *unreached; /* By id: nonzero for a chosen node that is in no tree yet. */
+    uint32_t key;        /* The property that holds the weight. */
     double sign;
-    struct gqueue
-        queue; /* edges that leave the tree: by whether they lack a weight, the weight, and the id */
+    /* The edges that leave the tree, ordered by whether they lack a weight, the weight and the
+     * id. */
+    struct gqueue queue;
 };
 
 static bool reach(struct gctx *c, struct forest *f, uint32_t node)
@@ -287,10 +288,10 @@ bool gproc__forest(struct gctx *c, struct gprocedure_call *call)
 /* ---- betweenness (Brandes 2001), along the direction of edges */
 
 struct reached {
-    long double
-        paths; /* shortest ones from the source: a large grid has more than a double holds */
+    /* The number of shortest paths from the source, which in a large grid exceeds a double. */
+    long double paths;
     double dependency;
-    uint32_t level; /* 0: not reached */
+    uint32_t level; /* It is 0 until the node is reached. */
 } __attribute__((packed, aligned(8)));
 
 /* `nodes` is all zero before and after. */

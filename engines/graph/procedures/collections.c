@@ -4,7 +4,7 @@
 #define STEP_BYTES 8192
 #define ITEMS_MIN 16
 
-/* The first `used` bytes are those of `source`, or zero. */
+/* Returns a block whose first `used` bytes are copied from `source`, or zeroed. */
 static void *filled(struct gctx *c, struct gpool *pool, size_t bytes, const uint8_t *source,
                     size_t used)
 {

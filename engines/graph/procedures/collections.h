@@ -6,7 +6,8 @@
 #include "engines/graph/value/value.h"
 
 void *garray_zeroed(struct gctx *c, struct gpool *pool, size_t count, size_t size);
-/* Room for one more item in an array that has only ever grown by this call. Returns the array, which may have moved. */
+/* Makes space for one more item in an array that only this call has grown. Returns the array, which
+ * may have moved. */
 void *garray_grow(struct gctx *c, struct gpool *pool, void *items, uint32_t count, size_t size);
 
 /* Ids in the order in which they were added, each with a value that begins as zero. */
@@ -21,15 +22,16 @@ struct gid {
 struct gidset {
     struct gpool *pool;
     struct gid *items;
-    uint32_t *slots; /* position in `items` plus one */
+    uint32_t *slots; /* Each holds a position in `items`, plus one. */
     uint32_t count;
     size_t slot_count;
 };
-/* Valid until the next id is added. */
+/* The result is valid until the next id is added. */
 struct gid *gidset_find(const struct gidset *s, uint32_t id);
-struct gid *gidset_add(struct gctx *c, struct gidset *s, uint32_t id); /* or finds it */
+/* If the id is there already, this finds it. */
+struct gid *gidset_add(struct gctx *c, struct gidset *s, uint32_t id);
 
-/* Gives back the least first: by `first`, then `second`, then `third`. */
+/* An item of a priority queue, which returns the least first: by `first`, `second` and `third`. */
 struct gqueued {
     double first, second;
     uint32_t third;
@@ -41,7 +43,7 @@ struct gqueue {
     uint32_t count, count_max;
 };
 bool gqueue_push(struct gctx *c, struct gqueue *q, struct gqueued item);
-/* False: it is empty, or c->failed. */
+/* Returns false if the queue is empty, or c->failed is set. */
 bool gqueue_pop(struct gctx *c, struct gqueue *q, struct gqueued *out);
 
 #endif

@@ -21,10 +21,10 @@
 
 struct entry {
     union {
-        uint8_t *text; /* a copy: the text index needs it to remove the document */
-        uint64_t hash; /* of the vector */
+        uint8_t *text; /* A copy of the text, which the text index needs to remove the document. */
+        uint64_t hash; /* The hash of the vector. */
     };
-    uint32_t len, doc; /* len 0: not in the index */
+    uint32_t len, doc; /* `len` is 0 if the entity is not in the index. */
     bool pending;
 };
 
@@ -216,7 +216,7 @@ void gderived_txns_ended(struct gderived *d, uint64_t below)
     d->log_start += unused;
 }
 
-/* ---- content */
+/* ---- Building the content of an index. */
 
 static void mark_pending(struct gderived *d, uint32_t id)
 {
@@ -356,7 +356,7 @@ bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, stru
             if (!refresh(c, d, id_at(&d->pending, i))) return false;
     }
     if (out->count > 0 || kind == GRAPH_INDEX_FULLTEXT)
-        return !c->failed; /* no rows, as in FalkorDB */
+        return !c->failed; /* As in FalkorDB, this gives no rows and no error. */
     return gctx_fail(
         c,
         "ArgumentError: there is no such VECTOR index on :%.*s: see CALL db.indexes(), or "

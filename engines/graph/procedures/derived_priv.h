@@ -10,10 +10,10 @@
 
 struct gderived {
     struct graph_index_key on;
-    struct buf pages;   /* pointers to the entries of PAGE_IDS ids each, or NULL */
-    struct buf pending; /* ids whose entry may differ from the newest committed version */
-    /* The query that the pending entries agree with, known by its random state; 0: none. One that searches once for each of
-     * its rows then catches up only once. */
+    struct buf pages;   /* Pointers to the entries of PAGE_IDS ids each, or NULL. */
+    struct buf pending; /* The ids whose entry may differ from the newest committed version. */
+    /* The query that the pending entries agree with, identified by its random state, or 0. A query
+     * that searches once for each of its rows then catches up only once. */
     uint64_t viewer;
     /* The entries that were changed, or lost their marks, since the oldest open transaction began.
      * Positions in it count from the first item ever, and `log_start` is that of its front. */
@@ -23,11 +23,11 @@ struct gderived {
     uint64_t checker, checked;
     size_t entry_bytes;
 
-    struct text *text; /* NULL in a vector index */
-    struct buf owners; /* the id behind each document number of `text` */
+    struct text *text; /* It is NULL in a vector index. */
+    struct buf owners; /* The id for each document number of `text`. */
     double weight;
 
-    struct vectors *vectors; /* its document numbers are ids */
+    struct vectors *vectors; /* Its document numbers are the ids themselves. */
     uint32_t dimension, ef_runtime;
     bool cosine;
     struct { /* Saved links that wait for their vectors (links.c). */
@@ -38,7 +38,8 @@ struct gderived {
     } links;
 };
 
-/* Hands saved links to the index if all their vectors are in it. False: there was nothing to do. */
+/* Hands saved links to the index if all their vectors are in it. Returns false if there was nothing
+ * to do. */
 bool gderived__restore_links(struct gderived *d);
 
 static inline struct gvalue gderived__entity(const struct gderived *d, uint32_t id)
@@ -62,9 +63,10 @@ bool gderived__end_drift(struct gctx *c, const struct gidset *indexes, struct gd
  * them. The caller frees them with gderived_free(), also after a failure. */
 bool gderived__copy(struct gctx *c, const struct gidset *indexes, const struct gidset *ids,
                     struct gidset *out);
-/* What belongs in the index for this id as the query sees it; else null. */
+/* Returns what belongs in the index for this id as the query sees it, or null. */
 struct gvalue gderived__value(struct gctx *c, const struct gderived *d, uint32_t id);
-/* The id behind a document of the text index; GRAPH_NONE unless the query sees that very text there. */
+/* Returns the id of a document of the text index, or GRAPH_NONE unless the query sees that very
+ * text there. */
 uint32_t gderived__owner(struct gctx *c, const struct gderived *d, uint32_t doc);
 
 #endif

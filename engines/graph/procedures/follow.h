@@ -7,15 +7,16 @@
 
 enum gdirection { GDIRECTION_OUT, GDIRECTION_IN, GDIRECTION_BOTH };
 struct gfollow {
-    const struct gidset *types; /* may hold GRAPH_ANY */
+    const struct gidset *types; /* It may hold GRAPH_ANY. */
     enum gdirection direction;
     uint32_t node;
-    /* The rest begins as zero. */
+    /* The remaining fields must start zeroed. */
     uint32_t scan, at, count;
     uint64_t cursor;
     struct graph_hop hops[16];
 };
-/* False: that was all, or c->failed. With GDIRECTION_BOTH a self-loop comes twice. */
+/* Returns false at the end, or if c->failed is set. With GDIRECTION_BOTH a self-loop comes
+ * twice. */
 bool gfollow_next(struct gctx *c, struct gfollow *f, struct graph_hop *out);
 /* One level of a breadth-first search: adds the neighbours of the nodes from *at on, each with the edge that led to it
  * first. *at is then the first of the new level. */

@@ -7,14 +7,14 @@
 #include "shard/base/assert.h"
 
 #define QUERY_BYTES_MAX 65536
-#define STEP_WORK 1000 /* of one step of the text index */
+#define STEP_WORK 1000 /* The work that one step of the text index counts as. */
 
 struct fulltext {
     struct gctx *c;
     struct gidset indexes;
     /* If `indexes` are private copies, these are the graph's, whose statistics also count. */
     struct gidset shared;
-    double *scores; /* of a window */
+    double *scores; /* The scores of one window. */
 };
 
 static bool add_score(struct gctx *c, struct gidset *set, uint32_t id, double score)

@@ -48,7 +48,8 @@ struct search {
     struct gidset types;
     enum gdirection direction;
     uint32_t target, weight_key, cost_key;
-    int64_t length_max, wanted, yielded; /* wanted 0: all of the least weight */
+    /* If `wanted` is 0, all paths of the least weight are wanted. */
+    int64_t length_max, wanted, yielded;
     double cost_max, least_weight;
     /* The nodes within `radius` of the target, each with its best path from there; empty until that pays (add_branch()). */
     struct gidset near_target;
@@ -173,7 +174,7 @@ static bool visits(struct gctx *c, const struct step *path, uint32_t node)
     return path != NULL;
 }
 
-/* To any node: each path that leaves the queue is the next result. */
+/* Finds paths to any node. Each path that leaves the queue is the next result. */
 bool gproc__source_paths(struct gctx *c, struct gprocedure_call *call)
 {
     struct search s;
@@ -190,7 +191,8 @@ bool gproc__source_paths(struct gctx *c, struct gprocedure_call *call)
     return !c->failed;
 }
 
-/* Whether a better path has been at this node, with no less room under the limits. */
+/* Returns true if a better path has reached this node with at least as much left under the
+ * limits. */
 static bool is_dominated(const struct search *s, const struct gidset *settled,
                          const struct step *path)
 {
@@ -260,10 +262,10 @@ struct side {
     struct search search;
     struct gqueue queue;
     struct gidset settled;
-    struct step reach; /* the last one settled */
+    struct step reach; /* The last step that was settled. */
 };
 
-/* Is a and b together better than `best`? */
+/* Returns true if a and b together are better than `best`. */
 static bool is_better(const struct step *a, const struct step *b, const struct step *best)
 {
     if (a->weight + b->weight != best->weight) return a->weight + b->weight < best->weight;
@@ -274,8 +276,9 @@ static bool is_better(const struct step *a, const struct step *b, const struct s
 struct meeting {
     struct branch branch;
     struct gidset passed; /* The nodes of the prefix before its last. */
-    struct step sum;      /* weight, cost and length */
-    struct step ends[2];  /* at one node: from the start, and from the target */
+    struct step sum;      /* The total weight, cost and length. */
+    /* The two halves that meet at one node: from the start, and from the target. */
+    struct step ends[2];
 };
 
 static bool leaves_branch(struct gctx *c, const struct meeting *m, uint32_t from,
@@ -358,7 +361,7 @@ static const struct step *best_between(struct search *s, struct branch b, struct
     return m.sum.length == UINT32_MAX || s->c->failed ? NULL : join_ends(s, &m, pool);
 }
 
-/* Copies the steps behind the prefix out of the pool of a search. */
+/* Copies the steps after the prefix out of a search's pool. */
 static const struct step *keep(struct gctx *c, const struct step *path, const struct step *prefix)
 {
     uint32_t count = path->length - prefix->length;

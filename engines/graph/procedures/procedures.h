@@ -9,18 +9,19 @@
 struct gprocedure_call {
     const struct gvalue *args;
     uint32_t count;
-    uint32_t wanted; /* bit i: column i is yielded; the others may be left null */
-    /* Runs the rest of the query for one row, and may suspend it. What the procedure allocated before stays valid.
-     * False (an error, or LIMIT has enough): the procedure cleans up and returns false. */
+    uint32_t wanted; /* Bit i is set if column i is yielded. The others may be left null. */
+    /* Runs the rest of the query for one row, and may suspend it. What the procedure allocated
+     * before stays valid. If it returns false, after an error or because LIMIT has enough, the
+     * procedure must clean up and return false. */
     bool (*yield)(struct gprocedure_call *call, const struct gvalue *columns);
 };
 struct gprocedure {
     const char *name;
-    uint8_t args_min, args_max; /* 255: any number */
+    uint8_t args_min, args_max; /* A maximum of 255 means any number. */
     bool writes;
-    const char *columns[GPROCEDURE_COLUMNS_MAX + 1]; /* up to the first NULL */
+    const char *columns[GPROCEDURE_COLUMNS_MAX + 1]; /* The list ends at the first NULL. */
     bool (*run)(struct gctx *c, struct gprocedure_call *call);
 };
-const struct gprocedure *gprocedure_find(struct bytes name); /* any case */
+const struct gprocedure *gprocedure_find(struct bytes name); /* The name may be in any case. */
 
 #endif

@@ -24,9 +24,9 @@ bool gproc__expect_range(struct gctx *c, const char *what, struct gvalue v, int6
                          int64_t max);
 
 struct goption {
-    const char *name; /* any case; NULL ends a table */
+    const char *name; /* It matches in any case. NULL ends a table. */
     enum gv_type type;
-    struct gvalue *value; /* keeps its default if the option is missing or null */
+    struct gvalue *value; /* It keeps its default if the option is missing or null. */
 };
 /* Reads a map or null. An unknown key is an error. */
 bool gproc__options(struct gctx *c, struct gvalue map, const struct goption *options);

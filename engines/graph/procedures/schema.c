@@ -4,7 +4,7 @@
 
 #define TEXT(literal) gv_string(BYTES_LIT(literal))
 
-/* In the order of their ids: clients decode compact replies by it. */
+/* Lists the names in the order of their ids, by which clients decode compact replies. */
 static bool list_names(struct gctx *c, struct gprocedure_call *call, enum graph_names kind)
 {
     for (uint32_t id = 0, count = graph_name_count(c->txn, kind); id < count; id++) {

@@ -1,7 +1,7 @@
 /* The invariants of a graph, for tests and DEBUG. */
 #include "engines/graph/store/store_priv.h"
 
-/* Counts them, too. */
+/* Checks a node's edges in one direction, and adds their number to *count. */
 static bool check_hops(const struct graph_txn *t, uint32_t node, bool incoming, uint64_t *count)
 {
     struct graph_hop hop;

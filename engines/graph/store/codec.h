@@ -5,7 +5,8 @@
 #include "engines/graph/value/value.h"
 #include "shard/base/buf.h"
 
-#define GCODEC_BYTES_MAX (512u << 20) /* of all properties of an entity */
+/* The limit applies to all properties of an entity together. */
+#define GCODEC_BYTES_MAX (512u << 20)
 
 void gcodec_put_number(struct buf *out, uint64_t n);
 void gcodec_put_bytes(struct buf *out, struct bytes text);
@@ -23,7 +24,8 @@ static inline struct gcodec_reader gcodec_reader(struct bytes b)
 }
 uint32_t gcodec_below(struct gcodec_reader *r, uint64_t bound);
 struct bytes gcodec_bytes(struct gcodec_reader *r);
-/* Strings are borrowed from the bytes; the rest lies in gctx_alloc(). Never suspends. */
+/* Decodes a value, and never suspends. Strings are borrowed from the bytes; everything else comes
+ * from gctx_alloc(). */
 struct gvalue gcodec_value(struct gctx *c, struct gcodec_reader *r);
 
 #endif

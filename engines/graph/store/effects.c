@@ -1,4 +1,5 @@
-/* Changes as bytes (docs/internals/formats/graph.md). They are applied by the same functions that made them. */
+/* Encodes and applies a graph's changes (docs/internals/formats/graph.md). They are applied by the
+ * same functions that made them. */
 #include "engines/cdc/json.h"
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
@@ -15,7 +16,7 @@ enum effect {
     EFFECT_INDEX
 };
 
-/* ---- writing */
+/* ---- Writing effects. */
 
 static void put_head(struct buf *out, enum effect effect, uint32_t variant, uint32_t id)
 {
@@ -152,7 +153,7 @@ bool graph_save_with_links(const struct graph_txn *t, uint64_t cursor[static 3],
     return graph_save(t, &cursor[0], out);
 }
 
-/* ---- applying */
+/* ---- Applying effects. */
 
 static uint32_t take_name(const struct gctx *c, struct gcodec_reader *r, enum graph_names kind)
 {
@@ -285,7 +286,7 @@ enum rc graph_apply(struct graph *g, struct bytes effect)
     }
     if (ok) graph_commit(c.txn);
     graph_end(c.txn);
-    graph_collect(g); /* no upkeep runs while a node loads */
+    graph_collect(g); /* No upkeep runs while a node loads. */
     gctx_free(&c);
     return ok ? RC_OK : strncmp(c.error, "OOM", 3) == 0 ? RC_NOMEM : RC_CORRUPT;
 }
@@ -346,7 +347,7 @@ static void add_json_created(struct gctx *c, struct buf *out, struct gcodec_read
     cdc_json_field(out, "type", take_number(r));
 }
 
-/* False: it was a piece of links, which is no change. */
+/* Returns false for a piece of links, which is not a change. */
 static bool add_json_index(struct gctx *c, struct buf *out, struct gcodec_reader *r)
 {
     static const char *const kinds[] = {"range", "fulltext", "vector", "unique", "mandatory"};

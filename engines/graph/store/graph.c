@@ -5,14 +5,14 @@
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 
-#define FREES_AT_END 256 /* the rest is left to upkeep */
+#define FREES_AT_END 256 /* Any more are left to upkeep. */
 #define FREES_PER_US 8
 #define WORK_PER_WRITE 40
 
 struct garbage {
     struct garbage *next;
     struct buf refs;
-    uint64_t unseen_from; /* versions from this serial on hold none of them */
+    uint64_t unseen_from; /* Versions from this serial on hold none of these blocks. */
 };
 struct derived {
     struct derived *next;
@@ -24,13 +24,13 @@ struct derived_change {
     uint32_t id;
 };
 struct fork {
-    uint64_t first_serial; /* older blocks are the origin's */
-    struct buf blocks;     /* refs of its own, by serial */
-    struct buf changes;    /* struct derived_change */
+    uint64_t first_serial; /* Older blocks belong to the origin. */
+    struct buf blocks;     /* References to its own blocks, by serial. */
+    struct buf changes;    /* An array of struct derived_change. */
     size_t bytes;
 };
 struct graph {
-    struct fork *fork; /* NULL: it owns all its blocks */
+    struct fork *fork; /* It is NULL if the graph owns all its blocks. */
     struct gversion version;
     struct graph_txn *newest;
     struct garbage *garbage;
@@ -69,9 +69,9 @@ struct graph_summary graph_summary(const struct graph *g)
                                   .names_version = v->names_version};
 }
 
-/* ---- garbage */
+/* ---- Freeing old versions. */
 
-/* Takes the refs. */
+/* Turns the blocks in `refs` into garbage, and takes ownership of that buffer. */
 static void discard(struct graph *g, const struct buf *refs, uint64_t unseen_from)
 {
     if (refs->cap == 0) return;
@@ -80,7 +80,7 @@ static void discard(struct graph *g, const struct buf *refs, uint64_t unseen_fro
     g->garbage = batch;
 }
 
-/* True: none is left. */
+/* Frees garbage within the budget. Returns true if none is left. */
 static bool collect(struct graph *g, int64_t budget)
 {
     while (g->garbage != NULL) {
@@ -129,7 +129,7 @@ size_t graph_own_bytes(const struct graph *g)
 /* After a commit: the fork owns the fresh blocks, and of the retired ones only its own are garbage. */
 static void adopt_blocks(struct fork *f, struct gheap *h)
 {
-    const struct gblock_ref gap = {.block = NULL}; /* a commit skips one serial */
+    const struct gblock_ref gap = {.block = NULL}; /* A commit skips one serial. */
     buf_add_bytes(&f->blocks, buf_bytes(&h->fresh));
     buf_add(&f->blocks, &gap, sizeof gap);
     f->bytes += h->fresh_bytes;
@@ -337,8 +337,8 @@ bool graph__charge(struct gctx *c)
     c->bytes += bytes - t->charged;
     t->charged = bytes;
     c->fresh_bytes = t->heap.fresh_bytes;
-    if (c->fresh_bytes >
-        c->fresh_counted + WORK_STEP_BYTES / 4) { /* so that no key is evicted for them */
+    /* They count as work, so that no key is evicted for them. */
+    if (c->fresh_bytes > c->fresh_counted + WORK_STEP_BYTES / 4) {
         budget_count_as_work((int64_t)(c->fresh_bytes - c->fresh_counted));
         c->fresh_counted = c->fresh_bytes;
     }

@@ -8,39 +8,42 @@
 #include "shard/base/rc.h"
 
 struct graph;
-struct graph *graph_new(void); /* with one reference */
+struct graph *graph_new(void); /* The caller gets one reference. */
 /* Makes a new graph a private copy of `origin` in O(1): it shares all blocks that it does not change, and the derived indexes.
  * It has one transaction at a time. Once `origin` has changed or is gone, the fork may only be released. */
 void graph_fork(struct graph *g, const struct graph *origin);
-size_t graph_own_bytes(const struct graph *g); /* without what a fork shares */
+size_t graph_own_bytes(const struct graph *g); /* Leaves out the blocks that a fork shares. */
 void graph_retain(struct graph *g);
-bool graph_is_shared(const struct graph *g); /* it has more than one reference */
-/* Drops a reference. The last one frees about `max` blocks a call. False: call again. */
+bool graph_is_shared(const struct graph *g); /* Returns true if it has more than one reference. */
+/* Drops a reference. For the last one, each call frees about `max` blocks. Returns false if it must
+ * be called again. */
 bool graph_release(struct graph *g, uint32_t max);
-/* Frees old versions and updates derived indexes. True: call again. */
+/* Frees old versions and updates derived indexes. Returns true to be called again. */
 bool graph_upkeep(struct graph *g, uint32_t budget_us);
 /* Frees in one step all blocks that no transaction sees. */
 void graph_free_garbage(struct graph *g);
 bool graph_needs_upkeep(const struct graph *g);
-void graph_collect(struct graph *g); /* frees now all that no transaction sees */
+void graph_collect(struct graph *g); /* Frees at once all that no transaction sees. */
 bool graph_has_writer(const struct graph *g);
 
-struct graph_summary { /* of the newest version */
+struct graph_summary { /* A summary of the newest version. */
     uint64_t nodes, edges, labels, types, keys, indexes;
-    size_t bytes, index_bytes; /* the first includes the second */
-    uint32_t names_version;    /* clients cache the ids of names under it */
+    size_t bytes, index_bytes; /* `bytes` includes index_bytes. */
+    uint32_t names_version;    /* Clients cache the ids of names under this version. */
 };
 struct graph_summary graph_summary(const struct graph *g);
 size_t graph_derived_bytes(const struct graph *g);
 
 /* The caller keeps a reference to the graph until graph_end(). */
 struct graph_txn *graph_begin(struct graph *g, bool writes);
-/* After the last write. May suspend. */
+/* Call it after the last write. It may suspend. */
 bool graph_check_constraints(struct gctx *c);
 bool graph_can_commit(const struct graph_txn *t);
 void graph_commit(struct graph_txn *t);
-void graph_end(struct graph_txn *t);                  /* rolls back unless it was committed */
-struct bytes graph_effect(const struct graph_txn *t); /* of its writes; empty: it changed nothing */
+/* Rolls the transaction back unless it was committed. */
+void graph_end(struct graph_txn *t);
+/* Returns the effect of its writes, which is empty if it changed nothing. */
+struct bytes graph_effect(const struct graph_txn *t);
 
 enum graph_counter {
     GRAPH_LABELS_ADDED,
@@ -57,12 +60,14 @@ enum graph_counter {
 };
 uint64_t graph_counter(const struct graph_txn *t, enum graph_counter counter);
 
-/* Whole or not at all. The bytes may be a client's. */
+/* Applies an effect completely or not at all. The bytes may come from a client. */
 MUST_CHECK enum rc graph_apply(struct graph *g, struct bytes effect);
 bool graph_effect_as_json(struct bytes effect, struct buf *out);
-/* Appends the effect that makes the next element. The cursor begins as zero. False: there was none. */
+/* Appends the effect that creates the next element. The cursor begins at 0. Returns false if there
+ * was none. */
 bool graph_save(const struct graph_txn *t, uint64_t *cursor, struct buf *out);
-/* The same with the links of vector indexes, which are no content: they save a loader the work of finding them. */
+/* Does the same, and includes the links of vector indexes. They are not content, but save a loader
+ * the work of finding them. */
 bool graph_save_with_links(const struct graph_txn *t, uint64_t cursor[static 3], struct buf *out);
 bool graph_check(struct graph *g);
 

@@ -1,6 +1,6 @@
 #include "engines/graph/store/heap.h"
 
-#define FIRST_REFS 32u /* enough for a small statement */
+#define FIRST_REFS 32u /* This is enough for a small statement. */
 
 void gheap_init(struct gheap *h, uint64_t first_serial)
 {

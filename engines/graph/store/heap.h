@@ -7,22 +7,24 @@
 
 struct gblock {
     uint64_t serial : 52;
-    uint64_t count : 11, inner : 1; /* for the struct that it begins */
+    /* The struct that begins with this header may use these bits. */
+    uint64_t count : 11, inner : 1;
 };
 struct gblock_ref {
-    struct gblock *block; /* NULL: vacant, and `bytes` is the next vacancy */
+    /* If it is NULL the entry is vacant, and `bytes` links to the next vacancy. */
+    struct gblock *block;
     uint32_t bytes;
-    bool lent; /* the statement may point into it */
+    bool lent; /* The statement may point into the block. */
 };
 struct gheap {
     uint64_t first_serial;
-    struct buf fresh;   /* refs by serial: freed by a rollback */
-    struct buf retired; /* refs: freed after a commit */
-    uint32_t vacancy;   /* in fresh, plus 1; 0: none */
+    struct buf fresh;   /* References by serial to the blocks that a rollback frees. */
+    struct buf retired; /* References to the blocks that are freed after a commit. */
+    uint32_t vacancy;   /* The index + 1 of a vacancy in `fresh`, or 0. */
     size_t fresh_bytes, retired_bytes;
 };
 
-/* The allocator's size class. */
+/* Rounds a size up to the allocator's size class. */
 static inline size_t gblock_bytes(size_t bytes)
 {
     size_t step = bytes <= 128 ? 16 : (size_t)1 << (61 - __builtin_clzll(bytes - 1));
@@ -36,9 +38,9 @@ void gheap_init(struct gheap *h, uint64_t first_serial);
 /* Only the struct gblock is initialised. */
 MUST_CHECK void *gheap_try_alloc(struct gheap *h, size_t bytes);
 void *gheap_alloc(struct gheap *h, size_t bytes);
-/* The writer's version holds it no more. */
+/* Records that the writer's version no longer holds the block. */
 void gheap_retire(struct gheap *h, struct gblock *b, size_t bytes);
-/* It stays until the transaction ends, also if it is retired. */
+/* Keeps the block until the transaction ends, even if it is retired. */
 void gheap_lend(struct gheap *h, const struct gblock *b);
 void gblock_free(struct gblock *b, size_t bytes);
 

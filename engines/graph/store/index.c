@@ -5,7 +5,7 @@
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 
-#define PREFIX_BITS 43 /* below the value's type */
+#define PREFIX_BITS 43 /* These bits follow the value's type in a key. */
 #define PREFIX_MASK ((UINT64_C(1) << PREFIX_BITS) - 1)
 #define NAME_ARGS(name) (int)(name).len, (const char *)(name).data
 
@@ -40,10 +40,10 @@ static uint64_t abbreviate(struct gvalue v)
 }
 
 struct probe {
-    struct gtree_probe tree; /* first */
+    struct gtree_probe tree; /* It must be the first field. */
     const struct graph_txn *txn;
     const struct graph_index *index;
-    struct gctx *scratch; /* without a cap: a comparison must not fail */
+    struct gctx *scratch; /* It has no memory cap, because a comparison must not fail. */
     struct gvalue value;
 };
 
@@ -83,7 +83,7 @@ static void aim_at_entity(struct probe *p, uint32_t id)
     p->tree = (struct gtree_probe){.key = hash & GTREE_KEY_MAX, .id = id};
 }
 
-/* ---- following writes */
+/* ---- Updating indexes after writes. */
 
 struct unchecked {
     uint32_t index, entity;
@@ -330,7 +330,7 @@ bool graph_drop_constraint(struct gctx *c, const struct graph_index *constraint)
     return true;
 }
 
-/* ---- seeking */
+/* ---- Looking up index entries. */
 
 static uint32_t find_by_key(const struct graph_txn *t, enum graph_index_kind kind,
                             struct graph_index_key k)
@@ -384,7 +384,7 @@ static bool span_open(struct gctx *c, struct graph_index_key index, struct gvalu
     return gctx_work(c, 20);
 }
 
-/* The ids from `at` up to the probe. */
+/* Collects the ids from `at` up to the probe. */
 static bool gather(struct gctx *c, struct gtree_cursor *at, const struct gtree_probe *last,
                    const uint32_t **ids_out, uint32_t *count_out)
 {
@@ -435,7 +435,8 @@ static bool walk_span(struct gctx *c, const struct span *s, struct graph_walk *w
 
 bool graph_index_walk(struct gctx *c, struct graph_walk *w)
 {
-    /* The tree has the types by their numbers; gv_order() has them so. Integers count as floats. */
+    /* The tree orders types by their numbers, whereas gv_order() has them in this order. Integers
+     * count as floats. */
     static const uint8_t types[] = {
         GV_MAP,  GV_LIST,       GV_VECTOR,   GV_POINT,  GV_DATETIME, GV_LOCAL_DATETIME, GV_DATE,
         GV_TIME, GV_LOCAL_TIME, GV_DURATION, GV_STRING, GV_BOOL,     GV_FLOAT};

@@ -7,10 +7,10 @@
 #include "engines/graph/store/heap.h"
 
 #define GRECORD_LABELS_MAX 2047u
-#define GRECORD_FIELDS_MAX 4096u /* they are searched one by one */
+#define GRECORD_FIELDS_MAX 4096u /* The limit is low because fields are searched one by one. */
 
 struct grecord {
-    struct gblock head; /* count: labels */
+    struct gblock head; /* Its count is the number of labels. */
     uint16_t field_count, labels[];
 };
 struct __attribute__((packed)) gfield {
@@ -36,7 +36,8 @@ static inline struct bytes grecord_value_at(const struct grecord_view *v, uint32
     uint32_t start = index == 0 ? 0 : v->fields[index - 1].end;
     return bytes_view(v->values + start, v->fields[index].end - start);
 }
-struct bytes grecord_find(const struct grecord *r, uint32_t key); /* empty: it has none */
+/* Returns no bytes if the property is missing. */
+struct bytes grecord_find(const struct grecord *r, uint32_t key);
 bool grecord_has_label(const struct grecord *r, uint32_t label);
 size_t grecord_bytes(const struct grecord *r);
 
@@ -47,9 +48,9 @@ struct grecord_draft {
 void grecord_draft_init(struct grecord_draft *d);
 void grecord_draft_free(struct grecord_draft *d);
 void grecord_add_label(struct grecord_draft *d, uint32_t label);
-/* After its value was appended to d->values. */
+/* Ends a field, after its value was appended to d->values. */
 void grecord_end_field(struct grecord_draft *d, uint32_t key);
-/* Empties the draft. NULL: the error is in c. */
+/* Builds the record and empties the draft. If it returns NULL, the error is in c. */
 struct gctx;
 struct grecord *grecord_build(struct gctx *c, struct gheap *h, struct grecord_draft *d);
 

@@ -13,7 +13,7 @@ static uint32_t all_bits(uint32_t height)
     return height == 0 ? (1u << GSLOTS_LEAF) - 1 : UINT32_MAX;
 }
 
-/* Ids under one place of a page at this height. */
+/* Returns the number of ids under one entry of a page at this height. */
 static uint64_t span(uint32_t height)
 {
     return height == 0 ? 1 : (uint64_t)GSLOTS_LEAF << (height - 1) * GSLOTS_FANOUT_BITS;

@@ -1,14 +1,15 @@
-/* engines/graph/store/slots.h: a copy-on-write sparse array of 16-byte slots, as a radix tree. All zero is empty. */
+/* engines/graph/store/slots.h: a copy-on-write sparse array of 16-byte slots, as a radix tree. A
+ * zeroed array is empty. */
 #ifndef MOON_GRAPH_SLOTS_H
 #define MOON_GRAPH_SLOTS_H
 
 #include "engines/graph/store/heap.h"
 
-#define GSLOTS_LEAF 31u /* with its head a leaf takes 512 bytes */
+#define GSLOTS_LEAF 31u /* With its header, a leaf then takes 512 bytes. */
 #define GSLOTS_FANOUT_BITS 5u
 #define GSLOTS_END UINT32_MAX
 
-/* The first word is not 0 while it is in use. */
+/* A slot's first word is nonzero while it is in use. */
 union gslot {
     uint64_t in_use;
     struct {
@@ -16,12 +17,12 @@ union gslot {
         struct gtree *hops;
     } node;
     struct {
-        uint64_t record : 48, type : 15, exists : 1; /* no record without properties */
+        uint64_t record : 48, type : 15, exists : 1; /* An edge without properties has no record. */
         uint32_t source, target;
     } edge;
     struct {
         struct gname *text;
-        uint64_t uses; /* nodes with this label, edges of this type */
+        uint64_t uses; /* The number of nodes with this label, or edges of this type. */
     } name;
     struct {
         struct gdefinition *definition;
@@ -30,7 +31,7 @@ union gslot {
 };
 struct gpage {
     struct gblock head;
-    uint32_t used, full; /* a bit for each slot or child */
+    uint32_t used, full; /* These have a bit for each slot or child. */
     union {
         union gslot slots[0];
         struct gpage *children[0];
@@ -38,7 +39,7 @@ struct gpage {
 };
 struct gslots {
     struct gpage *root;
-    uint32_t height, count; /* height 0: the root is a leaf */
+    uint32_t height, count; /* At height 0 the root is a leaf. */
 };
 
 static inline const union gslot *gslots_find(const struct gslots *s, uint32_t id)
@@ -52,15 +53,16 @@ static inline const union gslot *gslots_find(const struct gslots *s, uint32_t id
     }
     return p != NULL && p->slots[id % GSLOTS_LEAF].in_use ? &p->slots[id % GSLOTS_LEAF] : NULL;
 }
-/* Writable until it is removed. A new one is zero, and the caller fills it. */
+/* Returns a slot that is writable until it is removed. A new one is zeroed, and the caller fills
+ * it. */
 union gslot *gslots_open(struct gheap *h, struct gslots *s, uint32_t id);
 void gslots_remove(struct gheap *h, struct gslots *s, uint32_t id);
-/* The first from `from` on, or GSLOTS_END. */
+/* These return the first such slot from `from` on, or GSLOTS_END. */
 uint32_t gslots_next_used(const struct gslots *s, uint32_t from);
 uint32_t gslots_next_free(const struct gslots *s, uint32_t from);
-uint32_t gslots_bound(const struct gslots *s); /* the highest id in use, plus 1 */
+uint32_t gslots_bound(const struct gslots *s); /* Returns the highest id in use, plus 1. */
 
-/* Both free in place while *budget lasts. True: all is gone. */
+/* Both free in place while *budget lasts, and return true when everything is gone. */
 typedef bool gslot_free(union gslot *slot, int64_t *budget);
 bool gslots_free_slice(struct gslots *s, int64_t *budget, gslot_free *free_slot);
 

@@ -8,13 +8,13 @@
 
 struct graph_txn;
 
-#define GRAPH_NONE UINT32_MAX      /* an unknown name: nothing has it */
-#define GRAPH_ANY (UINT32_MAX - 1) /* any label or type */
+#define GRAPH_NONE UINT32_MAX      /* The id of an unknown name, which nothing has. */
+#define GRAPH_ANY (UINT32_MAX - 1) /* This matches any label or type. */
 
 enum graph_names { GRAPH_LABELS, GRAPH_TYPES, GRAPH_KEYS };
 uint32_t graph_name_find(const struct graph_txn *t, enum graph_names kind, struct bytes name);
 bool graph_name_add(struct gctx *c, enum graph_names kind, struct bytes name,
-                    uint32_t *id_out); /* or finds it */
+                    uint32_t *id_out); /* If the name exists, this finds it. */
 struct bytes graph_name(const struct graph_txn *t, enum graph_names kind, uint32_t id);
 uint32_t graph_name_count(const struct graph_txn *t, enum graph_names kind);
 /* Changes when a name or an index comes or goes (by a rollback too), to a number that no graph of the process has had.
@@ -26,24 +26,25 @@ uint64_t graph_schema_stamp(const struct graph_txn *t);
 struct graph_edge {
     uint32_t source, target, type;
 };
-bool graph_exists(const struct graph_txn *t, struct gvalue entity); /* any id */
+bool graph_exists(const struct graph_txn *t, struct gvalue entity); /* It accepts any id. */
 struct graph_edge graph_edge(const struct graph_txn *t, uint32_t edge);
 bool graph_has_label(const struct graph_txn *t, uint32_t node, uint32_t label);
 uint32_t graph_label_at(const struct graph_txn *t, uint32_t node,
-                        uint32_t index); /* GRAPH_NONE past the last */
-/* Null if it has none. May unpack into gctx_alloc(). */
+                        uint32_t index); /* Returns GRAPH_NONE past the last label. */
+/* Gives null if the property is missing. It may unpack the value into gctx_alloc(). */
 bool graph_property(struct gctx *c, struct gvalue entity, uint32_t key, struct gvalue *out);
 uint32_t graph_key_at(const struct graph_txn *t, struct gvalue entity,
-                      uint32_t index); /* GRAPH_NONE past the last */
+                      uint32_t index); /* Returns GRAPH_NONE past the last key. */
 /* Every id of a node, or of an edge, is below this. */
 uint32_t graph_id_bound(const struct graph_txn *t, bool edges);
 uint64_t graph_node_count(const struct graph_txn *t, uint32_t label);
 uint64_t graph_edge_count(const struct graph_txn *t, uint32_t type);
 
-/* Cursors begin at 0. Each call fills up to `room` places and returns how many; fewer than `room`: that was the end. */
+/* Cursors begin at 0. Each call fills up to `room` places and returns their number. Fewer than
+ * `room` means that the scan has ended. */
 uint32_t graph_scan_nodes(const struct graph_txn *t, uint32_t label, uint64_t *cursor,
                           uint32_t *nodes, uint32_t room);
-/* Edges of all types. */
+/* Scans the edges of all types. */
 uint32_t graph_scan_edges(const struct graph_txn *t, uint64_t *cursor, uint32_t *edges,
                           uint32_t room);
 struct graph_hop {
@@ -61,10 +62,11 @@ struct graph_index_key {
     uint32_t label, key;
 };
 bool graph_has_index(const struct graph_txn *t, struct graph_index_key index);
-/* A UNIQUE constraint on this key alone. It serves as an index for v = x. */
+/* Returns true if this key alone has a UNIQUE constraint, which serves as an index for v = x. */
 bool graph_has_unique(const struct graph_txn *t, struct graph_index_key index);
-/* Ids, in gctx_alloc(), each once, of existing entities with the label: at least all whose value v has low <= v <= high.
- * A null end is open; for v = x both ends are x, of any type. The caller tests its predicate again. */
+/* Gives distinct ids of existing entities with the label, allocated by gctx_alloc(). They include
+ * all whose value v has low <= v <= high, but maybe more, so the caller tests its predicate again.
+ * A null bound is open. For v = x both bounds are x, of any type. */
 bool graph_index_seek(struct gctx *c, struct graph_index_key index, struct gvalue low,
                       struct gvalue high, const uint32_t **ids_out, uint32_t *count_out);
 
@@ -77,7 +79,7 @@ struct graph_walk {
     bool (*visit)(struct graph_walk *w, uint32_t id);
 };
 bool graph_index_walk(struct gctx *c, struct graph_walk *w);
-/* How many entities have a value there. It costs about a fiftieth of a walk. */
+/* Returns how many entities have a value in the index. It costs about a fiftieth of a walk. */
 uint64_t graph_index_count(struct gctx *c, struct graph_index_key index);
 
 /* ---- writing, to entities that exist. The store copies values, refuses those that cannot be stored, counts the
@@ -92,9 +94,9 @@ bool graph_create_node(struct gctx *c, const uint32_t *labels, uint32_t label_co
 bool graph_create_edge(struct gctx *c, struct graph_edge edge,
                        const struct graph_property *properties, uint32_t count, uint32_t *id_out);
 bool graph_set_property(struct gctx *c, struct gvalue entity, uint32_t key,
-                        struct gvalue value); /* null removes */
+                        struct gvalue value); /* A null value removes the property. */
 bool graph_set_label(struct gctx *c, uint32_t node, uint32_t label, bool present);
-bool graph_delete(struct gctx *c, struct gvalue entity); /* a node with its edges */
+bool graph_delete(struct gctx *c, struct gvalue entity); /* A node is deleted with its edges. */
 
 /* CREATE INDEX and DROP INDEX, one call for each property. */
 enum graph_index_kind {
@@ -108,9 +110,9 @@ struct graph_index_spec {
     enum graph_index_kind kind;
     bool edges;
     bool or_edges; /* `DROP INDEX ON :Name(key)` means an index of edges if nodes have none. */
-    bool lenient;  /* IF NOT EXISTS, IF EXISTS */
+    bool lenient;  /* This is IF NOT EXISTS or IF EXISTS. */
     struct bytes label, key;
-    struct gvalue options; /* a map or null */
+    struct gvalue options; /* It is a map or null. */
 };
 bool graph_create_index(struct gctx *c, const struct graph_index_spec *spec);
 bool graph_drop_index(struct gctx *c, const struct graph_index_spec *spec);
@@ -121,10 +123,11 @@ struct graph_index {
     enum graph_index_kind kind;
     bool edges;
     uint32_t label, key_count, keys[GRAPH_CONSTRAINT_KEYS_MAX];
-    struct gvalue options;    /* a map or null */
-    struct gderived *derived; /* of a full-text or vector index: derived.h */
+    struct gvalue options;    /* It is a map or null. */
+    struct gderived *derived; /* The content of a full-text or vector index (derived.h). */
 };
-/* The cursor begins at 0; options lie in gctx_alloc(). False: that was all, or c->failed. */
+/* The cursor begins at 0, and the options come from gctx_alloc(). Returns false at the end, or if
+ * c->failed is set. */
 bool graph_next_index(struct gctx *c, uint32_t *cursor, struct graph_index *out);
 bool graph_create_constraint(struct gctx *c, const struct graph_index *constraint);
 bool graph_drop_constraint(struct gctx *c, const struct graph_index *constraint);

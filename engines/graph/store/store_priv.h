@@ -10,7 +10,7 @@
 #include "shard/base/assert.h"
 
 #define GRAPH_TYPES_MAX 0x7FFFu
-#define GRAPH_NAMES_MAX 0xFFFFu /* labels; property keys; bytes of a name */
+#define GRAPH_NAMES_MAX 0xFFFFu /* This limits labels, property keys, and the bytes of a name. */
 #define GRAPH_INDEXES_MAX 4096u
 
 struct gname {
@@ -20,17 +20,17 @@ struct gname {
 };
 struct gdefinition {
     struct gblock head;
-    struct graph_index index; /* without options */
+    struct graph_index index; /* Its options are not set. */
     size_t options_len;
-    uint8_t options[]; /* encoded */
+    uint8_t options[]; /* The options, encoded. */
 };
 
 struct gversion {
-    struct gslots entities[2]; /* nodes, edges */
+    struct gslots entities[2]; /* The nodes and the edges. */
     struct gslots names[3], indexes;
     struct gtree *names_by_hash[3];
-    struct gtree *labelled; /* (label, node) */
-    uint64_t serial;        /* above that of all its blocks, and of the version before */
+    struct gtree *labelled; /* A tree of (label, node). */
+    uint64_t serial;        /* It is above that of all its blocks, and of the previous version. */
     uint64_t schema_stamp;
     size_t bytes, index_bytes;
     uint32_t names_version;
@@ -40,19 +40,19 @@ struct graph_txn {
     struct gversion now, base;
     struct graph *graph;
     struct graph_txn *older, *newer;
-    struct buf kept; /* refs of retired blocks that it is the newest to see */
+    struct buf kept; /* References to the retired blocks that it is the newest to see. */
     uint64_t number; /* A graph numbers its transactions as they begin. */
     bool writes, committed;
-    bool replays; /* applies an effect: logs none, and checks no constraint */
+    bool replays; /* It applies an effect, so it logs none and checks no constraint. */
     struct gheap heap;
     struct grecord_draft draft;
     struct buf effect;
     /* The last slots of deleted nodes and edges, where they differ from those of `base`. Their pages are never committed. */
     struct gslots deleted[2];
     struct gheap deleted_pages;
-    struct buf unchecked; /* entities that a constraint has yet to look at */
-    uint32_t next_id[2];  /* ids below were in use at its start, or were given out since */
-    size_t charged;       /* to the query's memory */
+    struct buf unchecked; /* The entities that constraints have yet to check. */
+    uint32_t next_id[2];  /* Lower ids were in use at its start, or were given out since. */
+    size_t charged;       /* The bytes that were charged to the query's memory. */
     uint64_t counters[GRAPH_COUNTER_COUNT];
 };
 
@@ -94,8 +94,8 @@ bool graph__put_edge(struct gctx *c, uint32_t id, struct graph_edge edge);
 /* index.c: takes an entity out of the indexes on a label and key (or GRAPH_ANY) before a change, or puts it in after. */
 void graph__reindex(struct graph_txn *t, struct gvalue entity, uint32_t label, uint32_t key,
                     bool add);
-uint32_t graph__find_index(const struct graph_txn *t,
-                           const struct graph_index *like); /* or GRAPH_NONE */
+/* Returns GRAPH_NONE if there is none. */
+uint32_t graph__find_index(const struct graph_txn *t, const struct graph_index *like);
 bool graph__add_index(struct gctx *c, const struct graph_index *index);
 void graph__remove_index(struct graph_txn *t, uint32_t id);
 bool graph__check_index(const struct graph_txn *t, uint32_t id);

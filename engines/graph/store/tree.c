@@ -6,11 +6,11 @@
 
 struct gtree {
     struct gblock head;
-    uint8_t items[]; /* entries; in an inner block, branches */
+    uint8_t items[]; /* These are entries, or branches in an inner block. */
 };
 struct __attribute__((packed)) branch {
-    struct gtree_entry
-        first; /* always the child's first entry, since ties are broken by looking at entities */
+    /* This is always the child's first entry, since ties are broken by reading entities. */
+    struct gtree_entry first;
     struct gtree *child;
 };
 
@@ -81,7 +81,8 @@ static int compare(const struct gtree_probe *p, const struct gtree_entry *e)
     return order != 0 ? order : (p->id > e->id) - (p->id < e->id);
 }
 
-/* In a leaf the first entry not below the probe; else the child where the probe belongs. */
+/* Returns the first entry of a leaf that is not below the probe, or the child of an inner block
+ * where the probe belongs. */
 static uint32_t place_of(const struct gtree *b, const struct gtree_probe *p)
 {
     uint32_t inner = b->head.inner, low = inner, high = b->head.count;
@@ -115,7 +116,7 @@ static struct gtree *insert(struct gheap *h, struct gtree *b, const struct gtree
     }
     if (bytes_in(b) <= BLOCK_BYTES_MAX) return b;
     uint32_t count = b->head.count;
-    uint32_t kept = at == count - 1 ? at : count / 2; /* appending leaves full leaves behind */
+    uint32_t kept = at == count - 1 ? at : count / 2; /* When appending, the old leaf stays full. */
     *right_out = block_new(h, b->head.inner, count - kept);
     memcpy((*right_out)->items, entry_at(b, kept), (count - kept) * stride(b->head.inner));
     return splice(h, b, kept, count - kept, 0);
@@ -178,7 +179,7 @@ bool gtree_free_slice(struct gtree **root, int64_t *budget)
     return true;
 }
 
-/* Without a probe, to the first entry. */
+/* Without a probe, it descends to the first entry. */
 static void descend(struct gtree_cursor *c, const struct gtree *b, const struct gtree_probe *p)
 {
     for (;;) {

@@ -6,7 +6,7 @@
 #include "engines/graph/store/heap.h"
 
 #define GTREE_KEY_MAX (UINT64_MAX >> 16)
-#define GTREE_HEIGHT_MAX 16 /* each level takes 14 times as many inserts */
+#define GTREE_HEIGHT_MAX 16 /* Each level takes 14 times as many inserts to reach. */
 
 struct __attribute__((packed)) gtree_entry {
     uint32_t id;
@@ -19,24 +19,25 @@ struct gtree_probe {
     uint64_t key;
     uint32_t id;
     int (*tie)(const struct gtree_probe *probe,
-               uint32_t id); /* sees only ids that are in the tree */
+               uint32_t id); /* It is called only with ids that are in the tree. */
 };
 void gtree_insert(struct gheap *h, struct gtree **root, const struct gtree_probe *absent);
 void gtree_remove(struct gheap *h, struct gtree **root, const struct gtree_probe *present);
 void gtree_retire(struct gheap *h, struct gtree *root);
-/* Frees blocks in place while *budget lasts. True: all are gone. */
+/* Frees blocks in place while *budget lasts. Returns true when all are gone. */
 bool gtree_free_slice(struct gtree **root, int64_t *budget);
 
-struct gtree_cursor {                           /* valid until its transaction changes the tree */
-    const struct gtree_entry *begin, *at, *end; /* of a leaf */
+/* A cursor is valid until its transaction changes the tree. */
+struct gtree_cursor {
+    const struct gtree_entry *begin, *at, *end; /* These point into the current leaf. */
     uint32_t depth, index[GTREE_HEIGHT_MAX];
     const struct gtree *path[GTREE_HEIGHT_MAX];
 };
-/* To the first entry that is not below the probe; with NULL, to the very first. */
+/* Moves to the first entry that is not below the probe or, with NULL, to the very first. */
 void gtree_seek(const struct gtree *root, const struct gtree_probe *probe,
                 struct gtree_cursor *out);
 bool gtree_next_leaf(struct gtree_cursor *c);
-/* NULL: there is no further entry with a key up to last_key. */
+/* Returns NULL if there is no further entry with a key up to last_key. */
 static inline const struct gtree_entry *gtree_next(struct gtree_cursor *c, uint64_t last_key)
 {
     if (c->at == c->end && !gtree_next_leaf(c)) return NULL;
@@ -44,7 +45,7 @@ static inline const struct gtree_entry *gtree_next(struct gtree_cursor *c, uint6
 }
 
 bool gtree_previous_leaf(struct gtree_cursor *c);
-/* The entry before the cursor. NULL: there is none with a key from first_key on. */
+/* Returns the entry before the cursor, or NULL if there is none with a key from first_key on. */
 static inline const struct gtree_entry *gtree_previous(struct gtree_cursor *c, uint64_t first_key)
 {
     if (c->at == c->begin && !gtree_previous_leaf(c)) return NULL;

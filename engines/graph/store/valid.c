@@ -12,7 +12,7 @@ void graph_show_valid_at(struct gctx *c, int64_t at_ms)
     c->valid.on = c->valid.from_key != GRAPH_NONE || c->valid.to_key != GRAPH_NONE;
 }
 
-/* Is the time in this property at or before at_ms? */
+/* Returns true if the time in this property is at or before at_ms. */
 static bool has_come(struct gctx *c, struct gvalue entity, uint32_t key, int64_t at_ms,
                      bool if_missing)
 {

@@ -1,11 +1,12 @@
-/* engines/graph/store/valid.h: valid time. An entity is valid from its property valid_from up to, not including, its valid_to;
- * a missing end is open. Whoever finds entities for a query asks here. False: it is hidden, or the query has failed. */
+/* engines/graph/store/valid.h: valid time. An entity is valid from its property valid_from up to,
+ * but not including, its valid_to; a missing end is open. All code that finds entities for a query
+ * checks them here. A result of false means that the entity is hidden, or the query has failed. */
 #ifndef MOON_GRAPH_VALID_H
 #define MOON_GRAPH_VALID_H
 
 #include "engines/graph/store/store.h"
 
-/* VALID_AT: once c->txn is set. */
+/* Turns on VALID_AT. c->txn must be set. */
 void graph_show_valid_at(struct gctx *c, int64_t at_ms);
 bool graph__is_valid(struct gctx *c, struct gvalue entity);
 /* An edge is shown only with both its ends. */
@@ -13,7 +14,7 @@ static inline bool graph_shows(struct gctx *c, struct gvalue entity)
 {
     return likely(!c->valid.on) || graph__is_valid(c, entity);
 }
-/* graph_node_count() or graph_edge_count() of what is shown. */
+/* Is like graph_node_count() or graph_edge_count(), but counts only what is shown. */
 uint64_t graph_count_shown(struct gctx *c, bool edges, uint32_t label);
 /* Ends the validity of an entity, unless it ends earlier. */
 bool graph_invalidate(struct gctx *c, struct gvalue entity, int64_t at_ms);

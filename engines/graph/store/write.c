@@ -85,7 +85,7 @@ static bool require(struct gctx *c, struct gvalue entity)
                      gv_type_name(entity.type), entity.id);
 }
 
-/* ---- creating */
+/* ---- Creating nodes and edges. */
 
 bool graph__draft_property(struct gctx *c, uint32_t key, struct gvalue value)
 {
@@ -160,7 +160,7 @@ bool graph_create_edge(struct gctx *c, struct graph_edge edge,
     return prepare(c, true, properties, count, id_out) && graph__put_edge(c, *id_out, edge);
 }
 
-/* ---- changing */
+/* ---- Changing properties and labels. */
 
 static void draft_labels(struct grecord_draft *d, const struct grecord_view *v, uint32_t except)
 {
@@ -227,7 +227,7 @@ bool graph_set_label(struct gctx *c, uint32_t node, uint32_t label, bool present
     return graph__charge(c);
 }
 
-/* ---- deleting */
+/* ---- Deleting nodes and edges. */
 
 /* The statement can still read what it deletes. `base` has that, unless the statement has created or changed it. */
 static void keep_readable(struct graph_txn *t, bool edge, uint32_t id)
@@ -240,7 +240,7 @@ static void keep_readable(struct graph_txn *t, bool edge, uint32_t id)
     *gslots_open(&t->deleted_pages, &t->deleted[edge], id) = *slot;
 }
 
-/* An edge, or a node without edges. */
+/* Removes an edge, or a node without edges. */
 static bool remove_entity(struct gctx *c, struct gvalue entity)
 {
     struct graph_txn *t = c->txn;

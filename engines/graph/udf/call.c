@@ -17,7 +17,7 @@
 
 const struct gudf_source *gudf_source;
 
-/* ---- questions */
+/* ---- Answering the JavaScript process's questions. */
 
 static bool copy_list(struct gctx *c, struct gvalue list, struct gvalue *out)
 {
@@ -129,7 +129,8 @@ static bool answer(struct gctx *c, struct gvalue message, struct gvalue *out)
 
 /* ---- requests */
 
-/* All that is made on the way lies in `c->pool`, which is rewound after each question. */
+/* Runs one request to its end. Everything on the way is allocated in `c->pool`, which is rewound
+ * after each question. */
 static bool converse(struct udf_wire *w, struct udf_process *p, struct gvalue request,
                      struct gvalue *out)
 {

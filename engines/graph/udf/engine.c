@@ -59,7 +59,7 @@ pthread_setschedparam(pthread_t thread, int policy, const struct sched_param *pa
     return 0;
 }
 
-/* ---- limits */
+/* ---- Confining the child process. */
 
 static struct {
     pid_t node;

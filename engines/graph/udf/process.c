@@ -108,7 +108,7 @@ static void discard(struct gctx *c, struct udf_process *p)
     (void)pthread_mutex_unlock(&lock);
 }
 
-/* ---- the pool */
+/* ---- The pool of child processes. */
 
 static struct udf_process *take_idle(bool may_add, bool may_exceed)
 {

@@ -19,7 +19,7 @@
 #define DATE_MS_MAX INT64_C(8640000000000000) /* The range of JavaScript's Date. */
 #define NUMBER_BYTES 64
 
-/* ---- writing */
+/* ---- Encoding values. */
 
 static void put_number(struct gtext *t, char tag, struct gvalue number)
 {
@@ -107,7 +107,7 @@ bool udf__encode(struct udf_wire *w, struct gvalue v, struct bytes *out)
     return !w->c->failed;
 }
 
-/* ---- reading */
+/* ---- Decoding values. */
 
 struct reader {
     struct udf_wire *w;

@@ -28,7 +28,8 @@ int64_t calendar_weekday(int64_t days)
 
 int64_t calendar_week_year(int64_t days)
 {
-    return calendar_date(days - calendar_weekday(days) + 4).year; /* of the week's Thursday */
+    /* A week belongs to the year of its Thursday. */
+    return calendar_date(days - calendar_weekday(days) + 4).year;
 }
 
 int64_t calendar_week_year_start(int64_t year)

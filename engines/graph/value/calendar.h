@@ -6,7 +6,7 @@
 
 #define DAY_SECONDS 86400
 
-/* For b > 0. The remainder is never negative. */
+/* b must be positive. The remainder is never negative. */
 static inline int64_t floor_mod(__int128 a, int64_t b)
 {
     int64_t rest = (int64_t)(a % b);
@@ -23,9 +23,9 @@ struct calendar_date {
 struct calendar_date calendar_date(int64_t days);
 /* The first day of a month. Month 13 is January of the next year, and so on in both directions. */
 int64_t calendar_month_start(int64_t year, int64_t month);
-int64_t calendar_weekday(int64_t days); /* Monday is 1, Sunday 7 */
+int64_t calendar_weekday(int64_t days); /* Monday is 1, and Sunday is 7. */
 int64_t calendar_week_year(int64_t days);
-int64_t calendar_week_year_start(int64_t year); /* the Monday of week 1 */
+int64_t calendar_week_year_start(int64_t year); /* Returns the Monday of week 1. */
 /* The same day of another month, or that month's last day. */
 int64_t calendar_add_months(int64_t days, int64_t months);
 

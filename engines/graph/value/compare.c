@@ -7,7 +7,9 @@
 #include "engines/graph/value/temporal.h"
 #include "shard/base/hash.h"
 
-enum { UNKNOWN = 2, UNORDERED = 3 }; /* beside -1, 0 and 1: the answer is null; one side is NaN */
+/* Besides -1, 0 and 1, a comparison can be null (UNKNOWN), or have a NaN on one side
+ * (UNORDERED). */
+enum { UNKNOWN = 2, UNORDERED = 3 };
 
 static bool spend(struct gctx *c, size_t units)
 {
@@ -53,7 +55,8 @@ static int compare_members(struct gctx *c, struct gvalue a, struct gvalue b,
     return ORDER_OF(a.len, b.len);
 }
 
-/* What b has under a's i-th key. Both have the same size, and mostly the same order of keys. */
+/* Returns what b has under a's i-th key. Both have the same size, and mostly the same order of
+ * keys. */
 static const struct gvalue *counterpart(struct gctx *c, struct gvalue a, uint32_t i,
                                         struct gvalue b)
 {
@@ -61,7 +64,7 @@ static const struct gvalue *counterpart(struct gctx *c, struct gvalue a, uint32_
     return spend(c, b.len / 4) ? gv_map_find(b, a.entries[i].key) : NULL;
 }
 
-/* By size, then by the least key under which they differ. */
+/* Orders maps by size, and then by the least key under which they differ. */
 static int order_maps(struct gctx *c, struct gvalue a, struct gvalue b)
 {
     if (a.len != b.len) return ORDER_OF(a.len, b.len);
@@ -104,7 +107,7 @@ int gv_order(struct gctx *c, struct gvalue a, struct gvalue b)
     return compare_members(c, a, b, gv_order);
 }
 
-/* 0: equal, 1: not, or UNKNOWN. */
+/* Returns 0 if they are equal, 1 if not, or UNKNOWN. */
 static int differ(struct gctx *c, struct gvalue a, struct gvalue b)
 {
     if (a.type == GV_NULL || b.type == GV_NULL) return UNKNOWN;
@@ -161,7 +164,7 @@ uint64_t gv_hash(struct gctx *c, struct gvalue v)
     if (type_in(v.type, T_STRING | T_TEMPORAL | T_DURATION))
         return v.len <= 256 || spend(c, v.len / 32) ? hash_bytes(gv_bytes(v)) : 0;
     for (uint32_t i = 0; i < member_count(v) && spend(c, 1); i++) {
-        if (v.type == GV_MAP) /* a sum, so that the order of keys does not count */
+        if (v.type == GV_MAP) /* A map's hash is a sum, so that the order of keys does not count. */
             hash += mix(hash_bytes(v.entries[i].key) + gv_hash(c, v.entries[i].value));
         else
             hash = mix(hash + gv_hash(c, member(v, i)));

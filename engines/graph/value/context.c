@@ -17,8 +17,8 @@
 
 struct gpool_block {
     struct gpool_block *prev;
-    size_t bytes;       /* with this head */
-    size_t spare_count; /* while it is spare: blocks from here on */
+    size_t bytes;       /* The size includes this header. */
+    size_t spare_count; /* While it is spare: the number of blocks from here on. */
 };
 
 bool gctx_fail(struct gctx *c, const char *fmt, ...)
@@ -28,7 +28,8 @@ bool gctx_fail(struct gctx *c, const char *fmt, ...)
     va_start(args, fmt);
     vsnprintf(c->error, sizeof c->error, fmt, args);
     va_end(args);
-    for (char *at = c->error; *at != '\0'; at++) /* it quotes the query, and must stay one line */
+    /* The error may quote the query, and must stay one line. */
+    for (char *at = c->error; *at != '\0'; at++)
         if ((uint8_t)*at < ' ') *at = ' ';
     c->failed = true;
     return false;

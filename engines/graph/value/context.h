@@ -9,27 +9,28 @@
 
 #define GRAPH_ERROR_BYTES 400
 
-/* An arena whose blocks count against the cap of a context. All zero is empty. A copy of it is a mark to rewind to. */
+/* An arena whose blocks count against the cap of a context. A zeroed pool is empty. A copy of the
+ * struct is a mark to rewind to. */
 struct gpool {
     struct gpool_block *head;
     uint8_t *next, *end;
 };
 
-/* All zero is a context without limits. */
+/* A zeroed context has no limits. */
 struct gctx {
-    struct gpool *pool;        /* where gctx_alloc() takes from; NULL: `scratch` */
-    struct gpool scratch;      /* operators rewind it after each row */
-    struct gpool_block *spare; /* blocks to use again */
-    size_t bytes, bytes_max;   /* in pools now; 0: no cap */
-    int64_t fuel;              /* work left until `refuel` is called */
+    struct gpool *pool;        /* The pool from which gctx_alloc() takes, or NULL for `scratch`. */
+    struct gpool scratch;      /* Operators rewind it after each row. */
+    struct gpool_block *spare; /* Blocks that can be reused. */
+    size_t bytes, bytes_max;   /* The bytes in pools now, and their cap (0 for none). */
+    int64_t fuel;              /* The work that is left until `refuel` is called. */
     bool (*refuel)(struct gctx *c);
     struct graph_txn *txn;
-    int64_t now_us;            /* wall clock at the start of the statement */
-    uint64_t random;           /* state of rand() */
-    struct work_memory memory; /* its owner releases it */
+    int64_t now_us;            /* The wall clock at the start of the statement. */
+    uint64_t random;           /* The state of rand(). */
+    struct work_memory memory; /* The context's owner releases it. */
     /* The part of `bytes` in the graph's uncommitted pages, and how much of that the budget counts as work. */
     size_t fresh_bytes, fresh_counted;
-    struct { /* VALID_AT: store/valid.h */
+    struct { /* The state of VALID_AT (store/valid.h). */
         int64_t at_ms;
         uint32_t from_key, to_key;
         bool on;
@@ -42,17 +43,19 @@ struct gctx {
 
 /* Frees `scratch` and the spare blocks. */
 void gctx_free(struct gctx *c);
-/* Is there room for c->bytes and `more`, under its own cap and in the node's budget? `advice` goes into the error. */
+/* Returns true if c->bytes and `more` fit the context's cap and the node's budget. Otherwise
+ * `advice` goes into the error. */
 bool gctx_fits(struct gctx *c, size_t more, const char *advice);
 /* Keeps the first error; returns false. The text begins with openCypher's class: "TypeError: …". */
 bool gctx_fail(struct gctx *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
 
-/* Puts `lead` behind the class of a TypeError or ArgumentError that the context has. Returns false. */
+/* Inserts `lead` after the class of the context's TypeError or ArgumentError. Returns false. */
 bool gctx_lead_error(struct gctx *c, const char *lead);
 
-/* Counts work, a unit being about 20 ns (an item of a list, 32 bytes of text). Every loop whose length users choose calls
- * it. The query runs on a stack of its own and MAY BE SUSPENDED in here while the shard serves others, writers to this
- * graph too. False: timed out or cancelled. */
+/* Counts work, in units of about 20 ns (an item of a list, or 32 bytes of text). Every loop whose
+ * length users choose must call it. The query runs on its own stack and MAY BE SUSPENDED here while
+ * the shard serves others, including writers to this graph. Returns false if it has timed out or
+ * was cancelled. */
 static inline bool gctx_work(struct gctx *c, size_t units)
 {
     c->fuel -= (int64_t)units;
@@ -60,7 +63,7 @@ static inline bool gctx_work(struct gctx *c, size_t units)
 }
 
 void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes);
-/* 8-byte aligned, uninitialised. NULL: over the cap. Never suspends. */
+/* Returns uninitialised memory, aligned to 8 bytes, or NULL above the cap. It never suspends. */
 static inline void *gpool_alloc(struct gctx *c, struct gpool *p, size_t bytes)
 {
     if (unlikely(bytes >= (size_t)(p->end - p->next))) return gpool_grow(c, p, bytes);
@@ -68,7 +71,7 @@ static inline void *gpool_alloc(struct gctx *c, struct gpool *p, size_t bytes)
     p->next += (bytes + 7) & ~(size_t)7;
     return at;
 }
-/* Frees the newest block of a pool that is no longer used. False: it is empty now. */
+/* Frees the newest block of a pool that is no longer used. Returns false once the pool is empty. */
 bool gpool_drop_block(struct gctx *c, struct gpool *p);
 void gpool_drop_blocks(struct gctx *c, struct gpool *p, const struct gpool_block *until);
 static inline void gpool_rewind(struct gctx *c, struct gpool *p, struct gpool mark)

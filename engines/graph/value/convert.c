@@ -45,7 +45,7 @@ bool gv_to_string(struct gctx *c, struct gvalue v, struct gvalue *out)
     return gv__make(c, GV_STRING, bytes_view(text, len), out);
 }
 
-/* Without the blanks around it; empty if it is too long for a number. */
+/* Returns the string without surrounding blanks, or nothing if it is too long for a number. */
 static struct bytes stripped(struct gvalue string)
 {
     struct bytes s = string.len < NUMBER_TEXT_MAX ? gv_bytes(string) : BYTES_LIT("");

@@ -8,7 +8,7 @@
 
 #define MONTH_NANOS INT64_C(2629746000000000)
 
-/* The blob. Part of the format of logs and snapshots. */
+/* A duration's blob, which is part of the format of WALs and snapshots. */
 struct packed {
     int64_t months, days, seconds, nanos; /* 0 <= nanos < 10^9 */
 };
@@ -18,7 +18,7 @@ static const struct unit {
     const char *name;
     enum group group;
     int64_t size;
-    int64_t wrap; /* not 0: a remainder, which can only be read */
+    int64_t wrap; /* If not 0, the unit is a remainder, which can only be read. */
 } units[] = {
     {"years", MONTHS, 12, 0},
     {"quarters", MONTHS, 3, 0},
@@ -130,10 +130,10 @@ bool duration_scale(struct gctx *c, struct duration d, struct gvalue number, boo
     if (divide && by == 0) return gctx_fail(c, "ArithmeticError: Division by zero");
     for (size_t i = 0; i < COUNT_OF(amounts); i++)
         amounts[i] = divide ? amounts[i] / by : amounts[i] * by;
-    /* To the precision of the factor, so that 0.7 of ten months is seven. */
+    /* Round to the precision of the factor, so that 0.7 of ten months is seven. */
     for (size_t i = MONTHS; i <= DAYS && number.type == GV_FLOAT; i++)
         amounts[i] = (long double)(double)amounts[i];
-    /* To the nearest nanosecond, halves toward zero. */
+    /* Round to the nearest nanosecond, with halves toward zero. */
     amounts[NANOS] = copysignl(ceill(fabsl(amounts[NANOS]) - 0.5L), amounts[NANOS]);
     return with_fractions(c, (struct duration){0}, amounts, out);
 }

@@ -7,7 +7,7 @@ static bool check_option(struct gctx *c, const char *name, const struct gvalue *
     return arg->type != GV_NULL || gv__mismatch(c, name, type, *arg);
 }
 
-/* `list` without `removed` items at `at`, and with those of `added` in their place. */
+/* Copies `list`, with the items of `added` in place of `removed` items at `at`. */
 static bool splice(struct gctx *c, struct gvalue list, uint32_t at, uint32_t removed,
                    struct gvalue added, struct gvalue *out)
 {
@@ -23,7 +23,7 @@ static bool splice(struct gctx *c, struct gvalue list, uint32_t at, uint32_t rem
     return gv_nest(c, out);
 }
 
-/* The items of `list` that are not in `known`, each once, in their order. */
+/* Gives the distinct items of `list` that are not in `known`, in their order. */
 static bool new_items(struct gctx *c, struct gvalue known, struct gvalue list, struct gvalue *out)
 {
     size_t total = (size_t)known.len + list.len, slot_count = 4;
@@ -66,7 +66,7 @@ GFUNCTION(fn_remove)
                   gv_list(NULL, 0), out);
 }
 
-/* `repeats` is NULL if it was left out. An index of -1 is behind the last item. */
+/* `repeats` is NULL if it was left out. An index of -1 means after the last item. */
 static bool insert(struct gctx *c, const char *name, struct gvalue list, struct gvalue index,
                    struct gvalue added, const struct gvalue *repeats, struct gvalue *out)
 {

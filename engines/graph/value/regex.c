@@ -6,7 +6,7 @@
 #include <pcre2.h>
 
 #define PATTERN_BYTES_MAX 8192
-#define PARENTHESES_MAX 50 /* the compiler recurses on the query's stack */
+#define PARENTHESES_MAX 50 /* PCRE2's compiler recurses on the query's stack. */
 
 struct match {
     struct gctx *c;
@@ -15,10 +15,10 @@ struct match {
     pcre2_code *code;
     pcre2_match_context *matching;
     pcre2_match_data *data;
-    const size_t *spans; /* of the last match and its groups */
-    size_t from;         /* where the next match is looked for */
+    const size_t *spans; /* The offsets of the last match and its groups. */
+    size_t from;         /* The offset at which the next search starts. */
     uint32_t options;
-    size_t position; /* up to which work was counted */
+    size_t position; /* The offset up to which work was counted. */
 };
 
 static void *allocate(size_t bytes, void *arg)
@@ -29,7 +29,7 @@ static void *allocate(size_t bytes, void *arg)
 
 static void release(void *block, void *arg)
 {
-    (void)block; /* freed with the pool */
+    (void)block; /* It is freed with the pool. */
     (void)arg;
 }
 
@@ -73,7 +73,8 @@ static bool compile(struct match *m, uint32_t options)
     return m->data != NULL || fail(m, PCRE2_ERROR_NOMEMORY);
 }
 
-/* False: there is no further match, or the query has failed. Text that is not UTF-8 matches nothing. */
+/* Returns false if there is no further match, or the query has failed. Text that is not UTF-8
+ * matches nothing. */
 static bool next_match(struct match *m)
 {
     if (m->c->failed || !gctx_work(m->c, 4)) return false;
@@ -105,7 +106,7 @@ bool gv__matches(struct gctx *c, struct bytes text, struct bytes pattern, struct
     return finish(&m);
 }
 
-/* The whole match, then each group; null for one that took no part. */
+/* Returns the whole match and then each group, with null for a group that took no part. */
 static struct gvalue groups_of(struct match *m)
 {
     uint32_t count = pcre2_get_ovector_count(m->data);

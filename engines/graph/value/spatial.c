@@ -4,7 +4,7 @@
 #include <float.h>
 #include <math.h>
 
-#define EARTH_RADIUS_M 6378140.0 /* the one that Cypher databases use; GEODIST has another */
+#define EARTH_RADIUS_M 6378140.0 /* Cypher databases use this radius; GEODIST has another. */
 
 struct gv_point gv__point(struct gvalue v)
 {

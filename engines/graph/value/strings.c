@@ -14,7 +14,7 @@ static size_t char_bytes(struct gvalue s, size_t at)
     return len > 0 ? len : 1;
 }
 
-/* Negative for a byte that is not UTF-8. */
+/* Returns a negative number for a byte that is not UTF-8. */
 static int32_t char_at(struct gvalue s, size_t at)
 {
     int32_t code = s.text[at];
@@ -136,7 +136,7 @@ GFUNCTION(fn_rtrim)
 static bool change_case(struct gctx *c, struct gvalue s, int32_t (*change)(int32_t),
                         struct gvalue *out)
 {
-    uint8_t *text = gv__alloc(c, s.len, 2); /* a character grows by one byte at most */
+    uint8_t *text = gv__alloc(c, s.len, 2); /* A character grows by at most one byte. */
     if (text == NULL) return false;
     size_t len = 0;
     for (size_t at = 0; at < s.len; at += char_bytes(s, at)) {

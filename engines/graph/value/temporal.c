@@ -4,7 +4,8 @@
 #include "engines/graph/value/value_priv.h"
 #include "engines/graph/value/zone.h"
 
-/* The blob; the zone's name fills the rest of its length. Part of the format of logs and snapshots. */
+/* The blob of a date or time, which is part of the format of WALs and snapshots. The zone's name
+ * fills the rest of its length. */
 struct packed {
     int64_t local_seconds;
     int32_t nanos, offset;
@@ -85,7 +86,7 @@ static bool offset_at(struct gctx *c, struct time_zone zone, int64_t unix_second
 bool temporal_set_instant(struct gctx *c, struct temporal *t, __int128 instant)
 {
     if (!in_range(instant / DAY_NANOS / 2))
-        return out_of_range(c); /* roughly; temporal_value() is exact */
+        return out_of_range(c); /* This check is rough; temporal_value() is exact. */
     int64_t fraction = floor_mod(instant, SECOND_NANOS),
             seconds = (int64_t)((instant - fraction) / SECOND_NANOS);
     if (!offset_at(c, t->zone, seconds, &t->zone.offset)) return false;
@@ -196,5 +197,5 @@ bool gv_whole_seconds(struct gvalue temporal, int64_t *out)
     *out = local_seconds(t);
     int64_t year = calendar_date(t.days).year;
     return t.nanos % SECOND_NANOS == 0 && year >= 1 &&
-           year <= 9999; /* the years that clients' date types hold */
+           year <= 9999; /* These are the years that clients' date types can hold. */
 }

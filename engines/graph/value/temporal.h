@@ -11,16 +11,17 @@
 #define DAY_NANOS INT64_C(86400000000000)
 #define YEAR_MAX 999999999
 #define OFFSET_SECONDS_MAX (18 * 3600)
-#define OFFSET_UNKNOWN INT32_MAX /* of a named zone, until temporal_resolve() */
+#define OFFSET_UNKNOWN INT32_MAX /* A named zone has this offset until temporal_resolve(). */
 
 struct time_zone {
-    int32_t offset;    /* seconds east of UTC */
-    struct bytes name; /* empty: the offset is fixed */
+    int32_t offset;    /* The seconds east of UTC. */
+    struct bytes name; /* It is empty if the offset is fixed. */
 };
 /* Any of the five types of dates and times. What the type lacks is zero. */
 struct temporal {
     uint8_t type;
-    int64_t days, nanos; /* on the local clock: since 1970-01-01, since midnight */
+    /* The local time: days since 1970-01-01, and nanoseconds since midnight. */
+    int64_t days, nanos;
     struct time_zone zone;
 };
 /* Wider than what is stored, so that sums need no checks before duration_value(). */
@@ -33,7 +34,7 @@ struct temporal temporal_of(struct gvalue v);
 bool temporal_valid(struct gvalue v);
 /* Drops what t.type lacks; fails if the year is out of range. */
 bool temporal_value(struct gctx *c, struct temporal t, struct gvalue *out);
-__int128 temporal_instant(struct temporal t); /* Unix nanoseconds */
+__int128 temporal_instant(struct temporal t); /* Returns Unix nanoseconds. */
 /* Sets the clock of t to what its zone shows at that instant. */
 bool temporal_set_instant(struct gctx *c, struct temporal *t, __int128 instant);
 /* Finds the offset of a named zone for the local time. In an hour that occurs twice, the offset that t has is kept if it
@@ -64,7 +65,7 @@ enum temporal_field {
     TF_COUNT
 };
 struct temporal_fields {
-    uint32_t given; /* a bit for each field */
+    uint32_t given; /* It has a bit for each field. */
     int64_t values[TF_COUNT];
 };
 #define TF_DATE_BITS ((1u << TF_HOUR) - 1)
@@ -74,7 +75,7 @@ static inline void temporal_fields_put(struct temporal_fields *f, unsigned field
     f->given |= 1u << field;
     f->values[field] = value;
 }
-/* TF_COUNT if this type has no such field. */
+/* Returns TF_COUNT if this type has no such field. */
 unsigned temporal_field_named(uint8_t type, struct bytes name);
 /* Sets the fields that are given; fractions of a second are added. The others stay as in t if has_date or has_time says
  * so, else they are the least, and only the smallest units may be left out. */
@@ -86,7 +87,7 @@ bool temporal_truncate(struct gctx *c, struct temporal *t, struct bytes unit);
 /* ---- temporal_text.c: ISO 8601 */
 bool temporal_parse(struct gctx *c, uint8_t type, struct bytes text, struct gvalue *out);
 bool temporal_format(struct gctx *c, struct temporal t, struct gvalue *out);
-/* An offset, or a name, which gets its offset of now. */
+/* Parses an offset, or a zone's name, which gets its current offset. */
 bool time_zone_parse(struct gctx *c, struct gvalue text, struct time_zone *out);
 bool time_zone_format_offset(struct gctx *c, int32_t offset, struct gvalue *out);
 bool duration_parse(struct gctx *c, struct bytes text, struct gvalue *out);

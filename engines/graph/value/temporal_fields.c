@@ -7,8 +7,8 @@
 
 static const struct {
     const char *name;
-    unsigned parent;      /* must be given too */
-    int64_t nanos, count; /* of a time field: its unit, and how many its parent has */
+    unsigned parent;      /* This field must be given too. */
+    int64_t nanos, count; /* For a time field: its unit, and how many of those its parent has. */
 } fields[TF_COUNT] = {
     {"year", TF_YEAR, 0, 0},
     {"month", TF_YEAR, 0, 0},
@@ -56,7 +56,8 @@ static bool is_given(const struct temporal_fields *f, unsigned field)
     return (f->given >> field & 1) != 0;
 }
 
-/* The given value, else `kept`, cut to the range. A given value out of range fails the query. */
+/* Returns the given value, or else `kept` clamped to the range. A given value out of range fails
+ * the query. */
 static int64_t choose(struct gctx *c, const struct temporal_fields *f, unsigned field, int64_t kept,
                       int64_t min, int64_t max)
 {
@@ -128,8 +129,8 @@ bool temporal_set_fields(struct gctx *c, struct temporal *t, const struct tempor
                              gv_type_name(t->type), fields[fields[i].parent].name);
     }
     if ((f->given & TF_DATE_BITS) != 0) {
-        if (!has_date)
-            t->days = calendar_month_start(2001, 1); /* a Monday: every field of it is 1 */
+        /* Start from a Monday whose fields are all 1. */
+        if (!has_date) t->days = calendar_month_start(2001, 1);
         t->days = date_of(c, *t, f);
     }
     t->nanos = time_of(c, *t, f);

@@ -7,7 +7,7 @@
 /* What a map like {date: d, hour: 12, timezone: 'Z'} asks for. */
 struct recipe {
     struct temporal base;
-    bool has_date, has_time, has_zone; /* the base has */
+    bool has_date, has_time, has_zone; /* These say which parts `base` has. */
     bool from_epoch, sets_zone;
     struct time_zone zone;
     struct temporal_fields fields;
@@ -29,7 +29,7 @@ static bool copy_parts(struct gctx *c, struct recipe *r, struct gvalue v, bool d
     return true;
 }
 
-/* As much of v as the result can hold. */
+/* Copies as much of v as the result can hold. */
 static bool copy_all(struct gctx *c, struct recipe *r, struct gvalue v)
 {
     bool date = type_in(r->base.type, T_WITH_DATE);
@@ -121,7 +121,7 @@ static bool truncated(struct gctx *c, uint8_t type, const struct gvalue *args, u
     struct gvalue from = count > 1 ? args[1] : gv_null();
     if (count == 1 && !now(c, type, NULL, &from)) return false;
     if (!copy_all(c, &r, from) || !temporal_truncate(c, &r.base, gv_bytes(args[0]))) return false;
-    r.has_zone = false; /* a new zone keeps the truncated clock */
+    r.has_zone = false; /* A new zone keeps the truncated clock. */
     return (count < 3 || read_map(c, &r, args[2])) && build(c, &r, out);
 }
 

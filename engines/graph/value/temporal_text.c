@@ -28,7 +28,7 @@ static size_t digits_ahead(const struct bytes *s)
     return n;
 }
 
-/* Up to `digits` digits; -1 if there is none, or if the number is too large. */
+/* Reads up to `digits` digits. Returns -1 if there is none, or if the number is too large. */
 static int64_t take_number(struct bytes *s, size_t digits)
 {
     size_t n = digits_ahead(s) < digits ? digits_ahead(s) : digits;
@@ -46,7 +46,8 @@ static int take_sign(struct bytes *s)
     return take(s, '-') ? -1 : take(s, '+');
 }
 
-/* ".25" in billionths; 0 without a point, negative for a point without digits. */
+/* Reads a fraction like ".25" as billionths. Returns 0 without a point, and a negative number for a
+ * point without digits. */
 static int64_t take_fraction(struct bytes *s)
 {
     if (!take(s, '.') && !take(s, ',')) return 0;
@@ -63,7 +64,7 @@ static bool take_field(struct bytes *s, size_t digits, struct temporal_fields *f
     return f->values[field] >= 0;
 }
 
-/* Whether another field follows, with its separator or without. */
+/* Returns true if another field follows, with or without its separator. */
 static bool goes_on(struct bytes *s, char separator)
 {
     return take(s, separator) || digits_ahead(s) > 0;
@@ -176,7 +177,7 @@ static void add_amount(struct amounts *a, const char *unit, int64_t whole, int64
         (struct gv_entry){bytes_of(unit), gv_float((double)(a->sign * billionths) / 1e9)};
 }
 
-/* "1.5D", if that is what follows. */
+/* Reads an amount like "1.5D", if that is what follows. */
 static void take_amount(struct bytes *s, const char *unit, struct amounts *a)
 {
     struct bytes rest = *s;
@@ -197,7 +198,8 @@ bool duration_parse(struct gctx *c, struct bytes text, struct gvalue *out)
     bool ok = take(&s, 'P');
     for (size_t i = 0; i < COUNT_OF(date_units); i++)
         take_amount(&s, date_units[i], &a);
-    if (a.count == 0 && digits_ahead(&s) > 0) { /* written like a date: P0001-02-03T04:05:06 */
+    /* It is written like a date: P0001-02-03T04:05:06. */
+    if (a.count == 0 && digits_ahead(&s) > 0) {
         ok = ok && take_date(&s, &f) && (f.given & 1u << TF_DAY) != 0 &&
              (!take(&s, 'T') || take_time(&s, &f));
         add_amount(&a, "months", f.values[TF_YEAR] * 12 + f.values[TF_MONTH], 0);
@@ -212,7 +214,7 @@ bool duration_parse(struct gctx *c, struct bytes text, struct gvalue *out)
     return duration_from_map(c, gv_map(a.entries, a.count), out);
 }
 
-/* ---- writing */
+/* ---- Formatting temporal values. */
 
 struct line {
     size_t len;

@@ -5,7 +5,7 @@
 
 #include "engines/graph/value/context.h"
 
-#define GV_DEPTH_MAX 200 /* of lists and maps in each other: walks of values recurse */
+#define GV_DEPTH_MAX 200 /* Walks of values recurse, so the nesting of lists and maps is limited. */
 
 enum gv_type {
     GV_NULL,
@@ -34,20 +34,21 @@ enum gv_type {
 #define GV_NUMBER (GV_BIT(GV_INT) | GV_BIT(GV_FLOAT))
 
 struct gvalue {
-    uint8_t type;  /* enum gv_type; all zero is null */
-    uint8_t depth; /* no less than the levels of lists and maps inside this list or map */
-    uint32_t len;  /* bytes of a string or blob, items, entries, ids, floats */
+    uint8_t type;  /* An enum gv_type. A zeroed value is null. */
+    uint8_t depth; /* An upper bound of the nesting inside this list or map. */
+    uint32_t len;  /* The number of bytes, items, entries, ids or floats. */
     union {
         bool b;
         int64_t i;
         double f;
-        uint32_t id; /* node, edge */
+        uint32_t id; /* The id of a node or edge. */
         const uint8_t *text;
         const struct gvalue *items;
-        const struct gv_entry *entries; /* in the order written, each key once */
-        const uint32_t *ids;            /* path: node, edge, node, … */
-        const float *floats;            /* vector */
-        const void *blob;               /* point and temporal types: `len` bytes without pointers */
+        const struct gv_entry *entries; /* A map's entries, in the order written, each key once. */
+        const uint32_t *ids;            /* A path's nodes and edges, alternating. */
+        const float *floats;            /* A vector's components. */
+        /* For points and temporal types: `len` bytes without pointers. */
+        const void *blob;
     };
 };
 struct gv_entry {
@@ -87,7 +88,7 @@ static inline struct bytes gv_bytes(struct gvalue string)
 {
     return bytes_view(string.text, string.len);
 }
-/* These two leave `depth` 0: where users' values are put inside, gv_nest() follows. */
+/* These two leave `depth` at 0. If users' values are put inside, call gv_nest() next. */
 static inline struct gvalue gv_list(const struct gvalue *items, uint32_t count)
 {
     return (struct gvalue){.type = GV_LIST, .len = count, .items = items};
@@ -99,7 +100,7 @@ static inline struct gvalue gv_map(const struct gv_entry *entries, uint32_t coun
 /* Sets the depth of a new list or map from its members. Fails past GV_DEPTH_MAX. */
 bool gv_nest(struct gctx *c, struct gvalue *v);
 
-const char *gv_type_name(enum gv_type type); /* "Integer" */
+const char *gv_type_name(enum gv_type type); /* Returns a name such as "Integer". */
 /* Names a set of types in the order and the words of FalkorDB's errors: "List, String, or Null". */
 #define GV_TYPE_NAMES_BYTES ((size_t)GV_TYPE_COUNT * 18)
 const char *gv_type_names(uint32_t types, char out[static GV_TYPE_NAMES_BYTES]);
@@ -120,7 +121,7 @@ bool gv_to_string(struct gctx *c, struct gvalue v, struct gvalue *out);
 bool gv_to_vector(struct gctx *c, struct gvalue v, struct gvalue *out);
 bool gv_vector_distance(struct gctx *c, struct gvalue a, struct gvalue b, bool cosine,
                         struct gvalue *out);
-/* NULL if the map has no such key, or is no map. */
+/* Returns NULL if the map has no such key, or is not a map. */
 const struct gvalue *gv_map_find(struct gvalue map, struct bytes key);
 static inline bool gv_is_number(struct gvalue v)
 {
@@ -131,23 +132,26 @@ static inline double gv_double(struct gvalue number)
     return number.type == GV_INT ? (double)number.i : number.f;
 }
 
-/* Blobs are logged and saved byte for byte, and may lie at any alignment. */
+/* Blobs are logged and saved byte for byte, and may have any alignment. */
 struct gv_point {
     double latitude, longitude;
 };
-/* Whether the blob of a point or temporal value that was read from outside is well formed. */
+/* Returns true if the untrusted blob of a point or temporal value is well formed. */
 bool gv_blob_valid(struct gvalue v);
-/* Unix seconds of a date or local datetime, seconds since midnight of a local time, Unix seconds of 1970-01-01 plus a
- * duration. False for other types, and if the value could not be made again from that number. */
+/* Gives the Unix seconds of a date or local datetime, the seconds since midnight of a local time,
+ * or the Unix seconds of 1970-01-01 plus a duration. Returns false for other types, and if the
+ * value could not be rebuilt from that number. */
 bool gv_whole_seconds(struct gvalue temporal, int64_t *out);
 
-/* The next three count their work in lists and maps (c may be NULL). If that fails they return anything, at once. */
+/* The next three functions count their work in lists and maps (c may be NULL). If that fails they
+ * return at once, with any result. */
 enum gv_comparison { GV_EQ, GV_NE, GV_LT, GV_LE, GV_GT, GV_GE };
-/* True, false or null. */
+/* Returns true, false or null. */
 struct gvalue gv_compare(struct gctx *c, enum gv_comparison op, struct gvalue a, struct gvalue b);
-/* The total order of ORDER BY, min and max, null last. 0: the same for DISTINCT and grouping. */
+/* The total order of ORDER BY, min and max, with null last. Values that compare as 0 are the same
+ * for DISTINCT and grouping. */
 int gv_order(struct gctx *c, struct gvalue a, struct gvalue b);
-/* Equal where gv_order() is 0; all 64 bits are mixed. */
+/* The hash is equal wherever gv_order() is 0, and all 64 bits are mixed. */
 uint64_t gv_hash(struct gctx *c, struct gvalue v);
 
 enum gv_operator {
@@ -162,7 +166,7 @@ enum gv_operator {
     GV_ENDS_WITH,
     GV_CONTAINS,
     GV_MATCHES,  /* =~ */
-    GV_SUBSCRIPT /* a[b]: list, map, node, edge */
+    GV_SUBSCRIPT /* a[b] of a list, map, node or edge. */
 };
 bool gv_operate(struct gctx *c, enum gv_operator op, struct gvalue a, struct gvalue b,
                 struct gvalue *out);
@@ -178,19 +182,20 @@ bool gv_properties(struct gctx *c, struct gvalue v, struct gvalue *out);
 /* A scalar function. Aggregates, exists(), reduce(), quantifiers and shortestPath() belong to the planner. */
 struct gfunction {
     const char *name;
-    uint8_t args_min, args_max; /* 255: any number */
-    /* The types of the arguments, the third for all later ones too; 0: any. Null always fits. */
+    uint8_t args_min, args_max; /* A maximum of 255 means any number. */
+    /* The types of the arguments, where the third stands for all later ones too, and 0 for any.
+     * Null always fits. */
     uint32_t takes[3];
-    uint32_t returns; /* 0: any */
-    bool random;      /* differs from call to call */
-    bool takes_null;  /* else a null argument gives null without a call */
+    uint32_t returns; /* 0 means any type. */
+    bool random;      /* Its result differs from call to call. */
+    bool takes_null;  /* Without this, a null argument gives null without a call. */
     bool (*run)(struct gctx *c, const struct gvalue *args, uint32_t count, struct gvalue *out);
 };
 /* The types that an error names for that argument. As in FalkorDB, it leaves out Null for a count, a position or labels. */
 uint32_t gfunction_takes(const struct gfunction *f, uint32_t index);
 /* The functions in a fixed order, and NULL after the last. */
 const struct gfunction *gfunction_at(uint32_t index);
-/* Any case; with its namespace: "date.truncate". */
+/* The name may be in any case, and includes its namespace: "date.truncate". */
 const struct gfunction *gfunction_find(struct bytes name);
 /* Checks the types of the arguments, then runs it. */
 bool gfunction_call(struct gctx *c, const struct gfunction *f, const struct gvalue *args,

@@ -4,7 +4,7 @@
 
 #include "engines/graph/value/value.h"
 
-#define GV_LENGTH_MAX ((size_t)512 << 20) /* bytes of a string, items of a list */
+#define GV_LENGTH_MAX ((size_t)512 << 20) /* The most bytes of a string, or items of a list. */
 #define ORDER_OF(a, b) (((a) > (b)) - ((a) < (b)))
 /* For "%.*s": the beginning of a user's text. */
 #define QUOTED(bytes)                                                                              \
@@ -53,13 +53,14 @@ extern const struct gfunction gv__number_functions[], gv__string_functions[], gv
 /* Fails: `where` expected one of these types. */
 bool gv__mismatch(struct gctx *c, const char *where, uint32_t expected, struct gvalue got);
 bool gv__overflow(struct gctx *c);
-/* Room for a new string or list; fails past GV_LENGTH_MAX. */
+/* Allocates a new string or list. It fails beyond GV_LENGTH_MAX. */
 void *gv__alloc(struct gctx *c, size_t count, size_t size);
 /* memcpy() that counts its work. */
 bool gv__fill(struct gctx *c, void *target, const void *source, size_t bytes);
 /* A string or blob with a copy of these bytes. */
 bool gv__make(struct gctx *c, uint8_t type, struct bytes content, struct gvalue *out);
-/* The offset of the next `part` from `from` on; SIZE_MAX if there is none, or if the query failed. */
+/* Returns the offset of the next `part` from `from` on, or SIZE_MAX if there is none or the query
+ * has failed. */
 size_t gv__search(struct gctx *c, struct bytes text, size_t from, struct bytes part);
 bool gv__matches(struct gctx *c, struct bytes text, struct bytes pattern, struct gvalue *out);
 struct gv_point gv__point(struct gvalue v);

@@ -12,7 +12,7 @@
 #include "engines/graph/value/calendar.h"
 #include "shard/base/mem.h"
 
-#define FILE_BYTES_MAX 8000 /* the largest has half of that */
+#define FILE_BYTES_MAX 8000 /* The largest zone file has half of this. */
 #define HEADER_BYTES 44
 #define TYPE_BYTES 6
 
@@ -24,7 +24,7 @@ struct zone {
     struct zone *next;
     char name[ZONE_NAME_MAX + 1];
     size_t change_count;
-    const uint8_t *times, *type_indexes, *types; /* in `file` */
+    const uint8_t *times, *type_indexes, *types; /* These point into `file`. */
     bool has_rule;
     int32_t standard, summer;
     struct yearly_change start, end;
@@ -40,7 +40,7 @@ static uint64_t big_endian(const uint8_t *at, size_t bytes)
     return v;
 }
 
-/* "-3:30" as seconds. */
+/* Reads a time like "-3:30" as seconds. */
 static int32_t read_clock(char **at)
 {
     int32_t sign = **at == '-' ? -1 : 1;
@@ -70,7 +70,7 @@ static bool read_change(char **at, struct yearly_change *out)
     return true;
 }
 
-/* "CET-1CEST,M3.5.0,M10.5.0/3"; these offsets count westward. */
+/* Reads a rule like "CET-1CEST,M3.5.0,M10.5.0/3", whose offsets count westward. */
 static bool read_rule(struct zone *z, char *at)
 {
     skip_abbreviation(&at);
@@ -80,7 +80,7 @@ static bool read_rule(struct zone *z, char *at)
     return read_change(&at, &z->start) && read_change(&at, &z->end);
 }
 
-/* Returns the size of a header and the data behind it. */
+/* Returns the size of a header and the data after it. */
 static size_t block_bytes(const uint8_t *header, size_t time_bytes)
 {
     const size_t sizes[] = {1, 1, time_bytes + 4, time_bytes + 1, TYPE_BYTES, 1};
@@ -99,7 +99,7 @@ static bool load(struct zone *z)
     ssize_t len = read(fd, z->file, FILE_BYTES_MAX);
     close(fd);
     if (len < HEADER_BYTES || memcmp(z->file, "TZif", 4) != 0) return false;
-    size_t second = block_bytes(z->file, 4); /* the first block has 32-bit times */
+    size_t second = block_bytes(z->file, 4); /* The first block has 32-bit times. */
     if (second + HEADER_BYTES > (size_t)len) return false;
     const uint8_t *header = z->file + second;
     size_t footer = second + block_bytes(header, 8), type_count = big_endian(header + 36, 4);
@@ -138,7 +138,7 @@ const struct zone *zone_find(struct bytes name)
         mem_free(MEM_NODE, z, sizeof *z);
         return NULL;
     }
-    z->next = first; /* two threads may add the same zone, which does no harm */
+    z->next = first; /* Two threads may add the same zone, which does no harm. */
     while (!atomic_compare_exchange_weak_explicit(&zones, &z->next, z, memory_order_acq_rel,
                                                   memory_order_acquire))
         continue;

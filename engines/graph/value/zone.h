@@ -6,9 +6,10 @@
 
 #define ZONE_NAME_MAX 48
 
-/* "Europe/Stockholm". The first use reads a small file; the zone then stays until the process ends. NULL: unknown. */
+/* Finds a zone such as "Europe/Stockholm", or returns NULL. The first use reads a small file, and
+ * the zone then stays until the process ends. */
 const struct zone *zone_find(struct bytes name);
-/* Seconds east of UTC. */
+/* Returns the seconds east of UTC. */
 int32_t zone_offset(const struct zone *z, int64_t unix_seconds);
 
 #endif

@@ -1,10 +1,11 @@
-/* engines/search/aggregate/cursors.h: the end of cursors that nobody reads to their end. Any thread. */
+/* engines/search/aggregate/cursors.h: ends the cursors that clients have not read to their end. Any
+ * thread may call these. */
 #ifndef MOON_SEARCH_AGGREGATE_CURSORS_H
 #define MOON_SEARCH_AGGREGATE_CURSORS_H
 
 #include "shard/base/bytes.h"
 
-void search_sweep_cursors(void);             /* those that were idle for too long */
-void search_end_cursors(struct bytes scope); /* those of a workspace */
+void search_sweep_cursors(void);             /* Ends those that were idle for too long. */
+void search_end_cursors(struct bytes scope); /* Ends those of a workspace. */
 
 #endif

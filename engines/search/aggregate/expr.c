@@ -1,4 +1,5 @@
-/* engines/search/aggregate/expr.c: read by precedence: || && comparisons +- * / % ^, operators of one level from left to right. */
+/* engines/search/aggregate/expr.c: parses and evaluates expressions. From the loosest, the
+ * precedence is || && comparisons +- * / % ^, and operators of one level go from left to right. */
 #include "engines/search/aggregate/expr.h"
 
 #include <math.h>
@@ -27,7 +28,7 @@ enum operation {
 struct expr {
     enum expr_kind kind;
     enum operation op;
-    uint32_t name, count; /* count: of kids */
+    uint32_t name, count; /* `count` is the number of operands. */
     struct value value;
     const struct function *function;
     struct expr **kids;
@@ -43,7 +44,7 @@ struct parser {
     uint32_t depth, parts;
 };
 
-/* ---- reading */
+/* ---- Parsing expressions. */
 
 static void *syntax(struct parser *p)
 {
@@ -213,7 +214,7 @@ static struct expr *read_one(struct parser *p)
     return is_name(c) ? read_word(p) : syntax(p);
 }
 
-/* Longer ones before those that begin them. */
+/* An operator comes before those that are its prefixes. */
 static const struct {
     const char *text;
     enum operation op;
@@ -265,7 +266,7 @@ struct expr *expr_read(struct bytes text, expr_name *name, void *ctx, struct are
     return p.parts < EXPR_PARTS_MAX ? e : NULL;
 }
 
-/* ---- evaluating */
+/* ---- Evaluating expressions. */
 
 static bool is_null_literal(const struct expr *e)
 {
@@ -335,7 +336,8 @@ static double calculate(enum operation op, double a, double b)
     case OP_OVER:
         return b == 0 ? (double)NAN : a / b;
     case OP_MODULO:
-        return b == 0 ? (double)NAN : fmod(trunc(a), trunc(b)) + 0.0; /* never -0 */
+        /* Adding 0 turns -0 into 0. */
+        return b == 0 ? (double)NAN : fmod(trunc(a), trunc(b)) + 0.0;
     default:
         return pow(a, b);
     }

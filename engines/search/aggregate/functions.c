@@ -34,7 +34,7 @@ static bool give_text(const struct call_args *a, struct value *out, const void *
     return true;
 }
 
-/* ---- numbers */
+/* ---- Numeric functions. */
 
 #define OF_NUMBER(name, expression)                                                                \
     static bool name(const struct call_args *a, struct value *out)                                 \
@@ -53,7 +53,7 @@ OF_NUMBER(run_log2, log2(x))
 OF_NUMBER(run_sqrt, sqrt(x))
 OF_NUMBER(run_to_number, x)
 
-/* ---- texts */
+/* ---- String functions. */
 
 /* A text is built in the guard's buffer, which a long jump does not lose. The FILTER of an index has no guard. */
 static struct buf *begin_text(const struct call_args *a, struct buf *own)
@@ -95,7 +95,7 @@ static bool run_strlen(const struct call_args *a, struct value *out)
     return true;
 }
 
-/* A negative offset counts from the end; a negative count leaves so many of the end away. */
+/* A negative offset counts from the end, and a negative count leaves out that many at the end. */
 static bool run_substr(const struct call_args *a, struct value *out)
 {
     struct bytes s = text_of(a, 0);
@@ -213,7 +213,7 @@ static bool run_split(const struct call_args *a, struct value *out)
     return true;
 }
 
-/* ---- others */
+/* ---- Other functions. */
 
 static bool run_exists(const struct call_args *a, struct value *out)
 {
@@ -238,7 +238,7 @@ static bool run_matched_terms(const struct call_args *a, struct value *out)
     return true;
 }
 
-/* Two places, each "longitude,latitude" or two numbers. */
+/* The arguments are two positions, each "longitude,latitude" or two numbers. */
 static bool run_geodistance(const struct call_args *a, struct value *out)
 {
     struct geo_point p[2];

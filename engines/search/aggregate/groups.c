@@ -6,7 +6,7 @@
 
 struct group {
     uint64_t hash;
-    struct bytes key; /* the values, as written */
+    struct bytes key; /* The group's key values, encoded. */
     struct acc *accs;
 };
 struct crowded {
@@ -17,9 +17,9 @@ struct groups {
     const struct step *step;
     struct arena *arena;
     struct group **all;
-    uint32_t count, cap; /* cap: a power of two, twice as many slots */
-    uint32_t *slots;     /* number + 1 */
-    struct buf *key;     /* of the group that is looked for */
+    uint32_t count, cap; /* `cap` is a power of two, and there are twice as many slots. */
+    uint32_t *slots;     /* Each holds a group's number + 1. */
+    struct buf *key;     /* The key of the group that is being looked up. */
     struct crowded *crowded;
     struct group *last;
 };
@@ -78,7 +78,7 @@ static void note_crowded(struct groups *g, struct bag *b)
     b->is_crowded = true;
 }
 
-/* Found, or made. */
+/* Finds the group, or creates it. */
 static struct group *find(struct groups *g, struct bytes key)
 {
     uint64_t hash = hash_bytes(key);
@@ -152,7 +152,7 @@ struct group *groups_add(struct groups *g, struct value *one)
     return g->last;
 }
 
-/* ---- from shard to shard */
+/* ---- Passing groups between shards. */
 
 void groups_write(const struct groups *g, struct buf *out)
 {

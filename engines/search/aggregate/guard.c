@@ -6,7 +6,7 @@
 
 #define MUCH_BYTES (4u << 20)
 #define COPY_STEP 2048u
-#define STEPS_AT_ONCE 1024u /* between two looks at the clock */
+#define STEPS_AT_ONCE 1024u /* This many steps run between two reads of the clock. */
 
 void guard_fail(struct guard *g, const char *why)
 {

@@ -14,19 +14,19 @@
 struct guard {
     struct arena_meter meter;
     struct work_memory memory;
-    struct buf scratch; /* for whoever needs a buffer for a moment */
-    jmp_buf *exit;      /* NULL outside of guard_run() */
-    const char *why;    /* the error, once a limit was passed */
-    uint64_t end_ns;    /* 0: no time limit */
+    struct buf scratch; /* A buffer for short-lived use. */
+    jmp_buf *exit;      /* It is NULL outside guard_run(). */
+    const char *why;    /* The error, once a limit was exceeded. */
+    uint64_t end_ns;    /* 0 means no time limit. */
     uint32_t steps;
 };
 void guard_init(struct guard *g, struct bytes index);
 void guard_free(struct guard *g);
 void guard_set_timeout(struct guard *g, uint32_t ms);
-/* False: g->why says why the work was left, or was not begun. */
+/* Runs the work. If it returns false, g->why says why the work was aborted or not begun. */
 bool guard_run(struct guard *g, void (*work)(void *arg), void *arg);
 
-/* Leaves the work with this error. */
+/* Aborts the work with this error. */
 void guard_fail(struct guard *g, const char *why);
 /* Between the two calls a passed limit is only noted, for code that owns memory of its own. */
 jmp_buf *guard_suspend(struct guard *g);
@@ -34,7 +34,8 @@ void guard_resume(struct guard *g, jmp_buf *exit);
 
 /* These find the guard by one of its arenas, and do nothing for an arena without one. */
 struct guard *guard_of(const struct arena *arena);
-/* One small step was done: pace(), and from time to time a look at the limits. Not from a comparison of qsort(). */
+/* Reports one small step: it calls pace(), and checks the limits from time to time. It must not be
+ * called from a comparison of qsort(). */
 void guard_step(const struct arena *arena);
 /* True if freeing the guard's arenas takes longer than a slice. */
 bool guard_holds_much(const struct guard *g);

@@ -65,7 +65,7 @@ static void merge_bag(struct bag *to, const struct bag *from, bool distinct, str
         bag_add(to, &from->v[i], distinct, arena);
 }
 
-/* ---- from shard to shard */
+/* ---- Passing reducers between shards. */
 
 void acc_write(const struct acc *a, struct buf *out)
 {
@@ -122,7 +122,8 @@ static struct value finish_count(FINISH)
     return value_number(a->count);
 }
 
-/* Chan's way to join two means and the squares around them; one number is a group of its own. */
+/* Combines two means and their sums of squares, by Chan's method. A single number is a group of its
+ * own. */
 static void join_numbers(struct acc *a, const struct acc *b)
 {
     double count = a->count + b->count;
@@ -138,7 +139,7 @@ static void add_number(ADD)
     double x;
     UNUSED, (void)by;
     if (!value_as_number(v, &x)) return;
-    double apart = x * a->count - a->sum; /* from the mean, times the count */
+    double apart = x * a->count - a->sum; /* This is its distance from the mean, times the count. */
     if (a->count > 0) a->spread += apart * apart / (a->count * (a->count + 1));
     a->sum += x;
     a->count++;
@@ -296,7 +297,7 @@ static double select_number(struct value *v, uint32_t count, uint32_t at)
     }
 }
 
-/* The value below which such a share of them lies. */
+/* Returns the value below which the given share of the values falls. */
 static struct value finish_quantile(FINISH)
 {
     UNUSED;
@@ -305,7 +306,7 @@ static struct value finish_quantile(FINISH)
     return value_number(select_number(a->bag.v, a->bag.count, (uint32_t)fmax(at, 0)));
 }
 
-/* A reservoir: each later one takes a place with the chance that is due to it. */
+/* Samples by a reservoir: each later value replaces a kept one with the right probability. */
 static void add_sample(ADD)
 {
     (void)by;

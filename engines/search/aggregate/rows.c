@@ -43,11 +43,11 @@ static bool take_all(const struct step *s, struct rows *rows, struct arena *aren
     return true;
 }
 
-/* ---- orders */
+/* ---- Sorting and limiting rows. */
 
 struct placed {
     struct value *one;
-    uint32_t place; /* before: equal ones stay as they were */
+    uint32_t place; /* The row's former position, which keeps the sort stable. */
 };
 
 int rows_compare(const struct value *a, const struct value *b, const struct step *s)

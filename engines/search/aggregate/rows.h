@@ -1,7 +1,8 @@
-/* engines/search/aggregate/rows.h: FT.AGGREGATE: rows, and the steps that they go through.
+/* engines/search/aggregate/rows.h: the rows of FT.AGGREGATE, and the steps that they go through.
  *
- * Each shard makes rows of its documents and takes them through the first steps, as far as each row is for itself; then through as
- * much of the next one as makes them fewer (groups of its own, the first of an order). The node that was asked does the rest. */
+ * Each shard makes rows of its documents and runs the first steps, as long as they treat each row
+ * separately. It then runs as much of the next step as reduces the rows: it forms its own groups,
+ * or keeps the first rows of a sort. The node that received the command does the rest. */
 #ifndef MOON_SEARCH_AGGREGATE_ROWS_H
 #define MOON_SEARCH_AGGREGATE_ROWS_H
 
@@ -13,19 +14,20 @@
 
 struct column {
     struct bytes name, path;
-    const struct field *field; /* NULL: of the hash only, or not known here */
-    bool loaded;               /* from the document, at the begin */
-    bool lowers;               /* as the index has texts that can be sorted by */
-    uint32_t yield;            /* a distance, from 1 on */
+    /* It is NULL for a field outside the schema, or where the index is not known. */
+    const struct field *field;
+    bool loaded;    /* It is read from the document at the start. */
+    bool lowers;    /* It is lowercased, as the index keeps sortable texts. */
+    uint32_t yield; /* The number of the distance that it shows, from 1. */
     bool is_score, is_key;
     bool is_terms; /* It holds the words for matched_terms(), and is not shown. */
-    bool is_used;  /* by a step; else it is only shown */
+    bool is_used;  /* A step uses it. Otherwise it is only shown. */
 };
 struct columns {
     struct column *v;
     uint32_t count, cap;
-    bool first;     /* of documents: more can be loaded */
-    bool takes_all; /* LOAD *: column 0 has all fields, as names and values in turn */
+    bool first;     /* These are the columns of documents, so more can be loaded. */
+    bool takes_all; /* For LOAD *: column 0 has all fields, as alternating names and values. */
 };
 struct rows {
     struct value **v;
@@ -42,12 +44,12 @@ struct sort_key {
 };
 struct reducer {
     const struct reduce *how;
-    uint32_t column, by; /* UINT32_MAX: none */
+    uint32_t column, by; /* UINT32_MAX means none. */
     bool descending;
-    double number;                       /* QUANTILE, RANDOM_SAMPLE */
-    const struct collecting *collecting; /* COLLECT, which is given whole rows */
+    double number;                       /* The argument of QUANTILE or RANDOM_SAMPLE. */
+    const struct collecting *collecting; /* For COLLECT, which is given whole rows. */
 };
-#define COLLECTED_MAX 64u /* fields, and also sort keys */
+#define COLLECTED_MAX 64u /* This limits COLLECT's fields, and also its sort keys. */
 struct collecting {
     uint32_t *columns;
     struct bytes *names;
@@ -59,42 +61,45 @@ struct collecting {
 struct step {
     enum step_kind kind;
     struct step *next;
-    struct columns *columns; /* of the rows that it makes */
+    struct columns *columns; /* The columns of the rows that it produces. */
     struct expr *expr;
-    uint32_t column;       /* APPLY: where to */
-    struct sort_key *keys; /* SORT, GROUP */
+    uint32_t column;       /* For APPLY: the column of the result. */
+    struct sort_key *keys; /* For SORT and GROUP. */
     uint32_t keys_count;
     struct reducer *reducers;
     uint32_t reducers_count;
-    uint32_t offset, count; /* LIMIT; SORT: so many are needed */
+    uint32_t offset, count; /* The range of LIMIT. For SORT, `count` rows are needed. */
     bool has_max;
 };
 
 struct aggregate {
-    struct find find; /* index, query, parameters */
+    struct find find; /* The index, the query and the parameters. */
     struct query query;
     struct bytes yields[YIELDS_MAX];
     uint32_t yields_count;
     struct columns *first, *last;
-    struct step *steps, *shared; /* shared: the first that is not of one row alone; NULL: none */
-    const struct step *sorted;   /* The SORTBY that gives the last rows their order, or NULL. */
+    /* `shared` is the first step that involves several rows, or NULL. */
+    struct step *steps, *shared;
+    const struct step *sorted; /* The SORTBY that gives the last rows their order, or NULL. */
     bool with_cursor, add_scores;
-    bool
-        is_raw; /* the shards run no step: which rows there are is known only where all come together */
-    /* Columns that are only shown are read when their rows are replied. A shard then leaves them empty, and puts the key behind
-     * the columns, in the place of the distance. */
+    /* The shards run no step, because only the coordinator can tell which rows exist. */
+    bool is_raw;
+    /* Columns that are only shown are read when their rows are sent. A shard then leaves them
+     * empty, and puts the key after the columns, in place of the distance. */
     bool loads_late;
     uint32_t cursor_count, cursor_idle_ms;
 };
-/* How a shard makes its rows. This ends the question, but not that of a node of an older version,
- * which means ROWS_WHOLE. With the last two, the key behind the columns is a pair of key and stamp. */
+/* How a shard makes its rows. The mode ends the request; a node of an older version sends none,
+ * which means ROWS_WHOLE. In the last two modes, the key after the columns is a pair of key and
+ * stamp. */
 enum rows_mode {
     ROWS_WHOLE,
     ROWS_LATE,    /* It may leave out the columns that are only shown. */
     ROWS_STAMPED, /* The same, with stamps. */
     ROWS_OF_KEYS, /* Keys follow. It returns the whole rows of those that still match, unsorted. */
 };
-/* def NULL: nothing is known of the index; names are taken as they come, in the same order. */
+/* Parses the command. If `def` is NULL the index is unknown, and names are accepted as they come,
+ * in the same order. */
 MUST_CHECK bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc,
                                const struct definition *def, struct arena *arena, struct buf *why);
 
@@ -110,21 +115,23 @@ static inline bool column_may_be_late(const struct columns *all, uint32_t i)
 
 /* ---- FT.HYBRID with steps behind the fusion (rows_ask.c) */
 
-#define FUSED_KEYS                                                                                 \
-    "__fused" /* an option of FT.AGGREGATE: a list of the keys whose rows are wanted */
+/* This internal option of FT.AGGREGATE lists the keys whose rows are wanted. */
+#define FUSED_KEYS "__fused"
 #define FUSED_SCORES 4u
 struct fused {
-    struct hits hits;                 /* in order; `yields` are their scores */
-    struct bytes names[FUSED_SCORES]; /* of the scores; empty: not asked for */
+    struct hits hits; /* The hits in order, with their scores in `yields`. */
+    /* The names of the scores; empty for one that was not asked for. */
+    struct bytes names[FUSED_SCORES];
     struct hybrid *hybrid;
 };
 /* argv: those of FT.AGGREGATE, which load __key first, and the names. Takes the hits and the hybrid query. */
 void search__aggregate_fused(struct call *c, const struct bytes *argv, uint32_t argc,
                              const struct fused *fused);
 
-/* ---- running them */
+/* ---- Running the steps. */
 
-/* A row through steps of one row each; false with nothing in `why`: it is filtered out. */
+/* Takes a row through steps that treat rows separately. If it returns false with `why` empty, the
+ * row was filtered out. */
 bool steps_take(const struct step *from, const struct step *to, struct value *one,
                 struct arena *arena, struct buf *why);
 /* Takes all rows through one step. */
@@ -151,23 +158,23 @@ void groups_write(const struct groups *g, struct buf *out);
 void groups_merge(struct groups *g, struct reader *r);
 void groups_finish(struct groups *g, struct rows *out);
 
-/* ---- reducers (reduce.c): a state that two of can become one */
-struct bag { /* values, each once if it is distinct */
+/* ---- Reducers (reduce.c). Two states of a reducer can be merged. */
+struct bag { /* A collection of values, without duplicates if it is distinct. */
     struct value *v;
     uint32_t count, cap;
-    uint32_t *slots; /* of a hash table, number + 1 */
+    uint32_t *slots; /* A hash table of each value's number + 1. */
     uint32_t slots_cap;
     bool is_distinct, is_crowded; /* A crowded bag is on its groups' list of those to grow. */
 };
 void bag_grow(struct bag *b, struct arena *arena);
 struct acc {
-    double count, sum, spread; /* spread: of squares around the mean */
+    double count, sum, spread; /* `spread` is the sum of squares around the mean. */
     struct value best, by;
     struct bag bag;
 };
 struct reduce {
     const char *name;
-    uint8_t min, max; /* arguments */
+    uint8_t min, max; /* The number of its arguments. */
     void (*add)(struct acc *a, const struct reducer *r, const struct value *v,
                 const struct value *by, struct arena *arena);
     void (*merge)(struct acc *a, const struct reducer *r, const struct acc *b, struct arena *arena);

@@ -1,4 +1,5 @@
-/* engines/search/aggregate/rows_answer.c: FT.AGGREGATE on one shard: rows of its documents, and what they can be made of here. */
+/* engines/search/aggregate/rows_answer.c: runs FT.AGGREGATE on one shard: it makes rows of its
+ * documents, and takes them through the steps that can run here. */
 #include <math.h>
 
 #include "engines/search/aggregate/rows.h"
@@ -7,7 +8,7 @@
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
 
-#define MATCHED_TERMS_MAX 100u /* as in RediSearch */
+#define MATCHED_TERMS_MAX 100u /* The limit is that of RediSearch. */
 #define DEAR_STEPS 32u         /* With so many, one row can take milliseconds. */
 
 struct making {
@@ -16,7 +17,8 @@ struct making {
     struct guard guard;
     struct json_meter paths;
     struct arena arena;
-    struct arena row_arena; /* gives back each row that is filtered out or goes into a group */
+    /* It is rewound after each row that is filtered out or goes into a group. */
+    struct arena row_arena;
     struct asked asked;
     struct aggregate a;
     struct match *match;
@@ -25,17 +27,17 @@ struct making {
     struct rows rows;
     struct groups *groups;
     struct shortcut *shortcut; /* It may be NULL. */
-    struct rows wide;          /* rows for the groups that are added at the end, in slices */
+    struct rows wide;          /* The rows that are added to their groups at the end, in slices. */
     uint64_t total;
     struct build_wait wait;
     enum rows_mode mode;
     bool tells_stamps;
     bool needs_hash, needs_terms;
     struct highlighter *words; /* For matched_terms(). It is valid for one slice. */
-    bool loads_late;           /* some column; only if the asker can */
-    const struct step *sort;   /* the shared step, if it is one */
-    const struct value *bar;   /* the last row that the sort has kept so far */
-    bool matched;              /* all of them */
+    bool loads_late;           /* Some column is loaded late, which the coordinator must support. */
+    const struct step *sort;   /* The shared step, if it is a sort. */
+    const struct value *bar;   /* The last row that the sort has kept so far. */
+    bool matched;              /* All matches have been found. */
     bool is_ending;            /* Only its memory is left to free. */
     struct paced paced;
     bool is_borrowed; /* As in engine_answer. */
@@ -43,7 +45,7 @@ struct making {
     struct buf why;
 };
 
-/* ---- a row */
+/* ---- Building one row. */
 
 struct taking {
     struct value all;
@@ -106,7 +108,8 @@ static bool is_number(const struct making *m, const struct column *c)
            !shows_json(m, c);
 }
 
-/* The index has numbers and sortable tags: the hash, which lies elsewhere in memory, is looked up for others only. */
+/* Returns true if the column must be read from the hash. The index has numbers and sortable tags,
+ * which saves the cache misses of that lookup. */
 static bool is_in_hash(const struct making *m, uint32_t i)
 {
     const struct column *c = &m->a.first->v[i];
@@ -114,7 +117,7 @@ static bool is_in_hash(const struct making *m, uint32_t i)
     return column_is_of_hash(c) && !is_number(m, c) && labels_of(m, c) == NULL;
 }
 
-/* Marks the columns that are left to the asker as not loaded. */
+/* Marks the columns that are left to the coordinator as not loaded. */
 static void plan_loads(struct making *m, bool may_be_late)
 {
     struct columns *c = m->a.first;
@@ -187,7 +190,7 @@ static void fill_row(struct making *m, struct value *one, const struct record *r
     }
 }
 
-/* The distance of KNN lies behind the columns. */
+/* The distance of KNN is stored after the columns. */
 static struct value *make_row(struct making *m, const struct doc *doc, double score,
                               double distance)
 {
@@ -204,7 +207,7 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
     struct bytes name = scope_remove(m->ix->def->scope, doc_key(doc));
     one[count] = m->loads_late || m->tells_stamps ? value_text(copy_bytes(name, &m->row_arena))
                                                   : value_number(distance);
-    one[count].count = doc->stamp; /* A text has no other use for it. */
+    one[count].count = doc->stamp; /* A text does not use its `count` otherwise. */
     if (m->a.yields_count > 0) match_yields(m->match, doc, distance, yields);
     fill_row(m, one, r, doc, score, yields);
     return one;
@@ -215,8 +218,9 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
 #define SHORTCUT_BITS 9u
 
 struct shortcut {
-    const struct labels *labels;    /* Of the field, or NULL if it has numbers. */
-    const struct numbers **numbers; /* By column. NULL: it has none. */
+    const struct labels *labels; /* The field's labels, or NULL if it is numeric. */
+    /* The numbers of each column, or NULL for a column without any. */
+    const struct numbers **numbers;
     uint32_t by;
     struct value *row;
     /* It is emptied for each slice, because a label may be freed and its address used again. */
@@ -343,7 +347,7 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     run_guarded(m, take_row, &(struct matched){m, doc, score, distance});
 }
 
-/* ---- all of them */
+/* ---- All rows. */
 
 /* The step that the shard takes its rows through as far as it can, or NULL. */
 static const struct step *shared_step(const struct making *m)
@@ -381,7 +385,8 @@ static void read_mode(struct making *m)
         m->mode == ROWS_OF_KEYS || (m->mode == ROWS_STAMPED && (m->loads_late || is_fused));
 }
 
-/* False without an error: the index is being built. Its definition may change meanwhile, so the next call reads all again. */
+/* Returns false without an error while the index is being built. Its definition may change
+ * meanwhile, so the next call parses everything again. */
 static bool begin(struct making *m, const struct engine_answer *answer, uint64_t until)
 {
     struct aggregate *a = &m->a;
@@ -493,7 +498,7 @@ static void empty_arenas(void *making)
     guard_empty(&m->row_arena);
 }
 
-/* In slices if it is about many. True: call again. */
+/* Runs the work, in slices if there are many items. Returns true to be called again. */
 static bool run(struct making *m, paced_work *work, uint64_t items, uint64_t until)
 {
     if (paced_is_running(&m->paced) || items > LONG_ITEMS)
@@ -502,7 +507,7 @@ static bool run(struct making *m, paced_work *work, uint64_t items, uint64_t unt
     return false;
 }
 
-/* True: call again. */
+/* Returns true to be called again. */
 static bool make_some(struct making *m, uint64_t until)
 {
     bool prunes = !m->matched && m->sort != NULL &&

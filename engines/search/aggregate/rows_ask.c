@@ -19,27 +19,27 @@
 #define HYBRID_REPEATS_MAX 3u /* After that, documents that keep changing are left out. */
 
 struct result {
-    struct result *next; /* of the cursors */
+    struct result *next; /* Links the cursors. */
     uint64_t id;
-    int64_t until_ms; /* forgotten then, if nobody reads */
+    int64_t until_ms; /* The cursor is dropped at this time if nobody reads it. */
     struct guard guard;
     struct arena arena;
     uint8_t db;
-    struct bytes *argv; /* copies */
+    struct bytes *argv; /* Copies of the arguments. */
     uint32_t argc;
     struct aggregate a;
-    struct kept_parts parts; /* where texts of rows lie */
+    struct kept_parts parts; /* The shards' answers, into which the rows' texts point. */
     struct buf why;
-    struct fused *fused; /* NULL: it is FT.AGGREGATE */
-    uint32_t page;       /* rows of the reply that is being made */
+    struct fused *fused; /* It is NULL for FT.AGGREGATE. */
+    uint32_t page;       /* The number of rows in the reply that is being made. */
     bool
         is_page_full; /* The cursor then stays, as in RediSearch, even if its next page is empty. */
-    struct bytes counts; /* of the query's words */
+    struct bytes counts; /* The counts of the query's words. */
     bool reads_at_match; /* The shards make whole rows. */
     bool is_outdated;    /* A document that the hybrid query found has changed since. */
     struct rows rows;
     uint64_t total;
-    uint32_t at; /* rows that were replied */
+    uint32_t at; /* The number of rows that were sent. */
     struct profile profile;
 };
 
@@ -54,9 +54,10 @@ static void result_free(struct result *s)
     mem_free(MEM_EXEC, s, sizeof *s);
 }
 
-/* ---- cursors: of the node, since any connection may read on. Few, and soon gone. */
+/* ---- Cursors. They belong to the node, since any connection may continue one. They are few and
+ * short-lived. */
 
-#define CURSORS_MAX 128u /* of one index */
+#define CURSORS_MAX 128u /* The most cursors of one index. */
 static struct {
     pthread_mutex_t lock;
     struct result *all;
@@ -75,7 +76,8 @@ static bool is_of(const struct result *s, uint8_t db, struct bytes index, bool a
                         : s->db == db && bytes_equal(index, s->argv[1]);
 }
 
-/* Out of the list: whoever reads has it alone. id 0: one whose time is over. */
+/* Takes a cursor out of the list, so that its reader has it alone. With id 0 it takes one that has
+ * timed out. */
 static struct result *take_cursor(uint64_t id, uint8_t db, struct bytes index, bool of_any_index)
 {
     struct result *found = NULL;
@@ -342,9 +344,9 @@ static void reply_page(struct call *c, struct page *p)
     end_page(c, p);
 }
 
-/* ---- the third question: the fields that are only shown */
+/* ---- The third request: the fields that are only shown. */
 
-/* Returns the key behind a row's columns. Its data is NULL if the shard has put none there. */
+/* Returns the key after a row's columns. Its data is NULL if the shard has put none there. */
 static struct bytes key_of(const struct result *s, const struct value *row)
 {
     const struct value *key = &row[s->a.first->count];
@@ -358,7 +360,7 @@ static uint32_t stamp_of_row(const struct result *s, const struct value *row)
     return key->kind == VALUE_ITEMS ? (uint32_t)key->items[1].number : 0;
 }
 
-/* data NULL: the row is whole. */
+/* The result's data is NULL if the row is whole. */
 static struct bytes late_key(const struct result *s, const struct value *row)
 {
     return s->a.loads_late ? key_of(s, row) : bytes_view(NULL, 0);
@@ -580,7 +582,7 @@ static bool may_keep(struct call *c, struct result *s)
     return false;
 }
 
-/* s is taken. */
+/* It takes ownership of s. */
 static void reply_some(struct call *c, struct result *s, uint32_t count)
 {
     uint32_t left = s->rows.count - s->at, keys = 0;
@@ -598,7 +600,7 @@ static void reply_some(struct call *c, struct result *s, uint32_t count)
     reply_page(c, p);
 }
 
-/* ---- the second: rows */
+/* ---- The second request: the rows. */
 
 static int by_key(const void *a, const void *b)
 {
@@ -634,7 +636,7 @@ static void add_fused(struct result *s)
     s->is_outdated = kept < hits->count;
 }
 
-/* The k nearest of all shards. */
+/* Keeps the k nearest rows of all shards. */
 static void keep_nearest(struct result *s, uint32_t k)
 {
     struct sort_key by = {.column = s->a.first->count};
@@ -728,7 +730,8 @@ static void ran(struct call *c, void *result)
         reply_some(c, s, s->a.cursor_count);
 }
 
-/* Few rows can take long: lists make many groups of them, and each step is a pass. */
+/* Even a few rows can take long: a list puts a row into many groups, and each step visits all
+ * rows. */
 static bool may_take_long(const struct aggregate *a)
 {
     uint32_t count = 0;
@@ -774,7 +777,7 @@ static void ask_rows(struct call *c, struct result *s, struct bytes counts)
     buf_free(&question);
 }
 
-/* ---- the first: how many have the words, if scores are rows' business */
+/* ---- The first request: the counts of the words, if the rows need scores. */
 
 static void counted(struct call *c, void *result, struct bytes counts)
 {
@@ -919,7 +922,7 @@ struct reading_on {
     uint32_t count;
 };
 
-/* The index may have gone: then its rows are of no use. */
+/* If the index has been dropped, the cursor's rows are useless. */
 static void join_cursor(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct reading_on *r = arg;

@@ -8,9 +8,9 @@ struct parser {
     const struct definition *def;
     struct arena *arena;
     struct buf *why;
-    struct columns *columns; /* as they are at the step that is read */
+    struct columns *columns; /* The columns at the step that is being parsed. */
     struct step **last;
-    struct step *sort; /* the last one, if no LIMIT and no GROUPBY has followed */
+    struct step *sort; /* The last sort, if no LIMIT or GROUPBY has followed it. */
     /* The link to the last LIMIT, if the rows before it were not sorted. */
     struct step **limit;
 };
@@ -118,7 +118,7 @@ static bool read_column(struct parser *p, struct args *a, const char *step, uint
     return *out != UINT32_MAX;
 }
 
-/* Reducers take it with or without its @. */
+/* Reads a reducer's column, with or without its @. */
 static bool read_argument(struct parser *p, struct args *a, uint32_t *out)
 {
     struct bytes name;
@@ -223,7 +223,8 @@ static bool read_sort(struct parser *p, struct args *a)
     return true;
 }
 
-/* Behind a SORTBY it says how many of the order are needed: all of them, if a FILTER stands between the two. */
+/* After a SORTBY, a LIMIT says how many sorted rows are needed. All are, if a FILTER is between the
+ * two. */
 static bool read_limit(struct parser *p, struct args *a)
 {
     uint32_t offset, count;
@@ -367,7 +368,7 @@ static bool read_group(struct parser *p, struct args *a)
     return true;
 }
 
-/* ---- all */
+/* ---- The whole command. */
 
 static bool read_cursor(struct aggregate *a, struct args *v, struct parser *p)
 {
@@ -434,7 +435,8 @@ static bool read_step(struct parser *p, struct args *v)
     return false;
 }
 
-/* The options of the query may stand behind the steps. Lists are passed over: they may hold the same words. */
+/* The options of the query may follow the steps. Lists are skipped, since they may hold the same
+ * words. */
 static bool read_query(struct aggregate *a, struct args v, struct arena *arena, struct buf *why)
 {
     static const char *const lists[] = {"LOAD", "GROUPBY", "SORTBY", FUSED_KEYS};
@@ -454,7 +456,7 @@ static bool read_query(struct aggregate *a, struct args v, struct arena *arena, 
         } else if (!args_any_word(&v, lists, COUNT_OF(lists))) {
             v.at += args_next_is(&v, "AS") ? 2 : 1;
         } else if (!args_list(&v, &list)) {
-            continue; /* its step says what is wrong */
+            continue; /* The step's own parser reports the error. */
         }
     }
     if (!find_read_query(&a->find, &a->query, arena, why)) return false;
@@ -462,7 +464,7 @@ static bool read_query(struct aggregate *a, struct args v, struct arena *arena, 
     return true;
 }
 
-/* Worth another question only if many rows are kept for long, or made for nothing. */
+/* Loading late is worth another request only if many rows are kept for long, or made in vain. */
 static bool loads_late(const struct aggregate *a)
 {
     bool sorts = false;
@@ -484,7 +486,7 @@ bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc
     struct parser p = {.a = a, .def = def, .arena = arena, .why = why, .last = &a->steps};
     a->first = p.columns = new_columns(arena);
     a->first->first = true;
-    (void)add_column(&p, bytes_view(NULL, 0)); /* all fields, or nothing */
+    (void)add_column(&p, bytes_view(NULL, 0)); /* Column 0 has all fields, or nothing. */
     while (args_left(&v))
         if (!read_step(&p, &v)) return false;
     a->query.scoring = a->find.scoring;

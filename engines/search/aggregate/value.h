@@ -1,4 +1,5 @@
-/* engines/search/aggregate/value.h: what a field of a row is: FT.AGGREGATE, and expressions. Texts and lists lie in an arena. */
+/* engines/search/aggregate/value.h: the values in the rows of FT.AGGREGATE and in expressions.
+ * Texts and lists are stored in an arena. */
 #ifndef MOON_SEARCH_AGGREGATE_VALUE_H
 #define MOON_SEARCH_AGGREGATE_VALUE_H
 
@@ -9,7 +10,7 @@
 enum value_kind { VALUE_NULL, VALUE_NUMBER, VALUE_TEXT, VALUE_ITEMS, VALUE_PAIRS };
 struct value {
     enum value_kind kind;
-    uint32_t count; /* of items */
+    uint32_t count; /* The number of items. */
     union {
         double number;
         struct bytes text;
@@ -17,7 +18,7 @@ struct value {
     };
 };
 
-#define VALUE_TEXT_MAX 48u /* of a number */
+#define VALUE_TEXT_MAX 48u /* The longest text of a number. */
 static inline struct value value_number(double v)
 {
     return (struct value){.kind = VALUE_NUMBER, .number = v};
@@ -34,13 +35,13 @@ static inline bool value_is_null(const struct value *v)
 struct bytes value_as_text(const struct value *v, char tmp[VALUE_TEXT_MAX]);
 MUST_CHECK bool value_as_number(const struct value *v, double *out);
 bool value_is_true(const struct value *v);
-/* Numbers by their order, before texts; what is null comes last. */
+/* Numbers sort before texts, and null comes last. */
 int value_compare(const struct value *a, const struct value *b);
 struct value value_copy(const struct value *v, struct arena *arena);
 
 void value_write(const struct value *v, struct buf *out);
 struct value value_read(struct reader *r,
-                        struct arena *arena); /* texts stay where they were read */
+                        struct arena *arena); /* Texts keep pointing into the input. */
 void value_reply(struct reply *r, const struct value *v);
 
 #endif

@@ -26,7 +26,7 @@ void docset_free(struct docset *s)
     *s = (struct docset){0};
 }
 
-/* The first chunk at or behind that window. Documents mostly come at the end. */
+/* Returns the first chunk at or after that window. Documents are mostly added at the end. */
 static uint32_t find(const struct docset *s, uint32_t window)
 {
     uint32_t from = 0, to = s->count;
@@ -82,7 +82,7 @@ static void grow(struct docset *s, struct docset_chunk *c)
     s->bytes += room_bytes(c) - was;
 }
 
-/* Where it is or belongs. */
+/* Returns the position at which the document is stored or would be inserted. */
 static uint32_t place(const uint16_t *list, uint32_t count, uint16_t doc)
 {
     uint32_t i = count;

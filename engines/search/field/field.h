@@ -11,19 +11,21 @@
 struct buf;
 struct tags_opts {
     char separator;
-    void (*fold)(struct bytes raw, struct buf *out); /* NULL: case counts */
-    bool keeps_empty;                                /* an empty value is a tag, too */
+    void (*fold)(struct bytes raw, struct buf *out); /* If it is NULL, tags are case-sensitive. */
+    bool keeps_empty;                                /* An empty value is a tag too. */
 };
 struct tags;
 struct tags *tags_new(const struct tags_opts *opts);
-bool tags_free_some(struct tags *t);                             /* true: call again */
-void tags_put(struct tags *t, uint32_t doc, struct bytes value); /* the whole field: several tags */
+/* Returns true to be called again. */
+bool tags_free_some(struct tags *t);
+/* The value is the whole field, with several tags. */
+void tags_put(struct tags *t, uint32_t doc, struct bytes value);
 /* If a document has several values, all of them are removed, one after the other. */
 void tags_remove(struct tags *t, uint32_t doc, struct bytes was);
-/* Takes the next tag off the front of a field's value. False: there is none. */
+/* Takes the next tag from the front of a field's value. Returns false if there is none. */
 bool tags_split(struct bytes *rest, char separator, struct bytes *tag);
 enum tags_how { TAGS_EXACT, TAGS_PREFIX, TAGS_SUFFIX, TAGS_INFIX, TAGS_WILDCARD };
-/* Tags may come and go while it is there. */
+/* Tags may be added and removed while the part exists. */
 struct part *tags_part(struct tags *t, enum tags_how how, struct bytes tag);
 /* Visits the tags from `from` on in the order of their bytes, until `each` returns false. */
 void tags_each(const struct tags *t, struct bytes from, bool (*each)(void *ctx, struct bytes tag),
@@ -36,33 +38,37 @@ uint64_t tags_bytes(const struct tags *t);
 
 struct labels;
 struct labels *labels_new(void);
-bool labels_free_some(struct labels *l);                             /* true: call again */
-void labels_put(struct labels *l, uint32_t doc, struct bytes value); /* it has none so far */
+/* Returns true to be called again. */
+bool labels_free_some(struct labels *l);
+/* The document must have no label yet. */
+void labels_put(struct labels *l, uint32_t doc, struct bytes value);
 void labels_remove(struct labels *l, uint32_t doc);
-struct bytes labels_get(const struct labels *l, uint32_t doc); /* data NULL: none */
+/* The result's data is NULL if there is none. */
+struct bytes labels_get(const struct labels *l, uint32_t doc);
 uint64_t labels_bytes(const struct labels *l);
 
-/* ---- numbers. Ranges find a document by any of its numbers; all else knows its first. */
+/* ---- Numbers. A range finds a document by any of its numbers; everything else uses its first. */
 
 struct numbers;
 struct numbers *numbers_new(void);
 void numbers_free(struct numbers *n);
-void numbers_put(struct numbers *n, uint32_t doc, double value); /* not NaN */
-void numbers_add(struct numbers *n, uint32_t doc, double value); /* a further one */
+void numbers_put(struct numbers *n, uint32_t doc, double value); /* The value must not be NaN. */
+void numbers_add(struct numbers *n, uint32_t doc, double value); /* Adds a further number. */
 void numbers_remove(struct numbers *n, uint32_t doc);
-double numbers_get(const struct numbers *n, uint32_t doc); /* NaN: none */
+/* Returns NaN if the document has none. */
+double numbers_get(const struct numbers *n, uint32_t doc);
 struct range {
     double min, max;
-    bool above_min, below_max; /* the bound itself is not in it */
+    bool above_min, below_max; /* The bound itself is excluded. */
 };
 struct part *numbers_part(struct numbers *n, const struct range *r);
-/* The first `keep` documents in the order of their numbers are looked for. */
+/* Asks for the first `keep` documents in the order of their numbers. */
 struct numbers_wanted {
     bool descending;
     uint32_t keep;
-    double bar; /* only numbers that come before it, or are it, can be among them; NaN: any */
+    double bar; /* Only numbers up to this one can be among them. NaN means any. */
 };
-/* Clears bits of documents of a window that are not among them. */
+/* Clears the bits of a window's documents that cannot be among the wanted ones. */
 void numbers_narrow(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
                     uint64_t *bits);
 /* Sets the bits of a window's documents that pass the bar, which is not NaN, and clears the others. */
@@ -70,14 +76,14 @@ void numbers_up_to_bar(const struct numbers *n, const struct numbers_wanted *wan
                        uint64_t *bits);
 uint64_t numbers_bytes(const struct numbers *n);
 
-/* ---- places */
+/* ---- Geographic points. */
 
 struct places;
 struct places *places_new(void);
 void places_free(struct places *p);
 void places_put(struct places *p, uint32_t doc, double longitude, double latitude);
 void places_add(struct places *p, uint32_t doc, double longitude,
-                double latitude); /* a further one */
+                double latitude); /* Adds a further position. */
 void places_remove(struct places *p, uint32_t doc);
 struct part *places_part(struct places *p, double longitude, double latitude, double radius_m);
 uint64_t places_bytes(const struct places *p);
@@ -88,11 +94,11 @@ enum shape_relation { SHAPE_WITHIN, SHAPE_CONTAINS, SHAPE_INTERSECTS, SHAPE_DISJ
 struct shapes;
 /* On a sphere points are a longitude and a latitude, and edges are parts of great circles. */
 struct shapes *shapes_new(bool spherical);
-bool shapes_free_some(struct shapes *s); /* true: call again */
+bool shapes_free_some(struct shapes *s); /* Returns true to be called again. */
 /* Returns what is wrong with the text, or NULL. The document has no shape so far. */
 const char *shapes_put(struct shapes *s, uint32_t doc, struct bytes wkt);
 void shapes_remove(struct shapes *s, uint32_t doc);
-/* The documents whose shape has that relation to this one. NULL: *error_out. */
+/* Returns the documents whose shape has that relation to this one, or NULL with *error_out set. */
 /* It sets *too_costly when it gives up on a window; then the query has to fail. */
 struct part *shapes_part(struct shapes *s, enum shape_relation relation, struct bytes wkt,
                          bool *too_costly, const char **error_out);
@@ -102,10 +108,10 @@ uint64_t shapes_bytes(const struct shapes *s);
 
 #define SPARSE_PAIRS_MAX 32768u
 struct sparse;
-/* dim 0: any dimension. The other functions take valid blobs only. */
+/* A `dim` of 0 allows any dimension. The other functions take only valid blobs. */
 bool sparse_is_valid(struct bytes blob, uint32_t dim);
 struct sparse *sparse_new(void);
-bool sparse_free_some(struct sparse *s); /* true: call again */
+bool sparse_free_some(struct sparse *s); /* Returns true to be called again. */
 void sparse_put(struct sparse *s, uint32_t doc, struct bytes blob);
 void sparse_remove(struct sparse *s, uint32_t doc, struct bytes was);
 /* Sets the bits of those that share a dimension with the query, and gives them their dot products as scores,

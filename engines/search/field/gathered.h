@@ -21,9 +21,11 @@ void gathered_free(struct gathered *g);
 uint64_t *gathered_bits(struct gathered *g, uint32_t doc);
 void gathered_add(struct gathered *g, uint32_t doc);
 void gathered_add_score(struct gathered *g, uint32_t doc, double score); /* Scores add up. */
-void gathered_remove(struct gathered *g, uint32_t doc);                  /* Its score stays. */
-void gathered_prefetch(const struct gathered *g, uint32_t doc);          /* For adding a score. */
+/* The document's score stays. */
+void gathered_remove(struct gathered *g, uint32_t doc);
+/* Prefetches what adding a score will touch. */
+void gathered_prefetch(const struct gathered *g, uint32_t doc);
 void gathered_look(const struct gathered *g, struct doc_window *w);
-uint32_t gathered_next(const struct gathered *g, uint32_t base); /* As part_ops.next. */
+uint32_t gathered_next(const struct gathered *g, uint32_t base); /* It works like part_ops.next. */
 
 #endif

@@ -10,8 +10,8 @@
 #include "shard/base/mem.h"
 #include "shard/base/num.h"
 
-#define CORNERS_MAX 4096u /* comparing two polygons costs the product of their corners */
-#define RADIUS_MAX 0.77   /* 44 degrees */
+#define CORNERS_MAX 4096u /* Comparing two polygons costs the product of their corners. */
+#define RADIUS_MAX 0.77   /* This is 44 degrees. */
 #define NEARLY 1e-12
 
 static double dot(struct corner a, struct corner b)
@@ -166,11 +166,11 @@ struct shape *shape_read(struct bytes wkt, bool spherical, const char **error_ou
 struct figure {
     const struct corner *c;
     uint32_t count;
-    double nearly; /* so near to an edge is on it */
+    double nearly; /* A point this near to an edge is on it. */
     int64_t *steps_left;
 };
 
-/* Positive: p lies to the left of the line from a to b. */
+/* The result is positive if p is to the left of the line from a to b. */
 static double side(struct corner a, struct corner b, struct corner p)
 {
     return (b.x - a.x) * (p.y - a.y) - (b.y - a.y) * (p.x - a.x);
@@ -231,7 +231,7 @@ static uint32_t where_edge_is(struct corner a, struct corner b, const struct fig
     return found | where_is(a, f);
 }
 
-/* The bits of all places where some of the border of `a` is. */
+/* Returns the set of places, relative to f, where some of the border of `a` is. */
 static uint32_t where_border_is(const struct figure *a, const struct figure *f)
 {
     if (a->count == 1) return where_is(a->c[0], f);
@@ -243,7 +243,7 @@ static uint32_t where_border_is(const struct figure *a, const struct figure *f)
     return found;
 }
 
-/* Is a point of `a` just beside one of its edges inside `b`? */
+/* Returns true if some point of `a` just inside one of its edges is inside `b`. */
 static bool has_inside(const struct figure *a, const struct figure *b)
 {
     for (uint32_t i = 0; i + 1 < a->count; i++)
@@ -262,7 +262,7 @@ static bool is_within(const struct figure *a, const struct figure *b)
     if (b->count == 1) return false;
     uint32_t found = where_border_is(a, b);
     if ((found & OUTSIDE) != 0 || (where_border_is(b, a) & INSIDE) != 0) return false;
-    return (found & INSIDE) != 0 || has_inside(a, b); /* it may be all of b, or a hole of it */
+    return (found & INSIDE) != 0 || has_inside(a, b); /* `a` may be all of b, or a hole in it. */
 }
 
 static bool figures_relate(const struct figure *a, enum shape_relation relation,
@@ -276,7 +276,7 @@ static bool figures_relate(const struct figure *a, enum shape_relation relation,
     return meet == (relation == SHAPE_INTERSECTS);
 }
 
-/* ---- two shapes */
+/* ---- Relations between two shapes. */
 
 static void project(const struct shape *s, struct corner middle, struct corner *out)
 {
@@ -290,7 +290,7 @@ static void project(const struct shape *s, struct corner middle, struct corner *
     }
 }
 
-/* The middle of the least circle around both of theirs. */
+/* Returns the centre of the smallest circle around the circles of both shapes. */
 static struct corner middle_of(const struct shape *a, const struct shape *b, double apart)
 {
     double from_a = fmin(fmax((apart + b->radius - a->radius) / 2, 0), apart);

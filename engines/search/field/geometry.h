@@ -6,19 +6,19 @@
 #include "engines/search/field/field.h"
 
 struct corner {
-    double x, y, z; /* in the plane z is 0; on a sphere the three have length 1 */
-    bool ends_ring; /* it repeats the first corner of its ring, and no edge begins at it */
+    double x, y, z; /* In the plane z is 0. On a sphere the vector has length 1. */
+    bool ends_ring; /* It repeats the first corner of its ring, and no edge begins at it. */
 };
 
 struct shape {
-    struct corner middle; /* of a circle around it */
-    double radius;        /* on a sphere: an angle */
+    struct corner middle; /* The centre of a circle around the shape. */
+    double radius;        /* On a sphere it is an angle. */
     bool spherical;
-    uint32_t count; /* 1: a point */
+    uint32_t count; /* A point has one corner. */
     struct corner corners[];
 };
 
-/* NULL: *error_out. */
+/* Returns NULL with *error_out set if the text is invalid. */
 struct shape *shape_read(struct bytes wkt, bool spherical, const char **error_out);
 size_t shape_bytes(const struct shape *s);
 void shape_free(struct shape *s);

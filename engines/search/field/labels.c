@@ -9,16 +9,16 @@ struct label {
     uint8_t text[];
 };
 
-struct page { /* of a window */
+struct page { /* The labels of one window. */
     uint32_t count;
     struct label *of[WINDOW_DOCS];
 };
 
 struct labels {
     struct table by_text;
-    struct page **pages; /* NULL: nobody there has one */
+    struct page **pages; /* A page is NULL if none of its documents has a label. */
     uint32_t cap;
-    uint64_t bytes; /* of labels and pages */
+    uint64_t bytes; /* The memory of labels and pages. */
 };
 
 static struct bytes text_of(const void *item)

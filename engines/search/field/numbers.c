@@ -1,6 +1,7 @@
-/* engines/search/field/numbers.c: numbers and places by document: for each window a page with the value of each of its
- * documents and the least and the greatest of them. A range is found by comparing: 4,096 values take 2 µs, and pages whose
- * bounds say enough none. Times and other values that grow with the documents are so found as in an order. */
+/* engines/search/field/numbers.c: numbers and positions by document. Each window has a page with
+ * the value of each of its documents, and their minimum and maximum. A range is found by comparing:
+ * 4,096 values take 2 µs, and a page whose bounds decide takes nothing. So times and other values
+ * that grow with the documents are found as fast as in a sorted index. */
 #include <float.h>
 #include <math.h>
 #include <string.h>
@@ -11,18 +12,20 @@
 
 /* ---- pages of a column */
 
-struct further { /* the values of a document behind its first */
+struct further { /* A document's values after its first. */
     uint32_t count, cap;
     double value[];
 };
 struct page {
     uint32_t count;
-    struct further **further; /* by document; NULL: nobody here has had any */
+    /* They are indexed by document. It is NULL if no document here has had any. */
+    struct further **further;
     double min, max;
-    double value[WINDOW_DOCS]; /* NaN: none */
+    double value[WINDOW_DOCS]; /* NaN means no value. */
 };
 struct column {
-    struct page **pages; /* by window; NULL: nobody there has one */
+    /* They are indexed by window. A page is NULL if none of its documents has a value. */
+    struct page **pages;
     uint32_t cap;
     uint64_t bytes;
 };
@@ -115,7 +118,7 @@ static void column_add(struct column *c, uint32_t doc, double value)
     p->max = fmax(p->max, value);
 }
 
-/* The bounds stay: they may be too wide. */
+/* The page's bounds stay, so they may be too wide. */
 static void column_remove(struct column *c, uint32_t doc)
 {
     struct page *p = page_at(c, doc);
@@ -175,7 +178,7 @@ uint64_t numbers_bytes(const struct numbers *n)
 struct numbers_part {
     struct part part;
     const struct column *column;
-    double min, max; /* both in it */
+    double min, max; /* The range includes both bounds. */
 };
 
 static bool may_have(const struct page *p, double min, double max)
@@ -190,7 +193,7 @@ static uint32_t next_page(const struct column *c, uint32_t base, double min, dou
     return NO_DOC;
 }
 
-/* Bits of 64 values, compared two at a time. */
+/* Returns a bit for each of 64 values, which are compared two at a time. */
 static uint64_t in_range(const double *values, double min, double max)
 {
     __attribute__((vector_size(16))) double two;
@@ -226,7 +229,7 @@ static uint32_t numbers_next(struct part *part, uint32_t base)
     return next_page(q->column, base, q->min, q->max);
 }
 
-/* As if the values of a page lay evenly between its bounds. */
+/* The estimate assumes that a page's values are spread evenly between its bounds. */
 static uint64_t numbers_estimate(const struct part *part)
 {
     const struct numbers_part *q = (const struct numbers_part *)part;
@@ -257,7 +260,7 @@ struct part *numbers_part(struct numbers *n, const struct range *r)
     q->column = &n->column;
     q->min = r->above_min ? nextafter(r->min, INFINITY) : r->min;
     q->max = r->below_max ? nextafter(r->max, -INFINITY) : r->max;
-    /* Behind the last number there is none. */
+    /* No number is beyond infinity. */
     if ((r->above_min && r->min > DBL_MAX) || (r->below_max && r->max < -DBL_MAX))
         q->min = q->max = NAN;
     return &q->part;
@@ -280,7 +283,8 @@ void numbers_up_to_bar(const struct numbers *n, const struct numbers_wanted *wan
     keep_up_to(page_at(&n->column, base), wanted->bar, wanted->descending, bits);
 }
 
-/* The worst number of the first or the last `keep` documents that have one; NaN: there are fewer. */
+/* Returns the worst number among the first or last `keep` documents that have one, or NaN if there
+ * are fewer. */
 static double worst_of_some(const struct page *p, const struct numbers_wanted *wanted,
                             const uint64_t *bits, bool from_end)
 {
@@ -313,7 +317,7 @@ void numbers_narrow(const struct numbers *n, const struct numbers_wanted *wanted
     if (!isnan(bar)) keep_up_to(p, bar, wanted->descending, bits);
 }
 
-/* ---- places */
+/* ---- Geographic points. */
 
 struct places {
     struct column longitude, latitude;
@@ -354,7 +358,8 @@ uint64_t places_bytes(const struct places *p)
     return sizeof *p + p->longitude.bytes + p->latitude.bytes;
 }
 
-/* Circles: the latitudes that they touch say what is worth a look, then the distance decides. */
+/* A search in a circle. Its band of latitudes selects the candidates, and their distance
+ * decides. */
 struct places_part {
     struct part part;
     const struct places *places;
@@ -362,7 +367,8 @@ struct places_part {
     double south, north;
 };
 
-#define METERS_PER_DEGREE 111000.0 /* a little less than of any latitude: the band is wide enough */
+/* This is a little less than at any latitude, so the band is wide enough. */
+#define METERS_PER_DEGREE 111000.0
 
 static void places_look(struct part *part, struct doc_window *w)
 {

@@ -10,7 +10,8 @@ struct page {
 
 struct shapes {
     bool spherical;
-    struct page **pages; /* by window; NULL: nobody there has one */
+    /* They are indexed by window. A page is NULL if none of its documents has a shape. */
+    struct page **pages;
     uint32_t cap;
     uint64_t count, bytes;
 };
@@ -120,7 +121,7 @@ static uint32_t next(struct part *part, uint32_t base)
     return next_page(((const struct shapes_part *)part)->shapes, base);
 }
 
-/* All of them, so that an AND looks at shapes last. */
+/* The estimate is all shapes, so that an AND evaluates them last. */
 static uint64_t estimate(const struct part *part)
 {
     return ((const struct shapes_part *)part)->shapes->count;

@@ -8,21 +8,22 @@
 #include "shard/base/hash.h"
 #include "shard/ds/table.h"
 
-struct pair { /* as in a blob; in a list, `number` is the document's place in its window */
+/* It has the layout of a blob. In a list, `number` is the document's place in its window. */
+struct pair {
     uint32_t number;
     float weight;
 };
 
 struct list {
-    uint64_t id; /* dimension and window */
+    uint64_t id; /* The dimension and the window. */
     uint32_t count, cap;
-    struct pair *docs; /* ascending */
+    struct pair *docs; /* They are in ascending order. */
     float most;        /* No weight in it is further from 0. */
 };
 
 struct sparse {
     struct table lists;
-    uint64_t bytes; /* of the lists */
+    uint64_t bytes; /* The memory of the lists. */
 };
 
 static struct pair pair_at(struct bytes blob, size_t at)
@@ -129,7 +130,7 @@ void sparse_put(struct sparse *s, uint32_t doc, struct bytes blob)
         struct list *l = list_with_room(s, list_id(p.number, doc));
         uint32_t i = place_in(l, doc % WINDOW_DOCS);
         if (i < l->count && l->docs[i].number == doc % WINDOW_DOCS) {
-            l->docs[i].weight += p.weight; /* the blob names the dimension twice */
+            l->docs[i].weight += p.weight; /* The blob names the dimension twice. */
         } else {
             memmove(l->docs + i + 1, l->docs + i, (l->count++ - i) * sizeof *l->docs);
             l->docs[i] = (struct pair){doc % WINDOW_DOCS, p.weight};

@@ -11,7 +11,7 @@
 #include "shard/ds/table.h"
 
 #define FREED_AT_ONCE 512u
-#define GATHERED_AT_ONCE 512u /* Tags and windows of their sets. */
+#define GATHERED_AT_ONCE 512u /* One step gathers this many tags and windows of their sets. */
 
 struct tag {
     struct docset docs;
@@ -23,11 +23,12 @@ struct tags {
     struct tags_opts opts;
     struct bptree tree; /* By name. A score is the start of a name, so most steps read no tag. */
     struct table by_name;
-    uint64_t bytes; /* of tags and their sets */
+    uint64_t bytes; /* The memory of tags and their sets. */
     uint64_t name_bytes;
-    struct buf folded;             /* the value at hand, in lower case */
-    uint64_t changes;              /* how often a tag came or went */
-    struct tags_pattern *patterns; /* Those of running queries, which are told of each change. */
+    struct buf folded; /* The current value, in lower case. */
+    uint64_t changes;  /* Counts how often a tag was added or removed. */
+    /* The patterns of running queries, which are notified of each change. */
+    struct tags_pattern *patterns;
 };
 
 struct tags_pattern {
@@ -54,7 +55,7 @@ static uint64_t hash_of(const void *item)
     return hash_bytes(name_of(item));
 }
 
-/* Its first six bytes, which a double holds exactly. */
+/* Returns the name's first six bytes, which a double holds exactly. */
 static double score_of(struct bytes name)
 {
     uint64_t start = 0;
@@ -92,9 +93,9 @@ bool tags_free_some(struct tags *t)
     return false;
 }
 
-/* ---- one tag */
+/* ---- Finding or creating one tag. */
 
-/* The first at or behind that name. */
+/* Returns a cursor at the first tag at or after that name. */
 static struct bptree_cursor seek(const struct tags *t, struct bytes name)
 {
     struct bptree_cursor c;
@@ -151,7 +152,7 @@ static struct bytes trim(struct bytes v)
     return v;
 }
 
-/* Good until the next call. */
+/* The result is valid until the next call. */
 static struct bytes fold(struct tags *t, struct bytes v)
 {
     if (t->opts.fold == NULL || v.len == 0) return v;
@@ -197,7 +198,7 @@ static void remove_one(struct tags *t, uint32_t doc, struct bytes name)
 {
     struct table_pos pos;
     struct tag *tag = table_find(&t->by_name, hash_bytes(name), name, name_of, &pos);
-    if (tag == NULL) return; /* it was there twice */
+    if (tag == NULL) return; /* The value had this tag twice. */
     t->bytes -= tag->docs.bytes;
     docset_remove(&tag->docs, doc);
     t->bytes += tag->docs.bytes;

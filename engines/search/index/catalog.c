@@ -1,15 +1,17 @@
-/* engines/search/index/catalog.c: definitions and their other names, on each shard the same.
+/* engines/search/index/catalog.c: the definitions of indexes and their aliases, which are the same
+ * on each shard.
  *
- * Each change has a number, one more than the last, and is a record in the WAL of every shard, all of one transaction: a crash
- * leaves all of them or none (docs/internals/formats/journal.md, the cut). A start with another number of shards reads several logs, each of
- * which tells all; what has a number that was seen is then passed over. A checkpoint tells what there is under one number. */
+ * Changes are numbered consecutively. Each is a record in the WAL of every shard, all in one
+ * transaction, so a crash leaves all of them or none (docs/internals/formats/journal.md, the cut).
+ * A start with another number of shards reads several WALs, each of which has every change, and
+ * skips the numbers that it has seen. A checkpoint states the whole catalog under one number. */
 #include "engines/search/index/emptying.h"
 #include "engines/search/index/past.h"
 #include "engines/search/records.h"
 #include "engines/search/search.h"
 #include "engines/search/settings.h"
 
-/* ---- finding */
+/* ---- Looking up indexes. */
 
 struct index *catalog_find(const struct engine_state *e, uint8_t db, struct bytes name)
 {
@@ -109,11 +111,12 @@ static bool has_same_prefixes(const struct definition *a, const struct definitio
     return true;
 }
 
-/* In the place of *link, or at the end. */
+/* Creates the index in place of *link, or at the end of the list. */
 static void enter(struct engine_state *e, struct index **link, struct definition *def)
 {
     struct index *old = *link;
-    if (old != NULL) index_leave_graphs(old); /* Before its seats are taken again. */
+    /* The old index must leave its graphs before the new one joins them. */
+    if (old != NULL) index_leave_graphs(old);
     struct index *ix = index_new(e->host, def, e);
     ix->next = old == NULL ? NULL : old->next;
     if (old != NULL) {
@@ -129,7 +132,8 @@ static void enter(struct engine_state *e, struct index **link, struct definition
         coverage_add(&e->coverage, ix);
     }
     if (old != NULL) drop(e, old);
-    /* SKIPINITIALSCAN is about the first one. Only a scan brings back the documents that the old index had. */
+    /* SKIPINITIALSCAN applies only to a new index. Only a scan brings back the documents that the
+     * old one had. */
     search_entered(e, ix, old != NULL || !def->skips_scan);
 }
 
@@ -163,7 +167,7 @@ void catalog_free(struct engine_state *e)
     while (e->dropped != NULL) {
         struct index *ix = e->dropped;
         e->dropped = ix->next;
-        ix->readings = NULL; /* their answers are of no use any more */
+        ix->readings = NULL; /* Their answers are no longer needed. */
         while (index_free_some(ix))
             continue;
     }
@@ -171,7 +175,7 @@ void catalog_free(struct engine_state *e)
 
 /* ---- WAL records */
 
-/* Was it told by another log before? */
+/* Returns true if another WAL has already supplied this change. */
 static bool is_known(const struct engine_state *e, const struct engine_record *u, uint64_t version)
 {
     return version < e->version || (version == e->version && u->log != e->version_log);
@@ -187,7 +191,8 @@ static enum rc change(struct engine_state *e, const struct engine_record *u, uin
         buf_free(&why);
         if (def == NULL) return RC_UNSUPPORTED;
         define(e, def);
-        if (def->skips_scan) engine_listen(e->host, true); /* no scan will find what follows */
+        /* No scan will find the keys that are written from now on. */
+        if (def->skips_scan) engine_listen(e->host, true);
     } else if (u->kind == RECORD_DROP) {
         drop_index(e, u->db, v[1]);
     } else if (u->kind == RECORD_DROP_SCOPE) {
@@ -243,7 +248,7 @@ enum rc catalog_apply(struct engine_state *e, const struct engine_record *u)
     return is_known(e, u, version) ? RC_OK : change(e, u, version);
 }
 
-/* argv: what follows the number. */
+/* `argv` is what follows the change's number. */
 static void log_record(engine_put *put, void *to, uint64_t version, uint32_t kind, uint8_t db,
                        const struct bytes *argv, uint32_t argc)
 {
@@ -257,7 +262,7 @@ static void log_record(engine_put *put, void *to, uint64_t version, uint32_t kin
     mem_free(MEM_ENGINE, args, (argc + 1) * sizeof *args);
 }
 
-enum { RESTATED_WORDS = 64 }; /* in one WAL record */
+enum { RESTATED_WORDS = 64 }; /* The most words in one WAL record. */
 
 static void log_dict(const struct dictionary *d, uint32_t kind, engine_put *put, void *to,
                      uint64_t version)
@@ -331,7 +336,7 @@ static void listen(struct engine_state *e)
     engine_listen(e->host, e->indexes != NULL);
 }
 
-/* Makes it, or the same with more fields. */
+/* Creates the index, or redefines it with more fields. */
 static void run_define(struct exec *x, const struct bytes *argv, uint32_t argc)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
@@ -375,7 +380,8 @@ void search__run_create(struct exec *x)
 
 const char *search_alter_fault(struct args *a)
 {
-    (void)args_word(a, "SKIPINITIALSCAN"); /* the new fields would be missing in what is there */
+    /* The option is ignored, since existing documents would lack the new fields. */
+    (void)args_word(a, "SKIPINITIALSCAN");
     if (!args_word(a, "SCHEMA")) return "ALTER must be followed by SCHEMA";
     if (!args_word(a, "ADD")) return "Unknown action passed to ALTER SCHEMA";
     return args_left(a) ? NULL : "No fields provided";
@@ -559,7 +565,7 @@ void search__run_list(struct exec *x)
             reply_bulk(x->reply, exec_shown(x, ix->def->name));
 }
 
-/* ---- other names */
+/* ---- Aliases. */
 
 static void run_alias(struct exec *x, bool may_exist)
 {
@@ -618,9 +624,10 @@ void search__run_alias_list(struct exec *x)
     reply_later_done(x->reply, later, count);
 }
 
-/* ---- what Redis logs and replicates */
+/* ---- Index commands in the form that Redis logs and replicates. */
 
-/* Redis has just made it, so an index of that name is one that it has dropped without a word, as its FLUSHALL does. */
+/* Redis has just created this index, so one of the same name is one that Redis has dropped
+ * silently, as its FLUSHALL does. */
 void search_replay_create(struct exec *x)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
@@ -632,7 +639,7 @@ void search_replay_create(struct exec *x)
     run_define(x, x->argv + 1, x->argc - 1);
 }
 
-/* The documents that go with it are deleted by commands of their own. */
+/* Its documents are deleted by separate commands. */
 void search_replay_drop(struct exec *x)
 {
     run_drop(x, false);

@@ -13,7 +13,7 @@ static int by_prefix(const void *a, const void *b)
     return compare(a, other->db, other->prefix);
 }
 
-/* The first of `from` and its links that the name begins with. */
+/* Returns the first of `from` and its links that is a prefix of the name. */
 static const struct covered *first_prefix(const struct covered *from, uint8_t db, struct bytes name)
 {
     if (from == NULL || from->db != db) return NULL;

@@ -16,7 +16,7 @@ struct covered {
     uint8_t db;
 };
 
-struct coverage { /* zeroed: empty */
+struct coverage { /* A zeroed coverage is empty. */
     struct covered *v;
     uint32_t count, cap;
 };

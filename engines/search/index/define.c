@@ -15,10 +15,10 @@
 
 struct flag {
     const char *word;
-    size_t at; /* of a bool */
+    size_t at; /* The offset of a bool. */
 };
 
-/* True: the next word is one of them, and was taken. */
+/* Returns true if the next word is one of the flags, and consumes it. */
 static bool take_flag(struct args *a, const struct flag *flags, uint32_t count, void *to)
 {
     for (uint32_t i = 0; i < count; i++)
@@ -129,10 +129,10 @@ static bool read_vector_option(struct args *a, struct field *f, struct vector_se
         ok = args_double(a, &f->epsilon) && f->epsilon >= 0;
     } else if (args_word(a, "INITIAL_CAP") || args_word(a, "BLOCK_SIZE") ||
                args_word(a, "TRAINING_THRESHOLD") || args_word(a, "REDUCE")) {
-        ok = args_u32(a, UINT32_MAX,
-                      &n); /* memory is taken as vectors come; codes need no training */
+        /* It is ignored: memory is allocated as vectors arrive, and codes need no training. */
+        ok = args_u32(a, UINT32_MAX, &n);
     } else if (args_word(a, "COMPRESSION")) {
-        ok = args_take(a, &name); /* vectors are kept as codes anyway */
+        ok = args_take(a, &name); /* It is ignored, since vectors are kept as codes anyway. */
     } else {
         buf_addf(why, "Bad arguments for algorithm %s: %.*s", v->flat ? "FLAT" : "HNSW",
                  (int)name.len, (const char *)name.data);
@@ -238,7 +238,7 @@ static bool read_text_option(struct args *a, struct field *f, struct buf *why)
         if (!args_double(a, &f->weight) || !isfinite(f->weight) || f->weight < 0)
             buf_addf(why, "Bad arguments for weight: Could not convert argument to expected type");
     } else if (args_word(a, "PHONETIC")) {
-        f->phonetic = args_take(a, &v); /* all matchers are the same, as in RediSearch */
+        f->phonetic = args_take(a, &v); /* All matchers are the same, as in RediSearch. */
         if (!f->phonetic) buf_addf(why, "PHONETIC needs a matcher: dm:en");
     } else {
         return false;
@@ -316,7 +316,8 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
     }
     f->kind = (enum field_kind)kind;
     if (!read_path(d, f, why)) return false;
-    f->keeps_case = kind == FIELD_NUMERIC || kind == FIELD_GEO; /* they have none */
+    /* Numbers and positions have no case. */
+    f->keeps_case = kind == FIELD_NUMERIC || kind == FIELD_GEO;
     f->no_stem = d->no_stem && f->kind == FIELD_TEXT;
     if (f->kind == FIELD_SHAPE && !args_word(a, "SPHERICAL")) f->planar = args_word(a, "FLAT");
     if (f->kind == FIELD_VECTOR && !read_vector(a, f, why)) return false;
@@ -325,7 +326,7 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
     if (why->len > 0) return false;
     for (uint32_t i = type_at; i < a->at; i++)
         note_if_new(d, a->v[i]);
-    f->keeps_case |= d->on_json && f->sortable; /* as in RediSearch */
+    f->keeps_case |= d->on_json && f->sortable; /* RediSearch does the same. */
     if (f->knows_missing && d->missing_count < 64)
         f->missing_bit = UINT64_C(1) << d->missing_count++;
     if (f->kind == FIELD_TEXT) f->text = d->texts_count++;
@@ -513,7 +514,7 @@ static uint32_t name_in_filter(void *ctx, struct bytes name, struct buf *why)
     return d->filter_names_count++;
 }
 
-/* Behind the schema, whose names it may use. */
+/* The filter is parsed after the schema, whose names it may use. */
 static bool read_filter(struct definition *d, struct buf *why)
 {
     if (d->filter_text.data == NULL) return true;
@@ -569,7 +570,7 @@ static bool read_all(struct definition *d, struct buf *why)
     return read_filter(d, why);
 }
 
-/* ---- life */
+/* ---- Creating and freeing. */
 
 static void copy_args(struct definition *d, const struct bytes *argv, uint32_t argc)
 {

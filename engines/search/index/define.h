@@ -1,5 +1,6 @@
-/* engines/search/index/define.h: what an index is: the arguments of FT.CREATE, read. FT.ALTER adds fields at their end, so they are
- * all that is kept and logged. */
+/* engines/search/index/define.h: the definition of an index, parsed from the arguments of
+ * FT.CREATE. FT.ALTER appends fields to those arguments, so they are all that is kept and
+ * logged. */
 #ifndef MOON_SEARCH_INDEX_DEFINE_H
 #define MOON_SEARCH_INDEX_DEFINE_H
 
@@ -11,7 +12,7 @@
 #include "shard/base/buf.h"
 #include "shard/base/scope.h"
 
-#define INDEX_FIELDS_MAX 1024u /* as RediSearch */
+#define INDEX_FIELDS_MAX 1024u /* The limit is that of RediSearch. */
 #define FILTER_NAMES_MAX 32u
 
 enum field_kind {
@@ -25,10 +26,10 @@ enum field_kind {
 };
 
 struct field {
-    struct bytes path, name;      /* in the document; in queries */
-    const struct json_path *json; /* the path as it was read; NULL: the index is ON HASH */
+    struct bytes path, name;      /* Its name in the document, and in queries. */
+    const struct json_path *json; /* The parsed path, or NULL if the index is ON HASH. */
     enum field_kind kind;
-    uint32_t text; /* TEXT: its number among those */
+    uint32_t text; /* For TEXT: its number among the text fields. */
     bool sortable, keeps_case, unindexed, knows_missing, knows_empty, with_suffixes;
     uint64_t
         missing_bit; /* Its bit in doc.has. Only the first 64 fields with INDEXMISSING have one. */
@@ -37,17 +38,17 @@ struct field {
     bool is_hidden;
     char separator;
     double weight;
-    struct vector_opts vector; /* SPARSE: its dim alone; 0: any */
+    struct vector_opts vector; /* SPARSE uses only its `dim`, where 0 means any. */
     double epsilon;
 };
 
 struct definition {
-    uint64_t version; /* of the catalog that brought it */
+    uint64_t version; /* The version of the catalog that introduced it. */
     uint8_t db;
     struct bytes name;
     /* The scope of its name. The index of a workspace covers only keys in it, and queries and hits name them without that prefix. */
     struct bytes scope;
-    struct args options; /* as given, from behind the name on */
+    struct args options; /* The arguments after the name, as they were given. */
     struct args prefixes, stop_words;
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
     bool no_stem, on_json, has_many_texts;
@@ -55,37 +56,40 @@ struct definition {
     uint32_t stemmed_bytes_min;
     struct bytes language, language_field, score_text, score_field, payload_field;
     double score, k1, b;
-    int64_t retain_ms;    /* TEMPORAL RETAIN; 0: it keeps no history */
-    uint64_t idle_ms_max; /* TEMPORARY; 0: it stays */
-    /* FILTER: which hashes are documents. Names: of fields in the hash; `__key` is the key's. */
+    int64_t retain_ms;    /* TEMPORAL RETAIN, or 0 if it keeps no history. */
+    uint64_t idle_ms_max; /* TEMPORARY, or 0 if it is permanent. */
+    /* FILTER selects the hashes that are documents. Its names are fields of the hash, and `__key`
+     * is the key. */
     struct bytes filter_text;
     struct expr *filter;
     struct bytes *filter_names;
     uint32_t filter_names_count;
-    struct arena arena; /* of the filter and the paths */
+    struct arena arena; /* Holds the filter and the paths. */
     struct field *fields;
     uint32_t fields_count, fields_cap, texts_count;
     uint32_t missing_count; /* The fields with a missing_bit. */
-    /* How many fields can select one JSON value. 0: a path is not plain, or that is too many. */
+    /* How many fields can select one JSON value. It is 0 if a path is not plain, or there are too
+     * many. */
     uint32_t json_overlap;
     uint32_t named_count; /* The fields that are not hidden. */
-    struct bytes *argv;   /* the name, then the options */
+    struct bytes *argv;   /* The name, and then the options. */
     uint32_t argc;
-    uint8_t *text; /* their bytes */
+    uint8_t *text; /* The bytes of those arguments. */
     size_t text_bytes;
 };
 
-/* argv[0] is the name; all is copied. NULL: `why` says what is wrong with it, as an error reply does. */
+/* Parses and copies the arguments, of which argv[0] is the name. Returns NULL with an error reply's
+ * text in `why`. */
 MUST_CHECK struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
                                              uint32_t argc, struct buf *why);
 struct definition *definition_copy(const struct definition *d);
 void definition_free(struct definition *d);
 size_t definition_bytes(const struct definition *d);
-/* By the name that queries use. NULL: there is none. */
+/* Finds a field by the name that queries use. Returns NULL if there is none. */
 const struct field *definition_field(const struct definition *d, struct bytes name);
-/* By its name; whether FILTER wants it, index_wants() says. */
+/* Returns true if the key's name is covered. index_wants() also applies the FILTER. */
 bool definition_covers(const struct definition *d, uint8_t db, struct bytes key);
-/* Do all keys that it covers begin so? */
+/* Returns true if all keys that it covers begin with this prefix. */
 bool definition_within(const struct definition *d, struct bytes prefix);
 static inline bool begins_with(struct bytes key, struct bytes prefix)
 {

@@ -75,7 +75,7 @@ uint32_t dicts_add(struct engine_state *e, uint8_t db, const struct bytes *argv,
     if (d == NULL) d = make(e, db, argv[0]);
     for (uint32_t i = 1; i < argc; i++) {
         if (dict_has(d, argv[i])) continue;
-        lexicon_add(&d->words, argv[i], d); /* any pointer: only the bytes matter */
+        lexicon_add(&d->words, argv[i], d); /* Any pointer will do, since only the bytes matter. */
         count++;
     }
     recount(e, d);
@@ -128,7 +128,7 @@ const char *search_words_fault(const struct bytes *words, uint32_t count)
     return NULL;
 }
 
-/* The same on every shard; the answers are added up, so one of them counts. */
+/* Every shard does the same. Their replies are added up, so only one of them counts the words. */
 static void run_change(struct exec *x, bool adds)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);

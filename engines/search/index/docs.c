@@ -201,7 +201,7 @@ void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bi
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         bits[i] &= p == NULL ? 0 : p->live[i];
     if (p == NULL || p->soonest_ms > now_ms) return;
-    p->soonest_ms = INT64_MAX; /* that document may have gone since */
+    p->soonest_ms = INT64_MAX; /* That document may have been removed since. */
     for (uint32_t i = 0; i < WINDOW_DOCS; i++) {
         const struct doc *doc = p->at[i];
         if (doc == NULL || doc->expire_ms < 0) continue;
@@ -242,7 +242,7 @@ uint64_t docs_bytes(const struct docs *d)
     return d->bytes + table_bytes(&d->by_key);
 }
 
-/* ---- the end */
+/* ---- Freeing. */
 
 static void free_doc(void *ctx, void *item)
 {

@@ -10,7 +10,7 @@
 struct doc {
     uint32_t number, first;
     uint64_t has;      /* The missing_bit of each field that it has. */
-    int64_t expire_ms; /* -1: never */
+    int64_t expire_ms; /* It is -1 if the document does not expire. */
     int64_t
         written_us; /* When it got its number. Across shards, this orders hits that are equal otherwise. */
     uint16_t slot;
@@ -24,25 +24,26 @@ static inline struct bytes doc_key(const struct doc *d)
 }
 
 struct docs_page {
-    uint64_t live[WINDOW_WORDS];  /* who has this number now */
-    uint64_t moved[WINDOW_WORDS]; /* who had another number first */
-    int64_t soonest_ms;           /* none of them expires earlier */
+    uint64_t live[WINDOW_WORDS];  /* The numbers that documents have now. */
+    uint64_t moved[WINDOW_WORDS]; /* The documents that had another number first. */
+    int64_t soonest_ms;           /* No document of this page expires earlier. */
     uint32_t used;
-    struct doc *at[WINDOW_DOCS]; /* by number, and by their first ones */
+    struct doc *at[WINDOW_DOCS]; /* The documents, by their current and by their first numbers. */
 };
 struct docs {
     struct table by_key;
-    struct docs_page **pages; /* by window; NULL: all of it is gone */
+    /* They are indexed by window. A page is NULL once all its documents are gone. */
+    struct docs_page **pages;
     uint32_t pages_cap;
-    uint32_t end; /* the next number */
-    int64_t
-        written_us; /* of the latest, so that it rises with the numbers whatever the clock does */
+    uint32_t end; /* The next number to assign. */
+    /* That of the latest document, so that it rises with the numbers whatever the clock does. */
+    int64_t written_us;
     bool keeps_first;
-    uint32_t count, timed; /* timed: have an expiry */
+    uint32_t count, timed; /* `timed` counts the documents with an expiry. */
     uint64_t bytes;
 };
 
-/* Frees up to `max` documents; true: there are more. */
+/* Frees up to `max` documents. Returns true if there are more. */
 bool docs_free_some(struct docs *d, uint32_t max);
 struct doc *docs_find(const struct docs *d, const struct db_key *key);
 struct doc *docs_add(struct docs *d, const struct db_key *key);
@@ -59,15 +60,16 @@ struct doc *docs_by_first(const struct docs *d, uint32_t first);
  * one that is returned may have had another number first. */
 void docs_prefetch_firsts(const struct docs *d, const uint32_t *firsts, uint32_t count,
                           const struct doc **out);
-/* Bits of a window; NULL: none. */
+/* Returns the bits of a window's documents, or NULL if there are none. */
 const uint64_t *docs_live(const struct docs *d, uint32_t base);
 /* Clears the bits of a window's documents that are gone or have expired. */
 void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bits);
 /* Returns a bit for each of the 64 documents from `number` on that has been renumbered. */
 uint64_t docs_moved(const struct docs *d, uint32_t number);
-void docs_prefetch(const struct docs *d, uint32_t number, uint64_t bits); /* some of these 64 */
+/* Prefetches the chosen ones of 64 documents. */
+void docs_prefetch(const struct docs *d, uint32_t number, uint64_t bits);
 bool docs_may_have_expired(const struct docs *d, int64_t now_ms);
-uint32_t docs_next(const struct docs *d, uint32_t base); /* as part_ops.next */
+uint32_t docs_next(const struct docs *d, uint32_t base); /* It works like part_ops.next. */
 uint64_t docs_bytes(const struct docs *d);
 
 #endif

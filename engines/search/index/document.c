@@ -54,7 +54,7 @@ static struct bytes of_hash(const struct record *r, struct bytes name, struct ar
     return v.len == 0 || v.data == (const uint8_t *)digits ? keep(v, arena) : v;
 }
 
-/* ---- bounds */
+/* ---- Limits on the size of a document. */
 
 /* It depends only on the value, not on how that lies in memory, so all copies of a document are judged alike. */
 static size_t content_bytes(json_ref v)
@@ -83,7 +83,7 @@ struct gathering {
     size_t content_bytes;
     struct buf all;
     uint32_t count;
-    uint32_t only; /* the one vector that is wanted; UINT32_MAX: all */
+    uint32_t only; /* The one vector that is wanted, or UINT32_MAX for all. */
     bool misfits;
 };
 
@@ -251,7 +251,7 @@ bool document_next(const struct field *f, struct bytes *rest, struct bytes *one)
     return true;
 }
 
-/* ---- for replies */
+/* ---- Reading documents for replies. */
 
 struct showing {
     json_ref root;
@@ -259,7 +259,7 @@ struct showing {
     struct buf text;
     uint32_t count;
     bool as_list;
-    bool keeps_scalars; /* one that comes first is bare, also in a list */
+    bool keeps_scalars; /* If the first match is a scalar, it is shown bare, even in a list. */
     bool failed;
     struct json_meter *meter;
 };

@@ -9,11 +9,13 @@
 
 struct exec;
 
-/* Can a key of this type be a document of some index? And is r, which may be NULL, one of the type of this index? */
+/* The first returns true if keys of this type can be documents. The second returns true if r, which
+ * may be NULL, has this index's type. */
 bool document_is_type(enum value_type type);
 bool document_fits(const struct definition *d, const struct record *r);
 
-/* ---- Values as an index takes them. They lie in the record or in the arena; data NULL: the document has none. */
+/* ---- Values as an index takes them. They point into the record or the arena, and have NULL data
+ * if the document has none. */
 
 struct bytes document_field(const struct field *f, const struct record *r, struct arena *arena);
 /* What a field gives that holds the wrong type of JSON value. */
@@ -24,10 +26,11 @@ void document_fields(const struct definition *d, const struct record *r, struct 
 /* Stands for the value of a field that a change of JSON spares, so that it is read neither before nor after it. */
 extern const struct bytes document_spared;
 uint32_t document_overlap(const struct definition *d);
-/* Like document_fields(), for a document that `opener` is about to change. False: no field is spared, and nothing was read. */
+/* Like document_fields(), for a document that `opener` is about to change. Returns false, having
+ * read nothing, if no field is spared. */
 bool document_touched_fields(const struct definition *d, const struct record *r,
                              const struct exec *opener, struct arena *arena, struct bytes *out);
-/* A field of JSON may have several values. Takes the next one off `rest`. False: there is no more. */
+/* Takes the next of a JSON field's values from `rest`. Returns false if there is none. */
 bool document_next(const struct field *f, struct bytes *rest, struct bytes *one);
 /* One of its vectors alone, which costs only that one. */
 struct bytes document_vector(const struct field *f, const struct record *r, uint32_t which,
@@ -46,7 +49,7 @@ void document_show_all(const struct record *r, uint32_t dialect,
                        void (*each)(void *ctx, struct bytes name, struct bytes value), void *ctx);
 uint64_t document_count_all(const struct record *r);
 
-/* 1: the path has a match in r. -1: it takes too many steps. */
+/* Returns 1 if the path has a match in r, 0 if not, and -1 if it takes too many steps. */
 int document_has(const struct record *r, const struct json_path *path, struct arena *arena,
                  struct json_meter *meter);
 

@@ -9,7 +9,7 @@
 #define ONE_STEP_DOCS 1024u /* A shard with no more documents leaves them to the command itself. */
 #define SCAN_US 500u
 #define PATIENCE_US 2000000u
-#define DEL_RECORD_BYTES 48u /* In the WAL, beside the key. */
+#define DEL_RECORD_BYTES 48u /* A DEL takes this much in the WAL, besides its key. */
 
 struct emptying {
     struct index *old;

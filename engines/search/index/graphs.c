@@ -16,7 +16,7 @@
 
 #define NODES_AT_ONCE 256u
 #define TICK_MS 500
-#define IDLE_MS 1000 /* without a new vector: no more will come */
+#define IDLE_MS 1000 /* After this long without a new vector, no more are expected. */
 /* The same for the first one: a replica may stage a whole snapshot before its indexes see it. */
 #define PATIENT_MS 300000
 #define ABANDONED_TICKS 3u
@@ -25,12 +25,12 @@
 enum { ARG_NUMBER, ARG_INDEX, ARG_FIELD, ARG_PIECE, ARG_RECORDS, ARGS };
 
 struct __attribute__((packed)) graph_piece {
-    uint64_t source; /* the same in all pieces of one graph */
+    uint64_t source; /* It is the same in all pieces of one graph. */
     uint32_t linked, vectors;
     uint8_t metric, version; /* Version 1 has 0 or 1 here, and another number in `linked`. */
 };
 
-/* ---- saving */
+/* ---- Saving vector graphs. */
 
 static struct bytes name_of(void *store, uint32_t first)
 {
@@ -58,7 +58,8 @@ static union store *next_frozen(const struct engine_state *e)
     return NULL;
 }
 
-/* All pieces of a shard are about the slot of one document, which takes them to one shard. False: there is no document. */
+/* All pieces of a shard are logged for the slot of one document, so that they reach one shard.
+ * Returns false if there is no document. */
 static bool begin_graph(struct graphs *g, union store *s)
 {
     const struct docs *docs = &s->owner->docs;
@@ -96,7 +97,7 @@ bool graphs_save(struct engine_state *e, engine_put *put, void *to)
     return true;
 }
 
-/* ---- what has come in */
+/* ---- Saved graphs that have been received. */
 
 struct waiting_graph {
     struct waiting_graph *next;
@@ -124,7 +125,7 @@ static int64_t now_ms(const struct engine_state *e)
     return (int64_t)reactor_mono_ms(&engine_shard(e->host)->reactor);
 }
 
-/* NULL: there is no such field, or not yet. */
+/* Returns NULL if there is no such field, or not yet. */
 static union store *store_of(const struct engine_state *e, const struct waiting_graph *w)
 {
     struct index *ix = catalog_find(e, w->db, buf_bytes(&w->index));
@@ -213,7 +214,7 @@ static bool look_at_waiting(struct engine_state *e)
     return held > 0;
 }
 
-/* ---- what other shards do to a graph */
+/* ---- Work that other shards do on a graph. */
 
 static void arm_tick(struct engine_state *e);
 

@@ -15,11 +15,12 @@
 #include "shard/ds/geo.h"
 #include "shard/exec/engines.h"
 
-#define FREED_DOCS 256u /* at a time */
+#define FREED_DOCS 256u /* This many are freed at a time. */
 #define FREED_NODES 1024u
 #define TIMED_CHANGES 1024u /* After so many, only one change in TIMED_ONE_IN reads the clock. */
 #define TIMED_ONE_IN 31u
-#define TEXT_GAP 100u /* words between two texts of one field, so that no phrase spans them */
+/* The positions between two texts of one field, so that no phrase spans them. */
+#define TEXT_GAP 100u
 
 static const struct arena_mark arena_start;
 
@@ -108,7 +109,7 @@ static struct bytes resident_vector(void *store, uint32_t first)
     return index_vector(store, first);
 }
 
-/* ---- life */
+/* ---- Creating and freeing. */
 
 static void make_text(struct index *ix)
 {
@@ -285,10 +286,10 @@ void index_end_reading(struct engine_host *host, struct index *ix, struct readin
     buf_free(&r->sets);
     while (r->told_below > 0 && table_drain(&r->removed, UINT32_MAX, free_removed, NULL))
         continue;
-    if (ix->dropped) engine_wake(host); /* it waits to be freed */
+    if (ix->dropped) engine_wake(host); /* A dropped index is waiting to be freed. */
 }
 
-/* True: call again. */
+/* Returns true to be called again. */
 static bool free_store(struct index *ix, uint32_t i)
 {
     union store *s = &ix->stores[i];
@@ -387,12 +388,12 @@ static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, st
 }
 
 struct putting {
-    uint32_t which;    /* of the values of the field */
-    uint32_t position; /* of the next word */
+    uint32_t which;    /* The value's number within its field. */
+    uint32_t position; /* The position of the next word. */
     const char *why;
 };
 
-/* False: it is no value of such a field; p->why may say more. */
+/* Returns false if the value does not suit the field. p->why may then say more. */
 static bool put_one(struct index *ix, uint32_t i, const struct doc *doc, struct bytes v,
                     struct putting *p)
 {
@@ -430,7 +431,7 @@ static bool put_one(struct index *ix, uint32_t i, const struct doc *doc, struct 
     return false;
 }
 
-/* False: none of the values was put; *why_out may say why. */
+/* Returns false if none of the values was indexed. *why_out may then say why. */
 static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes all,
                       const char **why_out)
 {
@@ -453,7 +454,7 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
     return true;
 }
 
-/* ---- a document */
+/* ---- Indexing one document. */
 
 void index_use_language(struct index *ix, const struct values *v)
 {
@@ -517,8 +518,8 @@ static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, st
     buf_add_bytes(&own->key, buf_bytes(&ix->error_key));
 }
 
-/* What it has in the index is `was` up to field i, and `now` before it. A document with a wrong value is not in it at all: the
- * next write may bring it back. */
+/* Removes a document whose field i is invalid. The index has its `now` values before that field,
+ * and its `was` values from there on. The next write may bring it back. */
 static void give_up(struct index *ix, struct doc *doc, const struct values *was,
                     const struct values *now, uint32_t i, const char *why)
 {
@@ -554,8 +555,8 @@ static bool text_changes(const struct index *ix, const struct values *was, const
     return ix->def->language_field.data != NULL && !same(was->v[language], now->v[language]);
 }
 
-/* A paused query tells of a renumbered document once. It does not look at its window again, so a match that stays in that
- * window moves to the new number. */
+/* A paused query reports a renumbered document once. It does not evaluate its window again, so a
+ * match that stays in that window moves to the new number. */
 static void follow_doc(struct reading *r, uint32_t old, uint32_t now)
 {
     uint32_t from = old - r->base, to = now - r->base;
@@ -570,7 +571,8 @@ static void follow_doc(struct reading *r, uint32_t old, uint32_t now)
     }
 }
 
-/* A new number for a new text: what the other fields said of the old one goes with it, but for vectors. */
+/* Renumbers a document whose text has changed. Its other fields move to the new number, except for
+ * vectors. */
 static void move_doc(struct index *ix, struct doc *doc, struct values *was)
 {
     index_use_language(ix, was);
@@ -599,7 +601,7 @@ static struct doc *add_doc(struct index *ix, const struct db_key *key, const str
     stamp_doc(ix, doc);
     index_use_language(ix, now);
     for (struct reading *r = ix->readings; r != NULL; r = r->next) {
-        /* A query that pauses in this window judges the document before it reports it. */
+        /* A query that is paused in this window checks the document before it reports it. */
         uint32_t at = doc->number - r->base;
         if (was_removed(r, key->name))
             docset_add(&r->told, doc->number);
@@ -715,7 +717,7 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r)
     return wants;
 }
 
-/* ---- work behind the commands */
+/* ---- Background work. */
 
 bool index_work(struct index *ix, uint32_t budget_us)
 {

@@ -12,34 +12,37 @@
 struct engine_host;
 struct engine_state;
 
-union store { /* of a field that is not TEXT; by its kind */
+union store { /* The store of a field that is not TEXT. The field's kind selects the member. */
     struct {
         struct tags *tags;
-        struct labels *labels; /* NULL unless it is SORTABLE */
+        struct labels *labels; /* It is NULL unless the field is SORTABLE. */
     };
     struct numbers *numbers;
     struct places *places;
     struct {
         struct vectors *vectors;
-        struct index *owner;     /* so that the store alone says whose vectors they are */
-        struct several *several; /* several.h; NULL: no document has had more than one */
-        uint32_t frozen_count; /* graphs.c: the graph's vectors when saving began; 0: it is saved */
+        struct index *owner; /* With this, the store alone identifies its vectors' index. */
+        /* See several.h. It is NULL until a document has more than one vector. */
+        struct several *several;
+        /* For graphs.c: the graph's vectors when saving began, or 0 once it is saved. */
+        uint32_t frozen_count;
     };
     struct sparse *sparse;
     struct shapes *shapes;
 };
 
-/* A query that pauses. A document whose text changes meanwhile gets a new number, and would be told of twice, or never. */
+/* A query that pauses. A document whose text changes meanwhile gets a new number, and without this
+ * would be reported twice, or never. */
 struct reading {
     struct reading *next;
-    uint32_t told_below;          /* documents with lower numbers were told of … */
-    struct docset told;           /* … and these, which had such numbers */
-    uint32_t base;                /* the window at hand */
-    uint64_t found[WINDOW_WORDS]; /* who matched in it and is still to be told of */
-    double *scores;               /* of that window; NULL: nobody asks */
+    uint32_t told_below;          /* Documents with lower numbers have been reported. */
+    struct docset told;           /* So have these, which had such numbers before. */
+    uint32_t base;                /* The current window. */
+    uint64_t found[WINDOW_WORDS]; /* The matches in that window that are yet to be reported. */
+    double *scores;               /* The scores of that window, or NULL if none are needed. */
     /* Pointers to the query's own docsets. A renumbered document stays in them. */
     struct buf sets;
-    /* The keys of documents that were told of and then removed, in case they are added again. */
+    /* The keys of documents that were reported and then removed, in case they are added again. */
     struct table removed;
 };
 
@@ -54,10 +57,10 @@ struct index {
     struct engine_state *engine; /* NULL for a view's. */
     struct definition *def;
     struct docs docs;
-    union store *stores;      /* by field */
-    struct synonyms synonyms; /* of its words */
-    struct text *text;        /* of all TEXT fields; NULL: there is none */
-    bool scans; /* keys that were there before it are still being read, from `cursor` on */
+    union store *stores;      /* They are indexed by field. */
+    struct synonyms synonyms; /* The synonyms of its words. */
+    struct text *text;        /* The words of all TEXT fields, or NULL if there are none. */
+    bool scans; /* Keys that existed before the index are still being read, from `cursor` on. */
     uint64_t cursor;
     struct restore *restore; /* saved.h; NULL unless saved words are being loaded. */
     double restored_share;   /* How much of the work was done before the scan. */
@@ -65,27 +68,28 @@ struct index {
     uint64_t built_docs; /* So many were indexed by a scan or a restore since that checkpoint. */
     bool saves_words;    /* The running snapshot has still to save them. */
     struct emptying *emptying;   /* emptying.h; NULL unless it is being dropped with its keys. */
-    uint64_t failures;           /* documents that could not be indexed */
-    struct buf error, error_key; /* the last one */
-    struct failures *field_failures; /* the same by field; NULL: there were none */
+    uint64_t failures;           /* The number of documents that could not be indexed. */
+    struct buf error, error_key; /* The last such error, and its key. */
+    struct failures *field_failures; /* The same for each field, or NULL if there were none. */
     uint64_t uses;
     uint64_t indexings,
         indexing_ns;  /* The calls of index_change(), and an estimate of their time. */
     uint8_t dialects; /* A bit for each dialect that a query has used. */
     uint64_t used_ns; /* TEMPORARY: when it was last queried or changed. */
-    uint64_t changes; /* of its documents, by writes */
+    uint64_t changes; /* Counts the changes of its documents by writes. */
     /* Counts the changes that can affect what matches. It begins at an arbitrary number, so that
      * the stamps of an index differ from those of one that it replaces. */
     uint32_t stamp;
     struct stand_ins *stand_ins;   /* stand_ins.h; NULL until there is one. */
     const struct record *changing; /* During index_change(): it has the spared values. */
     bool hides_failures;           /* An invalid value is not counted now. */
-    struct arena scratch;          /* of its filter */
+    struct arena scratch;          /* Memory for evaluating its filter. */
     /* Vectors that were made of JSON. A search holds two at a time, so they take turns. */
     struct arena vectors[2];
     uint32_t vectors_made;
     struct reading *readings; /* Running queries. A dropped index is freed after the last. */
-    const struct view *view;  /* that it belongs to (past.h); NULL: it shows the present */
+    /* The view that it belongs to (past.h), or NULL if it shows the present. */
+    const struct view *view;
     /* It is in the engine's list of indexes that may have work to do. */
     bool is_busy;
     struct index *next_busy;
@@ -93,16 +97,17 @@ struct index {
     uint32_t abandoned_ticks;
     /* Its share of the engine's figures for INFO. */
     uint64_t counted_docs, counted_bytes;
-    bool loads; /* a change comes from a scan or a replay, and does not wait for links */
+    bool loads; /* The current change comes from a scan or a replay, and does not wait for links. */
     bool dropped;
-    uint32_t freed, freed_nodes; /* stores, and vectors of the next one */
+    /* How many stores are freed, and how many vectors of the next one. */
+    uint32_t freed, freed_nodes;
 };
 
-/* Values of the fields of a definition, by field; data NULL: the document has no such field. */
+/* A document's values, by field of the definition. A missing field has NULL data. */
 struct values {
     struct bytes *v;
     uint32_t cap;
-    struct arena arena; /* for those that the record does not hold in this form */
+    struct arena arena; /* Holds the values that the record does not have in this form. */
 };
 void values_room(struct values *v, uint32_t fields);
 void values_free(struct values *v);
@@ -126,21 +131,22 @@ bool index_is_abandoned(const struct index *ix);
 void index_end_reading(struct engine_host *host, struct index *ix, struct reading *r);
 /* argv: the name of a group, then words. */
 void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t argc);
-/* Frees a part of one that nobody reads; true: there is more. */
+/* Frees a part of an index that no query reads. Returns true if there is more. */
 bool index_free_some(struct index *ix);
-/* Is this key a document of it? */
+/* Returns true if this key is one of its documents. */
 bool index_wants(struct index *ix, uint8_t db, const struct record *r);
-/* Makes it say what the key holds now. was: what its document had, if it was in it (changed by this); now NULL: it is to be in it
- * no more. */
+/* Updates the index for a key. `was` has its document's former values, if it was indexed, and is
+ * modified. If `now` is NULL, the document is removed. */
 void index_change(struct index *ix, const struct db_key *key, struct values *was,
                   const struct values *now, int64_t expire_ms);
-/* Adds a new document as if at that time, except for its TEXT fields. NULL: a value is invalid. */
+/* Adds a new document as if at that time, except for its TEXT fields. Returns NULL if a value is
+ * invalid. */
 const struct doc *index_add_without_words(struct index *ix, const struct db_key *key,
                                           const struct values *now, int64_t expire_ms,
                                           int64_t written_us);
 /* Replaces the text by an empty one that is ready for loading, and returns the old one. */
 struct text *index_renew_text(struct index *ix);
-/* Tells the text the language of a document with these values. */
+/* Sets the text index's language to that of a document with these values. */
 void index_use_language(struct index *ix, const struct values *v);
 /* True if the document has changed since the index had that stamp. */
 static inline bool index_changed_since(const struct index *ix, const struct doc *doc,
@@ -148,12 +154,13 @@ static inline bool index_changed_since(const struct index *ix, const struct doc 
 {
     return doc->stamp - stamp - 1 < ix->stamp - stamp;
 }
-/* The values of a field, if the index keeps them; else NULL, as for no field. */
+/* Returns the values of a field if the index keeps them, or else NULL. `f` may be NULL. */
 static inline struct labels *index_labels(const struct index *ix, const struct field *f)
 {
     return f != NULL && f->kind == FIELD_TAG ? ix->stores[f - ix->def->fields].labels : NULL;
 }
-/* Vectors into their graph, words of the dead out. True: more to do. */
+/* Links vectors into their graph, and removes the words of deleted documents. Returns true if there
+ * is more to do. */
 bool index_work(struct index *ix, uint32_t budget_us);
 /* How long a TEMPORARY index has been neither queried nor changed on this shard. */
 uint64_t index_idle_ms(const struct index *ix);

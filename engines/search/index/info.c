@@ -8,7 +8,7 @@
 #include "engines/search/vector/saved.h"
 #include "shard/base/limits.h"
 
-/* ---- what a shard says of an index */
+/* ---- One shard's report on an index. */
 
 enum count {
     COUNT_DOCS,
@@ -39,7 +39,7 @@ enum more_count {
     MORE_BLOCKS,
     MORE_INDEXING_NS,
     MORE_LAST_CLEANING_NS,
-    MORE_DIALECTS, /* bits */
+    MORE_DIALECTS, /* This one is a set of bits. */
     MORE_IDLE_MS,  /* The least of all shards counts. */
     MORE_COUNTS,
 };
@@ -77,7 +77,7 @@ static void count_text(struct text_figures f, uint64_t *counts)
     counts[MORE_CLEANED_BYTES] = f.cleaned_bytes > 0 ? (uint64_t)f.cleaned_bytes : 0;
 }
 
-/* Behind what nodes of older versions write and read. */
+/* These counts follow the part that nodes of older versions write and read. */
 static void write_more(const struct index *ix, struct buf *out)
 {
     uint64_t counts[MORE_COUNTS] = {[MORE_KEYS_BYTES] = table_bytes(&ix->docs.by_key),
@@ -160,17 +160,17 @@ bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budge
     return false;
 }
 
-/* ---- all of them */
+/* ---- Adding up the shards' answers. */
 
 struct told_field {
     uint64_t failures, vectors, restored;
     struct bytes error, key;
-    double recalled; /* vectors times their recall */
+    double recalled; /* The number of vectors times their recall. */
 };
 
 struct told {
     uint64_t counts[COUNTS], more[MORE_COUNTS];
-    double indexed; /* share of the keys */
+    double indexed; /* The share of the keys that is indexed. */
     struct told_field all, *fields;
     struct definition *def;
     struct arena arena;
@@ -312,7 +312,7 @@ static void say_vector(struct reply *r, const struct vector_opts *v)
     say_count(r, "ef_construction", v->ef_construction);
 }
 
-/* RESP2 has flags behind the pairs, RESP3 in an array of their own. */
+/* RESP2 has the flags after the pairs, and RESP3 in an array of their own. */
 static void say_field(struct reply *r, const struct field *f)
 {
     uint32_t flags = say_flags(r, f, true), pairs = 3;
@@ -367,8 +367,8 @@ static void say_rule(struct reply *r, const struct definition *d)
 static void say_definition(struct reply *r, const struct definition *d)
 {
     bool no_highlight = d->no_highlight || d->no_offsets;
-    bool is_wide =
-        d->has_many_texts || d->texts_count > 32; /* RediSearch sets it by itself then. */
+    /* RediSearch sets this option by itself with that many fields. */
+    bool is_wide = d->has_many_texts || d->texts_count > 32;
     say_bytes(r, "index_name", scope_strip(d->name));
     reply_status(r, "index_options");
     reply_array(r, d->no_offsets + d->no_frequencies + d->no_field_bits + no_highlight + is_wide);
@@ -416,7 +416,7 @@ static void say_share(struct reply *r, const char *name, uint64_t some, uint64_t
     say_double(r, name, of > 0 ? (double)some / (double)of : 0);
 }
 
-/* 19 pairs. */
+/* Replies with 19 pairs. */
 static void say_sizes(struct reply *r, const struct told *t)
 {
     say_count(r, "num_docs", t->counts[COUNT_DOCS]);
@@ -468,7 +468,7 @@ static void reply_told(struct reply *r, const struct told *t, uint8_t db)
 {
     bool scans = t->counts[COUNT_SCANS] > 0;
     reply_map(r, 37 + t->def->has_stop_words + (t->def->idle_ms_max > 0));
-    say_definition(r, t->def); /* 4 */
+    say_definition(r, t->def); /* This adds four pairs. */
     say_sizes(r, t);
     say_count(r, "hash_indexing_failures", t->counts[COUNT_FAILURES]);
     say_double(r, "total_indexing_time", round((double)t->more[MORE_INDEXING_NS] / 1e3) / 1e3);
@@ -483,7 +483,7 @@ static void reply_told(struct reply *r, const struct told *t, uint8_t db)
     if (t->def->has_stop_words) say_list(r, "stopwords_list", &t->def->stop_words);
     say_errors(r, &t->all);
     say_statistics(r, t);
-    /* What Valkey's clients wait for. */
+    /* Valkey's clients wait for these fields. */
     say_count(r, "backfill_in_progress", scans);
     say_double(r, "backfill_complete_percent", t->indexed);
     say(r, "state", scans ? "backfill_in_progress" : "ready");
@@ -520,7 +520,8 @@ void ask_info(struct call *c, struct bytes index, engine_join *join, void *arg)
 
 void search__run_info(struct call *c)
 {
-    /* Valkey's words for whom to ask. Here it is always all who have documents. */
+    /* These are Valkey's options for which nodes to ask. Moon always asks all that have
+     * documents. */
     static const char *const scopes[] = {"LOCAL",      "PRIMARY",    "CLUSTER",     "ALLSHARDS",
                                          "SOMESHARDS", "CONSISTENT", "INCONSISTENT"};
     struct args a = {.v = c->argv, .count = c->argc, .at = 2};

@@ -8,35 +8,35 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
-#define VIEWS_MAX 2u /* of an index on a shard; queries for further times wait */
+#define VIEWS_MAX 2u /* The most views of an index on one shard. Queries for further times wait. */
 #define IDLE_MS 300000
 #define FREED_AT_ONCE 256u
 
 struct copy {
     struct record *hash;
-    uint64_t version; /* temporal_version(); 0: to be read again */
+    uint64_t version; /* The key's temporal_version(), or 0 if it must be read again. */
 };
 
 struct view {
     struct view *next;
     struct engine_state *engine;
-    const struct index *live; /* NULL: the view goes when its last user does */
+    const struct index *live; /* If it is NULL, the view is freed with its last user. */
     struct index *index;
     struct table copies;
     uint64_t copies_bytes;
     enum { VIEW_READS_KEYS, VIEW_READS_HISTORY, VIEW_READY } stage;
     uint64_t cursor;
     int64_t at_ms;
-    int64_t oldest_ms; /* of the times that its copies show: history must reach back to it */
-    uint64_t watch;    /* temporal_watch_past() */
+    int64_t oldest_ms; /* The oldest time that its copies show. History must reach back to it. */
+    uint64_t watch;    /* The result of temporal_watch_past(). */
     uint64_t slots_version;
     uint32_t users;
     bool lacks_memory;
-    bool missed_expiry; /* a key had expired but had no history yet, so a move would overlook it */
+    bool missed_expiry; /* A key had expired but had no history yet, so a move would overlook it. */
     struct timer idle;
 };
 
-static _Atomic uint64_t all_copies_bytes; /* of the node */
+static _Atomic uint64_t all_copies_bytes; /* The size of all views' copies on this node. */
 
 static struct shard *shard_of(const struct engine_state *e)
 {
@@ -74,13 +74,14 @@ static void add_copy(struct view *v, struct copy copy)
     all_copies_bytes += sizeof *c + value_bytes(c->hash);
 }
 
-/* False: out of memory. */
+/* Returns false if memory runs out. */
 static bool read_copy(const struct shard *s, const struct db_key *key, int64_t at_ms,
                       struct copy *c)
 {
     if (!temporal_copy(s, key, at_ms, &c->hash)) return false;
     if (c->hash == NULL) return true;
-    if (c->hash->flags & RECORD_TIMES) c->version = 0; /* time alone changes it */
+    /* A hash with field TTLs changes with time alone. */
+    if (c->hash->flags & RECORD_TIMES) c->version = 0;
     if (document_is_type(record_type(c->hash)) && temporal_outlives(c->hash, at_ms)) return true;
     record_free(c->hash);
     c->hash = NULL;
@@ -158,7 +159,7 @@ static bool is_outdated(const struct view *v, int64_t horizon_ms)
            v->slots_version != temporal_slots_version(shard_of(v->engine));
 }
 
-/* One that shows this time, or can be moved to it. NULL: all are in use. */
+/* Returns a view that shows this time or can be moved to it, or NULL if all are in use. */
 static struct view *choose_view(struct engine_state *e, const struct index *live, int64_t at_ms,
                                 int64_t horizon_ms)
 {
@@ -191,7 +192,7 @@ static bool is_too_large(const struct view *v)
     return max != 0 && all_copies_bytes > max / 2;
 }
 
-/* Keys first: one that is deleted meanwhile has a history by then. */
+/* Keys are read first, because one that is deleted meanwhile has a history by then. */
 static void build_step(struct view *v)
 {
     uint8_t db = v->index->def->db;
@@ -202,7 +203,8 @@ static void build_step(struct view *v)
     if (v->cursor == 0 && ++v->stage == VIEW_READY) v->oldest_ms = v->at_ms;
 }
 
-/* Returns the horizon; a time to come becomes the present. `why`: the index cannot answer for that time. */
+/* Returns the history's horizon, and clamps a future time to the present. Sets `why` if the index
+ * cannot answer for that time. */
 static int64_t check_time(const struct engine_state *e, const struct definition *def,
                           int64_t *at_ms, struct buf *why)
 {
@@ -304,7 +306,7 @@ void past_retain(struct exec *x, const struct definition *def, bool on)
                             ms);
 }
 
-/* ---- upkeep */
+/* ---- Background upkeep. */
 
 void past_drop_views(struct engine_state *e, const struct index *live)
 {
@@ -349,7 +351,7 @@ uint64_t past_bytes(const struct engine_state *e)
 void past_free(struct engine_state *e)
 {
     while (e->views != NULL) {
-        e->views->index->readings = NULL; /* their answers are of no use any more */
+        e->views->index->readings = NULL; /* Their answers are no longer needed. */
         free_some(&e->views);
     }
 }

@@ -4,12 +4,14 @@
 
 #include "engines/search/search.h"
 
-/* A slice of making a view of `live` at a time. *view is NULL at first, and kept for the caller until past_release(). Returns
- * its index when it is ready. NULL: call again, unless `why` has an error. */
+/* Does a slice of building a view of `live` at a time. *view is NULL at first, and is kept for the
+ * caller until past_release(). Returns the view's index when it is ready. After NULL, call again
+ * unless `why` has an error. */
 struct index *past_prepare(struct engine_state *e, const struct index *live, int64_t at_ms,
                            struct view **view, uint64_t until, struct buf *why);
 void past_release(struct view *v);
-/* A copy of the hash at that time, which the caller frees. NULL: there was none, or `why` has an error. */
+/* Returns a copy of the hash at that time, which the caller frees. NULL means that there was none,
+ * or that `why` has an error. */
 struct record *past_hash(struct engine_state *e, const struct index *live, const struct db_key *key,
                          int64_t at_ms, struct buf *why);
 
@@ -21,11 +23,13 @@ bool index_may_be_offloaded(const struct index *ix);
 bool index_prefetch(const struct index *ix, const struct doc *doc);
 int64_t index_time_ms(const struct engine_host *host, const struct index *ix);
 
-/* Has the history of the index's keys recorded, or no more. */
+/* Starts or stops recording the history of the index's keys. */
 void past_retain(struct exec *x, const struct definition *def, bool on);
-bool past_may_retain(struct exec *x, const struct definition *def); /* false: replied */
+/* Returns false after an error reply. */
+bool past_may_retain(struct exec *x, const struct definition *def);
 void past_drop_views(struct engine_state *e, const struct index *live);
-bool past_work(struct engine_state *e, uint32_t budget_us); /* true: more to do */
+/* Returns true if there is more to do. */
+bool past_work(struct engine_state *e, uint32_t budget_us);
 uint64_t past_bytes(const struct engine_state *e);
 void past_free(struct engine_state *e);
 

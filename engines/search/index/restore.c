@@ -15,7 +15,7 @@
 #include "shard/exec/engines.h"
 
 #define BATCH_KEYS (2 * EXEC_KEYS_AHEAD)
-#define NOTED_BYTES 16000u /* in one piece */
+#define NOTED_BYTES 16000u /* The most bytes of noted keys in one piece. */
 #define FEW_KEYS 4096u
 #define SEGMENTS_SHARE 0.9 /* Progress counts so much for reading the segments. */
 #define LOADED_BYTES 4096u /* A step loads no further term after so many. */
@@ -38,7 +38,7 @@ struct restore {
     struct docs failed; /* A key can be noted many times, but counts as one failure. */
     uint64_t noted_count, noted_bytes;
     struct source *sources, *source;
-    struct piece *piece; /* The one at hand, of `source`. */
+    struct piece *piece; /* The current piece of `source`. */
     size_t at;           /* How far that piece, or the first of `noted`, has been read. */
     uint32_t next_dropped;
     struct text *old_text;

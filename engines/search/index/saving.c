@@ -14,7 +14,7 @@
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 
-#define SAVED_DOCS (4 * EXEC_KEYS_AHEAD) /* in one piece */
+#define SAVED_DOCS (4 * EXEC_KEYS_AHEAD) /* The most documents in one piece. */
 #define PIECE_ROOM 20000u
 #define SAMPLED_DOCS 32u
 #define UNSAVED_DOCS 100000u /* A build of so many, on all shards, is worth a checkpoint. */

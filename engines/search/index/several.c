@@ -18,14 +18,14 @@
 #define FREED_NODES 1024u
 
 struct owner {
-    uint32_t first; /* of the document; NONE: the number is free */
+    uint32_t first; /* The document's first number, or NONE if this number is free. */
     uint32_t which, next;
 };
 
 struct several {
     struct vectors *vectors;
-    struct numbers *heads; /* by the first number of a document */
-    struct buf owners;     /* by the number of a vector */
+    struct numbers *heads; /* They are indexed by a document's first number. */
+    struct buf owners;     /* They are indexed by a vector's number. */
     uint32_t first_free, freed;
 };
 
@@ -64,7 +64,7 @@ static bool further_is_at_hand(void *store, uint32_t number)
     return o->first == NONE || vector_is_at_hand(store, o->first);
 }
 
-/* ---- keeping */
+/* ---- Storing documents with several vectors. */
 
 bool several_put(union store *s, uint32_t first, uint32_t which, struct bytes blob)
 {
@@ -138,8 +138,8 @@ struct field_search {
     struct vector_query query;
     struct vector_search *search;
     uint32_t taken;  /* So many hits have had their turn in field_search_take(). */
-    bool is_further; /* the second store is being searched, or was */
-    uint32_t asked;  /* for so many vectors */
+    bool is_further; /* The second store is being searched, or has been. */
+    uint32_t asked;  /* The number of vectors that the search asked for. */
     struct buf hits, only;
 };
 

@@ -6,15 +6,16 @@
 
 #include "engines/search/index/index.h"
 
-/* `which` counts the vectors of the document, and is not 0. False: the blob is no vector. */
+/* `which` is the vector's number within the document, and is not 0. Returns false if the blob is
+ * not a vector. */
 MUST_CHECK bool several_put(union store *s, uint32_t first, uint32_t which, struct bytes blob);
 void several_remove(union store *s, uint32_t first);
-bool several_work(union store *s, uint32_t budget_us); /* true: call again */
-bool several_free_some(union store *s);                /* likewise */
+bool several_work(union store *s, uint32_t budget_us); /* Returns true to be called again. */
+bool several_free_some(union store *s);                /* Returns true to be called again. */
 uint64_t several_bytes(const union store *s);
 
-/* As a vector_search, over all vectors of a field. The query is borrowed until the end, and this sets its source. NULL: its blob
- * is no vector. */
+/* Like a vector_search, over all vectors of a field. The query is borrowed until the end, and gets
+ * its source set. Creating one returns NULL if the blob is not a vector. */
 struct field_search;
 struct field_search *field_search_new(union store *s, const struct vector_query *q);
 /* Searches until that time. Returns true if it must be called again. */

@@ -5,7 +5,7 @@
 #include "engines/search/search.h"
 #include "engines/search/text/words.h"
 
-/* Folded, as words are. */
+/* The words are case-folded, like those of documents. */
 void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t argc)
 {
     for (uint32_t i = 1; i < argc; i++) {
@@ -43,7 +43,8 @@ void search__run_syn_update(struct exec *x)
         reply_error(x->reply, error);
         return;
     }
-    if (!exec_reserve(x, ix->def->name.len + 64)) return; /* it may be longer than its alias */
+    /* The index's name may be longer than the alias in the command. */
+    if (!exec_reserve(x, ix->def->name.len + 64)) return;
     catalog_log_synonyms(e, x->key.db, argv, argc);
     index_add_synonyms(ix, argv + 1, argc - 1);
     reply_ok(x->reply);

@@ -9,7 +9,7 @@ struct cache_search {
     struct asking *reply;
     struct bytes query;
     double threshold;
-    uint32_t fallback; /* 0: the k of the query */
+    uint32_t fallback; /* If it is 0, the k of the query is used. */
 };
 
 static _Atomic uint64_t hits, misses;

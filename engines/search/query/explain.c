@@ -129,7 +129,7 @@ static void reply_lines(struct reply *r, struct bytes text)
     reply_later_done(r, later, count);
 }
 
-/* It is about the arguments alone, but there has to be such an index. */
+/* The explanation depends only on the arguments, but the index must exist. */
 static void join_explain(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct buf *text = arg;

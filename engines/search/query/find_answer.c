@@ -11,16 +11,16 @@
 #include "shard/types/hash.h"
 
 #define EXPECTED_BYTES_MAX (64u << 20)
-#define LOADS_AT_ONCE 64u /* between two looks at the clock */
+#define LOADS_AT_ONCE 64u /* This many are loaded between two reads of the clock. */
 
-/* ---- reading the question; the same for all three */
+/* ---- Parsing the request, which is the same for all three kinds. */
 
-struct work { /* of a shard for one question */
+struct work { /* A shard's state for one request. */
     struct arena arena;
     struct asked asked;
     struct find find;
     struct query query;
-    struct view *view; /* of AS_OF */
+    struct view *view; /* The view for AS_OF. */
     struct build_wait wait;
     struct buf why;
 };
@@ -52,7 +52,8 @@ static struct index *index_of(struct engine_state *e, struct work *w)
     return ix;
 }
 
-/* The index to search. NULL without an error: it, or its view, is not ready: call again. */
+/* Returns the index to search. NULL without an error means that it or its view is not ready, so
+ * call again. */
 static struct index *index_to_search(struct engine_state *e, struct work *w,
                                      const struct engine_answer *a, uint64_t until)
 {
@@ -75,12 +76,12 @@ static void end(struct work *w, struct buf *out)
     arena_free(&w->arena);
 }
 
-/* ---- count */
+/* ---- Counting matches. */
 
 struct counting {
     struct work w;
     struct match_counts counts;
-    uint64_t end_ns; /* of TIMEOUT */
+    uint64_t end_ns; /* The deadline of TIMEOUT. */
 };
 
 bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
@@ -99,7 +100,7 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
         ok = false;
     }
     const struct index *ix = ok ? index_to_search(e, &c->w, a, until) : NULL;
-    if (ix == NULL && c->w.why.len == 0) { /* TIMEOUT counts from when the view is ready */
+    if (ix == NULL && c->w.why.len == 0) { /* TIMEOUT counts from when the view is ready. */
         c->end_ns = 0;
         return true;
     }
@@ -167,7 +168,7 @@ static void write_any(void *showing, struct bytes name, struct bytes value)
     write_value(w, name, value, &w->fields);
 }
 
-/* A JSON document comes as one field, so what it was sorted by stands before it. */
+/* A JSON document comes as one field, so the field that it was sorted by is written before it. */
 static void write_all(struct showing *w, const struct record *r)
 {
     const struct find *find = &w->work->find;
@@ -215,7 +216,7 @@ static struct bytes fields_of(struct showing *w, const struct record *r)
     return w->fields.len > 0 ? buf_bytes(&w->fields) : BYTES_LIT("");
 }
 
-/* ---- find */
+/* ---- Finding matches. */
 
 bool find_sorting(const struct find *f, const struct definition *d, const struct query *q,
                   const struct bytes *yields, uint32_t yields_count, struct sorting *out,
@@ -255,14 +256,14 @@ struct finding {
     struct awaited awaited;
     enum find_mode mode;
     struct showing show;
-    bool matched; /* all of them */
+    bool matched; /* All matches have been found. */
     bool may_be_partial, is_partial;
     struct figures figures;
     struct paced paced;
     struct buf *out;
 };
 
-/* data NULL: it has none. */
+/* The result's data is NULL if the document has no such value. */
 static struct bytes sort_value(struct finding *f, const struct doc *doc)
 {
     const struct labels *labels = index_labels(f->ix, f->sorting.field);
@@ -272,7 +273,7 @@ static struct bytes sort_value(struct finding *f, const struct doc *doc)
     return first;
 }
 
-/* As the document has it; texts of sortable fields in lower case, so that `b` comes behind `A`. */
+/* Returns the text to sort by. Sortable fields are lowercased, so that `b` comes after `A`. */
 static struct bytes text_of(struct finding *f, const struct doc *doc)
 {
     const struct field *by = f->sorting.field;
@@ -432,7 +433,7 @@ static void write_found(void *finding)
     if (is_profiled(f->w.asked.argv)) figures_write(&f->figures, f->out);
 }
 
-/* True: call again. */
+/* Returns true to be called again. */
 static bool find_some(struct finding *f, bool may_pace, uint64_t until)
 {
     if (!f->matched && (paced_is_running(&f->paced) || need_upkeep(&f->hits))) {
@@ -470,7 +471,7 @@ static struct finding *finding_new(struct engine_state *e, const struct engine_a
     struct finding *f = mem_zalloc(MEM_EXEC, sizeof *f);
     f->e = e;
     buf_init(&f->text, MEM_EXEC);
-    (void)begin(&f->w, a); /* or `why` */
+    (void)begin(&f->w, a); /* A failure is recorded in `why`. */
     return f;
 }
 
@@ -590,7 +591,8 @@ static void load_one(struct loading *l, const struct index *ix, struct bytes nam
     if (stamp == 0 || (doc != NULL && doc->stamp == stamp)) write_loaded(l, r, out);
 }
 
-/* Is the next document in memory? If not it is read together with the few behind it, while the shard serves others. */
+/* Returns true if the next document is in memory. Otherwise it is read together with the next few,
+ * while the shard serves others. */
 static bool next_is_resident(struct loading *l, struct bytes scope)
 {
     struct asked ahead = l->w.asked;
@@ -621,7 +623,7 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
         a->job = l = mem_zalloc(MEM_EXEC, sizeof *l);
         l->e = e;
         bool ok = begin(&l->w, a);
-        assert(ok); /* it found them */
+        assert(ok); /* The earlier round has parsed the same arguments. */
         l->count = read_u32(&l->w.asked.rest);
         l->stamps = l->w.asked.rest;
         for (uint32_t i = 0; i < l->count; i++)

@@ -39,7 +39,7 @@ static struct node *add_filter(struct find *f, struct arena *arena, enum node_ki
 /* FILTER takes a query, or the bare name of a NUMERIC field and two bounds. */
 static bool is_query(struct bytes text)
 {
-    if (text.len > 1 && text.data[0] == '@') { /* the name may have its @ */
+    if (text.len > 1 && text.data[0] == '@') { /* The name may have its @. */
         for (size_t i = 1; i < text.len; i++)
             if (text.data[i] != 0 && strchr(":<>=", text.data[i]) != NULL) return true;
         return false;
@@ -82,7 +82,7 @@ static bool read_geofilter(struct find *f, struct args *a, struct arena *arena, 
     return why->len == 0;
 }
 
-/* ---- the others */
+/* ---- The remaining arguments. */
 
 struct flag {
     const char *word;
@@ -162,7 +162,7 @@ bool find_read_narrowing(struct find *f, struct args *a, struct arena *arena, st
            refuse(why, "SLOP requires a non negative integer, or -1 for any distance");
 }
 
-/* Without effect on what is found; accepted because clients send them. */
+/* These options do not affect what is found, and are accepted because clients send them. */
 static bool read_ignored(struct args *a, struct buf *why)
 {
     /* The total is exact by default, and all shards answer or the query fails. */
@@ -217,7 +217,7 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
     return why->len == 0;
 }
 
-/* "2" or "depth:2" */
+/* Accepts a depth in the form "2" or "depth:2". */
 static bool is_depth(const struct args *a, uint32_t at, uint64_t *out)
 {
     struct bytes text = at < a->count ? a->v[at] : BYTES_LIT("");
@@ -266,7 +266,7 @@ bool find_read_option(struct find *f, struct args *a, struct arena *arena, struc
         f->has_return = true;
         return read_list(a, &f->returns, why, "RETURN");
     }
-    if (args_word(a, "SPARSE")) { /* hybrid_args.c reads it */
+    if (args_word(a, "SPARSE")) { /* hybrid_args.c parses this option. */
         if (a->count - a->at < 2) return refuse(why, "SPARSE needs @field and a vector");
         a->at += 2;
         return f->has_sparse = true;
@@ -348,7 +348,7 @@ struct args params_with(struct args params, struct bytes value, struct arena *ar
     return (struct args){.v = v, .count = params.count + 4};
 }
 
-/* ---- the query with them */
+/* ---- Adding the options to the query. */
 
 static struct node *wrap(struct arena *arena, struct node *root, struct node *filters)
 {

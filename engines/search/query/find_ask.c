@@ -1,4 +1,5 @@
-/* engines/search/query/find_ask.c: FT.SEARCH where it was sent: asks, puts the parts together, asks again, replies. */
+/* engines/search/query/find_ask.c: coordinates FT.SEARCH on the node that received it: it asks the
+ * shards, merges their answers, asks again, and replies. */
 #include <float.h>
 #include <math.h>
 #include <stdio.h>
@@ -90,7 +91,7 @@ static void add_yield(struct reply *r, struct bytes name, double distance, int64
     if (!isnan(distance)) add_pair(r, name, bytes_view(number, len), pairs);
 }
 
-/* Takes it off the front of a document's fields. data NULL: it has none. */
+/* Takes the payload from the front of a document's fields. Its data is NULL if there is none. */
 static struct bytes take_payload(struct bytes *fields)
 {
     struct reader in = {fields->data, fields->data + fields->len};
@@ -127,7 +128,8 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
     for (struct reader in = {fields.data, fields.data + fields.len}; in.at < in.end;) {
         struct bytes name = read_bytes(&in), value = read_bytes(&in);
         bool returned = find_next_shown(&returns, &s);
-        if (returned && a->shows_scores && yield_of(a, s.as, &at)) continue; /* it stands above */
+        /* This score has already been written. */
+        if (returned && a->shows_scores && yield_of(a, s.as, &at)) continue;
         if (returned && yield_of(a, s.name, &at))
             add_yield(r, s.as, one->yields[at], &pairs);
         else if (value.data != NULL)
@@ -277,7 +279,7 @@ static void reply_found(struct call *c, struct asking *a, const struct bytes *fi
     paced_call(c, true, write_long, send_long, l);
 }
 
-/* ---- the third question: their fields */
+/* ---- The third request: the hits' fields. */
 
 static bool shows_fields(const struct asking *a)
 {
@@ -423,7 +425,7 @@ void asking_show(struct call *c, struct asking *a)
     reply_loaded(c, a);
 }
 
-/* ---- the second: who matches */
+/* ---- The second request: the matches. */
 
 static void give_up(struct call *c, struct asking *a)
 {
@@ -493,7 +495,7 @@ static void collect(void *asking)
         figures_add(&a->profile.figures, &r[i]);
     hits_sort(&a->hits);
     if (a->find.without_count && wanted > 0) a->total = a->hits.count;
-    if (k > 0) { /* the nearest of all, then in the order that was asked for */
+    if (k > 0) { /* First keep the nearest of all, and then sort as the client asked. */
         a->total = a->hits.count;
         a->hits.order = a->order;
         hits_sort(&a->hits);
@@ -535,7 +537,8 @@ static void ask_find(struct call *c, struct asking *a, struct bytes counts)
     buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_FIND, a->db, a->argv, a->argc);
     write_bytes(&question, counts);
-    write_u32(&question, a->query.knn.k); /* commands built on a search may have set these two */
+    /* Commands that build on a search may have set these two. */
+    write_u32(&question, a->query.knn.k);
     write_bytes(&question, a->query.key_prefix);
     buf_add_byte(&question, a->reads_at_match && shows_fields(a) && !a->find.has_as_of
                                 ? FIND_FIELDS
@@ -550,7 +553,7 @@ static void ask_find(struct call *c, struct asking *a, struct bytes counts)
     buf_free(&question);
 }
 
-/* ---- the first: how many have the words */
+/* ---- The first request: how many documents have each word. */
 
 static void counted(struct call *c, void *asking, struct bytes counts)
 {

@@ -9,14 +9,14 @@
 #define SORTED_AT_ONCE 1024u
 #define HAS_STAMPS (1u << 31) /* This is set in the count of hits that are written with stamps. */
 
-/* ---- order */
+/* ---- Ordering hits. */
 
 static int by_double(double a, double b)
 {
     return (a > b) - (a < b);
 }
 
-/* Those without a value last, whatever the direction. */
+/* Hits without a value come last in either direction. */
 static int by_presence(bool a_missing, bool b_missing)
 {
     return (int)a_missing - (int)b_missing;
@@ -168,7 +168,7 @@ void hits_add(struct hits *h, const struct hit *one)
     if (hits_are_many(h) && !h->prunes_later) hits_prune(h);
 }
 
-/* ---- from shard to shard */
+/* ---- Passing hits between shards. */
 
 void write_u32(struct buf *out, uint32_t v)
 {
@@ -185,7 +185,7 @@ void write_double(struct buf *out, double v)
     buf_add(out, &v, sizeof v);
 }
 
-/* A length, one more than it is, so that nothing and an empty text differ. */
+/* The length is written plus one, so that a missing text differs from an empty one. */
 void write_bytes(struct buf *out, struct bytes v)
 {
     write_u64(out, v.data == NULL ? 0 : v.len + 1);

@@ -18,7 +18,7 @@ void hybrid_free(struct hybrid *h)
     mem_free(MEM_EXEC, h, sizeof *h);
 }
 
-/* ---- one order of all */
+/* ---- Fusing the legs. */
 
 static int by_key(const void *a, const void *b)
 {
@@ -28,7 +28,7 @@ static int by_key(const void *a, const void *b)
     return order != 0 ? order : (x->place > y->place) - (x->place < y->place);
 }
 
-/* What a place among the hits of a leg is worth. One hit alone keeps its full weight. */
+/* Returns the value of a position among a leg's hits. A single hit keeps its full weight. */
 static double worth(const struct hybrid *h, const struct leg *leg, uint32_t at)
 {
     if (!h->linear) return leg->weight / (h->constant + at + 1);
@@ -76,10 +76,10 @@ static void fuse(struct hybrid *h, struct hits *out)
 
 /* ---- replies */
 
-struct facts { /* beside the hits */
+struct facts { /* What the reply shows besides the hits. */
     uint64_t begin_ns;
     uint32_t hits[LEGS];
-    uint32_t first_leg; /* that the reply counts */
+    uint32_t first_leg; /* The first leg that the reply counts. */
 };
 
 void hybrid_reply_head(struct reply *r, uint64_t total, uint32_t count)
@@ -112,7 +112,7 @@ static void reply_hybrid(struct call *c, const struct asking *a, const struct by
     hybrid_reply_tail(c->reply, facts->begin_ns);
 }
 
-/* Behind the hits: how many each leg had. */
+/* After the hits, the reply says how many each leg had. */
 static void reply_search(struct call *c, const struct asking *a, const struct bytes *fields)
 {
     static const char *const names[LEGS] = {"bm25_hits", "dense_hits", "sparse_hits"};
@@ -160,7 +160,7 @@ static void show_fused(struct call *c, void *asking)
 static void show(struct call *c, struct hybrid *h)
 {
     struct asking *a = new_show(c, h);
-    assert(a != NULL); /* names of fields were read before */
+    assert(a != NULL); /* The names of the fields were validated before. */
     struct facts *facts = a->arg = arena_alloc(&a->arena, sizeof *facts);
     facts->begin_ns = h->begin_ns;
     facts->first_leg = h->spelling == AS_SEARCH_SPARSE ? DENSE : WORDS;
@@ -181,7 +181,7 @@ static void show(struct call *c, struct hybrid *h)
     paced_call(c, hits > LONG_ITEMS, fuse_shown, show_fused, a);
 }
 
-/* ---- steps behind the fusion: an FT.AGGREGATE over the keys that were found */
+/* ---- Steps after the fusion, which run as an FT.AGGREGATE over the keys that were found. */
 
 struct command {
     struct bytes *argv;
@@ -282,14 +282,14 @@ void hybrid_cursor_opened(struct call *c, struct hybrid *h, uint64_t id)
     hybrid_free(h);
 }
 
-/* ---- the legs */
+/* ---- Running the legs of a hybrid query. */
 
 struct hit hybrid_leg_hit(const struct hybrid *h, uint32_t leg, struct hit one)
 {
     double distance = leg == DENSE && h->radius >= 0 ? one.number : one.distance;
     if (leg != WORDS) one.score = 1 - distance;
     one.number = one.score;
-    if (leg == DENSE) /* shown as a similarity from 0 to 1 */
+    if (leg == DENSE) /* A distance is shown as a similarity from 0 to 1. */
         one.number = h->legs[leg].metric == VECTOR_L2 ? 1 / (1 + distance) : 1 - distance / 2;
     return one;
 }
@@ -327,7 +327,7 @@ static void end_leg(struct call *c, void *arg, const struct asking *found)
     hybrid_run(c, h);
 }
 
-/* The leg as an FT.SEARCH. NULL: the error was replied. */
+/* Builds the leg as an FT.SEARCH. Returns NULL after an error reply. */
 static struct asking *new_leg(struct call *c, struct hybrid *h, const struct leg *leg)
 {
     char window[NUM_I64_TEXT_MAX];

@@ -69,7 +69,7 @@ static bool resolve_vector(struct call *c, const struct hybrid *h, struct leg *l
     return false;
 }
 
-/* The query of such a leg: the nearest `among` those that match this. */
+/* Builds the query of such a leg: the nearest of the documents that match `among`. */
 static struct bytes vector_query(struct hybrid *h, uint32_t leg, struct bytes among)
 {
     bool ranged = leg == DENSE && h->radius >= 0;
@@ -91,7 +91,7 @@ static struct bytes vector_query(struct hybrid *h, uint32_t leg, struct bytes am
     return keep(h, &text);
 }
 
-/* Takes it. ok false: an error was replied. */
+/* Takes ownership of h. If `ok` is false, an error has been sent. */
 static void begin(struct call *c, struct hybrid *h, struct bytes among, bool ok)
 {
     for (uint32_t leg = DENSE; leg < LEGS && ok; leg++) {
@@ -150,7 +150,8 @@ static bool read_vector_filter(struct call *c, struct hybrid *h, struct args *a)
     struct bytes query;
     struct buf text;
     struct args counted;
-    if (h->spelling == AS_HYBRID && args_list(a, &counted)) /* the query, then hints */
+    /* The list has the query, and then hints. */
+    if (h->spelling == AS_HYBRID && args_list(a, &counted))
         query = counted.count > 0 ? counted.v[0] : BYTES_LIT("*");
     else if (!read_value(c, a, &query))
         return false;
@@ -225,7 +226,8 @@ static bool read_vector_options(struct call *c, struct hybrid *h, struct args *a
     return !range || h->radius >= 0 || refuse(c, "Missing required argument RADIUS");
 }
 
-/* Before COMBINE and the steps, FILTER is a query for the vectors. Behind them it is an expression, unless it has a field's colon. */
+/* Before COMBINE and the steps, FILTER is a query for the vectors. After them it is an expression,
+ * unless it has a field's colon. */
 static bool is_filter_step(const struct hybrid *h, const struct args *a)
 {
     if (!args_next_is(a, "FILTER") || a->at + 1 == a->count) return false;
@@ -238,7 +240,7 @@ static bool is_filter_step(const struct hybrid *h, const struct args *a)
     return (h->is_combined || h->loads != NULL || h->loads_all) && (at == end || *at != ':');
 }
 
-/* Copies a part of the steps of FT.AGGREGATE, which reads them later. False: none begins here. */
+/* Copies one step of FT.AGGREGATE, which parses it later. Returns false if none begins here. */
 static bool take_step(struct hybrid *h, struct args *a)
 {
     static const struct {
@@ -259,7 +261,7 @@ static bool take_step(struct hybrid *h, struct args *a)
     h->has_cursor |= args_next_is(a, "WITHCURSOR");
     a->at = a->at + 1 + words[i].values < a->count ? a->at + 1 + words[i].values : a->count;
     if (words[i].has_list && args_list(a, &list) && list.count == 0 && i == 0)
-        return true; /* no order */
+        return true; /* NOSORT needs no step. */
     if (h->steps == NULL) h->steps = arena_alloc(&h->arena, a->count * sizeof *h->steps);
     while (from < a->at)
         h->steps[h->steps_count++] = a->v[from++];
@@ -286,7 +288,7 @@ void search__run_hybrid(struct call *c)
 
 /* ---- FT.SEARCH index words HYBRID VECTOR @field $vector FUSION RRF … */
 
-/* TAG @f v | NUMERIC @f min max, as a query. */
+/* Translates "TAG @f v" or "NUMERIC @f min max" into a query. */
 static bool read_leaf(struct args *a, struct buf *out)
 {
     struct bytes field, tag;
@@ -308,7 +310,7 @@ static bool read_leaf(struct args *a, struct buf *out)
     return true;
 }
 
-/* A leaf | AND n e … | OR n e … */
+/* Translates a leaf, "AND n e …" or "OR n e …" into a query. */
 static bool read_filter(struct args *a, struct buf *out, uint32_t depth, uint32_t *leaves)
 {
     uint32_t count;

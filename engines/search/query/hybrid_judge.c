@@ -16,7 +16,7 @@
 struct judging {
     struct arena arena;
     struct asked asked;
-    struct bytes questions[LEGS]; /* data NULL: there is no such leg. */
+    struct bytes questions[LEGS]; /* The data is NULL if there is no such leg. */
     struct finding *legs[LEGS];
     bool are_open;
     struct buf unchanged; /* A byte for each key that has been read. */
@@ -165,7 +165,7 @@ static bool renew_leg(const struct candidates *all, uint32_t at, struct reader *
     }
     for (uint32_t i = 0; i < judged.count; i++) {
         struct hit one = hybrid_leg_hit(all->hybrid, at, judged.v[i]);
-        /* Behind the last old hit, unknown documents may come first. */
+        /* After the last old hit, unknown documents may come first. */
         if (!was_cut || one.score >= old.v[old.count - 1].score) hits_add(&leg->hits, &one);
     }
     hits_sort(&leg->hits);

@@ -8,10 +8,10 @@
  * '+', the number of graphs walked, then hops and key of each find; or '-' and an error. */
 struct graph_links {
     uint8_t db;
-    struct bytes graph; /* data NULL: every graph */
+    struct bytes graph; /* If its data is NULL, all graphs are used. */
     const struct bytes *keys;
     uint32_t key_count, hops;
-    struct bytes scope; /* only graphs of this workspace; empty: any */
+    struct bytes scope; /* Only graphs of this workspace are used, or any if it is empty. */
 };
 typedef void links_ask(struct call *c, const struct graph_links *links, engine_join *join,
                        void *arg);

@@ -5,7 +5,7 @@
 #include "shard/types/hash.h"
 
 #define NO_FIELD ((enum field_kind)UINT8_MAX)
-#define KEYS_AT_ONCE 16u /* between two looks at the clock */
+#define KEYS_AT_ONCE 16u /* This many are read between two reads of the clock. */
 
 void lookup_ask(struct call *c, const struct asking *a, enum field_kind kind, struct bytes field,
                 struct args keys, engine_join *join, void *arg)
@@ -53,10 +53,10 @@ struct lookup {
     struct arena arena;
     struct asked asked;
     enum field_kind kind;
-    uint32_t next; /* the number of the next key */
+    uint32_t next; /* The index of the next key. */
 };
 
-/* NULL: the error is the answer. */
+/* Returns NULL after writing an error as the answer. */
 static const struct field *field_asked(const struct lookup *l, const struct index *ix,
                                        struct buf *out)
 {

@@ -1,7 +1,8 @@
-/* engines/search/query/match.c: a query over one index of a shard. First the vectors within a distance, then window after window what
- * matches, then, if it asks for the nearest, these among all that matched. It may pause anywhere, and documents may
- * change meanwhile. One that has changed since it was judged is judged again before it is reported, so a match holds for the
- * version that the caller sees. */
+/* engines/search/query/match.c: runs a query over one index of a shard. It first finds the vectors
+ * within a distance, then the matches window by window, and then, for KNN, the nearest among all
+ * matches. It may pause anywhere, and documents may change meanwhile. One that has changed since it
+ * was evaluated is evaluated again before it is reported, so a match holds for the version that the
+ * caller sees. */
 #include <math.h>
 #include <stdlib.h>
 
@@ -12,14 +13,14 @@
 #include "engines/search/vector/blob.h"
 #include "shard/types/hash.h"
 
-#define TOLD_AT_ONCE 32u /* documents between two looks at the clock */
+#define TOLD_AT_ONCE 32u /* This many documents are reported between two reads of the clock. */
 #define DEAR_AT_ONCE 4u  /* The same, once a slice has lasted so much too long. */
 #define OVERSHOOT_NS 100000u
-#define AWAITED_MAX 128u  /* documents that are read from the disk together */
+#define AWAITED_MAX 128u  /* This many documents are read from disk together. */
 #define COMPARING_US 500u /* Positions are compared so long for each evaluation of a window. */
 #define KNN_TRIES_MAX 3u  /* After that, a hit whose vector has moved away keeps its place. */
 
-/* ---- one window */
+/* ---- Evaluating one window. */
 
 static void eval(struct match *m, struct node *n, struct doc_window *w);
 
@@ -97,7 +98,7 @@ static void look_not(struct match *m, const struct node *n, struct doc_window *w
 {
     struct doc_window one = {.base = w->base, .among = w->among};
     look_all(m, w);
-    if (n->kids == NULL) return; /* a stop word */
+    if (n->kids == NULL) return; /* It negates a stop word. */
     eval(m, n->kids, &one);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         w->bits[i] &= ~one.bits[i];
@@ -162,7 +163,7 @@ static void look_path(struct match *m, const struct node *n, struct doc_window *
     }
 }
 
-/* Sets the bits, all 0, of those that match. */
+/* Sets the bits of the matching documents. They must all be 0 before. */
 static void eval_node(struct match *m, struct node *n, struct doc_window *w)
 {
     struct doc_window one = {
@@ -215,7 +216,7 @@ static void eval(struct match *m, struct node *n, struct doc_window *w)
     if (unlikely(n->figures != NULL)) figures_after(n->figures, w);
 }
 
-/* The first window at or behind base that may have any. */
+/* Returns the first window at or after `base` that may have matches. */
 static uint32_t next(const struct match *m, const struct node *n, uint32_t base)
 {
     uint32_t found = NO_DOC;
@@ -251,7 +252,7 @@ static uint32_t next(const struct match *m, const struct node *n, uint32_t base)
     return docs_next(&m->ix->docs, base);
 }
 
-/* ---- who matched */
+/* ---- Finding the matches. */
 
 struct visit {
     match_each *each;
@@ -360,7 +361,7 @@ static bool find_in_window(struct match *m, int64_t now_ms)
 
 #define TANH_FACTOR 4.0
 
-/* The score of a document whose words scored so. */
+/* Returns a document's score, given that of its words. */
 static double score_of(const struct match *m, const struct doc *doc, double words)
 {
     double own = index_score(m->ix, doc);
@@ -491,14 +492,14 @@ static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
     for (; bits != 0; bits &= bits - 1) {
         uint32_t b = (uint32_t)__builtin_ctzll(bits);
         const struct doc *doc = docs_at(&m->ix->docs, number + b);
-        if (doc->first >= m->filter.docs) continue; /* it came later */
+        if (doc->first >= m->filter.docs) continue; /* It was added after the filter was begun. */
         m->filter.only[doc->first / 64] |= UINT64_C(1) << doc->first % 64;
         m->filter.count++;
         if (m->only_scores != NULL) m->only_scores[doc->first] = (float)r->scores[at + b];
     }
 }
 
-/* Likewise, for whoever asked. Returns how many were not skipped. */
+/* Reports the same 64 documents to the caller. Returns how many were not skipped. */
 static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, uint64_t bits)
 {
     const double *scores = m->reading.scores;
@@ -533,11 +534,13 @@ static uint64_t take_few(struct match *m, uint32_t word, uint64_t bits)
     return bits & ~left;
 }
 
-/* What is done with each may take longer than finding them. True: time is over. */
+/* Reports a window's matches, which may take longer than finding them. Returns true if the time is
+ * over. */
 static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
 {
     struct reading *r = &m->reading;
-    const uint64_t *live = docs_live(&m->ix->docs, r->base); /* some may have gone in a pause */
+    /* Some documents may have been deleted in a pause. */
+    const uint64_t *live = docs_live(&m->ix->docs, r->base);
     uint32_t told = 0;
     while (m->word < WINDOW_WORDS) {
         uint32_t i = m->word++;
@@ -565,7 +568,7 @@ static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
     return false;
 }
 
-/* True: time is over. */
+/* Returns true if the time is over. */
 static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
 {
     /* A document that outranked these may have gone in the pause. */
@@ -630,7 +633,7 @@ static void begin_search(struct match *m, uint32_t field, struct vector_query *q
 {
     m->searched = field;
     m->search =
-        field_search_new(&m->ix->stores[field], q); /* a blob of no numbers is near to nothing */
+        field_search_new(&m->ix->stores[field], q); /* An invalid blob is near to nothing. */
 }
 
 enum vector_metric match_metric(const struct match *m)

@@ -10,21 +10,22 @@
 #include "engines/search/rights.h"
 #include "shard/base/limits.h"
 
-#define LINKS_MAX 4096u /* followed in one hop; documents reached through graphs */
+/* This limits the links of one hop, and the documents reached through graphs. */
+#define LINKS_MAX 4096u
 
 links_ask *search_ask_graphs;
 
 struct navigation {
     struct asking *reply;
-    struct bytes field; /* the TAG field whose tags are keys; empty: edges are followed */
-    struct bytes graph; /* data NULL: every graph */
-    bool expands;       /* the last of the reply's yields is __graph_hops */
-    uint8_t *hops_of;   /* of the keys that graphs led to */
+    struct bytes field; /* The TAG field whose tags are keys. If it is empty, edges are followed. */
+    struct bytes graph; /* If its data is NULL, all graphs are used. */
+    bool expands;       /* The last of the reply's yields is __graph_hops. */
+    uint8_t *hops_of;   /* The hops of the keys that graphs led to. */
     uint32_t hops, hop;
     double penalty;
-    uint32_t linked;      /* documents found by links */
-    struct table seen;    /* keys: struct bytes in the reply's arena */
-    struct args frontier; /* the keys that are `hop` links away */
+    uint32_t linked;      /* The number of documents found by links. */
+    struct table seen;    /* The keys, as struct bytes in the reply's arena. */
+    struct args frontier; /* The keys that are `hop` links away. */
 };
 
 static struct bytes key_of(const void *item)
@@ -49,7 +50,7 @@ static void end(struct call *c, struct navigation *n, bool ok)
     n->reply->total += n->linked;
     if (!ok)
         asking_free(n->reply);
-    else if (n->reply->find.expand_hops > 0) /* LIMIT has chosen the documents to start from */
+    else if (n->reply->find.expand_hops > 0) /* LIMIT has chosen the documents to start from. */
         asking_show(c, n->reply);
     else
         asking_show_page(c, n->reply);
@@ -273,8 +274,9 @@ void search__expanded_find(struct call *c, struct asking *reply)
         return;
     }
     struct asking *a = asking_new(c, reply->argv, reply->argc);
-    assert(a != NULL); /* the same arguments were read before */
-    hits_init(&reply->hits, (struct order){.by = BY_TEXT}, FIND_RESULTS_MAX); /* never sorted */
+    assert(a != NULL); /* The same arguments were parsed before. */
+    /* These hits are never sorted. */
+    hits_init(&reply->hits, (struct order){.by = BY_TEXT}, FIND_RESULTS_MAX);
     a->reads_at_match = reply->reads_at_match = true;
     a->then = start_from;
     a->arg = navigation_new(

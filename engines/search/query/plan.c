@@ -190,7 +190,7 @@ struct planning {
     struct index *ix;
     struct reading reading; /* It keeps the index, and with it the graph, from being freed. */
     struct query query;
-    uint32_t next; /* The VECTOR_RANGE to walk for; behind them comes the KNN. */
+    uint32_t next; /* The VECTOR_RANGE to walk for. The KNN comes after them. */
     struct vectors *vectors;
     struct vector_plan *walks; /* NULL if no walk is running. */
 };

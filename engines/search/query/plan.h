@@ -12,7 +12,7 @@
 
 /* The documents of one shard that a KNN may find, by their first numbers. */
 struct knn_filter {
-    uint64_t *only; /* NULL: all. */
+    uint64_t *only; /* If it is NULL, all may be found. */
     uint32_t docs;
     uint64_t count;
     uint64_t changes; /* It differs if the index has changed since the filter was begun. */
@@ -35,7 +35,7 @@ struct plan {
     struct find find;
     struct query query;
     struct plan_filter {
-        uint64_t graph_id; /* 0: the shard has left none. */
+        uint64_t graph_id; /* It is 0 if the shard has left no filter. */
         struct knn_filter filter;
     } left[];
 };
@@ -71,7 +71,7 @@ bool plan_take_filter(struct plan *p, const union store *s, struct knn_filter *o
 /* ---- trace.c */
 
 struct tracing *tracing_new(const struct engine_state *e,
-                            struct asked *q); /* NULL: it is refused. */
+                            struct asked *q); /* Returns NULL if the trace is refused. */
 void tracing_free(struct tracing *t);
 
 #endif

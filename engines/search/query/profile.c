@@ -82,7 +82,7 @@ static void reply_figures(struct reply *r, uint64_t ns, uint64_t count)
     reply_i64(r, (int64_t)count);
 }
 
-/* RESP2 lists the children behind their label, and RESP3 has an array unless there is always one. */
+/* RESP2 lists the children after their label, and RESP3 has an array unless there is always one. */
 static void reply_node(struct reply *r, const struct node *n)
 {
     bool has_term = n->kind >= NODE_WORD && n->kind <= NODE_SHAPE,
@@ -162,7 +162,7 @@ void profile_end_reply(const struct profile *p, struct reply *r)
         reply_note(r, p->notes[i].name, p->notes[i].ns);
 }
 
-/* The query as a command of its own: its name, the index, what stands behind QUERY. */
+/* Runs the query as a command of its own: its name, the index, and what follows QUERY. */
 void search__run_profile(struct call *c)
 {
     struct args a = {.v = c->argv, .count = c->argc, .at = 2};

@@ -27,12 +27,13 @@ struct parser {
     struct args params;
     struct arena *arena;
     struct buf *why;
-    struct bytes near; /* the last name or word, for errors */
+    struct bytes near; /* The last name or word, for errors. */
     uint32_t depth, parts, words;
     bool is_dialect_1;
 };
 
-/* Dialect 1: an operator takes in the parts behind it that begin with something of a higher rank. */
+/* In dialect 1, an operator takes in the following parts that begin with something of a higher
+ * rank. */
 enum rank {
     RANK_LOWEST,
     RANK_TILDE,
@@ -85,7 +86,7 @@ static bool is_space(uint8_t c)
     return c == ' ' || (c >= '\t' && c <= '\r');
 }
 
-/* 0 at the end, which is no character of a query. */
+/* Returns 0 at the end, which is not a character of any query. */
 static uint8_t peek_at(const struct parser *p, size_t at)
 {
     return at < p->len ? p->data[at] : 0;
@@ -108,7 +109,7 @@ static bool is_arrow(const struct parser *p)
     return peek(p) == '=' && peek_at(p, p->at + 1) == '>';
 }
 
-/* Between the bounds of a range, as old manuals wrote it. */
+/* Old manuals wrote two dots between the bounds of a range. */
 static bool is_dots(const struct parser *p)
 {
     return peek(p) == '.' && peek_at(p, p->at + 1) == '.';
@@ -151,7 +152,7 @@ static bool starts_word(const struct parser *p)
     return p->at < p->len && (is_word(p->data[p->at]) || p->data[p->at] == '\\');
 }
 
-/* As typed, with its backslashes: texts are read the same way. Empty: there is none. */
+/* Reads a word as typed, with its backslashes, as texts are read. It is empty if there is none. */
 static struct bytes read_raw(struct parser *p)
 {
     size_t from = p->at;
@@ -179,7 +180,7 @@ static struct bytes read_name(struct parser *p)
     return unescape(p, read_raw(p));
 }
 
-/* Behind a `$`. */
+/* Reads a parameter, after its `$`. */
 static bool read_param(struct parser *p, struct bytes *out)
 {
     struct bytes name = read_name(p);
@@ -263,7 +264,7 @@ static struct node *make_word(struct parser *p, struct args fields, enum text_ho
 
 /* ---- words in all their forms */
 
-/* From behind the opening quote; backslashes stay, for they mean the same in texts. */
+/* Reads from after the opening quote. Backslashes stay, since they mean the same in texts. */
 static bool read_quoted(struct parser *p, uint8_t quote, struct bytes *out)
 {
     size_t from = p->at;
@@ -295,7 +296,7 @@ static bool read_pattern_word(struct parser *p, struct bytes *out)
     return true;
 }
 
-/* From `w'` on. */
+/* Reads a wildcard, from `w'` on. */
 static bool read_wildcard(struct parser *p, struct bytes *out)
 {
     p->at += 2;
@@ -329,7 +330,7 @@ static struct node *read_fuzzy(struct parser *p, struct args fields)
     return n;
 }
 
-/* From a star on, which may stand for all. */
+/* Reads from a star on, which alone matches all documents. */
 static struct node *read_star(struct parser *p, struct args fields)
 {
     p->at++;
@@ -385,7 +386,7 @@ static struct node *read_missing(struct parser *p, struct args fields)
     return make(p, NODE_MISSING, fields);
 }
 
-/* Up to the `)` that closes what was opened before it. */
+/* Reads up to the `)` that closes the one opened before. */
 static struct bytes read_path_text(struct parser *p)
 {
     size_t start = p->at;
@@ -547,7 +548,7 @@ static bool read_unit(struct parser *p, double *meters)
     return query_unit(unit, meters) || refuse(p, "Invalid GeoFilter unit") != NULL;
 }
 
-/* Two numbers were read: two more make it a place. */
+/* After two numbers, two more make the range a geographic one. */
 static struct node *read_place_rest(struct parser *p, struct node *n)
 {
     double unit;
@@ -609,7 +610,7 @@ static struct node *read_range(struct parser *p, struct args fields)
     return take(p, ']') ? n : read_place_rest(p, n);
 }
 
-/* @field == number, and the like. */
+/* Reads `@field == number` and the like. */
 static struct node *read_comparison(struct parser *p, struct args fields)
 {
     struct range r = {.min = -(double)INFINITY, .max = (double)INFINITY};
@@ -642,7 +643,7 @@ static __attribute__((noinline)) bool read_field_names(struct parser *p, struct 
     UNINITIALIZED struct bytes names[TEXT_FIELDS_MAX];
     struct args fields = {0};
     do {
-        p->at++; /* the `@` or the `|` */
+        p->at++; /* Skip the `@` or the `|`. */
         if (fields.count == TEXT_FIELDS_MAX)
             return refuse(p, "Query names too many fields") != NULL;
         names[fields.count] = read_name(p);
@@ -701,7 +702,7 @@ static bool is_ef(struct bytes name)
     return bytes_is(name, "EF_RUNTIME") || bytes_is(name, "SEARCH_WINDOW_SIZE");
 }
 
-/* About how to search for vectors, which is chosen here by the filter. */
+/* These attributes say how to search for vectors, which Moon chooses by the filter. */
 static bool is_hint(struct bytes name)
 {
     return bytes_is(name, "HYBRID_POLICY") || bytes_is(name, "BATCH_SIZE") ||
@@ -751,7 +752,7 @@ static bool set_attribute(struct parser *p, struct node *n, struct bytes name, s
     return ok || refuse_value(p, "Invalid attribute: Invalid value", value, "", name);
 }
 
-/* From behind the arrow. */
+/* Reads the attributes after the arrow. */
 static bool read_attributes(struct parser *p, struct node *n)
 {
     if (!take(p, '{')) return syntax(p) != NULL;
@@ -851,7 +852,7 @@ static bool ends_all(struct parser *p)
     return p->at == p->len || peek(p) == '|' || peek(p) == ')' || is_arrow(p);
 }
 
-/* Nodes of that kind around two or more; one stays as it is. */
+/* Wraps two or more nodes in one of that kind. A single node stays as it is. */
 static struct node *join(struct parser *p, enum node_kind kind, struct args fields,
                          struct node *kids)
 {
@@ -944,7 +945,8 @@ static struct node *read_any(struct parser *p, struct args fields)
     return join(p, NODE_OR, fields, first);
 }
 
-/* ---- what a person typed: words, "phrases", -unwanted, prefix*, and OR or | between two of them. All else is text. */
+/* ---- Lenient queries, as people type them: words, "phrases", -unwanted, prefix*, and OR or |.
+ * Everything else is text. */
 
 static bool is_lenient_or(const struct parser *p)
 {
@@ -952,7 +954,8 @@ static bool is_lenient_or(const struct parser *p)
            (peek(p) == 'O' && peek_at(p, p->at + 1) == 'R' && is_space(peek_at(p, p->at + 2)));
 }
 
-/* Up to the next space, or the closing quote; the end closes it, too. NULL without an error: there are only marks. */
+/* Reads up to the next space, the closing quote or the end. Returns NULL without an error if there
+ * is only punctuation. */
 static struct node *read_typed(struct parser *p)
 {
     static const struct args all;
@@ -984,7 +987,7 @@ static struct node *read_lenient(struct parser *p)
 {
     static const struct args all;
     struct node *first = NULL, **last = &first,
-                *open = NULL; /* open: the part that OR would join */
+                *open = NULL; /* `open` is the part that an OR would join. */
     bool is_or = false;
     for (skip_space(p); p->at < p->len && p->why->len == 0; skip_space(p)) {
         if (is_lenient_or(p)) {
@@ -1085,7 +1088,7 @@ static bool read_query(struct parser *p, struct query *q)
     q->knn_at = p->at;
     if (!is_arrow(p)) return p->at == p->len || syntax(p) != NULL;
     if (!read_knn(p, &q->knn)) return false;
-    if (q->knn.k == 0) { /* the nearest one of none */
+    if (q->knn.k == 0) { /* With k = 0, it finds the nearest one of no documents. */
         q->knn.k = 1;
         *q->root = (struct node){.kind = NODE_NONE, .weight = 1, .slop = -1};
     }

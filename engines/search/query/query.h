@@ -1,5 +1,5 @@
-/* engines/search/query/query.h: the query language, read into a tree. Knows no index: what a field is, is seen when the
- * query runs. */
+/* engines/search/query/query.h: parses the query language into a tree. It knows no index: the kinds
+ * of fields are checked when the query runs. */
 #ifndef MOON_SEARCH_QUERY_QUERY_H
 #define MOON_SEARCH_QUERY_QUERY_H
 
@@ -20,22 +20,22 @@ enum node_kind {
     NODE_AND,
     NODE_OR,
     NODE_NOT,
-    NODE_OPTIONAL, /* adds to the score of who matches it */
-    NODE_WORD,     /* term */
-    NODE_TAG,      /* how, text */
-    NODE_RANGE,    /* range */
-    NODE_PLACE,    /* longitude, latitude, radius_m */
-    NODE_SHAPE,    /* relation, text */
-    NODE_NEAR,     /* blob, radius: vectors */
-    NODE_KEYS,     /* fields: names of keys */
+    NODE_OPTIONAL, /* Adds to the score of the documents that match it. */
+    NODE_WORD,     /* Uses `term`. */
+    NODE_TAG,      /* Uses `how` and `text`. */
+    NODE_RANGE,    /* Uses `range`. */
+    NODE_PLACE,    /* Uses longitude, latitude and radius_m. */
+    NODE_SHAPE,    /* Uses `relation` and `text`. */
+    NODE_NEAR,     /* Finds the vectors within `radius` of `blob`. */
+    NODE_KEYS,     /* Its `fields` are the names of keys. */
     NODE_MISSING,
-    NODE_PATH, /* path, text: a JSON document has a match of it */
+    NODE_PATH, /* Matches JSON documents in which `path` has a match. */
 };
 
 struct node {
     enum node_kind kind;
     struct node *next, *kids;
-    struct args fields; /* their names; none: all of TEXT */
+    struct args fields; /* The fields' names. None means all TEXT fields. */
     struct text_term term;
     enum tags_how how;
     enum shape_relation relation;
@@ -45,10 +45,10 @@ struct node {
     double longitude, latitude, radius_m;
     struct bytes blob;
     double radius, epsilon;
-    struct bytes score_as; /* the distance of a vector, as a field of the reply */
+    struct bytes score_as; /* The name of a vector's distance in the reply. */
     double weight;
-    uint32_t ef;  /* of the attributes behind KNN */
-    int32_t slop; /* of the words of an AND; -1: any */
+    uint32_t ef;  /* It is set by the attributes after KNN. */
+    int32_t slop; /* The slop between the words of an AND, or -1 for any. */
     bool has_slop, in_order;
     bool has_no_fields; /* INFIELDS has left the word none of its own fields. */
     bool has_infields;  /* INFIELDS has given or narrowed its `fields`. */
@@ -56,8 +56,8 @@ struct node {
         may_mean_empty; /* The tag is written `''`, which a field with INDEXEMPTY reads as the empty tag. */
     bool
         is_narrowed; /* It is the whole query, and its siblings come from options such as FILTER. */
-    uint32_t yield;  /* score_as is the yield-th name of a distance, from 1 on */
-    uint32_t number; /* WORD, NEAR: which one of its kind it is, from 0 on */
+    uint32_t yield;  /* The number of score_as among the named distances, from 1. */
+    uint32_t number; /* For WORD and NEAR: its number among the nodes of its kind, from 0. */
     /* The remaining fields belong to match.c, which runs the query. */
     struct part *part;
     bool is_prepared;
@@ -69,7 +69,7 @@ struct node {
         *proximity;            /* The terms of an AND whose positions are compared (proximity.h). */
     struct verdicts *verdicts; /* A phrase has them once it has stopped in a window. */
     uint64_t *matches; /* If it is not NULL, an AND keeps here the bits of its last window. */
-    struct node_figures *figures; /* figures.h; NULL unless the query is watched */
+    struct node_figures *figures; /* See figures.h. It is NULL unless the query is watched. */
 };
 
 static inline bool node_is_group(const struct node *n)
@@ -77,7 +77,7 @@ static inline bool node_is_group(const struct node *n)
     return n->kind == NODE_AND || n->kind == NODE_OR;
 }
 
-struct knn { /* =>[KNN k @field $blob]; k 0: there is none */
+struct knn { /* The clause =>[KNN k @field $blob]. k is 0 if there is none. */
     uint32_t k, ef;
     struct bytes field, blob, score_as;
 };
@@ -85,23 +85,23 @@ struct knn { /* =>[KNN k @field $blob]; k 0: there is none */
 struct query {
     struct node *root;
     struct knn knn;
-    size_t knn_at;            /* where =>[KNN begins in the text, or the text ends */
-    struct bytes key_prefix;  /* only keys that begin so match */
-    const bool *hidden_slots; /* NULL, or by slot: its keys do not match */
-    struct plan *plan;        /* plan.h; may be NULL */
-    uint32_t words;           /* nodes of that kind */
+    size_t knn_at;            /* The offset of =>[KNN in the text, or the text's length. */
+    struct bytes key_prefix;  /* Only keys with this prefix match. */
+    const bool *hidden_slots; /* NULL, or a flag for each slot whose keys do not match. */
+    struct plan *plan;        /* See plan.h. It may be NULL. */
+    uint32_t words;           /* The number of WORD nodes. */
     enum text_scoring scoring;
-    bool keeps_stop_words; /* and so finds nothing for them */
+    bool keeps_stop_words; /* If set, a stop word finds nothing. */
 };
 
 enum query_syntax {
     QUERY_DIALECT_2,
-    QUERY_DIALECT_1, /* the same parts, joined by other precedences */
-    QUERY_LENIENT,   /* what a person typed: never a syntax error */
+    QUERY_DIALECT_1, /* The same parts, joined by other precedences. */
+    QUERY_LENIENT,   /* For what a person typed: it is never a syntax error. */
 };
 
-/* params: names and values in turn. All of it lies in the arena or is borrowed from the arguments. False: `why`, as an error
- * reply says it. */
+/* Parses a query. `params` has alternating names and values. The result is in the arena or borrows
+ * from the arguments. Returns false with an error reply's text in `why`. */
 MUST_CHECK bool query_read(struct query *q, struct bytes text, enum query_syntax syntax,
                            struct args params, struct arena *arena, struct buf *why);
 /* Looks up a unit of distance, and gives its length in meters. */

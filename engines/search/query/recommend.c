@@ -6,7 +6,7 @@
 #include "engines/search/query/similar.h"
 #include "engines/search/vector/blob.h"
 
-#define EXAMPLES_MAX 1000u /* of each kind */
+#define EXAMPLES_MAX 1000u /* The limit applies to each kind. */
 #define NEGATIVE_WEIGHT (-0.5)
 
 struct options {
@@ -17,7 +17,7 @@ struct options {
 
 struct recommendation {
     struct asking *reply;
-    struct bytes *keys; /* of the examples, the positive ones first */
+    struct bytes *keys; /* The examples' keys, the positive ones first. */
     uint32_t count, positives;
 };
 
@@ -40,7 +40,7 @@ static void show_others(struct call *c, void *arg, const struct asking *found)
     asking_show_page(c, r->reply);
 }
 
-/* The blob to search for; empty: no positive example has a vector. */
+/* Returns the blob to search for. It is empty if no positive example has a vector. */
 static struct bytes target_of(const struct recommendation *r, const struct vector_opts *o,
                               const struct bytes *blobs)
 {

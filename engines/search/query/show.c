@@ -51,7 +51,7 @@ bool show_read(struct show *s, struct args *a, struct arena *arena, struct buf *
 
 /* ---- in a shard */
 
-/* Not those that a document must not have. */
+/* Collects the query's words, except those that a document must not have. */
 static uint32_t words_of(const struct node *n, struct text_term *out)
 {
     uint32_t count = 0;

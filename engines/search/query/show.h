@@ -15,12 +15,13 @@ struct show_option {
 struct show {
     const struct show_option *highlight, *summarize; /* The last of each, or NULL. */
 };
-/* Takes one of the two options. *took: it was one. False: `why`. */
+/* Parses one of the two options, and sets *took if it was one. Returns false with an error in
+ * `why`. */
 MUST_CHECK bool show_read(struct show *s, struct args *a, struct arena *arena, struct buf *why,
                           bool *took);
 
-/* What the words of the query are in one shard; NULL: all is shown as it is. It reads the index, so it is closed in the slice
- * that opened it. */
+/* Looks up the query's words in one shard. Returns NULL if everything is shown as it is. It reads
+ * the index, so it must be closed in the slice that opened it. */
 struct highlighter *show_open(const struct show *s, const struct index *ix, const struct query *q);
 /* The value of a field, by its name or its path, as it is to be shown; `out` holds what is new. */
 struct bytes show_value(const struct show *s, struct highlighter *h, const struct definition *d,

@@ -1,6 +1,6 @@
 #include "engines/search/query/similar.h"
 
-#define HEAD_ARGS 3u /* of FT.SEARCH: its name, the index, the query */
+#define HEAD_ARGS 3u /* FT.SEARCH begins with its name, the index and the query. */
 
 void similar_refuse(struct call *c, struct asking *reply, const char *text)
 {
@@ -42,7 +42,7 @@ struct asking *similar_new(struct call *c, uint32_t first, similar_option *own, 
     buf_free(&why);
     arena_free(&arena);
     if (reply == NULL) return NULL;
-    reply->find.count = seen.count; /* all that are found, unless LIMIT says less */
+    reply->find.count = seen.count; /* All hits are shown, unless LIMIT says fewer. */
     reply->reply = reply_similar;
     reply->shows_scores = reply->reads_at_match = true;
     reply->yields[0] = BYTES_LIT(ANY_SCORE);
@@ -71,7 +71,7 @@ struct asking *similar_search(struct call *c, struct asking *reply, struct bytes
     }
     struct bytes alias = a->query.knn.score_as;
     if (alias.len > 0) reply->yields[0] = copy_bytes(alias, &reply->arena);
-    a->find.offset = 0; /* LIMIT is for the reply */
+    a->find.offset = 0; /* LIMIT applies only to the reply. */
     a->find.count = FIND_RESULTS_MAX;
     a->reads_at_match = true;
     a->then = then;

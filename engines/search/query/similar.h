@@ -7,13 +7,16 @@
 
 #define SIMILAR_K_MAX 1000u
 
-/* Takes one of the command's own options; false: the next argument is none. A wrong value is told in `why`. */
+/* Parses one of the command's own options. Returns false if the next argument is not one. A wrong
+ * value is reported in `why`. */
 typedef bool similar_option(void *ctx, struct args *a, struct buf *why);
-/* Reads the options from argument `first` on, and returns the reply, without hits so far. The command keeps its state in the
- * reply's arena and ends with asking_show_page() or asking_free(). NULL: the error was replied. */
+/* Parses the options from argument `first` on, and returns the reply, without hits so far, or NULL
+ * after an error reply. The command keeps its state in the reply's arena, and ends with
+ * asking_show_page() or asking_free(). */
 MUST_CHECK struct asking *similar_new(struct call *c, uint32_t first, similar_option *own,
                                       void *ctx);
-/* A KNN search with the reply's options and `more`, for asking_begin(). NULL: the error was replied and the reply freed. */
+/* Builds a KNN search with the reply's options and `more`, for asking_begin(). Returns NULL after
+ * sending an error and freeing the reply. */
 MUST_CHECK struct asking *similar_search(struct call *c, struct asking *reply, struct bytes query,
                                          struct args more, asking_then *then, void *arg);
 /* Replies the error and frees the reply. */
@@ -24,11 +27,11 @@ void similar_refuse(struct call *c, struct asking *reply, const char *text);
 /* Asks for a field of these keys in the index of `a`. An empty name means the first field of that kind. */
 void lookup_ask(struct call *c, const struct asking *a, enum field_kind kind, struct bytes field,
                 struct args keys, engine_join *join, void *arg);
-/* The same without a field: which of the keys are documents? */
+/* Does the same without a field, to learn which of the keys are documents. */
 void lookup_ask_present(struct call *c, const struct asking *a, struct args keys, engine_join *join,
                         void *arg);
-/* Sets values[i] for each key i that is a document (empty: it lacks the field), borrowed from the parts. False: an error was
- * replied, or the client has gone. */
+/* Sets values[i] for each key i that is a document. A value is borrowed from the parts, and is
+ * empty if the field is missing. Returns false after an error reply, or if the client has gone. */
 MUST_CHECK bool lookup_join(struct call *c, const struct bytes *parts, uint32_t count,
                             struct field *field, struct bytes *values);
 

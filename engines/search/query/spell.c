@@ -11,7 +11,7 @@
 
 struct asked_word {
     struct bytes typed, folded;
-    struct args fields; /* The query's names for it; none: all of TEXT. */
+    struct args fields; /* The fields that the query names for it. None means all TEXT fields. */
 };
 /* The byte that begins a shard's answer about a word. */
 enum {
@@ -20,14 +20,14 @@ enum {
 };
 struct spelling {
     struct arena arena;
-    struct find find;  /* for its dialect */
+    struct find find;  /* Only its dialect is used. */
     bool gives_counts; /* FULLSCOREINFO */
     uint32_t distance;
-    struct asked_word *words; /* of the query, each once */
+    struct asked_word *words; /* The query's distinct words. */
     uint32_t count, cap;
 };
 
-/* ---- reading */
+/* ---- Parsing the arguments. */
 
 static struct bytes copy(struct arena *arena, struct bytes v)
 {
@@ -124,8 +124,9 @@ static bool next_dict(struct args *a, bool *includes, struct bytes *name)
     return args_take(a, name);
 }
 
-/* ---- on a shard: documents in all; of each word whether a dictionary or the list of stop words knows it, what dictionaries
- * suggest, counts of the word, counts of those like it */
+/* ---- On a shard. Its answer has the total of documents, and for each word: whether a dictionary
+ * or the stop words know it, what the dictionaries suggest, its counts, and the counts of similar
+ * words. */
 
 static void suggest(const struct dictionary *d, struct bytes word, uint32_t distance,
                     struct buf *out)
@@ -169,10 +170,10 @@ static void look_up(struct engine_state *e, const struct asked *q, const struct 
 struct spell_job {
     struct spelling s;
     struct asked q;
-    uint32_t at; /* the word that is looked at */
+    uint32_t at; /* The word that is being checked. */
     bool has_begun;
-    bool is_half;    /* only those like it are to come */
-    struct buf like; /* so far */
+    bool is_half;    /* Only the similar words remain to be counted. */
+    struct buf like; /* The similar words so far. */
     struct text_steps steps;
     struct buf why;
 };
@@ -232,7 +233,7 @@ static void write_in_fields(const struct index *ix, const struct asked_word *wor
     buf_free(&words);
 }
 
-/* Goes on with one word; true: it is not done. */
+/* Continues with one word. Returns true if it is not done. */
 static bool look_at_word(struct spell_job *j, struct engine_state *e, const struct index *ix,
                          struct buf *out)
 {
@@ -306,7 +307,8 @@ static bool is_listed(struct bytes list, struct bytes word)
     return false;
 }
 
-/* Words that documents have, then those that only a dictionary has. `only` is NULL, or lists the former that count. */
+/* Collects the words that documents have, and then those that only a dictionary has. `only` is
+ * NULL, or lists those of the first kind that count. */
 static uint32_t gather(struct arena *arena, struct bytes counts, const struct buf *only,
                        struct bytes like, uint64_t docs, struct suggestion **out)
 {
@@ -355,7 +357,8 @@ static void reply_word(struct reply *r, struct bytes word, const struct suggesti
     }
 }
 
-/* What all shards say of one word; true: it is wrong, and replied. */
+/* Combines what all shards say of one word. Returns true if it is misspelled, after replying with
+ * suggestions. */
 static bool judge(struct call *c, struct spelling *s, struct bytes word, struct reader *parts,
                   uint32_t count, uint64_t docs)
 {
@@ -368,7 +371,7 @@ static bool judge(struct call *c, struct spelling *s, struct bytes word, struct 
         uint8_t flags = *parts[i].at++;
         known |= (flags & WORD_IS_KNOWN) != 0;
         has_fields &= (flags & WORD_HAS_FIELDS) != 0;
-        like = read_bytes(&parts[i]); /* the same of each */
+        like = read_bytes(&parts[i]); /* Every shard sends the same list. */
         enum rc rc = text_counts_add(&exact, read_bytes(&parts[i]));
         if (rc == RC_OK) rc = text_counts_add(&close, read_bytes(&parts[i]));
         assert(rc == RC_OK);

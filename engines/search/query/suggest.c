@@ -1,6 +1,6 @@
-/* Suggestions as one types: FT.SUGADD and its like. They are members of a sorted set, all of score 0 and so in the order of their
- * bytes: the folded text, 0, the text, 0, its weight, its payload. Log, copies, snapshots and moves between nodes know nothing of
- * it. */
+/* Suggestions for autocompletion: FT.SUGADD and related commands. They are members of a sorted set,
+ * all with score 0 and so in the order of their bytes: the folded text, 0, the text, 0, its weight,
+ * its payload. The WAL, replicas, snapshots and migrations see only that sorted set. */
 #include <math.h>
 #include <stdlib.h>
 
@@ -17,7 +17,7 @@ struct suggestion {
 
 /* ---- members */
 
-/* False: this is a member of some other sorted set. */
+/* Returns false if the member is not a suggestion. */
 static bool read_member(struct bytes member, struct suggestion *out)
 {
     const uint8_t *end = member.data + member.len;
@@ -40,7 +40,7 @@ static void write_key(struct bytes text, struct buf *out)
     buf_add_byte(out, 0);
 }
 
-/* From the first member on that is not below `start`. */
+/* Starts at the first member that is not below `start`. */
 static void iterate(const struct record *r, struct bytes start, struct zset_iter *it)
 {
     struct zset_lex from = {.min = start, .max_unbounded = true};
@@ -73,14 +73,14 @@ static bool has_suggestions(struct exec *x, const struct record *r)
     return false;
 }
 
-/* False: replied. */
+/* Returns false after an error reply. */
 static bool read_key(struct exec *x, struct record **out)
 {
     return exec_read_as(x, x->argv[1], VALUE_ZSET, out) &&
            (*out == NULL || has_suggestions(x, *out));
 }
 
-/* ---- changing */
+/* ---- Changing suggestions. */
 
 struct adding {
     double weight;
@@ -112,7 +112,7 @@ static bool read_adding(struct exec *x, struct adding *a)
     return why == NULL;
 }
 
-/* `was`: the member that was there, or empty. `member` begins with its key. */
+/* `was` is the former member, or empty. `member` already begins with its key. */
 static void write_rest(const struct adding *a, struct bytes was, struct buf *member)
 {
     struct suggestion old = {.weight = 0};
@@ -120,7 +120,7 @@ static void write_rest(const struct adding *a, struct bytes was, struct buf *mem
     struct bytes payload = a->payload;
     if (was.len > 0 && read_member(was, &old)) {
         if (a->adds_up) weight += old.weight;
-        if (isnan(weight)) weight = 0; /* infinities of both signs */
+        if (isnan(weight)) weight = 0; /* The sum of two opposite infinities is NaN. */
         if (!a->has_payload) payload = old.payload;
     }
     buf_add(member, &weight, sizeof weight);
@@ -134,7 +134,7 @@ static void log_member(struct exec *x, const struct change *c, enum opcode op, s
     exec_log(x, c, op, args, op == OP_ZREM ? 2 : 3);
 }
 
-/* The old member goes, the new one comes. False: there was no memory, which was replied. */
+/* Replaces the old member by the new one. Returns false after an error reply if memory runs out. */
 static bool put(struct exec *x, struct change *c, struct bytes was, struct bytes member,
                 int64_t *len_out)
 {
@@ -189,7 +189,7 @@ void search__run_sug_del(struct exec *x)
     bool found = r != NULL && find(r, buf_bytes(&key), &old);
     if (found) {
         key.len = 0;
-        buf_add_bytes(&key, old); /* a copy: the record changes */
+        buf_add_bytes(&key, old); /* It is copied, because the record changes. */
     }
     if (!found) {
         reply_i64(x->reply, 0);
@@ -198,7 +198,7 @@ void search__run_sug_del(struct exec *x)
         exec_open(x, x->argv[1], &c);
         log_member(x, &c, OP_ZREM, buf_bytes(&key));
         (void)zset_remove(&c.e.record, buf_bytes(&key));
-        (void)exec_commit(x, &c, NOTIFY_ZSET, NULL); /* it was there: cannot fail */
+        (void)exec_commit(x, &c, NOTIFY_ZSET, NULL); /* The key exists, so this cannot fail. */
         reply_i64(x->reply, 1);
     }
     buf_free(&key);
@@ -252,7 +252,7 @@ void search__init(void)
     rdb_form_register(&form);
 }
 
-/* ---- asking */
+/* ---- Reading. */
 
 struct getting {
     bool fuzzy, with_scores, with_payloads;
@@ -299,7 +299,8 @@ struct proposed {
     uint32_t place;
 };
 
-/* A longer text is worth less, one that is typed otherwise much less; what is typed in full comes first. */
+/* A longer text scores less, and one that differs from what was typed much less. An exact match
+ * comes first. */
 static float score(const struct suggestion *s, struct bytes typed, uint32_t typed_chars, bool same)
 {
     if (same && bytes_equal(s->text, typed)) return (float)INT32_MAX;
@@ -315,14 +316,15 @@ static int compare(const void *a, const void *b)
     return (x->place > y->place) - (x->place < y->place);
 }
 
-/* Does it begin with what was typed but for one character more, less or other? */
+/* Returns true if the text begins with what was typed, except for one added, missing or changed
+ * character. */
 static bool begins_almost(struct bytes text, struct bytes typed)
 {
     size_t same = 0;
     while (same < text.len && same < typed.len && text.data[same] == typed.data[same])
         same++;
     while (same > 0 && same < typed.len && (typed.data[same] & 0xc0) == 0x80)
-        same--; /* to where the character begins */
+        same--; /* Go back to the start of the character. */
     struct bytes t = bytes_view(text.data + same, text.len - same);
     struct bytes p = bytes_view(typed.data + same, typed.len - same);
     size_t in_t = t.len > 0, in_p = p.len > 0;
@@ -335,7 +337,7 @@ static bool begins_almost(struct bytes text, struct bytes typed)
     return begins_with(t, next_p) || begins_with(next_t, p) || begins_with(next_t, next_p);
 }
 
-/* In the order of the text. */
+/* Collects the proposals in the order of their texts. */
 static uint32_t propose(const struct record *r, struct bytes typed, bool fuzzy, struct buf *out)
 {
     struct zset_iter it;
@@ -346,7 +348,7 @@ static uint32_t propose(const struct record *r, struct bytes typed, bool fuzzy, 
     iterate(r, fuzzy ? BYTES_LIT("") : typed, &it);
     while (zset_iter_next(&it, tmp, &member, &zero)) {
         struct proposed p = {.place = count};
-        if (!read_member(member, &p.s)) continue; /* put there by another command */
+        if (!read_member(member, &p.s)) continue; /* Another command has added this member. */
         bool same = begins_with(p.s.folded, typed);
         if (!same && !fuzzy) break;
         if (!same && !begins_almost(p.s.folded, typed)) continue;

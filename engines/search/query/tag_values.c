@@ -87,7 +87,7 @@ bool answer_tags(struct engine_state *e, struct engine_answer *a, uint32_t budge
 /* ---- Where the command was sent */
 
 struct source {
-    struct bytes tag; /* The least that it has left. */
+    struct bytes tag; /* The least tag that it has left. */
     struct reader rest;
 };
 

@@ -38,7 +38,7 @@ void trace_reply(struct reply *r, const struct vector_trace *t, trace_name *name
 
 struct tracing {
     uint64_t graph_id;
-    _Atomic uint32_t named; /* By so many shards. */
+    _Atomic uint32_t named; /* The number of shards that have filled in their keys. */
     struct vector_trace
         trace; /* The number of each step's document is the step's own, once it has a key. */
     struct buf keys[TRACE_STEPS_MAX];
@@ -51,7 +51,7 @@ void tracing_free(struct tracing *t)
     mem_free(MEM_EXEC, t, sizeof *t);
 }
 
-/* NULL: there is no such field. */
+/* Returns NULL if there is no such field. */
 static union store *store_of(const struct engine_state *e, const struct asked *q)
 {
     const struct index *ix = catalog_look(e, q->db, q->argv[INDEX]);

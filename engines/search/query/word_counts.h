@@ -7,7 +7,7 @@
 /* Returns the word of a node, with the bits of its fields. An empty word means an empty value,
  * where those are indexed. */
 struct text_term query_term_of(const struct definition *d, const struct node *n);
-/* False: the node names a field that the index lacks, and `why` says so. */
+/* Returns false, with an error in `why`, if the node names a field that the index lacks. */
 bool query_check_fields(const struct definition *d, const struct node *n, struct buf *why);
 
 #endif

@@ -1,7 +1,8 @@
-/* Each shard tells how many of its documents have each term that a question means; with the sums each makes its part of the query.
- * So a word is as rare everywhere as it is in the whole index.
+/* Each shard counts its documents for each term that a query means, and then builds its part of the
+ * query with the sums. So a word is as rare on every shard as it is in the whole index.
  *
- * Counts are records in ascending order: length · 2 + 1 for a stem, the bytes, the documents. */
+ * Counts are records in ascending order: length · 2 (+ 1 for a stem), the bytes, and the number of
+ * documents. */
 #include <math.h>
 
 #include "engines/search/text/text_priv.h"
@@ -28,7 +29,7 @@ void text__counts_put(struct buf *out, struct bytes word, uint64_t docs)
     put_record(out, &(struct record){false, word, docs});
 }
 
-/* False at the end, and where it is broken: then from->len is not 0. */
+/* Returns false at the end, or for a damaged record; from->len is then not 0. */
 static bool take_record(struct bytes *from, struct record *out)
 {
     if (from->len == 0) return false;
@@ -56,7 +57,8 @@ bool text_count_some(struct text *t, const struct text_term *term, struct buf *o
     text__close(t);
     struct asked asked = {.slots = NULL};
     bool more = text__ask_some(t, term, steps, &asked);
-    struct picks all = {.terms = NULL}; /* each once, though several slots may have it */
+    /* Each term is counted once, even if several slots have it. */
+    struct picks all = {.terms = NULL};
     for (uint32_t i = 0; i < asked.count; i++) {
         for (uint32_t k = 0; k < asked.slots[i].count; k++)
             text__pick(&all, asked.slots[i].terms[k]);
@@ -103,7 +105,7 @@ enum rc text_counts_add(struct buf *sum, struct bytes more)
 bool text_counts_next(struct bytes *counts, struct bytes *word_out, uint64_t *docs_out)
 {
     struct record r;
-    if (!take_record(counts, &r) || r.is_stem) return false; /* they come last */
+    if (!take_record(counts, &r) || r.is_stem) return false; /* Stems come last. */
     *word_out = r.text;
     *docs_out = r.live;
     return true;
@@ -127,7 +129,7 @@ double text__idf(struct counts *c, const struct term *term)
 {
     if (c->is_unrated) return c->scorer.weight;
     struct record own = {term->is_stem, term_text(term), 0}, now = {c->is_stem, c->text, 0};
-    if (!c->has || compare_records(&now, &own) > 0) { /* from the start */
+    if (!c->has || compare_records(&now, &own) > 0) { /* Search again from the start. */
         c->rest = c->all;
         next_record(c);
     }
@@ -136,10 +138,12 @@ double text__idf(struct counts *c, const struct term *term)
         if (compare_records(&now, &own) >= 0) break;
     }
     bool found = c->has && compare_records(&now, &own) == 0;
-    uint64_t live = found ? c->live : term->live; /* put since it was counted */
+    /* A term that is not found was added after the count. */
+    uint64_t live = found ? c->live : term->live;
     double docs = (double)c->scorer.docs, n = live < c->scorer.docs ? (double)live : docs;
     if (c->scorer.how == TEXT_DISMAX) return c->scorer.weight;
-    if (c->scorer.how != TEXT_BM25STD && c->scorer.how != TEXT_BM25STD_TANH) /* a whole number */
+    /* The other scorers use a whole number. */
+    if (c->scorer.how != TEXT_BM25STD && c->scorer.how != TEXT_BM25STD_TANH)
         return c->scorer.weight * floor(log2(1 + (docs + 1) / (n > 1 ? n : 1)));
     return c->scorer.weight * log(1 + (docs - n + 0.5) / (n + 0.5));
 }

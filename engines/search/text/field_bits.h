@@ -4,7 +4,7 @@
 
 #include <stdint.h>
 
-#define TEXT_FIELDS_MAX 128u /* as in RediSearch */
+#define TEXT_FIELDS_MAX 128u /* The limit is that of RediSearch. */
 
 /* Arenas align to 8 bytes, not to the 16 that the type would ask for. */
 typedef unsigned __int128 field_bits __attribute__((aligned(8)));

@@ -1,5 +1,6 @@
-/* A passage begins with a word that is meant and takes in those that follow closely; the best of them are then filled up with words
- * around. Everything counts in words and cuts between them, never inside a character. */
+/* A passage begins with a word of the query, and takes in those that follow closely. The best
+ * passages are then filled up with the words around them. Everything counts in words and cuts
+ * between them, never inside a character. */
 #include "engines/search/text/highlight.h"
 
 #include <math.h>
@@ -11,7 +12,7 @@
 
 struct highlighter {
     struct text *text;
-    struct picks meant; /* by address */
+    struct picks meant; /* The query's terms, sorted by address. */
     struct pattern *patterns;
     uint32_t patterns_count, patterns_cap;
     bool uses_sounds;
@@ -77,7 +78,7 @@ static bool has(const struct picks *p, const struct term *term)
     return bsearch(&term, p->terms, p->count, sizeof(struct term *), compare_addresses) != NULL;
 }
 
-/* The term by which this word is meant, or NULL. */
+/* Returns the query's term that this word matches, or NULL. */
 static const struct term *meant(const struct highlighter *h, struct bytes word)
 {
     const struct term *term = text__find_word(h->text, word);
@@ -106,12 +107,12 @@ void highlighter_each(const struct highlighter *h, struct bytes value,
         if (meant(h, word.text) != NULL) each(ctx, word.text);
 }
 
-/* ---- marks */
+/* ---- Marking the matched words. */
 
 struct marks {
     struct bytes value, open, close;
-    uint32_t copied; /* of the value */
-    uint32_t end;    /* of the word that is open; 0: none */
+    uint32_t copied; /* How much of the value has been copied. */
+    uint32_t end;    /* The end of the word whose mark is open, or 0. */
     struct buf *out;
 };
 
@@ -154,17 +155,17 @@ void highlight(const struct highlighter *h, struct bytes value, struct bytes ope
     buf_add(out, value.data + marks.copied, value.len - marks.copied);
 }
 
-/* ---- passages */
+/* ---- Choosing passages. */
 
 struct seen {
     uint32_t at, end;
     const struct term *meant;
 };
 struct passage {
-    uint32_t first, last; /* words */
+    uint32_t first, last; /* These are indexes of words. */
     double worth;
 };
-struct texture { /* a value, word by word */
+struct texture { /* A value, split into words. */
     struct seen *words;
     uint32_t count, cap;
     struct passage *passages;
@@ -231,7 +232,8 @@ static int compare_first(const void *a, const void *b)
     return (x->first > y->first) - (x->first < y->first);
 }
 
-/* Half of the words that are missing go before it, half behind, none into its neighbours. */
+/* Half of the missing words go before the passage and half after it, without reaching into its
+ * neighbours. */
 static void fill_up(struct passage *p, uint32_t words, uint32_t low, uint32_t high)
 {
     uint32_t missing = words - (p->last - p->first + 1), before = missing / 2;

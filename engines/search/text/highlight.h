@@ -6,7 +6,8 @@
 
 struct buf;
 
-/* Knows the words that a query means; for values of documents of this text only. Free it soon, as a part. */
+/* Knows the words that a query means, for documents of this text only. Like a part, it should be
+ * freed soon. */
 struct highlighter;
 struct highlighter *highlighter_new(struct text *t, const struct text_term *terms, uint32_t count);
 void highlighter_free(struct highlighter *h);
@@ -21,9 +22,9 @@ void highlight(const struct highlighter *h, struct bytes value, struct bytes ope
                struct bytes close, struct buf *out);
 
 struct summary {
-    uint32_t passages, words; /* at most so many, of about so many words */
-    struct bytes separator;   /* behind each */
-    struct bytes open, close; /* around words that are meant; may be empty */
+    uint32_t passages, words; /* At most this many passages, of about this many words each. */
+    struct bytes separator;   /* It follows each passage. */
+    struct bytes open, close; /* These surround the query's words, and may be empty. */
 };
 /* Appends the passages with the most and the rarest of the words, in the order of the text; the whole value if it has none. */
 void summarize(const struct highlighter *h, struct bytes value, const struct summary *how,

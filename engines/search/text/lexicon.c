@@ -1,6 +1,7 @@
-/* Leaves of 2 KiB hold words one behind the other: the pointer, the length, the bytes. One sorted array over all leaves has the
- * first eight bytes of each first word beside it, so that the search for a leaf seldom looks into one. A new leaf moves part of that
- * array: 16 bytes for every hundred words. */
+/* A leaf of 2 KiB holds consecutive words, each as a pointer, a length and the bytes. One sorted
+ * array over all leaves also has the first eight bytes of each leaf's first word, so the search for
+ * a leaf seldom reads one. A new leaf moves part of that array: 16 bytes for every hundred
+ * words. */
 #include "engines/search/text/lexicon.h"
 
 #include <endian.h>
@@ -9,15 +10,15 @@
 #include "shard/base/mem.h"
 
 #define LEAF_BYTES 2048u
-#define HEAD_BYTES 9u  /* of a word */
-#define START_BYTES 8u /* are read of each word, also of the last */
+#define HEAD_BYTES 9u  /* The bytes before each word. */
+#define START_BYTES 8u /* This many bytes are read of each word, even of the last. */
 
 struct lexicon_leaf {
     uint32_t used;
     uint8_t words[LEAF_BYTES - sizeof(uint32_t)];
 };
 struct lexicon_root {
-    uint64_t start; /* of its first word: compares as the bytes do */
+    uint64_t start; /* The start of its first word, which compares as the bytes do. */
     struct lexicon_leaf *leaf;
 };
 
@@ -38,7 +39,7 @@ static uint64_t start_of(struct bytes word)
     return be64toh(v);
 }
 
-/* The last leaf whose first word is not above this one; 0: it is below all. */
+/* Returns the last leaf whose first word is not above this one, or 0 if the word is below all. */
 static uint32_t leaf_of(const struct lexicon *l, struct bytes word)
 {
     uint64_t start = start_of(word);
@@ -214,7 +215,8 @@ void *lexicon_next(struct lexicon_cursor *c, struct bytes *word_out)
     return item;
 }
 
-/* One search over all words of a leaf; what it finds may also lie in a pointer, or across two words. */
+/* Searches all words of a leaf at once. A match may also be inside a pointer or across two words,
+ * so it is checked. */
 void *lexicon_next_with(struct lexicon_cursor *c, struct bytes part, struct bytes *word_out)
 {
     if (part.len == 0) return lexicon_next(c, word_out);

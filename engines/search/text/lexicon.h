@@ -9,28 +9,29 @@
 
 struct lexicon_root;
 struct lexicon {
-    struct lexicon_root *roots; /* one for each leaf, in order */
+    struct lexicon_root *roots; /* There is one for each leaf, in order. */
     uint32_t count, cap;
 };
 void lexicon_free(struct lexicon *l);
 bool lexicon_free_some(struct lexicon *l, uint32_t leaves); /* Returns true if there are more. */
 uint64_t lexicon_bytes(const struct lexicon *l);
-/* A word of 1 … 255 bytes that is not there. */
+/* Adds a new word of 1 to 255 bytes. */
 void lexicon_add(struct lexicon *l, struct bytes word, void *item);
-void lexicon_remove(struct lexicon *l, struct bytes word); /* it is there */
+void lexicon_remove(struct lexicon *l, struct bytes word); /* The word must be there. */
 
-/* A place in the order; invalid after any change. */
+/* A position in the lexicon. Any change invalidates it. */
 struct lexicon_cursor {
     const struct lexicon *lexicon;
-    uint32_t leaf, at, end; /* end: the leaf where it stops */
+    uint32_t leaf, at, end; /* `end` is the leaf at which it stops. */
 };
-/* At the first word that is not below this one. */
+/* Moves to the first word that is not below this one. */
 void lexicon_seek(const struct lexicon *l, struct bytes word, struct lexicon_cursor *out);
-/* Lets it go through so many leaves only, of about a hundred words. True: there are more, from next_out on. */
+/* Limits the cursor to this many leaves, of about a hundred words each. Returns true if there are
+ * more, from *next_out on. */
 bool lexicon_limit(struct lexicon_cursor *c, uint32_t leaves, struct bytes *next_out);
-/* NULL: past the end. The word is valid as the cursor is. */
+/* Returns NULL past the end. The word is valid as long as the cursor is. */
 void *lexicon_next(struct lexicon_cursor *c, struct bytes *word_out);
-/* The next one that has `part` somewhere: many at a time are passed. */
+/* Returns the next word that contains `part`, skipping many at a time. */
 void *lexicon_next_with(struct lexicon_cursor *c, struct bytes part, struct bytes *word_out);
 
 #endif

@@ -7,7 +7,8 @@
 static void add_scores(const struct leg *leg, const struct worth *worth, const struct chunk *c,
                        const struct run *run, uint32_t from, uint32_t to, double *scores)
 {
-    const struct worth own = *worth; /* copies, which a store to `scores` cannot change */
+    /* These are copies, which a store to `scores` cannot change. */
+    const struct worth own = *worth;
     const double idf = leg->idf;
     for (uint32_t i = from; i < to; i++)
         __builtin_prefetch(&c->words[run->docs[i]]);
@@ -116,7 +117,8 @@ void text__look(const struct text *t, struct leg *leg, field_bits fields, const 
                 struct doc_window *w)
 {
     const struct postings *in = &leg->term->in;
-    const struct chunk *c = text__chunk(t, w->base); /* NULL: all are dead */
+    /* It is NULL if all the window's documents are deleted. */
+    const struct chunk *c = text__chunk(t, w->base);
     uint32_t last = w->base + (WINDOW_DOCS - 1), blocks = postings_blocks(in);
     if (text__next(leg, w->base) > last) return;
     leg->next = NO_DOC;
@@ -276,7 +278,7 @@ void text__bound(const struct text *t, struct leg *leg, const struct worth *wort
 struct any {
     struct part part;
     struct text *text;
-    field_bits fields; /* 0: any */
+    field_bits fields; /* 0 means any field. */
     struct worth worth;
     uint32_t count;
     struct leg legs[];
@@ -311,7 +313,7 @@ static void any_spans(struct part *p, struct spans *out)
 
 static uint64_t any_estimate(const struct part *p)
 {
-    const struct any *a = (const void *)p; /* its first member */
+    const struct any *a = (const void *)p; /* The part is the struct's first member. */
     uint64_t sum = 0;
     for (uint32_t i = 0; i < a->count; i++)
         sum += a->legs[i].term->live;

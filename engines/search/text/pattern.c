@@ -4,7 +4,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-/* Bytes of the character there, at least 1. */
+/* Returns the length of the character at `at`, which is at least 1. */
 static uint32_t step(struct bytes s, size_t at)
 {
     size_t n = 1;
@@ -50,9 +50,10 @@ bool pattern_matches(struct bytes pattern, struct bytes word)
 struct fuzzy {
     uint32_t distance, chars, rows;
     uint32_t like[WORD_BYTES_MAX];
-    uint8_t word[WORD_BYTES_MAX];      /* the one before, as far as rows reach */
-    uint32_t ends[WORD_BYTES_MAX + 1]; /* where the character of each row ends in it */
-    uint8_t cells[];                   /* rows of chars + 2 */
+    uint8_t word[WORD_BYTES_MAX]; /* The previous word, as far as the rows reach. */
+    /* The offset in that word at which each row's character ends. */
+    uint32_t ends[WORD_BYTES_MAX + 1];
+    uint8_t cells[]; /* Each row has chars + 2 cells. */
 };
 
 static uint32_t take_char(struct bytes s, size_t *at)

@@ -7,7 +7,8 @@
 
 #include "shard/base/bytes.h"
 
-/* `?`: any one character; `*`: any number; a backslash makes the next character mean itself. */
+/* In a pattern, `?` matches one character and `*` any number. A backslash makes the next character
+ * literal. */
 bool pattern_matches(struct bytes pattern, struct bytes word);
 
 /* Words at most `distance` insertions, removals and exchanges of a character from `like`. Asked about words in order, it
@@ -16,7 +17,7 @@ bool pattern_matches(struct bytes pattern, struct bytes word);
 struct fuzzy;
 struct fuzzy *fuzzy_new(struct bytes like, uint32_t distance);
 void fuzzy_free(struct fuzzy *f);
-/* *skip_out: 0, or so many bytes that no word beginning with them matches. */
+/* *skip_out is 0, or the length of a prefix with which no matching word begins. */
 bool fuzzy_matches(struct fuzzy *f, struct bytes word, uint32_t *skip_out);
 
 #endif

@@ -66,7 +66,7 @@ static bool fits_at(struct bytes word, int64_t at, const char *pattern, size_t l
     return true;
 }
 
-/* Does one of the choices begin at `at`, or (ends) end there? */
+/* Returns true if one of the choices begins at `at`, or with `ends`, ends there. */
 static bool any_fits(struct bytes word, size_t at, const char *choices, bool ends)
 {
     for (;; choices++) {

@@ -11,12 +11,12 @@
 /* A leg that goes from document to document. */
 struct reader {
     struct leg leg;
-    field_bits fields; /* 0: any */
+    field_bits fields; /* 0 means any field. */
     bool scored;
-    bool placed;    /* a word: stems have no places */
-    uint32_t block; /* the one that was read, when the word had so many documents */
+    bool placed;    /* It is a word. Stems have no positions. */
+    uint32_t block; /* The block that was read, when the word had `docs` documents. */
     uint32_t docs;
-    uint32_t i; /* the document reached */
+    uint32_t i; /* The index of the current document. */
     struct run run;
     uint32_t places[BLOCK_DOCS];
 };
@@ -24,7 +24,8 @@ struct reader {
 struct slot {
     struct reader *readers;
     uint32_t count;
-    uint64_t *places; /* in the document at hand: field · 2^32 + place, ascending */
+    /* Its positions in the current document, ascending, as field · 2^32 + place. */
+    uint64_t *places;
     uint32_t places_count, places_cap, next;
 };
 struct phrase {
@@ -39,14 +40,14 @@ struct phrase {
     struct slot slots[];
 };
 
-/* ---- one document */
+/* ---- Matching a phrase in one document. */
 
 static bool reader_find(struct reader *r, uint32_t doc)
 {
     const struct postings *in = &r->leg.term->in;
     uint32_t k = postings_seek(in, r->block, doc);
     if (k == postings_blocks(in)) return false;
-    if (k != r->block || r->docs != in->docs) { /* the last block may have grown */
+    if (k != r->block || r->docs != in->docs) { /* The last block may have grown. */
         postings_read(in, k, &r->run);
         if (r->placed) postings_read_places(in, k, r->places);
         r->block = k;
@@ -311,7 +312,7 @@ static uint32_t phrase_next(struct part *part, uint32_t base)
 
 static uint64_t phrase_estimate(const struct part *part)
 {
-    const struct phrase *p = (const void *)part; /* its first member */
+    const struct phrase *p = (const void *)part; /* The part is the struct's first member. */
     uint64_t least = UINT64_MAX;
     for (uint32_t k = 0; k < p->count; k++) {
         uint64_t sum = 0;
@@ -338,7 +339,7 @@ static void phrase_free(struct part *part)
     mem_free(MEM_ENGINE, p, sizeof *p + p->count * sizeof p->slots[0]);
 }
 
-/* ---- making */
+/* ---- Building a phrase. */
 
 static void add_reader(struct slot *s, struct term *term, field_bits fields, struct counts *counts,
                        bool scored)
@@ -370,13 +371,14 @@ static void slot_open(struct slot *s, const struct text *t, const struct picks *
             most++;
     }
     *s = (struct slot){.readers = NULL};
-    if (most == 0) return; /* a word that no document has */
+    if (most == 0) return; /* No document has this word. */
     s->readers = mem_alloc(MEM_ENGINE, most * sizeof *s->readers);
     field_bits stemmed = (fields == 0 ? ALL_FIELDS : fields) & ~t->no_stem;
     for (uint32_t i = 0; i < picks->count; i++) {
         struct term *term = picks->terms[i];
         add_reader(s, term, fields, counts, true);
-        if (stemmed == 0) continue; /* all are NOSTEM; to a reader no field would mean any */
+        /* All fields are NOSTEM, and to a reader no field would mean any. */
+        if (stemmed == 0) continue;
         for (struct term *w = term->sibling; term->is_stem && w != NULL; w = w->sibling) {
             if (!has(picks, w)) add_reader(s, w, stemmed, counts, false);
         }
@@ -395,7 +397,7 @@ struct part *text__phrase(struct text *t, const struct text_term *q, const struc
                                         .bound = phrase_bound,
                                         .spans = phrase_spans};
     struct phrase *p = mem_zalloc(MEM_ENGINE, sizeof *p + asked->count * sizeof p->slots[0]);
-    bool phrase = q->how == TEXT_PHRASE; /* else one word that is written as several */
+    bool phrase = q->how == TEXT_PHRASE; /* Otherwise it is one word that is written as several. */
     *p = (struct phrase){.part = {&ops},
                          .text = t,
                          .worth = *worth,

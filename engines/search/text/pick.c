@@ -9,7 +9,7 @@ enum { STEP_LEAVES = 6 }; /* About 600 words. Each that fits costs several cache
 
 void text__pick(struct picks *p, struct term *term)
 {
-    if (term == NULL || term->live == 0) return; /* stop words never live */
+    if (term == NULL || term->live == 0) return; /* Stop words never have live documents. */
     if (p->count == p->cap) {
         uint32_t cap = p->cap == 0 ? 4 : p->cap * 2;
         p->terms = mem_resize(MEM_ENGINE, p->terms, p->cap * sizeof(struct term *),
@@ -45,7 +45,7 @@ void text__picks_free(struct picks *p)
 
 /* ---- words */
 
-/* The word itself, what has its stem, and the word that is the stem. */
+/* Picks the word itself, the words with its stem, and the word that is the stem. */
 static void pick_stems(struct text *t, const struct text_term *q, struct bytes word,
                        struct picks *out)
 {
@@ -54,7 +54,7 @@ static void pick_stems(struct text *t, const struct text_term *q, struct bytes w
     if (!bytes_equal(stem, word)) text__pick(out, text__find_word(t, stem));
 }
 
-/* All words of the groups that this one is in. */
+/* Picks all words of the groups that this one is in. */
 static void pick_synonyms(const struct text *t, struct bytes word, struct picks *out)
 {
     if (t->synonyms == NULL) return;
@@ -75,7 +75,8 @@ static bool begins_with(struct bytes word, struct bytes start)
     return word.len >= start.len && memcmp(word.data, start.data, start.len) == 0;
 }
 
-/* Goes on behind all words that begin like this one, so far: one by one, which is quickest for a few, then by a search. */
+/* Skips all words that begin with `start`: one by one at first, which is quickest for a few, and
+ * then by a search. */
 static void pass(struct lexicon_cursor *at, struct bytes start)
 {
     struct bytes word;
@@ -121,7 +122,7 @@ static void pick_fuzzy(struct lexicon_cursor *at, struct bytes like, const struc
 static bool word_matches(enum text_how how, struct bytes word, struct bytes pattern)
 {
     if (how == TEXT_WILDCARD) return pattern_matches(pattern, word);
-    if (how != TEXT_SUFFIX) return true; /* it begins so, or has it inside */
+    if (how != TEXT_SUFFIX) return true; /* The walk has found the prefix or infix already. */
     return word.len >= pattern.len &&
            memcmp(word.data + word.len - pattern.len, pattern.data, pattern.len) == 0;
 }
@@ -136,12 +137,14 @@ static void read_wildcard(struct bytes pattern, struct bytes *start_out, struct 
         struct bytes part = bytes_view(pattern.data + from, at - from);
         if (from == 0) *start_out = part;
         if (part.len > part_out->len) *part_out = part;
-        if (at < pattern.len && pattern.data[at] == '\\') at++; /* what it means is left out */
+        /* An escaped character is left out. */
+        if (at < pattern.len && pattern.data[at] == '\\') at++;
         from = at + 1;
     }
 }
 
-/* From where it stopped, or from the first word that may match. True: there are more. */
+/* Continues where the walk stopped, or starts at the first word that may match. Returns true if
+ * there are more. */
 static bool step_on(struct text_steps *steps, struct lexicon_cursor *at)
 {
     struct bytes next;
@@ -154,7 +157,7 @@ static bool step_on(struct text_steps *steps, struct lexicon_cursor *at)
     return true;
 }
 
-/* steps NULL: all at once. */
+/* If `steps` is NULL, all words are picked at once. */
 static bool pick_pattern(const struct text *t, const struct text_term *q, struct bytes pattern,
                          struct text_steps *steps, struct picks *out)
 {
@@ -163,7 +166,7 @@ static bool pick_pattern(const struct text *t, const struct text_term *q, struct
     if (q->how == TEXT_PREFIX) start = pattern;
     if (q->how == TEXT_SUFFIX || q->how == TEXT_INFIX) part = pattern;
     if (q->how == TEXT_WILDCARD) read_wildcard(pattern, &start, &part);
-    if (start.len != 0) part.len = 0; /* there are few */
+    if (start.len != 0) part.len = 0; /* A prefix already leaves few words. */
     lexicon_seek(&t->lexicon, start, &at);
     bool more = step_on(steps, &at);
     if (q->how == TEXT_FUZZY) {
@@ -189,7 +192,7 @@ static struct bytes fold_pattern(const struct text_term *q, uint8_t *out)
     return bytes_view(out, word_fold(bytes_view(raw, len), out));
 }
 
-/* ---- questions */
+/* ---- Looking up query words. */
 
 bool text__is_pattern(enum text_how how)
 {
@@ -249,7 +252,7 @@ void text__ask(struct text *t, const struct text_term *q, struct asked *out)
             if (q->how == TEXT_WORD || q->stems) pick_synonyms(t, word.text, slot);
             if (q->how == TEXT_WORD && t->phonetic != 0 && !q->no_sound)
                 text__pick(slot, text__sound(t, word.text, false));
-            text__picks_sort(slot); /* patterns give theirs in order */
+            text__picks_sort(slot); /* Patterns give their terms in order. */
         }
     }
 }

@@ -13,7 +13,7 @@
 
 struct record {
     struct posting posting;
-    uint32_t places_at; /* their length is there */
+    uint32_t places_at; /* The offset of the length of its positions. */
 };
 
 HOT_INLINE const uint8_t *take(const uint8_t *at, const uint8_t *end, uint64_t *out)
@@ -21,7 +21,7 @@ HOT_INLINE const uint8_t *take(const uint8_t *at, const uint8_t *end, uint64_t *
     *out = *at;
     if (likely(*out < 0x80)) return at + 1;
     at = varint_get(at, end, out);
-    assert(at != NULL); /* our own bytes */
+    assert(at != NULL); /* These are our own bytes, so they are well formed. */
     return at;
 }
 
@@ -72,9 +72,10 @@ static uint8_t width_of(uint64_t v)
 
 static uint8_t *column_put(uint8_t *to, uint32_t bytes, uint64_t v)
 {
-    memcpy(
-        to, &v,
-        sizeof v); /* little-endian, as every machine we build for; what is too much is written over */
+    memcpy(to, &v,
+           /* Every machine that we build for is little-endian, and the excess bytes are overwritten
+         * next. */
+           sizeof v);
     return to + bytes;
 }
 
@@ -104,7 +105,8 @@ static size_t columns_bytes(const struct block *b)
 
 static size_t data_bytes(const struct block *b)
 {
-    return columns_bytes(b) + b->places_len + sizeof(uint64_t); /* for column_put() */
+    /* The extra word is for column_put(). */
+    return columns_bytes(b) + b->places_len + sizeof(uint64_t);
 }
 
 /* Appends a block of these BLOCK_DOCS postings, which p->docs counts already. */
@@ -164,7 +166,7 @@ static void seal(struct postings *p, uint64_t *bytes)
     p->tail_len = 0;
 }
 
-/* ---- adding */
+/* ---- Adding postings. */
 
 static void grow_tail(struct postings *p, uint32_t more, uint64_t *bytes)
 {
@@ -193,7 +195,7 @@ HOT_INLINE uint32_t record_bytes(const struct posting *new, uint32_t last)
            (uint32_t) new->places.len;
 }
 
-/* The tail has room for it. */
+/* The tail must have room for the record. */
 HOT_INLINE void add_record(struct postings *p, const struct posting *new)
 {
     assert(p->docs == 0 || new->doc > p->last);
@@ -248,7 +250,7 @@ void postings_free(struct postings *p, uint64_t *bytes)
     *p = (struct postings){.blocks = NULL};
 }
 
-/* ---- reading */
+/* ---- Reading postings. */
 
 void postings_prefetch(const struct postings *p, uint32_t block)
 {
@@ -271,7 +273,8 @@ uint32_t postings_seek(const struct postings *p, uint32_t from, uint32_t doc)
     uint32_t full = full_blocks(p), low = from, step = 1;
     if (p->docs == 0 || p->last < doc) return postings_blocks(p);
     if (from >= full || p->blocks[from].last >= doc) return from;
-    while (low + step < full && p->blocks[low + step].last < doc) { /* as blocks[low].last is */
+    /* blocks[low].last is below `doc` too. */
+    while (low + step < full && p->blocks[low + step].last < doc) {
         low += step;
         step *= 2;
     }
@@ -444,7 +447,7 @@ void postings_read_fields(const struct postings *p, uint32_t block, bool high, u
         if (is_wide && high) column += sizeof *out;
         for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
             uint64_t v;
-            memcpy(&v, column + i * bytes, sizeof v); /* data_bytes() leaves room for it */
+            memcpy(&v, column + i * bytes, sizeof v); /* data_bytes() leaves room for this read. */
             out[i] = (v & mask) + more;
         }
         return;

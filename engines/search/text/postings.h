@@ -1,5 +1,6 @@
-/* engines/search/text/postings.h: the documents that have one word, in ascending order: how often, in which fields, and at
- * which places. Only ever appended to; what is dead goes when the whole is written anew. */
+/* engines/search/text/postings.h: the documents that have one word, in ascending order: how often,
+ * in which fields, and at which positions. A list is only appended to. Deleted documents leave it
+ * when it is rewritten as a whole. */
 #ifndef MOON_SEARCH_POSTINGS_H
 #define MOON_SEARCH_POSTINGS_H
 
@@ -12,7 +13,7 @@
  * widest number allows: 0 (all are 0), 1, 2, 4 or 8 bytes (16 for fields); behind them the places of each document, their length in front. */
 struct block {
     uint8_t *data;
-    uint32_t first, last; /* documents */
+    uint32_t first, last; /* Its first and last document. */
     uint32_t places_len;
     uint8_t doc_bytes, tf_bytes, fields_bytes;
     /* For bounds of scores (part.c): the least BM25 cost of its documents if they had `average`
@@ -23,8 +24,8 @@ struct block {
 struct postings {
     uint8_t *tail;
     uint32_t tail_len, tail_cap;
-    uint32_t docs; /* dead ones, too */
-    uint32_t last; /* document */
+    uint32_t docs; /* The count includes deleted documents. */
+    uint32_t last; /* The last document. */
     struct block *blocks;
     uint32_t blocks_cap;
 };
@@ -34,7 +35,7 @@ struct posting {
     field_bits fields;
     struct bytes places;
 };
-/* Documents ascend. `bytes`: the memory in use, corrected. */
+/* Documents must ascend. *bytes, the memory in use, is updated. */
 void postings_add(struct postings *p, const struct posting *new, uint64_t *bytes);
 /* The same for several, which must fit into the last block. */
 void postings_add_many(struct postings *p, const struct posting *new, uint32_t count,
@@ -47,7 +48,8 @@ static inline uint32_t postings_blocks(const struct postings *p)
     return (p->docs + BLOCK_DOCS - 1) / BLOCK_DOCS;
 }
 uint32_t postings_first(const struct postings *p, uint32_t block);
-/* The first block at or behind `from` whose last document is not below `doc`; postings_blocks(): none. */
+/* Returns the first block at or after `from` whose last document is not below `doc`, or
+ * postings_blocks() if there is none. */
 uint32_t postings_seek(const struct postings *p, uint32_t from, uint32_t doc);
 
 /* Room for one block as it is read. Fields and places are read where they are asked for. */
@@ -58,12 +60,11 @@ struct run {
 void postings_read(const struct postings *p, uint32_t block, struct run *out);
 /* Where the last read of a tail has stopped. All zeros is its start. */
 struct tail_mark {
-    uint32_t docs,
-        last; /* Of the postings at that time: the mark holds only while they are the same. */
+    uint32_t docs, last; /* The mark is valid only while these still match the postings. */
     uint32_t offset, before;
 };
-/* Reads only the block's documents in a window, counted from its base, and with w->among only those. Returns the block's first
- * document behind the window, or NO_DOC. */
+/* Reads only those of the block's documents that are in the window, and in w->among if that is set.
+ * Returns the block's first document after the window, or NO_DOC. */
 struct doc_window;
 uint32_t postings_read_window(const struct postings *p, uint32_t block, const struct doc_window *w,
                               struct tail_mark *mark, struct run *out);

@@ -96,7 +96,7 @@ static struct bytes name_at(const struct buf *names, size_t at)
     return bytes_view(names->data + at + 1, names->data[at]);
 }
 
-/* Lists the words behind the last one of the list so far. */
+/* Lists the words after the last one of the list so far. */
 static void list_words(const struct text *t, struct text_saving *s)
 {
     uint8_t from[UINT8_MAX + 1] = {0};
@@ -319,7 +319,7 @@ static void add_batch(struct loading *l)
     l->count = 0;
 }
 
-/* Keeps the posting behind the batch. Returns false if it is damaged. */
+/* Appends the posting to the batch. Returns false if it is damaged. */
 HOT_INLINE bool keep_posting(struct loading *l)
 {
     const struct posting *p = &l->batch[l->count];

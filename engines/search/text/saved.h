@@ -22,7 +22,7 @@ struct text_saving {
     uint32_t end; /* Only documents with lower numbers are saved. */
     enum { SAVING_WORDS, SAVING_STEMS, SAVING_ENDS } stage;
     uint64_t stem_cursor;
-    struct buf names;  /* The next terms, each behind a byte with its length. */
+    struct buf names;  /* The next terms, each after a byte with its length. */
     size_t at;         /* The term at hand, in `names`. */
     bool are_stems;    /* The names are those of stems. */
     uint32_t next_doc; /* The term at hand goes on with this document. */

@@ -124,7 +124,7 @@ struct term *text__stem_named(struct text *t, struct bytes key, bool makes)
 
 struct term *text__sound(struct text *t, struct bytes word, bool makes)
 {
-    uint8_t room[1 + PHONETIC_MAX] = {0xff}; /* no stem begins so, and then has capitals */
+    uint8_t room[1 + PHONETIC_MAX] = {0xff}; /* No stem begins with this byte. */
     struct bytes key = bytes_view(room, 1 + word_sound(word, room + 1));
     return key.len == 1 ? NULL : text__stem_named(t, key, makes);
 }

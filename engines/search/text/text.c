@@ -1,6 +1,6 @@
-/* A document is gathered word by word while its fields are put, and its postings are written once, when it is complete: at the
- * next document or the next question. What is removed is only counted; text_work() writes the postings anew when a fifth of
- * them are of dead documents, a slice at a time. */
+/* A document's words are collected while its fields are put, and its postings are written once it
+ * is complete: at the next document or the next query. Removals are only counted. When a fifth of a
+ * list's postings belong to deleted documents, text_work() rewrites it, a slice at a time. */
 #include "engines/search/text/text.h"
 
 #include "engines/search/text/text_priv.h"
@@ -13,10 +13,10 @@
 
 enum { BATCH_WORDS = 32, FREED_TERMS = 64, PINNED_PASSED = 64 };
 
-/* `its` is no form of `it`. As RediSearch counts. */
+/* As in RediSearch, shorter words are not stemmed: `its` is not a form of `it`. */
 #define STEMMED_BYTES_MIN 4u
 
-/* Stems weigh a fifth of words; both whole numbers from 1, as in RediSearch. */
+/* As in RediSearch, a stem weighs a fifth of its word, and both are whole numbers from 1. */
 static uint32_t frequency(double weight)
 {
     if (!(weight >= 1)) return 1;
@@ -120,7 +120,7 @@ static void *more(struct text *t, void *items, uint32_t count, uint32_t *cap, si
     return items;
 }
 
-/* ---- putting */
+/* ---- Adding a document. */
 
 static struct chunk *chunk_of(struct text *t, uint32_t doc)
 {
@@ -167,7 +167,7 @@ static void add_place(struct text *t, struct entry *e, uint32_t field, uint32_t 
 /* Words are looked up a few at a time, so that their cache misses overlap. */
 struct batch {
     uint32_t count;
-    uint32_t at[BATCH_WORDS + 1]; /* where each begins in `text` */
+    uint32_t at[BATCH_WORDS + 1]; /* The offset of each word in `text`. */
     uint64_t hashes[BATCH_WORDS];
     struct term *terms[BATCH_WORDS];
     uint8_t text[BATCH_WORDS * WORD_BYTES_MAX];
@@ -206,7 +206,7 @@ static void batch_find(struct text *t, struct batch *b)
     }
 }
 
-/* stem NULL: the word has none. */
+/* `stem` is NULL if the word has none. */
 static void put_stem(struct text *t, struct term *stem, uint32_t field)
 {
     if (stem == NULL) return;
@@ -266,7 +266,8 @@ uint32_t text_put_at(struct text *t, uint32_t doc, uint32_t field, struct bytes 
     return at;
 }
 
-/* A place is how far it is from the one before, times 2; plus 1 where another field begins, which then follows. */
+/* A position is stored as its distance from the previous one, times 2. It has 1 added where another
+ * field begins, whose number then follows. */
 static struct bytes places_of(const struct open_doc *o, const struct entry *e, struct buf *out)
 {
     uint32_t field = 0, at = 0;
@@ -303,7 +304,7 @@ struct chunk *text__enter(struct text *t, uint32_t doc, uint32_t words)
 {
     struct chunk *c = chunk_of(t, doc);
     uint32_t i = doc % WINDOW_DOCS;
-    assert((c->live[i / 64] >> i % 64 & 1) == 0); /* documents come once */
+    assert((c->live[i / 64] >> i % 64 & 1) == 0); /* Each document is entered only once. */
     c->live[i / 64] |= UINT64_C(1) << i % 64;
     c->words[i] = words;
     c->count++;
@@ -348,7 +349,7 @@ void text__close(struct text *t)
     o->words = o->entries_count = o->places_count = 0;
 }
 
-/* ---- removing */
+/* ---- Removing a document. */
 
 void text__mark_dirty(struct text *t, struct term *term)
 {
@@ -412,7 +413,7 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
     }
 }
 
-/* Moves what lives of one more block to t->fresh; true: that was the last. */
+/* Moves the live postings of one more block to t->fresh. Returns true if that was the last. */
 static bool clean_block(struct text *t)
 {
     const struct postings *in = &t->cleaned->in;
@@ -424,7 +425,7 @@ static bool clean_block(struct text *t)
     return t->cleaned_blocks == postings_blocks(in);
 }
 
-/* One that no query reads, if it is among the last; the others wait. */
+/* Returns a dirty term that no query reads, if there is one among the last few. */
 static struct term *take_dirty(struct text *t)
 {
     for (uint32_t i = 0; i < t->dirty_count && i < PINNED_PASSED; i++) {
@@ -437,7 +438,7 @@ static struct term *take_dirty(struct text *t)
     return NULL;
 }
 
-/* One step of the work. False: nothing that can be done now. */
+/* Does one step of the work. Returns false if nothing can be done now. */
 static bool clean_step(struct text *t)
 {
     if (t->cleaned == NULL) {

@@ -1,4 +1,5 @@
-/* engines/search/text/text_priv.h: the words of an index, as the files of this room see them. */
+/* engines/search/text/text_priv.h: the internals of a text index, which the files of this folder
+ * share. */
 #ifndef MOON_SEARCH_TEXT_PRIV_H
 #define MOON_SEARCH_TEXT_PRIV_H
 
@@ -11,13 +12,14 @@
 /* A word, or a stem that differs from the words it stands for. */
 struct term {
     struct postings in;
-    struct term *stem; /* of a word: NULL: the word itself, or not asked yet */
+    /* A word's stem. It is NULL if the word is its own stem, or was not stemmed yet. */
+    struct term *stem;
     struct term
-        *sibling;     /* of a word: the next of the same stem; of a stem: the first of its words */
-    uint32_t live;    /* documents that have it; `in` may still hold dead ones */
-    uint32_t removed; /* the document whose removal was counted last */
-    uint32_t entry;   /* in the document that is being put, from 1; 0: none */
-    uint32_t pins;    /* parts of queries that read it */
+        *sibling;     /* For a word, the next one with the same stem. For a stem, its first word. */
+    uint32_t live;    /* The number of documents that have it. `in` may still hold deleted ones. */
+    uint32_t removed; /* The document whose removal was counted last. */
+    uint32_t entry;   /* Its entry in the document that is being put, from 1, or 0. */
+    uint32_t pins;    /* The number of query parts that read it. */
     uint16_t len;
     bool is_stem, stemmed, stop, dirty;
     bool has_places; /* A stem has the places of its words in documents of another language. */
@@ -31,16 +33,16 @@ static inline struct bytes term_text(const struct term *term)
 /* Documents of one window. */
 struct chunk {
     uint64_t live[WINDOW_WORDS];
-    uint32_t words[WINDOW_DOCS]; /* how many each has, as its fields weigh */
-    uint16_t most[WINDOW_DOCS];  /* the frequency of its most frequent term */
-    uint32_t count;              /* live ones */
+    uint32_t words[WINDOW_DOCS]; /* Each document's number of words, weighted by field. */
+    uint16_t most[WINDOW_DOCS];  /* The frequency of each document's most frequent term. */
+    uint32_t count;              /* The number of live documents. */
 };
 
 /* A term of the document that is being put. */
 struct entry {
     struct term *term;
     uint64_t tf;
-    uint32_t first, last; /* places, from 1; 0: none */
+    uint32_t first, last; /* Its first and last position, from 1, or 0. */
     field_bits fields;
 };
 struct place {
@@ -48,7 +50,7 @@ struct place {
     uint8_t field;
 };
 struct open_doc {
-    uint32_t doc; /* NO_DOC: none */
+    uint32_t doc; /* It is NO_DOC if no document is open. */
     uint64_t words;
     struct entry *entries;
     struct place *places;
@@ -57,35 +59,36 @@ struct open_doc {
 
 struct language {
     struct language *next;
-    const char *name; /* NULL: it has no stemmer. */
+    const char *name; /* It is NULL if the language has no stemmer. */
     struct sb_stemmer *stemmer;
-    const char *own_letters; /* Their marks are no accents. */
+    const char *own_letters; /* Letters whose marks do not count as accents. */
     bool is_turkish;
     bool stems_bare; /* The stemmer knows no accents, so they are removed before it, not after. */
 };
 
 struct text {
     struct table words, stems;
-    const struct synonyms *synonyms; /* NULL: none */
-    struct lexicon lexicon;          /* the words in order, without stop words */
-    struct language *language; /* The index's own, and behind it the others that have been used. */
-    const struct language
-        *foreign; /* That of the document that is put or removed; NULL: the index's own. */
+    const struct synonyms *synonyms; /* It is NULL if there are none. */
+    struct lexicon lexicon;          /* The words in order, without stop words. */
+    /* The index's own language, followed by the others that have been used. */
+    struct language *language;
+    /* The language of the document that is being put or removed, or NULL for the index's own. */
+    const struct language *foreign;
     struct chunk **chunks;
     uint32_t chunks_count;
     uint64_t docs, words_total;
     uint64_t bytes;
     struct open_doc open;
-    struct term **dirty; /* with many dead documents */
+    struct term **dirty; /* The terms with many deleted documents. */
     uint32_t dirty_count, dirty_cap;
-    struct term *cleaned; /* partly: `fresh` will be its postings */
+    struct term *cleaned; /* The term that is being cleaned. `fresh` will become its postings. */
     struct postings fresh;
     uint32_t cleaned_blocks;
     uint32_t fields;
     uint32_t word_tf[TEXT_FIELDS_MAX], stem_tf[TEXT_FIELDS_MAX];
     field_bits no_stem, phonetic;
     uint32_t stemmed_bytes_min;
-    uint8_t *stem_room;      /* WORD_BYTES_MAX */
+    uint8_t *stem_room;      /* A buffer of WORD_BYTES_MAX. */
     uint64_t terms, records; /* For text_figures(), without the open document. */
     struct text_figures figures;
     bool no_offsets;
@@ -93,39 +96,43 @@ struct text {
     struct recent_words *recent;  /* NULL until a pattern is counted. */
     struct expansion *expansions; /* The patterns of running queries. */
     uint64_t signature;           /* saved.h */
-    uint64_t renumbered; /* saved.c: so many documents have been, whether they are live or not. */
-    bool is_loaded;      /* Some of its postings may have been loaded, not computed. */
-    uint32_t end;        /* All complete documents have lower numbers. */
+    /* For saved.c: the number of documents that were renumbered, live or not. */
+    uint64_t renumbered;
+    bool is_loaded; /* Some of its postings may have been loaded, not computed. */
+    uint32_t end;   /* All complete documents have lower numbers. */
 };
 
 /* ---- terms.c */
 
-/* Found or made; never NULL. `hash`: of the word. */
+/* Finds or creates a word's term, and never returns NULL. `hash` is the word's. */
 struct term *text__word(struct text *t, struct bytes word, uint64_t hash);
 void text__add_stop(struct text *t, struct bytes word);
 struct term *text__find_word(const struct text *t, struct bytes word);
 struct term *text__find_stem(const struct text *t, struct bytes stem);
 struct term *text__stem_named(struct text *t, struct bytes stem, bool makes);
-/* Where the word is counted beside itself, made if need be; NULL: nowhere. */
+/* Returns the stem in which the word is also counted, creating it if needed, or NULL if it has
+ * none. */
 struct term *text__stem_of(struct text *t, struct term *word);
 /* Returns the language of that name, or the index's own if the name is unknown. The first call sets the index's own. */
 const struct language *text__language(struct text *t, struct bytes name);
 void text__free_languages(struct text *t);
 /* As text__stem_of(), for t->foreign. The word does not remember it. */
 struct term *text__foreign_stem(struct text *t, const struct term *word, bool makes);
-/* The term for what sounds like the word, kept among the stems; NULL: there is none. */
+/* Returns the term for the word's sound, which is kept among the stems, or NULL if there is
+ * none. */
 struct term *text__sound(struct text *t, struct bytes word, bool makes);
 /* The stem of any word, without accents; valid until the next call. */
 struct bytes text__stem(const struct text *t, const struct language *l, struct bytes word);
 /* Frees a term that no document has. A stem is freed with its last word. */
 void text__forget(struct text *t, struct term *term);
-bool text__free_terms(struct text *t, uint32_t max); /* true: there are more */
+bool text__free_terms(struct text *t, uint32_t max); /* Returns true if there are more. */
 struct bytes text__key_of(const void *term);
 
 /* ---- pick.c: the terms that a question means */
 
 struct picks {
-    struct term **terms; /* ascending: words, then stems, each by their bytes; none twice */
+    /* They are distinct and sorted: words and then stems, each by their bytes. */
+    struct term **terms;
     uint32_t count, cap;
 };
 /* A word or a pattern is one slot, a phrase has one for each of its words. */
@@ -133,8 +140,9 @@ struct asked {
     struct picks *slots;
     uint32_t count, cap;
 };
-void text__ask(struct text *t, const struct text_term *q, struct asked *out); /* Not a pattern. */
-/* Those of the next step; true: there are more. */
+/* The term must not be a pattern. */
+void text__ask(struct text *t, const struct text_term *q, struct asked *out);
+/* Picks the terms of the next step. Returns true if there are more. */
 bool text__ask_some(struct text *t, const struct text_term *q, struct text_steps *steps,
                     struct asked *out);
 void text__asked_free(struct asked *a);
@@ -158,7 +166,7 @@ void text__picks_free(struct picks *p);
 struct counts {
     struct bytes all, rest;
     struct text_scorer scorer;
-    struct bytes text; /* of the record before `rest` */
+    struct bytes text; /* The text of the record before `rest`. */
     uint64_t live;
     bool has, is_stem;
     bool is_unrated; /* All terms are equally rare. */
@@ -182,8 +190,8 @@ void text__free_recent(struct text *t);
 /* A term as a query reads it: pinned while it does. */
 struct leg {
     struct term *term;
-    uint32_t block; /* the first that may reach the window to come */
-    uint32_t next;  /* no document of it is before this one but for those that were looked at */
+    uint32_t block; /* The first block that may reach the next window. */
+    uint32_t next;  /* The leg has no unread document before this one. */
     double idf;
     struct tail_mark mark;
 };
@@ -191,7 +199,7 @@ struct leg {
  * words / average)). */
 struct worth {
     double scale, own, fixed, each;
-    bool by_most;   /* not words: the most frequent term */
+    bool by_most;   /* It uses the most frequent term instead of the number of words. */
     double average; /* The words of a document, if this is BM25. Otherwise it is 0. */
 };
 static inline double worth_of(const struct worth *s, double idf, double tf, double words)
@@ -202,7 +210,8 @@ static inline uint32_t worth_words(const struct worth *s, const struct chunk *c,
 {
     return s->by_most ? c->most[i] : c->words[i];
 }
-/* Adds the documents of the leg to the window, those with the word in one of the fields; 0: in any. */
+/* Adds the leg's documents to the window, if they have the word in one of the fields. 0 means any
+ * field. */
 void text__look(const struct text *t, struct leg *leg, field_bits fields, const struct worth *worth,
                 struct doc_window *w);
 /* As part_ops.bound. */
@@ -213,10 +222,10 @@ void text__rate_block(const struct text *t, struct postings *in);
 /* Reads the documents of a block that have the word in one of the fields. 0 means any field. */
 void text__read(const struct postings *in, uint32_t block, field_bits fields, struct run *out);
 void text__only_live(const struct text *t, struct doc_window *w);
-/* The first document at or behind base that the leg may have. */
+/* Returns the first document at or after `base` that the leg may have. */
 uint32_t text__next(struct leg *leg, uint32_t base);
 uint32_t text__next_window(struct leg *legs, uint32_t count, uint32_t base); /* As part_ops.next. */
-struct leg text__leg(struct counts *counts, struct term *term);              /* pins it */
+struct leg text__leg(struct counts *counts, struct term *term);              /* It pins the term. */
 
 /* ---- expansion.c */
 

@@ -1,6 +1,7 @@
-/* Where words end: at white space and the usual marks, but not at `_`; outside ASCII at whatever Unicode calls a space,
- * punctuation or a symbol. A backslash makes the mark behind it a letter, and is none itself. Words are folded by NFKC and case folding; for ASCII that is
- * lower case, by one table look-up a byte. */
+/* Words end at white space and the usual punctuation, but not at `_`. Outside ASCII they end at
+ * whatever Unicode calls a space, punctuation or a symbol. A backslash makes the next mark a
+ * letter, and is not one itself. Words are folded by NFKC and case folding; for ASCII that is lower
+ * case, by one table lookup a byte. */
 #include "engines/search/text/words.h"
 
 #include <utf8proc.h>
@@ -17,7 +18,8 @@ const char *const words_usual_stops[] = {
     "if",   "in",    "into",  "it",   "no",   "not", "of",  "on",   "or",   "such", "that", "their",
     "then", "there", "these", "they", "this", "to",  "was", "will", "with", NULL};
 
-/* 0: a mark or white space. 1: the first or a further byte of a longer character. Else the folded byte. */
+/* In this table, 0 is punctuation or white space, and 1 is a byte of a longer character. Any other
+ * entry is the folded byte. */
 #define WIDE 1
 #define X16                                                                                        \
     WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE
@@ -34,7 +36,7 @@ static const uint8_t fold_of[256] = {
     [128] = X16, X16,         X16,         X16,         X16,         X16,         X16,
     X16};
 
-enum kind { LETTER, MARK, IDEOGRAPH, SYMBOL /* ends a word and is one by itself */ };
+enum kind { LETTER, MARK, IDEOGRAPH, SYMBOL /* A symbol ends a word, and is one by itself. */ };
 
 static bool without_spaces(utf8proc_int32_t c)
 {
@@ -45,13 +47,13 @@ static bool without_spaces(utf8proc_int32_t c)
            (c >= 0x20000 && c <= 0x3ffff);
 }
 
-/* What is the character there? *len_out: its bytes. */
+/* Returns the kind of the character at `at`, and its length in *len_out. */
 static enum kind wide_kind(struct bytes s, size_t at, uint32_t *len_out)
 {
     utf8proc_int32_t c;
     size_t left = s.len - at;
     utf8proc_ssize_t n = utf8proc_iterate(s.data + at, (utf8proc_ssize_t)(left < 4 ? left : 4), &c);
-    *len_out = n > 0 ? (uint32_t)n : 1; /* a byte of no character stands for itself */
+    *len_out = n > 0 ? (uint32_t)n : 1; /* An invalid byte stands for itself. */
     if (n <= 0) return LETTER;
     if (without_spaces(c)) return IDEOGRAPH;
     const uint32_t marks = 1u << UTF8PROC_CATEGORY_PD | 1u << UTF8PROC_CATEGORY_PS |
@@ -99,7 +101,8 @@ uint32_t word_fold(struct bytes raw, uint8_t *out)
         memcpy(out, wide, len);
         return len;
     }
-    for (uint32_t i = 0; i < len; i++) { /* no UTF-8, or nothing one can see: as it is */
+    /* Text that is not UTF-8, or is invisible, stays as it is. */
+    for (uint32_t i = 0; i < len; i++) {
         uint8_t c = raw.data[i];
         out[i] = fold_of[c] > WIDE ? fold_of[c] : c;
     }
@@ -112,7 +115,8 @@ bool word_is_ideograph(struct bytes word)
     return word.len >= 3 && wide_kind(word, 0, &len) == IDEOGRAPH && len == word.len;
 }
 
-/* An ideograph of `len` bytes is at w->at: with the next one a word. False: none begins here. */
+/* Makes a word of the ideograph of `len` bytes at w->at and the next one. Returns false if no word
+ * begins here. */
 static bool next_ideographs(struct words *w, uint32_t len, struct word *out)
 {
     struct bytes s = w->source;
@@ -170,7 +174,7 @@ void text_fold_case(struct bytes raw, struct buf *out)
 {
     size_t from = out->len;
     text_change_case(raw, false, out);
-    for (size_t i = from; i + 1 < out->len; i++) /* a final sigma is a sigma */
+    for (size_t i = from; i + 1 < out->len; i++) /* A final sigma becomes a plain one. */
         if (out->data[i] == 0xcf && out->data[i + 1] == 0x82) out->data[i + 1] = 0x83;
 }
 
@@ -200,13 +204,15 @@ struct bytes word_without_accents(struct bytes word, const char *letters, uint8_
         if (n <= 0) return word;
         if (c >= 0xc0 && memmem(letters, strlen(letters), word.data + at, (size_t)n) == NULL)
             c = bare_letter(c);
-        len += (size_t)utf8proc_encode_char(c, out + len); /* never longer than it was */
+        /* The result is never longer than the input. */
+        len += (size_t)utf8proc_encode_char(c, out + len);
         at += (size_t)n;
     }
     return bytes_view(out, len);
 }
 
-/* A word with a backslash or a longer character in it, from its start. False: there was none, only marks. */
+/* Reads a word that has a backslash or a longer character, from its start. Returns false if there
+ * was only punctuation. */
 static bool next_wide(struct words *w, struct word *out)
 {
     UNINITIALIZED uint8_t raw[WORD_BYTES_MAX];
@@ -240,7 +246,7 @@ static bool next_wide(struct words *w, struct word *out)
         len += n;
     }
     w->at = at;
-    if (len == 0) { /* a mark of several bytes, or a backslash before nothing */
+    if (len == 0) { /* It was a mark of several bytes, or a backslash at the end. */
         if (at == start && at < s.len) w->at += n;
         return false;
     }

@@ -1,4 +1,5 @@
-/* engines/search/text/words.h: text to words. A pure function of bytes: what was put can be taken back by the same way. */
+/* engines/search/text/words.h: splits text into words. It is a pure function of the bytes, so a
+ * document can be removed by the same words with which it was added. */
 #ifndef MOON_SEARCH_WORDS_H
 #define MOON_SEARCH_WORDS_H
 
@@ -7,17 +8,17 @@
 
 #include "shard/base/bytes.h"
 
-#define WORD_BYTES_MAX 128u /* longer ones are cut, here and in queries */
+#define WORD_BYTES_MAX 128u /* Longer words are cut, both here and in queries. */
 
 struct word {
-    struct bytes text; /* folded; valid until the next word */
-    uint32_t at, len;  /* where it stands in the source, in bytes */
+    struct bytes text; /* The folded word, valid until the next one. */
+    uint32_t at, len;  /* Its position in the source, in bytes. */
 };
 /* Chinese and Japanese are written without spaces: each two neighbours are a word, and the last character of such a run is one
  * by itself. In a question it is not, unless it stands alone: then it means all words that begin with it. */
 enum words_of { WORDS_OF_DOCUMENT, WORDS_OF_QUESTION };
 struct words {
-    struct bytes source; /* at most 4 GiB of it are read */
+    struct bytes source; /* At most 4 GiB of it are read. */
     size_t at;
     enum words_of of;
     bool in_run;
@@ -32,7 +33,7 @@ static inline void words_begin(struct words *w, struct bytes source, enum words_
 }
 bool words_next(struct words *w, struct word *out);
 
-/* Is this one character of a script without spaces? */
+/* Returns true if the word is one character of a script without spaces. */
 bool word_is_ideograph(struct bytes word);
 
 /* Folds what is one word by itself, whatever it holds; returns the length in out[WORD_BYTES_MAX]. */
@@ -42,7 +43,8 @@ uint32_t word_fold(struct bytes raw, uint8_t *out);
 struct buf;
 void text_fold(struct bytes raw, struct buf *out);
 
-/* Append it in upper or lower case, and in the lower case by which tags are found and texts sorted. Bytes that are no UTF-8 stay. */
+/* These append the text in upper or lower case, and in the lower case by which tags are found and
+ * texts sorted. Bytes that are not UTF-8 stay. */
 void text_change_case(struct bytes raw, bool upper, struct buf *out);
 void text_fold_case(struct bytes raw, struct buf *out);
 /* Takes a folded word, and returns it or a text in out[WORD_BYTES_MAX]. `letters` keep their accents. */
@@ -52,6 +54,6 @@ struct bytes word_without_accents(struct bytes word, const char *letters, uint8_
 #define PHONETIC_MAX 16u
 uint32_t word_sound(struct bytes word, uint8_t *out);
 
-extern const char *const words_usual_stops[]; /* ends with NULL */
+extern const char *const words_usual_stops[]; /* The array ends with NULL. */
 
 #endif

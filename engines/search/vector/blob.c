@@ -6,7 +6,7 @@
 #include "engines/search/vector/kernels.h"
 #include "shard/base/assert.h"
 
-#define PIECE 64u /* numbers made wide at a time: they stay in the first cache */
+#define PIECE 64u /* This many numbers are widened at a time, so that they stay in the L1 cache. */
 
 typedef float loose_float __attribute__((aligned(1), may_alias));
 
@@ -29,7 +29,8 @@ static double from_bits(uint32_t bits)
 static double from_half(uint16_t half)
 {
     uint32_t sign = (uint32_t)(half & 0x8000) << 16, rest = half & 0x7fffu;
-    if (rest >= 0x7c00) return from_bits(sign | 0x7f800000u | rest << 13); /* no number */
+    /* It is infinite or NaN. */
+    if (rest >= 0x7c00) return from_bits(sign | 0x7f800000u | rest << 13);
     /* The exponent's bias differs by 112; so multiplied, numbers below the normal ones come out right, too. */
     return from_bits(sign | rest << 13) * 0x1p112;
 }
@@ -86,7 +87,7 @@ enum rc blob_read(enum vector_type type, uint32_t dim, struct bytes blob, double
     if (blob.len != (size_t)dim * blob_item_bytes(type)) return RC_INVALID;
     widen(type, blob.data, dim, out);
     double norm = length_of(out, dim);
-    if (!(norm <= (double)FLT_MAX)) return RC_INVALID; /* of what is no number, too */
+    if (!(norm <= (double)FLT_MAX)) return RC_INVALID; /* This test also rejects NaN. */
     *norm_out = norm;
     return RC_OK;
 }
@@ -119,7 +120,7 @@ static void add_bytes(const struct kernels *kernels, const double *a, const int8
                       bool apart, struct sums *out)
 {
     for (uint32_t at = 0; at < dim; at += PIECE) {
-        int8_t some[PIECE] = {0}; /* a loop of a fixed length becomes SIMD */
+        int8_t some[PIECE] = {0}; /* A loop of a fixed length becomes SIMD. */
         float floats[PIECE];
         struct sums s;
         uint32_t count = dim - at < PIECE ? dim - at : PIECE;
@@ -173,7 +174,7 @@ static uint64_t narrow(enum vector_type type, double x)
     switch (type) {
     case VECTOR_FLOAT32:
         return to_bits(x);
-    case VECTOR_FLOAT16: /* from_half(), backwards */
+    case VECTOR_FLOAT16: /* This is the reverse of from_half(). */
         return (x < 0 ? 0x8000u : 0) | (to_bits(fmin(fabs(x), 65504) * 0x1p-112) + 0x1000) >> 13;
     case VECTOR_BFLOAT16:
         return (to_bits(x) + 0x8000) >> 16;

@@ -6,7 +6,6 @@
 
 struct kernels;
 
-/* Bytes of one number. */
 /* Runs a statement for each index below `count`, in a way that becomes SIMD at -O2. The arrays that
  * it reads and writes must be the same or apart. */
 #define EACH_LANE(i, count, statement)                                                             \
@@ -24,8 +23,8 @@ struct kernels;
 #endif
 
 uint32_t blob_item_bytes(enum vector_type type);
-/* Into `out`, dim numbers, with the length of the vector. RC_INVALID: another size, no number (NaN, infinity), or
- * longer than a float can say. */
+/* Reads `dim` numbers into `out`, and gives the vector's length. Returns RC_INVALID if the size is
+ * wrong, a number is NaN or infinite, or the length exceeds a float. */
 MUST_CHECK enum rc blob_read(enum vector_type type, uint32_t dim, struct bytes blob, double *out,
                              double *norm_out);
 /* For cosines, gives `x` the length 1. Returns its length. */

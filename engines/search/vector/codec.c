@@ -21,7 +21,7 @@ static const float lloyd[5][8] = {
 /* Above 4 bits levels are even steps, which need no table: their best width, and the error. */
 static const struct {
     float step;
-    uint8_t units; /* of a step */
+    uint8_t units; /* The width of a step in whole units. */
 } even[9] = {[5] = {0.1881f, 4}, [6] = {0.1041f, 2}, [8] = {0.0308f, 1}};
 static const float errors[9] = {0,        0.3634f,  0.1175f,  0.03455f, 0.00950f,
                                 0.00349f, 0.00104f, 0.00030f, 0.00009f};
@@ -29,7 +29,7 @@ static const float errors[9] = {0,        0.3634f,  0.1175f,  0.03455f, 0.00950f
 static void make_levels(struct codec *c)
 {
     uint32_t count = 1u << c->bits, half = count / 2;
-    float sigma; /* in units of levels */
+    float sigma; /* It is in units of levels. */
     c->offset = c->bits == 8 ? 128 : 64;
     if (c->bits <= 4) {
         sigma = 63.0f / lloyd[c->bits][half - 1];
@@ -45,7 +45,7 @@ static void make_levels(struct codec *c)
             c->levels[i] = (uint8_t)(c->offset + units * i - units * (count - 1) / 2);
     }
     for (uint32_t i = 0; c->bits < 8 && i < 256; i++) {
-        uint32_t index = 0; /* levels rise: the next one, as long as that is nearer */
+        uint32_t index = 0; /* The levels ascend, so take the next one as long as it is nearer. */
         float x = ((float)i - 127.5f) / 2 + (float)c->offset;
         while (index + 1 < count && 2 * x > (float)(c->levels[index] + c->levels[index + 1]))
             index++;
@@ -80,7 +80,7 @@ static void make_signs(struct codec *c, uint64_t seed)
 
 /* ---- codes */
 
-/* The unit vector, turned, in c->width floats. */
+/* Writes the rotated unit vector into c->width floats. */
 static void turn(const struct codec *c, const double *x, double norm, float *out)
 {
     double inverse = norm > 0 ? 1 / norm : 0;
@@ -197,7 +197,7 @@ void codec_probe(const struct codec *c, const double *x, double norm, void *data
     float *turned = data;
     turn(c, x, norm, turned);
     float most = largest_of(turned, c->width), times = most > 0 ? PROBE_MAX / most : 0;
-    int8_t *to = data; /* behind what is still to be read */
+    int8_t *to = data; /* The output stays before what is still to be read. */
     int32_t sum = 0, square = 0;
     double product = 0;
     for (const float *y = turned; y < turned + c->width; y += CODEC_GROUP, to += CODEC_GROUP) {

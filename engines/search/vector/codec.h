@@ -12,38 +12,41 @@
 #include <stdint.h>
 
 #define CODEC_GROUP 64u
-#define PROBE_MAX 63 /* steps of a probe are in ± this: sums of 16 bits then hold what they must */
+#define PROBE_MAX 63 /* A probe's steps are within ± this, so that sums fit 16 bits. */
 
 struct kernels;
 struct codec {
     const struct kernels *kernels;
     uint32_t dim;
-    uint32_t width; /* dim in whole groups */
+    uint32_t width; /* The dimension, rounded up to whole groups. */
     uint32_t groups;
-    uint32_t bytes;     /* of a code */
-    uint8_t bits;       /* 1 … 6 or 8; 0: a node holds floats, and nothing is encoded */
-    uint8_t offset;     /* what kernels add to a level, to have it unsigned */
-    uint8_t levels[64]; /* of each index, offset added; of 8 bits the code is that itself */
-    uint8_t nearest
-        [256]; /* index of the level nearest to x, by 2 x + 128: between levels lies a half or a whole */
-    float spread; /* levels are a turned unit vector times this */
-    float error;  /* variance of an estimated cosine, at right angles: by the code alone */
-    uint32_t power, rounds; /* of the rotation */
-    float *signs;           /* rounds * width */
+    uint32_t bytes; /* The size of a code. */
+    uint8_t bits;   /* From 1 to 6, or 8. With 0 a node holds floats, and nothing is encoded. */
+    uint8_t offset; /* Kernels add this to a level to make it unsigned. */
+    /* The level of each index, with the offset. With 8 bits the code is the level itself. */
+    uint8_t levels[64];
+    /* The index of the level nearest to x, by 2 x + 128. The boundaries between levels are halves
+     * or wholes. */
+    uint8_t nearest[256];
+    float spread; /* Levels are a rotated unit vector times this. */
+    /* The variance that the code alone adds to an estimated cosine, at right angles. */
+    float error;
+    uint32_t power, rounds; /* The parameters of the rotation. */
+    float *signs;           /* It has rounds * width entries. */
 };
 
 /* What nodes are compared with: a query, or another node. */
 struct node;
 struct probe {
-    const void *data; /* width steps (int8) */
-    int32_t bias;     /* what the offset adds to products with it */
+    const void *data; /* It has `width` steps, as int8. */
+    int32_t bias;     /* What the offset adds to products with the probe. */
     float scale;
-    float error;             /* as codec.error, for the rounding of a query to steps */
-    float norm;              /* of the vector that was encoded */
-    float length;            /* as node.length */
-    const struct node *node; /* NULL for a query, which has the next two */
-    const float *floats;     /* as floats_of() */
-    double shift;            /* inner products: its product with the centre */
+    float error;             /* Like codec.error, for the rounding of a query to steps. */
+    float norm;              /* The norm of the vector that was encoded. */
+    float length;            /* It is as in node.length. */
+    const struct node *node; /* It is NULL for a query, which has the next two fields. */
+    const float *floats;     /* They are as floats_of() gives them. */
+    double shift;            /* For inner products: its product with the centre. */
 };
 
 void codec_init(struct codec *c, uint32_t dim, uint8_t bits, uint64_t seed,

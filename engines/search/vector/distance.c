@@ -14,7 +14,7 @@
 
 #define FLOAT_STEP 1.2e-7f
 #define BATCH_AHEAD 4u
-#define ALIKE_FACTOR 64.0f /* Of squares: eight times as near. */
+#define ALIKE_FACTOR 64.0f /* As a factor of squares, this means eight times as near. */
 
 static bool is_product(const struct vectors *v, const struct probe *p)
 {
@@ -41,7 +41,7 @@ void graph_query(const struct vectors *v, double *x, double norm, float *room, s
 static void by_codes(const struct vectors *v, const struct probe *p,
                      const struct node *const *nodes, uint32_t count, float *out)
 {
-    double norm = (double)p->norm; /* squares of floats may not fit one */
+    double norm = (double)p->norm; /* The squares of floats may not fit a float. */
     v->codec.kernels->cosines[v->codec.bits](&v->codec, p, nodes, count, out);
     for (uint32_t i = 0; i < count; i++) {
         double other = (double)nodes[i]->norm, product = norm * other * (double)out[i];
@@ -105,7 +105,7 @@ static void by_floats(const struct vectors *v, const struct probe *p,
     }
 }
 
-/* ---- the metrics */
+/* ---- The distance metrics. */
 
 /* Inner products are no metric: long vectors would be everybody's neighbours, and short ones nobody's. The graph is linked by the
  * distances between the vectors inverted in the unit sphere, x / |x|², where the long ones lie together in the middle. */
@@ -127,7 +127,8 @@ bool graph_are_alike(struct vectors *v, const struct probe *p, const struct node
     return between * ALIKE_FACTOR < distance;
 }
 
-/* The usual case in one pass. False: one of them has floats, or is a vector of zeros. */
+/* Handles the usual case in one pass. Returns false if one of the nodes has floats, or is a vector
+ * of zeros. */
 static bool by_cosines(const struct vectors *v, const struct probe *p,
                        const struct node *const *nodes, uint32_t count, float *out)
 {
@@ -154,7 +155,8 @@ static __attribute__((noinline)) void by_any_metric(struct vectors *v, const str
         if (v->with_floats > 0 || v->graph->has_floats) sharpen(v, p, nodes, count, out);
     }
     if (v->opts.metric == VECTOR_COSINE) {
-        for (uint32_t i = 0; i < count; i++) /* a vector of zeros is at right angles to all */
+        /* A vector of zeros is at right angles to all others. */
+        for (uint32_t i = 0; i < count; i++)
             out[i] = p->length * nodes[i]->length > 0 ? out[i] / 2 : 1;
     } else if (v->opts.metric == VECTOR_IP) {
         for (uint32_t i = 0; i < count; i++)
@@ -178,7 +180,7 @@ uint64_t graph_us(const struct vectors *v, uint64_t before)
     return (v->compared - before) * ns / 1000;
 }
 
-/* ---- errors */
+/* ---- Bounds on rounding errors. */
 
 /* What floats lose: in their sums, and where the numbers were rounded to become floats. */
 static double rounding_slack(const struct vectors *v, const struct probe *p, const struct node *n,

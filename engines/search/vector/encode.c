@@ -12,8 +12,8 @@
 #include "shard/base/mem.h"
 
 #define CENTRE_VECTORS 32u
-#define CENTRE_SHARE_MIN                                                                           \
-    0.25 /* of the mean squared length: a centre that takes less is not worth having */
+/* A centre that removes less than this share of the mean squared length is not worth having. */
+#define CENTRE_SHARE_MIN 0.25
 
 /* ---- floats */
 
@@ -110,9 +110,9 @@ void node_encode(struct vectors *v, struct node *n, double *x, double norm, floa
     make_code(v, n, x, norm, scratch);
 }
 
-/* ---- the centre */
+/* ---- Choosing the centre of the codes. */
 
-/* Into `mean`. False: it lies near the origin. */
+/* Computes the mean. Returns false if it is near the origin. */
 static bool find_mean(const struct vectors *v, double *mean)
 {
     double lengths = 0, square = 0;

@@ -24,9 +24,11 @@ struct walk {
     struct probe probe;
     struct beam beam;
     struct seen seen;
-    const struct vector_filter *filters; /* By seat; NULL: all documents may be found. */
-    bool hop; /* few pass: neighbours of those that do not are looked at in their place */
-    struct nearest *within; /* also gets all that are estimated in `radius`; NULL: not asked */
+    /* They are indexed by seat. If it is NULL, all documents may be found. */
+    const struct vector_filter *filters;
+    bool hop; /* Few documents pass, so the neighbours of those that do not are examined instead. */
+    /* If not NULL, it also gets all nodes that are estimated to be within `radius`. */
+    struct nearest *within;
     float radius;
     bool saw_beyond; /* It has met a node outside the radius. */
 };
@@ -44,18 +46,18 @@ enum repair_stage {
 };
 struct repair {
     enum repair_stage stage;
-    uint32_t at; /* node, or word of the bits */
+    uint32_t at; /* The current node, or word of the bits. */
     bool moved;
     struct seen reached, followed;
 };
 
 /* The node that is on its way into the graph. */
 struct insert {
-    uint32_t id;        /* NO_NODE: none */
-    uint32_t at;        /* links that were answered */
-    uint32_t epoch;     /* graph_enter() */
+    uint32_t id;        /* It is NO_NODE if there is none. */
+    uint32_t at;        /* The number of its links that were answered. */
+    uint32_t epoch;     /* The result of graph_enter(). */
     uint8_t level, top; /* The level being linked, and the highest one that is. */
-    bool first;         /* level */
+    bool first;         /* It is on its first level. */
     bool again;         /* It was linked already, before it had floats. */
     enum { INSERT_WALK, INSERT_BACK } stage;
 };
@@ -66,14 +68,14 @@ struct insert {
 /* The recall of some searches for stored vectors: sample.c. */
 struct sample {
     struct vector_plan *plan; /* The current query's plan, or NULL. */
-    uint32_t asked;           /* queries so far */
-    uint32_t node;            /* whose vector is the query */
+    uint32_t asked;           /* The number of queries so far. */
+    uint32_t node;            /* The node whose vector is the query. */
     uint32_t at;              /* The next node to compare with it. */
     struct nearest nearest;
     uint32_t found, wanted;
     uint32_t doublings;       /* The queries try this many doublings of EF_MIN. */
     _Atomic uint32_t ef;      /* The default that the last sample found to be enough, or 0. */
-    _Atomic uint64_t changes; /* graph.changes when the last sample ended */
+    _Atomic uint64_t changes; /* The value of graph.changes when the last sample ended. */
     _Atomic double recall;
 };
 
@@ -84,19 +86,19 @@ struct graph {
     uint64_t id; /* No other graph has it, in all likelihood not in another process either. */
     uint32_t seats;
     struct codec codec;
-    _Atomic uint32_t entry; /* where walks begin; NO_NODE: there is no graph */
+    _Atomic uint32_t entry; /* The node at which walks begin, or NO_NODE if there is no graph. */
     _Atomic bool has_floats, is_centred, is_closed;
-    float *centre; /* NULL: the origin. It is set before is_centred. */
+    float *centre; /* NULL means the origin. It is set before is_centred. */
     struct directory directory;
 
     /* Guards changes of the entry, the heir, strays, chains of twins, chores, the centre, members and the restore's stage. */
     pthread_mutex_t lock;
-    _Atomic uint32_t count;  /* documents */
-    _Atomic uint32_t linked; /* nodes */
-    _Atomic uint32_t dead;   /* removed, still in the graph */
+    _Atomic uint32_t count;  /* The number of documents. */
+    _Atomic uint32_t linked; /* The number of linked nodes. */
+    _Atomic uint32_t dead;   /* The nodes that are removed, but still in the graph. */
     /* Nodes linked or removed since it was last seen that all can be reached. */
     _Atomic uint32_t unproven;
-    _Atomic uint64_t changes; /* documents put and removed */
+    _Atomic uint64_t changes; /* Counts the documents that were put and removed. */
     /* The running walks and insertions, by the parity of the epoch in which they began. */
     _Atomic uint32_t epoch, readers[2];
     _Atomic uint32_t
@@ -129,13 +131,13 @@ struct vectors {
     struct codec codec; /* A copy of the graph's. */
     struct store store;
 
-    uint32_t count;        /* documents */
-    uint32_t floats_width; /* dim, in whole lanes */
-    uint32_t with_floats;  /* nodes */
+    uint32_t count;        /* The number of its documents. */
+    uint32_t floats_width; /* The dimension, rounded up to whole lanes. */
+    uint32_t with_floats;  /* The number of its nodes that have floats. */
     float blur;            /* distance.c */
     bool is_centred;       /* Its codes are made with the graph's centre. */
-    const float *centre;   /* NULL: the origin */
-    struct {               /* the vector that is being put: its owner may not show it yet */
+    const float *centre;   /* NULL means the origin. */
+    struct {               /* The vector that is being put, which its owner may not show yet. */
         uint32_t doc;
         struct bytes blob;
     } putting;
@@ -143,14 +145,14 @@ struct vectors {
     bool is_freed; /* It has given up its share of the graph. */
     uint32_t restored, restore_turn, restore_kept;
     size_t restore_at;
-    uint32_t *tail; /* nodes that wait to be linked */
+    uint32_t *tail; /* The nodes that wait to be linked. */
     uint32_t tail_count, tail_cap;
     uint32_t *recent; /* The last RECENT_MAX nodes that left the tail, by `departures`. */
     /* So many of all members' vectors are looked at one by one: no graph below it, and no longer tail. */
     uint32_t few;
-    uint64_t compared; /* codes so far: what time is measured by */
-    uint64_t changes;  /* documents put and removed */
-    uint32_t searches; /* open ones */
+    uint64_t compared; /* The number of codes compared so far, by which time is measured. */
+    uint64_t changes;  /* Counts the documents that were put and removed. */
+    uint32_t searches; /* The number of open searches. */
 
     struct walk build;
     struct insert insert;
@@ -160,7 +162,7 @@ struct vectors {
     uint64_t *keys;
     uint32_t keys_cap;
     uint32_t *gone, *links;
-    struct seen spare; /* of the last walk, for the next */
+    struct seen spare; /* The last walk's set, for reuse. */
 
     _Atomic uint64_t departures; /* How many nodes have gone from the tail into the graph. */
     _Atomic bool has_chores;
@@ -170,7 +172,7 @@ struct vectors {
 /* A node that a walk has found. */
 struct candidate {
     uint32_t doc, node;
-    float least; /* of its likely distances */
+    float least; /* The least of its likely distances. */
 };
 
 /* A query, and what a walk has found for it: plan.c. */
@@ -179,9 +181,9 @@ struct vector_plan {
     uint32_t seats, dim, k, ef;
     float radius;
     bool ranged;
-    bool is_centred; /* as the vectors were when the probe was made */
+    bool is_centred; /* The state of the vectors when the probe was made. */
     double *x, norm; /* The query's vector. */
-    float *room;     /* of its probe */
+    float *room;     /* The memory of its probe. */
     size_t room_bytes;
 
     enum { PLAN_SCANS, PLAN_WALKS, PLAN_SPREADS, PLAN_HAS_WALKED } stage;
@@ -189,9 +191,9 @@ struct vector_plan {
     struct vectors *guest; /* For a detached walk: what it needs of its member. */
     struct nearest within;
     uint32_t epoch, at;
-    uint64_t passing; /* about how many may be found */
-    uint64_t spent;   /* codes compared */
-    uint32_t found;   /* candidates */
+    uint64_t passing; /* About how many documents may be found. */
+    uint64_t spent;   /* The number of codes compared. */
+    uint32_t found;   /* The number of candidates. */
 
     bool guesses;
     float guess; /* The k-th nearest is most likely no farther. The bar begins here. */
@@ -229,17 +231,20 @@ void plan_share(struct vector_plan *plan, const struct vector_hit *hits, uint32_
 
 /* ---- distance.c */
 
-/* From a query: distances as in vector_hit, estimated. From a node: those by which the graph is linked. */
+/* From a query, these are estimates of the distances in vector_hit. From a node, they are those by
+ * which the graph is linked. */
 void graph_distances(struct vectors *v, const struct probe *p, const struct node *const *nodes,
                      uint32_t count, float *out);
-/* What was done since v->compared was `before`. */
+/* Estimates the microseconds of work since v->compared was `before`. */
 uint64_t graph_us(const struct vectors *v, uint64_t before);
-#define SLACK_LIKELY 3.3f /* standard deviations: exceeded in one case of 2,000 */
-#define SLACK_SURE 6.5f   /* in one of 25 billion */
+/* These are standard deviations. This one is exceeded in one case of 2,000. */
+#define SLACK_LIKELY 3.3f
+#define SLACK_SURE 6.5f /* This one is exceeded in one case of 25 billion. */
 /* By how much the distance of a query from a node may differ from what was estimated. */
 float graph_slack(const struct vectors *v, const struct probe *p, const struct node *n,
                   float distance, float deviations);
-/* Is `excess` more than SLACK_SURE at any distance? It is quicker to say than the slack. */
+/* Returns true if `excess` is more than SLACK_SURE at any distance, which is quicker to compute
+ * than the slack. */
 HOT_INLINE bool graph_is_beyond(const struct vectors *v, const struct probe *p,
                                 const struct node *n, float excess)
 {
@@ -249,9 +254,10 @@ HOT_INLINE bool graph_is_beyond(const struct vectors *v, const struct probe *p,
     float beyond = excess - 0.001f * (p->length + n->length) * (p->length + n->length);
     return beyond > 0 && most < 0.16f && beyond * beyond > 4 * most * lengths * lengths;
 }
-/* Are two nodes so near that their codes say little of how near? */
+/* Returns true if two nodes are so near that their codes say little about their distance. */
 bool graph_is_blurred(struct vectors *v, const struct probe *p, const struct node *n);
-/* Seen from the probe at `distance`, are these two as good as one? Only nodes with floats can be. */
+/* Returns true if, seen from the probe at `distance`, these two are as good as one. Only nodes with
+ * floats can be. */
 bool graph_are_alike(struct vectors *v, const struct probe *p, const struct node *a,
                      const struct node *b, float distance);
 /* `x` is the query, which is changed; `room` has v->floats_width + v->codec.width floats. */
@@ -264,13 +270,15 @@ void node_encode(struct vectors *v, struct node *n, double *x, double norm, floa
 /* Chooses the centre when there are enough vectors, or takes the one that another member chose. */
 void centre_choose(struct vectors *v);
 void floats_make(const struct vectors *v, const double *x, float *out);
-/* The vector, for cosines of length 1, in v->floats_width floats. NULL: the node has only its code. */
+/* Returns the vector in v->floats_width floats, with length 1 for cosines, or NULL if the node has
+ * only its code. */
 HOT_INLINE const float *floats_of(const struct vectors *v, const struct node *n)
 {
     if (v->codec.bits == 0) return (const void *)n->code;
     return node_has_floats(n) ? store_rest(&v->store, n)->floats : NULL;
 }
-/* Reads them from the document of one of the member's nodes. False: it has none, or there is no memory. */
+/* Reads the floats from the document of one of the member's nodes. Returns false if it has none, or
+ * memory runs out. */
 bool floats_fetch(struct vectors *v, const struct node *n);
 /* Asks the owner of another member's node to do that. */
 void floats_request(struct vectors *v, uint32_t id);
@@ -281,22 +289,23 @@ void node_give(struct vectors *v, uint32_t id);
 /* ---- saved.c */
 
 bool restore_wanted(const struct vectors *v);
-void restore_step(struct vectors *v); /* some µs of it */
+void restore_step(struct vectors *v); /* Does a few µs of the restore. */
 void restore_free(struct graph *g);
 
 /* ---- sample.c */
 
 bool sample_wanted(const struct vectors *v);
-/* Some µs of it, with the upkeep held. True: a query is running, and no repair may begin. */
+/* Does a few µs of sampling, with the upkeep held. Returns true while a query is running, when no
+ * repair may begin. */
 bool sample_step(struct vectors *v);
 void sample_stop(struct vectors *v);
 
-/* ---- walking */
+/* ---- Walking the graph. */
 
 void seen_clear(struct seen *s, const struct vectors *v);
 void seen_grow(struct seen *s, uint32_t words);
 void seen_free(struct seen *s);
-/* True: it was there. */
+/* Returns true if the node was in the set already. */
 HOT_INLINE bool seen_add(struct seen *s, uint32_t node)
 {
     if (unlikely(node / 64 >= s->words)) seen_grow(s, node / 64 + 16);
@@ -313,15 +322,16 @@ HOT_INLINE bool seen_has(const struct seen *s, uint32_t node)
 uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t entry, uint32_t level);
 /* Empties the beam and puts `from` into it. */
 void walk_begin(struct walk *w, uint32_t want, uint32_t from);
-/* Puts those into the beam to whom no way may lead. */
+/* Puts the nodes that no link may lead to into the beam. */
 void walk_strays(struct walk *w);
-/* Looks at the neighbours of the nearest node that was not walked yet. False: there is none. */
+/* Examines the neighbours of the nearest node that was not walked yet. Returns false if there is
+ * none. */
 bool walk_on(struct walk *w, uint32_t level);
 HOT_INLINE bool filter_passes(const struct vector_filter *f, uint32_t doc)
 {
     return f->only == NULL || (doc < f->docs_max && (f->only[doc / 64] >> doc % 64 & 1) != 0);
 }
-/* May the node's document be found? */
+/* Returns true if the node's document may be found. */
 HOT_INLINE bool walk_passes(const struct walk *w, uint32_t id)
 {
     const struct store *s = &w->v->store;
@@ -354,7 +364,7 @@ uint32_t links_read(const struct vectors *v, struct node *n, uint32_t level, uin
 /* Replaces the list, and keeps node.known right. */
 void links_write(struct vectors *v, struct node *n, uint32_t level, const uint32_t *ids,
                  uint32_t count);
-/* False: the list has it already, or is full. */
+/* Returns false if the list has the link already, or is full. */
 bool links_add(struct vectors *v, struct node *n, uint32_t level, uint32_t id);
 
 /* A node as probe; `room` is one of v->probes. */
@@ -365,10 +375,10 @@ uint32_t graph_choose(struct vectors *v, const uint64_t *keys, uint32_t keys_cou
                       uint32_t count, uint32_t most);
 /* `from` links to `to`; if it has all links it may have, the best are chosen anew. */
 void graph_link_back(struct vectors *v, uint32_t from, uint32_t to, uint32_t level);
-/* Sees to it that the nearest neighbour of a node links to it. */
+/* Makes sure that a node's nearest neighbour links to it. */
 void graph_tie_in(struct vectors *v, uint32_t id);
 void stray_add(struct vectors *v, uint32_t id);
-void strays_sift(struct vectors *v); /* others may have come to know some */
+void strays_sift(struct vectors *v); /* Drops the strays that other nodes link to by now. */
 /* A linked node is removed. The caller holds the graph's lock. */
 void node_bury(struct vectors *v, uint32_t id);
 
@@ -394,15 +404,16 @@ void heir_offer(struct vectors *v, uint32_t id);
 
 /* ---- twins.c */
 
-#define TWIN_PLACES 8u /* of a walk's nearest, among which a twin is */
-/* Takes it out of the tail and hangs it on one of the nearest that has its vector. False: there is none. */
+#define TWIN_PLACES 8u /* A twin is looked for among this many of a walk's nearest nodes. */
+/* Takes the node out of the tail, and attaches it to one of the nearest that has the same vector.
+ * Returns false if there is none. */
 bool twin_join(struct vectors *v, uint32_t id, const struct beam *near);
 /* The document of a twin or of a linked node is gone. */
 void twin_remove(struct vectors *v, uint32_t id);
 
-/* ---- repair.c: removed nodes leave the graph, and whoever cannot be reached is tied to it again */
+/* ---- repair.c: removed nodes leave the graph, and unreachable ones are linked to it again. */
 
-/* Some µs of a repair or a sample. False: there is nothing that this member can do now. */
+/* Does a few µs of a repair or a sample. Returns false if this member can do nothing now. */
 bool upkeep_step(struct vectors *v);
 bool upkeep_wanted(const struct vectors *v);
 bool upkeep_try_hold(struct graph *g);

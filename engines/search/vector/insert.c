@@ -10,7 +10,7 @@
 #include "shard/base/rng.h"
 
 #define STEP_WALKED 4u
-#define CROWD 8u /* so many blurred neighbours are put in order by rescoring; more need floats */
+#define CROWD 8u /* Rescoring orders up to this many blurred neighbours. More need floats. */
 
 /* ---- links of one level */
 
@@ -48,7 +48,7 @@ void graph_relink(struct vectors *v, uint32_t id)
     uint32_t entry = v->graph->entry;
     if (id == entry || entry == NO_NODE) return;
     v->build.probe = graph_probe(v, id, 2u * v->opts.m + 1);
-    /* From the entry itself, though the way is longer: all that is found can be reached. */
+    /* Starting from the entry is the longer way, but everything found from there is reachable. */
     begin_level(v, id, entry);
     while (walk_on(&v->build, 0)) {
     }
@@ -58,7 +58,8 @@ void graph_relink(struct vectors *v, uint32_t id)
 
 /* ---- levels */
 
-/* By chance, but the same for the same vector: twins meet on the highest level of the first. */
+/* The level is random, but the same for the same vector, so twins meet on the first one's highest
+ * level. */
 static uint8_t level_of(const struct vectors *v, const struct node *n)
 {
     struct rng r;
@@ -92,7 +93,7 @@ void graph_strip(struct vectors *v, struct node *n)
     n->marks &= (uint8_t)~MARK_LEVEL;
 }
 
-/* ---- one node */
+/* ---- Inserting one node. */
 
 void heir_offer(struct vectors *v, uint32_t id)
 {
@@ -183,7 +184,7 @@ static bool is_crowded(struct vectors *v, const struct node *n)
            graph_is_blurred(v, &v->build.probe, store_node(&v->store, beam_node(b->items[CROWD])));
 }
 
-/* The walk of a level is through. */
+/* Chooses a level's links once its walk has ended. */
 static void choose(struct vectors *v)
 {
     struct insert *i = &v->insert;
@@ -207,7 +208,7 @@ static void choose(struct vectors *v)
     begin_level(v, i->id, beam_node(v->build.beam.items[0]));
 }
 
-/* One neighbour links back; after the last, the level above. */
+/* Makes one neighbour link back. After the last one, it moves to the level above. */
 static void back(struct vectors *v)
 {
     struct insert *i = &v->insert;
@@ -239,7 +240,7 @@ void insert_step(struct vectors *v)
         }
 }
 
-/* ---- what it takes beside the nodes, from the first one on */
+/* ---- The working memory, which is allocated with the first node. */
 
 void insert_prepare(struct vectors *v)
 {

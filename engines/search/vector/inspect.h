@@ -6,11 +6,12 @@
 
 /* These three are for a graph with one member. */
 uint32_t vectors_top_level(const struct vectors *v);
-/* On how many levels the document has links; 0: it is no node of the graph. */
+/* Returns on how many levels the document has links, or 0 if it is not in the graph. */
 uint32_t vectors_levels(const struct vectors *v, uint32_t doc);
 /* The documents that it links to on one of these; docs_out has room for 2 m. Returns their number. */
 uint32_t vectors_links(const struct vectors *v, uint32_t doc, uint32_t level, uint32_t *docs_out);
-/* vectors_free() for `max` nodes at a time; *cursor is 0 at first. True: it is gone. */
+/* Is like vectors_free(), for `max` nodes at a time. *cursor starts at 0. Returns true when it is
+ * gone. */
 bool vectors_free_slice(struct vectors *v, uint32_t *cursor, uint32_t max);
 
 #define TRACE_STEPS_MAX 512u

@@ -8,8 +8,8 @@
 
 /* Sums over the components of two vectors. */
 struct sums {
-    double first;  /* products, or the squares of differences */
-    double square; /* of the second vector, beside products */
+    double first;  /* The products, or the squares of the differences. */
+    double square; /* With products: the square of the second vector. */
 };
 
 struct kernels {
@@ -33,8 +33,8 @@ float plain_floats(const float *a, const float *b, uint32_t count, bool apart);
 void plain_rotate(const struct codec *c, float *x);
 void plain_sums(const double *a, const float *b, uint32_t count, bool apart, struct sums *out);
 
-#define PREFETCH_AHEAD                                                                             \
-    12u /* Nodes. Each lies on another page, and misses of the TLB overlap too. */
+/* This many nodes are prefetched. Each is on another page, and TLB misses overlap too. */
+#define PREFETCH_AHEAD 12u
 
 HOT_INLINE void prefetch_node(const struct node *n, uint32_t code_bytes)
 {
@@ -44,7 +44,7 @@ HOT_INLINE void prefetch_node(const struct node *n, uint32_t code_bytes)
 }
 
 #define KERNELS_MAX 4u
-/* Those that this processor runs, the best first. Returns how many. */
+/* Lists the kernels that this processor can run, the best first. Returns their number. */
 uint32_t kernels_usable(const struct kernels *out[KERNELS_MAX]);
 
 #endif

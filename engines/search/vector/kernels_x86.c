@@ -1,5 +1,7 @@
-/* engines/search/vector/kernels_x86.c: AVX2, and AVX-512 with VNNI. Levels are looked up as unsigned bytes, the offset in them, for the instruction that
- * multiplies takes one side so; the probe's bias goes at the end. Sums of 16 bits cannot overflow: PROBE_MAX. */
+/* engines/search/vector/kernels_x86.c: kernels for AVX2, and for AVX-512 with VNNI. Levels are
+ * looked up as unsigned bytes that include the offset, because the multiplying instruction takes
+ * one side unsigned. The probe's bias is subtracted at the end. PROBE_MAX keeps the 16-bit sums
+ * from overflowing. */
 #if defined(__x86_64__)
 
 #include "engines/search/vector/kernels_x86.h"

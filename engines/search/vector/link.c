@@ -1,8 +1,9 @@
-/* engines/search/vector/link.c: who links to whom.
+/* engines/search/vector/link.c: chooses and maintains the links between nodes.
  *
- * Neighbours are chosen by distances between codes, on both sides of each comparison: a vector and a code differ from two codes
- * by the error of rounding, and among near-equal vectors that error alone would decide. Equal distance is not nearer: else
- * thousands of equal vectors would link to each other only, and nobody would find out of them. */
+ * Neighbours are chosen by distances between codes, on both sides of each comparison. A vector and
+ * a code differ from two codes by the rounding error, which alone would decide among near-equal
+ * vectors. An equal distance does not count as nearer. Otherwise thousands of equal vectors would
+ * link only to each other, and no walk would get out of them. */
 #include "engines/search/vector/graph.h"
 
 #define LOCKS 1021u
@@ -38,7 +39,7 @@ static void set_count(const struct vectors *v, struct node *n, uint32_t level, u
         n->upper[(size_t)(level - 1) * (v->opts.m + 1u)] = count;
 }
 
-/* At the most nobody counts any more: it never is the last link that goes. */
+/* Counts the links to a node. The count saturates, and then no link counts as its last. */
 static void know(struct vectors *v, uint32_t id, int32_t more)
 {
     struct node *n = store_node(&v->store, id);
@@ -96,7 +97,7 @@ bool links_add(struct vectors *v, struct node *n, uint32_t level, uint32_t id)
     return true;
 }
 
-/* ---- choosing */
+/* ---- Choosing neighbours. */
 
 static bool is_nearer_to_one(struct vectors *v, const struct node *n, float distance,
                              const struct probe *chosen, uint32_t count)
@@ -125,7 +126,7 @@ uint32_t graph_choose(struct vectors *v, const uint64_t *keys, uint32_t keys_cou
     return count;
 }
 
-/* ---- linking */
+/* ---- Linking nodes. */
 
 static void sort(uint64_t *keys, uint32_t count)
 {
@@ -240,7 +241,8 @@ void graph_link_back(struct vectors *v, uint32_t from, uint32_t to, uint32_t lev
     node_unlock(n);
 }
 
-/* If the neighbour's list is full, the node goes between it and one that it links to: whoever was reached that way still is. */
+/* If the neighbour's list is full, the node is inserted between it and one that it links to, so all
+ * that was reachable that way still is. */
 void graph_tie_in(struct vectors *v, uint32_t id)
 {
     struct node *n = store_node(&v->store, id);

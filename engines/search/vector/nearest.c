@@ -3,9 +3,9 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-#define BEAM_MAX 16384u /* beyond it what is farthest is let go, hidden or not */
+#define BEAM_MAX 16384u /* Beyond this size the farthest items are dropped, hidden or not. */
 
-/* ---- nearest */
+/* ---- The list of the nearest hits. */
 
 /* Puts `key` where `at` is free, and moves greater ones up. */
 static void sink(uint64_t *items, uint32_t count, uint32_t at, uint64_t key)
@@ -63,7 +63,7 @@ void nearest_free(struct nearest *n)
     mem_free(MEM_ENGINE, n->items, sizeof *n->items * n->cap);
 }
 
-/* ---- beam */
+/* ---- The beam of candidates. */
 
 void beam_begin(struct beam *b, uint32_t want)
 {
@@ -77,7 +77,7 @@ static void drop_last(struct beam *b)
     b->found -= (b->items[--b->count] & BEAM_HIDDEN) == 0;
 }
 
-/* Hidden ones behind the last that is wanted lead to nothing nearer. */
+/* Hidden nodes after the last wanted one lead to nothing nearer. */
 static void cut(struct beam *b)
 {
     while (b->found > b->want)

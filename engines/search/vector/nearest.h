@@ -1,8 +1,9 @@
-/* engines/search/vector/nearest.h: two collections of what is near, in numbers of 64 bits: the distance above, who it is
- * below, so that one comparison orders both.
+/* engines/search/vector/nearest.h: two collections of near items. An item is a 64-bit number with
+ * the distance in its upper half and an id in the lower, so that one comparison orders both.
  *
- * `nearest` keeps the `want` least, as a heap. `beam` keeps nodes in order while a graph is walked: all that are no farther
- * than the want-th of those that may be found, so that a walk passes through what is removed or filtered out. */
+ * `nearest` keeps the `want` least, as a heap. `beam` keeps nodes in order during a walk: all that
+ * are no farther than the want-th of those that may be found, so that the walk passes through
+ * removed or filtered nodes. */
 #ifndef MOON_SEARCH_VECTOR_NEAREST_H
 #define MOON_SEARCH_VECTOR_NEAREST_H
 
@@ -12,7 +13,7 @@
 #include <stdint.h>
 #include <string.h>
 
-/* Keeps the order of distances; what is no number comes last. */
+/* The key preserves the order of distances, with NaN last. */
 HOT_INLINE uint64_t near_key(float distance, uint32_t who)
 {
     uint32_t bits;
@@ -32,29 +33,30 @@ HOT_INLINE float near_distance(uint64_t key)
 
 #define NEAREST_ALL UINT32_MAX
 struct nearest {
-    uint64_t *items; /* the greatest first; if all are wanted, in the order they came */
+    /* A heap with the greatest first or, if all are wanted, the order of arrival. */
+    uint64_t *items;
     uint32_t count, cap, want;
 };
 void nearest_push(struct nearest *n, uint64_t key);
-void nearest_sort(struct nearest *n); /* the least first; nothing can be pushed then */
+void nearest_sort(struct nearest *n); /* Sorts the least first. Nothing can be pushed afterwards. */
 /* The same in so many steps at a time. *done is 0 at first. Returns true if it must be called again. */
 bool nearest_sort_some(struct nearest *n, uint64_t *done, uint64_t steps);
 void nearest_free(struct nearest *n);
-/* Would it be kept? */
+/* Returns true if the key would be kept. */
 HOT_INLINE bool nearest_takes(const struct nearest *n, uint64_t key)
 {
     return n->count < n->want || key < n->items[0];
 }
 
-#define BEAM_HIDDEN 1u /* may be walked through, not found */
+#define BEAM_HIDDEN 1u /* The node may be walked through, but not found. */
 #define BEAM_WALKED 2u
 struct beam {
-    uint64_t *items; /* who: node << 2 | BEAM_… */
+    uint64_t *items; /* Each item's id is node << 2 | BEAM_…. */
     uint32_t count, cap;
-    uint32_t want, found; /* found: those not hidden */
-    uint32_t next;        /* all before it are walked */
+    uint32_t want, found; /* `found` counts the items that are not hidden. */
+    uint32_t next;        /* All items before this one have been walked. */
 };
-void beam_begin(struct beam *b, uint32_t want); /* empties it, keeps its memory */
+void beam_begin(struct beam *b, uint32_t want); /* Empties the beam, and keeps its memory. */
 void beam_push(struct beam *b, float distance, uint32_t node, bool hidden);
 /* False if beam_push() would surely drop it, as it does most. */
 HOT_INLINE bool beam_may_take(const struct beam *b, float distance)
@@ -73,7 +75,7 @@ HOT_INLINE uint32_t beam_place(const struct beam *b, uint64_t key)
     }
     return at;
 }
-/* The nearest that was not walked, marked so; UINT32_MAX: none. */
+/* Returns the nearest node that was not walked yet and marks it, or UINT32_MAX. */
 uint32_t beam_next(struct beam *b);
 void beam_free(struct beam *b);
 static inline uint32_t beam_node(uint64_t item)

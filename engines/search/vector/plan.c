@@ -14,7 +14,7 @@
 
 #define STEP_WALKED 8u
 #define PREFETCHED 256u
-#define GUESS_SLACKS 0.5f /* Above the k-th estimate. */
+#define GUESS_SLACKS 0.5f /* The guess is this many slacks above the k-th estimate. */
 
 /* ---- the query */
 
@@ -105,7 +105,7 @@ static bool is_worth_walking(const struct vectors *v, const struct vector_query 
     if (q->exact || g->is_closed || g->entry == NO_NODE || ef > EF_GRAPH_MAX || passing <= v->few)
         return false;
     double share = fmin(1, (double)passing / fmax(1, g->count));
-    if (share < 0.05) return false; /* hops would miss one in ten */
+    if (share < 0.05) return false; /* Below this share, hops would miss one in ten. */
     /* What either way costs, in codes compared in order. */
     double over = 200.0 * ef, through = 31.0 * ef / share;
     *hops_out = over < through && !is_ranged(q);
@@ -178,7 +178,7 @@ static void add_candidate(struct vector_plan *p, uint32_t id, float least)
     p->found++;
 }
 
-/* The node if it may be found, and as many of its twins as are wanted. */
+/* Adds the node if it may be found, and as many of its twins as are wanted. */
 static void add_node(struct vector_plan *p, uint32_t id, float least)
 {
     struct vectors *v = p->walk.v;
@@ -225,7 +225,8 @@ static void end_walk(struct vectors *v, struct vector_plan *p)
     vector_plan_stop(v, p);
     if (has_found_too_few(p)) return;
     p->stage = PLAN_HAS_WALKED;
-    p->guesses = p->guesses && !p->ranged && p->found >= 2 * p->k; /* Or there is little to save. */
+    /* With fewer candidates, a guess would save little. */
+    p->guesses = p->guesses && !p->ranged && p->found >= 2 * p->k;
     if (p->guesses) p->bar = p->guess = guess;
 }
 
@@ -289,7 +290,7 @@ void vector_plan_stop_detached(struct vector_plan *p)
     p->guest = NULL;
 }
 
-/* ---- what the members tell each other */
+/* ---- What the members of a team share. */
 
 bool vector_plan_failed(const struct vector_plan *p)
 {

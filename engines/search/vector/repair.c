@@ -1,12 +1,15 @@
-/* engines/search/vector/repair.c: removed nodes are walked through until they are an eighth of the graph. Then in one pass all
- * links leave them, and they are free. Links to others stay as they are; only gaps are filled, from the neighbours of those
- * that go: choosing all anew found less.
+/* engines/search/vector/repair.c: repairs the graph. Removed nodes are walked through until they
+ * are an eighth of the graph. One pass then removes all links to them, and frees them. Other links
+ * stay as they are; only the gaps are filled, from the neighbours of the removed nodes, because
+ * choosing all links again gave lower recall.
  *
- * Choosing links for their directions can leave a node to which nobody links. So now and then all are visited from the entry,
- * and who was not reached is tied to those that were.
+ * Choosing links for their directions can leave a node without an incoming link. So from time to
+ * time all nodes are visited from the entry, and those that were not reached are linked to those
+ * that were.
  *
- * One member at a time does a step, for the nodes of all, while the others search and link. So a repair waits twice for those who
- * began before: after marking, since they may still link to a marked node, and before freeing, since they may still visit one. */
+ * One member at a time does a step, for the nodes of all, while the others search and link. So a
+ * repair waits twice for work that began earlier: after marking, since it may still link to a
+ * marked node, and before freeing, since it may still visit one. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
@@ -126,7 +129,7 @@ static void forget_heir(struct graph *g)
     pthread_mutex_unlock(&g->lock);
 }
 
-/* The entry goes, too: walks begin at the highest that stays. */
+/* If the entry is removed too, walks begin at the highest node that stays. */
 static void move_entry(struct vectors *v)
 {
     struct graph *g = v->graph;
@@ -135,7 +138,7 @@ static void move_entry(struct vectors *v)
     pthread_mutex_unlock(&g->lock);
 }
 
-/* ---- who can be reached */
+/* ---- Reachability. */
 
 static void begin_reach(struct vectors *v)
 {
@@ -162,7 +165,7 @@ static void follow(struct vectors *v, uint32_t id)
     r->moved = true;
 }
 
-/* Follows some of those that were reached. False: all were. */
+/* Follows the links of some reached nodes. Returns false when all have been followed. */
 static bool reach(struct vectors *v)
 {
     struct repair *r = &v->graph->repair;
@@ -190,9 +193,9 @@ static void tie_node(struct vectors *v, uint32_t id)
     if (store_node(&v->store, id)->state == NODE_LINKED) graph_relink(v, id);
 }
 
-/* ---- stages */
+/* ---- The stages of a repair. */
 
-/* Some nodes more of a pass over all. False: it is through. */
+/* Continues a pass over all nodes. Returns false when it has ended. */
 static bool pass(struct vectors *v, void (*each)(struct vectors *v, uint32_t id))
 {
     uint64_t until = v->compared + STEP_NODES;
@@ -264,7 +267,7 @@ static bool repair_step(struct vectors *v)
     return stage != REPAIR_TIE;
 }
 
-/* ---- whose turn it is */
+/* ---- Deciding which shard does the upkeep. */
 
 bool upkeep_try_hold(struct graph *g)
 {
@@ -276,7 +279,8 @@ void upkeep_release(struct graph *g)
     g->upkeep_is_held = false;
 }
 
-/* Whoever holds the upkeep asks this again after releasing it, so the others need not wait for it. */
+/* The holder of the upkeep calls this again after releasing it, so the others need not wait for
+ * it. */
 static bool has_upkeep(const struct vectors *v)
 {
     const struct graph *g = v->graph;

@@ -11,17 +11,17 @@
 #include "shard/base/mem.h"
 
 #define STEP_RECORDS 16u
-#define KEPT_SHARE_MIN                                                                             \
-    0.6 /* of the saved nodes: with fewer, the links that are left make a poor graph */
-#define NO_NAME UINT32_MAX /* of a removed node, which others still link to */
+/* With a smaller share of the saved nodes, the remaining links make a poor graph. */
+#define KEPT_SHARE_MIN 0.6
+#define NO_NAME UINT32_MAX /* This marks a removed node that others still link to. */
 
 struct __attribute__((packed))
-head { /* of a record; then the name, and for each level a count of 16 bits and as many ids */
+head { /* A record's head. The name follows, and for each level a 16-bit count and that many ids. */
     uint32_t id, print, name_len;
     uint8_t level, has_floats;
 };
 
-/* ---- writing */
+/* ---- Writing a saved graph. */
 
 bool vectors_have_graph(const struct vectors *v)
 {
@@ -59,7 +59,7 @@ bool vectors_save(const struct vectors *v, uint32_t *cursor, uint32_t most, vect
     return false;
 }
 
-/* ---- reading */
+/* ---- Reading a saved graph. */
 
 struct saved_node {
     struct head head;
@@ -68,8 +68,8 @@ struct saved_node {
 };
 
 struct saved_id {
-    _Atomic uint64_t at;   /* of its first record, plus 1; 0: there is none */
-    _Atomic uint32_t node; /* plus 1; 0: no member has its vector */
+    _Atomic uint64_t at;   /* The offset of its first record plus 1, or 0. */
+    _Atomic uint32_t node; /* Its node plus 1, or 0 if no member has its vector. */
 };
 
 struct restore {
@@ -92,7 +92,7 @@ static bool take(struct bytes *from, size_t len, struct bytes *out)
     return true;
 }
 
-/* Moves *at behind the record. False: it is damaged. */
+/* Reads a record and advances *at. Returns false if it is damaged. */
 static bool read_record(const struct restore *r, size_t *at, struct saved_node *out)
 {
     struct bytes from = bytes_view(r->records.data + *at, r->records.len - *at), part;
@@ -111,7 +111,7 @@ static bool read_record(const struct restore *r, size_t *at, struct saved_node *
     return true;
 }
 
-/* The node that waits with this very vector; NO_NODE: there is none. */
+/* Returns the waiting node that has this very vector, or NO_NODE. */
 static uint32_t node_for(const struct vectors *v, const struct saved_node *s)
 {
     uint32_t doc =
@@ -142,7 +142,7 @@ static void claim(struct vectors *v, const struct saved_node *s, size_t at)
     pthread_mutex_unlock(&v->graph->lock);
 }
 
-/* NULL: the link names no record. */
+/* Returns NULL if the link names no record. */
 static const struct saved_id *target_of(const struct restore *r, struct bytes links, size_t i)
 {
     uint32_t id;
@@ -200,7 +200,7 @@ static enum restore_stage next_stage(struct graph *g)
     struct restore *r = g->restore;
     if (g->restore_stage == RESTORE_STRAYS) {
         g->entry = g->heir;
-        g->unproven = g->linked; /* the repair sees to it that all can be reached */
+        g->unproven = g->linked; /* The repair makes sure that all nodes are reachable. */
         return RESTORE_NONE;
     }
     if (g->restore_stage != RESTORE_COUNTS) return g->restore_stage + 1;

@@ -9,12 +9,13 @@
 
 /* Both get vector_opts.ctx of the member that calls them. */
 typedef struct bytes vector_name_of(void *ctx, uint32_t doc);
-typedef uint32_t vector_doc_of(void *ctx, struct bytes name); /* UINT32_MAX: there is none */
+/* Returns UINT32_MAX if there is no such document. */
+typedef uint32_t vector_doc_of(void *ctx, struct bytes name);
 
 bool vectors_have_graph(const struct vectors *v);
 uint32_t vectors_linked(const struct vectors *v); /* The nodes of all members. */
-/* Appends the records of up to `most` of this member's nodes. *cursor is 0 at first; vectors may come and go between two calls. True: there are
- * more. */
+/* Appends the records of up to `most` of this member's nodes, and returns true if there are more.
+ * *cursor starts at 0. Vectors may be added and removed between two calls. */
 bool vectors_save(const struct vectors *v, uint32_t *cursor, uint32_t most, vector_name_of *name_of,
                   struct buf *out);
 /* While it is on, this member links nothing: saved links are expected. */
@@ -23,6 +24,7 @@ void vectors_hold(struct vectors *v, bool on);
  * makes a graph of them, unless there is one already, or they are damaged, or too few of their vectors are still there. */
 void vectors_restore(struct vectors *v, struct buf *records, uint32_t linked,
                      vector_doc_of *doc_of);
-uint64_t vectors_restored(const struct vectors *v); /* how many got their links that way */
+/* Returns how many nodes got their links that way. */
+uint64_t vectors_restored(const struct vectors *v);
 
 #endif

@@ -1,11 +1,12 @@
-/* engines/search/vector/search.c: one search among the vectors of one member. Codes say who may be near; distances from the vectors
- * themselves say who is.
+/* engines/search/vector/search.c: one search among the vectors of one member. Codes select the
+ * candidates, and exact distances decide among them.
  *
- * If the plan has walked the graph, the search takes its candidates, the tail, and whatever has left the tail since the walk
- * began. So it misses no vector for being new. Otherwise it scans all codes.
+ * If the plan has walked the graph, the search takes its candidates, the tail, and whatever has
+ * left the tail since the walk began. So it misses no vector for being new. Otherwise it scans all
+ * codes.
  *
- * Each estimate has a slack (distance.c). Every vector whose least possible distance could put it among the nearest is measured,
- * however many these are, so looking at all is exact. */
+ * Each estimate has a slack (distance.c). Every vector whose least possible distance could put it
+ * among the nearest is measured, however many these are, so a scan is exact. */
 #include <math.h>
 
 #include "engines/search/vector/blob.h"
@@ -15,10 +16,10 @@
 
 #define BATCH 64u
 #define MEASURED_AT_ONCE VECTOR_PREFETCH_MAX
-#define PENDING_MAX 1024u /* candidates of a scan that wait to be measured */
+#define PENDING_MAX 1024u /* The most candidates of a scan that wait to be measured. */
 #define SORTED_AT_ONCE 1024u
 #define LISTED_AT_ONCE 16384u
-#define SPARE 16u /* of the nearest by estimate, so many may be removed while a scan pauses */
+#define SPARE 16u /* This many of the nearest by estimate may be removed while a scan pauses. */
 
 enum stage { PLAN, BEGIN, SCAN, SCAN_ONLY, MEASURE, SORT, LIST, DONE };
 
@@ -29,15 +30,15 @@ struct vector_search {
     struct vector_filter filter;
     struct probe probe;
     float *room;             /* The probe's memory, or NULL if the plan's probe is used. */
-    bool is_centred;         /* as the vectors were when the probe was made */
-    enum stage stage, after; /* after: what follows MEASURE */
+    bool is_centred;         /* The state of the vectors when the probe was made. */
+    enum stage stage, after; /* `after` is the stage that follows MEASURE. */
     bool ranged;
     uint32_t at;
-    uint64_t changes;        /* v->changes at the start */
-    struct nearest near;     /* documents to be measured, by their least possible distance */
-    struct nearest sure;     /* nodes by their greatest possible distance */
-    float bar;               /* who is surely farther than this is not wanted */
-    struct nearest best;     /* documents by distance */
+    uint64_t changes;        /* The value of v->changes at the start. */
+    struct nearest near;     /* The documents to measure, by their least possible distance. */
+    struct nearest sure;     /* Nodes by their greatest possible distance. */
+    float bar;               /* A node that is surely farther than this is not wanted. */
+    struct nearest best;     /* The documents by exact distance. */
     struct vector_hit *hits; /* It has room for all of `best`. */
     uint32_t hits_count, listed, measured;
     uint64_t sorted; /* The steps that the sorting of `best` has taken. */
@@ -93,7 +94,7 @@ void vector_search_free(struct vector_search *s)
     mem_free(MEM_ENGINE, s, sizeof *s);
 }
 
-/* ---- all, one by one */
+/* ---- Scanning all codes. */
 
 static void lower_bar(struct vector_search *s, const struct nearest *n)
 {
@@ -136,7 +137,7 @@ static void begin_measure(struct vector_search *s, enum stage after)
     s->after = after;
 }
 
-/* One step of a scan is through. */
+/* Continues after one step of a scan. */
 static void scan_on(struct vector_search *s, bool ends)
 {
     if (ends || s->near.count >= PENDING_MAX) begin_measure(s, ends ? SORT : s->stage);
@@ -184,7 +185,7 @@ static void begin_scan(struct vector_search *s)
     s->stage = s->q.only != NULL ? SCAN_ONLY : SCAN;
 }
 
-/* ---- what a walk has found, and what it could not */
+/* ---- Taking the candidates of a walk. */
 
 /* Those that wait to be linked, and the last `departed` that did. */
 static void look_at_tail(struct vector_search *s, uint32_t departed)
@@ -268,7 +269,7 @@ struct fetched {
     struct bytes blob;
 };
 
-/* False: the document is gone. */
+/* Returns false if the document is gone. */
 static bool fetch(struct vector_search *s, uint32_t doc, struct fetched *out)
 {
     *out = (struct fetched){.doc = doc, .node = store_find(&s->v->store, doc)};
@@ -300,7 +301,7 @@ static void measure_one(struct vector_search *s, const struct fetched *c)
                                  s->plan->norm, c->blob.data);
     } else {
         graph_distances(v, &s->probe, &n, 1, &distance);
-        if (o->metric != VECTOR_IP && distance < 0) distance = 0; /* an estimate may be */
+        if (o->metric != VECTOR_IP && distance < 0) distance = 0; /* An estimate may be negative. */
     }
     if (distance > s->bar && s->ranged) return;
     if (!is_among_best(s, c->doc)) nearest_push(&s->best, near_key(distance, c->doc));
@@ -384,7 +385,8 @@ bool vector_search_step(struct vector_search *s, uint32_t budget_us)
     struct vectors *v = s->v;
     uint64_t before = v->compared;
     if (s->stage == PLAN && vector_plan_step(v, s->plan, budget_us)) return true;
-    if (s->stage < SORT && s->is_centred != v->is_centred) s->stage = BEGIN; /* all codes are new */
+    /* All codes have been made again. */
+    if (s->stage < SORT && s->is_centred != v->is_centred) s->stage = BEGIN;
     while (s->stage != DONE && (s->stage >= SORT || graph_us(v, before) <= budget_us)) {
         switch (s->stage) {
         case PLAN:

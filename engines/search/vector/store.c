@@ -6,7 +6,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-#define EXTENT_BYTES (2u << 20) /* a huge page: walks miss the TLB less */
+#define EXTENT_BYTES (2u << 20) /* This is a huge page, so that walks miss the TLB less. */
 #define PAGE_BYTES 16384u
 #define SHIFT_MAX 5u
 #define FIRST_ENTRIES 8u
@@ -192,7 +192,7 @@ uint32_t store_take(struct store *s, uint32_t doc, uint32_t *was_out)
     struct doc_page *p = page_for(s, doc);
     if (p == NULL) return NO_NODE;
     if (s->free == NO_NODE && !add_page(s))
-        return NO_NODE; /* an empty page may stay: the next document has its use for it */
+        return NO_NODE; /* An empty page may stay, since the next document will use it. */
     uint32_t id = s->free;
     struct node *n = store_node(s, id);
     s->free = *store_links(s, n);

@@ -16,16 +16,16 @@
 #include "shard/base/buf.h"
 
 #define NO_NODE UINT32_MAX
-#define STORE_NODES_MAX (1u << 30) /* two bits beside a number are for marks */
+#define STORE_NODES_MAX (1u << 30) /* Two bits next to a node's number are used for marks. */
 #define SEATS_MAX 64u              /* A seat fits into the low bits of a page's address. */
 
 enum node_state {
     NODE_FREE,
-    NODE_TAIL, /* not in the graph yet: searched one by one */
+    NODE_TAIL, /* It is not in the graph yet, and is searched one by one. */
     NODE_LINKED,
-    NODE_TWIN,  /* has the code of a linked one, and hangs on that: twins.c */
-    NODE_DEAD,  /* removed, and still walked through */
-    NODE_LEFT,  /* removed, and being left by all links */
+    NODE_TWIN,  /* It has the code of a linked node, and is chained to that (twins.c). */
+    NODE_DEAD,  /* It is removed, but still walked through. */
+    NODE_LEFT,  /* It is removed, and the links to it are being replaced. */
     NODE_SPENT, /* Nobody can reach it any more, and its owner has been told to free it. */
 };
 
@@ -40,17 +40,19 @@ typedef _Atomic uint32_t node_link;
 
 /* What is not atomic here is written before the first link to the node, and then stays as it is. */
 struct node {
-    /* Links above the lowest level: for each level a count, and places for m. NULL: none. */
+    /* The links above the lowest level, or NULL: for each level a count, and space for m. */
     node_link *upper;
-    float scale;            /* codec.h */
-    float norm;             /* of what was encoded: the vector less the centre */
-    float length;           /* of the vector; for cosines 1, or 0 */
-    _Atomic uint32_t next;  /* twin; NO_NODE: none */
-    _Atomic uint16_t links; /* of the lowest level; they are behind the code */
-    _Atomic uint16_t known; /* by so many others there, at most UINT16_MAX */
-    uint16_t error;         /* of codec_encode(): the upper half of the float, rounded up */
+    float scale;           /* See codec.h. */
+    float norm;            /* The norm of what was encoded: the vector minus the centre. */
+    float length;          /* The length of the vector. For cosines it is 1, or 0. */
+    _Atomic uint32_t next; /* Its next twin, or NO_NODE. */
+    /* The number of its links on the lowest level, which follow the code. */
+    _Atomic uint16_t links;
+    _Atomic uint16_t known; /* The number of nodes that link to it there, at most UINT16_MAX. */
+    /* The error from codec_encode(): the upper half of the float, rounded up. */
+    uint16_t error;
     _Atomic uint8_t marks, state;
-    uint8_t code[]; /* begins at half a line: no load of 32 bytes lies in two */
+    uint8_t code[]; /* It begins at half a cache line, so that no 32-byte load spans two. */
 };
 static_assert(offsetof(struct node, code) == 32, "half a line");
 
@@ -80,15 +82,15 @@ HOT_INLINE bool node_has_doc(const struct node *n)
     return state == NODE_TAIL || state == NODE_TWIN || (state == NODE_LINKED && !node_is_hollow(n));
 }
 
-/* What walks seldom read. It lies behind the links. */
+/* The fields that walks seldom read. They follow the links. */
 struct node_rest {
-    float *floats; /* if it has MARK_FLOATS */
+    float *floats; /* They are valid with MARK_FLOATS. */
     uint32_t id;
     union {
-        uint32_t before; /* NODE_TWIN: in its chain */
-        uint32_t place;  /* NODE_TAIL: in the tail */
+        uint32_t before; /* For NODE_TWIN: the previous node in its chain. */
+        uint32_t place;  /* For NODE_TAIL: its position in the tail. */
     };
-    uint32_t print;    /* a hash of its blob */
+    uint32_t print;    /* A hash of its blob. */
     uint32_t likeness; /* A hash of its floats, which for cosines have length 1. */
 };
 
@@ -101,18 +103,18 @@ struct directory {
     void *outgrown[32]; /* Earlier arrays of entries, which another thread may still be reading. */
 };
 
-struct doc_page; /* nodes of 1,024 documents */
+struct doc_page; /* The nodes of 1,024 documents. */
 
 struct store {
     struct directory *directory;
     uint32_t seat;
-    uint32_t shift; /* a number is a page, and a place in it of so many bits */
+    uint32_t shift; /* A node's number is a page, and a position in it of this many bits. */
     uint32_t stride, links_at;
     uint32_t head_bytes; /* Before the nodes of a page lie the numbers of their documents. */
     struct buf own;      /* The numbers of its pages. */
     struct buf extents;  /* The blocks that they are cut from. */
     size_t extent_used;
-    uint32_t free;  /* the first free node, each names the next in its first link */
+    uint32_t free;  /* The first free node. Each names the next in its first link. */
     uint32_t taken; /* Nodes that are not free. */
     struct doc_page **pages;
     uint32_t pages_cap;
@@ -122,19 +124,21 @@ struct store {
 void directory_init(struct directory *d);
 void directory_free(struct directory *d);
 
-/* links: most of a node at the lowest level, > 0. */
+/* `links` is a node's maximum on the lowest level, and must be positive. */
 void store_init(struct store *s, struct directory *d, uint32_t seat, uint32_t code_bytes,
                 uint32_t links);
 /* Frees all its memory and leaves it empty. No other thread may be looking at its pages. */
 void store_clear(struct store *s);
-/* A node for the document; its links are 0. NO_NODE: no memory, and nothing changed. was_out: the node it had, which stays. */
+/* Returns a new node without links for the document, or NO_NODE, with nothing changed, if memory
+ * runs out. *was_out is its former node, which is not freed. */
 uint32_t store_take(struct store *s, uint32_t doc, uint32_t *was_out);
 /* The document has no node any more. Returns the one it had, which stays. */
 uint32_t store_forget(struct store *s, uint32_t doc);
 /* The node may be used again. */
 void store_give(struct store *s, uint32_t id);
 void store_prefetch(const struct store *s, uint32_t doc); /* For store_find(). */
-uint32_t store_find(const struct store *s, uint32_t doc); /* NO_NODE: none */
+/* Returns NO_NODE if the document has none. */
+uint32_t store_find(const struct store *s, uint32_t doc);
 
 /* ---- the nodes of all members */
 
@@ -177,7 +181,8 @@ static inline uint32_t store_end(const struct store *s)
 {
     return s->directory->count << s->shift;
 }
-/* The first number at or behind `id` that has a page; NO_NODE: there is none. The caller holds the graph's upkeep. */
+/* Returns the first number at or after `id` that has a page, or NO_NODE. The caller holds the
+ * graph's upkeep. */
 static inline uint32_t store_next(const struct store *s, uint32_t id)
 {
     for (; id < store_end(s); id = ((id >> s->shift) + 1) << s->shift)

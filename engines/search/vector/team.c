@@ -8,8 +8,9 @@
 #include "engines/search/vector/inspect.h"
 #include "shard/base/mem.h"
 
-#define LINKS_MAX 1024u /* m; more finds no more */
-#define FEW 2000u       /* take as long, looked at one by one, as a walk through the graph */
+#define LINKS_MAX 1024u /* A larger m finds no more. */
+/* Comparing this many one by one takes as long as a walk through the graph. */
+#define FEW 2000u
 /* Two vectors are blurred if 1 - cosine is below so many times what a code loses. Codes of less than 4 bits are chosen to save
  * memory, so they get floats no sooner. */
 #define BLUR_LOSSES 4.0f
@@ -20,7 +21,7 @@
 static pthread_mutex_t waiting_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct graph *waiting;
 
-/* ---- joining */
+/* ---- Joining a team. */
 
 static size_t graph_bytes(uint32_t seats)
 {
@@ -131,7 +132,7 @@ uint32_t member_few(const struct vectors *v)
     return (v->few + v->graph->seats - 1) / v->graph->seats;
 }
 
-/* ---- leaving */
+/* ---- Leaving a team. */
 
 void vectors_leave(struct vectors *v)
 {

@@ -39,7 +39,7 @@ void vector_plan_guess(struct vector_plan *plan);
 void vector_plan_walk(struct vectors *v, struct vector_plan *plan, const struct vector_query *q,
                       const struct vector_filter *filters);
 bool vector_plan_step(struct vectors *v, struct vector_plan *plan,
-                      uint32_t budget_us); /* true: call again */
+                      uint32_t budget_us); /* Returns true to be called again. */
 /* Gives up the walk if it has not ended. Until it ends or is given up, the member must not be freed. */
 void vector_plan_stop(struct vectors *v, struct vector_plan *plan);
 /* Lets any one thread go on with the walk while the member works on. The member must not be freed until the walk has ended or is
@@ -47,8 +47,8 @@ void vector_plan_stop(struct vectors *v, struct vector_plan *plan);
 bool vector_plan_detach(const struct vectors *v, struct vector_plan *plan);
 bool vector_plan_step_detached(struct vector_plan *plan, uint32_t budget_us);
 void vector_plan_stop_detached(struct vector_plan *plan);
-/* After all members' searches. True: their hits may lack some of the nearest, because too many candidates were gone or filtered
- * out, or because the guess was too low. */
+/* Call it after all members' searches. Returns true if their hits may lack some of the nearest,
+ * because too many candidates were gone or filtered out, or because the guess was too low. */
 bool vector_plan_failed(const struct vector_plan *plan);
 void vector_plan_free(struct vector_plan *plan); /* Any thread may call it. */
 

@@ -23,15 +23,15 @@ typedef struct bytes vector_source(void *ctx, uint32_t doc);
 struct vector_opts {
     uint32_t dim;
     enum vector_metric metric;
-    enum vector_type type; /* of the blobs */
-    uint8_t bits;          /* of a code, 1 … 8; 0: floats are kept */
-    bool flat;             /* no graph: every search looks at all */
+    enum vector_type type; /* The type of the blobs. */
+    uint8_t bits;          /* The bits of a code, from 1 to 8. With 0, floats are kept. */
+    bool flat;             /* There is no graph, so every search compares all vectors. */
     uint16_t m, ef_construction;
-    uint64_t seed; /* of rotation and levels: the same in all shards */
+    uint64_t seed; /* Seeds the rotation and the levels. It is the same in all shards. */
     /* For linking vectors that their codes cannot tell apart; also called inside vectors_put(), for other documents. May be NULL. */
     vector_source *blob_of;
     void *ctx;
-    bool samples_recall; /* vectors_work() measures it from time to time, with this ef */
+    bool samples_recall; /* vectors_work() measures the recall from time to time, with this ef. */
     uint32_t ef;
     /* Says that vectors_work() has something to do that no put or removal of the owner caused. Any thread calls it, while it holds
      * a lock. It may be NULL for a graph with one member, whose work then waits for the next call. */
@@ -41,15 +41,16 @@ struct vector_opts {
 struct vectors;
 struct vectors *vectors_new(const struct vector_opts *opts);
 void vectors_free(struct vectors *v);
-/* Searchable at once; put into the graph by vectors_work(). Whoever has the document already is replaced.
- * RC_INVALID: the blob has another length, or holds what is no number; RC_NOMEM. Nothing changed then. */
+/* Adds or replaces a document's vector. It is searchable at once, and vectors_work() links it
+ * later. Returns RC_INVALID if the blob has another length or holds a NaN or infinity, or RC_NOMEM.
+ * Nothing has changed then. */
 MUST_CHECK enum rc vectors_put(struct vectors *v, uint32_t doc, struct bytes blob);
 /* The same, but it never waits for links, however many vectors lack them. Searches look at all vectors until few do. */
 MUST_CHECK enum rc vectors_put_later(struct vectors *v, uint32_t doc, struct bytes blob);
 /* How many lack their links, if that makes searches slow; else 0. */
 uint64_t vectors_backlog(const struct vectors *v);
 void vectors_remove(struct vectors *v, uint32_t doc);
-/* Builds and repairs the graph for about that long. True: there is more to do. */
+/* Builds and repairs the graph for about that long. Returns true if there is more to do. */
 bool vectors_work(struct vectors *v, uint32_t budget_us);
 uint64_t vectors_count(const struct vectors *v);
 uint64_t vectors_bytes(const struct vectors *v);
@@ -58,38 +59,43 @@ double vectors_recall(const struct vectors *v);
 
 struct vector_hit {
     uint32_t doc;
-    float distance; /* COSINE 1 - cos, L2 its square, IP 1 - product: the nearest has the least */
+    /* It is 1 - cos for COSINE, the squared distance for L2, and 1 - product for IP. Less is
+     * nearer. */
+    float distance;
 };
 /* Returns the exact distance between two blobs, or NaN if one is no vector of this kind. */
 float vectors_distance(const struct vectors *v, struct bytes query, struct bytes blob);
 #define VECTOR_PREFETCH_MAX 32u
 struct vector_plan;
 struct vector_query {
-    struct bytes blob; /* borrowed for the call */
-    uint32_t k;        /* 0: all within the radius */
-    uint32_t ef;       /* 0: by k */
-    float radius;      /* > 0: all within it, whatever k is */
-    const uint64_t *
-        only; /* bits of the documents that may come, docs_max of them; NULL: all. Borrowed until the end */
+    struct bytes blob; /* It is borrowed for the call. */
+    uint32_t k;        /* 0 means all within the radius. */
+    uint32_t ef;       /* If it is 0, it follows from k. */
+    float radius;      /* If it is positive, all vectors within it are found, whatever k is. */
+    /* A bit for each of docs_max documents that may be found, or NULL for all. It is borrowed until
+     * the end. */
+    const uint64_t *only;
     uint32_t docs_max;
     uint64_t only_count;
-    bool exact;             /* looks at all vectors, whether or not there is a graph */
-    vector_source *blob_of; /* for exact distances; may be NULL */
-    /* May be NULL. False: blob_of would wait for the disk, so the search pauses and asks again. */
+    bool exact;             /* All vectors are compared, whether or not there is a graph. */
+    vector_source *blob_of; /* It is used for exact distances, and may be NULL. */
+    /* May be NULL. It returns false if blob_of would wait for the disk, and the search then pauses
+     * and asks again. */
     bool (*is_at_hand)(void *ctx, uint32_t doc);
     /* May be NULL. It is told of up to VECTOR_PREFETCH_MAX documents that blob_of will be asked for. */
     void (*prefetch)(void *ctx, const uint32_t *docs, uint32_t count);
     void *ctx;
     struct vector_plan *plan; /* team.h; may be NULL. Borrowed until the end. */
 };
-/* One search, in slices: vectors may be put and removed between them, the vectors themselves not freed.
- * RC_INVALID: the blob, as in vectors_put(). */
+/* One search, in slices. Vectors may be put and removed between them, but the struct vectors must
+ * not be freed. Creating one returns RC_INVALID for a blob that vectors_put() would refuse. */
 struct vector_search;
 MUST_CHECK enum rc vector_search_new(struct vectors *v, const struct vector_query *q,
                                      struct vector_search **out);
-bool vector_search_step(struct vector_search *s, uint32_t budget_us); /* true: call again */
+/* Returns true to be called again. */
+bool vector_search_step(struct vector_search *s, uint32_t budget_us);
 const struct vector_hit *vector_search_hits(const struct vector_search *s,
-                                            uint32_t *count_out); /* nearest first */
+                                            uint32_t *count_out); /* The nearest hit comes first. */
 void vector_search_free(struct vector_search *s);
 
 #endif

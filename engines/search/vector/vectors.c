@@ -1,4 +1,4 @@
-/* engines/search/vector/vectors.c: vectors come and go. */
+/* engines/search/vector/vectors.c: adds and removes vectors. */
 #include "engines/search/vector/vector.h"
 
 #include "engines/search/vector/blob.h"
@@ -52,7 +52,7 @@ static void drop(struct vectors *v, uint32_t id)
         return;
     }
     tail_remove(v, id);
-    if (id == v->insert.id) { /* others may link to it already */
+    if (id == v->insert.id) { /* Other nodes may link to it already. */
         v->graph->dead++;
         n->state = NODE_DEAD;
         return;
@@ -72,7 +72,8 @@ static bool may_link(const struct vectors *v)
            !v->graph->is_closed;
 }
 
-/* Is a graph worth its links? Below that a search looks at all anyway. */
+/* Returns true if there are enough vectors for a graph. Below that, a search compares all
+ * anyway. */
 static bool wants_link(const struct vectors *v)
 {
     return v->tail_count > 0 && may_link(v) &&
@@ -95,7 +96,7 @@ static void do_chore(struct vectors *v)
     if (has_floats && may_link(v)) insert_again(v, id);
 }
 
-/* False: there was nothing to do. */
+/* Returns false if there was nothing to do. */
 static bool work_once(struct vectors *v)
 {
     bool did = true;
@@ -137,7 +138,7 @@ static enum rc put(struct vectors *v, uint32_t doc, struct bytes blob, bool wait
     v->putting.doc = doc;
     v->putting.blob = blob;
     if (rc == RC_OK) rc = put_numbers(v, doc, x, norm, (float *)(x + dim));
-    /* Whoever writes faster than links are made waits for them, so that the tail does not grow. */
+    /* A writer that outpaces linking waits for it, so that the tail does not grow. */
     while (waits && v->tail_count > waiting && may_link(v))
         (void)work_once(v);
     v->putting.blob = (struct bytes){0};
@@ -161,7 +162,8 @@ uint64_t vectors_backlog(const struct vectors *v)
     return v->tail_count > 2 * member_few(v) ? v->tail_count : 0;
 }
 
-/* All were removed: so is their memory. A step of the upkeep may be looking at any page. */
+/* Frees the memory once all vectors are removed, unless a step of the upkeep may be reading a
+ * page. */
 static bool give_memory_back(struct vectors *v)
 {
     if (v->store.taken > 0 || v->store.bytes == 0 || v->searches > 0) return true;

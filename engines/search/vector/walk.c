@@ -1,9 +1,9 @@
-/* engines/search/vector/walk.c: ways through the graph. */
+/* engines/search/vector/walk.c: walks through the graph. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-#define BATCH 64u /* nodes compared in one call */
+#define BATCH 64u /* This many nodes are compared in one call. */
 #define CROWD_WIDENS 8u
 
 struct probe graph_probe(const struct vectors *v, uint32_t node, uint32_t room)
@@ -17,7 +17,7 @@ struct probe graph_probe(const struct vectors *v, uint32_t node, uint32_t room)
     return p;
 }
 
-/* ---- who was seen */
+/* ---- The set of visited nodes. */
 
 void seen_grow(struct seen *s, uint32_t words)
 {
@@ -39,7 +39,7 @@ void seen_free(struct seen *s)
     *s = (struct seen){0};
 }
 
-/* ---- walking */
+/* ---- Walking the graph. */
 
 uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t entry, uint32_t level)
 {
@@ -129,7 +129,8 @@ HOT_INLINE void batch_add(struct walk *w, struct batch *b, uint32_t id, bool wan
     b->count = 0;
 }
 
-/* In place of a node that does not pass, those beside it that do. It comes itself if it has a twin, who may pass. */
+/* Replaces a node that does not pass by those of its neighbours that do. The node itself is kept if
+ * it has a twin, which may pass. */
 static void hop_over(struct walk *w, uint32_t node, struct batch *b)
 {
     uint32_t count;

@@ -11,7 +11,7 @@ typedef float wide __attribute__((vector_size(32), aligned(4), may_alias));
 typedef float wide_half __attribute__((vector_size(16), aligned(4), may_alias));
 typedef double wide_double __attribute__((vector_size(32), aligned(8), may_alias));
 
-/* ---- rotation: codec.c says what for */
+/* ---- The rotation, which codec.c explains. */
 
 /* The last three steps, between the lanes of each vector. */
 HOT_INLINE void mix_lanes(wide *x, uint32_t count)

@@ -39,7 +39,7 @@ bool import_may_skip(enum rc rc);
 /* Lists it in the server log, and counts it. */
 void import_note_skipped(const char *what, struct bytes key, uint32_t db, const char *why);
 uint64_t import_skipped(void);
-/* Works like rdb_skip_value(). With that setting it also passes the values of unknown modules. */
+/* Works like rdb_skip_value(). With that setting it also skips the values of unknown modules. */
 struct rdb_in;
 MUST_CHECK bool import_skip_value(struct rdb_in *in, uint8_t type);
 void import_add_name(struct buf *why, struct bytes name); /* Appends it quoted, and cut short. */

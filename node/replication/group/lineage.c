@@ -10,7 +10,7 @@
 /* A flag that exists only during the replay: some slots reach further than the lineage says. */
 #define UNEVEN (UINT32_C(1) << 31)
 
-/* What one shard has read: the newest lineage in each log of the current generation. */
+/* Each shard records the newest lineage that it has read in each log of the current generation. */
 static struct sighting_of_shard {
     struct lineage *of_log;
     uint32_t logs;

@@ -1,4 +1,4 @@
-"""What workers load: the same small tasks for each queue. SERVED_PORT in the environment is the server's."""
+"""Defines the same small tasks for the workers of each queue library. SERVED_PORT in the environment is the server's port."""
 import os
 import time
 

@@ -37,7 +37,7 @@ def until(truth, seconds=60):
 
 
 def main(prepare):
-    """prepare(server) runs before each check."""
+    """Runs all checks, and calls prepare(server) before each."""
     server = Server(*map(int, sys.argv[1:4]), sys.argv[4])
     word = sys.argv[5] if len(sys.argv) > 5 else ""
     failed = 0
@@ -50,7 +50,7 @@ def main(prepare):
             print("ok", function.__name__, flush=True)
         except Skip as reason:
             print("skip", function.__name__, reason, flush=True)
-        except Exception:  # each check is judged by itself
+        except Exception:  # A failing check does not stop the others.
             failed = 1
             print("FAIL", function.__name__, flush=True)
             traceback.print_exc(file=sys.stdout)

@@ -1,4 +1,4 @@
-"""redis-py does its ordinary work, by itself and as the client of a cluster."""
+"""Checks the ordinary use of redis-py, with one node and with a cluster."""
 import threading
 
 import redis
@@ -75,7 +75,7 @@ def transactions_watch(server):
             before = int(pipe.get("n"))
             tries.append(before)
             if before == 1:
-                c.set("n", 10)  # somebody else, in between
+                c.set("n", 10)  # Another connection changes the key in between.
             pipe.multi()
             pipe.set("n", before + 1).get("n")
 
@@ -139,7 +139,7 @@ def scripts_and_functions_run(server):
     with client(server) as c:
         add = c.register_script("return redis.call('INCRBY', KEYS[1], ARGV[1])")
         c.script_flush()
-        assert add(["n"], [5]) == 5 and add(["n"], [5]) == 10  # loaded after NOSCRIPT
+        assert add(["n"], [5]) == 5 and add(["n"], [5]) == 10  # The script is loaded after a NOSCRIPT error.
         with c.pipeline() as pipe:
             add(["n"], [1], client=pipe)
             assert pipe.execute() == [11]
@@ -199,7 +199,7 @@ def cached_values_are_invalidated(server):
         try:
             c.ping()
         except redis.exceptions.ConnectionError as error:
-            raise Skip(error) from None  # redis-py wants 7.4
+            raise Skip(error) from None  # redis-py needs Redis 7.4 for this.
         assert c.get("k") == "1" and len(c.get_cache().collection) == 1
         other.set("k", 2)
         until(lambda: c.get("k") == "2", 5)

@@ -1,4 +1,4 @@
-"""redis-py as a cluster client while primaries change; test_failover_clients.py says what it must do."""
+"""Runs redis-py as a cluster client while primaries change. test_failover_clients.py says what it must do."""
 import sys
 import time
 

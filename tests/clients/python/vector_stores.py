@@ -118,7 +118,7 @@ def redisvl_index_after_a_restart(server):
 def redisvl_cache_and_history(server):
     common = {"vectorizer": CustomVectorizer(embed), "redis_url": url(server)}
     SemanticCache("answers", ttl=600, **common).store("capital of france", "Paris")
-    cache = SemanticCache("answers", **common)  # compares its schema with that of the index
+    cache = SemanticCache("answers", **common)  # This compares its schema with that of the index.
     assert cache.check("the capital of france")[0]["response"] == "Paris" and not cache.check("buzz")
     history = SemanticMessageHistory("chat", **common)
     history.add_messages([{"role": "user", "content": "sweet melon"}, {"role": "user", "content": "a ripe kiwi"}])

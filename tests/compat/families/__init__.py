@@ -26,7 +26,7 @@ import pkgutil
 
 @functools.cache
 def modules():
-    """name → module. Not at import: the families stand on modules that ask for them."""
+    """Maps names to modules. They are loaded late, because the families import modules that need this function."""
     return {m.name: importlib.import_module(f"{__name__}.{m.name}") for m in pkgutil.iter_modules(__path__)}
 
 

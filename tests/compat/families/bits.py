@@ -3,14 +3,14 @@ from compare import KnownDifference
 
 
 def at(d):
-    """Of a bit: near, in the middle of what large() makes, or refused. What lies between would allocate."""
+    """Draws a bit offset that is small, in the middle of what large() makes, or refused. One in between would allocate too much."""
     if d.chance(0.06):
         return d.one("-1", "abc", "", "4294967296", "9223372036854775807", "1.5", "99999999999999999999", "#1")
     return d.one(0, 1, 7, 8, 9, 63, 64, 100, 511, 4000, d.below(300))
 
 
 def edge(d):
-    """Of a range, in bytes or bits."""
+    """Draws one end of a range, in bytes or bits."""
     return d.index() if d.chance(0.6) else d.one(-100, -1, 0, 17, 63, 64, 200, 4001, 70000)
 
 

@@ -78,7 +78,7 @@ WEIGHTS = {"RESTORE": 0.5, "RESTORE-ASKING": 0.1, "DUMP": 0.5}
 
 
 def has_readers(client, key):
-    """Of a stream: when they came and what they were given when is in the payload, and the clocks of two servers differ."""
+    """Returns whether the key is a stream with consumers. Its payload then contains times, and the clocks of two servers differ."""
     groups = client.call_raw("XINFO", "GROUPS", key)
     return b"consumers" in groups and any(
         (group[b"consumers"] if isinstance(group, dict) else group[3]) > 0 for group in client.call("XINFO", "GROUPS", key))
@@ -105,6 +105,6 @@ def check_dump(pair, command, oracle_raw, moon_raw):
 
 ALONE = {"DUMP": check_dump}
 NOT_NESTED = {"DUMP"}
-NOT_REPLACED = {"RESTORE", "RESTORE-ASKING"}  # a time to live beyond all times counts as past in 7.0: the key is gone
+NOT_REPLACED = {"RESTORE", "RESTORE-ASKING"}  # In Redis 7.0 a TTL that overflows counts as past, so the key is gone.
 TESTED_ELSEWHERE = {"MIGRATE": "tests/system/test_migration_keys.py: it needs a second node"}
 INFO_DIFFERENCES = {("migrate", "flags"): "others are served meanwhile, so it cannot stand in a transaction or a script"}

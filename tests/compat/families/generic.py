@@ -54,7 +54,7 @@ RULES = {
     "KEYS": same_bag,
     "TTL": same_time(TIME_SLACK_SECONDS), "PTTL": same_time(TIME_SLACK_MS, 1000),
     "EXPIRETIME": same_time(TIME_SLACK_SECONDS), "PEXPIRETIME": same_time(TIME_SLACK_MS, 1000),
-    "OBJECT": same_time(TIME_SLACK_SECONDS),  # IDLETIME; encodings are compared with their type known
+    "OBJECT": same_time(TIME_SLACK_SECONDS),  # This is for IDLETIME. Encodings are compared where the type is known.
 }
 
 

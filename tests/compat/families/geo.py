@@ -14,7 +14,7 @@ def place(d):
     return list(d.one(*EDGES)) if d.chance(0.02) else d.one(
         lambda: [fine(d, 12, 18), fine(d, 36, 39)], lambda: [fine(d, 12, 18), fine(d, 36, 39)], lambda: [fine(d, -180, 180), fine(d, -85, 85)],
         lambda: [d.one("-180", fine(d, 179.9, 180), fine(d, -180, -179.9)), fine(d, -20, 20)],
-        lambda: [fine(d, -180, 180), d.one("-85.05112878", fine(d, 84, 85))])()  # Redis does not find who lies on 180 or 85.05112878
+        lambda: [fine(d, -180, 180), d.one("-85.05112878", fine(d, 84, 85))])()  # Redis does not find members at exactly 180 or 85.05112878.
 
 
 def key(d):
@@ -33,7 +33,8 @@ def length(d):
 
 def extras(d):
     words = d.some(["WITHCOORD"], ["WITHDIST"], ["WITHHASH"], ["ASC"], ["DESC"], ["COUNT", d.one(1, 3, 10, 0, -1, "x")], ["ANY"] if d.chance(0.05) else [])
-    return [10000 if word in (1, 3, 10) else word for word in words] if "ANY" in words else words  # of fewer than all it may take others
+    # With ANY and a count below the total, each server may pick other members.
+    return [10000 if word in (1, 3, 10) else word for word in words] if "ANY" in words else words
 
 
 def area(d):

@@ -7,7 +7,7 @@ def hll_key(d):
 
 
 def elements(d):
-    if d.chance(0.15):  # towards the dense form
+    if d.chance(0.15):  # Many elements move the value towards the dense encoding.
         return d.many_different(lambda: f"e{d.below(20000)}", 900)
     if d.chance(0.03):
         return [bytes(d.below(256) for _ in range(d.below(40))), "", "x" * d.below(300)]

@@ -1,4 +1,4 @@
 """Commands about channels."""
 
-# What they do is seen by other clients.
+# Only other clients can see what these commands do.
 TESTED_ELSEWHERE = dict.fromkeys(["SPUBLISH", "SSUBSCRIBE", "SUNSUBSCRIBE"], "test_told.py")

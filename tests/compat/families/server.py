@@ -12,7 +12,7 @@ INFO_DIFFERENCES = {
 
 
 def both_count(oracle, moon):
-    """What a value takes is everybody's own; whether there is one is not."""
+    """Each server has its own size for a value, but both must agree on whether it exists."""
     return oracle.kind == moon.kind == ":" and moon.held > 0
 
 

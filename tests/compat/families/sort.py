@@ -3,14 +3,14 @@ from collections import Counter
 
 from moonlib.resp import encode_one, parse
 
-# Weights and what GET names lie in other keys, on any shard. Without numbers for all of them most sorts would be refused.
+# Weights and the values for GET are in other keys, on any shard. Unless all of them are numbers, most sorts would be refused.
 BY = ["i*", "nosuch*", "h*->nosuch", "*", "i*->", "->*", "i1*2"]
 GET = ["#", "s*", "i*", "h*->f1", "h*->1", "nosuch*", "nostar", "*", "h*->", "l*", "{t}s*"]
 
 
 def options(d, by):
     words = d.some(["ALPHA"], ["DESC"], ["ASC"], ["LIMIT", d.index, d.index], ["GET", d.one(*GET)], ["GET", d.one(*GET)], probability=0.3)
-    if by and "ALPHA" not in words:  # equal texts have no order
+    if by and "ALPHA" not in words:  # Equal texts have no defined order.
         words += d.maybe(0.4, "BY", lambda: d.one(*BY))
     return words
 
@@ -30,7 +30,7 @@ BESIDE = ["RPUSH", "SADD", "ZADD", "HSET", "MSET"]
 
 
 def texts(node):
-    """As Redis compares them: up to a NUL."""
+    """Returns the texts as Redis compares them, which is up to a NUL."""
     return [item.held and item.held.split(b"\0")[0] for item in node.held]
 
 
@@ -43,7 +43,7 @@ def pack_again(pair, key):
 def again(pair, command):
     """Redis refuses to sort for an errno that an earlier command left; a new connection leaves it another one."""
     with pair.oracle.client() as other:
-        other.call("PING")  # it has been accepted
+        other.call("PING")  # The reply shows that the connection has been accepted.
         return pair.o.call_raw(*command)
 
 

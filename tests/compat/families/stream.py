@@ -30,7 +30,7 @@ def bound(d):
 
 def pairs(d):
     if d.chance(0.5):
-        return ["a", d.value(), "b", d.value()]  # the same fields as others
+        return ["a", d.value(), "b", d.value()]  # Other entries have the same fields.
     return d.several(lambda: [d.field(), d.value()], 1, 4)
 
 
@@ -97,7 +97,7 @@ GENERATORS = {
     "XREADGROUP": [lambda d: ["GROUP", group(d), consumer(d), *d.maybe(0.4, "COUNT", d.count), *d.maybe(0.1, "BLOCK", d.one(1, 2, -1, "abc")), *d.maybe(0.15, "NOACK"),
                               "STREAMS", *group_streams(d)]],
     "XREVRANGE": [lambda d: [d.key("x"), bound(d), bound(d), *d.maybe(0.4, "COUNT", d.count)], lambda d: [d.key("x"), "+", "-"]],
-    # Not below what was deleted: 7.0 does not refuse that.
+    # The ID is never below a deleted one, because Redis 7.0 does not refuse that.
     "XSETID": [lambda d: [d.key("x"), d.one(highest_id(d), highest_id(d), "abc"),
                           *d.maybe(0.4, "ENTRIESADDED", d.count, "MAXDELETEDID", lambda: old_id(d))]],
     "XTRIM": [lambda d: [d.key("x"), *trim(d)]],

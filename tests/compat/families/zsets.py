@@ -26,9 +26,9 @@ def bound(d):
 
 
 def lex_key(d, tagged=False):
-    """Of a set whose members all have score 0: what a range by name means elsewhere is left open. Only
-    these keys have the letter y, and no command that sets scores draws them. At times a string: i, since
-    the other letters come to hold any type when keys are copied and renamed."""
+    """Draws the key of a set whose members all have the score 0, since a range by name is undefined for other sets. Only these keys have
+    the letter y, and no command that sets scores draws them. Sometimes it draws a string key with the letter i, because keys with other
+    letters can come to hold any type through copies and renames."""
     return d.exactly("y" if d.chance(0.9) else "i", tagged)
 
 

@@ -132,7 +132,7 @@ class Pod(threading.Thread):
         if self.spec["restartPolicy"] == "Never":
             self.report(False, "Succeeded" if self.process.wait() == 0 else "Failed")
         else:
-            time.sleep(1)  # names come late, as in Kubernetes
+            time.sleep(1)  # Names resolve late, as in Kubernetes.
             self.serve()
         self.ready = None
         self.kubelet.publish_names()
@@ -148,8 +148,8 @@ class Kubelet(threading.Thread):
         super().__init__(daemon=True)
         self.plane, self.folder, self.certificates = plane, plane.folder, certificates
         self.pods, self.lock = {}, threading.Lock()
-        self.images = {}  # name → folder with its programs; others take those on PATH
-        self.preload = {}  # more variables for each container
+        self.images = {}  # This maps an image's name to the folder with its programs. Other images use those on PATH.
+        self.preload = {}  # These variables are added to each container.
         self.stopped_machines = set()
 
     def members(self):
@@ -161,7 +161,7 @@ class Kubelet(threading.Thread):
             for pod in self.members():
                 lines.append(f"{pod.address} {pod.name}.{pod.spec['subdomain']}.shop.svc.cluster.local")
                 lines += [f"{pod.address} {pod.spec['subdomain'].removesuffix('-headless')}.shop.svc.cluster.local"] * pod.ready
-            hosts.write("\n".join(lines).ljust(4000, "\n"))  # in one piece, and never shorter: pods read it meanwhile
+            hosts.write("\n".join(lines).ljust(4000, "\n"))  # Pods read the file concurrently, so it is written in one piece and never shrinks.
 
     def provide_volumes(self):
         for claim in self.plane.api("GET", "/persistentvolumeclaims")["items"]:

@@ -23,7 +23,7 @@ class Plane:
     def __init__(self, folder):
         self.folder, self.token = folder, secrets.token_hex()
         self.tls = ssl.create_default_context()
-        self.tls.check_hostname, self.tls.verify_mode = False, ssl.CERT_NONE  # the server signs its own certificate
+        self.tls.check_hostname, self.tls.verify_mode = False, ssl.CERT_NONE  # The server signs its own certificate.
         for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
             del os.environ[name]
         os.environ.update(KUBECONFIG=str(folder / "kubeconfig"), HOME=str(folder))

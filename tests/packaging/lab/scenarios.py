@@ -55,7 +55,7 @@ class Lab:
         run("kubectl", "rollout", "status", f"statefulset/{NAME}", "--timeout=10m")
 
     def moonctl(self, *words, check=True, **more):
-        """As kubectl exec would."""
+        """Runs moonctl as `kubectl exec` would."""
         pod = next(pod for pod in self.kubelet.members() if pod.ready)
         hook = pod.container.get("lifecycle", {}).get("preStop", {}).get("exec", {}).get("command", [])
         tls = [word for word in hook if word.startswith(("--cacert", "--cert", "--key", "--sni"))]
@@ -146,7 +146,7 @@ def restarts(lab, values):
     certificate, key = lab.certificates.make("pods", f"DNS:*.{NAME}-headless.shop.svc.cluster.local")
     run("kubectl", "create", "secret", "generic", "certs", f"--from-file=tls.crt={certificate}", f"--from-file=tls.key={key}",
         f"--from-file=ca.crt={lab.certificates.ca}")
-    lab.install({**values, "metrics": {}})  # the lab has no Prometheus operator
+    lab.install({**values, "metrics": {}})  # The lab has no Prometheus operator.
     lab.moonctl("shell", input="".join(f"SET k{i} {i}\n" for i in range(20)))
     if values.get("tls"):
         restores_by_the_console(lab, values["auth"]["password"])
@@ -167,7 +167,7 @@ def grows_and_shrinks(lab):
     lab.assert_shape(3)
     first = lab.kubelet.members()
     with Load(lab):
-        for primaries in (5, 3, 4):  # the last one takes up volumes again that have left
+        for primaries in (5, 3, 4):  # The last step reuses the volumes of nodes that have left.
             lab.upgrade(f"cluster.primaries={primaries}")
             lab.assert_shape(primaries)
         run("helm", "rollback", "cache", "--timeout=10m")

@@ -7,12 +7,13 @@
 #include "shard/base/assert.h"
 #include "shard/base/rng.h"
 
-#define WHEEL_MS 16384u /* no packet is under way for longer */
+#define WHEEL_MS 16384u /* No packet is in flight for longer. */
 #define MESSAGE_NS 5000u
 #define BITS_PER_NS 10u
-#define REDIAL_MS 1000u /* to twice this: where the bus's back-off ends */
+/* A redial takes up to twice this time, which is the bus's longest back-off. */
+#define REDIAL_MS 1000u
 
-enum { PING = 1, PONG, RESET }; /* types of BUS_LINK */
+enum { PING = 1, PONG, RESET }; /* These are the message types of BUS_LINK. */
 
 struct packet {
     struct packet *next;
@@ -30,11 +31,11 @@ struct hello {
     struct hello *older;
 };
 
-/* What one host has of another. */
+/* An end is one host's state of its link to another host. */
 struct end {
-    const struct bus_node *node; /* NULL: no link */
+    const struct bus_node *node; /* NULL if there is no link */
     struct bus_ping ping;
-    uint32_t link; /* the same number at both ends */
+    uint32_t link; /* Both ends have the same number. */
     uint32_t dial_at_ms, needed_until_ms;
     bool wanted, closing, ticks;
 };
@@ -51,7 +52,7 @@ struct bus {
 };
 
 struct host {
-    struct bus *bus; /* NULL: stopped */
+    struct bus *bus; /* NULL if the host is stopped */
     struct queue inbox;
     struct topo_id id;
     uint32_t side;
@@ -136,7 +137,7 @@ static struct end *wake_end(struct bus *b, uint32_t host)
 {
     struct end *e = &b->ends[host];
     if (e->ticks) return e;
-    (void)tick_ping(b, e); /* for the ticks that it was spared */
+    (void)tick_ping(b, e); /* This makes up for the ticks that the idle end skipped. */
     e->ticks = true;
     b->ticking[b->ticking_count++] = host;
     return e;
@@ -165,7 +166,7 @@ static void link_up(struct bus *b, const struct bus *other)
     struct end *e = wake_end(b, other->host);
     if (e->node != other->self) link_down(b, other->host);
     bool is_news =
-        e->node == NULL; /* as in the bus, a link with the same process is replaced silently */
+        e->node == NULL; /* As in the bus, a link to the same process is replaced silently. */
     e->node = other->self;
     e->link = net.links;
     bus_ping_heard(&e->ping, net.now_ms);
@@ -185,7 +186,7 @@ static void dial(struct bus *b, uint32_t host, bool meets)
     link_up(b, other);
 }
 
-/* False: it needs no more ticks. */
+/* Returns false if the end needs no more ticks. */
 static bool tick_end(struct bus *b, uint32_t host, uint32_t *dials)
 {
     struct end *e = &b->ends[host];
@@ -363,7 +364,8 @@ enum rc bus_send(struct bus *b, struct topo_id to, uint16_t channel, uint8_t typ
 
 /* ---- for the simulation */
 
-#define HOST_AT (TOPO_ID_BYTES - sizeof(uint32_t)) /* an id ends with its host's number */
+/* A node's id ends with the number of its host. */
+#define HOST_AT (TOPO_ID_BYTES - sizeof(uint32_t))
 
 void network_open(uint32_t hosts, uint64_t seed)
 {
@@ -399,7 +401,7 @@ void network_advance(void)
 {
     struct queue *due = &net.wheel[++net.now_ms % WHEEL_MS];
     for (struct packet *p; (p = dequeue(due)) != NULL;) {
-        /* What still waited for the line of a host that has stopped is lost. */
+        /* A packet is lost if its sender stopped before it was transmitted. */
         if (net.hosts[p->from].bus != NULL && reaches(p->from, p->to))
             enqueue(&net.hosts[p->to].inbox, p);
         else

@@ -7,12 +7,12 @@
 
 #include "cluster/bus/bus.h"
 
-#define NETWORK_PORT 10000u /* plus the host's number */
+#define NETWORK_PORT 10000u /* A host's port is this plus its number. */
 
 void network_open(uint32_t hosts, uint64_t seed);
 void network_close(void);
 uint64_t network_now_ms(void);
-void network_advance(void); /* by 1 ms */
+void network_advance(void); /* Advances the network by 1 ms. */
 
 /* The network knows a host by its node id and by its port. */
 struct topo_id network_id(uint32_t host);
@@ -22,9 +22,9 @@ bool network_has_mail(uint32_t host);
 void network_deliver(uint32_t host);
 bool network_is_dialling(uint32_t host);
 uint32_t network_links(uint32_t host);
-/* Nothing passes between hosts of different sides. All begin on side 0. */
+/* Hosts on different sides cannot reach each other. All hosts begin on side 0. */
 void network_set_side(uint32_t host, uint32_t side);
-/* Nothing passes between these two, until the next call. */
+/* Cuts the link between these two hosts until the next call. */
 void network_cut_pair(uint32_t a, uint32_t b);
 
 /* Sent by a host so far. Bytes are those of frames, without TLS and TCP. */

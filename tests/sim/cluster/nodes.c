@@ -7,11 +7,12 @@
 
 #include "tests/sim/io_sim.h"
 
-#define HOSTS_WITH_MAPS                                                                            \
-    8u /* the first voters and some observers; slot maps for all would take minutes */
+/* Only the first voters and a few observers build slot maps, because doing it for all would take
+ * minutes. */
+#define HOSTS_WITH_MAPS 8u
 
 struct sim_nodes nodes;
-static uint32_t running; /* the host whose turn it is */
+static uint32_t running; /* the host that is running now */
 
 void require(bool holds, const char *what)
 {
@@ -214,7 +215,8 @@ void node_start(uint32_t host)
     n->lease_until_ms = 0;
     n->turned_ms = network_now_ms();
     require(loop_open(&o, &n->loop, why, sizeof why) == RC_OK, why);
-    n->due_ms = n->loop->tick_at_ms += rng_below(&nodes.rng, 25); /* nodes do not tick in step */
+    /* This keeps the nodes from ticking in step. */
+    n->due_ms = n->loop->tick_at_ms += rng_below(&nodes.rng, 25);
     membership_configure(n->loop,
                          &(struct membership_settings){.node_timeout_ms = nodes.timeout_ms,
                                                        .voter_timeout_ms = VOTER_TIMEOUT_MS});
@@ -247,7 +249,7 @@ static void turn(uint32_t host, uint64_t now_ms)
     n->turned_ms = now_ms;
     uint64_t began_ns = loop__leads(l) ? cpu_ns() : 0;
     network_deliver(host);
-    l->io->ops->wake(l->io); /* so that the turn does not wait */
+    l->io->ops->wake(l->io); /* This keeps the turn from waiting. */
     loop__turn(l);
     if (began_ns != 0) n->leader_cpu_ns += cpu_ns() - began_ns;
     n->due_ms = l->wake_at_ms < l->tick_at_ms ? l->wake_at_ms : l->tick_at_ms;

@@ -7,7 +7,7 @@
 #define FIRST_LSN 1u
 #define ARGS_MAX 8u
 
-struct recovered_log { /* its WAL records follow */
+struct recovered_log { /* The WAL records follow this header. */
     uint16_t log, logs;
     uint32_t bytes;
 };

@@ -14,17 +14,17 @@ enum damage { UNDAMAGED, EMPTIED, TRUNCATED, REPAIRED, ROLLED_BACK, DAMAGES };
 
 struct journal {
     struct buf records;
-    size_t written, syncing, durable; /* bytes of them */
+    size_t written, syncing, durable; /* These count bytes of the records. */
     bool in_group, joins;
 };
 struct journal_set {
     struct journal logs[WORLD_SHARDS_MAX];
-    struct buf recovered; /* what is left of the logs of earlier processes */
-    struct buf snapshot;  /* `recovered`, as an earlier moment would have left it */
+    struct buf recovered; /* the surviving WAL records of earlier processes */
+    struct buf snapshot;  /* `recovered` as it was at an earlier moment */
     bool was_cut;
 };
 
-/* Completes the sync that was asked for. False: there is none. */
+/* Completes the pending sync. Returns false if there is none. */
 bool disk_complete_sync(struct journal *j);
 /* The node's process has ended: keeps what recovery would. */
 void disk_crash(struct world_node *n, bool power_loss, enum damage damage);

@@ -10,11 +10,11 @@
 
 struct process {
     uint64_t *globals, *globals_end;
-    void (*start)(struct world_node *n); /* replays its disk */
+    void (*start)(struct world_node *n); /* Starts the process, which replays its disk. */
     void (*free)(void);
     void (*run_workers)(void);
-    uint16_t (*version)(uint16_t key);    /* of its copy */
-    bool (*lineage)(struct lineage *out); /* false: it has half a copy */
+    uint16_t (*version)(uint16_t key);    /* Returns the key's version in this node's copy. */
+    bool (*lineage)(struct lineage *out); /* Returns false if the node has only part of a copy. */
     /* The ctl thread. `primary`: the index of that node, for the slot map. */
     void (*run_ctl)(uint32_t primary);
     void (*accept)(const struct bus_bulk *bulk);
@@ -23,7 +23,7 @@ struct process {
     void (*report)(struct group_report *out);
 };
 void process_register(const struct process *p);
-void process_start(struct world_node *n); /* with its global variables as at the program's start */
+void process_start(struct world_node *n); /* Starts the process with its global variables reset. */
 void process_kill(struct world_node *n, bool power_loss, enum damage damage);
 
 #endif

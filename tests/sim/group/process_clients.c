@@ -1,5 +1,6 @@
-/* tests/sim/group/process_clients.c: the clients of one node, in place of node/conn.c and node/dispatch. A request passes
- * flow_admits(), runs on the shard of its key, and its reply, a struct operation in conn.out, passes flow_commit_wait(). */
+/* tests/sim/group/process_clients.c: the clients of one node, replacing node/conn.c and
+ * node/dispatch. A request goes through flow_admits() and runs on the shard of its key. Its reply
+ * is a struct operation in conn.out, which goes through flow_commit_wait(). */
 #include <stdio.h>
 
 #include "cluster/topology/slotmap.h"
@@ -13,7 +14,7 @@
 #define PIPELINE_MAX 4u
 #define MAX_LAG_MS 300u
 #define MAX_LAG_TEXT "300"
-#define PAIRED_KEY 1u /* with transactions, it is written together with its twin */
+#define PAIRED_KEY 1u /* With transactions, this key is written together with its twin. */
 #define TWIN_KEY HISTORY_KEYS
 
 enum request_stage { REQUEST_NONE, REQUEST_RECEIVED, REQUEST_ADMITTED, REQUEST_RAN };
@@ -27,7 +28,7 @@ static struct client {
     struct operation op;
 } clients[CLIENTS];
 static uint32_t runnable[WORLD_SHARDS_MAX],
-    dirty[WORLD_SHARDS_MAX]; /* by worker: a bit for each client */
+    dirty[WORLD_SHARDS_MAX]; /* For each worker, this has one bit per client. */
 static struct db_key keys[HISTORY_KEYS + 1], large_key;
 static struct buf reply_text;
 
@@ -218,7 +219,7 @@ static void answer(struct worker *w, struct client *c)
     conn__dirty(&c->conn);
 }
 
-/* Takes the request as far as this worker can, and passes it on. */
+/* Runs the request as far as this worker can, and then hands it to the next worker. */
 static void advance(struct worker *w, struct client *c)
 {
     uint32_t home = c->conn.worker->index;
@@ -266,7 +267,7 @@ void clients_send(bool to_primary)
     if (world_draw(w, to_primary ? 2 : 16) != 0) return;
     struct client *c = &clients[world_draw(w, CLIENTS)];
     if (c->stage != REQUEST_NONE || c->conn.out.len == PIPELINE_MAX * sizeof c->op) return;
-    c->conn.flags &= ~(uint32_t)CONN_CLOSING; /* it connects again */
+    c->conn.flags &= ~(uint32_t)CONN_CLOSING; /* The client reconnects. */
     c->stage = REQUEST_RECEIVED;
     c->writes = world_draw(w, w->faulty ? w->commands_per_write : 6) == 0;
     c->bound = (enum read_bound)world_draw(w, BOUND_COUNT);

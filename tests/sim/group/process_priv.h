@@ -16,13 +16,14 @@ void workers_write_log(struct shard *s);
 /* ---- process_clients.c */
 void clients_open(void);
 void clients_close(void);
-void clients_send(bool to_primary); /* perhaps one more request */
+void clients_send(bool to_primary); /* Sends one more request, or none, at random. */
 void clients_run(struct worker *w);
 void clients_flush(struct worker *w);
 uint16_t clients_version(uint16_t key);
 
 /* ---- stubs.c, shared by all nodes */
 #define COMMAND_OPCODES 1024u
-const struct cmd_spec *const *command_rows(void); /* by opcode; GET stands at OP_NONE */
+/* The specs are indexed by opcode, with GET at OP_NONE. */
+const struct cmd_spec *const *command_rows(void);
 
 #endif

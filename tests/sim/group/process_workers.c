@@ -13,9 +13,10 @@
 #include "node/replication/role.h"
 #include "tests/sim/group/process_priv.h"
 
-#define CLOCK_READ_NS 20000u /* time passes within a step too, so that slices of work end */
+/* The clock also advances within a step, so that slices of work come to an end. */
+#define CLOCK_READ_NS 20000u
 
-extern uint64_t process_globals[], process_globals_end[]; /* process.ld */
+extern uint64_t process_globals[], process_globals_end[]; /* process.ld defines these symbols. */
 
 struct node node;
 struct world_node *this_node;
@@ -164,7 +165,7 @@ bool cluster_post(struct loop_post *post)
 struct bus *loop_bus(struct loop *l)
 {
     (void)l;
-    return (struct bus *)this_node; /* only compared with NULL */
+    return (struct bus *)this_node; /* Callers only compare this with NULL. */
 }
 
 void bus_dial_bulk(struct bus *b, struct topo_id peer, uint32_t kind, uint64_t tag)
@@ -235,7 +236,7 @@ static void run_barriers(struct worker *w)
     if (rc != RC_OK) saving->failed(rc);
 }
 
-/* In the order of pass() in node/worker.c. */
+/* This follows the order of pass() in node/worker.c. */
 static void pass(void *ctx)
 {
     struct worker *w = ctx;
@@ -248,7 +249,7 @@ static void pass(void *ctx)
     clients_flush(w);
 }
 
-/* False: it has nothing to do. */
+/* Returns false if the worker has nothing to do. */
 static bool run_worker(uint32_t index)
 {
     struct thread *t = &threads[index];
@@ -399,7 +400,7 @@ static void free_process(void)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = enter(i);
         w->stage = WORKER_STOPS;
-        flow_part.iteration_end(w); /* takes the connections that have just arrived */
+        flow_part.iteration_end(w); /* This adopts the connections that have just arrived. */
         flow_part.close_files(w);
         (void)io_turn(w->shard.io, 0);
     }

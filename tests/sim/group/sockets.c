@@ -4,7 +4,7 @@
 #include "shard/base/assert.h"
 #include "tests/sim/group/world.h"
 
-#define WINDOW_BYTES 4096u /* with more under way a send does not complete */
+#define WINDOW_BYTES 4096u /* A send does not complete while more than this is in flight. */
 #define RETRANSMIT_MS 200u
 
 static bool reaches(const struct world_node *from, const struct world_node *to)

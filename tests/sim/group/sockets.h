@@ -8,16 +8,16 @@
 
 struct world_node;
 
-struct sim_socket {          /* its descriptor is its index in the world */
-    struct world_node *node; /* NULL: free */
+struct sim_socket {          /* A socket's descriptor is its index in the world. */
+    struct world_node *node; /* NULL if the socket is free */
     struct sim_socket *peer, *next;
     struct io_stream *stream;
     struct buf incoming;
-    uint64_t due_ms; /* of `incoming`, or of the news that the peer is shut */
-    bool shut;       /* it sends nothing more */
+    uint64_t due_ms; /* when `incoming`, or the peer's shutdown, arrives */
+    bool shut;       /* The socket sends nothing more. */
     bool sending, paused, told_of_end, closing, closed;
 };
-struct socket_io { /* of one worker */
+struct socket_io { /* Each worker has one of these. */
     struct io io;
     struct world_node *node;
     struct sim_socket *sockets;

@@ -66,7 +66,7 @@ void role_count_replicas(void) {}
 void role_set_limit(enum role_limit limit, bool on) {}
 uint64_t journal_replay_done_bytes(const struct journal_replay *r) { return 0; }
 
-/* What does not occur in this world. */
+/* These stubs stand for things that do not occur in this simulation. */
 atomic_bool cluster_group_refusing, cluster_group_promotion_due;
 uint32_t handover_exempt[SHARDS_MAX];
 bool journal_behind(const struct journal *j) { return false; }

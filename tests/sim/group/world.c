@@ -7,7 +7,8 @@
 #include "tests/sim/group/process.h"
 
 #define FAULTY_MS 12000u
-#define HEAL_MS 30000u /* after the last fault began: all are in sync and writes are answered */
+/* This long after the last fault began, all members must be in sync and writes must be answered. */
+#define HEAL_MS 30000u
 #define PATIENCE_MS 2500u
 
 const char world_not_healed[] = "the group has not healed";
@@ -88,14 +89,15 @@ static bool has_all_seen(const struct world_node *n)
     return has_all(n, n->world->history.seen);
 }
 
-/* Whether a node has a whole copy with all that clients have seen. */
+/* Returns true if the node has a complete copy with everything that clients have seen. */
 static bool is_complete(const struct world_node *n)
 {
     struct lineage lineage;
     return n->process->lineage(&lineage) && has_all_seen(n);
 }
 
-/* Whether each of the two has writes of one stream that the other lacks, with nothing to show which lost some. */
+/* Returns true if each node has writes of one stream that the other lacks, and nothing shows which
+ * of them lost some. */
 static bool have_parted(const struct world_node *a, const struct world_node *b)
 {
     struct lineage x, y;
@@ -103,8 +105,9 @@ static bool have_parted(const struct world_node *a, const struct world_node *b)
            lineage_compare(&x, &y) == LINEAGE_PARTED;
 }
 
-/* Whether docs/operating/failover.md allows that this promotion loses what clients have seen. In the sync modes that takes a
- * recovery on a damaged disk, while no member that was in sync has an intact one. */
+/* Returns true if docs/operating/failover.md allows this promotion to lose what clients have seen.
+ * In the sync modes, that needs a recovery from a damaged disk while no in-sync member has an
+ * intact one. */
 static bool may_lose(struct world *w, const struct world_node *promoted,
                      const struct world_proposal *p)
 {
@@ -163,7 +166,8 @@ static void decide(struct world *w, const struct world_proposal *p)
 {
     struct world_counts before = *w->counts;
     bool loses = p->type == TOPO_PROMOTE && may_lose(w, &w->nodes[p->node], p);
-    if (p->type == TOPO_PROMOTE && w->faulty && world_draw(w, 3) == 0) /* it is the last to know */
+    /* Sometimes the promoted member is the last to learn of its promotion. */
+    if (p->type == TOPO_PROMOTE && w->faulty && world_draw(w, 3) == 0)
         world_node_of(w, the_group(w)->primary)->log_deaf_ms = w->now_ms + world_draw(w, 3000);
     bool applied = commit(w, p->entry);
     if (w->nodes[p->node].proposal == p->number)
@@ -450,8 +454,9 @@ static void build(struct world *w)
     w->persistent = w->mode != TOPO_ASYNC || world_draw(w, 2) == 0;
     w->nodes_count = 2 + world_draw(w, WORLD_NODES_MAX - 1);
     if (w->focus.nodes != 0) w->nodes_count = w->focus.nodes;
-    w->has_transactions = world_draw(w, 4) == 0;             /* they turn repairs into full syncs */
-    w->commands_per_write = world_draw(w, 4) == 0 ? 100 : 3; /* reads wait behind writes */
+    /* Transactions turn repairs into full syncs. */
+    w->has_transactions = world_draw(w, 4) == 0;
+    w->commands_per_write = world_draw(w, 4) == 0 ? 100 : 3; /* Reads then queue behind writes. */
     w->loss_percent = world_draw(w, 3) == 0 ? world_draw(w, 30) : 0;
     w->topology = new_topology();
     (void)commit(w, encode(TOPO_CLUSTER_INIT, &(struct topo_cluster_init){{{1}}, TOPOLOGY_LEVEL}));

@@ -11,7 +11,7 @@
 #include "tests/sim/group/journal.h"
 #include "tests/sim/group/sockets.h"
 
-#define WORLD_NODES_MAX 4u /* the Makefile links so many processes */
+#define WORLD_NODES_MAX 4u /* The Makefile links this many copies of the process. */
 #define WORLD_STEP_MS 20u
 #define WORLD_LEASE_MS 1000u
 
@@ -27,7 +27,7 @@ enum fault { FAULTS(FAULT_ENUM) FAULT_COUNT };
 
 /* Narrows a run. What is 0 is drawn by the seed. */
 struct world_focus {
-    uint32_t faults; /* a bit for each kind */
+    uint32_t faults; /* one bit for each kind of fault */
     enum topo_mode mode;
     uint32_t nodes, min_in_sync;
 };
@@ -43,7 +43,7 @@ struct world_node {
     uint32_t index;
     struct topo_member me;
     uint32_t clock_permille;
-    struct group *group; /* NULL: dead */
+    struct group *group; /* NULL if the node is dead */
     /* Faults, each until that time. */
     uint64_t dead_ms, paused_ms, ctl_paused_ms, shard_paused_ms[WORLD_SHARDS_MAX];
     uint64_t disk_full_ms, disk_slow_ms, log_mute_ms, log_deaf_ms;
@@ -74,7 +74,7 @@ struct world {
     struct world_focus focus;
     uint64_t now_ms;
     bool loud, faulty, persistent, has_transactions;
-    bool in_transition; /* a change was just proposed: faults are drawn far more often then */
+    bool in_transition; /* A change was just proposed, so faults are drawn far more often. */
     enum topo_mode mode;
     uint32_t nodes_count, commands_per_write;
     struct world_node nodes[WORLD_NODES_MAX];
@@ -93,7 +93,7 @@ struct world {
     } proposals[64];
     uint32_t proposals_count;
     struct history history;
-    const char *violation; /* the first */
+    const char *violation; /* the first violation that was found */
     struct world_counts *counts;
     bool accepts_half_copy; /* The operator has sent TAKEOVER while no member had a whole copy. */
 };
@@ -112,7 +112,8 @@ static inline struct world_node *world_node_of(struct world *w, struct topo_id i
 /* One seed: faults, then none. NULL, or what went wrong. */
 const char *world_run(uint64_t seed, struct world_focus focus, bool loud,
                       struct world_counts *counts);
-extern const char world_not_healed[]; /* the one result that is no violation of safety */
+/* This is the only failure that is not a violation of safety. */
+extern const char world_not_healed[];
 uint64_t world_clock(const struct world_node *n);
 
 #endif

@@ -25,11 +25,12 @@ struct server {
     int listener;
     pthread_t thread;
     atomic_bool stop;
-    const char *reply; /* to every request */
-    const char
-        *auth_reply; /* to the first request of a connection; NULL: no password is expected */
+    const char *reply; /* the reply to every request */
+    /* the reply to a connection's first request, or NULL if no password is expected */
+    const char *auth_reply;
     size_t auth_bytes, request_bytes, cut_bytes;
-    uint64_t close_after; /* requests over all connections; 0: never */
+    /* The server closes after this many requests on all connections, or never if it is 0. */
+    uint64_t close_after;
     atomic_uint_fast64_t requests;
 };
 struct client {
@@ -44,12 +45,12 @@ static void write_cut(const struct server *s, int fd, const char *text)
     for (size_t at = 0; at < len;) {
         size_t n = len - at < s->cut_bytes ? len - at : s->cut_bytes;
         ssize_t put = write(fd, text + at, n);
-        if (put <= 0) return; /* the generator has closed */
+        if (put <= 0) return; /* The load generator has closed the connection. */
         at += (size_t)put;
     }
 }
 
-/* False: the connection is over. */
+/* Returns false once the connection has ended. */
 static bool serve(struct server *s, struct client *c)
 {
     char in[4096];
@@ -305,7 +306,7 @@ static void test_nobody_listens(void **state)
     assert_true(bench_request_build(&request, &shape, words, 1, &why));
     plan.request = &request;
     assert_int_equal(bench_load_run(&plan, &r), CLI_FAILED);
-    plan.server_pid = INT32_MAX; /* above any pid_max */
+    plan.server_pid = INT32_MAX; /* No process can have this pid. */
     assert_int_equal(bench_load_run(&plan, &r), CLI_NOT_FOUND);
     bench_request_free(&request);
 }

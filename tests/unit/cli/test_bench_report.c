@@ -57,8 +57,8 @@ static void test_row_of_the_table(void **state)
     assert_int_equal(
         sscanf(text_of(&b), "get 200 400 %lf %*f %lf %lf 0 0 25.0 2.000", &p50, &p999, &max), 3);
     assert_true(p50 >= 10.0);
-    assert_true(p50 <= 10.4);    /* 3.2 % is what the histogram may round up */
-    assert_true(p999 == 1000.0); /* never above the largest that was seen */
+    assert_true(p50 <= 10.4);    /* The histogram may round up by 3.2 %. */
+    assert_true(p999 == 1000.0); /* A percentile never exceeds the largest sample. */
     assert_true(max == 1000.0);
     buf_free(&b);
 }

@@ -45,7 +45,7 @@ static void test_keys_have_their_length_and_number(void **state)
     assert_wire(&r, "*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000000\r\n");
     bench_request_number(&r, r.wire.data, 123456);
     assert_wire(&r, "*2\r\n$3\r\nGET\r\n$16\r\nkey:000000123456\r\n");
-    bench_request_number(&r, r.wire.data, 1000007); /* round the range */
+    bench_request_number(&r, r.wire.data, 1000007); /* The number wraps around the range. */
     assert_wire(&r, "*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000007\r\n");
     bench_request_free(&r);
 }
@@ -78,7 +78,7 @@ static void test_short_keys(void **state)
     bench_request_number(&r, r.wire.data, 999);
     assert_wire(&r, "*2\r\n$3\r\nGET\r\n$3\r\n999\r\n");
     bench_request_free(&r);
-    s.range = 1001; /* needs a fourth digit: 1000 */
+    s.range = 1001; /* Key 1000 needs a fourth digit. */
     assert_false(bench_request_build(&r, &s, words, 2, &why));
     assert_non_null(why);
     bench_request_free(&r);
@@ -96,7 +96,7 @@ static void test_prefix_of_keys(void **state)
     bench_request_number(&r, r.wire.data, 999);
     assert_wire(&r, "*2\r\n$3\r\nGET\r\n$10\r\n{t}1:00999\r\n");
     bench_request_free(&r);
-    s.key_bytes = 7; /* one that was asked for is not left out */
+    s.key_bytes = 7; /* A prefix that was asked for is never dropped. */
     assert_false(bench_request_build(&r, &s, words, 2, &why));
     assert_non_null(why);
     bench_request_free(&r);

@@ -25,18 +25,19 @@ TOPOLOGY_ENTRIES(X)
 
 struct tworld {
     struct topology *t;
-    struct topology_result r; /* of the last entry */
-    struct buf log;           /* all entries: length u32, bytes */
+    struct topology_result r; /* the result of the last entry */
+    struct buf log;           /* all entries, each as a u32 length and its bytes */
     struct buf parts;         /* the snapshot before the last entry */
     uint64_t hlc;
 };
 
 void tworld_init(struct tworld *w);
-void tworld_init_at(struct tworld *w, uint32_t level); /* a cluster of that feature level */
-void tworld_init_empty(struct tworld *w);              /* without a cluster id */
+void tworld_init_at(struct tworld *w, uint32_t level); /* Starts a cluster at that feature level. */
+void tworld_init_empty(struct tworld *w);              /* Starts a topology without a cluster id. */
 void tworld_free(struct tworld *w);
 
-struct topo_id nid(uint8_t n); /* of nodes, groups, migrations: told apart at a glance */
+/* Returns a node id. The ids of nodes, groups and migrations are easy to tell apart. */
+struct topo_id nid(uint8_t n);
 struct topo_id gid(uint8_t n);
 struct topo_id mid(uint8_t n);
 static inline struct topo_member life(uint8_t n, uint64_t incarnation)
@@ -71,7 +72,7 @@ void tworld_apply_bytes(struct tworld *w, struct bytes bytes);
  * gives it again. */
 void tworld_check(struct tworld *w);
 uint64_t topo_hash(const struct topology *t);
-void topo_snapshot(const struct topology *t, struct buf *out); /* replaces what is in out */
+void topo_snapshot(const struct topology *t, struct buf *out); /* Replaces the contents of `out`. */
 
 /* Groups 1 … count, group k of node k alone, each with an equal share of the slots. */
 void tworld_groups(struct tworld *w, uint8_t count);
@@ -80,7 +81,7 @@ void tworld_replica(struct tworld *w, uint8_t g, uint8_t n, bool in_sync);
 /* "1*:1 2:1 3?:1 4:-" members: primary *, eligible ?, outside -. */
 const char *members(const struct tworld *w, uint8_t g);
 uint64_t epoch(const struct tworld *w, uint8_t g);
-/* The number of the group that owns a slot, 0 if nobody does. */
+/* Returns the number of the group that owns the slot, or 0 if it has no owner. */
 uint8_t owner(const struct tworld *w, uint16_t slot);
 
 #endif

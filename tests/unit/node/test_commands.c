@@ -26,7 +26,7 @@ void node_ring(int signal_number)
 
 /* ---- */
 
-/* NULL: the row is complete. */
+/* Returns what the command spec lacks, or NULL if it is complete. */
 static const char *fault_of(const struct cmd_spec *s)
 {
     bool has_keys = spec_key_specs(s) > 0, variable = false;

@@ -28,7 +28,7 @@ struct node {
     struct journal_set *set;
     struct journal_track *track;
     struct io_sim *sim;
-    struct io *io; /* of the set */
+    struct io *io; /* the io of the WAL set */
     struct buf why;
     uint64_t txid;
     enum journal_fsync fsync;
@@ -77,7 +77,7 @@ static void no_pass(void *ctx)
 static void on_written(void *ctx)
 {
     uint64_t wake = shard_log_moved(ctx);
-    (void)wake; /* the others look at each pass */
+    (void)wake; /* The other shards check in every iteration anyway. */
 }
 
 static void on_durable(void *ctx, uint64_t lsn)
@@ -318,7 +318,7 @@ static void load(struct node *n, struct rng *rng)
 
 /* ---- the copy */
 
-struct link { /* from one log to all shards of the copy */
+struct link { /* A link leads from one WAL to all shards of the copy. */
     struct log_listener listener;
     struct log_follower *files;
     struct shard *shard;
@@ -371,7 +371,7 @@ static void apply(struct node *to, const struct journal_record *u)
     }
 }
 
-/* Once more frames. True: there were some. */
+/* Copies the next frames. Returns true if there were any. */
 static bool copy_some(struct link *l, struct node *to)
 {
     struct bytes frames;

@@ -1,6 +1,6 @@
-/* Pushes from a whole node of two shards that lives in this process. A part of its own, in no list of the product, tells a
- * listening connection of each pass that ran a SET: so pushes come from both workers, at any moment, while the listener has
- * replies of both shards under way. */
+/* Tests pushes on a node of two shards that runs in this process. A module of the test notifies a
+ * listening connection of each iteration that ran a SET. So pushes come from both workers at any
+ * moment, while the listener has replies from both shards in flight. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -42,9 +42,9 @@ void node_ring(int signal_number)
 
 #define PUSH_BYTES 1024u
 static _Atomic uint64_t listener_id;
-static struct for_conn listener; /* set before its id is */
+static struct for_conn listener; /* The other fields are set before the id. */
 static _Atomic uint32_t pushes_per_iteration;
-static _Atomic size_t most_ahead; /* on any worker */
+static _Atomic size_t most_ahead; /* the maximum over all workers */
 static _Thread_local uint64_t sets_seen;
 
 static uint64_t sets_of(const struct worker *w)
@@ -191,7 +191,7 @@ static struct bytes hear(struct client *c, int ms)
     c->at = 0;
     for (;;) {
         int64_t len = resp_value_skip(c->in.data, c->in.len);
-        assert_true(len >= 0); /* never one inside another */
+        assert_true(len >= 0); /* A push never arrives inside another message. */
         if (len > 0) {
             c->at = (size_t)len;
             return bytes_view(c->in.data, c->at);
@@ -212,7 +212,7 @@ static void expect(struct client *c, const char *want)
     assert_memory_equal(got.data, want, got.len);
 }
 
-/* A connection that speaks RESP3 and is told of SETs. */
+/* Opens a RESP3 connection that is notified of SETs. */
 static struct client open_listener(uint32_t per_pass)
 {
     struct client c = open_client();
@@ -314,7 +314,8 @@ static void test_pushes_lie_between_replies(void **state)
     close_listener(&both);
 }
 
-/* It is closed by its own limit, and whoever makes the pushes goes on. */
+/* A listener that does not read is closed at its output limit, and the client that causes the
+ * pushes continues. */
 static void test_who_does_not_read_is_closed(void **state)
 {
     (void)state;
@@ -325,7 +326,8 @@ static void test_who_does_not_read_is_closed(void **state)
         expect(&mouth, "+OK\r\n");
     }
     assert_false(listener_is_there());
-    assert_true(sets > 4); /* 2 MiB in pieces of 256 KiB, and what the socket holds */
+    /* The limit is 2 MiB in pushes of 256 KiB, plus what the socket holds. */
+    assert_true(sets > 4);
     close_listener(&deaf);
     close_client(&mouth);
 }
@@ -336,7 +338,8 @@ static void test_who_pushes_much_is_slowed(void **state)
     (void)state;
     enum { WRITES = 60, PER_PASS = 2 * PUSH_AHEAD_BYTES / PUSH_BYTES };
     struct client mouth = open_client();
-    listener = (struct for_conn){.id = UINT64_MAX}; /* gone: nobody is charged */
+    /* The listener is gone, so no client is charged. */
+    listener = (struct for_conn){.id = UINT64_MAX};
     atomic_store(&most_ahead, 0);
     atomic_store(&pushes_per_iteration, PER_PASS);
     atomic_store(&listener_id, UINT64_MAX);
@@ -354,7 +357,7 @@ static int stop_node(void **state)
 {
     (void)state;
     struct client c = open_client();
-    say(&c, "FLUSHALL SYNC\r\n"); /* a node does not free its keys when it ends */
+    say(&c, "FLUSHALL SYNC\r\n"); /* A node does not free its keys when it ends. */
     expect(&c, "+OK\r\n");
     close_client(&c);
     atomic_store(&node.stopping, true);
@@ -364,7 +367,7 @@ static int stop_node(void **state)
         (void)pthread_join(node.workers[i]->thread, NULL);
     char command[64];
     (void)snprintf(command, sizeof command, "rm -rf %s", dir);
-    return system(command); /* dir is ours: mkdtemp() */
+    return system(command); /* This test created the directory with mkdtemp(). */
 }
 
 int main(void)

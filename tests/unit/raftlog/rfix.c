@@ -21,7 +21,8 @@ void rworld_open(struct rworld *w, uint64_t seed)
     assert(err == 0);
     int root = w->io->ops->file_open(w->io, "", O_RDONLY | O_DIRECTORY, 0);
     assert(root >= 0);
-    err = w->io->ops->file_sync(w->io, root); /* its name outlives a power loss */
+    /* The sync makes the folder's name survive a power loss. */
+    err = w->io->ops->file_sync(w->io, root);
     assert(err == 0);
     (void)w->io->ops->file_close(w->io, root);
 }
@@ -203,7 +204,7 @@ enum rc rfix_start(struct rworld *w, struct buf *out)
     }
     buf_add_byte(out, 0);
     store_load_free(&load);
-    s.marked = true; /* nothing is added by closing */
+    s.marked = true; /* Closing then appends nothing. */
     store_close(&s);
     return rc;
 }

@@ -27,10 +27,14 @@ void rworld_open(struct rworld *w, uint64_t seed);
 void rworld_free(struct rworld *w);
 /* Runs the script: two segments, a truncation, two snapshots, a clean end. */
 void rfix_script(struct rworld *w);
-void rfix_read(struct rworld *w, struct rfiles *out);       /* from the simulated disk */
-void rfix_load(const char *folder, struct rfiles *out);     /* from the tree */
-void rfix_save(const char *folder, const struct rfiles *f); /* into the tree */
-void rfix_place(struct rworld *w, const struct rfiles *f);  /* onto the simulated disk */
+/* Reads the files from the simulated disk. */
+void rfix_read(struct rworld *w, struct rfiles *out);
+/* Loads the files from the source tree. */
+void rfix_load(const char *folder, struct rfiles *out);
+/* Saves the files into the source tree. */
+void rfix_save(const char *folder, const struct rfiles *f);
+/* Writes the files to the simulated disk. */
+void rfix_place(struct rworld *w, const struct rfiles *f);
 void rfiles_free(struct rfiles *f);
 /* Starts on what is there: RC_OK and the contents as text in `out`, or the reason in it. */
 enum rc rfix_start(struct rworld *w, struct buf *out);

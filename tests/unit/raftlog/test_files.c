@@ -21,7 +21,7 @@
 
 static char log_path[64];
 
-/* What was logged since the last call. */
+/* Returns what was logged since the last call. */
 static void take_log(struct buf *out)
 {
     FILE *in = fopen(log_path, "r+");
@@ -153,7 +153,7 @@ static bool is_spare(const char *name)
 
 #define STRIDE 7u
 
-/* Every byte of a file's head; behind it the usual form leaves some out. */
+/* Visits every byte of a file's header. After the header, the short test run skips some bytes. */
 static uint32_t step_at(uint64_t offset)
 {
     return offset < 128 ? 1 : draws_stride(STRIDE);
@@ -178,7 +178,8 @@ static void test_every_byte_flipped(void **state)
     }
     print_message("bytes flipped: %u starts refused, %u mended\n", o.refused, o.mended);
     assert_true(o.refused > 2000 / draws_stride(STRIDE));
-    assert_true(o.mended > 8192 / draws_stride(STRIDE)); /* the meta blocks */
+    /* Flips in the meta blocks are repaired. */
+    assert_true(o.mended > 8192 / draws_stride(STRIDE));
     rfiles_free(&files);
     buf_free(&whole);
 }
@@ -275,8 +276,8 @@ static void test_files_of_others(void **state)
 /* ---- power loss */
 
 struct ledger {
-    uint64_t stored;    /* last index that was reported as stored */
-    uint64_t submitted; /* … that was asked for */
+    uint64_t stored;    /* the last index that was reported as stored */
+    uint64_t submitted; /* the last index that was submitted */
 };
 
 static void run_until_off(struct rworld *w, struct store *s, struct ledger *l, struct rng *rng)
@@ -340,7 +341,7 @@ static void test_power_loss_while_a_copy_of_meta_is_mended(void **state)
         char copy[] = RFIX_DIR "/meta.0";
         buf_init(&text, MEM_TEST);
         rworld_open(&w, 1000 + round);
-        rfix_script(&w); /* what it wrote is durable */
+        rfix_script(&w); /* Everything that the script wrote is durable. */
         copy[sizeof copy - 2] = (char)('0' + round % 2);
         assert_true(io_sim_flip_bit(w.sim, copy, 8 * 30));
         io_sim_crash_at(w.sim, 1 + round / 8);

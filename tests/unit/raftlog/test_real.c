@@ -13,7 +13,8 @@
 #include "shard/rt/io.h"
 #include "tests/unit/raftlog/rfix.h"
 
-#define TURNS_MAX 30000 /* a minute: it bounds a hang, and a sync may take long on a busy disk */
+/* This is a minute. It bounds a hang, but a sync may take long on a busy disk. */
+#define TURNS_MAX 30000
 
 struct member {
     struct io *io;
@@ -109,13 +110,14 @@ static void over(enum io_kind kind)
     const struct io_opts io = {.kind = kind, .entries = 64, .buffers = 16, .buffer_bytes = 4096};
     struct member m = {.dir = "/tmp/moon-test-raftlog-XXXXXX", .now_ms = 1000};
     const char *why = NULL;
-    if (io_open(&io, &m.io, &why) != RC_OK) skip(); /* no io_uring here: the reason is known */
+    /* The kernel refuses io_uring here, for a known reason. */
+    if (io_open(&io, &m.io, &why) != RC_OK) skip();
     assert_non_null(mkdtemp(m.dir));
     member_open(&m, true);
     struct rl_result first = {0}, again = {0};
     for (uint64_t i = 1; i <= 700; i++)
         propose(&m, i, &first);
-    propose(&m, 700, &again); /* the same once more */
+    propose(&m, 700, &again); /* Propose the same entry again. */
     assert_int_equal(again.index, first.index);
     assert_int_equal(again.code, first.code);
     struct rmachine before = m.machine;
@@ -128,12 +130,12 @@ static void over(enum io_kind kind)
     files_of(m.dir, "snap-", &snapshots);
     files_of(m.dir, "seg-", &segments);
     assert_int_equal(snapshots, 2);
-    assert_true(segments < 5); /* of the about ten that were written */
+    assert_true(segments < 5); /* About ten segments were written. */
     rl_close(m.rl);
     member_open(&m, false);
     for (int i = 0; i < TURNS_MAX && m.machine.count < before.count; i++)
         turn(&m);
-    for (int i = 0; i < 100; i++) /* and nothing more comes */
+    for (int i = 0; i < 100; i++) /* Nothing more may arrive. */
         turn(&m);
     assert_memory_equal(&m.machine, &before, sizeof before);
     rl_close(m.rl);

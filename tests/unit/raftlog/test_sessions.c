@@ -29,7 +29,7 @@ static uint64_t propose(struct sessions *ss, uint64_t index, uint64_t node, uint
 static void test_the_session_idle_longest_makes_room(void **state)
 {
     (void)state;
-    struct sessions members[2] = {{0}}; /* the second starts from a snapshot of the first */
+    struct sessions members[2] = {{0}}; /* The second member starts from a snapshot of the first. */
     struct buf snapshot;
     const uint64_t full = RAFT_SESSIONS_MAX;
     for (uint64_t node = 1; node <= full; node++)

@@ -15,7 +15,7 @@
 #include "tests/lib/draws.h"
 #include "tests/unit/raftlog/rfix.h"
 
-#define REAL_TURNS_MAX 30000 /* a minute: a sync may take long on a busy disk */
+#define REAL_TURNS_MAX 30000 /* This is a minute, because a sync may take long on a busy disk. */
 
 struct alone {
     struct io *io;
@@ -23,7 +23,7 @@ struct alone {
     struct solo *solo;
     struct rmachine machine;
     uint64_t counter;
-    bool real; /* its disk */
+    bool real; /* whether its disk is real */
     char why[768];
 };
 struct call {
@@ -105,7 +105,8 @@ static void over(enum io_kind kind)
     struct alone a = {.dir = raft, .real = true}, second = {.dir = raft};
     struct call many[100];
     const char *why = NULL;
-    if (io_open(&io, &a.io, &why) != RC_OK) skip(); /* no io_uring here: the reason is known */
+    /* The kernel refuses io_uring here, for a known reason. */
+    if (io_open(&io, &a.io, &why) != RC_OK) skip();
     second.io = a.io;
     assert_non_null(mkdtemp(dir));
     (void)snprintf(raft, sizeof raft, "%s/raft", dir);
@@ -113,7 +114,7 @@ static void over(enum io_kind kind)
     assert_int_equal(start(&second), RC_LOCKED);
     assert_non_null(strstr(second.why, "in use by another process"));
     assert_true(propose_all(&a, 150));
-    for (uint64_t i = 0; i < COUNT_OF(many); i++) { /* side by side */
+    for (uint64_t i = 0; i < COUNT_OF(many); i++) { /* These proposals are in flight together. */
         struct solo_status s;
         solo_status(a.solo, &s);
         many[i] = (struct call){.call.done = on_done};
@@ -124,7 +125,7 @@ static void over(enum io_kind kind)
         assert_int_equal(solo_propose(a.solo, &many[i].call, &r, bytes_view(&i, sizeof i)), RC_OK);
     }
     struct solo_status before;
-    solo_close(a.solo); /* waits for them */
+    solo_close(a.solo); /* Closing waits for them. */
     for (uint64_t i = 0; i < COUNT_OF(many); i++)
         assert_true(many[i].done && many[i].result.outcome == RL_APPLIED);
     struct rmachine machine = a.machine;
@@ -168,7 +169,7 @@ static void world(struct rworld *w, struct alone *a, uint64_t seed)
 static const struct io_ops *real_ops;
 static struct {
     struct io_sim *sim;
-    const struct rmachine *machine; /* what was answered at least */
+    const struct rmachine *machine; /* At least the answered entries must be in it. */
     uint64_t copies;
 } loss;
 
@@ -178,7 +179,7 @@ static void lose_power(void)
     struct alone a = {.io = io_sim_open(copy), .dir = RFIX_DIR};
     start_well(&a);
     assert_in_range(a.machine.count, loss.machine->count, loss.machine->count + 1);
-    assert_true(propose_all(&a, 2)); /* and it goes on */
+    assert_true(propose_all(&a, 2)); /* The log still accepts entries. */
     struct rmachine after = a.machine;
     solo_close(a.solo);
     start_well(&a);
@@ -242,7 +243,8 @@ static void test_every_byte_flipped_is_refused_or_harmless(void **state)
             file->bytes.data[at] ^= 0x10;
             rfix_place(&w, &files);
             file->bytes.data[at] ^= 0x10;
-            if (start(&a) == RC_OK) { /* the other copy of meta, the older snapshot */
+            /* It can start from the other copy of meta or from the older snapshot. */
+            if (start(&a) == RC_OK) {
                 assert_memory_equal(&a.machine, &machine, sizeof machine);
                 solo_close(a.solo);
             } else {
@@ -281,7 +283,7 @@ static void fails(uint32_t ops, int err, const char *text)
     assert_non_null(strstr(s.failure, text));
     (void)io_sim_heal(w.sim);
     solo_close(a.solo);
-    start_well(&a); /* what was not answered may be there */
+    start_well(&a); /* Entries that were not answered may also be present. */
     assert_in_range(a.machine.count, 3, 5);
     solo_close(a.solo);
     rworld_free(&w);
@@ -294,7 +296,8 @@ static void test_a_disk_that_fails_ends_it(void **state)
     fails(IO_SIM_SYNC, -EIO, "sync");
 }
 
-/* ramfs, NFS: the first segment is made at the start, later ones while it runs. */
+/* ramfs and NFS cannot preallocate. The first segment is created at the start, and later ones while
+ * the log runs. */
 static void test_a_file_system_that_cannot_allocate(void **state)
 {
     (void)state;
@@ -373,7 +376,7 @@ static void test_the_files_are_those_of_a_lone_voter(void **state)
     struct solo_status s;
     solo_status(a.solo, &s);
     assert_int_equal(s.incarnation, 78);
-    assert_true(propose_all(&a, 30)); /* past a snapshot */
+    assert_true(propose_all(&a, 30)); /* This goes beyond a snapshot. */
     machine = a.machine;
     solo_close(a.solo);
     start_well(&a);

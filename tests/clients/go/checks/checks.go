@@ -79,7 +79,7 @@ func Until(truth func() bool) {
 	}
 }
 
-// Restart asks whoever started this program to start the server anew, on the same port and data.
+// Restart asks the test that started this program to restart the server, on the same port and data.
 func Restart() {
 	fmt.Println("restart")
 	Get(bufio.NewReader(os.Stdin).ReadString('\n'))

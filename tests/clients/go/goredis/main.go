@@ -28,7 +28,7 @@ func cluster() *redis.ClusterClient {
 	return redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{ClusterAddr()}})
 }
 
-// with both protocols
+// eachProtocol runs the function with RESP2 and with RESP3.
 func eachProtocol(run func(c *redis.Client)) {
 	for _, protocol := range []int{2, 3} {
 		c := client(func(o *redis.Options) { o.Protocol = protocol })
@@ -99,7 +99,7 @@ func transactionsWatch() {
 			return err
 		}
 		if tries == 1 {
-			Must(c.Set(ctx, "n", 10, 0).Err()) // somebody else, in between
+			Must(c.Set(ctx, "n", 10, 0).Err()) // Another connection changes the key in between.
 		}
 		_, err = tx.TxPipelined(ctx, func(pipe redis.Pipeliner) error { return pipe.Set(ctx, "n", before+1, 0).Err() })
 		return err
@@ -168,7 +168,7 @@ func scriptsAndFunctionsRun() {
 	defer c.Close()
 	add := redis.NewScript("return redis.call('INCRBY', KEYS[1], ARGV[1])")
 	Must(c.ScriptFlush(ctx).Err())
-	Same(Get(add.Run(ctx, c, []string{"n"}, 5).Int()), 5) // loaded after NOSCRIPT
+	Same(Get(add.Run(ctx, c, []string{"n"}, 5).Int()), 5) // The script is loaded after a NOSCRIPT error.
 	Same(Get(add.Run(ctx, c, []string{"n"}, 5).Int()), 10)
 	Same(Get(c.Eval(ctx, "return {1, 'two', false, {3}}", nil).Result()), []any{int64(1), "two", nil, []any{int64(3)}})
 	code := "#!lua name=lib\nredis.register_function{function_name='f', callback=function(k, a) return k[1] .. a[1] end, flags={'no-writes'}}"

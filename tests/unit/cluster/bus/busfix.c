@@ -210,7 +210,7 @@ void raw_close(int fd)
     (void)close(fd);
 }
 
-/* What waits on fd, a frame after the other; a frame may be half there. */
+/* Reads the frames that are waiting on fd. The last one may be incomplete. */
 bool raw_await(struct busfix *f, int fd, uint8_t type, struct buf *body)
 {
     uint8_t frame[4096];

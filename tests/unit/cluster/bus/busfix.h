@@ -19,12 +19,12 @@ struct busnode {
     struct topo_id id;
     char address[64];
     uint32_t ups, downs, messages;
-    bool refuse_all; /* admit() says no */
+    bool refuse_all; /* admit() refuses every peer. */
     bool with_admit;
     uint64_t got_bytes, got_sum;
-    uint64_t last_number; /* of numbered messages: they come in order */
+    uint64_t last_number; /* Numbered messages must arrive in order. */
     uint64_t out_of_order;
-    struct buf last; /* body of the last message */
+    struct buf last; /* the body of the last message */
     uint16_t last_channel;
     uint8_t last_type;
     struct bus_node from;
@@ -32,24 +32,26 @@ struct busnode {
 struct busfix {
     struct io *io;
     uint64_t now_ms;
-    uint32_t silence_ms; /* of busfix_opts() from now on; 0: the default */
+    uint32_t silence_ms; /* busfix_opts() uses this value, or the default if it is 0. */
     struct busnode at[BUSFIX_NODES];
     char log_path[64];
 };
 
-/* False: the kernel refuses that backend. */
+/* Returns false if the kernel refuses that backend. */
 bool busfix_open(struct busfix *f, enum io_kind kind);
 void busfix_open_or_skip(struct busfix *f, enum io_kind kind);
 /* Nodes 0 and 1 with a link, which `dialler` dialled. */
 void busfix_open_linked(struct busfix *f, enum io_kind kind, uint32_t dialler, uint32_t other);
-void busfix_close(struct busfix *f); /* and no memory is left */
+void busfix_close(struct busfix *f); /* It also checks that no memory has leaked. */
 /* Opts of node n of cluster 1, on 127.0.0.1 and a free port; the caller changes what it wants. */
 struct bus_opts busfix_opts(struct busfix *f, uint32_t n);
 void busfix_start(struct busfix *f, uint32_t n, const struct bus_opts *opts);
 void busfix_stop(struct busfix *f, uint32_t n);
-void busfix_plain(struct busfix *f, uint32_t count); /* starts nodes 0 … with those opts */
+/* Starts the first `count` nodes with those options. */
+void busfix_plain(struct busfix *f, uint32_t count);
 void busfix_peer(struct busfix *f, uint32_t n, uint32_t of);
-void busfix_step(struct busfix *f); /* a turn and a tick, 5 ms of our clock */
+/* Runs one turn and one tick, and advances the fixture's clock by 5 ms. */
+void busfix_step(struct busfix *f);
 void busfix_steps(struct busfix *f, uint32_t count);
 bool busfix_linked(const struct busfix *f, uint32_t a, uint32_t b);
 /* Steps until both ends have a link; fails after 5 s of our clock. */
@@ -62,9 +64,9 @@ void busfix_await_refused(struct busfix *f, uint32_t n, enum bus_refusal r, uint
 /* ---- raw connections */
 int raw_open(const struct busfix *f, uint32_t n);
 void raw_send(int fd, const void *bytes, size_t len);
-void raw_send_buf(int fd, struct buf *b); /* and frees it */
-/* Steps until the other end has closed it, or a frame of that type is there, whose body goes to `body`
- * (NULL: dropped). False: closed, what came before is dropped. */
+void raw_send_buf(int fd, struct buf *b); /* Sends the buffer and frees it. */
+/* Runs until a frame of that type arrives, and stores its body in `body` unless that is NULL.
+ * Returns false if the peer closes the connection first. */
 bool raw_await(struct busfix *f, int fd, uint8_t type, struct buf *body);
 void raw_close(int fd);
 /* A hello as node `n` would say it, for the challenge that comes on fd. */

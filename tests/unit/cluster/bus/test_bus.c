@@ -5,7 +5,7 @@
 
 #include <stdlib.h>
 
-static enum io_kind backend; /* of the group that runs */
+static enum io_kind backend; /* the backend of the running test group */
 
 static void test_both_dial_and_one_link_stays(void **state)
 {
@@ -106,7 +106,7 @@ static void test_duplicates_are_settled_alike(void **state)
         bus_tick(f.at[1].bus, f.now_ms);
         busfix_steps(&f, 160);
         for (uint32_t i = 0; i < 2; i++) {
-            assert_int_equal(f.at[i].ups, 1); /* nobody notices */
+            assert_int_equal(f.at[i].ups, 1); /* The duplicate link causes no second event. */
             assert_int_equal(busfix_stats(&f, i).links, 1);
             assert_int_equal(f.at[i].downs, 0);
             duplicates += busfix_stats(&f, i).duplicates;
@@ -120,7 +120,7 @@ static void test_duplicates_are_settled_alike(void **state)
         assert_int_equal(f.at[1].messages, 1);
         busfix_close(&f);
     }
-    assert_true(duplicates > 0); /* or this test has not seen what it is about */
+    assert_true(duplicates > 0); /* Without duplicates this test would prove nothing. */
 }
 
 static void test_urgent_messages_overtake(void **state)
@@ -153,7 +153,7 @@ static void test_queues_are_bounded(void **state)
     uint32_t taken = 0;
     enum rc rc = RC_OK;
     while ((rc = bus_send(f.at[0].bus, f.at[1].id, BUS_META, 1, bytes_view(body, size))) == RC_OK)
-        assert_true(++taken < 100); /* no turn in between: nothing leaves */
+        assert_true(++taken < 100); /* No turn runs in between, so the queue does not drain. */
     assert_int_equal(rc, RC_FULL);
     struct bus_stats stats = busfix_stats(&f, 0);
     assert_true(stats.queued_bytes <= BUS_QUEUE_BYTES_MAX);
@@ -211,7 +211,7 @@ static void test_a_node_that_comes_again(void **state)
     for (uint32_t i = 0; i < 100 && f.at[0].downs == 0; i++)
         busfix_step(&f);
     assert_int_equal(f.at[0].downs, 1);
-    busfix_steps(&f, 1000); /* nobody listens: attempts grow apart */
+    busfix_steps(&f, 1000); /* No node is listening, so the attempts back off. */
     uint64_t failed = busfix_stats(&f, 0).dial_failed;
     assert_true(failed >= 4);
     assert_true(failed <= 12);
@@ -248,7 +248,7 @@ static void test_a_new_life_replaces_the_former(void **state)
         assert_int_equal(f.at[0].downs, life - 1);
         assert_int_equal(bus_find(f.at[0].bus, f.at[1].id)->incarnation, life);
     }
-    assert_false(raw_await(&f, fd[1], BUS_PONG, NULL)); /* the former one is closed */
+    assert_false(raw_await(&f, fd[1], BUS_PONG, NULL)); /* The former link is closed. */
     assert_int_equal(busfix_stats(&f, 0).links, 1);
     raw_close(fd[1]);
     raw_close(fd[2]);
@@ -260,16 +260,16 @@ static void test_silence_ends_a_link_and_a_pause_does_not(void **state)
     (void)state;
     struct busfix f;
     busfix_open_linked(&f, backend, 0, 1);
-    busfix_steps(&f, 3000); /* 15 s without a message: pings keep it */
+    busfix_steps(&f, 3000); /* Pings keep the link open through 15 s without a message. */
     assert_true(busfix_linked(&f, 0, 1));
     assert_int_equal(f.at[0].ups, 1);
-    f.now_ms += 60000; /* all were stopped */
+    f.now_ms += 60000; /* All nodes were paused for a minute. */
     busfix_steps(&f, 100);
     assert_int_equal(f.at[0].downs, 0);
     struct bus *mute = f.at[1].bus;
-    f.at[1].bus = NULL; /* it answers pings only when it is ticked … */
+    f.at[1].bus = NULL; /* This node answers pings only when it is ticked. */
     struct buf out;
-    int fd = raw_open(&f, 0); /* … and this one never */
+    int fd = raw_open(&f, 0); /* This peer never answers a ping. */
     struct bus_hello h = raw_hello(&f, fd, 2);
     buf_init(&out, MEM_TEST);
     raw_put_hello(&out, &h);
@@ -290,7 +290,7 @@ static void test_lazy_pings_check_only_links_in_use(void **state)
     busfix_open_linked(&f, backend, 0, 1);
     bus_set_lazy_pings(f.at[0].bus, true);
     bus_set_lazy_pings(f.at[1].bus, true);
-    int fd = raw_open(&f, 0); /* never answers a ping */
+    int fd = raw_open(&f, 0); /* This peer never answers a ping. */
     struct bus_hello mute = raw_hello(&f, fd, 2);
     buf_init(&out, MEM_TEST);
     raw_put_hello(&out, &mute);
@@ -330,7 +330,8 @@ static void test_what_takes_nothing_is_closed(void **state)
         buf_init(&pong, MEM_TEST);
         bus_frame_put(&pong, &(struct bus_head){.version = 1, .type = BUS_PONG},
                       bytes_view(NULL, 0));
-        if (i % 100 == 0) raw_send(fd, pong.data, pong.len); /* it talks, but it does not read */
+        /* The peer keeps sending, but does not read. */
+        if (i % 100 == 0) raw_send(fd, pong.data, pong.len);
         buf_free(&pong);
         (void)bus_send(f.at[0].bus, f.at[2].id, BUS_META, 1,
                        bytes_view(body, BUS_MESSAGE_BYTES_MAX));
@@ -352,7 +353,7 @@ static void test_removing_a_peer(void **state)
     struct busfix f;
     busfix_open_linked(&f, backend, 1, 0);
     bus_peer_remove(f.at[0].bus, f.at[1].id);
-    assert_int_equal(f.at[0].downs, 0); /* never inside the call */
+    assert_int_equal(f.at[0].downs, 0); /* The event is never reported from inside the call. */
     assert_null(bus_find(f.at[0].bus, f.at[1].id));
     assert_int_equal(bus_send(f.at[0].bus, f.at[1].id, BUS_RAFT, 1, BYTES_LIT("x")), RC_CLOSED);
     busfix_steps(&f, 400);
@@ -424,7 +425,7 @@ static void test_meeting_a_node_of_another_cluster(void **state)
     assert_true(busfix_refused(&f, 0, BUS_REFUSED_BY_PEER) > 0);
     uint64_t dialled = busfix_stats(&f, 0).dialled;
     busfix_steps(&f, 400);
-    assert_int_equal(busfix_stats(&f, 0).dialled, dialled); /* given up */
+    assert_int_equal(busfix_stats(&f, 0).dialled, dialled); /* The node has stopped dialling. */
     busfix_close(&f);
 }
 

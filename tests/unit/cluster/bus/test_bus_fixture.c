@@ -34,7 +34,7 @@ static const struct bus_self dialler_self = {.cluster = {"cluster-of-test"},
 static const struct bus_nonce acceptor_nonce = {"acceptor's-nonce"};
 static const struct bus_nonce dialler_nonce = {"dialler's--nonce"};
 
-/* What is told, as text. */
+/* Records each message as text. */
 static bool on_message(void *ctx, struct bus_talk *t, uint16_t channel, uint8_t type,
                        struct bytes body)
 {
@@ -92,7 +92,7 @@ static void put(struct buf *out, uint16_t channel, uint8_t type, uint16_t flags,
         bytes_of(body));
 }
 
-/* What both say after their hellos: every kind of frame. */
+/* Appends every kind of frame that can follow the hellos. */
 static void say_more(struct buf *out, const struct bus_talk *t)
 {
     size_t done = 0;
@@ -275,7 +275,7 @@ static void test_what_is_understood(void **state)
     bus_talk_free(&t);
     buf_free(&golden);
     told.len = 0;
-    load(FIXTURE "reject", &golden); /* of a hello with a wrong cluster */
+    load(FIXTURE "reject", &golden); /* This frame rejects a hello from another cluster. */
     bus_talk_dial(&t, &dialler_self, dialler_nonce, acceptor_self.node, false);
     hear(&t, buf_bytes(&golden), &says, &told);
     buf_add_byte(&told, 0);

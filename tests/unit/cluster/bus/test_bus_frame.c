@@ -11,7 +11,8 @@
 #include "shard/base/crc.h"
 #include "shard/base/rng.h"
 
-/* What a reader told, as text: "1/1 abc;" per message, "-;" per ignored fragment. */
+/* Records a reader's callbacks as text: "1/1 abc;" for a message, and "-;" for an ignored
+ * fragment. */
 struct told {
     struct buf text;
     size_t longest;
@@ -239,28 +240,28 @@ static void test_fragments_out_of_order(void **state)
 {
     (void)state;
     struct fix f;
-    fix_open(&f); /* goes on without a beginning */
+    fix_open(&f); /* A fragment continues a message that never began. */
     put(&f, BUS_RAFT, 1, BUS_FLAG_CONTINUED, "x");
     expect_refused(&f, BUS_REFUSED_FRAME);
-    fix_open(&f); /* begins twice */
+    fix_open(&f); /* A message begins twice. */
     put(&f, BUS_RAFT, 1, BUS_FLAG_MORE, "x");
     put(&f, BUS_RAFT, 1, BUS_FLAG_MORE, "x");
     expect_refused(&f, BUS_REFUSED_FRAME);
-    fix_open(&f); /* a whole one inside */
+    fix_open(&f); /* A whole message arrives inside another. */
     put(&f, BUS_META, 1, BUS_FLAG_MORE, "x");
     put(&f, BUS_META, 1, 0, "x");
     expect_refused(&f, BUS_REFUSED_FRAME);
-    fix_open(&f); /* another type */
+    fix_open(&f); /* A fragment has another type than its message. */
     put(&f, BUS_META, 1, BUS_FLAG_MORE, "x");
     put(&f, BUS_META, 2, BUS_FLAG_CONTINUED, "x");
     expect_refused(&f, BUS_REFUSED_FRAME);
-    fix_open(&f); /* where there are none */
+    fix_open(&f); /* A channel that allows no fragments gets one. */
     put(&f, BUS_HEALTH, 1, BUS_FLAG_MORE, "x");
     expect_refused(&f, BUS_REFUSED_FRAME);
-    fix_open(&f); /* type 0 means none */
+    fix_open(&f); /* Type 0 is not a valid type. */
     put(&f, BUS_RAFT, 0, BUS_FLAG_MORE, "x");
     expect_refused(&f, BUS_REFUSED_FRAME);
-    fix_open(&f); /* a flag of the future */
+    fix_open(&f); /* A frame has an unknown flag. */
     put(&f, BUS_RAFT, 1, 4, "x");
     expect_refused(&f, BUS_REFUSED_FRAME);
 }

@@ -15,7 +15,7 @@ struct end {
     struct bus_talk talk;
     struct buf out;
     uint32_t ups, messages, unknown;
-    enum bus_refusal verdict; /* of judge() */
+    enum bus_refusal verdict; /* what judge() returns */
     enum bus_refusal refusal;
     const char *why;
 };
@@ -179,7 +179,7 @@ static void test_version_is_the_lower_of_both(void **state)
     pair_run(&p);
     assert_int_equal(p.acceptor.talk.node.version, 2);
     assert_int_equal(p.dialler.talk.node.version, 2);
-    /* and frames of another one are refused from then on */
+    /* Frames of any other version are refused from then on. */
     bus_frame_put(&p.dialler.out, &(struct bus_head){.version = 2, .type = 1, .channel = BUS_RAFT},
                   BYTES_LIT("x"));
     pass(&p.dialler, &p.acceptor);
@@ -239,7 +239,7 @@ static void test_no_common_version(void **state)
         struct bus_self *s = newer == 0 ? &p.acceptor.self : &p.dialler.self;
         s->version_min = s->version_max = 2;
         pair_begin(&p, false);
-        pair_run(&p); /* the challenge tells: no hello is even sent */
+        pair_run(&p); /* The challenge shows the mismatch, so no hello is sent. */
         assert_non_null(strstr(p.dialler.why, "versions"));
         expect(&p, BUS_REFUSED_VERSION, BUS_REFUSALS);
     }
@@ -274,7 +274,7 @@ static void test_another_cluster(void **state)
     assert_non_null(strstr(p.acceptor.why, "it belongs to cluster 01000009"));
     assert_non_null(strstr(p.dialler.why, "it belongs to cluster 01000009"));
     expect(&p, BUS_REFUSED_BY_PEER, BUS_REFUSED_CLUSTER);
-    pair_init(&p); /* who asks to be met is up to judge() */
+    pair_init(&p); /* judge() decides about a peer that asks for a MEET. */
     p.dialler.self.cluster.bytes[3] = 9;
     pair_begin(&p, true);
     pair_run(&p);
@@ -301,11 +301,11 @@ static void test_a_hello_of_another_connection(void **state)
     give(&later, buf_bytes(&p.dialler.out));
     assert_int_equal(later.refusal, BUS_REFUSED_REPLAY);
     assert_int_equal(later.ups, 0);
-    give(&later, buf_bytes(&p.dialler.out)); /* once over, it stays over */
+    give(&later, buf_bytes(&p.dialler.out)); /* A handshake that has failed stays failed. */
     assert_int_equal(later.ups, 0);
     bus_talk_free(&later.talk);
     buf_free(&later.out);
-    pair_run(&p); /* while here it is good … */
+    pair_run(&p); /* The same hello is valid on its own connection. */
     assert_int_equal(p.acceptor.ups, 1);
     expect(&p, BUS_REFUSALS, BUS_REFUSALS);
 }
@@ -318,7 +318,7 @@ static void test_an_answer_of_another_connection(void **state)
     pair_init(&p);
     pair_begin(&p, false);
     pass(&p.acceptor, &p.dialler);
-    pass(&p.dialler, &p.acceptor); /* its HELLO_OK waits */
+    pass(&p.dialler, &p.acceptor); /* The acceptor's HELLO_OK is not delivered yet. */
     end_init(&later, 1);
     bus_talk_dial(&later.talk, &later.self, nonce_of(0xe), p.acceptor.self.node, false);
     struct buf challenge;

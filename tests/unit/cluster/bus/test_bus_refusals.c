@@ -1,10 +1,10 @@
-/* Who is not let in, over real sockets: each costs one clear line in the log, one count, and bounded memory;
- * the others do not notice. */
+/* Tests refused peers over real sockets. Each must cost one clear log line, one count and bounded
+ * memory, and must not disturb the other peers. */
 #include "tests/unit/cluster/bus/busfix.h"
 
 #include <sys/resource.h>
 
-static enum io_kind backend; /* of the group that runs */
+static enum io_kind backend; /* the backend of the running test group */
 
 /* A bus of node 0 whose log is caught. */
 static void begin_patient(struct busfix *f, uint32_t silence_ms)
@@ -98,7 +98,8 @@ static void test_replayed_hello(void **state)
     int fd = raw_open(&f, 0);
     struct bus_hello recorded = raw_hello(&f, fd, 2);
     say_hello(&recorded, fd);
-    assert_true(raw_await(&f, fd, BUS_HELLO_OK, NULL)); /* good where it was said */
+    /* The hello is valid on its own connection. */
+    assert_true(raw_await(&f, fd, BUS_HELLO_OK, NULL));
     raw_close(fd);
     busfix_steps(&f, 20);
     assert_int_equal(f.at[0].ups, 1);
@@ -336,7 +337,7 @@ static void test_a_crowd_of_half_frames(void **state)
     assert_int_equal(f.at[0].downs, 0);
     for (uint32_t i = 0; i < CROWD; i++)
         raw_close(fds[i]);
-    busfix_steps(&f, 2100); /* the summary comes when its time is over */
+    busfix_steps(&f, 2100); /* The summary is logged when its interval ends. */
     busfix_close(&f);
     FILE *log = fopen(f.log_path, "r");
     assert_non_null(log);
@@ -365,7 +366,7 @@ static void test_a_burst_of_connections(void **state)
     for (uint32_t i = 0; i < BURST; i++)
         fds[i] = raw_open(&f, 0);
     for (uint32_t i = 0; i < 50; i++)
-        io_turn(f.io, 1000); /* and no tick */
+        io_turn(f.io, 1000); /* No tick runs. */
     struct bus_stats stats = busfix_stats(&f, 0);
     assert_int_equal(stats.accepted, BURST);
     assert_int_equal(stats.strangers, BUS_ACCEPTS_PER_TICK);

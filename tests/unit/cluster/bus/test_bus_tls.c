@@ -5,7 +5,7 @@
 #include "tests/lib/certs.h"
 #include "tests/lib/draws.h"
 
-static enum io_kind backend; /* of the group that runs */
+static enum io_kind backend; /* the backend of the running test group */
 
 struct world {
     struct busfix f;
@@ -135,7 +135,7 @@ static void expect_refused(struct world *w, enum bus_refusal refusal, const char
     assert_int_equal(w->f.at[0].ups, 0);
     uint32_t lines = log_caught(&w->f, line);
     assert_in_range(lines, 2, 2 * BUS_LOG_BURST);
-    start_good(w, 2); /* others come in */
+    start_good(w, 2); /* Other nodes can still connect. */
     busfix_peer(&w->f, 2, 0);
     busfix_link(&w->f, 0, 2);
 }
@@ -160,7 +160,7 @@ static void test_a_certificate_of_another_node(void **state)
     if (!world_open(&w)) skip();
     start_good(&w, 0);
     start(&w, 1, &w.certs, id_name(&w, 3, name, sizeof name),
-          "*"); /* it lets anybody in, we do not */
+          "*"); /* The peer accepts any certificate, but this node does not. */
     expect_refused(&w, BUS_REFUSED_NAME,
                    "its certificate was issued to 0404040404040404040404040404040404040404, but "
                    "it claims to be node 0202");
@@ -255,7 +255,7 @@ static void test_certificates_are_changed_while_it_runs(void **state)
     busfix_link(&w.f, 0, 1);
     struct cert cert = certs_make(&w.certs, id_name(&w, 0, name, sizeof name), 3600, NULL);
     tls_context_replace(w.tls[0], context(&w.certs, &cert));
-    busfix_steps(&w.f, 300); /* the link goes on */
+    busfix_steps(&w.f, 300); /* The existing link keeps working. */
     assert_true(busfix_linked(&w.f, 0, 1));
     assert_int_equal(w.f.at[0].ups, 1);
     start_good(&w, 2);

@@ -1,7 +1,7 @@
-/* A node's end of the control log, with the driver of a node alone and with Raft's, on a simulated disk: a
- * cluster of one from the first start on, kept from start to start, whoever wrote it; changes are answered
- * when they are stored, applied and shown; a refusal has the topology's text; half of a change is put right
- * at the next start. */
+/* Tests a node's side of the Raft log on a simulated disk, with the solo driver and with Raft. A
+ * node is a cluster of one from its first start, and keeps that state whichever driver wrote it. A
+ * change is answered once it is stored, applied and published. A refusal has the topology's text,
+ * and the next start repairs a change that was half done. */
 #include "cluster/control/ctl.h"
 
 #include <errno.h>
@@ -22,7 +22,7 @@ struct cworld {
     uint16_t me;
     uint32_t maps;
     uint64_t now_ms;
-    bool raft; /* as the only voter of a Raft log */
+    bool raft; /* The node runs as the only voter of a Raft log. */
     char why[768];
 };
 struct change_call {
@@ -30,7 +30,7 @@ struct change_call {
     struct cworld *w;
     bool done;
     enum ctl_outcome outcome;
-    uint64_t value, map_version; /* of the map that was out by then */
+    uint64_t value, map_version; /* map_version is that of the map published by then. */
     char text[256];
 };
 
@@ -59,7 +59,7 @@ static enum rc open_ctl(struct cworld *w, uint8_t n)
                    : ctl_open_solo(&o, &w->ctl, w->why, sizeof w->why);
 }
 
-static bool with_raft; /* the tests run once with each driver */
+static bool with_raft; /* The tests run once with each driver. */
 
 static void begin(struct cworld *w)
 {
@@ -143,9 +143,9 @@ static void test_a_cluster_of_one(void **state)
     assert_int_equal(w.map->epoch, 0);
     assert_int_equal(topology_cluster_id(t).bytes[0], 1);
     uint64_t version = topology_version(t);
-    again(&w, 2); /* other ids are for new ones */
+    again(&w, 2); /* New ids apply only to a new node. */
     t = ctl_topology(w.ctl);
-    assert_int_equal(topology_version(t), version); /* nothing new was written */
+    assert_int_equal(topology_version(t), version); /* Nothing new was written. */
     assert_true(topo_id_equal(ctl_me(w.ctl), nid(1)));
     assert_int_equal(w.map->version, version);
     end(&w);
@@ -166,7 +166,7 @@ static void test_changes_are_shown_before_they_are_answered(void **state)
     assign(&w, &c, 50, 120);
     assert_int_equal(c.outcome, CTL_REFUSED);
     assert_string_equal(c.text, "Slot 50 is already busy");
-    assert_int_equal(w.maps, maps); /* a refusal changes no map */
+    assert_int_equal(w.maps, maps); /* A refusal publishes no map. */
     struct topo_group_epoch epoch = {.group = gid(1), .epoch = 9, .initial = true};
     change(&w, &c, TOPO_GROUP_EPOCH, &epoch);
     assert_int_equal(c.value, 9);
@@ -189,7 +189,7 @@ static void test_addresses_follow_what_the_node_says(void **state)
     w.self.hostname = BYTES_LIT("a.example");
     uint32_t maps = w.maps;
     say(&w);
-    say(&w); /* the first is under way */
+    say(&w); /* The first proposal is still in flight. */
     for (int i = 0; i < 100; i++)
         (void)io_turn(w.io, 2000);
     say(&w);
@@ -203,7 +203,7 @@ static void test_addresses_follow_what_the_node_says(void **state)
         (void)io_turn(w.io, 2000);
     }
     assert_int_equal(topology_version(ctl_topology(w.ctl)),
-                     version); /* not proposed again and again */
+                     version); /* The address is not proposed over and over. */
     w.self.hostname = bytes_view(NULL, 0);
     end(&w);
 }
@@ -366,7 +366,8 @@ static void absorb_elsewhere(const struct cworld *w, struct buf *snapshot)
     io_sim_free(host.sim);
 }
 
-/* The disk fails at the nth operation, then power is lost. False: there were fewer. */
+/* Fails the disk at its nth operation, and then cuts the power. Returns false if there were fewer
+ * operations. */
 static bool change_clusters_until(uint64_t nth, bool leaves)
 {
     struct cworld w;
@@ -377,7 +378,7 @@ static bool change_clusters_until(uint64_t nth, bool leaves)
     io_sim_fault(w.sim, UINT32_MAX, nth, -EIO, true);
     enum rc rc = leaves ? ctl_leave(w.ctl, nid(1), w.why, sizeof w.why)
                         : ctl_join(w.ctl, buf_bytes(&snapshot), w.why, sizeof w.why);
-    say(&w); /* it lives on without a log */
+    say(&w); /* The node keeps running without a Raft log. */
     ctl_close(w.ctl);
     bool failed = io_sim_heal(w.sim);
     io_sim_crash(w.sim);

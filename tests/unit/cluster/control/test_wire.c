@@ -26,7 +26,7 @@ static void test_tables_fit(void **state)
 
 /* ---- any struct */
 
-static struct wire_pool made; /* what random structs point to */
+static struct wire_pool made; /* the memory that random structs point to */
 
 static void fill(struct rng *r, const struct wire_type *type, uint8_t *out)
 {
@@ -38,7 +38,7 @@ static void fill(struct rng *r, const struct wire_type *type, uint8_t *out)
         uint8_t *block = NULL;
         struct bytes view = {0};
         uint32_t count = (uint32_t)rng_below(r, f->max < 5 ? f->max + 1 : 5);
-        if (rng_below(r, 4) == 0) continue; /* zero */
+        if (rng_below(r, 4) == 0) continue; /* Leave this field zero. */
         switch (f->kind) {
         case WIRE_U8:
         case WIRE_U16:
@@ -176,9 +176,10 @@ static void test_refusals(void **state)
     REFUSED(topo_member, "no such field number", 0x00, 1);
     REFUSED(topo_member, "no such field number", 0x80, 0x80, 0x80, 0x80, 0x80, 1);
     REFUSED(topo_member, "a field twice", 0x10, 1, 0x10, 1);
-    REFUSED(topo_member, "a field of another type", 0x12, 1, 7); /* bytes */
+    REFUSED(topo_member, "a field of another type", 0x12, 1, 7); /* The field is sent as bytes. */
     REFUSED(topo_member, "a field of another type", 0x11, 0, 0, 0, 0, 0, 0, 0, 0);
-    REFUSED(topo_member, "a field of another type", 0x0b); /* a group of old */
+    /* The field is sent as an obsolete protobuf group. */
+    REFUSED(topo_member, "a field of another type", 0x0b);
     REFUSED(topo_member, "ends inside a number", 0x10);
     REFUSED(topo_member, "ends inside a number", 0x90);
     REFUSED(topo_member, "ends inside a number", 0x10, 0x80);
@@ -194,7 +195,8 @@ static void test_refusals(void **state)
     REFUSED(topo_mig_step, "a number out of range", 0x10, 0x80, 2);
     REFUSED(topo_feature_level, "a number out of range", 0x08, 0x80, 0x80, 0x80, 0x80, 0x10);
     REFUSED(topo_node_health, "a number out of range", 0x18, 2);
-    REFUSED(topo_slot_assign, "a field that is not known", 0x0a, 2, 0x18, 1); /* in a range */
+    /* The unknown field is inside a range. */
+    REFUSED(topo_slot_assign, "a field that is not known", 0x0a, 2, 0x18, 1);
     REFUSED(topo_slot_assign, "ends inside a field", 0x0a, 3, 8, 1);
 }
 
@@ -203,7 +205,7 @@ static void test_bounds(void **state)
     (void)state;
     static uint8_t many[2 * (TOPOLOGY_RANGES_MAX + 1)];
     for (size_t i = 0; i < sizeof many; i += 2)
-        many[i] = 0x0a; /* empty ranges */
+        many[i] = 0x0a; /* These are empty ranges. */
     const char *why = NULL;
     assert_int_equal(decode(&topo_slot_assign_wire, bytes_view(many, sizeof many - 2), &why),
                      RC_OK);

@@ -95,7 +95,8 @@ static void test_a_dead_voter_goes_first_and_only_when_it_has_failed(void **stat
                                  {.raft_id = 4, .alive = true}};
     assert_int_equal(voter_plan(nodes, 4).action, VOTER_WAIT);
     nodes[2].failed = true;
-    assert_int_equal(voter_plan(nodes, 3).action, VOTER_WAIT); /* nobody could take its place */
+    /* No other node could take its place. */
+    assert_int_equal(voter_plan(nodes, 3).action, VOTER_WAIT);
     assert_int_equal(voter_plan(nodes, 4).action, VOTER_REMOVE);
 }
 

@@ -609,7 +609,7 @@ static bool dispatch(struct model *m, uint32_t type, const void *b)
     case TOPO_ABSORB:
         return absorb(m, b);
     case TOPO_FEATURE_LEVEL:
-        return false; /* the cluster begins at the newest level */
+        return false; /* The cluster already has the newest level. */
     case TOPO_GROUP_CREATE:
         return group_create(m, b);
     case TOPO_GROUP_DELETE:

@@ -5,10 +5,10 @@
 
 #include "tests/unit/cluster/tfix.h"
 
-#define NODES 10   /* node n is nid(n + 1) */
-#define GROUPS 6   /* group g is gid(g + 1) */
-#define PLANS 200  /* migration m is mid(m + 1) */
-#define NAMES 3    /* of each kind of items */
+#define NODES 10   /* Node n has the id nid(n + 1). */
+#define GROUPS 6   /* Group g has the id gid(g + 1). */
+#define PLANS 200  /* Migration m has the id mid(m + 1). */
+#define NAMES 3    /* the number of names for each kind of item */
 #define SECTIONS 5 /* config, ACL, functions, catalog FT, catalog WS */
 #define NOBODY (-1)
 
@@ -32,22 +32,22 @@ struct model {
         int migrating_to, importing_to, importing_from;
     } mark[SLOT_COUNT];
     struct {
-        int state, source, target; /* state 0: never planned */
+        int state, source, target; /* State 0 means that it was never planned. */
         uint64_t source_epoch, target_epoch, ended;
         struct topo_range ranges[4];
         uint32_t ranges_count;
-        bool forgotten; /* was dropped as the oldest finished one */
+        bool forgotten; /* It was dropped as the oldest finished migration. */
     } plan[PLANS];
-    uint64_t item[SECTIONS][NAMES]; /* version; 0: none */
+    uint64_t item[SECTIONS][NAMES]; /* each item's version, or 0 if it does not exist */
     uint64_t next_number, next_coordinator, version, map_version;
 };
 
-/* Whether the entry is applied; then the model has changed. */
+/* Returns true if the entry is accepted, and then changes the model. */
 bool model_apply(struct model *m, uint32_t type, const void *body);
-/* Whether a topology says the same. */
+/* Checks that the topology agrees with the model. */
 void model_compare(const struct model *m, const struct topology *t);
 void model_init(struct model *m);
-int node_index(struct topo_id id); /* NOBODY: not one of ours */
+int node_index(struct topo_id id); /* Returns NOBODY for an id that the model does not know. */
 int group_index(struct topo_id id);
 int members_in(const struct model *m, int g, enum place place);
 

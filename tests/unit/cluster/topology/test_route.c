@@ -1,4 +1,4 @@
-/* Who may run a request, in Redis's order of errors. */
+/* Tests which node may run a request, and that errors come in Redis's order. */
 #include "cluster/topology/route.h"
 
 #include <stdio.h>

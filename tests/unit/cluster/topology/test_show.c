@@ -8,7 +8,7 @@
 
 #define FIXTURE "tests/fixtures/cluster-redis-7.0.15/"
 #define REPLICA "81eb358e4612e0bd6ae4b0200aa248efc4cc0a5b"
-#define MASTER "59ba33a44658468db1a194659205f9c0b98db039" /* the one that was asked */
+#define MASTER "59ba33a44658468db1a194659205f9c0b98db039" /* the node that received the command */
 #define OTHER "24044bb9fd2259bcd45f59ca9d056166904ad299"
 
 /* In the order of a map: by id. */
@@ -173,7 +173,7 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
     load(name, proto, &want);
     struct bytes got = show(s, cluster_show_info, proto);
     const char *first = memchr(want.data, '\n', want.len);
-    size_t from = (size_t)(first + 1 - (const char *)want.data); /* behind the length */
+    size_t from = (size_t)(first + 1 - (const char *)want.data); /* Skip the length prefix. */
     size_t lines = want.len - from - 2;
     assert_true(got.len > want.len);
     assert_int_equal(got.data[0], want.data[0]);
@@ -315,7 +315,7 @@ static void test_tls_ports(void **state)
     n.tls_port = 28101;
     n.flags = TOPO_NODE_NOFAILOVER;
     make_group(&s.w, n, 1);
-    n = node(OTHER, 0); /* TLS only */
+    n = node(OTHER, 0); /* This node has only a TLS port. */
     n.tls_port = 28103;
     n.bus_port = 37103;
     n.ip = bytes_of("");
@@ -401,7 +401,7 @@ static void test_arguments(void **state)
 {
     (void)state;
     static const struct {
-        const char *slot, *count, *error; /* NULL: taken */
+        const char *slot, *count, *error; /* `error` is NULL if the arguments are accepted. */
     } cases[] = {
         {"0", NULL, NULL},
         {"16383", NULL, NULL},

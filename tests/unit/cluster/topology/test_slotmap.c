@@ -111,7 +111,7 @@ static void test_same_as_its_topology(void **state)
     tworld_free(&w);
 }
 
-/* Slots given out at random, so that ranges of groups lie between each other. */
+/* Assigns slots at random, so that the ranges of the groups interleave. */
 static void test_scattered(void **state)
 {
     (void)state;
@@ -135,7 +135,7 @@ static void test_scattered(void **state)
     assert_true(m->ranges_count > 8000);
     slotmap_release(m);
     topology__give(w.t, (struct topo_range){0, SLOT_COUNT - 1}, topology__group(w.t, gid(3)));
-    m = build(w.t); /* one group that owns all */
+    m = build(w.t); /* Now one group owns all slots. */
     compare(m, w.t);
     assert_int_equal(m->ranges_count, 1);
     assert_int_equal(m->slots_count, SLOT_COUNT);
@@ -172,7 +172,7 @@ static void test_out_of_memory(void **state)
     assert_int_equal(slotmap_build(w.t, &m), RC_NOMEM);
     assert_true(mem_fault_disarm());
     assert_null(m);
-    assert_int_equal(slotmap_build(w.t, &m), RC_OK); /* of nothing at all */
+    assert_int_equal(slotmap_build(w.t, &m), RC_OK); /* An empty topology also gets a map. */
     compare(m, w.t);
     slotmap_release(m);
     tworld_free(&w);

@@ -28,12 +28,12 @@ static void test_the_index_rises(void **state)
     (void)state;
     struct tworld w;
     struct topology_result r;
-    tworld_init(&w); /* version 1 */
+    tworld_init(&w); /* This creates version 1. */
     assert_int_equal(topology_apply(w.t, 0, bytes_of("x"), &r), RC_INVALID);
     assert_int_equal(topology_apply(w.t, 1, bytes_of("x"), &r), RC_INVALID);
     assert_int_equal(topology_version(w.t), 1);
     assert_int_equal(topology_apply(w.t, 10, bytes_of("x"), &r),
-                     RC_OK); /* others may lie between */
+                     RC_OK); /* Other Raft entries may come in between. */
     assert_int_equal(topology_version(w.t), 10);
     tworld_free(&w);
 }
@@ -84,7 +84,7 @@ static void test_envelope(void **state)
     put(&w, &(struct topology_entry){.level = 1, .type = 8, .hlc = 5000});
     assert_int_equal(topology_hlc(w.t), 5000);
     ok(&w, RESERVE, .kind = TOPO_COORDINATORS, .count = 1);
-    assert_int_equal(topology_hlc(w.t), 5000); /* and does not go back */
+    assert_int_equal(topology_hlc(w.t), 5000); /* The clock does not go back. */
     static uint8_t value[WIRE_MESSAGE_BYTES_MAX];
     struct topo_item_put item = {.name = bytes_of("n"), .value = bytes_view(value, sizeof value)};
     struct buf bytes;
@@ -135,7 +135,8 @@ static void test_a_request_applies_once(void **state)
     (void)state;
     struct tworld w;
     tworld_init(&w);
-    reserve(&w, 1, 1, 1); /* nobody knows the node yet: it is applied as often as it comes */
+    /* The node is unknown, so its request is applied as often as it arrives. */
+    reserve(&w, 1, 1, 1);
     reserve(&w, 1, 1, 1);
     assert_int_equal(w.r.value, 2);
     ok(&w, NODE_JOIN, .node = info(1, 1));
@@ -146,12 +147,12 @@ static void test_a_request_applies_once(void **state)
     expect(&w, TOPOLOGY_APPLIED, "");
     assert_true(w.r.repeated);
     assert_int_equal(w.t->next_coordinator, 4);
-    reserve(&w, 1, 6, 0); /* a refusal is an answer, too: the proposer may have seen it */
+    reserve(&w, 1, 6, 0); /* A refusal is remembered too, because the proposer may have seen it. */
     expect(&w, TOPOLOGY_UNREADABLE, "1 to ");
     reserve(&w, 1, 6, 1);
     expect(&w, TOPOLOGY_REFUSED, "the same request was refused before");
     assert_true(w.r.repeated);
-    reserve(&w, 1, 3, 1); /* later than those proposed after it */
+    reserve(&w, 1, 3, 1); /* This request arrives after later ones. */
     assert_int_equal(w.r.value, 4);
     reserve(&w, 1, 3, 1);
     assert_true(w.r.repeated);
@@ -163,7 +164,7 @@ static void test_a_request_applies_once(void **state)
     reserve(&w, 1, 4, 1);
     expect(&w, TOPOLOGY_STALE, "the request is too old to tell whether it was applied");
     tworld_check(&w);
-    reserve(&w, 2, 1, 1); /* the node's next life */
+    reserve(&w, 2, 1, 1); /* This comes from the node's next incarnation. */
     assert_int_equal(w.r.value, 6);
     reserve(&w, 1, 69, 1);
     expect(&w, TOPOLOGY_STALE, "the request is of an earlier life of its node");
@@ -175,7 +176,7 @@ static void test_a_request_applies_once(void **state)
     tworld_free(&w);
 }
 
-/* What is remembered stays with the node through updates of it, and goes with it. */
+/* A node's remembered requests survive updates of the node, and are forgotten with it. */
 static void test_requests_of_a_node_that_changes(void **state)
 {
     (void)state;
@@ -231,7 +232,7 @@ static void test_half_a_request(void **state)
 static void apply_one(void *ctx, struct bytes entry)
 {
     tworld_apply_bytes(ctx, entry);
-    tworld_check(ctx); /* snapshot, restore and replay at every point */
+    tworld_check(ctx); /* Check snapshot, restore and replay after every entry. */
 }
 
 static void test_script(void **state)
@@ -261,7 +262,7 @@ static void apply_at_last(void *ctx, struct bytes entry)
         fired = mem_fault_disarm();
         assert_int_equal(rc, fired ? RC_NOMEM : RC_OK);
         if (!fired) break;
-        w->hlc++; /* counts them */
+        w->hlc++; /* The clock serves as a count of the entries. */
         assert_true(topo_hash(w->t) == before);
         assert_true(topology_check(w->t, &why));
     }

@@ -1,8 +1,9 @@
-/* What `redis-cli --cluster create` does, in its order: slots on each node while it is a cluster of one,
- * a config epoch on each, then MEET with the first, then REPLICATE (again: the first try comes too early). */
+/* Follows the steps of `redis-cli --cluster create`. Each node gets its slots while it is still
+ * alone, and then a config epoch. It then meets the first node. REPLICATE comes last, and is sent
+ * twice because the first attempt is too early. */
 #include "tests/unit/cluster/tfix.h"
 
-#define NODES 6 /* three that own slots, three that become replicas */
+#define NODES 6 /* Three nodes own slots, and three become replicas. */
 #define N2 "0202020202020202020202020202020202020202"
 
 static const struct topo_range shares[] = {{0, 5460}, {5461, 10922}, {10923, 16383}};
@@ -41,7 +42,7 @@ static void before_meeting(struct tworld *w)
         fresh(&w[n], n);
         if (n <= 3)
             ok(&w[n], SLOT_ASSIGN, .ranges = &shares[n - 1], .ranges_count = 1, .group = gid(n));
-        else /* CLUSTER REPLICATE: redis-cli expects this error, and comes back */
+        else /* redis-cli expects this error from CLUSTER REPLICATE, and retries. */
             refuse(&w[n], "Unknown group", REPLICA_ADD, .group = gid((uint8_t)(n - 3)),
                    .node = nid(n));
         assert_int_equal(epoch(&w[n], n), 0);
@@ -61,7 +62,7 @@ static void test_create(void **state)
     struct tworld *c = &w[1];
     for (uint8_t n = 2; n <= NODES; n++) {
         meet(c, &w[n], NULL);
-        meet(c, &w[n], "node 0"); /* sent again: "… is known already" */
+        meet(c, &w[n], "node 0"); /* A repeated MEET answers "… is known already". */
         assert_non_null(strstr(c->r.text, "is known already"));
     }
     /* All that each brought along, and nobody's slot twice. */

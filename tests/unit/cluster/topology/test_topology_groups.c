@@ -150,7 +150,8 @@ static void test_replicas(void **state)
     ok(&w, REPLICA_ADD, .group = gid(1), .node = nid(4));
     assert_null(topology_group_find(w.t, gid(4)));
     assert_string_equal(members(&w, 1), "1*:1 3:- 4:-");
-    /* To another group, out of the in-sync set: the old one's epoch tells its primary. */
+    /* A replica that moves to another group leaves the in-sync set. The old group's new epoch shows
+     * that to its primary. */
     ok(&w, ISR_GROW, .group = gid(1), .epoch = 0, .in = M(life(3, 1)), .in_count = 1,
        .by = life(1, 1));
     ok(&w, REPLICA_ADD, .group = gid(2), .node = nid(3));
@@ -307,8 +308,8 @@ static void test_grow(void **state)
     refuse(&w, "node " N3 " is in incarnation 2, not 1", ISR_GROW, GROW, .in = M(life(3, 1)),
            .in_count = 1);
     ok(&w, ISR_GROW, GROW, .in = M(life(4, 1)), .in_count = 1);
-    assert_string_equal(members(&w, 1),
-                        "1*:1 2?:1 3?:1 4:1"); /* two of three: nothing can commit yet */
+    /* With two of three members, nothing can commit yet. */
+    assert_string_equal(members(&w, 1), "1*:1 2?:1 3?:1 4:1");
     e++;
     ok(&w, ISR_GROW, GROW, .in = M(life(3, 2)), .in_count = 1);
     assert_string_equal(members(&w, 1), "1*:1 2:- 3:2 4:1");
@@ -397,7 +398,8 @@ static void test_planned(void **state)
     assert_non_null(strstr(w.r.text, "it is no member"));
     ok(&w, PROMOTE, .group = gid(1), .epoch = e, .to = life(2, 1), .cause = TOPO_PLANNED,
        FENCED(life(2, 1)));
-    assert_string_equal(members(&w, 1), "1:1 2*:1 3:1"); /* the old primary is in sync, and stays */
+    /* The old primary is in sync, and stays in the set. */
+    assert_string_equal(members(&w, 1), "1:1 2*:1 3:1");
     tworld_check(&w);
     tworld_free(&w);
 }
@@ -421,7 +423,8 @@ static void test_restart_of_all(void **state)
     ok(&w, NODE_UPDATE, .node = info(1, 2));
     ok(&w, NODE_UPDATE, .node = info(3, 2));
     ok(&w, PROMOTE, BACK(2, 2), .log_intact = true);
-    assert_string_equal(members(&w, 1), "1?:1 2*:2 3?:1"); /* they have all that was synced, too */
+    /* The others also have everything that was synced. */
+    assert_string_equal(members(&w, 1), "1?:1 2*:2 3?:1");
     assert_int_equal(history(&w), 1);
     /* Its next life may lead again, or one of those that are eligible. */
     ok(&w, NODE_UPDATE, .node = info(2, 3));

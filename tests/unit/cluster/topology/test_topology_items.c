@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 struct kind {
-    const char *name; /* in texts */
+    const char *name; /* its name in messages */
     uint32_t put, drop, kind;
     enum topo_section section;
 };
@@ -51,7 +51,7 @@ static void one_kind(struct tworld *w, const struct kind *k)
     tworld_ok(w, k->put, &put, __FILE__, __LINE__);
     item = topology_item_find(w->t, k->section, k->kind, put.name);
     assert_true(bytes_equal(item->value, bytes_of("another value")));
-    put.expect = false; /* whatever there is */
+    put.expect = false; /* Overwrite any existing item. */
     put.value = bytes_of("");
     tworld_ok(w, k->put, &put, __FILE__, __LINE__);
     version = topology_version(w->t);
@@ -65,7 +65,7 @@ static void one_kind(struct tworld *w, const struct kind *k)
     tworld_ok(w, k->put, &put, __FILE__, __LINE__);
     drop.expect = false;
     tworld_ok(w, k->drop, &drop, __FILE__, __LINE__);
-    tworld_ok(w, k->put, &put, __FILE__, __LINE__); /* stays for those that follow */
+    tworld_ok(w, k->put, &put, __FILE__, __LINE__); /* The item stays for the following checks. */
 }
 
 static void test_all_kinds(void **state)
@@ -154,7 +154,8 @@ static void test_limit_of_all_definitions(void **state)
     }
     assert_int_equal(r.verdict, TOPOLOGY_REFUSED);
     assert_string_equal(r.text, "all definitions together may have 268435456 bytes");
-    assert_int_equal(applied, 512); /* the last one was refused: 511 and their heads fit */
+    /* The last one was refused, since only 511 fit with their headers. */
+    assert_int_equal(applied, 512);
     topology_free(t);
     buf_free(&bytes);
 }

@@ -272,7 +272,7 @@ static void draw_slot_entry(struct run *u)
         u->m.owner[slot] != NOBODY && often(u) ? gid((uint8_t)(u->m.owner[slot] + 1)) : draw_gid(u);
     uint8_t mark = (uint8_t)(1 + below(u, 3));
     switch (below(u, 4)) {
-    case 0: /* to nobody */
+    case 0: /* Leave the slots without an owner. */
         DO(SLOT_ASSIGN, .ranges = u->ranges, .ranges_count = count, .expect_owner = id);
         break;
     case 1:
@@ -296,7 +296,7 @@ static void draw_plan_entry(struct run *u)
     int target = draw_group(u);
     int p = (int)below(u, PLANS);
     for (int i = 0; i < PLANS && u->m.plan[p].state == 0 && below(u, 100) != 0; i++)
-        p = (p + 1) % PLANS; /* mostly one that was planned */
+        p = (p + 1) % PLANS; /* Usually pick a migration that was planned. */
     if (below(u, 3) == 0) {
         if (target == source) return;
         DO(MIG_PLAN, .id = mid((uint8_t)(1 + below(u, PLANS))), .ranges = u->ranges,
@@ -442,7 +442,7 @@ static void test_random_entries(void **state)
     }
     for (uint32_t type = 0; type <= TOPO_TYPE_COUNT; type++) {
         if (topology__handler(type) == NULL) continue;
-        if (type == TOPO_DEFINE) continue; /* test_topology_items.c draws these */
+        if (type == TOPO_DEFINE) continue; /* test_topology_items.c draws these entries. */
         assert_true(applied_of[type] > draws_of(4) || type == TOPO_FEATURE_LEVEL);
         assert_true(refused_of[type] > draws_of(4) || type == TOPO_RESERVE);
     }

@@ -110,7 +110,7 @@ static void test_update_and_health(void **state)
     refuse(&w, "node " N1 " is in incarnation 5", NODE_HEALTH, .node = nid(1), .incarnation = 6,
            .down = true);
     ok(&w, NODE_HEALTH, .node = nid(1), .incarnation = 5, .down = true);
-    ok(&w, NODE_UPDATE, .node = n); /* the same life: still down */
+    ok(&w, NODE_UPDATE, .node = n); /* The incarnation is the same, so the node stays down. */
     assert_true(topology_node_find(w.t, nid(1))->down);
     ok(&w, NODE_HEALTH, .node = nid(1), .incarnation = 5, .down = false);
     assert_false(topology_node_find(w.t, nid(1))->down);
@@ -135,7 +135,7 @@ static void test_forget(void **state)
            NODE_FORGET, .node = nid(1));
     refuse(&w, "group " G1 " needs the node: it is in the in-sync set, or eligible", NODE_FORGET,
            .node = nid(2));
-    ok(&w, NODE_FORGET, .node = nid(3)); /* a replica that is not in sync just goes */
+    ok(&w, NODE_FORGET, .node = nid(3)); /* A replica that is not in sync is simply removed. */
     assert_string_equal(members(&w, 1), "1*:1 2:1");
     ok(&w, SLOT_ASSIGN, .ranges = R({0, SLOT_COUNT - 1}), .ranges_count = 1,
        .expect_owner = gid(1));
@@ -156,7 +156,7 @@ static void test_forget(void **state)
     tworld_free(&w);
 }
 
-/* Who was forgotten does not come back in the same life, however late its entry arrives. */
+/* A forgotten node does not come back in the same incarnation, however late its entry arrives. */
 static void test_forgotten_stay_away(void **state)
 {
     (void)state;
@@ -170,9 +170,9 @@ static void test_forgotten_stay_away(void **state)
     refuse(&w, "node " N2 " was forgotten in incarnation 5: restart it first", ABSORB,
            .node = info(2, 4), .from_cluster = {{9}});
     refuse(&w, "Unknown node " N2, NODE_UPDATE, .node = info(2, 6));
-    tworld_check(&w); /* the snapshot knows them, too */
+    tworld_check(&w); /* The snapshot also records forgotten nodes. */
     ok(&w, NODE_JOIN, .node = info(2, 6));
-    assert_int_equal(w.r.value, 3); /* numbers are not reused */
+    assert_int_equal(w.r.value, 3); /* Node numbers are not reused. */
     /* 64 are remembered. */
     for (uint8_t n = 0; n < TOPOLOGY_FORGOTTEN_KEPT; n++) {
         ok(&w, NODE_JOIN, .node = info((uint8_t)(100 + n), 1));
@@ -219,7 +219,7 @@ static void test_absorb(void **state)
     assert_int_equal(owner(&w, 99), 1);
     assert_int_equal(owner(&w, 120), 2);
     assert_int_equal(owner(&w, 121), 0);
-    ok(&w, ABSORB, .node = info(3, 1), FROM); /* a node that has no group yet */
+    ok(&w, ABSORB, .node = info(3, 1), FROM); /* This node has no group yet. */
     assert_null(topology_group_of(w.t, nid(3)));
     tworld_check(&w);
     tworld_free(&w);
@@ -239,7 +239,8 @@ static void test_absorb_body(void **state)
     assert_true(topology_absorb_body(w.t, ranges, &a));
     assert_true(topo_id_is_none(a.group));
     ok(&w, GROUP_CREATE, .group = gid(1), .mode = TOPO_ASYNC, .min_isr = 1, .primary = life(1, 1));
-    static struct topo_range odd[TOPOLOGY_RANGES_MAX]; /* as many ranges as there can be */
+    /* This is the largest possible number of ranges. */
+    static struct topo_range odd[TOPOLOGY_RANGES_MAX];
     for (uint32_t i = 0; i < TOPOLOGY_RANGES_MAX; i++)
         odd[i] = (struct topo_range){.first = (uint16_t)(2 * i), .last = (uint16_t)(2 * i)};
     ok(&w, SLOT_ASSIGN, .ranges = odd, .ranges_count = TOPOLOGY_RANGES_MAX, .group = gid(1));
@@ -275,7 +276,7 @@ static void test_feature_level(void **state)
     refuse(&w, "node " N1 " knows feature level 1 only", FEATURE_LEVEL, .level = 2);
     n.level = 3;
     ok(&w, NODE_UPDATE, .node = n);
-    n.level = 1; /* until the level rises a node may go back */
+    n.level = 1; /* A node may be downgraded until the level rises. */
     ok(&w, NODE_UPDATE, .node = n);
     n.level = 3;
     ok(&w, NODE_UPDATE, .node = n);

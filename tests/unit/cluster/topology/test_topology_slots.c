@@ -33,7 +33,7 @@ static void test_assign(void **state)
     assert_int_equal(owner(&w, 199), 2);
     assert_int_equal(owner(&w, 200), 0);
     assert_int_equal(topology_group_find(w.t, gid(1))->slots_count, 100);
-    assert_int_equal(epoch(&w, 1), 0); /* nobody had them: nobody is to be fenced */
+    assert_int_equal(epoch(&w, 1), 0); /* The slots had no owner, so no group needs fencing. */
     unreadable(&w, "no slots are named", SLOT_ASSIGN, .group = gid(1));
     unreadable(&w, "a range of slots out of bounds", SLOT_ASSIGN, SLOTS({16384, 16384}),
                .group = gid(1));
@@ -106,7 +106,7 @@ static void test_marks(void **state)
     refuse(&w, "Unknown group " G9, SLOT_MARK, MARK(5, MIGRATING, 1, 9));
     refuse(&w, "hash slot 5: both groups are the same", SLOT_MARK, MARK(5, MIGRATING, 1, 1));
     refuse(&w, "hash slot 5: both groups are the same", SLOT_MARK, MARK(5, IMPORTING, 2, 2));
-    ok(&w, SLOT_MARK, MARK(5, STABLE, 1, 1)); /* nothing to end */
+    ok(&w, SLOT_MARK, MARK(5, STABLE, 1, 1)); /* The slot has no mark to remove. */
     assert_int_equal(topology_marks(w.t), 0);
     ok(&w, SLOT_MARK, MARK(7, MIGRATING, 1, 2));
     ok(&w, SLOT_MARK, MARK(5, IMPORTING, 2, 1));
@@ -118,7 +118,7 @@ static void test_marks(void **state)
     assert_true(topo_id_equal(m->importing_to, gid(2)));
     assert_true(topo_id_equal(m->importing_from, gid(1)));
     refuse(&w, "hash slot 5 is being imported by group " G2, SLOT_MARK, MARK(5, IMPORTING, 3, 1));
-    ok(&w, SLOT_MARK, MARK(5, IMPORTING, 2, 3)); /* the same again, from somebody else */
+    ok(&w, SLOT_MARK, MARK(5, IMPORTING, 2, 3)); /* Another node sets the same mark again. */
     tworld_check(&w);
     /* Each side ends its own. */
     ok(&w, SLOT_MARK, MARK(5, STABLE, 1, 1));
@@ -140,7 +140,7 @@ static void test_a_new_owner_ends_marks(void **state)
     ok(&w, SLOT_ASSIGN, SLOTS({4, 4}), .group = gid(2), .expect_owner = gid(1));
     assert_int_equal(topology_marks(w.t), 37);
     ok(&w, SLOT_ASSIGN, SLOTS({5, 9}), .group = gid(1),
-       .expect_owner = gid(1)); /* or the old one */
+       .expect_owner = gid(1)); /* Assigning the slot to its old owner ends the marks too. */
     assert_int_equal(topology_marks(w.t), 32);
     assert_int_equal(topology_mark_at(w.t, 0)->slot, 3);
     assert_int_equal(topology_mark_at(w.t, 1)->slot, 10);
@@ -184,7 +184,8 @@ static void test_plan(void **state)
     refuse(&w, "one of the groups has 1 migrations under way", MIG_PLAN, PLAN(2, 3, 2),
            SLOTS({300, 300}));
     ok(&w, MIG_PLAN, PLAN(2, 1, 3), SLOTS({71, 71}), .limit = 2);
-    ok(&w, MIG_PLAN, PLAN(3, 2, 1), SLOTS({100, 100})); /* the other way is open */
+    /* A migration in the other direction is allowed. */
+    ok(&w, MIG_PLAN, PLAN(3, 2, 1), SLOTS({100, 100}));
     /* Its slots stay where they are. */
     refuse(&w, "slots of it are moved by migration " M1, SLOT_ASSIGN, SLOTS({0, 1}),
            .expect_owner = gid(1));
@@ -223,7 +224,7 @@ static void test_steps(void **state)
     ok(&w, MIG_STEP, .id = mid(1), .expect_state = TOPO_MIG_CATCHUP, .state = TOPO_MIG_SWITCH);
     assert_int_equal(topology_migration_find(w.t, mid(1))->changed, topology_version(w.t));
     assert_true(topology_map_version(w.t) <
-                topology_version(w.t)); /* nothing that routes has changed */
+                topology_version(w.t)); /* Nothing that affects routing has changed. */
     tworld_check(&w);
     tworld_free(&w);
 }
@@ -277,7 +278,7 @@ static void test_failover_of_a_side_stops_the_commit(void **state)
     assert_true(bytes_equal(topology_migration_find(w.t, mid(1))->reason,
                             bytes_of("failover of the target")));
     assert_int_equal(owner(&w, 10), 1);
-    plan_up_to(&w, 2, TOPO_MIG_SWITCH); /* the same slots again */
+    plan_up_to(&w, 2, TOPO_MIG_SWITCH); /* Plan the same slots again. */
     ok(&w, GROUP_EPOCH, .group = gid(1), .epoch = 1);
     refuse(&w, "group " G1 " is in epoch 1, not 0", MIG_COMMIT, .id = mid(2), .target_epoch = 1);
     char reason[TOPOLOGY_NOTE_BYTES_MAX + 1] = "reason";

@@ -18,7 +18,7 @@ static void apply_one(void *ctx, struct bytes entry)
     tworld_apply_bytes(ctx, entry);
 }
 
-/* What the script builds. */
+/* Builds the topology of the fixed script. */
 static void scripted(struct tworld *w)
 {
     tworld_init_empty(w);
@@ -58,7 +58,7 @@ static void tell(const struct topology_result *r, struct buf *out)
     buf_addf(out, "%d %llu %s\n", r->verdict, (unsigned long long)r->value, r->text);
 }
 
-/* Applies entries as they lie in the fixture. */
+/* Applies the entries of the fixture in order. */
 static struct topology *apply_log(struct bytes log, struct buf *results)
 {
     struct topology *t = NULL;
@@ -159,7 +159,7 @@ static void seal(struct buf *snapshot)
     memcpy(snapshot->data + snapshot->len - 4, &crc, sizeof crc);
 }
 
-/* What is taken is whole, and is what would be written. */
+/* An accepted snapshot must be complete, and must be written back identically. */
 static enum rc restore(const struct buf *snapshot, const char *text)
 {
     struct topology *t = NULL;
@@ -201,15 +201,15 @@ static void test_every_byte_flipped(void **state)
         memcpy(trailer, snapshot.data + snapshot.len - 4, 4);
         snapshot.data[i] = (uint8_t)(was ^ (1 + rng_below(&r, 255)));
         assert_int_equal(restore(&snapshot, NULL), RC_CORRUPT);
-        if (i + 4 <
-            snapshot.len) { /* and with a checksum that fits: no crash, nothing half right */
+        /* With a correct checksum too, it must neither crash nor be half accepted. */
+        if (i + 4 < snapshot.len) {
             seal(&snapshot);
             taken += restore(&snapshot, NULL) == RC_OK;
         }
         snapshot.data[i] = was;
         memcpy(snapshot.data + snapshot.len - 4, trailer, 4);
     }
-    assert_true(taken > 0); /* a port, a letter of a host name */
+    assert_true(taken > 0); /* Some flips only change a port or a letter of a host name. */
     assert_true(taken < snapshot.len / 2 / draws_stride(3));
     buf_free(&snapshot);
     tworld_free(&w);
@@ -259,7 +259,7 @@ static uint32_t record_bytes(const struct buf *snapshot, size_t at)
     return 5 + length;
 }
 
-/* The snapshot with one record taken out, or put in a second time behind itself. */
+/* These copy the snapshot with one record removed or duplicated. */
 static void without(const struct buf *from, size_t at, struct buf *out)
 {
     uint32_t bytes = record_bytes(from, at);
@@ -284,7 +284,7 @@ static void test_records(void **state)
     static const char *const twice_texts[] = {NULL,
                                               "the head is elsewhere",
                                               "a node twice",
-                                              NULL /* not as written */,
+                                              NULL /* The result differs from what was written. */,
                                               "a group twice",
                                               "marks of a slot twice",
                                               "a migration twice",
@@ -358,7 +358,7 @@ static void test_empty(void **state)
 /* ---- relations: each one broken by hand is found, in memory and in a snapshot */
 
 struct breach {
-    const char *text; /* NULL: the end */
+    const char *text; /* NULL ends the list. */
     void (*make)(struct topology *t);
 };
 

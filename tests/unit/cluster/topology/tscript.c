@@ -14,7 +14,7 @@ static void add(struct script *s, uint32_t type, const void *body)
     struct topology_entry e = {.type = type, .hlc = s->hlc += 1000};
     struct buf bytes;
     buf_init(&bytes, MEM_TEST);
-    if (type != TOPO_CLUSTER_INIT) /* the first node proposes all of it */
+    if (type != TOPO_CLUSTER_INIT) /* The first node proposes every entry. */
         e.request =
             (struct topo_request){.node = nid(1), .incarnation = 1, .counter = ++s->counter};
     assert_int_equal(topology_entry_encode(&e, body, &bytes), RC_OK);

@@ -85,13 +85,13 @@ static void test_a_walk_shows_the_set_as_it_was(void **state)
     struct saving s;
     churn(r, 2000);
 
-    begin_saving(&s, r); /* given up */
+    begin_saving(&s, r); /* This walk is abandoned. */
     assert_true(value_walk_step(&s.walk, 1));
     s.walk.quiet = true;
     assert_false(value_walk_step(&s.walk, 1));
     record_free(s.copy);
 
-    begin_saving(&s, r); /* changed and copied meanwhile */
+    begin_saving(&s, r); /* The set is changed and copied during this walk. */
     do {
         churn(r, 50);
         struct record *copy = value_try_copy(r, BYTES_LIT("copy"));
@@ -101,7 +101,7 @@ static void test_a_walk_shows_the_set_as_it_was(void **state)
     assert_int_not_equal(value_digest(r), s.digest);
     expect_saved(&s);
 
-    begin_saving(&s, r); /* deleted meanwhile */
+    begin_saving(&s, r); /* The set is deleted during this walk. */
     record_free(r);
     expect_saved(&s);
 }

@@ -1,4 +1,5 @@
-/* What holds for whatever commands there are; what rules mean is compared with redis-server (tests/compat/test_acl_rules.py). */
+/* Tests the rules that hold for every command. tests/compat/test_acl_rules.py compares the meaning
+ * of ACL rules with redis-server. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -118,8 +119,8 @@ static void test_a_copy_has_its_own(void **state)
     assert_false(user__may_log_in(u, BYTES_LIT("secret")));
     assert_non_null(copy->rights.next);
     assert_null(u->rights.next);
-    assert_int_equal(check(copy, get, 2).denied,
-                     ACL_DENIED_COMMAND); /* by himself; his selector may */
+    /* The user's own rules deny it, although a selector allows it. */
+    assert_int_equal(check(copy, get, 2).denied, ACL_DENIED_COMMAND);
     user__free(u);
     user__free(copy);
 }

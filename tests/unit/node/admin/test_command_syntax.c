@@ -113,7 +113,8 @@ static void test_repeats(void **state)
     check("numkeys key [key ...] [WEIGHTS weight [weight ...]]",
           "numkeys:integer key:key+ weight:integer=WEIGHTS?+");
     check("<filter [filter ...]>", "filter:string+");
-    check("key [member ...]", "key:key member:string?+"); /* not the same: a thing of its own */
+    /* A repeat with another name is a separate argument. */
+    check("key [member ...]", "key:key member:string?+");
 }
 
 static void test_malformed(void **state)
@@ -126,8 +127,9 @@ static void test_malformed(void **state)
     check("[]", NULL);
     check("a | b", NULL);
     check("key ...", NULL);
-    check("[[[[[[[[[a]]]]]]]]]", NULL); /* deeper than any row */
-    check("a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a", NULL); /* 33 */
+    check("[[[[[[[[[a]]]]]]]]]", NULL); /* This nests deeper than any command does. */
+    /* This has 33 arguments. */
+    check("a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a a", NULL);
 }
 
 int main(void)

@@ -24,7 +24,8 @@ void node_ring(int signal_number)
 
 /* ---- the tests */
 
-/* `wanted` NULL: the job is malformed. Each reply has a block of its own size, so ASan sees a read past its end. */
+/* If `wanted` is NULL, the job must be malformed. Each reply has a block of its own size, so that
+ * ASan sees a read past its end. */
 static void check(job_merge *merge, const char *first, const char *second, const char *wanted)
 {
     const char *texts[] = {first, second};

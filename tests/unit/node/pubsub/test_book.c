@@ -36,7 +36,8 @@ static void test_sets(void **state)
     rng_seed(&rng, 7);
     for (uint32_t step = 0; step < 20000; step++) {
         uint64_t id = 1 + rng_below(&rng, IDS);
-        bool grows = (step / 2000) % 2 == 0; /* in turns, so that it is empty now and then */
+        /* The set grows and shrinks in turns, so that it is sometimes empty. */
+        bool grows = (step / 2000) % 2 == 0;
         if (rng_below(&rng, 10) < (grows ? 7 : 2)) {
             assert_int_equal(idset_add(&s, id, step + 1), model[id - 1] == 0);
             if (model[id - 1] == 0) count++, model[id - 1] = step + 1;

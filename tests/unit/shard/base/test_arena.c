@@ -64,13 +64,13 @@ static void test_marks_nest(void **state)
     nest(&a, &r, 0);
     arena_rewind(&a, empty);
     uint64_t kept = mem_live_bytes(MEM_EXEC);
-    assert_true(kept <= 64 << 10); /* at most one block of the usual size */
+    assert_true(kept <= 64 << 10); /* At most one block of the usual size is kept. */
     nest(&a, &r, 0);
     arena_rewind(&a, empty);
     assert_int_equal(mem_live_bytes(MEM_EXEC), kept);
     arena_free(&a);
     assert_int_equal(mem_live_bytes(MEM_EXEC), 0);
-    arena_free(&a); /* twice is harmless */
+    arena_free(&a); /* Freeing twice is harmless. */
 }
 
 static void test_large_block_is_not_kept(void **state)
@@ -82,7 +82,7 @@ static void test_large_block_is_not_kept(void **state)
     memset(arena_alloc(&a, 10 << 20), 1, 10 << 20);
     arena_rewind(&a, empty);
     assert_true(mem_live_bytes(MEM_EXEC) <= 64 << 10);
-    memset(arena_alloc(&a, 100), 1, 100); /* still usable */
+    memset(arena_alloc(&a, 100), 1, 100); /* The arena is still usable. */
     memset(arena_alloc(&a, 10 << 20), 1, 10 << 20);
     arena_rewind(&a, empty);
     assert_true(mem_live_bytes(MEM_EXEC) <= 64 << 10);

@@ -12,7 +12,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "shard/base/limits.h" /* must not bring libc's assert back */
+#include "shard/base/limits.h" /* This header must not bring libc's assert back. */
 
 static int count_evaluated;
 
@@ -61,7 +61,7 @@ static void test_true_is_evaluated_once(void **state)
     assert(evaluated());
     assert_int_equal(count_evaluated, 1);
     assert_slow(evaluated());
-    assert_int_equal(count_evaluated, 2); /* unit tests are MOON_TEST builds */
+    assert_int_equal(count_evaluated, 2); /* Unit tests are built with MOON_TEST. */
 }
 
 int main(void)

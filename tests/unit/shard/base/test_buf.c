@@ -54,7 +54,8 @@ static void test_addf_grows_to_fit(void **state)
     buf_init(&b, MEM_TEST);
     char expected[4096];
     size_t expected_len = 0;
-    for (int width = 1; width < 60; width++) { /* meets every distance from the end, 0 included */
+    /* This covers every distance from the end of the buffer, including 0. */
+    for (int width = 1; width < 60; width++) {
         buf_addf(&b, "%*d|", width, width);
         expected_len += (size_t)snprintf(expected + expected_len, sizeof expected - expected_len,
                                          "%*d|", width, width);
@@ -92,7 +93,7 @@ static void test_try_room_survives_every_failure(void **state)
         bool all = true;
         for (size_t i = 0; i < 1000 && all; i++) {
             all = buf_try_room(&b, 17);
-            assert_int_equal(b.len, i * 17); /* a failure changes nothing */
+            assert_int_equal(b.len, i * 17); /* A failure changes nothing. */
             if (!all) break;
             memset(b.data + b.len, (int)(i & 0xff), 17);
             b.len += 17;

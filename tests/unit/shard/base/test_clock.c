@@ -12,8 +12,8 @@ static void test_wall_is_now(void **state)
 {
     (void)state;
     int64_t us = clock_wall_us(&clock_real);
-    assert_true(us >
-                (int64_t)1700000000 * 1000000); /* after 2023: seconds taken for µs would not be */
+    /* This is after 2023, which seconds mistaken for µs would not be. */
+    assert_true(us > (int64_t)1700000000 * 1000000);
     assert_true(us < (int64_t)1700000000 * 1000000 * 4);
 }
 

@@ -37,7 +37,8 @@ static void test_check_values(void **state)
     assert_int_equal(crc32c(0, "123456789", 9), 0xe3069283);
     assert_true(crc64(0, "123456789", 9) == 0xe9c6d914c4b8d9ca);
     uint8_t zeros[32] = {0};
-    assert_int_equal(crc32c(0, zeros, sizeof zeros), 0x8a9136aa); /* RFC 3720, B.4 */
+    /* The value is from RFC 3720, B.4. */
+    assert_int_equal(crc32c(0, zeros, sizeof zeros), 0x8a9136aa);
     assert_int_equal(crc32c(7, NULL, 0), 7);
     assert_true(crc64(7, NULL, 0) == 7);
     assert_int_equal(crc16(NULL, 0), 0);

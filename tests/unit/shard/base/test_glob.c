@@ -129,7 +129,8 @@ static void test_random_patterns_match_the_reference(void **state)
         assert_int_equal(glob_match(p, t, nocase), expected);
         matches += expected;
     }
-    assert_true((uint32_t)matches > draws_of(10000)); /* else the alphabets test nothing */
+    /* Otherwise the alphabets would produce too few matches to test anything. */
+    assert_true((uint32_t)matches > draws_of(10000));
 }
 
 static void test_known_cases(void **state)

@@ -89,7 +89,7 @@ static void test_every_length_and_key(void **state)
             key[i] = (uint8_t)rng_next(&r);
         hash_seed(key);
         for (size_t len = 0; len < 100; len++) {
-            /* Its own block, so that a sanitizer sees a byte read before or behind the data. */
+            /* The data has its own block, so that a sanitizer sees a read before or after it. */
             uint8_t *data = mem_alloc(MEM_TEST, len), *lower = mem_alloc(MEM_TEST, len);
             for (size_t i = 0; i < len; i++) {
                 data[i] = (uint8_t)rng_next(&r);

@@ -176,7 +176,7 @@ static void test_long_messages_are_cut_not_torn(void **state)
     assert_in_range(len, 1000, 10000);
     assert_matches(content, "x\"\\}\n$");
 
-    memset(message, 1, sizeof message - 1); /* every byte grows to six */
+    memset(message, 1, sizeof message - 1); /* Each of these bytes is escaped as six. */
     start(LOG_NOTICE, LOG_JSON);
     log_notice("r", "%s", message);
     len = strlen(read_log(path));
@@ -275,7 +275,7 @@ static void test_lines_of_threads_do_not_mix(void **state)
     }
     for (size_t i = 0; i < THREADS; i++)
         pthread_join(threads[i], NULL);
-    regex_t whole; /* compiled once: that takes far longer than to match */
+    regex_t whole; /* It is compiled once, because compiling takes far longer than matching. */
     assert_int_equal(regcomp(&whole,
                              "^ts=[^ ]+ level=notice pid=[0-9]+ role=M thread=thread-name-too "
                              "room=r msg=\"line of some length [0-9]+ end\"$",

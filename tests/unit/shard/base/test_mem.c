@@ -123,7 +123,7 @@ static void test_null_and_zero(void **state)
 static void test_try_refuses_the_impossible(void **state)
 {
     (void)state;
-    volatile size_t huge = SIZE_MAX; /* volatile: the compiler would warn, rightly */
+    volatile size_t huge = SIZE_MAX; /* Without volatile, the compiler would rightly warn. */
     assert_null(mem_try_alloc(MEM_TEST, huge));
     assert_null(mem_try_zalloc(MEM_TEST, huge / 2 + 1));
     char *p = mem_alloc(MEM_TEST, 4);
@@ -152,7 +152,7 @@ static void test_fault_fires_once_at_the_nth(void **state)
 static void test_fault_counts_try_calls_only(void **state)
 {
     (void)state;
-    static const size_t sizes[] = {24, 5000}; /* a slab block, and one beyond */
+    static const size_t sizes[] = {24, 5000}; /* One size fits a slab, and the other does not. */
     for (size_t i = 0; i < 2; i++) {
         mem_fault_arm(2);
         void *must = mem_alloc(MEM_TEST, 8), *record = slab_alloc(sizes[i]);
@@ -191,7 +191,7 @@ static bool dies(void (*run)(void))
     if (child == 0) {
         struct rlimit no_core = {0, 0};
         setrlimit(RLIMIT_CORE, &no_core);
-        signal(SIGABRT, SIG_DFL); /* not cmocka's */
+        signal(SIGABRT, SIG_DFL); /* Remove cmocka's handler. */
         close(STDERR_FILENO);
         run();
         _exit(0);
@@ -230,7 +230,8 @@ static void *thread_gives(void *block)
     return NULL;
 }
 
-/* What one thread takes and another gives back must cancel out, though both have ended. */
+/* An allocation on one thread and its release on another must cancel out, even after both threads
+ * have ended. */
 static void test_counters_outlive_their_threads(void **state)
 {
     (void)state;
@@ -303,7 +304,8 @@ static void test_tags_and_totals(void **state)
     mem_stats_read(&stats);
     assert_true(stats.allocated_bytes <= stats.mapped_bytes);
     mem_purge();
-    assert_true(mem_background(true)); /* under the sanitizers there is none to start */
+    /* Under the sanitizers there is no background thread to start. */
+    assert_true(mem_background(true));
     assert_true(mem_background(false));
 }
 

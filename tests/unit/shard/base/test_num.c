@@ -201,8 +201,9 @@ static double random_double(struct rng *r)
     uint64_t bits;
     do {
         bits = rng_next(r);
-        if (rng_below(r, 4) == 0) bits &= 0xfff0000000000000; /* powers of two: uneven neighbours */
-        if (rng_below(r, 8) == 0) bits &= 0x800fffffffffffff; /* denormals */
+        /* A power of two has neighbours at unequal distances. */
+        if (rng_below(r, 4) == 0) bits &= 0xfff0000000000000;
+        if (rng_below(r, 8) == 0) bits &= 0x800fffffffffffff; /* This makes a denormal. */
         memcpy(&v, &bits, sizeof v);
         if (rng_below(r, 3) == 0) v = (double)(int64_t)(bits % 2000000) / 1000;
     } while (!isfinite(v));
@@ -244,7 +245,8 @@ static void test_doubles_read_back_and_are_nearly_always_shortest(void **state)
         do
             snprintf(shortest, sizeof shortest, "%.*e", precision++, v);
         while (strtod(shortest, NULL) != v);
-        if (fabs(v) >= 0x1p53) continue; /* integers in full may have more digits than needed */
+        /* Integers that are written in full may have more digits than needed. */
+        if (fabs(v) >= 0x1p53) continue;
         longer += count_digits(text) > count_digits(shortest);
     }
     assert_true(longer < count / 500);
@@ -343,7 +345,8 @@ static void test_parse_double_of_long_text(void **state)
     (void)state;
     char text[NUM_LDOUBLE_TEXT_MAX + 2];
     double v;
-    for (size_t len = 60; len < 70; len++) { /* around the small copy */
+    /* These lengths are around the size of the parser's stack buffer. */
+    for (size_t len = 60; len < 70; len++) {
         memset(text, '0', len);
         text[len - 1] = '5';
         assert_true(num_parse_double(bytes_view(text, len), &v));

@@ -24,7 +24,8 @@ static void test_sequence_is_fixed(void **state)
     rng_seed(&b, 6);
     assert_true(rng_next(&a) != rng_next(&b));
     rng_seed(&a, 0);
-    assert_true(a.s[0] == 0xe220a8397b1dcdaf); /* first value of splitmix64 from 0 */
+    /* This is the first value of splitmix64 from the seed 0. */
+    assert_true(a.s[0] == 0xe220a8397b1dcdaf);
 }
 
 static void test_below_is_even(void **state)
@@ -40,7 +41,7 @@ static void test_below_is_even(void **state)
         counts[v]++;
     }
     for (int i = 0; i < BOUND; i++)
-        assert_in_range(counts[i], 9500, 10500); /* 5 sigma */
+        assert_in_range(counts[i], 9500, 10500); /* The bounds are 5 standard deviations. */
     for (int i = 0; i < 1000; i++)
         assert_true(rng_below(&r, 1) == 0);
     /* With a bound of 3/4 of the range, plain modulo would give the lower third twice as often. */

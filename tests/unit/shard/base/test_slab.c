@@ -159,7 +159,7 @@ static void test_one_block_touches_one_page(void **state)
         memset(blocks[class], 1, class * STEP_BYTES);
     }
     uint64_t pages = (mem_rss_bytes() - before) / 4096;
-    assert_true(pages < CLASS_COUNT + 64); /* the rest is the test's own noise */
+    assert_true(pages < CLASS_COUNT + 64); /* The margin allows for the test's own page faults. */
     for (uint32_t class = 1; class < CLASS_COUNT; class ++) {
         slab_free(blocks[class], class * STEP_BYTES);
     }
@@ -255,7 +255,8 @@ static void test_private_set_ends_with_its_thread(void **state)
         assert_int_equal(pthread_create(&t, NULL, thread_with_private_set, NULL), 0);
         pthread_join(t, NULL);
     }
-    assert_int_equal(mem_live_bytes(MEM_BASE), base_before); /* slab_delete() was called */
+    /* This shows that slab_delete() was called. */
+    assert_int_equal(mem_live_bytes(MEM_BASE), base_before);
 }
 
 static void test_large_sizes_and_null_fall_through(void **state)

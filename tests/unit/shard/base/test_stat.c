@@ -20,7 +20,7 @@ static int by_value(const void *a, const void *b)
 
 static uint64_t random_latency(struct rng *r)
 {
-    return rng_next(r) >> (30 + rng_below(r, 34)); /* all magnitudes up to 17 s */
+    return rng_next(r) >> (30 + rng_below(r, 34)); /* This covers all magnitudes up to 17 s. */
 }
 
 /* A percentile is the upper edge of the bucket of the exact one: never below, at most 1/32 above. */

@@ -17,34 +17,35 @@
 #include "shard/exec/exec.h"
 #include "shard/journal/journal.h"
 
-/* What a WAL record takes beside its arguments: length, flags, opcode, slot, database; a count per argument. */
+/* These are the bytes of a WAL record apart from its arguments (length, flags, opcode, slot and
+ * database), and the bytes of each argument's length. */
 #define RECORD_BYTES 16
 #define ARG_BYTES 5
-#define TX_BYTES 18 /* txid, shards */
+#define TX_BYTES 18 /* the transaction's id and its shards */
 
 struct wal_record {
     struct wal_record *next;
     struct journal_head head;
-    bool goes_on; /* its group does not end with it */
+    bool goes_on; /* More records of the same group follow. */
     uint32_t argc;
     size_t bytes;
-    uint8_t data[]; /* argc times: u32 length, bytes */
+    uint8_t data[]; /* each argument as a u32 length and its bytes */
 };
 
 struct journal {
     struct journal_set *set;
     struct wal_record *records, **tail;
-    struct wal_record *last; /* of the open group */
+    struct wal_record *last; /* the last record of the open group */
     uint64_t count;
     size_t room;
     bool grouped;
-    uint32_t alone;  /* WAL records of this pass outside of groups, DELs not counted */
-    uint32_t groups; /* of this pass */
+    uint32_t alone;  /* the records of this iteration outside groups, not counting DELs */
+    uint32_t groups; /* the groups of this iteration */
 };
 
 struct journal_set {
     uint32_t logs;
-    uint64_t crash; /* WAL records of log 0 that are found, UINT64_MAX: all */
+    uint64_t crash; /* how many records of log 0 survive the crash; UINT64_MAX for all */
     struct journal log[SHARDS_MAX];
 };
 
@@ -113,7 +114,7 @@ static void check_record(struct journal *j, const struct journal_head *head,
         if (slot_of_key(args[0]) != head->slot)
             fail_msg("unit of opcode %u about a key of another slot than its own", head->opcode);
     }
-    /* What time has done to a key may stand before what its command does. */
+    /* The expiry of a key may be logged before the command's own effect. */
     bool by_time = head->opcode == OP_DEL || (head->opcode == OP_HPEXPIREAT && argc == 3);
     if (!j->grouped && !by_time) j->alone++;
     if (j->alone + j->groups > 1)

@@ -8,7 +8,7 @@
  * beginning of a group that did not get there whole (as the real one does: tests/unit/shard/journal/test_crash.c).
  * UINT64_MAX: all. */
 void journal_memory_crash(struct journal_set *set, uint64_t records);
-/* Of the given WAL record of log 0. */
+/* Returns the header of that WAL record of log 0. */
 struct journal_head journal_memory_head(const struct journal_set *set, uint64_t number);
 struct journal_head journal_memory_head_of(const struct journal_set *set, uint32_t log,
                                            uint64_t number);

@@ -54,7 +54,7 @@ static void test_a_copy_is_equal_and_logs(void **state)
     expect(a, ":7\r\n", "PROBE.ADD", "counter", "7");
     expect(a, "+OK\r\n", "SWAPDB", "0", "1");
     fixture_advance(
-        b, 200); /* its clock does not matter: the key is there until the log says it went */
+        b, 200); /* The copy's clock does not matter: the key stays until the WAL deletes it. */
     copy(a, b);
     assert_int_equal(fixture_digest(a), fixture_digest(b));
     assert_int_equal(counters(b), 7);
@@ -79,7 +79,7 @@ static void test_refusals(void **state)
     expect(f, "+OK\r\n", "SET", "k", "v");
     assert_int_equal(apply(f, &u), RC_CORRUPT);
     assert_non_null(strstr((const char *)f->text.data, "LPUSH at 0 is refused: -WRONGTYPE"));
-    u.opcode = 4095; /* nobody has it */
+    u.opcode = 4095; /* No command has this opcode. */
     assert_int_equal(apply(f, &u), RC_UNSUPPORTED);
     expect_log(f, "SET k v\n");
     fixture_free(f);

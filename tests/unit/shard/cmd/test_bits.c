@@ -24,7 +24,7 @@ static void test_setbit(void **state)
     (void)state;
     struct fixture *f = start();
     expect(f, ":0\r\n", "SETBIT", "k", "7", "1");
-    expect(f, ":0\r\n", "SETBIT", "k", "10", "0"); /* the same bit, but a longer string */
+    expect(f, ":0\r\n", "SETBIT", "k", "10", "0"); /* The bit is unchanged, but the string grows. */
     expect(f, ":1\r\n", "SETBIT", "k", "7", "1");
     expect(f, ":1\r\n", "SETBIT", "k", "7", "0");
     expect_events(f, "setbit k\nsetbit k\nsetbit k\n");
@@ -52,11 +52,12 @@ static void test_offsets(void **state)
     }
     expect(f, BAD_OFFSET, "BITFIELD", "k", "SET", "u8", "8388601", "1");
     expect(f, BAD_OFFSET, "BITFIELD", "k", "SET", "i64", "#9223372036854775807", "1");
-    expect(f, BAD_OFFSET, "BITFIELD", "k", "GET", "i64", "#144115188075855872"); /* 2^63 bits */
+    /* This offset is 2^63 bits. */
+    expect(f, BAD_OFFSET, "BITFIELD", "k", "GET", "i64", "#144115188075855872");
     expect(f, ":0\r\n", "EXISTS", "k");
     expect(f, ":0\r\n", "SETBIT", "k", "8388607", "1");
     expect(f, "*1\r\n:1\r\n", "BITFIELD", "k", "SET", "u8", "#1048575", "7");
-    f->shared.string_bytes_max = 1000; /* what is logged can be read again */
+    f->shared.string_bytes_max = 1000; /* Whatever is logged must be readable again. */
     fixture_free(f);
 }
 
@@ -83,7 +84,7 @@ static void test_bitop_result(void **state)
     (void)fixture_events(f);
     expect(f, ":3\r\n", "BITOP", "OR", "d", "x", "none");
     expect_log(f, "DEL d\nSET d abc\n");
-    expect(f, ":3\r\n", "BITOP", "XOR", "x", "x", "n"); /* the target is a source */
+    expect(f, ":3\r\n", "BITOP", "XOR", "x", "x", "n"); /* The target is also a source. */
     expect(f, "$3\r\nPPc\r\n", "GET", "x");
     expect(f, ":0\r\n", "BITOP", "AND", "x", "none");
     expect(f, ":0\r\n", "BITOP", "AND", "x", "none");

@@ -12,7 +12,7 @@
 
 #define ARGS_MAX 8
 
-struct client { /* one who waits */
+struct client { /* This is a blocked client. */
     struct waiter_part part;
     struct waiter waiter;
     struct bytes argv[ARGS_MAX];
@@ -24,8 +24,9 @@ static void on_served(struct shard *s, struct waiter_part *p, struct buf *reply)
 {
     struct client *k = container_of(p, struct client, part);
     assert_null(p->in.entries);
-    shard_end_iteration(
-        s); /* to the log of these tests a pass is one command, and each one served is one */
+    /* The WAL of these tests treats an iteration as one command, and each served client counts as
+     * one. */
+    shard_end_iteration(s);
     if (reply == NULL)
         k->dropped = true;
     else
@@ -47,7 +48,8 @@ static const struct cmd_spec *spec_of(const struct fixture *f, const char *name)
     return NULL;
 }
 
-/* Runs it as a node would. True: it waits now; else its reply is in got. */
+/* Runs the command as a node would. Returns true if the client blocks; otherwise its reply is in
+ * `got`. */
 static bool block_args(struct fixture *f, struct client *k, const char *const *args)
 {
     *k = (struct client){.part.waiter = &k->waiter, .waiter.proto = f->proto};
@@ -102,7 +104,7 @@ static void test_served_in_order_and_logged_as_plain_pops(void **state)
     expect_got(&c, "*2\r\n$1\r\nk\r\n*2\r\n$1\r\n2\r\n$1\r\n3\r\n");
     expect_log(f, "RPUSH k 1 2 3 4\nLPOP k\nRPOP k\nLPOP k 2\n");
     expect(f, ":0\r\n", "EXISTS", "k");
-    assert_int_equal(f->shard.waiters.count, 1); /* d */
+    assert_int_equal(f->shard.waiters.count, 1); /* Only d is still waiting. */
     expect(f, ":1\r\n", "RPUSH", "k", "5");
     serve(f);
     expect_got(&d, "*2\r\n$1\r\nk\r\n$1\r\n5\r\n");
@@ -121,7 +123,7 @@ static void test_moves_and_sorted_sets(void **state)
     assert_true(block(f, &c, "BLPOP", "j", "0"));
     assert_true(block(f, &d, "BZMPOP", "0", "1", "z", "MIN"));
     expect(f, ":1\r\n", "RPUSH", "k", "x");
-    serve(f); /* the move makes j ready */
+    serve(f); /* The move makes j ready. */
     expect_got(&a, "$1\r\nx\r\n");
     expect_got(&c, "*2\r\n$1\r\nj\r\n$1\r\nx\r\n");
     expect(f, ":2\r\n", "ZADD", "z", "1", "m", "2", "n");
@@ -173,7 +175,7 @@ static void test_what_is_there_is_taken_only_if_claimed(void **state)
     expect(f, ":1\r\n", "ZADD", "z", "1", "m");
     (void)fixture_log(f);
     for (size_t i = 0; i < COUNT_OF(pops);
-         i++) { /* somebody else answers, between parsing and popping */
+         i++) { /* Another shard answers the client between the parsing and the pop. */
         struct bytes argv[7];
         struct request rq = {.spec = spec_of(f, pops[i][0]), .argv = argv, .wire_bytes = 64};
         for (; pops[i][rq.argc] != NULL; rq.argc++)
@@ -205,7 +207,8 @@ static void test_nothing_waits_where_it_may_not(void **state)
     expect(f, "-ERR timeout is out of range\r\n", "BLPOP", "k", "inf");
     expect(f, "-ERR timeout is out of range\r\n", "BLPOP", "k", "9223372036854775");
     expect(f, "-ERR timeout is negative\r\n", "BLPOP", "k", "-inf");
-    expect(f, "*-1\r\n", "BLPOP", "k", "-0.0001"); /* rounded up to whole milliseconds */
+    /* The timeout is rounded up to whole milliseconds. */
+    expect(f, "*-1\r\n", "BLPOP", "k", "-0.0001");
     assert_int_equal(f->shard.waiters.keys, 0);
     fixture_free(f);
 }
@@ -264,11 +267,11 @@ static void test_put_off_it_waits_behind_whoever_came_meanwhile(void **state)
     expect(f, ":2\r\n", "RPUSH", "k", "x", "y");
     f->shared.refusing = 1;
     serve(f);
-    assert_false(must_wait(f, "k")); /* it may be long: others may read */
+    assert_false(must_wait(f, "k")); /* The wait may be long, so other clients may read the key. */
     claim(f, "k");
     f->shared.refusing = 0;
     serve(f);
-    expect(f, ":2\r\n", "LLEN", "k"); /* not served while the key is claimed */
+    expect(f, ":2\r\n", "LLEN", "k"); /* The waiter is not served while the key is claimed. */
     let_go(f, "k");
     expect_got(&a, "*2\r\n$1\r\nk\r\n$1\r\nx\r\n");
     assert_false(key_locks_any(&f->shard.locks));
@@ -334,7 +337,7 @@ static void test_a_move_apart_keeps_its_source_at_once(void **state)
     struct fixture *f = start();
     struct client a;
     f->shard.on_kept = on_kept;
-    f->shard.count = 2; /* of whose slots "j" is not ours */
+    f->shard.count = 2; /* With two shards, "j" belongs to the other one. */
     const char *there = slot_shard(slot_of_key(bytes_of("j")), 2) == 1 ? "j" : "i";
     assert_int_equal(slot_shard(slot_of_key(bytes_of(there)), 2), 1);
     assert_true(block(f, &a, "BLMOVE", "k", there, "LEFT", "RIGHT", "0"));
@@ -342,7 +345,7 @@ static void test_a_move_apart_keeps_its_source_at_once(void **state)
     serve(f);
     assert_true(must_wait(f, "k"));
     assert_int_equal(kept_for, 1);
-    assert_true(waiter_take(&a.waiter)); /* its time is over */
+    assert_true(waiter_take(&a.waiter)); /* Its timeout has expired. */
     shard_serve_kept(&f->shard);
     shard_end_iteration(&f->shard);
     assert_true(a.dropped);

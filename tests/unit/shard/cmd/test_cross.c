@@ -21,7 +21,8 @@ static const struct cmd_table *const tables[] = {
     &set_algebra_cmds, &zset_cmds, &zset_range_cmds, &zset_algebra_cmds, NULL};
 
 struct node {
-    bool one_of_many; /* alike: the usual form replays each into one number of shards, in turn */
+    /* The short test run replays each case into only one number of shards, in turn. */
+    bool one_of_many;
     struct fixture *shard[SHARDS];
     uint32_t count;
     struct cross cross;
@@ -35,7 +36,7 @@ static void start(struct node *n, uint32_t count)
     buf_init(&n->out, MEM_TEST);
     for (uint32_t i = 0; i < count; i++) {
         n->shard[i] = fixture_open(tables, i, count, n->shard[0]);
-        n->shard[i]->shard.tail.log = i; /* no track: nothing waits */
+        n->shard[i]->shard.tail.log = i; /* Without a track, nothing waits. */
     }
 }
 
@@ -122,7 +123,7 @@ static void begin(struct node *n, uint64_t mask, bool writes)
     shard_begin_iteration(home);
     n->cross.home = home;
     n->cross.count = n->count;
-    n->cross.mask = (1u << n->count) - 1; /* all are held */
+    n->cross.mask = (1u << n->count) - 1; /* All shards are held. */
     for (uint32_t i = 0; i < n->count; i++)
         n->cross.shard[i] = &n->shard[i]->shard;
     cross_begin(&n->cross);
@@ -279,7 +280,7 @@ static void test_without_memory(void **state)
 {
     (void)state;
     for (size_t i = 0; i < COUNT_OF(commands); i++) {
-        if (commands[i][0][0] == 'M') continue; /* MSET may stop half way, also on one shard */
+        if (commands[i][0][0] == 'M') continue; /* MSET may stop halfway, even on one shard. */
         for (uint32_t nth = 1; fails_whole(commands[i], nth); nth++)
             assert_true(nth < 200);
     }
@@ -309,7 +310,8 @@ static void test_parts(void **state)
         assert_int_equal(head.shards_mask, 3);
     }
     assert_int_equal(records(&n), was + 3);
-    over(&n, ":0\r\n", "SINTERSTORE", "s2", "t1", "t2"); /* s1's shard is of the sources */
+    /* The shard of s1 is one of the source shards. */
+    over(&n, ":0\r\n", "SINTERSTORE", "s2", "t1", "t2");
     end(&n);
 }
 
@@ -438,8 +440,8 @@ static void test_watchers_hear_of_it_on_their_shards(void **state)
 
 /* ---- time */
 
-/* A shard that stood goes on with a pass that began before: what was seen there is not earlier. The key is locked, or
- * else it would be gone. */
+/* A paused shard resumes an iteration that began earlier, but its time must not go back. The key is
+ * locked, because it would otherwise have expired. */
 static void test_no_shard_goes_back_in_time(void **state)
 {
     (void)state;
@@ -476,7 +478,7 @@ static void test_a_script_has_one_time(void **state)
     start(&n, SHARDS);
     for (uint32_t i = 0; i < SHARDS; i++)
         assert_int_equal(slot_shard(slot_of_key(bytes_of(sets[i][1])), SHARDS), i);
-    (void)run_over(&n, sets[SHARDS - 1]); /* of home */
+    (void)run_over(&n, sets[SHARDS - 1]); /* The script uses the time of its home shard. */
     for (uint32_t i = 0; i + 1 < SHARDS; i++)
         fixture_advance(n.shard[i], 200);
     n.cross.inside = true;

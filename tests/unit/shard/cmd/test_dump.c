@@ -21,7 +21,7 @@ static struct fixture *start(void)
                        &zset_cmds, &scan_cmds, &debug_cmds);
 }
 
-/* RESTORE key ttl (what DUMP from says) [option …] */
+/* Runs RESTORE with the payload that DUMP returns for `from`. */
 static void restore(struct fixture *f, const char *wire, const char *from, const char *key,
                     const char *ttl, const char *const *options)
 {

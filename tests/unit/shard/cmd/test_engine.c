@@ -1,5 +1,5 @@
-/* What engines are told of, in which order, and what becomes of their own WAL records. That it is told completely is seen by
- * all tests of commands: cmd_fixture.h. */
+/* Tests which changes engines are notified of, in which order, and what happens to their own WAL
+ * records. All command tests check that the notifications are complete (cmd_fixture.h). */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -147,7 +147,7 @@ static void hear(void *ctx, const struct exec_event *e)
     h->count++;
 }
 
-/* Who hears of a change knows how far the log must be before others may. */
+/* An event carries the WAL position that must be safe before clients may see the change. */
 static void test_events_follow_the_log(void **state)
 {
     (void)state;
@@ -155,7 +155,7 @@ static void test_events_follow_the_log(void **state)
     struct heard h = {.shard = &f->shard};
     f->shard.on_event = hear;
     f->shard.on_event_ctx = &h;
-    expect(f, "+OK\r\n", "SET", "k", "v", "PX", "10"); /* set, expire */
+    expect(f, "+OK\r\n", "SET", "k", "v", "PX", "10"); /* This causes the events set and expire. */
     assert_int_equal(h.count, 2);
     assert_int_equal(journal_lsn(f->shard.journal), 1);
     fixture_advance(f, 10);

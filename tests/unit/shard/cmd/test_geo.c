@@ -33,7 +33,7 @@ static void test_log_and_events(void **state)
     expect(f, ":1\r\n", "GEOADD", "s", "XX", "CH", "1", "1", "Palermo");
     expect_log(f, "ZADD s 3377822707026402 Palermo\n");
     expect_events(f, "zadd s\nzadd s\n");
-    expect(f, ":1\r\n", "GEOADD", "t", "1", "1", "a"); /* shorter than its score */
+    expect(f, ":1\r\n", "GEOADD", "t", "1", "1", "a"); /* The member is shorter than its score. */
     fixture_free(f);
 }
 

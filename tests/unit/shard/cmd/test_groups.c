@@ -167,7 +167,8 @@ static void test_expired_on_the_way(void **state)
 static void run_in_tx(struct fixture *f, uint64_t txid, uint64_t mask)
 {
     shard_tx_begin(&f->shard, txid, mask);
-    expect(f, ":3\r\n", "DEL", "s1", "s2", "l1"); /* a group of its own elsewhere */
+    /* Outside a transaction, this would be a group of its own. */
+    expect(f, ":3\r\n", "DEL", "s1", "s2", "l1");
     expect(f, "+OK\r\n", "MSET", "n1", "x", "n2", "y");
     expect(f, "+OK\r\n", "SET", "n1", "z");
     shard_tx_end(&f->shard);

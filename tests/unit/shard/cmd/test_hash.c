@@ -38,7 +38,7 @@ static void expect_encoding(struct fixture *f, const char *key, const char *enco
     assert_string_equal(value_encoding_name(record_of(f, key)), encoding);
 }
 
-/* "f0" … with values "0" … */
+/* Adds the fields "f0", "f1", … with the values "0", "1", … */
 static void fill(struct fixture *f, const char *key, int from, int to)
 {
     for (int i = from; i < to; i++) {
@@ -247,7 +247,7 @@ struct tally {
     uint32_t fields;
 };
 
-/* Of "$<n>CRLF<text>CRLF" at *at. */
+/* Returns the text of the bulk string at *at. */
 static struct bytes next_bulk(const uint8_t **at)
 {
     assert_int_equal(**at, '$');
@@ -279,7 +279,7 @@ static void tally_fields(struct tally *t, struct bytes wire, const char *head, b
     assert_ptr_equal(at, end);
 }
 
-/* What follows `head`, which the reply must begin with. */
+/* Checks that the reply begins with `head`, and returns the rest. */
 static struct bytes after(struct bytes wire, const char *head)
 {
     size_t len = strlen(head);
@@ -546,7 +546,7 @@ static void test_encodings(void **state)
     expect(f, ":513\r\n", "HLEN", "count");
     expect(f, "$3\r\n511\r\n", "HGET", "count", "f511");
     expect(f, ":1\r\n", "HDEL", "count", "one more");
-    expect_encoding(f, "count", "hashtable"); /* never back */
+    expect_encoding(f, "count", "hashtable"); /* The encoding never changes back. */
     fixture_free(f);
 }
 
@@ -556,7 +556,7 @@ static void test_expiry(void **state)
     struct fixture *f = start();
     expect(f, ":1\r\n", "HSET", "h", "a", "1");
     expect(f, ":1\r\n", "PEXPIRE", "h", "100");
-    expect(f, ":2\r\n", "HINCRBY", "h", "a", "1"); /* keeps it */
+    expect(f, ":2\r\n", "HINCRBY", "h", "a", "1"); /* HINCRBY keeps the expiry. */
     expect(f, ":1\r\n", "HSETNX", "h", "b", "1");
     expect(f, ":100\r\n", "PTTL", "h");
     expect(f, ":2\r\n", "HDEL", "h", "a", "b");

@@ -57,9 +57,10 @@ static void test_conditions(void **state)
     expect(f, ONE(1), "HEXPIRE", "h", "100", "LT", F1, "a");
     expect(f, ONE(0), "HEXPIRE", "h", "100", "NX", F1, "a");
     expect(f, ONE(0), "HEXPIRE", "h", "50", "GT", F1, "a");
-    expect(f, ONE(1), "HEXPIRE", "h", "200", F1, "a", "GT"); /* any order */
+    /* The options may come in any order. */
+    expect(f, ONE(1), "HEXPIRE", "h", "200", F1, "a", "GT");
     expect(f, ONE(0), "HEXPIREAT", "h", "1", "NX", F1,
-           "a"); /* past, but the condition comes first */
+           "a"); /* The time is in the past, but the condition is checked first. */
     expect(f, "$1\r\n1\r\n", "HGET", "h", "a");
     expect(f, ONE(200), "HTTL", "h", F1, "a");
     expect(f, ONE(1700000200), "HEXPIRETIME", "h", F1, "a");
@@ -85,7 +86,7 @@ static void test_writes(void **state)
     expect(f, "*2\r\n:-1\r\n:-2\r\n", "HTTL", "h", F2, "b", "c");
     (void)run(f, "HPEXPIRE", "h", "5", F1, "b");
     fixture_advance(f, 5);
-    expect(f, ":1\r\n", "HINCRBY", "h", "b", "1"); /* it was gone */
+    expect(f, ":1\r\n", "HINCRBY", "h", "b", "1"); /* The field had expired. */
     fixture_free(f);
 }
 

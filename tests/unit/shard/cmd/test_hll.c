@@ -60,7 +60,7 @@ static void test_pfmerge(void **state)
     (void)run(f, "PFADD", "b", "2", "3");
     (void)fixture_events(f);
     expect(f, "+OK\r\n", "PFMERGE", "to", "a", "b", "none");
-    expect(f, "+OK\r\n", "PFMERGE", "a", "b"); /* the target is a source */
+    expect(f, "+OK\r\n", "PFMERGE", "a", "b"); /* The target is also a source. */
     expect(f, "+OK\r\n", "PFMERGE", "empty");
     expect_events(f, "pfadd to\npfadd a\npfadd empty\n");
     expect(f, ":3\r\n", "PFCOUNT", "to");

@@ -589,7 +589,7 @@ static void test_no_memory(void **state)
     }
 }
 
-/* Keys expire when nobody looks, too. */
+/* Keys also expire without being accessed. */
 static void test_upkeep(void **state)
 {
     (void)state;

@@ -111,11 +111,11 @@ static void test_one_reply(void **state)
             errors += reply.data[0] == '-';
         }
     }
-    assert_true(errors > 40); /* else nothing failed that was to fail */
+    assert_true(errors > 40); /* Otherwise too few allocations have failed to test anything. */
     fixture_free(f);
 }
 
-/* What is said and what is there: the old value, once. */
+/* After a failure, the reply and the key must both have the old value. */
 static void test_old_value_stays(void **state)
 {
     (void)state;

@@ -54,7 +54,7 @@ static void expect_encoding(struct fixture *f, const char *key, const char *enco
     assert_string_equal(value_encoding_name(record_of(f, key)), encoding);
 }
 
-/* Elements are "0", "1", … */
+/* The elements are "0", "1", … */
 static void fill(struct fixture *f, const char *key, int count)
 {
     for (int i = 0; i < count; i++) {
@@ -148,7 +148,7 @@ static void test_mpop(void **state)
     expect_events(f, "lpop l\nrpop l\ndel l\n");
     assert_null(record_of(f, "l"));
     expect(f, "*2\r\n$1\r\nm\r\n*2\r\n$1\r\n1\r\n$1\r\n2\r\n", "LMPOP", "3", "l", "m", "s", "LEFT",
-           "COUNT", "9223372036854775807"); /* nobody looks at "s" */
+           "COUNT", "9223372036854775807"); /* The key "s" is never examined. */
     expect_log(f, "LPOP m 2\n");
     expect_events(f, "lpop m\ndel m\n");
     expect(f, "*-1\r\n", "LMPOP", "2", "l", "m", "LEFT", "COUNT", "3");
@@ -393,7 +393,7 @@ static void test_move(void **state)
     expect(f, "$1\r\na\r\n", "LMOVE", "t", "l", "RIGHT", "RIGHT");
     expect(f, "*2\r\n$1\r\nb\r\n$1\r\na\r\n", "LRANGE", "l", "0", "-1");
     expect(f, ":3\r\n", "RPUSH", "l", "");
-    expect(f, "$0\r\n\r\n", "LMOVE", "l", "l", "RIGHT", "LEFT"); /* no bytes to carry round */
+    expect(f, "$0\r\n\r\n", "LMOVE", "l", "l", "RIGHT", "LEFT"); /* The element is empty. */
     expect(f, "$0\r\n\r\n", "LMOVE", "l", "t", "LEFT", "LEFT");
     fixture_free(f);
 }
@@ -435,7 +435,8 @@ static void test_move_round(void **state)
     forget(f);
     expect(f, "$1\r\nx\r\n", "RPOPLPUSH", "one", "one");
     expect_events(f, "lpush one\nrpop one\n");
-    expect_log(f, ""); /* popping it in replay would end the key and its expiry */
+    /* Nothing is logged, because a replayed pop would delete the key and its expiry. */
+    expect_log(f, "");
     expect(f, ABC, "LRANGE", "l", "0", "-1");
     fixture_free(f);
 }
@@ -466,13 +467,15 @@ static void test_encodings(void **state)
     type_limits.list_listpack_size = 3;
     expect(f, ":3\r\n", "RPUSH", "l", "a", "b", "c");
     expect_encoding(f, "l", "listpack");
-    expect(f, "$1\r\nc\r\n", "RPOPLPUSH", "l", "l"); /* full, and never fuller */
+    /* The list is at its limit, and the move never exceeds it. */
+    expect(f, "$1\r\nc\r\n", "RPOPLPUSH", "l", "l");
     expect_encoding(f, "l", "listpack");
     expect(f, ":4\r\n", "LPUSH", "l", "d");
     expect_encoding(f, "l", "quicklist");
     expect(f, "$1\r\nd\r\n", "LPOP", "l");
     expect_encoding(f, "l", "quicklist");
-    expect(f, "+OK\r\n", "LTRIM", "l", "0", "0"); /* back at half of what fits */
+    /* The list becomes a listpack again at half of the limit. */
+    expect(f, "+OK\r\n", "LTRIM", "l", "0", "0");
     expect_encoding(f, "l", "listpack");
     expect(f, ":3\r\n", "RPUSH", "i", "a", "b", "c");
     expect(f, ":4\r\n", "LINSERT", "i", "AFTER", "b", "x");
@@ -481,7 +484,7 @@ static void test_encodings(void **state)
     expect(f, ":3\r\n", "RPUSH", "m", "1", "2", "3");
     expect(f, "$1\r\na\r\n", "LMOVE", "i", "m", "LEFT", "LEFT");
     expect_encoding(f, "m", "quicklist");
-    type_limits.list_listpack_size = -1; /* 4 KiB */
+    type_limits.list_listpack_size = -1; /* -1 means 4 KiB. */
     char big[5000];
     memset(big, 'x', sizeof big - 1);
     big[sizeof big - 1] = 0;
@@ -497,7 +500,7 @@ static void test_expiry(void **state)
     (void)state;
     struct fixture *f = start_abc();
     expect(f, ":1\r\n", "PEXPIRE", "l", "100");
-    expect(f, ":4\r\n", "RPUSH", "l", "d"); /* keeps it */
+    expect(f, ":4\r\n", "RPUSH", "l", "d"); /* RPUSH keeps the expiry. */
     expect(f, ":1\r\n", "RPUSH", "one", "x");
     expect(f, ":1\r\n", "PEXPIRE", "one", "200");
     expect(f, "$1\r\nx\r\n", "RPOPLPUSH", "one", "one");
@@ -608,8 +611,8 @@ static void test_no_memory(void **state)
                 bool failed = wire.data[0] == '-' && wire.data[1] == 'O';
                 if (!fired) assert_false(failed);
                 if (failed && i > 0) assert_int_equal(fixture_digest(f), digest);
-                if (failed && i == 0)
-                    fixture_check(f); /* some may have been pushed: so says the log */
+                /* Some elements may have been pushed, and the WAL must agree. */
+                if (failed && i == 0) fixture_check(f);
                 assert_true(nth < 100);
             }
         }

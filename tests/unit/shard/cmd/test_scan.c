@@ -81,7 +81,7 @@ static struct fixture *shard_of(const struct node *n, const char *key)
     return n->shard[slot_shard(slot_of_key(bytes_of(key)), n->count)];
 }
 
-/* SPREAD_EVERY_OK */
+/* Runs a command on every shard, as SPREAD_EVERY_OK does. */
 #define every(n, ...) node_every((n), (const char *const[]){__VA_ARGS__, NULL})
 static void node_every(const struct node *n, const char *const *args)
 {
@@ -114,7 +114,7 @@ static void fill(const struct node *n, uint32_t count)
 struct scan {
     uint32_t seen[KEYS_MAX];
     uint32_t calls, keys;
-    uint32_t keys_max; /* of one call */
+    uint32_t keys_max; /* the most keys that one call returned */
 };
 
 static uint32_t key_number(struct bytes name)
@@ -180,7 +180,8 @@ static void test_scan_finds_all(void **state)
         scan_all(&n, &s, no_options, NULL);
         for (uint32_t i = 0; i < KEYS_MAX; i++)
             assert_int_equal(s.seen[i], 1);
-        assert_true(s.keys_max < 10 + 100); /* COUNT and one bucket with its chain */
+        /* A call returns at most COUNT keys plus one bucket with its chain. */
+        assert_true(s.keys_max < 10 + 100);
         scan_all(&n, &s, (const char *const[]){"COUNT", "1000000", NULL}, NULL);
         assert_int_equal(s.keys, KEYS_MAX);
         assert_int_equal(s.calls, count);
@@ -297,7 +298,7 @@ static void test_keys(void **state)
     expect(f, "*1\r\n$3\r\none\r\n", "KEYS", "?n[a-f]");
     expect(f, "*0\r\n", "KEYS", "old");
     expect(f, "*0\r\n", "KEYS", "");
-    expect(f, ":3\r\n", "DBSIZE"); /* an expired key counts until someone meets it */
+    expect(f, ":3\r\n", "DBSIZE"); /* An expired key counts until it is accessed. */
     f->db = 1;
     expect(f, "*0\r\n", "KEYS", "*");
     expect(f, ":0\r\n", "DBSIZE");
@@ -356,7 +357,7 @@ static void test_flush(void **state)
     expect(f, OK, "FLUSHALL", "SYNC");
     expect_log(f, "FLUSHALL\n");
     expect(f, ":0\r\n", "DBSIZE");
-    assert_int_equal(f->shard.stats.lazy_pending, 300); /* keys, as in Redis */
+    assert_int_equal(f->shard.stats.lazy_pending, 300); /* This counts keys, as in Redis. */
     fixture_upkeep(f);
     assert_int_equal(f->shard.stats.lazy_pending, 0);
     expect(f, OK, "FLUSHALL");
@@ -404,7 +405,7 @@ static void test_replay_by_slots(void **state)
         node_db(&n, 1);
         fill(&n, 300);
         node_check(&n);
-        expect(n.shard[1], OK, "FLUSHDB"); /* one shard's part only */
+        expect(n.shard[1], OK, "FLUSHDB"); /* This flushes only one shard's part. */
         node_check(&n);
         expect(n.shard[0], OK, "SWAPDB", "0", "1");
         node_check(&n);

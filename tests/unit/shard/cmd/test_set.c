@@ -132,18 +132,18 @@ static void test_move(void **state)
     expect(f, ":1\r\n", "SMOVE", "t", "u", "a");
     expect_log(f, "SADD u a\nSREM t a\n");
     expect_events(f, "srem t\nsadd u\n");
-    expect(f, ":0\r\n", "SMOVE", "t", "u", "a"); /* it is not there any more */
+    expect(f, ":0\r\n", "SMOVE", "t", "u", "a"); /* The member is no longer in the source. */
     expect(f, ":0\r\n", "SMOVE", "none", "u", "a");
-    expect(f, ":1\r\n", "SMOVE", "u", "u", "a"); /* nothing changes */
+    expect(f, ":1\r\n", "SMOVE", "u", "u", "a"); /* Nothing changes. */
     expect(f, ":0\r\n", "SMOVE", "u", "u", "x");
     expect_log(f, "");
     expect_events(f, "");
     expect(f, ":1\r\n", "SADD", "u", "b");
     forget(f);
-    expect(f, ":1\r\n", "SMOVE", "t", "u", "b"); /* the destination has it already */
+    expect(f, ":1\r\n", "SMOVE", "t", "u", "b"); /* The destination already has the member. */
     expect_log(f, "SREM t b\n");
     expect_events(f, "srem t\n");
-    expect(f, ":1\r\n", "SMOVE", "t", "u", "c"); /* the last one */
+    expect(f, ":1\r\n", "SMOVE", "t", "u", "c"); /* This moves the last member. */
     expect_log(f, "SADD u c\nSREM t c\n");
     expect_events(f, "srem t\ndel t\nsadd u\n");
     assert_null(record_of(f, "t"));
@@ -160,9 +160,11 @@ static void test_move_errors(void **state)
     struct fixture *f = start();
     expect(f, WRONGTYPE, "SMOVE", "s", "t", "a");
     expect(f, WRONGTYPE, "SMOVE", "t", "s", "a");
-    expect(f, WRONGTYPE, "SMOVE", "t", "s", "x"); /* though it is not there */
+    /* The type is checked although the member is missing. */
+    expect(f, WRONGTYPE, "SMOVE", "t", "s", "x");
     expect(f, WRONGTYPE, "SMOVE", "s", "s", "x");
-    expect(f, ":0\r\n", "SMOVE", "none", "s", "a"); /* no source: nobody looks further */
+    /* Without a source, the destination's type is not checked. */
+    expect(f, ":0\r\n", "SMOVE", "none", "s", "a");
     expect(f, ARITY("smove"), "SMOVE", "t", "u");
     expect_log(f, "");
     expect_events(f, "");
@@ -176,7 +178,7 @@ static void test_move_and_time(void **state)
     expect(f, ":1\r\n", "SADD", "u", "x");
     expect(f, ":1\r\n", "PEXPIRE", "u", "100");
     expect(f, ":1\r\n", "PEXPIRE", "t", "200");
-    expect(f, ":1\r\n", "SMOVE", "t", "u", "a"); /* both keep theirs */
+    expect(f, ":1\r\n", "SMOVE", "t", "u", "a"); /* Both keys keep their expiry. */
     expect(f, ":100\r\n", "PTTL", "u");
     expect(f, ":200\r\n", "PTTL", "t");
     fixture_advance(f, 100);
@@ -214,7 +216,8 @@ static void test_move_without_memory(void **state)
             bool moved = wire.data[0] == ':';
             if (!moved) assert_memory_equal(wire.data, "-OOM", 4);
             if (!fired) assert_true(moved);
-            expect(f, moved ? ":0\r\n" : ":1\r\n", "SISMEMBER", from, longish); /* never in both */
+            /* The member is never in both sets. */
+            expect(f, moved ? ":0\r\n" : ":1\r\n", "SISMEMBER", from, longish);
             expect(f, moved ? ":1\r\n" : ":0\r\n", "SISMEMBER", to, longish);
             assert_true(nth < 100);
         }
@@ -321,7 +324,8 @@ static void test_add_without_memory(void **state)
             snprintf(key, sizeof key, "k%d:%u", exists, nth);
             if (exists) expect(f, ":2\r\n", "SADD", key, "1", "2");
             mem_fault_arm(nth);
-            struct bytes wire = run(f, "SADD", key, "3", "x", longish, "4"); /* all encodings */
+            /* These members take the set through all its encodings. */
+            struct bytes wire = run(f, "SADD", key, "3", "x", longish, "4");
             fired = mem_fault_disarm();
             if (!fired) assert_memory_equal(wire.data, ":4", 2);
             if (wire.data[0] == '-') assert_memory_equal(wire.data, "-OOM", 4);

@@ -46,7 +46,7 @@ static void expect_encoding(struct fixture *f, const char *key, const char *enco
     assert_string_equal(value_encoding_name(record_of(f, key)), encoding);
 }
 
-/* "m0" … or "0" … */
+/* Adds the members "m0", "m1", … or "0", "1", … */
 static void fill(struct fixture *f, const char *key, const char *prefix, int from, int to)
 {
     for (int i = from; i < to; i++) {
@@ -125,9 +125,9 @@ static void test_numbers(void **state)
     expect(f, "*2\r\n$20\r\n-9223372036854775808\r\n$19\r\n9223372036854775807\r\n", "SDIFF", "n",
            "n4");
     expect(f, "*1\r\n$1\r\n3\r\n", "SINTER", "n", "n4");
-    expect(f, ":1\r\n", "SADD", "n4", "x"); /* a listpack now */
+    expect(f, ":1\r\n", "SADD", "n4", "x"); /* The set becomes a listpack. */
     expect(f, "*1\r\n$1\r\n3\r\n", "SINTER", "n", "n4");
-    fill(f, "n4", "y", 0, 200); /* a table */
+    fill(f, "n4", "y", 0, 200); /* The set becomes a hash table. */
     expect(f, "*1\r\n$1\r\n3\r\n", "SINTER", "n", "n4");
     expect(f, "*1\r\n$1\r\n3\r\n", "SINTER", "n4", "n");
     fixture_free(f);
@@ -180,7 +180,8 @@ static void test_errors(void **state)
     struct fixture *f = start();
     for (size_t i = 0; i < COUNT_OF(reads); i++) {
         expect(f, WRONGTYPE, reads[i], "s");
-        expect(f, WRONGTYPE, reads[i], "none", "s"); /* whatever the result must be */
+        /* The type is checked even if the result must be empty. */
+        expect(f, WRONGTYPE, reads[i], "none", "s");
         expect(f, WRONGTYPE, reads[i], "abc", "s");
         expect(f, WRONGTYPE, stores[i], "d", "none", "s");
         expect(f, WRONGTYPE, stores[i], "abc", "abc", "s");
@@ -206,7 +207,8 @@ static void test_store(void **state)
     expect(f, ":1\r\n", "SINTERSTORE", "d", "abc", "bcd", "cde");
     expect_log(f, "SADD d c\n");
     expect_events(f, "sinterstore d\n");
-    expect(f, ":5\r\n", "SUNIONSTORE", "d", "abc", "bcd", "cde"); /* over what it held */
+    /* The result replaces the old set. */
+    expect(f, ":5\r\n", "SUNIONSTORE", "d", "abc", "bcd", "cde");
     expect_log(f, "DEL d\nSADD d a b c d e\n");
     expect_events(f, "sunionstore d\n");
     expect_members(f, "abcde", "SMEMBERS", "d");
@@ -214,7 +216,8 @@ static void test_store(void **state)
     expect_log(f, "DEL d\nSADD d 4 5\n");
     expect_events(f, "sdiffstore d\n");
     expect_encoding(f, "d", "intset");
-    expect(f, ":3\r\n", "SUNIONSTORE", "s", "abc"); /* over another type */
+    /* The result replaces a value of another type. */
+    expect(f, ":3\r\n", "SUNIONSTORE", "s", "abc");
     expect_log(f, "DEL s\nSADD s a b c\n");
     expect_encoding(f, "s", "listpack");
     fixture_free(f);
@@ -260,7 +263,8 @@ static void test_store_nothing(void **state)
     expect(f, ":0\r\n", "SDIFFSTORE", "d", "none", "abc");
     expect_log(f, "");
     expect_events(f, "");
-    expect(f, ":0\r\n", "SINTERSTORE", "s", "abc", "n4"); /* a destination of any type goes */
+    /* An empty result deletes a destination of any type. */
+    expect(f, ":0\r\n", "SINTERSTORE", "s", "abc", "n4");
     expect_log(f, "DEL s\n");
     expect_events(f, "del s\n");
     assert_null(record_of(f, "s"));
@@ -273,19 +277,20 @@ static void test_store_and_time(void **state)
     struct fixture *f = start();
     expect(f, ":1\r\n", "PEXPIRE", "abc", "100");
     expect(f, ":1\r\n", "PEXPIRE", "bcd", "100");
-    expect(f, ":3\r\n", "SUNIONSTORE", "d", "abc"); /* members go over, the time to live does not */
+    /* The members are copied, but the expiry is not. */
+    expect(f, ":3\r\n", "SUNIONSTORE", "d", "abc");
     expect(f, ":-1\r\n", "PTTL", "d");
     expect(f, ":3\r\n", "SUNIONSTORE", "bcd", "cde");
     expect(f, ":-1\r\n", "PTTL", "bcd");
     fixture_advance(f, 100);
     forget(f);
-    expect(f, ":0\r\n", "SINTERSTORE", "d", "abc", "d"); /* a source that has expired */
+    expect(f, ":0\r\n", "SINTERSTORE", "d", "abc", "d"); /* One source has expired. */
     expect_log(f, "DEL abc\nDEL d\n");
     expect_events(f, "expired abc\ndel d\n");
     expect(f, ":1\r\n", "PEXPIRE", "cde", "100");
     fixture_advance(f, 100);
     forget(f);
-    expect(f, ":4\r\n", "SUNIONSTORE", "cde", "n4"); /* a destination that has */
+    expect(f, ":4\r\n", "SUNIONSTORE", "cde", "n4"); /* The destination has expired. */
     expect_log(f, "DEL cde\nSADD cde 0 1 2 3\n");
     expect_events(f, "expired cde\nsunionstore cde\n");
     fixture_free(f);
@@ -304,7 +309,7 @@ static void test_store_counts_bytes(void **state)
     (void)state;
     struct fixture *f = start();
     fill(f, "m3000", "member", 0, 3000);
-    for (int i = 0; i < 2; i++) { /* anew, and in place of itself */
+    for (int i = 0; i < 2; i++) { /* The first round creates the key, and the second replaces it. */
         expect(f, ":3000\r\n", "SUNIONSTORE", "d", "m3000");
         assert_in_range(slot_bytes(f, "d"), slot_bytes(f, "m3000") / 2, slot_bytes(f, "m3000") * 2);
     }
@@ -371,7 +376,7 @@ static void test_many_sets(void **state)
     args[1] = "i600";
     fill(f, "i600", "", 0, 600);
     wire = fixture_run(f, args);
-    assert_memory_equal(wire.data, "*559\r\n", 6); /* without 1 … 41 */
+    assert_memory_equal(wire.data, "*559\r\n", 6); /* The members 1 to 41 are missing. */
     args[0] = "SDIFFSTORE";
     for (int i = 41; i > 1; i--)
         args[i] = args[i - 1];
@@ -403,7 +408,8 @@ static void test_no_memory(void **state)
     };
     for (size_t i = 0; i < COUNT_OF(requests); i++) {
         for (int exists = 0; exists < 2; exists++) {
-            bool fired = true; /* behind the first allocations come those of one member each */
+            /* After the first few allocations, each one is for a single member. */
+            bool fired = true;
             for (uint32_t nth = 1; fired; nth += nth < 24 ? 1 : draws_stride(13)) {
                 char key[32];
                 const char *args[8] = {NULL};
@@ -418,7 +424,8 @@ static void test_no_memory(void **state)
                 if (!fired) assert_int_equal(wire.data[0], ':');
                 if (wire.data[0] != '-') continue;
                 assert_memory_equal(wire.data, "-OOM", 4);
-                expect(f, exists ? ":1\r\n" : ":0\r\n", "SCARD", key); /* as it was */
+                /* The destination is unchanged. */
+                expect(f, exists ? ":1\r\n" : ":0\r\n", "SCARD", key);
                 assert_true(nth < 2000);
             }
         }
@@ -444,7 +451,8 @@ static void test_read_without_memory(void **state)
         mem_fault_arm(nth);
         struct bytes wire = fixture_run(f, args);
         fired = mem_fault_disarm();
-        if (fired) assert_memory_equal(wire.data, "-OOM", 4); /* and nothing before it */
+        /* No partial reply precedes the error. */
+        if (fired) assert_memory_equal(wire.data, "-OOM", 4);
         if (!fired) assert_memory_equal(wire.data, "*22\r\n", 5);
         failures += fired;
     }

@@ -42,14 +42,14 @@ static void test_store(void **state)
     (void)state;
     struct fixture *f = start();
     expect(f, ":3\r\n", "SORT", "l", "GET", "v*", "STORE", "to");
-    expect(f, ":3\r\n", "SORT", "l", "DESC", "STORE", "l"); /* the source */
+    expect(f, ":3\r\n", "SORT", "l", "DESC", "STORE", "l"); /* The destination is the source. */
     expect_log(f, "RPUSH to one  \nDEL l\nRPUSH l 3 2 1\n");
     expect(f, ":0\r\n", "SORT", "none", "STORE", "l");
     expect_events(f, "sortstore to\nsortstore l\ndel l\n");
     expect(f, "-" ERR_SYNTAX "\r\n", "SORT_RO", "l", "STORE", "x");
     (void)run(f, "SADD", "s", "b", "a", "c");
     expect(f, ":3\r\n", "SORT", "s", "BY", "nosort", "STORE",
-           "l"); /* stored in an order that is always the same */
+           "l"); /* The stored order is always the same. */
     expect(f, "*3\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n", "LRANGE", "l", "0", "-1");
     fixture_free(f);
 }
@@ -70,7 +70,7 @@ static void test_keys(void **state)
     assert_int_equal(spec_key_positions(sort, argv, 6, at), 2);
     assert_int_equal(at[1], 5);
     assert_false(sort->any_key(argv, 6));
-    argv[7] = BYTES_LIT("{k}x*"); /* lies with the key */
+    argv[7] = BYTES_LIT("{k}x*"); /* The hash tag puts the pattern in the key's slot. */
     assert_false(sort->any_key(argv, 10));
     argv[7] = BYTES_LIT("*{k}");
     assert_true(sort->any_key(argv, 10));

@@ -60,7 +60,7 @@ static void test_trimming_by_blocks_is_logged_by_length(void **state)
     fixture_free(f);
 }
 
-/* What it removes is freed in slices: the command itself does not look at the entries. */
+/* Trimmed entries are freed in slices. The command itself does not visit them. */
 static void test_a_long_queue_is_trimmed(void **state)
 {
     (void)state;
@@ -210,7 +210,7 @@ static void test_a_whole_stream_is_logged(void **state)
     expect(f, ":1\r\n", "COPY", "y", "z");
     (void)run(f, "XGROUP", "CREATE", "empty", "g", "5-5", "MKSTREAM");
     expect(f, ":1\r\n", "COPY", "empty", "empty2");
-    fixture_free(f); /* compares what comes back */
+    fixture_free(f); /* This also replays the WAL and compares the result. */
 }
 
 static void test_memory_runs_out(void **state)
@@ -235,7 +235,7 @@ static void test_memory_runs_out(void **state)
             mem_fault_arm(nth);
             (void)fixture_run(f, commands[i]);
             fired = mem_fault_disarm();
-            fixture_free(f); /* in order, and as its log says */
+            fixture_free(f); /* This checks that the stream is sound and agrees with its WAL. */
         }
         assert_false(fired);
     }

@@ -1,5 +1,5 @@
-/* What later versions gave strings, which the reference of tests/compat does not know: replies as Redis 8.4 and Valkey 9 give
- * them, and what is logged. */
+/* Tests the string commands that are newer than the reference server of tests/compat. The replies
+ * must match Redis 8.4 and Valkey 9, and the WAL is checked too. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>

@@ -88,15 +88,16 @@ static void test_add(void **state)
     struct fixture *f = start();
     expect(f, ":2\r\n", "ZADD", "z", "2", "b", "1", "a");
     expect(f, ":1\r\n", "ZADD", "z", "3", "b", "0.5", "c");
-    expect(f, ":0\r\n", "ZADD", "z", "3", "b"); /* changes nothing: no effect, no event */
+    /* Nothing changes, so there is no effect and no event. */
+    expect(f, ":0\r\n", "ZADD", "z", "3", "b");
     expect(f, ":0\r\n", "ZADD", "z", "3", "b", "4", "a", "0.5", "c");
     expect_log(f, "ZADD z 2 b 1 a\nZADD z 3 b 0.5 c\nZADD z 4 a\n");
     expect_events(f, "zadd z\nzadd z\nzadd z\n");
     expect(f, "*6\r\n$1\r\nc\r\n$3\r\n0.5\r\n$1\r\nb\r\n$1\r\n3\r\n$1\r\na\r\n$1\r\n4\r\n",
            "ZRANGE", "z", "0", "-1", "WITHSCORES");
-    expect(f, ":1\r\n", "ZADD", "twice", "1", "m", "2", "m"); /* the last counts */
+    expect(f, ":1\r\n", "ZADD", "twice", "1", "m", "2", "m"); /* The last score wins. */
     expect(f, "$1\r\n2\r\n", "ZSCORE", "twice", "m");
-    expect(f, ":1\r\n", "ZADD", "twice", "1", ""); /* a member without bytes */
+    expect(f, ":1\r\n", "ZADD", "twice", "1", ""); /* The member is the empty string. */
     expect(f, "$1\r\n1\r\n", "ZSCORE", "twice", "");
     fixture_free(f);
 }
@@ -109,14 +110,16 @@ static void test_add_options(void **state)
     expect(f, ":0\r\n", "ZADD", "z", "XX", "9", "a", "4", "e");
     expect(f, ":3\r\n", "ZADD", "z", "CH", "8", "a", "2", "b", "5", "e", "6", "c");
     expect_log(f, "ZADD z 4 d\nZADD z 9 a\nZADD z 8 a 5 e 6 c\n");
-    expect(f, ":1\r\n", "ZADD", "z", "gt", "ch", "7", "a", "7", "c");           /* a 8 stays */
-    expect(f, ":2\r\n", "ZADD", "z", "LT", "CH", "7", "a", "8", "c", "1", "n"); /* c 7 stays */
+    /* a keeps its score of 8. */
+    expect(f, ":1\r\n", "ZADD", "z", "gt", "ch", "7", "a", "7", "c");
+    /* c keeps its score of 7. */
+    expect(f, ":2\r\n", "ZADD", "z", "LT", "CH", "7", "a", "8", "c", "1", "n");
     expect(f, ":0\r\n", "ZADD", "z", "XX", "GT", "CH", "7", "a", "1", "nobody");
     expect_log(f, "ZADD z 7 c\nZADD z 7 a 1 n\n");
     expect_events(f, "zadd z\nzadd z\nzadd z\nzadd z\nzadd z\n");
     expect(f, ":0\r\n", "ZADD", "none", "XX", "1", "a");
     assert_null(record_of(f, "none"));
-    expect(f, ":1\r\n", "ZADD", "gt", "GT", "1", "a"); /* about members that are there only */
+    expect(f, ":1\r\n", "ZADD", "gt", "GT", "1", "a"); /* GT applies only to existing members. */
     expect(f, ":1\r\n", "ZADD", "lt", "LT", "1", "a");
     /* Members named like options come after the first score. */
     expect(f, ":2\r\n", "ZADD", "words", "1", "NX", "2", "CH");
@@ -130,7 +133,8 @@ static void test_add_incr(void **state)
     struct fixture *f = start_abc();
     expect(f, "$3\r\n3.5\r\n", "ZADD", "z", "INCR", "2.5", "a");
     expect(f, "$2\r\n10\r\n", "ZADD", "z", "INCR", "10", "new");
-    expect(f, "$2\r\n10\r\n", "ZADD", "z", "INCR", "0", "new"); /* no change, but a score */
+    /* Nothing changes, but the reply is the score. */
+    expect(f, "$2\r\n10\r\n", "ZADD", "z", "INCR", "0", "new");
     expect(f, "$-1\r\n", "ZADD", "z", "NX", "INCR", "1", "a");
     expect(f, "$-1\r\n", "ZADD", "z", "XX", "INCR", "1", "nobody");
     expect(f, "$-1\r\n", "ZADD", "none", "XX", "INCR", "1", "a");
@@ -154,14 +158,15 @@ static void test_add_errors(void **state)
     expect(f, ARITY("zadd"), "ZADD", "z", "1");
     expect(f, SYNTAX, "ZADD", "z", "1", "a", "2");
     expect(f, SYNTAX, "ZADD", "z", "NX", "XX");
-    expect(f, SYNTAX, "ZADD", "z", "NX", "XX", "1"); /* before the conflict */
+    /* The syntax is checked before the conflict of options. */
+    expect(f, SYNTAX, "ZADD", "z", "NX", "XX", "1");
     expect(f, NX_XX, "ZADD", "z", "NX", "XX", "x", "a");
     expect(f, NX_XX, "ZADD", "z", "NX", "XX", "GT", "INCR", "1", "a", "2", "b");
     expect(f, GT_LT_NX, "ZADD", "z", "GT", "LT", "INCR", "1", "a", "2", "b");
     expect(f, GT_LT_NX, "ZADD", "z", "GT", "NX", "1", "a");
     expect(f, GT_LT_NX, "ZADD", "z", "LT", "NX", "1", "a");
     expect(f, ONE_PAIR, "ZADD", "z", "INCR", "x", "a", "2", "b");
-    expect(f, NOT_FLOAT, "ZADD", "z", "1", "d", "x", "a"); /* d was not added */
+    expect(f, NOT_FLOAT, "ZADD", "z", "1", "d", "x", "a"); /* The error keeps d from being added. */
     expect(f, NOT_FLOAT, "ZADD", "z", "nan", "d");
     expect(f, NOT_FLOAT, "ZADD", "z", "", "d");
     expect(f, NOT_FLOAT, "ZADD", "z", " 1", "d");
@@ -193,7 +198,7 @@ static void test_incrby(void **state)
     expect(f, NO_NUMBER, "ZINCRBY", "z", "inf", "m");
     expect(f, NOT_FLOAT, "ZINCRBY", "z", "one", "m");
     expect(f, NOT_FLOAT, "ZINCRBY", "s", "one", "m");
-    expect(f, SYNTAX, "ZINCRBY", "z", "NX", "m"); /* an option even here */
+    expect(f, SYNTAX, "ZINCRBY", "z", "NX", "m"); /* NX counts as an option even here. */
     expect(f, WRONGTYPE, "ZINCRBY", "s", "1", "m");
     expect(f, ARITY("zincrby"), "ZINCRBY", "z", "1");
     f->proto = 3;
@@ -201,7 +206,7 @@ static void test_incrby(void **state)
     fixture_free(f);
 }
 
-/* What a score may look like, and what it looks like then. */
+/* Tests which texts are valid scores, and how they are written back. */
 static void test_scores(void **state)
 {
     (void)state;
@@ -252,9 +257,11 @@ static void test_negative_zero(void **state)
     fill(f, "z", 0, 200);
     expect(f, ":1\r\n", "ZADD", "z", "-0", "o");
     expect(f, "$2\r\n-0\r\n", "ZSCORE", "z", "o");
-    expect(f, ":0\r\n", "ZADD", "z", "CH", "0", "o"); /* equal: it stays */
+    /* The scores are equal, so nothing changes. */
+    expect(f, ":0\r\n", "ZADD", "z", "CH", "0", "o");
     expect(f, "$2\r\n-0\r\n", "ZSCORE", "z", "o");
-    expect(f, "*1\r\n$1\r\nn\r\n", "ZRANGE", "z", "21", "21"); /* m0 … m190, m, n, o: by name */
+    /* Equal scores sort by name: m0 … m190, m, n, o. */
+    expect(f, "*1\r\n$1\r\nn\r\n", "ZRANGE", "z", "21", "21");
     fixture_free(f);
 }
 
@@ -447,7 +454,7 @@ static void test_mpop(void **state)
     expect_events(f, "zpopmin z\n");
     expect(f, "*2\r\n$1\r\nz\r\n*2\r\n*2\r\n$1\r\nc\r\n$1\r\n3\r\n*2\r\n$1\r\nb\r\n$1\r\n2\r\n",
            "ZMPOP", "3", "z", "y", "s", "max", "count",
-           "9223372036854775807"); /* nobody looks at "s" */
+           "9223372036854775807"); /* The key "s" is never examined. */
     expect_log(f, "ZREM z c b\n");
     expect_events(f, "zpopmax z\ndel z\n");
     expect(f, "*-1\r\n", "ZMPOP", "1", "z", "MAX", "COUNT", "2");
@@ -527,7 +534,7 @@ static void test_randmember_errors(void **state)
            "ZRANDMEMBER", "z", "-9223372036854775808", "x");
     expect(f, OUT_OF_RANGE, "ZRANDMEMBER", "z", "4611686018427387904", "WITHSCORES");
     expect(f, OUT_OF_RANGE, "ZRANDMEMBER", "z", "-4611686018427387904", "WITHSCORES");
-    expect(f, OUT_OF_RANGE, "ZRANDMEMBER", "z", "-16777217"); /* RANDOM_DRAWS_MAX */
+    expect(f, OUT_OF_RANGE, "ZRANDMEMBER", "z", "-16777217"); /* This exceeds RANDOM_DRAWS_MAX. */
     expect(f, "*3\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n", "ZRANDMEMBER", "z", "9223372036854775807");
     expect(f, WRONGTYPE, "ZRANDMEMBER", "s");
     expect(f, WRONGTYPE, "ZRANDMEMBER", "s", "1");
@@ -607,7 +614,7 @@ static void test_scan(void **state)
     expect(f, SYNTAX, "ZSCAN", "z", "0", "TYPE", "zset");
     expect(f, NOT_INT, "ZSCAN", "z", "0", "COUNT", "x");
     expect(f, "-ERR NOVALUES option can only be used in HSCAN\r\n", "ZSCAN", "z", "0", "NOVALUES");
-    f->proto = 3; /* scores are text here, never doubles */
+    f->proto = 3; /* ZSCAN returns scores as text, even in RESP3. */
     expect(f, "*2\r\n$1\r\n0\r\n*2\r\n$1\r\nb\r\n$3\r\n3.1\r\n", "ZSCAN", "z", "0", "MATCH", "b");
     char longish[66];
     memset(longish, 'l', 65);
@@ -656,7 +663,7 @@ static void test_encodings(void **state)
     expect_encoding(f, "z", "skiplist");
     expect(f, ":129\r\n", "ZCARD", "z");
     (void)run(f, "ZPOPMIN", "z", "100");
-    expect_encoding(f, "z", "skiplist"); /* never back */
+    expect_encoding(f, "z", "skiplist"); /* The encoding never changes back. */
     fill(f, "at once", 0, 129);
     expect_encoding(f, "at once", "skiplist");
     memset(member, 'm', sizeof member);
@@ -676,7 +683,7 @@ static void test_expiry(void **state)
     (void)state;
     struct fixture *f = start_abc();
     expect(f, ":1\r\n", "PEXPIRE", "z", "100");
-    expect(f, ":1\r\n", "ZADD", "z", "9", "d"); /* keeps it */
+    expect(f, ":1\r\n", "ZADD", "z", "9", "d"); /* ZADD keeps the expiry. */
     expect(f, ":100\r\n", "PTTL", "z");
     fixture_advance(f, 100);
     forget(f);

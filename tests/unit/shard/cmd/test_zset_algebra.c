@@ -150,7 +150,7 @@ static void test_weights(void **state)
     expect(f, ":1\r\n", "ZADD", "zero", "0", "y");
     expect_pairs(f, "y -0", "ZUNION", "1", "zero", "WEIGHTS", "-1", "WITHSCORES");
     expect(f, ":1\r\n", "ZUNIONSTORE", "d", "1", "zero", "WEIGHTS",
-           "-1"); /* a packed one keeps 0 */
+           "-1"); /* A listpack stores the score as 0. */
     expect(f, "$1\r\n0\r\n", "ZSCORE", "d", "y");
     fixture_free(f);
 }
@@ -188,7 +188,7 @@ static void test_count_errors(void **state)
     expect(f, NOT_INT, "ZUNION", "x", "s");
     expect(f, NOT_INT, "ZUNIONSTORE", "d", "1.5", "s");
     expect(f, NOT_INT, "ZDIFF", "9223372036854775808", "s");
-    expect(f, SYNTAX, "ZUNION", "2", "s"); /* before anybody looks at a key */
+    expect(f, SYNTAX, "ZUNION", "2", "s"); /* The syntax is checked before any key. */
     expect(f, SYNTAX, "ZINTERCARD", "9223372036854775807", "s");
     expect(f, SYNTAX, "ZDIFFSTORE", "d", "3", "s", "s");
     expect(f, ARITY("zunion"), "ZUNION", "1");
@@ -204,7 +204,8 @@ static void test_option_errors(void **state)
     struct fixture *f = start();
     static const char weight[] = "-ERR weight value is not a float\r\n";
     static const char limit[] = "-ERR LIMIT can't be negative\r\n";
-    expect(f, WRONGTYPE, "ZUNION", "2", "none", "s", "NOSUCH"); /* keys come first */
+    /* The keys are checked before the options. */
+    expect(f, WRONGTYPE, "ZUNION", "2", "none", "s", "NOSUCH");
     expect(f, WRONGTYPE, "ZINTERSTORE", "d", "2", "s", "a", "NOSUCH");
     expect(f, WRONGTYPE, "ZINTERCARD", "1", "s", "LIMIT", "-1");
     expect(f, SYNTAX, "ZUNION", "1", "a", "NOSUCH");
@@ -243,12 +244,14 @@ static void test_store(void **state)
     expect(f, ":1\r\n", "ZINTERSTORE", "d", "2", "a", "b", "WEIGHTS", "2", "1");
     expect_log(f, "DEL d\nZADD d 14 y\n");
     expect_events(f, "zinterstore d\n");
-    expect(f, ":1\r\n", "ZDIFFSTORE", "s", "2", "a", "b"); /* over another type */
+    /* The result replaces a value of another type. */
+    expect(f, ":1\r\n", "ZDIFFSTORE", "s", "2", "a", "b");
     expect_log(f, "DEL s\nZADD s 1 x\n");
     expect_events(f, "zdiffstore s\n");
-    expect(f, ":2\r\n", "ZUNIONSTORE", "a", "1", "a", "WEIGHTS", "2"); /* onto a source */
+    /* The destination is a source. */
+    expect(f, ":2\r\n", "ZUNIONSTORE", "a", "1", "a", "WEIGHTS", "2");
     expect_pairs(f, "x 2 y 4", "ZRANGE", "a", "0", "-1", "WITHSCORES");
-    expect(f, ":3\r\n", "ZUNIONSTORE", "t", "1", "t"); /* a set becomes a sorted one */
+    expect(f, ":3\r\n", "ZUNIONSTORE", "t", "1", "t"); /* A set becomes a sorted set. */
     expect_pairs(f, "w 1 y 1 z 1", "ZRANGE", "t", "0", "-1", "WITHSCORES");
     expect(f, ":0\r\n", "ZDIFFSTORE", "b", "2", "b", "b");
     assert_null(record_of(f, "b"));
@@ -344,7 +347,7 @@ static void test_no_memory(void **state)
             assert_true(wire.len >= 4);
             if (!fired) assert_int_equal(wire.data[0], stores ? ':' : '*');
             if (wire.data[0] != '-') continue;
-            assert_memory_equal(wire.data, "-OOM", 4); /* and nothing before it */
+            assert_memory_equal(wire.data, "-OOM", 4); /* No partial reply precedes the error. */
             if (stores) expect(f, exists ? ":1\r\n" : ":0\r\n", "ZCARD", key);
             assert_true(nth < 2000);
         }

@@ -166,7 +166,7 @@ static void test_limit(void **state)
         expect(f, "*1\r\n$1\r\nb\r\n", "ZRANGE", "z", "3", "1", "BYSCORE", "LIMIT", "2", "1",
                "REV");
         expect(f, "*1\r\n$2\r\nlo\r\n", "ZRANGE", "z", "0", "0", "LIMIT", "7",
-               "-1"); /* -1: as if not given */
+               "-1"); /* A count of -1 is the same as no LIMIT. */
         fixture_free(f);
     }
 }
@@ -193,7 +193,7 @@ static void test_score_bounds(void **state)
         expect(f, NOT_FLOAT, "ZRANGESTORE", "d", "s", "1", bad[i], "BYSCORE");
     }
     struct bytes nul[4] = {BYTES_LIT("ZCOUNT"), BYTES_LIT("z"), BYTES_LIT("1\0x"), BYTES_LIT("1")};
-    struct bytes wire = fixture_run_bytes(f, nul, 4); /* nothing after a NUL is seen */
+    struct bytes wire = fixture_run_bytes(f, nul, 4); /* Everything after a NUL is ignored. */
     assert_int_equal(wire.len, 4);
     assert_memory_equal(wire.data, ":3\r\n", 4);
     fixture_free(f);
@@ -370,13 +370,14 @@ static void test_store(void **state)
     expect(f, ":1\r\n", "EXPIRE", "d", "100");
     forget(f);
     expect(f, ":2\r\n", "ZRANGESTORE", "d", "z", "inf", "(1", "BYSCORE",
-           "REV"); /* replaced, expiry too */
+           "REV"); /* The value is replaced, and so is its expiry. */
     expect_log(f, "DEL d\nZADD d 2.5 d inf hi\n");
     expect(f, ":-1\r\n", "TTL", "d");
     expect(f, ":1\r\n", "ZRANGESTORE", "s", "z", "-inf", "inf", "BYSCORE", "LIMIT", "1", "1");
     expect_log(f, "DEL s\nZADD s 1 a\n");
     expect_events(f, "zrangestore d\nzrangestore s\n");
-    expect(f, ":2\r\n", "ZRANGESTORE", "z", "z", "0", "1", "REV"); /* onto itself */
+    /* The destination is the source. */
+    expect(f, ":2\r\n", "ZRANGESTORE", "z", "z", "0", "1", "REV");
     expect_log(f, "DEL z\nZADD z 2.5 d inf hi\n");
     add_names(f, false);
     expect(f, ":2\r\n", "ZRANGESTORE", "d", "l", "[b", "+", "BYLEX");

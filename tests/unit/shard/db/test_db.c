@@ -23,7 +23,7 @@ struct shadow {
     struct db_key key[DATABASES];
     bool present[DATABASES];
     int64_t expire_ms[DATABASES];
-    uint32_t version[DATABASES]; /* the value is name + version */
+    uint32_t version[DATABASES]; /* A key's value is its name and this version. */
     uint32_t seen;
 };
 
@@ -184,7 +184,7 @@ static void expire_all(struct keyspace *ks, int64_t now_ms, uint32_t max_buckets
     assert_int_equal(x.count, due);
 }
 
-/* Of slots whose number modulo 2 is at least `odd`. */
+/* Swaps the keys of the slots whose number modulo 2 is at least `odd`. */
 static void swap_shadows(uint8_t a, uint8_t b, uint32_t odd)
 {
     for (uint32_t n = 0; n < key_count; n++) {
@@ -207,7 +207,7 @@ static void flush(struct keyspace *ks, uint8_t d, uint32_t slice)
     for (uint32_t n = 0; n < key_count; n++)
         keys[n].present[d] = false;
     assert_int_equal(db_count(ks, d), 0);
-    if (key_count > 0) assert_true(set(ks, 0, d, -1)); /* the database is usable at once */
+    if (key_count > 0) assert_true(set(ks, 0, d, -1)); /* The database can be used at once. */
     while (g != NULL && !db_garbage_free_slice(g, slice))
         continue;
 }
@@ -338,7 +338,8 @@ static void test_wheel(void **state)
     end(ks);
 }
 
-/* Years pass, clocks jump back, deadlines lie beyond what 32 bits of units reach: still all found. */
+/* All deadlines must be found although years pass, the clock jumps back, and deadlines exceed 32
+ * bits of units. */
 static void test_epochs(void **state)
 {
     (void)state;
@@ -348,13 +349,14 @@ static void test_epochs(void **state)
     int64_t start_ms = INT64_C(1700000000000);
     struct rng rng;
     rng_seed(&rng, 8);
-    assert_true(set(ks, 0, 0, start_ms + 5000 * year_ms)); /* the first one sets a useless epoch */
+    /* The first deadline sets an epoch that is of no use. */
+    assert_true(set(ks, 0, 0, start_ms + 5000 * year_ms));
     for (uint32_t n = 1; n < 20000; n++) {
         int64_t at =
             start_ms + years[n % COUNT_OF(years)] * year_ms + (int64_t)rng_below(&rng, 1000000);
         assert_true(set(ks, n, 0, at));
     }
-    assert_true(set(ks, 1, 0, -1000)); /* long gone, and set so on purpose */
+    assert_true(set(ks, 1, 0, -1000)); /* This deadline is deliberately far in the past. */
     expire_all(ks, start_ms, 10);
     expire_all(ks, start_ms - 3 * year_ms, 10);
     for (int64_t month = 0; month < 150; month++) {
@@ -377,7 +379,8 @@ static void test_nothing_due_looks_at_nothing(void **state)
         assert_true(set(ks, n, 0, now_ms + 3600000 + n));
     uint64_t count = 0;
     for (int64_t t = 0; t < 3600000 - 16; t += 60000) {
-        assert_false(db_expire_due(ks, now_ms + t, 0, count_one, &count)); /* 0 buckets suffice */
+        /* A budget of 0 buckets is enough. */
+        assert_false(db_expire_due(ks, now_ms + t, 0, count_one, &count));
     }
     assert_int_equal(count, 0);
     end(ks);
@@ -457,7 +460,7 @@ static void test_scan_cursors(void **state)
     }
     struct rng rng;
     rng_seed(&rng, 4);
-    for (uint32_t i = 0; i < 2000; i++) { /* whatever a client sends */
+    for (uint32_t i = 0; i < 2000; i++) { /* A client can send any cursor. */
         uint64_t cursor = rng_next(&rng) >> rng_below(&rng, 64);
         assert_true(db_scan_slot(cursor) < SLOT_COUNT);
         (void)db_scan(ks, 0, cursor, see, NULL);
@@ -510,7 +513,8 @@ static void see_sampled(void *ctx, uint16_t slot, struct record *r)
     ++*count;
 }
 
-/* What may be evicted is drawn sooner or later, wherever it lies; nothing else is. */
+/* Every key that may be evicted is sampled sooner or later, wherever it is stored. No other key
+ * is. */
 static void test_samples(void **state)
 {
     (void)state;
@@ -636,7 +640,7 @@ static void test_bytes_of_overlapping_entries(void **state)
     struct db_entry a, b;
     db_open(ks, &keys[1].key[0], &a);
     db_open(ks, &keys[5].key[0], &b);
-    /* RENAME key:1 key:5 */
+    /* This imitates RENAME key:1 key:5. */
     b.record = a.record;
     assert_true(record_try_rename(&b.record, bytes_of(keys[5].name)));
     int64_t moved = (int64_t)record_block_bytes(b.record);
@@ -661,7 +665,7 @@ static void test_commit_again(void **state)
     const struct db_key *key = &keys[1].key[0];
     struct db_entry e;
     db_open(ks, key, &e);
-    assert_true(db_commit(ks, key, &e)); /* absent stays absent */
+    assert_true(db_commit(ks, key, &e)); /* An absent key stays absent. */
     e.record = str_try_new(key->name, BYTES_LIT("5"), 1000);
     assert_true(db_commit(ks, key, &e));
     assert_int_equal(db_count_expires(ks, 0), 1);
@@ -706,7 +710,7 @@ static void test_garbage_in_slices(void **state)
     uint32_t slices = 0;
     while (!db_garbage_free_slice(g, 100)) {
         assert_true(data - mem_live_bytes(MEM_DATA) <=
-                    100 * 200); /* bytes of one record, generously */
+                    100 * 200); /* 200 bytes is a generous size for one record. */
         data = mem_live_bytes(MEM_DATA);
         slices++;
     }

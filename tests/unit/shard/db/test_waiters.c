@@ -28,7 +28,7 @@ static void ready(struct waiters *ws, const char *name)
     assert_true(waiters_check(ws));
 }
 
-/* Takes the next ready key, which must be this one (NULL: none is ready). */
+/* Takes the next ready key, which must be `name`. NULL means that no key may be ready. */
 static struct wait_key *take(struct waiters *ws, const char *name)
 {
     struct wait_key *k = waiters_take_ready(ws);
@@ -53,7 +53,7 @@ static void test_order_of_coming(void **state)
     waiters_init(&ws);
     add(&ws, &z, "k", 7);
     add(&ws, &a, "k", 1);
-    add(&ws, &a, "k", 2); /* already: its first place stays */
+    add(&ws, &a, "k", 2); /* The waiter is already there, and keeps its first position. */
     add(&ws, &b, "k", 3);
     add(&ws, &b, "other", 4);
     assert_int_equal(ws.count, 4);
@@ -64,10 +64,10 @@ static void test_order_of_coming(void **state)
     expect_first(k, VALUE_SET, NULL, 0);
     waiters_drop(&ws, &a);
     expect_first(k, VALUE_LIST, &b, 3);
-    waiters_drop(&ws, &b); /* of both keys */
+    waiters_drop(&ws, &b); /* This removes it from both keys. */
     waiters_drop(&ws, &z);
     assert_int_equal(ws.count, 0);
-    expect_first(k, VALUE_LIST, NULL, 0); /* still there: it is taken */
+    expect_first(k, VALUE_LIST, NULL, 0); /* The key still exists, because it has been taken. */
     assert_true(waiters_check(&ws));
     waiters_release(&ws, k);
     assert_int_equal(ws.keys, 0);
@@ -80,22 +80,23 @@ static void test_order_of_becoming_ready(void **state)
     struct waiters ws;
     struct waiting a = {.type = VALUE_LIST};
     waiters_init(&ws);
-    ready(&ws, "x"); /* nobody waits for anything */
+    ready(&ws, "x"); /* No client is waiting yet. */
     add(&ws, &a, "x", 1);
     add(&ws, &a, "y", 2);
     add(&ws, &a, "z", 3);
     ready(&ws, "z");
     ready(&ws, "x");
-    ready(&ws, "z"); /* once is enough */
+    ready(&ws, "z"); /* A key is listed only once. */
     ready(&ws, "nobody waits for it");
     struct wait_key *k = take(&ws, "z");
-    ready(&ws, "z"); /* again, while it is served: behind the others */
+    ready(&ws, "z"); /* A key that becomes ready while it is served goes after the others. */
     waiters_put_back(&ws, k);
     k = take(&ws, "x");
-    waiters_put_back(&ws, k); /* not again: it is the first as before */
+    waiters_put_back(&ws, k); /* A key that is put back is first again, and is not listed twice. */
     waiters_release(&ws, take(&ws, "x"));
     waiters_drop(&ws, &a);
-    waiters_release(&ws, take(&ws, "z")); /* nobody waits any more; it was noted */
+    /* The key was listed although no client waits for it any more. */
+    waiters_release(&ws, take(&ws, "z"));
     (void)take(&ws, NULL);
     assert_true(waiters_check(&ws));
     assert_int_equal(ws.keys, 0);
@@ -118,7 +119,7 @@ static void test_databases(void **state)
     expect_first(k, VALUE_LIST, &b, 1);
     waiters_release(&ws, k);
     assert_null(waiters_take_ready(&ws));
-    waiters_free(&ws); /* who waits is forgotten */
+    waiters_free(&ws); /* The remaining waiters are forgotten. */
     assert_null(a.entries);
 }
 
@@ -128,7 +129,7 @@ static void test_against_a_model(void **state)
     (void)state;
     enum { WAITERS = 64, KEYS = 40, STEPS = 20000 };
     static struct waiting who[WAITERS];
-    static uint64_t came[WAITERS][KEYS]; /* 0: does not wait */
+    static uint64_t came[WAITERS][KEYS]; /* 0 if the waiter does not wait for the key */
     struct waiters ws;
     struct rng rng;
     waiters_init(&ws);

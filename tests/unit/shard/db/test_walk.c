@@ -23,7 +23,7 @@ static bool seen[DATABASES][KEYS];
 
 static struct db_key key_of(uint8_t db, uint32_t n, char room[32])
 {
-    /* Every second one lies in one slot, whose table grows and shrinks by many buckets. */
+    /* Every second key is in one slot, whose table grows and shrinks by many buckets. */
     (void)snprintf(room, 32, n % 2 == 0 ? "{one}%u" : "key:%u", n);
     return db_key(db, bytes_of(room));
 }
@@ -74,7 +74,7 @@ static bool is_odd(const void *ctx, uint16_t slot)
 
 struct world {
     struct keyspace *ks;
-    struct db_garbage *garbage[8]; /* being freed while the walk goes on */
+    struct db_garbage *garbage[8]; /* These are freed while the walk continues. */
     struct rng rng;
 };
 
@@ -117,7 +117,8 @@ static void change_much(struct world *w)
 
 static void change(struct world *w, uint32_t ops)
 {
-    uint64_t removes = 20 + 60 * rng_below(&w->rng, 2); /* tables grow, or shrink */
+    /* Depending on this rate, the tables grow or shrink. */
+    uint64_t removes = 20 + 60 * rng_below(&w->rng, 2);
     for (uint32_t i = 0; i < ops; i++) {
         uint8_t db = (uint8_t)(rng_below(&w->rng, 5) % DATABASES);
         bool gone = rng_below(&w->rng, 100) < removes;
@@ -174,7 +175,7 @@ static void test_given_up(void **state)
     begin(&w);
     assert_true(db_walk_step(w.ks, 100));
     db_walk_give_up(w.ks);
-    memset(seen, 1, sizeof seen); /* one more would be seen twice */
+    memset(seen, 1, sizeof seen); /* Any further key would count as seen twice. */
     change(&w, KEYS);
     while (db_walk_step(w.ks, 100))
         continue;

@@ -43,20 +43,20 @@ static void test_a_change_is_told_to_those_who_watch_the_key(void **state)
 {
     (void)state;
     struct watches ws = {.count = 0};
-    touch(&ws, 0, "a", true); /* nobody watches: no table yet */
+    touch(&ws, 0, "a", true); /* No key is watched, so there is no table yet. */
     add(&ws, 1, 0, "a");
     add(&ws, 1, 0, "b");
     add(&ws, 2, 0, "a");
     add(&ws, 3, 1, "a");
     add(&ws, 3, 0, "c");
-    add(&ws, 3, 0, "c"); /* twice is once */
+    add(&ws, 3, 0, "c"); /* Watching twice is the same as once. */
     assert_int_equal(ws.count, 5);
     touch(&ws, 0, "a", true);
     touch(&ws, 0, "none", true);
     assert_true(watch_drop(&ws, 1));
-    assert_false(watch_drop(&ws, 1)); /* it is gone */
+    assert_false(watch_drop(&ws, 1)); /* The watcher is already gone. */
     assert_true(watch_drop(&ws, 2));
-    assert_false(watch_drop(&ws, 3)); /* the other database's */
+    assert_false(watch_drop(&ws, 3)); /* This watcher's key is in the other database. */
     end(&ws);
 }
 
@@ -71,7 +71,7 @@ static void test_what_was_past_its_time_may_be_removed(void **state)
     watch_touch(&ws, &key, false);
     assert_false(watch_drop(&ws, 1));
     assert_true(watch_drop(&ws, 3));
-    watch_touch(&ws, &key, true); /* and then it is there again: that is a change */
+    watch_touch(&ws, &key, true); /* Recreating the key counts as a change. */
     assert_true(watch_drop(&ws, 2));
     end(&ws);
 }
@@ -88,7 +88,7 @@ static void test_verdicts(void **state)
     (void)state;
     static const struct {
         enum watch_verdict verdict;
-        bool expired, after_removal; /* changed, once the key is removed */
+        bool expired, after_removal; /* whether the key counts as changed once it is removed */
     } cases[] = {
         {WATCH_SAME, false, true},       {WATCH_SAME, true, false},
         {WATCH_CHANGED, true, true},     {WATCH_IS_EXPIRED, false, false},
@@ -106,7 +106,7 @@ static void test_verdicts(void **state)
                 watch_check_db(&ws, 0, judge, &verdict);
             else
                 watch_check_watcher(&ws, 1, judge, &verdict);
-            watch_check_db(&ws, 1, judge, &verdict); /* not this database */
+            watch_check_db(&ws, 1, judge, &verdict); /* The watched key is in another database. */
             watch_touch(&ws, &key, false);
             assert_int_equal(watch_drop(&ws, 1), cases[i].after_removal);
             assert_false(watch_drop(&ws, 2));
@@ -154,7 +154,8 @@ static void test_as_a_plain_table_says(void **state)
 static void test_no_memory_adds_nothing(void **state)
 {
     (void)state;
-    for (uint32_t before = 0; before <= 16; before += 16) { /* 16: both tables are full */
+    /* With 16 keys, both tables are full. */
+    for (uint32_t before = 0; before <= 16; before += 16) {
         bool fired = true;
         for (uint32_t nth = 1; fired; nth++) {
             struct watches ws = {.count = 0};
@@ -192,7 +193,7 @@ static void test_many_keys_of_one_watcher(void **state)
         (void)snprintf(name, sizeof name, "key:%u", i);
         add(&ws, 1, 0, name);
         if (i % 100 != 0) continue;
-        add(&ws, 1, 0, name); /* twice is once */
+        add(&ws, 1, 0, name); /* Watching twice is the same as once. */
         add(&ws, i + 2, 0, "key:0");
         add(&ws, i + 2, 0, "key:0");
     }
@@ -216,12 +217,12 @@ static void test_one_may_hear_of_all_keys(void **state)
     char heard[64] = "";
     add(&ws, 1, 0, "a");
     watch_all(&ws, hear, heard);
-    watch_all(&ws, hear, heard); /* twice is once */
+    watch_all(&ws, hear, heard); /* Subscribing twice is the same as once. */
     assert_int_equal(ws.count, 2);
     touch(&ws, 0, "a", true);
     touch(&ws, 3, "b", false);
     assert_true(watch_drop(&ws, 1));
-    touch(&ws, 0, "c", true); /* nobody else is there */
+    touch(&ws, 0, "c", true); /* No other watcher has this key. */
     watch_all(&ws, NULL, NULL);
     touch(&ws, 0, "d", true);
     assert_string_equal(heard, "0a 3b 0c ");

@@ -9,7 +9,7 @@
 
 #include "shard/base/rng.h"
 
-#define BYTES_MAX 9000u /* more than two blocks of bits_combine() */
+#define BYTES_MAX 9000u /* This is more than two blocks of bits_combine(). */
 
 static bool bit_at(struct bytes s, uint64_t at)
 {

@@ -117,13 +117,14 @@ struct run {
     struct bptree t;
     struct model m;
     struct rng rng;
-    uint64_t next, scores; /* scores are drawn from so many: few make ties */
+    /* `scores` is the number of distinct scores. Few of them make many ties. */
+    uint64_t next, scores;
     uint32_t fail_one_in;
 };
 
 static double draw_score(struct run *r)
 {
-    if (r->scores == 0) return (double)r->next; /* rising */
+    if (r->scores == 0) return (double)r->next; /* With 0, the scores rise. */
     uint64_t n = rng_below(&r->rng, r->scores);
     if (n == 0) return rng_below(&r->rng, 2) == 0 ? -INFINITY : INFINITY;
     return (double)n / 8 - (double)r->scores / 16;
@@ -292,7 +293,7 @@ static void test_four_levels(void **state)
         if (t.count % 50000 == 0) assert_true(bptree_check(&t, key_of));
     }
     assert_true(bptree_check(&t, key_of));
-    assert_true(t.bytes < 100 * 1024); /* the joins gave the nodes back */
+    assert_true(t.bytes < 100 * 1024); /* Merging has freed the nodes. */
     assert_true(bptree_free_slice(&t, UINT64_MAX));
     mem_free(MEM_TEST, items, n * sizeof *items);
 }

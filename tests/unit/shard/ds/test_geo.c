@@ -43,7 +43,7 @@ static struct geo_point draw_place(struct rng *rng)
 
 static double draw_length(struct rng *rng)
 {
-    return pow(10, between(rng, 0, 7.5)); /* up to once around the earth */
+    return pow(10, between(rng, 0, 7.5)); /* The length is up to the earth's circumference. */
 }
 
 static void draw_area(struct rng *rng, struct geo_area *a, struct geo_point corners[8])

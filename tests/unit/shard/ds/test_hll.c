@@ -91,7 +91,7 @@ static void test_foreign_runs(void **state)
             uint32_t count = hll_run_at(&h.bytes[h.len - 1], &h.bytes[h.len]).count;
             left -= count < left ? count : left;
         }
-        if (rng_below(&rng, 2)) { /* zeros to the end: then it may be whole */
+        if (rng_below(&rng, 2)) { /* With zeros up to the end, the value may be complete. */
             h.bytes[h.len++] = 0x7f;
             h.bytes[h.len++] = (uint8_t)(0xff - rng_below(&rng, 3));
         }

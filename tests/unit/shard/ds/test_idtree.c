@@ -18,8 +18,8 @@ struct run {
     struct stream_id ids[MOST];
     uint32_t count;
     struct rng rng;
-    uint64_t next;  /* ms of the next one, if they rise */
-    uint64_t among; /* drawn from so many; 0: rising */
+    uint64_t next;  /* the milliseconds of the next ID, if the IDs rise */
+    uint64_t among; /* the number of distinct IDs to draw from, or 0 for rising IDs */
     uint32_t fail_one_in;
 };
 
@@ -149,7 +149,7 @@ static void test_drawn(void **state)
     go(10, 3, true);
 }
 
-/* What the header promises of a queue. */
+/* Checks the density that idtree.h promises for a queue. */
 static void test_a_queue_is_dense(void **state)
 {
     (void)state;

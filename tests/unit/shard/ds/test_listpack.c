@@ -253,17 +253,17 @@ static void test_check_refuses_a_second_encoding(void **state)
         uint8_t bytes[12];
         size_t len;
     } bad[] = {
-        {{0x81, '7', 2}, 3},             /* "7" as a string */
-        {{0xc0, 5, 2}, 3},               /* 5 in 13 bits */
-        {{0xf1, 1, 0, 3}, 4},            /* 1 in 16 bits */
-        {{0xe0, 1, 'a', 3}, 4},          /* 12-bit length for one byte */
-        {{0xf0, 1, 0, 0, 0, 'a', 6}, 7}, /* 32-bit length for one byte */
-        {{0x81, 'a', 3}, 3},             /* back says 3 */
-        {{0x81, 'a', 0x82, 0x00}, 4},    /* back in more bytes than it needs */
-        {{0xf6, 1}, 2},                  /* no such head */
+        {{0x81, '7', 2}, 3},             /* "7" is stored as a string. */
+        {{0xc0, 5, 2}, 3},               /* 5 is stored in 13 bits. */
+        {{0xf1, 1, 0, 3}, 4},            /* 1 is stored in 16 bits. */
+        {{0xe0, 1, 'a', 3}, 4},          /* One byte has a 12-bit length. */
+        {{0xf0, 1, 0, 0, 0, 'a', 6}, 7}, /* One byte has a 32-bit length. */
+        {{0x81, 'a', 3}, 3},             /* The back length is wrong. */
+        {{0x81, 'a', 0x82, 0x00}, 4},    /* The back length has more bytes than it needs. */
+        {{0xf6, 1}, 2},                  /* The header byte is invalid. */
         {{0xff, 1}, 2},
-        {{0xf5, 0, 0, 0, 0, 0, 0, 0xf0, 0x3f, 9}, 10}, /* 1.0 in binary */
-        {{0xf5, 0, 0, 0, 0, 0, 0, 0xf8, 0x7f, 9}, 10}, /* NaN */
+        {{0xf5, 0, 0, 0, 0, 0, 0, 0xf0, 0x3f, 9}, 10}, /* 1.0 is stored as a binary double. */
+        {{0xf5, 0, 0, 0, 0, 0, 0, 0xf8, 0x7f, 9}, 10}, /* The double is a NaN. */
         {{0xf0, 0xff, 0xff, 0xff, 0xff, 'a', 6}, 7},
     };
     for (size_t i = 0; i < COUNT_OF(bad); i++) {

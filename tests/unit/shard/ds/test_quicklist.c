@@ -82,7 +82,7 @@ struct run {
     struct quicklist ql;
     struct model m;
     struct ql_limit limit;
-    uint32_t fail_one_in; /* 0: allocations never fail */
+    uint32_t fail_one_in; /* With 0, allocations never fail. */
     struct rng rng;
 };
 
@@ -93,7 +93,8 @@ static bool failing(struct run *r)
     return true;
 }
 
-/* What could not be done for want of memory must have changed nothing: the model is not told. */
+/* An operation that ran out of memory must have changed nothing, so the model is not updated
+ * then. */
 static void step(struct run *r)
 {
     struct rng *rng = &r->rng;
@@ -258,7 +259,7 @@ static void test_depth_of_the_tree(void **state)
             depth++;
         if (depth > deepest) deepest = depth;
     }
-    assert_true(deepest < 60); /* a list would have 20,000; about 35 is usual */
+    assert_true(deepest < 60); /* A degenerate tree would be 20,000 deep. About 35 is usual. */
     assert_true(quicklist_free_slice(&ql, UINT32_MAX));
 }
 

@@ -23,7 +23,7 @@ struct item {
     uint32_t seen;
 };
 
-static struct item *items; /* item n is the key "key:n" */
+static struct item *items; /* Item n has the key "key:n". */
 
 static struct bytes key_of(const void *item)
 {

@@ -1,5 +1,6 @@
-/* tests/unit/shard/journal/jfix.c: see jfix.h. The scripts wait for every pass to be durable and give
- * times of their own, so that the same bytes come out whatever the machine's dice say. */
+/* tests/unit/shard/journal/jfix.c: see jfix.h. The scripts wait until every iteration is durable
+ * and supply their own times, so that they write the same bytes whatever the machine's random
+ * choices are. */
 #include "tests/unit/shard/journal/jfix.h"
 
 #include <dirent.h>
@@ -14,7 +15,7 @@
 #include "shard/base/crc.h"
 #include "shard/journal/checkpoint.h"
 
-#define T0 1700000000000000 /* µs */
+#define T0 1700000000000000 /* This time is in µs. */
 
 static int64_t fixed_wall(void *ctx)
 {
@@ -113,7 +114,7 @@ static void write_basic(struct jworld *w)
     record(w, 0, (struct journal_head){.opcode = 6, .slot = 6}, "after", "clean stop");
     record(w, 1, (struct journal_head){.opcode = 6, .slot = 33}, "after", "clean stop");
     pass(w, 0, 6);
-    pass(w, 1, 4); /* a clock that went back: hlc does not */
+    pass(w, 1, 4); /* The wall clock goes back, but the HLC does not. */
     record(w, 0, (struct journal_head){.opcode = 6, .slot = 7}, "kept",
            "in the frame of the dropped");
     journal_group_begin(w->log[0].j);
@@ -170,7 +171,7 @@ static void checkpoint(struct jworld *w)
     assert_true(stats.files_removed > 0);
 }
 
-/* What lies before it is gone; a log goes on from the middle of a file. */
+/* The WAL before the checkpoint is deleted, and a log continues from the middle of a file. */
 static void write_checkpoint(struct jworld *w)
 {
     w->segment_bytes = 3 * BLOCK_BYTES;

@@ -8,7 +8,7 @@
 #define JFIX_DIR "tests/fixtures/journal-v"
 
 struct jfix {
-    const char *name; /* the folder in that of the version */
+    const char *name; /* its folder inside the folder of the format version */
     void (*write)(struct jworld *w);
     uint32_t version;
 };
@@ -23,7 +23,7 @@ void jfix_write_file(struct jworld *w, const char *name, struct bytes bytes);
 void jfix_load(struct jworld *w, const char *name);
 /* "WAL records.txt" of the tree. */
 void jfix_expected(const char *name, struct buf *out);
-/* What the open set replays, one line per WAL record. */
+/* Lists what the open set replays, with one line for each WAL record. */
 void jfix_records(struct jworld *w, struct buf *out);
 /* Opens the set; on RC_OK replays into out and closes it. */
 enum rc jfix_recover(struct jworld *w, struct buf *out);

@@ -154,7 +154,8 @@ bool jfound_record(void *ctx, const struct journal_record *u)
     assert_int_equal(u->log, who[1]);
     assert_int_equal(u->logs, run->logs);
     uint32_t *count = &r->f.count[who[0] * JLIB_LOGS_MAX + who[1]];
-    assert_int_equal(who[2], *count); /* in order, none twice, none left out */
+    /* Records must come in order, with none repeated or missing. */
+    assert_int_equal(who[2], *count);
     assert_true(*count < run->log[who[1]].count);
     const struct junit *want = &run->log[who[1]].record[*count];
     jlib_args(who[0], who[1], who[2], want->bytes, &r->text);
@@ -242,7 +243,7 @@ void jworld_abandon(struct jworld *w)
 
 void jworld_free(struct jworld *w)
 {
-    io_sim_crash(w->sim); /* what is under way lets go of the logs */
+    io_sim_crash(w->sim); /* The crash makes the operations in flight release the logs. */
     jworld_abandon(w);
     w->io->ops->free(w->io);
     io_sim_free(w->sim);

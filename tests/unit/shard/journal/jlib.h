@@ -14,11 +14,12 @@
 
 /* One appended WAL record. Its arguments follow from run, log and number. */
 struct junit {
-    uint64_t begin,
-        end; /* LSN around it; begin is where its frame's or its own bytes start at the earliest */
+    /* These LSNs enclose the record. `begin` is the earliest position at which it or its frame can
+     * start. */
+    uint64_t begin, end;
     uint64_t txid, mask;
-    int64_t at_us;  /* when its pass ended; INT64_MAX: it has not */
-    uint32_t bytes; /* of its second argument */
+    int64_t at_us;  /* when its iteration ended, or INT64_MAX if it has not */
+    uint32_t bytes; /* the size of its second argument */
     bool joined;
 };
 struct jlog {
@@ -38,9 +39,9 @@ void jmodel_free(struct jmodel *m);
 struct jmodel jmodel_copy(const struct jmodel *m);
 struct jrun *jmodel_add_run(struct jmodel *m, uint32_t logs);
 
-struct jopen { /* one open log, and what it told */
+struct jopen { /* This is one open log, with what it has reported. */
     struct journal *j;
-    struct journal_tail tail; /* with jworld.tracks */
+    struct journal_tail tail; /* used only if jworld.tracks is set */
     uint64_t durable;
     uint32_t refusals;
     bool refusing;
@@ -56,21 +57,23 @@ struct jworld {
     uint32_t segment_bytes;
     enum journal_fsync fsync;
     bool repair;
-    bool tracks; /* the cut is kept, as a node does */
+    bool tracks; /* The cut is tracked, as on a node. */
     struct journal_track *track;
     struct jopen log[JLIB_LOGS_MAX];
     struct buf why;
 };
 /* Takes the machine. */
 void jworld_init(struct jworld *w, struct io_sim *sim);
-void jworld_free(struct jworld *w); /* abandons what is open, frees the machine */
+void jworld_free(struct jworld *w); /* Abandons the open logs, and frees the machine. */
 struct journal_opts jworld_opts(const struct jworld *w, uint32_t logs);
 /* The steps of a start. On failure nothing is left open and w->why says why. */
 enum rc jworld_recover(struct jworld *w, uint32_t logs);
 enum rc jworld_start(struct jworld *w);
-void jworld_abandon(struct jworld *w); /* the process is gone; no I/O */
+/* Drops the logs without any I/O, as if the process had died. */
+void jworld_abandon(struct jworld *w);
 void jworld_close(struct jworld *w, bool clean);
-/* One turn of the reactor: completions, pass of every log, timers. Waits at most wait_us. */
+/* Runs one turn of the reactor: completions, an iteration of every log, and timers. Waits at most
+ * wait_us. */
 void jworld_turn(struct jworld *w, int64_t wait_us);
 /* Turns until everything appended is durable (or us have passed). */
 bool jworld_settle(struct jworld *w, uint64_t us);
@@ -78,24 +81,24 @@ bool jworld_settle(struct jworld *w, uint64_t us);
 /* Appends WAL record number log.count to the newest run of the model. */
 void jmodel_append(struct jmodel *m, struct jworld *w, uint32_t log, uint32_t bytes, uint64_t txid,
                    uint64_t mask, bool joined);
-/* Notes that the pass of this log has ended. */
+/* Records that this log's iteration has ended. */
 void jmodel_passed(struct jmodel *m, uint32_t log, int64_t now_us);
 
-/* What a recovered set holds, per run and log of the model: how many WAL records, in order, each as it was
- * appended. Fails the test if anything else comes. */
+/* Counts the WAL records of a recovered set for each run and log of the model. The test fails
+ * unless they come in order and exactly as they were appended. */
 struct jfound {
-    uint32_t *count; /* [run * JLIB_LOGS_MAX + log] */
+    uint32_t *count; /* The index is run * JLIB_LOGS_MAX + log. */
     uint32_t runs;
     uint64_t records;
 };
-struct jreading { /* ctx of jfound_record() */
+struct jreading { /* This is the ctx of jfound_record(). */
     const struct jmodel *m;
     struct jfound f;
     struct buf text;
 };
 void jreading_init(struct jreading *r, const struct jmodel *m, uint32_t runs);
-bool jfound_record(void *ctx,
-                   const struct journal_record *u); /* the next of its log, or the test fails */
+/* The test fails unless the record is the next one of its log. */
+bool jfound_record(void *ctx, const struct journal_record *u);
 struct jfound jfound_read(struct jworld *w, const struct jmodel *m);
 void jfound_free(struct jfound *f);
 static inline uint32_t jfound_at(const struct jfound *f, uint32_t run, uint32_t log)

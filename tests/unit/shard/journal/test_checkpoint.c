@@ -1,5 +1,6 @@
-/* Checkpoints beside appends, and power losses at any operation of either: what is read back holds each effect once,
- * whether it comes from the checkpoint or from the log behind it, and what was durable is there. */
+/* Runs checkpoints concurrently with appends, and cuts the power at any operation of either.
+ * Recovery must find each effect exactly once, in the checkpoint or in the WAL after it, and must
+ * find everything that was durable. */
 #include "shard/journal/checkpoint.h"
 
 #include <setjmp.h>
@@ -21,11 +22,12 @@
 
 enum { COUNTERS = 24, PAIRS = 4000, ADD = 1, SAVED = 2 };
 
-/* Each counter lies in a slot of its own; its changes are numbered, so that one that is lost, or there twice, is seen. */
+/* Each counter has its own slot. Its changes are numbered, so that a lost or repeated change
+ * shows. */
 struct counters {
     uint32_t at[COUNTERS];
 };
-struct pair { /* of changes on two shards: both are there, or none */
+struct pair { /* A pair is a change on two shards. Both halves must survive, or neither. */
     uint32_t counter[2], number[2];
 };
 struct campaign {
@@ -37,9 +39,9 @@ struct campaign {
     uint64_t txid, seed;
     struct journal_checkpoint *cp;
     struct journal *k[JLIB_LOGS_MAX];
-    uint32_t saved; /* counters that are in it */
-    uint32_t done, lost,
-        off; /* checkpoints that count; starts behind a crash; crashes within a commit */
+    uint32_t saved; /* the number of counters already in the checkpoint */
+    /* These count committed checkpoints, starts after a crash, and crashes during a commit. */
+    uint32_t done, lost, off;
 };
 
 static uint32_t below(struct campaign *c, uint32_t bound)
@@ -143,7 +145,7 @@ static void commit(struct campaign *c)
     c->done++;
 }
 
-/* False: not over yet. */
+/* Returns false if some log is still open. */
 static bool close_logs(struct campaign *c, bool give_up)
 {
     bool open = false;
@@ -175,7 +177,8 @@ static void go_on(struct campaign *c)
 static void give_up(struct campaign *c)
 {
     while (!close_logs(c, true)) {
-        if (io_sim_is_off(c->w.sim)) return; /* nothing comes back any more */
+        /* No operation completes after the power has failed. */
+        if (io_sim_is_off(c->w.sim)) return;
         jworld_turn(&c->w, 1000);
     }
     journal_checkpoint_drop(c->cp, c->w.io);
@@ -208,14 +211,15 @@ static void step(struct campaign *c)
         go_on(c);
     else if (dice == 98 && c->cp != NULL)
         give_up(c);
-    else if (c->w.fsync != JOURNAL_NO && jworld_settle(&c->w, 3000000)) /* a tick is a second */
+    /* The WAL ticks once a second. */
+    else if (c->w.fsync != JOURNAL_NO && jworld_settle(&c->w, 3000000))
         c->durable = c->now;
 }
 
 static void live(struct campaign *c)
 {
     recover(c);
-    if (jworld_start(&c->w) != RC_OK) return; /* power was lost in it */
+    if (jworld_start(&c->w) != RC_OK) return; /* The power failed during the start. */
     uint32_t steps = 100 + below(c, 600);
     if (below(c, 4) > 0) io_sim_crash_at(c->w.sim, 1 + below(c, 1500));
     while (steps-- > 0 && !io_sim_is_off(c->w.sim))
@@ -342,7 +346,7 @@ static void test_readers_keep_their_files(void **state)
     assert_int_equal(jworld_recover(&w, 1), RC_OK);
     assert_int_equal(jworld_start(&w), RC_OK);
     append_some(&w, 40);
-    jworld_close(&w, false); /* so that a generation is over */
+    jworld_close(&w, false); /* An unclean close ends the generation. */
     assert_int_equal(jworld_recover(&w, 1), RC_OK);
     assert_int_equal(jworld_start(&w), RC_OK);
     append_some(&w, 40);
@@ -357,7 +361,8 @@ static void test_readers_keep_their_files(void **state)
     journal_hold(w.set, NULL, 0);
     checkpoint_of_nothing(&w);
     assert_int_equal(readable(&w, &old, old.log[0].end), 0);
-    assert_true(count_files(&w) <= 4); /* the one in use, and those ahead */
+    /* Only the segment in use and the preallocated ones remain. */
+    assert_true(count_files(&w) <= 4);
     jworld_close(&w, true);
     jworld_free(&w);
 }

@@ -28,13 +28,14 @@
 
 /* A reply on its way: of each log it waits for, what it is about. */
 struct waiting {
-    uint64_t due;                   /* logs whose part has run and has not let it go */
-    uint64_t to_run;                /* logs whose part has not run yet */
-    uint64_t about;                 /* logs */
-    bool holds;                     /* answered by the coordinator alone (hold.c) */
-    uint64_t lsn[JLIB_LOGS_MAX];    /* commit wait; 0: none */
-    uint32_t passes[JLIB_LOGS_MAX]; /* it leaves at the end of its pass, not before */
-    uint32_t count[JLIB_LOGS_MAX];  /* WAL records of the log that must stay */
+    /* the logs whose part has run, but which still hold the reply back */
+    uint64_t due;
+    uint64_t to_run;                /* the logs whose part has not run yet */
+    uint64_t about;                 /* the logs that the request involves */
+    bool holds;                     /* The coordinator answers alone, as in hold.c. */
+    uint64_t lsn[JLIB_LOGS_MAX];    /* the position that the commit wait needs in each log, or 0 */
+    uint32_t passes[JLIB_LOGS_MAX]; /* The reply cannot leave before the end of this iteration. */
+    uint32_t count[JLIB_LOGS_MAX];  /* how many WAL records of each log must survive */
     uint64_t txid, mask;
     bool used;
 };
@@ -44,10 +45,10 @@ struct campaign {
     struct rng rng;
     struct waiting reply[REPLIES_MAX];
     uint32_t passes[JLIB_LOGS_MAX];
-    uint32_t acked[JLIB_LOGS_MAX]; /* WAL records of each log that replies told of */
+    uint32_t acked[JLIB_LOGS_MAX]; /* how many WAL records of each log the replies have covered */
     uint64_t txid, seed;
     uint64_t replies, held, crashes, dropped;
-    uint64_t missing, halves, revived; /* what must not be */
+    uint64_t missing, halves, revived; /* These count violations. */
 };
 
 static uint64_t below(struct campaign *c, uint64_t bound)
@@ -87,7 +88,7 @@ static void look_at(struct campaign *c, struct waiting *r, uint32_t log)
     r->count[log] = newest_run(c)->log[log].count;
 }
 
-/* At the end of a pass of the log. */
+/* Returns true if the log releases the reply at the end of its iteration. */
 static bool lets_go(const struct campaign *c, const struct waiting *r, uint32_t log)
 {
     const struct jopen *o = &c->w.log[log];
@@ -176,7 +177,8 @@ static void begin_tx(struct campaign *c)
     r->mask = r->to_run = 1 + below(c, all);
     r->holds = below(c, 3) == 0;
     if (!r->holds) return;
-    for (uint32_t l = 0; l < c->w.logs; l++) /* under the barrier: all at once */
+    /* Under the barrier, all parts are appended at once. */
+    for (uint32_t l = 0; l < c->w.logs; l++)
         if (r->to_run >> l & 1) run_part(c, r, l);
 }
 
@@ -194,7 +196,7 @@ static void go_on_with_tx(struct campaign *c)
     }
 }
 
-/* Some shards have a pass, some stay behind: their frames are written later. */
+/* Runs an iteration on some shards. The others lag, so their frames are written later. */
 static void turn(struct campaign *c, int64_t wait_us)
 {
     const struct clock *clock = io_sim_clock(c->w.sim);
@@ -229,7 +231,7 @@ static void step(struct campaign *c)
 struct reading {
     struct campaign *c;
     const struct jmodel *m;
-    uint32_t next[JLIB_LOGS_MAX]; /* of the last run */
+    uint32_t next[JLIB_LOGS_MAX]; /* the next record of each log in the last run */
 };
 
 static bool on_record(void *ctx, const struct journal_record *u)
@@ -241,7 +243,7 @@ static bool on_record(void *ctx, const struct journal_record *u)
     if (who[2] == r->next[who[1]])
         r->next[who[1]]++;
     else
-        r->c->halves++; /* a hole */
+        r->c->halves++; /* A record is missing. */
     return true;
 }
 
@@ -394,7 +396,7 @@ static void test_what_left_stays(void **state)
         fail_msg("seed %llu: missing %llu, half %llu, back again %llu",
                  (unsigned long long)total.seed, (unsigned long long)total.missing,
                  (unsigned long long)total.halves, (unsigned long long)total.revived);
-    assert_true(total.dropped > 0); /* else nothing was ever at risk */
+    assert_true(total.dropped > 0); /* Otherwise no write was ever at risk. */
     assert_true(total.held > 0);
 }
 
@@ -444,7 +446,8 @@ static void pass_of(struct campaign *c, uint32_t log)
     let_go(c);
 }
 
-/* An acknowledged write behind half a transaction: it is not acknowledged, and a dropped suffix stays dropped. */
+/* A write that follows half a transaction must not be acknowledged, and a dropped suffix must stay
+ * dropped. */
 static void test_write_behind_half_a_transaction(void **state)
 {
     (void)state;
@@ -456,11 +459,11 @@ static void test_write_behind_half_a_transaction(void **state)
         t->mask = t->to_run = 3;
         run_part(c, t, 0);
         jmodel_append(&c->m, &c->w, 0, 10, 0, 0,
-                      false); /* a SET on shard 0, one of another client */
+                      false); /* Another client sends a SET to shard 0. */
         r = new_reply(c);
         look_at(c, r, 0);
         pass_of(c, 0);
-        assert_true(r->used); /* written, but not said so */
+        assert_true(r->used); /* The write is in the WAL, but its reply is still held back. */
         if (whole == 1) {
             run_part(c, t, 1);
             pass_of(c, 1);

@@ -28,7 +28,7 @@
 #define EVERYSEC_US_MAX 1100000
 #define SEGMENT_US_MAX 30000
 
-struct pending_tx { /* parts still to be appended */
+struct pending_tx { /* This is a transaction with parts that are still to be appended. */
     uint64_t txid, mask, left;
 };
 struct campaign {
@@ -113,7 +113,7 @@ static void check_prefix(const struct jrun *run, const uint32_t *found)
     memcpy(cut, found, sizeof cut);
     lower_to_cut(run, cut);
     for (uint32_t l = 0; l < run->logs; l++) {
-        assert_int_equal(cut[l], found[l]); /* no half transaction */
+        assert_int_equal(cut[l], found[l]); /* No transaction is half there. */
         bool splits = found[l] < run->log[l].count && run->log[l].record[found[l]].joined;
         assert_false(splits);
     }
@@ -171,7 +171,8 @@ static void append_little(struct campaign *c, struct jworld *w, struct jmodel *m
     }
 }
 
-/* What the disk would hold if power went now; then once more after a new start on it. */
+/* Checks what the disk would hold after a power loss now, and again after a restart on that
+ * disk. */
 static void crash_copy(struct campaign *c)
 {
     uint32_t must[JLIB_LOGS_MAX];
@@ -362,7 +363,7 @@ static void test_power_loss(void **state)
     print_message("%u crashes, %llu units read back, %llu dropped, seeds up to %llu\n",
                   total.crashes, (unsigned long long)total.records_checked,
                   (unsigned long long)total.dropped, (unsigned long long)(seed - 1));
-    assert_true(total.dropped > 0); /* else nothing was ever at risk */
+    assert_true(total.dropped > 0); /* Otherwise no write was ever at risk. */
 }
 
 static bool is_idle(const struct jworld *w)
@@ -398,7 +399,7 @@ static void test_kill_then_power_loss(void **state)
         while (!is_idle(&c.w))
             turn(&c, 1000);
         uint32_t all[JLIB_LOGS_MAX] = {c.m.run[0].log[0].count, c.m.run[0].log[1].count};
-        jworld_abandon(&c.w); /* no power loss: the disk's cache lives */
+        jworld_abandon(&c.w); /* The process is killed, but the page cache survives. */
         recover(&c, &c.w, "kill");
         settle_model(&c, &c.w, &c.m, all);
         assert_int_equal(jworld_start(&c.w), RC_OK);

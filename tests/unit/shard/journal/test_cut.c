@@ -34,7 +34,7 @@ static bool is_cut(const struct world *w, const uint64_t *at)
             if (p->lsn < at[p->log])
                 inside |= 1ull << p->log;
             else
-                return false; /* a second part of the same log outside */
+                return false; /* Another part in the same log is outside the cut. */
         }
         if ((needed & ~inside) != 0) return false;
     }
@@ -141,7 +141,7 @@ static void test_nothing_to_cut(void **state)
     struct journal_part alone = {.txid = 5, .lsn = 3, .shards_mask = 1, .log = 0};
     assert_int_equal(journal_cut_greatest(ends, 1, &alone, 1), RC_OK);
     assert_int_equal(ends[0], 77);
-    alone.shards_mask = 1ull << 63; /* a shard that this generation does not have */
+    alone.shards_mask = 1ull << 63; /* This generation has no such shard. */
     assert_int_equal(journal_cut_greatest(ends, 1, &alone, 1), RC_OK);
     assert_int_equal(ends[0], 3);
 }

@@ -212,8 +212,8 @@ static void test_missing_files(void **state)
         jfix_write_file(&g.w, g.file[f].name, buf_bytes(&g.file[f].bytes));
     }
     assert_int_equal(g.refused + g.cut, g.files);
-    assert_in_range(g.cut, 0,
-                    1); /* the only file of the last generation looks as if never written */
+    /* Without its only file, the last generation looks as if it was never written. */
+    assert_in_range(g.cut, 0, 1);
     unload(&g);
 }
 

@@ -16,7 +16,7 @@ struct life {
     struct jworld w;
     struct jmodel m;
     uint64_t durable[JLIB_LOGS_MAX];
-    enum rc rc; /* of the start */
+    enum rc rc; /* the result of the start */
 };
 
 static void start(struct life *l, enum journal_fsync fsync)
@@ -36,7 +36,7 @@ static void work(struct life *l)
             jmodel_append(&l->m, &l->w, log, i % 5 == 4 ? 8000 : 50, 0, 0, false);
         jworld_turn(&l->w, 3000);
     }
-    io_sim_advance(l->w.sim, 1000000); /* over a tick, which tries again */
+    io_sim_advance(l->w.sim, 1000000); /* This passes a tick, which retries. */
     for (uint32_t i = 0; i < 100; i++)
         jworld_turn(&l->w, 3000);
     (void)jworld_settle(&l->w, 1500000);
@@ -79,7 +79,7 @@ static bool once(uint64_t nth, uint32_t ops, int err, enum journal_fsync fsync)
     live(&l, fsync);
     if (l.rc != RC_OK) assert_true(l.w.set == NULL);
     if (l.rc == RC_OK) {
-        /* What is refused for good stays so; what lacked space goes on. */
+        /* A permanent failure stays, but a log that only lacked space continues. */
         for (uint32_t log = 0; log < 2; log++) {
             const struct jopen *o = &l.w.log[log];
             assert_int_equal(journal_reserve(o->j, 10), o->refusing ? RC_IO : RC_OK);
@@ -103,7 +103,8 @@ static void test_every_operation_fails_once(void **state)
     (void)state;
     static const int errors[] = {-EIO, -ENOSPC};
     for (uint32_t policy = 0; policy < 3; policy++) {
-        if (policy == JOURNAL_NO) continue; /* nothing becomes durable before the stop */
+        /* Under this policy nothing is durable before the stop. */
+        if (policy == JOURNAL_NO) continue;
         for (uint32_t e = 0; e < COUNT_OF(errors); e++) {
             uint32_t ops =
                 errors[e] == -EIO ? IO_SIM_ALL : IO_SIM_WRITE | IO_SIM_ALLOC | IO_SIM_OPEN;
@@ -195,13 +196,13 @@ static void test_no_space_then_space(void **state)
             jworld_turn(&l.w, 3000);
             taken++;
         }
-        assert_in_range(taken, 1, 200); /* what was ahead, and no more */
+        assert_in_range(taken, 1, 200); /* Only the preallocated space is filled. */
         assert_int_equal(journal_reserve(j, 1), RC_NOSPACE);
         assert_true(l.w.log[0].refusing);
         assert_int_equal(l.w.log[0].refuse_rc, RC_NOSPACE);
         assert_false(jworld_settle(&l.w, 5000000));
         io_sim_heal(l.w.sim);
-        assert_true(jworld_settle(&l.w, 3000000)); /* what was taken is not lost */
+        assert_true(jworld_settle(&l.w, 3000000)); /* No accepted record is lost. */
         assert_false(l.w.log[0].refusing);
         assert_int_equal(journal_reserve(j, 1), RC_OK);
         jworld_close(&l.w, true);
@@ -261,7 +262,7 @@ static void test_failed_sync_is_final(void **state)
     journal_stats_read(j, &after);
     assert_int_equal(after.durable_lsn, before.durable_lsn);
     assert_int_equal(after.syncs, before.syncs);
-    assert_int_equal(io_sim_ops(l.w.sim), ops); /* the disk is left alone */
+    assert_int_equal(io_sim_ops(l.w.sim), ops); /* The log no longer touches the disk. */
     jworld_free(&l.w);
     jmodel_free(&l.m);
 }
@@ -309,7 +310,8 @@ static void test_tail_after_a_failed_sync_is_written_again(void **state)
         struct jfound found = jfound_read(&l.w, &l.m);
         l.m.run[0].log[0].count = jfound_at(&found, 0, 0);
         jfound_free(&found);
-        assert_int_equal(jworld_start(&l.w), RC_OK); /* these WAL records count now */
+        /* From now on these WAL records must survive. */
+        assert_int_equal(jworld_start(&l.w), RC_OK);
         io_sim_crash(l.w.sim);
         jworld_abandon(&l.w);
         enum rc rc = jworld_recover(&l.w, 2);
@@ -328,7 +330,7 @@ static void test_every_allocation_fails_once(void **state)
     struct life l;
     open_disk(&l, DISK_SEED);
     live(&l, JOURNAL_EVERYSEC);
-    journal_group_begin(l.w.log[0].j); /* a chain, so that recovery joins frames */
+    journal_group_begin(l.w.log[0].j); /* A group over several frames makes recovery join them. */
     for (uint32_t i = 0; i < 20; i++)
         jmodel_append(&l.m, &l.w, 0, 60000, i == 0, i == 0, i > 0);
     journal_group_end(l.w.log[0].j);
@@ -378,7 +380,8 @@ static void test_reservation_without_memory(void **state)
     assert_true(mem_fault_disarm());
     assert_int_equal(journal_reserve(l.w.log[0].j, 3u << 20), RC_OK);
     mem_fault_arm(1);
-    jmodel_append(&l.m, &l.w, 0, 3u << 20, 0, 0, false); /* takes none: it was reserved */
+    /* This allocates nothing, because the memory was reserved. */
+    jmodel_append(&l.m, &l.w, 0, 3u << 20, 0, 0, false);
     assert_false(mem_fault_disarm());
     jworld_turn(&l.w, 0);
     jworld_close(&l.w, true);

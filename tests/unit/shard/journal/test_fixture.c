@@ -105,7 +105,7 @@ static void put_file(const char *dir, const char *name, struct bytes bytes)
 {
     char path[512];
     (void)snprintf(path, sizeof path, "%s/%s", dir, name);
-    FILE *f = fopen(path, "wbx"); /* never over one that is there */
+    FILE *f = fopen(path, "wbx"); /* An existing fixture is never overwritten. */
     if (f == NULL || fwrite(bytes.data, 1, bytes.len, f) != bytes.len || fclose(f) != 0) {
         fprintf(stderr, "cannot write %s\n", path);
         exit(1);

@@ -12,7 +12,7 @@
 #include "tests/lib/draws.h"
 #include "tests/unit/shard/journal/jlib.h"
 
-struct follower { /* of one log */
+struct follower { /* A follower reads one log. */
     struct log_follower *files;
     struct log_decoder *d;
     struct log_pos at;
@@ -202,7 +202,8 @@ static void test_reads_the_generations_of_earlier_starts(void **state)
 static void begin_long_log(struct test *t, enum journal_fsync fsync)
 {
     init(t, 1);
-    if (fsync == JOURNAL_ALWAYS) t->w.segment_bytes = 3u << 20; /* the first one is shorter */
+    /* The first segment is shorter than the others. */
+    if (fsync == JOURNAL_ALWAYS) t->w.segment_bytes = 3u << 20;
     start(t, 1, fsync);
     jreading_init(&t->r, &t->m, 2);
     follow_all(t);
@@ -258,7 +259,7 @@ static void test_shows_nothing_beyond_the_limit(void **state)
         jworld_turn(&t.w, 0);
         end[i] = journal_lsn(t.w.log[0].j);
     }
-    /* A cut may lie inside a frame. */
+    /* A cut may fall inside a frame. */
     assert_int_equal(read_until(&t, &t.f[0], end[1] - 1), RC_AGAIN);
     assert_int_equal(log_decoder_pos(t.f[0].d).lsn, end[0]);
     assert_int_equal(read_until(&t, &t.f[0], end[1]), RC_AGAIN);

@@ -91,13 +91,13 @@ static void test_frame_head(void **state)
             crc);
         frame[i] ^= 1;
     }
-    frame[4] = 2; /* another version */
+    frame[4] = 2; /* The version is unknown. */
     assert_false(journal_frame_decode(frame, &back));
     frame[4] = 1;
-    frame[5] = 16; /* a flag nobody knows */
+    frame[5] = 16; /* The flag is unknown. */
     assert_false(journal_frame_decode(frame, &back));
     frame[5] = 3;
-    frame[59] = 1; /* longer than a frame can be */
+    frame[59] = 1; /* The length exceeds the maximum of a frame. */
     assert_false(journal_frame_decode(frame, &back));
 }
 
@@ -125,7 +125,8 @@ static void test_stamps(void **state)
         uint32_t seed = (uint32_t)rng_next(&rng);
         uint64_t end = BLOCK_LOG_BYTES * (1 + rng_below(&rng, 1ull << 40));
         uint64_t bad = end - 1 - rng_below(&rng, BLOCK_LOG_BYTES);
-        uint64_t frame = bad + rng_below(&rng, end - bad); /* begins at or behind the bad one */
+        /* The frame begins at or after the damaged one. */
+        uint64_t frame = bad + rng_below(&rng, end - bad);
         uint32_t stamp = journal_stamp(frame, seed);
         if (stamp != 0) assert_true(journal_stamp_says_written(stamp, seed, bad, end));
         assert_false(journal_stamp_says_written(0, seed, bad, end));
@@ -134,7 +135,7 @@ static void test_stamps(void **state)
             assert_false(journal_stamp_says_written(journal_stamp(bad - 1, seed), seed, bad, end));
         stale += journal_stamp_says_written((uint32_t)rng_next(&rng), seed, bad, end);
     }
-    assert_true(stale < 10); /* 1 in a million */
+    assert_true(stale < 10); /* About one in a million is expected. */
 }
 
 static void test_seeds_differ(void **state)

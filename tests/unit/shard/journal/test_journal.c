@@ -94,11 +94,11 @@ static void test_clean_stop_continues_the_generation(void **state)
     assert_int_equal(journal_lsn(w.log[0].j), lsn + FRAME_HEAD_BYTES);
     assert_int_equal(journal_durable_lsn(w.log[0].j), lsn + FRAME_HEAD_BYTES);
     jworld_close(&w, true);
-    reopen(&w, 3); /* another count: another generation */
+    reopen(&w, 3); /* Another number of logs starts a new generation. */
     assert_int_equal(jworld_start(&w), RC_OK);
     assert_int_equal(journal_generation(w.log[0].j), generation + 1);
     jworld_close(&w, false);
-    reopen(&w, 3); /* no clean stop */
+    reopen(&w, 3); /* This follows an unclean stop. */
     check_counts(&w, &m);
     assert_int_equal(jworld_start(&w), RC_OK);
     assert_int_equal(journal_generation(w.log[0].j), generation + 2);
@@ -125,8 +125,8 @@ static void test_opens_soon(void **state)
     while (w.log[0].durable < journal_lsn(w.log[0].j))
         jworld_turn(&w, 1000);
     assert_true(clock_mono_ns(io_sim_clock(w.sim)) - start_ns <
-                20 * 1000000);           /* 64 writes take 64 ms */
-    for (uint32_t i = 0; i < 300; i++) { /* over the end of the short one */
+                20 * 1000000);           /* 64 writes take 64 ms. */
+    for (uint32_t i = 0; i < 300; i++) { /* This writes past the end of the short segment. */
         jmodel_append(&m, &w, 0, 9000, 0, 0, false);
         jworld_turn(&w, 100);
     }
@@ -234,7 +234,8 @@ static void test_group_is_durable_as_one(void **state)
             between += w.log[0].j->synced_bytes > begin && w.log[0].j->synced_bytes < end;
         }
         assert_int_equal(w.log[0].durable, journal_lsn(w.log[0].j));
-        assert_true(between > 0); /* there were moments at which it could have gone wrong */
+        /* The test must have seen moments at which the group could have been split. */
+        assert_true(between > 0);
         jworld_close(&w, true);
         reopen(&w, 1);
         check_counts(&w, &m);
@@ -273,7 +274,7 @@ static void test_leftovers_go(void **state)
     struct jworld w;
     struct jmodel m = {0};
     open_world(&w, 3, 2, JOURNAL_EVERYSEC);
-    io_sim_crash(w.sim); /* nothing in it: the next start forgets the generation */
+    io_sim_crash(w.sim); /* The generation is empty, so the next start forgets it. */
     jworld_abandon(&w);
     reopen(&w, 2);
     assert_int_equal(generations_on_disk(&w), 1u << 1);
@@ -290,8 +291,9 @@ static void test_leftovers_go(void **state)
     assert_int_equal(generations_on_disk(&w), 1u << 2 | 1u << 3);
     uint32_t files = 0;
     assert_int_equal(w.io->ops->file_list(w.io, JLIB_DIR "/log", count_name, &files), 0);
-    assert_in_range(files, 5,
-                    7); /* LOCK, MANIFEST, RESERVE, one of generation 2, one to three of 3 */
+    /* The files are LOCK, MANIFEST, RESERVE, one of generation 2, and one to three of generation
+     * 3. */
+    assert_in_range(files, 5, 7);
     jworld_close(&w, true);
     jworld_free(&w);
     jmodel_free(&m);
@@ -313,7 +315,8 @@ static uint64_t newest_cut(struct jworld *w, uint32_t log)
     return cut;
 }
 
-/* Frames name what is synced, but not beyond a transaction of which nobody said that it is whole. */
+/* A frame records the synced position, but never beyond a transaction that is not yet known to be
+ * complete. */
 static void test_frames_name_the_cut(void **state)
 {
     (void)state;
@@ -330,7 +333,7 @@ static void test_frames_name_the_cut(void **state)
     assert_true(jworld_settle(&w, 100000));
     uint64_t before = journal_lsn(j);
     jmodel_append(&m, &w, 0, 10, 0, 0, false);
-    jworld_turn(&w, 0); /* sealed, its write under way: it stays in memory */
+    jworld_turn(&w, 0); /* The frame is sealed, and stays in memory while its write is in flight. */
     assert_int_equal(newest_cut(&w, 0), before);
     assert_true(jworld_settle(&w, 100000));
     uint64_t first = journal_lsn(j);
@@ -343,7 +346,7 @@ static void test_frames_name_the_cut(void **state)
     jworld_turn(&w, 0);
     assert_int_equal(newest_cut(&w, 0), first);
     assert_true(jworld_settle(&w, 100000));
-    journal_cut_known(j, second); /* the first transaction is whole */
+    journal_cut_known(j, second); /* The first transaction is complete. */
     jmodel_append(&m, &w, 0, 10, 0, 0, false);
     jworld_turn(&w, 0);
     assert_int_equal(newest_cut(&w, 0), second);
@@ -357,7 +360,7 @@ static void test_frames_name_the_cut(void **state)
     jmodel_free(&m);
 }
 
-/* The known cut may lie between two parts of one frame. */
+/* The known cut may fall between two parts of one frame. */
 static void test_frames_name_no_cut_in_their_middle(void **state)
 {
     (void)state;
@@ -489,7 +492,7 @@ static void test_policies(void **state)
     struct journal *j = w.log[0].j;
     jmodel_add_run(&m, 1);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
-    assert_true(jworld_settle(&w, 1100000)); /* the tick comes within a second */
+    assert_true(jworld_settle(&w, 1100000)); /* The tick comes within a second. */
     journal_set_fsync(j, JOURNAL_NO);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
     assert_false(jworld_settle(&w, 3000000));
@@ -501,20 +504,21 @@ static void test_policies(void **state)
     journal_set_fsync(j, JOURNAL_ALWAYS);
     assert_true(jworld_settle(&w, 10000));
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
-    assert_true(jworld_settle(&w, 10000)); /* on a buffered segment: by write and sync */
+    assert_true(jworld_settle(&w, 10000)); /* A buffered segment needs a write and a sync. */
     for (uint32_t i = 0; i < 400;
-         i++) { /* until the segments that were prepared buffered are used up */
+         i++) { /* This uses up the segments that were prepared for buffered writes. */
         jmodel_append(&m, &w, 0, 1000, 0, 0, false);
         assert_true(jworld_settle(&w, 100000));
     }
     journal_stats_read(j, &stats);
     assert_true(stats.direct);
-    journal_set_fsync(j, JOURNAL_EVERYSEC); /* a direct segment stays direct */
+    /* A segment that was opened for direct writes stays that way. */
+    journal_set_fsync(j, JOURNAL_EVERYSEC);
     jmodel_append(&m, &w, 0, 1000, 0, 0, false);
     journal_end_iteration(j, 0);
     journal_stats_read(j, &stats);
     assert_int_equal(stats.gathered_bytes,
-                     0); /* with the kernel at the end of the pass, as in any other */
+                     0); /* The kernel has the data at the end of the iteration, as usual. */
     jmodel_append(&m, &w, 0, 7000, 0, 0, false);
     assert_true(jworld_settle(&w, 1100000));
     assert_int_equal(m.run[0].log[0].count, stats.records + 1);
@@ -525,8 +529,8 @@ static void test_policies(void **state)
     jmodel_free(&m);
 }
 
-/* What was begun under `always` is not with the kernel yet, and what gathers behind it neither: who tells of it goes on
- * waiting. */
+/* The kernel does not yet have a write that began under `always`, nor what queues after it. Replies
+ * that depend on them must keep waiting. */
 static void test_a_write_is_under_way_when_always_ends(void **state)
 {
     (void)state;
@@ -558,7 +562,8 @@ static void test_a_write_is_under_way_when_always_ends(void **state)
         jworld_turn(&w, 1000);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
     journal_end_iteration(j, 0);
-    assert_false(journal_makes_wait(j)); /* the level of now: the kernel had it at once */
+    /* Under the new policy, the kernel got the data at once. */
+    assert_false(journal_makes_wait(j));
     jworld_close(&w, false);
     reopen(&w, 1);
     check_counts(&w, &m);
@@ -566,8 +571,8 @@ static void test_a_write_is_under_way_when_always_ends(void **state)
     jmodel_free(&m);
 }
 
-/* Replies of the pass in which `always` begins leave at its end, as those before them: the kernel has what they tell of,
- * though a sync is under way (for that, writes of `always` wait). */
+/* The replies of the iteration in which `always` begins leave at its end, like earlier ones. The
+ * kernel has their writes, although a sync is in flight for which the writes of `always` wait. */
 static void test_always_begins_within_a_iteration(void **state)
 {
     (void)state;
@@ -578,7 +583,7 @@ static void test_always_begins_within_a_iteration(void **state)
     jmodel_add_run(&m, 1);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
     journal_end_iteration(j, 0);
-    journal_set_fsync(j, JOURNAL_EVERYSEC); /* begins a sync */
+    journal_set_fsync(j, JOURNAL_EVERYSEC); /* This starts a sync. */
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
     uint64_t told = journal_lsn(j);
     journal_set_fsync(j, JOURNAL_ALWAYS);
@@ -594,7 +599,8 @@ static void test_always_begins_within_a_iteration(void **state)
     jmodel_free(&m);
 }
 
-/* Without a segment beyond the one in use a pass may not find room: then who tells of the log waits, until one is ready. */
+/* Without a spare segment, an iteration may find no space. Replies that depend on the WAL then wait
+ * until a segment is ready. */
 static void test_who_tells_waits_while_no_segment_is_ready(void **state)
 {
     (void)state;
@@ -604,12 +610,12 @@ static void test_who_tells_waits_while_no_segment_is_ready(void **state)
     struct journal *j = w.log[0].j;
     jmodel_add_run(&m, 1);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
-    journal_end_iteration(j, 0); /* takes the only one */
+    journal_end_iteration(j, 0); /* This takes the only spare segment. */
     assert_true(journal_makes_wait(j));
     assert_int_equal(journal_safe_lsn(j), journal_lsn(j));
     while (journal_makes_wait(j))
         jworld_turn(&w, 1000);
-    for (uint32_t i = 0; i < 200; i++) { /* more than is ready: some is gathered */
+    for (uint32_t i = 0; i < 200; i++) { /* This is more than fits, so some of it is buffered. */
         jmodel_append(&m, &w, 0, 1000, 0, 0, false);
         journal_end_iteration(j, 0);
         assert_true(journal_makes_wait(j) || journal_safe_lsn(j) == journal_lsn(j));
@@ -644,12 +650,12 @@ static void test_backlog_is_bounded(void **state)
     }
     assert_in_range((uint64_t)count * 99000, JOURNAL_BEHIND_BYTES - (1u << 20),
                     JOURNAL_BEHIND_BYTES + (4u << 20));
-    for (uint32_t i = 0; i < 200; i++) { /* a transaction that has begun */
+    for (uint32_t i = 0; i < 200; i++) { /* A transaction that has begun keeps appending. */
         assert_int_equal(journal_reserve(w.log[0].j, 100000), RC_OK);
         jmodel_append(&m, &w, 0, 99000, 0, 0, false);
     }
     jworld_turn(&w, 0);
-    assert_false(w.log[0].refusing); /* waiting is no refusal */
+    assert_false(w.log[0].refusing); /* Waiting is not a refusal. */
     assert_true(jworld_settle(&w, UINT64_MAX / 4000));
     assert_false(journal_behind(w.log[0].j));
     jworld_close(&w, true);
@@ -659,7 +665,8 @@ static void test_backlog_is_bounded(void **state)
     jmodel_free(&m);
 }
 
-/* A WAL record ends `left` bytes before the end of its chunk, give or take its head, and a group follows in the same pass. */
+/* A WAL record ends about `left` bytes before the end of its chunk, and a group follows in the same
+ * iteration. */
 static void group_near_the_end_of_a_chunk(uint32_t left)
 {
     struct jworld w;
@@ -687,7 +694,8 @@ static void group_near_the_end_of_a_chunk(uint32_t left)
     jmodel_free(&m);
 }
 
-/* The first WAL record of a group does not fit behind the WAL record before it. No chain ends inside the group all the same. */
+/* The first record of a group does not fit after the previous record. Even so, no chain of frames
+ * may end inside the group. */
 static void group_behind_an_open_frame(uint32_t left)
 {
     struct jworld w;
@@ -731,7 +739,8 @@ static void test_encrypted(void **state)
     test_leftovers_go(state);
     test_replay_routes_by_slot(state);
     test_policies(state);
-    if (draws_are_full()) test_backlog_is_bounded(state); /* the bound knows of no cipher */
+    /* The bound does not depend on encryption. */
+    if (draws_are_full()) test_backlog_is_bounded(state);
     assert_int_equal(cipher_load(path, false, &why), RC_OK);
     assert_int_equal(close(fd), 0);
     assert_int_equal(unlink(path), 0);

@@ -112,7 +112,7 @@ static void run_on(const char *parent, enum io_kind kind)
         char dir[128];
         char command[160];
         if (io_open(&io_opts, &n.io, &io_why) != RC_OK)
-            skip(); /* no io_uring here: the reason is known */
+            skip(); /* The kernel refuses io_uring here, for a known reason. */
         (void)snprintf(dir, sizeof dir, "%s/moon-test-journal-XXXXXX", parent);
         assert_non_null(mkdtemp(dir));
         buf_init(&n.why, MEM_TEST);

@@ -36,7 +36,7 @@ static void test_varint(void **state)
             assert_int_equal((size_t)(end - text), varint_len(v));
             assert_ptr_equal(varint_get(text, end, &back), end);
             assert_int_equal(back, v);
-            assert_null(varint_get(text, end - 1, &back)); /* cut short */
+            assert_null(varint_get(text, end - 1, &back)); /* The input is truncated. */
         }
     }
     const uint8_t over[] = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02};
@@ -144,14 +144,14 @@ static void test_nonsense(void **state)
         uint8_t bytes[16];
         size_t len;
     } bad[] = {
-        {{0}, 1},                     /* a WAL record of nothing */
-        {{3, 0, 1, 0}, 4},            /* too short for flags, opcode and slot */
-        {{4, 0x10, 1, 0, 0}, 5},      /* a flag nobody knows */
-        {{4, 0, 1, 0, 0x40}, 5},      /* a slot that does not exist */
-        {{4, RECORD_DB, 1, 0, 0}, 5}, /* ends before its database */
-        {{4, RECORD_TX, 1, 0, 0}, 5}, /* ends before its transaction */
-        {{13, RECORD_TX, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1}, 14}, /* transaction 0 */
-        {{8, 0, 0xff, 0xff, 0xff, 0xff, 0x7f, 0, 0}, 9},           /* an opcode over 32 bits */
+        {{0}, 1},                     /* The record is empty. */
+        {{3, 0, 1, 0}, 4},            /* It is too short for flags, opcode and slot. */
+        {{4, 0x10, 1, 0, 0}, 5},      /* It has an unknown flag. */
+        {{4, 0, 1, 0, 0x40}, 5},      /* Its slot does not exist. */
+        {{4, RECORD_DB, 1, 0, 0}, 5}, /* It ends before its database. */
+        {{4, RECORD_TX, 1, 0, 0}, 5}, /* It ends before its transaction. */
+        {{13, RECORD_TX, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1}, 14}, /* Its transaction id is 0. */
+        {{8, 0, 0xff, 0xff, 0xff, 0xff, 0x7f, 0, 0}, 9},           /* Its opcode exceeds 32 bits. */
     };
     for (uint32_t i = 0; i < COUNT_OF(bad); i++) {
         struct journal_record_raw raw;

@@ -11,7 +11,8 @@
 #include "tests/unit/shard/journal/jlib.h"
 
 #define RECORDS 3000u
-#define RECORD_BYTES 2000u /* in all some MB: several files, and several looks at the clock */
+/* This makes a few MB in all, which spans several files and several checks of the clock. */
+#define RECORD_BYTES 2000u
 
 static void fill(struct jworld *w, uint32_t logs)
 {
@@ -81,12 +82,12 @@ static void test_the_check_is_watched(void **state)
         assert_int_equal(open_watched(&w, &one, &set), RC_CLOSED);
         assert_null(set);
         assert_int_equal(one.calls, at);
-        assert_false(io_sim_heal(w.sim)); /* nothing was written */
+        assert_false(io_sim_heal(w.sim)); /* Nothing was written. */
         assert_true(io_sim_ops(w.sim) > ops);
     }
     uint64_t records = 0;
     struct journal_replay_opts opts = {.shards = 1, .apply = jlib_count, .ctx = &records};
-    assert_int_equal(jworld_recover(&w, 2), RC_OK); /* and the lock was given back */
+    assert_int_equal(jworld_recover(&w, 2), RC_OK); /* The lock was released. */
     assert_int_equal(journal_set_replay(w.set, w.io, &opts, &w.why), RC_OK);
     assert_int_equal(records, RECORDS);
     jworld_free(&w);
@@ -145,7 +146,7 @@ static void test_a_replay_may_end_early(void **state)
         for (uint32_t i = 0; i < steps; i++)
             assert_int_equal(journal_replay_step(r, 0, &more, &w.why), RC_OK);
         assert_true(more);
-        journal_replay_close(r); /* ASan sees what it leaves */
+        journal_replay_close(r); /* ASan reports any leak. */
     }
     jworld_free(&w);
 }

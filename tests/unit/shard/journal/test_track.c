@@ -108,7 +108,7 @@ static void report(struct model *m, uint32_t log)
     uint64_t woken = journal_tail_moved(&r->tail, r->safe, r->synced);
     lower_to_cut(m, want);
     for (uint32_t l = 0; l < m->logs; l++) {
-        /* Who reported nothing since it moved is behind; its last report counts. */
+        /* A log that has not reported since it advanced is judged by its last report. */
         if (l == log || m->log[l].tail.unfinished) assert_int_equal(cut_of(m, l), want[l]);
         bool rose = cut_of(m, l) != before[l];
         assert_int_equal(woken >> l & 1, l != log && rose);
@@ -173,7 +173,7 @@ static void run_history(uint64_t seed)
             t->left &= ~(UINT64_C(1) << log);
             break;
         }
-        case 3: /* written: up to the end of any group */
+        case 3: /* The log is written up to the end of some group. */
             end = l->lsn;
             for (uint32_t i = l->count; i > 0 && rng_below(&rng, 3) > 0; i--)
                 end = l->part[i - 1].begin;
@@ -192,13 +192,14 @@ static void run_history(uint64_t seed)
             break;
         }
     }
-    /* All comes to an end: nobody waits for ever. */
+    /* Finish everything, and check that no log waits for ever. */
     for (uint32_t i = 0; i < 4; i++)
         for (uint32_t log = 0; log < m->logs; log++)
             if (tx[i].left >> log & 1) append(m, log, tx[i].txid, tx[i].mask, 5);
     for (uint32_t round = 0; round < 3; round++) {
         for (uint32_t log = 0; log < m->logs; log++) {
-            append(m, log, 0, 0, 1); /* what others synced is heard of with the next sync */
+            /* A log learns what the others have synced at its next sync. */
+            append(m, log, 0, 0, 1);
             m->log[log].safe = m->log[log].synced = m->log[log].lsn;
             report(m, log);
         }
@@ -222,7 +223,7 @@ static void test_random_histories(void **state)
         run_history(seed);
 }
 
-/* What is told as durable is a cut below what is synced, whenever it is asked for. */
+/* The position reported as durable must always be a cut below what is synced. */
 static void test_known_is_durable_everywhere(void **state)
 {
     (void)state;
@@ -231,13 +232,13 @@ static void test_known_is_durable_everywhere(void **state)
     append(m, 0, 1, 3, 10);
     append(m, 1, 1, 3, 10);
     for (uint32_t l = 0; l < 2; l++) {
-        m->log[l].safe = m->log[l].lsn; /* written */
+        m->log[l].safe = m->log[l].lsn; /* The log is fully written. */
         report(m, l);
     }
     assert_int_equal(cut_of(m, 0), 10);
     m->log[0].synced = 10;
     report(m, 0);
-    assert_int_equal(m->log[0].tail.known, 0); /* log 1 may still lose its part */
+    assert_int_equal(m->log[0].tail.known, 0); /* Log 1 may still lose its part. */
     assert_true(m->log[0].tail.unsettled);
     m->log[1].synced = 110;
     report(m, 1);
@@ -259,18 +260,19 @@ static void safe(struct model *m, uint32_t log)
     report(m, log);
 }
 
-/* T on A, B; U on B, C; V on C, D. All of U and V are written, of T one part: nothing behind it may pass. */
+/* Transaction T is on logs A and B, U on B and C, and V on C and D. U and V are fully written, but
+ * only one part of T is. So the cut must not pass anything after T. */
 static void test_chain(void **state)
 {
     (void)state;
     struct model *m = mem_zalloc(MEM_TEST, sizeof *m);
     model_open(m, 4);
-    append(m, 1, 1, 3, 10); /* T in B */
-    append(m, 1, 2, 6, 10); /* U */
+    append(m, 1, 1, 3, 10); /* This is T's part in B. */
+    append(m, 1, 2, 6, 10); /* This is U. */
     append(m, 2, 2, 6, 10);
-    append(m, 2, 3, 12, 10); /* V */
+    append(m, 2, 3, 12, 10); /* This is V. */
     append(m, 3, 3, 12, 10);
-    append(m, 3, 0, 0, 10); /* and one of D alone */
+    append(m, 3, 0, 0, 10); /* This record concerns only D. */
     for (uint32_t l = 1; l < 4; l++)
         safe(m, l);
     for (uint32_t l = 1; l < 4; l++) {
@@ -278,7 +280,7 @@ static void test_chain(void **state)
         assert_true(m->log[l].tail.unfinished);
     }
     append(m, 0, 0, 0, 10);
-    safe(m, 0); /* A has no part: it waits for nobody */
+    safe(m, 0); /* A has no part yet, so it waits for no other log. */
     assert_int_equal(cut_of(m, 0), 10);
     append(m, 0, 1, 3, 10);
     safe(m, 0);
@@ -323,11 +325,12 @@ static void test_watchers_and_broken_logs(void **state)
     struct model_log *l = &m->log[0];
     journal_track_watch(m->track, 5, 2);
     append(m, 0, 0, 0, 10);
-    assert_int_equal(journal_tail_moved(&l->tail, l->safe, 0), 0); /* it did not move */
+    assert_int_equal(journal_tail_moved(&l->tail, l->safe, 0), 0); /* The cut did not move. */
     l->safe = 10;
     assert_int_equal(journal_tail_moved(&l->tail, l->safe, 0), 4);
     l->safe = 11;
-    assert_int_equal(journal_tail_moved(&l->tail, l->safe, 0), 0); /* once */
+    /* The move is reported only once. */
+    assert_int_equal(journal_tail_moved(&l->tail, l->safe, 0), 0);
     assert_int_equal(journal_track_broken(journal_track_shared(m->track)), 0);
     journal_track_break(m->track, 2, true);
     journal_track_break(m->track, 0, true);
@@ -347,7 +350,8 @@ static void test_own_wal_only_is_seen(void **state)
     append(m, 0, 1, 3, 10);
     m->log[0].safe = 10;
     assert_int_equal(journal_tail_moved(&m->log[0].tail, 10, 0), 0);
-    assert_int_equal(cut_of(m, 0), 10); /* half a transaction: test_chain would fail */
+    /* The cut splits a transaction, which test_chain would catch. */
+    assert_int_equal(cut_of(m, 0), 10);
     model_close(m);
     plant_nothing();
     mem_free(MEM_TEST, m, sizeof *m);
@@ -361,7 +365,7 @@ static void test_policy_that_promises_less(void **state)
     model_open(m, 2);
     append(m, 0, 0, 0, 50);
     assert_int_equal(journal_tail_moved(&m->log[0].tail, 50, 0),
-                     0); /* published without a report */
+                     0); /* The position is published without a report. */
     assert_int_equal(cut_of(m, 0), 50);
     append(m, 0, 1, 3, 10);
     assert_int_equal(journal_tail_moved(&m->log[0].tail, 20, 20), 0);

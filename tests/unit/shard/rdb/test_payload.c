@@ -68,7 +68,8 @@ static struct record *build_stream(uint32_t count)
         struct stream_nack *nack = stream_try_pend(s, g, c[n & 1], id, 1700000000000 + n);
         assert_non_null(nack);
         nack->deliveries = n;
-        c[n & 1]->active_ms = c[n & 1]->seen_ms; /* the form that is written knows one time */
+        /* The written format has only one of these times. */
+        c[n & 1]->active_ms = c[n & 1]->seen_ms;
         g->last = id;
     }
     c[0]->active_ms = c[0]->seen_ms;
@@ -183,10 +184,11 @@ static void test_lengths_are_not_believed(void **state)
 {
     (void)state;
     static const struct bytes bad[] = {
-        BYTES_LIT("\x00\x81\xff\xff\xff\xff\xff\xff\xff\xff"), /* a string */
-        BYTES_LIT("\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff"), /* elements */
+        BYTES_LIT("\x00\x81\xff\xff\xff\xff\xff\xff\xff\xff"), /* This is the length of a string. */
+        BYTES_LIT("\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff"), /* This is a count of elements. */
         BYTES_LIT("\x02\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01z"),
-        BYTES_LIT("\x00\xc3\x02\x80\x7f\xff\xff\xff\x20\x00"), /* packed */
+        /* This is the length of a compressed string. */
+        BYTES_LIT("\x00\xc3\x02\x80\x7f\xff\xff\xff\x20\x00"),
         BYTES_LIT("\x0b\x0b\x02\x00\x00\x00\xff\xff\xff\xff\x01\x00\x01"),
     };
     for (size_t i = 0; i < COUNT_OF(bad); i++) {

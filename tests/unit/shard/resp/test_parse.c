@@ -52,7 +52,7 @@ static void feed(const struct resp_limits *limits, struct bytes in, size_t first
         if (result == RESP_MORE) assert_true(parser.bytes_wanted > given);
         if (result != RESP_MORE || given == in.len) {
             describe(text, result, &parser, &request);
-            if (result == RESP_DONE) { /* ready for the next request */
+            if (result == RESP_DONE) { /* The parser must be ready for the next request. */
                 assert_int_equal(parser.resume_at, 0);
                 assert_int_equal(parser.bytes_wanted, 0);
             }
@@ -127,7 +127,7 @@ static void test_multibulk_length_is_strict(void **state)
     EXPECT("*1 \r\n", invalid);
     EXPECT("*2147483648\r\n", invalid);
     EXPECT("*99999999999999999999\r\n", invalid);
-    EXPECT("*1048577\r\n", invalid); /* over multibulk_max */
+    EXPECT("*1048577\r\n", invalid); /* This exceeds multibulk_max. */
     EXPECT("*1048576\r\n", "more");
 }
 
@@ -163,7 +163,8 @@ static void test_dollar_expected(void **state)
     EXPECT("*3\r\n$3\r\nSET\r\n$1\r\nx\r\nfooz\r\n", "bad: Protocol error: expected '$', got 'f'");
     EXPECT("*1\r\nfoo\r\n", "bad: Protocol error: expected '$', got 'f'");
     EXPECT("*1\r\n\r\n", "bad: Protocol error: expected '$', got '\r'");
-    EXPECT("*1\r\nfoo", "more"); /* only a whole line is judged */
+    /* The parser waits for the whole line before it reports an error. */
+    EXPECT("*1\r\nfoo", "more");
 }
 
 static void test_before_auth(void **state)
@@ -223,7 +224,8 @@ static void test_inline(void **state)
     EXPECT("PING", "more");
     EXPECT("PING\r", "more");
     EXPECT("$\r\n", "done 3:[$]");
-    EXPECT("a\vb \f c\n", "done 8:[a\vb][c]"); /* VT, FF: spaces before an argument only */
+    /* VT and FF count as spaces only before an argument. */
+    EXPECT("a\vb \f c\n", "done 8:[a\vb][c]");
 }
 
 static void test_inline_double_quotes(void **state)
@@ -361,7 +363,8 @@ static void test_nul_hides_line_end(void **state)
     EXPECT("PI\0NG\r\n", "more");
     EXPECT("*1\0\r\n$4\r\nPING\r\n", "more");
     EXPECT("*1\r\n$4\0\r\nPING\r\n", "more");
-    EXPECT("*1\r\n$4\r\nP\0NG\r\n", "done 14:[P\0NG]"); /* text compared up to the NUL */
+    /* The texts are compared only up to the NUL. */
+    EXPECT("*1\r\n$4\r\nP\0NG\r\n", "done 14:[P\0NG]");
     struct buf in, text;
     buf_init(&in, MEM_TEST);
     buf_init(&text, MEM_TEST);
@@ -388,7 +391,8 @@ static void test_half_frame_allocates_nothing(void **state)
     assert_int_equal(resp_parse(&parser, &open_limits, &args, in.data, in.len, &request),
                      RESP_MORE);
     assert_int_equal(mem_live_bytes_all(), before);
-    assert_true(parser.bytes_wanted > 5000000); /* what a million arguments take at least */
+    /* A million arguments need at least this many bytes. */
+    assert_true(parser.bytes_wanted > 5000000);
     arena_free(&args);
 }
 

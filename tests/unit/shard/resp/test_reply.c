@@ -78,7 +78,8 @@ static void test_error_is_remembered(void **state)
 static void test_long_error(void **state)
 {
     (void)state;
-    for (size_t len = 500; len < 520; len++) { /* around the size of the local text */
+    /* These lengths are around the size of the stack buffer. */
+    for (size_t len = 500; len < 520; len++) {
         struct both b;
         begin(&b);
         char *word = mem_alloc(MEM_TEST, len + 1);

@@ -38,7 +38,7 @@ static struct resp_value parse(void **state, struct bytes in)
     size_t used = 0;
     for (size_t len = 0; len < in.len; len++) {
         uint8_t *copy = mem_alloc(MEM_TEST, len + 1);
-        memcpy(copy + 1, in.data, len); /* ends where its block ends */
+        memcpy(copy + 1, in.data, len); /* The input ends exactly where its allocation does. */
         assert_int_equal(resp_value_skip(copy + 1, len), 0);
         assert_int_equal(resp_value_parse(&f->arena, copy + 1, len, &v, &used), 0);
         mem_free(MEM_TEST, copy, len + 1);

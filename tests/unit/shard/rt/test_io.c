@@ -29,7 +29,8 @@
 #define BUFFERS 64u
 #define BUFFER_BYTES 4096u
 #define VIEWS_MAX 512
-/* Of a millisecond or more each. It bounds a hang: the threads of the kernel may wait long for a CPU or a disk. */
+/* Each turn takes a millisecond or more. The limit bounds a hang, but the kernel's threads may wait
+ * long for a CPU or a disk. */
 #define TURNS_MAX 30000u
 
 /* A stream under test: collects what it receives, with the views of the last turn kept apart to prove
@@ -92,7 +93,7 @@ static const struct io_stream_events peer_events = {.on_data = peer_on_data,
                                                     .on_sent = peer_on_sent,
                                                     .on_gone = peer_on_gone};
 
-/* After a turn: takes the views, as a pass would. */
+/* Consumes the received buffers after a turn, as an iteration would. */
 static void peer_pass(struct peer *p)
 {
     for (uint32_t i = 0; i < p->views; i++) {
@@ -130,7 +131,7 @@ static void peer_close(struct peer *p)
 {
     p->open = false;
     io_stream_close(p->io, &p->s);
-    assert_int_equal(p->gones, 0); /* never inside the call */
+    assert_int_equal(p->gones, 0); /* The callback never runs inside the call. */
     turns_until_gone(p->io, p);
     mem_free(MEM_TEST, p->got, p->got_cap);
 }
@@ -201,7 +202,8 @@ static void test_echo_pipelined(void **state)
     assert_int_equal(p.closes, 1);
 }
 
-/* More streams with more data than there are receive buffers: nobody starves, nothing is mixed up. */
+/* With more streams and data than receive buffers, no stream may starve and no data may be mixed
+ * up. */
 static void test_buffers_run_dry(void **state)
 {
     enum { STREAMS = 200, EACH = 60000 };
@@ -249,7 +251,7 @@ static void test_big_send_slow_reader(void **state)
     assert_int_equal(p.sents, 0);
     for (uint32_t i = 0; i < 20; i++)
         io_turn(io, 0);
-    assert_int_equal(p.sents, 0); /* nobody reads */
+    assert_int_equal(p.sents, 0); /* The peer is not reading. */
     for (uint32_t i = 0; i < 100000 && back < total; i++) {
         back = pull_pattern(fd[1], back, 20000);
         io_turn(io, 0);
@@ -273,7 +275,7 @@ static void test_pause_and_resume(void **state)
     io_turn(io, 0);
     io_stream_pause(io, &p.s);
     io_turn(io, 0);
-    io_turn(io, 0); /* now nothing can be under way */
+    io_turn(io, 0); /* After this turn nothing is in flight. */
     size_t sent = push_pattern(fd[1], 0, 50000);
     assert_int_equal(sent, 50000);
     for (uint32_t i = 0; i < 5; i++) {
@@ -283,7 +285,7 @@ static void test_pause_and_resume(void **state)
     assert_int_equal(p.got_len, 0);
     io_stream_resume(io, &p.s);
     io_stream_pause(io, &p.s);
-    io_stream_resume(io, &p.s); /* back and forth within one turn */
+    io_stream_resume(io, &p.s); /* Resume and pause within one turn. */
     for (uint32_t i = 0; i < TURNS_MAX && p.got_len < sent; i++) {
         io_turn(io, 10000);
         peer_pass(&p);
@@ -319,7 +321,7 @@ static void test_close_during_send(void **state)
         p.views = 0;
         peer_close(&p);
         assert_int_equal(p.sents, 0);
-        static uint8_t rest[65536]; /* the other end sees what went out, then the end */
+        static uint8_t rest[65536]; /* The peer reads what was sent, and then EOF. */
         ssize_t n = 1;
         while (n > 0)
             n = recv(fd[1], rest, sizeof rest, MSG_DONTWAIT);
@@ -443,7 +445,9 @@ static void test_accept_without_descriptors(void **state)
     struct acceptor a;
     uint16_t port = acceptor_open(&a, io, &server, 1);
     int client = sock_connect_tcp("127.0.0.1", port);
-    struct rlimit before, none; /* before the first turn: the kernel notes the limit when it arms */
+    /* The limit is lowered before the first turn, because the kernel reads it when the accept is
+     * armed. */
+    struct rlimit before, none;
     assert_int_equal(getrlimit(RLIMIT_NOFILE, &before), 0);
     none = before;
     none.rlim_cur = 0;
@@ -502,7 +506,7 @@ static void test_connect_refused(void **state)
     uint16_t port = sock_local_port(listener);
     close(listener);
     int fd = sock_connect_tcp("127.0.0.1", port);
-    if (fd < 0) { /* loopback may say so at once */
+    if (fd < 0) { /* On loopback the refusal may come at once. */
         assert_int_equal(fd, -ECONNREFUSED);
         return;
     }
@@ -543,7 +547,7 @@ static void test_send_while_connecting(void **state)
 
 struct waker {
     struct io *io;
-    sem_t next; /* one wake each: wakes that come together are one */
+    sem_t next; /* Wakes are sent one at a time, because simultaneous wakes merge. */
 };
 
 static void *wake_each(void *arg)
@@ -551,13 +555,14 @@ static void *wake_each(void *arg)
     struct waker *w = arg;
     for (uint32_t i = 0; i < 20; i++) {
         sem_wait(&w->next);
-        usleep(i % 2 * 3000); /* into a turn that sleeps, and before it does */
+        /* Alternate between waking a sleeping turn and waking before it sleeps. */
+        usleep(i % 2 * 3000);
         io_wake(w->io);
     }
     return NULL;
 }
 
-#define UNWOKEN_US 60000000u /* a turn that misses its wake lasts so long */
+#define UNWOKEN_US 60000000u /* A turn that misses its wake lasts this long. */
 
 /* A turn may end early without anything, as a system call may. */
 static void turn_until_woken(struct io *io)
@@ -584,7 +589,7 @@ static void test_wake_from_another_thread(void **state)
     }
     pthread_join(t, NULL);
     sem_destroy(&w.next);
-    io_wake(io); /* before the turn: it must not sleep */
+    io_wake(io); /* A wake before the turn must keep it from sleeping. */
     turn_until_woken(io);
 }
 
@@ -627,7 +632,7 @@ static void waiter_done(struct io_op *op, int32_t result)
 
 static int32_t wait_for(struct io *io, struct waiter *w)
 {
-    assert_false(w->done); /* never inside the call */
+    assert_false(w->done); /* The callback never runs inside the call. */
     for (uint32_t i = 0; i < TURNS_MAX && !w->done; i++)
         io_turn(io, 10000);
     assert_true(w->done);
@@ -671,7 +676,7 @@ static void test_files(void **state)
     assert_int_equal(wait_for(io, &w), 7);
     assert_memory_equal(back, "one two", 7);
     ops->read(io, &w.op, fd, back, 7, 1u << 20);
-    assert_int_equal(wait_for(io, &w), 0); /* past the end */
+    assert_int_equal(wait_for(io, &w), 0); /* This reads past the end of the file. */
     ops->read(io, &w.op, -1, back, 7, 0);
     assert_int_equal(wait_for(io, &w), -EBADF);
 
@@ -739,7 +744,8 @@ static void test_blocking_calls(void **state)
     assert_int_equal(ops->file_open(io, path, O_RDONLY, 0), -ENOENT);
     int fd = ops->file_open(io, path, O_RDWR | O_CREAT, 0600);
     assert_true(fd >= 0);
-    assert_int_equal(ops->file_mkdir(io, path), -EEXIST); /* there, but no directory */
+    /* The path exists, but is not a directory. */
+    assert_int_equal(ops->file_mkdir(io, path), -EEXIST);
     assert_int_equal(ops->file_pwrite(io, fd, "abcdef", 6, 10), 6);
     assert_int_equal(ops->file_size(io, fd), 16);
     assert_int_equal(ops->file_truncate(io, fd, 13), 0);

@@ -55,16 +55,16 @@ static void sync_dir(struct io *io, const char *path)
 #define FILE_BYTES 40000u
 
 struct model {
-    uint64_t
-        may[FILE_BYTES]; /* a bit per write (its number mod 64) that may show, newest included */
+    /* one bit for each write (its number mod 64) that may be visible, including the newest */
+    uint64_t may[FILE_BYTES];
     uint8_t newest[FILE_BYTES];
-    uint64_t size, size_min; /* as seen; surely there after a crash */
+    uint64_t size, size_min; /* the current size, and the size that surely survives a crash */
     uint32_t writes;
 };
 
 static uint8_t value_of(uint32_t write)
 {
-    return (uint8_t)(write + 1); /* 0 is the hole */
+    return (uint8_t)(write + 1); /* 0 stands for a hole. */
 }
 
 static void model_write(struct model *m, uint32_t offset, uint32_t len, bool dsync)
@@ -144,7 +144,8 @@ static void test_crash_keeps_what_was_synced(void **state)
     uint64_t lost = 0, kept = 0;
     for (uint64_t seed = 1; seed <= draws_usual_or_full(125, 2000); seed++)
         run_contents(seed, &lost, &kept);
-    assert_true(lost > draws_usual_or_full(62500, 1000000)); /* the dice do fall both ways */
+    /* Some unsynced writes must have been lost. */
+    assert_true(lost > draws_usual_or_full(62500, 1000000));
     assert_true(kept > draws_usual_or_full(62500, 1000000));
     assert_int_equal(mem_live_bytes(MEM_TEST), 0);
 }
@@ -186,7 +187,7 @@ static void test_writes_under_way_are_torn(void **state)
     assert_true(none > 100);
     assert_true(torn > 100);
     assert_true(inside_sector > 50);
-    assert_int_equal(wait_for(io, &w), sizeof data); /* the original never noticed */
+    assert_int_equal(wait_for(io, &w), sizeof data); /* The original machine is unaffected. */
     for (uint64_t seed = 0; seed < 100; seed++) {
         struct io_sim *after = io_sim_crash_copy(sim, seed);
         struct io *io2 = io_sim_open(after);
@@ -238,15 +239,17 @@ static void test_names_need_their_directory_synced(void **state)
         sync_dir(io, "/");
         put(io, "d/old", 'o');
         sync_dir(io, "d");
-        put(io, "d/new", 'n'); /* its bytes are synced, its name is not */
+        put(io, "d/new", 'n'); /* Its contents are synced, but its name is not. */
         assert_int_equal(io->ops->file_rename(io, "d/new", "d//old"), 0);
         assert_int_equal(get(io, "d/old"), 'n');
         put(io, "./d/more", 'm');
         io_sim_crash(sim);
-        char old = get(io, "d/old"); /* one or the other, never neither */
+        /* The file has the old or the new contents, and is never missing. */
+        char old = get(io, "d/old");
         assert_true(old == 'o' || old == 'n');
         assert_false(old == 'n' && exists(io, "d/new"));
-        if (exists(io, "d/more")) assert_int_equal(old, 'n'); /* in order */
+        /* Changes of a directory survive in order. */
+        if (exists(io, "d/more")) assert_int_equal(old, 'n');
         renamed += old == 'n';
         vanished += !exists(io, "d/more");
         stayed += exists(io, "d/more");
@@ -261,7 +264,7 @@ static void test_names_need_their_directory_synced(void **state)
 
 static void collect(void *ctx, const char *name)
 {
-    strcat(ctx, name); /* at most three names of one byte */
+    strcat(ctx, name); /* There are at most three names of one byte. */
 }
 
 static void test_names(void **state)
@@ -290,8 +293,9 @@ static void test_names(void **state)
     int fd = must_open(io, "x", O_RDONLY);
     assert_int_equal(ops->file_unlink(io, "x"), 0);
     char byte = 0;
-    assert_int_equal(ops->file_pread(io, fd, &byte, 1, 0), 1); /* open files outlive their names */
-    assert_int_equal(ops->file_pwrite(io, fd, &byte, 1, 0), -EBADF); /* read-only */
+    assert_int_equal(ops->file_pread(io, fd, &byte, 1, 0), 1); /* An open file outlives its name. */
+    /* The descriptor is read-only. */
+    assert_int_equal(ops->file_pwrite(io, fd, &byte, 1, 0), -EBADF);
     assert_int_equal(ops->file_close(io, fd), 0);
     assert_int_equal(ops->file_close(io, fd), -EBADF);
     int a = must_open(io, "d/g", O_RDWR), b = must_open(io, "d/g", O_RDWR);
@@ -321,9 +325,10 @@ static void test_completions_come_in_an_order_of_the_seed(void **state)
             w[i].op.done = waiter_done;
             io->ops->fdatasync(io, &w[i].op, fd);
         }
-        assert_int_equal(io_turn(io, 0), 0); /* no time passed */
+        assert_int_equal(io_turn(io, 0), 0); /* No time has passed. */
         uint64_t before = clock_mono_ns(io_sim_clock(sim));
-        uint32_t count = io_turn(io, -1); /* one, or those of the same microsecond */
+        /* The turn completes one request, or all that are due in the same microsecond. */
+        uint32_t count = io_turn(io, -1);
         assert_in_range(count, 1, 3);
         uint64_t took = clock_mono_ns(io_sim_clock(sim)) - before;
         assert_true(took >= 20000);
@@ -332,7 +337,8 @@ static void test_completions_come_in_an_order_of_the_seed(void **state)
             first[i] += w[i].done;
         io_sim_advance(sim, 2000);
         assert_int_equal(io_turn(io, 0), OPS - count);
-        assert_int_equal(io_turn(io, -1), 0); /* nothing under way: no endless sleep */
+        /* With nothing in flight, the turn does not sleep for ever. */
+        assert_int_equal(io_turn(io, -1), 0);
         before = clock_mono_ns(io_sim_clock(sim));
         int64_t wall = clock_wall_us(io_sim_clock(sim));
         assert_int_equal(io_turn(io, 700), 0);
@@ -399,7 +405,8 @@ static void test_nth_operation_fails(void **state)
     char c = 'c';
     io_sim_fault(sim, IO_SIM_WRITE, 3, -EIO, false);
     for (int i = 1; i <= 4; i++) {
-        assert_int_equal(io->ops->file_sync(io, fd), 0); /* not of the kind */
+        /* The fault applies to another kind of operation. */
+        assert_int_equal(io->ops->file_sync(io, fd), 0);
         assert_int_equal(io->ops->file_pwrite(io, fd, &c, 1, 0), i == 3 ? -EIO : 1);
     }
     assert_true(io_sim_heal(sim));
@@ -448,7 +455,7 @@ static void test_failed_sync_loses_for_good(void **state)
     assert_true(lost > 10);
 }
 
-/* What was written after a sync began is not covered by it, even if both end in the other order. */
+/* A sync does not cover a write that began after it, even if the write completes first. */
 static void test_sync_covers_what_was_before_it(void **state)
 {
     (void)state;
@@ -486,9 +493,11 @@ static void test_full_disk(void **state)
     int fd = must_open(io, "f", O_RDWR | O_CREAT);
     assert_int_equal(ops->file_pwrite(io, fd, data, 8192, 0), 8192);
     assert_int_equal(ops->file_pwrite(io, fd, data, 8192, 8192), 8192);
-    assert_int_equal(ops->file_pwrite(io, fd, data, 8192, 16384), 4096); /* as far as it goes */
+    /* The write is cut short where the disk is full. */
+    assert_int_equal(ops->file_pwrite(io, fd, data, 8192, 16384), 4096);
     assert_int_equal(ops->file_pwrite(io, fd, data, 1, 20480), -ENOSPC);
-    assert_int_equal(ops->file_pwrite(io, fd, data, 8192, 0), 8192); /* blocks it has */
+    /* Overwriting allocated blocks still works. */
+    assert_int_equal(ops->file_pwrite(io, fd, data, 8192, 0), 8192);
     assert_int_equal(ops->file_truncate(io, fd, 4096), 0);
     struct waiter w = {.op.done = waiter_done};
     ops->fallocate(io, &w.op, fd, 4096, 12288);
@@ -497,7 +506,7 @@ static void test_full_disk(void **state)
     ops->fallocate(io, &w.op, fd, 0, 6 * 4096);
     assert_int_equal(wait_for(io, &w), -ENOSPC);
     assert_int_equal(ops->file_pread(io, fd, data, 10, 4090), 10);
-    assert_memory_equal(data, "\1\1\1\1\1\1\0\0\0\0", 10); /* cut off, then zeros */
+    assert_memory_equal(data, "\1\1\1\1\1\1\0\0\0\0", 10); /* The truncated bytes read as zeros. */
     assert_int_equal(ops->file_unlink(io, "f"), 0);
     assert_int_equal(ops->file_close(io, fd), 0);
     sync_dir(io, "");

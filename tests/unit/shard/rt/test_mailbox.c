@@ -42,10 +42,10 @@ static void test_random_lengths_and_batches(void **state)
             size_t reserve = rng_below(&rng, rng_below(&rng, 4) == 0 ? 1025 : 60);
             size_t room = mailbox_room(m);
             uint8_t *at = mailbox_reserve(m, reserve);
-            if (room >= reserve) assert_non_null(at); /* what surely fits does fit */
+            if (room >= reserve) assert_non_null(at); /* What mailbox_room() promises must fit. */
             if (at == NULL) break;
-            length[sent] =
-                reserve == 0 ? 0 : rng_below(&rng, reserve + 1); /* less than reserved is fine */
+            /* Pushing less than was reserved is allowed. */
+            length[sent] = reserve == 0 ? 0 : rng_below(&rng, reserve + 1);
             push_filled(m, at, sent, length[sent]);
             sent++;
         }
@@ -80,14 +80,14 @@ static void test_full_and_given_back(void **state)
     assert_int_equal(sent, 1024 / 112);
     assert_true(mailbox_room(m) < 100);
     assert_false(mailbox_pending(m));
-    assert_false(mailbox_next(m, &at, &len)); /* not published */
+    assert_false(mailbox_next(m, &at, &len)); /* The messages are not published yet. */
     assert_true(mailbox_publish(m));
     assert_false(mailbox_publish(m));
     assert_true(mailbox_next(m, &at, &len));
-    assert_null(mailbox_reserve(m, 100));     /* taken, not released */
-    assert_true(mailbox_release(m));          /* the producer may be waiting for it */
-    assert_false(mailbox_release(m));         /* nothing new */
-    assert_non_null(mailbox_reserve(m, 100)); /* but not pushed: given up */
+    assert_null(mailbox_reserve(m, 100));     /* The messages were read, but not released. */
+    assert_true(mailbox_release(m));          /* The producer may be waiting for this room. */
+    assert_false(mailbox_release(m));         /* Nothing more was released. */
+    assert_non_null(mailbox_reserve(m, 100)); /* This reservation is abandoned without a push. */
     assert_non_null(mailbox_reserve(m, 90));
     mailbox_push(m, 0);
     assert_true(mailbox_publish(m));
@@ -101,7 +101,8 @@ static void test_full_and_given_back(void **state)
     assert_false(mailbox_pending(m));
     assert_true(mailbox_release(m));
     assert_int_equal(mailbox_room(m), 256);
-    for (uint32_t i = 0; i < 20; i++) { /* nearly empty: nobody can be waiting */
+    /* The ring is nearly empty, so the producer cannot be waiting. */
+    for (uint32_t i = 0; i < 20; i++) {
         assert_non_null(mailbox_reserve(m, 100));
         mailbox_push(m, 100);
         assert_true(mailbox_publish(m));
@@ -127,7 +128,7 @@ static void test_a_producer_without_room_is_rung_for(void **state)
             if (rng_below(&rng, 4) == 0) (void)mailbox_publish(m);
             if (rng_below(&rng, 4) == 0 && mailbox_next(m, &at, &len)) (void)mailbox_release(m);
         }
-        (void)mailbox_publish(m); /* and now it sleeps */
+        (void)mailbox_publish(m); /* After this the producer sleeps. */
         bool rung = false;
         while (mailbox_pending(m)) {
             for (uint64_t take = 1 + rng_below(&rng, 30); take > 0; take--)
@@ -149,7 +150,8 @@ static uint64_t ring_bytes(uint64_t bytes)
     return HEAD + ((bytes + 7) & ~UINT64_C(7));
 }
 
-/* What a message from `tail` on takes: what it leaves unused at the end of the ring, too. */
+/* Returns the ring bytes that a message at `tail` takes, including those that it skips at the end
+ * of the ring. */
 static uint64_t span_of(uint64_t tail, uint64_t bytes)
 {
     uint64_t to_end = RING - tail % RING, need = ring_bytes(bytes);
@@ -200,28 +202,28 @@ static void test_spare_to_the_byte(void **state)
     struct mailbox *m = mailbox_new(RING);
     void *at;
     size_t len;
-    assert_true(mailbox_has_spare(m, 1024)); /* 1,032 of the 1,536 */
+    assert_true(mailbox_has_spare(m, 1024)); /* This takes 1,032 of the 1,536 spare bytes. */
     assert_non_null(mailbox_reserve(m, 1024));
     mailbox_push(m, 1024);
-    assert_true(mailbox_has_spare(m, 496)); /* and 504: to the last of them */
+    assert_true(mailbox_has_spare(m, 496)); /* This takes exactly the remaining 504. */
     assert_false(mailbox_has_spare(m, 497));
-    assert_non_null(mailbox_reserve(m, 1024)); /* for others there is room */
+    assert_non_null(mailbox_reserve(m, 1024)); /* Messages that are not optional still fit. */
     mailbox_push(m, 1024);
     assert_false(mailbox_has_spare(m, 0));
     assert_true(mailbox_publish(m));
     while (mailbox_next(m, &at, &len))
         ;
-    assert_false(mailbox_has_spare(m, 0)); /* taken, not released */
+    assert_false(mailbox_has_spare(m, 0)); /* The messages were read, but not released. */
     mailbox_release(m);
-    assert_true(
-        mailbox_has_spare(m, 1024)); /* the copy of the other side's position is refreshed */
+    /* The producer refreshes its copy of the consumer's position. */
+    assert_true(mailbox_has_spare(m, 1024));
     assert_non_null(mailbox_reserve(m, 1000));
-    mailbox_push(m, 1000); /* 1,024 from the end */
+    mailbox_push(m, 1000); /* This leaves 1,024 bytes before the end. */
     assert_true(mailbox_publish(m));
     assert_true(mailbox_next(m, &at, &len));
     mailbox_release(m);
-    assert_true(mailbox_has_spare(m, 1016));  /* up to the end of the ring */
-    assert_false(mailbox_has_spare(m, 1017)); /* 1,024 left unused and 1,032 */
+    assert_true(mailbox_has_spare(m, 1016));  /* This fits exactly up to the end of the ring. */
+    assert_false(mailbox_has_spare(m, 1017)); /* This would skip 1,024 bytes and take 1,032. */
     mailbox_free(m);
 }
 
@@ -237,8 +239,8 @@ static void test_what_is_spare_is_nobodys_room(void **state)
     void *at;
     size_t len;
     for (uint32_t round = 0; round < 2000; round++) {
-        uint32_t owed =
-            CREDIT; /* all of it is asked for, then answered with nobody taking anything */
+        /* All the credit is used for requests, whose answers must fit although none is read. */
+        uint32_t owed = CREDIT;
         while (owed > 0) {
             size_t bytes = rng_below(&rng, 4097);
             if (rng_below(&rng, 4) > 0 && mailbox_has_spare(m, bytes)) {
@@ -279,7 +281,7 @@ static void *echo(void *arg)
         while (mailbox_room(p->back) >= 8 && mailbox_next(p->there, &at, &len)) {
             uint32_t number = 0;
             memcpy(&number, at, 4);
-            if (number != got) return NULL; /* the other side sees the wrong sum */
+            if (number != got) return NULL; /* The other side then sees a wrong sum. */
             check_filled((uint8_t *)at + 8, number, len - 8);
             uint8_t *answer = mailbox_reserve(p->back, 8);
             memcpy(answer, &number, 4);
@@ -381,27 +383,27 @@ static void test_only_what_was_touched_is_used_and_it_goes_back(void **state)
     assert_false(is_resident(first + (512 << 10)));
     mailbox_rest(m);
     mailbox_rest(m);
-    assert_true(is_resident(first)); /* a page or two are not worth a call */
+    assert_true(is_resident(first)); /* A page or two are not worth a system call. */
     for (uint32_t i = 1; i < 8; i++)
         (void)send_and_take(m, i, 100000);
     mailbox_rest(m);
-    assert_true(is_resident(first)); /* it may go on */
+    assert_true(is_resident(first)); /* The ring is still in use. */
     uint8_t *last = mailbox_reserve(m, 100);
     push_filled(m, last, 8, 100);
     (void)mailbox_publish(m);
     mailbox_rest(m);
     mailbox_rest(m);
-    assert_true(is_resident(first)); /* one message was not taken */
+    assert_true(is_resident(first)); /* One message is still unread. */
     void *got = NULL;
     size_t len = 0;
     assert_true(mailbox_next(m, &got, &len));
     mailbox_rest(m);
-    check_filled(got, 8, len); /* nor was it released */
+    check_filled(got, 8, len); /* The message is read, but not yet released. */
     (void)mailbox_release(m);
     mailbox_rest(m);
     assert_false(is_resident(first));
     assert_false(is_resident(last));
-    for (uint32_t i = 9; i < 40; i++) /* more than once around */
+    for (uint32_t i = 9; i < 40; i++) /* This wraps around the ring more than once. */
         (void)send_and_take(m, i, 100000);
     mailbox_free(m);
 }

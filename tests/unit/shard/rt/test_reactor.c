@@ -22,7 +22,7 @@ struct stage {
     struct reactor r;
     char order[32];
     uint32_t steps;
-    uint32_t pending_for, expecting_for; /* answers "yes" so many times */
+    uint32_t pending_for, expecting_for; /* The handler returns true this many times. */
     struct timer timer;
     struct task task;
     struct io_op op;
@@ -144,7 +144,7 @@ static void test_sleeps_until_the_timer(void **state)
     reactor_arm(&stage->r, &stage->timer, 5);
     assert_int_equal(slept_us(), 5000);
     assert_string_equal(stage->order, "PPT");
-    io_sim_advance(stage->sim, 700); /* the pass took its time: the sleep is the shorter for it */
+    io_sim_advance(stage->sim, 700); /* Time spent in the iteration shortens the sleep. */
     reactor_turn(&stage->r, false);
     reactor_arm(&stage->r, &stage->timer, 2);
     io_sim_advance(stage->sim, 400);
@@ -162,17 +162,16 @@ static void test_what_keeps_it_awake(void **state)
     assert_int_equal(slept_us(), 0);
     task_wake(&stage->r.tasks, &stage->task);
     assert_int_equal(slept_us(), 0);
-    assert_int_equal(slept_us(), 0); /* the pass that sends what the task answered */
+    /* The next iteration sends the task's replies, so there is no sleep. */
+    assert_int_equal(slept_us(), 0);
     io_wake(stage->io);
     assert_int_equal(slept_us(), 0);
-    uint64_t slept =
-        0; /* the wheel may ask to look again on the way: how often is bounded by its levels */
+    uint64_t slept = 0; /* The wheel may wake up early, at most once for each of its levels. */
     for (uint32_t i = 0; i < 4 && slept < 50000; i++)
         slept += slept_us();
     assert_int_equal(slept, 50000);
     assert_int_equal(stage->order[stage->steps - 1], 'T');
-    assert_int_equal(slept_us(),
-                     1000000); /* with nothing to wait for it looks around once a second */
+    assert_int_equal(slept_us(), 1000000); /* An idle reactor wakes once a second. */
     int fd = stage->io->ops->file_open(stage->io, "f", O_RDWR | O_CREAT, 0600);
     stage->io->ops->fdatasync(stage->io, &stage->op, fd);
     assert_int_equal(slept_us(), 300);
@@ -198,7 +197,7 @@ static void test_iterations_are_measured(void **state)
     (void)state;
     stage->r.iteration_cpu_every = 1;
     reactor_turn(&stage->r, false);
-    assert_int_equal(stage->r.iteration_cpu.count, 0); /* no work */
+    assert_int_equal(stage->r.iteration_cpu.count, 0); /* The iteration had no work. */
     io_wake(stage->io);
     reactor_turn(&stage->r, false);
     assert_int_equal(stage->r.iteration_cpu.count, 1);
@@ -210,14 +209,15 @@ static void test_iterations_are_measured(void **state)
 
 /* ---- the run token */
 
-static struct io_rest real; /* what the reactor does around a sleep; the spies look at it */
+static struct io_rest real; /* the reactor's own callbacks around a sleep, which the spies wrap */
 static uint32_t rests;
 
 static void spy_leave(struct io_rest *rest)
 {
     assert_false(reactor_try_take(&stage->r, TOKEN_FREE));
     real.leave(rest);
-    assert_true(atomic_load(&stage->r.sleeping)); /* who finds it held has rung */
+    /* A thread that finds the token held must wake the reactor. */
+    assert_true(atomic_load(&stage->r.sleeping));
     assert_false(reactor_try_take(&stage->r, TOKEN_PAUSED));
     assert_true(reactor_try_take(&stage->r, TOKEN_FREE));
     assert_false(reactor_try_take(&stage->r, TOKEN_FREE));
@@ -241,7 +241,7 @@ static void test_the_token_is_free_in_sleep_only(void **state)
     stage->r.rest = (struct io_rest){.leave = spy_leave, .back = spy_back};
     reactor_turn(&stage->r, true);
     assert_int_equal(stage->r.sleeps, 1);
-    assert_int_equal(rests, 0); /* one that does not lend */
+    assert_int_equal(rests, 0); /* This reactor is not lendable. */
     stage->r.lendable = true;
     assert_false(reactor_try_take(&stage->r, TOKEN_FREE));
     reactor_turn(&stage->r, false);
@@ -252,7 +252,8 @@ static void test_the_token_is_free_in_sleep_only(void **state)
     assert_string_equal(stage->order, "PPP");
     reactor_turn(&stage->r, true);
     assert_int_equal(rests, 1);
-    assert_string_equal(stage->order, "PPPPB"); /* what was left for it while it slept */
+    /* It handles the work that was left for it while it slept. */
+    assert_string_equal(stage->order, "PPPPB");
 }
 
 static void stop_in_pass(void *ctx)
@@ -267,7 +268,7 @@ static void test_a_stopped_reactor_sleeps_again(void **state)
     stage->r.handler.pass = stop_in_pass;
     reactor_run(&stage->r);
     uint64_t sleeps = stage->r.sleeps;
-    reactor_turn(&stage->r, true); /* the bell of the stop itself */
+    reactor_turn(&stage->r, true); /* This turn consumes the wake of the stop. */
     reactor_turn(&stage->r, true);
     assert_true(stage->r.sleeps > sleeps);
 }
@@ -363,10 +364,10 @@ static void *core_main(void *arg)
             (struct reactor_handler){.ctx = c, .pass = core_pass, .pending = core_pending});
         c->r.iteration_cpu_every = 1;
     }
-    pthread_barrier_wait(&both_ready); /* the peer's reactor must be there before it is woken */
-    if (!c->failed) reactor_turn(&c->r, false); /* nobody wakes it for the first message */
+    pthread_barrier_wait(&both_ready); /* The peer's reactor must exist before it is woken. */
+    if (!c->failed) reactor_turn(&c->r, false); /* No wake announces the first message. */
     if (!c->failed) reactor_run(&c->r);
-    pthread_barrier_wait(&both_ready); /* and may be woken or stopped until here */
+    pthread_barrier_wait(&both_ready); /* Until here, the reactor may still be woken or stopped. */
     if (c->failed) return NULL;
     reactor_fini(&c->r);
     io_free(io);
@@ -399,7 +400,7 @@ static void ping_pong(enum io_kind kind)
                   (unsigned long long)(core[0].r.wakes_sent + core[1].r.wakes_sent));
     assert_true(core[0].trip_ns_max < UNWOKEN_US * 900);
     assert_true(core[0].r.sleeps + core[1].r.sleeps > 0);
-    assert_true(core[0].r.wakes_sent <= TRIPS); /* at most one per message */
+    assert_true(core[0].r.wakes_sent <= TRIPS); /* There is at most one wake for each message. */
     assert_true(core[1].r.wakes_sent <= TRIPS);
     mailbox_free(there);
     mailbox_free(back);
@@ -412,7 +413,7 @@ struct lent {
     struct reactor r;
     struct timer timer;
     enum io_kind kind;
-    uint64_t work, passes; /* plain: what the token protects */
+    uint64_t work, passes; /* These are not atomic, because the token protects them. */
     pthread_barrier_t ready;
     bool failed;
 };
@@ -448,7 +449,7 @@ static void *lent_main(void *arg)
     l->timer.fire = lent_fire;
     reactor_arm(&l->r, &l->timer, 1);
     reactor_run(&l->r);
-    pthread_barrier_wait(&l->ready); /* nobody touches it any more */
+    pthread_barrier_wait(&l->ready); /* After this, no other thread touches the reactor. */
     timer_cancel(l->r.timers, &l->timer);
     reactor_fini(&l->r);
     io_free(io);
@@ -466,7 +467,8 @@ static void lend(enum io_kind kind)
     pthread_barrier_wait(&l.ready);
     assert_false(l.failed);
     uint64_t until = clock_mono_ns(&clock_real) + 300000000;
-    for (uint32_t i = 0;; i++) { /* on a busy machine longer: until both have worked */
+    /* On a busy machine this runs longer, until both threads have worked. */
+    for (uint32_t i = 0;; i++) {
         if (clock_mono_ns(&clock_real) >= until + (passes_seen > 0 ? 0 : UNWOKEN_US * 1000)) break;
         if (reactor_try_take(&l.r, TOKEN_FREE)) {
             l.work++;

@@ -72,16 +72,17 @@ static void test_tcp_names(void **state)
     snprintf(want, sizeof want, "127.0.0.1:%u", sock_local_port(client));
     assert_string_equal(name, want);
     sock_peer_name(server, tiny, sizeof tiny);
-    assert_string_equal(tiny, "127.0"); /* cut, and terminated */
+    assert_string_equal(tiny, "127.0"); /* The name is truncated and terminated. */
     assert_true(sock_peer_is_loopback(server));
     sock_peer_name(listener, name, sizeof name);
-    assert_string_equal(name, "?:0"); /* nobody there */
+    assert_string_equal(name, "?:0"); /* The socket has no peer. */
     assert_false(sock_peer_is_loopback(listener));
     close(client);
     close(server);
     assert_int_equal(sock_listen_tcp("127.0.0.1", port, 8), -EADDRINUSE);
     close(listener);
-    listener = sock_listen_tcp("127.0.0.1", port, 8); /* at once, whatever TIME_WAIT is left */
+    /* The port can be reused at once, despite TIME_WAIT. */
+    listener = sock_listen_tcp("127.0.0.1", port, 8);
     assert_true(listener >= 0);
     close(listener);
 }
@@ -120,8 +121,8 @@ static void test_any_address(void **state)
 static void test_bad_addresses(void **state)
 {
     (void)state;
-    assert_int_equal(sock_listen_tcp("192.0.2.1", 0, 1),
-                     -EADDRNOTAVAIL); /* documentation only: not ours */
+    /* This address is reserved for documentation, so it is not local. */
+    assert_int_equal(sock_listen_tcp("192.0.2.1", 0, 1), -EADDRNOTAVAIL);
     assert_int_equal(sock_listen_tcp("300.1.1.1.example.invalid", 0, 1) < 0, 1);
     assert_true(sock_listen_tcp("", 0, 1) < 0);
     int any = sock_listen_tcp("localhost", 0, 1);
@@ -158,7 +159,8 @@ static void test_end_of_output(void **state)
     char got[8];
     static uint8_t flood[4 << 20];
     assert_int_equal(sock_unreceived_bytes(server), 0);
-    ssize_t sent = send(server, flood, sizeof flood, MSG_DONTWAIT); /* more than it takes unread */
+    /* This is more than the peer can buffer unread. */
+    ssize_t sent = send(server, flood, sizeof flood, MSG_DONTWAIT);
     assert_true(sent > 0);
     assert_true(sock_unreceived_bytes(server) > 0);
     for (ssize_t at = 0; at < sent;) {
@@ -173,11 +175,11 @@ static void test_end_of_output(void **state)
     wait_ready(client, POLLIN);
     assert_int_equal(read(client, got, sizeof got), 3);
     wait_ready(client, POLLIN);
-    assert_int_equal(read(client, got, sizeof got), 0); /* the end */
+    assert_int_equal(read(client, got, sizeof got), 0); /* The client reads EOF. */
     for (uint32_t i = 0; i < 6000 && sock_unreceived_bytes(server) > 0; i++)
-        usleep(10000); /* the receipt may come late */
+        usleep(10000); /* The acknowledgement may come late. */
     assert_int_equal(sock_unreceived_bytes(server), 0);
-    assert_int_equal(write(client, "late", 4), 4); /* the other way is still open */
+    assert_int_equal(write(client, "late", 4), 4); /* The other direction is still open. */
     wait_ready(server, POLLIN);
     assert_int_equal(read(server, got, sizeof got), 4);
     assert_int_equal(sock_unreceived_bytes(-1), 0);
@@ -198,11 +200,12 @@ static void test_unix(void **state)
     assert_int_equal(stat(path, &st), 0);
     assert_int_equal(st.st_mode & 0777, 0750);
     assert_int_equal(sock_listen_unix(path, 0700, SOCK_GROUP_SAME, 8),
-                     -EADDRINUSE); /* somebody answers there */
+                     -EADDRINUSE); /* Another listener answers at that path. */
     snprintf(want, sizeof want, "%s:0", path);
     sock_local_name(listener, name, sizeof name);
     assert_string_equal(name, want);
-    int again = accept4(listener, NULL, NULL, SOCK_CLOEXEC); /* the question just asked */
+    /* Accept the connection with which that was probed. */
+    int again = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
     assert_true(again >= 0);
     sock_peer_name(again, name, sizeof name);
     assert_string_equal(name, want);
@@ -210,14 +213,14 @@ static void test_unix(void **state)
     assert_int_equal(sock_local_port(again), 0);
     close(again);
     close(listener);
-    listener =
-        sock_listen_unix(path, 0, getegid(), 8); /* left behind by a dead process: taken over */
+    /* A socket that a dead process left behind is replaced. */
+    listener = sock_listen_unix(path, 0, getegid(), 8);
     assert_true(listener >= 0);
     close(listener);
     assert_int_equal(unlink(path), 0);
     int file = open(path, O_CREAT | O_RDWR, 0600);
     assert_int_equal(sock_listen_unix(path, 0, SOCK_GROUP_SAME, 8),
-                     -EADDRINUSE); /* no socket: not ours to remove */
+                     -EADDRINUSE); /* A file that is not a socket is never removed. */
     close(file);
     assert_int_equal(unlink(path), 0);
     assert_int_equal(rmdir(dir), 0);

@@ -55,7 +55,7 @@ static void test_each_once_until_done(void **state)
                   b = {.t.run = work, .left = 1, .takes_us = 20};
     task_wake(&q, &a.t);
     task_wake(&q, &b.t);
-    task_wake(&q, &a.t); /* idempotent */
+    task_wake(&q, &a.t); /* Waking twice is harmless. */
     assert_int_equal(q.count, 2);
     assert_true(task_run(&q, 200));
     assert_int_equal(a.runs, 1);
@@ -92,7 +92,7 @@ static void test_total_is_kept_and_nobody_starves(void **state)
         assert_int_equal(w[i].budget_seen, TASK_SLICE_US);
     }
     w[0].takes_us = 0;
-    (void)task_run(&q, 30); /* less than a slice is left: that is the budget */
+    (void)task_run(&q, 30); /* With less than a slice left, the rest is the task's budget. */
     assert_int_equal(w[0].budget_seen, 30);
 }
 
@@ -107,7 +107,7 @@ static void test_tasks_wake_each_other(void **state)
     task_wake(&q, &a.t);
     task_wake(&q, &self.t);
     assert_true(task_run(&q, 200));
-    assert_int_equal(b.runs, 0); /* its turn comes in the next call */
+    assert_int_equal(b.runs, 0); /* Its turn comes in the next call. */
     assert_int_equal(self.runs, 1);
     assert_true(task_run(&q, 200));
     assert_int_equal(b.runs, 1);

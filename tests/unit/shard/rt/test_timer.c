@@ -16,7 +16,7 @@
 
 struct probe {
     struct timer t;
-    uint64_t order; /* of arming */
+    uint64_t order; /* the order in which it was armed */
     bool armed;
 };
 static struct probe probe[TIMERS];
@@ -45,8 +45,10 @@ static void on_fire(struct timer *t)
     assert_true(p->armed);
     assert_false(timer_armed(t));
     assert_true(t->at_ms <= now_ms);
-    assert_true(t->at_ms >= last_at);                         /* in order of time, … */
-    assert_true(t->at_ms > last_at || p->order > last_order); /* … equal ones in order of arming */
+    /* Timers fire in the order of their times. */
+    assert_true(t->at_ms >= last_at);
+    /* Timers with equal times fire in the order of arming. */
+    assert_true(t->at_ms > last_at || p->order > last_order);
     last_at = t->at_ms;
     last_order = p->order;
     p->armed = false;
@@ -74,15 +76,15 @@ static void advance_to(uint64_t to_ms)
     for (uint32_t i = 0; i < TIMERS; i++) {
         assert_int_equal(probe[i].armed, timer_armed(&probe[i].t));
         if (!probe[i].armed) continue;
-        assert_true(probe[i].t.at_ms > now_ms); /* all that was due has fired */
+        assert_true(probe[i].t.at_ms > now_ms); /* Every timer that was due has fired. */
         if (probe[i].t.at_ms < next) next = probe[i].t.at_ms;
     }
     uint64_t wait = timer_wait_ms(wheel, now_ms);
     if (next == UINT64_MAX) {
         assert_true(wait == UINT64_MAX);
     } else {
-        assert_true(wait > 0);              /* no busy waiting … */
-        assert_true(wait <= next - now_ms); /* … and never too late */
+        assert_true(wait > 0);              /* The wait is never zero. */
+        assert_true(wait <= next - now_ms); /* The wait never passes the next timer. */
     }
 }
 
@@ -137,7 +139,7 @@ static void on_count(struct timer *t)
 static void on_rearm_now(struct timer *t)
 {
     count++;
-    timer_arm(wheel, t, t->at_ms); /* its time has passed */
+    timer_arm(wheel, t, t->at_ms); /* Its time has already passed. */
 }
 
 static void on_rearm_periodic(struct timer *t)

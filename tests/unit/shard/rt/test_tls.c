@@ -55,7 +55,7 @@ static void side_send(struct side *s, struct bytes text)
     if (s->rc == RC_OK) s->rc = tls_send(s->tls, text, &s->out, &s->why);
 }
 
-/* What one side has written, in pieces of up to `most` bytes. */
+/* Delivers what one side has written, in pieces of up to `most` bytes. */
 static void carry(struct side *from, struct side *to, size_t most)
 {
     for (size_t at = 0; at < from->out.len;) {
@@ -64,8 +64,8 @@ static void carry(struct side *from, struct side *to, size_t most)
             to->rc =
                 tls_receive(to->tls, bytes_view(from->out.data + at, n), on_plain, to, &to->why);
         const char *why = NULL;
-        enum rc rc =
-            tls_send(to->tls, bytes_view(NULL, 0), &to->out, &why); /* answers, or an alert */
+        /* This collects handshake messages or an alert. */
+        enum rc rc = tls_send(to->tls, bytes_view(NULL, 0), &to->out, &why);
         if (to->rc == RC_OK) to->rc = rc;
         at += n;
     }
@@ -102,7 +102,8 @@ static void test_bytes_both_ways(void **state)
         assert_true(tls_ready(client.tls));
         assert_true(tls_ready(server.tls));
         side_send(&client, bytes_view(big, size));
-        assert_null(memmem(client.out.data, client.out.len, big + 1000, 100)); /* sealed */
+        /* The plaintext does not appear on the wire. */
+        assert_null(memmem(client.out.data, client.out.len, big + 1000, 100));
         carry(&client, &server, pieces[i]);
         assert_true(bytes_equal(buf_bytes(&server.got), bytes_view(big, size)));
         side_send(&server, BYTES_LIT("short"));
@@ -124,7 +125,8 @@ static bool fail_elsewhere(void *ctx, struct bytes text)
     return on_plain(ctx, text);
 }
 
-/* What a callback does may leave errors of another session: they say nothing about this one. */
+/* A callback may leave errors of another session in OpenSSL's queue. They must not affect this
+ * session. */
 static void test_errors_of_others(void **state)
 {
     (void)state;
@@ -176,7 +178,8 @@ static void test_names(void **state)
     struct names names = {""};
     side_open(&client, without, false);
     side_open(&server, with, true);
-    tls_each_name(client.tls, TLS_DNS | TLS_URI, add_name, &names); /* not yet */
+    /* No names are known before the handshake. */
+    tls_each_name(client.tls, TLS_DNS | TLS_URI, add_name, &names);
     assert_string_equal(names.text, "");
     shake(&client, &server, SIZE_MAX);
     tls_each_name(client.tls, TLS_DNS | TLS_URI, add_name, &names);
@@ -186,7 +189,7 @@ static void test_names(void **state)
     assert_string_equal(names.text, "");
     side_close(&client);
     side_close(&server);
-    tls_context_free(with); /* sessions are gone; and in the other order, too */
+    tls_context_free(with); /* The context can be freed before or after its sessions. */
     tls_context_free(without);
     certs_close(&certs);
 }
@@ -223,7 +226,8 @@ static void test_certificates_that_are_refused(void **state)
     struct cert other = certs_make(&strange, "DNS:a", 3600, NULL);
     struct tls_context *c_good = context(&good, certs.ca);
     struct tls_context *c_over = context(&over, certs.ca);
-    struct tls_context *c_other = context(&other, certs.ca); /* trusts ours, but is not ours */
+    /* This peer trusts our CA, but has a certificate from another. */
+    struct tls_context *c_other = context(&other, certs.ca);
     expect_refused(c_other, c_good, true, "unable to get local issuer certificate");
     expect_refused(c_good, c_other, false, "unable to get local issuer certificate");
     expect_refused(c_over, c_good, true, "certificate has expired");
@@ -299,7 +303,7 @@ static void test_files(void **state)
     struct tls_context *c = NULL;
     assert_int_equal(tls_context_new(&f, &c, why, sizeof why), RC_OK);
     tls_context_free(c);
-    f.key_pass = NULL; /* asks nobody */
+    f.key_pass = NULL; /* A missing passphrase is never prompted for. */
     expect_no_context(&f, b.key);
     f.key_pass = "wrong";
     expect_no_context(&f, b.key);
@@ -313,7 +317,7 @@ static void test_files(void **state)
     f.ca_file = "/nowhere.pem";
     expect_no_context(&f, "/nowhere.pem");
     f = good;
-    f.ca_dir = "/nowhere"; /* with the file, and alone */
+    f.ca_dir = "/nowhere"; /* A missing folder is tried with a CA file, and without one. */
     expect_no_context(&f, "/nowhere");
     f.ca_file = NULL;
     expect_no_context(&f, "tls-ca-cert-dir /nowhere: No such file or directory");

@@ -1,6 +1,7 @@
-/* What scripts hand to our C functions. The first byte chooses: cjson, cmsgpack, struct, patterns, format, the translation of
- * source text. Checked: no bad access (sanitizers), an end in time, and that what was read and written again stays as it
- * is. For test_script_drawn and tests/fuzz/fuzz_script_libs.c. */
+/* Feeds arbitrary input to the C functions that scripts can call. The first byte chooses cjson,
+ * cmsgpack, struct, patterns, format or the translation of source text. Each must finish in time
+ * without a bad access, and decoded values must encode unchanged. test_script_drawn and
+ * tests/fuzz/fuzz_script_libs.c use it. */
 #ifndef MOON_TESTS_SCRIPT_LIBS_H
 #define MOON_TESTS_SCRIPT_LIBS_H
 

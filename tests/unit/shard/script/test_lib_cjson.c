@@ -121,7 +121,7 @@ static void test_cases(void **state)
     cases_check(cases, COUNT_OF(cases));
 }
 
-/* What a script sets is gone when it has ended; each table of cjson.new() has its own. */
+/* A script's settings end with the script, and each table from cjson.new() has its own. */
 static const struct case_of_redis settings[] = {
     CASE("return cjson.encode({[11]=1})",
          "-ERR user_script:1: Cannot serialise table: excessively sparse array"),

@@ -157,7 +157,7 @@ static void test_arguments(void **state)
 static void test_bounds(void **state)
 {
     (void)state;
-    /* Of itself: the inner end is an error, the reply as a whole is one of 1001 levels. */
+    /* A table that contains itself gives a reply of 1001 levels, with an error innermost. */
     struct bytes deep = run(f, "EVAL", "local t = {} t[1] = t return t", "0");
     assert_int_equal(deep.data[0], '*');
     assert_non_null(memmem(deep.data, deep.len, "-ERR reached lua stack limit", 28));
@@ -167,7 +167,7 @@ static void test_bounds(void **state)
         run(f, "EVAL", "local function g() return 1 + g() end return g()", "0");
     assert_non_null(memmem(deep_call.data, deep_call.len, "stack overflow", 14));
     lua_gc(f->shard.script->lua, LUA_GCCOLLECT);
-    script__bytes_max = 64u << 20; /* the same sooner */
+    script__bytes_max = 64u << 20; /* A lower limit gives the same result sooner. */
     struct bytes oom = run(f, "EVAL", "local s = 'x' while true do s = s .. s end", "0");
     assert_true(bytes_equal(oom, BYTES_LIT("-" NOT_ENOUGH_MEMORY "\r\n")));
     oom = run(f, "EVAL", "local t = {} while true do t[#t + 1] = ('x'):rep(100000) .. #t end", "0");
@@ -212,20 +212,20 @@ static void test_too_long(void **state)
         if (memmem(got.data, got.len, "killed by user", 14) == NULL)
             fail_msg("%s: %.*s", endless[i], (int)got.len, (const char *)got.data);
     }
-    /* What looked endless and is not. */
+    /* These scripts look endless, but are not. */
     expect(f, "$0\r\n\r\n", "EVAL", "return string.rep('', 4e15)", "0");
     expect(f, "*0\r\n", "EVAL",
            "local t = setmetatable({}, {__len = function() return 4e15 end}) "
            "table.insert(t, nil) table.remove(t) table.sort(t) return t",
            "0");
-    /* What has written goes on to its end. */
+    /* A script that has written runs to its end. */
     expect(f, "$4\r\ndone\r\n", "EVAL",
            "redis.call('args') for i = 1, 3000000 do end return 'done'", "0");
     f->shared.script_ms_max = 0;
     expect(f, ":5\r\n", "EVAL", "return 5", "0");
 }
 
-/* What a script has left is no used memory when it has ended. */
+/* A script's garbage does not count as used memory after it has ended. */
 static void test_garbage(void **state)
 {
     (void)state;
@@ -317,7 +317,7 @@ static void test_names_of_scripts(void **state)
     }
     expect(f, ":1\r\n", "EVALSHA", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "0");
     expect(f, "*1\r\n:0\r\n", "SCRIPT", "EXISTS",
-           "7f923f79fe76194c868d7e1d0820de36700eb649"); /* return 2 */
+           "7f923f79fe76194c868d7e1d0820de36700eb649"); /* This is the digest of "return 2". */
     expect(f, "+OK\r\n", "SCRIPT", "FLUSH");
     expect(f, "-NOSCRIPT No matching script. Please use EVAL.\r\n", "EVALSHA",
            "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "0");

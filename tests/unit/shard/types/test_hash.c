@@ -16,10 +16,10 @@
 
 struct run {
     struct record *r;
-    uint32_t value[FIELDS]; /* the model */
+    uint32_t value[FIELDS]; /* the model of the hash */
     uint64_t count;
     struct rng rng;
-    uint32_t fields; /* drawn from so many */
+    uint32_t fields; /* the number of distinct fields to draw from */
     uint32_t fail_one_in;
 };
 

@@ -14,7 +14,7 @@
 
 struct run {
     struct record *r;
-    uint32_t items[MOST]; /* the model */
+    uint32_t items[MOST]; /* the model of the list */
     uint64_t count;
     struct rng rng;
     uint64_t most;
@@ -218,7 +218,7 @@ static void test_encoding_by_bytes(void **state)
     (void)state;
     limits_set(0);
     uint8_t text[8192] = {0};
-    struct bytes element = bytes_view(text, 100); /* 103 as an entry */
+    struct bytes element = bytes_view(text, 100); /* Each element takes 103 bytes as an entry. */
     /* Redis: 7 bytes around the entries, and the new element counts by its length alone. */
     uint32_t most = (8192 - 7 - 100) / 103 + 1;
     struct record *r = with_elements(most, element);

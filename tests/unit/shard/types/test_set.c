@@ -14,11 +14,11 @@
 
 struct run {
     struct record *r;
-    bool there[MEMBERS]; /* the model */
+    bool there[MEMBERS]; /* the model of the set */
     uint64_t count;
     struct rng rng;
-    uint32_t members; /* drawn from so many */
-    bool integers;    /* of which only integers */
+    uint32_t members; /* the number of distinct members to draw from */
+    bool integers;    /* whether only integers are drawn */
     uint32_t fail_one_in;
 };
 
@@ -174,7 +174,7 @@ static void test_encodings_change_at_the_thresholds(void **state)
     assert_string_equal(value_encoding_name(r), "intset");
     add_and_expect(&r, "512", "hashtable");
     record_free(r);
-    r = with_integers(128, 0); /* no room for a 129th in a listpack */
+    r = with_integers(128, 0); /* A listpack has no room for a 129th member. */
     add_and_expect(&r, "a", "hashtable");
     record_free(r);
     r = with_integers(127, 0);
@@ -189,7 +189,7 @@ static void test_encodings_change_at_the_thresholds(void **state)
     record_free(r);
     type_limits.set_listpack_value = 3;
     r = with_integers(3, 999);
-    add_and_expect(&r, "a", "hashtable"); /* 1000 and 1001 are too long for a listpack */
+    add_and_expect(&r, "a", "hashtable"); /* 1000 and 1001 are too long for a listpack. */
     record_free(r);
     limits_set(0);
     assert_all_freed();

@@ -19,7 +19,7 @@ enum op { INTER, UNION, DIFF, OPS };
 struct model {
     struct record *sets[SETS_MAX];
     bool has[SETS_MAX][MEMBERS];
-    uint32_t members; /* drawn from so many */
+    uint32_t members; /* the number of distinct members to draw from */
     struct rng rng;
 };
 
@@ -67,7 +67,7 @@ static void model_free(struct model *m)
 /* A choice of sets, absent ones and repetitions among them. */
 struct choice {
     uint32_t count;
-    int32_t index[SETS_MAX]; /* -1: absent */
+    int32_t index[SETS_MAX]; /* -1 stands for a missing key. */
     const struct record *sets[SETS_MAX];
 };
 
@@ -179,7 +179,7 @@ static bool take_in_order(void *ctx, struct set_member *m, double score)
         const struct record *r = o->c->sets[o->set];
         if (r != NULL && set_iter_next(&o->it, o->tmp, &next)) {
             if (bytes_equal(next, set_member_text(m))) break;
-            bool before = false; /* what is passed over stood in a set before */
+            bool before = false; /* A member that is skipped must have been in an earlier set. */
             for (uint32_t i = 0; i < o->set; i++)
                 before |= o->c->sets[i] != NULL && set_has(o->c->sets[i], next);
             assert_true(before);
@@ -192,7 +192,7 @@ static bool take_in_order(void *ctx, struct set_member *m, double score)
     return true;
 }
 
-/* True: it was done in order. */
+/* Returns true if the members came in order. */
 static bool expect_in_order(const struct choice *c, uint32_t total)
 {
     struct in_order o = {.c = c};
@@ -227,7 +227,7 @@ static void test_against_arrays(void **state)
         }
     }
     limits_set(0);
-    assert_in_range(in_order, draws_of(100), draws_of(400)); /* both ways */
+    assert_in_range(in_order, draws_of(100), draws_of(400)); /* Both methods must have been used. */
 }
 
 /* Where many sets are gathered any allocation may fail, and then nothing was told. */
@@ -264,7 +264,7 @@ static void test_no_memory(void **state)
         many.sets[i] = large.sets[i] = m->sets[i];
     }
     expect_survives(m, &many, UNION);
-    expect_survives(m, &large, DIFF); /* one large set without five small ones */
+    expect_survives(m, &large, DIFF); /* Subtract five small sets from a large one. */
     model_free(m);
 }
 
@@ -324,7 +324,8 @@ static void test_new_like_another(void **state)
     expect_like(of_integers(512), "intset");
     expect_like(of_integers(513), "hashtable");
     struct record *r = of_integers(513);
-    while (set_len(r) > 512) /* a table for good, but its members would be an intset again */
+    /* The set stays a hash table, although its members would fit an intset again. */
+    while (set_len(r) > 512)
         assert_true(set_remove(&r, BYTES_LIT("7")) || set_remove(&r, BYTES_LIT("8")));
     expect_like(r, "intset");
     r = of_integers(127);
@@ -357,10 +358,10 @@ static void test_new_result(void **state)
 {
     (void)state;
     expect_result(0, "intset");
-    expect_result(512, "intset"); /* perhaps of integers */
+    expect_result(512, "intset"); /* The result may consist of integers. */
     expect_result(513, "hashtable");
     type_limits.set_listpack_entries = 1000;
-    expect_result(600, "intset"); /* perhaps a listpack of names */
+    expect_result(600, "intset"); /* The result may be a listpack of strings. */
     expect_result(1001, "hashtable");
     limits_set(0);
     assert_all_freed();

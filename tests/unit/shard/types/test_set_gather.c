@@ -109,7 +109,7 @@ static void assert_sorted(const struct gather *g, uint32_t count, double sum)
     assert_true(sum == 0);
 }
 
-/* `runs` runs in order, one after the other; `noise` entries in a thousand lie anywhere. */
+/* Sorts `runs` sorted runs in a row, in which `noise` entries in a thousand are out of place. */
 static void sort_case(uint64_t seed, uint32_t count, uint32_t runs, uint32_t noise)
 {
     struct rng rng;
@@ -141,7 +141,7 @@ static void test_sort(void **state)
     }
     struct gather g;
     assert_true(gather_init(&g, 0, false));
-    assert_true(gather_sort(&g)); /* nothing */
+    assert_true(gather_sort(&g)); /* An empty input sorts too. */
     assert_freed(&g);
 }
 
@@ -155,7 +155,7 @@ static void test_infinities_and_zeros(void **state)
         append(&g, scores[i], i);
     assert_true(gather_sort(&g));
     assert_true(g.entries[0].score == -(double)INFINITY);
-    for (uint32_t i = 2; i < 5; i++) /* the two zeros are one score */
+    for (uint32_t i = 2; i < 5; i++) /* 0 and -0 are the same score. */
         assert_true(bytes_compare(gather_member(&g.entries[i - 1]), gather_member(&g.entries[i])) <
                     0);
     assert_true(g.entries[5].score == 3);

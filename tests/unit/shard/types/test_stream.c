@@ -33,7 +33,7 @@ static struct stream *stream_in(const struct run *run)
 
 static uint32_t pairs_of(uint32_t n)
 {
-    return n % 5 == 0 ? 1 + n % PAIRS_MAX : 2; /* most have the same fields */
+    return n % 5 == 0 ? 1 + n % PAIRS_MAX : 2; /* Most entries have the same fields. */
 }
 
 static struct bytes text_at(uint32_t n, uint32_t i, uint8_t out[TEXT_MAX])
@@ -211,7 +211,8 @@ static void test_pending_against_an_array(void **state)
 {
     (void)state;
     static const char *const names[] = {"a", "b", ""};
-    uint32_t *owner = mem_zalloc(MEM_TEST, MOST * sizeof *owner); /* 0: nobody; else 1 + name */
+    /* 0 if the entry has no consumer, otherwise 1 plus the consumer's number */
+    uint32_t *owner = mem_zalloc(MEM_TEST, MOST * sizeof *owner);
     struct run *run = start(7, 0);
     type_limits.stream_node_entries = 100;
     fill(run, 1000);
@@ -274,7 +275,8 @@ static void test_nodes_come_back(void **state)
         stream_node_at(at, &n);
         assert_int_equal(stream_try_add_node(stream_of(r), &n), RC_OK);
     }
-    assert_int_equal(stream_try_add_node(stream_of(r), &n), RC_CORRUPT); /* not behind the others */
+    /* The node's IDs do not follow those of the others. */
+    assert_int_equal(stream_try_add_node(stream_of(r), &n), RC_CORRUPT);
     stream_of(r)->added = s->added;
     stream_of(r)->last = s->last;
     stream_of(r)->max_deleted = s->max_deleted;

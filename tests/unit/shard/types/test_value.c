@@ -118,7 +118,8 @@ static void check_slices(enum value_type t, uint32_t count, struct record *r)
         slices++;
         if (record_is_full(copy)) assert_true(value_bytes(copy) > 0);
     }
-    assert_true(slices <= 2 * (cost / 7 + 2)); /* sorted sets go through tree and table */
+    /* A sorted set is freed through both its tree and its table. */
+    assert_true(slices <= 2 * (cost / 7 + 2));
     assert_true(record_is_full(r) || slices == 1);
 }
 
@@ -136,7 +137,7 @@ static void check_prefetch(enum value_type t, uint32_t count, struct record *r)
         uint64_t hash = hash_bytes(text_of(n, text));
         value_prefetch_bucket(r, hash);
         if (value_prefetch_item(r, hash)) {
-            assert_true(record_is_full(r)); /* only tables have overflows */
+            assert_true(record_is_full(r)); /* Only hash tables have overflow buckets. */
             value_prefetch_overflow(r, hash);
         }
     }

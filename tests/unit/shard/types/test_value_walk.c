@@ -18,7 +18,7 @@
 
 struct seeing {
     struct value_walk walk;
-    uint32_t values[NAMES]; /* 0: not there; else what it had */
+    uint32_t values[NAMES]; /* the value that each name had, or 0 if it was absent */
     uint32_t count;
 };
 
@@ -44,7 +44,7 @@ static void see(struct value_walk *w, void *const *nodes, uint32_t count)
     }
 }
 
-/* value 0: removed. */
+/* A value of 0 removes the name. */
 static void put(struct record **r, uint32_t *model, uint32_t name, uint32_t value)
 {
     char n[16], v[16];

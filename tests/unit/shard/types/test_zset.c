@@ -25,7 +25,7 @@ struct run {
     uint64_t count;
     struct rng rng;
     uint32_t members;
-    uint32_t scores; /* kinds of scores, see draw_score */
+    uint32_t scores; /* the kind of scores; see draw_score() */
     uint32_t fail_one_in;
 };
 
@@ -55,7 +55,7 @@ static void model_remove(struct run *run, uint64_t at, uint64_t count)
 static void model_put(struct run *run, uint32_t n, double score)
 {
     int64_t old = model_find(run, n);
-    if (old >= 0 && run->order[old].score == score) return; /* 0 and -0 are the same score */
+    if (old >= 0 && run->order[old].score == score) return; /* 0 and -0 are the same score. */
     if (old >= 0) model_remove(run, (uint64_t)old, 1);
     struct entry e = {score, n};
     uint64_t at = 0;
@@ -197,7 +197,7 @@ static void put(struct run *run, uint32_t n)
     disarm_fault(armed, result != -1);
     if (result == -1) return;
     assert_int_equal(result, old < 0);
-    if (record_encoding(run->r) == ENC_LISTPACK) score += 0.0; /* which keeps no -0 */
+    if (record_encoding(run->r) == ENC_LISTPACK) score += 0.0; /* A listpack does not keep -0. */
     model_put(run, n, score);
 }
 

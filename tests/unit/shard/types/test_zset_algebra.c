@@ -19,7 +19,7 @@
 enum op { UNION, INTER, DIFF, OPS };
 
 struct model {
-    struct record *sources[SOURCES_MAX]; /* the last two are sets */
+    struct record *sources[SOURCES_MAX]; /* The last two sources are plain sets. */
     bool has[SOURCES_MAX][MEMBERS];
     double score[SOURCES_MAX][MEMBERS];
     uint64_t len[SOURCES_MAX];
@@ -80,7 +80,7 @@ static void model_free(struct model *m)
 
 struct choice {
     uint32_t count;
-    int32_t index[SOURCES_MAX]; /* -1: absent */
+    int32_t index[SOURCES_MAX]; /* -1 stands for a missing key. */
     struct zset_source sources[SOURCES_MAX];
     enum zset_aggregate how;
 };
@@ -261,7 +261,7 @@ static void test_no_memory(void **state)
     model_free(m);
 }
 
-/* What the model says as well, said aloud. */
+/* Spells out the cases of NaN, which the model also covers. */
 static void test_what_is_no_number(void **state)
 {
     (void)state;

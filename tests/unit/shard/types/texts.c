@@ -20,7 +20,7 @@ static struct bytes string_of(uint32_t n, uint8_t out[TEXT_MAX])
     if (n % 128 == 3) len = 4090 + n % 100;
     memset(out, (int)(n * 37 % 256), len);
     memcpy(out, &n, sizeof n);
-    out[3] |= 0x80; /* no digits */
+    out[3] |= 0x80; /* The string must not look like a number. */
     return bytes_view(out, len);
 }
 

@@ -20,7 +20,7 @@ static uint32_t below(uint32_t bound)
     return (uint32_t)rng_below(&rng, bound);
 }
 
-/* Of what is saved, and of the edges of the hub. */
+/* Hashes the saved graph and the edges of the hub. */
 static uint64_t digest_of(const struct graph_txn *t)
 {
     struct buf all;

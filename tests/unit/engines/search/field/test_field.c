@@ -46,7 +46,7 @@ static void test_docset(void **state)
     static bool in[DOCS];
     rng_seed(&rng, 1);
     for (uint32_t i = 0; i < 60000; i++) {
-        /* Dense in the first window, sparse behind it. */
+        /* The set is dense in the first window, and sparse after it. */
         uint32_t doc = (uint32_t)rng_below(&rng, i % 4 ? WINDOW_DOCS : DOCS);
         bool add = rng_below(&rng, i < 40000 ? 3 : 9) > 0 && i < 50000;
         if (add)
@@ -170,7 +170,7 @@ static void test_tags(void **state)
     static const char *const wanted[] = {"red", "green", "gre", "n", "dark green", "é", "nothing"};
     struct tags_opts opts = {.separator = ';', .fold = lower};
     struct tags *t = tags_new(&opts);
-    static uint8_t has[DOCS][2]; /* names + 1 */
+    static uint8_t has[DOCS][2]; /* the index of each name, plus 1 */
     static bool found[DOCS];
     rng_seed(&rng, 4);
     for (uint32_t round = 0; round < ROUNDS; round++) {
@@ -218,7 +218,7 @@ static void test_tags_that_change_under_a_query(void **state)
     assert_false(part_prepare(p, &bytes));
     p->ops->look(p, &w);
     assert_int_equal(w.bits[0], 2);
-    tags_remove(t, WINDOW_DOCS, BYTES_LIT("ab")); /* the tag goes with its last document */
+    tags_remove(t, WINDOW_DOCS, BYTES_LIT("ab")); /* The tag is removed with its last document. */
     tags_put(t, WINDOW_DOCS + 1, BYTES_LIT("ac"));
     assert_int_equal(p->ops->next(p, WINDOW_DOCS), WINDOW_DOCS);
     struct doc_window next = {.base = WINDOW_DOCS};

@@ -18,7 +18,7 @@ static struct text *text_of(const char *value)
     return t;
 }
 
-/* how NULL: marks only. */
+/* If `how` is NULL, the text is only highlighted, not summarized. */
 static void expect_shown(const char *value, const struct text_term *q, const struct summary *how,
                          const char *want)
 {
@@ -76,7 +76,7 @@ static void test_passages(void **state)
     expect_shown(value, WORD("w1"), &how, "<b>w1</b> w2 w3|");
     expect_shown(value, WORD("w99"), &how, "w97 w98 <b>w99</b>|");
     expect_shown("nothing here", WORD("w99"), &how, "nothing here");
-    /* What lies together is worth more than what comes first. */
+    /* Words that stand together outrank words that come first. */
     struct text_term both = {.how = TEXT_PHRASE, .text = BYTES_LIT("running w50"), .fields = 1};
     how.passages = 1;
     expect_shown(value, &both, &how, "w49 <b>w50</b> <b>Running</b> fast, 51|");

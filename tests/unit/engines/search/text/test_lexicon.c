@@ -158,7 +158,7 @@ static void test_fuzzy(void **state)
             uint32_t skip;
             bool is = fuzzy_matches(f, text_of(&word), &skip);
             assert_int_equal(is, distance(&like, &word) <= most);
-            struct entry next = draw(&rng); /* mostly with the same start, as words in order */
+            struct entry next = draw(&rng); /* Most words share their prefix, as sorted words do. */
             if (skip != 0) {
                 struct entry longer = word;
                 longer.len = (uint8_t)skip;

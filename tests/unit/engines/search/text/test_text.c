@@ -30,7 +30,7 @@ static const char *const vocabulary[] = {
 
 struct document {
     bool live;
-    uint32_t shard, number; /* where it is */
+    uint32_t shard, number; /* the document's location */
     char fields[FIELDS][VALUE_BYTES];
 };
 struct world {
@@ -49,7 +49,7 @@ struct meant {
 
 static void stem_of(struct world *w, const char *word, char *out)
 {
-    if (strlen(word) < 4) { /* too short for a form */
+    if (strlen(word) < 4) { /* The word is too short to be inflected. */
         memcpy(out, word, strlen(word) + 1);
         return;
     }
@@ -94,7 +94,7 @@ static uint32_t words_in(const struct document *d)
     return words;
 }
 
-/* What a word of a question means: itself, its stem, and the word that is the stem. */
+/* A query word matches itself, its stem, and the word that is its stem. */
 static uint32_t means_word(struct world *w, const char *word, bool stems, struct meant *out)
 {
     if (strcmp(word, "the") == 0) return 0;
@@ -160,7 +160,8 @@ static uint32_t means(struct world *w, const struct text_term *q, struct meant *
     return count;
 }
 
-/* Can the words of the phrase from `asked` on stand in this field, those before them standing from `low` to `high`? */
+/* Returns true if the phrase's words from `asked` on can occur in this field, given that the
+ * earlier words are at positions `low` to `high`. */
 static bool stands(struct world *w, const struct text_term *q, uint32_t field, char **asked,
                    uint32_t before, char *const *words, uint32_t low, uint32_t high)
 {
@@ -203,7 +204,8 @@ static bool has_phrase(struct world *w, const struct text_term *q, const struct 
             if (stands(w, q, f, asked, 0, words, 0, 0)) return true;
             continue;
         }
-        for (uint32_t i = 0; i < asked_count; i++) { /* anywhere, in whatever fields */
+        /* The words may occur anywhere, in any fields. */
+        for (uint32_t i = 0; i < asked_count; i++) {
             char *one[] = {asked[i], NULL};
             if (stands(w, q, f, one, 0, words, 0, 0)) somewhere |= 1u << i;
         }
@@ -211,7 +213,7 @@ static bool has_phrase(struct world *w, const struct text_term *q, const struct 
     return asked_count != 0 && somewhere == (1u << asked_count) - 1;
 }
 
-/* What each document scores; NAN: it does not match. */
+/* Computes each document's score, which is NAN if it does not match. */
 static void reference(struct world *w, const struct text_term *q, double *scores)
 {
     static struct meant meant[3 * COUNT_OF(vocabulary)];
@@ -476,7 +478,8 @@ static void test_pauses(void **state)
         p->ops->look(p, &w);
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
             found += (uint32_t)__builtin_popcountll(w.bits[i]);
-        for (uint32_t i = 0; i < WINDOW_DOCS && base < DOCS; i++) /* it has looked at them */
+        /* The query has already read these documents. */
+        for (uint32_t i = 0; i < WINDOW_DOCS && base < DOCS; i++)
             text_remove(t, base + i, 0,
                         i % 2 == 0 ? BYTES_LIT("even number") : BYTES_LIT("odd number"));
         text_put(t, end++, 0, BYTES_LIT("odd one out"));
@@ -509,7 +512,8 @@ static void test_memory_comes_back(void **state)
         take(w, &w->docs[i]);
     while (text_work(w->shards[0], 1000)) {
     }
-    assert_in_range(text_bytes(w->shards[0]), empty, empty + 32768); /* room to gather a document */
+    /* The index keeps a buffer for collecting one document. */
+    assert_in_range(text_bytes(w->shards[0]), empty, empty + 32768);
     uint64_t docs, words;
     text_totals(w->shards[0], &docs, &words);
     assert_int_equal(docs + words, 0);

@@ -1,4 +1,4 @@
-/* What text becomes, in the scripts and languages we know. */
+/* Tests how text is split into words, in the supported scripts and languages. */
 #include "engines/search/text/words.h"
 
 #include <ctype.h>
@@ -53,13 +53,14 @@ static void test_unicode(void **state)
 {
     (void)state;
     expect_words("Straße ÉCOLE ＦＵＬＬ ﬁn", "strasse|école|full|fin");
-    expect_words("e\xcc\x81", "é"); /* composed */
+    expect_words("e\xcc\x81", "é"); /* The accent is composed with its letter. */
     expect_words("«Привет», мир… “quoted”", "привет|мир|quoted");
     expect_words("a\xc2\xa0"
                  "b it’s",
                  "a|b|it|s");
     expect_words("ΣΊΣΥΦΟΣ", "σίσυφοσ");
-    expect_words("caf\xe9 CAF\xc9", "caf\xe9|caf\xc9"); /* not UTF-8: as it is */
+    /* Bytes that are not UTF-8 stay unchanged. */
+    expect_words("caf\xe9 CAF\xc9", "caf\xe9|caf\xc9");
 }
 
 static void test_without_spaces(void **state)
@@ -81,8 +82,9 @@ static void test_long(void **state)
     memcpy(text + 300, " b", 3);
     const char *words = words_of(text, WORDS_OF_DOCUMENT);
     assert_int_equal(strlen(words), WORD_BYTES_MAX + 2);
+    /* Each character has three bytes, and none may be cut in two. */
     for (uint32_t i = 0; i < 300; i += 3)
-        memcpy(text + i, "กขค", 3); /* three bytes a character: none is cut in two */
+        memcpy(text + i, "กขค", 3);
     assert_int_equal(strlen(words_of(text, WORDS_OF_DOCUMENT)), WORD_BYTES_MAX / 3 * 3 + 2);
 }
 
@@ -134,7 +136,8 @@ static void test_stems(void **state)
     assert_false(text_knows_language(BYTES_LIT("klingon")));
 }
 
-/* Any bytes: words lie in the text one behind the other, and a word folded again stays as it is. */
+/* For any input, the words must follow each other in the text, and folding a word twice must change
+ * nothing. */
 static void test_any_bytes(void **state)
 {
     (void)state;
@@ -151,7 +154,8 @@ static void test_any_bytes(void **state)
             memcpy(text + len, piece, strlen(piece));
             len += (uint32_t)strlen(piece);
         }
-        uint8_t *exact = mem_alloc(MEM_TEST, len + 1u); /* so that a read behind the end is seen */
+        /* The exact size lets ASan catch a read past the end. */
+        uint8_t *exact = mem_alloc(MEM_TEST, len + 1u);
         memcpy(exact, text, len);
         exact = mem_resize(MEM_TEST, exact, len + 1u, len == 0 ? 1 : len);
         struct words words;

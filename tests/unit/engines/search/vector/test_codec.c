@@ -62,7 +62,8 @@ static void test_rotation(void **state)
     }
 }
 
-/* What is lost to rounding, against the least that so many levels can lose of a normal variable; above 4 bits steps are even. */
+/* Compares the rounding error with the least possible error for a normal variable at that many
+ * levels. Above 4 bits the steps are uniform. */
 static void test_error(void **state)
 {
     (void)state;

@@ -141,7 +141,7 @@ static void test_filters(void **state)
     fill(&f, &r, 0, DOCS, 20);
     vfix_settle(&f);
     uint32_t right = 0;
-    static const uint8_t shares[] = {1, 10, 30, 60, 95}; /* in a hundred */
+    static const uint8_t shares[] = {1, 10, 30, 60, 95}; /* These are percentages. */
     for (uint32_t i = 0; i < COUNT_OF(shares) * 3; i++) {
         uint32_t share = shares[i / 3], kind = i % 3, want = DOCS * share / 100;
         uint64_t only[WORDS] = {0};
@@ -157,7 +157,7 @@ static void test_filters(void **state)
         q.only = only;
         q.docs_max = DOCS;
         q.only_count = want;
-        q.ef = 32; /* else all would be looked at, one by one */
+        q.ef = 32; /* Otherwise the search would scan all vectors. */
         uint32_t count = vfix_search(&f, &q, 10, hits, 10);
         for (uint32_t at = 0; at < count; at++)
             assert_true((only[hits[at].doc / 64] >> hits[at].doc % 64 & 1) != 0);
@@ -290,7 +290,7 @@ static void test_programs(void **state)
     }
 }
 
-/* Of the documents that were not copied, how many find themselves first. */
+/* Counts the documents, apart from the copies, that are their own nearest neighbour. */
 static uint32_t find_themselves(struct vfix *f, uint32_t from, uint32_t to)
 {
     uint32_t found = 0;
@@ -303,8 +303,8 @@ static uint32_t find_themselves(struct vfix *f, uint32_t from, uint32_t to)
     return found;
 }
 
-/* Copies of one vector, exact ones or nearly so, must not link to each other only: others would be lost behind them, a fifth of
- * all in a first model. */
+/* Exact or near copies of one vector must not link only to each other. Other vectors would become
+ * unreachable; in a first model, a fifth of them did. */
 static void test_near_equal(void **state)
 {
     (void)state;

@@ -18,8 +18,9 @@ struct shape {
     uint32_t dim;
     uint8_t bits;
     uint32_t groups;
-    float offset, apart, noise; /* of all from the origin, of the groups, in a group */
-    float lengths;              /* the deviation of their logarithm */
+    /* the distance of all vectors from the origin, between groups, and within a group */
+    float offset, apart, noise;
+    float lengths; /* the standard deviation of the logarithm of the lengths */
     bool needs_floats;
 };
 
@@ -36,7 +37,7 @@ static const struct shape shapes[] = {
     {"many lengths, in groups", VECTOR_IP, 64, 4, 40, 0, 1, 0.6f, 1.5f, false},
 };
 
-/* The rows behind `docs` are queries. */
+/* The rows after the first `docs` are queries. */
 static void draw(struct vfix *f, const struct shape *s, uint32_t docs, bool flat)
 {
     struct vector_opts opts = {.dim = s->dim,
@@ -98,7 +99,8 @@ static void test_graph_finds_them(void **state)
         struct vfix f;
         uint32_t docs = draws_usual_or_full(1500, 20000);
         draw(&f, &shapes[i], docs, false);
-        double found = recall(&f, docs < 2000 ? 24 : 0); /* else all would be looked at */
+        /* Otherwise the search would scan all vectors. */
+        double found = recall(&f, docs < 2000 ? 24 : 0);
         print_message("%s: %.3f, sampled %.3f, %u with floats\n", shapes[i].name, found,
                       vectors_recall(f.v), f.v->with_floats);
         assert_true(found > 0.85);

@@ -81,7 +81,8 @@ static void test_replaced_and_removed(void **state)
     vfix_close(&f);
 }
 
-/* No direction: at right angles to all, as far as the numbers go, whoever asks. */
+/* A zero vector has no direction, so it counts as orthogonal to every vector, as a query and as a
+ * document. */
 static void test_zeros(void **state)
 {
     (void)state;

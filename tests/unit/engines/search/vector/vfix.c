@@ -29,7 +29,7 @@ void vfix_close(struct vfix *f)
 static struct bytes row(void *ctx, uint32_t doc)
 {
     const struct vfix *f = ctx;
-    assert_true(f->has[doc]); /* nobody asks for a removed one */
+    assert_true(f->has[doc]); /* The index must never ask for a removed document. */
     return bytes_view(f->rows + (size_t)doc * f->opts.dim, sizeof(float) * f->opts.dim);
 }
 

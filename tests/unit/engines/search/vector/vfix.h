@@ -9,8 +9,8 @@
 struct vfix {
     struct vectors *v;
     struct vector_opts opts;
-    float *rows; /* docs_max * dim */
-    bool *has;   /* by document */
+    float *rows; /* This has docs_max * dim elements. */
+    bool *has;   /* whether each document exists */
     uint32_t docs_max;
 };
 void vfix_open(struct vfix *f, const struct vector_opts *opts, uint32_t docs_max);
@@ -18,13 +18,14 @@ void vfix_close(struct vfix *f);
 /* As the row of `doc` is now. */
 void vfix_put(struct vfix *f, uint32_t doc);
 void vfix_remove(struct vfix *f, uint32_t doc);
-void vfix_settle(struct vfix *f); /* all work done */
+void vfix_settle(struct vfix *f); /* Runs the background work to its end. */
 
 float normal(struct rng *r);
-/* A row around `center` (NULL: 0), with deviation `noise`. */
+/* Draws a row around `center`, or around the origin if that is NULL, with the deviation `noise`. */
 void vfix_draw(struct vfix *f, uint32_t doc, struct rng *r, const float *center, float noise);
 
-/* By float64 over all that `only` (NULL: all) lets through. Returns how many, the nearest first. */
+/* Finds the exact nearest neighbours in double precision among the documents in `only`, or all if
+ * that is NULL. Returns their number, and stores the nearest first. */
 uint32_t vfix_exact(const struct vfix *f, const float *query, const uint64_t *only,
                     struct vector_hit *out, uint32_t k);
 struct vector_query vfix_query(struct vfix *f, const float *query, uint32_t k);
