@@ -13,7 +13,7 @@ struct survey {
     struct members members;
     struct bytes *infos;        /* Each member's INFO, or empty if it does not answer. */
     struct buf problems, notes; /* Each line has an address, a tab and a sentence. */
-    bool told_of_votes;         /* All nodes see the same Raft log, so one finding is enough. */
+    bool votes_reported;        /* All nodes see the same Raft log, so one finding is enough. */
 };
 
 static void add_lines(struct buf *to, const struct member *m, struct buf *lines)
@@ -38,8 +38,8 @@ static void find_problems(struct survey *s, struct member *m, struct bytes info,
     fields_why_not_ready(info, &found);
     if (!readiness_only) findings_of_node(info, &found, &notes);
     size_t before = found.len;
-    if (!readiness_only && !s->told_of_votes) findings_of_votes(info, &found);
-    s->told_of_votes |= found.len > before;
+    if (!readiness_only && !s->votes_reported) findings_of_votes(info, &found);
+    s->votes_reported |= found.len > before;
     add_lines(&s->problems, m, &found);
     add_lines(&s->notes, m, &notes);
 }

@@ -109,8 +109,8 @@ void parts_enter_cluster(void)
 
 bool parts_owe(const struct worker *w)
 {
-    FOR_PARTS(p, owes)
-    if (p->owes(w)) return true;
+    FOR_PARTS(p, has_pending_work)
+    if (p->has_pending_work(w)) return true;
     return false;
 }
 

@@ -161,11 +161,11 @@ struct worker_part {
     void (*checkpoint)(struct worker *w, struct journal *checkpoint);
     void (*release_log)(void); /* Called just before the WAL directory is closed. */
 
-    /* The shutdown hooks, in order (stop.c). `owes` is true while the module has work in flight
+    /* The shutdown hooks, in order (stop.c). `has_pending_work` is true while the module has work in flight
      * that must finish before the WALs close. `close_files` runs after the WAL has closed and
      * before clients are disconnected, since a client may then start a new node on this
      * directory. `close` runs when no connection is left. */
-    part_asks *owes;
+    part_asks *has_pending_work;
     part_step *close_files, *close;
 };
 

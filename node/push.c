@@ -33,11 +33,11 @@ static struct push *make(struct worker *w, uint32_t to, push_hear *hear, size_t 
     if (atomic_fetch_add_explicit(&work->ahead, bytes, memory_order_relaxed) + bytes >
         PUSH_AHEAD_BYTES)
         w->pushes_behind = true;
-    w->owes_publish = true;
+    w->publish_due = true;
     return p;
 }
 
-void worker_tell(struct worker *w, uint32_t to, push_hear *hear, struct bytes body)
+void worker_notify(struct worker *w, uint32_t to, push_hear *hear, struct bytes body)
 {
     struct push *p = make(w, to, hear, body.len);
     if (body.len > 0) memcpy(p->body, body.data, body.len);
@@ -79,7 +79,7 @@ void push_let_go(struct worker *w, struct push *list)
     *work->ready_tail = list;
     while (*work->ready_tail != NULL)
         work->ready_tail = &(*work->ready_tail)->next;
-    w->owes_publish = true;
+    w->publish_due = true;
 }
 
 /* Each worker gets its pushes in one batch, so that it can merge those of one command into one
@@ -113,7 +113,7 @@ void push_publish(struct worker *w)
     work->made_tail = &work->made;
     if (made != NULL && !commit_wait_hold_pushes(w, made)) push_let_go(w, made);
     if (work->ready != NULL) send_ready(work);
-    w->owes_publish = false;
+    w->publish_due = false;
 }
 
 /* ---- Delivering pushes, on the target worker */

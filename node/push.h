@@ -2,7 +2,7 @@
  * notifications, client tracking and MONITOR.
  *
  *   conn_push(w, &to, wire)         // to one connection on any worker
- *   worker_tell(w, to, hear, body)  // once per worker; hear() calls conn_push_here()
+ *   worker_notify(w, to, hear, body)  // once per worker; hear() calls conn_push_here()
  *
  * w is the worker on whose shard or connection the event happened, and the caller must hold w's
  * run token. A push is never refused and never blocks the caller.
@@ -29,11 +29,11 @@
 /* Sends a copy of `wire`, whole messages in the connection's protocol. They are dropped if the
  * connection has closed. */
 void conn_push(struct worker *w, const struct for_conn *to, struct bytes wire);
-/* worker_tell() runs hear() on the thread of worker `to`, between two commands, with a copy of
+/* worker_notify() runs hear() on the thread of worker `to`, between two commands, with a copy of
  * body. */
 typedef void push_hear(struct worker *w, struct bytes body);
-void worker_tell(struct worker *w, uint32_t to, push_hear *hear, struct bytes body);
-/* Like worker_tell(), for a thread that is not a worker. It sends at once, without waiting for
+void worker_notify(struct worker *w, uint32_t to, push_hear *hear, struct bytes body);
+/* Like worker_notify(), for a thread that is not a worker. It sends at once, without waiting for
  * any WAL. */
 void worker_post(uint32_t to, push_hear *hear, struct bytes body);
 /* Appends a push to c's output. Call it on c's own thread between two commands: in hear() or in

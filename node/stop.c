@@ -44,7 +44,7 @@ static void on_tick(struct timer *t)
 struct patience {
     uint64_t since_ms;
     /* The output that clients had not yet received at since_ms. */
-    size_t owed_bytes;
+    size_t unsent_bytes;
 };
 
 /* Returns how much of c->sending the kernel has taken. With TLS that is unknown, so it is 0. */
@@ -54,7 +54,7 @@ static size_t sent_bytes(const struct conn *c)
     return known ? c->sending.len - c->stream.send_left : 0;
 }
 
-static void add_owed(struct conn *c, void *ctx)
+static void add_unsent(struct conn *c, void *ctx)
 {
     size_t *bytes = ctx;
     size_t unsent = conn_output_bytes(c) - sent_bytes(c);
@@ -65,9 +65,9 @@ static void add_owed(struct conn *c, void *ctx)
 static bool has_run_out(struct worker *w, struct patience *p)
 {
     uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
-    size_t owed_bytes = 0;
-    worker_each_conn(w, add_owed, &owed_bytes);
-    if (owed_bytes != p->owed_bytes) *p = (struct patience){now_ms, owed_bytes};
+    size_t unsent_bytes = 0;
+    worker_each_conn(w, add_unsent, &unsent_bytes);
+    if (unsent_bytes != p->unsent_bytes) *p = (struct patience){now_ms, unsent_bytes};
     return now_ms - p->since_ms >= STOP_SEND_MS;
 }
 

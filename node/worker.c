@@ -185,8 +185,8 @@ void worker_policy_changed(struct worker *w)
 static void look_at_cut(struct worker *w)
 {
     struct shard *s = &w->shard;
-    bool lifts = s->lifted && !w->was_lifted;
-    w->was_lifted = s->lifted;
+    bool lifts = s->wal_failed && !w->wal_had_failed;
+    w->wal_had_failed = s->wal_failed;
     if (unlikely(lifts) && s->tail.unfinished) worker__fail_commit_waits(w);
     worker_look_at_cut(w);
 }
@@ -254,7 +254,7 @@ static void pass(void *ctx)
     if (shard_has_ready(&w->shard))
         /* Another thread made keys ready here, or the WAL was full earlier. */
         shard_serve_waiters(&w->shard);
-    if (unlikely(w->shard.has_roused_engine)) engines_wake_roused(&w->shard);
+    if (unlikely(w->shard.has_woken_engine)) engines_run_remote_wakes(&w->shard);
     PARTS_RUN(iteration_begin, w);
     dispatch_take_answers(w);
     if (unlikely(w->queue.first != NULL)) dispatch_resume_queue(w);
@@ -287,7 +287,7 @@ static bool pending(void *ctx)
     struct worker *w = ctx;
     return w->ready_head != NULL || dispatch_pending(w) || hold_is_wanted(w) ||
            inbox_pending(&w->sockets) || shard_cut_moved(&w->shard) || w->later.len > 0 ||
-           w->shard.has_roused_engine || (commit_wait_holds(w) && commit_wait_pending(w)) ||
+           w->shard.has_woken_engine || (commit_wait_holds(w) && commit_wait_pending(w)) ||
            atomic_load(&w->hold.callers) != 0 || parts_pending(w);
 }
 

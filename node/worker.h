@@ -40,7 +40,7 @@ struct peer {
     uint32_t outstanding; /* Requests sent and not yet answered. */
     /* Bytes of large requests in flight. The peer subtracts each one that it has run. */
     _Atomic size_t block_bytes;
-    bool owes_wake; /* We have reduced the peer's block_bytes, so it must be woken. */
+    bool wake_due; /* We have reduced the peer's block_bytes, so it must be woken. */
     /* Flow control for answers to the peer's connections, by conn.index (dispatch/answer.c). */
     struct flow *flows;
     uint32_t flows_cap;
@@ -142,7 +142,7 @@ struct worker {
     uint64_t paused;
     uint64_t borrowed_ticks; /* clock_ticks() when we borrowed the first of those shards. */
     uint64_t borrows;        /* Tokens borrowed so far. Other threads read it with stat_get(). */
-    bool owes_publish;       /* There are answers or pushes that have not been published. */
+    bool publish_due;        /* There are answers or pushes that have not been published. */
     bool pushes_behind; /* Undelivered pushes exceed PUSH_AHEAD_BYTES, so writes wait (push.h). */
     /* Backpressure after a transaction left another shard's WAL lagging: writes wait until
      * replies up to this position of our own WAL may leave. 0 if no transaction did. */
@@ -194,7 +194,7 @@ struct worker {
         uint64_t commands_per_s, in_per_s, out_per_s;
     } ops;
     uint64_t txids;                  /* Sequence number of the last node_txid(). */
-    bool was_lifted;                 /* shard.lifted as of the previous loop iteration. */
+    bool wal_had_failed;             /* shard.lifted as of the previous loop iteration. */
     bool refuses;                    /* This worker's WAL cannot be written. */
     _Atomic uint64_t replayed_bytes; /* Progress of WAL replay (persistence/load.c). */
     /* Progress of shutdown (stop.c). */

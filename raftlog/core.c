@@ -184,7 +184,7 @@ static void look(struct rl *rl)
     rl->lead_term = lead_term;
     look_at_calls(rl);
     if (leader != rl->seen_leader || rl->state != rl->seen_state || pending != rl->seen_pending)
-        rl->tell_changed = true;
+        rl->report_changed = true;
     rl->seen_leader = leader;
     rl->seen_state = rl->state;
     rl->seen_pending = pending;
@@ -200,7 +200,7 @@ void rl__stop(struct rl *rl, const char *why)
     log_warning("raftlog", "this member stops: %s{error}", rl->failure);
     leading_end(rl);
     transfer_end(rl, RL_UNKNOWN);
-    rl->tell_changed = true;
+    rl->report_changed = true;
 }
 
 static void check_health(struct rl *rl)
@@ -238,8 +238,8 @@ void rl__pump(struct rl *rl)
     while (pump_once(rl)) {
     }
     rl->in_pump = false;
-    if (!rl->tell_changed) return;
-    rl->tell_changed = false;
+    if (!rl->report_changed) return;
+    rl->report_changed = false;
     if (rl->opts.link.changed != NULL && !rl->closing) rl->opts.link.changed(rl->opts.link.ctx);
 }
 

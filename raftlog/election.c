@@ -106,7 +106,7 @@ void rl__receive_vote(struct rl *rl, struct raft_message *m)
 /* Applies Raft's voting rule, with the term as it is after libraft has seen the request. It does
  * not check that this member is a voter: a new voter may not have that entry yet, and without its
  * vote no leader could be elected to send it. */
-static bool owes_vote(const struct rl *rl, const struct raft_request_vote *v)
+static bool vote_due(const struct rl *rl, const struct raft_request_vote *v)
 {
     uint64_t last = rl__last_index(rl), last_term = rl__term_of(rl, last);
     bool is_up_to_date = v->last_log_term > last_term ||
@@ -118,7 +118,7 @@ static bool owes_vote(const struct rl *rl, const struct raft_request_vote *v)
 void rl__amend_vote(struct rl *rl, struct raft_request_vote_result *result)
 {
     const struct raft_request_vote *v = rl->ballot;
-    if (guard_on(GUARD_NEW_VOTER) && !result->vote_granted && owes_vote(rl, v)) {
+    if (guard_on(GUARD_NEW_VOTER) && !result->vote_granted && vote_due(rl, v)) {
         result->vote_granted = true;
         if (!v->pre_vote) rl__set_vote(rl, rl->term, v->candidate_id);
     }

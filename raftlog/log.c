@@ -40,7 +40,7 @@ void rl__members_at(const struct rl *rl, uint64_t index, struct members_at *out)
 static void find_members(struct rl *rl)
 {
     rl__members_at(rl, rl__last_index(rl), &rl->members);
-    rl->tell_changed = true;
+    rl->report_changed = true;
 }
 
 const struct rl_member *rl__member(const struct rl *rl, uint64_t id)
@@ -114,7 +114,7 @@ bool rl__log_reset(struct rl *rl, const struct store_snapshot *s, uint64_t first
     if (!rl__log_note_snapshot(rl, s, first)) return false;
     rl->members = rl->log.snapshot_members;
     rl->stored = s->index;
-    rl->tell_changed = true;
+    rl->report_changed = true;
     return true;
 }
 

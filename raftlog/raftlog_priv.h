@@ -148,7 +148,7 @@ struct rl {
     struct rl_opts opts;
     struct rng rng;
     uint64_t now_ms;
-    bool closing, failed, in_pump, tell_changed;
+    bool closing, failed, in_pump, report_changed;
     char failure[STORE_WHY_MAX];
 
     raft_io_tick_cb tick;

@@ -203,7 +203,7 @@ void engine_listen(struct engine_host *host, bool on);
 /* `work` is called, from the next turn on. */
 void engine_wake(struct engine_host *host);
 /* The same from any thread, until the engine's state is closed. */
-void engine_rouse(struct engine_host *host);
+void engine_wake_remote(struct engine_host *host);
 /* `apply` must not use it, since that must do the same at any time. */
 int64_t engine_now_ms(const struct engine_host *host);
 /* A key as it is; expired ones are there until they are deleted. Borrowed until the next change. */

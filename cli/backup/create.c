@@ -244,7 +244,7 @@ static void read_definitions(struct creating *c)
 
 /* ---- Copying the WAL files. */
 
-static void tell_progress(const struct creating *c)
+static void report_progress(const struct creating *c)
 {
     double done = (double)(c->sources.read_bytes + c->shared_bytes),
            seconds = cli_now_s() - c->sources.begun_s;
@@ -311,7 +311,7 @@ static void share_range(struct creating *c, size_t index, const struct log_range
         buf_add(&part->segments, &shared, sizeof shared);
         c->shared_bytes += shared.bytes;
         *seen = shared.frames;
-        tell_progress(c);
+        report_progress(c);
     }
 }
 
@@ -339,7 +339,7 @@ static enum cli_exit copy_range(struct creating *c, size_t index, const struct l
                                        buf_bytes(&c->file));
         if (code != CLI_OK) return code;
         buf_add(&part->segments, &s, sizeof s);
-        tell_progress(c);
+        report_progress(c);
     }
     return CLI_OK;
 }

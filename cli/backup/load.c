@@ -53,7 +53,7 @@ void load_free(struct load *l)
 /* ---- a part */
 
 /* A destination names the source of its rule after its own name and eight numbers. */
-static void tell_of_crossing_rule(struct load *l, const struct snapshot *s)
+static void report_of_crossing_rule(struct load *l, const struct snapshot *s)
 {
     struct rdb_in in;
     struct bytes source;
@@ -86,7 +86,7 @@ static void take_key(struct load *l, const struct snapshot *s, const struct slot
         buf_add(&l->expiries, &expire_ms, sizeof expire_ms);
     if (l->sink->members.cluster && !l->has_crossing_rule && strcmp(s->module, "TSDB-TYPE") == 0 &&
         scope_of(s->file.key).len == 0)
-        tell_of_crossing_rule(l, s);
+        report_of_crossing_rule(l, s);
     sink_load(l->sink, s, slot_of_key(s->file.key));
     if (++l->sent % 4096 != 0) return;
     double rate = (double)l->sent / (cli_now_s() - l->begun_s);

@@ -507,7 +507,7 @@ static enum cli_exit report(const struct load *l, const struct outcome *o)
                     (unsigned long long)(o->restored - o->found - o->may_lack));
 }
 
-static void tell_state_of_target(const struct restore *r)
+static void report_state_of_target(const struct restore *r)
 {
     if (!r->has_begun)
         fputs("The target is unchanged.\n", stderr);
@@ -533,7 +533,7 @@ static enum cli_exit work(struct restore *r)
     if (code == CLI_OK) code = report(&r->load, &outcome);
     if (r->target.marked_s != 0 && (code == CLI_OK || !r->has_begun))
         restore_target_unmark(&r->target);
-    if (code != CLI_OK) tell_state_of_target(r);
+    if (code != CLI_OK) report_state_of_target(r);
     if (r->load.spool != NULL) (void)fclose(r->load.spool);
     (void)store_remove_all(&r->work, "", NULL, NULL);
     return code;

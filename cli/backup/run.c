@@ -20,7 +20,7 @@ struct former {
     struct archive archive;
     struct manifest successor;
     double since_s;
-    bool was_told;
+    bool was_reported;
 };
 struct runner {
     const struct schedule *schedule;
@@ -41,10 +41,10 @@ struct runner {
 
 /* ---- Finding and closing gaps in the archive. */
 
-static void tell_gap(struct runner *r, struct former *f, int64_t gap_us)
+static void report_gap(struct runner *r, struct former *f, int64_t gap_us)
 {
-    if (f->was_told || gap_us == 0) return;
-    f->was_told = true;
+    if (f->was_reported || gap_us == 0) return;
+    f->was_reported = true;
     fprintf(stderr, "THE ARCHIVE HAS A GAP: moments between %s and %s may not be restorable\n",
             time_text_of(gap_us).text, time_text_of(f->successor.until_us).text);
     sources_note_event(&r->sources, "GAP");
@@ -67,8 +67,8 @@ static void close_gaps(struct runner *r, bool is_last)
             is_there && archive_tails(&f->archive, &r->sources, &f->successor) == ROUND_WAITS;
         int64_t gap_us = is_there ? archive_find_gap(&f->archive.tips, &f->successor) : 0;
         waits &= gap_us != 0 && !is_last && cli_now_s() < f->since_s + SOURCE_LEASE_S;
-        if (!waits || cli_now_s() > f->since_s + GAP_PATIENCE_S) tell_gap(r, f, gap_us);
-        if (is_there && gap_us == 0 && f->was_told)
+        if (!waits || cli_now_s() > f->since_s + GAP_PATIENCE_S) report_gap(r, f, gap_us);
+        if (is_there && gap_us == 0 && f->was_reported)
             fprintf(stderr, "the gap before %s is closed\n",
                     time_text_of(f->successor.until_us).text);
         if (waits) {

@@ -272,7 +272,7 @@ uint64_t stage_free_bytes(void)
 
 /* ---- the scratch node */
 
-static enum cli_exit tell_failure(struct scratch *s, int status)
+static enum cli_exit report_failure(struct scratch *s, int status)
 {
     const char *text = cli_read_file(s->log);
     bool lacks_key = text != NULL && strstr(text, "encrypt") != NULL;
@@ -352,7 +352,7 @@ enum cli_exit scratch_await(struct scratch *s, void (*tick)(void *ctx), void *ct
     for (; !cli_interrupted; cli_sleep(0.005)) {
         int status = 0;
         if (tick != NULL) tick(ctx);
-        if (waitpid(s->pid, &status, WNOHANG) != 0) return tell_failure(s, status);
+        if (waitpid(s->pid, &status, WNOHANG) != 0) return report_failure(s, status);
         if ((s->peer.link.fd < 0 || s->peer.failure != CLI_OK) && !peer_connect(&s->peer)) continue;
         peer_forget(&s->peer);
         struct bytes info = PEER_CALL(&s->peer, "INFO", "persistence")->text;

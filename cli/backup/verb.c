@@ -77,7 +77,7 @@ static enum cli_exit create(struct backup_args *a, struct repository *r)
 
 /* ---- restore into a directory */
 
-static void tell_part(const struct manifest *m, uint32_t part)
+static void report_part(const struct manifest *m, uint32_t part)
 {
     size_t count = COUNT_IN(struct part, &m->parts);
     struct buf all = {.tag = MEM_CONN};
@@ -110,7 +110,7 @@ static enum cli_exit download_into(struct repository *r, struct backup *b, const
     if (code != CLI_OK) return cli_fail(code, NULL, "backup: %s is not empty", dir);
     code = stage_part(r, b, part, &to, "");
     if (code != CLI_OK) (void)store_remove_all(&to, "log", NULL, NULL);
-    if (code == CLI_OK && b->kind == BACKUP_WHOLE) tell_part(&b->manifest, part);
+    if (code == CLI_OK && b->kind == BACKUP_WHOLE) report_part(&b->manifest, part);
     if (code == CLI_OK) printf("%s: copied and checked\n", dir);
     return code;
 }

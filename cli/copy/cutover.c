@@ -22,7 +22,7 @@ static bool await_lag(struct import *im, uint64_t bytes, double seconds)
     return false;
 }
 
-static bool tell_all(struct import *im, const char *const *words)
+static bool report_all(struct import *im, const char *const *words)
 {
     bool ok = true;
     EACH_FEED (f, im) {
@@ -30,7 +30,7 @@ static bool tell_all(struct import *im, const char *const *words)
     }
     return ok;
 }
-#define TELL_ALL(im, ...) tell_all(im, (const char *const[]){__VA_ARGS__, NULL})
+#define REPORT_ALL(im, ...) report_all(im, (const char *const[]){__VA_ARGS__, NULL})
 
 /* Each primary must still own its slots by its own account, and have none that is moving key by key. */
 static bool is_settled(struct import *im)
@@ -74,7 +74,7 @@ static enum cli_exit verify(struct import *im, bool compares_all, struct buf *sa
     }
     double found = (double)sink_count_keys(target);
     c.names_only = found < keys && !compares_all;
-    if (c.names_only) (void)TELL_ALL(im, "CLIENT", "PAUSE", LONG_PAUSE_MS, "WRITE");
+    if (c.names_only) (void)REPORT_ALL(im, "CLIENT", "PAUSE", LONG_PAUSE_MS, "WRITE");
     for (uint32_t passes = 1u + c.names_only; passes > 0 && c.differing <= refused; passes--) {
         EACH_FEED (f, im) {
             if (!f->has_slots) continue;
@@ -112,8 +112,8 @@ static bool refuse_writes(struct import *im)
                            TOO_MANY_REPLICAS);
     }
     members_free(&list);
-    return TELL_ALL(im, "CONFIG", "SET", "min-replicas-max-lag", "10") &&
-           TELL_ALL(im, "CONFIG", "SET", "min-replicas-to-write", TOO_MANY_REPLICAS);
+    return REPORT_ALL(im, "CONFIG", "SET", "min-replicas-max-lag", "10") &&
+           REPORT_ALL(im, "CONFIG", "SET", "min-replicas-to-write", TOO_MANY_REPLICAS);
 }
 
 static enum cli_exit release_target(struct import *im, struct buf *said)
@@ -134,7 +134,7 @@ static enum cli_exit release_target(struct import *im, struct buf *said)
 static enum cli_exit check_in_pause(struct import *im, bool compares_all, struct buf *said)
 {
     const char *fault = NULL;
-    if (!TELL_ALL(im, "CLIENT", "PAUSE", compares_all ? LONG_PAUSE_MS : PAUSE_MS, "WRITE"))
+    if (!REPORT_ALL(im, "CLIENT", "PAUSE", compares_all ? LONG_PAUSE_MS : PAUSE_MS, "WRITE"))
         fault = "the source does not take CLIENT PAUSE … WRITE: stop its clients, wait for a lag "
                 "of 0, and use --force";
     else if (!await_lag(im, 0, CATCH_UP_S))
@@ -166,9 +166,9 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
         code = CLI_TIMEOUT;
     }
     if (code == CLI_OK && !refuses)
-        (void)TELL_ALL(im, "CLIENT", "PAUSE", LONG_PAUSE_MS, "WRITE");
+        (void)REPORT_ALL(im, "CLIENT", "PAUSE", LONG_PAUSE_MS, "WRITE");
     else
-        (void)TELL_ALL(im, "CLIENT", "UNPAUSE");
+        (void)REPORT_ALL(im, "CLIENT", "UNPAUSE");
     if (code != CLI_OK) {
         buf_addf(said, "no cutover: the source takes writes again, and is still followed\n");
         return code;
@@ -185,7 +185,7 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
 
 enum cli_exit import_break_off(struct import *im, struct buf *said)
 {
-    if (im->to.is_kept) site_tell_missing(&im->target, said);
+    if (im->to.is_kept) site_report_missing(&im->target, said);
     EACH_FEED (f, im) {
         if (!im->to.is_kept && f->follower->state == FOLLOWER_COPIES)
             buf_addf(said, "WARNING: the slots %s were being copied, and are incomplete\n",

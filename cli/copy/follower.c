@@ -356,7 +356,7 @@ static void open_links(struct session *s)
     if (sink_drain(sink) && peer_connect(&s->source)) s->source.link.interrupted = &f->stops;
 }
 
-static void tell(struct follower *f, enum cli_exit failure, const char *why)
+static void report(struct follower *f, enum cli_exit failure, const char *why)
 {
     (void)pthread_mutex_lock(&f->lock);
     f->failure = failure;
@@ -413,7 +413,7 @@ static bool run_session(struct session *s)
     if (goes_on(s) && !s->f->from_moon) s->replay.keeps_empty_json = has_old_json(&s->source);
     if (goes_on(s) && s->tracker != NULL && s->place.id[0] != 0) cross_fork(s);
     if (goes_on(s) && snapshot_open(&s->snapshot, &s->source, &s->place)) {
-        tell(s->f, CLI_OK, "");
+        report(s->f, CLI_OK, "");
         if (s->snapshot.is_full) s->forked_at = UINT64_MAX;
         bool whole = !s->snapshot.is_full || copy(s);
         readable = s->snapshot.in.rc == RC_OK || s->snapshot.in.rc == RC_IO;
@@ -423,7 +423,7 @@ static bool run_session(struct session *s)
     }
     const struct peer *failed = sink_is_ok(sink) ? &s->source : &sink->entry;
     bool again = sink_is_ok(sink) ? readable && failed->failure != CLI_AUTH : sink->may_pass;
-    if (!s->f->stops) tell(s->f, failed->failure, failed->failure != CLI_OK ? failed->why : "");
+    if (!s->f->stops) report(s->f, failed->failure, failed->failure != CLI_OK ? failed->why : "");
     s->f->state = again || s->f->stops ? FOLLOWER_CONNECTS : FOLLOWER_FAILED;
     snapshot_close(&s->snapshot);
     peer_close(&s->source);

@@ -72,7 +72,7 @@ struct following {
     struct buf members;
     bool was_near;
     double users_s;
-    uint64_t users_told; /* A hash of the last warnings about users. */
+    uint64_t users_reported; /* A hash of the last warnings about users. */
 };
 
 static void answer(struct import *im, struct bytes number, int code, struct bytes text)
@@ -133,7 +133,7 @@ static void listen_on_target(struct following *w)
 }
 
 /* Says each new trouble once. Returns the failure of a follower that has given up. */
-static enum cli_exit tell_troubles(struct import *im, uint64_t *keys_out)
+static enum cli_exit report_troubles(struct import *im, uint64_t *keys_out)
 {
     enum cli_exit code = CLI_OK;
     EACH_FEED (f, im) {
@@ -141,12 +141,12 @@ static enum cli_exit tell_troubles(struct import *im, uint64_t *keys_out)
         bool failed = w->state == FOLLOWER_FAILED;
         *keys_out += w->keys;
         (void)pthread_mutex_lock(&w->lock);
-        if (w->why[0] != 0 && (failed || strcmp(f->told, w->why) != 0)) cli_progress_end();
+        if (w->why[0] != 0 && (failed || strcmp(f->last_trouble, w->why) != 0)) cli_progress_end();
         if (failed)
             code = cli_fail(w->failure, NULL, "import: %s", w->why);
-        else if (w->why[0] != 0 && strcmp(f->told, w->why) != 0)
+        else if (w->why[0] != 0 && strcmp(f->last_trouble, w->why) != 0)
             fprintf(stderr, "%s; trying again\n", w->why);
-        memcpy(f->told, w->why, sizeof f->told);
+        memcpy(f->last_trouble, w->why, sizeof f->last_trouble);
         (void)pthread_mutex_unlock(&w->lock);
     }
     return code;
@@ -160,9 +160,9 @@ static void copy_users(struct following *w)
     w->users_s = cli_now_s() + USERS_S;
     struct peer *source = feeds_reach_source(im);
     if (source != NULL) site_copy_users(source, &im->target, im->epoch, &im->users, &said);
-    if (said.len > 0 && xxh3(buf_bytes(&said)) != w->users_told)
+    if (said.len > 0 && xxh3(buf_bytes(&said)) != w->users_reported)
         fprintf(stderr, "%.*s", BYTES_ARG(buf_bytes(&said)));
-    w->users_told = xxh3(buf_bytes(&said));
+    w->users_reported = xxh3(buf_bytes(&said));
     buf_free(&said);
 }
 
@@ -174,7 +174,7 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
     if (im->target.failure != CLI_OK) listen_on_target(w);
     (void)feeds_follow_topology(im);
     uint64_t lag = feeds_lag(im);
-    *code_out = tell_troubles(im, &keys);
+    *code_out = report_troubles(im, &keys);
     if (*code_out != CLI_OK) return true;
     if (lag != UINT64_MAX) copy_users(w);
     if (lag == UINT64_MAX)

@@ -15,9 +15,9 @@ struct feed { /* A primary of the source that has slots. */
     struct peer peer; /* A connection for queries. */
     char host[256], id[41];
     bool has_slots;
-    uint64_t goal;  /* The end of its stream at the time import.goal_s. */
-    uint64_t end;   /* The end of its stream, when it was last asked. */
-    char told[600]; /* The follower's last error that was printed. */
+    uint64_t goal;          /* The end of its stream at the time import.goal_s. */
+    uint64_t end;           /* The end of its stream, when it was last asked. */
+    char last_trouble[600]; /* The follower's last error that was printed. */
 };
 struct import {
     struct tag_rules tag_rules; /* The source's. */

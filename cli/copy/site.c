@@ -52,7 +52,7 @@ bool site_change(const struct peer *like, const char *const *words, struct buf *
     return ok;
 }
 
-void site_tell_missing(const struct peer *like, struct buf *said)
+void site_report_missing(const struct peer *like, struct buf *said)
 {
     struct sink *s = sink_open(like);
     struct slot_set gaps = {{0}};

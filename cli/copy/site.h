@@ -19,7 +19,7 @@ bool site_change(const struct peer *like, const char *const *words, struct buf *
 #define SITE_CHANGE(like, said, ...)                                                               \
     site_change(like, (const char *const[]){"SITE", __VA_ARGS__, NULL}, said)
 /* Appends what a standby lacks. */
-void site_tell_missing(const struct peer *like, struct buf *said);
+void site_report_missing(const struct peer *like, struct buf *said);
 
 /* ---- These use a sink, and their failures stick to it. With epoch 0 the first does nothing. */
 void site_attach(struct sink *s, uint64_t epoch);

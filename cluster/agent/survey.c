@@ -9,7 +9,7 @@
 
 #include "cluster/agent/plan.h"
 
-#define FAILURES_TOLD 3u /* A job is reported once it has failed this often. */
+#define FAILURES_REPORTED 3u /* A job is reported once it has failed this often. */
 
 struct survey {
     const struct agent_view *view;
@@ -19,8 +19,8 @@ struct survey {
 
 /* Appends the line for one problem. `about` is NULL if it concerns the whole cluster. */
 PRINTF_LIKE(4, 5)
-static void tell(struct survey *s, const struct agent_node *about, const char *kind,
-                 const char *format, ...)
+static void report(struct survey *s, const struct agent_node *about, const char *kind,
+                   const char *format, ...)
 {
     char text[800];
     va_list args;
@@ -37,19 +37,20 @@ static void survey_node(struct survey *s, const struct agent_node *n)
     const struct node_vitals *v = n->vitals;
     if (n->leaving) {
         s->counts.shape_unmet = true;
-        tell(s, n, "shape", "this node is still to leave: see `moonctl cluster plan`");
+        report(s, n, "shape", "this node is still to leave: see `moonctl cluster plan`");
     }
     if (v == NULL || !n->alive) return;
     bool hangs = (v->flags & (VITALS_SHARD_HANGS | VITALS_DISK_HANGS)) != 0;
     s->counts.nodes_slow += hangs || v->blocked_percent >= VITALS_SLOW_PERCENT;
     if (hangs)
-        tell(s, n, "hangs", "%s makes no progress: see its log, and restart it if that lasts",
-             (v->flags & VITALS_DISK_HANGS) != 0 ? "its disk" : "one of its shards");
+        report(s, n, "hangs", "%s makes no progress: see its log, and restart it if that lasts",
+               (v->flags & VITALS_DISK_HANGS) != 0 ? "its disk" : "one of its shards");
     else if (v->blocked_percent >= VITALS_SLOW_PERCENT)
-        tell(s, n, "slow",
-             "it is slow: requests find it blocked %u %% of the time, for up to %u ms. See SLOWLOG "
-             "GET and LATENCY DOCTOR there",
-             v->blocked_percent, v->delay_ms);
+        report(
+            s, n, "slow",
+            "it is slow: requests find it blocked %u %% of the time, for up to %u ms. See SLOWLOG "
+            "GET and LATENCY DOCTOR there",
+            v->blocked_percent, v->delay_ms);
 }
 
 /* Returns a phrase if all copies of the group share a machine or zone although the cluster has
@@ -85,19 +86,20 @@ static void survey_recovery(struct survey *s, const struct agent_group *g)
     }
     struct agent_address at = agent_address_of(&best->topo->info);
     if (absent != NULL && !agent_says(best, VITALS_GROUP_UNPROVEN))
-        tell(s, absent, "unserved",
-             "%u slots wait for this node, which may have acknowledged writes that the others "
-             "lack: start it with its data directory, or give those up with CLUSTER FAILOVER "
-             "TAKEOVER on %s, which has %" PRIu64 " keys",
-             g->slots, at.text, best->vitals->keys);
+        report(s, absent, "unserved",
+               "%u slots wait for this node, which may have acknowledged writes that the others "
+               "lack: start it with its data directory, or give those up with CLUSTER FAILOVER "
+               "TAKEOVER on %s, which has %" PRIu64 " keys",
+               g->slots, at.text, best->vitals->keys);
     else if (best == g->primary && best->vitals->keys == 0)
-        tell(s, best, "unserved",
-             "its %u slots are not served, because it came back without its WAL and no replica has "
-             "a copy: start it with its data directory, or give up all keys of those slots with "
-             "CLUSTER FAILOVER TAKEOVER on this node, and then restore a backup",
-             g->slots);
+        report(
+            s, best, "unserved",
+            "its %u slots are not served, because it came back without its WAL and no replica has "
+            "a copy: start it with its data directory, or give up all keys of those slots with "
+            "CLUSTER FAILOVER TAKEOVER on this node, and then restore a backup",
+            g->slots);
     else
-        tell(
+        report(
             s, g->primary, "unserved",
             "its %u slots are not served, because no willing member can show that it has all "
             "acknowledged writes: bring back a disk that was lost, or give up the writes after "
@@ -120,11 +122,11 @@ static void survey_copies(struct survey *s, const struct agent_group *g)
     if (copies >= wanted) return;
     s->counts.groups_short++;
     if (agent_is_stranded(g) || awaits_recovery(g)) return;
-    tell(s, g->primary, "replicas", "its group has %u of %u copies in sync: %s", copies, wanted,
-         g->staying >= wanted ? "a replica is down or still catching up"
-         : v->shape.primaries != 0
-             ? "start another node, which the agent will use"
-             : "give it a replica, by CLUSTER REPLICATE or `moonctl cluster set`");
+    report(s, g->primary, "replicas", "its group has %u of %u copies in sync: %s", copies, wanted,
+           g->staying >= wanted ? "a replica is down or still catching up"
+           : v->shape.primaries != 0
+               ? "start another node, which the agent will use"
+               : "give it a replica, by CLUSTER REPLICATE or `moonctl cluster set`");
 }
 
 static void survey_stranded(struct survey *s, const struct agent_group *g)
@@ -140,11 +142,12 @@ static void survey_stranded(struct survey *s, const struct agent_group *g)
                        topo_id_hex(primary->topo->info.id).text,
                        g->members > 1 ? ", after its replicas" : "",
                        s->view->shape.primaries == 0 ? ", then assign its slots" : "");
-    tell(s, primary, "unserved",
-         "its %u slots are not served, because it %s and no replica is in sync: start it with its "
-         "data directory, or give up the writes that only it had: %s%s",
-         g->slots, primary->successor != NULL ? "came back empty" : "is down", step,
-         revives ? ". The agent gives them up after replace-after" : "");
+    report(
+        s, primary, "unserved",
+        "its %u slots are not served, because it %s and no replica is in sync: start it with its "
+        "data directory, or give up the writes that only it had: %s%s",
+        g->slots, primary->successor != NULL ? "came back empty" : "is down", step,
+        revives ? ". The agent gives them up after replace-after" : "");
 }
 
 static void survey_group(struct survey *s, const struct agent_group *g)
@@ -156,15 +159,16 @@ static void survey_group(struct survey *s, const struct agent_group *g)
     survey_copies(s, g);
     s->counts.groups_in_one_place += place != NULL;
     if (place != NULL)
-        tell(s, g->primary, "placement",
-             "all copies of its group are %s: see `moonctl cluster plan`", place);
+        report(s, g->primary, "placement",
+               "all copies of its group are %s: see `moonctl cluster plan`", place);
     if (shape->mode != 0 && (g->mode != shape->mode || g->min_isr != shape->min_in_sync)) {
         s->counts.shape_unmet = true;
-        tell(s, g->primary, "shape",
-             "its group does not have mode %s with min-in-sync %u yet: that needs enough copies in "
-             "sync%s",
-             topo_mode_name(shape->mode), shape->min_in_sync,
-             shape->mode == TOPO_SYNC_FSYNC ? ", each with appendonly yes" : "");
+        report(
+            s, g->primary, "shape",
+            "its group does not have mode %s with min-in-sync %u yet: that needs enough copies in "
+            "sync%s",
+            topo_mode_name(shape->mode), shape->min_in_sync,
+            shape->mode == TOPO_SYNC_FSYNC ? ", each with appendonly yes" : "");
     }
 }
 
@@ -173,12 +177,13 @@ static void survey_size(struct survey *s)
     const struct agent_view *v = s->view;
     if (v->shape.primaries == 0 || v->serving == v->shape.primaries) return;
     s->counts.shape_unmet = true;
-    tell(s, NULL, "shape", "%u primaries have slots, and the shape asks for %u: %s", v->serving,
-         v->shape.primaries,
-         v->shape.paused                  ? "the agent is paused"
-         : v->wanted < v->shape.primaries ? "start more nodes, which the agent will use"
-                                          : "see `moonctl cluster jobs`. Slots move only to groups "
-                                            "that are in sync and have room below maxmemory");
+    report(s, NULL, "shape", "%u primaries have slots, and the shape asks for %u: %s", v->serving,
+           v->shape.primaries,
+           v->shape.paused ? "the agent is paused"
+           : v->wanted < v->shape.primaries
+               ? "start more nodes, which the agent will use"
+               : "see `moonctl cluster jobs`. Slots move only to groups "
+                 "that are in sync and have room below maxmemory");
 }
 
 static void survey_last_job(struct survey *s)
@@ -188,9 +193,9 @@ static void survey_last_job(struct survey *s)
     struct agent_job job;
     wire_pool_init(&pool);
     if (s->counts.shape_unmet && agent_job_of(t, agent_last_job(t), &pool, &job) &&
-        job.failures >= FAILURES_TOLD)
-        tell(s, NULL, "job", "job %" PRIu64 " has failed %u times: see `moonctl cluster jobs`",
-             job.number, job.failures);
+        job.failures >= FAILURES_REPORTED)
+        report(s, NULL, "job", "job %" PRIu64 " has failed %u times: see `moonctl cluster jobs`",
+               job.number, job.failures);
     wire_pool_free(&pool);
 }
 
@@ -208,9 +213,9 @@ struct cluster_health agent_survey(const struct agent_view *v, struct buf *lines
     s.counts.shape_unmet |= v->has_shape && s.counts.groups_short > 0;
     EACH_NODE (n, v) {
         if (n->kept_for_consumer && (n->leaving || (s.counts.shape_unmet && n->group->slots == 0)))
-            tell(&s, n, "shape",
-                 "it stays in its group until the changes in its WAL are read: let the consumer "
-                 "catch up, or drop its slot (CDC.SLOT LIST)");
+            report(&s, n, "shape",
+                   "it stays in its group until the changes in its WAL are read: let the consumer "
+                   "catch up, or drop its slot (CDC.SLOT LIST)");
     }
     survey_last_job(&s);
     return s.counts;

@@ -220,10 +220,10 @@ void bus_hang_up(struct bus *b, struct topo_id id)
 
 /* ---- Reporting to the bus's owner that a link is up or down. */
 
-static void tell(struct bus *b, struct bus_peer *p, bool up)
+static void report(struct bus *b, struct bus_peer *p, bool up)
 {
-    if (p->told == up || b->closing) return;
-    p->told = up;
+    if (p->reported == up || b->closing) return;
+    p->reported = up;
     if (up) p->node = p->link->talk.node;
     if (!b->on_demand || (!up && is_needed(b, p)))
         log_notice("bus", "link with node %s{node} %s %s{address}", topo_id_hex(p->id).text,
@@ -336,7 +336,7 @@ static void settle(struct bus_link *l)
     struct bus_peer *p = l->peer;
     uint32_t up = 0;
     struct bus_link *older = NULL;
-    bool reborn = p->told && p->node.incarnation != l->talk.node.incarnation;
+    bool reborn = p->reported && p->node.incarnation != l->talk.node.incarnation;
     for (struct bus_link *o = b->newest; o != NULL; o = older) {
         older = o->older;
         if (o == l || o->peer != p) continue;
@@ -345,11 +345,11 @@ static void settle(struct bus_link *l)
         else
             replace(o, l, we_decide(b, p));
     }
-    if (reborn) tell(b, p, false);
+    if (reborn) report(b, p, false);
 }
 
-static void tell_meet(struct bus *b, const struct bus_seed *s, const struct bus_node *node,
-                      const char *why)
+static void report_meet(struct bus *b, const struct bus_seed *s, const struct bus_node *node,
+                        const char *why)
 {
     const struct bus_events *events = &b->opts.events;
     if (events->on_meet != NULL && !b->closing) events->on_meet(events->ctx, s->address, node, why);
@@ -359,7 +359,7 @@ static void seed_met(struct bus *b, const struct bus_link *l)
 {
     for (uint32_t i = 0; i < b->seeds_count; i++) {
         if (b->seeds[i].dial != l) continue;
-        tell_meet(b, &b->seeds[i], &l->talk.node, "");
+        report_meet(b, &b->seeds[i], &l->talk.node, "");
         b->seeds[i] = b->seeds[--b->seeds_count];
         return;
     }
@@ -386,7 +386,7 @@ void bus__link_up(struct bus_link *l)
     p->incarnation = l->talk.node.incarnation;
     b->stats.linked++;
     if (former != NULL) settle(l);
-    tell(b, p, true);
+    report(b, p, true);
 }
 
 static uint32_t retry_after(struct bus *b, uint32_t *wait_ms)
@@ -413,7 +413,7 @@ void bus__seed_failed(struct bus_link *l, const char *why)
         if (s->dial != l) continue;
         s->dial = NULL;
         s->retry_at_ms = b->now_ms + retry_after(b, &s->retry_ms);
-        tell_meet(b, s, NULL, why);
+        report_meet(b, s, NULL, why);
     }
 }
 
@@ -437,7 +437,7 @@ void bus__link_over(struct bus_link *l)
     if (b->now_ms - l->up_ms >= STEADY_MS) p->retry_ms = 0;
     p->retry_at_ms = b->now_ms + retry_after(b, &p->retry_ms);
     /* A guest is freed only by the next tick, since the callback may add it as a peer. */
-    tell(b, p, false);
+    report(b, p, false);
 }
 
 /* ---- Accepting incoming connections. */
@@ -606,7 +606,7 @@ static void seeds_tick(struct bus *b)
             s->tried = true;
             if (s->dial != NULL) continue;
             s->retry_at_ms = b->now_ms + SEED_RETRY_MS;
-            tell_meet(b, s, NULL, may_dial(b, s->address) ? "" : why_not_plain);
+            report_meet(b, s, NULL, may_dial(b, s->address) ? "" : why_not_plain);
         }
     }
 }

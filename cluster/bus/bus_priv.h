@@ -62,8 +62,8 @@ struct bus_link {
 /* A node that was added as a peer or that has a link. */
 struct bus_peer {
     struct topo_id id;
-    /* `wanted`: added by bus_peer_add(). `told`: on_link() has reported it as up. */
-    bool wanted, told;
+    /* `wanted`: added by bus_peer_add(). `reported`: on_link() has reported it as up. */
+    bool wanted, reported;
     bool close; /* The peer was removed; the next tick closes its links. */
     char address[RAFT_ADDRESS_BYTES_MAX];
     struct bus_link *link;    /* The link used for sending. */

@@ -480,7 +480,7 @@ static bool on_link_message(struct feed *f, uint8_t type, struct bytes body)
     }
     if (t->phase != BUS_UP) return unreadable(f);
     if (type == BUS_PING)
-        t->pong_owed = true;
+        t->pong_due = true;
     else if (type != BUS_PONG)
         f->events->unknown(f->events->ctx);
     return true;

@@ -88,7 +88,7 @@ struct bus_talk {
     const struct bus_self *self; /* Borrowed. */
     enum bus_phase phase;
     bool dialled, meet;
-    bool pong_owed;
+    bool pong_due;
     uint32_t kind;
     struct topo_id expected; /* The node that must answer; all zeros accepts any. */
     struct bus_nonce nonce;  /* Our nonce. */

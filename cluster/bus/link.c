@@ -106,8 +106,8 @@ static void pump(struct bus_link *l)
 {
     if (l->ended || l->sending) return;
     if (l->up) {
-        if (l->talk.pong_owed) bus_pong_put(&l->out, &l->talk);
-        l->talk.pong_owed = false;
+        if (l->talk.pong_due) bus_pong_put(&l->out, &l->talk);
+        l->talk.pong_due = false;
         fill(l);
     }
     assert(l->wire.len == 0);

@@ -420,7 +420,7 @@ void loop_run(struct loop *l)
 void loop_close(struct loop *l)
 {
     while (atomic_load_explicit(&l->stop, memory_order_acquire) &&
-           !atomic_load_explicit(&l->stop_told, memory_order_acquire))
+           !atomic_load_explicit(&l->stop_reported, memory_order_acquire))
         (void)sched_yield();
     if (l->bus != NULL) bus_close(l->bus);
     l->bus = NULL;
@@ -462,7 +462,7 @@ void loop_stop(struct loop *l)
 {
     atomic_store_explicit(&l->stop, true, memory_order_release);
     l->io->ops->wake(l->io);
-    atomic_store_explicit(&l->stop_told, true, memory_order_release);
+    atomic_store_explicit(&l->stop_reported, true, memory_order_release);
 }
 
 void loop_post(struct loop *l, struct loop_post *post)

@@ -36,7 +36,7 @@ struct peer {
     bool released; /* This node has offered to close the link, and must not send on it. */
     bool awaited;  /* The peer had no need of a link when this node began to watch it. */
     bool has_status, log_failed;
-    bool owes_status;     /* The peer has sent no status message since its link came up. */
+    bool status_due;      /* The peer has sent no status message since its link came up. */
     uint32_t address_crc; /* A checksum of the peer's address in the topology, to detect changes. */
     uint64_t offset;
     /* The nodes that the peer suspects of having failed: struct meta_name, sorted by id. */
@@ -114,9 +114,9 @@ struct loop {
     bool is_open, data_loaded;
     bool changing; /* The node is changing clusters and refuses all links. */
     struct inbox posts;
-    /* `stop` asks the loop to end. `stop_told` means that loop_stop() no longer touches the
+    /* `stop` asks the loop to end. `stop_reported` means that loop_stop() no longer touches the
      * loop, so it may be freed. */
-    atomic_bool stop, stop_told;
+    atomic_bool stop, stop_reported;
 
     struct topology_list peers; /* Sorted by id. */
     bool peers_pending;         /* Some peers have yet to be dialled or dropped. */
@@ -132,10 +132,10 @@ struct loop {
     uint64_t quorum_changed_ms; /* On the leader: when the leadership or the voters last changed. */
     uint64_t status_at_ms, health_tick_ms;
     struct watched watched;
-    bool statuses_owed; /* Some peer has sent no status message since its link came up. */
-    bool had_data;      /* This node's last status had a nonzero replication offset. */
-    bool data_is_news;  /* had_data has changed, and not all nodes have been notified. */
-    uint32_t rotation;  /* Picks the next unwatched node to get a status. */
+    bool statuses_due; /* Some peer has sent no status message since its link came up. */
+    bool had_data;     /* This node's last status had a nonzero replication offset. */
+    bool data_is_news; /* had_data has changed, and not all nodes have been notified. */
+    uint32_t rotation; /* Picks the next unwatched node to get a status. */
     struct chore verdicts[LOOP_VERDICTS_MAX], forming;
     /* How many verdicts (a node is down, or up again) the last round proposed. */
     uint32_t verdicts_count;

@@ -23,10 +23,10 @@
 struct source {
     struct topo_id node; /* All zeros if this entry is unused. */
     uint64_t table, cursor;
-    uint64_t told;      /* The version of this node's vitals that the source was last sent. */
-    uint64_t silent_ms; /* When the oldest unanswered pull was sent; 0 if there is none. */
-    uint32_t among;     /* The size of the cluster when the source was picked. */
-    bool relayed;       /* The source answers only through other nodes. */
+    uint64_t sent_version; /* The version of this node's vitals that the source was last sent. */
+    uint64_t silent_ms;    /* When the oldest unanswered pull was sent; 0 if there is none. */
+    uint32_t among;        /* The size of the cluster when the source was picked. */
+    bool relayed;          /* The source answers only through other nodes. */
 };
 
 struct gossip {
@@ -192,9 +192,9 @@ static void pull(struct gossip *g, struct source *s, uint64_t now_ms)
 {
     const struct node_vitals *own = gossip_vitals(g, g->opts.me.node);
     struct gossip_exchange request = {.table = s->table, .cursor = s->cursor, .vitals = own};
-    if (own != NULL && (own->counter != s->told || s->silent_ms != 0)) {
+    if (own != NULL && (own->counter != s->sent_version || s->silent_ms != 0)) {
         request.vitals_count = 1;
-        s->told = own->counter;
+        s->sent_version = own->counter;
     }
     if (s->silent_ms == 0) s->silent_ms = now_ms;
     send_message(g, s->node, GOSSIP_PULL, &request);
@@ -276,7 +276,7 @@ static void on_news(struct gossip *g, uint64_t now_ms, struct topo_id from,
     struct source *s = find_source(g, from);
     if (s == NULL) return;
     bool advances = news->table != s->table || news->cursor > s->cursor;
-    if (news->table != s->table) s->told = 0;
+    if (news->table != s->table) s->sent_version = 0;
     s->table = news->table;
     s->cursor = news->cursor;
     s->silent_ms = 0;

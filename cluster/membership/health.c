@@ -242,7 +242,7 @@ void health__on_status(struct loop *l, struct peer *from, const union meta_messa
     const struct meta_status *s = &m->status;
     from->heard_ms = l->now_ms;
     from->has_status = true;
-    from->owes_status = from->awaited = from->released = false;
+    from->status_due = from->awaited = from->released = false;
     from->raft_id = s->raft_id;
     from->log_failed = s->log_failed;
     from->offset = s->offset;
@@ -309,7 +309,7 @@ void health__send_status(struct loop *l, const struct peer *to)
 
 void health__on_link(struct loop *l, struct peer *p)
 {
-    p->owes_status = l->statuses_owed = true;
+    p->status_due = l->statuses_due = true;
     health__send_status(l, p);
 }
 
@@ -326,13 +326,13 @@ void health__on_ask(struct loop *l, struct peer *from, const union meta_message 
 static void ask_for_statuses(struct loop *l)
 {
     bool witness = is_witness(l, ctl_me(l->ctl));
-    if (!l->statuses_owed && !witness) return;
-    l->statuses_owed = false;
+    if (!l->statuses_due && !witness) return;
+    l->statuses_due = false;
     for (uint32_t i = 0; i < l->peers.count; i++) {
         const struct peer *p = l->peers.at[i];
         bool late = witness && l->now_ms - p->heard_ms >= 2 * period_ms(l);
-        if (!(p->owes_status || late) || !p->has_link || !loop_link(l, p->id)) continue;
-        l->statuses_owed = true;
+        if (!(p->status_due || late) || !p->has_link || !loop_link(l, p->id)) continue;
+        l->statuses_due = true;
         (void)bus_send(l->bus, p->id, BUS_HEALTH, HEALTH_ASK, BYTES_LIT(""));
     }
 }
@@ -485,8 +485,9 @@ void membership_control(const struct loop *l, struct cluster_control *out)
     ctl_status(l->ctl, &s);
     /* Prefer the leader's list of voters: a node that lost its vote while it was away still has
      * one in its own log. */
-    bool told = l->quorum.voters_count > 0, votes = told && health__votes(l, ctl_me(l->ctl));
-    for (uint32_t i = 0; i < s.members.count && !told; i++)
+    bool knows_voters = l->quorum.voters_count > 0,
+         votes = knows_voters && health__votes(l, ctl_me(l->ctl));
+    for (uint32_t i = 0; i < s.members.count && !knows_voters; i++)
         if (s.members.at[i].id == s.id) votes = s.members.at[i].role == RL_VOTER;
     *out = (struct cluster_control){
         .raft_role = votes || s.state == RL_STOPPED ? rl_state_name(s.state) : "observer",
@@ -498,7 +499,7 @@ void membership_control(const struct loop *l, struct cluster_control *out)
         .raft_voters_up = voters_up(l),
         .raft_vote_to_spare = has_vote_to_spare(l),
         .awaits_vote = !l->votes.taken_up && topology_nodes(loop__topology(l)) >= 3,
-        .raft_members = told ? l->quorum.voters_count : s.members.count};
+        .raft_members = knows_voters ? l->quorum.voters_count : s.members.count};
     if (s.failure != NULL)
         (void)snprintf(out->raft_failure, sizeof out->raft_failure, "%s", s.failure);
 }

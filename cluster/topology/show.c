@@ -166,7 +166,7 @@ static void reply_place(const struct cluster_view *v, uint16_t node, struct repl
 {
     const struct topo_node_info *info = &v->map->nodes[node].info;
     bool by_ip = v->endpoint == CLUSTER_BY_IP;
-    bool tells_hostname = v->endpoint != CLUSTER_BY_HOSTNAME && info->hostname.len > 0;
+    bool reports_hostname = v->endpoint != CLUSTER_BY_HOSTNAME && info->hostname.len > 0;
     reply_array(r, 4);
     if (by_ip)
         reply_bulk(r, info->ip);
@@ -176,12 +176,12 @@ static void reply_place(const struct cluster_view *v, uint16_t node, struct repl
         reply_null(r);
     reply_i64(r, port_of(v, node));
     reply_id(r, info->id);
-    reply_map(r, !by_ip + tells_hostname);
+    reply_map(r, !by_ip + reports_hostname);
     if (!by_ip) {
         reply_bulk_text(r, "ip");
         reply_bulk(r, info->ip);
     }
-    if (tells_hostname) {
+    if (reports_hostname) {
         reply_bulk_text(r, "hostname");
         reply_bulk(r, info->hostname);
     }

@@ -55,7 +55,7 @@ uint64_t cdc_group_oldest(void)
     return oldest;
 }
 
-static bool lies_in(const struct cdc_quiet *q, uint64_t tick)
+static bool is_stored_in(const struct cdc_quiet *q, uint64_t tick)
 {
     return tick != 0 && tick >= q->from && tick < q->to;
 }
@@ -63,14 +63,14 @@ static bool lies_in(const struct cdc_quiet *q, uint64_t tick)
 uint64_t cdc_group_skip_quiet(uint64_t tick)
 {
     for (uint32_t i = 0; i < cdc_group.quiet_count; i++)
-        if (lies_in(&cdc_group.quiet[i], tick)) return cdc_group.quiet[i].to;
+        if (is_stored_in(&cdc_group.quiet[i], tick)) return cdc_group.quiet[i].to;
     return tick;
 }
 
 static bool has_slot_in(const struct cdc_quiet *q)
 {
     EACH_GROUP_SLOT (s) {
-        if (!s->broken && lies_in(q, s->acked)) return true;
+        if (!s->broken && is_stored_in(q, s->acked)) return true;
     }
     return false;
 }

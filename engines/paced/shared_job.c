@@ -64,7 +64,7 @@ static void call_helper(const struct engine_state *home)
         s = s->next;
     if (s == NULL || s->shard->index >= cpus) return;
     s->helps = true;
-    engine_rouse(s->host);
+    engine_wake_remote(s->host);
 }
 
 static bool may_run(const struct engine_state *s, const struct shared_job *e)
@@ -140,7 +140,7 @@ static void run_slice(struct engine_state *s, struct shared_job *e, uint32_t bud
     pthread_mutex_lock(&lock);
     e->is_in_step = false;
     e->is_done |= !more;
-    if (e->is_done && e->home != s) engine_rouse(e->home->host);
+    if (e->is_done && e->home != s) engine_wake_remote(e->home->host);
 }
 
 bool shared_jobs__work(struct engine_state *s, uint32_t budget_us)
@@ -187,7 +187,7 @@ void shared_jobs__close(struct engine_state *s)
         struct shared_job *e = shared_job_at(l);
         if (e->runner != s) continue;
         e->runner = e->home;
-        engine_rouse(e->home->host);
+        engine_wake_remote(e->home->host);
     }
     pthread_mutex_unlock(&lock);
     mem_free(MEM_ENGINE, s, sizeof *s);

@@ -56,7 +56,7 @@ struct engine_state {
     _Atomic bool builds, wants_checkpoint; /* For search_wants_checkpoint(). */
     bool loads;                            /* loading.h */
     uint64_t segments_seen;                /* segments_notice() has looked at so many. */
-    _Atomic bool is_roused;                /* Some index has that flag set. */
+    _Atomic bool is_woken;                 /* Some index has that flag set. */
     struct alias *aliases;
     struct dictionary *dictionaries;
     uint64_t version;     /* Counts the changes of the catalog. */

@@ -64,7 +64,7 @@ bool draft__apply(struct shard *s, const struct saved_args *effect)
 }
 
 /* Subscribers hear the events of the commands, not those of their effects. */
-static void tell_events(const struct overlay *o)
+static void report_events(const struct overlay *o)
 {
     struct shard *s = o->shard;
     for (const struct saved_args *e = o->events.first; e != NULL; e = e->next) {
@@ -110,7 +110,7 @@ static bool apply_overlay(const struct overlay *o)
         ok &= draft__apply(s, e);
     }
     s->events = events;
-    tell_events(o);
+    report_events(o);
     return ok;
 }
 

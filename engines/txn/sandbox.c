@@ -64,8 +64,8 @@ static void keep_event(void *ctx, const struct exec_event *e)
     saved->event = e->name;
 }
 
-static void tell_notable(struct shard *s, const struct request *rq, uint64_t duration_ns,
-                         uint64_t reply_bytes)
+static void report_notable(struct shard *s, const struct request *rq, uint64_t duration_ns,
+                           uint64_t reply_bytes)
 {
     struct shard *origin = s->origin;
     if (origin->on_notable != NULL &&
@@ -103,7 +103,7 @@ static struct sandbox *sandbox_new(struct shard *origin)
     s->cmd_stats = origin->cmd_stats;
     s->on_event = keep_event;
     s->on_event_ctx = b;
-    s->on_notable = tell_notable;
+    s->on_notable = report_notable;
     arena_init(&s->scratch);
     rng_seed_random(&s->rng);
     shard_tap_add(s, &b->tap);

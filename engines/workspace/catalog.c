@@ -229,10 +229,10 @@ static enum rc apply(struct engine_state *e, const struct engine_record *u)
 static void restate(const struct engine_state *e, engine_put *put, void *to)
 {
     const struct workspace *ws;
-    for (uint32_t i = 0, told = 0; (ws = workspace__at(e, i)) != NULL; i++) {
+    for (uint32_t i = 0, reported = 0; (ws = workspace__at(e, i)) != NULL; i++) {
         bool purging = ws->state == WORKSPACE_DROPPED && ws->totals->keys > 0;
         if (ws->state != WORKSPACE_ACTIVE && !purging) continue;
-        if (told++ == 0)
+        if (reported++ == 0)
             put(to,
                 &(struct engine_record){.kind = WORKSPACE_RECORD_COUNT, .slot = ENGINE_SLOT_ALL});
         workspace_write(&ws->def, record_of(ws->state), put, to);

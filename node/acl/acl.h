@@ -82,18 +82,18 @@ void acl_review(struct worker *w, bool (*is_asker)(const struct conn *c));
 /* ---- users as lists of strings ("words"), for the cluster's catalog (share.c). A function with
  * `why` writes its error there and returns false. */
 
-typedef void acl_told(void *ctx, const struct bytes *words, uint32_t count);
-void acl_each_user(acl_told *told, void *ctx);
-bool acl_each_user_in_file(acl_told *told, void *ctx, struct buf *why);
+typedef void acl_visitor(void *ctx, const struct bytes *words, uint32_t count);
+void acl_each_user(acl_visitor *visit, void *ctx);
+bool acl_each_user_in_file(acl_visitor *visit, void *ctx, struct buf *why);
 /* Lists the users as a restart would find them right after ACL SAVE or CONFIG REWRITE. */
-bool acl_each_user_as_saved(acl_told *told, void *ctx, struct buf *why);
+bool acl_each_user_as_saved(acl_visitor *visit, void *ctx, struct buf *why);
 struct acl_edit {
     /* The user's current words (only the name for a new user), and the ACL SETUSER rules to
      * apply. */
     const struct bytes *words, *rules;
     uint32_t count, rules_count;
 };
-bool acl_edit_user(const struct acl_edit *edit, acl_told *told, void *ctx, struct buf *why);
+bool acl_edit_user(const struct acl_edit *edit, acl_visitor *visit, void *ctx, struct buf *why);
 /* Returns true for the default user as it is without any configuration. */
 bool acl_is_built_in(const struct bytes *words, uint32_t count);
 /* Like acl_is_built_in(), but the user may also have one password, as from requirepass. */
@@ -104,7 +104,7 @@ bool acl_put_user(const struct bytes *words, uint32_t count, struct buf *why);
 void acl_remove_user(struct bytes name);
 /* Reports the password hashes of the users who may run CLUSTER MEET, the default user first. An
  * empty hash stands for a user who needs no password. */
-void acl_each_admin_password(void (*told)(void *ctx, struct bytes hash), void *ctx);
+void acl_each_admin_password(void (*visit)(void *ctx, struct bytes hash), void *ctx);
 /* The passwords of those users that this node has seen in a rule or at a login. */
 extern struct bus_vault acl_vault;
 extern _Atomic uint32_t acl_file_uses; /* Counts the uses of aclfile by ACL SAVE and ACL LOAD. */

@@ -162,7 +162,7 @@ static void hear_of_client(struct worker *w, struct bytes body)
 static void note_far(const struct for_conn *of, uint64_t entry)
 {
     struct far_note n = {.entry = entry, .conn_id = of->id, .conn_index = of->index};
-    worker_tell(worker_self(), of->home, hear_of_client, bytes_view(&n, sizeof n));
+    worker_notify(worker_self(), of->home, hear_of_client, bytes_view(&n, sizeof n));
 }
 
 void acl_note(const struct conn *c, const struct for_conn *of, struct acl_verdict v,

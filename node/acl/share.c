@@ -6,7 +6,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 
-static void tell(const struct acl_user *u, acl_told *told, void *ctx)
+static void report(const struct acl_user *u, acl_visitor *visit, void *ctx)
 {
     struct buf text = {.tag = MEM_NODE}, ends = {.tag = MEM_NODE};
     user__print_own(u, &text);
@@ -30,16 +30,16 @@ static void tell(const struct acl_user *u, acl_told *told, void *ctx)
             same++;
         count += same == count;
     }
-    told(ctx, words, count);
+    visit(ctx, words, count);
     mem_free(MEM_NODE, words, bytes);
     buf_free(&text);
     buf_free(&ends);
 }
 
-static void tell_all(const struct acl_users *all, acl_told *told, void *ctx)
+static void report_all(const struct acl_users *all, acl_visitor *visit, void *ctx)
 {
     for (uint32_t i = 0; i < all->count; i++)
-        tell(all->at[i], told, ctx);
+        report(all->at[i], visit, ctx);
 }
 
 /* Builds a user from its words. On NULL, *why has the reason. */
@@ -62,40 +62,40 @@ static struct acl_user *user_of(const struct bytes *words, uint32_t count, struc
     return NULL;
 }
 
-void acl_each_user(acl_told *told, void *ctx)
+void acl_each_user(acl_visitor *visit, void *ctx)
 {
-    tell_all(&acl__users, told, ctx);
+    report_all(&acl__users, visit, ctx);
 }
 
-bool acl_each_user_in_file(acl_told *told, void *ctx, struct buf *why)
+bool acl_each_user_in_file(acl_visitor *visit, void *ctx, struct buf *why)
 {
     struct acl_users all = {.at = NULL};
     if (acl_opts.file[0] == 0) buf_addf(why, "%s", ACL_NO_FILE);
     if (why->len > 0 || !acl__read_file(&all, why)) return false;
     acl__complete(&all);
-    tell_all(&all, told, ctx);
+    report_all(&all, visit, ctx);
     users__free(&all);
     return true;
 }
 
-bool acl_each_user_as_saved(acl_told *told, void *ctx, struct buf *why)
+bool acl_each_user_as_saved(acl_visitor *visit, void *ctx, struct buf *why)
 {
     struct acl_users all = {.at = NULL};
-    if (acl_opts.file[0] != 0) return acl_each_user_in_file(told, ctx, why);
+    if (acl_opts.file[0] != 0) return acl_each_user_in_file(visit, ctx, why);
     for (uint32_t i = 0; i < acl__users.count; i++)
         (void)users__put(&all, user__copy(acl__users.at[i]));
     acl__complete(&all);
-    tell_all(&all, told, ctx);
+    report_all(&all, visit, ctx);
     users__free(&all);
     return true;
 }
 
-bool acl_edit_user(const struct acl_edit *edit, acl_told *told, void *ctx, struct buf *why)
+bool acl_edit_user(const struct acl_edit *edit, acl_visitor *visit, void *ctx, struct buf *why)
 {
     struct acl_user *u = user_of(edit->words, edit->count, why);
     bool ok = u != NULL &&
               user__apply_all(u, edit->rules, edit->rules_count, "ACL SETUSER modifier", why);
-    if (ok) tell(u, told, ctx);
+    if (ok) report(u, visit, ctx);
     user__free(u);
     return ok;
 }
@@ -153,20 +153,21 @@ void user__note_password(const struct acl_user *u, struct bytes password)
         bus_vault_note(&acl_vault, password);
 }
 
-static void tell_passwords(const struct acl_user *u, const struct cmd_spec *meet,
-                           void (*told)(void *ctx, struct bytes hash), void *ctx)
+static void report_passwords(const struct acl_user *u, const struct cmd_spec *meet,
+                             void (*visit)(void *ctx, struct bytes hash), void *ctx)
 {
     const struct acl_item *i;
     if (!is_admin(u, meet)) return;
-    if (u->no_password) told(ctx, BYTES_LIT(""));
+    if (u->no_password) visit(ctx, BYTES_LIT(""));
     for (size_t at = 0; (i = list__next(&u->passwords, &at)) != NULL;)
-        told(ctx, item_text(i));
+        visit(ctx, item_text(i));
 }
 
-void acl_each_admin_password(void (*told)(void *ctx, struct bytes hash), void *ctx)
+void acl_each_admin_password(void (*visit)(void *ctx, struct bytes hash), void *ctx)
 {
     const struct cmd_spec *meet = find_meet();
-    tell_passwords(users__by_id(ACL_DEFAULT), meet, told, ctx);
+    report_passwords(users__by_id(ACL_DEFAULT), meet, visit, ctx);
     for (uint32_t i = 0; i < acl__users.count; i++)
-        if (acl__users.at[i]->id != ACL_DEFAULT) tell_passwords(acl__users.at[i], meet, told, ctx);
+        if (acl__users.at[i]->id != ACL_DEFAULT)
+            report_passwords(acl__users.at[i], meet, visit, ctx);
 }

@@ -96,7 +96,7 @@ static uint64_t resident_limit(uint64_t limit, struct pages pages)
  * resident. The rest is for replies, queries and the kernel. */
 static void look_at_limits(int64_t now_ms)
 {
-    static bool told;
+    static bool warned;
     struct pages pages = read_pages();
     uint64_t granted = process_memory_bytes(now_ms), limit = resident_limit(granted, pages),
              max = node.shared.maxmemory;
@@ -108,13 +108,13 @@ static void look_at_limits(int64_t now_ms)
     bool applies = granted < machine_memory_bytes() && (max == 0 || max >= limit);
     memory_budget.process_bytes = limit;
     memory_budget.ceiling = applies ? ceiling + 1 : 0;
-    if (applies && live > ceiling && !told)
+    if (applies && live > ceiling && !warned)
         log_warning("memory",
                     "writes are refused: the process is near its limit of %llu{limit_mib} MiB. "
                     "Delete keys, "
                     "raise the limit, or set maxmemory below it with a policy that evicts",
                     (unsigned long long)limit >> 20);
-    told = applies && live > ceiling / 8 * 7 && (told || live > ceiling);
+    warned = applies && live > ceiling / 8 * 7 && (warned || live > ceiling);
 }
 
 static bool init(void)

@@ -292,9 +292,9 @@ void slowlog_apply(void)
     stat_set(&node.shared.notable.reply_bytes, slowlog_from(SLOWLOG_LARGE_REPLY));
 }
 
-void slowlog_tell_from(uint64_t ns, slowlog_listener *told)
+void slowlog_report_from(uint64_t ns, slowlog_listener *on_slow)
 {
-    listener = told;
+    listener = on_slow;
     listener_ns = ns;
     slowlog_apply();
 }

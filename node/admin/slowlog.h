@@ -14,12 +14,12 @@ extern struct slowlog_opts {
     uint32_t max_len[SLOWLOG_KINDS];
     uint32_t args_max, arg_bytes_max; /* The last shown argument says how many more there were. */
 } slowlog_opts;
-/* slowlog_tell_from() sets the one listener that is also called for every command that takes at
+/* slowlog_report_from() sets the one listener that is also called for every command that takes at
  * least `ns`, on the thread that ran it. Any thread may set it. */
 struct request;
 struct shard;
 typedef void slowlog_listener(struct shard *s, const struct request *rq, uint64_t ns);
-void slowlog_tell_from(uint64_t ns, slowlog_listener *listener);
+void slowlog_report_from(uint64_t ns, slowlog_listener *listener);
 void slowlog_apply(void); /* Call after changing `from` or the latency monitor's threshold. */
 
 /* The slow commands since the last CONFIG RESETSTAT. Any thread may ask for them. */

@@ -41,7 +41,7 @@ struct question {
     bool anyway; /* The node is to answer even if it has not heard from its cluster. */
 };
 
-static void tell_state(struct worker *w, struct everywhere *ask, void *question)
+static void report_state(struct worker *w, struct everywhere *ask, void *question)
 {
     struct shard *s = &w->shard;
     struct shard_state state = {.lsn = 0};
@@ -155,7 +155,7 @@ static void run_state(struct call *c)
     struct question *q = mem_alloc(MEM_NODE, sizeof *q);
     *q = (struct question){
         .since_us = since_us, .asked_us = steady_stamp_now(), .anyway = c->argc > 2};
-    worker_ask_all(c, tell_state, join_state, q);
+    worker_ask_all(c, report_state, join_state, q);
 }
 
 /* ---- BACKUP.HOLD token seconds [generation lsn …] */
@@ -260,7 +260,7 @@ static void run_seal(struct call *c)
     buf_free(&sealed);
 }
 
-static void tell_age(struct info_writer *w, const char *name, enum note note)
+static void report_age(struct info_writer *w, const char *name, enum note note)
 {
     int64_t us = note_get(note), age_s = (steady_stamp_now() - us) / 1000000;
     info_i64(w, name, us == 0 ? -1 : age_s < 0 ? 0 : age_s);
@@ -269,10 +269,10 @@ static void tell_age(struct info_writer *w, const char *name, enum note note)
 void backup_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    tell_age(w, "backup_age_seconds", NOTE_BACKUP);
-    tell_age(w, "backup_archive_age_seconds", NOTE_ARCHIVED);
-    tell_age(w, "backup_archive_gap_age_seconds", NOTE_GAP);
-    tell_age(w, "backup_proven_age_seconds", NOTE_PROVEN);
+    report_age(w, "backup_age_seconds", NOTE_BACKUP);
+    report_age(w, "backup_archive_age_seconds", NOTE_ARCHIVED);
+    report_age(w, "backup_archive_gap_age_seconds", NOTE_GAP);
+    report_age(w, "backup_proven_age_seconds", NOTE_PROVEN);
     info_i64(w, "backup_proof_failed", note_get(NOTE_DISPROVEN) > note_get(NOTE_PROVEN));
     info_i64(w, "backup_unfinished_restore", note_get(NOTE_RESTORING));
 }

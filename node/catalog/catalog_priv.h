@@ -130,7 +130,7 @@ struct progress {
      * merged. That merge may be queued behind the very change that waits for this node. */
     bool data_waits;
 };
-void log__tell_progress(const struct progress *progress);
+void log__report_progress(const struct progress *progress);
 void log__set_keys(const struct bus_keys *keys);
 
 /* ---- Applying the definitions of the Raft log on this node (users.c, settings.c, data.c). */

@@ -398,7 +398,7 @@ static void post_news(const struct news *like)
     if (!cluster_post(&n->post)) mem_free(MEM_CLUSTER, n, sizeof *n);
 }
 
-void log__tell_progress(const struct progress *progress)
+void log__report_progress(const struct progress *progress)
 {
     post_news(&(struct news){.progress = *progress});
 }

@@ -16,7 +16,7 @@ static atomic_bool has_news;
 static _Atomic uint32_t reviews, reviewers;
 static struct timer alarm_timer;
 static uint64_t alarm_at_ms;
-static struct progress told;
+static struct progress published;
 static bool has_caught_up; /* The node has been fully up to date at least once in this cluster. */
 
 void catalog__wake(void)
@@ -58,7 +58,7 @@ void catalog__begin_review(void)
         reactor_wake(&node.workers[i]->shard.reactor);
 }
 
-static bool owes_review(const struct worker *w)
+static bool review_due(const struct worker *w)
 {
     const struct catalog_worker *cw = part_state(w, catalog);
     return cw->reviewed != atomic_load(&reviews);
@@ -88,7 +88,7 @@ static void take_newest(void)
     if (old == NULL) memory__open();
     if (old == NULL || !topo_cluster_equal(old->cluster, newest->cluster) ||
         old->level != newest->level) {
-        told = (struct progress){.cluster = newest->cluster};
+        published = (struct progress){.cluster = newest->cluster};
         has_caught_up = false;
         cluster_definitions.pending = newest->level >= CATALOG_LEVEL;
     } else {
@@ -102,7 +102,7 @@ static void take_newest(void)
 static void catch_up(struct worker *w, bool has_tag_rules)
 {
     const struct defs *want = catalog__wanted;
-    struct progress now = told;
+    struct progress now = published;
     memory__follow_saves();
     bool has_users = users__go_on(w), has_settings = settings__go_on(w);
     if (has_users && has_settings && reviewers == 0) now.node = want->generation;
@@ -113,11 +113,12 @@ static void catch_up(struct worker *w, bool has_tag_rules)
                      memory__has_merged(MERGED_DATA) && !now.data_failed &&
                      now.node == want->generation && now.data == want->generation;
     cluster_definitions.pending = !has_caught_up || fails;
-    if (now.node == told.node && now.data == told.data && now.data_failed == told.data_failed &&
-        now.data_waits == told.data_waits && now.data_follows == told.data_follows)
+    if (now.node == published.node && now.data == published.data &&
+        now.data_failed == published.data_failed && now.data_waits == published.data_waits &&
+        now.data_follows == published.data_follows)
         return;
-    told = now;
-    log__tell_progress(&told);
+    published = now;
+    log__report_progress(&published);
 }
 
 static bool has_work(const struct worker *w)
@@ -127,7 +128,7 @@ static bool has_work(const struct worker *w)
 
 static void go_on(struct worker *w)
 {
-    if (unlikely(owes_review(w))) review(w);
+    if (unlikely(review_due(w))) review(w);
     if (unlikely(adopt__is_due(w))) adopt__take_part(w);
     if (likely(!has_work(w))) return;
     has_news = false;
@@ -141,7 +142,7 @@ static void go_on(struct worker *w)
 
 static bool pending(const struct worker *w)
 {
-    return owes_review(w) || adopt__is_due(w) || has_work(w);
+    return review_due(w) || adopt__is_due(w) || has_work(w);
 }
 
 /* Wakes the catalog once a second, to retry failures and because the keys of the bus also depend

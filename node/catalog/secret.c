@@ -111,13 +111,13 @@ void secret__keys(const struct defs *list, bool with_passwords, struct bus_keys 
 
 void secret__go_on(void)
 {
-    static struct bus_keys told;
+    static struct bus_keys published;
     struct bus_keys keys;
     secret__keys(catalog__wanted, true, &keys);
-    if (keys.count == told.count && keys.vault == told.vault &&
-        memcmp(keys.at, told.at, keys.count * sizeof keys.at[0]) == 0)
+    if (keys.count == published.count && keys.vault == published.vault &&
+        memcmp(keys.at, published.at, keys.count * sizeof keys.at[0]) == 0)
         return;
-    told = keys;
+    published = keys;
     log__set_keys(&keys);
     bool is_open = false;
     for (uint32_t i = 0; i < keys.count; i++)

@@ -245,11 +245,12 @@ static bool may_adopt(const struct worker *w, const struct state *s, const struc
     return flow_has_all_until(since_ms);
 }
 
-static void tell_of_obstacle(const struct state *s)
+static void report_of_obstacle(const struct state *s)
 {
-    static uint64_t told_ms;
-    if (is_changing(s) || adopt__obstacle() == NULL || catalog__now_ms() < told_ms + 60000) return;
-    told_ms = catalog__now_ms();
+    static uint64_t promised_ms;
+    if (is_changing(s) || adopt__obstacle() == NULL || catalog__now_ms() < promised_ms + 60000)
+        return;
+    promised_ms = catalog__now_ms();
     log_warning("catalog",
                 "this node cannot take the cluster's tag rules: they put its key '%s{key}' into "
                 "another slot. Empty the node and restart it",
@@ -271,7 +272,7 @@ bool tags__go_on(struct worker *w)
     struct state s = state_of(catalog__wanted);
     struct waits waits = waits_of(&s);
     has_adopted = adopt__go_on(w, &s.wanted, &s.active, may_adopt(w, &s, &waits));
-    tell_of_obstacle(&s);
+    report_of_obstacle(&s);
     if (order != NULL && order->is_proposed && !is_changing(&s) && has_adopted) end_order(&s);
     bool orders = order != NULL && !order->is_proposed;
     if (!is_proposing && (orders || (is_changing(&s) && !change__is_empty(&of_step))))

@@ -357,7 +357,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->map != NULL) cdc_close_idle_links();
 }
 
-static bool owes(const struct worker *w)
+static bool has_pending_work(const struct worker *w)
 {
     return *jobs_of(w) > 0;
 }
@@ -378,7 +378,7 @@ const struct worker_part cdc_part = {.init = init,
                                      .open = open_part,
                                      .cron = cron,
                                      .conn_closed = conn_closed,
-                                     .owes = owes,
+                                     .has_pending_work = has_pending_work,
                                      .conn_reset = cdc_unsubscribe,
                                      .conn_describe = describe,
                                      .conn_unblock = cdc_unblock,

@@ -101,7 +101,7 @@ static const char *advance(struct cdc_job *job, struct group_slot *s)
     return NULL;
 }
 
-static const char *tell_place(struct cdc_job *job, const struct group_slot *s)
+static const char *report_place(struct cdc_job *job, const struct group_slot *s)
 {
     struct stream_place *p = stream_cursor_add(&job->rq.stream, job->rq.group);
     if (s->broken) return ERR_BROKEN;
@@ -124,7 +124,7 @@ static const char *change_slot(struct cdc_job *job)
     if (s == NULL || (rq->verb != CDC_PART_FIND && s->of_cluster != rq->stream.of_cluster))
         return PART_NO_SLOT;
     if (rq->verb == CDC_SLOT_ADVANCE) return advance(job, s);
-    if (rq->verb == CDC_PART_FIND) return tell_place(job, s);
+    if (rq->verb == CDC_PART_FIND) return report_place(job, s);
     cdc_group_drop(s);
     job->ticket = ticker_note_change(true);
     return NULL;
@@ -177,7 +177,7 @@ static enum progress run_about_slot(const struct cdc_log *log, struct cdc_job *j
     enum ticket ticket = job->ticket == 0 ? TICKET_CONFIRMED : ticker_look(job->ticket);
     const struct group_slot *s = cdc_group_find(job->rq.slot);
     if (job->error == NULL && job->rq.verb == CDC_SLOT_CREATE && ticket == TICKET_CONFIRMED)
-        job->error = s != NULL ? tell_place(job, s) : ERR_NOT_NOW;
+        job->error = s != NULL ? report_place(job, s) : ERR_NOT_NOW;
     cdc_group_unlock();
     if (begins && job->ticket != 0) (void)cdc_member_upkeep(log);
     return ticket == TICKET_WAITS  ? wait_or_fail(job, now_ms)

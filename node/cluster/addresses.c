@@ -6,8 +6,8 @@
 #include "shard/resp/fields.h"
 
 #define ASK_EVERY_MS 500u
-#define ASKED_MAX 3u /* Nodes that are asked in one round. */
-#define TOLD_MAX 64u /* Addresses in one answer. */
+#define ASKED_MAX 3u     /* Nodes that are asked in one round. */
+#define REPORTED_MAX 64u /* Addresses in one answer. */
 
 static uint64_t ask_at_ms;
 static uint32_t turn;
@@ -27,18 +27,18 @@ static void tick(struct loop *l)
 
 /* A node that listens on all interfaces announces no address. It is then looked for where its link
  * comes from, at the bus port that it had. */
-static void tell_addresses(struct loop *l, struct topo_id to)
+static void report_addresses(struct loop *l, struct topo_id to)
 {
     const struct topology *t = ctl_topology(loop_ctl(l));
     struct buf lines = {.tag = MEM_CLUSTER};
-    for (uint32_t i = 0, told = 0; i < topology_nodes(t) && told < TOLD_MAX; i++) {
+    for (uint32_t i = 0, warned = 0; i < topology_nodes(t) && warned < REPORTED_MAX; i++) {
         const struct topo_node_info *info = &topology_node_at(t, turn++ % topology_nodes(t))->info;
         const struct bus_node *link = bus_find(loop_bus(l), info->id);
         if (link == NULL || topo_id_equal(info->id, to)) continue;
         struct bus_address seen = bus_address_of(bytes_of(link->remote_ip), info->bus_port);
         buf_addf(&lines, "%s %s\n", topo_id_hex(info->id).text,
                  link->address[0] != '\0' ? link->address : seen.text);
-        told++;
+        warned++;
     }
     if (lines.len > 0) (void)bus_send(loop_bus(l), to, BUS_META, META_ADDRESSES, buf_bytes(&lines));
     buf_free(&lines);
@@ -47,7 +47,7 @@ static void tell_addresses(struct loop *l, struct topo_id to)
 /* The handshake proves who answers at an address, so a wrong one costs only a dial. */
 static void try_addresses(struct loop *l, struct bytes lines)
 {
-    for (uint32_t count = 0; lines.len > 0 && count < TOLD_MAX; count++) {
+    for (uint32_t count = 0; lines.len > 0 && count < REPORTED_MAX; count++) {
         struct bytes line = fields_cut(&lines, '\n');
         struct bus_address address = {""};
         struct topo_id id;
@@ -65,7 +65,7 @@ static bool on_message(struct loop *l, const struct bus_node *from, uint16_t cha
 {
     if (channel != BUS_META || (type != META_ASK_ADDRESSES && type != META_ADDRESSES)) return false;
     if (type == META_ASK_ADDRESSES)
-        tell_addresses(l, from->id);
+        report_addresses(l, from->id);
     else
         try_addresses(l, body);
     return true;

@@ -69,7 +69,7 @@ struct slotmap *cluster_hold_map(uint16_t *me_out)
     return map;
 }
 
-void cluster__tell_worker0(void)
+void cluster__notify_worker0(void)
 {
     atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
     struct io *io = node.workers[0]->shard.io;

@@ -10,7 +10,7 @@ void cluster__drop_map(void); /* Releases the newest slot map, which no worker h
 void cluster__show_links(struct reply *r);
 void cluster__reply_usage(struct call *c);
 /* Wakes worker 0 to handle the control thread's answers. Any thread may call it. */
-void cluster__tell_worker0(void);
+void cluster__notify_worker0(void);
 void cluster__take_answers(struct worker *w);
 /* Takes the newest slot map at the start of an event-loop iteration. */
 void cluster__begin_iteration(struct worker *w);

@@ -155,7 +155,7 @@ bool cluster_post(struct loop_post *post)
 void cluster_answer(struct cluster_answer *answer)
 {
     inbox_add(&answers, &answer->link);
-    cluster__tell_worker0();
+    cluster__notify_worker0();
 }
 
 void cluster__take_answers(struct worker *w)

@@ -24,7 +24,7 @@
 static struct probe {
     _Alignas(64) atomic_bool asked;
     _Atomic uint64_t durable_lsn, safe_lsn;
-    atomic_bool owes_sync, holds_clients;
+    atomic_bool sync_due, holds_clients;
 } probes[SHARDS_MAX];
 
 /* Measures how long a WAL position has not advanced although it should. */
@@ -50,7 +50,7 @@ void watchdog_answer(struct worker *w)
     uint64_t end = log != NULL ? journal_lsn(log) : 0;
     p->durable_lsn = log != NULL ? journal_durable_lsn(log) : 0;
     p->safe_lsn = log != NULL ? journal_safe_lsn(log) : 0;
-    p->owes_sync = p->durable_lsn < end && config.appendfsync != JOURNAL_NO;
+    p->sync_due = p->durable_lsn < end && config.appendfsync != JOURNAL_NO;
     p->holds_clients =
         log != NULL && (journal_behind(log) || (journal_makes_wait(log) && p->safe_lsn < end));
     p->asked = false;
@@ -85,7 +85,7 @@ static bool disk_hangs(uint32_t shard, struct limits limits, uint64_t step_ms)
     struct watched_shard *s = &shards[shard];
     const struct probe *p = &probes[shard];
     bool commits_wait = group_status(cluster_group()).orders->mode == TOPO_SYNC_FSYNC;
-    uint64_t sync_ms = standstill_add(&s->sync, p->owes_sync, p->durable_lsn, step_ms);
+    uint64_t sync_ms = standstill_add(&s->sync, p->sync_due, p->durable_lsn, step_ms);
     uint64_t clients_ms = standstill_add(&s->clients, p->holds_clients, p->safe_lsn, step_ms);
     return clients_ms > limits.short_ms ||
            sync_ms > (commits_wait ? limits.short_ms : limits.long_ms);

@@ -3,7 +3,7 @@
  * startup and by CONFIG SET. */
 #include "node/config/rows.h"
 
-#define FOREIGN TOLD("it describes the storage of another server")
+#define FOREIGN ADVICE("it describes the storage of another server")
 
 NAMES(on_off_auto, {"auto", 0}, {"on", 0}, {"off", 0});
 NAMES(fpi_names, {"enable", 0}, {"disable", 0});
@@ -51,12 +51,12 @@ static const struct directive rows[] = {
     BYTES("graph-result-cache-bytes", "4194304", I64, FOREIGN),
     NUMBER("vector-rerank-mult", "4", 1, 64, FOREIGN),
     FLAG("vector-exact-beam", "no", FOREIGN, .or_none = true),
-    NUMBER("vector-ef-runtime", "0", I64, TOLD("give EF_RUNTIME to FT.CREATE or to the query")),
-    WORDS("disk-offload-threshold", "0.85", TOLD("use disk-offload-memory-percent")),
-    NUMBER("mem-full-pct", "95", 0, 100, TOLD("Moon watches the memory limit of the process by itself")),
-    NUMBER("disk-free-min-pct", "5", 0, 95, TOLD("Moon refuses writes when the WAL cannot be written")),
-    BYTES("client-output-buffer-limit-normal", "268435456", I64, TOLD("use client-output-buffer-limit")),
-    BYTES("client-query-buffer-limit-preauth", "65536", I64, TOLD("requests before the login have a fixed limit")),
+    NUMBER("vector-ef-runtime", "0", I64, ADVICE("give EF_RUNTIME to FT.CREATE or to the query")),
+    WORDS("disk-offload-threshold", "0.85", ADVICE("use disk-offload-memory-percent")),
+    NUMBER("mem-full-pct", "95", 0, 100, ADVICE("Moon watches the memory limit of the process by itself")),
+    NUMBER("disk-free-min-pct", "5", 0, 95, ADVICE("Moon refuses writes when the WAL cannot be written")),
+    BYTES("client-output-buffer-limit-normal", "268435456", I64, ADVICE("use client-output-buffer-limit")),
+    BYTES("client-query-buffer-limit-preauth", "65536", I64, ADVICE("requests before the login have a fixed limit")),
     FLAG("unsafe-multishard-aof", "no", FOREIGN, .or_none = true),
     FLAG("experimental-per-shard-rewrite", "no", FOREIGN, .or_none = true),
 };

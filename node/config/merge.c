@@ -317,7 +317,7 @@ static void add_earlier(const struct given *g, struct buf *out)
     }
 }
 
-static void tell_lookalike(const struct given *g)
+static void report_lookalike(const struct given *g)
 {
     const char *what = text_file_lookalike(buf_bytes(&g->text));
     if (what[0] != 0)
@@ -326,7 +326,7 @@ static void tell_lookalike(const struct given *g)
 }
 
 /* Warns that a setting has no effect. Only the last line of a directive causes a warning. */
-static void tell_no_effect(const struct given *g)
+static void report_no_effect(const struct given *g)
 {
     if (g->d->mode != MODE_KEPT || config__is_preset(g->d)) return;
     for (const struct given *later = g + 1; later < all + count; later++)
@@ -349,8 +349,8 @@ static void set(const struct given *g, struct buf *why)
     if (!config__set(d, buf_bytes(&value), false, &error)) {
         refuse(g, error, why);
     } else if (config__set(d, buf_bytes(&whole), true, &error)) {
-        tell_lookalike(g);
-        tell_no_effect(g);
+        report_lookalike(g);
+        report_no_effect(g);
     }
     buf_free(&value);
     buf_free(&whole);

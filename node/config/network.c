@@ -152,7 +152,7 @@ static void apply_bulk(void)
 // clang-format off
 static const struct directive rows[] = {
     {.name = "bind", .type = CONFIG_LIST, LIVE, .listens = true, .preset = "* -::*", .parse = parse_bind, .print = print_bind},
-    WORDS("bind-source-addr", "", TOLD("the kernel chooses the address of outgoing links")),
+    WORDS("bind-source-addr", "", ADVICE("the kernel chooses the address of outgoing links")),
     U32("port", config.port, "6379", 0, 65535, LIVE, .listens = true),
     TEXT("unixsocket", config.unixsocket, "", START, FIXED),
     {.name = "unixsocketperm", .type = CONFIG_OCTAL, START, FIXED, .preset = "0", .target = &config.unixsocketperm, .max = 0777},
@@ -167,16 +167,16 @@ static const struct directive rows[] = {
     {.name = "client-output-buffer-limit", .type = CONFIG_LIST, LIVE, .preset = "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60", .parse = parse_output_limit, .print = print_output_limit, .repeats = true},
     SIZE("maxmemory-clients", client_evict_opts.limit, "0", -100, INT64_MAX, LIVE, .percent = true, .applied = apply_clients_limit),
     SIZE("proto-max-bulk-len", config.proto_max_bulk_len, "536870912", 1 << 20, STRING_BYTES_MAX, LIVE, .applied = apply_bulk),
-    NUMBER("client-default-resp", "2", 2, 3, TOLD("clients ask for RESP3 by HELLO 3")),
+    NUMBER("client-default-resp", "2", 2, 3, ADVICE("clients ask for RESP3 by HELLO 3")),
     NUMBER("max-new-connections-per-cycle", "10", 1, 1000, NONE),
     NUMBER("max-new-tls-connections-per-cycle", "1", 1, 1000, NONE),
-    NUMBER("io-threads", "1", 1, 256, FIXED, TOLD("shards do that work: see shards")),
+    NUMBER("io-threads", "1", 1, 256, FIXED, ADVICE("shards do that work: see shards")),
     FLAG("io-threads-do-reads", "no", FIXED),
     NUMBER("prefetch-batch-max-size", "16", 0, 128, NONE),
     NUMBER("events-per-io-thread", "2", I32, NONE),
-    NUMBER("rdma-port", "0", 0, 65535, TOLD("there is no RDMA")),
-    WORDS("rdma-bind", "", .several = true, TOLD("there is no RDMA")),
-    NUMBER("socket-mark-id", "0", 0, UINT32_MAX, FIXED, TOLD(NULL)),
+    NUMBER("rdma-port", "0", 0, 65535, ADVICE("there is no RDMA")),
+    WORDS("rdma-bind", "", .several = true, ADVICE("there is no RDMA")),
+    NUMBER("socket-mark-id", "0", 0, UINT32_MAX, FIXED, ADVICE(NULL)),
     U32("client-write-timeout-ms", config.client_write_timeout_ms, "60000", 0, INT32_MAX, LIVE),
 };
 // clang-format on

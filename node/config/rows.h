@@ -174,7 +174,7 @@ void config__add_reason(struct buf *why, const char *where, const char *fmt, ...
 #define FIXED .immutable = true
 #define ALSO(alias_) .alias = alias_
 #define NONE .alias = NULL
-#define TOLD(why_) .mode = MODE_KEPT, .why = why_ /* No effect, and one warning. */
+#define ADVICE(why_) .mode = MODE_KEPT, .why = why_ /* No effect, and one warning. */
 #define REFUSED(why_) .mode = MODE_REFUSED, .why = why_
 
 #endif

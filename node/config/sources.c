@@ -370,8 +370,8 @@ bool config_load(int argc, char **argv, struct buf *why)
     store_path("/proc/self/exe", node.executable, sizeof node.executable);
     if (!config__validate(why)) return false;
     if (a.check_only) {
-        struct bytes told = config__warnings();
-        (void)fprintf(stderr, "%.*s", (int)told.len, (const char *)told.data);
+        struct bytes warnings = config__warnings();
+        (void)fprintf(stderr, "%.*s", (int)warnings.len, (const char *)warnings.data);
         (void)printf("configuration is good\n");
         exit(0);
     }

@@ -43,7 +43,7 @@ void answer__push(struct worker *w, uint32_t to, const struct msg_answer *a, str
     if (a->block == NULL && wire.len > 0) memcpy(m + 1, wire.data, wire.len);
     mailbox_push(box, bytes);
     w->in_touch |= shard_bit(to);
-    w->owes_publish = true;
+    w->publish_due = true;
 }
 
 static struct flow *flow_of(struct peer *p, const struct queued *q)
@@ -81,7 +81,7 @@ static void took_block(struct worker *w, const struct queued *q)
     struct peer *theirs = &node.workers[q->from]->peers[w->index];
     assert(atomic_load(&theirs->block_bytes) >= q->block_bytes);
     atomic_fetch_sub_explicit(&theirs->block_bytes, q->block_bytes, memory_order_seq_cst);
-    w->peers[q->from].owes_wake = true;
+    w->peers[q->from].wake_due = true;
     w->in_touch |= shard_bit(q->from);
 }
 

@@ -45,7 +45,7 @@ static struct {
     uint64_t looked_ns, trend_ns, futile_until_ns;
     enum trend trend;
     uint64_t cpu_ns[SHARDS_MAX], work_ns[SHARDS_MAX], waited_ns[SHARDS_MAX];
-    uint64_t held_ns[SHARDS_MAX], roamed_ns[SHARDS_MAX];
+    uint64_t held_ns[SHARDS_MAX], script_ns[SHARDS_MAX];
 } load;
 
 /* ---- Deciding how many workers have clients */
@@ -70,10 +70,10 @@ static uint64_t serial_percent(const struct worker *w, uint64_t elapsed_ns)
 {
     uint64_t others = node.shards > 1 ? node.shards - 1 : 1;
     uint64_t held_ns = clock_ticks_to_ns(stat_get(&w->hold.extra_ticks)) / others;
-    uint64_t roamed_ns = clock_ticks_to_ns(stat_get(&w->script.right_ticks));
+    uint64_t script_ns = clock_ticks_to_ns(stat_get(&w->script.right_ticks));
     uint64_t held = percent_since(&load.held_ns[w->index], held_ns, elapsed_ns);
-    uint64_t roamed = percent_since(&load.roamed_ns[w->index], roamed_ns, elapsed_ns);
-    return held > roamed ? held : roamed;
+    uint64_t scripted = percent_since(&load.script_ns[w->index], script_ns, elapsed_ns);
+    return held > scripted ? held : scripted;
 }
 
 /* CPU time omits waiting for a CPU, and time in the event loop omits the kernel's socket work.

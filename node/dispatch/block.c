@@ -255,7 +255,7 @@ static struct for_conn asker(const struct blocked *b)
 
 /* Reports a command that was served or timed out. Its duration is 0, because time spent blocked
  * does not make it slow. */
-static void tell_slowlog(struct worker *w, const struct blocked *b, size_t reply_bytes)
+static void report_slowlog(struct worker *w, const struct blocked *b, size_t reply_bytes)
 {
     assert(worker_is_held(w));
     const struct conn *running = w->running;
@@ -293,7 +293,7 @@ bool block_let_go(struct conn *c, struct bytes wire)
 {
     struct blocked *b = blocked_of(c);
     if (b == NULL || !waiter_take(&b->waiter)) return false;
-    if (wire.len > 0) tell_slowlog(c->worker, b, wire.len);
+    if (wire.len > 0) report_slowlog(c->worker, b, wire.len);
     finish(c, wire);
     forget_all(c->worker, b);
     release(b);
@@ -423,7 +423,7 @@ static void on_served(struct shard *shard, struct waiter_part *wp, struct buf *r
     assert(worker_is_held(w) && p->shard == shard->index);
     p->registered = false;
     if (reply != NULL) {
-        tell_slowlog(w, b, reply->len);
+        report_slowlog(w, b, reply->len);
         answer(w, b, reply, shard_bit(w->index));
     }
     release(b);
@@ -512,7 +512,7 @@ static void answer_nothing(struct worker *w, struct blocked *b, const char *erro
     else
         reply_error(&reply, error);
     if (error != NULL) shard_count_error(&w->shard, text.data, text.len);
-    if (error == NULL) tell_slowlog(w, b, text.len);
+    if (error == NULL) report_slowlog(w, b, text.len);
     answer(w, b, &text, 0);
 }
 
@@ -863,7 +863,7 @@ static void end_iteration(struct worker *w)
     }
 }
 
-static bool owes(const struct worker *w)
+static bool has_pending_work(const struct worker *w)
 {
     return block_work(w)->count > 0;
 }
@@ -874,4 +874,4 @@ const struct worker_part block_part = {.on_demand = true,
                                        .iteration_end = end_iteration,
                                        .pending = pending,
                                        .conn_closed = conn_closed,
-                                       .owes = owes};
+                                       .has_pending_work = has_pending_work};

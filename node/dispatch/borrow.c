@@ -42,9 +42,9 @@ void borrow__prepare(struct worker *w, uint32_t shard)
     assert_slow(shard != w->index && worker_is_held(node.workers[shard]));
     const struct shard *from = &w->shard;
     struct shard *to = &w->peers[shard].worker->shard;
-    int64_t told_ms = from->run.now_ms > to->run.now_ms ? from->run.now_ms : to->run.now_ms;
-    int64_t told_us = told_ms * 1000;
-    to->reactor.wall_us = from->reactor.wall_us > told_us ? from->reactor.wall_us : told_us;
+    int64_t promised_ms = from->run.now_ms > to->run.now_ms ? from->run.now_ms : to->run.now_ms;
+    int64_t promised_us = promised_ms * 1000;
+    to->reactor.wall_us = from->reactor.wall_us > promised_us ? from->reactor.wall_us : promised_us;
     if (from->reactor.mono_ns > to->reactor.mono_ns) to->reactor.mono_ns = from->reactor.mono_ns;
     shard_begin_iteration(to);
     stat_bump(&w->borrows, !(w->paused >> shard & 1) && !to->awaits_commit);
@@ -122,9 +122,9 @@ static void write_logs(struct worker *w)
 }
 
 /* True if the shard has work left that only its own thread can do. */
-static bool is_owed(const struct worker *owner)
+static bool has_own_work(const struct worker *owner)
 {
-    return reactor_owed(&owner->shard.reactor) || owner->dirty != NULL ||
+    return reactor_has_own_work(&owner->shard.reactor) || owner->dirty != NULL ||
            owner->ready_head != NULL || shard_has_ready(&owner->shard) ||
            shard_serves_later(&owner->shard) || shard_cut_moved(&owner->shard) ||
            commit_wait_pending(owner) || backpressure__came(owner);
@@ -136,8 +136,8 @@ void borrow__give_back_all(struct worker *w)
     write_logs(w);
     while (w->borrowed != 0) {
         struct worker *owner = w->peers[__builtin_ctzll(w->borrowed)].worker;
-        if (unlikely(owner->owes_publish || block_served(owner))) dispatch__publish_for(owner);
-        bool wake = is_owed(owner);
+        if (unlikely(owner->publish_due || block_served(owner))) dispatch__publish_for(owner);
+        bool wake = has_own_work(owner);
         /* From here on, a thread that advances this shard's cut wakes it. */
         w->borrowed &= w->borrowed - 1;
         borrow__give_token(w, owner->index);

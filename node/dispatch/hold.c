@@ -22,7 +22,7 @@
 #define PATIENT_TICKS 4000000u
 #define FOREVER UINT64_MAX
 
-static atomic_bool roamer_waits;
+static atomic_bool script_waits;
 
 static struct reactor *reactor_of(uint32_t shard)
 {
@@ -79,7 +79,7 @@ static bool is_late(const struct worker *w)
 
 static bool gives_way(const struct worker *w)
 {
-    return atomic_load(&roamer_waits) || node_is_busy() || is_stopped(w) || is_late(w);
+    return atomic_load(&script_waits) || node_is_busy() || is_stopped(w) || is_late(w);
 }
 
 /* Spins or sleeps briefly. While a busy script holds this thread up, the thread answers its own
@@ -92,15 +92,15 @@ static void pause_listening(uint32_t *spins)
 
 /* Waits for a token. Returns false if w has to give way: to a script that is busy or is waiting
  * for more shards, to shutdown, or because its time is up. */
-static bool await(struct worker *w, uint32_t shard, bool roams)
+static bool await(struct worker *w, uint32_t shard, bool is_script)
 {
-    assert(shard != w->index && (!roams || w->script.has_right));
+    assert(shard != w->index && (!is_script || w->script.has_right));
     struct reactor *r = reactor_of(shard);
     uint32_t spins = 0;
     bool taken;
     atomic_fetch_add(&r->wanted, 1);
-    while (!(taken = take(w, shard)) && (roams || !gives_way(w))) {
-        if (roams)
+    while (!(taken = take(w, shard)) && (is_script || !gives_way(w))) {
+        if (is_script)
             pause_listening(&spins);
         else
             reactor_pause(&spins);
@@ -335,9 +335,9 @@ void hold_more(struct worker *w, uint64_t shards)
     assert(worker_is_self(w) && w->script.has_right);
     uint64_t ticks = clock_ticks();
     enter(w);
-    atomic_store(&roamer_waits, true);
+    atomic_store(&script_waits, true);
     EACH_SHARD (i, shards & ~worker_holds(w))
         (void)await(w, i, true);
-    atomic_store(&roamer_waits, false);
+    atomic_store(&script_waits, false);
     stat_bump(&w->hold.waited_ticks, clock_ticks() - ticks);
 }

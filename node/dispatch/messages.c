@@ -181,11 +181,11 @@ void dispatch_take_requests(struct worker *w)
 HOT_INLINE void publish(struct worker *w, bool releases)
 {
     if (block_served(w)) block__publish(w);
-    w->owes_publish = false;
+    w->publish_due = false;
     EACH_SHARD (s, w->in_touch) {
         struct peer *p = &w->peers[s];
-        bool room = (releases && mailbox_release(p->requests_in)) || p->owes_wake;
-        p->owes_wake = false;
+        bool room = (releases && mailbox_release(p->requests_in)) || p->wake_due;
+        p->wake_due = false;
         bool mail = mailbox_publish(p->requests_out);
         mail |= mailbox_publish(p->answers_out);
         if (mail) atomic_fetch_or(&p->worker->mail, shard_bit(w->index));

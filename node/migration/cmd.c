@@ -50,7 +50,8 @@ static bool select_slots(struct call *c, uint32_t end, struct selection *s)
     return true;
 }
 
-static void propose_plan(struct call *c, const struct selection *s, uint16_t target, bool tells_id)
+static void propose_plan(struct call *c, const struct selection *s, uint16_t target,
+                         bool reports_id)
 {
     assert(s->owner != SLOTMAP_NONE && target != SLOTMAP_NONE && s->owner != target);
     const struct slotmap *map = state_of(c)->map;
@@ -69,8 +70,8 @@ static void propose_plan(struct call *c, const struct selection *s, uint16_t tar
     struct topo_hex id = topo_id_hex(p.id);
     cluster_change(c, &(struct cluster_change){.type = TOPO_MIG_PLAN,
                                                .plan = p,
-                                               .status = tells_id ? id.text : NULL,
-                                               .as_bulk = tells_id});
+                                               .status = reports_id ? id.text : NULL,
+                                               .as_bulk = reports_id});
     mem_free(MEM_CLUSTER, ranges, TOPOLOGY_RANGES_MAX * sizeof *ranges);
 }
 

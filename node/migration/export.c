@@ -226,7 +226,7 @@ static bool open_part(struct worker *w)
     return pthread_mutex_init(&lane->lock, NULL) == 0;
 }
 
-static bool owes(const struct worker *w)
+static bool has_pending_work(const struct worker *w)
 {
     (void)w;
     return slot_export.stage != EXPORT_IDLE;
@@ -237,4 +237,4 @@ const struct worker_part migration_export_part = {.state_bytes = sizeof(struct e
                                                   .open = open_part,
                                                   .iteration_end = iteration_end,
                                                   .pending = lane_has_work,
-                                                  .owes = owes};
+                                                  .has_pending_work = has_pending_work};

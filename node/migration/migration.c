@@ -129,7 +129,7 @@ static enum temporal_slot history_state(const void *worker, uint16_t slot)
     return s->stale[slot] ? TEMPORAL_PURGED : TEMPORAL_FOREIGN;
 }
 
-static void tell_history(struct worker *w)
+static void report_history(struct worker *w)
 {
     const struct migration_worker *s = migration__of(w);
     if (s->primary) temporal_follow_slots(&w->shard, history_state, s);
@@ -195,7 +195,7 @@ static void iteration_begin(struct worker *w)
     slotmap_release(before);
     migration__hide_staged(w);
     migration__find_stale(w);
-    tell_history(w);
+    report_history(w);
     s->woken = true;
 }
 
@@ -221,7 +221,7 @@ static void iteration_end(struct worker *w)
     if (migration__of(w)->clients != NULL) go_on(w);
     if (!migration__may_purge(w)) return;
     migration__purge(w);
-    if (migration__of(w)->purge_slot == SLOT_COUNT) tell_history(w);
+    if (migration__of(w)->purge_slot == SLOT_COUNT) report_history(w);
 }
 
 static bool pending(const struct worker *w)

@@ -241,9 +241,9 @@ bool aside_advance(struct aside_job *job, enum aside_kind kind, const struct lin
     return false;
 }
 
-static bool owes(const struct worker *w)
+static bool has_pending_work(const struct worker *w)
 {
     return w->index == 0 && jobs > 0;
 }
 
-const struct worker_part aside_part = {.owes = owes};
+const struct worker_part aside_part = {.has_pending_work = has_pending_work};

@@ -266,14 +266,16 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-static bool owes(const struct worker *w)
+static bool has_pending_work(const struct worker *w)
 {
     return part_of(w)->log != NULL || late_log_busy(w) ||
            (w->index == 0 && (saving_now() == &checkpoint || atomic_load(&run.prunes)));
 }
 
-const struct worker_part checkpoint_part = {
-    .state_bytes = sizeof(struct snap_checkpoint), .open = open_part, .cron = cron, .owes = owes};
+const struct worker_part checkpoint_part = {.state_bytes = sizeof(struct snap_checkpoint),
+                                            .open = open_part,
+                                            .cron = cron,
+                                            .has_pending_work = has_pending_work};
 
 /* ---- Statistics for INFO. */
 

@@ -46,9 +46,9 @@ struct piece {
     struct snap_piece p;
     _Atomic uint64_t *waiting; /* The backpressure counter that includes this piece's bytes. */
 };
-struct told {
-    struct told *next;
-    dump_told *told;
+struct dump_waiter {
+    struct dump_waiter *next;
+    dump_callback *dump_waiter;
     void *ctx;
 };
 
@@ -82,7 +82,7 @@ static struct {
     atomic_bool stop_asked, last;
 
     /* Only worker 0 uses the fields below. */
-    struct told *waiters;
+    struct dump_waiter *waiters;
     bool scheduled;
     /* Attempts at the final dump before shutdown. Writes are paused while this is above 0. */
     uint32_t last_tries;
@@ -361,10 +361,10 @@ enum dump_begin dump_begin(struct worker *w)
     return saving_now() == &dump ? DUMP_RUNS : DUMP_HINDERED;
 }
 
-void dump_wait(struct worker *w, dump_told *told, void *ctx)
+void dump_wait(struct worker *w, dump_callback *dump_waiter, void *ctx)
 {
-    struct told *n = mem_alloc(MEM_NODE, sizeof *n);
-    *n = (struct told){.next = run.waiters, .told = told, .ctx = ctx};
+    struct dump_waiter *n = mem_alloc(MEM_NODE, sizeof *n);
+    *n = (struct dump_waiter){.next = run.waiters, .dump_waiter = dump_waiter, .ctx = ctx};
     run.waiters = n;
     arm(w);
 }
@@ -388,14 +388,14 @@ enum dump_cancelled dump_cancel(struct worker *w)
     return was ? DUMP_UNSCHEDULED : DUMP_NONE;
 }
 
-static void tell_waiters(struct worker *w)
+static void notify_waiters(struct worker *w)
 {
-    struct told *list = run.waiters;
+    struct dump_waiter *list = run.waiters;
     run.waiters = NULL;
     while (list != NULL) {
-        struct told *n = list;
+        struct dump_waiter *n = list;
         list = n->next;
-        n->told(w, n->ctx, atomic_load(&run.whole));
+        n->dump_waiter(w, n->ctx, atomic_load(&run.whole));
         mem_free(MEM_NODE, n, sizeof *n);
     }
 }
@@ -427,7 +427,7 @@ static void after_dump(struct worker *w)
             node_stop();
         }
     }
-    tell_waiters(w);
+    notify_waiters(w);
 }
 
 static void on_tick(struct timer *t)
@@ -533,7 +533,7 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-static bool owes(const struct worker *w)
+static bool has_pending_work(const struct worker *w)
 {
     bool runs = saving_now() == &dump || saving_now() == &sending;
     if (runs) atomic_store(&run.stops, true);
@@ -543,7 +543,7 @@ static bool owes(const struct worker *w)
 const struct worker_part dump_part = {.state_bytes = sizeof(struct snap_pieces),
                                       .open = open_part,
                                       .cron = cron,
-                                      .owes = owes,
+                                      .has_pending_work = has_pending_work,
                                       .before_stop = save_before_stop};
 
 /* ---- Statistics for INFO. */

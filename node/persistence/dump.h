@@ -14,9 +14,9 @@ enum dump_begin {
     DUMP_HINDERED, /* A checkpoint or another snapshot is running. */
 };
 enum dump_begin dump_begin(struct worker *w);
-/* dump_wait() calls `told` when the running or scheduled dump has finished. */
-typedef void dump_told(struct worker *w, void *ctx, bool ok);
-void dump_wait(struct worker *w, dump_told *told, void *ctx);
+/* dump_wait() calls `dump_waiter` when the running or scheduled dump has finished. */
+typedef void dump_callback(struct worker *w, void *ctx, bool ok);
+void dump_wait(struct worker *w, dump_callback *dump_waiter, void *ctx);
 /* Starts a dump as soon as no other snapshot is running. */
 void dump_schedule(struct worker *w);
 /* The result of dump_cancel(). DUMP_NONE means that there was nothing to cancel. */

@@ -13,7 +13,7 @@
 
 #define DUMP_RECORD "moon-engine"
 
-/* Appends one field to the struct buf `out`. It has the signature of engines_told. */
+/* Appends one field to the struct buf `out`. It has the signature of engines_visitor. */
 void dump_record_write(void *out, uint8_t engine, const struct engine_record *u);
 /* Decodes a field into *u. The caller frees *args_out, an array of u->argc arguments. Returns
  * false if the field is malformed. */

@@ -36,10 +36,10 @@
 #include "shard/journal/checkpoint.h"
 #include "shard/rt/notify.h"
 
-#define QUIET_MS 100  /* Clients are not accepted during a load shorter than this. */
-#define SLICE_US 1000 /* Replay time between two event-loop iterations. */
-#define TELL_MS 1000  /* Interval between progress lines in the server log. */
-#define TICK_MS 2     /* Timer interval while a worker waits for key-load-delay. */
+#define QUIET_MS 100   /* Clients are not accepted during a load shorter than this. */
+#define SLICE_US 1000  /* Replay time between two event-loop iterations. */
+#define REPORT_MS 1000 /* Interval between progress lines in the server log. */
+#define TICK_MS 2      /* Timer interval while a worker waits for key-load-delay. */
 /* A service manager kills a process that is not ready in time (systemd: 90 s). Each progress
  * report extends its timeout by this much. */
 #define PATIENCE_US 30000000u
@@ -64,7 +64,7 @@ void load_progress(uint64_t *done_out, uint64_t *total_out)
     *done_out = (uint64_t)(share * (double)total);
 }
 
-static void tell_progress(const char *doing)
+static void report_progress(const char *doing)
 {
     uint64_t done, total, replay;
     load_progress(&done, &total);
@@ -105,14 +105,14 @@ static void enter_phase(enum node_phase phase)
 static bool wait_workers(const sigset_t *signals, const char *doing)
 {
     struct node_load *l = &node.load;
-    uint64_t told_ns = clock_mono_ns(&clock_real);
+    uint64_t reported_ns = clock_mono_ns(&clock_real);
     while (atomic_load_explicit(&l->workers_done, memory_order_acquire) < node.shards) {
-        wait_bell(signals, TELL_MS);
+        wait_bell(signals, REPORT_MS);
         if (atomic_load(&node.stopping)) return false;
         uint64_t now_ns = clock_mono_ns(&clock_real);
-        if (now_ns - told_ns < TELL_MS * UINT64_C(1000000)) continue;
-        told_ns = now_ns;
-        tell_progress(doing);
+        if (now_ns - reported_ns < REPORT_MS * UINT64_C(1000000)) continue;
+        reported_ns = now_ns;
+        report_progress(doing);
     }
     atomic_store_explicit(&l->workers_done, 0, memory_order_relaxed);
     return !atomic_load_explicit(&l->failed, memory_order_acquire);
@@ -127,9 +127,9 @@ bool load_watch(void *ctx, uint64_t done, uint64_t total)
     atomic_store_explicit(&node.load.checked_bytes, done, memory_order_relaxed);
     wait_bell(w->signals, 0);
     uint64_t now_ns = clock_mono_ns(&clock_real);
-    if (now_ns - w->told_ns >= TELL_MS * UINT64_C(1000000)) {
-        w->told_ns = now_ns;
-        tell_progress("checking");
+    if (now_ns - w->reported_ns >= REPORT_MS * UINT64_C(1000000)) {
+        w->reported_ns = now_ns;
+        report_progress("checking");
     }
     return !atomic_load(&node.stopping);
 }
@@ -143,7 +143,7 @@ static void log_failure(const char *what, enum rc rc, const struct buf *why)
 
 static bool open_logs(struct io *io, const sigset_t *signals, bool *failed_out)
 {
-    struct load_watch w = {.signals = signals, .told_ns = clock_mono_ns(&clock_real)};
+    struct load_watch w = {.signals = signals, .reported_ns = clock_mono_ns(&clock_real)};
     struct journal_opts opts = node_journal_opts(config.log_repair);
     struct buf why;
     char what[300];
@@ -176,7 +176,7 @@ static bool begin_generation(void)
 
 /* Warns about keys in databases beyond `databases`, which may have been higher when the WAL was
  * written. */
-static void tell_hidden(uint64_t keys, uint32_t last)
+static void report_hidden(uint64_t keys, uint32_t last)
 {
     if (keys == 0) return;
     log_warning(
@@ -186,7 +186,7 @@ static void tell_hidden(uint64_t keys, uint32_t last)
         (unsigned long long)keys, last, config.databases, last + 1);
 }
 
-void load_tell(uint64_t bytes)
+void load_report(uint64_t bytes)
 {
     uint64_t keys = 0, hidden = 0;
     uint32_t last = 0;
@@ -203,7 +203,7 @@ void load_tell(uint64_t bytes)
                "%llu{keys} keys loaded from %.1f{mb} MB of %s{source} in %.3f{seconds} seconds",
                (unsigned long long)keys, (double)bytes / (1 << 20), node.load.source,
                (double)took_us / 1e6);
-    tell_hidden(hidden, last);
+    report_hidden(hidden, last);
 }
 
 static bool load_data(struct io *io, const sigset_t *signals, bool *failed_out)
@@ -216,7 +216,7 @@ static bool load_data(struct io *io, const sigset_t *signals, bool *failed_out)
     if (*failed_out || atomic_load(&node.stopping)) return false;
     uint64_t base = journal_checkpoint_bytes(node.journal_set),
              all = journal_set_bytes(node.journal_set);
-    if (all > 0) load_tell(all);
+    if (all > 0) load_report(all);
     checkpoint_found(base, all - base);
     *failed_out = !begin_generation();
     if (!*failed_out && node.shards > 1) node.track = journal_track_new(node.shards);

@@ -20,12 +20,12 @@ MUST_CHECK bool load_take(struct worker *w, enum node_phase phase, bool (*step)(
  * signals and logs the progress, and returns false if the node is shutting down. */
 struct load_watch {
     const sigset_t *signals;
-    uint64_t told_ns;
+    uint64_t reported_ns;
 };
 bool load_watch(void *ctx, uint64_t done, uint64_t total);
 /* Logs how many keys were loaded from `bytes` bytes of node.load.source. Call it on the main
  * thread. */
-void load_tell(uint64_t bytes);
+void load_report(uint64_t bytes);
 /* Waits for key-load-delay per key, as Redis does. Tests use it to slow a load down. */
 void load_pause(struct worker *w, uint64_t keys);
 

@@ -15,25 +15,25 @@
 #include "shard/base/time_text.h"
 
 /* Interval between progress lines. On a terminal, one line is redrawn every CHANGE_NS instead. */
-#define TELL_NS UINT64_C(10000000000)
+#define REPORT_NS UINT64_C(10000000000)
 #define CHANGE_NS UINT64_C(200000000)
 
 struct progress {
-    uint64_t begun_ns, told_ns;
-    bool terminal, told;
+    uint64_t begun_ns, reported_ns;
+    bool terminal, reported;
 };
 
-static void tell(void *ctx, uint64_t done, uint64_t total)
+static void report(void *ctx, uint64_t done, uint64_t total)
 {
     struct progress *p = ctx;
     uint64_t now_ns = clock_mono_ns(&clock_real);
-    if (now_ns - p->told_ns < (p->terminal ? CHANGE_NS : TELL_NS)) return;
+    if (now_ns - p->reported_ns < (p->terminal ? CHANGE_NS : REPORT_NS)) return;
     double seconds = (double)(now_ns - p->begun_ns) / 1e9, rate = (double)done / seconds;
     (void)fprintf(stderr, "%s%.1f of %.1f MB, %.1f MB/s, %.0f s left%s", p->terminal ? "\r" : "",
                   (double)done / 1e6, (double)total / 1e6, rate / 1e6,
                   total > done ? (double)(total - done) / rate : 0, p->terminal ? "   " : "\n");
-    p->told_ns = now_ns;
-    p->told = true;
+    p->reported_ns = now_ns;
+    p->reported = true;
 }
 
 static const char *word(uint32_t i)
@@ -107,20 +107,20 @@ int log_copy_run(struct io *io)
                              .until_us = until_us == 0 ? INT64_MAX : until_us,
                              .base = word(3),
                              .previous = word(4),
-                             .watch = tell,
+                             .watch = report,
                              .watch_ctx = &p};
     struct journal_copied done;
     struct buf why;
     buf_init(&why, MEM_NODE);
     node.shards = 1; /* Any value works: a node started on the copy may use any number of shards. */
-    p.told_ns = p.begun_ns;
+    p.reported_ns = p.begun_ns;
     enum rc rc = RC_OK;
     bool is_now = strcmp(config.copy_log[2], "now") == 0;
     notes_load(c.source);
     if (is_now) c.until_us = clock_wall_us(&clock_real) + note_get(NOTE_LEAD);
     if (until_us != 0) rc = log_copy_stamp_of(c.source, &c.until_us, &why);
     if (rc == RC_OK) rc = log_copy_checked(&c, io, &done, &why);
-    if (p.terminal && p.told) (void)fputc('\n', stderr);
+    if (p.terminal && p.reported) (void)fputc('\n', stderr);
     if (rc != RC_OK)
         (void)fprintf(stderr, "moon: %s%s%.*s\n", why.len > 0 ? "" : rc_text(rc),
                       why.len > 0 ? "" : "\n", (int)why.len,

@@ -102,7 +102,7 @@ static const struct directive rows[] = {
     U32("auto-aof-rewrite-percentage", checkpoint_opts.percentage, "100", 0, INT32_MAX, LIVE),
     SIZE("auto-aof-rewrite-min-size", checkpoint_opts.min_bytes, "67108864", 0, INT64_MAX, LIVE),
     U32("log-retention", checkpoint_opts.retention_s, "0", 0, INT32_MAX, LIVE),
-    FLAG("aof-load-truncated", "yes", TOLD("a torn tail is always cut off with a warning, and a damaged WAL always prevents the start")),
+    FLAG("aof-load-truncated", "yes", ADVICE("a torn tail is always cut off with a warning, and a damaged WAL always prevents the start")),
     FLAG("aof-use-rdb-preamble", "yes", NONE),
     FLAG("aof-timestamp-enabled", "no", NONE),
     FLAG("aof-rewrite-incremental-fsync", "yes", NONE),

@@ -84,7 +84,7 @@ void proxy_abort_txn(struct conn *c)
 {
     struct proxy_client *p = proxy__of(c);
     if (p == NULL || topo_id_is_none(p->txn.node)) return;
-    upstream__tell(upstream__find(p, p->txn.node), BYTES_LIT("*1\r\n$6\r\n@ABORT\r\n"));
+    upstream__report(upstream__find(p, p->txn.node), BYTES_LIT("*1\r\n$6\r\n@ABORT\r\n"));
     p->txn.node = (struct topo_id){0};
     p->txn.tag = 0;
 }

@@ -43,14 +43,14 @@ void listeners__cron(struct conn *c)
     (void)listeners__review(c);
     for (uint32_t i = 0; i < w->map->nodes_count; i++)
         if (i != w->map_me && !w->map->nodes[i].down)
-            upstream__keep_told(proxy__client(c), w->map->nodes[i].info.id);
+            upstream__keep_reported(proxy__client(c), w->map->nodes[i].info.id);
 }
 
 static void drop_cache(struct conn *c, void *unused)
 {
     (void)unused;
     if (tracking_of(c) != NULL && !conn_is_peer(c) && route__is_one_address(c))
-        tracking_tell(c, bytes_view(NULL, 0));
+        tracking_report(c, bytes_view(NULL, 0));
 }
 
 /* A slot's new primary does not know who has read its keys. */

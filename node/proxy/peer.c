@@ -114,7 +114,7 @@ static uint32_t options_of(const struct proxy_job *j)
     return options;
 }
 
-static bool is_told(const struct peer_session *s, const struct peer_session *told)
+static bool needs_record(const struct peer_session *s, const struct peer_session *told)
 {
     /* A user's rules may have changed since. */
     return told->is_set && !s->as_user && !told->as_user && s->is_scoped == told->is_scoped &&
@@ -135,7 +135,7 @@ void peer__write_session(const struct proxy_job *j, struct peer_session *told, s
                                    .options = options_of(j),
                                    .durability = fc != NULL ? (uint8_t)fc->durability : 0,
                                    .layout = j->flags & JOB_SAME_LAYOUT ? peer__layout(j->map) : 0};
-    if (is_told(&s, told)) return;
+    if (needs_record(&s, told)) return;
     *told = s;
     char rules[SHA256_TEXT + 1] = "";
     if (s.as_user) acl_digest(c->session.user, rules);

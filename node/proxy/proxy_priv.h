@@ -235,9 +235,9 @@ void fragment__outcome_unknown(struct fragment *f);
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id);
 void upstream__send(struct fragment *f); /* Sends the fragment to f->node. */
 /* Sends a command that has no reply. Accepts NULL. */
-void upstream__tell(struct upstream *u, struct bytes command);
+void upstream__report(struct upstream *u, struct bytes command);
 /* Opens a channel to that node if there is none, and brings its session up to date. */
-void upstream__keep_told(struct proxy_client *p, struct topo_id id);
+void upstream__keep_reported(struct proxy_client *p, struct topo_id id);
 /* The link calls these two functions. */
 void upstream__hear(struct upstream *u, struct bytes data);
 void upstream__lose(struct upstream *u, bool was_delivered);

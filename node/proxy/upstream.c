@@ -66,7 +66,7 @@ static void upstream_close(struct upstream *u)
         (was_delivered ? fragment__outcome_unknown : fragment__not_delivered)(take_oldest(u));
     struct conn *c = u->client->conn;
     if (was_delivered && u->tracking != 0 && c != NULL && tracking_of(c) != NULL)
-        tracking_tell(c, bytes_view(NULL, 0));
+        tracking_report(c, bytes_view(NULL, 0));
     link__detach(u);
     buf_free(&u->scripts);
     buf_free(&u->in);
@@ -127,12 +127,12 @@ static void write_preamble(struct upstream *u, const struct fragment *f, struct 
     if (f->asking) buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@ASKING\r\n"));
 }
 
-void upstream__tell(struct upstream *u, struct bytes command)
+void upstream__report(struct upstream *u, struct bytes command)
 {
     if (u != NULL && u->link != NULL && command.len > 0) link__write(u->link, u->channel, command);
 }
 
-void upstream__keep_told(struct proxy_client *p, struct topo_id id)
+void upstream__keep_reported(struct proxy_client *p, struct topo_id id)
 {
     struct buf *commands = &((struct proxy_worker *)part_state(p->worker, proxy))->scratch;
     struct upstream *u = upstream__find(p, id);
@@ -141,7 +141,7 @@ void upstream__keep_told(struct proxy_client *p, struct topo_id id)
     commands->len = 0;
     write_tracking(u, true, commands);
     peer__write_session(&(struct proxy_job){.client = p}, &u->session, commands);
-    upstream__tell(u, buf_bytes(commands));
+    upstream__report(u, buf_bytes(commands));
 }
 
 void upstream__send(struct fragment *f)
@@ -155,8 +155,8 @@ void upstream__send(struct fragment *f)
     if (u->link != NULL) {
         preamble->len = 0;
         write_preamble(u, f, preamble);
-        upstream__tell(u, buf_bytes(preamble));
-        upstream__tell(u, buf_bytes(&f->request));
+        upstream__report(u, buf_bytes(preamble));
+        upstream__report(u, buf_bytes(&f->request));
         u->link->quick_unsent += (f->job->flags & JOB_PIPELINED) != 0;
     }
     if (f->job->flags & JOB_BEGINS_TXN) p->txn.tag = u->tag;
@@ -235,7 +235,7 @@ static void take_invalidation(struct upstream *u, struct bytes wire)
 {
     size_t head = dispatch_wire_head(wire, &(int64_t){0});
     if (tracking_of(u->client->conn) != NULL)
-        tracking_tell(u->client->conn, bytes_view(wire.data + head, wire.len - head));
+        tracking_report(u->client->conn, bytes_view(wire.data + head, wire.len - head));
 }
 
 /* Returns the length of the whole replies at the start of `in`. */

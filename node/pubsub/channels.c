@@ -56,7 +56,7 @@ static void write_message(struct buf *wire, const struct page *p, const struct d
 
 /* Sends the message to the subscribers of one channel or pattern. Only its first byte depends on
  * the protocol. */
-static void tell_page(void *delivery, const struct page *p)
+static void report_page(void *delivery, const struct page *p)
 {
     const struct delivery *d = delivery;
     struct worker *w = d->worker;
@@ -89,9 +89,9 @@ static void hear(struct worker *w, struct bytes body)
                          .channel = bytes_view(body.data + channel_at, m.channel_len),
                          .payload = bytes_view(body.data + payload_at, body.len - payload_at)};
     const struct page *p = subscribers_find(w, m.kind, m.hash, d.channel);
-    if (p != NULL) tell_page(&d, p);
+    if (p != NULL) report_page(&d, p);
     d.kind = CHANNEL_PATTERN;
-    if (m.kind == CHANNEL_PLAIN) subscribers_matching(w, d.kind, d.channel, tell_page, &d);
+    if (m.kind == CHANNEL_PLAIN) subscribers_matching(w, d.kind, d.channel, report_page, &d);
 }
 
 static struct audience audience_of(enum channel_kind kind, uint64_t hash, struct bytes channel)
@@ -118,7 +118,7 @@ static uint64_t publish(struct worker *w, enum channel_kind kind, enum hearers b
     reply_bulk(&reply, message);
     memcpy(said->data, &m, sizeof m);
     for (uint64_t left = a.workers; left != 0; left &= left - 1)
-        worker_tell(w, (uint32_t)__builtin_ctzll(left), hear, buf_bytes(said));
+        worker_notify(w, (uint32_t)__builtin_ctzll(left), hear, buf_bytes(said));
     if (said->cap > KEEP_BYTES) buf_free(said);
     return a.subscribers;
 }

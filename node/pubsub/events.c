@@ -57,7 +57,7 @@ static void publish_items(const struct exec_event *e, struct bytes scope, struct
     }
 }
 
-static void tell_of_fields(const struct exec_event *e, struct bytes scope, uint32_t wanted)
+static void report_of_fields(const struct exec_event *e, struct bytes scope, uint32_t wanted)
 {
     struct buf text, channel;
     struct bytes name = bytes_of(e->name);
@@ -89,12 +89,12 @@ static void tell_of_fields(const struct exec_event *e, struct bytes scope, uint3
     buf_free(&channel);
 }
 
-static void tell(const struct exec_event *e, struct bytes scope)
+static void report(const struct exec_event *e, struct bytes scope)
 {
     struct bytes name = bytes_of(e->name);
     if (events_opts.wanted & EVENTS_BY_KEY) publish(e, scope, "keyspace", e->key.name, name);
     if (events_opts.wanted & EVENTS_BY_NAME) publish(e, scope, "keyevent", name, e->key.name);
-    if (e->fields.count > 0) tell_of_fields(e, scope, events_opts.wanted);
+    if (e->fields.count > 0) report_of_fields(e, scope, events_opts.wanted);
 }
 
 static void on_event(void *ctx, const struct exec_event *e)
@@ -103,13 +103,13 @@ static void on_event(void *ctx, const struct exec_event *e)
     if (channels_total(CHANNEL_PLAIN) == 0 && channels_total(CHANNEL_PATTERN) == 0 &&
         !proxy_has_listeners())
         return;
-    tell(e, BYTES_LIT(""));
+    report(e, BYTES_LIT(""));
     struct bytes scope = scope_of(e->key.name);
     if (scope.len == 0) return;
     /* Publish the event again, on the channels of the key's workspace. */
     struct exec_event inside = *e;
     inside.key.name = scope_strip(e->key.name);
-    tell(&inside, scope);
+    report(&inside, scope);
 }
 
 static void set(struct worker *w)

@@ -97,7 +97,7 @@ static void end_iteration(struct worker *w)
     if (likely(lines->len == 0)) return;
     uint64_t to = atomic_load_explicit(&node.monitors, memory_order_relaxed);
     for (; to != 0; to &= to - 1)
-        worker_tell(w, (uint32_t)__builtin_ctzll(to), hear, buf_bytes(lines));
+        worker_notify(w, (uint32_t)__builtin_ctzll(to), hear, buf_bytes(lines));
     lines->len = 0;
     if (lines->cap > KEEP_BYTES) buf_free(lines);
 }

@@ -46,7 +46,7 @@ static inline uint64_t pack(const struct for_conn *c)
 }
 
 /* Sends one message to each worker with readers. It lists those readers and then the key. */
-static void tell(struct worker *w, const struct idset *who, struct bytes key, uint64_t by)
+static void report(struct worker *w, const struct idset *who, struct bytes key, uint64_t by)
 {
     const struct entry *e;
     uint64_t homes = 0;
@@ -66,7 +66,7 @@ static void tell(struct worker *w, const struct idset *who, struct bytes key, ui
         }
         memcpy(body.data, &news, sizeof news);
         buf_add_bytes(&body, key);
-        worker_tell(w, home, tracking_hear_key, buf_bytes(&body));
+        worker_notify(w, home, tracking_hear_key, buf_bytes(&body));
     }
     buf_free(&body);
 }
@@ -93,7 +93,7 @@ void tracked_changed(struct worker *w, uint64_t hash, struct bytes key, uint64_t
     if (p != NULL) who = take_page(s, p);
     (void)pthread_mutex_unlock(&s->lock);
     if (who.count == 0) return;
-    tell(w, &who, key, by);
+    report(w, &who, key, by);
     idset_free(&who);
 }
 
@@ -122,7 +122,7 @@ void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key
     if (!enter(who, hash_bytes(key), key)) {
         struct idset one = {.count = 0};
         (void)idset_add(&one, who->id, pack(who));
-        tell(w, &one, key, 0);
+        report(w, &one, key, 0);
     }
     if (unlikely(tracked_opts.keys_max > 0) && tracked_keys() > (uint64_t)tracked_opts.keys_max)
         tracked_trim(w);
@@ -146,7 +146,7 @@ static bool trim_one(struct worker *w, struct shelf *s)
     memcpy(name, p->name, len);
     struct idset who = take_page(s, p);
     (void)pthread_mutex_unlock(&s->lock);
-    tell(w, &who, bytes_view(name, len), 0);
+    report(w, &who, bytes_view(name, len), 0);
     idset_free(&who);
     mem_free(MEM_REPLY, name, len + 1);
     return true;

@@ -54,7 +54,7 @@ static void hear_changed(struct worker *w, struct bytes body)
     buf_add_bytes(&trackings_of(w)->news, body);
 }
 
-static void tell_prefixes(struct worker *w, struct bytes key, uint64_t by)
+static void report_prefixes(struct worker *w, struct bytes key, uint64_t by)
 {
     struct audience a = {.subscribers = 0};
     audience_add_matching(&a, CHANNEL_KEYS, key);
@@ -65,7 +65,7 @@ static void tell_prefixes(struct worker *w, struct bytes key, uint64_t by)
     buf_add(&body, &head, sizeof head);
     buf_add_bytes(&body, key);
     for (uint64_t left = a.workers; left != 0; left &= left - 1)
-        worker_tell(w, (uint32_t)__builtin_ctzll(left), hear_changed, buf_bytes(&body));
+        worker_notify(w, (uint32_t)__builtin_ctzll(left), hear_changed, buf_bytes(&body));
     buf_free(&body);
 }
 
@@ -85,12 +85,12 @@ static void forget_keys(struct worker *w)
 
 /* Every shard flushes its own keys, but only shard 0 reports the flush. That suffices, because a
  * client can read from the others only once all are done. */
-static void tell_flushed(struct worker *w)
+static void report_flushed(struct worker *w)
 {
     if (w->index != 0) return;
     forget_keys(w);
     for (uint32_t i = 0; i < node.shards; i++)
-        worker_tell(w, i, hear_flushed, bytes_view(NULL, 0));
+        worker_notify(w, i, hear_flushed, bytes_view(NULL, 0));
 }
 
 /* Returns the worker that sends a BCAST change of w's shard. All changes of a transaction on held
@@ -114,12 +114,12 @@ static void on_change(void *ctx, const struct db_key *key)
     struct worker *w = ctx; /* The worker of the key's shard, which may not be this thread's. */
     if (atomic_load_explicit(&tracking_clients, memory_order_relaxed) == 0) return;
     if (key == NULL) {
-        tell_flushed(w);
+        report_flushed(w);
         return;
     }
     uint64_t by = who_runs(worker_self()).id;
     tracked_changed(w, key->hash, key->name, by);
-    if (unlikely(channels_total(CHANNEL_KEYS) > 0)) tell_prefixes(sender_for(w), key->name, by);
+    if (unlikely(channels_total(CHANNEL_KEYS) > 0)) report_prefixes(sender_for(w), key->name, by);
 }
 
 void tracking_listen(struct worker *w)
@@ -216,10 +216,10 @@ static void hear_redirected(struct worker *w, struct bytes body)
     if (c != NULL)
         deliver(c, bytes_view(body.data + sizeof r, body.len - sizeof r), true);
     else
-        worker_tell(w, r.from.home, hear_broken, bytes_view(body.data, sizeof r));
+        worker_notify(w, r.from.home, hear_broken, bytes_view(body.data, sizeof r));
 }
 
-void tracking_tell(struct conn *c, struct bytes keys)
+void tracking_report(struct conn *c, struct bytes keys)
 {
     struct worker *w = c->worker;
     const struct tracking *t = tracking_of(c);
@@ -233,7 +233,7 @@ void tracking_tell(struct conn *c, struct bytes keys)
     buf_init(&body, MEM_REPLY);
     buf_add(&body, &r, sizeof r);
     buf_add_bytes(&body, keys);
-    worker_tell(w, t->to.home, hear_redirected, buf_bytes(&body));
+    worker_notify(w, t->to.home, hear_redirected, buf_bytes(&body));
     buf_free(&body);
 }
 
@@ -258,7 +258,7 @@ void tracking_hear_key(struct worker *w, struct bytes body)
         const struct tracking *t = c != NULL ? tracking_of(c) : NULL;
         if (t == NULL || (t->how & TRACKING_BCAST)) continue;
         if ((t->how & TRACKING_NOLOOP) && news.by == e.id) continue;
-        tracking_tell(c, buf_bytes(&key));
+        tracking_report(c, buf_bytes(&key));
     }
     buf_free(&key);
 }
@@ -322,8 +322,8 @@ static bool write_keys(struct buf *out, const struct change_seen *list, uint32_t
     return count > 0;
 }
 
-static void tell_page(struct worker *w, const struct page *p, const struct change_seen *list,
-                      uint32_t n)
+static void report_page(struct worker *w, const struct page *p, const struct change_seen *list,
+                        uint32_t n)
 {
     struct buf all, others;
     const struct entry *e;
@@ -333,9 +333,9 @@ static void tell_page(struct worker *w, const struct page *p, const struct chang
     for (uint32_t i = 0; any && (e = idset_next(&p->who, &i)) != NULL;) {
         struct conn *c = w->conns[e->with];
         if (!(tracking_of(c)->how & TRACKING_NOLOOP))
-            tracking_tell(c, buf_bytes(&all));
+            tracking_report(c, buf_bytes(&all));
         else if (write_keys(&others, list, n, c->id))
-            tracking_tell(c, buf_bytes(&others));
+            tracking_report(c, buf_bytes(&others));
     }
     buf_free(&all);
     buf_free(&others);
@@ -361,7 +361,7 @@ static void add_match(void *ctx, const struct page *prefix)
     buf_add(&m->all, &m->change, sizeof m->change);
 }
 
-static void tell_changes(struct worker *w)
+static void report_changes(struct worker *w)
 {
     struct arena_mark mark = arena_mark(&w->args);
     struct matches m = {.all.tag = MEM_REPLY};
@@ -377,16 +377,16 @@ static void tell_changes(struct worker *w)
     for (uint32_t from = 0, to = 0; from < n; from = to) {
         while (to < n && list[to].prefix == list[from].prefix)
             to++;
-        tell_page(w, list[from].prefix, list + from, to - from);
+        report_page(w, list[from].prefix, list + from, to - from);
     }
     buf_free(&m.all);
     arena_rewind(&w->args, mark);
 }
 
-static void tell_all_flushed(struct conn *c, void *ctx)
+static void report_all_flushed(struct conn *c, void *ctx)
 {
     (void)ctx;
-    if (tracking_of(c) != NULL) tracking_tell(c, bytes_view(NULL, 0));
+    if (tracking_of(c) != NULL) tracking_report(c, bytes_view(NULL, 0));
 }
 
 /* Runs after push.c has delivered this iteration's changes (see the order in parts.def). */
@@ -395,10 +395,10 @@ static void go_on(struct worker *w)
     struct trackings *t = trackings_of(w);
     if (unlikely(t->flushed)) {
         t->flushed = false;
-        worker_each_conn(w, tell_all_flushed, NULL);
+        worker_each_conn(w, report_all_flushed, NULL);
     }
     if (likely(t->news.len == 0)) return;
-    tell_changes(w);
+    report_changes(w);
     t->news.len = 0;
     if (t->news.cap > KEEP_BYTES) buf_free(&t->news);
 }

@@ -34,7 +34,7 @@ static inline struct tracking *tracking_of(const struct conn *c)
 void tracking_leave(struct conn *c);
 
 /* Sends an invalidation to c, which tracks. `keys` is a RESP array, or empty for all keys. */
-void tracking_tell(struct conn *c, struct bytes keys);
+void tracking_report(struct conn *c, struct bytes keys);
 
 /* ---- At the one address, a client's peers on other nodes track for it (node/proxy/listeners.c).
  * They push each invalidation back as the array of its keys, or as an empty push. */

@@ -234,7 +234,7 @@ static void listening(struct call *c, void *arg, const struct bytes *parts, uint
     if (conn != NULL && conn_is_peer(conn)) {
         channel_leave_kind(conn, CHANNEL_KEYS, NULL, NULL);
         turn_on(conn, a, &to);
-        if (a->is_late) tracking_tell(conn, bytes_view(NULL, 0));
+        if (a->is_late) tracking_report(conn, bytes_view(NULL, 0));
     } else if (conn != NULL) {
         turn_on_for_client(c, a, &to);
     }

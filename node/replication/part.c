@@ -101,10 +101,10 @@ static bool open_part(struct worker *w)
     return w->index != 0 || control_open();
 }
 
-static bool owes(const struct worker *w)
+static bool has_pending_work(const struct worker *w)
 {
     follow_notify();
-    return follow_has_threads() || replicas_owed(w);
+    return follow_has_threads() || replicas_have_unsent(w);
 }
 
 static void close_part(struct worker *w)
@@ -147,7 +147,7 @@ const struct worker_part replication_part = {.on_demand = true,
                                              .pending = pending,
                                              .cron = cron,
                                              .conn_closed = replicas_forget,
-                                             .owes = owes,
+                                             .has_pending_work = has_pending_work,
                                              .close = close_part,
                                              .init = init,
                                              .admit[ADMIT_ROLE] = admit,

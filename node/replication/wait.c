@@ -186,12 +186,12 @@ void wait_run_aof(struct call *c)
         begin(c, &x, timeout_ms);
 }
 
-static bool owes(const struct worker *w)
+static bool has_pending_work(const struct worker *w)
 {
     return *waits_of(w) != NULL;
 }
 
 const struct worker_part wait_part = {.state_bytes = sizeof(struct wait *),
                                       .conn_closed = forget,
-                                      .owes = owes,
+                                      .has_pending_work = has_pending_work,
                                       .conn_unblock = wait_release};

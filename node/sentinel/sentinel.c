@@ -15,7 +15,7 @@
 #include "shard/rt/sock.h"
 
 #define NO_SUCH_MASTER "ERR No such master with that name"
-#define TELL_MS 1000u
+#define REPORT_MS 1000u
 
 static char master_name[128];
 /* was_asked is set once a client has sent SENTINEL to this node, and is_in_use once a client has
@@ -25,7 +25,7 @@ static atomic_bool was_asked, is_in_use;
 /* These are the Sentinel ports that the other members have announced. */
 static struct {
     pthread_mutex_t lock;
-    struct told_port {
+    struct reported_port {
         struct topo_id node;
         uint16_t port;
     } at[TOPOLOGY_NODES_MAX];
@@ -33,14 +33,14 @@ static struct {
 } ports = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 /* Returns the node's entry, adding one if necessary. Call it under the lock. */
-static struct told_port *entry_of(struct topo_id id)
+static struct reported_port *entry_of(struct topo_id id)
 {
     uint32_t i = 0;
     while (i < ports.count && !topo_id_equal(ports.at[i].node, id))
         i++;
     if (i == ports.count) {
         if (ports.count == COUNT_OF(ports.at)) i = ports.count = 0;
-        ports.at[ports.count++] = (struct told_port){.node = id};
+        ports.at[ports.count++] = (struct reported_port){.node = id};
     }
     return &ports.at[i];
 }
@@ -392,16 +392,16 @@ const struct worker_part sentinel_part = {.state_bytes = sizeof(struct sentinel)
 
 static void tick(struct loop *l)
 {
-    static uint64_t tell_at_ms;
+    static uint64_t report_at_ms;
     const struct topology *t = ctl_topology(loop_ctl(l));
-    if ((!was_asked && config.sentinel_port == 0) || loop_now_ms(l) < tell_at_ms ||
+    if ((!was_asked && config.sentinel_port == 0) || loop_now_ms(l) < report_at_ms ||
         topology_level(t) < 2)
         return;
     const struct topo_group *g = topology_owner(t, 0);
     uint16_t port = (uint16_t)config.sentinel_port;
     struct bytes body =
         bytes_view(&port, port != 0 && topology_level(t) >= ONE_ADDRESS_LEVEL ? sizeof port : 0);
-    tell_at_ms = loop_now_ms(l) + TELL_MS;
+    report_at_ms = loop_now_ms(l) + REPORT_MS;
     for (uint32_t i = 0; g != NULL && i < g->members_count; i++)
         if (loop_link(l, g->members[i].node))
             (void)bus_send(loop_bus(l), g->members[i].node, BUS_META, META_SENTINEL, body);

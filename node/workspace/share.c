@@ -202,7 +202,7 @@ static void charge(struct shard *s, const struct request *rq, uint64_t ns)
 
 void workspace__begin_charging(void)
 {
-    slowlog_tell_from(SLOW_NS, charge);
+    slowlog_report_from(SLOW_NS, charge);
 }
 
 /* ---- Delaying a workspace's requests, on the connection's worker */

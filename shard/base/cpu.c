@@ -114,8 +114,8 @@ uint32_t cpu_usable(cpu_set_t *set_out)
     CPU_ZERO(set_out);
     if (sched_getaffinity(0, sizeof *set_out, set_out) != 0) CPU_SET(0, set_out);
     uint32_t cpus = (uint32_t)CPU_COUNT(set_out);
-    bool told = read_text("/proc/self/cgroup", groups, sizeof groups);
-    uint32_t quota = cpu_quota(told ? groups : "0::/\n", "/sys/fs/cgroup");
+    bool has_groups = read_text("/proc/self/cgroup", groups, sizeof groups);
+    uint32_t quota = cpu_quota(has_groups ? groups : "0::/\n", "/sys/fs/cgroup");
     return quota < cpus ? quota : cpus;
 }
 

@@ -232,7 +232,7 @@ struct utilization {
     size_t free, blocks, slab_bytes, bin_free, bin_blocks;
 };
 /* As Redis decides: a block leaves a slab that is emptier than the others of its bin. */
-static bool lies_badly(void *p, size_t bytes)
+static bool is_badly_placed(void *p, size_t bytes)
 {
     static _Thread_local size_t mib[3], mib_len;
     struct utilization u;
@@ -258,8 +258,9 @@ static bool lies_badly(void *p, size_t bytes)
 static void *heap_move(void *p, size_t bytes)
 {
     bytes = mem__class_bytes(bytes);
-    void *to = mem__may_move(p, bytes) && lies_badly(p, bytes) ? mallocx(bytes, MALLOCX_TCACHE_NONE)
-                                                               : NULL;
+    void *to = mem__may_move(p, bytes) && is_badly_placed(p, bytes)
+                   ? mallocx(bytes, MALLOCX_TCACHE_NONE)
+                   : NULL;
     if (to == NULL) return NULL;
     memcpy(to, p, bytes);
     sdallocx(p, bytes, MALLOCX_TCACHE_NONE);

@@ -13,7 +13,7 @@ static inline void changes_were(struct exec *x, uint64_t elements)
 
 /* Notifies watchers and tracking clients of a write that left the value unchanged, as Redis does
  * for some commands. Nothing is logged. */
-static inline void changes_none_but_told(struct exec *x, const struct db_key *key)
+static inline void changes_touch_only(struct exec *x, const struct db_key *key)
 {
     if (x->shard->watches.count != 0) watch_touch(&x->shard->watches, key, true);
 }

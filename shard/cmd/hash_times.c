@@ -330,7 +330,7 @@ static void run_hpexpireat(struct exec *x)
 
 /* ---- HTTL and its relatives, HPERSIST */
 
-static void tell_times(struct exec *x, int64_t unit_ms, bool absolute)
+static void report_times(struct exec *x, int64_t unit_ms, bool absolute)
 {
     struct record *r;
     struct fields f;
@@ -347,22 +347,22 @@ static void tell_times(struct exec *x, int64_t unit_ms, bool absolute)
 
 static void run_httl(struct exec *x)
 {
-    tell_times(x, 1000, false);
+    report_times(x, 1000, false);
 }
 
 static void run_hpttl(struct exec *x)
 {
-    tell_times(x, 1, false);
+    report_times(x, 1, false);
 }
 
 static void run_hexpiretime(struct exec *x)
 {
-    tell_times(x, 1000, true);
+    report_times(x, 1000, true);
 }
 
 static void run_hpexpiretime(struct exec *x)
 {
-    tell_times(x, 1, true);
+    report_times(x, 1, true);
 }
 
 /* Returns 1 if the TTL was removed, -1 if the field has none, -2 if there is no such field, and 0
@@ -576,7 +576,7 @@ static void run_hsetex(struct exec *x)
 #define EXPIRES                                                                                    \
     .arity = -6, .flags = CMD_WRITE | CMD_FAST | CMD_SHRINKS, OF_HASH,                             \
     .key_flags = KEY_RW | KEY_UPDATE, .since = "7.4.0"
-#define TELLS                                                                                      \
+#define REPORTS                                                                                    \
     .arity = -5, .flags = CMD_READONLY | CMD_FAST, OF_HASH, .key_flags = KEY_RO | KEY_ACCESS,      \
     .since = "7.4.0"
 #define TIMES "EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds"
@@ -588,7 +588,7 @@ static const struct cmd_spec rows[] = {
      .syntax = "key seconds [NX | XX | GT | LT] " FIELDS},
     {.name = "HEXPIREAT", .run = run_hexpireat, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire at a Unix time in seconds.",
      .syntax = "key unix-time-seconds [NX | XX | GT | LT] " FIELDS},
-    {.name = "HEXPIRETIME", .run = run_hexpiretime, TELLS, .preset = PRESET_DATA, .summary = "Returns the Unix times in seconds at which fields of a hash expire.",
+    {.name = "HEXPIRETIME", .run = run_hexpiretime, REPORTS, .preset = PRESET_DATA, .summary = "Returns the Unix times in seconds at which fields of a hash expire.",
      .syntax = "key " FIELDS},
     {.name = "HGETDEL", .run = run_hgetdel, .arity = -5, .flags = CMD_WRITE | CMD_FAST | CMD_SHRINKS, OF_HASH, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .key_flags = KEY_RW | KEY_ACCESS | KEY_DELETE, .since = "8.0.0", .summary = "Returns the values of fields of a hash and deletes the fields.",
@@ -601,14 +601,14 @@ static const struct cmd_spec rows[] = {
      .syntax = "key milliseconds [NX | XX | GT | LT] " FIELDS},
     {.name = "HPEXPIREAT", .run = run_hpexpireat, EXPIRES, .opcode = OP_HPEXPIREAT, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire at a Unix time in milliseconds.",
      .syntax = "key unix-time-milliseconds [NX | XX | GT | LT] " FIELDS},
-    {.name = "HPEXPIRETIME", .run = run_hpexpiretime, TELLS, .preset = PRESET_DATA, .summary = "Returns the Unix times in milliseconds at which fields of a hash expire.",
+    {.name = "HPEXPIRETIME", .run = run_hpexpiretime, REPORTS, .preset = PRESET_DATA, .summary = "Returns the Unix times in milliseconds at which fields of a hash expire.",
      .syntax = "key " FIELDS},
-    {.name = "HPTTL", .run = run_hpttl, TELLS, .preset = PRESET_DATA, .summary = "Returns the milliseconds until fields of a hash expire.", .syntax = "key " FIELDS,
+    {.name = "HPTTL", .run = run_hpttl, REPORTS, .preset = PRESET_DATA, .summary = "Returns the milliseconds until fields of a hash expire.", .syntax = "key " FIELDS,
      .tips = "nondeterministic_output"},
     {.name = "HSETEX", .run = run_hsetex, .arity = -6, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, OF_HASH, .opcode = OP_HSETEX, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA,
      .since = "8.0.0", .summary = "Sets the values of fields of a hash and their expiration.",
      .syntax = "key [NX | XX] [FNX | FXX] [" TIMES " | KEEPTTL] FIELDS numfields field value [field value ...]"},
-    {.name = "HTTL", .run = run_httl, TELLS, .preset = PRESET_DATA, .summary = "Returns the seconds until fields of a hash expire.", .syntax = "key " FIELDS,
+    {.name = "HTTL", .run = run_httl, REPORTS, .preset = PRESET_DATA, .summary = "Returns the seconds until fields of a hash expire.", .syntax = "key " FIELDS,
      .tips = "nondeterministic_output"},
 };
 // clang-format on

@@ -279,7 +279,7 @@ static void run_ltrim(struct exec *x)
     uint64_t len = list_len(c.e.record);
     struct range keep = clamp_range(start, stop, len);
     if (keep.count == len) {
-        changes_none_but_told(x, &c.key);
+        changes_touch_only(x, &c.key);
         exec_notify(x, &c.key, NOTIFY_LIST, "ltrim");
     } else {
         list_drop(&c.e.record, LIST_TAIL, len - keep.first - keep.count);
@@ -529,7 +529,7 @@ static void move_round(struct exec *x, enum list_end from, enum list_end to)
         exec_commit(x, &c, NOTIFY_LIST, NULL); /* Only the commit of a new key can fail. */
         log_move(x, &c, from, &c, to, element);
     } else {
-        changes_none_but_told(x, &c.key);
+        changes_touch_only(x, &c.key);
     }
     exec_notify(x, &c.key, NOTIFY_LIST, push_event(to));
     exec_notify(x, &c.key, NOTIFY_LIST, pop_event(from));

@@ -234,7 +234,7 @@ static bool flush_options(struct exec *x)
 
 /* Returns true if the flush must be logged. Taps and readers of all WALs need it even from an empty
  * shard, because they may take one shard's record for all. */
-static bool is_told(const struct exec *x, uint64_t keys)
+static bool needs_record(const struct exec *x, uint64_t keys)
 {
     return keys > 0 || x->shard->taps.first != NULL || x->shard->tx.txid != 0 ||
            x->shard->tx.shared;
@@ -245,7 +245,7 @@ static void run_flushdb(struct exec *x)
     if (!flush_options(x) || !engines_flush_request(x, x->key.db)) return;
     exec_touch_db(x, x->key.db, -1);
     uint64_t keys = flush(x, x->key.db);
-    if (is_told(x, keys)) exec_log_all(x, x->key.db, OP_FLUSHDB, NULL, 0);
+    if (needs_record(x, keys)) exec_log_all(x, x->key.db, OP_FLUSHDB, NULL, 0);
     stat_bump(&x->shard->stats.dirty, keys);
     reply_ok(x->reply);
 }
@@ -261,7 +261,7 @@ static void run_flushall(struct exec *x)
         exec_touch_db(x, (uint8_t)db, -1);
         keys += flush(x, (uint8_t)db);
     }
-    if (is_told(x, keys)) exec_log_all(x, 0, OP_FLUSHALL, NULL, 0);
+    if (needs_record(x, keys)) exec_log_all(x, 0, OP_FLUSHALL, NULL, 0);
     stat_bump(&x->shard->stats.dirty, keys);
     reply_ok(x->reply);
 }

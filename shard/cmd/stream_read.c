@@ -350,7 +350,7 @@ static void serve_group(struct exec *x, const struct reading *a, const struct so
 }
 
 /* A consumer's last visit is noted without opening the key, because it is not logged. */
-static void tell_offload(struct exec *x, struct bytes name)
+static void report_offload(struct exec *x, struct bytes name)
 {
     struct db_key key = exec_key(x, name);
     (void)exec_peek(x, &key); /* This makes x->ks the key's own shard. */
@@ -367,7 +367,7 @@ static bool make_consumers(struct exec *x, const struct reading *a, struct sourc
         if (s[i].consumer == NULL)
             s[i].consumer = stream_make_consumer(x, x->argv[a->first + i], s[i].group, a->consumer);
         if (s[i].consumer == NULL) return false;
-        if (unlikely(db_tier(x->ks) != NULL)) tell_offload(x, x->argv[a->first + i]);
+        if (unlikely(db_tier(x->ks) != NULL)) report_offload(x, x->argv[a->first + i]);
         s[i].consumer->seen_ms = x->now_ms;
     }
     return true;

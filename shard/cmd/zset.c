@@ -296,8 +296,8 @@ static void run_zrevrank(struct exec *x)
 #define POP_CHUNK 128u /* The most members in one WAL record. */
 
 /* Replies `n` members from the lowest (or highest) end and logs them as removed. */
-static void tell_popped(struct exec *x, const struct change *c, bool highest, uint32_t n,
-                        bool pairs)
+static void report_popped(struct exec *x, const struct change *c, bool highest, uint32_t n,
+                          bool pairs)
 {
     struct bytes args[POP_CHUNK + 1] = {c->key.name};
     char tmp[NUM_I64_TEXT_MAX];
@@ -326,7 +326,7 @@ static void pop_members(struct exec *x, struct change *c, bool highest, uint64_t
     if (grouped) exec_log_group_begin(x);
     for (uint64_t left = count; left > 0;) {
         uint32_t n = left < POP_CHUNK ? (uint32_t)left : POP_CHUNK;
-        tell_popped(x, c, highest, n, pairs);
+        report_popped(x, c, highest, n, pairs);
         zset_remove_ranks(&c->e.record, highest ? zset_len(c->e.record) - n : 0, n);
         left -= n;
     }

@@ -163,7 +163,7 @@ static inline void entry_settle(const struct keyspace *ks, struct db_entry *entr
     entry->bytes_before = mem_thread_data_bytes() - ks->attributed;
 }
 
-COLD static void tell_open(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)
+COLD static void report_open(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)
 {
     const struct record *r = entry->record;
     if (ks->walk.open != 0) db__walk_before(ks, key);
@@ -182,7 +182,7 @@ void db_open_key(struct keyspace *ks, const struct db_key *key, struct db_entry 
     entry_out->record =
         likely(t != NULL) ? table_find(t, key->hash, key->name, db__key_of, &entry_out->pos) : NULL;
     entry_settle(ks, entry_out);
-    if (unlikely(ks->tells)) tell_open(ks, key, entry_out);
+    if (unlikely(ks->reports)) report_open(ks, key, entry_out);
 }
 
 void db_load(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)
@@ -200,10 +200,10 @@ void db_open(struct keyspace *ks, const struct db_key *key, struct db_entry *ent
 void db_reopen(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)
 {
     struct db_before before = entry->before;
-    bool tells = ks->tells;
-    ks->tells = false;
+    bool reports = ks->reports;
+    ks->reports = false;
     db_open_key(ks, key, entry);
-    ks->tells = tells;
+    ks->reports = reports;
     entry->before = before;
 }
 

@@ -62,7 +62,7 @@ struct keyspace {
     int64_t attributed; /* The bytes ever attributed to slots, since open entries may overlap. */
     int64_t quiet_ms;   /* Deadlines from this time on leave has_deadlines alone; 0: none do. */
     bool has_deadlines; /* See db_may_expire(). */
-    bool tells;         /* Each db_open() must notify on_open, the walk or the tier. */
+    bool reports;       /* Each db_open() must notify on_open, the walk or the tier. */
     db_opened *on_open; /* It is NULL if there is no listener. */
     void *on_open_ctx;
     struct db_tier *tier; /* It is NULL if all values are in memory. */

@@ -69,7 +69,7 @@ void db__walk_slot(struct keyspace *ks, struct database *db, uint16_t slot)
 
 void db__settle_telling(struct keyspace *ks)
 {
-    ks->tells =
+    ks->reports =
         ks->on_open != NULL || ks->walk.open != 0 || ks->walk.held != NULL || ks->tier != NULL;
 }
 

@@ -601,7 +601,8 @@ HOT_INLINE uint32_t add_probes(struct probe *probes, uint32_t count, const struc
     return count;
 }
 
-static bool tell_matches(const struct probe *found, uint32_t count, table_pair_fn *each, void *ctx)
+static bool report_matches(const struct probe *found, uint32_t count, table_pair_fn *each,
+                           void *ctx)
 {
     for (const struct probe *p = found; p < found + count; p++) {
         for (uint32_t m = p->matches; m != 0; m &= m - 1) {
@@ -636,7 +637,7 @@ static bool run_probes(struct probe *probes, uint32_t count, const struct table 
         }
         for (uint32_t i = 0; i < left; i++)
             __builtin_prefetch(probes[i].bucket);
-        if (!tell_matches(found, hits, each, ctx)) return false;
+        if (!report_matches(found, hits, each, ctx)) return false;
         count = left;
     }
     return true;

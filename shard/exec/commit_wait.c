@@ -8,7 +8,7 @@
  *   has passed the shard's latest WAL position, because it may show that part's effects or
  *   something derived from them.
  *
- * While any WAL refuses writes (`lifted`), a transaction may never become complete. Then no
+ * While any WAL refuses writes (`wal_failed`), a transaction may never become complete. Then no
  * reply waits for the cut, the node turns waiting replies into errors, and no write is admitted.
  * So nothing is acknowledged that recovery might drop. */
 #include "shard/exec/exec_priv.h"
@@ -57,7 +57,7 @@ static void mark_part(struct shard *s)
                                 .slot = JOURNAL_SLOT_ALL,
                                 .txid = s->tx.txid,
                                 .shards_mask = s->tx.shards_mask};
-    if (s->taps.first != NULL) shard__tell_taps(s, &head, NULL, 0);
+    if (s->taps.first != NULL) shard__notify_taps(s, &head, NULL, 0);
     if (s->journal != NULL) journal_append(s->journal, &head, NULL, 0);
 }
 
@@ -131,7 +131,7 @@ void shard_set_track(struct shard *s, struct journal_track *track)
 
 static bool waits_for_cut(const struct shard *s)
 {
-    return s->tail.unfinished && !s->lifted;
+    return s->tail.unfinished && !s->wal_failed;
 }
 
 uint64_t shard_commit_lsn(const struct shard *s)
@@ -160,14 +160,14 @@ bool shard_look_at_cut(struct shard *s)
     if (!s->tail.unfinished) return false;
     bool rose = journal_tail_look(&s->tail);
     s->waits = s->awaits_commit || s->tail.unfinished;
-    if (unlikely(s->listeners != NULL) && rose) shard_tell_listeners(s);
+    if (unlikely(s->listeners != NULL) && rose) shard_notify_listeners(s);
     return rose;
 }
 
 uint64_t shard_log_moved(struct shard *s)
 {
     struct journal *j = s->journal;
-    if (unlikely(s->listeners != NULL)) shard_tell_listeners(s);
+    if (unlikely(s->listeners != NULL)) shard_notify_listeners(s);
     if (s->tail.track == NULL || j == NULL) return 0;
     /* Another shard may answer a client as soon as the tail has moved, and that client's INFO must count the write as durable. */
     if (s->awaits_commit) shard_show_log(s);

@@ -70,7 +70,7 @@ struct compaction {
     bool is_in_lap;             /* The last cycle left its lap unfinished. */
     struct db_lap lap;
     struct buf found; /* Candidates from the run that the scan has just read. */
-    uint64_t look_ns, wait_ms, wait_until_ns, owed_ns;
+    uint64_t look_ns, wait_ms, wait_until_ns, debt_ns;
     /* Bytes moved since the lap began, and the waste that remained after the last cycle. */
     uint64_t moved_bytes, waste_left;
     struct compaction_stats stats;
@@ -169,7 +169,7 @@ void compaction_poll(struct shard *s)
     }
     c->is_in_lap = c->has_rested = true;
     c->is_cache = is_full_cache(s, r);
-    c->owed_ns = c->other_ns = c->cycle_bytes = 0;
+    c->debt_ns = c->other_ns = c->cycle_bytes = 0;
     stat_set(&c->stats.percent, percent);
     task_wake(&s->reactor.tasks, &c->task);
 }
@@ -366,11 +366,11 @@ static bool run(struct task *t, uint32_t budget_us)
     if (c->phase == RESTS || hurries) return c->phase != RESTS;
     uint32_t percent = urgency(s, r);
     if (percent > c->stats.percent) stat_set(&c->stats.percent, percent);
-    c->owed_ns += (spent_ns < 2 * SLICE_NS ? spent_ns : 2 * SLICE_NS) * (100 - c->stats.percent) /
+    c->debt_ns += (spent_ns < 2 * SLICE_NS ? spent_ns : 2 * SLICE_NS) * (100 - c->stats.percent) /
                   c->stats.percent;
-    if (c->owed_ns < 2 * MS_NS) return true;
-    reactor_arm(&s->reactor, &c->timer, c->owed_ns / MS_NS);
-    c->owed_ns %= MS_NS;
+    if (c->debt_ns < 2 * MS_NS) return true;
+    reactor_arm(&s->reactor, &c->timer, c->debt_ns / MS_NS);
+    c->debt_ns %= MS_NS;
     c->has_rested = true;
     return false;
 }

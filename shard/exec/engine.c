@@ -22,7 +22,7 @@ struct engine_host {
     struct engine_state *state;
     struct task work;
     bool listens;
-    atomic_bool roused;
+    atomic_bool woken;
 };
 
 struct answering;
@@ -180,7 +180,7 @@ void engines_resized(const struct shard *s, const struct db_key *key, int64_t by
     }
 }
 
-static void tell_before(void *ctx, const struct db_key *key, const struct record *was)
+static void report_before(void *ctx, const struct db_key *key, const struct record *was)
 {
     const struct shard *s = ctx;
     const struct engines *all = s->engines;
@@ -197,10 +197,10 @@ void engine_listen(struct engine_host *h, bool on)
     if (h->listens == on) return;
     h->listens = on;
     s->engines_listen += on ? 1 : UINT32_MAX;
-    db_on_open(s->ks, s->engines_listen > 0 ? tell_before : NULL, s);
+    db_on_open(s->ks, s->engines_listen > 0 ? report_before : NULL, s);
 }
 
-static void tell_change(const struct shard *s, const struct engine_change *c)
+static void report_change(const struct shard *s, const struct engine_change *c)
 {
     for (uint32_t i = 0; i < s->engines->count; i++) {
         const struct engine_host *h = &s->engines->host[i];
@@ -212,25 +212,25 @@ void engine__changed(struct exec *x, struct change *c, enum engine_why why,
                      const struct record *was)
 {
     struct db_before *before = &c->e.before;
-    struct engine_change told = {.key = &c->key,
-                                 .record = was == NULL ? c->e.record : NULL,
-                                 .was = was,
-                                 .why = why,
-                                 .type_before = before->type,
-                                 .expire_before_ms = before->expire_ms,
-                                 .bytes_before = before->bytes,
-                                 .now_ms = x->now_ms};
-    before->bytes = told.bytes = told.record != NULL ? value_stored_bytes(told.record) : 0;
+    struct engine_change change = {.key = &c->key,
+                                   .record = was == NULL ? c->e.record : NULL,
+                                   .was = was,
+                                   .why = why,
+                                   .type_before = before->type,
+                                   .expire_before_ms = before->expire_ms,
+                                   .bytes_before = before->bytes,
+                                   .now_ms = x->now_ms};
+    before->bytes = change.bytes = change.record != NULL ? value_stored_bytes(change.record) : 0;
     if (why == ENGINE_WRITTEN && x->move != NULL) {
         const struct exec_move *m = x->move;
-        told.why = m->from->db == m->to->db ? ENGINE_RENAMED : ENGINE_MOVED;
-        told.other = told.record == NULL ? m->to : m->from;
+        change.why = m->from->db == m->to->db ? ENGINE_RENAMED : ENGINE_MOVED;
+        change.other = change.record == NULL ? m->to : m->from;
     }
     /* A key that one command created and removed again is not reported. */
-    if (told.record != NULL || before->type != VALUE_NONE) tell_change(x->shard, &told);
+    if (change.record != NULL || before->type != VALUE_NONE) report_change(x->shard, &change);
     /* The open key may be changed and committed again, so update its `before` state. */
-    before->type = told.record != NULL ? record_type(told.record) : VALUE_NONE;
-    before->expire_ms = told.record != NULL ? record_expire_ms(told.record) : -1;
+    before->type = change.record != NULL ? record_type(change.record) : VALUE_NONE;
+    before->expire_ms = change.record != NULL ? record_expire_ms(change.record) : -1;
 }
 
 /* Returns a bitmap of the slots that a replayed record about all slots covers here, or NULL if
@@ -304,18 +304,18 @@ void engine_wake(struct engine_host *h)
     task_wake(&h->shard->reactor.tasks, &h->work);
 }
 
-void engine_rouse(struct engine_host *h)
+void engine_wake_remote(struct engine_host *h)
 {
-    if (atomic_exchange(&h->roused, true)) return;
-    h->shard->has_roused_engine = true;
+    if (atomic_exchange(&h->woken, true)) return;
+    h->shard->has_woken_engine = true;
     reactor_wake(&h->shard->reactor);
 }
 
-void engines_wake_roused(struct shard *s)
+void engines_run_remote_wakes(struct shard *s)
 {
-    s->has_roused_engine = false;
+    s->has_woken_engine = false;
     for (uint32_t i = 0; i < s->engines->count; i++)
-        if (atomic_exchange(&s->engines->host[i].roused, false)) engine_wake(&s->engines->host[i]);
+        if (atomic_exchange(&s->engines->host[i].woken, false)) engine_wake(&s->engines->host[i]);
 }
 
 int64_t engine_now_ms(const struct engine_host *h)
@@ -401,23 +401,23 @@ bool engine_apply(struct shard *s, const struct journal_record *u, const char **
 }
 
 struct restating {
-    engines_told *told;
+    engines_visitor *visit;
     void *to;
     uint8_t engine;
 };
 
-static void tell_record(void *to, const struct engine_record *u)
+static void report_record(void *to, const struct engine_record *u)
 {
     const struct restating *r = to;
-    r->told(r->to, r->engine, u);
+    r->visit(r->to, r->engine, u);
 }
 
-void engines_restate(const struct shard *s, engines_told *told, void *to)
+void engines_restate(const struct shard *s, engines_visitor *visit, void *to)
 {
     for (uint32_t i = 0; s->engines != NULL && i < s->engines->count; i++) {
         const struct engine_host *h = &s->engines->host[i];
-        struct restating r = {.told = told, .to = to, .engine = h->engine->id};
-        if (h->engine->restate != NULL) h->engine->restate(h->state, tell_record, &r);
+        struct restating r = {.visit = visit, .to = to, .engine = h->engine->id};
+        if (h->engine->restate != NULL) h->engine->restate(h->state, report_record, &r);
     }
 }
 
@@ -429,12 +429,12 @@ void engines_freeze(struct shard *s, bool on)
     }
 }
 
-bool engines_save(struct shard *s, engines_told *told, void *to)
+bool engines_save(struct shard *s, engines_visitor *visit, void *to)
 {
     for (uint32_t i = 0; s->engines != NULL && i < s->engines->count; i++) {
         const struct engine_host *h = &s->engines->host[i];
-        struct restating r = {.told = told, .to = to, .engine = h->engine->id};
-        if (h->engine->save != NULL && h->engine->save(h->state, tell_record, &r)) return true;
+        struct restating r = {.visit = visit, .to = to, .engine = h->engine->id};
+        if (h->engine->save != NULL && h->engine->save(h->state, report_record, &r)) return true;
     }
     return false;
 }

@@ -120,7 +120,7 @@ void engine_key_upkeep(struct shard *s, const struct db_key *key, cmd_run *chang
     x.key = *key;
     struct arena_mark mark = arena_mark(x.scratch);
     change(&x);
-    if (x.events != NULL) exec__tell_events(&x);
+    if (x.events != NULL) exec__publish_events(&x);
     arena_rewind(x.scratch, mark);
 }
 

@@ -36,12 +36,12 @@ MUST_CHECK bool engine_apply(struct shard *s, const struct journal_record *u, co
 
 /* Emits the engines' state outside the keyspace, for a checkpoint or dump (`restate` in
  * shard/engine.h). */
-typedef void engines_told(void *to, uint8_t engine, const struct engine_record *u);
-void engines_restate(const struct shard *s, engines_told *told, void *to);
+typedef void engines_visitor(void *to, uint8_t engine, const struct engine_record *u);
+void engines_restate(const struct shard *s, engines_visitor *visit, void *to);
 /* These two functions emit, in steps, the bulky part of the engines' state outside the keyspace
  * (`freeze` and `save` in shard/engine.h). */
 void engines_freeze(struct shard *s, bool on);
-bool engines_save(struct shard *s, engines_told *told, void *to);
+bool engines_save(struct shard *s, engines_visitor *visit, void *to);
 /* Drops all engine state outside the keyspace, and logs that. Call it on all shards in one
  * transaction. */
 void engines_clear(struct shard *s);
@@ -59,8 +59,8 @@ void engine_answer_begin(struct shard *s, const struct engine *engine, struct en
 bool engine_answer_held(struct shard *s, const struct engine *engine, struct engine_answer *a,
                         uint32_t budget_us);
 
-/* The shard's thread calls it when s->has_roused_engine is set, and must not sleep before. */
-void engines_wake_roused(struct shard *s);
+/* The shard's thread calls it when s->has_woken_engine is set, and must not sleep before. */
+void engines_run_remote_wakes(struct shard *s);
 
 /* The function by which engine_ask() reaches all shards. It is set once, before any shard runs. */
 typedef void engine_ask_all(struct call *c, const struct engine *engine, struct bytes question,

@@ -70,7 +70,7 @@ struct evict {
     int64_t deferred;      /* Bytes evicted since then that will be freed in slices later. */
     uint64_t slice_ns;     /* Eviction time left for writes in this loop iteration. */
     int64_t grown_bytes;   /* db_grown_bytes() at the last check. */
-    int64_t owed;          /* The debt: bytes written above the limit and not yet evicted. */
+    int64_t debt_bytes;    /* The debt: bytes written above the limit and not yet evicted. */
     uint32_t databases;    /* Databases from this number on have no evictable keys. */
     bool drew_kept;        /* A sample included a key that is never evicted. */
     /* The last samples found only keys that are never evicted. Other shards read it. */
@@ -133,13 +133,14 @@ static int64_t bytes_over(struct shard *s)
     if (max == 0) return 0;
     struct memory_use use = budget_use();
     uint64_t resting = memory_budget.resting_work, now = budget_resting_work(use, s->count);
-    bool wrote = db_grown_bytes(s->ks) > e->grown_bytes || e->owed > 0 || max != e->weighed_max;
+    bool wrote =
+        db_grown_bytes(s->ks) > e->grown_bytes || e->debt_bytes > 0 || max != e->weighed_max;
     if (now < resting || (wrote && now > resting)) memory_budget.resting_work = resting = now;
     e->weighed_max = max;
     int64_t over = (int64_t)(use.lasting + resting) - s->shared->freeing - (int64_t)max;
-    bool is_owed = over > 0 && (wrote || write_is_unpaid);
-    if (is_owed != write_is_unpaid) write_is_unpaid = is_owed;
-    return is_owed || over > FORGIVEN_BYTES ? over : 0;
+    bool is_due = over > 0 && (wrote || write_is_unpaid);
+    if (is_due != write_is_unpaid) write_is_unpaid = is_due;
+    return is_due || over > FORGIVEN_BYTES ? over : 0;
 }
 
 /* True if memory use exceeds the ceiling derived from the container's limit. The counters are
@@ -164,7 +165,7 @@ static void take_debt(struct shard *s)
 {
     struct evict *e = s->evict;
     int64_t grown = db_grown_bytes(s->ks);
-    if (grown > e->grown_bytes) e->owed += (grown - e->grown_bytes) / 4 * 5;
+    if (grown > e->grown_bytes) e->debt_bytes += (grown - e->grown_bytes) / 4 * 5;
     e->grown_bytes = grown;
 }
 
@@ -175,7 +176,7 @@ static void weigh(struct shard *s)
     struct db_tier *tier = db_tier(s->ks);
     if (over > 0 && tier != NULL) over = tier->excess(tier);
     take_debt(s);
-    if (over <= 0) e->owed = 0;
+    if (over <= 0) e->debt_bytes = 0;
     if (over <= 0 && e->starved) e->starved = false;
     s->pressure = PRESSURE_NONE;
     e->over = 0;
@@ -429,9 +430,9 @@ static void take_share(struct shard *s, int64_t over)
     e->spares |= tenant_pays;
     if (!e->spares)
         e->over = random ? share_by_keys(s, over) : over / givers + 1;
-    else if (far_over < e->owed)
-        e->owed = far_over > 0 ? far_over : 0;
-    if (e->spares) e->over = e->owed;
+    else if (far_over < e->debt_bytes)
+        e->debt_bytes = far_over > 0 ? far_over : 0;
+    if (e->spares) e->over = e->debt_bytes;
 }
 
 /* ---- Choosing among the keys of one workspace */
@@ -525,9 +526,9 @@ static bool evict_key(struct exec *x, const struct candidate *victim)
     exec_log(x, &c, OP_DEL, &name, 1);
     exec_delete(x, &c, NOTIFY_EVICTED, "evicted");
     if (mem_thread_data_bytes() > before - bytes / 2) s->evict->deferred += bytes;
-    s->evict->owed -= bytes;
+    s->evict->debt_bytes -= bytes;
     stat_bump(&s->stats.evicted, 1);
-    if (unlikely(x->events != NULL)) exec__tell_events(x);
+    if (unlikely(x->events != NULL)) exec__publish_events(x);
     return true;
 }
 
@@ -572,8 +573,8 @@ static bool evict_some(struct exec *x, uint32_t keys)
 }
 
 /* Evicts until this shard's share is freed or budget_ns is spent. While there is debt it goes on
- * for up to owed_ns. */
-static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t owed_ns)
+ * for up to debt_ns. */
+static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t debt_ns)
 {
     struct buf none;
     buf_init(&none, MEM_EXEC);
@@ -585,7 +586,7 @@ static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t owed_ns)
     uint64_t commit_lsn = s->commit_lsn, start_ns = clock_mono_ns(s->reactor.clock), spent_ns = 0;
     uint64_t worked_ns = 0;
     bool more = true;
-    while (more && (spent_ns < budget_ns || (s->evict->owed > 0 && worked_ns < owed_ns))) {
+    while (more && (spent_ns < budget_ns || (s->evict->debt_bytes > 0 && worked_ns < debt_ns))) {
         more = evict_some(&x, KEYS_PER_STEP);
         uint64_t step_ns = clock_mono_ns(s->reactor.clock) - start_ns - spent_ns;
         spent_ns += step_ns;

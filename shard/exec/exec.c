@@ -98,14 +98,14 @@ COLD static void note_event(struct exec *x, const struct db_key *key, enum notif
     x->events_tail = &e->next;
 }
 
-static inline void tell(struct exec *x, const struct db_key *key, enum notify_class cls,
-                        const char *event)
+static inline void report(struct exec *x, const struct db_key *key, enum notify_class cls,
+                          const char *event)
 {
     if (likely(!(x->shard->events & cls)) || event == NULL) return;
     note_event(x, key, cls, event);
 }
 
-void exec__tell_events(struct exec *x)
+void exec__publish_events(struct exec *x)
 {
     struct exec_event *e = x->events;
     x->events = NULL;
@@ -309,7 +309,7 @@ struct record *exec__peek_outside(struct exec *x, const struct db_key *key)
 {
     struct arena_mark mark = arena_mark(x->scratch);
     struct record *r = find_key(x, key);
-    if (unlikely(x->events != NULL)) exec__tell_events(x);
+    if (unlikely(x->events != NULL)) exec__publish_events(x);
     arena_rewind(x->scratch, mark);
     return r;
 }
@@ -319,7 +319,7 @@ struct record *exec_look_at(struct exec *x, const struct db_key *key)
     struct record *r = find_live(x, key);
     if (r == NULL) {
         stat_bump(&x->shard->stats.misses, 1);
-        tell(x, key, NOTIFY_KEY_MISS, "keymiss");
+        report(x, key, NOTIFY_KEY_MISS, "keymiss");
     } else {
         stat_bump(&x->shard->stats.hits, 1);
     }
@@ -480,9 +480,9 @@ bool exec_open_fields(struct exec *x, struct change *c)
     return ok;
 }
 
-__attribute__((noinline)) static void tell_listeners(struct exec *x, struct change *c,
-                                                     enum engine_why why, const struct record *was,
-                                                     bool is_there)
+__attribute__((noinline)) static void notify_listeners(struct exec *x, struct change *c,
+                                                       enum engine_why why,
+                                                       const struct record *was, bool is_there)
 {
     struct shard *s = x->shard;
     if (s->watches.count != 0) watch_touch(&s->watches, &c->key, is_there);
@@ -497,7 +497,7 @@ static inline void note_change(struct exec *x, struct change *c, enum engine_why
 {
     const struct shard *s = x->shard;
     if (unlikely((s->watches.count | s->waiters.count | s->engines_listen) != 0))
-        tell_listeners(x, c, why, was, is_there);
+        notify_listeners(x, c, why, was, is_there);
 }
 
 void exec_touch_removed(struct exec *x, struct change *c)
@@ -515,7 +515,7 @@ bool exec_commit(struct exec *x, struct change *c, enum notify_class cls, const 
         if (unlikely(record_type(r) >= VALUE_STREAM)) {
             if (record_is_engine(r)) engine__committed(x, c);
         } else if (unlikely(!record_is_cold(r) && value_len(r) == 0)) {
-            tell(x, &c->key, cls, event);
+            report(x, &c->key, cls, event);
             exec_delete(x, c, NOTIFY_GENERIC, "del");
             return true;
         }
@@ -534,8 +534,8 @@ bool exec_commit(struct exec *x, struct change *c, enum notify_class cls, const 
     stat_bump(&x->shard->stats.dirty, 1);
     note_change(x, c, ENGINE_WRITTEN, NULL, true);
     if (likely(x->shard->events == 0)) return true;
-    if (added) tell(x, &c->key, NOTIFY_NEW, "new");
-    tell(x, &c->key, cls, event);
+    if (added) report(x, &c->key, NOTIFY_NEW, "new");
+    report(x, &c->key, cls, event);
     return true;
 }
 
@@ -589,7 +589,7 @@ void exec_delete(struct exec *x, struct change *c, enum notify_class cls, const 
     assert(r != NULL);
     assert_slow(is_on_shard(x, c->key.slot));
     /* Notify first: the key's name may point into the record that is about to be freed. */
-    tell(x, &c->key, cls, event);
+    report(x, &c->key, cls, event);
     if (c->e.was != NULL) {
         note_change(x, c, why_deleted(cls), r, false);
         /* The value is freed only after the commit. */
@@ -605,15 +605,15 @@ void exec_delete(struct exec *x, struct change *c, enum notify_class cls, const 
 
 void exec_notify(struct exec *x, const struct db_key *key, enum notify_class cls, const char *event)
 {
-    tell(x, key, cls, event);
+    report(x, key, cls, event);
 }
 
 void exec_notify_replaced(struct exec *x, const struct db_key *key, enum value_type was,
                           enum value_type now)
 {
     if (was == VALUE_NONE) return;
-    tell(x, key, NOTIFY_OVERWRITTEN, "overwritten");
-    if (was != now) tell(x, key, NOTIFY_TYPE_CHANGED, "type_changed");
+    report(x, key, NOTIFY_OVERWRITTEN, "overwritten");
+    if (was != now) report(x, key, NOTIFY_TYPE_CHANGED, "type_changed");
 }
 
 void exec_free_record(struct exec *x, struct record *r)
@@ -673,7 +673,7 @@ __attribute__((noinline)) static void log_tapped(const struct exec *x, struct sh
     if (precedes)
         first->precede(first, head, x->replay & REPLAY_COMMIT ? s->run.now_ms : x->now_ms, args,
                        argc);
-    shard__tell_taps(s, head, args, argc);
+    shard__notify_taps(s, head, args, argc);
     if (s->journal != NULL) journal_append(s->journal, head, args, argc);
     if (precedes) shard_tap_group_end(s, first);
     if (s->journal != NULL && s->awaits_commit) commit_wait_for_record(s, head->slot);

@@ -30,7 +30,7 @@ struct stream_pieces;
 bool exec__log_stream(struct exec *x, const struct change *c, struct stream_pieces *p, bool begun);
 size_t exec__stream_log_bytes(const struct record *r, struct bytes key);
 /* Reports the keyspace events of a command that has finished. */
-COLD void exec__tell_events(struct exec *x);
+COLD void exec__publish_events(struct exec *x);
 /* Like exec_peek(), outside any command. It may expire the key. The record may be cold, that is,
  * its value may be on disk. */
 struct record *exec__peek_outside(struct exec *x, const struct db_key *key);
@@ -63,8 +63,8 @@ void exec__log_some(struct exec *x, uint8_t db, enum opcode op, const struct byt
                     uint32_t argc);
 /* tap.c: passes a WAL record to the taps, and opens or closes an atomic group in the WAL and the
  * taps. */
-void shard__tell_taps(struct shard *s, const struct journal_head *head, const struct bytes *args,
-                      uint32_t argc);
+void shard__notify_taps(struct shard *s, const struct journal_head *head, const struct bytes *args,
+                        uint32_t argc);
 void shard__group_begin(struct shard *s);
 void shard__group_end(struct shard *s);
 /* Sets the WAL position that the reply of the command just run waits for. Call it only if

@@ -214,7 +214,7 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
     return more;
 }
 
-static void tell_value(const struct exec *x, const struct change *c, bool begins)
+static void report_value(const struct exec *x, const struct change *c, bool begins)
 {
     for (const struct shard_tap *t = x->shard->taps.first; t != NULL; t = t->next)
         if (t->value != NULL) t->value(&c->key, c->e.record, begins);
@@ -225,10 +225,10 @@ void exec_log_value(struct exec *x, const struct change *c)
     struct value_pieces p UNINITIALIZED;
     p.begun = p.in_times = false;
     if (!shard_has_effects(x->shard) || (x->replay & REPLAY_UNLOGGED)) return;
-    tell_value(x, c, true);
+    report_value(x, c, true);
     while (exec_log_piece(x, c, &p))
         continue;
-    tell_value(x, c, false);
+    report_value(x, c, false);
 }
 
 bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_t slot,

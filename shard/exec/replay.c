@@ -217,7 +217,7 @@ static enum rc apply_command(struct shard *s, struct run *r, struct journal_reco
     if (rc != RC_OK) return rc;
     x->spec->run(x);
     if (unlikely(x->reply->errored)) return explain(x, u, why);
-    if (unlikely(x->events != NULL)) exec__tell_events(x);
+    if (unlikely(x->events != NULL)) exec__publish_events(x);
     if (unlikely(s->waits)) shard__note_commit_wait(s, x->spec);
     count(s, x->spec);
     return RC_OK;
@@ -317,7 +317,7 @@ size_t shard_load_strings(struct shard *s, struct bytes records, uint32_t max)
     while (max-- > 0 && journal_record_decode(records.data + at, records.len - at, &u) == RC_OK &&
            load_string(&r.x, &u))
         at += u.bytes;
-    if (unlikely(r.x.events != NULL)) exec__tell_events(&r.x);
+    if (unlikely(r.x.events != NULL)) exec__publish_events(&r.x);
     arena_rewind(&s->scratch, mark);
     db_keep_up(s->ks, 0);
     return at;
@@ -357,7 +357,7 @@ void shard_off_log(struct shard *s, struct log_listener *l)
     *link = l->next;
 }
 
-void shard_tell_listeners(const struct shard *s)
+void shard_notify_listeners(const struct shard *s)
 {
     for (const struct log_listener *l = s->listeners; l != NULL; l = l->next)
         l->moved(l->ctx);

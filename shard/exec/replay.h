@@ -67,6 +67,6 @@ struct log_listener {
 };
 void shard_on_log(struct shard *s, struct log_listener *l);
 void shard_off_log(struct shard *s, struct log_listener *l);
-COLD void shard_tell_listeners(const struct shard *s);
+COLD void shard_notify_listeners(const struct shard *s);
 
 #endif

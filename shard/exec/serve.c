@@ -65,7 +65,7 @@ static bool is_claimed(struct shard *sh, struct shard *at, uint64_t hash)
  * retried later. */
 static bool may_write(struct shard *s, const struct request *rq)
 {
-    if (atomic_load_explicit(&s->shared->refusing, memory_order_acquire) != 0 || s->lifted)
+    if (atomic_load_explicit(&s->shared->refusing, memory_order_acquire) != 0 || s->wal_failed)
         return false;
     if (s->journal == NULL) return true;
     return journal_reserve(s->journal, shard_log_bytes(rq)) == RC_OK;
@@ -96,7 +96,7 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
     rq->spec->run(x);
     exec_meter_end();
     exec__close_run(x, &run);
-    if (unlikely(x->events != NULL)) exec__tell_events(x);
+    if (unlikely(x->events != NULL)) exec__publish_events(x);
     arena_rewind(&s->scratch, mark);
     if (unlikely(s->waits)) shard__note_commit_wait(s, rq->spec);
     if (run.waits) {

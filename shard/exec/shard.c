@@ -53,7 +53,7 @@ HOT_INLINE bool lacks_memory(struct shard *s, uint32_t flags)
 HOT_INLINE enum rc admit_to_log(struct shard *s, size_t bytes)
 {
     if (unlikely(atomic_load_explicit(&s->shared->refusing, memory_order_acquire) != 0 ||
-                 s->lifted) &&
+                 s->wal_failed) &&
         !s->runs_to_end)
         return (enum rc)atomic_load_explicit(&s->shared->refuse_rc, memory_order_relaxed);
     return shard__reserve(s, s, bytes);
@@ -175,7 +175,7 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
     reply->may_refuse = false;
     if (unlikely(reply->errored)) note_failure(s, spec, reply, part);
     assert_slow(is_one_at_most(reply));
-    if (unlikely(x->events != NULL)) exec__tell_events(x);
+    if (unlikely(x->events != NULL)) exec__publish_events(x);
     arena_rewind(&s->scratch, mark);
     if (unlikely(s->waits)) shard__note_commit_wait(s, spec);
     uint64_t now = clock_ticks();
@@ -299,7 +299,7 @@ void shard_begin_iteration(struct shard *s)
     if (unlikely((atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed) |
                   atomic_load_explicit(&memory_budget.ceiling, memory_order_relaxed)) != 0))
         shard__weigh(s);
-    s->lifted = s->tail.track != NULL && unlikely(journal_track_broken(s->tail.shared) != 0);
+    s->wal_failed = s->tail.track != NULL && unlikely(journal_track_broken(s->tail.shared) != 0);
     init_exec(s, &s->run, NULL);
 }
 

@@ -184,7 +184,7 @@ struct shard {
     bool awaits_commit;
     /* Some shard's WAL has failed, so replies do not wait for the cut. Read once per loop
      * iteration. */
-    bool lifted;
+    bool wal_failed;
     /* The running transaction or script was admitted as a whole. Until it ends, none of its
      * commands evicts, or is refused because of maxmemory or the disk. On several shards, the
      * home shard has the flag (cross.h). */
@@ -197,13 +197,13 @@ struct shard {
     struct journal_tail tail;
     struct shard_tx tx;
     struct key_locks locks;
-    uint64_t ticks;                /* clock_ticks() at the end of the last command. */
-    struct watches watches;        /* This shard's keys that clients WATCH. */
-    uint32_t engines_listen;       /* Number of engines that listen to changes. */
-    struct engines *engines;       /* NULL if there are no engines (engine.c). */
-    atomic_bool has_roused_engine; /* Another thread has given an engine work. */
-    struct waiters waiters;        /* Keys that blocking commands wait for (block.h). */
-    struct buf served;             /* Scratch buffer for the reply to a blocked client. */
+    uint64_t ticks;               /* clock_ticks() at the end of the last command. */
+    struct watches watches;       /* This shard's keys that clients WATCH. */
+    uint32_t engines_listen;      /* Number of engines that listen to changes. */
+    struct engines *engines;      /* NULL if there are no engines (engine.c). */
+    atomic_bool has_woken_engine; /* Another thread has given an engine work. */
+    struct waiters waiters;       /* Keys that blocking commands wait for (block.h). */
+    struct buf served;            /* Scratch buffer for the reply to a blocked client. */
     /* Called when a blocked client has been unregistered here. `reply` is its reply, in its
      * protocol, and must wait for commit_lsn. The buffer is borrowed. It is NULL if another thread
      * answers the client. */
@@ -374,7 +374,7 @@ static inline bool shard_cut_moved(const struct shard *s)
 {
     const struct journal_tail *t = &s->tail;
     return unlikely(t->unfinished) && (journal_track_cut(t->shared, t->log) != t->seen ||
-                                       (journal_track_broken(t->shared) != 0) != s->lifted);
+                                       (journal_track_broken(t->shared) != 0) != s->wal_failed);
 }
 /* Starts a loop iteration: reads the tick counter and computes the memory pressure. */
 void shard_begin_iteration(struct shard *s);

@@ -24,8 +24,8 @@ void shard_tap_remove(struct shard *s, struct shard_tap *t)
     *link = t->next;
 }
 
-void shard__tell_taps(struct shard *s, const struct journal_head *head, const struct bytes *args,
-                      uint32_t argc)
+void shard__notify_taps(struct shard *s, const struct journal_head *head, const struct bytes *args,
+                        uint32_t argc)
 {
     for (struct shard_tap *t = s->taps.first; t != NULL; t = t->next)
         if (t->record != NULL) t->record(t, head, s->taps.joins, args, argc);
@@ -33,7 +33,7 @@ void shard__tell_taps(struct shard *s, const struct journal_head *head, const st
     s->taps.records++;
 }
 
-static void tell_group(const struct shard *s, bool begins)
+static void report_group(const struct shard *s, bool begins)
 {
     for (const struct shard_tap *t = s->taps.first; t != NULL; t = t->next)
         if (t->group != NULL) t->group(begins);
@@ -41,14 +41,14 @@ static void tell_group(const struct shard *s, bool begins)
 
 void shard__group_begin(struct shard *s)
 {
-    tell_group(s, true);
+    report_group(s, true);
     s->taps.in_group = true;
     if (s->journal != NULL) journal_group_begin(s->journal);
 }
 
 void shard__group_end(struct shard *s)
 {
-    tell_group(s, false);
+    report_group(s, false);
     s->taps.in_group = s->taps.joins = false;
     if (s->journal != NULL) journal_group_end(s->journal);
 }

@@ -53,7 +53,7 @@ static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
         exec__expire_fields(&s->x, &change, EXPIRE_FIELDS_PER_STEP);
         s->left |= change.e.record != NULL && record_is_due(change.e.record, s->x.now_ms);
     }
-    if (unlikely(s->x.events != NULL)) exec__tell_events(&s->x);
+    if (unlikely(s->x.events != NULL)) exec__publish_events(&s->x);
 }
 
 static bool expire_run(struct task *t, uint32_t budget_us)

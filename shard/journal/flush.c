@@ -234,7 +234,7 @@ static void close_image(struct journal *j, uint64_t from, uint64_t to)
 static bool build(struct journal *j)
 {
     if (j->writing || j->write_stalled || j->failed || j->written == j->sealed) return false;
-    bool waited_for = j->fsync == JOURNAL_ALWAYS && j->written >= j->told_lsn;
+    bool waited_for = j->fsync == JOURNAL_ALWAYS && j->written >= j->reported_lsn;
     /* Under `always` on a buffered segment, writes and syncs alternate. */
     if (waited_for && j->syncing) return false;
     /* If no segment is ready, segment.c calls journal__flush() again when one is. */

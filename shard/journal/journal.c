@@ -176,7 +176,7 @@ uint64_t journal_generation(const struct journal *j)
 
 void journal_set_fsync(struct journal *j, enum journal_fsync fsync)
 {
-    if (j->fsync != JOURNAL_ALWAYS) j->told_lsn = journal__lsn(j);
+    if (j->fsync != JOURNAL_ALWAYS) j->reported_lsn = journal__lsn(j);
     j->fsync = fsync;
     if (fsync != JOURNAL_NO) journal__sync(j, j->written);
     journal__flush(j);

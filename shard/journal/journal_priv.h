@@ -75,7 +75,7 @@ struct journal_set {
     int64_t hlc_us;       /* The latest timestamp in any frame. */
     uint64_t txid;        /* The highest txid in any record. */
     uint64_t total_bytes; /* Log bytes below the cut, which replay reads. */
-    uint64_t files_bytes, checked_bytes, told_bytes; /* Progress counters for opts.watch. */
+    uint64_t files_bytes, checked_bytes, reported_bytes; /* Progress counters for opts.watch. */
     /* Guards the manifest once the logs are open, because a checkpoint commit changes it on a
      * background thread. */
     pthread_mutex_t mutex;

@@ -184,12 +184,12 @@ static void warn_cut(const struct journal__walk *w, uint64_t bytes, const char *
 }
 
 /* Reports progress to opts.watch. Returns false if the callback asks to stop. */
-static bool tell(struct journal_set *set, uint64_t bytes)
+static bool report(struct journal_set *set, uint64_t bytes)
 {
     set->checked_bytes += bytes;
-    if (set->opts.watch == NULL || set->checked_bytes - set->told_bytes < WATCH_STEP_BYTES)
+    if (set->opts.watch == NULL || set->checked_bytes - set->reported_bytes < WATCH_STEP_BYTES)
         return true;
-    set->told_bytes = set->checked_bytes;
+    set->reported_bytes = set->checked_bytes;
     return set->opts.watch(set->opts.watch_ctx, set->checked_bytes, set->files_bytes);
 }
 
@@ -219,7 +219,7 @@ static enum rc take_frames(struct journal_set *set, struct journal__walk *w,
         }
         if (rc == RC_OK) rc = journal__walk_records(w, g->logs, note_part, t);
         if (rc == RC_CLOSED) rc = RC_NOMEM; /* note_part() only stops when it is out of memory. */
-        if (rc == RC_OK && !tell(set, w->lsn - before)) return RC_CLOSED;
+        if (rc == RC_OK && !report(set, w->lsn - before)) return RC_CLOSED;
         if (rc != RC_OK) {
             w->lsn = before;
             w->crc = crc_before;

@@ -83,7 +83,7 @@ struct journal {
     enum journal_fsync fsync;
     /* Data below this LSN was appended before a switch to `always`. Its replies do not wait for
      * a sync, so it must still reach the kernel by the end of the iteration. */
-    uint64_t told_lsn;
+    uint64_t reported_lsn;
     uint32_t generation, seed;
     uint64_t epoch;
     uint16_t log, logs;

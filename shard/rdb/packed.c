@@ -256,7 +256,7 @@ void rdb_add_listpack(struct buf *out, const int64_t *numbers, size_t count, str
     all += add_elements(out, elements);
     buf_add_byte(out, END_MARK);
     uint32_t size = (uint32_t)(out->len - from);
-    uint16_t told = all < UINT16_MAX ? (uint16_t)all : UINT16_MAX;
+    uint16_t declared = all < UINT16_MAX ? (uint16_t)all : UINT16_MAX;
     memcpy(out->data + from, &size, sizeof size);
-    memcpy(out->data + from + 4, &told, sizeof told);
+    memcpy(out->data + from + 4, &declared, sizeof declared);
 }

@@ -77,7 +77,7 @@ void reactor_stop(struct reactor *r); /* Any thread may call this. */
 /* Any thread, after publishing a message: wakes the core only if it sleeps. */
 void reactor_wake(struct reactor *r);
 /* ---- the run token: any thread may work on a core whose token it took, as its own thread would, and owes its
- * thread the rest: reactor_owed() before the token is given, reactor_wake() after. Timers that it arms fire when
+ * thread the rest: reactor_has_own_work() before the token is given, reactor_wake() after. Timers that it arms fire when
  * the core's thread wakes by itself, within a second.
  * Taking acquires, giving releases; no wake depends on it, for who finds it held sends a message as ever. */
 MUST_CHECK static inline bool reactor__swap_token(struct reactor *r, enum reactor_token from)
@@ -115,7 +115,7 @@ static inline void reactor_give(struct reactor *r, enum reactor_token to)
     atomic_store_explicit(&r->token, to, memory_order_release);
 }
 /* Returns true if there is work that only the core's own thread can do. */
-static inline bool reactor_owed(const struct reactor *r)
+static inline bool reactor_has_own_work(const struct reactor *r)
 {
     return r->tasks.count > 0 || r->io->asked;
 }

@@ -104,7 +104,7 @@ static void batch_subtract(struct batch *b, const struct gather *g)
 }
 
 /* Passes the batch to the sink. Returns false if the sink wants no more. */
-static bool batch_tell(struct batch *b, const struct set_sink *sink)
+static bool batch_report(struct batch *b, const struct set_sink *sink)
 {
     if (sink->prefetch != NULL)
         for (uint32_t i = 0; i < b->count; i++)
@@ -132,7 +132,7 @@ static bool walk(const struct record *source, const struct record *const *others
             else
                 filter(&b, &indexes, i, others[i], wanted);
         }
-        if (!batch_tell(&b, sink)) return false;
+        if (!batch_report(&b, sink)) return false;
     }
     return true;
 }
@@ -176,7 +176,7 @@ static bool gather_all(struct gather *out, const struct record *const *sets, uin
     return !g.failed;
 }
 
-static void tell_gathered(const struct gather *g, const struct set_sink *sink)
+static void report_gathered(const struct gather *g, const struct set_sink *sink)
 {
     for (uint32_t i = 0; i < g->count; i++) {
         struct set_member m;
@@ -203,7 +203,7 @@ struct joining {
     const struct set_sink *sink;
 };
 
-static bool tell_pairs(struct joining *j)
+static bool report_pairs(struct joining *j)
 {
     struct batch *b = &j->batch;
     b->count = 0;
@@ -218,7 +218,7 @@ static bool tell_pairs(struct joining *j)
     j->count = 0;
     for (uint32_t i = 0; i < j->others_count && b->count > 0; i++)
         filter(b, &j->indexes, i, j->others[i], true);
-    return batch_tell(b, j->sink);
+    return batch_report(b, j->sink);
 }
 
 static bool add_pair(void *ctx, const void *of_a, const void *of_b)
@@ -226,7 +226,7 @@ static bool add_pair(void *ctx, const void *of_a, const void *of_b)
     struct joining *j = ctx;
     __builtin_prefetch(j->pairs[j->count][0] = of_a);
     __builtin_prefetch(j->pairs[j->count][1] = of_b);
-    return ++j->count < BATCH || tell_pairs(j);
+    return ++j->count < BATCH || report_pairs(j);
 }
 
 static const struct table *table_of(const struct record *r)
@@ -250,7 +250,7 @@ static bool join(const struct record *const *sets, uint32_t count, const struct 
     j.sink = sink;
     for (uint32_t i = 0; i < j.others_count && i < BATCH_INDEXES; i++)
         batch_index(&j.indexes, i, j.others[i], a->count);
-    if (table_join(a, b, add_pair, &j)) (void)tell_pairs(&j);
+    if (table_join(a, b, add_pair, &j)) (void)report_pairs(&j);
     return true;
 }
 
@@ -313,7 +313,7 @@ bool set_union(const struct record **sets, uint32_t count, const struct set_sink
     }
     struct gather g;
     if (!gather_all(&g, sets, count)) return false;
-    tell_gathered(&g, sink);
+    report_gathered(&g, sink);
     gather_free(&g);
     return true;
 }
@@ -347,7 +347,7 @@ static void walk_without(const struct record *source, const struct gather *g,
     batch_start(source, &at);
     for (batch_fill(&b, &at); b.count > 0; batch_fill(&b, &at)) {
         batch_subtract(&b, g);
-        if (!batch_tell(&b, sink)) return;
+        if (!batch_report(&b, sink)) return;
     }
 }
 

@@ -64,7 +64,7 @@ static void arrange(struct zset_source *sources, uint32_t count)
 
 /* ---- the result */
 
-static bool lies_in(const struct set_member *m, struct bytes text)
+static bool is_stored_in(const struct set_member *m, struct bytes text)
 {
     return text.data == (const uint8_t *)m->tmp;
 }
@@ -72,7 +72,7 @@ static bool lies_in(const struct set_member *m, struct bytes text)
 static bool append(struct gather *out, struct set_member *m, double score)
 {
     struct bytes text = set_member_text(m);
-    struct gather_entry *e = gather_append(out, text, lies_in(m, text));
+    struct gather_entry *e = gather_append(out, text, is_stored_in(m, text));
     if (unlikely(e == NULL)) return false;
     e->score = score;
     return true;
@@ -91,7 +91,8 @@ static bool put(struct gather *out, struct set_member *m, double score, enum zse
 {
     bool added;
     struct bytes text = set_member_text(m);
-    struct gather_entry *e = gather_put(out, set_member_hash(m), text, lies_in(m, text), &added);
+    struct gather_entry *e =
+        gather_put(out, set_member_hash(m), text, is_stored_in(m, text), &added);
     if (unlikely(e == NULL)) return false;
     e->score = added ? score : aggregate(e->score, score, how);
     return true;

@@ -27,17 +27,17 @@ static bool copy_list(struct gctx *c, struct gvalue list, struct gvalue *out)
     return items != NULL;
 }
 
-static bool tell_labels(struct gctx *c, const struct gvalue *args, struct gvalue *out)
+static bool report_labels(struct gctx *c, const struct gvalue *args, struct gvalue *out)
 {
     return gfunction_call(c, gfunction_find(BYTES_LIT("labels")), args, 1, out);
 }
 
-static bool tell_attributes(struct gctx *c, const struct gvalue *args, struct gvalue *out)
+static bool report_attributes(struct gctx *c, const struct gvalue *args, struct gvalue *out)
 {
     return gv_properties(c, args[0], out);
 }
 
-static bool tell_edge(struct gctx *c, const struct gvalue *args, struct gvalue *out)
+static bool report_edge(struct gctx *c, const struct gvalue *args, struct gvalue *out)
 {
     struct graph_edge e = graph_edge(c->txn, args[0].id);
     struct gvalue type = gv_string(graph_name(c->txn, GRAPH_TYPES, e.type));
@@ -67,7 +67,7 @@ static bool neighbors_of(struct gctx *c, struct gfollow *edges, const struct gid
 }
 
 /* The arguments are the nodes, a direction, edge types, labels, and whether edges are wanted rather than nodes. */
-static bool tell_neighbors(struct gctx *c, const struct gvalue *args, struct gvalue *out)
+static bool report_neighbors(struct gctx *c, const struct gvalue *args, struct gvalue *out)
 {
     struct gidset types = {0}, labels = {0};
     struct gvalue *lists = gctx_alloc(c, args[0].len * sizeof *lists);
@@ -102,11 +102,11 @@ static const struct question {
     bool (*answer)(struct gctx *c, const struct gvalue *args, struct gvalue *out);
     uint8_t count, types[5];
 } questions[] = {
-    {"labels", tell_labels, 1, {GV_NODE}},
-    {"attributes", tell_attributes, 1, {GV_NODE}},
-    {"attributes", tell_attributes, 1, {GV_EDGE}},
-    {"edge", tell_edge, 1, {GV_EDGE}},
-    {"neighbors", tell_neighbors, 5, {GV_LIST, GV_STRING, GV_LIST, GV_LIST, GV_BOOL}},
+    {"labels", report_labels, 1, {GV_NODE}},
+    {"attributes", report_attributes, 1, {GV_NODE}},
+    {"attributes", report_attributes, 1, {GV_EDGE}},
+    {"edge", report_edge, 1, {GV_EDGE}},
+    {"neighbors", report_neighbors, 5, {GV_LIST, GV_STRING, GV_LIST, GV_LIST, GV_BOOL}},
     {"log", write_log, 1, {GV_STRING}},
 };
 

@@ -9,7 +9,7 @@
 #include "engines/search/text/words.h"
 
 #define MATCHED_TERMS_MAX 100u /* The limit is that of RediSearch. */
-#define DEAR_STEPS 32u         /* With so many, one row can take milliseconds. */
+#define COSTLY_STEPS 32u       /* With so many, one row can take milliseconds. */
 
 struct making {
     struct engine_state *e;
@@ -31,7 +31,7 @@ struct making {
     uint64_t total;
     struct build_wait wait;
     enum rows_mode mode;
-    bool tells_stamps;
+    bool reports_stamps;
     bool needs_hash, needs_terms;
     struct highlighter *words; /* For matched_terms(). It is valid for one slice. */
     bool loads_late;           /* Some column is loaded late, which the coordinator must support. */
@@ -205,8 +205,8 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
     struct value *one = arena_alloc(&m->row_arena, (count + 1) * sizeof *one);
     memset(one, 0, count * sizeof *one);
     struct bytes name = scope_remove(m->ix->def->scope, doc_key(doc));
-    one[count] = m->loads_late || m->tells_stamps ? value_text(copy_bytes(name, &m->row_arena))
-                                                  : value_number(distance);
+    one[count] = m->loads_late || m->reports_stamps ? value_text(copy_bytes(name, &m->row_arena))
+                                                    : value_number(distance);
     one[count].count = doc->stamp; /* A text does not use its `count` otherwise. */
     if (m->a.yields_count > 0) match_yields(m->match, doc, distance, yields);
     fill_row(m, one, r, doc, score, yields);
@@ -381,7 +381,7 @@ static void read_mode(struct making *m)
     plan_loads(m, a->loads_late && (m->mode == ROWS_LATE || m->mode == ROWS_STAMPED) &&
                       (!m->ix->def->on_json || a->find.dialect < 3));
     bool is_fused = a->is_raw && a->query.knn.k == 0;
-    m->tells_stamps =
+    m->reports_stamps =
         m->mode == ROWS_OF_KEYS || (m->mode == ROWS_STAMPED && (m->loads_late || is_fused));
 }
 
@@ -419,7 +419,7 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     if (m->groups != NULL) plan_shortcut(m, shared);
     uint32_t steps = 0;
     for (const struct step *s = a->steps; s != shared; s = s->next)
-        if (++steps == DEAR_STEPS) match_expect_dear(m->match);
+        if (++steps == COSTLY_STEPS) match_expect_costly(m->match);
     match_set_timeout(m->match, a->find.timeout_ms);
     guard_set_timeout(&m->guard, a->find.timeout_ms);
     const struct column *by =
@@ -467,8 +467,8 @@ static void write_rows(void *making)
     for (uint32_t i = 0; i < count; i++, guard_step(&m->arena))
         for (uint32_t c = 0; c < width; c++) {
             paced_room(m->out, ITEM_ROOM);
-            (m->tells_stamps && c + 1 == width ? write_stamped : value_write)(&m->rows.v[i][c],
-                                                                              m->out);
+            (m->reports_stamps && c + 1 == width ? write_stamped : value_write)(&m->rows.v[i][c],
+                                                                                m->out);
             guard_expect(&m->arena, m->out->len);
         }
 }

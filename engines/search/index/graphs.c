@@ -242,9 +242,9 @@ static void arm_tick(struct engine_state *e)
 
 void graphs_work(struct engine_state *e)
 {
-    if (e->is_roused && atomic_exchange(&e->is_roused, false))
+    if (e->is_woken && atomic_exchange(&e->is_woken, false))
         for (struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
-            if (!ix->is_roused || !atomic_exchange(&ix->is_roused, false)) continue;
+            if (!ix->is_woken || !atomic_exchange(&ix->is_woken, false)) continue;
             if (index_is_abandoned(ix)) arm_tick(e);
             search_give_work(e, ix);
         }

@@ -147,12 +147,12 @@ struct text *index_renew_text(struct index *ix)
     return old;
 }
 
-static void rouse(void *store)
+static void wake_remote(void *store)
 {
     struct index *ix = ((const union store *)store)->owner;
-    ix->is_roused = true;
-    ix->engine->is_roused = true;
-    engine_rouse(ix->host);
+    ix->is_woken = true;
+    ix->engine->is_woken = true;
+    engine_wake_remote(ix->host);
 }
 
 /* The name is the same on all shards of one node, and differs whenever the codes or links would. */
@@ -173,7 +173,7 @@ static struct vectors *join_graph(struct index *ix, uint32_t field, struct vecto
     struct buf name = {.tag = MEM_ENGINE};
     buf_add(&name, facts, sizeof facts);
     buf_add_bytes(&name, ix->def->name);
-    o->wake = rouse;
+    o->wake = wake_remote;
     struct vectors *v = vectors_join(o, buf_bytes(&name), s->index, s->count);
     buf_free(&name);
     return v;
@@ -254,9 +254,9 @@ static void free_removed(void *ctx, void *item)
     mem_free(MEM_EXEC, item, sizeof(struct bytes) + removed_key(item).len);
 }
 
-static bool was_told(const struct reading *r, uint32_t number)
+static bool was_reported(const struct reading *r, uint32_t number)
 {
-    return number < r->told_below || docset_has(&r->told, number);
+    return number < r->reported_below || docset_has(&r->reported, number);
 }
 
 static bool was_removed(const struct reading *r, struct bytes key)
@@ -267,7 +267,7 @@ static bool was_removed(const struct reading *r, struct bytes key)
 static void drop_doc(struct index *ix, struct doc *doc)
 {
     for (struct reading *r = ix->readings; r != NULL; r = r->next) {
-        if (!was_told(r, doc->number) || was_removed(r, doc_key(doc))) continue;
+        if (!was_reported(r, doc->number) || was_removed(r, doc_key(doc))) continue;
         struct bytes *key = mem_alloc(MEM_EXEC, sizeof *key + doc->len);
         *key = bytes_view(memcpy(key + 1, doc->key, doc->len), doc->len);
         if (!table_insert(&r->removed, hash_bytes(*key), key, removed_hash, NULL))
@@ -282,9 +282,9 @@ void index_end_reading(struct engine_host *host, struct index *ix, struct readin
     while (*link != r)
         link = &(*link)->next;
     *link = r->next;
-    docset_free(&r->told);
+    docset_free(&r->reported);
     buf_free(&r->sets);
-    while (r->told_below > 0 && table_drain(&r->removed, UINT32_MAX, free_removed, NULL))
+    while (r->reported_below > 0 && table_drain(&r->removed, UINT32_MAX, free_removed, NULL))
         continue;
     if (ix->dropped) engine_wake(host); /* A dropped index is waiting to be freed. */
 }
@@ -563,8 +563,8 @@ static void follow_doc(struct reading *r, uint32_t old, uint32_t now)
     struct docset **sets = (void *)r->sets.data;
     for (size_t i = 0; i < r->sets.len / sizeof *sets; i++)
         if (docset_has(sets[i], old)) docset_add(sets[i], now);
-    if (was_told(r, old)) {
-        docset_add(&r->told, now);
+    if (was_reported(r, old)) {
+        docset_add(&r->reported, now);
     } else if (from < WINDOW_DOCS && to < WINDOW_DOCS) {
         r->found[to / 64] |= (r->found[from / 64] >> from % 64 & 1) << to % 64;
         if (r->scores != NULL) r->scores[to] = r->scores[from];
@@ -604,7 +604,7 @@ static struct doc *add_doc(struct index *ix, const struct db_key *key, const str
         /* A query that is paused in this window checks the document before it reports it. */
         uint32_t at = doc->number - r->base;
         if (was_removed(r, key->name))
-            docset_add(&r->told, doc->number);
+            docset_add(&r->reported, doc->number);
         else if (at < WINDOW_DOCS)
             r->found[at / 64] |= UINT64_C(1) << at % 64;
     }

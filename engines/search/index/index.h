@@ -35,8 +35,8 @@ union store { /* The store of a field that is not TEXT. The field's kind selects
  * would be reported twice, or never. */
 struct reading {
     struct reading *next;
-    uint32_t told_below;          /* Documents with lower numbers have been reported. */
-    struct docset told;           /* So have these, which had such numbers before. */
+    uint32_t reported_below;      /* Documents with lower numbers have been reported. */
+    struct docset reported;       /* So have these, which had such numbers before. */
     uint32_t base;                /* The current window. */
     uint64_t found[WINDOW_WORDS]; /* The matches in that window that are yet to be reported. */
     double *scores;               /* The scores of that window, or NULL if none are needed. */
@@ -93,7 +93,7 @@ struct index {
     /* It is in the engine's list of indexes that may have work to do. */
     bool is_busy;
     struct index *next_busy;
-    _Atomic bool is_roused; /* Another shard has given its vectors work. */
+    _Atomic bool is_woken; /* Another shard has given its vectors work. */
     uint32_t abandoned_ticks;
     /* Its share of the engine's figures for INFO. */
     uint64_t counted_docs, counted_bytes;

@@ -162,21 +162,21 @@ bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budge
 
 /* ---- Adding up the shards' answers. */
 
-struct told_field {
+struct field_summary {
     uint64_t failures, vectors, restored;
     struct bytes error, key;
     double recalled; /* The number of vectors times their recall. */
 };
 
-struct told {
+struct summary {
     uint64_t counts[COUNTS], more[MORE_COUNTS];
     double indexed; /* The share of the keys that is indexed. */
-    struct told_field all, *fields;
+    struct field_summary all, *fields;
     struct definition *def;
     struct arena arena;
 };
 
-static void read_definition(struct told *t, struct reader *r)
+static void read_definition(struct summary *t, struct reader *r)
 {
     uint32_t argc = read_u32(r);
     struct bytes *argv = arena_alloc(&t->arena, argc * sizeof *argv);
@@ -193,7 +193,7 @@ static void read_definition(struct told *t, struct reader *r)
     t->fields = memset(arena_alloc(&t->arena, bytes), 0, bytes);
 }
 
-static void read_error(struct told_field *f, struct reader *r)
+static void read_error(struct field_summary *f, struct reader *r)
 {
     struct bytes error = read_bytes(r), key = read_bytes(r);
     if (error.len == 0) return;
@@ -201,14 +201,14 @@ static void read_error(struct told_field *f, struct reader *r)
     f->key = key;
 }
 
-static void read_more(struct told *t, struct reader *r)
+static void read_more(struct summary *t, struct reader *r)
 {
     for (uint32_t n = 0; n < MORE_COUNTS && r->at < r->end; n++) {
         uint64_t v = read_u64(r), *all = &t->more[n];
         *all = n == MORE_DIALECTS ? *all | v : n != MORE_IDLE_MS ? *all + v : v < *all ? v : *all;
     }
-    for (struct told_field *f = t->fields; f < t->fields + t->def->fields_count && r->at < r->end;
-         f++) {
+    for (struct field_summary *f = t->fields;
+         f < t->fields + t->def->fields_count && r->at < r->end; f++) {
         f->failures += read_u64(r);
         read_error(f, r);
         f->restored += read_u64(r);
@@ -218,7 +218,7 @@ static void read_more(struct told *t, struct reader *r)
     }
 }
 
-static void add_up(struct told *t, const struct bytes *parts, uint32_t count)
+static void add_up(struct summary *t, const struct bytes *parts, uint32_t count)
 {
     for (uint32_t i = 0; i < count; i++) {
         struct reader r = {parts[i].data, parts[i].data + parts[i].len};
@@ -384,7 +384,7 @@ static void say_definition(struct reply *r, const struct definition *d)
         say_field(r, &d->fields[i]);
 }
 
-static void say_errors(struct reply *r, const struct told_field *f)
+static void say_errors(struct reply *r, const struct field_summary *f)
 {
     reply_status(r, "Index Errors");
     reply_map(r, 3);
@@ -393,21 +393,21 @@ static void say_errors(struct reply *r, const struct told_field *f)
     say_bytes(r, "last indexing error key", f->error.len > 0 ? f->key : BYTES_LIT("N/A"));
 }
 
-static void say_statistics(struct reply *r, const struct told *t)
+static void say_statistics(struct reply *r, const struct summary *t)
 {
     reply_status(r, "field statistics");
     reply_array(r, t->def->named_count);
     for (uint32_t i = 0; i < t->def->named_count; i++) {
         const struct field *f = &t->def->fields[i];
-        const struct told_field *told = &t->fields[i];
+        const struct field_summary *summary = &t->fields[i];
         reply_map(r, f->kind == FIELD_VECTOR ? 5 : 3);
         say_bytes(r, "identifier", f->path);
         say_bytes(r, "attribute", f->name);
-        say_errors(r, told);
+        say_errors(r, summary);
         if (f->kind != FIELD_VECTOR) continue;
-        double recall = told->vectors > 0 ? told->recalled / (double)told->vectors : 1;
+        double recall = summary->vectors > 0 ? summary->recalled / (double)summary->vectors : 1;
         say_double(r, "sampled_recall", round(recall * 1000) / 1000);
-        say_count(r, "restored_vectors", told->restored);
+        say_count(r, "restored_vectors", summary->restored);
     }
 }
 
@@ -417,7 +417,7 @@ static void say_share(struct reply *r, const char *name, uint64_t some, uint64_t
 }
 
 /* Replies with 19 pairs. */
-static void say_sizes(struct reply *r, const struct told *t)
+static void say_sizes(struct reply *r, const struct summary *t)
 {
     say_count(r, "num_docs", t->counts[COUNT_DOCS]);
     say_count(r, "max_doc_id", t->counts[COUNT_LAST_DOC]);
@@ -441,7 +441,7 @@ static void say_sizes(struct reply *r, const struct told *t)
 }
 
 /* A cycle is a slice in which a shard has cleared deleted documents out of its posting lists. */
-static void say_cleaning(struct reply *r, const struct told *t)
+static void say_cleaning(struct reply *r, const struct summary *t)
 {
     reply_status(r, "gc_stats");
     reply_map(r, 7);
@@ -464,7 +464,7 @@ static void say_dialects(struct reply *r, uint64_t bits)
         say_count(r, name, bits >> (name[8] - '0') & 1);
 }
 
-static void reply_told(struct reply *r, const struct told *t, uint8_t db)
+static void reply_summary(struct reply *r, const struct summary *t, uint8_t db)
 {
     bool scans = t->counts[COUNT_SCANS] > 0;
     reply_map(r, 37 + t->def->has_stop_words + (t->def->idle_ms_max > 0));
@@ -493,11 +493,11 @@ static void reply_told(struct reply *r, const struct told *t, uint8_t db)
 static void join_info(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct bytes part[ANSWER_PARTS_MAX];
-    struct told t = {.more[MORE_IDLE_MS] = INT64_MAX};
+    struct summary t = {.more[MORE_IDLE_MS] = INT64_MAX};
     if (answers_failed(c, part, parts, count)) return;
     arena_init(&t.arena);
     add_up(&t, part, count);
-    reply_told(c->reply, &t, (uint8_t)(uintptr_t)arg);
+    reply_summary(c->reply, &t, (uint8_t)(uintptr_t)arg);
     definition_free(t.def);
     arena_free(&t.arena);
 }

@@ -45,7 +45,7 @@ struct restore {
     uint64_t adopted, bytes, bytes_done;
 };
 
-static void tell(const struct index *ix, const char *why)
+static void report(const struct index *ix, const char *why)
 {
     struct bytes name = scope_strip(ix->def->name);
     log_warning("search", "index %.*s{index}: its saved words %s{reason}, so it is built again",
@@ -127,7 +127,7 @@ static void choose_sources(struct index *ix)
         r->stage = DROPS_DOCS;
         r->bytes += s->segment->bytes;
     }
-    if (why != NULL) tell(ix, why);
+    if (why != NULL) report(ix, why);
 }
 
 /* Small indexes are restored at once, as far as the budget goes. */
@@ -199,7 +199,7 @@ static void free_text(struct index *ix)
 static void give_up(struct index *ix, const char *why)
 {
     struct restore *r = ix->restore;
-    tell(ix, why);
+    report(ix, why);
     for (struct source *s = r->sources; s != NULL; s = s->next)
         s->is_usable = false;
     r->stage = DROPS_DOCS;

@@ -104,7 +104,7 @@ typedef void match_each(void *ctx, const struct doc *doc, double score, double d
 typedef uint64_t match_many(void *ctx, uint32_t number, uint64_t bits);
 void match_offer_together(struct match *m, match_many *many, void *ctx);
 /* The caller's work for each document is long, so the clock is read after every few. */
-void match_expect_dear(struct match *m);
+void match_expect_costly(struct match *m);
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx);
 /* Expands the patterns, which match_step() also does first. Returns true to be called again. */
 bool match_prepare(struct match *m, uint64_t until);

@@ -13,8 +13,8 @@
 #include "engines/search/vector/blob.h"
 #include "shard/types/hash.h"
 
-#define TOLD_AT_ONCE 32u /* This many documents are reported between two reads of the clock. */
-#define DEAR_AT_ONCE 4u  /* The same, once a slice has lasted so much too long. */
+#define REPORTED_AT_ONCE 32u /* This many documents are reported between two reads of the clock. */
+#define COSTLY_AT_ONCE 4u    /* The same, once a slice has lasted so much too long. */
 #define OVERSHOOT_NS 100000u
 #define AWAITED_MAX 128u  /* This many documents are read from disk together. */
 #define COMPARING_US 500u /* Positions are compared so long for each evaluation of a window. */
@@ -347,10 +347,10 @@ static bool find_in_window(struct match *m, int64_t now_ms)
     if (m->is_resumed) return false;
     for (struct path_memo *memo = m->memos; memo != NULL; memo = memo->next)
         memset(memo->stamps, 0, sizeof memo->stamps);
-    struct doc_window told = {.base = w.base};
-    docset_look(&r->told, &told);
+    struct doc_window reported = {.base = w.base};
+    docset_look(&r->reported, &reported);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
-        w.bits[i] = r->found[i] = w.bits[i] & ~told.bits[i];
+        w.bits[i] = r->found[i] = w.bits[i] & ~reported.bits[i];
     m->word = 0;
     if (m->sorted_by == NULL) return true;
     numbers_narrow(m->sorted_by, &m->wanted, w.base, w.bits);
@@ -440,8 +440,8 @@ bool match_still_holds(struct match *m, const struct doc *doc, double *score, do
 
 /* Reports those of 64 documents that have changed since their window was judged, if they still
  * match. Returns the bits of the others. */
-static COLD uint64_t tell_changed(struct match *m, const struct visit *v, uint32_t at,
-                                  uint64_t bits)
+static COLD uint64_t report_changed(struct match *m, const struct visit *v, uint32_t at,
+                                    uint64_t bits)
 {
     for (uint64_t left = bits; left != 0; left &= left - 1) {
         uint32_t b = (uint32_t)__builtin_ctzll(left);
@@ -500,12 +500,12 @@ static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
 }
 
 /* Reports the same 64 documents to the caller. Returns how many were not skipped. */
-static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, uint64_t bits)
+static uint32_t report_some(struct match *m, const struct visit *v, uint32_t at, uint64_t bits)
 {
     const double *scores = m->reading.scores;
-    uint32_t taken = m->many != NULL ? TOLD_AT_ONCE / 8 : 0;
+    uint32_t taken = m->many != NULL ? REPORTED_AT_ONCE / 8 : 0;
     if (m->many != NULL) bits = m->many(m->many_ctx, m->reading.base + at, bits);
-    uint32_t told = 0, count = (uint32_t)__builtin_popcountll(bits);
+    uint32_t reported = 0, count = (uint32_t)__builtin_popcountll(bits);
     bits &= isinf(m->skip_score) ? 0 : ~(m->unwanted[at / 64] | m->pruned[at / 64]);
     if (isnan(m->skip_score)) docs_prefetch(&m->ix->docs, m->reading.base + at, bits);
     for (; bits != 0; bits &= bits - 1) {
@@ -515,55 +515,55 @@ static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, u
         const struct doc *doc = docs_at(&m->ix->docs, m->reading.base + i);
         v->each(v->ctx, doc, m->is_plain ? score : score_of(m, doc, score),
                 m->sparse != NULL ? 1 - score : 0);
-        told++;
+        reported++;
     }
-    m->skipped += count - told;
-    return told + taken;
+    m->skipped += count - reported;
+    return reported + taken;
 }
 
 /* Returns the first few of the bits of a word, and leaves the others for the next turn. */
 static uint64_t take_few(struct match *m, uint32_t word, uint64_t bits)
 {
     uint64_t left = bits;
-    for (uint32_t i = 0; i < DEAR_AT_ONCE; i++)
+    for (uint32_t i = 0; i < COSTLY_AT_ONCE; i++)
         left &= left - 1;
     if (left == 0) return bits;
     m->word = word;
     m->reading.found[word] = left;
-    m->reading.told_below = m->reading.base + word * 64 + (uint32_t)__builtin_ctzll(left);
+    m->reading.reported_below = m->reading.base + word * 64 + (uint32_t)__builtin_ctzll(left);
     return bits & ~left;
 }
 
 /* Reports a window's matches, which may take longer than finding them. Returns true if the time is
  * over. */
-static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
+static bool report_window(struct match *m, const struct visit *v, uint64_t until)
 {
     struct reading *r = &m->reading;
     /* Some documents may have been deleted in a pause. */
     const uint64_t *live = docs_live(&m->ix->docs, r->base);
-    uint32_t told = 0;
+    uint32_t reported = 0;
     while (m->word < WINDOW_WORDS) {
         uint32_t i = m->word++;
         uint64_t bits = live == NULL ? 0 : r->found[i] & live[i];
-        r->told_below = r->base + m->word * 64;
+        r->reported_below = r->base + m->word * 64;
         if (bits == 0) continue;
-        if (unlikely(m->is_dear)) bits = take_few(m, i, bits);
+        if (unlikely(m->is_costly)) bits = take_few(m, i, bits);
         if (m->filter.only != NULL) {
             keep_for_nearest(m, i * 64, bits);
             continue;
         }
         if (unlikely(m->judged != m->ix->stamp) && !isinf(m->skip_score)) {
-            uint64_t unchanged = tell_changed(m, v, i * 64, bits);
-            if (unchanged != bits) told = TOLD_AT_ONCE;
+            uint64_t unchanged = report_changed(m, v, i * 64, bits);
+            if (unchanged != bits) reported = REPORTED_AT_ONCE;
             bits = unchanged;
         }
-        told += tell_some(m, v, i * 64, bits);
-        if (told < (m->is_dear ? 1 : TOLD_AT_ONCE)) continue;
+        reported += report_some(m, v, i * 64, bits);
+        if (reported < (m->is_costly ? 1 : REPORTED_AT_ONCE)) continue;
         if (slice_over(until)) {
-            m->is_dear |= slice_over(until + OVERSHOOT_NS);
+            m->is_costly |= slice_over(until + OVERSHOOT_NS);
             return true;
         }
-        told = 0;
+        reported = 0;
     }
     return false;
 }
@@ -585,13 +585,13 @@ static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
                 return true;
             }
         }
-        if (m->too_costly || tell_window(m, v, until) || slice_over(until)) return true;
+        if (m->too_costly || report_window(m, v, until) || slice_over(until)) return true;
     }
 }
 
-void match_expect_dear(struct match *m)
+void match_expect_costly(struct match *m)
 {
-    m->is_dear = true;
+    m->is_costly = true;
 }
 
 void match_offer_together(struct match *m, match_many *many, void *ctx)
@@ -699,7 +699,7 @@ static COLD void check_hit(void *match, const struct vector_hit *hit)
     m->filter.count--;
 }
 
-static void tell_hit(void *match, const struct vector_hit *hit)
+static void report_hit(void *match, const struct vector_hit *hit)
 {
     struct match *m = match;
     const struct visit *v = m->visit;
@@ -712,21 +712,21 @@ static void tell_hit(void *match, const struct vector_hit *hit)
 
 /* Reports the matches that were added during a KNN and are not among its hits. One of them may
  * replace a hit that was deleted. The caller keeps the k nearest of all that it is told. */
-static COLD void tell_added(struct match *m, const struct visit *v)
+static COLD void report_added(struct match *m, const struct visit *v)
 {
     uint32_t count;
     const struct vector_hit *hits = field_search_hits(m->search, &count);
     const struct docs *docs = &m->ix->docs;
-    struct docset told = {0};
+    struct docset reported = {0};
     double *scores = m->reading.scores;
     struct doc_window w = {.base = NO_DOC};
     for (uint32_t i = 0; i < count; i++)
-        if (hits[i].doc >= m->first_end) docset_add(&told, hits[i].doc);
+        if (hits[i].doc >= m->first_end) docset_add(&reported, hits[i].doc);
     catch_up(m);
     for (uint32_t number = m->first_end; number < docs->end; number++) {
         const struct doc *doc = docs_at(docs, number);
         uint32_t at = number % WINDOW_DOCS;
-        if (doc == NULL || doc->first < m->first_end || docset_has(&told, doc->first)) continue;
+        if (doc == NULL || doc->first < m->first_end || docset_has(&reported, doc->first)) continue;
         if (w.base != number - at) {
             w = (struct doc_window){.base = number - at};
             judge_window(m, &w, scores, NAN, v->now_ms);
@@ -737,7 +737,7 @@ static COLD void tell_added(struct match *m, const struct visit *v)
         if (!isnan(distance))
             v->each(v->ctx, doc, score_of(m, doc, scores != NULL ? scores[at] : 0), distance);
     }
-    docset_free(&told);
+    docset_free(&reported);
 }
 
 static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
@@ -763,10 +763,10 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
             return true;
         m->with_hits = HITS_TAKEN;
         /* This comes first, because a key that is added in a later pause may have been reported. */
-        if (m->hits_hold && unlikely(m->first_end != m->ix->docs.end)) tell_added(m, v);
+        if (m->hits_hold && unlikely(m->first_end != m->ix->docs.end)) report_added(m, v);
     }
     m->visit = v;
-    bool more = m->hits_hold && field_search_take(m->search, tell_hit, m, until);
+    bool more = m->hits_hold && field_search_take(m->search, report_hit, m, until);
     m->visit = NULL;
     if (more) return true;
     end_search(m);

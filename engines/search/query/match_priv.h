@@ -81,7 +81,7 @@ struct match {
     uint64_t pattern_bytes;
     struct work_memory memory;
     bool is_over_budget;
-    bool is_dear;                    /* The caller needs much time for each match. */
+    bool is_costly;                  /* The caller needs much time for each match. */
     const struct numbers *sorted_by; /* NULL: all are wanted */
     struct numbers_wanted wanted;
     uint64_t unwanted[WINDOW_WORDS]; /* of reading.found */

@@ -175,7 +175,7 @@ static bool has_leg(const struct expansion *x, const struct term *term)
     return false;
 }
 
-void text__tell_expansions(struct text *t, struct term *word, const struct posting *new)
+void text__report_expansions(struct text *t, struct term *word, const struct posting *new)
 {
     for (struct expansion *x = t->expansions; x != NULL; x = x->next) {
         if (x->stage == NARROW && word->live > 1) continue;

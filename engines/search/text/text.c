@@ -341,7 +341,7 @@ void text__close(struct text *t)
         t->records++;
         e->term->entry = 0;
         if (unlikely(t->expansions != NULL) && !e->term->is_stem)
-            text__tell_expansions(t, e->term, &new);
+            text__report_expansions(t, e->term, &new);
     }
     t->figures.places_written += o->places_count;
     buf_free(&places);

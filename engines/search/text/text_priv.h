@@ -232,7 +232,7 @@ struct leg text__leg(struct counts *counts, struct term *term);              /* 
 struct part *text__expansion(struct text *t, const struct text_term *q, const struct counts *counts,
                              const struct worth *worth);
 /* The posting has been added to the word, and counted. */
-void text__tell_expansions(struct text *t, struct term *word, const struct posting *new);
+void text__report_expansions(struct text *t, struct term *word, const struct posting *new);
 
 /* ---- phrase.c */
 

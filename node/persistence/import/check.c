@@ -7,14 +7,14 @@
 #include "shard/rdb/types.h"
 #include "shard/resp/parse.h"
 
-#define TELL_BYTES (4u << 20)
+#define REPORT_BYTES (4u << 20)
 
-/* Reports progress every TELL_BYTES. Returns false if the callback asks to stop. */
-static bool tell(struct import_check *c, const struct import_file *f, uint64_t *told)
+/* Reports progress every REPORT_BYTES. Returns false if the callback asks to stop. */
+static bool report(struct import_check *c, const struct import_file *f, uint64_t *reported)
 {
     uint64_t at = rdb_offset(&f->in);
-    if (likely(at - *told < TELL_BYTES)) return true;
-    *told = at;
+    if (likely(at - *reported < REPORT_BYTES)) return true;
+    *reported = at;
     return c->watch(c->ctx, c->done + at, c->total);
 }
 
@@ -38,7 +38,7 @@ enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *e
 {
     struct import_file file;
     struct rdb_file f;
-    uint64_t told = 0;
+    uint64_t reported = 0;
     enum rdb_what what = RDB_BAD;
     bool in_key = false;
     enum rc rc = import__open(&file, c->io, path, why);
@@ -47,7 +47,7 @@ enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *e
     if (rdb_open(&f, &file.in)) what = rdb_next(&f);
     while (what != RDB_BAD && what != RDB_END) {
         in_key = what == RDB_KEY;
-        if (!tell(c, &file, &told)) rc = RC_CLOSED;
+        if (!report(c, &file, &reported)) rc = RC_CLOSED;
         if (rc != RC_OK) break;
         if (what == RDB_ABOUT) import_note_about(&import__plan.writer, f.key, f.value);
         if (in_key && (!fits(&f) || !import_skip_value(&file.in, f.type))) break;
@@ -68,7 +68,7 @@ enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *e
 
 /* ---- Validating the commands of an append-only file. */
 
-static void tell_cut(const struct import_file *f, uint64_t end, uint64_t size, bool in_multi)
+static void report_cut(const struct import_file *f, uint64_t end, uint64_t size, bool in_multi)
 {
     log_warning("import",
                 "%s{path} ends in the middle of a %s{kind}: its last %llu{bytes} bytes, from "
@@ -89,7 +89,7 @@ static enum rc check_end(const struct import_check *c, const struct import_file 
                  f->path, (unsigned long long)end, in_multi ? "transaction" : "command");
         return RC_CORRUPT;
     }
-    tell_cut(f, end, f->in.size, in_multi && rc == RC_NOTFOUND);
+    report_cut(f, end, f->in.size, in_multi && rc == RC_NOTFOUND);
     return RC_OK;
 }
 
@@ -100,7 +100,7 @@ enum rc import__check_commands(struct import_check *c, const char *path, uint64_
     struct arena args;
     struct resp_request rq;
     const struct cmd_spec *spec;
-    uint64_t told = from;
+    uint64_t reported = from;
     bool in_multi = false;
     enum rc rc = import__open(&f, c->io, path, why);
     if (rc != RC_OK) return rc;
@@ -118,7 +118,7 @@ enum rc import__check_commands(struct import_check *c, const char *path, uint64_
         if (rc == RC_OK && bytes_is(rq.argv[0], "exec")) in_multi = false;
         arena_rewind(&args, mark);
         if ((rc == RC_OK || rc == RC_NOTFOUND) && !in_multi) *end_out = rdb_offset(&f.in);
-        if (rc == RC_OK && !tell(c, &f, &told)) rc = RC_CLOSED;
+        if (rc == RC_OK && !report(c, &f, &reported)) rc = RC_CLOSED;
         if (rc != RC_OK) break;
     }
     if (rc == RC_NOTFOUND || rc == RC_AGAIN)

@@ -44,7 +44,7 @@ static void begin_progress(uint64_t bytes)
 
 static bool look(struct io *io, const sigset_t *signals, bool *found_out)
 {
-    struct load_watch w = {.signals = signals, .told_ns = clock_mono_ns(&clock_real)};
+    struct load_watch w = {.signals = signals, .reported_ns = clock_mono_ns(&clock_real)};
     struct buf why;
     buf_init(&why, MEM_NODE);
     begin_progress(0);
@@ -84,7 +84,7 @@ bool import_run(struct io *io, const sigset_t *signals)
     if (!mark(io, import__begin) || !load_step(NODE_IMPORTS, signals, "reading") ||
         !load_step(NODE_FOLLOWS, signals, "reading") || !mark(io, import__end))
         return false;
-    load_tell(bytes);
+    load_report(bytes);
     return true;
 }
 

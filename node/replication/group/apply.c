@@ -707,7 +707,7 @@ void flow__apply_clear(struct worker *w)
     end_held(&h);
 }
 
-void flow__apply_tell_loading(bool on)
+void flow__apply_report_loading(bool on)
 {
     assert(workers_are_paused());
     for (uint32_t i = 0; i < node.shards; i++) {
@@ -745,7 +745,7 @@ void flow__apply_begin(struct worker *w)
     }
     if (plan->kind != FLOW_FULL) return;
     flow__apply_clear(w);
-    flow__apply_tell_loading(true);
+    flow__apply_report_loading(true);
 }
 
 bool flow__apply_loaded(void)
@@ -778,5 +778,5 @@ void flow__apply_end(void)
                 leave_block(&appliers[shard].readers[i], i);
         buf_free(&appliers[shard].args);
     }
-    if (flows.loading) flow__apply_tell_loading(false);
+    if (flows.loading) flow__apply_report_loading(false);
 }

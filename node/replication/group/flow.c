@@ -389,11 +389,11 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-static bool owes(const struct worker *w)
+static bool has_pending_work(const struct worker *w)
 {
     const struct flow_worker *fw = part_state(w, flow);
     return flows.leads && (fw->stop_ms == 0 || flow__now_ms(fw) < fw->stop_ms) &&
-           (flow__primary_owes(fw) || flow__clients_wait(w));
+           (flow__primary_has_unsent(fw) || flow__clients_wait(w));
 }
 
 static void stop(struct worker *w)
@@ -416,7 +416,7 @@ const struct worker_part flow_part = {.state_bytes = sizeof(struct flow_worker),
                                       .iteration_end = iteration_end,
                                       .pending = pending,
                                       .conn_closed = flow__client_closed,
-                                      .owes = owes,
+                                      .has_pending_work = has_pending_work,
                                       .close_files = stop,
                                       .conn_reset = flow_reset_client,
                                       .checkpoint = flow_restate};

@@ -32,7 +32,7 @@ static void new_session(struct flow_feed *feed)
         lane->stage = LANE_STREAMS;
         lane->planned = false;
         lane->since_ms = flow__now_ms(flow__worker(0));
-        lane->keep_bytes = lane->fsync_told = 0;
+        lane->keep_bytes = lane->fsync_sent = 0;
         lane->applied = lane->durable = 0;
         lane->online = lane->lacks_log = false;
     }
@@ -382,7 +382,7 @@ void flow__primary_iteration(struct flow_worker *fw)
     if (flow__primary_has_output(fw)) flow__want_output(fw);
 }
 
-bool flow__primary_owes(const struct flow_worker *fw)
+bool flow__primary_has_unsent(const struct flow_worker *fw)
 {
     uint32_t flow = fw->worker->index;
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {

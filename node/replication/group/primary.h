@@ -18,7 +18,7 @@ struct flow_lane {
     uint64_t keep;
     uint64_t keep_bytes; /* Extra backlog bytes allowed beyond the limit. */
     uint64_t since_ms;   /* When the session began or the link was lost. */
-    uint64_t ping, fsync_told;
+    uint64_t ping, fsync_sent;
     /* `planned`: a link may still join the session. `snapshot_due`: SNAPSHOT_END is not sent
      * yet. */
     bool planned, snapshot_due;
@@ -71,7 +71,7 @@ void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct
 void flow__primary_iteration(struct flow_worker *fw);
 void flow__primary_stop(struct flow_worker *fw);
 /* Returns true if an online replica has not acknowledged all of this worker's flow. */
-bool flow__primary_owes(const struct flow_worker *fw);
+bool flow__primary_has_unsent(const struct flow_worker *fw);
 void flow__lane_drop(struct flow_worker *fw, struct flow_feed *feed, const char *why);
 static inline bool flow__lane_streams(const struct flow_feed *feed, const struct flow_lane *lane)
 {

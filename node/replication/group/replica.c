@@ -77,7 +77,7 @@ static void begin_streaming(void)
         struct flow_inlet *in = &flow_replica.inlets[i];
         in->received = plan->start.offset[i];
         in->snapshot_due = plan->kind != FLOW_CONTINUE;
-        in->told = (struct flow_ack){.applied = 0};
+        in->sent_ack = (struct flow_ack){.applied = 0};
         in->pong.stamp = 0;
         in->snapshot_bytes = 0;
         in->fresh_ms = 0;
@@ -97,7 +97,7 @@ static void end_loading(uint64_t now_ms)
 {
     assert(flows.loading && flows.stream == flow_replica.plan.start.stream);
     flows.loading = false;
-    flow__apply_tell_loading(false);
+    flow__apply_report_loading(false);
     flow__log_positions();
     log_notice("flow", "the copy is complete after %.1f{seconds} s",
                (double)(now_ms - session.since_ms) / 1000);
@@ -271,7 +271,7 @@ static bool ack_is_due(const struct flow_inlet *in, struct flow_ack *ack_out)
 {
     if (flow_replica.stage != REPLICA_STREAMS || flows.loading) return false;
     *ack_out = flow__apply_ack(in->layout.flow);
-    return memcmp(ack_out, &in->told, sizeof in->told) != 0;
+    return memcmp(ack_out, &in->sent_ack, sizeof in->sent_ack) != 0;
 }
 
 void flow__replica_iteration(struct flow_worker *fw)
@@ -303,12 +303,12 @@ static void write_inlet(struct flow_inlet *in, uint64_t now_ms)
     struct flow_ack ack;
     if (flow_link_busy(in->link)) return;
     if (ack_is_due(in, &ack)) {
-        assert(ack.applied >= in->told.applied && ack.applied <= in->received);
-        in->told = ack;
+        assert(ack.applied >= in->sent_ack.applied && ack.applied <= in->received);
+        in->sent_ack = ack;
         flow_link_put(in->link, FLOW_ACK, &ack, sizeof ack);
     }
     if (flow_replica.stage == REPLICA_STREAMS && in->pong.stamp != 0 &&
-        in->told.applied >= in->pong.offset) {
+        in->sent_ack.applied >= in->pong.offset) {
         in->fresh_ms = in->pong.stamp;
         in->pong.stamp = 0;
     }

@@ -28,7 +28,7 @@ struct flow_inlet { /* The receiving state of one flow, owned by the worker that
     struct buf partial; /* The block being received. */
     uint64_t received;  /* The offset queued so far. */
     bool snapshot_due;
-    struct flow_ack told;
+    struct flow_ack sent_ack;
     /* A PONG whose offset is not applied yet. Its `stamp` is 0 if there is none. */
     struct flow_pong pong;
     uint64_t ping_ms;
@@ -68,7 +68,7 @@ void flow__replica_fail(const char *why); /* Ends the session. Any worker may ca
 void flow__apply_begin(struct worker *w);
 void flow__apply_clear(struct worker *w); /* Drops all data. Call it in a pause. */
 /* Tells the search engine whether a full copy is being loaded. Call it in a pause. */
-void flow__apply_tell_loading(bool on);
+void flow__apply_report_loading(bool on);
 void flow__apply_end(void); /* Frees the queues. Call it in a pause. */
 /* Moves in->partial into the queue as a block. */
 void flow__apply_queue(struct flow_inlet *in, enum flow_type type);

@@ -187,8 +187,8 @@ static void put_stream(uint32_t flow, struct flow_lane *lane)
     struct flow_source *source = &flow_primary.sources[flow];
     assert(lane->applied <= lane->sent && lane->sent >= source->backlog.begin);
     uint64_t fsync = atomic_load(&flows.fsync_wanted[flow]);
-    if (fsync > lane->fsync_told) flow_link_put(lane->link, FLOW_FSYNC, &fsync, sizeof fsync);
-    lane->fsync_told = fsync;
+    if (fsync > lane->fsync_sent) flow_link_put(lane->link, FLOW_FSYNC, &fsync, sizeof fsync);
+    lane->fsync_sent = fsync;
     if (lane->snapshot_due && lane->sent == lane->cut) put_snapshot(source, lane);
     put_range(lane->link, FLOW_RECORDS, &source->backlog, &lane->sent,
               lane->snapshot_due ? lane->cut : source->backlog.end);
@@ -224,7 +224,7 @@ bool flow__primary_has_output(const struct flow_worker *fw)
         if (lane->link->out.len > 0 || lane->ping != 0) return true;
         if (flow__lane_streams(feed, lane) &&
             (lane->snapshot_due || lane->sent < source_of(fw)->backlog.end ||
-             lane->fsync_told < atomic_load(&flows.fsync_wanted[fw->worker->index])))
+             lane->fsync_sent < atomic_load(&flows.fsync_wanted[fw->worker->index])))
             return true;
     }
     return may_walk(source_of(fw));

@@ -70,7 +70,7 @@ bool apply_has_room(void)
     if (atomic_load(&node.shared.refusing) != 0) return false;
     for (uint32_t i = 0; i < node.shards; i++) {
         const struct shard *s = &node.workers[i]->shard;
-        if (s->journal != NULL && (s->lifted || journal_behind(s->journal))) return false;
+        if (s->journal != NULL && (s->wal_failed || journal_behind(s->journal))) return false;
     }
     return true;
 }

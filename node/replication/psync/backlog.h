@@ -30,7 +30,7 @@ struct replica {
     uint8_t *only_slots; /* A bitmap of the slots that its snapshot holds, or NULL for all. */
     bool old_sync;       /* The replica used SYNC, so it never acknowledges. */
     /* The reply to PSYNC, and the snapshot's length line, were sent. */
-    bool told_offset, told_length;
+    bool sent_reply, sent_length;
     uint64_t copied;      /* Snapshot bytes sent. */
     uint64_t sent, acked; /* Stream offsets sent and acknowledged. */
     int64_t synced;       /* Offset on the replica's disk, or -1 if it has not reported one. */

@@ -239,10 +239,10 @@ static void send_some(struct replica *r)
         }
         snapshot_trim();
     } else if (r->state == REPLICA_ONLINE) {
-        if (!r->told_offset)
+        if (!r->sent_reply)
             buf_addf(&c->out, "+CONTINUE%s%s\r\n", r->takes_psync2 ? " " : "",
                      r->takes_psync2 ? backlog.id : "");
-        r->told_offset = true;
+        r->sent_reply = true;
         byte_window_read(&backlog.ring, &r->sent, SEND_BYTES, &c->out);
     }
     if (c->out.len > 0) conn__dirty(c);
@@ -266,15 +266,15 @@ void replicas_send(struct worker *w)
         conn_close_now(dropped[--count]);
 }
 
-bool replicas_owed(const struct worker *w)
+bool replicas_have_unsent(const struct worker *w)
 {
     assert(worker_is_self(w));
-    bool owed = false;
+    bool unsent = false;
     backlog_lock();
     for (const struct replica *r = backlog.replicas; r != NULL; r = r->next)
-        owed |= r->worker == w->index && r->state == REPLICA_ONLINE && r->sent < backlog.ring.end;
+        unsent |= r->worker == w->index && r->state == REPLICA_ONLINE && r->sent < backlog.ring.end;
     backlog_unlock();
-    return owed;
+    return unsent;
 }
 
 /* ---- Timeouts and output limits, checked once a second. */
@@ -302,7 +302,7 @@ static void watch(struct replica *r, int64_t now_ms)
 {
     assert(backlog_is_locked() && worker_is_self(r->conn->worker));
     struct conn *c = r->conn;
-    bool waits = r->state == REPLICA_WAITS || (r->state == REPLICA_COPIES && !r->told_length);
+    bool waits = r->state == REPLICA_WAITS || (r->state == REPLICA_COPIES && !r->sent_length);
     if (waits) { /* An empty line tells the replica that the snapshot is still coming. */
         buf_add_byte(&c->out, '\n');
         conn__dirty(c);

@@ -14,7 +14,7 @@ void replicas_send(struct worker *w);
 void replicas_cron(struct worker *w);
 void replicas_forget(struct conn *c);
 /* Returns true if a replica of this worker has not been sent the whole stream. */
-bool replicas_owed(const struct worker *w);
+bool replicas_have_unsent(const struct worker *w);
 
 /* ---- The callbacks of struct role_source (node/replication/role.h). */
 void replicas_each(role_visit *visit, void *ctx);

@@ -145,7 +145,7 @@ static bool on_begin(struct buf *about, struct snap_dump *formats)
     return with_words;
 }
 
-static void tell_readers(const char *failure)
+static void notify_readers(const char *failure)
 {
     assert(backlog_is_locked());
     for (struct replica *r = backlog.replicas; r != NULL; r = r->next) {
@@ -173,7 +173,8 @@ static bool on_write(struct bytes b)
         backlog_lock();
     }
     byte_window_add(&snapshot.ring, b);
-    tell_readers(fits ? NULL : "it lacks `REPLCONF capa eof`, and memory cannot hold the snapshot");
+    notify_readers(fits ? NULL
+                        : "it lacks `REPLCONF capa eof`, and memory cannot hold the snapshot");
     bool wanted = first_in(REPLICA_COPIES) != NULL && !node_ends();
     backlog_unlock();
     return wanted;
@@ -191,7 +192,7 @@ static void on_end(bool whole)
     assert(snapshot.runs && !snapshot.whole);
     snapshot.runs = false;
     snapshot.whole = whole;
-    tell_readers(whole ? NULL : "the snapshot was cancelled");
+    notify_readers(whole ? NULL : "the snapshot was cancelled");
     snapshot_trim();
     backlog_unlock();
 }
@@ -230,15 +231,15 @@ void snapshot_trim(void)
 bool snapshot_read(struct replica *r, size_t max, struct buf *out)
 {
     assert(backlog_is_locked() && r->state == REPLICA_COPIES && r->copied <= snapshot.ring.end);
-    if (!r->told_offset && !r->old_sync)
+    if (!r->sent_reply && !r->old_sync)
         buf_addf(out, "+FULLRESYNC %s %llu\r\n", backlog.id, (unsigned long long)r->sent);
-    r->told_offset = true;
+    r->sent_reply = true;
     if (!snapshot.streams && !snapshot.whole) return false;
-    if (!r->told_length && snapshot.streams)
+    if (!r->sent_length && snapshot.streams)
         buf_addf(out, "$EOF:%s\r\n", snapshot.mark);
-    else if (!r->told_length)
+    else if (!r->sent_length)
         buf_addf(out, "$%llu\r\n", (unsigned long long)snapshot.ring.end);
-    r->told_length = true;
+    r->sent_length = true;
     byte_window_read(&snapshot.ring, &r->copied, max, out);
     if (!snapshot.whole || r->copied < snapshot.ring.end) return false;
     if (snapshot.streams) buf_add(out, snapshot.mark, REPL_ID_LEN);

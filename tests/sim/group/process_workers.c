@@ -143,7 +143,7 @@ bool aside_advance(struct aside_job *job, enum aside_kind kind, const struct lin
     if (job->stage == ASIDE_DONE) return true;
     SAY(this_node->world, "node %u sets its files aside (%u)", this_node->index, kind);
     this_node->world->counts->asides++;
-    this_node->owes_aside = false;
+    this_node->aside_due = false;
     job->stage = ASIDE_DONE;
     return false;
 }

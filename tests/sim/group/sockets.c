@@ -100,7 +100,7 @@ static bool is_sent(const struct sim_socket *s)
 
 static bool is_readable(const struct sim_socket *s)
 {
-    return (s->incoming.len > 0 || s->peer->shut) && !s->paused && !s->told_of_end &&
+    return (s->incoming.len > 0 || s->peer->shut) && !s->paused && !s->end_reported &&
            s->node->world->now_ms >= s->due_ms && reaches(s->peer->node, s->node);
 }
 
@@ -116,7 +116,7 @@ static void receive(struct sim_socket *s)
     struct world *w = s->node->world;
     uint32_t len = (uint32_t)s->incoming.len;
     if (len == 0) {
-        s->told_of_end = true;
+        s->end_reported = true;
         s->stream->events->on_close(s->stream, 0);
         return;
     }

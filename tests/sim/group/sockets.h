@@ -15,7 +15,7 @@ struct sim_socket {          /* A socket's descriptor is its index in the world.
     struct buf incoming;
     uint64_t due_ms; /* when `incoming`, or the peer's shutdown, arrives */
     bool shut;       /* The socket sends nothing more. */
-    bool sending, paused, told_of_end, closing, closed;
+    bool sending, paused, end_reported, closing, closed;
 };
 struct socket_io { /* Each worker has one of these. */
     struct io io;

@@ -133,7 +133,7 @@ static void note_debts(struct world *w, const struct world_node *promoted)
     bool loses = !has_all_seen(promoted);
     w->counts->lossy += loses && w->mode != TOPO_ASYNC;
     for (struct world_node *n = w->nodes; n < w->nodes + w->nodes_count; n++) {
-        n->owes_aside = loses && w->persistent && is_complete(n);
+        n->aside_due = loses && w->persistent && is_complete(n);
         memcpy(n->owed, w->history.seen, sizeof n->owed);
     }
 }
@@ -142,8 +142,8 @@ static void note_debts(struct world *w, const struct world_node *promoted)
 static void forgive_debts(struct world *w, const struct world_node *promoted)
 {
     for (struct world_node *n = w->nodes; n < w->nodes + w->nodes_count; n++) {
-        if (!n->owes_aside || !has_all(promoted, n->owed)) continue;
-        n->owes_aside = false;
+        if (!n->aside_due || !has_all(promoted, n->owed)) continue;
+        n->aside_due = false;
         for (uint16_t key = 0; key < HISTORY_KEYS; key++)
             if (w->history.seen[key] == 0) w->history.seen[key] = n->owed[key];
     }
@@ -158,7 +158,7 @@ static void note_in_sync(struct world *w)
             g->members[i].incarnation != n->me.incarnation)
             continue;
         n->damaged = false;
-        if (n->owes_aside) history_violation(w, "a member has thrown acknowledged writes away");
+        if (n->aside_due) history_violation(w, "a member has thrown acknowledged writes away");
     }
 }
 
@@ -233,7 +233,7 @@ static void damage_node(struct world_node *n, bool power_loss, enum damage damag
     group_free(n->group);
     n->group = NULL;
     n->damaged |= damage != UNDAMAGED || (power_loss && n->world->mode == TOPO_SYNC);
-    n->owes_aside &= damage == UNDAMAGED && !power_loss;
+    n->aside_due &= damage == UNDAMAGED && !power_loss;
     n->world->counts->damages += damage != UNDAMAGED;
     process_kill(n, power_loss, damage);
     if (world_draw(n->world, 8) == 0) n->shards = 1 + world_draw(n->world, WORLD_SHARDS_MAX);

@@ -51,7 +51,7 @@ struct world_node {
     bool large_write_due;
     /* Its disk has lost what its mode relies on, and it has not been in sync since. */
     bool damaged;
-    bool owes_aside;             /* It alone has writes that clients have seen. */
+    bool aside_due;              /* It alone has writes that clients have seen. */
     uint16_t owed[HISTORY_KEYS]; /* The versions of those writes. */
     /* Its end of the control log. */
     struct topology *topology;

@@ -271,7 +271,7 @@ static void test_what_is_understood(void **state)
     assert_string_equal(told.data,
                         "accepted node dialler-dialler-dia cluster cluster-of-test life 7 "
                         "meta 299 version 1 at [fd00::1]:16379\nup\n" MORE);
-    assert_true(t.pong_owed);
+    assert_true(t.pong_due);
     bus_talk_free(&t);
     buf_free(&golden);
     told.len = 0;

@@ -382,7 +382,7 @@ static void test_messages_before_and_after(void **state)
                       &(struct bus_head){.version = 1, .channel = types[i][0], .type = types[i][1]},
                       BYTES_LIT("body"));
     pass(&p.dialler, &p.acceptor);
-    assert_true(p.acceptor.talk.pong_owed);
+    assert_true(p.acceptor.talk.pong_due);
     assert_int_equal(p.acceptor.messages, 3);
     assert_int_equal(p.acceptor.unknown, 3);
     bus_frame_put(&p.dialler.out, &(struct bus_head){.version = 1, .type = BUS_HELLO},

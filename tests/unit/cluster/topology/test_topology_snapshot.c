@@ -53,7 +53,7 @@ static void store(const char *folder, const char *name, struct bytes bytes)
 }
 
 /* One line for each entry: its verdict, and the text or the number that came with it. */
-static void tell(const struct topology_result *r, struct buf *out)
+static void report(const struct topology_result *r, struct buf *out)
 {
     buf_addf(out, "%d %llu %s\n", r->verdict, (unsigned long long)r->value, r->text);
 }
@@ -70,7 +70,7 @@ static struct topology *apply_log(struct bytes log, struct buf *results)
         memcpy(&length, log.data + at, sizeof length);
         struct bytes entry = bytes_view(log.data + at + sizeof length, length);
         assert_int_equal(topology_apply(t, ++index, entry, &r), RC_OK);
-        tell(&r, results);
+        report(&r, results);
         at += sizeof length + length;
     }
     return t;

@@ -256,7 +256,7 @@ static void turn(struct campaign *c, int64_t wait_us)
 }
 
 /* The cut that the node would publish: the greatest below what is durable, by the definition. */
-static void tell_cut(struct campaign *c)
+static void report_cut(struct campaign *c)
 {
     const struct jrun *run = &c->m.run[c->m.count - 1];
     uint32_t count[JLIB_LOGS_MAX];
@@ -282,7 +282,7 @@ static void step(struct campaign *c)
     else if (dice < 58)
         begin_or_go_on_tx(c);
     else if (dice < 62)
-        tell_cut(c);
+        report_cut(c);
     else if (dice < 85)
         turn(c, 0);
     else if (dice < 97)

@@ -221,9 +221,9 @@ static void spy_leave(struct io_rest *rest)
     assert_false(reactor_try_take(&stage->r, TOKEN_PAUSED));
     assert_true(reactor_try_take(&stage->r, TOKEN_FREE));
     assert_false(reactor_try_take(&stage->r, TOKEN_FREE));
-    assert_false(reactor_owed(&stage->r));
+    assert_false(reactor_has_own_work(&stage->r));
     task_wake(&stage->r.tasks, &stage->task);
-    assert_true(reactor_owed(&stage->r));
+    assert_true(reactor_has_own_work(&stage->r));
     reactor_give(&stage->r, TOKEN_FREE);
 }
 
