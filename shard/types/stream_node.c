@@ -100,7 +100,7 @@ static bool check_node(const struct stream_node *n, struct found *f, uint32_t *b
     *begin_out = (uint32_t)(r.at - n->elements.data);
     while (!r.bad && r.at != r.end)
         check_entry(&r, n->first, names, f);
-    return !r.bad && f->live > 0 && f->live == n->live && f->dead == n->dead;
+    return !r.bad && f->live + f->dead > 0 && f->live == n->live && f->dead == n->dead;
 }
 
 enum rc stream_try_add_node(struct stream *s, const struct stream_node *n)
@@ -110,6 +110,7 @@ enum rc stream_try_add_node(struct stream *s, const struct stream_node *n)
         .first = n->first, .live = n->live, .dead = n->dead, .used = (uint32_t)n->elements.len};
     if (!check_node(n, &f, &head.begin)) return RC_CORRUPT;
     if (s->blocks.count > 0 && stream_id_compare(n->first, s->last) <= 0) return RC_CORRUPT;
+    if (n->live == 0) return RC_OK; /* XTRIM MINID can leave such a node in Valkey. */
     if (!stream__try_append_block(s, &head, n->elements.data)) return RC_NOMEM;
     if (s->count == 0) s->first = f.first;
     s->count += n->live;
