@@ -221,7 +221,7 @@ def test_a_long_reply_is_the_same_as_its_short_pages(c):
     for query in [("FT.SEARCH", "i", "*", "SORTBY", "n"), ("FT.AGGREGATE", "i", "*", "LOAD", "*", "SORTBY", 1, "@n", "MAX", 2500)]:
         pages = [one for offset in range(0, 2500, 500) for one in c.call(*query, "LIMIT", offset, 500)[1:]]
         assert c.call(*query, "LIMIT", 0, 2500)[1:] == multi(c, (*query, "LIMIT", 0, 2500), ("PING",))[0][1:] == pages
-    first, cursor = c.call(*query, "WITHCURSOR", "COUNT", 1250)
+    first, cursor = c.call(*query, "WITHCURSOR", "COUNT", 1300)
     c.call("HSET", "d2000", "status", "OPEN")
     rest, cursor = c.call("FT.CURSOR", "READ", "i", cursor)
     assert ([row[:4] for row in first[1:] + rest[1:]], cursor) == ([row[:4] for row in pages], 0)
