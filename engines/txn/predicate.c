@@ -4,6 +4,7 @@
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/base/glob.h"
+#include "shard/exec/meter.h"
 #include "shard/types/value.h"
 
 /* A transaction with more watches the whole database, since every write of the shard checks each
@@ -46,9 +47,16 @@ struct predicate predicate_of(const struct draft *d, const struct request *rq)
     return p;
 }
 
-static bool matches(struct bytes pattern, struct bytes name)
+static bool matches(struct bytes pattern, struct bytes name, int64_t *steps_left)
 {
-    return bytes_is(pattern, "*") || glob_match(pattern, name, false);
+    return bytes_is(pattern, "*") || glob_match_within(pattern, name, steps_left);
+}
+
+/* Another client's write must not pay for a costly pattern, so doubt counts as a conflict. */
+static bool may_match(struct bytes pattern, struct bytes name)
+{
+    int64_t steps_left = 0;
+    return matches(pattern, name, &steps_left) || steps_left < 0;
 }
 
 /* ---- Watching predicates. */
@@ -93,7 +101,7 @@ static bool concerns(const struct watched_predicate *w, const struct engine_chan
     if (!scope_holds(w->scope, c->key->name)) return false;
     if (p->kind != PREDICATE_NAMES) return p->kind == PREDICATE_DATABASE;
     enum value_type type = c->record != NULL ? record_type(c->record) : VALUE_NONE;
-    return type != c->type_before && matches(p->text, scope_remove(w->scope, c->key->name));
+    return type != c->type_before && may_match(p->text, scope_remove(w->scope, c->key->name));
 }
 
 void predicates__changed(struct engine_state *e, uint8_t db, const struct engine_change *change)
@@ -165,7 +173,8 @@ static int64_t count_added(const struct draft *d, uint8_t db)
     return added;
 }
 
-static uint32_t list_written(const struct draft *d, const struct request *rq, struct reply *names)
+static uint32_t list_written(const struct draft *d, const struct request *rq, struct reply *names,
+                             int64_t *steps_left)
 {
     struct bytes pattern = predicate_of(d, rq).text;
     struct bytes type = scan_option(rq, "TYPE", bytes_view(NULL, 0));
@@ -174,7 +183,8 @@ static uint32_t list_written(const struct draft *d, const struct request *rq, st
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next) {
             struct bytes name = scope_remove(scope_bytes(&d->scope), k->key.name);
             if (!k->written || k->key.db != rq->key.db || k->copy == NULL ||
-                record_expired(k->copy, d->shard[i]->run.now_ms) || !matches(pattern, name))
+                record_expired(k->copy, d->shard[i]->run.now_ms) ||
+                !matches(pattern, name, steps_left))
                 continue;
             if (type.data != NULL && value_type_by_name(type) != record_type(k->copy)) continue;
             reply_bulk(names, name);
@@ -189,22 +199,30 @@ void draft_list_keys(const struct draft *d, const struct request *rq, struct byt
                      struct reply *reply)
 {
     int64_t number = take_number(&committed);
-    bool is_last = true;
+    struct bytes cursor = {0};
     if (rq->spec->spread == SPREAD_EVERY_SUM) {
         reply_i64(reply, number + count_added(d, rq->key.db));
         return;
     }
     if (rq->spec->spread == SPREAD_CURSOR) {
-        struct bytes cursor = take_bulk(&committed);
-        is_last = bytes_is(cursor, "0");
+        cursor = take_bulk(&committed);
         number = take_number(&committed);
-        reply_array(reply, 2);
-        reply_bulk(reply, cursor);
     }
     struct arena *scratch = &d->shard[0]->scratch;
     struct buf wire = {.tag = MEM_REPLY};
     struct reply names = {.out = &wire, .proto = reply->proto};
-    uint32_t count = is_last ? list_written(d, rq, &names) : 0;
+    int64_t steps_left = EXEC_STEPS;
+    bool is_last = cursor.data == NULL || bytes_is(cursor, "0");
+    uint32_t count = is_last ? list_written(d, rq, &names, &steps_left) : 0;
+    if (steps_left < 0) {
+        reply_error(reply, ERR_STEPS);
+        buf_free(&wire);
+        return;
+    }
+    if (cursor.data != NULL) {
+        reply_array(reply, 2);
+        reply_bulk(reply, cursor);
+    }
     while (number-- > 0) {
         struct bytes name = take_bulk(&committed);
         struct arena_mark mark = arena_mark(scratch);

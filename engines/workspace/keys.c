@@ -1,8 +1,8 @@
 /* All keys of one workspace on one shard. Those of a TAGGED one lie in one slot; for a SPREAD one all slots are searched. */
 #include "engines/workspace/workspace.h"
-#include "shard/base/glob.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 
 #define DEL_RECORD_BYTES 48u /* A DEL takes this much in the WAL, besides its key. */
@@ -69,7 +69,9 @@ void workspace_run_dbsize(struct exec *x)
 
 static void reply_if_matches(struct walk *w, const struct record *r)
 {
-    if (record_expired(r, w->x->now_ms) || !glob_match(w->x->argv[1], record_key(r), false)) return;
+    if (record_expired(r, w->x->now_ms) ||
+        !exec_matches(w->x, w->x->reply, w->x->argv[1], record_key(r)))
+        return;
     reply_bulk(w->x->reply, scope_strip(record_key(r)));
     w->found++;
 }

@@ -15,6 +15,8 @@
 
 #include "shard/base/limits.h"
 
+#define FREE_STEPS 64 /* for each byte of the text; a step reads one byte of the pattern */
+
 struct glob {
     const uint8_t *next; /* The next byte of the pattern. */
     const uint8_t *end;
@@ -85,7 +87,7 @@ static void skip_stars(struct glob *g)
         g->next++;
 }
 
-bool glob_match(struct bytes pattern, struct bytes text, bool nocase)
+HOT_INLINE bool match(struct bytes pattern, struct bytes text, bool nocase, int64_t *steps_left)
 {
     if (text.len == 0) return pattern.len == 0;
     struct glob g = {.next = pattern.data, .end = pattern.data + pattern.len, .nocase = nocase};
@@ -94,20 +96,40 @@ bool glob_match(struct bytes pattern, struct bytes text, bool nocase)
     const uint8_t *star_next = NULL, *star_text = NULL;
     uint32_t stars = 0;
     while (t != text_end) {
+        const uint8_t *from = g.next;
         if (g.next != g.end && *g.next == '*') {
             skip_stars(&g);
+            *steps_left -= g.next - from;
             if (g.next == g.end) return true;
             if (++stars > GLOB_NESTING_MAX) return false;
             star_next = g.next;
             star_text = t;
         } else if (g.next != g.end && match_one(&g, *t)) {
+            *steps_left -= g.next - from;
             t++;
         } else {
-            if (star_next == NULL) return false;
+            *steps_left -= g.next - from;
+            if (star_next == NULL || *steps_left < 0) return false;
             g.next = star_next;
             t = ++star_text;
         }
     }
+    const uint8_t *from = g.next;
     skip_stars(&g);
+    *steps_left -= g.next - from;
     return g.next == g.end;
+}
+
+bool glob_match(struct bytes pattern, struct bytes text, bool nocase)
+{
+    return match(pattern, text, nocase, &(int64_t){INT64_MAX});
+}
+
+bool glob_match_within(struct bytes pattern, struct bytes text, int64_t *steps_left)
+{
+    if (*steps_left < 0) return false;
+    int64_t left = *steps_left + FREE_STEPS * ((int64_t)text.len + 1);
+    bool matches = match(pattern, text, false, &left);
+    if (left < *steps_left) *steps_left = left;
+    return matches && left >= 0;
 }

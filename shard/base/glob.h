@@ -6,5 +6,9 @@
 #include "shard/base/bytes.h"
 
 bool glob_match(struct bytes pattern, struct bytes text, bool nocase);
+/* Matches with case, and with a bound on the work, since that can be the product of both lengths.
+ * An ordinary pattern is free. Further steps are taken from *steps_left, and if that ends up
+ * negative, the result is false and means nothing. */
+bool glob_match_within(struct bytes pattern, struct bytes text, int64_t *steps_left);
 
 #endif

@@ -156,7 +156,7 @@ static void keys_record(void *ctx, struct record *r)
 
 static void run_keys(struct exec *x)
 {
-    struct walk w = {.x = x};
+    struct walk w = {.x = x, .filter.args = {.x = x, .reply = x->reply}};
     w.filter.args.pattern = x->argv[1];
     w.filter.args.matches = !bytes_equal(x->argv[1], BYTES_LIT("*"));
     struct reply_later later = reply_later(x->reply, '*');

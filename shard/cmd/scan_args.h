@@ -4,11 +4,12 @@
 #ifndef MOON_CMD_SCAN_ARGS_H
 #define MOON_CMD_SCAN_ARGS_H
 
-#include "shard/base/glob.h"
 #include "shard/db/cursor.h"
-#include "shard/exec/exec.h"
+#include "shard/exec/meter.h"
 
 struct scan_args {
+    const struct exec *x;
+    struct reply *reply;  /* The command's own reply. x->reply may be a buffer meanwhile. */
     bool matches;         /* MATCH was given with a pattern other than "*". */
     bool no_values;       /* NOVALUES of HSCAN, or NOSCORES of ZSCAN. */
     struct bytes pattern; /* It points into the request. */
@@ -27,7 +28,7 @@ MUST_CHECK bool scan_parse_options(struct exec *x, uint32_t from, uint32_t allow
                                    struct scan_args *out);
 static inline bool scan_wants(const struct scan_args *a, struct bytes element)
 {
-    return likely(!a->matches) || glob_match(a->pattern, element, false);
+    return likely(!a->matches) || exec_matches(a->x, a->reply, a->pattern, element);
 }
 /* Returns how many buckets one call may scan, so that a nearly empty table does not stall the
  * shard. */

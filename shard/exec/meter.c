@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 
+#include "shard/base/glob.h"
 #include "shard/types/engine_value.h"
 #include "shard/types/value.h"
 
@@ -41,6 +42,15 @@ bool exec_take_memory(struct exec *x, size_t bytes)
     if (bytes > PTRDIFF_MAX || !work_memory_resize(&m->memory, m->taken + bytes)) return false;
     m->taken += bytes;
     return true;
+}
+
+bool exec_matches(const struct exec *x, struct reply *reply, struct bytes pattern,
+                  struct bytes text)
+{
+    struct exec_meter *m = exec_meter(x);
+    bool matches = glob_match_within(pattern, text, &m->steps_left);
+    if (unlikely(m->steps_left < 0)) m->incomplete = reply;
+    return matches;
 }
 
 static int by_name(const void *a, const void *b)
@@ -83,6 +93,11 @@ bool exec_afford_keys(struct exec *x, uint32_t first, uint32_t count)
 
 void exec__meter_close(void)
 {
+    struct reply *r = exec__meter.incomplete;
+    if (r != NULL && !r->muted) {
+        r->out->len = r->start;
+        reply_error(r, ERR_STEPS);
+    }
     budget_reply_tenant = 0;
     work_memory_release(&exec__meter.memory);
     exec__meter.is_open = false;

@@ -16,12 +16,17 @@ struct exec_meter {
     size_t taken;
     struct work_memory memory; /* It is charged to the workspace of the first key. */
     bool is_open, is_unlimited;
+    struct reply *incomplete; /* exec_matches() has run out of steps, so this reply is replaced. */
 };
 struct exec_meter *exec_meter(const struct exec *x);
 /* These two functions send no reply. If they return false, the command must fail with ERR_STEPS or
  * ERR_BUDGET. The memory counts until the command ends. */
 MUST_CHECK bool exec_spend(struct exec *x, uint64_t steps);
 MUST_CHECK bool exec_take_memory(struct exec *x, size_t bytes);
+/* Matches a glob pattern, for a command that only reads. Once the steps are used up it returns
+ * false, and `reply`, which is the command's own, is replaced by ERR_STEPS at its end. */
+bool exec_matches(const struct exec *x, struct reply *reply, struct bytes pattern,
+                  struct bytes text);
 
 /* These charge for the repeats of a command that works through a value each time that it is named.
  * `cost` gives the steps for one of the `count` names. Call them before the first change. They

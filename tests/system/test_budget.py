@@ -6,11 +6,11 @@ import pytest
 
 from moonlib.admin import start_with_admin
 from moonlib.cluster import start_cluster
-from moonlib.resp import encode
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.together import until
 from moonlib.watch import used_at_rest
-from moonlib.workspaces import Workspace, refusal
+from moonlib.workspaces import Workspace, refusal, scan
 
 CACHE = ["--maxmemory", "24mb", "--maxmemory-policy", "allkeys-lru"]
 LISTS = [word for name in "abcd" for word in ("APPLY", "split(@tags)", "AS", name)]
@@ -199,3 +199,19 @@ def test_clients_that_do_not_read_leave_room_for_cursors():
         lazy.send(encode(["GET", "big"]) * 600)
         until(lambda: figures(c)["work_memory_refusals"] > 0)
         assert c.call("FT.AGGREGATE", "i", "*", "LOAD", 1, "@n", "WITHCURSOR", "COUNT", 1)[1] != 0
+
+
+def test_a_pattern_costs_steps_only_where_it_backtracks_far():
+    long, costly = "a" * 200_000, "*" + "a" * 20_000 + "b"
+    with start_moon(shards=2) as node, node.client() as plain, Workspace(node).client() as tenant:
+        for c in (plain, tenant):
+            c.pipeline([("SET", long, 1), ("HSET", "h", long, 1), ("SADD", "s", long), ("ZADD", "z", 1, long)])
+            for command in (("KEYS", costly), ("HSCAN", "h", 0, "MATCH", costly), ("SSCAN", "s", 0, "MATCH", costly),
+                            ("ZSCAN", "z", 0, "MATCH", costly)):
+                assert "too many steps" in refusal(c, *command), command[0]
+            with pytest.raises(ReplyError, match="too many steps"):
+                scan(c, "MATCH", costly)
+            assert c.call("KEYS", "*[a-z]aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa") == [long.encode()] == c.call("KEYS", long)
+            c.pipeline([("DEL", long), ("TXN", "BEGIN"), ("SET", long, 1)])
+            assert "too many steps" in refusal(c, "KEYS", costly)
+            assert c.call("TXN", "ABORT") == b"OK"
