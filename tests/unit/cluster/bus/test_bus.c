@@ -25,7 +25,7 @@ static void test_both_dial_and_one_link_stays(void **state)
     }
     const struct bus_node *seen = bus_find(f.at[0].bus, f.at[1].id);
     assert_true(topo_id_equal(seen->id, f.at[1].id));
-    assert_int_equal(seen->version, 2);
+    assert_int_equal(seen->version, BUS_VERSION_MAX);
     assert_int_equal(seen->incarnation, 1);
     busfix_close(&f);
 }
