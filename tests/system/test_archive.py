@@ -137,6 +137,8 @@ def test_the_last_moments_of_a_lost_primary_come_from_its_successor(tmp_path):
     """Its replica writes a checkpoint after them, and the archiver is held up until the primary is gone."""
     with start_cluster(2, 1, **OPTIONS) as cluster, Anywhere(cluster.nodes) as c, start_moon() as target:
         groups = groups_of(cluster)
+        for node in groups[0]:  # A stall of a busy machine must not count as lag.
+            node.call("CONFIG", "SET", "cluster-lease-time", 4000)
         set_mode(groups[0], "sync")
         primary, replica = in_sync(groups[0])
         with running(tmp_path, replica) as run:
@@ -155,6 +157,23 @@ def test_the_last_moments_of_a_lost_primary_come_from_its_successor(tmp_path):
             assert "GAP" not in run.said()
         restore(tmp_path / "b", target, "--at", moment)
         assert call(target, "MGET", *"abcd") == [b"1"] * 4
+
+
+def test_a_replica_that_was_left_behind_briefly_gives_no_moment_of_that_time(tmp_path):
+    """The primary acknowledges a write without it after 0.6 leases, so the write arrives there after the moment."""
+    with start_cluster(2, 1, appendonly="yes", args=["--cluster-lease-time", 3000]) as cluster, start_moon() as target:
+        group = groups_of(cluster)[0]
+        set_mode(group, "sync")
+        primary, replica = in_sync(group)
+        replica.signal(signal.SIGSTOP)
+        primary.call("SET", "b", 1)
+        moment = now()
+        replica.signal(signal.SIGCONT)
+        in_sync(group)
+        soon(lambda: "2 of them read from a replica" in "".join(ctl("backup", "create", tmp_path / "b", "-p", primary.port)[1:]))
+        for backup in glob.glob(f"{tmp_path}/b/2*"):
+            code = ctl("restore", backup, "--at", moment, "--replace", "--yes", "-p", target.port)[0]
+            assert code == 5 or (code, call(target, "GET", "b")) == (0, b"1")
 
 
 @pytest.mark.full

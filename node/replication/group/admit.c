@@ -146,12 +146,13 @@ static bool is_fresh(uint64_t max_lag_ms, uint64_t now_ms)
     return fresh;
 }
 
-/* In the modes that wait for replicas, no write is acknowledged without one of them until it has lagged for a whole lease. */
+/* In the modes that wait for replicas, a primary acknowledges writes without a replica once that has
+ * been silent for 0.6 leases. Its last heartbeat may precede its stall, so 0.4 leaves a margin. */
 bool flow_is_current(uint64_t now_ms, uint64_t lease_ms)
 {
     if (flows.orders.role == GROUP_PRIMARY) return flow__has_lease();
-    return is_fresh(UINT64_C(3) * FLOW_TICK_MS, now_ms) ||
-           (flows.orders.mode != TOPO_ASYNC && is_fresh(lease_ms * 3 / 4, now_ms));
+    bool is_async = flows.orders.mode == TOPO_ASYNC;
+    return is_fresh(is_async ? UINT64_C(3) * FLOW_TICK_MS : lease_ms * 4 / 10, now_ms);
 }
 
 bool flow_has_all_until(uint64_t mono_ms)
