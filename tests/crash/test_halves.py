@@ -1,7 +1,6 @@
 """Kills the node while one WAL has its part of a transaction and another does not. The transaction and everything after it must be dropped,
 no client may have seen any of it, and it must stay dropped however often the node is killed again."""
 import contextlib
-import pathlib
 import select
 import time
 
@@ -12,7 +11,7 @@ from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.planted import fixture_plant  # noqa: F401 (fixture)
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.slots import key_on
-from moonlib.together import until, until_at_rest
+from moonlib.together import of_threads, until, until_at_rest
 
 POLICIES = ("always", "everysec")
 BY_MESSAGE = (*DEBUG, "--shard-lending", "no")
@@ -21,7 +20,7 @@ SOON = 0.2
 
 def until_one_stands(node):
     """A thread of it is in DEBUG SLEEP, or in a call that the disk stalls."""
-    until(lambda: any("nanosleep" in path.read_text() for path in pathlib.Path(f"/proc/{node.pid}/task").glob("*/wchan")))
+    until(lambda: any("nanosleep" in where for where, in of_threads(node.pid, "wchan").values()))
 
 
 @contextlib.contextmanager

@@ -17,7 +17,7 @@ from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, moon_binary, start_moon, start_oracle
 from moonlib.service import filtered
 from moonlib.slots import key_on
-from moonlib.together import client_of, together, until
+from moonlib.together import client_of, of_threads, together, until
 from moonlib.workspaces import Workspace, refusal
 
 PATIENT = ["--graph-udf-timeout-ms", "600000", "--graph-timeout-ms", "0"]
@@ -42,7 +42,7 @@ def run(g, code):
 
 
 def children(node):
-    return [int(pid) for task in Path(f"/proc/{node.pid}/task").iterdir() for pid in (task / "children").read_text().split()]
+    return [int(pid) for pids, in of_threads(node.pid, "children").values() for pid in pids.split()]
 
 
 def draw(rng, depth=3):

@@ -42,6 +42,15 @@ def until(happens, seconds=HANG_SECONDS, pause=0.002):
     return found
 
 
+def of_threads(pid, *names):
+    """Maps the id of each thread to the texts of these files in /proc. A thread that ends meanwhile is left out."""
+    found = {}
+    for task in pathlib.Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            found[int(task.name)] = [(task / name).read_text().strip() for name in names]
+    return found
+
+
 def until_at_rest(pid):
     """Until the node has done all that it can about what was sent so far: each of its threads sleeps, and none has run between two
     looks. A thread that waits for a CPU is not at rest; one in DEBUG SLEEP, or on a disk that hangs, is."""

@@ -7,6 +7,7 @@
 A process, because a busy test would delay a thread beside it. What the machine took is no fault of the
 server: the time its threads and this process were ready to run and waited for a CPU is subtracted.
 """
+import contextlib
 import json
 import os
 import re
@@ -49,7 +50,11 @@ class Watch:
 def schedstat_files(pid):
     folder = f"/proc/{pid}/task"
     paths = [f"{folder}/{task}/schedstat" for task in os.listdir(folder)] + ["/proc/thread-self/schedstat"]
-    return [open(path, "rb", buffering=0) for path in paths if os.path.exists(path)]
+    files = []
+    for path in paths:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # A thread may have ended.
+            files.append(open(path, "rb", buffering=0))
+    return files
 
 
 def starved_ns(files):

@@ -12,7 +12,7 @@ import pytest
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import ROOT, StartFailed, moon_binary, start_moon, start_oracle
 from moonlib.setups import FULL, IOS, crossing
-from moonlib.together import until
+from moonlib.together import of_threads, until
 
 MOONCTL = os.environ.get("MOONCTL_BIN", os.path.join(ROOT, "build", "release", "moonctl"))
 
@@ -716,12 +716,7 @@ def cluster_info(c):
 
 
 def threads(moon):
-    tasks = f"/proc/{moon.process.pid}/task"
-    names = []
-    for task in os.listdir(tasks):
-        with open(f"{tasks}/{task}/comm", encoding="ascii") as f:
-            names.append(f.read().strip())
-    return names
+    return [name for name, in of_threads(moon.process.pid, "comm").values()]
 
 
 def test_either_way_of_keeping_the_log_goes_on_where_the_other_was(tmp_path):

@@ -14,7 +14,7 @@ import pytest
 from moonlib.resp import Client
 from moonlib.server import moon_binary, start_moon
 from moonlib.service import FORBIDDEN, Notified, filtered
-from moonlib.together import until
+from moonlib.together import of_threads, until
 
 MIB = 1 << 20
 DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
@@ -32,12 +32,7 @@ def end(node):
 
 
 def cpus_of_shards(node):
-    found = {}
-    for task in os.listdir(f"/proc/{node.pid}/task"):
-        with open(f"/proc/{node.pid}/task/{task}/comm", encoding="ascii") as f:
-            name = f.read().strip()
-        if name.startswith("shard-"):
-            found[int(name[6:])] = os.sched_getaffinity(int(task))
+    found = {int(name[6:]): os.sched_getaffinity(task) for task, (name,) in of_threads(node.pid, "comm").items() if name.startswith("shard-")}
     return [found[i] for i in sorted(found)]
 
 

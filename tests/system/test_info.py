@@ -1,5 +1,4 @@
 """INFO sums up what all shards did: exact when they are at rest, sane while they work."""
-import os
 import threading
 import time
 
@@ -8,7 +7,7 @@ import pytest
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing
-from moonlib.together import until
+from moonlib.together import of_threads, until
 
 WRITERS, ROUNDS = 4, 60 if FULL else 20
 
@@ -127,15 +126,7 @@ def test_a_call_over_several_shards_is_one_call():
 
 
 def allocator_threads(node):
-    """The kernel's names of all threads of a process are in /proc."""
-    folder, names = f"/proc/{node.pid}/task", []
-    for task in os.listdir(folder):
-        try:
-            with open(f"{folder}/{task}/comm", encoding="ascii") as f:
-                names.append(f.read().strip())
-        except FileNotFoundError:
-            pass  # The thread has ended meanwhile.
-    return sum(name.startswith("jemalloc_bg") for name in names)
+    return sum(name.startswith("jemalloc_bg") for name, in of_threads(node.pid, "comm").values())
 
 
 def test_freed_memory_goes_back_by_the_allocators_threads():

@@ -2,7 +2,6 @@
 crash. Replies and errors beside redis-server: tests/compat/test_eval.py."""
 import hashlib
 import itertools
-import pathlib
 import random
 import signal
 import struct
@@ -17,7 +16,7 @@ from moonlib.resp import Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, alternating, crossing, name_of, usually
 from moonlib.slots import key_on, shards_of, tags
-from moonlib.together import client_of, together, until, until_at_rest
+from moonlib.together import client_of, of_threads, together, until, until_at_rest
 
 
 @pytest.fixture(name="node", params=alternating(1, 2, 4), ids=name_of)
@@ -314,7 +313,7 @@ def until_busy(*others):
 def started(c, *words):
     """Until the script runs, by CPU time."""
     def cpu_ns():
-        return sum(int(path.read_text().split()[0]) for path in pathlib.Path(f"/proc/{c.pid}/task").glob("*/schedstat"))
+        return sum(int(times.split()[0]) for times, in of_threads(c.pid, "schedstat").values())
 
     until_at_rest(c.pid)
     before = cpu_ns()

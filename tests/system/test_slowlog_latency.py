@@ -1,5 +1,4 @@
 """SLOWLOG and LATENCY, on one shard and on several."""
-import pathlib
 import re
 import socket
 import struct
@@ -12,7 +11,7 @@ from moonlib.pair import DEBUG, Pair
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.slots import key_on, shards_of
-from moonlib.together import until, until_at_rest
+from moonlib.together import of_threads, until, until_at_rest
 
 SHARDS = [1, 2, 4]
 LONG_EDGES_US = [(((1 << 26) + (1 << 19) << k) - 1) // 1000 for k in range(10)]  # The edges are 67633, 135266, and so on.
@@ -405,8 +404,8 @@ def test_the_acl_log_keeps_secrets(moon, client):
 
 def busy_seconds(node, waiting_too=False):
     """CPU time of all shards' threads. One that spins on a busy machine mostly waits for a CPU."""
-    tasks = [task for task in pathlib.Path(f"/proc/{node.pid}/task").iterdir() if (task / "comm").read_text().startswith("shard-")]
-    return sum(int(word) for task in tasks for word in (task / "schedstat").read_text().split()[:1 + waiting_too]) / 1e9
+    shards = [times for name, times in of_threads(node.pid, "comm", "schedstat").values() if name.startswith("shard-")]
+    return sum(int(word) for times in shards for word in times.split()[:1 + waiting_too]) / 1e9
 
 
 def longest_pass_seconds(c):

@@ -12,7 +12,7 @@ from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import IOS
 from moonlib.slots import key_on
-from moonlib.together import client_of, together, until, until_at_rest
+from moonlib.together import client_of, of_threads, together, until, until_at_rest
 
 SPIN = "while true do end"
 
@@ -48,7 +48,7 @@ def on_each_thread(node, stack, shards):
 def begin_script(c, *words):
     """Returns when it runs, by the node's CPU time."""
     def cpu_ns():
-        return sum(int(open(f"/proc/{c.pid}/task/{task}/schedstat").read().split()[0]) for task in os.listdir(f"/proc/{c.pid}/task"))
+        return sum(int(times.split()[0]) for times, in of_threads(c.pid, "schedstat").values())
 
     until_at_rest(c.pid)
     before = cpu_ns()

@@ -14,7 +14,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.slots import key_on
-from moonlib.together import until, until_at_rest
+from moonlib.together import of_threads, until, until_at_rest
 from moonlib.watch import Stopwatch
 
 IOS = ("epoll", "uring")
@@ -38,9 +38,8 @@ ssize_t pwritev2(int fd, const struct iovec *iov, int count, off_t offset, int f
 def cpu_seconds(pid, thread):
     """Returns the CPU time of the threads with that name."""
     ticks = 0
-    for task in os.listdir(f"/proc/{pid}/task"):
-        with open(f"/proc/{pid}/task/{task}/stat", encoding="ascii") as f:
-            name, rest = f.read().rsplit(")", 1)
+    for stat, in of_threads(pid, "stat").values():
+        name, rest = stat.rsplit(")", 1)
         if name.endswith("(" + thread):
             ticks += sum(map(int, rest.split()[11:13]))
     return ticks / os.sysconf("SC_CLK_TCK")
