@@ -403,5 +403,6 @@ def test_a_flush_keeps_the_indexes_of_a_node_that_became_a_cluster(tmp_path):
     with start_moon(shards=2, folder=str(tmp_path)) as node, node.client() as client:
         client.call("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
         client.call("CLUSTER", "ENABLE")
+        client.call("CLIENT", "CAPA", "node")  # At the one address, a flush covers all nodes and drops their indexes.
         soon(lambda: client.call_raw("FLUSHALL") == b"+OK\r\n")
         assert client.call("FT._LIST") == [b"books"]
