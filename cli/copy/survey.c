@@ -287,10 +287,12 @@ static enum cli_exit judge(struct survey *s, size_t primaries)
     (void)fflush(stdout);
     if (!sink_is_ok(s->target)) return peer_check(&s->target->entry);
     if (live > 0) im->copied = slot_set_all();
-    if (live > 0 && !im->replaces)
-        return cli_fail(CLI_REFUSED, "--replace makes it a copy of the source all the same.",
-                        "import: the target has %s", keys_text(live).text);
     const char *why = objection(s, live);
+    if (live > 0 && !im->replaces)
+        return cli_fail(CLI_REFUSED,
+                        why == NULL ? "--replace makes it a copy of the source all the same."
+                                    : "Empty it, or replace its keys with --replace-live.",
+                        "import: the target has %s", keys_text(live).text);
     im->sets_aside = why != NULL && live > 0;
     if (why != NULL && !im->replaces_live)
         return cli_fail(CLI_REFUSED,
