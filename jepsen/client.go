@@ -21,7 +21,9 @@ const (
 )
 
 // Errors by which a node promises that the command had no effect.
-var refusals = []string{"MOVED", "CLUSTERDOWN", "LOADING", "NOREPLICAS", "MISCONF", "TRYAGAIN", "EXECABORT", "TXNCONFLICT"}
+var refusals = []string{"MOVED", "CLUSTERDOWN", "LOADING", "NOREPLICAS", "MISCONF", "TRYAGAIN", "EXECABORT", "TXNCONFLICT",
+	"CROSSSLOT", // A TXN gets this while a move has put its slots on two nodes.
+}
 
 // errDeclined is an answer that is in order but has no result, such as a transaction's conflict.
 var errDeclined = errors.New("declined")
