@@ -21,9 +21,7 @@ const (
 )
 
 // Errors by which a node promises that the command had no effect.
-var refusals = []string{"MOVED", "CLUSTERDOWN", "LOADING", "NOREPLICAS", "MISCONF", "TRYAGAIN", "EXECABORT", "TXNCONFLICT",
-	"CROSSSLOT", // A TXN gets this while a move has put its slots on two nodes.
-}
+var refusals = []string{"MOVED", "CLUSTERDOWN", "LOADING", "NOREPLICAS", "MISCONF", "TRYAGAIN", "EXECABORT", "TXNCONFLICT"}
 
 // errDeclined is an answer that is in order but has no result, such as a transaction's conflict.
 var errDeclined = errors.New("declined")
@@ -145,11 +143,13 @@ func (c *client) record(o op, run func() ([]int, error)) error {
 	if err != nil {
 		o.Outcome, o.Seen, o.Error = unknown, nil, err.Error()
 		code := errorCode(err)
-		if err == errDeclined || errors.As(err, &noEffect{}) || contains(refusals, code) {
+		// Only the TXNs of the skew workload use several slots, which a move can put on two nodes.
+		isRefusal := contains(refusals, code) || (code == "CROSSSLOT" && strings.HasPrefix(c.key, "{skew"))
+		if err == errDeclined || errors.As(err, &noEffect{}) || isRefusal {
 			o.Outcome = refused
 		}
 		stranger := o.Outcome == refused && !c.round.nodeAt(c.addr).joinedBefore(o.Call) // A node that has just joined has no definitions yet.
-		if code != "" && code != "IOERR" && !contains(refusals, code) && !stranger {
+		if code != "" && code != "IOERR" && !isRefusal && !stranger {
 			c.round.trouble(fmt.Errorf("%s: unexpected reply to %s: %w", c.key, o, err))
 		}
 	}
