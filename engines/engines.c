@@ -1,6 +1,6 @@
 #include "engines/engines.h"
 
-/* Two engines that took the same id do not compile. */
+/* Has one member for each engine id, so a duplicate id is a compile error. */
 struct engine_ids_taken {
 #define X(id, name) char by_##id;
 #include "engines/engines.def"

@@ -11,6 +11,6 @@ enum {
 #undef X
 };
 
-extern const struct engine *const engines[]; /* The array ends with NULL. */
+extern const struct engine *const engines[]; /* All engines, followed by NULL. */
 
 #endif

@@ -10,7 +10,7 @@ struct long_text {
     uint8_t data[];
 };
 
-/* ---- The words that hold elements. */
+/* ---- Element words (a short text inline, or a pointer to a longer one). */
 
 static struct bytes text_of(const array_word *word)
 {
@@ -116,7 +116,8 @@ static struct array_slice *try_add_slice(struct array *a, uint64_t index)
     return NULL;
 }
 
-/* Removes these elements, and frees the slice if it becomes empty. */
+/* Removes the slice's elements whose bits are set in `bits`, and frees the slice if it becomes
+ * empty. */
 static void remove_bits(struct array *a, struct idtree_entry *e, uint64_t bits)
 {
     struct array_slice *s = e->item;
@@ -255,7 +256,7 @@ bool array_free_slice(struct engine_value *v, uint32_t max)
     return true;
 }
 
-/* Each call moves one slice with its texts. at[0] is the first index of the next slice. */
+/* Defragments one slice and its texts in each call. at[0] is the first index of the next slice. */
 bool array_compact(struct engine_value **v, uint64_t at[static 2])
 {
     if (at[0] == 0) *v = mem_move(*v, sizeof(struct array));

@@ -10,13 +10,15 @@
 #define ARRAY_INDEX_MAX (UINT64_MAX - 1)
 #define ARRAY_SLICE 64u
 
-/* An odd word holds up to 7 bytes, after a byte with their number. An even word points at a longer
- * text. 0 marks a reserved place; see array_try_reserve(). */
+/* Holds one element. If the low bit is set, the first byte has the text's length and up to 7 bytes
+ * of text follow inline. Otherwise the word points at a longer text. 0 marks a reserved position;
+ * see array_try_reserve(). */
 typedef uint64_t array_word;
 
 struct array_slice {
     uint64_t used;
-    /* If it equals the array's epoch, the slice is not an unsaved part of the frozen version. */
+    /* Equals the array's epoch if the running snapshot does not need this slice: it has been saved
+     * already, or was created after the snapshot began. */
     uint32_t epoch;
     uint32_t cap;
     array_word words[];
@@ -29,7 +31,7 @@ struct array {
     uint64_t next, frozen_next; /* The cursor, at which ARINSERT puts its next element. */
     /* The memory of slices and texts, and the total length of the elements. */
     size_t bytes, text_bytes;
-    uint32_t epoch; /* Counts how often the array was frozen. */
+    uint32_t epoch; /* Incremented each time a snapshot freezes the array. */
     bool frozen;
 };
 
@@ -47,9 +49,9 @@ static inline uint64_t higher(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-/* ---- reading. `a` may be NULL. Texts are borrowed until the next change. */
+/* ---- Reading. `a` may be NULL. Returned texts are valid until the array next changes. */
 
-/* For a gap, the result's data is NULL. */
+/* If the index holds no element, the result's data is NULL. */
 struct bytes array_get(const struct array *a, uint64_t index);
 uint64_t array_len(const struct array *a); /* Returns the highest index + 1. */
 
@@ -64,12 +66,15 @@ struct array_walk {
 struct array_walk array_walk(const struct array *a, uint64_t from, uint64_t to);
 bool array_next(struct array_walk *w);
 
-/* ---- changing, for effects.c. Elements are set in two steps, so that many can be set all or none. */
+/* ---- Changes, for effects.c. Setting an element takes two steps (reserve, then put), so that a
+ * batch can be set atomically. */
 
-/* Makes a word and reserves its place. Returns false, with nothing changed, if memory runs out. */
+/* Encodes `text` as an element word in *out, and reserves space for it at `index`. Returns false,
+ * with nothing changed, if memory runs out. */
 MUST_CHECK bool array_try_reserve(struct array *a, uint64_t index, struct bytes text,
                                   array_word *out);
-/* One of these must follow for each word, before any other use of the array. */
+/* After array_try_reserve(), call array_put() or array_release() for each reserved word before any
+ * other use of the array. */
 void array_put(struct array *a, uint64_t index, array_word word);
 void array_release(struct array *a, uint64_t index, array_word word);
 void array_delete(struct array *a, uint64_t low, uint64_t high);

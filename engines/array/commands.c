@@ -42,7 +42,7 @@ void array__reply_index(struct reply *r, uint64_t index)
 
 struct edit {
     struct engine_key key;
-    struct array *array; /* It is NULL if the key is missing. */
+    struct array *array; /* NULL if the key does not exist. */
     struct buf effect;
     uint64_t count_before, count;
 };
@@ -73,7 +73,7 @@ static bool perform(struct exec *x, struct edit *e, const char *event)
     return true;
 }
 
-/* Performs the effect, if there is one. */
+/* Applies and logs the effect that the command has built, unless it is empty. */
 static bool edit_end(struct exec *x, struct edit *e, const char *event)
 {
     bool done = e->effect.len == 0 || perform(x, e, event);
@@ -81,7 +81,7 @@ static bool edit_end(struct exec *x, struct edit *e, const char *event)
     return done;
 }
 
-/* Validates every step-th argument from the third on as an index. */
+/* Checks that argv[2], argv[2 + step] and so on are valid indexes. */
 static bool check_indexes(struct exec *x, uint32_t step)
 {
     uint64_t index;
@@ -128,7 +128,8 @@ static void run_mset(struct exec *x)
     if (edit_end(x, &e, "armset")) array__reply_index(x->reply, e.count - e.count_before);
 }
 
-/* Each range is given by `step` arguments. */
+/* Deletes index ranges. `step` is the number of arguments per range: 1 for a single index, 2 for a
+ * pair of bounds. */
 static void delete_ranges(struct exec *x, uint32_t step, const char *event)
 {
     struct edit e;
@@ -151,7 +152,7 @@ static void run_delrange(struct exec *x)
     if (check_pairs(x)) delete_ranges(x, 2, "ardelrange");
 }
 
-/* ---- by the cursor */
+/* ---- Commands that use the insert cursor. */
 
 static void run_insert(struct exec *x)
 {
@@ -186,8 +187,8 @@ static uint64_t before(uint64_t index, uint64_t len)
     return (index == 0 ? len : index) - 1;
 }
 
-/* Lays a ring out again for a new size: its newest elements, back to the first gap, move to the
- * front, oldest first. Returns their number. */
+/* Rearranges an array that is used as a ring buffer for a new size. The newest elements, back to
+ * the first gap, move to the front, oldest first. Returns how many were kept. */
 static uint64_t unroll_ring(struct edit *e, uint64_t len, uint64_t size)
 {
     uint64_t next = e->array->next, kept = 0;

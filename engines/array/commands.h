@@ -1,11 +1,11 @@
-/* engines/array/commands.h: what the files of commands share. */
+/* engines/array/commands.h: helpers shared by the source files of the array commands. */
 #ifndef MOON_ARRAY_COMMANDS_H
 #define MOON_ARRAY_COMMANDS_H
 
 #include "engines/array/effects.h"
 #include "shard/exec/engine_key.h"
 
-/* All of these return false after an error reply. */
+/* The following helpers return false after they have sent an error reply. */
 bool array__refuse(struct exec *x, const char *error);
 MUST_CHECK bool array__arg_index(struct exec *x, uint32_t i, uint64_t *out);
 MUST_CHECK bool array__arg_limit(struct exec *x, uint32_t i, int64_t *out);

@@ -1,5 +1,5 @@
-/* Every effect can be applied twice, because a replica that runs out of memory in the middle of
- * several applies them again. */
+/* Array effects are idempotent. A replica that runs out of memory partway through a batch applies
+ * the whole batch again. */
 #include "engines/array/effects.h"
 
 #include "shard/base/xxh3.h"
@@ -7,7 +7,7 @@
 #define NUMBER_BYTES_MAX 10u
 #define WORDS_ON_STACK 16u
 
-/* ---- the format: a kind, then numbers of 7 bits a byte */
+/* ---- Encoding: a kind byte, then varints. */
 
 static void add_number(struct buf *out, uint64_t v)
 {
@@ -76,7 +76,8 @@ static void add_slice(struct buf *out, const struct array *a, uint64_t first)
         array_effect_set(out, w.index, w.text);
 }
 
-/* The cursor comes last: as a command, it needs a key that exists. */
+/* Saves one slice in each call. The insert cursor is saved last, because the command that sets it
+ * needs an existing key. */
 static bool save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out)
 {
     const struct array *a = array_of(v);

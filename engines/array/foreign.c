@@ -9,7 +9,8 @@
 
 /* ---- The form in RDB files. */
 
-/* Redis keeps a text as a number if that prints as the same text. */
+/* Reads one element from an RDB file as text. Redis stores an element as a number if the number
+ * prints as the same text. */
 static bool take_element(struct rdb_in *in, char room[static NUM_DOUBLE_TEXT_MAX + 2],
                          struct bytes *out)
 {

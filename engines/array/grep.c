@@ -24,7 +24,7 @@ struct grep {
     uint32_t count;
     bool all, with_values, nocase;
     int64_t limit, steps_left;
-    size_t position; /* Where in the text the last step ended. */
+    size_t position; /* The offset in the text at the previous PCRE2 callout. */
     pcre2_match_context *matching;
     pcre2_match_data *data;
 };
@@ -73,7 +73,8 @@ static bool parse_options(struct exec *x, struct grep *g)
 static int count_step(pcre2_callout_block *at, void *arg)
 {
     struct grep *g = arg;
-    /* One item, such as [a-z]+, can read the whole text. */
+    /* One pattern item, such as [a-z]+, can read the whole text, so the bytes it read are charged
+     * too. */
     size_t read = at->current_position > g->position ? at->current_position - g->position : 0;
     g->position = at->current_position;
     g->steps_left -= 1 + (int64_t)(read / 2);
@@ -131,7 +132,8 @@ static bool contains_nocase(struct grep *g, struct bytes text, struct bytes part
     return false;
 }
 
-/* What follows a star may be tried at every byte. That is paid in advance. */
+/* The part of a glob after a star may be tried at every byte of the text, so that worst case is
+ * charged to the step budget before matching. */
 static bool matches_glob(struct grep *g, struct bytes text, struct bytes pattern)
 {
     const uint8_t *star = pattern.len > 0 ? memchr(pattern.data, '*', pattern.len) : NULL;
@@ -150,7 +152,8 @@ static bool holds(struct grep *g, const struct condition *c, struct bytes text)
         return c->text.len == 0 || memmem(text.data, text.len, c->text.data, c->text.len) != NULL;
     g->position = 0;
     int rc = pcre2_match(c->code, text.data, text.len, 0, 0, g->data, g->matching);
-    if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) g->steps_left = -1; /* The match has hit a limit. */
+    /* PCRE2 hit one of its own limits. */
+    if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) g->steps_left = -1;
     return rc >= 0;
 }
 
@@ -161,7 +164,8 @@ static bool matches(struct grep *g, struct bytes text)
     return g->all;
 }
 
-/* Indexes are collected first: the search may yet be given up. */
+/* Collects the matching indexes before it replies, because the search may still run out of steps
+ * and must then reply with an error. */
 static void search(struct exec *x, struct grep *g, const struct array *a, struct array_walk w)
 {
     struct buf found = {.tag = MEM_EXEC};

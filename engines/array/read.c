@@ -1,4 +1,4 @@
-/* The commands that read an array, but for ARGREP. */
+/* The commands that read an array, except ARGREP (grep.c). */
 #include <stdio.h>
 
 #include "engines/array/commands.h"

@@ -2,8 +2,9 @@
 
 #include <stdio.h>
 
-/* The marks are logged as ended terms with even numbers, which no primary draws. So 0.1.0 carries them along, and as each stays true
- * for ever, that does no harm. */
+/* Quiet stretches and slot arrivals are logged as entries in the list of ended terms, with even
+ * numbers that no primary picks for a term. Version 0.1.0 copies these marks like any term. That is
+ * harmless, because a mark never becomes false. */
 enum { MARK_QUIET_TO = 2, MARK_QUIET_FROM = 4, MARK_ARRIVAL = 6, MARKS = 1 + 2 * CDC_QUIET_MAX };
 
 struct cdc_group cdc_group = {.lock = PTHREAD_MUTEX_INITIALIZER};
@@ -75,7 +76,8 @@ static bool has_slot_in(const struct cdc_quiet *q)
     return false;
 }
 
-/* If there is no room, the oldest stretch goes in which no slot stands. */
+/* If the list of quiet stretches is full, drops the oldest one that contains no CDC slot's
+ * position. */
 void cdc_group_note_quiet(void)
 {
     struct cdc_quiet *all = cdc_group.quiet;
@@ -146,7 +148,8 @@ static bool take(struct bytes *rest, void *out, size_t bytes)
     return true;
 }
 
-/* 0.1.0 drops old terms from the front, so a stretch may lack its start. */
+/* Separates the marks from the real terms. Version 0.1.0 drops old terms from the front of the
+ * list, so a MARK_QUIET_TO may lack its MARK_QUIET_FROM. */
 static void take_marks(uint32_t terms)
 {
     uint64_t from = 0;

@@ -28,16 +28,20 @@ enum { /* The kinds of WAL records besides CDC_IMAGE; see docs/internals/formats
 struct cdc_tick {
     uint64_t time, previous; /* Ticks are named by rising times, in µs since 1970. */
     uint64_t term;           /* A random number that identifies this primary's tenure. */
-    /* Set when hash slots arrive here: what follows comes after this tick of their former group. */
+    /* Set when hash slots have migrated here. Consumers must read this tick of the slots' former
+     * group before they read on. */
     uint64_t after_time;
     uint32_t after_group, zero;
 };
 struct cdc_term {
-    uint64_t term, last; /* That primary's ticks after `last` were lost with it. */
+    /* `last` is the term's last surviving tick. Later ticks were lost with its primary. */
+    uint64_t term, last;
 };
 struct group_slot {
     char name[72];
-    uint64_t born, acked; /* These are ticks. `born` is 0 until the next tick is made. */
+    /* The slot's first tick and its last acknowledged tick. `born` is 0 until the next tick is
+     * made. */
+    uint64_t born, acked;
     /* If not 0, the consumer is still reading that member's WAL, up to `born`. */
     uint32_t snapshot_node;
     uint8_t of_cluster, broken;
@@ -48,47 +52,51 @@ struct group_slot {
 };
 
 extern struct cdc_group {
-    pthread_mutex_t lock; /* It guards all fields but the counts at the end. */
+    pthread_mutex_t lock; /* Guards all fields except any_count and cluster_count. */
     struct cdc_tick last;
-    /* No change lies between the two ticks of a quiet stretch, so a cursor in it needs no WAL to go on. */
+    /* A quiet stretch is a range of ticks without any change. A consumer whose cursor is in the
+     * range can skip to its end without reading the WAL. */
     struct cdc_quiet {
         uint64_t from, to;
     } quiet[CDC_QUIET_MAX];
     uint32_t quiet_count;
-    uint64_t arrival; /* The last tick at which hash slots arrived. */
+    uint64_t arrival; /* The last tick at which hash slots migrated into this group. */
     uint32_t terms_count, slots_count;
     struct cdc_term terms[CDC_TERMS_MAX]; /* The terms that have ended. */
     struct group_slot slots[CDC_GROUP_SLOTS_MAX];
-    _Atomic uint32_t any_count, cluster_count; /* The numbers of CDC slots, for any thread. */
+    /* The number of all CDC slots, and of the unbroken cluster-wide ones. Any thread may read
+     * them. */
+    _Atomic uint32_t any_count, cluster_count;
 } cdc_group;
 #define EACH_GROUP_SLOT(s)                                                                         \
     for (struct group_slot *s = cdc_group.slots; s < cdc_group.slots + cdc_group.slots_count; s++)
 
 void cdc_group_lock(void);
-void cdc_group_unlock(void); /* It also updates the counts. */
-/* ---- under the lock */
+void cdc_group_unlock(void); /* Also recomputes any_count and cluster_count. */
+/* ---- Functions that require the lock. */
 struct group_slot *cdc_group_find(const char *name);
 struct group_slot *cdc_group_add(const char *name); /* Returns NULL if there are too many slots. */
 void cdc_group_drop(struct group_slot *s);
 uint64_t cdc_group_oldest(void); /* Returns the earliest tick that a slot needs, or UINT64_MAX. */
-/* Returns the latest tick that is known to name the same state. */
+/* Returns the end of the quiet stretch that contains `tick`, or `tick` itself if there is none. */
 uint64_t cdc_group_skip_quiet(uint64_t tick);
-void cdc_group_note_quiet(void); /* Nothing has changed since the tick before the last. */
+void cdc_group_note_quiet(void); /* Records that nothing changed between the last two ticks. */
 bool cdc_group_has_survived(const struct cdc_tick *t);
 void cdc_group_end_term(void); /* Ends the term of the last tick. */
 void cdc_group_encode(struct buf *out);
 
-/* ---- on the shard */
+/* ---- Functions that run on a shard. */
 void cdc_log_record(struct shard *s, const struct engine_record *u);
-/* Within a record group, the effects on a hash slot between two such marks only move it between
- * groups. */
+/* Returns true if migrations must put cdc_mark_move() marks around their effects. The marks tell
+ * CDC readers that those effects only move a hash slot between groups, and are not client
+ * writes. */
 static inline bool cdc_marks_moves(void)
 {
     return unlikely(cdc_group.cluster_count > 0);
 }
 void cdc_mark_move(struct shard *s, uint16_t slot, bool begins);
 
-/* ---- for the engine's table. One shard speaks for the node. */
+/* ---- Engine hooks. Shard 0 handles these records for the whole node. */
 MUST_CHECK enum rc cdc_group_apply(const struct engine_record *u);
 void cdc_group_restate(engine_put *put, void *to);
 

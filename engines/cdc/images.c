@@ -17,7 +17,8 @@
 
 /* The size is limited because each write copies the whole value. */
 #define VALUE_BYTES_MAX (64u << 10)
-/* A command logs a key before it has opened this many others. */
+/* The number of images kept at once. A command logs a key's effect before it has opened this many
+ * other keys. */
 #define OPEN_KEYS 4u
 
 struct image {
@@ -28,12 +29,12 @@ struct image {
 struct images {
     struct shard_tap tap;
     struct engine_host *host;
-    struct shard *shard; /* It is NULL while images are off. */
+    struct shard *shard; /* NULL while before-images are turned off. */
     uint32_t turn;
     struct image open[OPEN_KEYS];
 };
 
-/* ---- a value as JSON */
+/* ---- Encoding a value as JSON. */
 
 static void add_element(struct buf *out, struct bytes element)
 {
@@ -92,7 +93,7 @@ static void add_image(struct buf *out, const struct record *r)
         buf_addf(out, ",\"expires\":%lld}", (long long)record_expire_ms(r));
 }
 
-/* ---- from the opening of a key to its effect */
+/* ---- Keeping an image from the opening of a key until its effect is logged. */
 
 static struct image *find(struct images *all, uint8_t db, struct bytes key)
 {
@@ -154,7 +155,8 @@ static void on_record(struct shard_tap *t, const struct journal_head *head, bool
     if (i != NULL && all->shard->journal != NULL)
         log_image(all->shard->journal, *head, buf_bytes(&i->json), args, argc);
     if (i != NULL) i->state = IMAGE_NONE;
-    /* These change keys that get no effect of their own. */
+    /* These records change keys that have no effect of their own in the WAL, so the kept images may
+     * be stale. */
     if (head->slot == JOURNAL_SLOT_ALL || head->opcode == OP_MOVE ||
         (head->opcode == OP_DEL && argc > 1))
         forget_all(all);
@@ -205,8 +207,8 @@ static bool speaks_for_node(const struct engine_state *e)
     return engine_shard(((const struct images *)(const void *)e)->host)->index == 0;
 }
 
-/* Images and marks of moves are for readers of the WAL. A replay skips them, and a checkpoint needs
- * none. */
+/* Before-images and migration marks are only for CDC readers. A replay skips them, and a checkpoint
+ * does not store them. */
 static enum rc apply(struct engine_state *e, const struct engine_record *u)
 {
     if (u->kind == CDC_TICK || u->kind == CDC_STATE)

@@ -4,11 +4,13 @@
 
 #include "shard/engine.h"
 
-/* This kind of WAL record holds the JSON of the key that the next effect changes, or "null". */
+/* The kind of the WAL record that holds a before-image: the old value, as JSON, of the key that the
+ * next effect changes, or "null". */
 #define CDC_IMAGE 1u
 
 struct shard;
 extern const struct engine cdc_engine;
-void cdc_images_switch(struct shard *s, bool on); /* Call it between commands. */
+/* Turns before-images on or off. Call it only between commands. */
+void cdc_images_switch(struct shard *s, bool on);
 
 #endif

@@ -1,4 +1,4 @@
-/* The steps that the commands share: arguments, matches, the commit. */
+/* Code that the JSON commands share: parsing arguments, finding matches and committing edits. */
 #include "engines/json/call.h"
 
 #include <stdlib.h>
@@ -9,7 +9,8 @@
     "ERR the copies of this value for all matches of the path would take more than 64 MB: use a "  \
     "path with fewer matches, in several commands"
 #define QUOTED_MAX 200u
-#define PATH_STEP 4 /* One step of a path costs this many steps of the meter. */
+/* One step of path evaluation is charged as this many steps of the command's work meter. */
+#define PATH_STEP 4
 
 /* ---- arguments */
 
@@ -137,7 +138,8 @@ static bool note_match(void *ctx, json_ref v, const struct json_trail *trail)
     return true;
 }
 
-/* The values follow the path. JSON.MSET has one for each key. */
+/* Returns the extra bytes needed to write the command's values to every match after the first. The
+ * values are the arguments after the path; in JSON.MSET, only the next one. */
 static size_t copies_bytes(const struct json_call *c)
 {
     const struct exec *x = c->x;
@@ -168,7 +170,7 @@ bool json__select(struct json_call *c)
     if (c->failed) return json__refuse(c->x, ERR_BUDGET);
     if (c->count <= 1 || !c->writes) return true;
     c->copies_bytes = copies_bytes(c);
-    /* The copies are in the effect, and then in the WAL's buffers. */
+    /* Charge the copies twice: they are held in the effect and again in the WAL's buffers. */
     return json__check_copies(c->x, c->copies_bytes) &&
            (exec_take_memory(c->x, 2 * c->copies_bytes) || json__refuse(c->x, ERR_BUDGET));
 }

@@ -10,7 +10,7 @@ enum { FALSE = 20, TRUE, NOTHING, ONE_BYTE = 24, HALF, SINGLE, DOUBLE, INDEFINIT
 #define BREAK 0xff
 #define TYPED_FIRST 64u
 #define TYPED_LAST 86u
-#define TYPED_BFLOAT16 0x10000u /* This tag is Redis's own. */
+#define TYPED_BFLOAT16 0x10000u /* A CBOR tag that Redis defines, not RFC 8746. */
 
 struct head {
     enum major major;
@@ -55,7 +55,8 @@ float json_from_half(uint16_t bits)
     return bits >> 15 ? -v : v;
 }
 
-/* `typed`: a narrow number reads as the short decimal that it was made of. */
+/* Appends a CBOR float as JSON text. In a typed array (`typed`), a 16-bit or 32-bit float is
+ * printed as the shortest decimal that converts back to it. */
 static bool add_float(struct buf *out, uint64_t bits, size_t bytes, bool typed)
 {
     uint8_t value[JSON_HEAD_MAX];
@@ -84,7 +85,8 @@ static bool add_typed_element(struct buf *out, uint64_t tag, struct bytes elemen
     return true;
 }
 
-/* The bits of a tag say: floating point, signed, little-endian, and two for the width. */
+/* Appends a typed array. The bits of its tag encode: floating point, signed, little-endian, and
+ * (two bits) the element width. */
 static bool add_typed(struct bytes *in, uint64_t tag, struct buf *out)
 {
     struct head h;

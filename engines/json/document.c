@@ -12,7 +12,7 @@
 struct frozen {
     uint8_t root[JSON_PACKED_MAX];
     bool has_root, begun;
-    struct buf place; /* The place of the innermost container. */
+    struct buf place; /* The encoded path of the innermost container that is being saved. */
     uint32_t depth;
     struct level {
         json_ref container;
@@ -182,8 +182,8 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
 
 /* ---- Saving a document. */
 
-/* A container that is too large for one piece is saved empty, and filled by the following pieces.
- * Returns true for such a container. */
+/* Adds a value to the saved output. A container too large for one piece is written empty, and later
+ * pieces fill it; the function returns true in that case. */
 static bool add_or_enter(struct frozen *f, json_ref v, struct buf *out)
 {
     if (!json_is_container(v) || json_memory(v) <= PIECE_BYTES) {
@@ -231,8 +231,8 @@ static bool save_frozen(struct frozen *f, struct buf *out)
     return f->depth > 0;
 }
 
-/* A caller that saves the current version waits for all of it anyway, so that is saved as one
- * edit. */
+/* A frozen (snapshot) version is saved in pieces. The current version is saved as one edit, because
+ * its caller waits for all of it anyway. */
 static bool save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out)
 {
     struct frozen *f = cursor->frozen ? v->activity->frozen : NULL;
@@ -298,7 +298,8 @@ const struct engine_type json_type = {
     .as_commands = json_as_commands,
     .len = count_roots,
     .bytes = count_bytes,
-    .saved_bytes = count_bytes, /* A value is never longer flat than it is in memory. */
+    /* An upper bound: a value's serialized form is never larger than its size in memory. */
+    .saved_bytes = count_bytes,
     .digest = digest,
     .check = check,
 };

@@ -1,4 +1,4 @@
-/* engines/json/document.h: what the files of the key type and of its commands share. */
+/* engines/json/document.h: declarations shared by the JSON key type and its commands. */
 #ifndef MOON_JSON_DOCUMENT_H
 #define MOON_JSON_DOCUMENT_H
 
@@ -8,7 +8,7 @@
 
 /* Returns true if there is memory for an effect of this size. */
 bool json_may_apply(size_t effect_bytes);
-/* Applies an edit that was made for this document, and so needs no check. */
+/* Applies an edit without validating it. The edit must have been planned for this document. */
 void json_apply_edit(struct engine_value *document, const struct json_edit *e);
 
 extern const struct rdb_form json_form;

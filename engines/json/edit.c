@@ -1,13 +1,16 @@
-/* Edits: their format, and how they change a value. A change goes down to its place and rewrites each value on the way back. A
- * value is at most JSON_PACKED_MAX bytes long in its parent, so one buffer carries it from level to level. */
+/* The encoding of edits, and how they are applied. An edit descends to its target and rewrites each
+ * enclosing value on the way back up. A value takes at most JSON_PACKED_MAX bytes inside its
+ * parent, so one buffer of that size carries the result from level to level. */
 #include "engines/json/edit.h"
 
 #include "engines/json/tree.h"
 #include "shard/base/utf8.h"
 
 enum { STEP_INDEX, STEP_NAME };
-#define UNINDEXED_MAX 32u /* Up to this many members are searched one by one. */
-#define LEAF_RUN_MIN 8u   /* A run of this many appended items gets leaves of its own. */
+/* Objects with up to this many members have no name index and are searched linearly. */
+#define UNINDEXED_MAX 32u
+/* Appending at least this many items at once builds new leaves for them. */
+#define LEAF_RUN_MIN 8u
 
 /* ---- Positions inside a document. */
 
@@ -106,7 +109,8 @@ static bool take_bytes(struct bytes *in, size_t len, struct bytes *out)
     return true;
 }
 
-/* Returns the number of a place's steps, or more than JSON_DEPTH_MAX if it is malformed. */
+/* Validates an encoded path. Returns its number of steps, or more than JSON_DEPTH_MAX if it is
+ * malformed. */
 static uint32_t check_place(struct bytes place)
 {
     uint32_t steps = 0;
@@ -188,7 +192,8 @@ static void index_member(struct large *l, struct bytes name, uint64_t serial)
                 bytes_view(&key, sizeof key));
 }
 
-/* Puts the members from this rank on into the tree of names, or all if it is time to begin one. */
+/* Adds the members from position `from` on to the object's name index. If the object has just
+ * outgrown UNINDEXED_MAX, indexes all members. */
 static void index_members(struct large *l, uint32_t from)
 {
     if (!l->is_object || (l->of.names.count == 0 && l->of.items.count <= UNINDEXED_MAX)) return;
@@ -211,7 +216,8 @@ static void add_item(struct large *l, const struct json_iter *it)
         l->item.len += adopt(it->value, buf_room(&l->item, JSON_PACKED_MAX));
 }
 
-/* Appends the items of a flat container in new leaves. Their names are new. */
+/* Appends the items of a flat container as new leaves. For an object, none of the names may exist
+ * yet. */
 static void push_all(struct large *l, json_ref flat)
 {
     enum tree_kind kind = l->is_object ? TREE_MEMBERS : TREE_ELEMENTS;
@@ -231,7 +237,7 @@ static void push_all(struct large *l, json_ref flat)
     index_members(l, before);
 }
 
-/* Opens a container for a change, and makes it a large one if it is not yet. */
+/* Prepares a container for a change, converting it to the large (B-tree) form if necessary. */
 static struct large open_large(json_ref v)
 {
     struct large l = {.is_object = json_kind(v) == KIND_OBJECT, .item.tag = MEM_EXEC};
@@ -268,7 +274,8 @@ static size_t adopt(json_ref flat, uint8_t *out)
     return put_large(out, TAG_LARGE_STRING, &text);
 }
 
-/* Stores a value that is in a document's form. For a new member, `rank` is the count. */
+/* Stores a value, already converted by adopt(), at position `rank`. A rank equal to the item count
+ * adds a new member. */
 static void put_item(struct large *l, uint32_t rank, struct bytes name, struct bytes value)
 {
     bool is_new = rank == l->of.items.count;
@@ -309,8 +316,9 @@ static struct bytes content_of(json_ref packed, uint32_t from, uint32_t count)
     return bytes_view(first, (size_t)(it.at - first));
 }
 
-/* Writes the container with `name` (a new member's, or data NULL) and `with` in the place of the bytes `old`. `with` may lie at the
- * start of `out`. Returns 0 and writes nothing if that is too long. */
+/* Writes a copy of container v to `out`, with its bytes `old` replaced by `name` and `with`. `name`
+ * is given only for a new member; otherwise its data is NULL. `with` may point at the start of
+ * `out`. Returns the new length, or 0 without writing if it would exceed JSON_PACKED_MAX. */
 static size_t rewrite(json_ref v, struct bytes old, struct bytes name, struct bytes with,
                       uint32_t count, uint8_t *out)
 {
@@ -330,7 +338,7 @@ static size_t rewrite(json_ref v, struct bytes old, struct bytes name, struct by
     return head_len + content;
 }
 
-/* ---- the verbs. Each consumes v, and writes what it becomes to `out`. */
+/* ---- The edit verbs. Each consumes v and writes the resulting value to `out`. */
 
 static const struct bytes nothing;
 
@@ -444,7 +452,7 @@ static size_t append_text(json_ref v, struct bytes more, uint8_t *out)
     return put_large(out, TAG_LARGE_STRING, &text);
 }
 
-/* v is NULL if the place is new. */
+/* Applies the edit at `place` below v. v is NULL if the edit creates the value. */
 static size_t edit(json_ref v, struct bytes place, const struct json_edit *e, uint8_t *out)
 {
     if (place.len > 0) {

@@ -1,4 +1,4 @@
-/* Documents as Redis has them: in its files, and as the commands that make the same change. */
+/* Redis compatibility: JSON documents in RDB files, and edits translated into Redis commands. */
 #include "engines/json/document.h"
 #include "engines/json/path.h"
 #include "engines/json/text.h"
@@ -57,7 +57,8 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
     buf_free(&text);
 }
 
-/* The text must be one that can be read again. A byte in memory gives at most six of text. */
+/* Returns true if the value's JSON text is short enough to be parsed again. A byte in memory prints
+ * as at most six bytes, so small values need no trial. */
 static bool text_fits(json_ref v)
 {
     struct buf text = {.tag = MEM_EXEC};
@@ -84,7 +85,8 @@ const struct rdb_form json_form = {
 
 /* ---- Translation to Redis's commands. */
 
-/* The words after the key are stored in `text`, each up to its end. */
+/* A Redis command being built. The arguments after the key are concatenated in `text`, and `ends`
+ * has the end offset of each. */
 struct command {
     struct engine_commands *to;
     struct buf text;
@@ -184,7 +186,8 @@ static void say(struct command *c, const struct json_edit *e)
     }
 }
 
-/* Versions of Redis differ in what they make of an escape in a path. */
+/* Returns true if a member name can be written in a path. For Redis, names that need escapes are
+ * refused, because its versions interpret them differently. */
 static bool name_can_be_said(struct bytes name, bool for_moon)
 {
     for (size_t i = 0; !for_moon && i < name.len; i++)
@@ -207,7 +210,7 @@ static bool can_be_said(const struct json_edit *e, bool for_moon)
 
 bool json_as_commands(struct bytes effect, struct engine_commands *to)
 {
-    struct command c; /* It is not zeroed as a whole, because `ends` is large. */
+    struct command c; /* Not zeroed as a whole, because `ends` is large. */
     struct json_edit e;
     for (struct bytes rest = effect; rest.len > 0;)
         if (!json_take_checked_edit(&rest, &e) || !can_be_said(&e, to->exact)) return false;

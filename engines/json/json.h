@@ -10,12 +10,14 @@ extern const struct engine_type json_type;
 
 /* Returns NULL while the document is still being loaded. */
 json_ref json_root(const struct engine_value *document);
-/* Also returns NULL if r is NULL or of another type. */
+/* Returns the root of the document in a record, or NULL if r is NULL, of another type or still
+ * being loaded. */
 static inline json_ref json_of_record(const struct record *r)
 {
     return r != NULL && record_type(r) == VALUE_JSON ? json_root(engine_value_of(r)) : NULL;
 }
-/* Makes an empty document equal to another of its shard. They share all that neither changes. */
+/* Makes the empty document `to` a copy-on-write copy of `from`. Both must belong to the same
+ * shard. */
 void json_fork(struct engine_value *to, const struct engine_value *from);
 
 #endif

@@ -1,11 +1,12 @@
-/* JSON text becomes a flat value in one pass. The messages are those that users of Redis know. */
+/* Parses JSON text into a flat value in one pass. Error messages match those of Redis. */
 #include <math.h>
 #include <stdlib.h>
 
 #include "engines/json/text.h"
 #include "shard/base/utf8.h"
 
-/* A byte of text gives at most this many bytes: "1e99," becomes nine. */
+/* The most output bytes for each byte of text. The worst case is "1e99,", which becomes nine
+ * bytes. */
 #define GROWTH_MAX 3u
 #define SHORT_HEAD 3u
 #define FIVES_MAX 27 /* 5^27 has 63 bits. */
@@ -90,7 +91,7 @@ bool json_unescape(const uint8_t **at, const uint8_t *end, uint8_t **to)
     return true;
 }
 
-/* Copies ASCII that needs no care, eight bytes at a time. */
+/* Copies plain ASCII (no quotes, escapes or control characters), eight bytes at a time. */
 HOT_INLINE void copy_plain(struct parser *p)
 {
     const uint8_t *at = p->at;
@@ -129,8 +130,8 @@ static bool read_characters(struct parser *p)
     return true;
 }
 
-/* Moves content that was written after a head of `assumed` bytes, because the real head is
- * longer. */
+/* Moves a value's content to make space for its header, when the header turns out longer than the
+ * `assumed` bytes that were left for it. */
 static void put_longer_head(struct parser *p, uint8_t *start, size_t assumed, struct bytes head)
 {
     memmove(start + head.len, start + assumed, (size_t)(p->to - start) - assumed);
@@ -198,7 +199,8 @@ static bool read_number_parts(struct parser *p, struct number *n)
     return true;
 }
 
-/* digits / 10^k, correctly rounded: the quotient by 5^k has 63 bits or more, and its lowest says whether anything remained. */
+/* Returns digits / 10^k, correctly rounded. It computes the quotient by 5^k to at least 63 bits,
+ * and sets the lowest bit if there was a remainder. */
 static double divide(uint64_t digits, int k)
 {
     uint64_t fives = 1;
@@ -251,10 +253,12 @@ static bool read_number(struct parser *p)
     return true;
 }
 
-/* ---- members that share a name */
+/* ---- Duplicate member names. */
 
 struct member {
-    struct bytes name, all; /* `all` is empty once an earlier member has taken its value. */
+    /* `all` covers the name and value. It is emptied when an earlier member of the same name takes
+     * over the value. */
+    struct bytes name, all;
     uint32_t rank;
 };
 

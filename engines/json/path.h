@@ -1,5 +1,6 @@
-/* engines/json/path.h: JSONPath as Redis has it, and its legacy paths. A path is read into a tree once, and is then followed
- * through any number of values. Pure functions. */
+/* engines/json/path.h: Redis's dialect of JSONPath, and its legacy paths (those without `$`). A
+ * path is parsed into a tree once and can then be evaluated on any number of values. The functions
+ * are pure. */
 #ifndef MOON_JSON_PATH_H
 #define MOON_JSON_PATH_H
 
@@ -13,7 +14,7 @@ struct json_expr;
 struct json_segment {
     struct json_segment *next;
     enum { SEGMENT_NAME, SEGMENT_INDEX, SEGMENT_SLICE, SEGMENT_ALL, SEGMENT_FILTER } kind;
-    bool descends;                /* It is preceded by `..` */
+    bool descends;                /* True if the segment is preceded by `..` */
     struct json_segment *sibling; /* The next selector between the same brackets. */
     struct bytes name;
     int64_t index, end, step;
@@ -21,11 +22,11 @@ struct json_segment {
 };
 
 struct json_path {
-    const struct json_segment *first; /* It is NULL for the root. */
-    /* If it is set, the path computes values and names no places. */
+    const struct json_segment *first; /* NULL if the path is just the root. */
+    /* If set, the path computes values with this expression instead of selecting locations. */
     const struct json_expr *projection;
     bool is_legacy;
-    bool is_static; /* Each segment is one name or one index. */
+    bool is_static; /* True if every segment is a single name or index. */
 };
 
 /* Parses a path into the arena; it borrows from the text. If it returns false, `why` has an error
@@ -38,13 +39,14 @@ bool json_path_is_plain(const struct json_path *path);
 /* Returns true if neither path selects a value that the other selects, or one inside such a
  * value. */
 bool json_paths_are_apart(const struct json_path *one, const struct json_path *other);
-/* Returns true if the command that is opening the document (engine_opener) cannot change what a
- * plain path selects. */
+/* Returns true if the command that is opening the document (see engine_opener) cannot change
+ * anything that the plain path selects. */
 struct exec;
 bool json_change_spares(const struct exec *opener, const struct json_path *path);
-extern _Thread_local const struct json_path *json__opening; /* The path of that command. */
+/* The path of the command that is opening the document. */
+extern _Thread_local const struct json_path *json__opening;
 
-/* The way to a match, linked from its end. NULL is the root. */
+/* The path to a match, as a list linked from the match up to the root. NULL is the root. */
 struct json_trail {
     const struct json_trail *up;
     struct json_step step;
@@ -52,7 +54,8 @@ struct json_trail {
 /* Receives a match, and returns false to stop. A computed value lasts as long as the arena, and has
  * no trail. */
 typedef bool json_found(void *ctx, json_ref v, const struct json_trail *trail);
-/* The steps that several paths share: those of a query, or of all fields of a document. Each document adds what it is worth. */
+/* A step budget shared by several path evaluations: those of one query, or of all indexed fields of
+ * a document. Each document adds steps in proportion to its size. */
 struct json_meter {
     int64_t used;  /* The steps used beyond the documents' allowances. */
     json_ref last; /* The document that was counted last. */
@@ -61,20 +64,20 @@ struct json_meter {
  * JSON_PATH_TOO_COSTLY. `meter` may be NULL. */
 MUST_CHECK bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
                                  struct json_meter *meter, json_found *found, void *ctx);
-/* The same within what is left of a command's steps, to which it adds nothing. The lists of its expressions are charged to the
- * workspace of `memory`. */
+/* Like json_path_select(), but spends from *steps_left and adds no allowance for the document.
+ * Memory for the expressions' lists is charged to the workspace of `memory`. */
 MUST_CHECK bool json_path_select_within(const struct json_path *path, json_ref root,
                                         struct arena *arena, int64_t *steps_left,
                                         const struct work_memory *memory, json_found *found,
                                         void *ctx);
-/* The steps that each document adds to those of a command. */
+/* Returns the steps that a document adds to a command's budget, in proportion to its size. */
 int64_t json_path_steps_for(json_ref root);
 #define JSON_PATH_TOO_COSTLY                                                                       \
     "ERR the path takes too many steps for a document of this size: use fewer `..` and filters, "  \
     "or a simpler regular expression"
 
-/* Gives the step of a static segment in v. Returns false if v is of another kind, or has no such
- * index. */
+/* Resolves a static segment (one name or index) against v. Returns false if v is the wrong kind of
+ * container, or the index is out of range. */
 bool json_segment_step(const struct json_segment *s, json_ref v, struct json_step *out);
 /* Prints a place as JSONPath. */
 void json_print_place(struct buf *out, struct bytes place);

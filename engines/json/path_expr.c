@@ -4,13 +4,14 @@
 
 #include "engines/json/path_priv.h"
 
-#define FIGURE_STEPS_MIN 32 /* A cheaper figure is not worth remembering. */
+/* A numeric subexpression is cached only if it cost more steps than this. */
+#define FIGURE_STEPS_MIN 32
 
 static const struct json_list nothing;
 
 /* ---- lists and values */
 
-/* Fails the search if there is no room. */
+/* Accounts for `bytes` more memory, and fails the search if they are not available. */
 static void take_memory(struct json_search *s, size_t bytes)
 {
     s->bytes += bytes;
@@ -75,7 +76,8 @@ static bool is_one_number(struct json_list l)
     return l.count == 1 && json_is_number(l.items[0]);
 }
 
-/* The elements of one array, or else the list itself. */
+/* If the list is a single array, returns that array's elements. Otherwise returns the list
+ * unchanged. */
 static struct json_list elements(struct json_search *s, struct json_list l)
 {
     struct json_list all = nothing;
@@ -154,8 +156,8 @@ static bool any_relates(struct json_search *s, enum json_operator op, struct jso
     return false;
 }
 
-/* Returns true if the expression can select several values. It then stands for their list, even if
- * there is only one. */
+/* Returns true if the expression can select several values. Its result is then treated as a list,
+ * even if it has only one item. */
 static bool is_plural(const struct json_expr *e)
 {
     for (const struct json_segment *s = e->segments; s != NULL; s = s->next)
@@ -186,7 +188,8 @@ static bool compare(struct json_search *s, const struct json_expr *e, json_ref c
     struct json_list a = json__evaluate(s, left, current), b = json__evaluate(s, right, current);
     if (e->op >= DO_IN && e->op <= DO_NONE_OF) return relate_sets(s, e, a, b);
     if (e->op != DO_UNEQUAL) return any_relates(s, e->op, a, b);
-    /* A member that is missing differs from everything, but a computation that has failed does not. */
+    /* For `!=`, a missing member is unequal to everything, but a failed computation makes the
+     * comparison false. */
     if ((a.count == 0 && left->op >= DO_ADD) || (b.count == 0 && right->op >= DO_ADD)) return false;
     return !any_relates(s, DO_EQUAL, a, b);
 }
@@ -274,7 +277,7 @@ static struct json_list pick(struct json_search *s, const struct json_expr *of, 
     return just(s, is_array ? json_element(l.items[0], (uint32_t)index) : l.items[(uint32_t)index]);
 }
 
-/* concat() and append(), which take any number of operands. */
+/* Evaluates concat() and append(), which take any number of operands. */
 static struct json_list join(struct json_search *s, const struct json_expr *e, json_ref current)
 {
     struct json_list all = nothing;

@@ -10,7 +10,7 @@ enum json_operator {
     DO_OR, DO_AND, DO_NOT,
     DO_EQUAL, DO_UNEQUAL, DO_LESS, DO_AT_MOST, DO_MORE, DO_AT_LEAST,
     DO_SEARCH, DO_MATCH, DO_IN, DO_NOT_IN, DO_SUBSET, DO_ANY_OF, DO_NONE_OF, DO_SIZE, DO_EMPTY,
-    /* Those above from DO_OR on are conditions. Those below give values. */
+    /* The operators from DO_OR up to here are conditions. The following ones compute values. */
     DO_ADD, DO_SUBTRACT, DO_MULTIPLY, DO_DIVIDE, DO_REMAINDER, DO_NEGATE, DO_PLUS,
     DO_ABS, DO_CEILING, DO_FLOOR, DO_LENGTH, DO_COUNT, DO_VALUE, DO_KEYS, DO_FIRST, DO_LAST, DO_INDEX,
     DO_MIN, DO_MAX, DO_SUM, DO_AVERAGE, DO_DEVIATION, DO_CONCAT, DO_APPEND,
@@ -20,7 +20,8 @@ enum json_operator {
 struct json_expr {
     enum json_operator op;
     uint32_t operands, height;
-    struct json_expr *first, *next; /* Its first operand, and its parent's next one. */
+    /* This node's first operand, and the next operand of its parent. */
+    struct json_expr *first, *next;
     json_ref literal;
     struct json_segment *segments; /* The path of DO_ROOT and DO_CURRENT. */
 };
@@ -34,12 +35,13 @@ struct json_list {
 struct json_search {
     json_ref root;
     struct arena *arena;
-    int64_t steps_left; /* It is negative once the search has failed. */
+    int64_t steps_left; /* Negative once the search has failed. */
     struct json_regex *regex;
     size_t bytes; /* The size of the lists and strings in the arena. */
     bool is_charged;
     struct work_memory memory;
-    /* Numbers such as max($[*].price), which are the same for each item of a filter. */
+    /* A cache of numeric subexpressions such as max($[*].price), which have the same value for
+     * every item that a filter tests. */
     uint32_t figures_count;
     struct {
         const struct json_expr *of;
@@ -61,7 +63,8 @@ struct json_walk {
 /* Returns false to stop the walk. */
 bool json__walk(const struct json_walk *w, const struct json_segment *s, json_ref v,
                 const struct json_trail *trail);
-/* An empty list is "nothing": no match, or operands that do not fit. */
+/* Evaluates an expression to a list of values. The list is empty if nothing matched or the operands
+ * were of the wrong kind. */
 struct json_list json__evaluate(struct json_search *s, const struct json_expr *e, json_ref current);
 bool json__holds(struct json_search *s, const struct json_expr *e, json_ref current);
 

@@ -1,4 +1,5 @@
-/* The parser of paths, by recursive descent. A name behind a dot may hold + - / %, so arithmetic needs spaces around it. */
+/* A recursive-descent parser for paths. A name after a dot may contain + - / %, so arithmetic
+ * operators need spaces around them. */
 #include "engines/json/path_priv.h"
 #include "engines/json/text.h"
 #include "shard/base/num.h"
@@ -10,7 +11,8 @@
 struct reader {
     const uint8_t *at, *end;
     struct arena *arena;
-    const char *expected; /* If it is set, parsing has failed at `failed_at`. */
+    /* If set, parsing has failed at `failed_at`, and this says what was expected there. */
+    const char *expected;
     const uint8_t *failed_at;
     uint32_t nesting, filters;
 };
@@ -47,7 +49,7 @@ static bool is_in_name(uint8_t c)
     return is_letter(c) || is_digit(c) || c >= 0x80 || (c != 0 && strchr("-+/%$^:#`;", c) != NULL);
 }
 
-/* Takes a mark that comes next, with nothing before it. */
+/* Consumes c if it is the very next character, without skipping white space. */
 static bool take_now(struct reader *r, char c)
 {
     if (r->at == r->end || *r->at != (uint8_t)c) return false;
@@ -68,7 +70,8 @@ static bool take(struct reader *r, const char *token)
 static struct bytes take_name(struct reader *r)
 {
     const uint8_t *first = r->at;
-    /* A tilde at the end asks for the keys. */
+    /* A trailing tilde is not part of the name: it is the operator that selects an object's
+     * keys. */
     while (r->at < r->end && (is_in_name(*r->at) || (*r->at == '~' && r->at > first &&
                                                      r->at + 1 < r->end && is_in_name(r->at[1]))))
         r->at++;
@@ -93,7 +96,8 @@ static size_t put_escape(struct reader *r, struct bytes raw, uint8_t **to)
     return 0;
 }
 
-/* Either kind of quotes. A literal may be a regular expression, so there \b and the escapes that JSON does not know stay as they are. */
+/* Reads a string in single or double quotes. A literal may be a regular expression, so in literals
+ * \b and non-JSON escapes are left undecoded. */
 static struct bytes take_quoted(struct reader *r, bool is_name)
 {
     uint8_t quote = *r->at++;
@@ -121,7 +125,8 @@ static struct bytes take_quoted(struct reader *r, bool is_name)
     return bytes_view(text, (size_t)(to - text));
 }
 
-/* Numbers too large for any array are as good as the largest. */
+/* Reads an index. A number too large for any array is clamped, which does not change what it
+ * selects. */
 static bool take_integer(struct reader *r, int64_t *out)
 {
     bool negative = peek(r) == '-' && r->at + 1 < r->end && is_digit(r->at[1]);
@@ -192,7 +197,7 @@ static struct json_segment *read_behind_dot(struct reader *r)
     return new_segment(r, (struct json_segment){.kind = SEGMENT_NAME, .name = name});
 }
 
-/* Stops before a method, which is a name that `(` follows. */
+/* Reads path segments, and stops before a method call (a name followed by `(`). */
 static struct json_segment *read_segments(struct reader *r)
 {
     struct json_segment *first = NULL, **link = &first;
@@ -227,7 +232,8 @@ static struct json_expr *new_expr(struct reader *r, enum json_operator op)
     return e;
 }
 
-/* Operands come in reverse. Returns e, or NULL if one of the two is missing. */
+/* Adds `operand` as the first operand of e, so callers add operands in reverse order. Returns e, or
+ * NULL if either is NULL. */
 static struct json_expr *prepend(struct reader *r, struct json_expr *e, struct json_expr *operand)
 {
     if (e == NULL || operand == NULL) return NULL;
@@ -238,8 +244,8 @@ static struct json_expr *prepend(struct reader *r, struct json_expr *e, struct j
     return e->height <= HEIGHT_MAX ? e : fail(r, "a shorter expression");
 }
 
-/* In a filter, a call that cannot have a value would silently match nothing, and its negation would
- * match everything. */
+/* Rejects function calls with wrong arguments inside a filter. Such a call would silently match
+ * nothing, and its negation would match everything. */
 static struct json_expr *check_call(struct reader *r, struct json_expr *e)
 {
     bool takes_two = e->op < DO_ADD || e->op == DO_INDEX;
@@ -403,7 +409,9 @@ static struct json_expr *read_level(struct reader *r, enum level level)
     struct json_expr *e = read_level(r, level + 1);
     while (e != NULL && take_operator(r, level, &op)) {
         struct json_expr *right = read_level(r, level + 1);
-        bool joins = level <= LEVEL_AND && e->op == op; /* Their operands may come in any order. */
+        /* A chain of && or of || becomes one node, since the order of their operands does not
+         * matter. */
+        bool joins = level <= LEVEL_AND && e->op == op;
         e = joins ? prepend(r, e, right) : prepend(r, prepend(r, new_expr(r, op), right), e);
     }
     return e;

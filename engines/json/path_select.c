@@ -1,9 +1,10 @@
-/* Following a path, depth first. Every visit costs a step, so that a path such as $..*..*..* cannot hold a shard for long. */
+/* Evaluates a path, depth first. Every visited value costs a step, so that a path such as
+ * $..*..*..* cannot block a shard for long. */
 #include "engines/json/path_priv.h"
 
 #define STEPS_MIN (4 << 20)
 #define STEPS_PER_BYTE 16
-#define FIND_STEPS 16 /* An element is found by its index. */
+#define FIND_STEPS 16 /* The cost in steps of finding an array element by its index. */
 
 bool json_segment_step(const struct json_segment *s, json_ref v, struct json_step *out)
 {
@@ -120,7 +121,8 @@ bool json_path_select_within(const struct json_path *path, json_ref root, struct
     return search.steps_left >= 0;
 }
 
-/* An index must decide alike on every copy, so the budget is not asked. */
+/* Memory is not charged to the work budget here, because a search index must get the same result on
+ * the primary and on every replica. */
 bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
                       struct json_meter *meter, json_found *found, void *ctx)
 {
@@ -129,7 +131,7 @@ bool json_path_select(const struct json_path *path, json_ref root, struct arena 
     if (meter->last != root)
         meter->used = (meter->used > 0 ? meter->used : 0) - json_path_steps_for(root);
     meter->last = root;
-    /* The cost of such a path does not grow with the document. */
+    /* The cost of a static path does not grow with the document, so it is not metered. */
     int64_t steps = path->is_static ? STEPS_MIN : STEPS_MIN - meter->used;
     bool whole = json_path_select_within(path, root, arena, &steps, NULL, found, ctx);
     if (!path->is_static) meter->used = STEPS_MIN - steps;

@@ -1,4 +1,4 @@
-/* Values as JSON text, with numbers in the shapes that Redis gives them: 2.0, 0.00001, 1e16, 1.5e-7. */
+/* Prints values as JSON text. Numbers are formatted as in Redis: 2.0, 0.00001, 1e16, 1.5e-7. */
 #include <math.h>
 
 #include "engines/json/text.h"

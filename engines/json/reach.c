@@ -1,5 +1,6 @@
-/* Which paths of a document a change can reach, so that an index reads only those again. Two paths are apart if they name different
- * members at the same level. Indexes of arrays keep nothing apart, because a change may shift them. */
+/* Decides which paths of a document a change can affect, so that a search index rereads only those.
+ * Two paths are *apart* if they name different members at the same level. Different array indexes
+ * do not count, because a change may shift elements. */
 #include "engines/json/edit.h"
 #include "engines/json/json.h"
 #include "engines/json/path.h"
@@ -40,7 +41,8 @@ static bool is_apart_from_place(const struct json_path *path, struct bytes place
     return false;
 }
 
-/* An effect of many edits is not worth a look for each path. */
+/* A larger effect is assumed to change every path, because comparing each of its edits with each
+ * path would cost too much. */
 #define EFFECT_BYTES_MAX 1024u
 
 bool json_change_spares(const struct exec *opener, const struct json_path *path)

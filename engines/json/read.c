@@ -6,13 +6,15 @@
 
 /* ---- JSON.GET and JSON.MGET */
 
-#define TEXT_PER_BYTE 6u /* A document gives no more text than that for each byte of its memory. */
+/* An upper bound on the bytes of JSON text for each byte of a document's memory. */
+#define TEXT_PER_BYTE 6u
 
 struct printing {
     struct exec *x;
     struct buf text;
     const struct json_layout *layout;
-    /* Text beyond one whole document counts as work, which the command must be granted. */
+    /* The text size allowed so far. Output beyond the size of the whole document is charged to the
+     * work budget. */
     size_t allowed;
     uint32_t level, count;
     bool is_list, failed, is_refused;
@@ -73,7 +75,8 @@ struct get {
     uint32_t *paths, count; /* The indexes in argv of the distinct paths. */
 };
 
-/* Behind a path, as the last word or before a path, FORMAT is itself the legacy path of a member. */
+/* Returns true if argv[i] starts the FORMAT option. Without a format name after it, FORMAT is read
+ * as a legacy path to a member of that name. */
 static bool is_format_option(const struct exec *x, const struct get *g, uint32_t i)
 {
     return bytes_is(x->argv[i], "FORMAT") && i + 1 < x->argc &&
@@ -112,7 +115,8 @@ static bool read_get_options(struct exec *x, struct get *g)
 
 static bool reply_fits(const struct json_call *c);
 
-/* A list of matches for each path. All are selected first, since any may fail. */
+/* Replies with a list of matches for each path. All paths are evaluated before the reply begins,
+ * because any of them may fail. */
 static void reply_expanded(const struct json_call *first, const struct get *g)
 {
     struct exec *x = first->x;
@@ -141,7 +145,8 @@ static void reply_expanded(const struct json_call *first, const struct get *g)
     }
 }
 
-/* An object with a member for each path. If one of them begins with `$`, all give arrays. */
+/* Prints an object with one member for each path. If any path begins with `$`, every member is an
+ * array of matches. */
 static bool print_paths(struct json_call *c, const struct get *g, struct printing *p)
 {
     struct exec *x = c->x;
@@ -227,7 +232,7 @@ void json__run_mget(struct exec *x)
     buf_free(&p.text);
 }
 
-/* ---- an answer for each match */
+/* ---- Commands that reply with one result for each match. */
 
 #define ANY_KIND ((enum json_kind)(KIND_OBJECT + 1))
 
@@ -235,7 +240,8 @@ struct question {
     enum json_kind kind;
     void (*answer)(struct exec *x, json_ref v, const void *arg);
     const void *arg;
-    bool no_match_is_null; /* This applies to a legacy path. */
+    /* If a legacy path matches nothing, reply with null instead of an error. */
+    bool no_match_is_null;
 };
 
 static void answer_matches(const struct json_call *c, const struct question *q)

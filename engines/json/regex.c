@@ -15,11 +15,11 @@ struct json_regex {
     struct json_regex *next;
     struct buf pattern;
     bool whole;
-    pcre2_code *code; /* It is NULL if the pattern is invalid. */
+    pcre2_code *code; /* NULL if the pattern is invalid. */
     pcre2_match_context *matching;
     pcre2_match_data *data;
     struct json_search *search;
-    size_t position; /* The offset up to which work was counted. */
+    size_t position; /* The offset in the text up to which steps have been charged. */
 };
 
 static int count_work(pcre2_callout_block *at, void *arg)
@@ -84,8 +84,10 @@ bool json__regex_matches(struct json_search *s, struct bytes text, struct bytes 
     if (r == NULL) r = s->regex = compile(s, pattern, whole);
     if (r->code == NULL) return false;
     r->position = 0;
-    uint32_t options = utf8_is_valid(text) ? PCRE2_NO_UTF_CHECK : 0; /* PCRE2's check is slow. */
+    /* PCRE2's own UTF-8 check is slow, so skip it for valid text. */
+    uint32_t options = utf8_is_valid(text) ? PCRE2_NO_UTF_CHECK : 0;
     int rc = pcre2_match(r->code, text.data, text.len, 0, options, r->data, r->matching);
-    if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) s->steps_left = -1; /* The match has hit a limit. */
+    /* PCRE2 hit one of its own limits. */
+    if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) s->steps_left = -1;
     return rc >= 0;
 }

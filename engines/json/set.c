@@ -1,4 +1,4 @@
-/* The commands that put whole values in place or take them away: JSON.SET, JSON.MSET, JSON.MERGE and JSON.DEL. */
+/* The commands that store or delete whole values: JSON.SET, JSON.MSET, JSON.MERGE and JSON.DEL. */
 #include <math.h>
 
 #include "engines/json/call.h"
@@ -10,7 +10,7 @@
 
 struct precision {
     const char *name;
-    /* The bits of the significand, and the exponent of its last bit in the smallest numbers. */
+    /* The number of significand bits, and the exponent of the smallest subnormal number. */
     int bits, least_exponent;
     double largest;
 };
@@ -62,7 +62,7 @@ static bool round_arrays(struct exec *x, struct json_parsed *parsed, const struc
     return fits;
 }
 
-/* ---- a place that is not there yet */
+/* ---- Creating a location that does not exist yet. */
 
 /* Appends the value, nested in objects with the names of these segments. */
 static void add_nested(struct buf *out, const struct json_segment *s, json_ref v)
@@ -86,7 +86,8 @@ static bool add_new_place(struct json_call *c, const struct json_parsed *parsed,
     uint32_t depth = parsed->depth;
     bool only_names = true, ends_with_index = false, fits = true, ok = true;
     struct json_step step;
-    /* A file does not tell whether its writer kept a document that JSON.DEL has emptied, until it goes on from there. */
+    /* In commands imported from Redis, a missing key may be a document that JSON.DEL emptied: Moon
+     * deleted it, but the source kept it. So create the parents. */
     makes_parents |= c->root == NULL && exec_is_foreign(c->x);
     if (c->root == NULL && s != NULL && !makes_parents) return json__refuse(c->x, ERR_NOT_AT_ROOT);
     if (!c->path.is_static) return json__refuse(c->x, "ERR wrong static path");
@@ -118,7 +119,7 @@ static bool add_new_place(struct json_call *c, const struct json_parsed *parsed,
 struct set_options {
     bool if_missing, if_present, makes_parents;
     const struct precision *precision;
-    int64_t expire_ms; /* If it is 0, the key keeps its TTL. */
+    int64_t expire_ms; /* 0 keeps the key's TTL. */
 };
 
 static bool read_time(struct exec *x, uint32_t i, struct set_options *o)
@@ -197,7 +198,8 @@ void json__run_set(struct exec *x)
     }
 }
 
-/* Tries each triple on its key as it is now, and makes room in the WAL for all of them. */
+/* Dry-runs each key/path/value triple of JSON.MSET on the unchanged key, and reserves WAL space for
+ * all of them. */
 static bool check_triples(struct exec *x, struct json_parsed *parsed)
 {
     static const struct set_options plain;
@@ -216,7 +218,8 @@ static bool check_triples(struct exec *x, struct json_parsed *parsed)
     return true;
 }
 
-/* A triple whose path names one place is cheap. Any other may walk through its document. */
+/* Charges JSON.MSET for keys that it names repeatedly. Triples with a static path are cheap and are
+ * not charged; any other may walk its whole document. */
 static bool afford_triples(struct exec *x)
 {
     struct bytes *keys = arena_alloc(x->scratch, x->argc / 3 * sizeof *keys);
@@ -229,7 +232,8 @@ static bool afford_triples(struct exec *x)
     return exec_afford_repeats(x, keys, count, exec_cost_of_key, NULL);
 }
 
-/* A path whose parent is missing before the command, or after an earlier triple, is passed over. The reply is null then. */
+/* A triple is skipped if its path's parent is missing, either before the command or after an
+ * earlier triple. The reply is then null. */
 void json__run_mset(struct exec *x)
 {
     static const struct set_options plain;
@@ -242,7 +246,7 @@ void json__run_mset(struct exec *x)
     }
     struct json_parsed *parsed = arena_alloc(x->scratch, x->argc / 3 * sizeof *parsed);
     if (!afford_triples(x) || !check_triples(x, parsed)) return;
-    exec_meter_end(); /* The same work is done again. */
+    exec_meter_end(); /* The dry run has been metered, and the loop below repeats the same work. */
     exec_log_group_begin(x);
     for (uint32_t i = 1; ok && i < x->argc; i += 3, parsed++) {
         x->reply = &muted;
@@ -301,7 +305,8 @@ static bool add_merge(struct json_call *c, struct buf *place, json_ref target, j
     return ok;
 }
 
-/* Returns true if the patch leaves the value at this place below its target alone. */
+/* Returns true if the merge patch does not touch the value at `place`, which is relative to the
+ * patch's target. */
 static bool spares(json_ref patch, struct bytes place)
 {
     while (place.len > 0 && json_kind(patch) == KIND_OBJECT) {

@@ -6,16 +6,17 @@
 #include "shard/base/arena.h"
 
 struct json_parsed {
-    json_ref value; /* It is in the arena, or NULL after an error. */
+    json_ref value; /* Allocated in the arena. NULL after an error. */
     uint32_t depth;
     size_t used;       /* The bytes of the text that were read. */
-    const char *error; /* The message without a position. It may be json_no_memory. */
+    const char *error; /* The error message, without a position. It may be json_no_memory. */
 };
 extern const char json_no_memory[];
 
-/* Of two members with one name, the first keeps its place and gets the value of the last. */
+/* Parses a complete JSON text. If a member name occurs twice, the member keeps its first position
+ * and gets the last value. */
 struct json_parsed json_parse(struct bytes text, struct arena *arena);
-/* The same for a value that something else follows. */
+/* Like json_parse(), but other text may follow the value. */
 struct json_parsed json_parse_first(struct bytes text, struct arena *arena);
 /* Decodes the escape that begins with the backslash at *at, and advances both pointers. Returns false if JSON has no such escape. */
 MUST_CHECK bool json_unescape(const uint8_t **at, const uint8_t *end, uint8_t **to);
@@ -24,7 +25,8 @@ void json_say_error(struct buf *out, struct bytes text, const struct json_parsed
 
 struct json_layout {
     struct bytes indent, newline, space;
-    /* White space can be any multiple of the value, so it is asked whether the text may grow to so many bytes. It may be NULL. */
+    /* Called to ask whether the output may grow to `bytes`, because indentation can make it
+     * arbitrarily larger than the value. May be NULL. */
     bool (*may_grow)(void *ctx, size_t bytes);
     void *ctx;
 };
@@ -33,14 +35,14 @@ struct json_layout {
 #define JSON_TEXT_MAX (UINT64_C(2) << 30)
 MUST_CHECK bool json_print(struct buf *out, json_ref v, const struct json_layout *layout,
                            uint32_t level);
-/* Begins a line of that level. */
+/* Prints a newline and the indentation for `level`. */
 MUST_CHECK bool json_print_break(struct buf *out, const struct json_layout *layout, uint32_t level);
 MUST_CHECK bool json_print_string(struct buf *out, struct bytes text);
 #define JSON_NUMBER_TEXT_MAX 40u
 size_t json_format_number(char out[static JSON_NUMBER_TEXT_MAX], json_ref number);
 
-/* Returns a bit for each byte of the word that a string must escape. Only the lowest bit is
- * reliable. */
+/* Tests eight bytes at once, and returns a flag bit in each byte that a JSON string must escape.
+ * Only the lowest flag is reliable. */
 HOT_INLINE uint64_t json_special_bytes(uint64_t word)
 {
     const uint64_t ones = UINT64_C(0x0101010101010101);

@@ -10,7 +10,7 @@ struct json_node {
     uint32_t references;
     uint32_t size, used; /* The size of the allocation, and the bytes of `data` in use. */
     uint16_t count;      /* The number of items or children. */
-    uint8_t height;      /* It is 0 for a leaf. */
+    uint8_t height;      /* 0 for a leaf. */
     uint8_t kind;
     _Alignas(8) uint8_t data[];
 };
@@ -145,7 +145,7 @@ static struct json_node *new_node(uint8_t kind, uint8_t height, struct bytes dat
     return n;
 }
 
-/* Counts what is below a node. */
+/* Returns the subtree at n, with its item count and memory. */
 static struct json_tree tree_of(struct json_node *n)
 {
     struct json_tree t = {n, n->height == 0 ? n->count : 0, n->size};
@@ -182,7 +182,8 @@ static struct json_node *splice(struct json_node *n, size_t at, size_t old_len, 
     return n;
 }
 
-/* Keeps so many items or children, and returns a node with the others. */
+/* Splits a node. It keeps the first `keep` items or children, and the rest are returned in a new
+ * node. */
 static struct json_tree split(struct json_tree *t, uint32_t keep)
 {
     struct json_node *n = t->root;
@@ -248,11 +249,12 @@ struct change {
     /* The most items to remove. Afterwards it is the number removed, at most one leaf's. */
     uint32_t removes;
     bool releases;
-    struct bytes item;     /* The item that replaces them, or nothing. */
-    struct json_tree leaf; /* Alternatively, this leaf is appended. */
+    struct bytes item;     /* The item to insert in place of the removed ones, or empty. */
+    struct json_tree leaf; /* If set, this whole leaf is appended instead. */
 };
 
-/* These return a new right neighbour of the node, if it has got one. A node that grows at its end stays full. */
+/* The change_*() functions return the node's new right sibling if the node was split. A node that
+ * grows at its end is split there, so that it stays full. */
 static struct json_tree change_leaf(struct json_tree *t, uint32_t rank, struct change *c)
 {
     struct json_node *n = own(t);

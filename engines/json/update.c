@@ -1,13 +1,13 @@
-/* The commands that change values of one kind where they are: numbers, booleans, strings and arrays. All matches are changed,
- * also those of a legacy path, which gets the answer of the last one. */
+/* The commands that update numbers, booleans, strings and arrays in place. They change all matches,
+ * even for a legacy path, which replies only with the result of the last match. */
 #include <math.h>
 
 #include "engines/json/call.h"
 #include "shard/exec/foreign.h"
 
 struct update {
-    /* Sets the edit and the answer of a match, or leaves one of another kind alone. Returns false
-     * after an error reply. */
+    /* Sets the edit and the reply value of one match. A match of the wrong JSON type is left
+     * unchanged. Returns false after an error reply. */
     bool (*plan)(struct json_call *c, struct json_match *m, const struct update *u);
     const char *event;
     const char *ending; /* The end of the error for a legacy path that finds nothing to change. */
@@ -18,7 +18,8 @@ struct update {
 
 static bool plan_insert(struct json_call *c, struct json_match *m, const struct update *u);
 
-/* The writer of a foreign log has changed this key, so it had kept the array that JSON.DEL emptied. */
+/* Recreates a missing key when a command imported from Redis inserts into its root array. JSON.DEL
+ * had emptied the array: Moon deleted the key, but the source kept it. */
 static bool refill(struct json_call *c, const struct update *u, const struct json_match **last_out)
 {
     if (u->plan != plan_insert || c->path.first != NULL || !exec_is_foreign(c->x))
@@ -32,7 +33,7 @@ static bool refill(struct json_call *c, const struct update *u, const struct jso
            json__commit(c, u->event, 0);
 }
 
-/* Returns the last match that has an answer in *last_out. */
+/* Runs the update on all matches. *last_out is the last match that produced a reply value. */
 static bool apply(struct json_call *c, const struct update *u, const struct json_match **last_out)
 {
     *last_out = NULL;
@@ -142,7 +143,7 @@ static bool power_overflows(int64_t base, int64_t exponent, int64_t *out)
     return false;
 }
 
-/* Takes integers up to 2^64 - 1 too. */
+/* Like json_integer_of(), but also accepts unsigned integers up to 2^64 - 1. */
 static bool wide_integer_of(json_ref v, __int128 *out)
 {
     int64_t integer;
@@ -151,7 +152,7 @@ static bool wide_integer_of(json_ref v, __int128 *out)
     return is_signed || *v == TAG_UNSIGNED;
 }
 
-/* One of the two is above the largest signed integer. */
+/* Adds or multiplies in 128 bits, for when a or b is above INT64_MAX. */
 static bool plan_wide(struct json_call *c, struct json_match *m, __int128 a, __int128 b, bool adds)
 {
     __int128 whole;
@@ -326,7 +327,8 @@ static uint32_t clamp(int64_t index, int64_t count)
     return (uint32_t)(index < 0 ? 0 : index < count ? index : count - 1);
 }
 
-/* Answers are flat, so no real answer begins with this byte. */
+/* A sentinel result for "nothing was popped". Real results are flat values, which never begin with
+ * this tag. */
 static const uint8_t nothing_popped[] = {TAG_LARGE_ARRAY};
 
 static bool plan_pop(struct json_call *c, struct json_match *m, const struct update *u)
@@ -348,7 +350,7 @@ static bool plan_pop(struct json_call *c, struct json_match *m, const struct upd
     return true;
 }
 
-/* A lone FORMAT is a legacy path. */
+/* FORMAT without a further argument is a legacy path, not the option. */
 static enum json_format format_of_pop(const struct exec *x)
 {
     return x->argc > 3 && bytes_is(x->argv[2], "FORMAT") ? json__format_of(x->argv[3])

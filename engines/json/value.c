@@ -83,7 +83,8 @@ int64_t json_decimal(json_ref v, int *power_out)
     return take_zigzag(v + 2);
 }
 
-/* These powers are exact, so the result is rounded once. */
+/* Returns v * 10^power. Powers of ten up to 1e22 are exact in a double, so the result is rounded
+ * only once. */
 double json_scale(double v, int power)
 {
     static const double tens[] = {1e0,  1e1,  1e2,  1e3,  1e4,  1e5,  1e6,  1e7,
@@ -198,7 +199,7 @@ json_ref json_member(json_ref object, struct bytes name, uint32_t *rank_out)
 
 /* ---- Comparing values. */
 
-/* A long double holds every integer of 64 bits. */
+/* Returns the number as a long double, which represents every 64-bit integer exactly. */
 static long double exactly(json_ref v)
 {
     int64_t integer;
@@ -368,7 +369,7 @@ bool json_repeats_names(const uint8_t *members, uint32_t count)
 {
     if (count <= FEW_NAMES) return few_repeat(members, count);
     size_t size = 2 * (size_t)count;
-    /* Each place holds an offset plus one. */
+    /* A hash table of the names. Each entry is a member's offset plus one; 0 is an empty entry. */
     uint32_t *places = mem_zalloc(MEM_EXEC, size * sizeof *places);
     const uint8_t *at = members;
     bool repeats = false;
@@ -386,7 +387,8 @@ bool json_repeats_names(const uint8_t *members, uint32_t count)
     return repeats;
 }
 
-/* These return the first byte after what they checked, or NULL. */
+/* The check_*() functions return a pointer past the bytes that they validated, or NULL if those are
+ * malformed. */
 static const uint8_t *check_value(const uint8_t *at, const uint8_t *end, uint32_t depth);
 
 static const uint8_t *check_text(const uint8_t *at, const uint8_t *end, uint64_t len)

@@ -1,8 +1,10 @@
-/* engines/json/value.h: a JSON value as bytes, and how it is read. Any thread may read a value that nobody changes.
+/* engines/json/value.h: the binary encoding of a JSON value, and functions that read it. Any thread
+ * may read a value while no thread changes it.
  *
- * A value is a tag and what follows it (docs/internals/formats/engine-values.md). A *flat* value has all of its content in place:
- * the parser makes such values, and the WAL holds them. In a document, a string or container of more than JSON_PACKED_MAX bytes
- * is *large*: its tag is followed by the root of a tree (tree.h). A flat value never holds a large one. */
+ * A value is a tag and a payload (docs/internals/formats/engine-values.md). A *flat* value has all
+ * of its content inline: the parser makes such values, and the WAL holds them. In a document, a
+ * string or container of more than JSON_PACKED_MAX bytes is *large*: its tag is followed by the
+ * root of a tree (tree.h). A flat value never contains a large one. */
 #ifndef MOON_JSON_VALUE_H
 #define MOON_JSON_VALUE_H
 
@@ -11,13 +13,15 @@
 
 #define JSON_DEPTH_MAX 128u
 #define JSON_PACKED_MAX 1024u
-#define JSON_BYTES_MAX (512u << 20) /* This limits a document in memory, and a text. */
+/* The maximum size of a document in memory, and of a JSON text. */
+#define JSON_BYTES_MAX (512u << 20)
 
-/* Points at a value's tag, and is borrowed until the document changes. */
+/* Points at a value's tag. Valid until the document changes. */
 typedef const uint8_t *json_ref;
 
 enum json_tag {
-    /* Lower tags are strings of that length. From here on, tags are the integers 0 to 127. */
+    /* A tag below TAG_SMALL is the length of a short string. The 128 tags from TAG_SMALL on are the
+     * integers 0 to 127. */
     TAG_SMALL = 0x40,
     TAG_NULL = 0xc0,
     TAG_FALSE,
@@ -28,8 +32,9 @@ enum json_tag {
     TAG_FLOAT,
     TAG_DOUBLE,
     TAG_STRING, /* A varint length and the bytes follow. */
-    TAG_ARRAY,  /* The size after this varint, a varint count, and the elements follow. */
-    TAG_OBJECT, /* The same, with a name (varint length, bytes) before each value. */
+    /* Followed by a varint with the remaining size, a varint count, and the elements. */
+    TAG_ARRAY,
+    TAG_OBJECT, /* Like TAG_ARRAY, with a name (varint length, bytes) before each value. */
     TAG_LARGE_STRING,
     TAG_LARGE_ARRAY,
     TAG_LARGE_OBJECT,
@@ -48,15 +53,16 @@ enum json_kind {
 };
 
 struct json_tree {
-    struct json_node *root; /* It is NULL if the tree is empty. */
+    struct json_node *root; /* NULL if the tree is empty. */
     uint32_t count;         /* The number of items, or of a string's bytes. */
     uint32_t bytes;         /* The memory of all its nodes. */
 };
-/* What follows TAG_LARGE_OBJECT. The other large values have only `items`. */
+/* The payload of TAG_LARGE_OBJECT. Large arrays and strings have only `items`. */
 struct json_large {
     struct json_tree items;
-    struct json_tree names; /* Finds members by name. It is empty while they are few. */
-    uint64_t next_serial;   /* Members are numbered in their order. */
+    /* The index of members by name. Empty while the object has few members. */
+    struct json_tree names;
+    uint64_t next_serial; /* The serial for the next new member. Serials rise in member order. */
 };
 
 HOT_INLINE uint64_t json_varint(const uint8_t **at)
@@ -114,7 +120,7 @@ static inline bool json_is_large(json_ref v)
 }
 const char *json_kind_name(enum json_kind kind);
 struct json_large json_large_of(json_ref v);
-/* Returns a value's memory, in place and in trees. Its flat form is never longer. */
+/* Returns the memory that a value takes, inline and in trees. Its flat form is never larger. */
 size_t json_memory(json_ref v);
 
 bool json_integer_of(json_ref v,
@@ -127,7 +133,8 @@ uint32_t json_count(json_ref container);
 json_ref json_element(json_ref array, uint32_t index); /* The index must exist. */
 /* Returns NULL if the object has no such member. rank_out may be NULL. */
 json_ref json_member(json_ref object, struct bytes name, uint32_t *rank_out);
-/* These three are for requests and answers of unknown shape: `v` may be NULL or of any kind. */
+/* json_is() and the two functions after it are for JSON of unknown shape: `v` may be NULL or of any
+ * kind. */
 static inline bool json_is(json_ref v, enum json_kind kind)
 {
     return v != NULL && json_kind(v) == kind;
@@ -140,7 +147,7 @@ static inline struct bytes json_text_or(json_ref v, const char *preset)
 {
     return json_is(v, KIND_STRING) ? json_string_of(v) : bytes_of(preset);
 }
-/* Returns an item of json_large.names. */
+/* Returns a member's entry for the name index (json_large.names). */
 uint64_t json_name_key(struct bytes name, uint64_t serial);
 
 struct json_iter {
@@ -175,7 +182,7 @@ uint32_t json_depth(json_ref v); /* Returns 0 for a value that is not a containe
 
 /* ---- Writing flat values. Each function returns the first byte after what it wrote. */
 
-#define JSON_HEAD_MAX 16u /* This is enough for a number, or for the head of any other value. */
+#define JSON_HEAD_MAX 16u /* Enough bytes for a number, or for the header of any other value. */
 uint8_t *json_put_integer(uint8_t *to, int64_t v);
 uint8_t *json_put_double(uint8_t *to, double v); /* The number must be finite. */
 uint8_t *json_put_decimal(uint8_t *to, int64_t digits, int power);
@@ -185,18 +192,18 @@ uint8_t *json_put_string_head(uint8_t *to, size_t len);
 uint8_t *json_put_container_head(uint8_t *to, uint8_t tag, size_t content_bytes, uint32_t count);
 
 void json_add_name(struct buf *out, struct bytes name);
-/* The content of a container is appended between these two. */
+/* To build a container, call json_open(), append its content, and call json_close(). */
 size_t json_open(struct buf *out);
 void json_close(struct buf *out, size_t opened, uint8_t tag, uint32_t count);
 void json_flatten(struct buf *out, json_ref v);
 
 /* Returns true if a name occurs twice among these consecutive members. */
 bool json_repeats_names(const uint8_t *members, uint32_t count);
-/* Takes a flat value of at most that depth from the front of untrusted bytes. Returns NULL if there
- * is none. */
+/* Validates and consumes one flat value, nested at most depth_max deep, from untrusted bytes.
+ * Returns NULL if the bytes do not begin with such a value. */
 json_ref json_take_checked(struct bytes *in, uint32_t depth_max);
-/* Call it before work that allocates about this much in small blocks, since those allocations
- * cannot fail. */
+/* Returns true if about this much memory is available. Call it before work that allocates many
+ * small blocks, because those allocations have no way to fail. */
 bool json_can_allocate(size_t bytes);
 
 #endif

@@ -122,7 +122,8 @@ static bool word_all(struct wording *w, struct bytes effect, op_wording *word, b
     return true;
 }
 
-/* The first round only checks, because either all operations are translated or none. */
+/* Makes two passes, of which the first only checks, because either all operations are translated or
+ * none. */
 bool ops_as_commands(struct bytes effect, struct engine_commands *to, op_wording *word)
 {
     struct wording *w = mem_alloc(MEM_EXEC, sizeof *w);

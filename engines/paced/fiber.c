@@ -18,7 +18,8 @@
 #define ARRIVED(...) ((void)0)
 #endif
 
-/* ThreadSanitizer keeps a call stack for each fiber, so that one can go on in another thread. */
+/* ThreadSanitizer must keep a call stack for each fiber, because a fiber may be resumed on another
+ * thread. */
 #ifdef __SANITIZE_THREAD__
 #include <sanitizer/tsan_interface.h>
 #define TSAN(statement) statement
@@ -29,8 +30,9 @@
 /* With _FORTIFY_SOURCE, <setjmp.h> turns _longjmp() into a function that refuses to jump between stacks. */
 extern _Noreturn void jump_to_stack(jmp_buf place, int value) __asm__("_longjmp");
 
-/* Address space, of which a usual query touches a few pages. PLAN_OPERATORS_MAX operators with an expression of
- * CYPHER_HEIGHT_MAX on top fit several times. */
+/* The stack is only reserved address space; a typical query touches a few pages. It is several
+ * times what the worst case needs: PLAN_OPERATORS_MAX nested operators plus an expression of
+ * CYPHER_HEIGHT_MAX. */
 #define STACK_BYTES ((size_t)32 << 20)
 #define GUARD_BYTES ((size_t)64 << 10)
 

@@ -1,4 +1,5 @@
-/* engines/paced/fiber.h: a stack of its own for a function, which can then be left in the middle and resumed. */
+/* engines/paced/fiber.h: a fiber (coroutine) runs a function on its own stack, so that the function
+ * can be suspended and resumed. */
 #ifndef MOON_PACED_FIBER_H
 #define MOON_PACED_FIBER_H
 
@@ -6,9 +7,9 @@ struct fiber;
 
 /* `main` starts at the first resume and never returns. Returns NULL if memory runs out. */
 struct fiber *fiber_new(void (*main)(void *arg), void *arg);
-/* Whatever is on its stack is dropped. */
+/* Frees the fiber without unwinding its stack. */
 void fiber_free(struct fiber *f);
-/* Runs it until it calls fiber_suspend(). */
+/* Runs the fiber until it calls fiber_suspend(). */
 void fiber_resume(struct fiber *f);
 void fiber_suspend(struct fiber *f);
 

@@ -12,8 +12,8 @@
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 
-#define STEPS_AT_ONCE 64u        /* This many steps run between two reads of the clock. */
-#define DISCARD_STEP (64u << 10) /* A multiple of every size of pages. */
+#define STEPS_AT_ONCE 64u        /* pace() reads the clock once in this many calls. */
+#define DISCARD_STEP (64u << 10) /* A multiple of every supported page size. */
 #define DISCARDED_MIN (4u << 20)
 #define COPY_STEP 2048u
 #define COPIED_AT_ONCE (STEPS_AT_ONCE * COPY_STEP)
@@ -88,7 +88,7 @@ bool paced_run(struct paced *p, paced_work *work, void *arg, uint64_t until)
     return false;
 }
 
-/* ---- for a command */
+/* ---- Running paced work for a command. */
 
 struct job {
     struct paced paced;

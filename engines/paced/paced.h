@@ -1,5 +1,6 @@
-/* engines/paced/paced.h: a long computation that lets the event loop in. It runs on a fiber and calls pace() in its loops, which
- * suspends it when the slice is over. It may only touch memory that nobody else changes meanwhile, and always runs to its end. */
+/* engines/paced/paced.h: a long computation that yields to the event loop. It runs on a fiber and
+ * calls pace() in its loops, which suspends it when the slice is over. It may only touch memory
+ * that no other code changes meanwhile, and it always runs to its end. */
 #ifndef MOON_PACED_PACED_H
 #define MOON_PACED_PACED_H
 
@@ -25,17 +26,20 @@ static inline bool paced_is_running(const struct paced *p)
 }
 /* Reports one small step of work. Outside paced_run() it does nothing. */
 void pace(void);
-/* Gives the pages of a large block back in steps, which freeing it would do in one. What it holds is lost. */
+/* Returns a large block's pages to the system in steps, because freeing it would do that in one
+ * long call. The block's content is lost. */
 void paced_discard(void *block, size_t bytes);
 /* As mem_resize() to a larger size, but it copies a large block in steps. */
 void *paced_grow(enum mem_tag tag, void *block, size_t old_bytes, size_t new_bytes);
-/* Grows a large buffer that way if it lacks so much room. A small one is left to grow by itself. */
+/* Makes space for `more` bytes in a large buffer, using paced_grow(). Does nothing for a small
+ * buffer, which grows normally on append. */
 void paced_room(struct buf *b, size_t more);
-/* True if nobody wants the result any more. The work may then end early. */
+/* Returns true if the result is not needed any more. The work may then end early. */
 bool pace_is_cancelled(void);
 
-/* For a command that may use engine_ask(): runs `work`, in slices on one shard of this node if it is long, then `then`. By then
- * the client may have gone, as in an engine_join. */
+/* For commands that may use engine_ask(). Runs `work`, and then the callback `then`. Long work runs
+ * in slices on one shard of this node. As in an engine_join, the client may have disconnected
+ * before `then` is called. */
 typedef void paced_then(struct call *c, void *arg);
 void paced_call(struct call *c, bool is_long, paced_work *work, paced_then *then, void *arg);
 

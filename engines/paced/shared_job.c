@@ -9,24 +9,27 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
-/* A costly read that begins this soon after another one has waited for it. */
+/* A costly read that starts within this time after another ended is assumed to have been queued
+ * behind it. */
 #define BACK_TO_BACK_NS 20000u
-/* A shared job runs without interruption for so many slices. After that, it takes turns. */
+/* A shared job runs this many slices in a row. After that, it takes turns with the other jobs. */
 #define FIRST_SLICES 40u
 
 struct engine_state {
     struct engine_state *next;
     struct engine_host *host;
     const struct shard *shard;
-    bool helps;       /* It will look at the list again. This and `next` are under the lock. */
+    /* True if this shard will check the job list again. `helps` and `next` are protected by the
+     * lock. */
+    bool helps;
     uint32_t running; /* The number of shared jobs whose home is this shard. */
-    uint32_t shared;  /* Those of them that may move. */
+    uint32_t shared;  /* How many of the running jobs may move to another shard. */
     uint64_t costly_end_ticks;
 };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct engine_link jobs = {&jobs, &jobs};
-static struct engine_state *states; /* They are in the order of their shards. */
+static struct engine_state *states; /* The states of all shards, in shard order. */
 static uint32_t cpus;
 
 /* ---- The list. These functions need its lock. */
@@ -56,7 +59,8 @@ static void end(struct shared_job *e)
     e->home = NULL;
 }
 
-/* Threads beyond the number of CPUs share a CPU with one of the first. */
+/* Wakes one shard that is not helping yet. Shards whose index is not below the number of CPUs are
+ * never woken, because they share a CPU with a lower shard. */
 static void call_helper(const struct engine_state *home)
 {
     struct engine_state *s = states;
@@ -73,7 +77,8 @@ static bool may_run(const struct engine_state *s, const struct shared_job *e)
     return e->home == s || (e->may_move && e->home->shard->shared == s->shard->shared);
 }
 
-/* Returns a finished shared job of this shard, or else one to run a slice of, or NULL. */
+/* Returns a finished job whose home is this shard, or else a job that this shard can run a slice
+ * of, or NULL. */
 static struct shared_job *choose(const struct engine_state *s)
 {
     struct shared_job *chosen = NULL;
@@ -174,7 +179,7 @@ struct engine_state *shared_jobs__open(struct engine_host *host)
     return s;
 }
 
-/* The jobs that this shard has begun for others go back to them. */
+/* Hands any jobs that this shard was running for other shards back to their home shards. */
 void shared_jobs__close(struct engine_state *s)
 {
     struct engine_state **link = &states;

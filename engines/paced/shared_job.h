@@ -10,10 +10,10 @@ struct shard;
 struct shared_job { /* It starts zeroed, except for the two functions. */
     /* Runs one slice. Returns true to be called again. */
     bool (*step)(struct shared_job *e, uint32_t budget_us);
-    /* Is called on the home shard, after the last slice. */
+    /* Called on the home shard, after the last slice. */
     void (*done)(struct shared_job *e);
     struct engine_link link;
-    struct engine_state *home, *runner; /* `home` is NULL unless it is running. */
+    struct engine_state *home, *runner; /* `home` is NULL unless the job is running. */
     uint32_t slices;
     bool may_move, is_in_step, is_done;
 };
@@ -24,11 +24,13 @@ static inline bool shared_job_is_running(const struct shared_job *e)
 {
     return e->home != NULL;
 }
-/* Neither function is called afterwards. If another thread is in a slice of it, this waits for the end of that slice. */
+/* Cancels the job: neither `step` nor `done` is called afterwards. If another thread is running a
+ * slice of the job, waits until that slice ends. */
 void shared_job_cancel(struct shared_job *e);
 
-/* True if costly reads queue up on this shard and other cores could take some. Each such read that runs inside its command calls
- * shared_jobs_note_costly() at its end. */
+/* Returns true if costly reads are queueing on this shard and other cores could take some of them.
+ * To feed this estimate, a costly read that does not use a shared job calls
+ * shared_jobs_note_costly() when it ends. */
 bool shared_jobs_are_wanted(const struct shard *s);
 void shared_jobs_note_costly(const struct shard *s);
 

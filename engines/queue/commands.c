@@ -57,7 +57,8 @@ struct push_args {
     struct bytes dedup; /* The DEDUP id, or empty. */
 };
 
-/* Options are read from the end, each once: a message that ends in DELAY 0 DEDUP "" may have fields of any name. */
+/* Options are parsed from the end of the arguments, each at most once. So a client that ends the
+ * command with DELAY 0 DEDUP "" can use any field names, even DELAY and DEDUP. */
 static bool parse_push(struct exec *x, struct push_args *a)
 {
     *a = (struct push_args){.count = x->argc - 3};
@@ -138,7 +139,8 @@ bool queue_may_push(struct exec *x, uint32_t ahead)
     return false;
 }
 
-/* Inside a transaction the request never comes here: it is kept, and runs as PUSH at the commit. */
+/* Runs only outside a transaction. Inside one, MQ PUBLISH is buffered and runs as MQ PUSH at the
+ * commit. */
 static void run_publish(struct exec *x)
 {
     reply_error(x->reply, "ERR MQ PUBLISH requires an active transaction (use TXN BEGIN first)");
@@ -220,7 +222,8 @@ static void run_unknown(struct call *c)
 #define READS(more) .flags = CMD_READONLY | (more), .key_flags = KEY_RO | KEY_ACCESS, KEY_AT(2)
 #define WRITES(more, how) .flags = CMD_WRITE | (more), .key_flags = KEY_RW | (how), KEY_AT(2)
 #define EACH "O(log N) for each message"
-/* The frequent ones first: subcommands are searched in this order. node/queue/trigger.c adds TRIGGER and HELP. */
+/* Subcommands are searched in this order, so the frequent ones come first. node/queue/trigger.c
+ * adds TRIGGER and HELP. */
 static const struct cmd_spec subs[] = {
     {.name = "PUSH", .run = run_push, .arity = -5, WRITES(CMD_DENYOOM | CMD_FAST, KEY_INSERT), .tips = "nondeterministic_output", .preset = PRESET_DATA,
      .complexity = "O(log N)", .summary = "Adds a message to a queue.", .syntax = "key field value [field value ...] [DELAY milliseconds] [DEDUP id]"},

@@ -1,5 +1,6 @@
-/* Moves dead letters. Both keys are in one slot, where only one key can be open at a time. So a
- * move changes one after the other, in one record group, and the step that can fail comes first. */
+/* Moves messages between a queue and its dead-letter stream. Both keys are in one slot, where only
+ * one key can be open at a time. So a move changes the keys one after the other within one record
+ * group, and does the step that can fail first. */
 #include "engines/queue/dead_letters.h"
 
 #include "shard/base/scope.h"
@@ -7,11 +8,14 @@
 #include "shard/exec/log_stream.h"
 
 #define SUFFIX "::mq:dlq"
-#define MOVE_LOG_SLACK 512u /* This covers the heads of two WAL records, ids and small effects. */
+/* Extra WAL space for a move: the headers of two records, ids and small effects. */
+#define MOVE_LOG_SLACK 512u
 
 bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out)
 {
-    /* The prefix of a workspace stays in front. Without any hash tag it decides the slot too, so it is repeated in the braces. */
+    /* The stream's name must hash to the queue's slot. A workspace prefix stays in front of the
+     * name. If the key has no hash tag, that prefix affects the slot too, so it is repeated inside
+     * the braces. */
     struct bytes own = slot_has_tag(key) ? scope_strip(key) : key;
     bool braces = !slot_has_tag(own) && !slot_is_ruled(key);
     struct bytes suffix = braces ? BYTES_LIT("}" SUFFIX) : BYTES_LIT(SUFFIX);
@@ -77,7 +81,8 @@ void queue_delete_dead(struct exec *x, struct bytes key)
 
 /* ---- Moving messages to the stream. */
 
-/* The entry has the message's id, unless the stream is past that. */
+/* Appends a message to the dead-letter stream. The entry gets the message's id, unless the stream's
+ * last id is already past it. */
 static bool append(struct exec *x, struct db_key dead, const struct message *m)
 {
     struct bytes words = message_body(m);
@@ -126,7 +131,8 @@ bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, ui
 {
     struct reply *reply = x->reply, muted = {.muted = true};
     uint32_t moved = 0;
-    /* A second stream of that name would stop the move. The queue's timer does this afterwards. */
+    /* If the slot is migrating, the stream may be on the other node, and creating a second one here
+     * would stop the migration. The queue's timer moves the messages later. */
     if (may_be_elsewhere(x, key)) return false;
     x->reply = &muted;
     while (moved < max && move_first(x, key, q))
@@ -137,7 +143,8 @@ bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, ui
 
 /* ---- Moving entries back to the queue. */
 
-/* Returns NULL, or why the entry stays in the stream. */
+/* Moves one stream entry back to the queue. Returns NULL, or the reason why the entry stays in the
+ * stream. */
 static const char *replay_entry(struct exec *x, struct bytes key, struct db_key dead,
                                 struct stream_iter *it)
 {

@@ -1,16 +1,17 @@
-/* engines/queue/dead_letters.h: messages whose last lease has ended move to an ordinary stream in the slot of their queue. */
+/* engines/queue/dead_letters.h: dead letters. When a message's last allowed lease ends, the message
+ * moves to an ordinary stream in the same slot as its queue. */
 #ifndef MOON_QUEUE_DEAD_LETTERS_H
 #define MOON_QUEUE_DEAD_LETTERS_H
 
 #include "engines/queue/edit.h"
 
-/* Gives the stream's key, with its name in scratch memory. Returns false if no such name is in the
- * queue's slot. */
+/* Builds the key of the queue's dead-letter stream, in scratch memory. Returns false if no such
+ * name hashes to the queue's slot. */
 MUST_CHECK bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out);
 /* Returns NULL, or why a queue of this name could not move its dead letters. */
 const char *queue_dead_refusal(struct exec *x, struct bytes key);
-/* Returns false after a TRYAGAIN reply if the slot is moving key by key, since the stream may be on
- * the other node. */
+/* Replies TRYAGAIN and returns false if the slot is migrating key by key, because the dead-letter
+ * stream may then be on the other node. */
 MUST_CHECK bool queue_dead_are_here(struct exec *x, struct bytes key);
 uint64_t queue_dead_count(struct exec *x, struct bytes key);
 /* Moves up to `max` messages without a reply, and returns true if any moved. No key may be open.

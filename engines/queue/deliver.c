@@ -105,8 +105,8 @@ void queue_run_peek(struct exec *x)
 
 enum verb { ACK, NACK, EXTEND };
 struct receipt {
-    uint64_t id;       /* It is 0 if no message can have the given id. */
-    uint64_t delivery; /* It is 0 for a bare id, which means the newest delivery. */
+    uint64_t id;       /* 0 if no message can have the id that the client gave. */
+    uint64_t delivery; /* 0 if the client gave only an id, which means the newest delivery. */
 };
 
 static bool parse_receipt(struct bytes text, struct receipt *out)
@@ -129,7 +129,9 @@ static bool is_leased(const struct message *m)
     return m != NULL && (m->head.state == MESSAGE_LEASED || m->head.state == MESSAGE_LAST_LEASE);
 }
 
-/* A late ACK counts until the next delivery: the work is done, and refusing would only have it done twice. */
+/* Returns true if the receipt is stale. An ACK after the lease has expired is still accepted until
+ * the message is redelivered: the work is done, and refusing would only cause it to be done
+ * twice. */
 static bool has_lost_lease(const struct queue_edit *e, enum verb verb, struct receipt r)
 {
     if (e->q == NULL || (verb == ACK && r.delivery == 0)) return false;
@@ -166,7 +168,8 @@ static bool settle_one(struct queue_edit *e, enum verb verb, uint64_t id, int64_
     if (!is_leased(m)) return false;
     if (verb == ACK) return queue_change(e, QUEUE_REMOVE, &id);
     struct message_head head = m->head;
-    if (head.due_ms <= e->x->now_ms) return false; /* The message is named twice in one NACK. */
+    /* The lease has already ended: one NACK named this message twice. */
+    if (head.due_ms <= e->x->now_ms) return false;
     head.due_ms = e->x->now_ms + (verb == EXTEND && ms == 0 ? e->q->settings.lease_ms : ms);
     if (verb == NACK && head.state == MESSAGE_LAST_LEASE)
         head.due_ms = e->x->now_ms;
@@ -197,7 +200,8 @@ void queue_run_ack(struct exec *x)
     settle(x, ACK, x->argc, 0);
 }
 
-/* Returns the index at which the ids end, if this option may follow them. */
+/* Returns the argv index just past the list of ids, which may be followed by `option` and its
+ * value. */
 static uint32_t end_of_ids(const struct exec *x, const char *option)
 {
     return x->argc > 5 && bytes_is(x->argv[x->argc - 2], option) ? x->argc - 2 : x->argc;
@@ -218,6 +222,6 @@ void queue_run_extend(struct exec *x)
     struct bytes last = x->argv[x->argc - 1];
     uint32_t end = end_of_ids(x, lease.name);
     if (end == x->argc && end > 4 && num_parse_i64(last, &number))
-        end--; /* The time was given without the word LEASE. */
+        end--; /* The lease time was given without the LEASE keyword. */
     if (end == x->argc || queue_option_value(x, last, &lease)) settle(x, EXTEND, end, ms);
 }

@@ -1,6 +1,7 @@
 #include "engines/queue/edit.h"
 
-#define EFFECTS_FIRST_BYTES 256u /* With this size, most commands need only one allocation. */
+/* The initial size of the effect buffer. Most commands never need to grow it. */
+#define EFFECTS_FIRST_BYTES 256u
 
 bool queue_open(struct queue_edit *e, struct exec *x, struct bytes key)
 {

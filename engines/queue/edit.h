@@ -1,5 +1,5 @@
-/* engines/queue/edit.h: what the commands share. A command opens its queue, applies effects one by one, and closes it, which
- * logs them as one WAL record. */
+/* engines/queue/edit.h: code that the queue commands share. A command opens its queue, applies
+ * effects one by one, and closes the queue, which logs the effects as one WAL record. */
 #ifndef MOON_QUEUE_EDIT_H
 #define MOON_QUEUE_EDIT_H
 
@@ -15,7 +15,7 @@
 struct queue_edit {
     struct exec *x;
     struct engine_key key;
-    struct queue *q; /* It is NULL if the key is missing. */
+    struct queue *q; /* NULL if the key does not exist. */
     struct buf effects;
 };
 /* Returns false after an error reply, and then there is nothing to close. */
@@ -23,7 +23,8 @@ MUST_CHECK bool queue_open(struct queue_edit *e, struct exec *x, struct bytes ke
 MUST_CHECK bool queue_open_existing(struct queue_edit *e, struct exec *x, struct bytes key);
 /* Returns false if memory runs out. Only MOVE and REMEMBER allocate. */
 bool queue_change(struct queue_edit *e, enum queue_effect kind, const void *fixed);
-/* Applies a PUT or TRIGGER. Returns RC_CORRUPT if the words are too long. */
+/* Applies a PUT or TRIGGER effect, which carries a list of strings. Returns RC_CORRUPT if they are
+ * too long. */
 MUST_CHECK enum rc queue_change_words(struct queue_edit *e, enum queue_effect kind,
                                       const void *fixed, const struct bytes *words, uint32_t count);
 /* Adds a message, whose id is then q->last_id. Returns NULL, or an error. */
@@ -35,8 +36,8 @@ bool queue_close(struct queue_edit *e, const char *event);
 /* An option of a command. Its parser returns false after an error reply. */
 struct queue_option {
     const char *name;
-    int64_t *value;   /* It stays unchanged if the option is not given. */
-    int64_t min, max; /* If max is 0, the option is a single word that sets the value to 1. */
+    int64_t *value;   /* Left unchanged if the option is not given. */
+    int64_t min, max; /* If max is 0, the option is a flag without a value, and sets *value to 1. */
 };
 MUST_CHECK bool queue_option_value(struct exec *x, struct bytes text, const struct queue_option *o);
 MUST_CHECK bool queue_options(struct exec *x, uint32_t from, const struct queue_option *options,
@@ -46,7 +47,7 @@ MUST_CHECK bool queue_options(struct exec *x, uint32_t from, const struct queue_
  * replies with the error. */
 MUST_CHECK bool queue_may_push(struct exec *x, uint32_t ahead);
 
-/* deliver.c */
+/* Defined in deliver.c. */
 cmd_run queue_run_pop, queue_run_peek, queue_run_ack, queue_run_nack, queue_run_extend;
 
 #endif

@@ -1,6 +1,6 @@
-/* Every effect can be applied twice, because a replica that runs out of memory in the middle of
- * several applies them again. Those that `save` writes may come in any order, so a snapshot saves
- * an item early when a command is about to change it. */
+/* Queue effects are idempotent, because a replica that runs out of memory partway through a batch
+ * applies the whole batch again. The effects that `save` writes may come in any order, so a
+ * snapshot can save an item early, just before a command changes it. */
 #include "engines/queue/effects.h"
 
 #include "engines/cdc/json.h"
@@ -53,7 +53,7 @@ bool queue_effect_try_words(struct buf *out, const struct bytes *words, uint32_t
     size_t total = 0;
     for (uint32_t i = 0; i < count; i++)
         total += varint_len(words[i].len) + words[i].len;
-    /* With room for the small effects that follow a PUT. */
+    /* Also reserve space for the small effects that follow a PUT. */
     if (!buf_try_room(out, total + (size_t)2 * QUEUE_EFFECT_BYTES)) return false;
     add_length(out, total);
     for (uint32_t i = 0; i < count; i++)
@@ -78,7 +78,8 @@ static void add_message(struct buf *out, const struct message *m)
     add_word(out, message_body(m));
 }
 
-/* Returns true once for each item that the running snapshot needs. */
+/* Returns true if the running snapshot still needs the item that has this stamp, and stamps the
+ * item as saved. */
 static bool take_for_snapshot(const struct queue *q, uint32_t *snapshot)
 {
     if (!q->frozen || *snapshot == q->snapshot) return false;
@@ -175,7 +176,7 @@ static bool take_effect(struct bytes *in, struct effect *e)
     return (e->kind != QUEUE_PUT && e->kind != QUEUE_TRIGGER) || queue_words_next(in, &e->words);
 }
 
-/* ---- for consumers of changes. What only the queue itself needs, such as DEDUP ids, is left out. */
+/* ---- Effects as CDC events. Internal bookkeeping, such as DEDUP ids, is left out. */
 
 static void begin_json(struct buf *out, const char *what, uint64_t id)
 {
@@ -228,7 +229,7 @@ bool queue_as_json(struct bytes effects, struct buf *out)
     return true;
 }
 
-/* ---- applying. The bytes may be a client's (RESTORE). */
+/* ---- Applying effects. The bytes are untrusted: a client can send them with RESTORE. */
 
 static bool is_span(int64_t ms)
 {

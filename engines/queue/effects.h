@@ -1,31 +1,33 @@
-/* engines/queue/effects.h: changes of a queue as bytes (docs/internals/formats/queue.md). */
+/* engines/queue/effects.h: the encoding of a queue's effects (docs/internals/formats/queue.md). */
 #ifndef MOON_QUEUE_EFFECTS_H
 #define MOON_QUEUE_EFFECTS_H
 
 #include "engines/queue/queue.h"
 
-/* The kind of an effect is one byte, followed by what its comment says. These numbers are logged,
- * so they must never change. */
+/* An effect is one kind byte, followed by the payload that is listed beside each kind. These
+ * numbers are stored in the WAL, so they must never change. */
 enum queue_effect {
-    QUEUE_PUT = 1,     /* struct message_head, words */
+    QUEUE_PUT = 1,     /* struct message_head, then the fields and values as a string list */
     QUEUE_MOVE,        /* struct message_head */
-    QUEUE_REMOVE,      /* id */
+    QUEUE_REMOVE,      /* the message id */
     QUEUE_REMEMBER,    /* struct dedup_head */
-    QUEUE_FORGET,      /* id */
+    QUEUE_FORGET,      /* the id of the message that the DEDUP entry names */
     QUEUE_SETTINGS,    /* struct queue_settings */
-    QUEUE_LAST_ID,     /* id */
-    QUEUE_TRIGGER,     /* debounce ms, words */
-    QUEUE_TRIGGER_DUE, /* ms */
+    QUEUE_LAST_ID,     /* the last id that the queue has assigned */
+    QUEUE_TRIGGER,     /* the debounce time in ms, then the trigger as a string list */
+    QUEUE_TRIGGER_DUE, /* the time in ms at which the trigger is due */
 };
-#define QUEUE_EFFECT_BYTES 32u /* The largest size of an effect on a message, without its words. */
+/* The largest size of an effect on a message, not counting the message's fields and values. */
+#define QUEUE_EFFECT_BYTES 32u
 
 /* Appends the kind and its fixed part. */
 void queue_effect(struct buf *out, enum queue_effect kind, const void *fixed);
-/* Appends words: consecutive strings, each after its length, and all after their total length.
+/* Appends a string list ("words"): the total length, then each string preceded by its own length.
  * Returns false if memory runs out. */
 MUST_CHECK bool queue_effect_try_words(struct buf *out, const struct bytes *words, uint32_t count);
 bool queue_words_next(struct bytes *words, struct bytes *word_out);
-uint32_t queue_words_count(struct bytes words); /* Returns 0 if the words are malformed. */
+/* Returns the number of strings in a string list, or 0 if it is malformed. */
+uint32_t queue_words_count(struct bytes words);
 
 /* These are hooks of queue_type. */
 enum rc queue_apply(struct engine_value *v, struct bytes effects);

@@ -30,7 +30,8 @@ void *queue_item_from(const struct idtree *by_id, uint64_t id)
 struct message *queue_find(const struct queue *q, uint64_t id)
 {
     if (id > q->last_id) return NULL;
-    struct message *m = queue_first(&q->fresh); /* POP mostly leases this message. */
+    /* Fast path: POP usually leases the first fresh message. */
+    struct message *m = queue_first(&q->fresh);
     if (m != NULL && m->head.id == id) return m;
     m = idtree_find(&q->timed, id_key(id));
     return m != NULL ? m : idtree_find(&q->fresh, id_key(id));
@@ -216,7 +217,8 @@ static uint64_t len(const struct engine_value *v)
     return queue_len((const void *)v);
 }
 
-/* This also bounds what `save` writes, since nothing is larger as an effect than in memory. */
+/* Returns the queue's memory. This also bounds what `save` writes, since nothing is larger as an
+ * effect than in memory. */
 static size_t bytes(const struct engine_value *v)
 {
     const struct queue *q = (const void *)v;

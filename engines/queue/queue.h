@@ -1,5 +1,6 @@
-/* engines/queue/queue.h: a message queue as a value. It reads no clock: a message is ready when its deadline has passed, which
- * takes no change. Only effects (effects.h) change it. */
+/* engines/queue/queue.h: the message queue value type. It never reads a clock: a message is ready
+ * once its deadline has passed, and no state has to change for that. Only effects (effects.h)
+ * change a queue. */
 #ifndef MOON_QUEUE_QUEUE_H
 #define MOON_QUEUE_QUEUE_H
 
@@ -14,30 +15,33 @@
 #define QUEUE_TRIGGER_BYTES_MAX (64u << 10)
 #define QUEUE_BODY_BYTES_MAX (512u << 20)
 
-enum message_state {                     /* These numbers are logged, so they must never change. */
-                     MESSAGE_DELAYED,    /* It was never delivered, and is ready at due_ms. */
-                     MESSAGE_RETURNED,   /* NACK has returned it, and it is ready at due_ms. */
-                     MESSAGE_LEASED,     /* It is ready again at due_ms. */
-                     MESSAGE_LAST_LEASE, /* It becomes a dead letter at due_ms. */
-                     /* It was never delivered, and has been ready since its push. */
+enum message_state {                   /* These numbers are logged, so they must never change. */
+                     MESSAGE_DELAYED,  /* Never delivered; ready at due_ms. */
+                     MESSAGE_RETURNED, /* Returned by NACK; ready at due_ms. */
+                     MESSAGE_LEASED,   /* Leased to a consumer; ready again at due_ms. */
+                     /* On its last allowed lease; becomes a dead letter at due_ms. */
+                     MESSAGE_LAST_LEASE,
+                     /* Never delivered; ready since it was pushed. */
                      MESSAGE_FRESH,
 };
 #define TIMED_STATES MESSAGE_FRESH
 
-struct __attribute__((packed)) message_head { /* Effects have the same layout. */
+/* Copied verbatim into effects, so this layout is part of the WAL format. */
+struct __attribute__((packed)) message_head {
     uint64_t id;
     int64_t due_ms;
     uint32_t deliveries;
     uint8_t state;
 };
 struct message {
-    uint32_t snapshot; /* The newest snapshot that already has it, or does not need it. */
+    /* The number of the newest snapshot that has saved this message or does not need it. */
+    uint32_t snapshot;
     uint32_t len;
     struct message_head head;
-    uint8_t body[]; /* Its fields and values, as words. */
+    uint8_t body[]; /* The fields and values, as a string list (see effects.h). */
 };
 
-struct dedup_head { /* Effects have the same layout. */
+struct dedup_head { /* Copied verbatim into effects, so this layout is part of the WAL format. */
     struct stream_id hash;
     uint64_t id; /* The message's id, which gives the time of its push. */
 };
@@ -46,7 +50,8 @@ struct dedup {
     uint32_t snapshot;
 };
 
-struct queue_settings {              /* Effects have the same layout. */
+/* Copied verbatim into effects, so this layout is part of the WAL format. */
+struct queue_settings {
     int64_t max_deliveries, max_len; /* 0 means no limit. */
     int64_t lease_ms, debounce_ms, dedup_window_ms;
 };
@@ -60,8 +65,8 @@ struct queue {
     struct idtree by_due[TIMED_STATES]; /* The timed messages by {due_ms, id}. */
     struct idtree dedup_by_hash, dedup_by_id;
     size_t item_bytes;
-    /* The trigger's words: a message, or a user, a command and its arguments. It is empty if there
-     * is none. */
+    /* The trigger as a string list: either a message, or a user, a command and its arguments. Empty
+     * if the queue has no trigger. */
     struct buf trigger;
     int64_t trigger_debounce_ms, trigger_due_ms;
 
@@ -72,7 +77,7 @@ struct queue {
     /* The remaining fields are local to this process. */
     struct queue_alarm *alarm;
     struct trigger_run *trigger_run;
-    uint32_t trigger_depth; /* How many triggers in a row have led to the pending one. */
+    uint32_t trigger_depth; /* The length of the chain of triggers that caused the pending one. */
 };
 extern const struct engine_type queue_type;
 extern const struct engine queue_engine;
@@ -84,7 +89,7 @@ struct queue_hooks {
     /* A message that is ready at ready_ms was pushed to a queue with a trigger. */
     void (*pushed)(struct queue_edit *e, int64_t ready_ms);
     void (*freeing)(struct queue *q);
-    /* True while the keys of this slot move to or from another node one by one. */
+    /* Returns true while this slot is migrating key by key, to or from another node. */
     bool (*is_split)(uint16_t slot);
 };
 /* Set before data is loaded. It stays NULL in programs that only read queues. */
@@ -126,11 +131,12 @@ struct message *queue_find(const struct queue *q, uint64_t id);
 struct message *queue_message_from(const struct queue *q, uint64_t id);
 struct message *queue_due_after(const struct queue *q, enum message_state state, int64_t now_ms);
 uint64_t queue_count_due(const struct queue *q, enum message_state state, int64_t now_ms);
-/* Up to `max` ready messages in the order of delivery: redeliveries first, then by when they became ready. */
+/* Finds up to `max` ready messages in delivery order: redeliveries first, then by the time they
+ * became ready. */
 uint32_t queue_ready(const struct queue *q, int64_t now_ms, struct message **out, uint32_t max);
 int64_t queue_dedup_end_ms(const struct queue *q, const struct dedup *d);
 
-/* ---- For effects.c. These return false, with nothing changed, if memory runs out. */
+/* ---- Changes, for effects.c. These return false, with nothing changed, if memory runs out. */
 
 MUST_CHECK bool queue_try_add(struct queue *q, struct message_head head, struct bytes body);
 MUST_CHECK bool queue_try_move(struct queue *q, struct message *m, struct message_head to);

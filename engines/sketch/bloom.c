@@ -6,7 +6,9 @@
 
 #define LN2 0.693147180559945
 #define LN2_SQUARED 0.480453013918201
-#define HASHES_MAX 1100u /* The smallest error rate that a double can hold needs 1075. */
+/* A limit on the number of hash functions. The smallest error rate that a double can hold needs
+ * 1075. */
+#define HASHES_MAX 1100u
 #define FIRST_FORM_WITH_OPTIONS 2u
 #define FIRST_FORM_WITH_EXPANSION 4u
 
@@ -15,7 +17,7 @@ static struct bloom *bloom_of(const struct sketch *s)
     return (struct bloom *)(uintptr_t)s;
 }
 
-/* ---- items. The i-th bit of an item is first + i * step. */
+/* ---- Items. Double hashing: an item's i-th bit position is first + i * step. */
 
 struct probe {
     uint64_t first, step;
@@ -63,7 +65,8 @@ static bool is_sound(const struct bloom_layer *l)
            (bits_of(l) - 1) / 8 < l->bytes;
 }
 
-/* Makes room for the description of one more layer. Its plane comes before or after, and `clear` goes by the chain's count. */
+/* Appends the descriptor of one more layer. The layer's bit array (plane) is added separately, so
+ * `clear` uses chain.layers, not the number of planes, to free the descriptors. */
 static enum rc append_layer(struct bloom *b, const struct bloom_layer *l)
 {
     size_t bytes = b->chain.layers * sizeof *l;
@@ -120,7 +123,7 @@ enum rc bloom_add(struct bloom *b, struct exec *x, struct bytes item)
     return RC_OK;
 }
 
-/* ---- The hooks of this kind of sketch. */
+/* ---- The sketch_kind hooks. */
 
 static bool begin_chain(struct bloom *b, struct bloom_chain chain)
 {
@@ -197,7 +200,7 @@ const struct sketch_kind bloom_kind = {.size = sizeof(struct bloom),
                                        .clear = clear,
                                        .word = word};
 
-/* ---- in dumps of Redis */
+/* ---- Redis's RDB format. */
 
 static bool load_layer(struct rdb_in *in, struct bloom *b)
 {

@@ -1,5 +1,7 @@
-/* engines/sketch/bloom.h: a scalable Bloom filter. It is a chain of layers, one plane each. When the newest layer has its capacity,
- * a larger one with half the error rate follows. Hashes and bit positions are those of Redis, so its stored filters stay true. */
+/* engines/sketch/bloom.h: a scalable Bloom filter. It is a chain of layers, each with one bit array
+ * (a plane, see sketch.h). When the newest layer reaches its capacity, a larger one with half the
+ * error rate is added. Hashes and bit positions match Redis's, so filters saved by Redis stay
+ * valid. */
 #ifndef MOON_SKETCH_BLOOM_H
 #define MOON_SKETCH_BLOOM_H
 
@@ -7,7 +9,7 @@
 
 enum bloom_option { BLOOM_EXACT_BITS = 1, BLOOM_WIDE_HASH = 4, BLOOM_FIXED = 8 };
 
-/* These two are the head, byte for byte as BF.SCANDUMP gives it. */
+/* bloom_chain and bloom_layer form the filter's header, byte for byte as BF.SCANDUMP returns it. */
 struct __attribute__((packed)) bloom_chain {
     uint64_t items;
     uint32_t layers, options, expansion;
@@ -17,7 +19,8 @@ struct __attribute__((packed)) bloom_layer {
     double error, bits_per_item;
     uint32_t hashes;
     uint64_t capacity;
-    /* Old filters of Redis have a power of two of bits. If this is 0, `bits` counts. */
+    /* Filters from old Redis versions have 2^log2_bits bits. If this is 0, the size is in
+     * `bits`. */
     uint8_t log2_bits;
 };
 
@@ -30,7 +33,7 @@ struct bloom {
 struct __attribute__((packed)) bloom_shape { /* This is the payload of SKETCH_CREATE. */
     double error;
     uint64_t capacity;
-    uint32_t expansion; /* If it is 0, the filter does not grow. */
+    uint32_t expansion; /* 0 means that the filter does not grow. */
 };
 
 bool bloom_has(const struct bloom *b, struct bytes item);

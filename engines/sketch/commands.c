@@ -1,4 +1,5 @@
-/* The engine of the filters and sketches, and its command table. It has no state beside the keys. */
+/* The engine of the filters and sketches, and its command table. It has no state apart from the
+ * keys. */
 #include "engines/sketch/commands.h"
 
 #include "engines/engines.h"

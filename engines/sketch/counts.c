@@ -47,7 +47,7 @@ static uint32_t estimate(const struct counts *c, struct bytes item)
     return least;
 }
 
-/* A counter stays at its maximum. Returns the new estimate. */
+/* Adds `by` to the item's counters, which saturate at their maximum. Returns the new estimate. */
 static uint32_t increase(struct counts *c, struct bytes item, uint64_t by)
 {
     uint32_t least = UINT32_MAX;
@@ -61,7 +61,7 @@ static uint32_t increase(struct counts *c, struct bytes item, uint64_t by)
     return least;
 }
 
-/* ---- The hooks of this kind of sketch. */
+/* ---- The sketch_kind hooks. */
 
 static enum rc check_head(const struct counts_head *h)
 {
@@ -196,7 +196,8 @@ void cms_incrby(struct exec *x)
         else
             reply_error(x->reply, "CMS: INCRBY overflow");
     }
-    x->reply->errored = false; /* The command as a whole did not fail. */
+    /* An error for one item in the reply does not count as a failed command. */
+    x->reply->errored = false;
 }
 
 void cms_query(struct exec *x)

@@ -13,11 +13,12 @@ static struct cuckoo *cuckoo_of(const struct sketch *s)
     return (struct cuckoo *)(uintptr_t)s;
 }
 
-/* ---- places. The number of buckets is a power of two, so the low bits of a hash are a bucket in every table. */
+/* ---- Bucket positions. The number of buckets is a power of two, so the low bits of a hash select
+ * a bucket in every table. */
 
 struct print {
     uint64_t hash;
-    uint8_t byte; /* It is never 0, which marks a free place. */
+    uint8_t byte; /* The fingerprint. Never 0, which marks a free position. */
 };
 
 static struct print print_of(struct bytes item)
@@ -49,7 +50,8 @@ static uint64_t find_in_bucket(const struct cuckoo *c, uint32_t table, uint64_t 
     return NO_PLACE;
 }
 
-/* Writes `to` over the first `from` in the two buckets of p. */
+/* Replaces the first fingerprint equal to `from` with `to`, in the item's two buckets of one
+ * table. */
 static bool change_in_table(struct cuckoo *c, uint32_t table, struct print p, uint8_t from,
                             uint8_t to)
 {
@@ -59,7 +61,7 @@ static bool change_in_table(struct cuckoo *c, uint32_t table, struct print p, ui
     return at != NO_PLACE;
 }
 
-/* The same in the newest of the first `tables` tables that has one. */
+/* Tries change_in_table() on the first `tables` tables, newest first, until it succeeds. */
 static bool change(struct cuckoo *c, uint32_t tables, struct print p, uint8_t from, uint8_t to)
 {
     while (tables-- > 0)
@@ -92,11 +94,13 @@ static void swap_with_place(struct cuckoo *c, uint32_t table, struct print *p, u
     p->byte = was;
 }
 
-/* Each fingerprint that is pushed out goes to its other bucket. If the last one finds no place, all moves are undone. */
+/* Cuckoo insertion: each displaced fingerprint moves to its other bucket. If the last one finds no
+ * free position, all moves are undone. */
 static bool push_in(struct cuckoo *c, struct exec *x, uint32_t table, struct print p)
 {
     for (uint32_t move = 0; move < c->head.max_moves; move++) {
-        /* This item is finished in any case. The meter stops the command before the next one. */
+        /* If the step budget runs out, finish this item anyway. The command then stops before the
+         * next item. */
         if (x != NULL && move >= FREE_MOVES && !exec_spend(x, 4u + c->head.bucket_size / 2u))
             x = NULL;
         swap_with_place(c, table, &p, move);
@@ -128,7 +132,8 @@ enum rc cuckoo_add(struct cuckoo *c, struct exec *x, struct bytes item)
     uint32_t tables = c->sketch.planes_count;
     sketch_will_change(&c->sketch);
     if (!change(c, tables, p, 0, p.byte) && !push_in(c, x, tables - 1, p)) {
-        /* An effect from the WAL was accepted under the setting of its time and node. */
+        /* The table limit applies only to client requests. An effect from the WAL (x is NULL) was
+         * already accepted under the setting of the node that logged it. */
         if (c->head.expansion == 0 || (x != NULL && tables >= filter_defaults.cuckoo_tables_max))
             return RC_NOSPACE;
         enum rc rc = add_table(c, x);
@@ -149,7 +154,7 @@ bool cuckoo_remove(struct cuckoo *c, struct bytes item)
     return true;
 }
 
-/* Returns whether the table is empty now. */
+/* Moves a table's fingerprints into older tables. Returns true if that empties the table. */
 static bool move_to_older(struct cuckoo *c, uint32_t table)
 {
     const struct plane *plane = &c->sketch.planes[table];
@@ -175,7 +180,7 @@ void cuckoo_compact(struct cuckoo *c)
     c->head.deletes = 0;
 }
 
-/* ---- The hooks of this kind of sketch. */
+/* ---- The sketch_kind hooks. */
 
 static uint64_t next_power_of_two(uint64_t n)
 {
@@ -248,7 +253,7 @@ const struct sketch_kind cuckoo_kind = {.size = sizeof(struct cuckoo),
                                         .perform = perform,
                                         .word = word};
 
-/* ---- in dumps of Redis */
+/* ---- Redis's RDB format. */
 
 static bool load(struct rdb_in *in, struct rdb_loading l)
 {

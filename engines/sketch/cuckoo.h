@@ -1,6 +1,7 @@
-/* engines/sketch/cuckoo.h: a cuckoo filter, from which items can be deleted. An item is a fingerprint of one byte in one of two
- * buckets. When neither has room and moving other fingerprints makes none, the filter gets another table, which is a plane.
- * Hashes and places are those of Redis. */
+/* engines/sketch/cuckoo.h: a cuckoo filter, from which items can be deleted. An item is a one-byte
+ * fingerprint in one of two buckets. When both are full and displacing other fingerprints does not
+ * help, the filter gets another table (a plane, see sketch.h). Hashes and bucket positions match
+ * Redis's. */
 #ifndef MOON_SKETCH_CUCKOO_H
 #define MOON_SKETCH_CUCKOO_H
 

@@ -1,5 +1,5 @@
-/* engines/sketch/defaults.h: the shape of a filter whose command does not name one: the settings bf-* and cf-*. They change only
- * while all workers are paused, and any worker reads them. */
+/* engines/sketch/defaults.h: the default parameters of a new filter: the settings bf-* and cf-*.
+ * They change only while all workers are paused, so any worker may read them. */
 #ifndef MOON_SKETCH_DEFAULTS_H
 #define MOON_SKETCH_DEFAULTS_H
 
@@ -9,7 +9,8 @@ struct filter_defaults {
     double bloom_error;
     uint32_t bloom_capacity, bloom_expansion;
     uint32_t cuckoo_capacity, cuckoo_bucket_size, cuckoo_max_moves, cuckoo_expansion;
-    uint32_t cuckoo_tables_max; /* This one also limits the filters that exist. */
+    /* Unlike the other settings, this also applies to existing filters. */
+    uint32_t cuckoo_tables_max;
 };
 extern struct filter_defaults filter_defaults;
 

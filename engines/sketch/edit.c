@@ -4,8 +4,9 @@
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 
-#define OP_BYTES_MORE 32u /* This covers the head of an operation and its numbers. */
-/* Each item may take this many steps, so that sketches of usual shapes take any number of items. */
+#define OP_BYTES_MORE 32u /* Extra bytes for each operation: its header and its numeric fields. */
+/* The step allowance for each item. It is large enough that sketches with typical parameters accept
+ * any number of items. */
 #define ITEM_STEPS 1024u
 #define SMALL_BYTES (64u << 10)
 
@@ -39,7 +40,7 @@ bool sketch_afford(struct exec *x, uint64_t items, uint64_t steps_each)
            sketch_refuse(x, ERR_STEPS);
 }
 
-/* ---- reading. A value without a head is still being loaded. */
+/* ---- Reading. A sketch that has no header yet is still being loaded. */
 
 static struct sketch *if_whole(const struct engine_value *v)
 {
@@ -74,10 +75,11 @@ struct sketch *sketch_look(struct exec *x, enum sketch_type type)
 bool edit_has_room(struct exec *x, uint64_t bytes)
 {
     if (bytes <= SMALL_BYTES) return true;
-    /* A TXN's shard has an origin. */
+    /* A TXN runs on a private sandbox shard. Use the real shard, its `origin`. */
     const struct shard *s = x->shard->origin != NULL ? x->shard->origin : x->shard;
     uint64_t limit = atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed);
-    /* Like any write, it may pass the limit by a little, which eviction or the next refusal makes good. */
+    /* Like any write, a small allocation may exceed maxmemory a little. Eviction or the refusal of
+     * the next write corrects that. */
     if (limit != 0 && bytes > limit / 8 && mem_limited_bytes() + bytes > limit) return false;
     const struct workspace *ws = workspace_find(s, scope_of(x->argv[1]));
     int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
@@ -93,7 +95,8 @@ bool edit_open(struct edit *e, struct exec *x, enum sketch_type type)
         return false;
     e->x = x;
     e->s = if_whole(e->key.value);
-    /* The operations never outgrow this room, so the buffer is neither grown nor freed. */
+    /* The logged operations never exceed this size, so the buffer can be in scratch memory and is
+     * never grown or freed. */
     e->effect = (struct buf){.data = arena_alloc(x->scratch, bytes), .cap = bytes};
     return true;
 }

@@ -8,11 +8,11 @@
 struct edit {
     struct exec *x;
     struct engine_key key;
-    struct sketch *s; /* It is NULL if the key is missing. */
+    struct sketch *s; /* NULL if the key does not exist. */
     struct buf effect;
 };
 
-/* Where a function returns false or NULL, it has replied the error. */
+/* The functions below have sent an error reply when they return false or NULL. */
 
 bool sketch_refuse(struct exec *x, const char *error);
 const char *sketch_error(enum rc rc); /* Returns the error for RC_NOMEM or RC_TOOBIG. */
@@ -21,28 +21,35 @@ MUST_CHECK bool sketch_read(struct exec *x, struct bytes key, enum sketch_type t
                             struct sketch **out);
 struct sketch *sketch_read_existing(struct exec *x, struct bytes key, enum sketch_type type,
                                     const char *missing);
-/* Returns NULL for a key of another type too, and replies nothing. */
+/* Returns the sketch at argv[1], or NULL if the key is missing or of another type. Sends no
+ * reply. */
 struct sketch *sketch_look(struct exec *x, enum sketch_type type);
 
-/* Opens the key of argument 1, and reserves room in the log for an operation for each argument. */
+/* Opens the key argv[1], and reserves WAL space for one operation per argument. */
 MUST_CHECK bool edit_open(struct edit *e, struct exec *x, enum sketch_type type);
 MUST_CHECK bool edit_open_existing(struct edit *e, struct exec *x, enum sketch_type type,
                                    const char *missing);
-/* Gives the key a new content, from a SKETCH_CREATE or SKETCH_HEAD. After a failure the key is closed. */
+/* Replaces the key's content with a sketch built from a SKETCH_CREATE or SKETCH_HEAD operation. On
+ * failure the key is closed. */
 MUST_CHECK bool edit_build(struct edit *e, uint8_t op, struct bytes payload);
-/* Notes a change that was made. Its payload is `fixed` and then `item`. */
+/* Records an operation for a change that was already made. Its payload is `fixed` followed by
+ * `item`. */
 void edit_note(struct edit *e, uint8_t op, struct bytes fixed, struct bytes item);
-/* Commits what was noted, if anything. The event has the command's name. */
+/* Logs the recorded operations, if any. `event` is the keyspace notification, named after the
+ * command. */
 MUST_CHECK bool edit_close(struct edit *e, const char *event);
-/* A whole command that makes a new key, and replies `exists` if there is one. */
+/* Implements a command that creates a key. Replies with the error `exists` if the key is already
+ * there. */
 void edit_create(struct exec *x, enum sketch_type type, struct bytes payload, const char *exists,
                  const char *event);
-/* A whole command that gives the open key the content of `fresh`, which is taken. */
+/* Completes a command by replacing the open key's content with `fresh`, and takes ownership of
+ * `fresh`. */
 void edit_replace(struct edit *e, struct sketch *fresh, const char *event);
-/* Short arguments ask for large planes, so maxmemory and the quota of a workspace are asked before one is made. */
+/* Checks maxmemory and the workspace's quota before a large array is allocated. The usual admission
+ * check is not enough, because a short command can ask for a huge sketch. */
 bool edit_has_room(struct exec *x, uint64_t bytes);
 
-/* Charges the command's meter. Returns false after an error reply. */
+/* Charges items * steps_each to the command's step budget. Returns false after an error reply. */
 MUST_CHECK bool sketch_afford(struct exec *x, uint64_t items, uint64_t steps_each);
 void sketch_reply_field(struct exec *x, const char *name, uint64_t value);
 

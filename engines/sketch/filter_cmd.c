@@ -1,4 +1,5 @@
-/* The commands of Bloom filters (BF.*) and cuckoo filters (CF.*). Errors have the words of Redis, because clients match them. */
+/* The commands of Bloom filters (BF.*) and cuckoo filters (CF.*). Error texts are the same as
+ * Redis's, because clients match on them. */
 #include <inttypes.h>
 
 #include "engines/sketch/bloom.h"
@@ -54,14 +55,15 @@ static bool refuse_option(struct exec *x)
     return false;
 }
 
-/* What an inserting command asks for. The shapes count only if the key is missing. */
+/* The parsed options of a command that inserts items. The filter parameters (`bloom`, `cuckoo`) are
+ * used only if the key has to be created. */
 struct insertion {
     struct bloom_shape bloom;
     struct cuckoo_shape cuckoo;
     uint32_t first; /* The index in argv of the first item. */
     bool no_create, fixed, expands;
     bool single; /* The reply is not an array. */
-    bool if_new; /* A cuckoo filter does not add an item that it seems to have. */
+    bool if_new; /* For a cuckoo filter: skip an item that appears to be present already. */
 };
 
 static struct insertion plain_insertion(void)
@@ -117,11 +119,12 @@ static bool take_insert_options(struct exec *x, enum sketch_type type, struct in
     return in->first < x->argc;
 }
 
-/* ---- Charging the command's meter. */
+/* ---- Charging the command's step budget. */
 
 #define LAYER_STEPS 12u
 
-/* An item is looked for in every layer or table. A filter that grows by layers of one size may get more of them meanwhile. */
+/* Charges for looking up each item in every layer or table. A Bloom filter with expansion 1 may
+ * gain many layers during the command, so those are estimated too. */
 static bool afford_items(struct exec *x, enum sketch_type type, const struct sketch *s,
                          uint32_t items, bool adds)
 {
@@ -153,9 +156,10 @@ static void reply_added(struct exec *x, enum sketch_type type, const struct inse
                         enum rc rc)
 {
     bool in_cuckoo_array = type == TYPE_CUCKOO && !in->single;
-    if (rc == RC_NOSPACE && in_cuckoo_array)
-        reply_i64(x->reply, -1);
-    else if (rc == RC_NOSPACE && exec_is_foreign(x)) /* Redis logs what a full filter refuses. */
+    if (rc == RC_NOSPACE && in_cuckoo_array) reply_i64(x->reply, -1);
+    /* Commands imported from Redis include adds that a full filter refused there, so this is not an
+     * error. */
+    else if (rc == RC_NOSPACE && exec_is_foreign(x))
         reply_bool(x->reply, false);
     else if (rc == RC_NOSPACE)
         reply_error(x->reply,
@@ -197,7 +201,8 @@ static void insert(struct exec *x, enum sketch_type type, const struct insertion
     if (!in->single) reply_array(x->reply, count);
     for (uint32_t i = 0; i < count; i++)
         reply_added(x, type, in, results[i]);
-    if (!in->single) x->reply->errored = false; /* The command as a whole did not fail. */
+    /* An error for one item in the reply does not count as a failed command. */
+    if (!in->single) x->reply->errored = false;
 }
 
 static void add_one(struct exec *x, enum sketch_type type, bool if_new, const char *event)
@@ -290,7 +295,7 @@ void cf_reserve(struct exec *x)
     edit_create(x, TYPE_CUCKOO, PAYLOAD(shape), ERR_EXISTS, "cf.reserve");
 }
 
-/* ---- Testing. As in Redis, a key of another type has no items. */
+/* ---- Membership tests. As in Redis, a key of another type contains no items. */
 
 static void reply_members(struct exec *x, enum sketch_type type, bool single)
 {
@@ -337,7 +342,8 @@ void bf_card(struct exec *x)
         reply_i64(x->reply, s != NULL ? (int64_t)((const struct bloom *)s)->chain.items : 0);
 }
 
-/* ---- describing. A size counts the planes and the descriptions as Redis does, so the two can be compared. */
+/* ---- Info commands. Sizes are computed as in Redis (arrays plus descriptors), so that the two can
+ * be compared. */
 
 static uint64_t planes_bytes(const struct sketch *s, uint64_t more_each)
 {
@@ -459,7 +465,8 @@ void cf_compact(struct exec *x)
     if (edit_close(&e, "cf.compact")) reply_ok(x->reply);
 }
 
-/* ---- copying in chunks. Position 1 stands for the head, and 1 + n for the first n bytes of the planes. */
+/* ---- SCANDUMP and LOADCHUNK. Position 1 means the header, and 1 + n the end of the first n bytes
+ * of the arrays. */
 
 static void scan_dump(struct exec *x, enum sketch_type type)
 {

@@ -1,5 +1,6 @@
-/* Forks of filters and count-min sketches, on which a TXN works. A fork has a head of its own and reads the planes of its origin,
- * but for the lines that it has changed. The TXN ends in a conflict once the origin changes. */
+/* Copy-on-write forks of filters and count-min sketches, on which a TXN works. A fork has its own
+ * header and private copies of the 64-byte lines that it has changed. It reads everything else from
+ * the original's planes. If the original changes, the TXN fails with a conflict. */
 #include "engines/sketch/bloom.h"
 #include "shard/base/hash.h"
 #include "shard/ds/table.h"
@@ -8,11 +9,11 @@
 
 struct sketch_fork {
     struct table lines;
-    uint32_t borrowed; /* The planes before this one are the origin's. */
+    uint32_t borrowed; /* The number of leading planes that belong to the original sketch. */
 };
 
 struct line {
-    uint64_t place; /* Its plane and its number there. */
+    uint64_t place; /* Identifies the line by its plane and its index in that plane. */
     uint8_t data[LINE_BYTES];
 };
 

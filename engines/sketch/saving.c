@@ -1,5 +1,6 @@
-/* Saves a sketch as its head and those pages that are not all zeros. While a checkpoint walks a frozen sketch, a page that is
- * about to change is saved first, so a filter of a gigabyte is never copied or written in one step. */
+/* Saves a sketch as its header plus the pages that are not all zeros. During a checkpoint, a page
+ * that is about to change is saved first, so a filter of a gigabyte is never copied or written in
+ * one step. */
 #include "engines/sketch/sketch.h"
 #include "shard/base/xxh3.h"
 

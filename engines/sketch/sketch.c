@@ -1,4 +1,4 @@
-/* The memory of a sketch and its planes, and the five key types that are made of it. */
+/* Memory management of sketches and their planes, and the five key types that are built on them. */
 #include "engines/sketch/sketch.h"
 
 #include "engines/sketch/edit.h"
@@ -61,7 +61,8 @@ void sketch_drop_last_plane(struct sketch *s)
     s->bytes -= sizeof *last;
 }
 
-/* Returns the plane, or planes_count; *offset becomes one in that plane. */
+/* Maps an offset in the concatenated planes to a plane, and makes *offset relative to that plane.
+ * Returns planes_count if it is past the end. */
 static uint32_t locate(const struct sketch *s, uint64_t *offset)
 {
     uint32_t i = 0;
@@ -144,7 +145,8 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
     return ops_apply(v, &sketch_of(v)->resume, effect, perform);
 }
 
-/* LOADCHUNK takes the head at position 1, and a piece at the position just after its end. */
+/* In LOADCHUNK, the position of the header is 1, and that of a data chunk is 1 plus the chunk's end
+ * offset. */
 bool wording_add_chunk(struct wording *w, uint8_t op, struct bytes in)
 {
     uint64_t offset = 0;
@@ -155,9 +157,10 @@ bool wording_add_chunk(struct wording *w, uint8_t op, struct bytes in)
     return true;
 }
 
-/* ---- dumps of Redis */
+/* ---- Redis's RDB format. */
 
-/* A plane is one text there, and Moon reads no text that is longer than a string may be. */
+/* Returns true if the sketch can be saved in Redis's RDB format. Each plane is one string there,
+ * and Moon cannot read back a string longer than STRING_BYTES_MAX. */
 bool sketch_fits_form(const struct engine_value *v)
 {
     const struct sketch *s = sketch_of(v);
@@ -187,7 +190,7 @@ bool sketch_load_plane(struct rdb_in *in, struct sketch *s)
 
 static bool free_slice(struct engine_value *v, uint32_t max)
 {
-    (void)max; /* A sketch has only a few blocks. */
+    (void)max; /* A sketch has only a few allocations, so it is freed in one call. */
     sketch_free(sketch_of(v));
     return true;
 }
@@ -202,13 +205,15 @@ static size_t count_bytes(const struct engine_value *v)
     return sketch_of(v)->kind->size + sketch_of(v)->bytes;
 }
 
-/* A head takes no more than the memory that it describes, and each page needs 13 bytes more. */
+/* An upper bound on the saved size. The header is no larger than in memory, and each page adds 13
+ * bytes. */
 static size_t saved_bytes(const struct engine_value *v)
 {
     return count_bytes(v) + count_bytes(v) / 256;
 }
 
-/* The checks of `build` are the invariants of a kind, so a sketch is sound if its own head is accepted. */
+/* Validates a sketch by rebuilding one from its header, since `build` checks all invariants of the
+ * sketch's kind. */
 static bool check(const struct engine_value *v)
 {
     const struct sketch *s = sketch_of(v);
@@ -225,7 +230,8 @@ static bool check(const struct engine_value *v)
     return sound;
 }
 
-/* Only heads and pieces lack a command, and they are raw state. A consumer learns which part was replaced. */
+/* Describes, for CDC, the operations that have no equivalent command: headers and pieces of planes.
+ * They are raw state, so the event only says which part was replaced. */
 static bool as_json(struct bytes effect, struct buf *out)
 {
     struct bytes in;
@@ -244,7 +250,7 @@ static bool as_json(struct bytes effect, struct buf *out)
     return true;
 }
 
-/* Each call moves one plane. */
+/* Defragments one plane in each call. */
 static bool compact(struct engine_value **v, uint64_t at[static 2])
 {
     if (at[0] == 0) *v = mem_move(*v, sketch_of(*v)->kind->size);

@@ -1,8 +1,11 @@
-/* engines/sketch/sketch.h: what the five probabilistic key types have in common. All of it runs on the thread of the key's shard.
+/* engines/sketch/sketch.h: what the five probabilistic key types have in common. All of it runs on
+ * the thread of the key's shard.
  *
- * A sketch is a small *head* (parameters and counts) and any number of *planes*, which are large arrays of bytes that start as
- * zeros. This file saves, restores and freezes both, so a kind supplies only its head and its operations. An effect is a row of
- * operations (ops.h): a head, a piece of a plane, or one such as "add this item" (docs/internals/formats/sketches.md). */
+ * A sketch is a small *head* (a header with parameters and counts) and any number of *planes*,
+ * which are large byte arrays that start as zeros. The common code saves, restores and freezes
+ * both, so each kind of sketch supplies only its head and its operations. An effect is a sequence
+ * of operations (ops.h): a head, a piece of a plane, or an update such as "add this item"
+ * (docs/internals/formats/sketches.md). */
 #ifndef MOON_SKETCH_SKETCH_H
 #define MOON_SKETCH_SKETCH_H
 
@@ -23,8 +26,8 @@ enum sketch_op {
     SKETCH_TIDY
 };
 
-/* The data is followed by a bit for each page, which is set while the page's frozen version is not
- * saved. */
+/* A large byte array of a sketch. `data` is followed by one bit for each page, which is set while
+ * the running snapshot has not saved that page yet. */
 struct plane {
     uint8_t *data;
     uint64_t bytes;
@@ -35,8 +38,9 @@ struct sketch {
     const struct sketch_kind *kind;
     bool frozen, head_unsaved;
     struct ops_resume resume;
-    struct sketch_fork *fork; /* It is NULL unless this is a fork. */
-    /* From here to the end of the kind's struct lies the content, which a head replaces. */
+    struct sketch_fork *fork; /* NULL unless this sketch is a TXN's copy-on-write fork. */
+    /* The fields from here to the end of the kind's own struct are the content, which a SKETCH_HEAD
+     * operation replaces. */
     bool has_head;
     uint32_t planes_count;
     struct plane *planes;
@@ -48,9 +52,10 @@ struct sketch_kind {
     /* Fills an empty sketch from a SKETCH_HEAD or SKETCH_CREATE. It checks everything, because the bytes may be a client's. */
     enum rc (*build)(struct sketch *s, struct exec *x, uint8_t op, struct bytes in);
     void (*add_head)(const struct sketch *s, struct buf *out);
-    /* Performs SKETCH_ADD and the operations after it. After RC_NOMEM the content is as it was. */
+    /* Performs an update operation (SKETCH_ADD or a higher one). After RC_NOMEM the content is
+     * unchanged. */
     enum rc (*perform)(struct sketch *s, uint8_t op, struct bytes in);
-    /* Frees what it allocated beside the planes. It may be NULL. */
+    /* Frees what the kind has allocated apart from the planes. May be NULL. */
     void (*clear)(struct sketch *s);
     op_wording *word;
 };
@@ -68,14 +73,15 @@ static inline struct sketch *sketch_of(const struct engine_value *v)
 }
 struct sketch *sketch_new(const struct sketch_kind *kind);
 void sketch_free(struct sketch *s);
-/* As realloc() and free(), and counted. */
+/* Like realloc() and free(), but they also keep s->bytes up to date. */
 MUST_CHECK void *sketch_try_resize(struct sketch *s, void *p, size_t old_bytes, size_t bytes);
 void sketch_release(struct sketch *s, void *p, size_t bytes);
 /* Appends a plane of zeros. For a request (`x`), it must also fit maxmemory and the workspace's
  * quota. Returns RC_TOOBIG if it is larger than SKETCH_PLANE_BYTES_MAX, or there are too many. */
 MUST_CHECK enum rc sketch_add_plane(struct sketch *s, struct exec *x, uint64_t bytes);
 void sketch_drop_last_plane(struct sketch *s);
-/* The rest of the plane in which `offset` lies, if all planes are laid end to end. It is empty behind the last one. */
+/* Treats the planes as one concatenated array, and returns the bytes from `offset` to the end of
+ * the plane that contains it. The result is empty past the last plane. */
 struct bytes sketch_bytes_at(const struct sketch *s, uint64_t offset);
 MUST_CHECK enum rc sketch_put_piece(struct sketch *s, uint64_t offset, struct bytes piece);
 /* `s` takes the content of `fresh`, which is freed. */
@@ -84,12 +90,14 @@ void sketch_replace(struct sketch *s, struct sketch *fresh);
 /* ---- fork.c */
 
 bool sketch_may_fork(const struct engine_value *v);
-/* Makes an empty value a fork. Call it again before each use, because the origin's planes may have moved. A fork takes only the
- * commands that name items, and those that describe it. */
+/* Makes the empty value `to` a copy-on-write fork of `origin`. Call it again before each use,
+ * because the origin's planes may have moved. A fork supports only the commands that name items and
+ * the info commands. */
 void sketch_fork(struct engine_value *to, const struct engine_value *origin);
 uint8_t *sketch__in_fork(const struct sketch *s, uint32_t plane, uint64_t at, bool changes);
 void sketch__end_fork(struct sketch *s);
-/* Returns a byte of a plane to read. Aligned numbers of up to 8 bytes lie beside it. */
+/* Returns a pointer for reading a plane at offset `at`. An aligned number of up to 8 bytes is
+ * contiguous there. */
 static inline const uint8_t *sketch_at(const struct sketch *s, uint32_t plane, uint64_t at)
 {
     return likely(s->fork == NULL) ? s->planes[plane].data + at
@@ -100,12 +108,14 @@ static inline const uint8_t *sketch_at(const struct sketch *s, uint32_t plane, u
 
 void sketch__save_head_early(struct sketch *s);
 void sketch__save_page_early(struct sketch *s, uint32_t plane, uint64_t page);
-/* Every change of the head comes after this call. */
+/* Call before every change to the header, so that a running snapshot can save the old header
+ * first. */
 static inline void sketch_will_change(struct sketch *s)
 {
     if (unlikely(s->head_unsaved)) sketch__save_head_early(s);
 }
-/* Returns a byte of a plane that is about to change. Aligned numbers of up to 8 bytes lie in one page with it. */
+/* Returns a pointer for writing to a plane at offset `at`. An aligned number of up to 8 bytes never
+ * crosses a page, so it may be written there. */
 static inline uint8_t *sketch_touch(struct sketch *s, uint32_t plane, uint64_t at)
 {
     if (unlikely(s->fork != NULL)) return sketch__in_fork(s, plane, at, true);
@@ -124,12 +134,13 @@ enum rc sketch_build(struct sketch *s, struct exec *x, uint8_t op, struct bytes 
  * neither. */
 bool wording_add_chunk(struct wording *w, uint8_t op, struct bytes in);
 
-/* ---- for the forms of Redis */
+/* ---- Helpers for Redis's RDB formats. */
 
 bool sketch_fits_form(const struct engine_value *v);
-/* Says why a sketch could not be built of a dump, and returns true for RC_OK. */
+/* Returns true for RC_OK. Otherwise reports to `in` why the sketch could not be loaded from the RDB
+ * file. */
 bool sketch_loaded(struct rdb_in *in, enum rc rc);
-/* Reads a text as a new plane. */
+/* Reads an RDB string as a new plane. */
 MUST_CHECK bool sketch_load_plane(struct rdb_in *in, struct sketch *s);
 static inline struct bytes sketch_plane(const struct sketch *s, uint32_t plane)
 {

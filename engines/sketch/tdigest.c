@@ -38,7 +38,7 @@ static uint32_t place_of(const struct centroid *all, uint32_t count, double valu
     return at;
 }
 
-/* Moves the waiting centroids to their places. */
+/* Merges the recently added centroids at the end of the array into sorted order. */
 static void settle(const struct tdigest *digest)
 {
     struct tdigest *t = tdigest_of(&digest->sketch);
@@ -74,7 +74,8 @@ static void join(struct centroid *to, const struct centroid *next)
     to->mean = between(to->mean, next->mean, next->weight / to->weight);
 }
 
-/* A centroid may weigh in proportion to q * (1 - q) at both of its ends, where q is the share of the weight before that end. */
+/* Merges neighbouring centroids. A merged centroid's weight may be at most q * (1 - q) / scale at
+ * both of its ends, where q is the quantile at that end. */
 static void merge_within(struct tdigest *t, double scale)
 {
     double before = 0;
@@ -92,8 +93,9 @@ static void merge_within(struct tdigest *t, double scale)
     t->count = (uint32_t)(last - t->centroids) + 1;
 }
 
-/* The scale leaves about 1.5 centroids for each unit of compression. So one round frees most of the array, except
- * with a tiny compression or odd weights from a dump. */
+/* The initial scale leaves about 1.5 centroids per unit of compression, so one round usually frees
+ * most of the array. More rounds are needed only for a tiny compression or unusual weights from an
+ * RDB file. */
 static void merge_if_full(struct tdigest *t)
 {
     double scale = (double)t->head.compression / (2 * t->weight * log(fmax(t->weight, 2)));
@@ -152,8 +154,9 @@ enum rc tdigest_absorb(struct tdigest *t, const struct tdigest *other)
     return RC_OK;
 }
 
-/* ---- estimating. Both directions follow one line through these points: a centroid of one value covers a whole rank, and a larger
- * one is a point at its middle. The minimum and the maximum cover the first and the last rank. */
+/* ---- Estimates. Rank-to-value and value-to-rank both interpolate along the same line. A centroid
+ * of one value covers a whole rank, and a larger centroid is a point at its middle. The minimum and
+ * the maximum cover the first and the last rank. */
 
 struct span {
     double value, from, to;
@@ -220,7 +223,7 @@ double tdigest_mean_between(const struct tdigest *t, double low_rank, double hig
     return (double)(sum / (high_rank - low_rank));
 }
 
-/* ---- The hooks of this kind of sketch. */
+/* ---- The sketch_kind hooks. */
 
 static enum rc begin(struct tdigest *t, uint64_t compression)
 {
@@ -314,7 +317,7 @@ const struct sketch_kind tdigest_kind = {.size = sizeof(struct tdigest),
                                          .clear = clear,
                                          .word = word};
 
-/* ---- in dumps of Redis, which merges a digest before it writes it */
+/* ---- Redis's RDB format. Redis merges a digest's buffered values before it saves it. */
 
 /* Redis's arithmetic can leave a mean a rounding error outside its neighbours. */
 static bool load_centroids(struct rdb_in *in, struct tdigest *t)

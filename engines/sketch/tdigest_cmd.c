@@ -92,7 +92,8 @@ struct merge {
     uint64_t compression;
 };
 
-/* An existing destination is a source too, unless OVERRIDE is given, and then keeps its compression. Else the largest one counts. */
+/* Parses TDIGEST.MERGE. Unless OVERRIDE is given, an existing destination is also a source and
+ * keeps its compression. Otherwise the default is the largest compression of the sources. */
 static bool take_merge(struct exec *x, struct merge *m)
 {
     struct sketch *old;
@@ -123,7 +124,8 @@ static bool take_merge(struct exec *x, struct merge *m)
     return true;
 }
 
-/* Each source moves all centroids of the result. One that is named again has to pay for that. */
+/* Returns the steps charged for a source that is named more than once. Merging each source moves
+ * all centroids of the result. */
 static uint64_t cost_of_source(struct exec *x, struct bytes key, const void *merge)
 {
     const struct merge *m = merge;
@@ -135,7 +137,8 @@ static bool afford_merge(struct exec *x, const struct merge *m)
     return exec_afford_repeats(x, x->argv + 3, m->keys, cost_of_source, m);
 }
 
-/* Redis gives the destination of a merge a new value, which takes its time to live away. */
+/* Removes the destination's TTL. In Redis a merge replaces the destination's value, which clears
+ * its TTL. */
 static void persist(struct exec *x)
 {
     struct change c;
@@ -167,7 +170,8 @@ void td_merge(struct exec *x)
 
 /* ---- Reading. An empty digest answers nan, and -2 for a rank. */
 
-/* For a command that walks the centroids for each of its arguments. */
+/* Opens the digest for a command that scans all centroids once per argument, and charges that work
+ * to the step budget. */
 static const struct tdigest *read_for_walks(struct exec *x)
 {
     const struct tdigest *t = read_digest(x, x->argv[1]);
@@ -212,7 +216,8 @@ void td_cdf(struct exec *x)
                      t->count > 0 ? tdigest_rank_of(t, values[i]) / t->weight : (double)NAN);
 }
 
-/* Half a rank is rounded towards the end from which it is counted. */
+/* Returns the value's rank as an integer. A half is rounded towards the end from which ranks are
+ * counted. */
 static double whole_rank(const struct tdigest *t, double value, bool reversed)
 {
     if (t->count == 0) return -2;

@@ -6,7 +6,9 @@
 #include "shard/base/murmur.h"
 
 #define PRINT_SEED 1919u
-#define NAMES_BYTES_MAX (1u << 30) /* A head is one operation. */
+/* Limits the total size of the item names, because the header that holds them must fit in one
+ * operation. */
+#define NAMES_BYTES_MAX (1u << 30)
 
 struct bucket {
     uint32_t print, count;
@@ -50,7 +52,8 @@ uint32_t topk_estimate(const struct topk *t, struct bytes item)
 
 /* ---- Counting items. */
 
-/* A number in [0, 1), by SplitMix64. It is part of the format, so it does not use the shard's generator. */
+/* Returns a random number in [0, 1), by SplitMix64. A replay must get the same numbers, so this
+ * does not use the shard's generator. */
 static double draw(uint64_t *state)
 {
     uint64_t z = *state += 0x9e3779b97f4a7c15u;
@@ -59,8 +62,10 @@ static double draw(uint64_t *state)
     return (double)((z ^ z >> 31) >> 11) * 0x1p-53;
 }
 
-/* Each of `tries` lowers the count with the chance decay^count. One draw tells how many fail before the next succeeds. Returns
- * the tries that are left when the count is 0, the last successful one included; else 0. */
+/* Applies `tries` decay attempts to a bucket. Each decrements the count with probability
+ * decay^count, and one random number gives the length of a whole run of failures. If the count
+ * reaches 0, returns the attempts that are left, including the last successful one. Otherwise
+ * returns 0. */
 static uint32_t wear_down(struct bucket *b, uint32_t tries, double decay, uint64_t *state)
 {
     if (decay == 1) { /* Each try succeeds. */
@@ -80,7 +85,8 @@ static uint32_t wear_down(struct bucket *b, uint32_t tries, double decay, uint64
     return 0;
 }
 
-/* A count is worn down one by one, but hardly ever from a height at which a try has a chance below e^-25. */
+/* A count decays one by one, but practically never when it is so high that an attempt succeeds with
+ * a probability below e^-25. That bounds the steps. */
 uint64_t topk_steps(const struct topk *t, uint32_t by)
 {
     double worn = t->shape.decay == 1 || by <= 1 ? 0 : fmin(by, -25 / log(t->shape.decay));
@@ -104,7 +110,8 @@ static uint32_t count_in_rows(struct topk *t, struct bytes item, uint32_t print,
     return most;
 }
 
-/* As in Redis, the first step is also taken among equal counts, which decides who is expelled next. */
+/* Sifts a heap entry down. As in Redis, the first swap also happens between equal counts, which
+ * determines the item that is expelled next. */
 static void sink(struct topk *t, uint32_t at)
 {
     struct topk_leader *heap = t->heap, moved = heap[at];
@@ -132,7 +139,7 @@ static enum rc copy_name(struct topk *t, struct topk_leader *l, struct bytes nam
 enum rc topk_increase(struct topk *t, struct bytes item, struct topk_increment inc,
                       struct arena *scratch, struct bytes *expelled_out)
 {
-    /* The name is copied first, because the counts cannot be put back. */
+    /* Copy the name first: that can fail, and the changes to the counts cannot be undone. */
     struct topk_leader fresh = {.print = murmur32(item, PRINT_SEED)}, *first = t->heap;
     enum rc rc = copy_name(t, &fresh, item);
     if (rc != RC_OK) return rc;
@@ -153,7 +160,7 @@ enum rc topk_increase(struct topk *t, struct bytes item, struct topk_increment i
     return RC_OK;
 }
 
-/* ---- The hooks of this kind of sketch. */
+/* ---- The sketch_kind hooks. */
 
 static enum rc check_shape(const struct topk_shape *s)
 {
@@ -252,8 +259,7 @@ const struct sketch_kind topk_kind = {.size = sizeof(struct topk),
                                       .clear = clear,
                                       .word = word};
 
-/* ---- In dumps of Redis, which writes its heap as it is in memory, and then each name with a NUL
- * after it. */
+/* ---- Redis's RDB format: the heap as it is in memory, then each name followed by a NUL. */
 
 struct stored_leader {
     uint32_t print, len;

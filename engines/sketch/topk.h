@@ -1,6 +1,8 @@
-/* engines/sketch/topk.h: the k most frequent items of a stream, by the HeavyKeeper algorithm (Gong et al., 2018). One plane holds
- * rows of buckets, each a fingerprint with a count. An item that meets another's bucket wears its count down with a chance that
- * falls as the count rises. The names of the leaders lie in a min-heap, which is part of the head. Hashes are those of Redis. */
+/* engines/sketch/topk.h: the k most frequent items of a stream, by the HeavyKeeper algorithm (Gong
+ * et al., 2018). One plane holds rows of buckets, each a fingerprint with a count. An item that
+ * collides with another's bucket decrements that count, with a probability that falls as the count
+ * rises. The names of the current top k (the *leaders*) are in a min-heap, which is part of the
+ * head. Hashes match Redis's. */
 #ifndef MOON_SKETCH_TOPK_H
 #define MOON_SKETCH_TOPK_H
 
@@ -19,7 +21,7 @@ topk_shape { /* This is the payload of SKETCH_CREATE, and the start of the head.
 
 struct topk_leader {
     uint32_t print, count, len;
-    uint8_t *name; /* It is NULL if len is 0. */
+    uint8_t *name; /* NULL if len is 0. */
 };
 
 struct topk {
@@ -28,7 +30,8 @@ struct topk {
     struct topk_leader *heap;
 };
 
-/* The payload of SKETCH_ADD begins with this. The seed makes replicas draw the same chances. */
+/* The start of a SKETCH_ADD payload. The seed gives replicas the same random numbers as the
+ * primary. */
 struct topk_increment {
     uint32_t by, seed;
 };
@@ -41,7 +44,7 @@ static inline struct bytes topk_name(const struct topk_leader *l)
 {
     return bytes_view(l->name, l->len);
 }
-/* Returns NULL if the item is not a leader. */
+/* Returns NULL if the item is not in the top k. */
 const struct topk_leader *topk_find(const struct topk *t, struct bytes item);
 /* Returns the most steps that one item can take. */
 uint64_t topk_steps(const struct topk *t, uint32_t by);

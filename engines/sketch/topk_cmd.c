@@ -40,7 +40,8 @@ struct counted {
     struct topk_increment inc;
 };
 
-/* Items are every step-th argument. With a step above 1 their increments follow them. */
+/* Collects every step-th argument as an item. If step is above 1, each item is followed by its
+ * increment. */
 static struct counted *take_items(struct exec *x, uint32_t step, uint32_t count)
 {
     struct counted *all = arena_alloc(x->scratch, count * sizeof *all);
@@ -80,7 +81,8 @@ static void count_items(struct exec *x, struct counted *all, uint32_t count, con
             reply_null(x->reply);
     }
     if (done < count) reply_error(x->reply, sketch_error(RC_NOMEM));
-    x->reply->errored = false; /* The command as a whole did not fail. */
+    /* An error for one item in the reply does not count as a failed command. */
+    x->reply->errored = false;
 }
 
 void topk_add(struct exec *x)

@@ -1,4 +1,4 @@
-/* The chain of entries that each changed key has. */
+/* The chain of history entries that is kept for each changed key. */
 #include "engines/temporal/history_priv.h"
 #include "engines/workspace/workspace.h"
 
@@ -22,7 +22,8 @@ struct chain *chain_find(const struct history *h, const struct db_key *key)
     return table_find(&h->by_key[key->db], key->hash, key->name, name_of, NULL);
 }
 
-/* Tables count as data, which would be charged to the key that is open. */
+/* Accounts for the growth of the table of chains. It counts as data memory, and would otherwise be
+ * charged to the key that is open. */
 static void count_table(struct history *h, int64_t data_before)
 {
     int64_t grown = mem_thread_data_bytes() - data_before;
@@ -30,7 +31,7 @@ static void count_table(struct history *h, int64_t data_before)
     stat_bump(&h->stats.bytes, (uint64_t)grown);
 }
 
-/* `bytes` may be negated. */
+/* Adds to the history's memory count. To subtract, pass the negated size. */
 static void count_bytes(struct history *h, const struct chain *c, uint64_t bytes)
 {
     stat_bump(&h->stats.bytes, bytes);
@@ -85,7 +86,7 @@ uint64_t temporal_scan(const struct shard *s, uint8_t db, uint64_t cursor, tempo
 
 /* ---- one chain */
 
-/* Leaves room for half as many entries again. */
+/* Reallocates the chain's array of entries, with 50% spare capacity. */
 static void resize(struct history *h, struct chain *c)
 {
     uint32_t count = c->end - c->first, cap = count + count / 2 + 2;

@@ -1,13 +1,17 @@
-/* Garbage collection: sweeps over all chains, in slices. Every node trims its own chains. Only a primary forgets a whole one,
- * and logs that, because its next entry for the key counts on what its replicas still have. */
+/* Garbage collection: sweeps over all chains, in slices. Every node trims its own chains. Only a
+ * primary drops a whole chain, and it logs that, because its next entry for the key depends on what
+ * its replicas still have. */
 #include "engines/temporal/history_priv.h"
 
 #define CHAINS_PER_CLOCK_READING 16u
 #define SWEEPS_PER_RETENTION 8
 #define REST_MS_MIN 100
 #define REST_MS_MAX 10000
-#define KEYS_PER_REST_MS 500u /* This keeps sweeps to about a tenth of a shard's time. */
-/* From this size on a value keeps its image while nobody changes it, so that the next small change need not copy it again. */
+/* The collector rests 1 ms for this many keys. That keeps sweeps to about a tenth of a shard's
+ * time. */
+#define KEYS_PER_REST_MS 500u
+/* A value of this size or more keeps its history image (a full copy) even while it is unchanged, so
+ * that the next small change need not copy it again. */
 #define LARGE_VALUE_BYTES (64u << 10)
 
 static bool is_obsolete(const struct history *h, const struct chain *c, const struct db_key *key,
@@ -15,11 +19,13 @@ static bool is_obsolete(const struct history *h, const struct chain *c, const st
 {
     if (chain_last(c)->time_ms >= horizon_ms) return false;
     if (horizon_ms == NEVER || (chain_last(c)->flags & (ENTRY_BASE | ENTRY_BACKWARD))) return true;
-    const struct record *r = db_peek(h->shard->ks, key); /* A value on disk stays there. */
+    /* Peek only, so that an offloaded value is not loaded. */
+    const struct record *r = db_peek(h->shard->ks, key);
     return r == NULL || value_bytes(r) < LARGE_VALUE_BYTES;
 }
 
-/* A history may be forgotten whenever the key could expire. */
+/* Returns true if the key's history may be dropped now. The conditions are the same as for expiring
+ * the key. */
 static bool may_forget(const struct history *h, const struct db_key *key)
 {
     const struct shard *s = h->shard;
@@ -36,13 +42,14 @@ static void sweep_step(struct history *h)
         return;
     }
     struct db_key key = chain_key(c);
-    /* While the slot moves, everything stays. */
+    /* While the slot is migrating, keep all history. */
     int64_t horizon_ms = slot_horizon(h, key.slot) == NEVER ? 0 : rules_horizon(h, &key);
     if (is_obsolete(h, c, &key, horizon_ms) && may_forget(h, &key)) {
         history_forget(h, &key);
         return;
     }
-    /* A chain without a rule stays whole: a replica that lags may yet hear of a new one. */
+    /* A chain that no rule covers is not trimmed, because a lagging replica may still receive a new
+     * rule for it. */
     uint32_t end = horizon_ms == NEVER ? c->first : chain_after(c, horizon_ms - 1);
     if (end == c->first || !chain_trim(h, c, end - 1 - c->entries[end - 1]->depth))
         h->sweep = &c->next;

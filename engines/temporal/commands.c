@@ -58,7 +58,7 @@ static void run_rules(struct exec *x)
  * horizon. Returns false after an error reply. */
 static bool reaches(struct exec *x, const struct db_key *key, int64_t *from_ms)
 {
-    /* This also makes the reply wait for the WAL, like that of any read. */
+    /* Peeking at the key also makes the reply wait for the WAL, as for any read. */
     (void)exec_peek(x, key);
     struct history *h = history_of(x->shard);
     rules_advance(h);
@@ -173,7 +173,8 @@ static void reply_command(struct engine_commands *to, const struct bytes *words,
     rows->count++;
 }
 
-/* The effect of an engine as its commands. Returns their number, or 0 if it is no such entry. */
+/* Replies with an engine's effect as the equivalent commands. Returns their number, or 0 if the
+ * entry is not an engine's effect. */
 static int64_t reply_as_commands(struct reply *out, const struct entry *e)
 {
     struct rows rows = {{.add = reply_command, .exact = true}, out, e->time_ms, 0};
@@ -184,8 +185,9 @@ static int64_t reply_as_commands(struct reply *out, const struct entry *e)
     const struct engine_type *type = id.len == 1 ? engine_type_by_id(id.data[0]) : NULL;
     if (type == NULL || type->as_commands == NULL || type->as_commands(effect, &rows.commands))
         return rows.count;
-    rows.commands.exact =
-        false; /* Nobody replays a history, so a sample that follows rules is a TS.ADD. */
+    /* History is only displayed, never replayed, so an inexact translation will do: a sample that
+     * feeds compaction rules is shown as TS.ADD. */
+    rows.commands.exact = false;
     (void)type->as_commands(effect, &rows.commands);
     return rows.count;
 }

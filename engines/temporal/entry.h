@@ -5,16 +5,19 @@
 #include "shard/base/bytes.h"
 
 enum entry_flag {
-    ENTRY_BASE = 1,  /* Its result does not depend on earlier entries, as with DEL or SET. */
-    ENTRY_IMAGE = 2, /* It is part of a copy of the value, not a change. */
-    ENTRY_BACKWARD =
-        4, /* No image precedes it, so the value is found from the next image, or from the key. */
-    ENTRY_UNDO = 8, /* It reverts the change that follows it. */
+    /* A base: the result does not depend on earlier entries, as with DEL or SET. */
+    ENTRY_BASE = 1,
+    ENTRY_IMAGE = 2, /* Part of a full copy (image) of the value, not a change. */
+    /* No image precedes this entry, so the value is rebuilt backwards from the next image or the
+     * current value. */
+    ENTRY_BACKWARD = 4,
+    ENTRY_UNDO = 8, /* Reverts the change that follows this entry. */
 };
-/* An effect (shard/exec/opcode.def) without its key. From time_ms on it is logged as it stands. */
+/* An effect (shard/exec/opcode.def) without its key. The fields from time_ms on are written to the
+ * WAL verbatim. */
 struct entry {
-    uint64_t serial; /* It rises with each entry of the shard. */
-    uint32_t depth;  /* The number of entries since the last base. */
+    uint64_t serial; /* Increases with each entry on the shard. */
+    uint32_t depth;  /* The number of entries since the last ENTRY_BASE entry. */
     uint32_t args_bytes;
     int64_t time_ms;
     uint8_t opcode, flags;

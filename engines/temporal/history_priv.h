@@ -1,4 +1,4 @@
-/* engines/temporal/history_priv.h: what the files of this folder share. */
+/* engines/temporal/history_priv.h: declarations shared by the files of the temporal engine. */
 #ifndef MOON_TEMPORAL_HISTORY_PRIV_H
 #define MOON_TEMPORAL_HISTORY_PRIV_H
 
@@ -9,16 +9,19 @@
 
 #define NEVER INT64_MAX /* The horizon of a key that no rule covers, or whose slot is moving. */
 
-/* The history of a key, oldest first and never empty. Before its first entry the key was absent, unless that is BACKWARD. As long as a chain exists,
- * every change of its key is added to it. */
+/* The history of a key, oldest first and never empty. The key did not exist before the first entry,
+ * unless that entry is ENTRY_BACKWARD. As long as a chain exists, every change of its key is added
+ * to it. */
 struct chain {
     struct chain *next;
     struct entry **entries;
     uint32_t first, end, cap;
     uint32_t key_len;
     uint64_t change_bytes; /* The size of the changes since the last base, without images. */
-    uint64_t opened_ticks; /* It distinguishes one command from the next. */
-    uint64_t forgotten;    /* The serial at which it left the table, or 0. */
+    /* The shard's `ticks` when the key was last opened. Distinguishes one command from the next. */
+    uint64_t opened_ticks;
+    /* The entry serial at which the chain was dropped from the table, or 0 if it is live. */
+    uint64_t forgotten;
     uint8_t db;
     uint8_t key[];
 };
@@ -26,19 +29,21 @@ struct chain {
 struct rule {
     struct rule *next;
     int64_t retain_ms;
-    int64_t horizon_ms; /* The horizon only rises. */
+    int64_t horizon_ms; /* The earliest time that the rule keeps readable. It never decreases. */
     /* Both are stored after the struct. index.data is NULL for a rule of TEMPORAL.RETAIN. */
     struct bytes prefix, index;
     uint8_t db;
-    bool source_has_it; /* The source of the last migration to this node has the rule too. */
+    /* True if the source of the last migration to this node has the same rule. */
+    bool source_has_it;
 };
 
 struct slot_horizons {
     int64_t ms[SLOT_COUNT], latest_ms;
     uint32_t moving; /* The number of slots whose horizon is NEVER. */
     uint64_t changes;
-    int64_t source_ms[SLOT_COUNT]; /* The horizon of a staged slot on its source. */
-    uint8_t state[SLOT_COUNT];     /* Each is an enum temporal_slot. */
+    /* For a slot that is being migrated here, its horizon on the source node. */
+    int64_t source_ms[SLOT_COUNT];
+    uint8_t state[SLOT_COUNT]; /* Each is an enum temporal_slot. */
     bool unlogged[SLOT_COUNT], any_unlogged;
 };
 
@@ -48,23 +53,26 @@ struct history {
     struct shard_tap tap;
     bool on, started, paused, owns_slots;
     struct rule *rules;
-    struct slot_horizons *slots;        /* It is NULL until a slot has moved. */
+    struct slot_horizons *slots;        /* NULL until a slot has migrated. */
     struct table by_key[DATABASES_MAX]; /* Each is a table of struct chain. */
-    /* The list includes forgotten chains, until they are freed. */
+    /* All chains, including dropped ones that are not freed yet. */
     struct chain *chains;
     uint64_t serial;
     int64_t newest_ms;
     int64_t newest_rule_ms; /* The time of the last command that set a rule. */
-    int64_t doubt_us,
-        doubted_newest_ms; /* The clock's last doubt_until_us, and the time when it was noticed. */
-    int64_t watched_ms;    /* The time that temporal_watch_past() watches. */
+    /* The clock's doubt_until_us as last seen, and the history's time when that value was first
+     * seen. */
+    int64_t doubt_us, doubted_newest_ms;
+    int64_t watched_ms; /* The time that temporal_watch_past() watches. */
     uint64_t late_entries;
     int64_t pass_us;
-    size_t iteration_bytes; /* The bytes logged in the event-loop iteration of that time. */
-    struct shard *sandbox;  /* The shard in which values are rebuilt. */
-    struct chain **sweep;   /* Where garbage collection continues, or NULL while it rests. */
+    /* The bytes logged in the current event-loop iteration, which pass_us identifies. */
+    size_t iteration_bytes;
+    struct shard *sandbox; /* The shard in which values are rebuilt. */
+    struct chain **sweep;  /* Where garbage collection continues, or NULL while it rests. */
     struct timer sweep_timer;
-    struct history_save { /* The state of a snapshot. Nothing is freed while one runs. */
+    /* The progress of a snapshot of the history. No history is freed while a snapshot runs. */
+    struct history_save {
         bool on;
         uint64_t serial;
         const struct chain *chain;
@@ -74,7 +82,7 @@ struct history {
         uint64_t cursor;
         bool done;
     } purge;
-    struct history_stats { /* Other threads read these. */
+    struct history_stats { /* Counters that other threads may read. */
         uint64_t bytes, keys, entries, rules, horizon_ms;
     } stats;
 };
@@ -103,7 +111,8 @@ void history_forget(struct history *h, const struct db_key *key);
 struct history *history_of(const struct shard *s); /* Returns NULL in a node without this engine. */
 bool history_may_log(const struct history *h);
 int64_t history_now_ms(const struct history *h);
-void history_log(void *history, const struct engine_record *u); /* This is an engine_put. */
+/* Writes a record to the WAL. Has the signature of an engine_put callback. */
+void history_log(void *history, const struct engine_record *u);
 void history_put_entry(const struct db_key *key, const struct entry *e, engine_put *put, void *to);
 
 /* ---- chain.c */
@@ -111,12 +120,12 @@ struct chain *chain_find(const struct history *h, const struct db_key *key);
 /* Takes ownership of the entry. If c is NULL, the key gets a new chain. */
 struct chain *chain_append(struct history *h, struct chain *c, const struct db_key *key,
                            struct entry *e);
-/* Returns the first later entry, or `end`. */
+/* Returns the index of the first entry later than at_ms, or c->end. */
 uint32_t chain_after(const struct chain *c, int64_t at_ms);
 void chain_forget(struct history *h, struct chain *c);
 /* Frees some of the entries before `end`. Returns true if more are left. */
 bool chain_trim(struct history *h, struct chain *c, uint32_t end);
-/* Frees a part of a forgotten chain, and in the end unlinks it. */
+/* Frees part of a dropped chain, and unlinks the chain when nothing is left. */
 void chain_free_some(struct history *h, struct chain **link);
 
 /* ---- rules.c */
@@ -124,7 +133,8 @@ struct rule **rules_find(struct history *h, const struct rule *like);
 void rules_set(struct history *h, const struct rule *like);
 void rules_set_logged(struct history *h, const struct rule *like);
 MUST_CHECK bool rule_decode(const struct engine_record *u, struct rule *r);
-void rules_change(struct exec *x, struct rule like); /* The rule's horizon is the command's time. */
+/* Sets or removes a retention rule. A new rule's horizon is the command's time. */
+void rules_change(struct exec *x, struct rule like);
 void rules_free(struct history *h);
 void rules_advance(struct history *h); /* Moves the horizons with the clock. */
 int64_t rules_horizon(const struct history *h, const struct db_key *key);
@@ -137,14 +147,16 @@ void slot_horizons_log(struct history *h);
 
 /* ---- record.c, undo.c */
 struct recording;
-/* Returns the time under which a change by a command of that time is recorded. */
-int64_t history_clock_ms(
-    const struct history *h); /* It follows a step of the clock only once that has lasted. */
-/* Times from the first call after a step of the clock on are not ambiguous. */
+/* Returns the wall-clock time. It follows a clock jump only once the jump has persisted. */
+int64_t history_clock_ms(const struct history *h);
+/* Notices a clock jump, and returns the clock's state. Times from the first call after the jump
+ * onwards are not ambiguous. */
 struct steady_memory history_note_doubt(struct history *h);
+/* Returns the time under which a change is recorded, given the time of its command. */
 int64_t history_time_of_change(const struct history *h, int64_t command_ms);
 void recording_add(struct recording *r, uint32_t opcode, const struct bytes *args, uint32_t argc);
-/* Returns false if this command needs an image instead. */
+/* Records undo entries for the command. Returns false if the command needs a full copy (image) of
+ * the value instead. */
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value);
 void history_switch(struct history *h, bool on);
 bool history_covers(const struct engine_state *e, const struct db_key *key);
@@ -155,7 +167,8 @@ void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uin
 /* Returns true if there is memory for an image of the value. With `may_grow`, maxmemory counts
  * too. */
 bool history_has_room(const struct history *h, const struct record *value, bool may_grow);
-/* True if the key is retained, and its next change needs an image or undo entries. */
+/* Returns true if the key's history is retained and its next change must first record a full copy
+ * (image) or undo entries. */
 bool history_lacks_image(const struct history *h, const struct db_key *key);
 const char *history_refusal(struct engine_state *e, const struct request *rq);
 

@@ -1,10 +1,10 @@
-/* What is refused because history has no room for it. */
+/* Refuses commands whose history there is no memory to record. */
 #include "engines/temporal/history_priv.h"
 #include "shard/base/budget.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
 
-#define RULES_MAX 1024u /* A write to a key without history checks every rule. */
+#define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
 #define WORKSPACE_RULES_MAX 64u
 #define PREFIX_BYTES_MAX 4096u
 #define LARGE_BYTES (1u << 20)
@@ -52,7 +52,9 @@ static bool writes_retained_key(const struct history *h, const struct request *r
     return false;
 }
 
-/* Judged by rules and settings alone, which all shards share. Values of workspaces are never on disk. */
+/* Returns true if a flush or SWAPDB might have to load offloaded values to record their history. It
+ * looks only at rules and settings, so all shards agree. Values of workspaces are never
+ * offloaded. */
 static bool copies_from_disk(const struct history *h, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
@@ -76,12 +78,14 @@ bool history_has_room(const struct history *h, const struct record *value, bool 
              process = memory_budget.process_bytes;
     if (bytes < LARGE_BYTES) return true;
     struct memory_use use = budget_use();
-    /* Like any write, it may pass maxmemory by a little. The WAL's buffers take the image once more. */
+    /* Like any write, a small copy may exceed maxmemory a little. The second check counts the copy
+     * twice, because the WAL's buffers hold it too. */
     if (may_grow && limit != 0 && bytes > limit / 8 && use.lasting + bytes > limit) return false;
     return process == 0 || use.lasting + use.work + 2 * bytes <= process / 8 * 7;
 }
 
-/* Looks at the first and the last key, as far as they are this shard's. */
+/* Returns true if there is no memory to copy a key's value into its history. Checks only the
+ * command's first and last key, and only if they are on this shard. */
 static bool lacks_room_for_image(const struct history *h, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;

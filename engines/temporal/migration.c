@@ -1,5 +1,7 @@
-/* Slots that move. An atomic migration brings the source's rules and chains along. If the source lacks one of our rules, or the
- * keys came one by one, their past is unknown: the slot gets a horizon of its own. While a slot moves that is NEVER. */
+/* History during slot migration. An atomic migration brings the source's rules and chains along. If
+ * the source lacks one of this node's rules, or the keys came one by one, their past is unknown, so
+ * the slot gets its own horizon (earliest readable time). During the migration that horizon is
+ * NEVER. */
 #include "engines/temporal/history_priv.h"
 
 static struct slot_horizons *slots_of(struct history *h)
@@ -98,8 +100,8 @@ void temporal_pause(struct shard *s, bool on)
     if (h != NULL) h->paused = on;
 }
 
-/* A node without slots has nothing that its own, later horizon protects, so it takes the
- * source's. */
+/* Merges a rule from the migration's source. A node that owns no slots has no history that its own
+ * later horizon would protect, so it adopts the source's horizon. */
 static void import_rule(struct history *h, const struct rule *theirs)
 {
     struct rule **link = rules_find(h, theirs), removed = *theirs;
@@ -117,7 +119,9 @@ enum rc temporal_import(struct shard *s, const struct engine_record *u)
     struct history *h = history_of(s);
     struct rule rule;
     if (h == NULL || (u->kind == TEMPORAL_RULE) != (u->slot == ENGINE_SLOT_ALL)) return RC_CORRUPT;
-    slot_horizons_log(h); /* Replicas must not trim what follows by the rules that they have now. */
+    /* Log the slot horizons first, so that replicas do not trim the imported history by their
+     * current rules. */
+    slot_horizons_log(h);
     if (u->kind == TEMPORAL_RULE) {
         if (!rule_decode(u, &rule)) return RC_CORRUPT;
         import_rule(h, &rule);
@@ -146,7 +150,8 @@ bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes inde
     const struct rule *old = *rules_find(h, &like);
     if (old == NULL) return false;
     int64_t retain_ms = old->retain_ms;
-    rules_set_logged(h, &like); /* The horizon of a rule never falls, so the rule is made again. */
+    /* A rule's horizon never decreases, so the rule is removed and created again. */
+    rules_set_logged(h, &like);
     like.retain_ms = retain_ms;
     like.horizon_ms = horizon_ms;
     rules_set_logged(h, &like);
@@ -172,7 +177,7 @@ bool temporal_may_append(const struct shard *s, const struct engine_record *u)
     return c == NULL || c->end == c->first || ms == 0 || ms >= c->entries[c->end - 1]->time_ms;
 }
 
-/* ---- On a node that does not own the slots in the end. */
+/* ---- Dropping the history of slots that this node does not keep. */
 
 static void add_key(void *keys, const struct db_key *key)
 {

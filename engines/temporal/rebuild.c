@@ -1,5 +1,6 @@
-/* A past value is rebuilt by running its entries, from the last base on, in a sandbox: a shard with an empty keyspace and no
- * log, clients or engines. So every type is rebuilt by the code that recovery uses. */
+/* Rebuilds a past value by replaying its entries, starting at the last base entry, in a sandbox: a
+ * shard with an empty keyspace and no WAL, clients or engines. Every type is thus rebuilt by the
+ * same code that recovery uses. */
 #include "engines/temporal/history_priv.h"
 #include "shard/exec/replay.h"
 
@@ -50,7 +51,8 @@ static bool run_entry(struct rebuild *r, const struct entry *e)
     return shard_run_record(r->sandbox, u);
 }
 
-/* Puts a value, or none, into the sandbox. Returns the one that is left over. */
+/* Stores `value` (or NULL) under the key in the sandbox. Returns the previous value, or `value`
+ * itself if it could not be stored. */
 static struct record *exchange(const struct rebuild *r, struct record *value)
 {
     struct db_entry entry;
@@ -71,7 +73,8 @@ static bool run_forward(struct rebuild *r, uint32_t end)
     const struct chain *c = r->chain;
     if (end == c->first) return true;
     uint32_t depth = c->entries[end - 1]->depth;
-    assert(depth < end - c->first); /* What the horizon needs has not been collected. */
+    /* Garbage collection keeps the base entry of every time after the horizon. */
+    assert(depth < end - c->first);
     for (uint32_t i = end - 1 - depth; i < end; i++)
         if (!run_entry(r, c->entries[i])) return false;
     return true;

@@ -1,12 +1,15 @@
-/* A primary records: before a retained key first changes, an image of its value (or undo.c); then each of its effects, with the time.
- * Entries are logged in one group with their effect, so recovery and replicas have both or neither. */
+/* Records history on a primary. Before a retained key first changes, it stores an image (a full
+ * copy) of the value, or undo entries (undo.c). After that it stores each effect with its time.
+ * Entries are logged in one record group with their effect, so recovery and replicas have both or
+ * neither. */
 #include "engines/temporal/history_priv.h"
 #include "shard/base/steady.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/log_value.h"
 
-/* A new image is taken when the changes since the last one outweigh the value. That bounds the work of a read, lets old
- * entries go, and adds a constant share to the cost of each change. */
+/* A new image (full copy) is taken when the changes since the last one are larger than the value.
+ * That bounds the work of a read and lets old entries be freed, at a constant amortized cost per
+ * change. */
 #define IMAGE_AFTER_SIZES 2u
 #define IMAGE_AFTER_BYTES 2048u
 
@@ -20,7 +23,7 @@ struct recording {
     bool has_base;
 };
 
-/* Returns false if the key is not retained. */
+/* Makes `key` the key being recorded. Returns false if its history is not retained. */
 static bool select_key(struct recording *r, struct db_key key)
 {
     const struct slot_horizons *slots = r->history->slots;
@@ -40,9 +43,10 @@ static bool lacks_image(const struct chain *c)
     return c == NULL || (chain_last(c)->flags & ENTRY_BACKWARD);
 }
 
-/* A transaction has one time on all its shards, which may lie before this shard's last change. Only a clock that was set back,
- * or is behind that of a former primary, is overruled. A change is never older than a rule that preceded it, although a script's
- * time stands still. */
+/* Returns the time under which a change is recorded. That is normally the command's time, even if
+ * it precedes this shard's last change, so that a transaction has one time on all shards. It is
+ * raised to the last change only if the clock was set back or lags that of a former primary. It is
+ * also raised to the time of the newest rule, because a script's time does not advance. */
 int64_t history_time_of_change(const struct history *h, int64_t command_ms)
 {
     if (command_ms > 0) command_ms = steady_believed(command_ms * 1000) / 1000;
@@ -88,7 +92,7 @@ static void add_piece(struct shard_tap *t, const struct journal_head *head, bool
     recording_add(r, head->opcode, args + 1, argc - 1);
 }
 
-/* Records the whole value, or with NULL, that there is none. */
+/* Records an image of the whole value. NULL records that the key does not exist. */
 static void record_value(struct recording *r, const struct record *value)
 {
     struct value_pieces at = {.begun = false};
@@ -102,9 +106,10 @@ static void record_value(struct recording *r, const struct record *value)
     log_since(r, serial);
 }
 
-/* ---- before a change */
+/* ---- Recording before a change. */
 
-/* A further image only makes reads cheaper, so it waits while there is no room for it. */
+/* Returns true if it is time for another full copy of the value. That only makes reads cheaper, so
+ * it is postponed while memory is short. */
 static bool is_image_due(const struct recording *r, const struct record *value)
 {
     return r->chain != NULL &&
@@ -124,7 +129,7 @@ static bool record_undo(struct recording r, const struct record *was)
     uint64_t serial = r.history->serial;
     if (x == NULL || x->spec == NULL || was == NULL || is_image_due(&r, was)) return false;
     r.flags = ENTRY_BACKWARD | ENTRY_UNDO;
-    /* A TXN commits by a replay. */
+    /* A TXN commits by replaying its effects, so take the time from the shard then. */
     r.time_ms = history_time_of_change(r.history, x->replay ? x->shard->run.now_ms : x->now_ms);
     if (!recording_add_undo(&r, x, was)) return false;
     log_since(&r, serial);
@@ -143,8 +148,9 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
     if (!history_may_log(h) || !select_key(&r, *key)) return;
     if (lacks_image(r.chain)) {
         if (!record_undo(r, was)) record_value(&r, was);
-    } else if (r.chain->opened_ticks !=
-               h->shard->ticks) { /* Otherwise it may have a change that is not logged yet. */
+        /* If this command has opened the key before, the value may have a change that is not logged
+     * yet. */
+    } else if (r.chain->opened_ticks != h->shard->ticks) {
         if (was == NULL || is_image_due(&r, was)) record_value(&r, was);
     }
     if (r.chain != NULL) r.chain->opened_ticks = h->shard->ticks;
@@ -194,7 +200,8 @@ void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uin
     shard_tap_group_end(h->shard, &h->tap);
 }
 
-/* ---- effects. Those that are not about one key of one database are recorded by their results. */
+/* ---- Recording effects. An effect that spans keys or databases is recorded as the resulting
+ * values. */
 
 static void record_result(void *ctx, const struct db_key *key)
 {

@@ -1,4 +1,5 @@
-/* A whole value, in the form of the command that reads all of its type. */
+/* Replies with a whole value, in the format of the command that reads all of that type (GET,
+ * HGETALL and so on). */
 #include <inttypes.h>
 #include <stdio.h>
 

@@ -1,5 +1,6 @@
-/* Which keys have a history, and from when on. Every shard has all rules. Each rule by itself guarantees the times from its
- * horizon on, so a key's horizon is the earliest of the rules that cover it. */
+/* Retention rules: which keys have a history, and from what time (the horizon). Every shard has all
+ * rules. Each rule alone guarantees the times from its horizon on, so a key's horizon is the
+ * earliest among the rules that cover it. */
 #include <inttypes.h>
 
 #include "engines/temporal/history_priv.h"
@@ -134,7 +135,8 @@ static void put_rule(const struct rule *r, int64_t horizon_ms, engine_put *put, 
                                     .argc = r->index.data != NULL ? 4 : 3});
 }
 
-/* A dump holds the rules of one shard, and others may have collected further than that one. */
+/* Writes the rules with their horizons advanced to the current time. A dump holds the rules of only
+ * one shard, and other shards may have discarded more history than that one. */
 void rules_restate(const struct history *h, engine_put *put, void *to)
 {
     for (const struct rule *r = h->rules; r != NULL; r = r->next)
@@ -161,8 +163,8 @@ void rules_change(struct exec *x, struct rule like)
     struct history *h = history_of(x->shard);
     like.db = x->key.db;
     const struct rule *old = *rules_find(h, &like);
-    /* The command has one time on all shards. They must agree on the horizon, because a snapshot
-     * keeps only the latest. */
+    /* Use the command's time, which is the same on all shards. The shards must agree on the
+     * horizon, because a snapshot keeps only the latest one. */
     like.horizon_ms = history_time_of_change(h, x->now_ms);
     h->newest_rule_ms = like.horizon_ms;
     if (old != NULL) like.horizon_ms = horizon_at(old, like.horizon_ms);

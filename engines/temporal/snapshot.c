@@ -1,10 +1,12 @@
-/* TEMPORAL.SNAPSHOT_AT: a time that separates the writes before the command from those after it. It asks all shards twice: for
- * their time, and then to let the latest of these pass. Waiting out that millisecond keeps the times of changes true, however
- * often it is called. */
+/* TEMPORAL.SNAPSHOT_AT returns a time that separates the writes before the command from those after
+ * it. It queries all shards twice: first for their current time, then to wait until the latest of
+ * those times has passed. Waiting, instead of advancing the clock, keeps the recorded times
+ * accurate however often the command is called. */
 #include "engines/temporal/history_priv.h"
 #include "shard/base/steady.h"
 
-#define WAIT_MS_MAX 2 /* A shard whose clock is further behind skips ahead. */
+/* The longest wait. A shard whose clock lags by more advances its history time instead. */
+#define WAIT_MS_MAX 2
 
 static int64_t time_in(struct bytes text)
 {
@@ -12,7 +14,8 @@ static int64_t time_in(struct bytes text)
     return num_parse_i64(text, &ms) && ms < NEVER ? ms : 0;
 }
 
-/* The question is the time that is to pass, 0 in the first round. */
+/* Runs on each shard. The request holds the time to wait for, or 0 in the first round, which asks
+ * for the shard's time. */
 bool history_answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     struct history *h = history_from(e);

@@ -1,4 +1,4 @@
-/* The engine: its life, its WAL records in logs and snapshots, INFO. */
+/* The temporal engine: start and stop, its records in the WAL and in snapshots, and INFO. */
 #include "engines/temporal/history_priv.h"
 
 #include "engines/engines.h"
@@ -49,7 +49,8 @@ struct steady_memory history_note_doubt(struct history *h)
     return clock;
 }
 
-/* Changes keep their order when the clock goes back, so they get later times than it shows. A time between cannot be placed. */
+/* After the clock is set back, changes keep their order and so are recorded with later times than
+ * the clock shows. A time in that interval could mean two different moments. */
 bool temporal_is_ambiguous(const struct shard *s, int64_t at_ms, struct buf *why)
 {
     struct history *h = history_of(s);
@@ -93,7 +94,8 @@ void history_log(void *history, const struct engine_record *u)
     h->pass_us = s->reactor.wall_us;
     for (uint32_t i = 0; i < u->argc; i++)
         h->iteration_bytes += u->args[i].len;
-    /* Images may not fit into the segments that are ready. As for a large value, replies then wait until they are written. */
+    /* Large images may not fit into the preallocated WAL segments. As with a large value, replies
+     * then wait until the data is written. */
     if (h->iteration_bytes > SEGMENT_BYTES / 4 && s->journal != NULL && !s->awaits_commit)
         shard_set_awaits_commit(s, true);
     engine_log(h->host, u);
@@ -114,7 +116,8 @@ void history_forget(struct history *h, const struct db_key *key)
     chain_forget(h, chain_find(h, key));
 }
 
-/* After a change of the number of shards, logs are replayed in turn: each clears only its own slots. */
+/* Clears the rules, and the history of the slots that the record's WAL covers. After the number of
+ * shards has changed, several WALs are replayed in turn, so each must clear only its own slots. */
 static void forget_all(struct history *h, const struct engine_record *u)
 {
     rules_free(h);
@@ -139,7 +142,8 @@ enum rc history_apply_to_chain(struct history *h, const struct engine_record *u)
     struct entry *e = entry_decode(u->args[1]);
     if (e == NULL) return RC_CORRUPT;
     (void)chain_append(h, c, &key, e);
-    if (!h->on) history_collect_now(h); /* A snapshot may hold chains whose rule is gone. */
+    /* A snapshot may hold chains whose rule has been removed. */
+    if (!h->on) history_collect_now(h);
     history_switch(h, true);
     return RC_OK;
 }
@@ -179,7 +183,7 @@ static void clear(struct engine_state *e)
     forget_all(h, &clear_record);
 }
 
-/* ---- snapshots. Entries never change, so the history of a moment is the entries up to a serial. */
+/* ---- Snapshots. Entries are immutable, so a snapshot is all entries up to some serial. */
 
 static void restate(const struct engine_state *e, engine_put *put, void *to)
 {
@@ -292,7 +296,8 @@ const struct engine temporal_engine = {
     .close = close_state,
     .before = history_before,
     .refusal = history_refusal,
-    .keeps = history_covers, /* Eviction would only move the value into its history. */
+    /* Retained keys are not evicted: that would only move the value into its history. */
+    .keeps = history_covers,
     .needs_value = history_covers,
     .flushed = history_flushed,
     .apply = apply,

@@ -26,14 +26,15 @@ extern const struct engine temporal_engine;
 
 /* ---- for the node */
 
-/* Returns true if there are rules, or history is left. */
+/* Returns true if there are retention rules, or history that has not been freed yet. */
 bool temporal_is_on(const struct shard *s);
 bool temporal_records(const struct shard *s, const struct db_key *key);
-/* The data is loaded: changes are recorded from now on. */
+/* Starts recording changes. Call it once the data is loaded. */
 void temporal_start(struct shard *s);
 /* Call it before the WAL is replayed once more, and temporal_start() afterwards. */
 void temporal_reset(struct shard *s);
-/* A replica records nothing: it receives its primary's history. Any thread. */
+/* Sets whether this node is a replica, which records nothing and receives its primary's history
+ * instead. Any thread may call it. */
 void temporal_set_replica(bool replica);
 
 /* ---- for migrations, on a primary */
@@ -41,25 +42,27 @@ void temporal_set_replica(bool replica);
 enum temporal_slot {
     TEMPORAL_FOREIGN,
     TEMPORAL_OURS,
-    TEMPORAL_STAGED,    /* An atomic migration is copying it here. */
-    TEMPORAL_IMPORTING, /* Its keys arrive one by one. */
-    TEMPORAL_PURGED,    /* Its keys are being dropped. */
+    TEMPORAL_STAGED,    /* An atomic migration is copying the slot to this node. */
+    TEMPORAL_IMPORTING, /* The slot's keys are arriving one by one. */
+    TEMPORAL_PURGED,    /* The slot's keys are being deleted. */
 };
 /* Call it whenever the state of a slot may have changed. */
 void temporal_follow_slots(struct shard *s,
                            enum temporal_slot (*state_of)(const void *ctx, uint16_t slot),
                            const void *ctx);
-/* Around changes that only copy or drop the keys of another owner: they are not recorded. */
+/* Suspends or resumes recording. Used around changes that only copy or delete keys of slots that
+ * another node owns. */
 void temporal_pause(struct shard *s, bool on);
-/* A WAL record of the source's temporal engine: a rule, or one about a slot of this shard. */
+/* Applies a temporal WAL record from a migration's source: either a rule, or a record about a slot
+ * of this shard. */
 MUST_CHECK enum rc temporal_import(struct shard *s, const struct engine_record *u);
 /* Drops some history of these slots. Returns true to be called again. */
 bool temporal_purge_step(struct shard *s, const bool *slots);
 
 /* ---- for a restore */
 
-/* Lets a rule have history from that time on; index.data is NULL for a rule of TEMPORAL.RETAIN.
- * Returns false if there is no such rule. */
+/* Sets a rule's horizon, so that history is readable from that time on. index.data is NULL for a
+ * rule of TEMPORAL.RETAIN. Returns false if there is no such rule. */
 MUST_CHECK bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes index,
                                      int64_t horizon_ms);
 /* Hides the history of one slot of this shard before that time. */
@@ -74,7 +77,8 @@ bool temporal_may_append(const struct shard *s, const struct engine_record *u);
 MUST_CHECK bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms,
                               struct record **out);
 
-/* Checks that new rules with these prefixes fit. Returns false after an error reply. */
+/* Checks that there is capacity for new rules with these prefixes. Returns false after an error
+ * reply. */
 MUST_CHECK bool temporal_rules_fit(struct exec *x, struct bytes scope, const struct bytes *prefixes,
                                    uint32_t count);
 /* Sets and logs a rule of an index; retain_ms 0 removes it. */
@@ -84,26 +88,31 @@ void temporal_retain_for(struct exec *x, struct bytes index, struct bytes prefix
 void temporal_drop_scope(struct exec *x, struct bytes scope);
 /* The earliest time at which all documents of the index are known. */
 int64_t temporal_index_horizon(const struct shard *s, uint8_t db, struct bytes index);
-/* Returns true, and the error, if a step of the clock has left it open which moment that time names. */
+/* Returns true, with an error in `why`, if at_ms is ambiguous because the clock was set. */
 bool temporal_is_ambiguous(const struct shard *s, int64_t at_ms, struct buf *why);
-/* The error for a time before a horizon. */
+/* Writes the error for a time that is before the retained history (the horizon). */
 void temporal_explain_horizon(struct buf *why, int64_t at_ms, int64_t horizon_ms);
-int64_t temporal_now_ms(const struct shard *s); /* No change has a later time than this. */
+/* Returns a time that is no earlier than any recorded change. */
+int64_t temporal_now_ms(const struct shard *s);
 
-/* Equal versions mean equal values. 0 means that the key has no history, so it was as it is now. */
+/* Returns a version number for the key's value at at_ms; equal versions mean equal values. 0 means
+ * that the key has no history, so its value then was the current one. */
 uint64_t temporal_version(const struct shard *s, const struct db_key *key, int64_t at_ms);
 /* Gives the value at a time not before the horizon, or NULL if there was none. The caller frees it
  * and checks its expiry. Returns false if memory runs out. */
 MUST_CHECK bool temporal_copy(const struct shard *s, const struct db_key *key, int64_t at_ms,
                               struct record **out);
-/* Drops the fields of a copy that had expired by then. Returns false if the whole value had. */
+/* Removes the fields of a past value that had expired by at_ms. Returns false if the whole value
+ * had expired. */
 bool temporal_outlives(struct record *r, int64_t at_ms);
-/* As SCAN, over the keys that have a history. */
+/* The callback of a SCAN-like iteration over the keys that have a history. */
 typedef void temporal_each(void *ctx, const struct db_key *key);
 uint64_t temporal_scan(const struct shard *s, uint8_t db, uint64_t cursor, temporal_each *each,
                        void *ctx);
-/* A number that changes if a change at or before at_ms arrives after this call, as on a replica that lags. */
+/* Returns a counter that changes if a change dated at or before at_ms arrives after this call, as
+ * can happen on a lagging replica. */
 uint64_t temporal_watch_past(const struct shard *s, int64_t at_ms);
-uint64_t temporal_slots_version(const struct shard *s); /* It changes when slots arrive or leave. */
+/* Returns a counter that changes when slots migrate in or out. */
+uint64_t temporal_slots_version(const struct shard *s);
 
 #endif

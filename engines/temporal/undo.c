@@ -1,5 +1,6 @@
-/* Undo entries spare a large collection its first image. Before a command that names what it changes, they say how to put
- * those parts back as they are now. They are right whether or not the command then succeeds, and are run last to first. */
+/* Undo entries avoid copying a large collection when its history begins. Before a command that
+ * names the elements it changes, they record how to restore those elements. They are correct
+ * whether or not the command then succeeds, and are applied last to first. */
 #include "engines/temporal/history_priv.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
@@ -39,7 +40,8 @@ static void undo_score(const struct undo *u, struct bytes member)
         recording_add(u->to, OP_ZREM, &member, 1);
 }
 
-/* Trims the list to the elements that a push or a pop of one leaves alone, and pushes the outermost again. */
+/* Records the undo of a single list push or pop: trim the list to the elements that the command
+ * does not touch, then push the current end element back. */
 static void undo_end(const struct undo *u, struct bytes unused)
 {
     char tmp[NUM_I64_TEXT_MAX], text[NUM_I64_TEXT_MAX];
@@ -61,14 +63,16 @@ static void undo_end(const struct undo *u, struct bytes unused)
 static const struct inverse {
     void (*undo)(const struct undo *u, struct bytes argument);
     enum value_type type;
-    uint32_t from_end, step; /* The arguments that it is given, counted from the last one. */
-    uint32_t argc;           /* 0 means any number. */
+    /* Which arguments `undo` is called for: every step-th one, starting from_end before the
+     * last. */
+    uint32_t from_end, step;
+    uint32_t argc; /* The required argument count, or 0 for any. */
 } inverses[HISTORY_KINDS] = {
     [HISTORY_FIELDS] = {undo_field, VALUE_HASH, 0, 1, 0},
     [HISTORY_FIELD_PAIRS] = {undo_field, VALUE_HASH, 1, 2, 0},
     [HISTORY_MEMBERS] = {undo_member, VALUE_SET, 0, 1, 0},
     [HISTORY_SCORES] = {undo_score, VALUE_ZSET, 0, 1, 0},
-    /* An option of ZADD that is taken for a member does no harm. */
+    /* A ZADD option may be mistaken for a member. That only adds a harmless undo entry. */
     [HISTORY_SCORE_PAIRS] = {undo_score, VALUE_ZSET, 0, 2, 0},
     [HISTORY_PUSH_HEAD] = {undo_end, VALUE_LIST, 0, ONCE, 0},
     [HISTORY_PUSH_TAIL] = {undo_end, VALUE_LIST, 0, ONCE, 0},
@@ -78,7 +82,8 @@ static const struct inverse {
 
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value)
 {
-    /* Neither the command nor expiry may take the whole key, and times of fields are not restored. */
+    /* Undo entries cannot restore a key that the command or expiry deletes entirely, nor the TTLs
+     * of hash fields. */
     if (value_bytes(value) < VALUE_BYTES_MIN || value_len(value) <= x->argc ||
         (value->flags & RECORD_TIMED) || record_is_due(value, x->now_ms))
         return false;

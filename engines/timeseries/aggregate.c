@@ -40,7 +40,7 @@ uint32_t aggregator_work(uint8_t kind)
 static inline void count_value(struct summary *s, double value, bool spread)
 {
     if (s->count++ == 0) s->min = s->max = s->first = s->last = value;
-    /* The running mean takes over from a sum that overflows. */
+    /* If the sum overflows, switch to a running mean. */
     if (unlikely(isinf(s->sum + value)) && !isinf(s->sum))
         s->mean = s->sum / (double)(s->count - 1);
     s->sum += value;
@@ -78,7 +78,8 @@ void summary_add(struct summary *s, struct sample sample, uint32_t work)
     add_sample(s, sample, work);
 }
 
-/* For a summary that has a number already, and no further work. */
+/* Fast path of summary_add_until(), for a summary that already has a non-NaN value and needs no
+ * variance or area. */
 static uint32_t add_plain_until(struct summary *s, const struct sample *samples, uint32_t count,
                                 int64_t last)
 {
@@ -111,7 +112,7 @@ static uint32_t add_plain_until(struct summary *s, const struct sample *samples,
 uint32_t summary_add_until(struct summary *s, const struct sample *samples, uint32_t count,
                            int64_t last, uint32_t work)
 {
-    struct summary own = *s; /* The copy stays in registers. */
+    struct summary own = *s; /* Work on a local copy, which the compiler can keep in registers. */
     uint32_t i = 0;
     for (; i < count && samples[i].time <= last && (work != 0 || own.count == 0); i++)
         add_sample(&own, samples[i], work);

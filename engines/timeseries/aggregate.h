@@ -1,10 +1,11 @@
-/* engines/timeseries/aggregate.h: what the samples of a time bucket come to. Ranges, compaction rules and GROUPBY all use it. */
+/* engines/timeseries/aggregate.h: aggregation of the samples in a time bucket. Ranges, compaction
+ * rules and GROUPBY all use it. */
 #ifndef MOON_TIMESERIES_AGGREGATE_H
 #define MOON_TIMESERIES_AGGREGATE_H
 
 #include "engines/timeseries/chunk.h"
 
-/* The numbers are those of Redis's dumps, and are logged. */
+/* These numbers match Redis's RDB format and are stored in the WAL. */
 enum aggregator_kind {
     AGG_MIN = 1,
     AGG_MAX,
@@ -34,10 +35,12 @@ bool aggregator_parse(struct bytes name, struct aggregator *out);
 /* Returns the name in upper case. The kind must not be a percentile. */
 const char *aggregator_name(uint8_t kind);
 
-/* Samples that are NaN count only in `nans`. It is logged as it is, and all zeros is an empty one. */
+/* The running aggregates of a bucket. NaN samples are counted only in `nans`. The struct is written
+ * to the WAL verbatim, and all zeros is an empty summary. */
 struct summary {
     uint64_t count, nans;
-    double sum, mean, squares; /* The last two are as in Welford's algorithm. */
+    /* `mean` and `squares` are the state of Welford's variance algorithm. */
+    double sum, mean, squares;
     double min, max, first, last;
     /* For the time-weighted average: the area under the line through the samples, from `begin` to `edge`. */
     uint64_t has_edge;
@@ -45,29 +48,34 @@ struct summary {
     struct sample edge;
     double area;
 };
-/* What summary_add() has to compute beyond the cheap fields. */
+/* Optional work for summary_add(): the variance (WORK_SPREAD) and the time-weighted area
+ * (WORK_AREA). */
 enum summary_work { WORK_SPREAD = 1, WORK_AREA = 2 };
 uint32_t aggregator_work(uint8_t kind);
 
-/* Samples come in the order of their times. */
+/* Adds a sample. Samples must be added in time order. */
 void summary_add(struct summary *s, struct sample sample, uint32_t work);
-/* The same for the samples up to a time. It returns their number. */
+/* Adds the leading samples up to time `last`, and returns how many it added. */
 uint32_t summary_add_until(struct summary *s, const struct sample *samples, uint32_t count,
                            int64_t last, uint32_t work);
-/* For a sample out of order, and one that is replaced: the first and last value and the area stay. So do the extremes after a
- * removal. */
+/* summary_include() adds an out-of-order value and summary_exclude() removes a replaced one.
+ * Neither updates the first value, last value or area, and a removal does not update min and
+ * max. */
 void summary_include(struct summary *s, double value);
 void summary_exclude(struct summary *s, double value);
-/* Draws the line on to the point at `time` between two samples. */
+/* Extends the time-weighted area to `time`, interpolating between the samples `before` and
+ * `after`. */
 void summary_extend(struct summary *s, struct sample before, struct sample after, int64_t time);
 double summary_value(const struct summary *s, uint8_t kind);
-/* Sorts the values, none of which is NaN. Between two of them it interpolates. */
+/* Returns a percentile, interpolated between the two nearest values. Sorts `values`, which must not
+ * contain NaN. */
 double percentile_of(double *values, size_t count, double share);
 
 struct buckets {
     int64_t duration, align;
 };
-/* The start of the bucket of a time, which may be negative, and its last millisecond. */
+/* bucket_of() returns the start of the bucket that contains `time`, which may be negative.
+ * bucket_last() returns a bucket's last millisecond. */
 int64_t bucket_of(struct buckets b, int64_t time);
 int64_t bucket_last(struct buckets b, int64_t start);
 

@@ -1,5 +1,5 @@
-/* Says the operations on a series as JSON, for the change events that have no command (docs/guides/cdc.md). It runs on any thread
- * and sees no value. */
+/* Describes operations on a series as JSON, for the change events that have no equivalent command
+ * (docs/guides/cdc.md). It may run on any thread and does not read the series. */
 #include "engines/cdc/json.h"
 #include "engines/timeseries/series.h"
 
@@ -111,7 +111,8 @@ bool series_as_json(struct bytes effect, struct buf *out)
     uint8_t op;
     while (effect.len > 0) {
         if (!op_take(&effect, &op, &payload)) return false;
-        if (op == SERIES_LOST_BEFORE) continue; /* It changes no sample. */
+        /* This operation changes no sample, so it is not reported. */
+        if (op == SERIES_LOST_BEFORE) continue;
         if (!say(out, op, payload)) return false;
         JSON_PUT(out, "},");
     }

@@ -2,7 +2,8 @@
 
 #include "shard/base/assert.h"
 
-/* A change of distance that is not 0 has i + 1 one bits, a zero bit, and then widths[i] bits. The last width has no zero bit. */
+/* A timestamp's non-zero delta-of-delta is encoded as i + 1 one bits, a zero bit, and widths[i]
+ * value bits. The last width omits the zero bit. */
 static const uint8_t widths[] = {5, 8, 11, 15, 32, 64};
 #define WIDTHS 6u
 
@@ -18,7 +19,7 @@ static uint64_t bits_of(double value)
     return bits;
 }
 
-/* ---- writing. Bits fill a byte from its low end. What lies behind the last bit is set to zero. */
+/* ---- Writing. Bits fill each byte from its low end. Bits after the last one are zeroed. */
 
 static void put_short(struct coder *c, uint8_t *data, uint64_t bits, uint32_t count)
 {
@@ -50,7 +51,8 @@ static void put_time(struct coder *c, uint8_t *data, int64_t time)
     put(c, data, (uint64_t)change, widths[i]);
 }
 
-/* The bits that differ lie in a window, which is that of the last value unless a new one is shorter with its 11 bits. */
+/* Encodes a value as its XOR with the previous one. It reuses the previous window of significant
+ * bits, unless the XOR does not fit it or a new window saves more than its 11 header bits. */
 static void put_value(struct coder *c, uint8_t *data, double value)
 {
     uint64_t differs = bits_of(value) ^ bits_of(c->last.value);
@@ -86,7 +88,7 @@ void coder_add(struct coder *c, uint8_t *data, struct sample s)
     c->count++;
 }
 
-/* ---- reading. Behind the end lie zeros, and the position tells afterwards that they were read. */
+/* ---- Reading. Reads past the end return zeros; the position then shows the overrun. */
 
 /* Returns at least the next 57 bits. */
 HOT_INLINE uint64_t peek(const struct decoder *d)
@@ -157,14 +159,14 @@ struct decoder decoder_new(struct sample first, bool raw, struct bytes data)
 {
     struct decoder d = {.coder = coder_new(raw), .data = data};
     d.coder.last = first;
-    if (data.len > UINT32_MAX / 16)
-        d.data.len = UINT32_MAX / 16; /* The limit keeps the position from wrapping. */
+    /* Cap the length, so that the bit position cannot overflow. */
+    if (data.len > UINT32_MAX / 16) d.data.len = UINT32_MAX / 16;
     return d;
 }
 
 bool decoder_take(struct decoder *d, struct sample *out, uint32_t count)
 {
-    struct decoder own = *d; /* The copy stays in registers. */
+    struct decoder own = *d; /* Work on a local copy, which the compiler can keep in registers. */
     for (uint32_t i = 0; i < count; i++, own.coder.count++) {
         bool ok = own.coder.raw          ? take_raw(&own)
                   : own.coder.count == 0 ? own.coder.last.time >= 0
@@ -176,7 +178,8 @@ bool decoder_take(struct decoder *d, struct sample *out, uint32_t count)
     return coder_bytes(&d->coder) <= d->data.len;
 }
 
-/* ---- reading a chunk in memory. Its bits are sound, so nothing is checked. A range query spends most of its time here. */
+/* ---- Fast decoding of in-memory chunks, which are trusted and not validated. Range queries spend
+ * most of their time here. */
 
 HOT_INLINE uint64_t word_at(const uint8_t *data, size_t bit)
 {
@@ -195,8 +198,8 @@ struct reader {
     size_t bit;
     int64_t distance;
     uint64_t value, width, trailing;
-    /* The mask of the window's bits, or 0 if they do not fit one word with the three before
-     * them. */
+    /* The mask for the XOR window, or 0 if the window and its three prefix bits do not fit in one
+     * word read. */
     uint64_t short_mask;
 };
 #define SHORT_WIDTH_MAX 54u
@@ -223,8 +226,9 @@ HOT_INLINE void read_any(struct reader *r, const uint8_t *data)
     r->bit += r->width;
 }
 
-/* Most samples keep their distance, and their window or their value. These are their first bits. Branches beat masks here, also for
- * random data, because the CPU need not wait for one sample's bits to find the next. */
+/* The prefix bits of the two common cases: an unchanged time delta with the same value, or with the
+ * same XOR window. Branches are faster than masks here, even for random data, because the CPU can
+ * start on the next sample before this one's length is known. */
 enum { SAME_VALUE = 0, SAME_WINDOW = 2 };
 
 static uint32_t decode_compressed(const struct chunk *c, const uint8_t *data, int64_t until,
@@ -260,7 +264,8 @@ uint32_t chunk_decode(const struct chunk *c, int64_t until,
         memcpy(out, c->data, c->coder.count * sizeof *out);
         return c->coder.count;
     }
-    /* A full chunk has no slack, and the reader takes whole words. */
+    /* The reader loads whole words and a full chunk has no spare bytes, so decode from a padded
+     * copy. */
     memset((uint8_t *)memcpy(data, c->data, bytes) + bytes, 0, CHUNK_SLACK_BYTES);
     return decode_compressed(c, data, until, out);
 }

@@ -1,23 +1,26 @@
-/* engines/timeseries/chunk.h: a run of samples in the order of their times. They are compressed as in the Gorilla paper (Pelkonen et
- * al., 2015): a time by the change of its distance from the last, a value by its XOR with the last. The bits are those of Redis, so
- * one codec serves memory and dumps. A raw chunk holds the samples as they are. */
+/* engines/timeseries/chunk.h: a chunk is a run of samples in time order, compressed as in the
+ * Gorilla paper (Pelkonen et al., 2015): timestamps as delta-of-delta, and values as the XOR with
+ * the previous value. The bit format is Redis's, so one codec serves both memory and RDB files. A
+ * raw chunk holds the samples uncompressed. */
 #ifndef MOON_TIMESERIES_CHUNK_H
 #define MOON_TIMESERIES_CHUNK_H
 
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
 
-#define CHUNK_SAMPLES_MAX                                                                          \
-    480u /* A change in the middle encodes the whole chunk again, on the stack. */
+/* Limited because a change in the middle re-encodes the whole chunk on the stack. */
+#define CHUNK_SAMPLES_MAX 480u
 #define SAMPLE_BYTES_MAX 19u /* The size of a sample in its worst encoding. */
-#define CHUNK_SLACK_BYTES 8u /* The writer stores whole words. */
+/* Spare bytes after the data, because the encoder writes whole words. */
+#define CHUNK_SLACK_BYTES 8u
 
 struct sample {
-    int64_t time; /* It is never negative. */
+    int64_t time; /* Never negative. */
     double value;
 };
 
-/* What the next sample is encoded against. The first sample of a compressed chunk takes no bits. */
+/* The encoder state, against which the next sample is encoded. The first sample of a compressed
+ * chunk takes no bits. */
 struct coder {
     struct sample last;
     int64_t distance;
@@ -29,9 +32,11 @@ struct coder {
 struct chunk {
     struct sample first;
     struct coder coder;
-    uint16_t room;  /* The size of `data`. */
-    uint16_t forks; /* So many series have it besides the first. It does not change meanwhile. */
-    uint32_t epoch; /* It differs from its series' epoch while the frozen version is not saved. */
+    uint16_t room; /* The size of `data`. */
+    /* The number of additional series that share this chunk. A shared chunk is never modified. */
+    uint16_t forks;
+    /* Differs from the series' epoch while the running snapshot has not saved this chunk yet. */
+    uint32_t epoch;
     uint8_t data[];
 };
 
@@ -43,7 +48,8 @@ static inline uint32_t coder_bytes(const struct coder *c)
 {
     return (c->bits + 7) / 8;
 }
-/* `data` has room for SAMPLE_BYTES_MAX and CHUNK_SLACK_BYTES behind coder_bytes(). The sample is later than the last. */
+/* Encodes one more sample, which must be later than the previous one. `data` must have
+ * SAMPLE_BYTES_MAX + CHUNK_SLACK_BYTES free after coder_bytes(). */
 void coder_add(struct coder *c, uint8_t *data, struct sample s);
 
 /* Reads samples from bytes that may be damaged. */
@@ -54,7 +60,8 @@ struct decoder {
 struct decoder decoder_new(struct sample first, bool raw, struct bytes data);
 /* Returns false if the bytes end too early, or the times do not rise. */
 MUST_CHECK bool decoder_take(struct decoder *d, struct sample *out, uint32_t count);
-/* Returns the number of samples. It may stop after the first one that is later than `until`. */
+/* Decodes a chunk into `out` and returns the number of samples. It may stop after the first sample
+ * that is later than `until`. */
 uint32_t chunk_decode(const struct chunk *c, int64_t until,
                       struct sample out[static CHUNK_SAMPLES_MAX]);
 

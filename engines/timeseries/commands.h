@@ -4,7 +4,7 @@
 
 #include "shard/engine.h"
 
-/* write_cmd.c */
+/* Defined in write_cmd.c. */
 cmd_run ts_create, ts_alter, ts_add, ts_madd, ts_incrby, ts_decrby, ts_del;
 void ts_reply_done(struct exec *x, const char *error); /* Replies OK if `error` is NULL. */
 /* rules.c */

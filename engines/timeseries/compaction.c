@@ -1,5 +1,6 @@
-/* Keeps the open bucket of each rule in step with the samples. This runs wherever an effect is applied, so replicas and a replay get
- * the same state without its being logged. The samples for the destinations are written by the commands (rules.c). */
+/* Keeps the open bucket of each compaction rule up to date with the samples. This runs wherever an
+ * effect is applied, so replicas and recovery reach the same state without it being logged. The
+ * commands write the samples for the destinations (rules.c). */
 #include <math.h>
 
 #include "engines/timeseries/series.h"
@@ -21,7 +22,8 @@ int64_t rule_newest(const struct series *s, const struct rule_state *r)
     return r->is_open ? r->open : bucket_of(r->buckets, series_last(s)->time);
 }
 
-/* Computes the newest bucket from the samples that the series has in it. It does not open a closed bucket again. */
+/* Recomputes the rule's newest bucket from the series' samples. It never reopens a closed
+ * bucket. */
 static void recompute_newest(const struct series *s, struct rule_state *r)
 {
     struct cursor c UNINITIALIZED;
@@ -41,7 +43,8 @@ static void follow_append(struct rule_state *r, struct sample sample, const stru
 {
     bool draws = r->is_open && r->aggregator == AGG_TWA && previous != NULL &&
                  !isnan(previous->value + sample.value);
-    if (r->is_open && sample.time < r->open) return; /* The newest samples were deleted. */
+    /* A sample can be older than the open bucket if the newest samples were deleted. */
+    if (r->is_open && sample.time < r->open) return;
     if (!r->is_open || sample.time > bucket_last(r->buckets, r->open)) {
         r->is_open = true;
         r->open = bucket_of(r->buckets, sample.time);
@@ -57,13 +60,15 @@ static bool depends_on_order(const struct rule_state *r)
     return r->aggregator == AGG_FIRST || r->aggregator == AGG_LAST || r->aggregator == AGG_TWA;
 }
 
-/* False if the replaced value outweighs the rest, whose digits the sum may then have lost. */
+/* Returns true if a sum can be adjusted for a replaced value. If that value is larger than the new
+ * sum, rounding may have lost the digits of the other values. */
 static bool sum_survives_replacing(double sum, double replaced, double value)
 {
     return isfinite(sum - replaced + value) && fabs(replaced) <= fabs(sum - replaced + value);
 }
 
-/* True if the summary can follow a replaced sample without a look at the others. */
+/* Returns true if the summary can be updated for a replaced sample without rereading the bucket's
+ * other samples. */
 static bool follows_alone(const struct rule_state *r, double replaced, double value, bool is_last)
 {
     const struct summary *s = &r->summary;
@@ -77,7 +82,8 @@ static bool follows_alone(const struct rule_state *r, double replaced, double va
            r->aggregator == AGG_COUNT_ALL;
 }
 
-/* If the retention has already hidden the start of the bucket, the summary is all that is left of it, and is only adjusted. */
+/* Updates the open bucket for an out-of-order or replaced sample. If retention has already dropped
+ * the start of the bucket, it cannot be recomputed, so its summary is only adjusted. */
 static void follow_late(const struct series *s, struct rule_state *r, struct sample sample,
                         const double *replaced)
 {
@@ -88,8 +94,8 @@ static void follow_late(const struct series *s, struct rule_state *r, struct sam
                             ? depends_on_order(r)
                             : !follows_alone(r, *replaced, sample.value, sample.time == last->time);
     if (sample.time < newest) {
-        if (r->is_open && is_whole && r->aggregator == AGG_TWA)
-            recompute_newest(s, r); /* The bucket's first edge may have moved. */
+        /* The value interpolated at the bucket's start may have changed. */
+        if (r->is_open && is_whole && r->aggregator == AGG_TWA) recompute_newest(s, r);
     } else if (!r->is_open || (is_whole && needs_others)) {
         recompute_newest(s, r);
     } else {

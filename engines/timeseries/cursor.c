@@ -1,4 +1,5 @@
-/* Reads the samples of a series in both directions, one decoded chunk at a time. The extra sample counts as one more chunk. */
+/* Reads the samples of a series in both directions, one decoded chunk at a time. The optional extra
+ * sample (for LATEST) is treated as one more chunk. */
 #include <math.h>
 
 #include "engines/timeseries/series.h"
@@ -33,7 +34,7 @@ static void load(struct cursor *c, uint32_t chunk)
 const struct sample *cursor_from(struct cursor *c, int64_t time)
 {
     if (time < c->floor) time = c->floor;
-    /* The next bucket of a range begins where the last one has ended. */
+    /* Fast path: in a range query, the next bucket begins at the cursor's current position. */
     if (c->at > 0 && c->at < c->count && c->samples[c->at - 1].time < time &&
         time <= c->samples[c->at].time)
         return &c->samples[c->at];
@@ -81,7 +82,8 @@ const struct sample *cursor_previous(struct cursor *c)
     return c->samples[--c->at].time >= c->floor ? &c->samples[c->at] : NULL;
 }
 
-/* The search is bounded, so that each bucket in a long row of NaN does not walk all of it. */
+/* Finds the nearest sample that is not NaN. The search is bounded, so that a long run of NaN is not
+ * scanned again for every bucket. */
 static bool find_number(struct cursor *c, const struct sample *s, bool backwards,
                         struct sample *out)
 {
@@ -123,7 +125,7 @@ bool series_find(const struct series *s, int64_t time, double *value_out)
     return true;
 }
 
-/* Only the chunks at both ends are decoded. */
+/* Counts the samples in a time range. Only the first and last chunk have to be decoded. */
 uint64_t series_count(const struct series *s, int64_t from, int64_t to)
 {
     struct cursor c UNINITIALIZED;

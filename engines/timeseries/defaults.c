@@ -6,7 +6,8 @@
 #include "engines/timeseries/rules.h"
 
 #define SUFFIX_BYTES_MAX 64u
-#define RULE_LOG_BYTES 1024u /* This covers three operations, without their keys and labels. */
+/* WAL space for the three operations that create one rule, not counting keys and labels. */
+#define RULE_LOG_BYTES 1024u
 
 struct series_defaults series_defaults = {.chunk_size = 4096, .policy = KEEP_BLOCK};
 
@@ -54,8 +55,9 @@ static struct bytes destination_of(const struct policy_rule *r, struct bytes key
 static uint32_t name_destinations(const struct cmd_spec *spec, struct bytes key,
                                   struct arena *arena, struct bytes **names_out)
 {
-    /* Among the linked commands, only those that add one sample are fast and need memory. `run`
-     * cannot tell them, because a workspace with a quota replaces it. */
+    /* Only the commands that add one sample create destinations. Among commands with linked keys,
+     * they alone have both flags. Comparing spec->run would not work, because a workspace with a
+     * quota replaces it. */
     if (!(spec->flags & CMD_FAST) || !(spec->flags & CMD_DENYOOM)) return 0;
     *names_out = arena_alloc(arena, policy.count * sizeof **names_out);
     for (uint32_t i = 0; i < policy.count; i++)
@@ -111,7 +113,7 @@ const char *defaults_take_policy(struct bytes text, bool apply)
     return NULL;
 }
 
-/* ---- making the rules */
+/* ---- Creating the policy's rules for a new series. */
 
 size_t defaults_log_bytes(struct bytes key, size_t labels_bytes)
 {

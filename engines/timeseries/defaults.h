@@ -1,5 +1,5 @@
-/* engines/timeseries/defaults.h: what a new series gets unless its command says otherwise: the settings ts-*. They change only
- * while all workers are paused, and any worker reads them. */
+/* engines/timeseries/defaults.h: the default parameters of a new series: the settings ts-*. They
+ * change only while all workers are paused, so any worker may read them. */
 #ifndef MOON_TIMESERIES_DEFAULTS_H
 #define MOON_TIMESERIES_DEFAULTS_H
 
@@ -17,11 +17,13 @@ struct series_settings defaults_settings(void);
 /* Reads a compaction policy, such as "max:1M:1h;avg:1h:30d". Without `apply` it only checks it. Returns NULL or the error. */
 const char *defaults_take_policy(struct bytes text, bool apply);
 
-/* What defaults_add_rules() may log for a series with so many bytes of labels. */
+/* Returns the most WAL bytes that defaults_add_rules() may write for a series with labels_bytes of
+ * labels. */
 size_t defaults_log_bytes(struct bytes key, size_t labels_bytes);
 /* Returns NULL, or why a new series cannot get the destinations of the policy. */
 const char *defaults_refusal(struct exec *x, struct bytes key, struct bytes labels);
-/* Gives a new series the rules of the policy, and makes their destinations. A rule whose key is taken is left out. */
+/* Gives a new series the rules of the compaction policy, and creates their destinations. A rule is
+ * skipped if its destination key already exists. */
 const char *defaults_add_rules(struct exec *x, struct bytes key, struct bytes labels);
 
 #endif

@@ -155,7 +155,8 @@ static void drop_rule(struct series *s, struct rule *r)
     s->bytes -= sizeof *r;
 }
 
-/* A stale rule for the new name is dropped. */
+/* Renames a rule's destination. If a stale rule already points at the new name, that rule is
+ * dropped. */
 static enum rc rename_rule(struct series *s, struct bytes in)
 {
     struct bytes old;
@@ -254,7 +255,8 @@ bool series_try_fork(struct engine_value *to, const struct engine_value *from)
     return series_share_chunks(s, o);
 }
 
-/* The copies that a TXN works on are in no index. */
+/* Updates the series' links and its entries in the label index after a commit. A TXN's private
+ * copies are not indexed. */
 static void committed(struct engine_value *v, const struct exec *x, const struct db_key *key)
 {
     struct series *s = series_of(v);
@@ -265,7 +267,8 @@ static void committed(struct engine_value *v, const struct exec *x, const struct
     labels_publish(s, x, key->name);
 }
 
-/* No filter matches a series without labels, so that needs no stand-in. */
+/* Creates the stub that keeps an offloaded series in the label index. A series without labels needs
+ * none, because no filter matches it. */
 static struct engine_value *stand_in_for(const struct engine_value *v)
 {
     const struct series *s = series_of(v);
@@ -283,7 +286,7 @@ static void hand_over(struct engine_value *from, struct engine_value *to)
     labels_hand_over(series_of(from), series_of(to));
 }
 
-/* Each call moves one chunk. */
+/* Defragments one chunk in each call. */
 static bool compact(struct engine_value **v, uint64_t at[static 2])
 {
     if (at[0] == 0) *v = mem_move(*v, sizeof(struct series));
@@ -309,13 +312,15 @@ static bool as_commands(struct bytes effect, struct engine_commands *to)
     return ops_as_commands(effect, to, series_word);
 }
 
-/* Chunks, not samples, because the number of the chunks tells what freeing costs. A series without samples is not empty. */
+/* Counts chunks, not samples, because the chunks determine the cost of freeing. `made` adds one, so
+ * that a series without samples does not count as empty. */
 static uint64_t count_elements(const struct engine_value *v)
 {
     return series_of(v)->made + (uint64_t)series_of(v)->chunks_count;
 }
 
-/* Every part takes more in memory than as an operation, so this also bounds what is saved. */
+/* Returns the series' memory. This also bounds its saved size, because every part is larger in
+ * memory than as an operation. */
 static size_t count_bytes(const struct engine_value *v)
 {
     return sizeof(struct series) + series_of(v)->bytes;

@@ -1,5 +1,6 @@
-/* A time series as Redis stores it in dumps (the module type TSDB-TYPE). Loading goes through the same operations as the log, so
- * the same checks apply. Of a rule's open bucket Redis keeps only what its aggregator needs. */
+/* A time series in Redis's RDB format (the module type TSDB-TYPE). Loading uses the same operations
+ * as the WAL, so the same checks apply. For a rule's open bucket, Redis stores only the state that
+ * the rule's aggregator needs. */
 #include <float.h>
 #include <math.h>
 
@@ -9,9 +10,9 @@
 #define FIRST_FORM_WITH_IGNORE 8u
 enum { STORED_RAW = 1, STORED_COMPRESSED = 2 };
 
-/* One field of the form. The same list serves reading and writing. */
+/* One field of the RDB format. The same list of fields is used for reading and writing. */
 struct field {
-    char kind; /* It is 'u' for 64 bits, or 'd' for a double. */
+    char kind; /* 'u' for a 64-bit integer, or 'd' for a double. */
     void *value;
 };
 #define WHOLE(v)                                                                                   \
@@ -87,7 +88,7 @@ static bool load_bucket(struct rdb_in *in, struct rule_state *r)
         !(b.count >= 0 && b.count < 0x1p62))
         return false;
     if (r->aggregator == AGG_AVG && b.flag)
-        s->sum *= b.count; /* After an overflow Redis keeps the mean. */
+        s->sum *= b.count; /* After an overflow, Redis stores the mean instead of the sum. */
     if (r->aggregator == AGG_COUNT_NAN) s->nans = (uint64_t)b.count;
     if (b.count != 1) s->count = (uint64_t)b.count;
     if (r->aggregator == AGG_FIRST && b.flag) s->count = 0;
@@ -246,7 +247,8 @@ static bool load_head(struct rdb_in *in, struct rdb_loading l, struct buf *paylo
            (!has_source || perform(in, series_of(l.value), SERIES_SAVED_SOURCE, source));
 }
 
-/* For some aggregators the form does not tell whether the open bucket has a number at all. */
+/* Resets the summaries of open buckets that have only NaN samples. For some aggregators, the RDB
+ * format does not record that. */
 static void find_empty_buckets(struct series *s)
 {
     struct cursor c;
@@ -323,7 +325,8 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
     buf_free(&text);
 }
 
-/* The version that is written has no rules that count NaN. */
+/* Returns true if the series can be saved in Redis's format. The format version that Moon writes
+ * has no aggregators that count NaN. */
 static bool fits(const struct engine_value *v)
 {
     const struct series *s = series_of(v);

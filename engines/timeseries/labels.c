@@ -10,7 +10,8 @@
 
 struct label_index {
     struct posting all;
-    struct posting lists[LISTS]; /* The `hash` of a head counts its postings. */
+    /* In each list's head, `hash` holds the number of postings instead. */
+    struct posting lists[LISTS];
 };
 
 static uint64_t hash_label(struct bytes name, struct bytes value)
@@ -20,7 +21,8 @@ static uint64_t hash_label(struct bytes name, struct bytes value)
 
 static void link_before(struct posting *p, struct posting *next)
 {
-    if (next->next == NULL) next->next = next->previous = next; /* This head was never used. */
+    /* List heads are initialized on first use. */
+    if (next->next == NULL) next->next = next->previous = next;
     p->next = next;
     p->previous = next->previous;
     p->previous->next = next->previous = p;
@@ -44,7 +46,7 @@ static void set_key(struct series *s, struct bytes key)
         key.len > 0 ? memcpy(mem_alloc(MEM_ENGINE, key.len), key.data, key.len) : NULL, key.len);
 }
 
-/* Postings go to the end of their lists, so a scan that is under way still meets them. */
+/* Postings are appended to the end of their lists, so a running scan still finds them. */
 void labels_publish(struct series *s, const struct exec *x, struct bytes key)
 {
     struct engine_state *e = engine_state_of(x, &timeseries_engine);
@@ -186,7 +188,7 @@ static uint64_t candidates_of(struct label_index *index, const struct matcher *m
     return count;
 }
 
-/* The matcher with the fewest candidates leads. */
+/* Scans the postings of the matcher with the fewest candidates. */
 void label_scan_begin(struct label_scan *scan, const struct engine_state *e, const struct filter *f)
 {
     uint64_t fewest = UINT64_MAX;

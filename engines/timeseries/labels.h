@@ -1,10 +1,12 @@
 /* engines/timeseries/labels.h: finds the series of a shard by their labels.
  *
- * The index is a table of lists. A series has a posting in the list of each of its labels, chosen by the hash of name and value, and
- * one in the list of all series. The index knows no database and is not told of deletions: a query looks up the key of each
- * candidate, and counts it only if that key holds this very series. So FLUSHDB, SWAPDB, MOVE and expiry cannot make it stale.
+ * The index is a table of lists. A series has a posting in the list of each of its labels, chosen
+ * by the hash of name and value, and one in the list of all series. The index ignores databases and
+ * is not notified of deletions: a query looks up each candidate's key, and accepts it only if the
+ * key still holds that same series. So FLUSHDB, SWAPDB, MOVE and expiry cannot make it stale.
  *
- * While a series is offloaded, a stand-in with its labels and its last sample has its places in the lists. */
+ * While a series is offloaded, a stand-in (a stub with its labels and last sample) replaces it in
+ * the lists. */
 #ifndef MOON_TIMESERIES_LABELS_H
 #define MOON_TIMESERIES_LABELS_H
 
@@ -13,20 +15,22 @@
 
 struct posting {
     struct posting *next, *previous;
-    struct series *series; /* It is NULL for the head of a list, or the position of a scan. */
+    /* NULL if this posting is a list head or marks the position of a scan. */
+    struct series *series;
     uint64_t hash;
 };
 
 struct engine_state {
     struct engine_host *host;
-    struct label_index *index; /* It is NULL until the shard has a series. */
+    struct label_index *index; /* NULL until the shard has a series. */
 };
 extern const struct engine timeseries_engine;
 
-/* Enters the series under its key, or brings that up to date. */
+/* Adds the series to the label index under this key, or updates its entries. */
 void labels_publish(struct series *s, const struct exec *x, struct bytes key);
 void labels_withdraw(struct series *s);
-/* `to` takes the places of `from`, which has the same labels. A scan meets one of the two, once. */
+/* Replaces `from` by `to`, which has the same labels, in all lists. A running scan finds exactly
+ * one of the two. */
 void labels_hand_over(struct series *from, struct series *to);
 void labels_close(struct engine_state *e);
 /* Returns false if there is no label of that name. */
@@ -43,17 +47,19 @@ struct filter {
     struct matcher *matchers;
     uint32_t count;
 };
-/* Returns NULL or the error. The filter borrows the words. */
+/* Parses a label filter, which points into `words`. Returns NULL or the error. */
 const char *filter_parse(const struct bytes *words, uint32_t count, struct arena *arena,
                          struct filter *out);
 bool filter_matches(const struct filter *f, struct bytes labels);
 int bytes_order(const void *a,
                 const void *b); /* Compares structs that begin with a struct bytes, for qsort(). */
 
-/* Walks the candidates of a filter while series come and go. One whose labels change meanwhile may be met twice. */
+/* Iterates over the candidates of a filter, while series may be created and deleted. A series whose
+ * labels change during the scan may be returned twice. */
 struct label_scan {
     struct label_index *index;
-    const struct matcher *seed; /* If it is NULL, all series are candidates. */
+    /* The matcher whose postings are scanned. If NULL, all series are candidates. */
+    const struct matcher *seed;
     uint32_t next_list, lists;
     uint64_t hash;
     struct posting place, *head;

@@ -1,5 +1,5 @@
-/* Asks a query by labels of all shards and gathers the answers, on the worker of the client's connection. Answers may come from
- * other nodes, so they are checked. */
+/* Sends a label query to all shards and gathers their answers, on the worker of the client's
+ * connection. Answers may come from other nodes, so they are validated. */
 #include "engines/timeseries/query.h"
 
 #include <stdlib.h>
@@ -11,12 +11,15 @@
 
 struct asking {
     struct buf question;
-    size_t words_end; /* The end of the question's words, after which pairs or samples follow. */
+    /* The offset in the shard request where the command's arguments end. Key pairs or samples for
+     * LATEST follow. */
+    size_t words_end;
 };
 
 struct gathered {
     struct buf found;
-    struct buf passed_on; /* The pairs or samples for the next round. */
+    /* The source/destination pairs or samples to send in the next round of LATEST. */
+    struct buf passed_on;
     struct bytes error;
 };
 
@@ -58,7 +61,8 @@ static bool may_read(const struct call *c, struct bytes key)
            ts_caller_may_read(c, scope_of(key), scope_strip(key));
 }
 
-/* A scan may meet a series twice. Lists of keys and of labels leave out what the user may not read. Samples are all or nothing. */
+/* Removes duplicates, since a scan may return a series twice, and checks permissions. Queries for
+ * keys or labels omit the series that the user may not read. Queries for samples fail instead. */
 static void reply_found(const struct call *c, const struct query *q, const struct buf *found)
 {
     struct reply *reply = c->reply;

@@ -1,8 +1,10 @@
-/* engines/timeseries/query.h: queries by labels. The client's worker asks every shard of every primary (engine_ask), each answers in
- * slices for its own series, and the worker joins the answers. Both sides parse the command's words with the same function.
+/* engines/timeseries/query.h: queries by labels. The client's worker sends the query to every shard
+ * of every primary (engine_ask). Each shard answers in slices for its own series, and the worker
+ * merges the answers. Both sides parse the command's arguments with the same function.
  *
- * With LATEST a destination may have its source on another shard. Its shard then names the pair instead of answering; the next round
- * fetches the open buckets of those sources, and a third asks the question again with them. */
+ * With LATEST, a compaction destination may have its source on another shard. Its shard then
+ * returns the pair of keys instead of an answer. A second round fetches the open buckets of those
+ * sources, and a third repeats the query with them. */
 #ifndef MOON_TIMESERIES_QUERY_H
 #define MOON_TIMESERIES_QUERY_H
 
@@ -19,7 +21,8 @@ enum query_kind {
 };
 enum query_round { ROUND_FIRST, ROUND_SOURCES, ROUND_AGAIN };
 
-/* A question is this head and then operations (ops.h). An answer is a zero byte and then operations, or '-' and an error. */
+/* A request to the shards is this header followed by operations (ops.h). An answer is a zero byte
+ * followed by operations, or '-' and an error. */
 struct query_head {
     uint8_t kind, round, db;
 };
@@ -37,16 +40,17 @@ struct query {
     struct aggregators aggregators;
     struct filter filter;
     bool with_labels, without_empty;
-    const struct bytes *selected; /* SELECTED_LABELS */
+    const struct bytes *selected; /* The names given with SELECTED_LABELS. */
     uint32_t selected_count;
     const struct bytes *label; /* The label of GROUPBY or VALUES, or NULL. */
     struct aggregator reducer;
 };
 
-/* `words` are the arguments behind the command's name. The query borrows them. It returns NULL or the error. */
+/* Parses the arguments after the command's name. The query points into `words`. Returns NULL or the
+ * error. */
 const char *query_parse(struct query *q, enum query_kind kind, const struct bytes *words,
                         uint32_t count, struct arena *arena);
-/* Parses the words in the operations of a question. */
+/* On a shard: parses the query from the arguments encoded in the coordinator's request. */
 const char *query_of_question(struct query *q, struct bytes question, struct arena *arena);
 
 /* ---- query_reply.c */

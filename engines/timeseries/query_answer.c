@@ -1,5 +1,6 @@
-/* A shard's part of a query by labels, on that shard's thread. Each series is read in one step, and a slice takes as many as fit
- * its time. So every series is of one moment, but two of them need not be of the same. */
+/* A shard's part of a query by labels, on that shard's thread. Each series is read in one step, and
+ * a time slice reads as many series as it can. So each series is consistent in itself, but two
+ * series may be read at different moments. */
 #include <stdlib.h>
 
 #include "engines/timeseries/commands.h"
@@ -12,7 +13,7 @@
 #include "shard/types/cold.h"
 
 struct latest {
-    struct bytes key; /* It is the first field, for bytes_order(). */
+    struct bytes key; /* Must be the first field, for bytes_order(). */
     struct sample sample;
 };
 
@@ -23,11 +24,13 @@ struct job {
     struct query query;
     struct arena arena;
     struct label_scan scan;
-    struct bytes unread;   /* The question's operations that ROUND_SOURCES has not handled yet. */
-    struct latest *latest; /* They are sorted by key. */
+    /* The operations of the request that ROUND_SOURCES has not handled yet. */
+    struct bytes unread;
+    struct latest *latest; /* The open buckets supplied for LATEST, sorted by key. */
     size_t latest_count;
     struct rows out;
-    struct buf awaited; /* With `waits`: the key of a series that is being read from disk. */
+    /* While `waits` is set: the key of the series that is being read from disk. */
+    struct buf awaited;
     bool waits;
     const char *error;
 };
@@ -43,7 +46,7 @@ static const struct record *peek(const struct job *j, struct bytes key)
     return r;
 }
 
-/* The shard waits if the series is offloaded. */
+/* Looks up a series. If it is offloaded, the shard blocks until it is loaded. */
 static struct series *find(const struct job *j, struct bytes key)
 {
     struct db_key address = db_key(j->head.db, key);
@@ -98,7 +101,8 @@ static bool offer_latest(struct job *j)
     return true;
 }
 
-/* Returns false if the source is not on this shard, and has been requested. */
+/* Finds the open bucket of a destination's source, for LATEST. Returns false if the source is not
+ * on this shard and has been requested for the next round. */
 static bool find_latest(struct job *j, const struct series *s, struct sample *out)
 {
     struct arena_mark mark = arena_mark(&j->arena);
@@ -144,9 +148,10 @@ static void add_series(struct job *j, const struct series *s)
     payload_add_text(out, s->key);
     payload_add_text(out, needs_labels ? s->labels : NO_BYTES);
     const struct sample *last = s->is_stand_in ? &s->offloaded_last : series_last(s);
+    /* Use the cached last sample, which avoids decoding its chunk. */
     if (q->kind == QUERY_GET && last != NULL && last->time >= 0 && latest.time < 0 &&
         make_room(j, sizeof latest))
-        buf_add(out, last, sizeof latest); /* This avoids decoding its chunk. */
+        buf_add(out, last, sizeof latest);
     else if (q->kind < QUERY_KEYS && j->error == NULL && !s->is_stand_in)
         j->error =
             range_run(&q->range, &q->aggregators, s, latest.time >= 0 ? &latest : NULL, &j->out);
@@ -159,7 +164,8 @@ static bool needs_samples(const struct query *q, const struct series *s)
     return q->kind < QUERY_KEYS && (q->kind != QUERY_GET || (q->range.latest && s->has_source));
 }
 
-/* Other requests run while the series is read, and may change or delete it. */
+/* Continues with a series that was being read from disk. Other requests may have changed or deleted
+ * it meanwhile, so it is checked again. */
 static void take_awaited(struct job *j)
 {
     struct db_key address = db_key(j->head.db, buf_bytes(&j->awaited));

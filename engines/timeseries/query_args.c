@@ -41,7 +41,7 @@ static const char *take_option(struct query *q, const struct bytes *words, uint3
                                                  : NULL;
 }
 
-/* Takes GROUPBY label REDUCE reducer and EXCLUDEEMPTY from the end of the words. */
+/* Parses and removes a trailing GROUPBY label REDUCE reducer and EXCLUDEEMPTY. */
 static const char *take_ending(struct query *q, const struct bytes *words, uint32_t *count)
 {
     if (*count > 0 && bytes_is(words[*count - 1], "EXCLUDEEMPTY")) {
@@ -97,10 +97,11 @@ static const char *parse_labels(struct query *q, const struct bytes *words, uint
 const char *query_parse(struct query *q, enum query_kind kind, const struct bytes *words,
                         uint32_t count, struct arena *arena)
 {
-    /* TS.MGET is the range of one sample from the end. */
+    /* The defaults describe TS.MGET: a reverse range limited to one sample. */
     *q = (struct query){.kind = kind,
                         .range = {.to = INT64_MAX, .limit = 1, .reverse = true, .lists_count = 1}};
-    /* node/workspace appends the prefix of a bound client. Another client that sends one only narrows its own view. */
+    /* For a client in a workspace, node/workspace appends the workspace's prefix as the last
+     * argument. Any other client that sends a prefix only narrows its own results. */
     if (count > 0 && words[count - 1].len > 0 &&
         scope_of(words[count - 1]).len == words[count - 1].len)
         q->scope = words[--count];

@@ -15,7 +15,8 @@ static void begin_entries(struct reply *reply, size_t count)
     (reply->proto == 2 ? reply_array : reply_map)(reply, (int64_t)count);
 }
 
-/* `more` counts what RESP3 has between the labels and the samples. */
+/* Begins one series' entry. `more` is the number of extra elements that RESP3 has between the
+ * labels and the samples. */
 static void begin_entry(struct reply *reply, struct bytes name, int64_t more)
 {
     if (reply->proto == 2) reply_array(reply, 3);
@@ -77,7 +78,7 @@ static void reply_series(struct reply *reply, const struct query *q, const struc
 /* ---- GROUPBY */
 
 struct member {
-    struct bytes value; /* The label's value. It is the first field, for bytes_order(). */
+    struct bytes value; /* The label's value. Must be the first field, for bytes_order(). */
     const struct found *series;
 };
 
@@ -88,7 +89,8 @@ static int by_group_and_key(const void *a, const void *b)
     return order != 0 ? order : (left->series > right->series) - (left->series < right->series);
 }
 
-/* The series of a group are merged by a heap of their next rows, in which equal times come in the order of the keys. */
+/* A heap entry for merging the series of a group: one series' next row. Rows with equal times are
+ * ordered by key. */
 struct head {
     int64_t rank; /* The time, negated in a reverse range. */
     size_t member;

@@ -1,4 +1,5 @@
-/* Runs a range query on one series, and replies rows. It costs the samples or buckets that it gives, in either direction. */
+/* Runs a range query on one series and replies with rows. The cost is proportional to the samples
+ * or buckets returned, in either direction. */
 #include "engines/timeseries/range.h"
 
 #include <math.h>
@@ -17,7 +18,8 @@ void rows_free(struct rows *rows)
     work_memory_release(&rows->memory);
 }
 
-/* The reply that is made of the cells takes about twice as much again. */
+/* Charges extra to the work budget, because the reply built from the cells takes about twice their
+ * size again. */
 bool rows_make_room(struct rows *rows, size_t bytes)
 {
     if (likely(rows->cells.cap - rows->cells.len >= bytes)) return true;
@@ -34,7 +36,8 @@ struct run {
     uint32_t work;
     bool keeps_values, counts_nan;
     struct rows values; /* The values of a bucket, for percentiles. */
-    /* The numbers around the time that was asked for last. A time of -1: there is none. */
+    /* A cache of the nearest non-NaN samples before and after the last time looked up. A time of -1
+     * means that there is none. */
     bool knows_gap;
     struct sample before, after;
     struct cursor cursor;
@@ -48,7 +51,8 @@ static bool passes(const struct range *r, const struct sample *s)
     return r->times_count == 0;
 }
 
-/* From `s` on, the next sample in the query's direction that passes the filters and lies in the range. */
+/* Starting at `s`, returns the first sample in the query's direction that is in the range and
+ * passes the filters. */
 static inline const struct sample *next_passing(struct run *run, const struct sample *s)
 {
     for (; s != NULL && s->time >= run->from && s->time <= run->to;
@@ -63,7 +67,7 @@ static const struct sample *seek_passing(struct run *run, int64_t time)
                                                  : cursor_from(&run->cursor, time));
 }
 
-/* Without filters and in rising order, the samples of a chunk are copied together. */
+/* Fast path for an ascending range without filters: copies each chunk's samples in bulk. */
 static const char *add_all_samples(struct run *run)
 {
     struct cursor *c = &run->cursor;
@@ -104,7 +108,8 @@ static struct sample nearest_number(struct run *run, const struct sample *s, boo
     return s != NULL ? *s : (struct sample){.time = -1};
 }
 
-/* Finds the last number before a time and the first from it on, of those that pass the filters. The buckets of one gap share them. */
+/* Finds the last non-NaN sample before `time` and the first at or after it, among those that pass
+ * the filters. The result is cached for the other empty buckets in the same gap. */
 static void find_gap(struct run *run, int64_t time)
 {
     if (run->knows_gap && run->before.time < time &&
@@ -122,7 +127,7 @@ static void draw_edge(struct run *run, struct summary *s, int64_t time)
         summary_extend(s, run->before, run->after, time);
 }
 
-/* Of a bucket only the part inside the range counts. */
+/* Aggregates one bucket. Only its samples inside the query's range count. */
 static bool summarize(struct run *run, int64_t start, struct summary *out)
 {
     int64_t last = bucket_last(run->range->buckets, start),
@@ -173,8 +178,8 @@ static bool add_bucket(struct run *run, int64_t start, const struct summary *s)
     return true;
 }
 
-/* With EMPTY, buckets reach from the first to the last sample of the series, as far as the range
- * goes. Returns false if there are none. */
+/* Finds the first and last bucket for the EMPTY option: the span of the series' samples, clipped to
+ * the range. Returns false if there are no buckets. */
 static bool span_of_buckets(struct run *run, int64_t *first_out, int64_t *last_out)
 {
     struct buckets b = run->range->buckets;
@@ -236,7 +241,8 @@ const char *range_run(const struct range *r, const struct aggregators *a, const 
         run.keeps_values |= each->kind == AGG_PERCENTILE;
         run.counts_nan |= each->kind == AGG_COUNT_NAN || each->kind == AGG_COUNT_ALL;
     }
-    /* Only these look for numbers behind the range. */
+    /* Only time-weighted averages, NaN counts and EMPTY read past the end of the range. Otherwise
+     * decoding can stop there. */
     if (!(run.work & WORK_AREA) && !run.counts_nan && !r->with_empty) run.cursor.until = run.to;
     if (a->count == 0) return add_samples(&run);
     run.values = (struct rows){.cells.tag = MEM_EXEC, .memory.tenant = out->memory.tenant};
@@ -252,8 +258,9 @@ HOT_INLINE char *put_text(char *at, const char *text)
     return mempcpy(at, text, strlen(text));
 }
 
-/* Most readings have few decimals. A decimal of up to 15 digits that gives the double is its shortest text, which spares the search
- * for that. Returns NULL for any other value. */
+/* Fast path for values with few decimals, as most readings are. If a decimal of up to 15 digits
+ * converts back to the same double, it is the shortest form and no search is needed. Returns NULL
+ * for any other value. */
 static char *put_short_decimal(char *at, double value)
 {
     double size = fabs(value);

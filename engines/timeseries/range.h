@@ -9,7 +9,7 @@
 #define RANGE_TIMES_MAX 128u
 
 struct aggregators {
-    uint32_t count; /* If it is 0, samples are given as they are. */
+    uint32_t count; /* 0 means no aggregation: raw samples are returned. */
     struct aggregator list[RANGE_AGGREGATORS_MAX];
 };
 
@@ -19,10 +19,11 @@ struct range {
     bool reverse, latest, with_empty, by_value;
     double min, max;
     uint32_t times_count;
-    int64_t times[RANGE_TIMES_MAX]; /* They are sorted. */
+    int64_t times[RANGE_TIMES_MAX]; /* Sorted in ascending order. */
     struct buckets buckets;
     int64_t stamp_offset; /* The distance from a bucket's start to the time that is reported. */
-    /* For the parser: the words of ALIGN and BUCKETTIMESTAMP, and of AGGREGATION one list for each series that is named. */
+    /* Used while parsing: the arguments of ALIGN and BUCKETTIMESTAMP, and AGGREGATION's list of
+     * aggregators for each series. */
     const struct bytes *align, *stamp, *lists;
     uint32_t lists_count;
     bool from_is_open, to_is_open;
@@ -36,7 +37,7 @@ const char *range_begin(struct range *r, const struct bytes *from_and_to, bool r
 const char *range_take_option(struct range *r, const struct bytes *argv, uint32_t argc,
                               uint32_t *at);
 const char *range_end(struct range *r);
-/* The last two steps, for a command whose words from `at` on are all options of a range. */
+/* Parses all arguments from `at` on with range_take_option(), then calls range_end(). */
 const char *range_parse_rest(struct range *r, const struct bytes *argv, uint32_t argc, uint32_t at);
 /* The aggregators of the i-th series. It cannot fail after range_end(). */
 const char *range_aggregators(const struct range *r, uint32_t i, struct aggregators *out);
@@ -45,7 +46,8 @@ const char *range_aggregators(const struct range *r, uint32_t i, struct aggregat
 struct rows {
     struct buf cells;
     struct work_memory memory;
-    size_t held_elsewhere; /* Other memory that counts for the same piece of work. */
+    /* Other memory of the same query, which is charged together with the cells. */
+    size_t held_elsewhere;
 };
 static inline uint32_t row_width(const struct aggregators *a)
 {

@@ -33,7 +33,8 @@ static int by_time(const void *a, const void *b)
     return (left > right) - (left < right);
 }
 
-/* The takers get the words behind the option's name, and count those that they use. */
+/* Each take_*() function gets the arguments after its option's name, and sets *used to the number
+ * that it consumed. */
 
 static const char *take_times(struct range *r, const struct bytes *words, uint32_t left,
                               uint32_t *used)

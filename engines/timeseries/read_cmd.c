@@ -187,10 +187,11 @@ void ts_revrange(struct exec *x)
 
 /* ---- TS.NRANGE: one row for each time, with the values of several series */
 
-#define FREE_SERIES 8u /* Beyond this many, a key that is named again pays for its samples. */
+/* If a command names more series than this, repeated keys are charged to its step budget. */
+#define FREE_SERIES 8u
 
 struct column {
-    size_t at, end; /* Its remaining rows, in the common cells. */
+    size_t at, end; /* This series' remaining rows, as offsets into the shared cell buffer. */
     uint32_t width;
 };
 
@@ -320,13 +321,14 @@ static const char *parse_reading(const struct exec *x, const struct series *s, s
                "counts must be positive, and MAX_COUNT at least the count of BLOCK";
 }
 
-/* What the first run of a command that waits has found. */
+/* State that a blocking TS.READ keeps from its first attempt. */
 struct first_run {
     int64_t from;
     bool existed;
 };
 
-/* It waits until there are enough samples, until its time is over, or until the key goes, and then answers what there is. */
+/* With BLOCK, TS.READ waits until there are enough samples, the timeout expires or the key is
+ * deleted. It then replies with the samples that exist. */
 void ts_read(struct exec *x)
 {
     struct engine_value *v;

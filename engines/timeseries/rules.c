@@ -9,7 +9,9 @@
 
 #define ERR_NO_MEMORY                                                                              \
     "OOM out of memory: the allocator refused to store this change of a time series"
-#define WRITES_FOR_A_RULE 8u /* a removal, a reopening, and the buckets at and beside both ends */
+/* The most destination writes for one rule and one change: a removal, a reopening, and the buckets
+ * at and next to both ends of the range. */
+#define WRITES_FOR_A_RULE 8u
 
 /* ---- Opening one series. */
 
@@ -106,8 +108,9 @@ static const char *refusal_of_destinations(struct exec *x, struct bytes key, con
     return error;
 }
 
-/* A source must not change while a destination cannot follow. That happens if the destination is on
- * the other node of a slot move, or if the user may not write it. */
+/* Returns an error if a destination cannot be updated, because the source must not change without
+ * it. That happens if the destination is on the other node of a slot migration, or if the user may
+ * not write it. */
 static const char *refusal_to_compact(struct exec *x, struct bytes key, const struct series *s)
 {
     const char *error = refusal_of_destinations(x, key, s);
@@ -123,7 +126,8 @@ static const char *refusal_to_compact(struct exec *x, struct bytes key, const st
     return error;
 }
 
-/* The open bucket is part of a destination: a change of it counts as a use, and as a change for those who cache LATEST. */
+/* The open bucket logically belongs to the destination. So changing it counts as an access to the
+ * destination, and invalidates clients that cache its LATEST sample. */
 static void touch_destinations(struct exec *x, struct bytes key, const struct series *s)
 {
     if (likely(db_stamps.mode == DB_STAMP_NONE && x->shard->watches.hear == NULL)) return;
@@ -189,7 +193,7 @@ struct compaction {
     const char *error;
 };
 
-/* Returns false if the rule is stale. */
+/* Prepares to write to the destination of rule i. Returns false if the rule is stale. */
 static bool begin_compaction(struct compaction *c, struct bytes source_key, uint32_t i)
 {
     c->rule = &c->source->rules[i].state;
@@ -224,7 +228,9 @@ static void remove_samples(struct compaction *c, int64_t start, int64_t to)
         write_to_destination(c, SERIES_REMOVE, PAYLOAD(range));
 }
 
-/* Writes the bucket of a time anew, if it is closed and the source has all of it. Redis makes do with what is left. */
+/* Recomputes the destination's sample for the bucket that contains `time`, if the bucket is closed
+ * and the source still has all its samples. Commands imported from Redis recompute from the
+ * remaining samples, as Redis does. */
 static void rewrite(struct compaction *c, int64_t time)
 {
     int64_t start = bucket_of(c->rule->buckets, time);
@@ -237,7 +243,8 @@ static void rewrite(struct compaction *c, int64_t time)
         remove_samples(c, start, start);
 }
 
-/* A time-weighted average also depends on the nearest samples outside its bucket. */
+/* Recomputes the buckets at both ends of a range. A time-weighted average also depends on the
+ * nearest samples outside its bucket, so the neighbouring buckets are recomputed too. */
 static void rewrite_around(struct compaction *c, int64_t from, int64_t to)
 {
     struct buckets b = c->rule->buckets;
@@ -254,8 +261,8 @@ static void rewrite_around(struct compaction *c, int64_t from, int64_t to)
         rewrite(c, near.time);
 }
 
-/* Applies a late sample to the value that the destination has. Returns false if the aggregator
- * needs the other samples too. */
+/* Folds a late sample into the destination's existing value. Returns false if the aggregator needs
+ * the bucket's other samples too. */
 static bool combine(uint32_t aggregator, double value, double *result)
 {
     if (aggregator == AGG_COUNT || aggregator == AGG_COUNT_NAN || aggregator == AGG_COUNT_ALL)
@@ -269,7 +276,7 @@ static bool combine(uint32_t aggregator, double value, double *result)
     return true;
 }
 
-/* What a sample means for one destination is decided before the source changes. */
+/* How a new sample affects one destination. It is computed before the source changes. */
 struct consequence {
     struct sample sample; /* The sample to write, unless its time is -1. */
     bool rewrites;
@@ -325,7 +332,8 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
     return c.error;
 }
 
-/* When the samples of the open bucket are gone, Redis opens the one before, which leaves the destination until it closes again. */
+/* Imitates Redis when all samples of the open bucket are deleted: the previous bucket is reopened,
+ * and its sample is removed from the destination until it closes again. */
 static void reopen_as_redis(struct compaction *c, struct bytes key, uint32_t i)
 {
     struct rule_state state = *c->rule;
@@ -337,7 +345,7 @@ static void reopen_as_redis(struct compaction *c, struct bytes key, uint32_t i)
     if (state.is_open) remove_samples(c, state.open, state.open);
 }
 
-/* The range is that of the samples which go. */
+/* Deletes the source's samples between `from` and `to`, and updates the destinations. */
 const char *rules_remove(struct exec *x, struct bytes key, const struct series *s, int64_t from,
                          int64_t to)
 {

@@ -1,7 +1,9 @@
-/* engines/timeseries/rules.h: changing series from commands, with what follows for the destinations of their rules.
+/* engines/timeseries/rules.h: how commands change a series and update the destinations of its
+ * compaction rules.
  *
- * A source and its destination name each other, and a rule counts only while both do. So a key that is deleted, copied or restored
- * under another name needs no care. The two may lie on different shards, which the command then holds both (shard/exec/links.h). */
+ * A source and its destination name each other, and a rule is valid only while both do. So a key
+ * that is deleted, copied or restored under another name needs no cleanup. The two may be on
+ * different shards; the command then holds both shards (shard/exec/links.h). */
 #ifndef MOON_TIMESERIES_RULES_H
 #define MOON_TIMESERIES_RULES_H
 
@@ -10,36 +12,41 @@
 
 #define ERR_NO_SERIES ERR_TSDB "the key does not exist"
 
-/* Functions that return a text return NULL or the error, and reply nothing. */
+/* The functions here that return a string return NULL or an error text, and send no reply. */
 
 /* Returns NULL if the key is missing or of another type. It does not count as a use of the key. */
 struct series *series_peek(struct exec *x, struct bytes key);
 /* Returns NULL after an error reply. */
 struct series *series_read(struct exec *x, struct bytes key);
-/* Performs one operation on a key that is a series or missing, and logs it. Room in the log was reserved. */
+/* Applies one operation to a key that is a series or missing, and logs it. The caller must have
+ * reserved WAL space. */
 const char *series_change(struct exec *x, struct bytes key, uint8_t op, struct bytes fixed,
                           struct bytes rest, const char *event);
-/* What a change of the series may log beyond its request. */
+/* Returns the most WAL bytes that a change of the series may need beyond the request's own size. */
 size_t series_log_bytes(const struct series *s, struct bytes key);
 
-/* These two change the source and then its destinations. The caller has opened a group of the log if there are rules. */
+/* rules_put() and rules_remove() change the source and then its destinations. If the series has
+ * rules, the caller must have opened a WAL record group. */
 const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
                       struct sample sample, const char *event);
 const char *rules_remove(struct exec *x, struct bytes key, const struct series *s, int64_t from,
                          int64_t to);
 
-/* Makes a rule between two series that may have one. The caller has opened a group of the log. */
+/* Creates a rule between two series, which the caller has validated. The caller must have opened a
+ * WAL record group. */
 const char *rules_link(struct exec *x, struct bytes from, struct bytes to,
                        const struct rule_state *rule);
-/* Why the command, which names `key`, cannot use `other`. */
+/* Returns NULL, or the reason why a command on `key` cannot access the linked key `other`. */
 const char *refusal_to_reach(struct exec *x, struct bytes key, struct bytes other);
 
-/* The key that a series names, in the workspace of its own key. */
+/* Returns the full key for a name that a series stores: the name with the workspace prefix of
+ * own_key. */
 struct bytes linked_key(struct arena *arena, struct bytes own_key, struct bytes name);
 /* The rule by which `source` writes to `destination`, or NULL. Either series may be NULL. */
 const struct rule *rule_between(const struct series *source, struct bytes source_key,
                                 const struct series *destination, struct bytes destination_key);
-/* False only if the command can see that the link is broken. */
+/* Returns false only if the rule is known to be stale. A destination that the command cannot reach
+ * counts as alive. */
 bool rule_seems_alive(struct exec *x, struct bytes key, const struct series *s,
                       const struct rule *r);
 bool source_seems_alive(struct exec *x, struct bytes key, const struct series *s);

@@ -1,5 +1,6 @@
-/* Writes a series as operations, for checkpoints and copies, and says its operations as commands, for change capture and for a
- * redis-server that replicates this node. A frozen series saves its head and each chunk just before they change. */
+/* Writes a series as operations, for checkpoints and copies. Also translates its operations into
+ * commands, for change capture and for a redis-server that replicates this node. During a snapshot,
+ * a series saves its header and each chunk just before they change. */
 #include <math.h>
 
 #include "engines/timeseries/series.h"
@@ -55,7 +56,8 @@ void series_freeze(struct engine_value *v, bool on)
     s->epoch += on;
 }
 
-/* The position is a time, because chunks come and go between two calls. */
+/* Saves one chunk in each call. The cursor is a timestamp, not an index, because chunks may be
+ * added or removed between calls. */
 bool series_save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out)
 {
     struct series *s = series_of(v);
@@ -71,7 +73,8 @@ bool series_save(struct engine_value *v, struct engine_cursor *cursor, struct bu
     return true;
 }
 
-/* The open buckets are left out: a dump in Redis's form keeps only what each aggregator needs of them. */
+/* The digest leaves out the open buckets, because Redis's RDB format keeps only part of their
+ * state. */
 uint64_t series_digest(const struct engine_value *v)
 {
     const struct series *s = series_of(v);
@@ -89,8 +92,9 @@ uint64_t series_digest(const struct engine_value *v)
     return digest;
 }
 
-/* ---- as commands. A redis-server that runs them compacts by itself, and the samples for a destination repeat what it has. Change
- * capture gets no command that follows a rule: it may tell of the destination first, and the copy would then compact twice. */
+/* ---- Translation to commands. A redis-server that runs them does its own compaction, so the
+ * destination's samples only repeat what it has. Change capture gets no command for a write that
+ * triggers a rule: the destination's event may come first, and a copy would then compact twice. */
 
 static void add_pair(struct wording *w, const char *option, const char *value)
 {

@@ -3,7 +3,7 @@
 
 #include "shard/base/assert.h"
 
-/* This holds whatever CHUNK_SIZE says, because a change in the middle costs the whole chunk. */
+/* This limit overrides CHUNK_SIZE, because a change in the middle re-encodes the whole chunk. */
 #define CHUNK_BYTES_MAX 4096u
 #define FIRST_ROOM 40u
 #define ROOM_AHEAD (SAMPLE_BYTES_MAX + CHUNK_SLACK_BYTES)
@@ -47,7 +47,7 @@ static void free_chunk(struct series *s, struct chunk *c)
     s->bytes -= sizeof *c + c->room;
 }
 
-/* The chunk is the series' own afterwards. */
+/* Resizes a chunk. A chunk that is shared with a fork is copied, so the result is never shared. */
 static bool resize_chunk(struct series *s, struct chunk **c, uint32_t room)
 {
     struct chunk *own = *c != NULL && (*c)->forks == 0 ? *c : NULL;
@@ -92,7 +92,8 @@ struct fresh {
     struct chunk *chunks[2 * CHUNK_SAMPLES_MAX];
 };
 
-/* Samples that overfill a chunk are halved, so that the next change between them finds room. */
+/* Encodes samples into new chunks. Samples that do not fit in one chunk are split in half, which
+ * leaves space for later inserts. */
 static bool encode(struct series *s, const struct sample *samples, uint32_t count, struct fresh *to)
 {
     uint8_t data[CHUNK_BYTES_MAX + ROOM_AHEAD];
@@ -165,7 +166,7 @@ uint32_t series_chunk_at(const struct series *s, int64_t time)
 
 /* ---- changes */
 
-/* Writes a sample into the last chunk, behind what `from` has encoded. */
+/* Encodes a sample into the last chunk, continuing from the encoder state `from`. */
 static enum rc write_last(struct series *s, struct coder from, struct sample sample)
 {
     struct chunk **last = &s->chunks[s->chunks_count - 1];
@@ -216,7 +217,7 @@ enum rc series_put_run(struct series *s, const struct sample *samples, uint32_t 
     return splice(s, at, 0, samples, count);
 }
 
-/* Appends the samples of a chunk that lie outside the range. */
+/* Copies the chunk's samples that are outside the range to `out`, and returns their number. */
 static uint32_t keep_outside(const struct chunk *c, int64_t from, int64_t to, struct sample *out)
 {
     uint32_t count = chunk_decode(c, INT64_MAX, out), kept = 0;

@@ -1,8 +1,9 @@
-/* engines/timeseries/series.h: a time series as a value: chunks of samples, labels, and compaction rules. It is used on the thread
- * of its key's shard only.
+/* engines/timeseries/series.h: a time series as a value: chunks of samples, labels, and compaction
+ * rules. It is used only on the thread of its key's shard.
  *
- * Samples older than the retention are hidden at once and freed by whole chunks. Where chunks begin is no part of the content, so
- * whatever could uncover a hidden sample removes them exactly first. */
+ * Samples older than the retention are hidden at once, but freed only in whole chunks. Chunk
+ * boundaries must not affect the visible content, so any change that could reveal hidden samples
+ * first deletes exactly those samples. */
 #ifndef MOON_TIMESERIES_SERIES_H
 #define MOON_TIMESERIES_SERIES_H
 
@@ -17,11 +18,12 @@
 #define CHUNK_SIZE_MAX 1048576
 #define ERR_TSDB "ERR TSDB: "
 
-/* What happens to a sample whose time is taken. The numbers are those of Redis's dumps, and are logged. */
+/* What happens to a sample whose timestamp already exists. The numbers match Redis's RDB format and
+ * are stored in the WAL. */
 enum duplicate_policy { KEEP_BLOCK = 1, KEEP_LAST, KEEP_FIRST, KEEP_MIN, KEEP_MAX, KEEP_SUM };
 extern const char *const policy_names[KEEP_SUM + 1];
 
-struct series_settings { /* The struct is logged as it is. */
+struct series_settings { /* Written to the WAL verbatim. */
     int64_t retention;   /* 0 means forever. */
     int64_t ignore_time;
     double ignore_value;
@@ -29,9 +31,10 @@ struct series_settings { /* The struct is logged as it is. */
     uint16_t policy, raw;
 };
 
-/* A rule writes a sample into its destination whenever a bucket of its source closes. It counts only while the destination names
- * this series as its source. Names of other keys are kept without the prefix of the workspace. */
-struct rule_state { /* The struct is logged as it is. */
+/* A compaction rule writes a sample into its destination whenever a bucket of its source closes. It
+ * is valid only while the destination names this series as its source. Names of other keys are
+ * stored without the workspace prefix. */
+struct rule_state { /* Written to the WAL verbatim. */
     struct buckets buckets;
     uint32_t aggregator, is_open;
     int64_t open; /* The start of the newest bucket. */
@@ -48,32 +51,33 @@ struct label_index;
 struct series {
     struct engine_value value;
     struct series_settings settings;
-    bool made; /* It is false while the series is still being loaded. */
+    bool made; /* False while the series is still being loaded. */
     bool frozen, head_unsaved;
     bool changed_names; /* Labels or links changed since the last commit. */
     bool has_source, can_undo;
-    bool is_stand_in; /* It keeps the labels of an offloaded series in the index (labels.h). */
+    /* True for the stub that keeps an offloaded series in the label index (labels.h). */
+    bool is_stand_in;
     uint32_t epoch;
-    struct chunk **chunks; /* They are in order, and none is empty. */
+    struct chunk **chunks; /* In time order. No chunk is empty. */
     uint32_t chunks_count, chunks_room;
-    int64_t
-        lost_before; /* The retention has taken samples up to here, although it may be longer now. */
+    /* Retention has deleted samples before this time, even if it has since been lengthened. */
+    int64_t lost_before;
     uint64_t samples; /* The count includes hidden samples. */
     union {
-        /* With can_undo: the state of the last chunk before its last sample. */
+        /* If can_undo is set: the encoder state of the last chunk before its last sample. */
         struct coder undo;
-        /* A stand-in's last sample. Its time is -1 if there is none. */
+        /* In the stub of an offloaded series: its last sample, with time -1 if it has none. */
         struct sample offloaded_last;
     };
-    struct bytes labels; /* Alternating names and values, each a text of ops.h. */
+    struct bytes labels; /* Alternating names and values, each with a length prefix (see ops.h). */
     uint32_t labels_count, rules_count;
     struct rule *rules;
     struct bytes source;
     size_t bytes;
     struct ops_resume resume;
-    /* labels.c */
-    struct posting *postings;  /* There are labels_count + 1 of them. */
-    struct label_index *index; /* It is NULL if the series is in no index. */
+    /* The following fields are maintained by labels.c. */
+    struct posting *postings;  /* An array of labels_count + 1 postings. */
+    struct label_index *index; /* NULL if the series is not in a label index. */
     struct bytes key;
 };
 
@@ -89,7 +93,7 @@ static inline const struct sample *series_last(const struct series *s)
 {
     return s->chunks_count > 0 ? &s->chunks[s->chunks_count - 1]->coder.last : NULL;
 }
-/* The earliest time that is not hidden. */
+/* Returns the earliest time that retention does not hide. */
 static inline int64_t series_floor(const struct series *s)
 {
     const struct sample *last = series_last(s);
@@ -97,7 +101,7 @@ static inline int64_t series_floor(const struct series *s)
     return last != NULL && retention > 0 && last->time > retention ? last->time - retention : 0;
 }
 
-/* Returns true if the series has all samples that it was given from this time on. */
+/* Returns true if retention has removed no sample at or after `time`. */
 static inline bool series_is_whole_from(const struct series *s, int64_t time)
 {
     if (time < 0) time = 0;
@@ -106,7 +110,7 @@ static inline bool series_is_whole_from(const struct series *s, int64_t time)
 
 /* ---- series.c: memory and samples. After RC_NOMEM the content is as it was. */
 
-/* As realloc() and free(), and counted. */
+/* Like realloc() and free(), but they also keep the series' memory count up to date. */
 MUST_CHECK void *series_try_resize(struct series *s, void *p, size_t old_bytes, size_t bytes);
 void series_release(struct series *s, const void *p, size_t bytes);
 /* *text, which the series owns, becomes a copy of `to`. */
@@ -124,22 +128,22 @@ MUST_CHECK bool series_share_chunks(struct series *s, const struct series *from)
 /* Frees this many chunks from the end. Returns true if none is left. */
 bool series_free_chunks(struct series *s, uint32_t max);
 
-/* ---- cursor.c: reading samples. A cursor is good until the series changes. */
+/* ---- cursor.c: reading samples. A cursor is valid until the series changes. */
 
 struct cursor {
     const struct series *series;
     const struct sample
-        *extra; /* NULL, or a sample after all others: the open bucket, for LATEST. */
+        *extra; /* NULL, or an extra sample after all others: the open bucket, for LATEST. */
     int64_t floor;
-    int64_t
-        until; /* A caller that never goes beyond the first sample after some time may set that here. */
+    int64_t until;  /* An optional hint: decoding may stop at the first sample after this time. */
     uint32_t chunk; /* The chunk whose samples are decoded. */
     uint32_t count, at;
     struct sample samples[CHUNK_SAMPLES_MAX];
 };
 void cursor_open(struct cursor *c, const struct series *s, const struct sample *extra);
-/* Each returns the sample that it has moved to, until the next move, or NULL: the first at or after a time, the last at or before
- * it, and the neighbours. After NULL only the first two may be called. */
+/* These functions move the cursor: to the first sample at or after a time, to the last at or before
+ * it, or to the next or previous one. They return the sample, valid until the next move, or NULL.
+ * After NULL, only the two that take a time may be called. */
 const struct sample *cursor_from(struct cursor *c, int64_t time);
 const struct sample *cursor_until(struct cursor *c, int64_t time);
 const struct sample *cursor__next_chunk(struct cursor *c);
@@ -152,7 +156,8 @@ const struct sample *cursor_previous(struct cursor *c);
  * return false if there is none nearby. */
 bool cursor_number_until(struct cursor *c, int64_t time, struct sample *out);
 bool cursor_number_from(struct cursor *c, int64_t time, struct sample *out);
-/* For the time-weighted average: begins an empty summary on the line between the samples around `time`, or draws it on to there. */
+/* For the time-weighted average: extends the summary to the bucket edge `time`, or starts an empty
+ * one there, by interpolating between the samples around it. */
 void cursor_draw_edge(struct cursor *c, struct summary *s, int64_t time);
 bool series_find(const struct series *s, int64_t time, double *value_out);
 uint64_t series_count(const struct series *s, int64_t from, int64_t to);
@@ -160,25 +165,27 @@ uint64_t series_count(const struct series *s, int64_t from, int64_t to);
 /* ---- effects.c */
 
 enum series_op {
-    SERIES_CREATE = 1,  /* Its payload is the settings and the labels. */
-    SERIES_ALTER,       /* Its payload is the same. */
-    SERIES_PUT,         /* Its payload is a sample. */
-    SERIES_REMOVE,      /* Its payload is two times. */
-    SERIES_CHUNK,       /* Its payload is a struct chunk_head and the chunk's bytes. */
-    SERIES_NEW_RULE,    /* Its payload is a struct rule_state and the destination. */
-    SERIES_SAVED_RULE,  /* Its payload is the same. */
-    SERIES_DROP_RULE,   /* Its payload is the destination. */
-    SERIES_RENAME_RULE, /* Its payload is the old destination as a text, and the new one. */
-    SERIES_SET_SOURCE,  /* Its payload is the source. */
+    SERIES_CREATE = 1, /* Payload: the settings and the labels. */
+    SERIES_ALTER,      /* Payload: the settings and the labels. */
+    SERIES_PUT,        /* Payload: a sample. */
+    SERIES_REMOVE,     /* Payload: the first and last time to delete. */
+    SERIES_CHUNK,      /* Payload: a struct chunk_head and the chunk's bytes. */
+    SERIES_NEW_RULE,   /* Payload: a struct rule_state and the destination's name. */
+    SERIES_SAVED_RULE, /* Payload: a struct rule_state and the destination's name. */
+    SERIES_DROP_RULE,  /* Payload: the destination's name. */
+    /* Payload: the old destination's name with a length prefix, then the new name. */
+    SERIES_RENAME_RULE,
+    SERIES_SET_SOURCE, /* Payload: the source's name. */
     SERIES_SAVED_SOURCE,
     SERIES_DROP_SOURCE,
-    SERIES_LOST_BEFORE, /* Its payload is a time. */
-    SERIES_RULED_PUT,   /* These two are SERIES_PUT and SERIES_REMOVE on a series that has rules. */
+    SERIES_LOST_BEFORE, /* Payload: a time. */
+    /* RULED_PUT and RULED_REMOVE are PUT and REMOVE on a series with compaction rules. */
+    SERIES_RULED_PUT,
     SERIES_RULED_REMOVE,
 };
 enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in);
-/* Makes an empty series equal to another of its shard. They share the chunks that neither changes.
- * If it returns false, the caller frees the series. */
+/* Makes the empty series `to` a copy-on-write copy of `from`, on the same shard. They share
+ * unchanged chunks. If it returns false, the caller frees `to`. */
 MUST_CHECK bool series_try_fork(struct engine_value *to, const struct engine_value *from);
 /* Returns NULL if there is no such rule. */
 struct rule *series_rule(const struct series *s, struct bytes destination);
@@ -195,7 +202,8 @@ struct __attribute__((packed)) chunk_head {
 /* Decodes the payload of SERIES_CHUNK. Returns the number of its samples, or 0 if it is damaged. */
 uint32_t chunk_take(struct bytes in, struct sample out[static CHUNK_SAMPLES_MAX]);
 void series__save_early(struct series *s, struct chunk *c);
-/* Call it before a chunk changes or goes, or with NULL before anything else does. */
+/* Call before changing or freeing a chunk, or with NULL before any other change, so that a running
+ * snapshot can save the old state. */
 static inline void series_will_change(struct series *s, struct chunk *c)
 {
     if (unlikely(s->frozen)) series__save_early(s, c);
@@ -204,22 +212,24 @@ bool series_save(struct engine_value *v, struct engine_cursor *cursor, struct bu
 void series_freeze(struct engine_value *v, bool on);
 uint64_t series_digest(const struct engine_value *v);
 op_wording series_word;
-bool series_as_json(struct bytes effect, struct buf *out); /* changes.c */
+bool series_as_json(struct bytes effect, struct buf *out); /* Defined in changes.c. */
 
 /* ---- compaction.c: the open buckets of rules */
 
-/* `sample` was put. `previous` is the sample that was the last before, if any; `replaced` the value that it took the place of. */
+/* Updates the rules' open buckets after `sample` was stored. `previous` is the former last sample,
+ * and `replaced` the value that was overwritten. Either may be NULL. */
 void rules_follow_put(struct series *s, struct sample sample, const struct sample *previous,
                       const double *replaced);
-/* The start of the first bucket that is not closed. The series is not empty, or the rule is open. */
+/* Returns the start of the rule's first bucket that is not closed. The series must have samples, or
+ * the rule an open bucket. */
 int64_t rule_newest(const struct series *s, const struct rule_state *r);
 void rules_follow_removal(struct series *s, int64_t to);
 /* Opens the bucket of the series' newest sample, or none if there is no sample. */
 void rule_reopen(const struct series *s, struct rule_state *r);
-/* Gives what the rule writes for its open bucket if `next` closes it or, with NULL, its value so
- * far. Returns false if that is nothing. */
+/* Computes the destination's sample for the open bucket: the final one if `next` closes the bucket,
+ * or the value so far if `next` is NULL. Returns false if there is nothing to write. */
 bool rule_result(const struct rule_state *r, const struct sample *next, struct sample *out);
-/* The same for a closed bucket, from the samples of the series. */
+/* Like rule_result(), but for a closed bucket, which it recomputes from the series' samples. */
 bool rule_recompute(const struct series *s, const struct rule_state *r, int64_t start,
                     struct sample *out);
 

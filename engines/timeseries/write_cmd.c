@@ -1,4 +1,5 @@
-/* The commands that make and change a time series. Errors have the words of Redis, because clients match them. */
+/* The commands that create and change a time series. Error texts are the same as Redis's, because
+ * clients match on them. */
 #include <math.h>
 
 #include "engines/timeseries/commands.h"
@@ -26,7 +27,7 @@ void ts_reply_done(struct exec *x, const char *error)
 struct options {
     struct series_settings settings;
     struct bytes labels;
-    uint16_t on_duplicate;    /* If it is 0, the series' own policy applies. */
+    uint16_t on_duplicate;    /* 0 means the series' own duplicate policy. */
     const struct bytes *time; /* The argument of TIMESTAMP. */
 };
 
@@ -56,7 +57,8 @@ static const char *take_ignore(const struct bytes *words, struct series_settings
                                                      : NULL;
 }
 
-/* A filter could not name a value that has one of these characters. */
+/* Rejects label values with characters that the filter syntax reserves, since no filter could match
+ * them. */
 static bool is_label_value(struct bytes word)
 {
     for (size_t i = 0; i < word.len; i++)
@@ -123,8 +125,9 @@ static bool is_upper_case(struct bytes word)
     return true;
 }
 
-/* Clients put options after the labels, where Redis obeys them and also keeps them as labels. Moon
- * obeys them only in capitals, so that a label such as `retention` loses no samples. */
+/* Parses the arguments after LABELS. Some clients put options there, which Redis both applies and
+ * stores as labels. Moon applies them only if they are upper case, so that a label named
+ * `retention` cannot delete samples. */
 static const char *take_rest(struct exec *x, uint32_t first, struct options *o)
 {
     bool drops_odd_word = exec_is_foreign(x);
@@ -141,7 +144,7 @@ static const char *take_rest(struct exec *x, uint32_t first, struct options *o)
                        &o->labels);
 }
 
-/* Redis skips the words that it does not know or cannot use. */
+/* Parses the options. Like Redis, it skips arguments that are unknown or invalid. */
 static const char *take_options(struct exec *x, uint32_t i, struct options *o)
 {
     while (i < x->argc) {
@@ -156,7 +159,7 @@ static const char *take_options(struct exec *x, uint32_t i, struct options *o)
     return NULL;
 }
 
-/* ---- making and altering */
+/* ---- TS.CREATE and TS.ALTER */
 
 static bool exists(struct exec *x, struct bytes key)
 {
@@ -179,7 +182,7 @@ void ts_create(struct exec *x)
     ts_reply_done(x, error != NULL ? error : create(x, &o, "ts.create"));
 }
 
-/* As in Redis, the encoding stays what it is. */
+/* As in Redis, TS.ALTER does not change the encoding. */
 void ts_alter(struct exec *x)
 {
     const struct series *s = series_read(x, x->argv[1]);
@@ -196,7 +199,8 @@ void ts_alter(struct exec *x)
 
 /* ---- adding samples */
 
-/* A foreign command runs without a clock, so that no key expires. */
+/* A command imported from Redis runs with now_ms 0, so that no key expires. Read the real clock in
+ * that case. */
 static int64_t time_now(const struct exec *x)
 {
     return x->now_ms != 0 ? x->now_ms : clock_wall_us(&clock_real) / 1000;
@@ -217,7 +221,7 @@ static const char *parse_sample(const struct exec *x, const struct bytes *words,
     return isinf(out->value) ? ERR_TSDB "invalid value" : parse_time(x, words[0], &out->time);
 }
 
-/* *value becomes what the policy keeps. */
+/* Applies the duplicate policy, and sets *value to the value to keep. */
 static const char *resolve_duplicate(uint16_t policy, double old, double *value)
 {
     if (policy == KEEP_BLOCK)
@@ -266,7 +270,8 @@ static const char *create_with_rules(struct exec *x, const struct options *o)
     return error != NULL ? error : defaults_add_rules(x, x->argv[1], o->labels);
 }
 
-/* Makes the series if it is missing. Then, and with rules, several WAL records are logged, which belong together. */
+/* Adds a sample, and creates the series if it is missing. Creation and compaction rules log several
+ * WAL records, which then form one atomic group. */
 static void add_to_first_key(struct exec *x, const struct series *s, const struct options *o,
                              struct sample sample, const char *event)
 {
@@ -319,7 +324,8 @@ void ts_madd(struct exec *x)
             add_and_reply(x, x->argv[i], s, sample, 0, "ts.add");
     }
     exec_log_group_end(x);
-    x->reply->errored = false; /* The command as a whole did not fail. */
+    /* An error for one sample in the reply does not count as a failed command. */
+    x->reply->errored = false;
 }
 
 static const char *increased(const struct series *s, struct sample *sample)
@@ -342,7 +348,8 @@ static void increase(struct exec *x, double sign, const char *event)
     if (error == NULL && (!num_parse_double(x->argv[2], &sample.value) || isinf(sample.value)))
         error = ERR_TSDB "invalid increase/decrease value";
     if (error == NULL && o.time != NULL) error = parse_time(x, *o.time, &sample.time);
-    /* Redis before 8.10 logs no time, and the writer's clock may be ahead of ours. */
+    /* Redis before 8.10 propagates this command without a timestamp, and its clock may be ahead of
+     * ours. Never go back before the last sample. */
     bool is_untimed = exec_is_foreign(x) && (o.time == NULL || bytes_is(*o.time, "*"));
     if (is_untimed && s != NULL && s->chunks_count > 0 && series_last(s)->time > sample.time)
         sample.time = series_last(s)->time;

@@ -1,6 +1,6 @@
-/* Commits a transaction. If nothing that it has named has changed, its effects are applied as a
- * replica applies them, as one transaction of the WALs. Effects hold no clock and no random choice,
- * so what is committed is what the commands answered. */
+/* Commits a transaction. If no key that it used has changed, its effects are applied the way a
+ * replica applies them, as one atomic transaction in the WALs. Effects depend on no clock and no
+ * randomness, so the committed data matches the commands' replies. */
 #include "engines/txn/draft_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
@@ -63,7 +63,8 @@ bool draft__apply(struct shard *s, const struct saved_args *effect)
     return apply_record(s, &effect->key->key, effect->opcode, effect->argv, effect->argc);
 }
 
-/* Subscribers hear the events of the commands, not those of their effects. */
+/* Sends the keyspace notifications that the original commands produced, not those of the replayed
+ * effects. */
 static void report_events(const struct overlay *o)
 {
     struct shard *s = o->shard;
@@ -100,7 +101,8 @@ static bool apply_overlay(const struct overlay *o)
     bool ok = true;
     (void)slab_use(s->slab);
     s->events = 0;
-    /* Effects ignore time, so they would build on an expired value that is still stored. */
+    /* First delete keys that the transaction saw as expired but that are still stored. Effects
+     * ignore TTLs and would build on the old value. */
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
         if (k->written && k->was_absent && db_peek(s->ks, &k->key) != NULL)
             ok &= apply_record(s, &k->key, OP_DEL, &k->key.name, 1);
@@ -114,7 +116,7 @@ static bool apply_overlay(const struct overlay *o)
     return ok;
 }
 
-/* Admission comes first: it may evict keys. */
+/* Runs admission before the conflict check, because admission may evict keys. */
 static bool may_commit(struct draft *d, struct reply *reply)
 {
     EACH_SHARD (i, d->written) {

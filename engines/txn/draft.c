@@ -1,12 +1,13 @@
-/* The keys of open transactions, and the engine that hears when somebody changes them. It listens only while its shard has an
- * overlay. */
+/* The keys of open transactions, and the engine that detects when another client changes them. The
+ * engine receives changes only while a transaction has keys on its shard. */
 #include "engines/txn/draft_priv.h"
 
 #include "engines/engines.h"
 
 struct txn_settings txn_settings;
 
-/* By shard. Not in the engine's state: at a stop, a connection of another thread may outlive that. */
+/* The discarded overlays that each shard has to free. They are not in the engine's state, because
+ * at shutdown a connection on another thread may outlive it. */
 static struct inbox discarded[SHARDS_MAX];
 
 /* ---- keys */
@@ -206,7 +207,7 @@ void draft_each_message(const struct draft *d, void (*each)(void *ctx, const str
         each(ctx, &(struct request){.spec = s->spec, .argv = s->argv, .argc = s->argc});
 }
 
-/* ---- the end of a draft */
+/* ---- Discarding and freeing a draft. */
 
 void draft_discard(struct draft *d)
 {
@@ -247,7 +248,8 @@ void draft_collect(struct shard *s)
 static void on_change(struct engine_state *e, const struct engine_change *c)
 {
     for (struct txn_key *k = first_named(e, c->key, NULL); k != NULL; k = k->same_name) {
-        bool still_absent = k->was_absent && c->record == NULL; /* The key had expired already. */
+        /* Deleting a key that the transaction already saw as expired is no conflict. */
+        bool still_absent = k->was_absent && c->record == NULL;
         if (k->key.db == c->key->db && k->watched && !still_absent) k->changed = k->stale = true;
     }
     predicates__changed(e, c->key->db, c);
@@ -287,7 +289,8 @@ static struct engine_state *open_engine(struct engine_host *host)
 static void close_engine(struct engine_state *e)
 {
     if (e->sandbox != NULL) sandbox__free(e->sandbox);
-    /* Else connections of other threads have yet to close, and the process ends with them. */
+    /* If overlays remain, connections on other threads are still closing and point at this state.
+     * The process is about to exit, so it is not freed. */
     if (e->overlays == 0) mem_free(MEM_ENGINE, e, sizeof *e);
 }
 

@@ -28,7 +28,7 @@ struct txn_settings {
 };
 extern struct txn_settings txn_settings;
 
-/* What a draft has to know of queues. */
+/* The queue functions that a transaction needs for MQ PUBLISH. */
 struct draft_queues {
     const struct cmd_spec *push;
     /* Returns true if the push would succeed after `ahead` other messages, or else replies with the
@@ -41,9 +41,10 @@ struct draft {
     const struct draft_queues *queues;
     struct scope scope; /* The client's workspace. The remaining fields start zeroed. */
     struct overlay *overlay[SHARDS_MAX];
-    /* Bit sets of the shards with an overlay, and of those with something to commit. */
+    /* Bit sets of shards: those on which the transaction has state (an overlay), and those with
+     * writes to commit. */
     uint64_t shards, written;
-    uint32_t flags;     /* It has CMD_DENYOOM if the commit may need memory. */
+    uint32_t flags;     /* Includes CMD_DENYOOM if the commit may need memory. */
     uint32_t documents; /* The number of written keys that an index covers. */
     int64_t keys, bytes;
     struct work_memory memory;
@@ -57,47 +58,57 @@ struct draft {
 bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply);
 /* During draft_run(), returns true if this is one of the command's keys. */
 bool draft_is_mounted(const struct draft *d, const struct db_key *key);
-/* Keeps an MQ PUBLISH, which the commit runs as a push. The queue is not watched. False as above. */
+/* Buffers an MQ PUBLISH, which the commit runs as MQ PUSH. The queue is not watched for conflicts.
+ * Returns false in the same cases as draft_run(). */
 bool draft_keep_push(struct draft *d, const struct request *rq, struct reply *reply);
-/* Keeps a PUBLISH for the caller, who sends it after the commit. No shard is held. False as above. */
+/* Buffers a PUBLISH, which the caller sends after the commit. No shard needs to be held. Returns
+ * false in the same cases as draft_run(). */
 bool draft_keep_message(struct draft *d, const struct request *rq, struct reply *reply);
 void draft_each_message(const struct draft *d, void (*each)(void *ctx, const struct request *rq),
                         void *ctx);
 
-/* A read that names no keys. */
+/* A read that names no keys, such as KEYS or a search. It is checked for conflicts like a predicate
+ * lock. */
 struct predicate {
     enum { PREDICATE_NAMES, PREDICATE_INDEX, PREDICATE_DATABASE } kind;
     uint8_t db;
     struct bytes
-        text; /* The pattern of the names after the draft's scope, or the name of the index. */
+        text; /* The key pattern (without the workspace prefix), or the name of the index. */
 };
 struct predicate predicate_of(const struct draft *d, const struct request *rq);
-bool draft_watches(const struct draft *d, const struct predicate *p); /* No shard is held. */
+/* No shard needs to be held. */
+bool draft_watches(const struct draft *d, const struct predicate *p);
 void draft_watch(struct draft *d, const struct predicate *p);
-/* Replies to KEYS, SCAN or DBSIZE: `committed`, their reply outside of the transaction, with the draft's changes. */
+/* Replies to KEYS, SCAN or DBSIZE inside a transaction. `committed` is the command's reply on the
+ * committed data, to which the transaction's own changes are applied. */
 void draft_list_keys(const struct draft *d, const struct request *rq, struct bytes committed,
                      struct reply *reply);
 
-/* True if the search reads a key that the draft has written. Only `own` is held. */
+/* Returns true if the search covers a key that the transaction has written. Only the shard `own`
+ * needs to be held. */
 bool draft_changes_search(const struct draft *d, struct shard *own, const struct request *rq);
-/* True if the request reads series or graphs that it does not name, and the draft has written one
- * that could change the answer. No shard is held. */
+/* Returns true if the request reads series or graphs without naming them, and would miss a write of
+ * this transaction that could change its answer. No shard needs to be held. */
 bool draft_is_hidden_from(const struct draft *d, const struct request *rq);
-/* Between these two calls, the search's index shows the draft's versions of its documents. All
- * shards are held. The first returns false after replying an error; the second must still follow. */
+/* Makes the search's index show the transaction's own versions of documents, until
+ * draft_withdraw_documents(). All shards must be held. Returns false after an error reply; the
+ * withdrawal is required even then. */
 MUST_CHECK bool draft_show_documents(struct draft *d, const struct request *rq,
                                      struct reply *reply);
 void draft_withdraw_documents(const struct draft *d, const struct request *rq);
 
-/* Visits its keys until `each` says false, and returns that. No shard is held. */
+/* Calls `each` for the transaction's keys. Stops and returns false if `each` does. No shard needs
+ * to be held. */
 bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct db_key *key),
                     void *ctx);
-/* What the commit would add. A partial copy counts whole, so the bytes may be some too many. */
+/* Computes the keys and bytes that the commit would add. A partial copy is counted in full, so the
+ * bytes may be overestimated. */
 void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out);
 /* Returns false after an error reply. */
 MUST_CHECK bool draft_commit(struct draft *d, uint64_t txid, struct reply *reply);
 
-/* Empties the draft. No shard is held: each frees its part in draft_collect(). */
+/* Empties the draft without holding any shard. Each shard frees its own part later, in
+ * draft_collect(). */
 void draft_discard(struct draft *d);
 void draft_collect(struct shard *s);
 

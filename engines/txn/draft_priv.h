@@ -1,4 +1,4 @@
-/* engines/txn/draft_priv.h: what the files of this folder share. */
+/* engines/txn/draft_priv.h: declarations shared by the files of the transaction engine. */
 #ifndef MOON_TXN_DRAFT_PRIV_H
 #define MOON_TXN_DRAFT_PRIV_H
 
@@ -36,27 +36,31 @@ enum copy_kind {
 struct txn_key {
     struct db_key key;
     struct overlay *overlay;
-    /* They link the overlay's keys, and those of the same name in engine_state.keys. */
+    /* `next` links the overlay's keys. `same_name` links all transactions' keys of this name in
+     * engine_state.keys. */
     struct txn_key *next, *same_name;
     enum copy_kind kind;
     struct record *copy; /* In a whole copy, NULL means that the key is missing. */
     int64_t bytes;       /* The bytes that are counted for the copy. */
     int64_t due_ms;      /* When the value that was read expires, or -1. */
-    bool watched;        /* Otherwise it is only a queue that gets messages. */
-    uint8_t type_before; /* The enum value_type that it had when first read. */
+    /* True if the key is checked for conflicts. False for a queue that only receives MQ PUBLISH
+     * messages. */
+    bool watched;
+    uint8_t type_before; /* The key's enum value_type when it was first read. */
     bool was_absent, written, mounted;
-    bool changed; /* Another client has changed it since it was first read. */
-    bool stale;   /* Another client has changed it since the partial copy was made. */
+    bool changed; /* Another client has changed the key since it was first read. */
+    bool stale;   /* Another client has changed the key since the partial copy was made. */
     uint32_t pushes;
     struct partial {
         struct record *fetched; /* A set of the names of the elements that were copied. */
-        int64_t omitted;        /* The length of the value, minus that of the copy. */
+        /* The number of the value's elements that the partial copy lacks. */
+        int64_t omitted;
         uint64_t pops;
     } partial;
     uint8_t name[];
 };
 
-/* The part of a draft that lies on one shard, in that shard's memory. */
+/* The part of a transaction's draft that belongs to one shard, allocated in that shard's memory. */
 struct overlay {
     struct inbox_link discarded;
     struct scope scope;
@@ -74,25 +78,26 @@ struct engine_state {
     struct table keys; /* The first txn_key of each name, for all open transactions. */
     struct watched_predicate *predicates;
     uint32_t overlays;
-    struct sandbox *sandbox; /* It is created at first use. */
+    struct sandbox *sandbox; /* Created on first use. */
 };
 
 /* ---- draft.c */
 struct overlay *draft__overlay(struct draft *d, uint64_t shard);
 struct txn_key *draft__find(const struct draft *d, const struct db_key *key);
-/* Finds or adds the key, and leaves the thread on the slab of its shard. Returns NULL after an
- * error reply. */
+/* Finds or adds the key, and leaves the thread using the slab allocator of the key's shard. Returns
+ * NULL after an error reply. */
 struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct reply *reply);
 /* The committed value; NULL if it is absent or expired. */
 struct record *draft__stored(const struct txn_key *k);
 void draft__drop_copy(struct txn_key *k);
-/* Sets k->bytes. Copies are work in progress: no key is evicted for them. */
+/* Sets k->bytes. Copies count against the work budget, so no key is evicted to make space for
+ * them. */
 void draft__set_copy_bytes(struct txn_key *k, int64_t bytes);
 struct saved_args *draft__save(struct draft *d, struct saved_list *list, const struct bytes *argv,
                                uint32_t argc);
 /* Checks that this many more bytes fit. Returns false after an error reply. */
 bool draft__fits(struct draft *d, size_t bytes, struct reply *reply);
-/* For "%.*s" in an error. */
+/* Expands to the two arguments of "%.*s" for an error message, cut to 256 bytes. */
 #define SHOWN(text) (int)((text).len < 256 ? (text).len : 256), (const char *)(text).data
 
 /* ---- commit.c */
@@ -104,20 +109,22 @@ MUST_CHECK bool draft__apply(struct shard *s, const struct saved_args *effect);
 void sandbox__free(struct sandbox *b);
 /* Turns the partial copy of a written key into a whole one. Returns false after an error reply. */
 bool sandbox__copy_whole(struct draft *d, struct txn_key *k, struct reply *reply);
-/* Checks that the queue, as the transaction leaves it, takes this message and its others. Returns
- * false after an error reply. */
+/* Checks that the queue, in its state after the transaction, can accept this message and the
+ * transaction's other ones. Returns false after an error reply. */
 bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct reply *reply);
 
 /* ---- partial.c */
 /* Makes or extends k's partial copy for this command. Returns false if it needs the whole value. */
 bool partial__prepare(struct txn_key *k, const struct record *stored, const struct request *rq);
-/* After the command: corrects a reply that is the length of the copy. */
+/* Call after the command. If it replied with the length of the partial copy, corrects that to the
+ * length of the whole value. */
 void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply);
 
 /* ---- predicate.c */
 /* If `change` is NULL, all keys of the database have changed. */
 void predicates__changed(struct engine_state *e, uint8_t db, const struct engine_change *change);
-/* Returns false after an error reply. */
+/* Checks that no other client's write has affected the transaction's keyless reads. Returns false
+ * after an error reply. */
 bool predicates__hold(const struct overlay *o, struct reply *reply);
 void predicates__free(struct overlay *o);
 

@@ -1,12 +1,13 @@
 /* Partial copies: a small write to a large value copies only what the command looks at.
  *
- *   hash, set, sorted set, vector set   the elements that commands have named, and a filler so that the copy is never empty
+ *   hash, set, sorted set, vector set   the named elements, and a filler that keeps it non-empty
  *   list, sorted set                    the ends that are popped
  *   stream                              the last ID
  *   graph, JSON, series, filter, CMS    a fork, which shares all unchanged blocks
  *   any type                            type and expiry
  *
- * A row sets `copy` only if its reply and its effects are the same on such a copy as on the value. */
+ * A command spec sets `copy` only if the command's reply and effects are the same on such a copy as
+ * on the whole value. */
 #include <math.h>
 
 #include "engines/graph/graph.h"
@@ -23,10 +24,11 @@
 #include "shard/types/zset.h"
 
 #define LIST_END_ELEMENTS 64
-/* A command that names this element gets a whole copy. */
+/* A dummy element that keeps a partial copy from becoming empty. A command that happens to name it
+ * gets a whole copy. */
 #define FILLER BYTES_LIT("\xff txn filler")
 
-/* GET and the IF… options read the old value. */
+/* Returns true if this SET does not read the old value. The GET and IF… options read it. */
 static bool is_blind_set(const struct request *rq)
 {
     for (uint32_t i = 3; i < rq->argc; i++) {
@@ -50,7 +52,8 @@ static enum cmd_copy need_of(const struct request *rq)
     return need;
 }
 
-/* ---- A new copy. These return false if none can be made, and the caller then frees *copy. */
+/* ---- Creating a partial copy. These return false if none can be made, and the caller then frees
+ * *copy. */
 
 static bool copy_list_end(struct record **copy, const struct record *stored, int64_t from)
 {
@@ -133,7 +136,8 @@ static bool fetch(struct txn_key *k, const struct record *stored, struct bytes n
     int copied = copy_element(&k->copy, stored, name);
     if (copied <= 0) return copied == 0;
     if (p->fetched == NULL) p->fetched = set_try_new(BYTES_LIT(""), name, 0, -1);
-    /* The filler stands for an element that is left: when none is, the value may become empty. */
+    /* The filler represents the elements that were not copied. If none is left, the value could
+     * become empty, so a whole copy is needed. */
     return p->fetched != NULL && set_add(&p->fetched, name) > 0 && --p->omitted >= 0;
 }
 
@@ -147,7 +151,8 @@ static bool may_pop(struct partial *p, const struct request *rq)
     return true;
 }
 
-/* Copies the outermost members that no command has named. Returns the score of the last one, or NaN. */
+/* Copies the `count` highest or lowest members that are not copied yet. Returns the score of the
+ * last one, or NaN on failure. */
 static double fetch_end(struct txn_key *k, const struct record *stored, bool highest,
                         uint64_t count)
 {
@@ -163,7 +168,8 @@ static double fetch_end(struct txn_key *k, const struct record *stored, bool hig
     return count == 0 ? score : (double)NAN;
 }
 
-/* The filler goes between the two ends, where no pop reaches it. */
+/* Copies both ends of a sorted set, and gives the filler a score between them, so that no pop
+ * reaches it. */
 static bool fetch_ends(struct txn_key *k, const struct record *stored, uint64_t count)
 {
     double low = fetch_end(k, stored, false, count), high = fetch_end(k, stored, true, count);
@@ -183,7 +189,8 @@ bool partial__prepare(struct txn_key *k, const struct record *stored, const stru
     }
     if (record_is_engine(stored) && sketch_may_fork(engine_value_of(stored)))
         sketch_fork(engine_value_of(k->copy), engine_value_of(stored));
-    /* Any argument may be the name of an element: one that is copied in vain does no harm. */
+    /* Treat every argument as a possible element name. Copying an element unnecessarily does no
+     * harm. */
     for (uint32_t i = 2; need == COPIES_ELEMENTS && i < rq->argc; i++)
         if (!fetch(k, stored, rq->argv[i])) return false;
     if (need != COPIES_ENDS) return true;

@@ -1,5 +1,6 @@
-/* Reads that name no keys. Each is watched on every shard, coarsely: a search by the version of its index, a listing by the
- * keys that come and go, anything else by all writes to the database. */
+/* Conflict detection for reads that name no keys (predicates). Each is watched coarsely on every
+ * shard: a search by the version of its index, a key listing by the keys that are created or
+ * deleted, and anything else by all writes to the database. */
 #include "engines/search/index/document.h"
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
@@ -7,8 +8,8 @@
 #include "shard/exec/meter.h"
 #include "shard/types/value.h"
 
-/* A transaction with more watches the whole database, since every write of the shard checks each
- * predicate. */
+/* A transaction with more predicates than this watches the whole database instead, because every
+ * write on the shard checks each predicate. */
 #define PREDICATES_MAX 16u
 
 struct watched_predicate {
@@ -52,7 +53,8 @@ static bool matches(struct bytes pattern, struct bytes name, int64_t *steps_left
     return bytes_is(pattern, "*") || glob_match_within(pattern, name, steps_left);
 }
 
-/* Another client's write must not pay for a costly pattern, so doubt counts as a conflict. */
+/* Returns true if the name matches, or if matching would be too costly. Another client's write must
+ * not pay for an expensive pattern, so that counts as a conflict. */
 static bool may_match(struct bytes pattern, struct bytes name)
 {
     int64_t steps_left = 0;
@@ -144,7 +146,7 @@ void predicates__free(struct overlay *o)
 
 /* ---- listings with the transaction's own writes */
 
-/* Takes the first line off a reply of our own, and returns its number. */
+/* Consumes the first line of a RESP reply that this node produced, and returns the number in it. */
 static int64_t take_number(struct bytes *wire)
 {
     size_t len = (size_t)((const uint8_t *)memchr(wire->data, '\r', wire->len) - wire->data);
@@ -194,7 +196,8 @@ static uint32_t list_written(const struct draft *d, const struct request *rq, st
     return count;
 }
 
-/* Keys that the transaction wrote are left out where they are stored, and come with the last page. */
+/* Keys that the transaction wrote are removed from the committed listing. Those that exist in the
+ * transaction are added to the last page. */
 void draft_list_keys(const struct draft *d, const struct request *rq, struct bytes committed,
                      struct reply *reply)
 {

@@ -1,12 +1,14 @@
-/* A command of a transaction runs, unchanged, in a sandbox: a shard with an empty keyspace and no log. The transaction's copies
- * of the command's keys are mounted there for that one command, and a tap keeps the effects that it would have logged. */
+/* A command of a transaction runs, unchanged, in a sandbox: a shard with an empty keyspace and no
+ * WAL. The transaction's copies of the command's keys are *mounted* (inserted) there for that one
+ * command, and a tap collects the effects that it would have logged. */
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/links.h"
 #include "shard/exec/tap.h"
 
-/* A value of up to this size is copied whole when it is first named: a few µs, and reads of it repeat. */
+/* A value up to this size is copied whole on first use. That takes a few µs and makes reads of it
+ * repeatable. */
 #define SMALL_BYTES 8192u
 #define RECORD_OVERHEAD_BYTES 64u
 
@@ -14,7 +16,7 @@ struct sandbox {
     struct shard shard;
     struct shard_shared shared;
     struct shard_tap tap;
-    struct draft *draft; /* If it is NULL, effects and events are not kept. */
+    struct draft *draft; /* If NULL, effects and events are not collected. */
     bool strayed;        /* The command wrote a key that it did not name. */
 };
 
@@ -22,7 +24,7 @@ struct command {
     struct draft *draft;
     const struct request *rq;
     struct reply *reply;
-    struct txn_key **keys; /* The keys that are mounted. */
+    struct txn_key **keys; /* The keys that are placed in the sandbox for this command. */
     uint32_t count, room;
     struct cross *sandboxes;
 };
@@ -88,7 +90,8 @@ static struct sandbox *sandbox_new(struct shard *origin)
     struct shard *s = &b->shard;
     links_txn_has = has_mounted;
     b->tap.record = keep_effect;
-    /* As on a replica, reads change nothing, because they may see stored values. */
+    /* Keep reads from deleting expired keys, as on a replica, because they may see the committed
+     * values and not copies. */
     b->shared.key_holds = 1;
     s->origin = origin;
     s->shared = &b->shared;
@@ -150,8 +153,7 @@ static bool leave(struct shard *s)
 
 /* ---- keys */
 
-/* Makes *r the key's record in its sandbox, and gives back the one that was there. Returns false if
- * memory runs out. */
+/* Swaps *r with the key's record in the sandbox. Returns false if memory runs out. */
 static bool exchange(const struct txn_key *k, struct record **r)
 {
     struct keyspace *ks = k->overlay->engine->sandbox->shard.ks;
@@ -164,7 +166,7 @@ static bool exchange(const struct txn_key *k, struct record **r)
     return true;
 }
 
-/* Repeats on a whole copy what was done to the partial one. */
+/* Replays the effects made on a key's partial copy onto its new whole copy. */
 static bool repeat_effects(struct draft *d, struct txn_key *k)
 {
     struct sandbox *b = k->overlay->engine->sandbox;
@@ -250,7 +252,8 @@ static bool mount(struct command *c, struct bytes name)
     return k->mounted;
 }
 
-/* A key that the command cannot reach stays out, and links_reach() tells the command why. */
+/* Mounts a key that is linked to k. One that the command cannot reach is skipped, and links_reach()
+ * later gives the command the reason. */
 static bool mount_beside(struct command *c, const struct txn_key *k, struct bytes name)
 {
     uint16_t slot = slot_of_key(name);
@@ -258,7 +261,8 @@ static bool mount_beside(struct command *c, const struct txn_key *k, struct byte
     return !(c->sandboxes->mask >> slot_shard(slot, c->sandboxes->count) & 1) || mount(c, name);
 }
 
-/* Mounts the keys that the value of k names, or that a command would make together with k. */
+/* Mounts the keys that k's value links to, and those that a command would create together with
+ * k. */
 static bool mount_linked(struct command *c, const struct txn_key *k)
 {
     struct arena *arena = &c->sandboxes->home->scratch;
@@ -371,7 +375,7 @@ bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct re
     struct exec x = s->run;
     (void)slab_use(s->slab);
     struct record *queue = k->written && k->kind == COPY_WHOLE ? k->copy : draft__stored(k);
-    /* A partial copy differs from the queue in its expiry only. */
+    /* For a queue, a partial copy can differ from the stored value only in its TTL. */
     if (k->kind == COPY_PARTIAL && record_expired(k->copy, x.now_ms)) queue = NULL;
     if (!exchange(k, &queue)) {
         shard_reply_refused(reply, RC_NOMEM);

@@ -21,7 +21,7 @@ bool vset__read(struct exec *x, struct vset **out)
 {
     struct engine_value *v;
     if (!engine_key_read(x, x->argv[1], &vset_type, &v)) return false;
-    /* An empty set is still being loaded. */
+    /* A set without elements is still being loaded, so treat it as missing. */
     *out = v != NULL && vset_of(v)->names.count > 0 ? vset_of(v) : NULL;
     return true;
 }
@@ -51,7 +51,8 @@ static bool check_argc(struct exec *x, uint32_t max)
 
 /* ---- Commands on one element. */
 
-/* Returns false after a reply, which includes the case that there is no such element. */
+/* Opens the key and checks that the element exists. Returns false if it has already replied, with
+ * an error or because the element is missing. */
 static bool open_element(struct exec *x, struct engine_key *k)
 {
     if (!engine_key_open(x, x->argv[1], &vset_type, k)) return false;
@@ -193,7 +194,8 @@ static bool add_rank(uint32_t *places, uint64_t size, uint64_t rank)
     return true;
 }
 
-/* Floyd's sampling: one draw for each element that is replied. */
+/* Replies with distinct random elements, by Floyd's sampling: one random number for each
+ * element. */
 static void reply_distinct(struct exec *x, const struct vset *s, uint64_t wanted)
 {
     uint64_t all = s->names.count, count = wanted < all ? wanted : all, size = 2 * count + 1;
@@ -239,7 +241,8 @@ static bool is_bound(struct bytes bound, const char *open_end)
            (bound.len > 0 && (bound.data[0] == '[' || bound.data[0] == '('));
 }
 
-/* Returns how many names are before a start, or not after an end. */
+/* Returns the rank of a range bound: the number of names that sort before a start bound, or up to
+ * and including an end bound. */
 static uint64_t rank_of_bound(const struct vset *s, struct bytes bound, bool is_end)
 {
     if (s == NULL || bound.data[0] == '-') return 0;

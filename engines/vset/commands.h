@@ -1,12 +1,12 @@
-/* engines/vset/commands.h: what the files of commands share. A function that returns false has
- * replied with an error. */
+/* engines/vset/commands.h: helpers shared by the vector set commands. A function that returns false
+ * has replied with an error. */
 #ifndef MOON_VSET_COMMANDS_H
 #define MOON_VSET_COMMANDS_H
 
 #include "engines/vset/effects.h"
 #include "shard/exec/engine_key.h"
 
-struct vset_numbers { /* A vector as a request has it, in scratch memory. */
+struct vset_numbers { /* A vector as parsed from a request, in scratch memory. */
     const float *at;
     uint32_t count;
 };

@@ -1,5 +1,5 @@
-/* Every effect can be applied twice, because a replica that runs out of memory in the middle of
- * several applies them again. */
+/* Vector set effects are idempotent. A replica that runs out of memory partway through a batch
+ * applies the whole batch again. */
 #include "engines/vset/effects.h"
 
 #include "engines/cdc/json.h"
@@ -85,13 +85,14 @@ static void save_before_change(struct vset *s, struct vset_element *e)
     if (!s->frozen || e->epoch == s->epoch) return;
     e->epoch = s->epoch;
     buf_init(&effect, MEM_EXEC);
-    vset_effect_shape(&effect, &s->shape); /* save() may not have begun yet. */
+    /* Repeat the shape, because save() may not have written it yet. */
+    vset_effect_shape(&effect, &s->shape);
     add_element(&effect, s, e);
     engine_value_save_early(&s->value, buf_bytes(&effect));
     buf_free(&effect);
 }
 
-/* An element takes more in memory than as an effect. */
+/* An upper bound on the saved size: an element is larger in memory than as an effect. */
 static size_t saved_bytes(const struct engine_value *v)
 {
     return 1 + sizeof(struct vset_shape) + vset_of(v)->elements_bytes;
@@ -195,7 +196,7 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
     return rc;
 }
 
-/* ---- for consumers of changes */
+/* ---- Effects as CDC events. */
 
 static bool add_json_vector(struct buf *out, const struct vset_shape *shape, struct bytes *in)
 {
@@ -265,7 +266,7 @@ const struct engine_type vset_type = {
     .check = vset_check,
 };
 
-/* ---- copies of some elements */
+/* ---- Partial copies, for transactions. */
 
 bool is_vset(const struct record *r)
 {

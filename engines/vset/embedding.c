@@ -11,7 +11,8 @@ uint32_t embedding_bytes(const struct vset_shape *shape)
     return shape->quant == QUANT_F32 ? shape->dim * 4 : shape->dim;
 }
 
-/* The first rows of a Hadamard matrix, as in Redis. They repeat with the period `width`, so the input is folded to that. */
+/* Projects a vector for REDUCE. As in Redis, the matrix is the first rows of a Hadamard matrix.
+ * Those rows repeat with period `width`, so the input is first folded to that length. */
 static const float *project_numbers(const struct vset_shape *shape, const float *in,
                                     struct arena *arena)
 {
@@ -117,7 +118,8 @@ float embedding_dot(const struct vset_shape *shape, const void *a, const void *b
     return shape->quant == QUANT_INT8 ? dot_int8(a, b, shape->dim) : dot_bin(a, b, shape->dim);
 }
 
-/* Takes two unit vectors. Near 1, a cosine in floats has lost what tells near copies apart. */
+/* Returns 1 - cosine of two unit vectors, as half their squared distance. A float cosine near 1 is
+ * too imprecise to distinguish near-duplicates. */
 static float half_square_apart(const float *a, const float *b, uint32_t dim)
 {
     float sum = 0;

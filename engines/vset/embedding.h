@@ -12,8 +12,10 @@
 
 enum quantization { QUANT_F32, QUANT_INT8, QUANT_BIN };
 
-struct vset_shape {     /* The first VADD fixes the shape. Effects hold the struct as it is. */
-    uint32_t dim;       /* It is 0 until the shape is set. */
+/* A set's dimension and quantization, fixed by its first VADD. Effects contain this struct
+ * verbatim. */
+struct vset_shape {
+    uint32_t dim;       /* 0 until the first VADD sets the shape. */
     uint32_t input_dim; /* The dimension before REDUCE, or 0 if there is no projection. */
     uint32_t ef;
     uint16_t m;
@@ -21,20 +23,20 @@ struct vset_shape {     /* The first VADD fixes the shape. Effects hold the stru
 };
 
 struct embedding {
-    const void *data; /* It has embedding_bytes(), aligned to 8. */
-    float norm;       /* The length that the vector had. */
-    float range;      /* For QUANT_INT8: the value that 127 stands for. */
-    float square;     /* Its embedding_dot() with itself. */
+    const void *data; /* embedding_bytes() long, and aligned to 8 bytes. */
+    float norm;       /* The vector's length before it was normalized. */
+    float range;      /* For QUANT_INT8: the value that 127 represents. */
+    float square;     /* The vector's embedding_dot() with itself. */
 };
 
 uint32_t embedding_bytes(const struct vset_shape *shape);
-/* Takes shape->dim numbers, or shape->input_dim that are projected. Returns false if they are not
- * finite, or their length exceeds a float. */
+/* Normalizes and quantizes a vector of shape->dim numbers, or with `project`, of shape->input_dim
+ * numbers. Returns false if a number is not finite or the vector's length overflows a float. */
 MUST_CHECK bool embedding_make(const struct vset_shape *shape, const float *numbers, bool project,
                                struct arena *arena, struct embedding *out);
 /* Returns true if embedding_make() could have made these bytes. They need not be aligned. */
 bool embedding_is_valid(const struct vset_shape *shape, const struct embedding *e);
-/* Number i of the vector, as far as quantization has kept it. */
+/* Returns component i of the vector, with the precision that quantization has left. */
 float embedding_at(const struct vset_shape *shape, const struct embedding *e, uint32_t i);
 float embedding_dot(const struct vset_shape *shape, const void *a, const void *b);
 /* Returns 1 - cosine, from 0 to 2. */

@@ -1,5 +1,5 @@
-/* engines/vset/fields.c: keeps the index of attributes (fields.h) in step with the elements, on the set's shard. To remove an
- * element's entries it derives them from the attributes again. */
+/* engines/vset/fields.c: keeps the index of attributes (fields.h) up to date with the elements, on
+ * the set's shard. To remove an element's entries, it computes them again from the attributes. */
 #include "engines/vset/fields.h"
 
 #include <float.h>
@@ -11,7 +11,8 @@
 
 #define ITEMS_MAX 64u
 #define HASHES (UINT32_MAX - 1)
-/* Positive doubles are in the order of their bits. This offset keeps entries clear of the subnormal ones. */
+/* Positive doubles sort like their bit patterns. Adding this offset keeps an entry from being a
+ * subnormal double. */
 #define ENTRY_OFFSET (UINT64_C(1) << 52)
 
 double vset_entry(uint64_t key, uint32_t number)
@@ -29,7 +30,8 @@ uint32_t vset_entry_number(double entry)
     return (uint32_t)(bits & ((1u << VSET_NUMBER_BITS) - 1));
 }
 
-/* The key is the nearest float, but only zero gets the key of zero. */
+/* Returns an order-preserving key made from the nearest float. Tiny numbers are rounded away from
+ * zero, so that only zero gets zero's key. */
 uint64_t vset_key_of_number(double number)
 {
     float size = (float)fmin(fmax(fabs(number), (double)FLT_MIN), (double)FLT_MAX);
@@ -66,7 +68,8 @@ struct change {
     bool add;
 };
 
-/* An element may have a key twice, as in the list [1, 1]. */
+/* Adds or removes one index entry. An element may produce the same key twice, as with the list [1,
+ * 1]. */
 static void change_entry(struct change c, uint64_t key)
 {
     struct bptree *t = &c.field->entries;

@@ -1,4 +1,5 @@
-/* An expression is compiled to postfix order (shunting yard) and run on a stack: no nesting makes either recurse. */
+/* A filter expression is compiled to postfix order (shunting yard) and evaluated on a stack.
+ * Neither step recurses, however deep the nesting. */
 #include "engines/vset/filter_priv.h"
 
 #include <ctype.h>
@@ -10,7 +11,7 @@
 static const uint8_t precedence[] = {
     [OR] = 1, [AND] = 2, [EQ] = 3, [NE] = 3, [LE] = 3, [GE] = 3, [LT] = 3, [GT] = 3, [IN] = 3,
     [ADD] = 4, [SUB] = 4, [MUL] = 5, [DIV] = 5, [MOD] = 5, [POW] = 6, [NOT] = 7};
-/* An operator comes before those that are its prefixes. */
+/* Longer operators must come before their prefixes (">=" before ">"). */
 static const struct { const char *token; enum op op; } binary[] = {
     {"or", OR}, {"||", OR}, {"and", AND}, {"&&", AND}, {"==", EQ}, {"!=", NE}, {"<=", LE}, {">=", GE}, {"<", LT},
     {">", GT}, {"in", IN}, {"+", ADD}, {"-", SUB}, {"**", POW}, {"*", MUL}, {"/", DIV}, {"%", MOD}};
@@ -25,7 +26,7 @@ struct compiler {
     uint32_t waiting_count;
 };
 
-/* Emits waiting operators of at least that precedence; a parenthesis stops it. */
+/* Emits the pending operators of at least that precedence, down to the nearest open parenthesis. */
 static void emit_waiting(struct compiler *c, int least)
 {
     while (c->waiting_count > 0 && precedence[c->waiting[c->waiting_count - 1]] >= least)
@@ -41,7 +42,7 @@ static bool read_field_name(struct json_reader *r, struct bytes *out)
     return out->len > 0;
 }
 
-/* With the parentheses and negations around it. */
+/* Reads an operand, with the parentheses and negations around it. */
 static bool read_operand(struct compiler *c)
 {
     struct json_reader *r = &c->text;
@@ -70,7 +71,8 @@ static bool read_operator(struct compiler *c)
     for (size_t i = 0; i < COUNT_OF(binary); i++) {
         if (!json_take(&c->text, binary[i].token)) continue;
         enum op op = binary[i].op;
-        emit_waiting(c, precedence[op] + (op == POW)); /* A power binds to the right. */
+        /* The power operator is right-associative. */
+        emit_waiting(c, precedence[op] + (op == POW));
         c->waiting[c->waiting_count++] = op;
         return true;
     }
@@ -155,7 +157,7 @@ static double combine(enum op op, const struct json_value *a, const struct json_
 
 static bool run(struct vset_filter *f, struct bytes attributes)
 {
-    struct json_value *top = f->stack; /* It points at the first free place. */
+    struct json_value *top = f->stack; /* Points at the first free stack entry. */
     for (const struct step *s = f->steps; s < f->steps + f->count; s++) {
         if (s->op == LITERAL) {
             *top++ = s->value;

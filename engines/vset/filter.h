@@ -8,8 +8,8 @@
 #define VSET_FILTER_BYTES_MAX 65536u
 
 struct vset_filter;
-/* Compiles a filter into the arena. It borrows the text, which must be within the limit. Returns
- * NULL for a syntax error, which is where *rest_out begins. */
+/* Compiles a filter into the arena. The filter points into `text`, which must be within the length
+ * limit. On a syntax error it returns NULL, and *rest_out is the text from the error on. */
 MUST_CHECK struct vset_filter *vset_filter_compile(struct bytes text, struct arena *arena,
                                                    struct bytes *rest_out);
 /* An element fails if it has no attributes, or lacks a field that is named anywhere in the

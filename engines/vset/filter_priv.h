@@ -20,7 +20,8 @@ struct vset_filter {
     struct step steps[];
 };
 
-/* What a value counts as in arithmetic and comparisons. That is 0 unless it is a number, or a string that spells one. */
+/* Converts a value to a number for arithmetic and comparisons. Anything but a number or a numeric
+ * string becomes 0. */
 double vset_filter_number(const struct json_value *v);
 
 #endif

@@ -1,8 +1,11 @@
-/* Vector sets in Redis's files. The vectors are stored as Moon stores them. The links are passed over and made anew.
+/* Vector sets in Redis's RDB files. Their vectors have the same encoding as Moon's. The graph links
+ * are skipped and rebuilt.
  *
- *   dim | count | quantization and M | flags | [input dim | matrix] | for each: name | [attributes] | vector | count | numbers
+ *   dim | count | quantization and M | flags | [input dim | matrix] |
+ *   for each element: name | [attributes] | vector | count | numbers
  *
- * The last number of an element has the bits of two floats: its range above, its length below. */
+ * An element's last number holds the bits of two floats: the quantization range in the high half,
+ * and the vector's length in the low half. */
 #include <math.h>
 
 #include "engines/vset/effects.h"
@@ -11,7 +14,8 @@ enum { HAS_PROJECTION = 1, HAS_ATTRIBUTES = 2 };
 #define DEFAULT_M 16u
 #define DEFAULT_EF 200u
 
-/* Moon has no place for a matrix: it knows the one that Redis makes, whose signs are those of Hadamard's. */
+/* Moon does not store a projection matrix. It only checks that the saved one is the fixed
+ * Hadamard-based matrix that Redis generates, and refuses any other. */
 static bool load_projection(struct rdb_in *in, struct vset_shape *shape)
 {
     uint64_t input_dim;
@@ -67,8 +71,9 @@ static bool load_vector(struct rdb_in *in, const struct vset_shape *shape, struc
     memcpy(&out->norm, &bits[0], sizeof out->norm);
     memcpy(&out->range, &bits[1], sizeof out->range);
     if (out->norm == 0) out->norm = 1;
-    if (shape->quant != QUANT_INT8) out->range = 1; /* Redis saves whatever its memory held. */
-    if (out->range > 1) out->range = 1;             /* Rounding may pass 1. */
+    /* Without int8, Redis saves an uninitialized range. */
+    if (shape->quant != QUANT_INT8) out->range = 1;
+    if (out->range > 1) out->range = 1; /* Rounding can make the range exceed 1. */
     float *numbers = (void *)data->data;
     for (uint32_t i = 0; shape->quant == QUANT_F32 && i < shape->dim; i++)
         if (fabsf(numbers[i]) > 1) numbers[i] = copysignf(1, numbers[i]);

@@ -47,7 +47,7 @@ static bool skip_string(struct json_reader *r, bool *escapes_out)
     return false;
 }
 
-/* An escape that JSON lacks stands for the character after the backslash. */
+/* Decodes escapes. An escape that JSON does not define yields the character after the backslash. */
 static struct bytes unescape(struct bytes text, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, text.len), *to = out;

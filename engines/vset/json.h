@@ -15,7 +15,7 @@ struct json_value {
     union {
         double number;
         struct bytes string;
-        const struct json_item *list; /* The last item comes first. */
+        const struct json_item *list; /* A list's items, in reverse order. */
     };
 };
 struct json_item {
@@ -30,12 +30,13 @@ struct json_reader {
 
 /* Skips white space, and returns the next byte, or -1 at the end. */
 int json_peek(struct json_reader *r);
-/* Skips white space, and `token` if that comes next; a word must be whole. */
+/* Skips white space, then consumes `token` if it comes next. A keyword must match as a whole
+ * word. */
 bool json_take(struct json_reader *r, const char *token);
 /* Reads a scalar, or the scalars of a list. Returns false for anything else. */
 MUST_CHECK bool json_read(struct json_reader *r, struct json_value *out);
-/* These two walk the fields of an object, and return false at its end. Each leaves the reader
- * before the field's value, where the next one expects it. */
+/* json_first_field() and json_next_field() iterate over an object's fields, and return false at its
+ * end. Each leaves the reader just before the field's value, where the next call expects it. */
 MUST_CHECK bool json_first_field(struct json_reader *r, struct bytes *name_out);
 MUST_CHECK bool json_next_field(struct json_reader *r, struct bytes *name_out);
 /* Returns false if this is not an object, it has no such field, or json_read() refuses the

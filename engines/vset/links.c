@@ -1,5 +1,6 @@
-/* engines/vset/links.c: saved links, on the set's shard. They are written before the elements, so a set that loads knows in time
- * that it must not link. */
+/* engines/vset/links.c: saving and restoring the graph links of a set, on the set's shard. Links
+ * are written before the elements, so that a loading set knows early that it need not build the
+ * graph. */
 #include "engines/vset/links.h"
 
 #include "engines/search/vector/saved.h"

@@ -1,6 +1,7 @@
-/* engines/vset/links.h: the links of a set's graph in checkpoints, dumps and full syncs, so that loading need not search for them
- * again. They are a hint, as for search indexes (engines/search/vector/saved.h). They travel as the attributes of an element that the
- * set does not have, which versions that do not know them ignore. */
+/* engines/vset/links.h: the links of a set's graph in checkpoints, dumps and full syncs, so that
+ * loading need not rebuild the graph. They are only a hint, as for search indexes
+ * (engines/search/vector/saved.h). They are encoded as the attributes of a nonexistent element, so
+ * older versions ignore them. */
 #ifndef MOON_VSET_LINKS_H
 #define MOON_VSET_LINKS_H
 
@@ -10,10 +11,11 @@
 
 /* Appends an effect with the links of some elements. *cursor is 0 at first. Returns false, and appends nothing, after the last. */
 bool vset_links_save(struct vset *s, uint64_t *cursor, struct buf *out);
-/* Takes what vset_links_save() wrote as attributes, or any other bytes. */
+/* Accepts a piece of links that vset_links_save() wrote. The bytes are untrusted and may be
+ * anything. */
 void vset_links_take(struct vset *s, struct bytes piece);
-/* Once the index has all elements, gives it the links, if as many elements have come as were saved.
- * Returns true if it has got them. */
+/* Installs the saved links once the index has all elements, provided that their count matches the
+ * saved one. Returns true if it installed them. */
 bool vset_links_restore(struct vset *s);
 void vset_links_drop(struct vset *s);
 

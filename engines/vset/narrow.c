@@ -1,8 +1,10 @@
 /* engines/vset/narrow.c: turns a filter into reads of the index of attributes, on the set's shard.
  *
- * A span is a range of one field's entries, and a term is the union of some spans. Each part of a filter yields terms, all of
- * which an element must be in if that part is true. A part that the index cannot answer yields none. The trees count the entries of
- * a span in logarithmic time, so the smallest term is read first, and others only while that is cheaper than running the filter. */
+ * A *span* is a range of one field's entries, and a *term* is a union of spans. Each subexpression
+ * of a filter yields terms; an element for which it is true must be in all of them. A subexpression
+ * that the index cannot answer yields none. The trees count a span's entries in logarithmic time,
+ * so the smallest term is read first, and others only while that is cheaper than running the
+ * filter. */
 #include "engines/vset/narrow.h"
 
 #include <math.h>
@@ -12,7 +14,8 @@
 #define SPANS_MAX 4096u
 #define TERMS_MAX 8u
 #define ENTRIES_AT_ONCE 2048u
-#define ENTRIES_PER_FILTER 32u /* Reading so many costs about as much as filtering one element. */
+/* Reading this many index entries costs about as much as running the filter on one element. */
+#define ENTRIES_PER_FILTER 32u
 #define NUMBER_MAX ((1u << VSET_NUMBER_BITS) - 1)
 
 struct vset_span {
@@ -21,22 +24,23 @@ struct vset_span {
     double first, last;
 };
 struct vset_term {
-    struct vset_term *next; /* It has no fewer entries. */
+    struct vset_term *next; /* The next term, which has at least as many entries. */
     struct vset_span *spans, *last_span;
     uint64_t count;
     const struct bptree
-        *ranged; /* Unless it is NULL, the term says that this field is from low to high. */
+        *ranged; /* If not NULL, the term is the range from `low` to `high` of this field. */
     double low, high;
 };
-/* What the planner's stack holds for a part of the filter. */
+/* An entry of the planner's stack, which describes one subexpression of the filter. */
 struct operand {
     const struct json_value *literal;
-    const struct bptree *field; /* The part is only this field. */
+    const struct bptree *field; /* Set if the subexpression is just this field. */
     struct vset_term *terms;
 };
 struct planner {
     struct arena *arena;
-    uint32_t spans; /* How many were asked for. Past SPANS_MAX no more are made. */
+    /* The number of spans requested. Those beyond SPANS_MAX are counted but not created. */
+    uint32_t spans;
 };
 
 /* ---- terms */
@@ -64,7 +68,7 @@ static void add_key(struct planner *p, struct vset_term *t, const struct bptree 
     add_keys(p, t, tree, key, key);
 }
 
-/* Returns the term, unless it lacks some of its spans. */
+/* Returns the term, or NULL if SPANS_MAX was exceeded and the term may be incomplete. */
 static struct vset_term *if_whole(const struct planner *p, struct vset_term *t)
 {
     return p->spans <= SPANS_MAX ? t : NULL;
@@ -74,8 +78,8 @@ static void add_range(struct planner *p, struct vset_term *t, const struct bptre
                       double high)
 {
     add_keys(p, t, tree, vset_key_of_number(low), vset_key_of_number(high));
-    if (low <= 0 && high >= 0)
-        add_keys(p, t, tree, KEY_NO_SCALAR, KEY_LONG_LIST - 1); /* These count as 0. */
+    /* Nulls, lists and non-numeric strings compare as 0. */
+    if (low <= 0 && high >= 0) add_keys(p, t, tree, KEY_NO_SCALAR, KEY_LONG_LIST - 1);
 }
 
 static struct vset_term *range_term(struct planner *p, const struct bptree *tree, double low,
@@ -87,7 +91,8 @@ static struct vset_term *range_term(struct planner *p, const struct bptree *tree
     return if_whole(p, t);
 }
 
-/* The field equals one of the literals. A string equals the same string, and any other value with its number. */
+/* Builds the term for "the field equals one of the literals". A string matches the same string, and
+ * any non-string with the same numeric value. */
 static struct vset_term *equal_term(struct planner *p, const struct bptree *tree,
                                     const struct json_item *literals)
 {
@@ -112,12 +117,14 @@ static struct vset_term *equal_term(struct planner *p, const struct bptree *tree
     return if_whole(p, t);
 }
 
-/* The field is a list that has the literal, or a string of which it is a part. */
+/* Builds the term for `literal in .field`: the field is a list that contains the literal, or a
+ * string that has it as a substring. */
 static struct vset_term *member_term(struct planner *p, const struct bptree *tree,
                                      const struct json_value *v)
 {
     double number = vset_filter_number(v);
-    if (v->kind != JSON_STRING && number == 0) return NULL; /* Nearly any string equals 0. */
+    /* Every non-numeric string equals 0, so the index does not help. */
+    if (v->kind != JSON_STRING && number == 0) return NULL;
     struct vset_term *t = term_new(p);
     add_key(p, t, tree, vset_key_of_number_item(number));
     add_key(p, t, tree, KEY_LONG_LIST);
@@ -139,7 +146,8 @@ static struct vset_term *terms_if_true(struct planner *p, struct operand o)
 
 /* ---- operators */
 
-/* Adds a term to a list that is in the order of size. Two ranges of one field become one. */
+/* Inserts a term into a list that is sorted by size. Two ranges of the same field are intersected
+ * into one. */
 static struct vset_term *add_term(struct planner *p, struct vset_term *list, struct vset_term *t)
 {
     struct vset_term **link = &list;
@@ -172,7 +180,7 @@ static struct vset_term *both_of(struct planner *p, struct vset_term *a, struct 
     return a;
 }
 
-/* Joins the smallest term of each side. */
+/* Builds the term for OR: the union of the smallest term of each side. */
 static struct vset_term *either_of(struct vset_term *a, const struct vset_term *b)
 {
     if (a == NULL || b == NULL) return NULL;
@@ -227,7 +235,7 @@ bool vset_narrow_plan(struct vset_narrowing *n, const struct vset *s, struct vse
     }
     if (rarest == NULL) return false;
     struct vset_term *terms = terms_if_true(&p, stack[0]);
-    /* Whatever the filter says, an element must have each field that it names. */
+    /* An element must have every field that the filter names, so the rarest field is a term too. */
     if (terms == NULL || rarest->count < terms->count) {
         struct vset_term *present = term_new(&p);
         p.spans = 0;

@@ -1,5 +1,6 @@
-/* engines/vset/narrow.h: finds, by the index of attributes, the elements that may pass a filter. It runs on the set's shard, in
- * steps between which the set may change. The result is a bitmap that has at least all elements that pass at its end. */
+/* engines/vset/narrow.h: uses the index of attributes to find the elements that may pass a filter.
+ * It runs on the set's shard, in steps between which the set may change. The resulting bitmap
+ * includes every element that passes at the time of the last step, and possibly others. */
 #ifndef MOON_VSET_NARROW_H
 #define MOON_VSET_NARROW_H
 
@@ -7,23 +8,24 @@
 #include "engines/vset/set.h"
 
 struct vset_narrowing {
-    struct vset_narrowing *next, **link; /* The set lists those that are gathering. */
-    const struct vset_term *term;        /* The one being read; the others follow it. */
+    struct vset_narrowing *next, **link; /* Links the set's list of narrowings in progress. */
+    const struct vset_term *term;        /* The term being read. The remaining terms follow it. */
     const struct vset_span *span;
-    double after;           /* The last entry read of that span, or 0. */
-    uint64_t *bits, *found; /* The result so far, and what the current term has. */
-    uint32_t size;          /* The bitmaps have the numbers below this. */
+    double after;           /* The last entry read from the current span, or 0. */
+    uint64_t *bits, *found; /* Bitmaps of the result so far, and of the current term's elements. */
+    uint32_t size;          /* The bitmaps cover the element numbers below this. */
     uint64_t count;         /* About how many elements may pass. */
 };
 
 /* Analyses the filter and sets `count`. Returns false if the index does not help. It allocates only
  * in the filter's arena. */
 bool vset_narrow_plan(struct vset_narrowing *n, const struct vset *s, struct vset_filter *f);
-/* Gathers `bits` for some microseconds, and returns true to be called again. Without memory it
- * leaves `bits` NULL. */
+/* Works on the `bits` bitmap for a few microseconds, and returns true to be called again. If memory
+ * runs out, `bits` stays NULL. */
 bool vset_narrow_step(struct vset_narrowing *n, struct vset *s);
 void vset_narrow_end(struct vset_narrowing *n);
-/* The element's attributes have changed, so its entries may have moved behind a reader. */
+/* Call when an element's attributes change. Its index entries may have moved to where a running
+ * narrowing has already read. */
 void vset_narrow_note_change(struct vset *s, uint32_t number);
 
 #endif

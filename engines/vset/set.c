@@ -6,13 +6,16 @@
 #include "shard/base/assert.h"
 
 #define ELEMENTS_MAX (1u << VSET_NUMBER_BITS)
-#define UNINDEXED_MAX 256u /* A scan of this many costs no more than a search. */
+/* A set of up to this many elements gets no index: scanning it costs no more than a search. */
+#define UNINDEXED_MAX 256u
 #define PUTS_PER_SLICE 8u
 #define FREED_PER_SLICE 256u
 #define SHRUNK_SHARE 4u
-#define RENUMBERED_MAX 65536u /* Renumbering is one step, so it is limited to this many elements. */
-#define CODED_DIM_MIN 33u     /* Shorter vectors are too close together for codes of 4 bits. */
-/* A VADD may have to wait for one insertion, whose cost grows with these. */
+/* Renumbering is not done in slices, so it is limited to sets of this size. */
+#define RENUMBERED_MAX 65536u
+/* Vectors with fewer dimensions are too close together for 4-bit quantization. */
+#define CODED_DIM_MIN 33u
+/* Caps on M and EF. A VADD may have to wait for one graph insertion, whose cost grows with both. */
 #define INDEX_M_MAX 128u
 #define INDEX_EF_MAX 1000u
 
@@ -91,8 +94,8 @@ bool vset_index_next(struct vset *s)
     return true;
 }
 
-/* ---- shrinking. The index and the slots are as large as the set has ever been, so one that has lost most of its elements numbers
- * the rest anew, and indexes them again. */
+/* ---- Shrinking. The index and the `slots` array never shrink in place, so a set that has lost
+ * most of its elements renumbers the rest and rebuilds its index. */
 
 static void begin_fields(struct vset *s, const struct vset_element *changed);
 
@@ -126,7 +129,7 @@ static void renumber(struct vset *s)
     if (count > 0) begin_fields(s, vset_at(s, 0));
 }
 
-/* Returns true when it is gone. */
+/* Frees part of the old index. Returns true when all of it is freed. */
 static bool free_old_index(struct vset *s, uint32_t max)
 {
     if (s->old_index != NULL && !vectors_free_slice(s->old_index, &s->index_freed, max))
@@ -175,7 +178,8 @@ static void drop_attributes(struct vset *s, struct vset_element *e)
     s->with_attributes--;
 }
 
-/* Overwrites the element's pointer, unless it fails. */
+/* Points the element at a new copy of the attributes, without freeing the old ones. On failure the
+ * element is unchanged. */
 static bool try_copy_attributes(struct vset *s, struct vset_element *e, struct bytes text)
 {
     uint8_t *copy = NULL;
@@ -199,8 +203,8 @@ static void reindex_attributes(struct vset *s, uint32_t number, struct bytes old
     vset_narrow_note_change(s, number);
 }
 
-/* Makes the index of attributes when the set first needs one. The set is then still small, or `changed` is the only element
- * that has any. */
+/* Creates the index of attributes when the set first needs one. That is cheap, because the set is
+ * then still small, or `changed` is the only element with attributes. */
 static void begin_fields(struct vset *s, const struct vset_element *changed)
 {
     if (s->fields != NULL || s->with_attributes == 0 || s->slots_count <= UNINDEXED_MAX) return;

@@ -1,21 +1,27 @@
-/* engines/vset/similar.c: one search of a set, in slices on its shard. The index names candidates; the stored vectors rank them. A
- * filter reads JSON, which costs far more than comparing codes, so it is run on candidates only. If the index of attributes shows that few
- * elements can pass, or if too few candidates do, the search is narrowed to those elements (narrow.h). If still too few pass, the index is
- * asked for more, and at last all elements that are left are scanned. */
+/* engines/vset/similar.c: one search of a set, in slices on its shard. The index supplies
+ * candidates, which are then ranked by the stored vectors. A filter parses JSON, which costs far
+ * more than comparing quantized vectors, so it runs only on candidates. If the index of attributes
+ * shows that few elements can pass, or too few candidates do, the search is narrowed to those
+ * elements (narrow.h). If still too few pass, the index is asked for more, and finally all
+ * remaining elements are scanned. */
 #include "engines/vset/similar.h"
 
 #include "shard/base/clock.h"
 
 #define CANDIDATES_MIN 64u
-#define SCAN_SHARE 8u           /* Finding more than one in this many costs as much as a scan. */
+/* Asking the index for more than 1/SCAN_SHARE of the elements costs as much as a scan. */
+#define SCAN_SHARE 8u
 #define FILTER_SCAN_MAX 100000u /* A larger set is scanned only if FILTER-EF asks for it. */
-#define NARROW_SHARE                                                                               \
-    16u /* A filter that lets at most one in so many pass is narrowed from the start. */
-#define NARROW_SCAN_MAX 1024u /* So many elements are compared exactly. */
+/* If at most one element in this many can pass the filter, the search uses the index of attributes
+ * from the start. */
+#define NARROW_SHARE 16u
+/* Up to this many narrowed elements are scanned exactly instead of searched. */
+#define NARROW_SCAN_MAX 1024u
 #define FILTER_EFFORT_MIN 4096u
 #define AHEAD 8u /* This many elements are prefetched. */
 #define STEP_US 25u
-#define ROUNDING_MAX 0.001f /* Between the index's exact distances and the set's. */
+/* The tolerated rounding difference between the index's exact distances and the set's. */
+#define ROUNDING_MAX 0.001f
 
 static uint64_t larger(uint64_t a, uint64_t b)
 {
@@ -27,7 +33,8 @@ static uint64_t smaller(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
-/* Returns 0 if no element has the number, or it does not pass. */
+/* Returns the element's ranking key (distance and number), or 0 if it does not exist or does not
+ * pass. */
 static uint64_t key_of(const struct vset_search *s, uint32_t number)
 {
     const struct vset_query *q = s->query;
@@ -37,13 +44,15 @@ static uint64_t key_of(const struct vset_search *s, uint32_t number)
     return near_key(embedding_distance(&s->set->shape, &q->vector, &e->vector), number);
 }
 
-/* How many elements are considered between two looks at the clock. A filter may be long. */
+/* Returns how many elements to process between two clock reads. With a filter they are few, because
+ * it may be slow. */
 static uint32_t at_once(const struct vset_search *s)
 {
     return s->query->filter != NULL ? 2 : 32;
 }
 
-/* Returns its key, or 0. */
+/* Offers an element to the list of best results. Returns its ranking key, or 0 if it does not
+ * pass. */
 static uint64_t consider(struct vset_search *s, uint32_t number)
 {
     uint64_t key = key_of(s, number);
@@ -51,9 +60,10 @@ static uint64_t consider(struct vset_search *s, uint32_t number)
     return key;
 }
 
-/* ---- asking the index */
+/* ---- Querying the graph index. */
 
-/* Candidates come in the order of estimates, so the best may lie somewhat behind. */
+/* Returns how many candidates must pass. It is more than the result count, because candidates are
+ * ordered by estimated distance and a true best may come a little later. */
 static uint64_t needed_of(const struct vset_search *s)
 {
     return s->best.want + s->best.want / 4 + 2;
@@ -80,7 +90,8 @@ static uint64_t effort_of(const struct vset_search *s)
                : larger(FILTER_EFFORT_MIN, 100 * (uint64_t)s->best.want);
 }
 
-/* Without a filter the index rescores by itself. Binary vectors are cheaper to compare here. */
+/* Without a filter, the index rescores its candidates itself. Binary vectors are the exception:
+ * they are cheaper to compare here. */
 static bool index_rescores(const struct vset_search *s)
 {
     return s->query->filter == NULL && s->set->shape.quant != QUANT_BIN;
@@ -115,7 +126,7 @@ static void begin_scan(struct vset_search *s, uint32_t from)
     s->stage = SEARCH_SCANS;
 }
 
-/* Asks for so many candidates, unless a scan is the better way. */
+/* Asks the index for this many candidates, or starts a scan if that is cheaper. */
 static void begin_round(struct vset_search *s, uint64_t candidates)
 {
     s->candidates = candidates;
@@ -138,7 +149,7 @@ static void ask(struct vset_search *s)
         const struct vector_query query = index_query(s);
         if (vector_search_new(s->set->index, &query, &s->search) != RC_OK) {
             end_round(s);
-            begin_scan(s, 0); /* A scan needs no memory. */
+            begin_scan(s, 0); /* Fall back to a scan, which needs no memory. */
             return;
         }
     }
@@ -161,7 +172,8 @@ static void rank(struct vset_search *s)
         if (hits[s->at].doc >= s->indexed) continue;
         uint64_t key = consider(s, hits[s->at].doc);
         s->passed += key != 0;
-        /* The index has named no spare ones, which could replace one that has gone or moved. */
+        /* When the index rescores, it returns no spare hits that could replace an element that was
+         * deleted or changed. Note the loss. */
         s->has_lost |= index_rescores(s) &&
                        (key == 0 || near_distance(key) > hits[s->at].distance + ROUNDING_MAX);
     }

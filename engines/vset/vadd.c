@@ -1,4 +1,4 @@
-/* VADD, and vectors as requests spell them. Errors have Redis's words. */
+/* VADD, and the parsing of vectors in requests. Error texts are the same as Redis's. */
 #include <float.h>
 #include <math.h>
 
@@ -64,7 +64,7 @@ struct vadd {
     struct vset_shape shape; /* The shape that the request asks for. */
     struct vset_numbers numbers;
     struct bytes name;
-    const struct bytes *attributes; /* If it is NULL, the attributes stay. */
+    const struct bytes *attributes; /* If NULL, the element keeps its attributes. */
 };
 
 static bool parse_options(struct exec *x, uint32_t first, struct vadd *a)
@@ -143,6 +143,7 @@ void vset__run_vadd(struct exec *x)
     buf_init(&effect, MEM_EXEC);
     vset_effect_shape(&effect, shape);
     vset_effect_put(&effect, shape, a.name, &vector, a.attributes != NULL ? *a.attributes : kept);
-    /* A writer keeps pace with the index: else searches would have ever more to scan. */
+    /* Each VADD also indexes one element. Otherwise a fast writer would outrun the index, and
+     * searches would have ever more to scan. */
     if (vset__change(x, &k, &effect, "vadd", old == NULL)) vset_index_next(vset_of(k.value));
 }

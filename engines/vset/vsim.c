@@ -1,8 +1,8 @@
-/* VSIM and VLINKS: commands that reply elements with their similarity.
+/* VSIM and VLINKS: commands that reply with elements and their similarity.
  *
- * A VSIM that takes long becomes a job (shard/exec/job.h) and goes on in slices. So does any VSIM while others queue up on its
- * shard, and another thread may then walk the graph for it. A job starts again if its key gets another set, or if one of the
- * elements that it would reply has changed. */
+ * A slow VSIM becomes a job (shard/exec/job.h) and continues in slices. So does any VSIM while
+ * others are queued on its shard, and another thread may then walk the graph for it. A job restarts
+ * if its key is replaced by another set, or if one of its result elements has changed. */
 #include "engines/paced/shared_job.h"
 #include "engines/search/query/trace.h"
 #include "engines/vset/commands.h"
@@ -13,7 +13,8 @@
 #define QUOTED_BYTES_MAX 200u
 #define FIRST_RUN_US 1000u
 #define RESCORING_US 200u
-#define ATTEMPTS_MAX 4u /* The last one runs without a pause, so nothing can change under it. */
+/* The last attempt of a search runs without yielding, so the set cannot change during it. */
+#define ATTEMPTS_MAX 4u
 
 struct vsim {
     struct vset_query query;
@@ -28,7 +29,7 @@ struct vsim_job {
     struct vset_reader reader;
     struct arena arena;
     struct vsim vsim;
-    struct vset_search search; /* Its set is NULL unless it has begun. */
+    struct vset_search search; /* search.set is NULL until the search has begun. */
     uint32_t attempts;
 };
 
@@ -44,7 +45,7 @@ static double score_of(uint64_t key)
     return 1 - (double)near_distance(key) / 2;
 }
 
-/* keys: as in vset_search.best. */
+/* `keys` holds near_key(distance, element number) values, as in vset_search.best. */
 static void reply_elements(struct exec *x, const struct vset *s, const struct vsim *v,
                            const uint64_t *keys, uint32_t count)
 {
@@ -124,7 +125,8 @@ static bool parse_options(struct exec *x, uint32_t first, struct vsim *v)
         else if (more && bytes_is(word, "EPSILON"))
             ok = (num_parse_double(x->argv[++i], &v->epsilon) && v->epsilon > 0) ||
                  vset__refuse(x, "ERR invalid EPSILON");
-        else if (!bytes_is(word, "NOTHREAD")) /* It would change no reply. */
+        /* NOTHREAD is accepted and ignored, because it cannot change the reply. */
+        else if (!bytes_is(word, "NOTHREAD"))
             ok = vset__refuse(x, "ERR syntax error in VSIM command");
     }
     return ok;
@@ -211,7 +213,7 @@ static void defer(struct exec *x, struct vsim_job *j, bool walks)
     exec_defer(x, &j->deferred);
 }
 
-/* Returns false if it has replied instead. */
+/* Starts one attempt of the search. Returns false if it has already replied instead. */
 static bool begin_attempt(struct exec *x, struct vsim_job *j, struct vset *s)
 {
     struct vsim *v = &j->vsim;
@@ -299,7 +301,8 @@ static void reply_level(struct exec *x, const struct vset *s, const struct vsim 
     reply_elements(x, s, v, keys, count);
 }
 
-/* An element outside of the graph has no links: its nearest neighbours stand for them. */
+/* Answers VLINKS for an element that is not in the graph. It has no links, so its nearest
+ * neighbours are returned instead. */
 static void reply_neighbours(struct exec *x, struct vset *s, const struct vsim *v,
                              const struct vset_element *e)
 {

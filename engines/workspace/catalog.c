@@ -8,7 +8,8 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/exec.h"
 
-/* A write that was under way at the drop may still make a key, which is deleted as long as the workspace is remembered. */
+/* How long a dropped workspace is remembered. A write that was in flight at the drop may still
+ * create a key, which is deleted within this time. */
 #define REMEMBER_DROPPED_S 600u
 
 /* ---- sorted lists of pointers to structs that begin with their scope */
@@ -27,7 +28,8 @@ static size_t count_of(const struct buf *list)
     return list->len / sizeof(void *);
 }
 
-/* Returns NULL if the scope is missing. *at_out is then where it belongs. */
+/* Finds an entry by its workspace prefix. If there is none, returns NULL and sets *at_out to the
+ * insertion position. */
 static void *list_find(const struct buf *list, struct bytes scope, size_t *at_out)
 {
     size_t low = 0, high = count_of(list);

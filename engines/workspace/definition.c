@@ -10,7 +10,7 @@
 
 static const char *const quota_words[QUOTAS] = {"KEYS", "BYTES", "OPS"};
 
-/* The prefix is the salt. */
+/* Hashes a token, with the workspace's key prefix as the salt. */
 static void hash_token(const struct scope *scope, struct bytes token, char out[static SHA256_TEXT])
 {
     char text[SCOPE_BYTES_MAX + WORKSPACE_TOKEN_MAX];

@@ -1,4 +1,5 @@
-/* All keys of one workspace on one shard. Those of a TAGGED one lie in one slot; for a SPREAD one all slots are searched. */
+/* Commands on all keys of one workspace on one shard. A TAGGED workspace has all its keys in one
+ * slot; for a SPREAD one, all slots are searched. */
 #include "engines/workspace/workspace.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
@@ -90,7 +91,8 @@ static void draw(struct walk *w, const struct record *r)
         w->drawn = r;
 }
 
-/* Takes a key from the first bucket after a random position that has one. */
+/* Starts at a random position, and picks a key from the first bucket that has one of the
+ * workspace's keys. */
 void workspace_run_randomkey(struct exec *x)
 {
     struct walk w = walk_new(x, draw);
@@ -105,7 +107,7 @@ void workspace_run_randomkey(struct exec *x)
         reply_null(x->reply);
 }
 
-/* ---- Deleting, which must follow the walk because it merges buckets. */
+/* ---- Deleting keys. This happens after the scan, because deleting can merge hash buckets. */
 
 static void doom(struct walk *w, const struct record *r)
 {
@@ -165,7 +167,8 @@ void workspace_run_flush(struct exec *x)
     delete_and_reply(&w);
 }
 
-/* The slices of a flush make one lap, so they end whatever is written meanwhile. */
+/* Runs one slice of a flush. The slices make a single pass over the keyspace, so the flush ends
+ * even if clients keep writing. */
 void workspace_run_flush_slice(struct exec *x)
 {
     uint32_t from, until;

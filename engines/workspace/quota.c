@@ -1,4 +1,5 @@
-/* Whether a workspace may grow. Its totals are shared by all shards, so any shard can ask. */
+/* Checks whether a workspace may grow. Its totals are shared by all shards, so any shard can
+ * check. */
 #include "engines/workspace/workspace.h"
 #include "shard/resp/reply.h"
 
@@ -8,7 +9,8 @@ enum workspace_quota workspace_exceeded(const struct workspace *ws, struct works
     if (quota[QUOTA_KEYS] > 0 && growth.keys > 0 &&
         ws->totals->keys + growth.keys > quota[QUOTA_KEYS])
         return QUOTA_KEYS;
-    bool has_history = ws->totals->history_bytes > 0; /* History keeps what a write replaces. */
+    /* With history, even an overwrite or delete uses memory, because the old value is kept. */
+    bool has_history = ws->totals->history_bytes > 0;
     if (has_history && growth.bytes < 0) growth.bytes = 0;
     if (quota[QUOTA_BYTES] > 0 && (growth.bytes > 0 || has_history) &&
         ws->totals->bytes + growth.bytes > quota[QUOTA_BYTES])

@@ -1,4 +1,5 @@
-/* Usage is never logged: it follows from the names of keys, whoever writes them, also in replay and on replicas. */
+/* Counts the keys and bytes of each workspace. Usage is never logged: it is derived from the key
+ * names on every write, including in replay and on replicas. */
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/limits.h"
 #include "shard/exec/engines.h"
@@ -30,7 +31,8 @@ static void set_usage(struct workspace *ws, uint32_t db, struct workspace_usage 
     ws->totals->bytes += now.bytes - was.bytes;
 }
 
-/* A write that computes its result can pass the quota. */
+/* Returns true if the workspace is over its byte quota. A write whose size is not known in advance
+ * can cause that. */
 static bool is_overdrawn(const struct workspace *ws)
 {
     int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
@@ -51,7 +53,8 @@ static void add_usage(struct engine_state *e, struct bytes key, uint32_t db, int
     struct workspace_usage u = usage_in(ws, db);
     u.keys += keys;
     u.bytes += bytes;
-    /* A command that changes nothing may still resize a value, of which no engine hears. */
+    /* Reset the usage when the last key is deleted. The byte count can drift, because a command
+     * that changes nothing may still resize a value without notifying the engines. */
     set_usage(ws, db, u.keys > 0 ? u : (struct workspace_usage){0});
     if (bytes > 0 && is_overdrawn(ws))
         shard_note_overdrawn(engine_shard(e->host), scope, is_scope_overdrawn);
@@ -91,7 +94,7 @@ void workspace_count_index(const struct shard *s, struct bytes name, int64_t byt
 
 struct transfer {
     struct engine_state *e;
-    int32_t from, to; /* These are databases, or -1 for none. */
+    int32_t from, to; /* Database numbers, or -1 for none. */
     uint32_t slot;
 };
 

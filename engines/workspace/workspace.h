@@ -1,4 +1,5 @@
-/* engines/workspace/workspace.h: the catalog of workspaces. All of it is for the thread that works on the shard. */
+/* engines/workspace/workspace.h: the catalog of workspaces. Only the thread that is working on the
+ * shard may use it. */
 #ifndef MOON_WORKSPACE_WORKSPACE_H
 #define MOON_WORKSPACE_WORKSPACE_H
 
@@ -17,7 +18,7 @@
 enum workspace_quota { QUOTA_KEYS, QUOTA_BYTES, QUOTA_OPS, QUOTAS };
 
 struct workspace_definition {
-    struct scope scope; /* It is empty if no ID was given. */
+    struct scope scope; /* The workspace's key prefix. Empty if no ID was given. */
     bool spread, has_token;
     uint8_t name_len;
     char name[WORKSPACE_NAME_MAX];
@@ -35,14 +36,17 @@ struct workspace_totals { /* All shards of the node share these totals. */
     struct scope scope;
     uint32_t references;
     _Atomic int64_t keys, bytes, refusals;
-    _Atomic int64_t history_bytes, index_bytes; /* These are parts of `bytes`. */
-    _Atomic uint64_t ops_until_ns; /* The operations so far have used the quota up to this time. */
+    _Atomic int64_t history_bytes, index_bytes; /* Both are included in `bytes`. */
+    /* The ops rate limit: past operations have used up the quota until this time. */
+    _Atomic uint64_t ops_until_ns;
     _Atomic int64_t connections;
-    _Atomic uint64_t
-        paid_until_ns; /* Its slow commands have used its share of the time up to then. */
-    _Atomic uint64_t free_until_ns; /* Its holds have used their free allowance up to then. */
+    /* The workspace's slow commands have used up its share of worker time until this time. */
+    _Atomic uint64_t paid_until_ns;
+    /* The workspace's multi-shard holds have used up their free allowance until this time. */
+    _Atomic uint64_t free_until_ns;
     struct trip_meter trips;
-    /* A flush in slices: how many have begun, whether one runs, whether a shard wants another slice. */
+    /* The state of a sliced flush: how many flushes have begun, whether one is running, and whether
+     * a shard needs another slice. */
     _Atomic uint32_t flushes;
     _Atomic bool flushing, flush_has_more;
 };
@@ -52,7 +56,7 @@ struct workspace_usage {
 };
 
 enum workspace_state {
-    WORKSPACE_UNDEFINED, /* Only keys with its prefix are known. */
+    WORKSPACE_UNDEFINED, /* Keys with this prefix exist, but no definition. */
     WORKSPACE_ACTIVE,
     WORKSPACE_DROPPED,
 };
@@ -61,13 +65,13 @@ struct workspace { /* A workspace on one shard. */
     struct workspace_definition def;
     enum workspace_state state;
     struct workspace_totals *totals;
-    struct workspace_usage *usage; /* It is indexed by database. */
+    struct workspace_usage *usage; /* An array indexed by database. */
     uint32_t databases;
-    uint32_t empty_s; /* The seconds for which it has been inactive and without keys. */
+    uint32_t empty_s; /* How many seconds the workspace has been inactive and without keys. */
     uint64_t purge_cursor;
-    uint64_t pass; /* The event-loop iteration in which it last ran commands. */
+    uint64_t pass; /* The event-loop iteration in which the workspace last ran commands. */
     uint32_t iteration_commands, unmetered_trips;
-    /* When that turn began, and when its round trips were last added up. */
+    /* When the workspace's latest turn began, and when its round trips were last summed. */
     uint64_t turn_ticks, metered_ns;
     struct flush_position {
         /* The value of totals->flushes, and the database that is being flushed. */
@@ -83,40 +87,40 @@ struct shard;
 /* Returns NULL for an unknown workspace. */
 struct workspace *workspace_find(const struct shard *s, struct bytes scope);
 struct workspace *workspace_active(const struct shard *s, struct bytes scope);
-/* The oldest comes first, and NULL after the last. */
+/* Returns the i-th workspace, oldest first, or NULL past the last one. */
 struct workspace *workspace_at(const struct shard *s, uint32_t i);
 /* Logs and applies a definition, ACTIVE or DROPPED, in a command that runs on every shard. */
 void workspace_put(struct exec *x, const struct workspace_definition *def,
                    enum workspace_state state);
-/* Forgets workspaces that are long gone; call it once a second. Returns true if some are not
- * active. */
+/* Forgets workspaces that were dropped long ago; call it once a second. Returns true if inactive
+ * ones remain. */
 bool workspaces_sweep(const struct shard *s);
 
 /* ---- definition.c. Parsers return NULL or the error. */
 const char *workspace_parse(const struct bytes *argv, uint32_t argc,
                             struct workspace_definition *out);
-/* The pairs of WS QUOTA. */
+/* Parses the name/value pairs of WS QUOTA. */
 const char *workspace_parse_quotas(const struct bytes *argv, uint32_t argc,
                                    struct workspace_definition *def);
-/* Says it as a WAL record of that kind, whose arguments are those of WS CREATE. */
+/* Writes a definition as a WAL record of that kind, with the arguments of WS CREATE. */
 void workspace_write(const struct workspace_definition *def, uint32_t kind, engine_put *put,
                      void *to);
 bool workspace_token_fits(const struct workspace_definition *def, struct bytes token);
 
 /* ---- usage.c */
-/* The history of a key, which may be in no workspace, has grown or shrunk. */
+/* Adds a change in the size of a key's history to its workspace's usage, if the key is in one. */
 void workspace_count_history(const struct shard *s, struct bytes key, int64_t bytes);
-/* Does the same for the search index of that name. */
+/* Adds a change in the size of a search index to its workspace's usage, if the index is in one. */
 void workspace_count_index(const struct shard *s, struct bytes name, int64_t bytes);
 int64_t workspace_keys_in(const struct workspace *ws,
                           uint32_t db); /* Counts the keys on this shard. ws may be NULL. */
 
 /* ---- quota.c */
 struct reply;
-/* Returns QUOTAS if none is exceeded. */
+/* Returns the quota that this growth would exceed, or QUOTAS if none. */
 enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth);
-/* These return false after replying with the refusal. The second is for a commit that adds this
- * much. */
+/* workspace_admits() and workspace_has_room() return false after replying with the quota error. The
+ * latter is for a commit that adds these keys and bytes. */
 bool workspace_admits(const struct workspace *ws, struct workspace_usage growth,
                       struct reply *reply);
 bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
@@ -125,7 +129,7 @@ bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,
     workspace_run_flush_slice;
-/* Deletes the keys of a dropped workspace that it finds in this many buckets. Returns true to be
+/* Deletes a dropped workspace's keys from the next `buckets` hash buckets. Returns true to be
  * called again. */
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets);
 

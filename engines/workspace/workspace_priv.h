@@ -1,4 +1,4 @@
-/* engines/workspace/workspace_priv.h: what the files of this folder share. */
+/* engines/workspace/workspace_priv.h: declarations shared by the files of the workspace engine. */
 #ifndef MOON_WORKSPACE_WORKSPACE_PRIV_H
 #define MOON_WORKSPACE_WORKSPACE_PRIV_H
 
@@ -7,8 +7,8 @@
 struct engine_state {
     struct engine_host *host;
     struct buf workspaces; /* Pointers to the workspaces, sorted by id. */
-    bool counts;           /* It is set from the first workspace on. */
-    bool has_inactive;     /* It may be set even when there is none. */
+    bool counts;           /* True once the shard has a workspace. Usage is counted only then. */
+    bool has_inactive;     /* A hint: it may be true even if all workspaces are active. */
 };
 
 /* ---- catalog.c */
