@@ -68,8 +68,8 @@ void acl_note(const struct conn *c, const struct for_conn *of, struct acl_verdic
 /* Returns the error text for a denial. It is valid until the next call on this thread. */
 const char *acl_why(uint16_t user, struct acl_verdict v, const struct request *rq,
                     enum acl_context context);
-/* Returns the error that EXEC gives for a command that was allowed when it was queued but no
- * longer is. */
+/* Returns the error that EXEC gives for a command whose permission was revoked after it was
+ * queued. */
 const char *acl_why_not_any_more(enum acl_denied denied);
 
 void acl_reset_denials(void);
@@ -98,14 +98,15 @@ bool acl_edit_user(const struct acl_edit *edit, acl_visitor *visit, void *ctx, s
 bool acl_is_built_in(const struct bytes *words, uint32_t count);
 /* Like acl_is_built_in(), but the user may also have one password, as from requirepass. */
 bool acl_is_plain_default(const struct bytes *words, uint32_t count);
-/* Call these two only while the other workers are paused. A user whose rules cannot be parsed is
- * stored as off. */
+/* Call acl_put_user() and acl_remove_user() only while the other workers are paused. A user whose
+ * rules cannot be parsed is stored as off. */
 bool acl_put_user(const struct bytes *words, uint32_t count, struct buf *why);
 void acl_remove_user(struct bytes name);
 /* Reports the password hashes of the users who may run CLUSTER MEET, the default user first. An
  * empty hash stands for a user who needs no password. */
 void acl_each_admin_password(void (*visit)(void *ctx, struct bytes hash), void *ctx);
-/* The passwords of those users that this node has seen in a rule or at a login. */
+/* The passwords of users who may run CLUSTER MEET, as far as this node has seen them in a rule or a
+ * login. */
 extern struct bus_vault acl_vault;
 extern _Atomic uint32_t acl_file_uses; /* Counts the uses of aclfile by ACL SAVE and ACL LOAD. */
 

@@ -20,7 +20,7 @@ struct review {
     /* The connection that made the change, which gets its reply before it is closed. */
     uint64_t asker;
     int64_t reply; /* The integer reply, or -1 for OK. */
-    /* If set, this function identifies that connection instead of `asker`. */
+    /* If set, this function identifies the requesting connection instead of `asker`. */
     bool (*is_asker)(const struct conn *c);
 };
 
@@ -72,7 +72,8 @@ static bool may_command(const struct acl_user *u, const char *name)
     return false;
 }
 
-/* True if the connection receives, or waits for, something that its user may not have any more. */
+/* Returns true if the connection is subscribed to, monitoring or blocked on something that its user
+ * may not access any more. */
 static bool has_lost_its_right(const struct conn *c, const struct acl_user *u)
 {
     struct conn_traits t = conn_traits(c);

@@ -113,7 +113,8 @@ bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, 
 /* Returns why the name is invalid, or NULL. */
 const char *user__refuse_name(struct bytes name);
 bool user__may_log_in_by_hash(const struct acl_user *u, const char *sum);
-/* Keeps the password for the bus, if the user may run CLUSTER MEET (share.c). */
+/* Remembers the password for authenticating on the cluster bus, if the user may run CLUSTER MEET
+ * (share.c). */
 void user__note_password(const struct acl_user *u, struct bytes password);
 bool user__may_log_in(const struct acl_user *u, struct bytes password);
 /* Prints "on ...", without the selectors. */
@@ -138,12 +139,13 @@ const struct acl_user *users__by_id(uint16_t id); /* Returns NULL if the user ha
  * full; the caller then keeps `u`. */
 bool users__put(struct acl_users *all, struct acl_user *u);
 void users__free(struct acl_users *all);
+/* Returns true if the user may both read and write the key. */
+bool users__may_use(uint16_t user, struct bytes key);
 /* Returns true if the user may read the key `scope` + `name`. If name.data is NULL, it checks
  * all keys that begin with `scope`. */
-bool users__may_use(uint16_t user, struct bytes key); /* Both to read and to write. */
 bool users__may_read(uint16_t user, struct bytes scope, struct bytes name);
-/* These change the users in force. Call them only while the other workers are paused, or before
- * they start. */
+/* The following functions change the active users. Call them only while the other workers are
+ * paused, or before they start. */
 bool acl__put(struct acl_user *u);
 bool acl__remove(struct bytes name);
 void acl__replace(struct acl_users *with); /* Takes over the users in `with`. */

@@ -31,7 +31,8 @@ static enum admission is_allowed(struct conn *c, struct request *rq)
 {
     /* The default user may have become passwordless since the connection was opened. */
     if (!c->session.authenticated) acl_begin_session(&c->session);
-    /* With the rule workspace=id the connection is bound first, and the request admitted again. */
+    /* A user with the rule workspace=id is bound to that workspace first. The request is then
+     * admitted again. */
     struct bytes scope = acl_workspace(c->session.user);
     if (!scope_holds(scope, workspace_scope(c)) && !(rq->spec->flags & CMD_NO_AUTH)) {
         const char *refusal = workspace_bind(c, scope);

@@ -1,5 +1,5 @@
-/* node/acl/databases.c: the rules that say which databases a user or selector may use. They are
- * Valkey's. The checks run on any worker. */
+/* node/acl/databases.c: the rules that restrict which databases a user or selector may use, with
+ * Valkey's syntax. The checks run on any worker. */
 #include "node/acl/acl_priv.h"
 #include "shard/base/num.h"
 #include "shard/exec/shard.h"

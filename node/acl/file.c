@@ -14,7 +14,7 @@
 #include "shard/base/text_file.h"
 
 #define FILE_BYTES_MAX (64u << 20)
-/* A line has "user", the name and the rules. One more word detects a line that is too long. */
+/* A line has "user", the name and the rules. One extra entry detects a line that has too many. */
 #define WORDS_MAX (USER_RULES_MAX + 3u)
 
 struct acl_opts acl_opts;

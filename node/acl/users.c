@@ -1,4 +1,4 @@
-/* node/acl/users.c: the users in force, indexed by name and by id, with authentication and the
+/* node/acl/users.c: the active users, indexed by name and by id, with authentication and the
  * permission checks. Any worker reads them; they change only while the other workers are paused. */
 #include "engines/search/rights.h"
 #include "node/acl/acl_priv.h"
@@ -69,7 +69,7 @@ void users__free(struct acl_users *all)
     *all = (struct acl_users){.at = NULL};
 }
 
-/* ---- the users in force */
+/* ---- The active users. */
 
 const struct acl_user *users__by_id(uint16_t id)
 {
@@ -245,7 +245,7 @@ struct acl_verdict acl_check(uint16_t user, const struct request *rq)
     for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL; r = r->next) {
         struct acl_verdict v = rights__check(r, rq, &worker_self()->args);
         if (v.denied == ACL_OK) return v;
-        /* Report the denial of the selector that got furthest. */
+        /* Report the denial from the selector that passed the most checks. */
         if (v.denied > worst.denied || (v.denied == worst.denied && v.at > worst.at)) worst = v;
     }
     return worst;
@@ -285,7 +285,7 @@ static const char *refuse_search(uint16_t user, const struct request *rq)
 {
     const struct acl_user *u = by_id[user];
     struct request plain = *rq;
-    /* A workspace may have substituted its own command spec. */
+    /* Check against the original command spec, because a workspace may have substituted its own. */
     plain.spec = commands_by_id(rq->spec->id);
     for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL; r = r->next)
         if (rights__may_request(r, rq) && rights__check_databases(r, rq).denied == ACL_OK &&

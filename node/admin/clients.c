@@ -67,13 +67,16 @@ void client_print(const struct conn *c, struct buf *out)
 
 /* ---- LIST and KILL */
 
-/* A command about other connections. At the one address the other nodes run it too. */
+/* A command about other connections. If the cluster is served through a single address (proxy
+ * mode), the other nodes run it too. */
 struct survey {
     struct client_filter *filter; /* NULL for CLIENT UNBLOCK. */
     struct buf question;          /* The command in RESP, if it goes to other nodes. */
     uint64_t id;                  /* The caller, or for CLIENT UNBLOCK the client that it names. */
-    bool hides_peers;             /* The caller sees the clients themselves, on their own nodes. */
-    bool is_by_address;           /* The old form of KILL, which fails if no connection matches. */
+    /* Hide the proxy's connections between nodes, because the caller sees those clients on their
+     * own nodes. */
+    bool hides_peers;
+    bool is_by_address; /* The old form of KILL, which fails if no connection matches. */
     bool by_error;
 };
 
@@ -89,7 +92,8 @@ static struct survey *survey_new(const struct call *c, struct client_filter *fil
     return s;
 }
 
-/* Call it in the join, after this node's reply. */
+/* Finishes the command and merges in the other nodes' replies, if any. Call it after writing this
+ * node's reply. */
 static void survey_end(struct call *c, struct survey *s, enum proxy_merge how)
 {
     if (s->question.len > 0) proxy_add_shares(c, 0, how, buf_bytes(&s->question));

@@ -35,7 +35,8 @@ static bool is_printable(struct bytes text, uint8_t lowest)
     return true;
 }
 
-/* A password has no place in the URL, because the server log shows it. */
+/* Validates otel-endpoint. A password in the URL is refused, because the server log shows the
+ * URL. */
 bool spans_check_endpoint(struct bytes url, const char **error_out)
 {
     uint64_t port = 1;
@@ -112,8 +113,8 @@ struct collector *collector_open(void)
     set_url(c);
     set_headers(c);
     SET(c, CURLOPT_USERAGENT, "moon/" MOON_VERSION);
-    SET(c, CURLOPT_PROXY,
-        ""); /* A proxy in the environment is for S3, and seldom reaches a collector. */
+    /* Ignore any proxy in the environment: it is meant for S3, and can seldom reach a collector. */
+    SET(c, CURLOPT_PROXY, "");
     SET(c, CURLOPT_NOSIGNAL, 1L);
     SET(c, CURLOPT_TIMEOUT_MS, TIMEOUT_MS);
     SET(c, CURLOPT_ERRORBUFFER, c->error);
@@ -132,7 +133,8 @@ void collector_close(struct collector *c)
     mem_free(MEM_NODE, c, sizeof *c);
 }
 
-/* The file is read for each request, so that it can be renewed, and by Moon, which knows more encodings than libcurl. */
+/* Loads the CA file. It is read for each request so that it can be renewed. Moon parses it, because
+ * it supports more encodings than libcurl. */
 static bool set_authorities(struct collector *c)
 {
     struct buf text = {.tag = MEM_NODE};
@@ -146,7 +148,7 @@ static bool set_authorities(struct collector *c)
     return true;
 }
 
-/* ---- The answer */
+/* ---- The collector's response. */
 
 /* Protobuf's JSON allows both spellings of a field's name. */
 static json_ref field_of(json_ref message, const char *camel_case, const char *snake_case)
@@ -175,7 +177,8 @@ static void read_partial_success(struct bytes reply, struct collector_answer *a)
     arena_free(&arena);
 }
 
-/* OTLP asks for a retry after a lost connection and after four statuses. Any other refusal is final. */
+/* Posts one batch. OTLP allows a retry after a lost connection and after four specific HTTP
+ * statuses. Any other error is final. */
 struct collector_answer collector_post(struct collector *c, struct bytes json)
 {
     struct collector_answer a = {.outcome = COLLECTOR_ASK_AGAIN};

@@ -7,8 +7,8 @@
 
 struct collector_answer {
     enum { COLLECTOR_TOOK, COLLECTOR_REFUSED, COLLECTOR_ASK_AGAIN } outcome;
-    uint64_t rejected; /* With COLLECTOR_TOOK, the spans that it did not take. */
-    int64_t wait_ms;   /* The pause that it asks for, or 0. */
+    uint64_t rejected; /* With COLLECTOR_TOOK: the number of spans that the collector rejected. */
+    int64_t wait_ms;   /* The delay that the collector asks for before a retry, or 0. */
     char why[256];
 };
 

@@ -241,7 +241,7 @@ enum { CANNOT_SECURE = 1, CANNOT_LISTEN };
  * changed. */
 static uint8_t try_to_listen(struct worker *w, const struct relisten *r)
 {
-    static struct config before; /* Only worker 0 uses these. */
+    static struct config before; /* Only worker 0 uses these saved copies of the settings. */
     static struct tls_opts tls_before;
     before = config;
     tls_before = tls_opts;
@@ -254,7 +254,8 @@ static uint8_t try_to_listen(struct worker *w, const struct relisten *r)
         listen_as_before(w, &before);
         (void)secure_load();
     } else if (failed != 0) {
-        config = before; /* The old listeners are still open. */
+        /* Restoring the settings is enough, because the old listeners are still open. */
+        config = before;
     }
     return failed;
 }
@@ -409,7 +410,8 @@ static void reset_part(struct worker *w, void *arg, struct buf *out)
     struct ops_sample *o = &w->ops;
     o->commands = o->in_bytes = o->out_bytes = 0;
     o->at_ms = reactor_now_ms(&w->shard.reactor);
-    stat_set(&o->commands_per_s, 0); /* INFO reads these on other threads. */
+    /* These are atomic stores, because INFO reads the counters on other threads. */
+    stat_set(&o->commands_per_s, 0);
     stat_set(&o->in_per_s, 0);
     stat_set(&o->out_per_s, 0);
 }

@@ -29,7 +29,8 @@ static void digest_record(void *ctx, struct record *r)
 {
     struct digest *d = ctx;
     struct bytes key = record_key(r);
-    /* The hash function of the tables will not do, because its seed differs between processes. */
+    /* The hash tables' own hash function cannot be used, because its seed differs between
+     * processes. */
     uint64_t h = mix(mix(d->db + 1u, key.len), crc64(0, key.data, key.len));
     /* Include whether the key has a TTL, but not its value. */
     d->sum += mix(mix(h, value_digest(r)), record_expire_ms(r) != -1);

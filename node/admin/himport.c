@@ -14,7 +14,7 @@
 /* Begins an encoded field list. Each field follows as a u32 length and its bytes. */
 #define LIST_MARK BYTES_LIT("\xff fields ")
 
-/* ---- a "row" is a buffer of length-prefixed strings. A connection's row alternates between
+/* ---- Buffers of length-prefixed strings ("rows"). A connection's row alternates between fieldset
  * names and field lists. */
 
 static void add_text(struct buf *row, struct bytes text)

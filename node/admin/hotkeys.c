@@ -46,9 +46,9 @@ struct hotkeys { /* The state of one worker. */
     struct candidate *found[METRICS];
 };
 
-static atomic_bool running;       /* A session is collecting. */
+static atomic_bool running;       /* True while a HOTKEYS session is collecting. */
 static atomic_bool kept;          /* The results of the last session are available. */
-static _Atomic int64_t until_ms;  /* When the session ends by itself. */
+static _Atomic int64_t until_ms;  /* When the session's duration runs out. */
 static _Atomic int64_t ended_ms;  /* When the session ended; 0 while it runs. */
 static struct rusage usage_begin; /* Written only while no session runs. */
 

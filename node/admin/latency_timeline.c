@@ -16,7 +16,7 @@ static struct timeline_sample samples[SAMPLES];
 static uint64_t taken;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
-/* The totals at the end of the last interval. They belong to worker 0. */
+/* The totals at the end of the last interval. Only worker 0 uses them. */
 static struct {
     int64_t time_ms;
     uint64_t commands, errors;

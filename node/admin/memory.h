@@ -10,8 +10,8 @@ uint64_t memory_at_start(void);
  * is asked for. */
 uint64_t memory_peak(uint64_t used);
 
-/* The replication stream that is kept in memory. As in Redis, what exceeds repl-backlog-size is
- * kept for replicas that lag. node/replication sets the function at startup. */
+/* The memory of the replication streams. As in Redis, the part beyond repl-backlog-size is
+ * attributed to lagging replicas. node/replication sets the callback at startup. */
 struct replication_memory {
     uint64_t backlog, replicas;
 };

@@ -49,9 +49,9 @@ static uint64_t engine_bytes(const char *name)
     return bytes;
 }
 
-/* A large buffer becomes resident only as it is touched, so more may be allocated than is
- * resident. The kinds therefore take their bytes in the order below, and the last ones get what
- * is left. */
+/* Breaks resident memory down by kind. A large buffer becomes resident only as it is touched, so
+ * more may be allocated than is resident. The kinds are therefore served in the order below, and
+ * the last ones get what is left. */
 void memory_account_read(struct memory_account *out)
 {
     struct pages pages = read_pages();
@@ -100,7 +100,8 @@ static void look_at_limits(int64_t now_ms)
     struct pages pages = read_pages();
     uint64_t granted = process_memory_bytes(now_ms), limit = resident_limit(granted, pages),
              max = node.shared.maxmemory;
-    /* A cgroup can drop the pages of files, but they do take up address space. */
+    /* File-backed pages can be reclaimed under a cgroup limit, but they do count against an
+     * address-space limit. */
     uint64_t live = mem_live_bytes_all(), ceiling = limit / 8 * 7,
              waste = pages.resident - (limit == granted ? pages.of_files : 0);
     (void)take(&waste, live);

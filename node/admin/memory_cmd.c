@@ -161,7 +161,8 @@ static void run_stats(struct call *c)
     number(r, "total.allocated", u.used);
     number(r, "startup.allocated", node.start_bytes);
     struct replication_memory stream = memory_of_replication();
-    uint64_t streamed = stream.backlog + stream.replicas; /* It has the same tag as the WAL. */
+    /* The replication streams are allocated under the same memory tag as the WAL. */
+    uint64_t streamed = stream.backlog + stream.replicas;
     number(r, "replication.backlog", stream.backlog);
     number(r, "clients.slaves", stream.replicas);
     number(r, "clients.normal", u.clients);

@@ -11,7 +11,7 @@
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static _Atomic uint64_t until_ms;    /* The end of the pause on the monotonic clock, or 0. */
 static atomic_bool all;              /* Reads wait too. */
-static _Atomic uint32_t writes_held; /* The number of pause_writes() pauses in force. */
+static _Atomic uint32_t writes_held; /* The number of active pause_writes() pauses. */
 
 struct pausing { /* The state of one worker. */
     struct timer timer;

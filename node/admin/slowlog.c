@@ -149,7 +149,8 @@ static struct span *span_new(const struct worker *w, const struct request *rq, u
     return s;
 }
 
-/* Adds what only the connection's worker knows, queues the span and frees it. */
+/* Completes a span with the client's details, which only the connection's worker knows. Then queues
+ * a copy for export and frees the span. */
 static void export_span(struct span *s, uint64_t id, const struct conn *c)
 {
     s->slowlog_id = id;
@@ -278,8 +279,8 @@ static uint64_t slowlog_from(enum slowlog_kind kind)
     return slowlog_opts.from[kind] < 0 ? UINT64_MAX : (uint64_t)slowlog_opts.from[kind];
 }
 
-/* Publishes the thresholds for the shards. The one for time is the lowest that any consumer
- * needs. */
+/* Publishes the thresholds to the shards. The duration threshold is the lowest that the slow log,
+ * the latency monitor or a listener needs. */
 void slowlog_apply(void)
 {
     uint64_t slow_ns = slowlog_from(SLOWLOG_SLOW), latency_ms = latency_opts.threshold_ms;

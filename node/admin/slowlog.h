@@ -12,7 +12,9 @@ extern struct slowlog_opts {
     /* The threshold in microseconds or bytes; -1 turns that log off. */
     int64_t from[SLOWLOG_KINDS];
     uint32_t max_len[SLOWLOG_KINDS];
-    uint32_t args_max, arg_bytes_max; /* The last shown argument says how many more there were. */
+    /* Limits on the logged arguments. If some are cut off, the last one shown says how many more
+     * there were. */
+    uint32_t args_max, arg_bytes_max;
 } slowlog_opts;
 /* slowlog_report_from() sets the one listener that is also called for every command that takes at
  * least `ns`, on the thread that ran it. Any thread may set it. */

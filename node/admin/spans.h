@@ -17,7 +17,7 @@ bool spans_check_endpoint(struct bytes text, const char **error_out);
 bool spans_check_headers(struct bytes text, const char **error_out);
 
 struct span {
-    const char *command; /* A static name, as "config|get". */
+    const char *command; /* The command's name as a static string, such as "config|get". */
     int64_t end_us;      /* Unix time. */
     uint64_t duration_us, slowlog_id;
     uint32_t db, shard, argc;

@@ -51,11 +51,13 @@ MUST_CHECK bool agent_drop(struct loop *l, struct ctl_call *call, struct bytes n
 bool agent_job_is_for(const struct topology *t, const struct agent_job *job,
                       const struct agent_step *step);
 
-/* ---- The source's part of a job that moves slots (moves.c). */
+/* ---- The source node's side of an agent job that moves slots (moves.c). */
 /* Returns true if the step is a move whose source picks the slots itself. */
 bool agent_weighs_slots(const struct agent_step *step);
 void agent_begin_move(const struct agent_job *job);
-bool agent_keeps_slots(struct loop *l); /* See VITALS_KEEPS_SLOTS. */
+/* Returns true if this node has found no slots worth moving for the balance
+ * (VITALS_KEEPS_SLOTS). */
+bool agent_keeps_slots(struct loop *l);
 
 /* ---- Cluster events (events.c). agent_events() appends the stored events, oldest first. Each
  * line has the Unix time in milliseconds, a tab and a sentence. */

@@ -15,7 +15,8 @@
 #define COMPARE_MS 100u
 #define STORE_MS 1000u
 #define BATCHES_KEPT 128u
-#define PENDING_BYTES_MAX 16384u /* Further events of one batch appear only in the server logs. */
+/* Limits the events in one Raft log batch. Further events appear only in the server logs. */
+#define PENDING_BYTES_MAX 16384u
 
 /* seen_node and seen_group both begin with the id by which they are sorted. */
 struct seen_node {
@@ -37,7 +38,8 @@ struct seen {
 };
 
 static struct seen last;
-/* All slots were served at some time. Until then the cluster is being formed, not down. */
+/* True once all slots have been served. Before that, the cluster is reported as forming, not as
+ * down. */
 static bool was_whole;
 static struct buf pending = {.tag = MEM_CLUSTER};
 static uint64_t compared_ms, stored_ms, batch_version;

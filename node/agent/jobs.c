@@ -13,7 +13,7 @@
 #define IDLE_MS_PER_NODE 2u
 #define RETRY_MS 2000u /* The delay before a retry grows by this much with each failure. */
 #define RETRY_MS_MAX 60000u
-/* The time within which a node has done the job that names it, or has given up. */
+/* The time within which a node completes or abandons a job that is assigned to it. */
 #define NODE_JOB_MS 8000u
 
 static struct {
@@ -25,7 +25,7 @@ static struct {
      * if any. */
     uint64_t tried_version, tried_ms;
     char error[CTL_TEXT_BYTES];
-    uint64_t obeyed_version; /* The version of the last job that named this node. */
+    uint64_t obeyed_version; /* The version of the last job that was assigned to this node. */
     uint64_t swept_version;
 } agent;
 
@@ -92,7 +92,7 @@ static struct topo_id id_of(const struct agent_group *g)
     return g != NULL ? g->id : (struct topo_id){{0}};
 }
 
-/* Returns the node that a job for this step names, or NULL. */
+/* Returns the node to which a job for this step is assigned, or NULL. */
 static const struct agent_node *node_of(const struct agent_step *step)
 {
     return agent_weighs_slots(step) ? step->source->primary : step->node;
@@ -165,8 +165,8 @@ static void carry_out(struct loop *l, const struct agent_view *v, const struct a
     mem_free(MEM_CLUSTER, entry, sizeof *entry);
 }
 
-/* Records a failure and so retries a job, after a delay. The job was carried out, but the
- * planner still asks for it. */
+/* Records a failed attempt, which makes the job run again after a delay. Called when the job was
+ * carried out but the planner still asks for the same step. */
 static void try_again(struct loop *l, const struct agent_step *step, const struct agent_job *job)
 {
     const struct topo_migration *move = topology_migration_find(agent_topology(l), job->migration);
@@ -223,8 +223,8 @@ static bool drop_stale_mark(struct loop *l)
     return false;
 }
 
-/* Gives a cluster of cluster-initial-nodes its shape as soon as its layout begins, so that health
- * checks expect the replicas from the moment that it serves. */
+/* If the cluster is formed from cluster-initial-nodes, declares its shape as soon as its layout
+ * begins. Health checks then expect the replicas from the moment that it serves requests. */
 static void imply_shape(struct loop *l)
 {
     struct agent_shape shape;
@@ -254,7 +254,7 @@ static void tick(struct loop *l)
     agent_view_free(&view);
 }
 
-/* ---- Carrying out the jobs that name this node. */
+/* ---- Carrying out the jobs that are assigned to this node. */
 
 static void left(struct membership_call *call, const char *error)
 {
@@ -263,8 +263,8 @@ static void left(struct membership_call *call, const char *error)
     if (error != NULL) log_warning("agent", "this node cannot leave the cluster: %s{error}", error);
 }
 
-/* Does a job that names this node. The job may be old, so its preconditions are checked again;
- * in particular, a reset would give up any slots that this node has. */
+/* Carries out a job that is assigned to this node. The job may be old, so its preconditions are
+ * checked again; in particular, a reset would give up any slots that this node has. */
 static void obey(struct loop *l, const struct agent_job *job)
 {
     const struct topology *t = agent_topology(l);

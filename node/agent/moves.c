@@ -1,11 +1,13 @@
-/* node/agent/moves.c: the source's part of a job that moves slots, on its control thread. Only the
- * source knows what its slots really weigh, so it picks them and proposes the migration. */
+/* node/agent/moves.c: the source node's side of an agent job that moves slots, on its control
+ * thread. Only the source knows the real sizes of its slots, so it picks them and proposes the
+ * migration. */
 #include "node/agent/agent.h"
 #include "node/cluster/sizes.h"
 #include "shard/base/log.h"
 
 #define RETRY_MS 200u
-#define TRIES_MAX 100u /* After these the job waits until the leader records it anew. */
+/* After this many attempts, the job waits until the leader records it again. */
+#define TRIES_MAX 100u
 /* For this long, the planner assumes that moving this node's slots would not improve the
  * balance. */
 #define KEEP_MS 600000u
@@ -15,7 +17,7 @@ static struct {
     bool proposing;
     uint32_t tries;
     uint64_t version; /* The version of the job's item; 0 if this node has no such job. */
-    uint64_t ticket;  /* From sizes_ask(). */
+    uint64_t ticket;  /* The ticket that sizes_ask() returned for the slot sizes. */
     uint64_t try_at_ms, keeps_until_ms;
 } move;
 
@@ -31,7 +33,7 @@ bool agent_keeps_slots(struct loop *l)
 
 void agent_begin_move(const struct agent_job *job)
 {
-    if (node_loading()) return; /* The leader tries again. */
+    if (node_loading()) return; /* Skip the job while loading. The leader will retry it. */
     move.version = job->version;
     move.ticket = sizes_ask();
     move.try_at_ms = move.tries = 0;
@@ -63,8 +65,8 @@ static void propose(struct loop *l, const struct agent_view *v, const struct age
     mem_free(MEM_CLUSTER, entry, sizeof *entry);
 }
 
-/* The job does not say how many slots to move, so this node plans the step itself. It may plan a
- * different step until gossip has brought it the leader's knowledge. */
+/* The job does not say how many slots to move, so this node runs the planner itself. Its plan may
+ * differ from the leader's until gossip has brought it the same information. */
 static void try_move(struct loop *l, const struct agent_job *job)
 {
     struct slot_size *sizes = mem_alloc(MEM_CLUSTER, SLOT_COUNT * sizeof *sizes);

@@ -54,8 +54,8 @@ static void report_open_migration(const struct agent_view *v, const struct topo_
     step.group->slots += step.slots;
 }
 
-/* If the node is still starting or catching up, shows that as a step of waiting and updates the
- * view as if it had finished. */
+/* If the node is still starting or catching up, adds a "wait" step to the plan's table and updates
+ * the view as if the node had finished. */
 static void report_wait(struct agent_node *n, struct buf *out)
 {
     static const struct node_vitals started = {.flags = VITALS_PERSISTENT};

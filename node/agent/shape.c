@@ -105,9 +105,9 @@ bool agent_shape_is_pending(struct loop *l)
     return configured.any && !applied && topology_level(agent_topology(l)) >= AGENT_LEVEL;
 }
 
-/* Decides whether to apply cluster-shape. The setting may be older than the declared shape, so
- * it never shrinks a cluster. It overrides a declared shape only on a new node whose setting
- * asks for more nodes, since that node was added to grow the cluster. */
+/* Decides whether to apply cluster-shape. The setting may be older than the declared shape, so it
+ * never shrinks a cluster. It overrides a declared shape only on a new node whose setting asks for
+ * more nodes, since that node was added to grow the cluster. */
 static bool takes_effect(struct loop *l)
 {
     struct agent_view v;

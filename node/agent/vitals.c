@@ -12,7 +12,7 @@
 
 #define SAMPLE_MS 250u
 #define NOTABLE_WAIT_MS 1000u
-/* CPU load is averaged over this time, so that a burst moves no slots. */
+/* CPU load is averaged over this time, so that a short burst does not make the agent move slots. */
 #define LOAD_WINDOW_MS 15000.0
 
 static uint64_t sampled_ms, surveyed_ms, cpu_us;

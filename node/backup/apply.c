@@ -9,7 +9,8 @@
 
 #define CLOCK_SKEW_MS_MAX (INT64_C(86400) * 1000)
 
-/* This WAL record has no key, so the command's key only names the slot. */
+/* Restores a slot's history horizon. That WAL record has no key, so the command's key only
+ * identifies the slot. */
 static void apply_slot_horizon(struct exec *x)
 {
     int64_t ms;

@@ -14,8 +14,8 @@ void timeline_follow(struct worker *w);
 /* Replies with one line for each change of this node's slots after since_us, plus the one in
  * effect at that time. */
 void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us);
-/* Returns the earliest time from which the WAL is a faithful history of this node's slots.
- * INT64_MAX means that it does not even reflect the present. */
+/* Returns the earliest time from which the WAL is a complete history of this node's slots.
+ * INT64_MAX means that the WAL is not even up to date. */
 int64_t timeline_whole_since_us(void);
 /* Returns when this node last held a primary's lease, or INT64_MAX if it does now. */
 int64_t timeline_led_until_us(void);

@@ -12,8 +12,8 @@
 #include "shard/rt/cipher.h"
 
 #define LEASE_SECONDS_MAX 86400u
-#define RESTORING_NS                                                                               \
-    (UINT64_C(120) * 1000000000) /* The agent waits this long for a silent restore. */
+/* The agent treats a restore as running for this long after moonctl last reported it. */
+#define RESTORING_NS (UINT64_C(120) * 1000000000)
 #define ERR_LEASES "TRYAGAIN too many backups hold this node's WAL"
 
 /* Parses all arguments as numbers, at most `max`. Returns false after replying with an error. */
@@ -32,13 +32,14 @@ static _Atomic uint64_t backups_noted;
 
 struct shard_state {
     uint64_t lsn, keys;
-    int64_t
-        ahead_us; /* The stamp of the shard's newest frame if a small step of the clock has put that into the future, or 0. */
+    /* The timestamp of the shard's newest WAL frame if it is in the future because the clock
+     * stepped back a little, or else 0. */
+    int64_t ahead_us;
     int64_t woke_us;
 };
 struct question {
     int64_t since_us, asked_us;
-    bool anyway; /* The node is to answer even if it has not heard from its cluster. */
+    bool anyway; /* Answer even if this node has not heard from its cluster. */
 };
 
 static void report_state(struct worker *w, struct everywhere *ask, void *question)

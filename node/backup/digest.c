@@ -1,5 +1,5 @@
-/* node/backup/digest.c: BACKUP.DIGEST, the checksums of a sample of keys, with which a trial restore is compared. Each worker
- * spends at most a millisecond or two on it. */
+/* node/backup/digest.c: BACKUP.DIGEST returns the checksums of a sample of keys, against which a
+ * trial restore is verified. Each worker spends at most a millisecond or two on it. */
 #include "node/backup/backup.h"
 #include "shard/base/steady.h"
 #include "shard/db/cold.h"
@@ -8,7 +8,8 @@
 
 #define SAMPLE_NS 1000000u
 #define SAMPLE_KEYS 4096u
-#define VALUE_BYTES_MAX (256u << 10) /* The checksum of a larger value would hold up the shard. */
+/* Larger values are not sampled, because their checksum would stall the shard. */
+#define VALUE_BYTES_MAX (256u << 10)
 
 struct sample {
     struct buf *out;
@@ -24,7 +25,7 @@ static void add_key(void *sample, struct record *r)
 {
     struct sample *s = sample;
     if (record_is_cold(r) || value_bytes(r) > VALUE_BYTES_MAX) return;
-    /* This is the checksum of SITE DIGEST. */
+    /* The same checksum as in SITE DIGEST. */
     const struct sampled head = {
         .digest = (int64_t)((value_digest(r) + (uint64_t)record_expire_ms(r)) << 1 | 1),
         .db = s->db,
@@ -34,7 +35,8 @@ static void add_key(void *sample, struct record *r)
     s->keys++;
 }
 
-/* Each database gets its share of the time. A scan begins at a drawn slot, and goes round. */
+/* Samples keys, dividing the time equally among the databases. Each scan starts at a random slot
+ * and wraps around. */
 static void take_sample(struct worker *w, void *arg, struct buf *out)
 {
     const struct keyspace *ks = w->shard.ks;

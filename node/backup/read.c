@@ -12,11 +12,13 @@
 #include "shard/base/thread.h"
 #include "shard/rt/inbox.h"
 
-#define REPLY_BYTES (1u << 20) /* A reply ends with the frame that reaches this size. */
+#define REPLY_BYTES (1u << 20) /* A reply ends with the WAL frame that brings it to this size. */
 #define SLICE_BYTES (16u << 10)
-#define SLICING_MS_MAX 1000u /* A slower client gets the rest of its reply at once. */
-#define AT_ONCE_MAX 16u      /* The maximum number of jobs per worker. */
-#define POLITE_NS 10000000u  /* The reader gives way for this long in each job. */
+/* If sending in slices takes longer than this, the rest of the reply is queued at once. */
+#define SLICING_MS_MAX 1000u
+#define AT_ONCE_MAX 16u /* The maximum number of jobs per worker. */
+/* For this long in each job, the reader thread yields its CPU to the shards. */
+#define POLITE_NS 10000000u
 
 struct job {
     struct inbox_link done;
@@ -31,7 +33,7 @@ struct job {
     uint64_t conn_id, slicing_since_ms;
     uint32_t conn_index;
     size_t sent;
-    struct job *next; /* In the reader's queue, and later in `sending`. */
+    struct job *next; /* Links the job in the reader's queue, and later in the `sending` list. */
 };
 struct backup_work {
     struct inbox done;
@@ -75,10 +77,11 @@ static void release_log(void)
 
 /* ---- Serving one BACKUP.READ request. */
 
-static uint64_t polite_until_ns; /* Only the reader thread uses it. */
+static uint64_t polite_until_ns; /* Used only by the reader thread. */
 
-/* Lets a shard that has woken on this CPU run first: Linux would make it wait for the end of the
- * reader's time slice. On a CPU that is never idle, yielding without end would stop the backup. */
+/* Yields the CPU, so that a shard that has woken on it need not wait for the end of the reader's
+ * time slice. Yielding is limited in time, because on a CPU that is never idle it would stall the
+ * backup. */
 static void give_way(void)
 {
     if (clock_mono_ns(&clock_real) < polite_until_ns) (void)sched_yield();
@@ -87,7 +90,7 @@ static void give_way(void)
 static void read_frames(struct job *j)
 {
     struct worker *w = j->worker;
-    /* This saves copies while the buffer grows. */
+    /* Preallocate, to avoid copies while the buffer grows. */
     if (j->range.to - j->range.from > REPLY_BYTES)
         (void)buf_room(&j->frames, REPLY_BYTES + REPLY_BYTES / 4);
     polite_until_ns = clock_mono_ns(&clock_real) + POLITE_NS;
@@ -99,11 +102,12 @@ static void read_frames(struct job *j)
         j->error = "IOERR the WAL cannot be read at that position";
     inbox_add(&((struct backup_work *)part_state(w, backup))->done, &j->done);
     reactor_wake(&w->shard.reactor);
-    backup_leave_log(); /* This comes last, because a shutdown waits for it to free the worker. */
+    /* Must come last: a shutdown waits for this call before it frees the worker. */
+    backup_leave_log();
 }
 
-/* The reader thread starts with the first request and then stays, because starting a thread holds
- * up a shard for as long as a hundred commands do. */
+/* The reader thread starts with the first request and never exits, because starting a thread delays
+ * a shard as much as a hundred commands do. */
 static struct {
     pthread_mutex_t lock;
     pthread_cond_t came;
@@ -151,7 +155,8 @@ static struct conn *takes_slices(const struct job *j)
     bool goes_on = j->error == NULL && j->frames.len - j->sent > SLICE_BYTES &&
                    reactor_mono_ms(&w->shard.reactor) - j->slicing_since_ms < SLICING_MS_MAX &&
                    !atomic_load(&node.stopping);
-    /* Parsing is paused, so a single placeholder is this request's. */
+    /* The connection reads no further requests meanwhile, so if one reply is pending, it is this
+     * request's. */
     return goes_on && c != NULL && c->id == j->conn_id && !(c->flags & CONN_CLOSING) &&
                    c->pends_count == 1 && conn_is_next(c, c->pends_head)
                ? c
@@ -265,8 +270,8 @@ static bool init(void)
                                         note_get(NOTE_DOUBT_FROM), note_get(NOTE_DOUBT_UNTIL)},
                  remember_clock);
     if (!config.cluster_enabled && note_get(NOTE_COPIED) == INT64_MAX)
-        /* A restart interrupted the copy of another node's data, and outside a cluster that copy
-         * will never finish. */
+        /* A restart interrupted a full sync from another node. Outside a cluster that sync will
+         * never finish, so mark it as ended. */
         note_set(NOTE_COPIED, steady_stamp_now());
     return true;
 }

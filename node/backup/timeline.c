@@ -1,9 +1,9 @@
-/* node/backup/timeline.c: records which slots this node owned at each time, and since when its
- * WAL is a faithful history of them. A point-in-time restore takes each slot from the node that
- * owned it at that time.
+/* node/backup/timeline.c: records which slots this node owned at each time, and since when its WAL
+ * is a complete history of them. A point-in-time restore takes each slot from the node that owned
+ * it at that time.
  *
- * The first worker to adopt a new slot map records it, before any worker acts on it. The
- * timeline is kept only in memory, so it goes back at most to the start of the process. */
+ * The first worker to adopt a new slot map records it, before any worker acts on it. The timeline
+ * is kept only in memory, so it goes back at most to the start of the process. */
 #include "node/backup/backup.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
@@ -12,11 +12,13 @@
 #include "shard/base/steady.h"
 
 #define ENTRIES_MAX 1024u
-#define SETTING_MS 100u /* The lease's length is read this often, because that takes a lock. */
+/* The lease duration is reread only this often, because reading it takes a lock. */
+#define SETTING_MS 100u
 
 struct entry {
     int64_t us;
-    uint64_t version; /* It is 0 for a replica, so that any primary's claim is stronger. */
+    /* The slot map's version. 0 for a replica, so that any primary's claim to a slot wins. */
+    uint64_t version;
     struct buf slots; /* The text "owned staged importing", each a list of slot ranges. */
 };
 static struct {
@@ -24,12 +26,14 @@ static struct {
     struct entry ring[ENTRIES_MAX];
     uint64_t count, version; /* The number of entries ever made, and the newest map version seen. */
     struct topo_cluster_id cluster;
-    _Atomic int64_t whole_since_us, led_us; /* The latter: when it last held the lease. */
+    /* Since when the WAL is a complete history, and when this node last held a primary's lease. */
+    _Atomic int64_t whole_since_us, led_us;
     bool leads;
     atomic_bool has_lease;
 } timeline = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-/* A replica gets a migration's map and its data at different times, so it claims no slot that is MOVING. */
+/* This node's claim to a slot. A replica receives a migration's map change and its data at
+ * different times, so it marks such a slot as MOVING and does not claim it. */
 enum claim { OWNED = 1, STAGED, IMPORTING, MOVING };
 
 static void add_ranges(struct buf *out, const uint8_t *claims, enum claim claim)
@@ -82,7 +86,7 @@ static void raise_whole_since(int64_t us)
     if (us > timeline.whole_since_us) timeline.whole_since_us = us;
 }
 
-/* Returns true if a slot has come or gone although no migration was seen. */
+/* Returns true if this node gained or lost a slot without having seen a migration of it. */
 static bool is_surprise(const uint8_t *before, const uint8_t *now)
 {
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
@@ -109,7 +113,7 @@ static void note_map(const struct worker *w)
         buf_free(&slots);
         return;
     }
-    /* A primary may learn late that it was replaced. Its time ended with its lease. */
+    /* A primary may learn late that it was replaced, so date the change to the end of its lease. */
     if (timeline.leads && !leads) us = timeline.led_us > last->us ? timeline.led_us : last->us;
     if (timeline.count >= ENTRIES_MAX)
         raise_whole_since(timeline.ring[(timeline.count + 1) % ENTRIES_MAX].us);
@@ -119,8 +123,9 @@ static void note_map(const struct worker *w)
     timeline.count++;
 }
 
-/* Tracks when this node copies data or falls behind. The WAL of a replica has the times at which changes arrived, so its history
- * counts only from when it last caught up. One that is promoted instead has everything that survived. */
+/* Tracks when this node does a full sync or falls behind. A replica's WAL has the times at which
+ * changes arrived, so its history is valid only from when it last caught up. If it is promoted
+ * instead, it has everything that survived the failover. */
 static void follow_role(struct worker *w)
 {
     static bool was_behind;
@@ -170,8 +175,8 @@ void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us)
     struct buf text = {.tag = MEM_CLUSTER};
     if (!config.cluster_enabled) buf_addf(&text, "0 1 0-%u - -\n", SLOT_COUNT - 1);
     (void)pthread_mutex_lock(&timeline.lock);
-    if (timeline.count == 0 && w->map != NULL &&
-        config.cluster_enabled) { /* It has only the map of its last run. */
+    /* No map has been confirmed since the start, so report the one from the last run. */
+    if (timeline.count == 0 && w->map != NULL && config.cluster_enabled) {
         find_claims(w->map, w->map->nodes[w->map_me].group, false, claims);
         buf_addf(&text, "0 0 ");
         describe(claims, &text);

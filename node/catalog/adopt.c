@@ -1,8 +1,10 @@
-/* node/catalog/adopt.c: puts other tag rules in force on this node. That is safe only while neither
- * its memory nor its WAL has a key whose slot would change. So the node fences such keys, looks for
- * them, switches, and replaces its WAL by a checkpoint, whose manifest records the new rules.
+/* node/catalog/adopt.c: switches this node to new tag rules, which decide the slots of keys. That
+ * is safe only while neither its memory nor its WAL has a key whose slot would change. So the node
+ * fences such keys (admits no request for them), scans for them, switches, and replaces its WAL by
+ * a checkpoint, whose manifest records the new rules.
  *
- * Worker 0 leads. Most steps are rounds, in which every worker takes part between two batches. */
+ * Worker 0 coordinates. Most steps are *rounds*, which every worker runs between two batches of
+ * requests. */
 #include "node/catalog/catalog_priv.h"
 #include "node/cluster/fence.h"
 #include "node/dispatch/barrier.h"
@@ -13,28 +15,29 @@
 #include "shard/base/crc.h"
 #include "shard/journal/checkpoint.h"
 
-#define SCAN_BUCKETS 2048u /* In one event-loop iteration. */
+#define SCAN_BUCKETS 2048u /* The hash buckets scanned in one event-loop iteration. */
 #define POLL_MS 20u
 #define AGAIN_MS 1000u
 
 enum phase {
     STEP_DONE,
-    STEP_FENCED,  /* No request on those keys is admitted any more. */
-    STEP_RELEASE, /* A round that ends the waits on them. */
-    STEP_DRAIN,   /* A round after which the shards have run what was admitted before. */
-    STEP_SCAN,    /* A round that looks for them. */
-    STEP_FORGET,  /* A round after the switch, which no slot computed before outlives. */
-    STEP_SAVE,    /* The checkpoint is due. */
+    STEP_FENCED,  /* Requests for keys whose slot would change are not admitted. */
+    STEP_RELEASE, /* Each worker releases the clients that are blocked on such keys. */
+    STEP_DRAIN,   /* Each shard finishes the requests that were admitted before the fence. */
+    STEP_SCAN,    /* Each shard looks for such keys. */
+    /* After the switch, each worker drops state that has slots computed by the old rules. */
+    STEP_FORGET,
+    STEP_SAVE, /* A checkpoint must be written. */
 };
 
 static struct {
     enum phase step;
     _Atomic uint32_t round, workers_left;
-    struct tag_rules settled; /* The rules of the WAL. */
+    struct tag_rules settled; /* The tag rules that the WAL was written with. */
     struct tag_rules target, rival;
-    uint64_t owners;      /* A checksum of the slots' groups when the scan began. */
+    uint64_t owners;      /* A checksum of the slot-to-group assignment when the scan began. */
     uint64_t again_ms;    /* When to try again after a key was found, or a checkpoint has failed. */
-    atomic_bool is_found; /* The worker that sets it writes `key`. */
+    atomic_bool is_found; /* The worker that sets this flag also writes `key`. */
     char key[64];
 } adoption;
 
@@ -55,7 +58,8 @@ static void release(struct conn *c, void *unused)
     if (c->flags & CONN_TXN) cluster_proxy.fence_txn(c);
 }
 
-/* A watch stays on the shard of the key's former slot, where it would miss changes. */
+/* Invalidates a connection's WATCH. The watch would stay on the shard of the key's former slot, and
+ * miss changes. */
 static void spoil_watch(struct conn *c, void *unused)
 {
     (void)unused;
@@ -116,7 +120,8 @@ static void begin_round(enum phase step)
 {
     adoption.step = step;
     adoption.workers_left = node.shards;
-    atomic_fetch_add(&node.asking, 1); /* No connection moves to a worker that is done. */
+    /* Keep connections from moving to a worker that has already done this round. */
+    atomic_fetch_add(&node.asking, 1);
     adoption.round++;
     for (uint32_t i = 0; i < node.shards; i++)
         reactor_wake(&node.workers[i]->shard.reactor);
@@ -152,8 +157,8 @@ static uint64_t owners_of(const struct slotmap *m)
     return crc64(0, m->group_of, SLOT_COUNT * sizeof *m->group_of);
 }
 
-/* A key could have arrived here after the scan had passed it, and have left its source before the
- * source's scan. */
+/* Returns true if slots migrated during the scan. A key could then have arrived here after this
+ * node's scan and left its source before the source's scan. */
 static bool may_have_missed_keys(const struct worker *w)
 {
     return !tag_rules_equal(&adoption.target, &adoption.rival) &&
@@ -167,7 +172,9 @@ static void end_scan(struct worker *w)
         adoption.again_ms = catalog__now_ms() + (adoption.is_found ? AGAIN_MS : POLL_MS);
     } else if (barrier_begin(w)) {
         slot_set_rules(&adoption.target);
-        feed_begin_anew(); /* Its readers learn the rules from the head of a snapshot. */
+        /* Make the readers of the replication feed do a full sync, because they learn the rules
+         * from a snapshot's header. */
+        feed_begin_anew();
         barrier_end();
         begin_round(STEP_FORGET);
     }

@@ -22,9 +22,11 @@ bool catalog_takes(const struct conn *c, const struct request *rq);
  * the catalog. The request then needs no slot and no primary. */
 void catalog_take(struct request *rq);
 
-/* Returns true if a flush in that workspace, or outside all, has indexes or dictionaries to drop. */
+/* Returns true if a flush has indexes or dictionaries to drop in this workspace. An empty scope
+ * means outside all workspaces. */
 bool catalog_has_flushable(struct bytes scope);
-cmd_run_conn catalog_run_flushed; /* Drops them. Argument 1 is the workspace's prefix. */
+/* Drops the indexes and dictionaries of a flush. Argument 1 is the workspace's prefix. */
+cmd_run_conn catalog_run_flushed;
 
 /* Returns true if this node has just become a primary and is still bringing its libraries up to
  * date. A call of a function must then be postponed. */

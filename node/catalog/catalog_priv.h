@@ -50,8 +50,8 @@ void plan__bury(struct plan *p, const struct def_key *key, struct bytes name, bo
 void plan__drop(struct plan *p, const struct def *d);
 void plan__prune_tombstones(struct plan *p);
 /* Tools send the same command to every node, and it must not fail because an earlier copy has
- * already done the work. Returns true if `d` was written through another node and this is the
- * first time that this node is asked for it. `d` may be NULL. */
+ * already done the work. Returns true if this command is such a copy: `d` was written through
+ * another node, and this node gets the command for the first time. `d` may be NULL. */
 bool plan__excuses(struct plan *p, const struct def *d);
 void plan__note_committed(uint64_t generation, struct bytes excused);
 /* Calls `word` with each argument of the command that would create `d`. */
@@ -79,7 +79,7 @@ struct def *functions__def_of(const struct library *l);
 /* Returns the name of a function of `library` that another library in the list also has, or
  * NULL. */
 const struct bytes *functions__clash(const struct defs *list, const struct def *library);
-/* These two run on the connection's worker. */
+/* settings__are_shared() and settings__check() run on the connection's worker. */
 bool settings__are_shared(const struct request *rq);
 bool settings__check(struct call *c); /* On false it has replied with an error. */
 
@@ -94,7 +94,7 @@ struct change_kind {
 };
 /* Sends a client's change to the queue on worker 0. Called on the connection's worker. */
 void change__send(struct call *c, const struct change_kind *kind);
-/* Returns true if a change of the node's own would propose nothing at present. */
+/* Returns true if a change that the node itself initiates would have nothing to propose. */
 bool change__is_empty(const struct change_kind *kind);
 /* Queues a change that the node makes on its own initiative, ahead of those of clients. There is
  * one at a time; returns false if another is pending. */
@@ -125,7 +125,7 @@ struct progress {
     struct topo_cluster_id cluster;
     uint64_t node, data;
     bool data_failed;
-    bool data_follows; /* The node is a replica, and leaves the data to its primary. */
+    bool data_follows; /* The node is a replica, so its primary applies the data definitions. */
     /* The node cannot apply data at present: it may not write, or its own definitions are yet to be
      * merged. That merge may be queued behind the very change that waits for this node. */
     bool data_waits;
@@ -137,7 +137,8 @@ void log__set_keys(const struct bus_keys *keys);
 
 void users__list(struct defs *out);
 void users__start(void); /* Called before any client is served. */
-/* These two return true once the users, or the settings, of catalog__wanted are in force. */
+/* users__go_on() and settings__go_on() return true once the users, or the settings, of
+ * catalog__wanted have been applied. */
 bool users__go_on(struct worker *w);
 bool settings__go_on(struct worker *w);
 /* Drops the cached list of users, which may have changed by other means. */
@@ -150,8 +151,8 @@ void data__go_on(struct worker *w);
 /* Fills in the data fields of `progress`. Returns why this node cannot apply those definitions,
  * or NULL. */
 const char *data__progress(struct progress *progress);
-/* Opens a connection with the node's own rights. The requests of a local one take effect on this
- * node alone, and those of another are routed like a client's. Returns NULL on failure. */
+/* Opens a connection to this node, with the node's own rights. With `is_local`, requests take
+ * effect on this node alone; otherwise they are routed like a client's. Returns NULL on failure. */
 struct flow_link *data__connect_to_self(struct worker *w, bool is_local, void (*notify)(void *));
 /* True while "@APPLY" commands are expected. Any thread may call it. */
 bool data__takes_commands(void);
@@ -188,14 +189,16 @@ bool users__was_password(const struct plan *p, struct bytes name, struct bytes h
 bool tags__init(void); /* Called on the main thread. On false it has logged the reason. */
 bool tags__go_on(struct worker *w); /* Returns true if the node's rules are the cluster's. */
 cmd_run_conn tags__run;
-/* Works toward the rules `target`, and returns true once they are in force and in the WAL. Keys
- * that `rival` places elsewhere stay fenced. Without `may_begin` it only raises the fence. */
+/* Advances the switch to the tag rules `target`, and returns true once they are active and in the
+ * WAL. Keys that the rules `rival` put in a different slot stay blocked. Without `may_begin` it
+ * only blocks the affected keys. */
 bool adopt__go_on(struct worker *w, const struct tag_rules *target, const struct tag_rules *rival,
                   bool may_begin);
 bool adopt__aims_at(const struct tag_rules *rules);
-const char *adopt__obstacle(void); /* Returns a key that is in the way, or NULL. */
+/* Returns a key that prevents the switch because its slot would change, or NULL. */
+const char *adopt__obstacle(void);
 bool adopt__slots_are_moving(const struct slotmap *m);
-/* Every worker calls these two functions. */
+/* Every worker calls adopt__is_due() and adopt__take_part(). */
 bool adopt__is_due(const struct worker *w);
 void adopt__take_part(struct worker *w);
 

@@ -8,7 +8,7 @@
 #include "node/dispatch/dispatch.h"
 #include "shard/base/scope.h"
 
-/* How long a change may wait for its turn, in this queue and against other nodes. */
+/* How long a change may wait, both in this queue and while other nodes' changes commit first. */
 #define PATIENCE_MS 10000u
 #define AGAIN_MS 5u
 #define ENTRY_BYTES (TOPOLOGY_VALUE_BYTES_MAX + (32u << 10))
@@ -28,8 +28,9 @@ struct pending {
     const struct cmd_spec *spec;
     struct def *request; /* A copy of the command's arguments. */
     uint8_t proto;
-    uint32_t asker;    /* The worker of the client's connection. */
-    uint64_t until_ms; /* For the node's own change it is 0 until its turn comes. */
+    uint32_t asker; /* The worker of the client's connection. */
+    /* The deadline. For a change that the node initiates, it is 0 until the change starts. */
+    uint64_t until_ms;
     uint64_t planned_at;
     struct buf reply, excused;
     struct defs *edit; /* NULL until the change is planned. */
@@ -102,14 +103,14 @@ static void run_planner(struct pending *c, planner *run)
                      .edit = c->edit,
                      .reply = &reply,
                      .excused = &c->excused};
-    /* Only clients' changes prune, so that a merge of nothing stays empty. */
+    /* Prune tombstones only with a client's change, so that an empty merge stays empty. */
     if (run == c->kind->plan && c->edit != NULL && c->ask != NULL) plan__prune_tombstones(&p);
     run(&p);
     c->destroys |= p.destroys;
 }
 
-/* Returns true if a workspace's change would exceed its own share, or the share of all
- * workspaces. */
+/* Returns true if a workspace's change would exceed the catalog capacity allowed for that
+ * workspace, or for all workspaces together. */
 static bool passes_share(const struct pending *c, int64_t more, int64_t more_bytes)
 {
     const struct defs *base = catalog__wanted;

@@ -21,7 +21,7 @@
 /* After this many failed rounds the node reports a failure and retries once a second. */
 #define ROUNDS_AT_ONCE 3u
 #define RETRY_MS 900u
-#define LAG_MS_MAX 5000u /* A new primary postpones calls of functions for at most this long. */
+#define LAG_MS_MAX 5000u /* A new primary postpones function calls for at most this long. */
 
 enum role { ROLE_WAITS, ROLE_IS_LOADING, ROLE_FOLLOWS, ROLE_APPLIES };
 
@@ -166,8 +166,8 @@ static void read_replies(void)
 static void begin_round(struct worker *w)
 {
     struct commands commands = {.wire.tag = MEM_CLUSTER};
-    /* A round can delete keys. So it needs a list that a majority has confirmed, of this cluster,
-     * into which the node's own definitions have been merged. */
+    /* Applying definitions can delete keys. So the list must be confirmed by a majority, belong to
+     * this cluster, and already have this node's own definitions merged in. */
     assert(data.role == ROLE_APPLIES && data.merge == MERGE_DONE && data.link == NULL);
     assert(catalog__wanted->confirmed &&
            topo_cluster_equal(data.cluster, catalog__wanted->cluster));
@@ -215,8 +215,8 @@ static void merge_done(bool ok)
 
 static const struct change_kind merge = {.plan = plan_merge, .is_data = true};
 
-/* An empty merge, which is the usual one, is not queued. The change ahead of it may be waiting for
- * this node, which applies nothing until it has merged. */
+/* Lists this node's definitions and merges them. An empty merge, the usual case, is not queued: the
+ * change ahead of it may be waiting for this node, which applies nothing until it has merged. */
 static void list_own(struct worker *w)
 {
     data.have = defs_new();
@@ -226,7 +226,7 @@ static void list_own(struct worker *w)
     if (data.merge == MERGE_DONE) memory__set_merged(MERGED_DATA);
 }
 
-/* ---- the step that part.c runs */
+/* ---- The entry point that part.c calls. */
 
 static void take_role(const struct worker *w)
 {

@@ -110,7 +110,8 @@ void indexes__drop(struct plan *p)
     }
 }
 
-/* ---- What a flush at the one address takes along, as search_flush_scope() does on one node. */
+/* ---- The indexes and dictionaries that a cluster-wide flush drops, as search_flush_scope() does
+ * on one node. */
 
 static bool goes_with_flush(const struct def *d, struct bytes scope)
 {

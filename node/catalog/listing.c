@@ -63,7 +63,8 @@ static void add_search_record(struct listing *l, uint32_t kind, const struct byt
 static void add_record(void *listing, uint8_t engine, const struct engine_record *u)
 {
     struct listing *l = listing;
-    /* A definition outside database 0 dates from before cluster mode, and stays in its group. */
+    /* Skip definitions outside database 0. They predate cluster mode and stay local to their
+     * group. */
     if (u->db != 0) return;
     if (engine == ENGINE_ID(search) && u->argc >= 2)
         add_search_record(l, u->kind, u->args + 1, u->argc - 1);

@@ -9,9 +9,12 @@
 #include "node/cluster/bus.h"
 
 #define ASK_AGAIN_MS 250u
-#define CONFIRM_MS 3000u       /* The reply stops waiting for a silent node after this long. */
-#define CONFIRM_SLOW_MS 20000u /* It waits this long for one that says that it is applying. */
-/* Replaces both for a change that deletes keys, which takes longer. */
+/* The client's reply waits at most this long for a node that does not answer. */
+#define CONFIRM_MS 3000u
+/* The reply waits this long for a node that reports that it is still applying the change. */
+#define CONFIRM_SLOW_MS 20000u
+/* The timeout for a change that deletes keys, which takes longer. It replaces the two timeouts
+ * above. */
 #define CONFIRM_DELETE_MS 60000u
 
 /* ---- Copying the definitions out of the topology. */
@@ -73,7 +76,7 @@ static void publish(struct loop *l)
     catalog__wake();
 }
 
-/* ---- answering whether this node has applied a generation */
+/* ---- Answering whether this node has applied a generation of the definitions. */
 
 struct question {
     struct topo_id node;
@@ -86,8 +89,9 @@ enum {
 };
 enum answer {
     ANSWER_APPLIED,
-    ANSWER_UNABLE, /* The node is loading, failing or silent, and applies the data later. */
-    ANSWER_FOLLOWS /* The node is a replica, and leaves the data to its primary. */
+    /* The node is loading, failing or not answering. It will apply the data definitions later. */
+    ANSWER_UNABLE,
+    ANSWER_FOLLOWS /* The node is a replica, so its primary applies the data definitions. */
 };
 
 static struct progress own;
@@ -99,11 +103,11 @@ static struct {
     struct ctl_call call;
     struct loop *loop;
     struct buf awaited;   /* The nodes that have yet to confirm, as struct topo_id. */
-    struct buf appliers;  /* Those that have applied the change as primaries. */
-    struct buf followers; /* Those that have answered as replicas. */
+    struct buf appliers;  /* The nodes that have applied the change as primaries. */
+    struct buf followers; /* The nodes that have answered as replicas. */
     /* The deadline for confirmations (0 until the entry is applied), and when to ask again. */
     uint64_t until_ms, ask_at_ms;
-    uint64_t latest_ms; /* A slow node can put the deadline off until then. */
+    uint64_t latest_ms; /* The latest time to which a slow node can extend the deadline. */
 } run = {.awaited.tag = MEM_CLUSTER, .appliers.tag = MEM_CLUSTER, .followers.tag = MEM_CLUSTER};
 
 static bool has_applied(uint64_t generation, bool is_data)
@@ -146,8 +150,8 @@ static void answer_questions(struct loop *l)
     questions.len = kept * sizeof *all;
 }
 
-/* Stores a question. It replaces any earlier one from the same node, which then hears that this
- * one is slow and not silent. */
+/* Stores another node's question. A repeated question replaces the earlier one, and the asker is
+ * told that this node is still applying the change. */
 static void take_question(struct loop *l, struct question q)
 {
     struct question *all = (void *)questions.data;
@@ -239,8 +243,8 @@ static void ask_nodes(struct loop *l)
     }
 }
 
-/* Awaits those nodes again that have answered as replicas and are primaries now. During a
- * handover both members can answer so, and then neither has applied the change. */
+/* Waits again for nodes that answered as replicas and have since become primaries. During a
+ * handover both members can answer as replicas, and then neither has applied the change. */
 static void await_promoted(const struct topology *t)
 {
     struct topo_id *all = (void *)run.followers.data;

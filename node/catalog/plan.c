@@ -25,8 +25,8 @@ void plan__put(struct plan *p, enum def_kind kind, const struct bytes *words, ui
     struct def *d = def_new(def_key(kind, words[0]), words, count);
     const struct def *old = defs_find(p->base, d->key), *tombstone = plan__tombstone(p, d->key);
     if (tombstone != NULL) defs_add(p->edit, def_new(tombstone->key, NULL, 0));
-    /* A setting is rewritten even with the same value, because that ends the overrides on single
-     * nodes. */
+    /* A setting is rewritten even with the same value, because that cancels the local overrides on
+     * individual nodes. */
     if (kind != DEF_SETTING && def_same(d, old)) {
         (void)plan__excuses(p, old);
         def_release(d);
@@ -68,7 +68,7 @@ void plan__prune_tombstones(struct plan *p)
     mem_free(MEM_CLUSTER, oldest, bytes);
 }
 
-/* ---- commands that tools send to every node */
+/* ---- Tolerating commands that tools send to every node. */
 
 /* A ring of the generations that this node has committed, and of checksums of the definitions
  * for which plan__excuses() has already returned true. */

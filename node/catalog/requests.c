@@ -25,7 +25,8 @@ static const struct rule {
     {"function", "delete", DATA(functions__delete), true},
     {"function", "flush", DATA(functions__flush), true},
     {"function", "restore", DATA(functions__restore), true},
-    /* These have no planner, because they send FUNCTION themselves. Any member accepts them. */
+    /* The GRAPH.UDF commands have no planner, because they issue FUNCTION commands themselves. Any
+     * member accepts them. */
     {"graph.udf", "load", {0}, false},
     {"graph.udf", "delete", {0}, false},
     {"graph.udf", "flush", {0}, false},

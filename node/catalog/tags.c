@@ -1,9 +1,10 @@
 /* node/catalog/tags.c: the cluster's tag rules, and CLUSTER TAGRULES, on worker 0.
  *
  * A change has two phases. The definition first names the wanted rules and all members. Each member
- * adopts them (adopt.c) and takes itself off that list, and the last one makes them the cluster's.
- * Until then the keys that the change concerns are fenced. A primary that has such a key calls the
- * change off. Replicas begin after the primaries, once they have all that those had written. */
+ * adopts them (adopt.c) and removes itself from that list, and the last one makes them the
+ * cluster's rules. Until then, requests for keys whose slot would change are not admitted. A
+ * primary that has such a key cancels the change. Replicas begin after the primaries, once they
+ * have received all of their writes. */
 #include <stdio.h>
 
 #include "node/catalog/catalog_priv.h"
@@ -26,7 +27,7 @@ struct state {
     bool is_defined;
     struct tag_rules active, wanted;
     struct bytes awaited;  /* The ids of the members that have yet to adopt `wanted`. */
-    struct bytes obstacle; /* The error with which the last change was called off. */
+    struct bytes obstacle; /* The error with which the last change was cancelled. */
 };
 
 static char initial_text[TAG_RULES_BYTES_MAX + 1];
@@ -51,7 +52,8 @@ static struct state state_of(const struct defs *list)
         s.awaited = def_word(d, AWAITED);
         s.obstacle = def_word(d, OBSTACLE);
     } else if (list->level >= ONE_ADDRESS_LEVEL) {
-        /* Data that comes with rules, such as a restored directory, keeps them. */
+        /* Without configured rules, keep those that came with the data, such as a restored
+         * directory. */
         (void)tag_rules_parse(bytes_of(initial_text), &s.wanted);
         if (s.wanted.len == 0) s.wanted = *slot_rules();
     }
@@ -122,7 +124,8 @@ static bool begins_with(struct bytes text, struct bytes start)
     return text.len >= start.len && bytes_equal(bytes_view(text.data, start.len), start);
 }
 
-/* The history of a deleted key stays in the key's slot, where no scan for keys finds it. */
+/* Returns true if a tag rule overlaps a history retention rule. The history of a deleted key stays
+ * in the key's slot, where the scan for keys would not find it. */
 static bool meets_history(const struct defs *list, struct bytes rule)
 {
     const uint8_t *star = memchr(rule.data, '*', rule.len);
@@ -156,7 +159,7 @@ static void plan_order(struct plan *p)
         put_beginning(p, s);
 }
 
-/* Writes why the change must be called off. Returns false if it may go on. */
+/* Writes the reason why the change must be cancelled. Returns false if it may continue. */
 static bool find_obstacle(const struct waits *waits, struct buf *out)
 {
     if (waits->me && adopt__obstacle() != NULL && cluster_is_primary(worker_self()))

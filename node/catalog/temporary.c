@@ -1,4 +1,4 @@
-/* Drops each TEMPORARY index with its documents once it has been idle for its time. It runs on
+/* Drops each TEMPORARY index with its documents once it has been idle for its timeout. It runs on
  * worker 0, with or without a cluster.
  *
  * A write reaches only one shard, so shard 0 can only suspect that an index is idle. FT.INFO then
@@ -12,14 +12,16 @@
 #include "shard/resp/value.h"
 
 static struct {
-    struct flow_link *link; /* NULL between two rounds */
-    uint32_t kept;          /* The suspects of this round that have not been dropped. */
+    struct flow_link *link; /* The connection to this node; NULL between sweeps. */
+    /* The number of seemingly idle indexes in this sweep that were not dropped. */
+    uint32_t kept;
     uint32_t replies_due;
-    uint8_t db; /* the database that the connection has selected */
+    uint8_t db; /* The database that the connection has selected. */
     bool drops, has_news;
     struct buf name;
     uint64_t idle_ms_max;
-    uint64_t responsible_s; /* For how many seconds this node has been the one that drops. */
+    /* For how many seconds this node has been responsible for dropping idle indexes. */
+    uint64_t responsible_s;
 } sweep = {.name.tag = MEM_NODE};
 
 static bool is_responsible(const struct worker *w)
@@ -62,7 +64,8 @@ static void ask_about_next(struct worker *w)
     struct idle_index idle;
     char db[NUM_I64_TEXT_MAX];
     bool has_next = is_responsible(w) && search_find_idle(&w->shard, sweep.kept, &idle);
-    /* A former replica has not seen its primary's queries, so it counts from when it took over. */
+    /* A former replica has not seen its primary's queries, so it counts idle time only from when it
+     * took over. */
     while (has_next && sweep.responsible_s * 1000 <= idle.idle_ms_max)
         has_next = search_find_idle(&w->shard, ++sweep.kept, &idle);
     if (has_next && sweep.link == NULL) sweep.link = data__connect_to_self(w, false, on_link);

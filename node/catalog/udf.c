@@ -20,7 +20,7 @@
 #define SHOWN(text)                                                                                \
     (int)((text).len < NAME_BYTES_MAX ? (text).len : NAME_BYTES_MAX), (const char *)(text).data
 
-/* ---- the libraries, for any thread */
+/* ---- Reading the libraries, on any thread. */
 
 static struct bytes code_of(const struct library *l)
 {
@@ -68,7 +68,7 @@ struct udf_change {
 };
 
 static struct {
-    struct udf_change *first, **tail; /* The first one is being made. */
+    struct udf_change *first, **tail; /* The queue of changes. The first one is in progress. */
     struct gquery_cache *cache;
     struct gquery *trial;
     struct flow_link *link;
@@ -87,7 +87,8 @@ static void add_command(struct udf_change *c, const char *verb, const char *opti
     c->replies_due++;
 }
 
-/* A library that replaces another keeps its place, because later ones may need it while they are evaluated. */
+/* A library that replaces another keeps its position in the load order, because later libraries may
+ * depend on it. */
 static void consider_library(void *change, const struct library *l)
 {
     struct udf_change *c = change;
@@ -120,7 +121,8 @@ static bool add_function(struct gctx *g, const struct udf_change *c, struct gval
     return gctx_work(g, 100);
 }
 
-/* Runs on the stack of the trial. */
+/* Evaluates a new library to learn its function names, and prepares its FUNCTION LOAD. Runs on the
+ * evaluation's own stack. */
 static bool try_library(void *change, struct gctx *g)
 {
     struct udf_change *c = change;

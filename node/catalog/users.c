@@ -75,7 +75,7 @@ static void put_user(void *plan, const struct bytes *words, uint32_t count)
         if (user_has_hash(user, hash)) continue;
         struct def_key key = password_key(words[0], (const char *)hash.data);
         plan__bury(p, &key, words[0], false);
-        /* Removing a password explicitly ends the rotation. */
+        /* Explicitly removing a password ends a password rotation. */
         if (rotation != NULL) plan__drop(p, rotation);
     }
     plan__put(p, DEF_USER, words, count);
@@ -201,7 +201,7 @@ static void own_done(bool ok)
 
 /* ---- applying the users of the Raft log */
 
-static struct defs *have; /* The users in force; NULL if they must be listed again. */
+static struct defs *have; /* The active users; NULL if they must be listed again. */
 
 void users__doubt(void)
 {

@@ -34,7 +34,7 @@ static void add_quoted(struct buf *out, struct bytes text)
     buf_add_byte(out, '"');
 }
 
-/* ---- lines that stay correct although none of them states the whole value */
+/* ---- Keeping lines whose combined result is still the current value. */
 
 /* The value that resulted from the files at the start, indexed like the table. */
 static struct buf *followed;
@@ -164,7 +164,7 @@ static void give_owner(int fd, const struct stat *was)
     if (fstat(fd, &is) != 0 || (is.st_uid == was->st_uid && is.st_gid == was->st_gid)) return;
     bool owned = sandbox_allows(SANDBOX_CHOWN) &&
                  fchownat(fd, "", was->st_uid, was->st_gid, AT_EMPTY_PATH) == 0;
-    (void)owned; /* If that is refused, the file stays ours. */
+    (void)owned; /* If changing the owner is not permitted, this process keeps owning the file. */
 }
 
 /* Writes and syncs the new file, with the owner and mode of the old one. */

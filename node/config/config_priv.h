@@ -18,7 +18,7 @@ void config__join(void); /* Builds config__table. Call it before any other funct
 /* Validates `text` and, with `apply`, makes it the value. On failure *error_out gives the reason
  * in Redis's words; it is valid until the next call. */
 bool config__set(const struct directive *d, struct bytes text, bool apply, const char **error_out);
-/* Tells whether `text` means the value that d has now. */
+/* Returns true if `text` means d's current value. */
 bool config__is_value(const struct directive *d, struct bytes text);
 /* Parses "yes" or "no", and returns false for anything else. The lenient form, for files and the
  * command line, also takes true, 1, enable, false, 0 and disable. */

@@ -7,7 +7,8 @@
 #include "shard/offload/stats.h"
 
 static uint64_t maxmemory; /* 0 means no limit. */
-/* The budget for work in progress. 0 derives it from the memory limits. */
+/* The work budget: memory for running queries, scripts and transactions. 0 derives it from the
+ * memory limits. */
 static uint64_t work_max;
 /* Background threads of the allocator return freed pages (shard/base/mem.h). */
 static bool bg_thread;

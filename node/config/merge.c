@@ -1,7 +1,6 @@
-/* node/config/merge.c: collects the lines of all sources, then validates and applies them
- * together, on the main thread at the start. An overridden value is never validated, so it
- * cannot stop the start. All faults are reported at once, so that a file can be mended in one
- * go. */
+/* node/config/merge.c: collects the lines of all sources, then validates and applies them together,
+ * on the main thread at startup. An overridden value is never validated, so it cannot prevent
+ * startup. All errors are reported at once, so that a file can be fixed in one go. */
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -160,7 +159,7 @@ static const struct {
 /* These tune the internals of other servers. They are ignored silently, and CONFIG GET does not
  * show them. */
 static const char *const ignored_words[] = {
-    /* Redis 8 */
+    /* Settings of Redis 8. */
     "aof-load-corrupt-tail-max-size", "array-slice-size", "array-sparse-kmax", "array-sparse-kmin",
     "cluster-compatibility-sample-ratio", "cluster-slot-migration-handoff-max-lag-bytes",
     "cluster-slot-migration-max-archived-tasks", "cluster-slot-migration-sync-buffer-drain-timeout",
@@ -169,7 +168,7 @@ static const char *const ignored_words[] = {
     "replica-full-sync-buffer-limit", "slowlog-entry-max-argc", "slowlog-entry-max-string-len",
     "stream-idmp-duration", "stream-idmp-maxsize", "tls-auth-clients-user",
     "vset-force-single-threaded-execution",
-    /* Valkey 8 and 9 */
+    /* Settings of Valkey 8 and 9. */
     "active-defrag-cycle-us", "cluster-announce-client-port", "cluster-announce-client-tls-port",
     "cluster-config-save-behavior", "cluster-manual-failover-timeout",
     "cluster-message-gossip-perc", "cluster-slot-migration-log-max-len", "debug-context",

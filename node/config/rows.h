@@ -18,7 +18,8 @@ enum config_type {
     CONFIG_LIST,   /* The directive's `parse` and `print` define the form. */
 };
 enum config_mode {
-    /* Like MODE_KEPT but without a warning, for settings whose effect nobody would miss. */
+    /* Like MODE_KEPT (stored but ignored) without the warning, for settings whose effect users
+     * would not miss. */
     MODE_SILENT,
     MODE_LIVE,  /* CONFIG SET takes effect. */
     MODE_START, /* The setting is read only at startup, and CONFIG SET refuses to change it. */
@@ -44,8 +45,8 @@ struct directive {
     const struct config_name *names;
     /* The reason for MODE_REFUSED. For MODE_KEPT it tells what to use instead, and may be NULL. */
     const char *why;
-    /* These two serve a CONFIG_LIST. Without `apply`, parse only validates. *error_out is a
-     * static text. */
+    /* parse() and print() handle a CONFIG_LIST. Without `apply`, parse() only validates. *error_out
+     * is a static text. */
     bool (*parse)(struct bytes text, bool apply, const char **error_out);
     void (*print)(struct buf *out);
     /* Optional checks beyond those of the type. Only CONFIG SET calls check_live. */
@@ -174,7 +175,8 @@ void config__add_reason(struct buf *why, const char *where, const char *fmt, ...
 #define FIXED .immutable = true
 #define ALSO(alias_) .alias = alias_
 #define NONE .alias = NULL
-#define ADVICE(why_) .mode = MODE_KEPT, .why = why_ /* No effect, and one warning. */
+/* Marks a setting that has no effect and logs one warning with this advice. */
+#define ADVICE(why_) .mode = MODE_KEPT, .why = why_
 #define REFUSED(why_) .mode = MODE_REFUSED, .why = why_
 
 #endif

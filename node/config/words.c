@@ -79,7 +79,7 @@ static bool is_comment(const uint8_t *at, const uint8_t *end, const struct bytes
 static int split(struct bytes line, bool comments, char *scratch, struct bytes *words,
                  int words_max)
 {
-    if (line.len == 0) return 0; /* An empty view may have no address. */
+    if (line.len == 0) return 0; /* An empty line may have a NULL data pointer. */
     const uint8_t *at = line.data, *end = line.data + line.len;
     int n = 0;
     for (;;) {

@@ -1,6 +1,6 @@
-/* node/http/child.c: starts the moonctl that lies beside this program, and collects what it
- * prints. One thread runs the child, and any thread may describe or cancel it. posix_spawn()
- * shares the address space until the exec, so a node with much memory copies no page tables. */
+/* node/http/child.c: starts the moonctl binary from this program's directory, and collects what it
+ * prints. One thread runs the child, and any thread may describe or cancel it. posix_spawn() shares
+ * the address space until the exec, so a node with much memory copies no page tables. */
 #include "node/http/child.h"
 
 #include <errno.h>

@@ -89,7 +89,8 @@ const char *http_command_encode(json_ref words, bool lasting, struct buf *out,
     return why;
 }
 
-/* Applies "scope". A node outside a cluster has all keys, so it only checks the word. */
+/* Applies the request's "scope" member. A node outside a cluster has all keys, so it only validates
+ * the value. */
 static bool select_scope(struct exchange *x)
 {
     struct resp_value reply;

@@ -42,7 +42,7 @@ void http__take_sample(struct worker *w, int64_t now_ms)
             sample[KEYS] += db_count(s->ks, (uint8_t)db);
     }
     if (pthread_mutex_trylock(&history_lock) != 0)
-        return; /* Skip the sample, because a shard must not wait. */
+        return; /* The lock is busy. Skip this sample, because a shard must not wait. */
     memcpy(history[samples_taken++ % HISTORY_SAMPLES], sample, sizeof sample);
     pthread_mutex_unlock(&history_lock);
 }

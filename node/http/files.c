@@ -3,7 +3,7 @@
 #include "node/http/http_priv.h"
 
 struct console_file { /* The script `embed` writes this layout. */
-    const char *path; /* NULL ends the table. */
+    const char *path; /* A NULL path ends the table. */
     struct bytes plain, gzip, brotli;
 };
 extern const struct console_file console_files[];

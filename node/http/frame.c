@@ -24,7 +24,7 @@ enum ws_parsed ws_frame_parse(uint8_t *in, size_t len, size_t payload_max, struc
         size = size << 8 | in[2 + i];
     if (size >> 63 != 0 || (size_bytes == 2 && size <= SHORT_MAX) ||
         (size_bytes == 8 && size <= UINT16_MAX))
-        return WS_MALFORMED; /* A length must take the fewest bytes. */
+        return WS_MALFORMED; /* RFC 6455 requires the shortest encoding of the length. */
     if (out->opcode < WS_CLOSE && size > payload_max) return WS_TOO_BIG;
     if (len - head < size) return WS_PARTIAL;
     const uint8_t *mask = in + head - MASK_BYTES;

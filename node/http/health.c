@@ -1,5 +1,5 @@
-/* node/http/health.c: the probes, on the connection's thread. The liveness probe asks no shard,
- * because a restart helps neither a busy node nor one that is loading. */
+/* node/http/health.c: the health probes, on the connection's thread. The liveness probe queries no
+ * shard, because a restart helps neither a busy node nor one that is loading. */
 #include "node/http/http_priv.h"
 
 #include "node/node.h"

@@ -111,10 +111,10 @@ MUST_CHECK bool http__reply(struct exchange *x, struct resp_value *out);
 /* Works like http__reply(), but an error reply also refuses the request. */
 MUST_CHECK bool http__good_reply(struct exchange *x, struct resp_value *out);
 bool http__refuse_large_reply(struct exchange *x);
-/* The next three functions are for callers with a poll loop of their own. The first tells what
- * to wait for. The second sends and receives, and returns false if the connection has ended or a
- * reply is too large. The third returns 1 for a whole reply, 0 if more must arrive, and -1 for
- * the case that HTTP_UNREADABLE describes. */
+/* The next three functions are for callers with their own poll loop. The first returns what to poll
+ * for. The second sends and receives, and returns false if the connection has ended or a reply is
+ * too large. The third returns 1 for a whole reply, 0 if more must arrive, and -1 for the case that
+ * HTTP_UNREADABLE describes. */
 #define HTTP_UNREADABLE                                                                            \
     "The reply is nested over 64 deep, or has a line over 64 KiB. Use a Redis client."
 struct pollfd http__upstream_events(const struct link *l);
@@ -125,7 +125,8 @@ int http__upstream_take(struct link *l, struct resp_value *out);
  * the request. */
 bool http__read_info(struct exchange *x, const char *section, struct buf *out);
 
-/* Refuses the request and returns true if this INFO is the short form that a workspace gets. */
+/* If this INFO is the reduced form that a workspace's user gets, refuses the request and returns
+ * true. */
 bool http__refuses_tenant(struct exchange *x, struct bytes info);
 
 /* ---- events.c. Every worker calls this once a second. */

@@ -10,7 +10,7 @@
 #include "shard/base/rng.h"
 #include "shard/rt/cipher.h"
 
-#define SESSIONS_MAX 1024u /* Beyond this, a new session ends the oldest. */
+#define SESSIONS_MAX 1024u /* With this many sessions, a new one replaces the oldest. */
 /* The name includes the port, because browsers share cookies between the ports of a host. */
 #define COOKIE_NAME "moon_session_%u"
 

@@ -26,7 +26,8 @@ static const struct metric {
 #include "node/http/metrics.def"
 };
 
-/* The samples of one name. HELP and TYPE are written with the first. */
+/* A Prometheus metric family: the samples with one name. HELP and TYPE are written with the first
+ * sample. */
 struct family {
     struct buf *out;
     const char *prefix, *name, *help;
@@ -192,8 +193,8 @@ static void add_durations(struct buf *out)
             if (one != NULL) stat_merge(&sum, one);
         }
         if (sum.count == 0) continue;
-        /* The count comes from the buckets, because the shards went on counting during the
-         * merge. */
+        /* Compute the count from the buckets, so that they agree even though the shards kept
+         * counting during the merge. */
         unsigned long long count = 0;
         for (size_t k = 0; k < STAT_BUCKETS; k++)
             count += sum.bucket[k];

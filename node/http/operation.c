@@ -34,8 +34,8 @@ static const struct action {
     {"list", {"backup", "list"}, PLACE | ONLY_READS}, {"restore", {"restore"}, BACKUP | ASKS},
 };
 
-/* The newest run that changes something. The lock guards the pointer; a running child is never
- * replaced. */
+/* The latest operation that changes something. The lock guards the pointer; a running child is
+ * never replaced. */
 static struct child *current;
 static pthread_t current_thread;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -47,8 +47,8 @@ static bool has_run(struct resp_value reply)
            fields_skip(&reply.text, "LOADING") || fields_skip(&reply.text, "MISCONF");
 }
 
-/* Checks the user's right to start moonctl at all and to read what it prints. The rights for
- * what moonctl then does are checked when it does it. */
+/* Checks that the user may start moonctl and read its output. Each command that moonctl then sends
+ * is checked separately. */
 static bool may_operate(struct exchange *x)
 {
     struct resp_value reply;
@@ -126,9 +126,10 @@ static bool add_restore_options(struct exchange *x, struct child *c)
 #define FOUR(text) text text text text
 #define NODE_ID_PATTERN FOUR(FOUR("[0-9a-f][0-9a-f]") "[0-9a-f][0-9a-f]")
 
-/* moonctl connects by IP address, which certificates seldom name. It knows this node by its certificate, and other members as the
- * cluster bus does: by their authority, and by a node id or tls-cluster-name. Where a client certificate is optional it shows none, because the
- * node's own may be for servers only. */
+/* Adds moonctl's TLS options. moonctl connects by IP address, which certificates seldom name. So it
+ * verifies this node by its exact certificate, and other members as the cluster bus does: by their
+ * CA, and by a node id or tls-cluster-name. If a client certificate is optional it presents none,
+ * because the node's own may be valid only for servers. */
 static void add_tls(struct child *c, const struct tls_opts *t)
 {
     bool has_own = t->client_cert[0] != 0 && t->client_key[0] != 0;
@@ -193,7 +194,8 @@ static bool add_login(struct exchange *x, struct child *c)
 {
     char hash[SHA256_TEXT];
     struct bytes password = http_json_text(x->json, "password", "");
-    /* console-auth-secret stands for the default user, whose password only the request can give. */
+    /* console-auth-secret acts as the default user, but is not that user's password. The request
+     * must supply the password. */
     if (x->who.kind == HTTP_SECRET && password.len > 0 &&
         !bytes_equal(password, bytes_of(http_opts.secret))) {
         child_add(c, "--user=default");

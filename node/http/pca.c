@@ -8,7 +8,8 @@
 #include "shard/base/rng.h"
 
 #define ROUNDS_MAX 50
-#define SETTLED 1e-7     /* The limit for 1 minus the cosine between the axes of two rounds. */
+/* Power iteration has converged when 1 minus the cosine between successive axes is below this. */
+#define SETTLED 1e-7
 #define NEGLIGIBLE 1e-12 /* Below this share of the variance, only rounding errors are left. */
 
 static double dot(const double *a, const double *b, size_t n)

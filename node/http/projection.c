@@ -18,7 +18,8 @@
 
 struct document {
     struct bytes key, label; /* label.data is NULL if there is no label. */
-    bool placed;             /* False if the document was deleted or changed meanwhile. */
+    /* False if the document was deleted or changed before it could be projected. */
+    bool placed;
     double point[PCA_AXES];
 };
 struct projection {
@@ -134,8 +135,8 @@ static void place(struct projection *p, struct document *d, const struct resp_va
     d->placed = true;
 }
 
-/* Returns the i-th of `count` sampled documents. Each comes from its own stretch of the list, at
- * a varying offset, because the data may be periodic. */
+/* Returns the i-th of `count` sampled documents. Each comes from its own part of the list, at a
+ * varying offset, because the data may be periodic. */
 static struct document *pick(const struct projection *p, size_t i, size_t count)
 {
     return &p->documents[i * p->count / count + (i * 0x9e3779b1u >> 16) % (p->count / count)];

@@ -11,8 +11,8 @@ static int on_target(http_parser *p, const char *at, size_t len)
     return 0;
 }
 
-/* Names and values arrive in pieces. Trailers are dropped, because the checks have already seen
- * the head without them. */
+/* Appends a piece of a header name or value. Trailers are dropped, because the request was checked
+ * on its headers alone. */
 static int add_to_headers(struct http_request *r, bool is_value, const char *at, size_t len)
 {
     if (r->progress != HTTP_IN_HEAD) return 0;

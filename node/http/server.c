@@ -17,12 +17,14 @@
 #include "shard/rt/tls.h"
 
 #define CONNECTIONS_MAX 256u
-/* The most connections that have a request in progress, a stream or a WebSocket. They cannot be
- * closed to make room, so they must never fill all places, and one user gets only some of them. */
+/* The most connections that may have a request in progress, a stream or a WebSocket. These cannot
+ * be closed to admit a new connection, so they must never use up the connection limit. One user
+ * gets only a part of them. */
 #define HELD_MAX 224u
 #define HELD_BY_ONE_MAX 128u
 #define STACK_BYTES (2u << 20)
-#define BIND_WAIT_MS 2000u  /* A node that was just killed may still hold the port. */
+/* How long to retry binding, because a node that was just killed may still hold the port. */
+#define BIND_WAIT_MS 2000u
 #define ACCEPT_PAUSE_MS 100 /* The pause when no file descriptor is left. */
 
 struct http_opts http_opts;
@@ -36,7 +38,8 @@ struct connection {
 
 /* The main thread writes this state before the start, and the accepting thread afterwards. */
 static struct {
-    struct pollfd listeners[CONFIG_BIND_MAX + 1]; /* stop[0] follows the last listener. */
+    /* The extra entry, after the last listener, polls stop[0]. */
+    struct pollfd listeners[CONFIG_BIND_MAX + 1];
     uint32_t listener_count;
     int stop[2]; /* stop[0] becomes readable when the node stops. */
     pthread_t thread;
@@ -81,8 +84,8 @@ bool http__enter(struct http_stream *s, const char *user)
         s->holder = 0;
         return false;
     }
-    /* A probe stays closable, so that many /readyz waiting for a busy shard cannot keep /healthz
-     * out. */
+    /* A probe's connection stays closable, so that many /readyz requests waiting for a busy shard
+     * cannot lock out /healthz. */
     s->idle_since_ms = s->serves_probe ? http__now_ms() : 0;
     return true;
 }
@@ -207,8 +210,9 @@ static void *accept_connections(void *unused)
     return NULL;
 }
 
-/* A node that relies on the permissions of its Unix socket, or on client certificates, must not
- * get another way in unless the user asks for it. */
+/* Returns true if clients can already connect over plain loopback TCP. A node that relies on Unix
+ * socket permissions or client certificates must not get an admin port unless the user asks for
+ * one. */
 static bool serves_plain_loopback(void)
 {
     for (uint32_t i = 0; i < config.bind_count && config.port != 0; i++) {

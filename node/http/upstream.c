@@ -15,7 +15,7 @@
 #define PEER_CHECK_MS 500
 #define PARSED_BYTES_PER_MS (64u << 10)
 
-struct handover { /* The message that hands a socket to a worker, which frees it. */
+struct handover { /* The message that hands a socket to a worker. The worker frees the message. */
     struct inbox_link link;
     int fd;
     struct http_credentials who;
@@ -42,8 +42,8 @@ static enum http_admission log_in(struct conn *c, const struct handover *h)
                                                                      : HTTP_ADMITTED;
 }
 
-/* Opens the connection even beyond maxclients, because a full node is when metrics and the
- * console are needed most. */
+/* Opens the connection even beyond maxclients, because metrics and the console are needed most when
+ * a node is full. */
 static void adopt(struct worker *w, const struct handover *h)
 {
     if (w->stage != WORKER_RUNS) {
@@ -184,8 +184,9 @@ static bool wait_for_input(struct exchange *x)
     struct pollfd p = http__upstream_events(&x->upstream);
     int ready = http__poll(&p, 1, http__now_ms() + PEER_CHECK_MS);
     if (ready < 0) return http__refuse(x, 503, "The node is stopping.");
-    if (ready == 0 && http__peer_left(x->stream))
-        return false; /* Closing the upstream cancels a blocked command. */
+    /* The client has disconnected. Closing the connection to the worker then cancels a blocked
+     * command. */
+    if (ready == 0 && http__peer_left(x->stream)) return false;
     if (http__now_ms() > x->deadline_ms)
         return http__refuse(x, 504,
                             "The node did not answer in time; the commands may have run. Those "

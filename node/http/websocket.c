@@ -27,7 +27,7 @@ enum close_code {
 
 struct awaited {
     struct http_command command;
-    const char *refusal; /* If set, the command was not passed on, and this is its reply. */
+    const char *refusal; /* If set, the command was not forwarded, and this is its error reply. */
     uint32_t confirmed;  /* How many channels of a subscription were confirmed. */
 };
 struct websocket {

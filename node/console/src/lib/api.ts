@@ -13,7 +13,7 @@ export interface Session {
 export const session = new Store<Session | undefined>(undefined);
 export const database = new Store(0);
 
-/** A browser has six connections to a host. The event stream takes one, and one stays free for the health check. */
+/** A browser allows six connections to a host. The event stream takes one, and one stays free for the health check. */
 const REQUESTS_AT_ONCE = 4;
 const queue: (() => void)[] = [];
 let running = 0;
@@ -44,8 +44,8 @@ export async function requestAtOnce<T>(method: string, path: string, body?: obje
 export const refreshSession = () => request<Session>("GET", "session").then(session.set);
 
 /**
- * Runs commands in order on one connection. Errors come back as replies. In a cluster they cover the keys of all nodes, unless
- * `node` has the id of the member that they are about; an empty id is the node that serves the console.
+ * Runs commands in order on one connection. Errors come back as replies. In a cluster the commands reach the keys of all nodes, unless
+ * `node` names one member by its id. An empty id means the node that serves the console.
  */
 export async function batch(commands: Command[], { node, signal }: { node?: string; signal?: AbortSignal } = {}): Promise<Reply[]> {
   if (!commands.length) return [];
@@ -67,5 +67,5 @@ export function checked(reply: Reply = null): Reply {
 export const callAll = async (commands: Command[]) => (await batch(commands)).map(checked);
 export const call = async (...command: Command) => checked((await batch([command]))[0]);
 
-/** A connection that stays, for the keys and channels of the whole cluster. */
+/** Opens a persistent WebSocket that reaches the keys and channels of the whole cluster. */
 export const openSocket = () => new WebSocket(`${location.origin.replace("http", "ws")}${API}/ws?scope=cluster`);

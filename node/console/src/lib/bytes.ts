@@ -1,6 +1,6 @@
-// Keys and values are bytes. Nothing here loses one.
+// Keys and values are arbitrary bytes. These conversions never lose a byte.
 
-/** As the admin port writes them: a string if they are UTF-8. */
+/** Bytes as the admin port sends them: a string if they are valid UTF-8, or else base64. */
 export type Bytes = string | { base64: string };
 
 const encoder = new TextEncoder();
@@ -35,7 +35,7 @@ export function fromRaw(raw: string): Bytes {
 const hexOf = (char: string) => char.charCodeAt(0).toString(16).padStart(2, "0");
 const escapeRaw = (raw: string) => raw.replace(/[^ -~]|["\\]/g, (char) => ESCAPES[char] ?? `\\x${hexOf(char)}`);
 
-/** What redis-cli writes between double quotes; letters of any script stay readable. */
+/** Escapes bytes as redis-cli does inside double quotes, but leaves non-ASCII letters readable. */
 export const escapeBytes = (bytes: Bytes) =>
   typeof bytes === "string" ? bytes.replace(/[\p{Cc}"\\]/gu, (char) => escapeRaw(toRaw(char))) : escapeRaw(toRaw(bytes));
 
@@ -54,7 +54,7 @@ export function fromHex(text: string): Bytes {
   return fromRaw(digits.replace(/../g, (pair) => String.fromCharCode(parseInt(pair, 16))));
 }
 
-/** Whether a text area gives these bytes back unchanged. It would turn CR LF into LF, for one. */
+/** Returns true if these bytes survive editing in a text area, which would, for example, turn CR LF into LF. */
 export const isPlainText = (bytes: Bytes): boolean => typeof bytes === "string" && !/(?![\n\t])\p{Cc}/u.test(bytes);
 
 export const display = (bytes: Bytes) => (typeof bytes === "string" && isPlainText(bytes) ? bytes : escapeBytes(bytes));

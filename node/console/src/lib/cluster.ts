@@ -10,23 +10,23 @@ import { Store, useStore } from "./store";
 export const SLOTS = 16384;
 
 export interface Member {
-  /** Empty for a node that stands alone. */
+  /** Empty for a standalone node. */
   id: string;
   address: string;
   isMe: boolean;
-  /** The id of its primary, if it is a replica. */
+  /** The id of the member's primary, if the member is a replica. */
   primary?: string;
-  /** Both ends are included. */
+  /** The member's slot ranges, with both ends included. */
   ranges: [number, number][];
   slots: number;
-  /** Its link is broken, or its heartbeats have stopped. */
+  /** True if the bus link to the member is broken, or its heartbeats have stopped. */
   silent: boolean;
-  /** Its row of CLUSTER VITALS. It is empty if the user may not see that. */
+  /** The member's row of CLUSTER VITALS. Empty if the user may not run that command. */
   vitals: Fields;
 }
 
 export interface Cluster {
-  /** "late": the node has owed an answer for a while. "gone": the request failed. */
+  /** The state of the last poll. "late": the answer is overdue. "gone": the request failed. */
   contact: "first" | "ok" | "late" | "gone";
   enabled: boolean;
   info: Fields;
@@ -61,7 +61,7 @@ function parseMember(line: string, vitals: Map<string | undefined, Fields>): Mem
   };
 }
 
-/** Groups by their first slot, each primary before its replicas. */
+/** Sorts members by their group's first slot, with each primary before its replicas. */
 function inOrder(members: Member[]): Member[] {
   const byId = new Map(members.map((member) => [member.id, member]));
   const head = (member: Member) => byId.get(member.primary ?? "") ?? member;
@@ -99,14 +99,14 @@ async function look(round: number): Promise<Partial<Cluster>> {
   };
 }
 
-/** Polls twice a second in a cluster, so that an outage shows within two seconds. Returns what stops it. */
+/** Polls twice a second in a cluster, so that an outage shows within two seconds. Returns a function that stops the polling. */
 export function followCluster(): () => void {
   let stopped = false;
   const update = (change: Partial<Cluster>) => stopped || cluster.set({ ...cluster.get(), ...change });
   void (async () => {
     for (let round = 0; !stopped; round++) {
       if (!document.hidden || cluster.get().contact === "first") {
-        // The second timer lets an answer in first that came while the page itself was busy.
+        // The extra 200 ms lets the page process an answer that arrived while it was busy, before it reports the node as late.
         let late = setTimeout(() => (late = setTimeout(() => update({ contact: "late" }), 200)), LATE_MS);
         await look(round).then(
           (seen) => update({ ...seen, contact: "ok" }),
@@ -150,14 +150,14 @@ export async function askNodes<T>(nodes: Member[], ask: (node: Member) => Promis
   return all;
 }
 
-/** All members, or the one with this id. */
+/** Returns all members, or only the one with this id. */
 export const chosenNodes = (id = "") => cluster.get().members.filter((member) => !id || member.id === id);
 
 /** Polls commands on all members, or on the one with the id `only`. */
 export const useNodes = (commands: Command[], everyMs: number, only = "") =>
   useQuery(() => askNodes(chosenNodes(only), (node) => callOn(node, ...commands)), [commands, only], everyMs);
 
-/** The numeric fields of the first reply of each node, which is INFO, added up. */
+/** Sums the numeric INFO fields over all nodes. INFO must be each node's first reply. */
 export function sumInfo({ answers }: FromNodes<Reply[]>): Record<string, number> {
   const sums: Record<string, number> = {};
   for (const { value } of answers)

@@ -1,4 +1,4 @@
-// What the node says about its commands: for completion, the palette, the help, and what is secret.
+// The node's command documentation, used for completion, the palette, help, and hiding secret arguments.
 import { call } from "./api";
 import { list, pairs, record, type Reply, text } from "./reply";
 
@@ -7,9 +7,9 @@ export interface CommandDoc {
   summary: string;
   group: string;
   syntax: string;
-  /** The arguments that stand at fixed places, before any option. */
+  /** The positional arguments that come before any option. */
   leading: { name: string; isKey: boolean; repeats: boolean }[];
-  /** The first word that may be a secret (0: none), and the names from there on whose values are not. */
+  /** The index of the first word that may be a secret (0: none). After it, only the values of `plainNames` are safe to show. */
   secretsFrom: number;
   plainNames: string[];
 }
@@ -61,7 +61,7 @@ export function docOfLine(docs: CommandDoc[], line: string): CommandDoc | undefi
   return docs.find(({ name }) => start.startsWith(name + " "));
 }
 
-/** How many of the leading words are known to hold no secret. Of an unknown command, only its name may be shown. */
+/** Returns how many leading words are known to hold no secret. For an unknown command, only the name may be shown. */
 export function plainWords(doc: CommandDoc | undefined, words: string[]): number {
   if (!doc) return 1;
   let at = doc.secretsFrom || words.length;

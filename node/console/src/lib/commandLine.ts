@@ -3,13 +3,13 @@ import { type Bytes, escapeBytes, unescapeBytes } from "./bytes";
 
 export type Command = (Bytes | number)[];
 
-/** What a line copied from MONITOR, from a session of redis-cli or from the manual begins with. */
+/** Matches the prefix of a line that was copied from MONITOR, a redis-cli session or the manual. */
 const PROMPT = /[ \t]*(?:\d+\.\d+ \[\d+ \S+\] |[\w.:-]*(?:\[\d+\])?> )?/y;
 const COMMENT = /#.*/y;
 const BLANKS = /(?:[^\S\n]|\\\r?\n)*/y;
 const WORD = /([^\s"']*)(?:"([^"\\]*(?:\\.[^"\\]*)*)"|'((?:\\'|[^'])*)')?(?=\s|$)/sy;
 
-/** One command a line; a quoted argument may span lines, and a command goes on after " \". */
+/** Parses one command per line. A quoted argument may span lines, and a trailing " \" continues a command. */
 export function parseCommands(source: string): Bytes[][] {
   const commands: Bytes[][] = [];
   let at = 0;

@@ -1,4 +1,4 @@
-// Recognises what is in a value: JSON, MessagePack, a vector, any of these in gzip, or a place. It is for reading only.
+// Recognises a value's format for display: JSON, MessagePack, a vector, any of these gzipped, or a geo position.
 import { decode as unpack } from "@msgpack/msgpack";
 import { type Bytes, display, fromArray, isPlainText, toArray, toRaw } from "./bytes";
 import { indentJson, size } from "./format";
@@ -10,7 +10,7 @@ export interface Decoded {
 }
 
 const BYTES_MAX = 4 * 2 ** 20;
-/** A table cell decodes no more than this, because a table has hundreds. */
+/** The most bytes that one table cell decodes, because a table has hundreds of cells. */
 const CELL_BYTES_MAX = 32 * 1024;
 
 function asJson(value: Bytes): Decoded | undefined {
@@ -30,7 +30,7 @@ function jsonOf(value: unknown): string {
   return `{${Object.entries(value).map(([name, item]) => `${JSON.stringify(name)}:${jsonOf(item)}`)}}`;
 }
 
-/** Almost any short bytes are some MessagePack number, so only a map or an array that uses them all counts. */
+/** Accepts only a map or an array that uses all the bytes, because almost any short input is a valid MessagePack number. */
 function asMessagePack(data: Uint8Array): Decoded | undefined {
   const first = data[0] ?? 0;
   if (!(first > 0x80 && first <= 0x9f) && !(first >= 0xdc && first <= 0xdf)) return undefined;
@@ -42,7 +42,7 @@ function asMessagePack(data: Uint8Array): Decoded | undefined {
   }
 }
 
-/** Other bytes, read as floats, give absurdly large or small numbers. Only the exponent tells them from an embedding. */
+/** Guesses whether the bytes are an embedding. Other data, read as floats, gives implausibly large or small numbers. */
 function asVector(data: Uint8Array): Decoded | undefined {
   for (const [type, least, limit] of [
     ["FLOAT32", 2, 1e6],
@@ -53,7 +53,7 @@ function asVector(data: Uint8Array): Decoded | undefined {
     const tiny = vector.filter((value) => value && Math.abs(value) < 1e-9).length;
     const isPlausible = vector.length >= least && vector.some(Boolean) && vector.every((value) => Math.abs(value) < limit);
     if (!isPlausible || tiny > vector.length / 20) continue;
-    // The high half of a float32 that holds two float16 looks like a float32 too, but a far smaller one.
+    // Two float16 values read as one float32 also look like a number, but a far smaller one. Reject the type if many are that small.
     if (type !== "FLOAT16" && vector.filter((value) => value && Math.abs(value) < 1e-6).length > vector.length / 5) continue;
     return {
       format: `${type} vector of ${vector.length}`,
@@ -64,7 +64,7 @@ function asVector(data: Uint8Array): Decoded | undefined {
 
 const isGzip = (data: Uint8Array) => data[0] === 0x1f && data[1] === 0x8b && data[2] === 8;
 
-/** It stops at BYTES_MAX, however much a small value would unpack to. */
+/** Decompresses at most BYTES_MAX, because a small value can unpack to a huge one. */
 async function gunzip(data: Uint8Array<ArrayBuffer>) {
   const reader = new Blob([data]).stream().pipeThrough(new DecompressionStream("gzip")).getReader();
   const chunks: Uint8Array<ArrayBuffer>[] = [];
@@ -92,7 +92,7 @@ export async function decode(value: Bytes): Promise<Decoded | undefined> {
   return { format: inner ? `gzip of ${inner.format}` : "gzip", text: inner?.text ?? display(fromArray(plain)) };
 }
 
-/** One line for a table cell. */
+/** Summarizes a value in one line, for a table cell. */
 export function summarize(value: Bytes): string {
   if (isPlainText(value)) return display(value);
   const raw = toRaw(value);
@@ -101,7 +101,7 @@ export function summarize(value: Bytes): string {
   return found ? `(${found.format}) ${found.text.replace(/\n\s*/g, " ")}` : display(value);
 }
 
-/** GEOADD stores a place as a score of 52 bits, in which those of latitude and longitude alternate. */
+/** Decodes a geo position. GEOADD stores it as a 52-bit score in which the bits of latitude and longitude alternate. */
 export function placeOf(score: number): string | undefined {
   if (!Number.isInteger(score) || score < 0 || score >= 2 ** 52) return undefined;
   let [longitude, latitude] = [0.5, 0.5];

@@ -1,4 +1,4 @@
-// Numbers and text for people. An unknown number is a dash.
+// Formats numbers and text for display. An unknown number is shown as a dash.
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 
 function scaled(value: number, base: number, units: string[]): string {
@@ -15,7 +15,7 @@ export const traffic = (bytes: number) => scaled(bytes, 1000, ["B", "kB", "MB", 
 export const micros = (value: number) => scaled(value, 1000, ["µs", "ms", "s"]);
 export const percent = (share: number) => (Number.isFinite(share) ? `${Number((share * 100).toFixed(1))} %` : "–");
 export const clock = (ms: number) => new Date(ms).toTimeString().slice(0, 8);
-/** Local time. Swedish dates are those of ISO 8601. */
+/** Formats a local time. The Swedish locale is used because its dates are in ISO 8601 form. */
 export const timestamp = (ms: number) => `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}.${String(ms % 1000).padStart(3, "0")}`;
 export const plural = (n: number, noun: string) => `${count(n)} ${n === 1 ? noun : noun.replace(/ry$/, "rie") + "s"}`;
 export const clip = (text: string, length = 300) => (text.length > length ? `${text.slice(0, length)}…` : text);
@@ -35,7 +35,7 @@ const UNITS: [RegExp, number][] = [
   [/^(d|days?)$/, 86400],
 ];
 
-/** Milliseconds of "90" or "15 min". `alternative` ends the error message. */
+/** Parses a duration such as "90" or "15 min" into milliseconds. `alternative` is appended to the error message. */
 export function parseDuration(typed: string, alternative = ""): number {
   const [, amount, unit = ""] = /^([\d.]+)\s*(\w*)$/.exec(typed.trim().toLowerCase()) ?? [];
   const ms = Math.round(Number(amount) * 1000 * (UNITS.find(([pattern]) => pattern.test(unit))?.[1] ?? NaN));

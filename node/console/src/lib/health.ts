@@ -1,11 +1,11 @@
-// What is wrong now: each finding has its cause and the next step.
+// The current health problems. Each finding has its cause and the next step to take.
 import { type Cluster, type Member, SLOTS } from "./cluster";
 import { count, duration } from "./format";
 import type { Fields } from "./live";
 import { href } from "./route";
 
 export interface Finding {
-  /** "bad": requests fail or wait. "warn": they are served. */
+  /** "bad": requests fail or wait. "warn": requests are still served. */
   tone: "bad" | "warn";
   what: string;
   next: string;
@@ -46,7 +46,7 @@ function ofMember(node: Member, members: Member[], policy?: string): Finding | u
       next: "Its requests wait for a long command or script. SCRIPT KILL on that node ends a script.",
       link: slowLogOf(node),
     };
-  if (node.isMe) return undefined; // INFO says the rest more exactly.
+  if (node.isMe) return undefined; // For this node, INFO reports the remaining conditions more precisely.
   if (state === "disk-failed")
     return { tone, what: `${node.address} cannot write to its disk.`, next: "Writes are refused. Check its disk and its server log." };
   if (state === "loading") return { tone, what: `${node.address} is loading its data.`, next: "It serves again when it is done." };
@@ -139,7 +139,7 @@ function ofThisNode(info: Fields): Finding[] {
   return checks.filter(([applies]) => applies).map(([, tone, what, next, command]) => ({ tone, what, next, link: run(command) }));
 }
 
-/** The worst come first. */
+/** Returns all findings, the most severe first. */
 export function findings(now: Cluster, info: Fields): Finding[] {
   const others = now.enabled ? " Every other member serves this console too." : "";
   if (now.contact === "gone")

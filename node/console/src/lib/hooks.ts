@@ -8,7 +8,7 @@ export interface Query<T> {
   reload: () => void;
 }
 
-/** The newest value, for callbacks that outlive a render. */
+/** Keeps the latest value in a ref, for callbacks that outlive a render. */
 export function useLatest<T>(value: T) {
   const ref = useRef(value);
   useLayoutEffect(() => {
@@ -17,7 +17,7 @@ export function useLatest<T>(value: T) {
   return ref;
 }
 
-/** Loads when `inputs` change, and every `everyMs` while the page is visible. Data of other inputs is never returned. */
+/** Loads when `inputs` change, and every `everyMs` while the page is visible. It never returns data that was loaded for earlier inputs. */
 export function useQuery<T>(load: (signal: AbortSignal) => Promise<T>, inputs: unknown[] = [], everyMs = 0): Query<T> {
   const id = JSON.stringify(inputs);
   const latest = useLatest(load);
@@ -36,7 +36,7 @@ export function useQuery<T>(load: (signal: AbortSignal) => Promise<T>, inputs: u
       );
       if (abort.signal.aborted) return;
       setResult({ id, round, ...outcome });
-      // Asking again for what is denied would only fill ACL LOG.
+      // Stop polling after NOPERM: retrying would only fill ACL LOG.
       if (everyMs && !("error" in outcome && outcome.error.startsWith("NOPERM"))) schedule();
     };
     void run();
@@ -50,14 +50,14 @@ export function useQuery<T>(load: (signal: AbortSignal) => Promise<T>, inputs: u
   return { data: current?.data, error: current?.error, loading: current?.round !== round, reload };
 }
 
-/** The newest data that a query has had, so that a view does not flicker while its inputs change. */
+/** Keeps showing a query's last data while it reloads, so that a view does not flicker when its inputs change. */
 export function useKept<T>(query: Query<T>): Query<T> {
   const [kept, setKept] = useState(query.data);
   if (query.data !== undefined && query.data !== kept) setKept(query.data);
   return { ...query, data: query.data ?? kept };
 }
 
-/** The size of the element that gets the ref. */
+/** Returns a ref, and the current size of the element to which it is attached. */
 export function useSize<E extends Element>() {
   const ref = useRef<E>(null);
   const [box, setBox] = useState({ width: 0, height: 0 });

@@ -14,7 +14,7 @@ export async function scanPage(cursor: string, pattern: Bytes, type = "") {
   return { cursor: text(next), keys: list(keys).map(bytes) };
 }
 
-/** All pages. A key may come twice, as SCAN allows. */
+/** Yields all pages of a SCAN. A key may appear twice, as SCAN allows. */
 export async function* scan(pattern: Bytes, signal: AbortSignal): AsyncGenerator<Bytes[]> {
   let cursor = "0";
   do {
@@ -32,11 +32,11 @@ export interface Folder {
   keys: string[];
   /** Keys in this folder and below. */
   count: number;
-  /** The sum of their sizes. */
+  /** The total size of those keys. */
   size: number;
 }
 
-/** A folder with fewer keys in a sample says too little about the whole to be scaled. */
+/** A folder with fewer sampled keys than this is not extrapolated to the whole database, because the estimate would be unreliable. */
 export const SCALED_MIN = 5;
 
 export function buildTree(keys: Iterable<string>, sizeOf: (key: string) => number = () => 0): Folder {

@@ -11,7 +11,7 @@ export interface Live {
   state: "connecting" | "connected" | "disconnected" | "refused";
   samples: Sample[];
   info: Fields;
-  /** INFO one sample earlier, for rates. */
+  /** The INFO of the previous sample, for computing rates. */
   previous: Fields;
 }
 
@@ -33,7 +33,7 @@ export function parseFields(items: string[], separator: string): Fields {
 export const parseInfo = (reply: Reply | undefined) => parseFields(lines(reply), ":");
 export const subfields = (value = "") => parseFields(value.split(","), "=");
 
-/** Lines such as shard0:keys=1,clients=2. `id` is the first group of the pattern. */
+/** Parses INFO lines such as shard0:keys=1,clients=2. `id` is the pattern's first capture group. */
 export function infoRows(info: Fields, pattern: RegExp) {
   return Object.entries(info).flatMap(([name, value]) => {
     const id = pattern.exec(name)?.[1];
@@ -41,7 +41,7 @@ export function infoRows(info: Fields, pattern: RegExp) {
   });
 }
 
-/** How fast a counter in such a line grows, per second. */
+/** Returns the growth per second of a counter in an INFO line such as shard0:keys=1. */
 export function infoRate({ info, previous }: Live, name: string, field: string): number {
   const seconds = (Number(info.server_time_usec) - Number(previous.server_time_usec)) / 1e6;
   const growth = Number(subfields(info[name])[field]) - Number(subfields(previous[name])[field] ?? 0);
@@ -55,7 +55,7 @@ function addSample(event: MessageEvent<string>) {
   update({ state: "connected", samples: [...earlier.slice(-SAMPLES_MAX), sample], info, previous: live.get().info });
 }
 
-/** EventSource does not tell why it failed, so ask. A login that has ended shows the form again. */
+/** EventSource does not report why it failed, so send a request to find out. An expired login brings back the login form. */
 async function diagnose(): Promise<Live["state"]> {
   const error = await refreshSession()
     .then(() => call("INFO", "memory"))

@@ -22,13 +22,13 @@ export const isNested = (reply: Maybe) => Array.isArray(reply) || has(reply, "se
 
 export const list = (reply: Maybe): Reply[] => (Array.isArray(reply) ? reply : has(reply, "set") ? reply.set : []);
 
-/** Of a map, or of an array in which names and values alternate. */
+/** Returns the name/value pairs of a map reply, or of an array in which names and values alternate. */
 export function pairs(reply: Maybe): [Reply, Reply][] {
   if (!Array.isArray(reply)) return has(reply, "map") ? reply.map : [];
   return Array.from({ length: reply.length >> 1 }, (_, i) => [reply[2 * i] ?? null, reply[2 * i + 1] ?? null]);
 }
 
-/** Without a prototype: users' fields may be named "constructor". */
+/** Converts a map reply to an object. The object has no prototype, because a user's field may be named "constructor". */
 export const record = (reply: Maybe): Record<string, Reply> =>
   Object.setPrototypeOf(Object.fromEntries(pairs(reply).map(([name, value]) => [text(name), value])), null);
 

@@ -1,4 +1,4 @@
-// The address is #view?name=value, so key names never reach a server's log.
+// The URL has the form #view?name=value. Browsers do not send the fragment, so key names never reach a server's log.
 import { Store, useStore } from "./store";
 
 function read() {

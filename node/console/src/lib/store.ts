@@ -1,6 +1,6 @@
 import { useSyncExternalStore } from "react";
 
-/** A value that lives outside of components and redraws those that use it. */
+/** A value that lives outside of components, and re-renders the components that use it when it changes. */
 export class Store<T> {
   private listeners = new Set<() => void>();
   constructor(private value: T) {}
@@ -18,7 +18,9 @@ export class Store<T> {
   };
 }
 
-/** With `part`, which must return a plain value, the component is drawn again only when that value changes. */
+/**
+ * Subscribes to a store. With the selector `part`, which must return a primitive, the component re-renders only when that result changes.
+ */
 export function useStore<T, P = T>(store: Store<T>, part?: (value: T) => P): P {
   return useSyncExternalStore(store.subscribe, () => (part ? part(store.get()) : (store.get() as unknown as P)));
 }

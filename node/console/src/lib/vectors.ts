@@ -44,7 +44,7 @@ const CODECS: Record<string, Codec> = {
   UINT8: { bytes: 1, read: (view, at) => view.getUint8(at), write: (view, at, value) => view.setUint8(at, value) },
 };
 
-/** It is empty if the bytes are no whole number of that type. */
+/** Decodes a vector. The result is empty if the byte length is not a multiple of the element size. */
 export function readVector(type: string, data: Uint8Array): Float32Array {
   const codec = CODECS[type];
   if (!codec || data.length % codec.bytes) return new Float32Array();

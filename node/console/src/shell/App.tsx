@@ -39,7 +39,7 @@ export function App() {
 
 function Frame() {
   const { view: id } = useStore(route);
-  // A view starts over when what its commands reach changes.
+  // Remount the view when the target of its commands changes: the database, or whether the cluster is visible.
   const target = `${useStore(database)} ${useStore(cluster, ({ members }) => !members[0]?.id)}`;
   const isKnown = useStore(cluster, ({ contact }) => contact !== "first");
   const view = VIEWS.find((other) => other.id === id);
@@ -77,7 +77,7 @@ function Frame() {
   );
 }
 
-/** Keeps the frame alive when a view fails, as it does when an upgrade of the node has replaced its file. */
+/** Keeps the rest of the page working when a view fails, for example when a node upgrade has replaced the view's script file. */
 class ErrorBoundary extends Component<{ children: ReactNode }, { error: string }> {
   state = { error: "" };
   static getDerivedStateFromError = (error: unknown) => ({ error: messageOf(error) });

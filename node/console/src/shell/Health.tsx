@@ -13,7 +13,7 @@ const useFindings = () => findings(useStore(cluster), useStore(live).info);
 export function HealthBadge() {
   const [worst] = useFindings();
   const { contact, enabled, members } = useStore(cluster);
-  const fine = enabled && !members[0]?.id ? "Connected" : "Healthy"; // This user may not see the cluster.
+  const fine = enabled && !members[0]?.id ? "Connected" : "Healthy"; // Without a member id, the user may not see the cluster.
   const word = contact === "gone" ? "Disconnected" : !worst ? fine : worst.tone === "bad" ? "Outage" : "Degraded";
   return (
     <span role="status" aria-label="Health">

@@ -2,7 +2,7 @@ import { request } from "../lib/api";
 import { Field } from "../ui/basics";
 import { Form } from "../ui/dialogs";
 
-// Both reload the page, so that nothing of one user stays in memory for the next.
+// Logging in and out both reload the page, so that no data of one user stays in memory for the next.
 const logIn = (user: string, password: string) => request("POST", "session", { user, password }).then(() => location.reload());
 export const logOut = () => request("DELETE", "session").then(() => location.reload());
 

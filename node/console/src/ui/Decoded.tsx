@@ -5,7 +5,7 @@ import { useQuery } from "../lib/hooks";
 
 const SHOWN_MAX = 200_000;
 
-/** What a value holds, if that is a known format. JSON that is indented already needs no second view. */
+/** Shows a value decoded, if its format is recognised. JSON that is already indented is not shown a second time. */
 export function Decoded({ value }: { value: Bytes }) {
   const { data } = useQuery(() => decode(value), [value]);
   if (!data || data.text === value) return null;

@@ -14,7 +14,7 @@ interface Props {
   selectedLink?: number;
   label: string;
   flat: boolean;
-  /** Gets the index of the point and that of the link that was clicked, or −1. */
+  /** Called with the indexes of the clicked point and link; each is −1 if there is none. */
   onSelect: (point: number, link: number) => void;
 }
 
@@ -36,7 +36,7 @@ function zoomByWheel(canvas: HTMLElement | null, change: (update: (camera: Camer
     event.preventDefault();
     change(zoomed(Math.exp(-event.deltaY / 600)));
   };
-  // React's own wheel listeners are passive: the page would scroll, too.
+  // React's own wheel listeners are passive and cannot prevent the page from scrolling, so add a native one.
   canvas?.addEventListener("wheel", onWheel, { passive: false });
   return () => canvas?.removeEventListener("wheel", onWheel);
 }

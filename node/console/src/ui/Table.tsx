@@ -4,7 +4,7 @@ import { clip, count } from "../lib/format";
 import { keyHref } from "../lib/keys";
 import { Empty } from "./basics";
 
-/** Styles: `right` for numbers, `mono`, `wide` takes the spare width and cuts long text, `wrap` breaks it instead. */
+/** Column styles: `right` for numbers, `mono` for monospace, `wide` to take the spare width and cut long text, `wrap` to wrap it. */
 export type Column<T> = [title: string, cell: (row: T, index: number) => ReactNode, style?: string];
 
 interface Props<T> {

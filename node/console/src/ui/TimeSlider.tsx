@@ -7,7 +7,7 @@ interface Props {
   label: string;
   from: number;
   to: number;
-  /** What the right end is called. */
+  /** The label of the slider's right end, where no time is chosen. */
   open: string;
   onChange: (time?: number) => void;
 }
@@ -18,7 +18,7 @@ const REST_MS = 200;
 export function TimeSlider({ label, from, to, open, onChange }: Props) {
   const [{ step, time }, setChosen] = useState<{ step: number; time?: number }>({ step: STEPS });
   const report = useLatest(onChange);
-  // A query for a past time is costly, so it starts when the hand rests.
+  // A query for a past time is costly, so report the time only once the slider stops moving.
   useEffect(() => {
     const timer = setTimeout(() => report.current(time), REST_MS);
     return () => clearTimeout(timer);

@@ -17,7 +17,7 @@ interface Chart {
   times: number[];
   series: { name: string; values: number[] }[];
   format: (value: number) => string;
-  /** Grid lines may be closer than 1. */
+  /** Allows grid lines that are less than 1 apart. */
   fine?: boolean;
 }
 
@@ -58,7 +58,7 @@ export function Sparkline({ values }: { values: number[] }) {
   );
 }
 
-/** A round distance between four grid lines that reach `top`. */
+/** Returns a round step size with which four grid lines reach `top`. */
 function gridStep(top: number, fine = false): number {
   const least = Math.max(fine && top ? 0 : 1, top / 4);
   const power = 10 ** Math.floor(Math.log10(least));

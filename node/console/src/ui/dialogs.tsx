@@ -49,7 +49,7 @@ export function Overlays() {
   );
 }
 
-/** What onSubmit returns if the dialog has a further step. */
+/** onSubmit returns this to keep the dialog open for a further step. */
 export const KEEP_OPEN = Symbol();
 
 interface FormProps {
@@ -57,7 +57,7 @@ interface FormProps {
   danger?: boolean;
   disabled?: boolean;
   children: ReactNode;
-  /** Gets the values of named inputs. What it throws is shown; when it succeeds, a dialog around the form closes. */
+  /** Receives a function that reads the named inputs. A thrown error is shown in the form; on success, the enclosing dialog closes. */
   onSubmit: (value: (name: string) => string) => unknown;
 }
 
@@ -92,7 +92,7 @@ export function Form({ action, danger, disabled, onSubmit, children }: FormProps
   );
 }
 
-/** Shows a command and runs it if the user agrees. The first word of the title is the button. */
+/** Shows a command and runs it if the user agrees. The title's first word is used as the button's label. */
 export function confirmCommand(
   title: string,
   consequence: string,

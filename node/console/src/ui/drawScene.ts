@@ -2,7 +2,7 @@
 import { clip } from "../lib/format";
 import { COLORS } from "../lib/theme";
 
-/** Each coordinate lies in about −1 … 1. */
+/** Each coordinate is roughly between −1 and 1. */
 export type Position = [number, number, number];
 
 export interface ScenePoint {
@@ -11,14 +11,14 @@ export interface ScenePoint {
   category: number;
 }
 
-/** From one point to another or to itself, by index. */
+/** A link between two points, given by their indexes. Both may be the same point. */
 export interface Link {
   from: number;
   to: number;
   label?: string;
 }
 
-/** What is chosen or pointed at: the index of a point and that of a link, or −1. */
+/** The selected or hovered point and link, as indexes; −1 means none. */
 export interface Focus {
   point: number;
   link: number;
@@ -37,7 +37,7 @@ interface Spot {
   y: number;
 }
 
-/** Where a point is on the canvas; `near` is above 1 in front of the centre. */
+/** A point's position on the canvas. `near` is above 1 if the point is in front of the centre. */
 export interface Dot extends Spot {
   near: number;
   point: ScenePoint;
@@ -70,7 +70,10 @@ export function project(points: ScenePoint[], camera: Camera, flat: boolean, wid
   });
 }
 
-/** Links between the same two points fan out, whatever their direction. Loops of a point lie below it, one around the other. */
+/**
+ * Computes the curves of links. Links between the same two points fan out, whatever their direction. Self-loops are nested below their
+ * point.
+ */
 export function route(dots: Dot[], links: Link[]): (Curve | undefined)[] {
   const pairOf = ({ from, to }: Link) => `${Math.min(from, to)} ${Math.max(from, to)}`;
   const totals = new Map<string, number>();
@@ -93,7 +96,7 @@ function spotOn({ points: [a, b, c, d] }: Curve, t: number): Spot {
   return { x: at("x"), y: at("y") };
 }
 
-/** What is under the pointer. A point wins over a link, and a link without a label cannot be chosen. */
+/** Finds what is under the pointer. A point wins over a link, and a link without a label cannot be selected. */
 export function pick(dots: Dot[], curves: (Curve | undefined)[], x: number, y: number): Focus {
   function nearest<T>(items: T[], within: number, apart: (item: T) => number) {
     let [best, least] = [-1, within];
@@ -138,7 +141,7 @@ function write(pen: CanvasRenderingContext2D, text: string, { x, y }: Spot, angl
   pen.restore();
 }
 
-/** A label runs along its link, in smaller type where that is short. Unless it is forced, it is left out where it cannot be read. */
+/** Draws a label along its link, in a smaller font if the link is short. Unless `forced`, it is omitted if it would be unreadable. */
 function writeLabel(pen: CanvasRenderingContext2D, curve: Curve, forced: boolean) {
   const [from, , , to] = curve.points;
   const label = clip(curve.link.label ?? "", 24);

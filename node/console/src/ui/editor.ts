@@ -9,7 +9,7 @@ import {
 import { history, historyKeymap, insertNewline, standardKeymap } from "@codemirror/commands";
 import { Decoration, EditorView, type KeyBinding, keymap, placeholder } from "@codemirror/view";
 
-/** `kind` names the class token-… of style.css. */
+/** `kind` selects the CSS class token-<kind> in style.css. */
 export interface Token {
   from: number;
   to: number;
@@ -27,10 +27,10 @@ interface Options {
   onLine?: (line: string) => void;
 }
 
-/** A longer text is left without colours, because all of it is read again at each keystroke. */
+/** Longer texts are not highlighted, because the whole text is tokenized again at each keystroke. */
 const COLOURED_MAX = 50_000;
 
-/** The matches of a pattern whose named groups are the kinds. */
+/** Tokenizes text with a pattern whose named groups are the token kinds. */
 export const tokensOf = (pattern: RegExp, text: string, offset = 0): Token[] =>
   Array.from(text.matchAll(pattern), ({ 0: match, index, groups = {} }) => ({
     from: offset + index,

@@ -4,7 +4,7 @@ import { go, href, route, useParam } from "../lib/route";
 import { useStore } from "../lib/store";
 import type { Column } from "./Table";
 
-/** The id that NodeChoice has put into the address. It is empty for the first option, and for a node that has left. */
+/** Returns the node id that NodeChoice has put in the URL. It is empty for the first option, and for a node that has left the cluster. */
 export function useChosenNode(): string {
   const id = useParam("node") ?? "";
   return useStore(cluster, ({ members }) => (members.some((member) => member.id === id) ? id : ""));
@@ -25,7 +25,7 @@ export function NodeChoice({ first = "All nodes" }: { first?: string }) {
   );
 }
 
-/** Says which nodes a table lacks, so that a part is never taken for the whole. */
+/** Lists the nodes that did not answer, so that a partial table is not mistaken for a complete one. */
 export function Missing({ from }: { from?: FromNodes<unknown> }) {
   if (!from?.missing[0]) return null;
   return (
@@ -35,6 +35,6 @@ export function Missing({ from }: { from?: FromNodes<unknown> }) {
   );
 }
 
-/** A column that names the node of a row. A node that stands alone needs none. */
+/** A column that names each row's node. It is omitted for a standalone node. */
 export const nodeColumn = <T extends { node: Member }>(): Column<T>[] =>
   cluster.get().members.length > 1 ? [["Node", (row) => row.node.address, "mono dim"]] : [];

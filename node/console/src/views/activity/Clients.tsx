@@ -20,7 +20,7 @@ export function Clients({ title, flag = "", empty }: { title: string; flag?: str
   const query = useNodes([["CLIENT", "LIST"]], 5000, useChosenNode());
   const all = (query.data?.answers ?? [])
     .flatMap(({ node, value }) => lines(value[0]).map((line) => ({ node, line, client: parseFields(line.split(" "), "=") })))
-    // The connection that asks for the list is in it too, and gone a moment later.
+    // Hide the short-lived connection that fetched this list.
     .filter(({ client }) => client.flags?.includes(flag) && !(client.cmd === "client|list" && client.age === "0"));
   const disconnect = ({ node, client: { id = "", addr } }: Row) =>
     confirmCommand(

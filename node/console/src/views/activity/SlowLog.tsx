@@ -13,7 +13,7 @@ function parseEntry(node: Member, entry: Reply) {
 }
 
 interface Props {
-  /** Of SLOWLOG GET. */
+  /** The replies of SLOWLOG GET from each node. */
   query: Query<FromNodes<Reply[]>>;
   slowestFirst?: boolean;
   limit?: number;

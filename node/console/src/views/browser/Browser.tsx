@@ -11,7 +11,7 @@ import { KeyTree } from "./KeyTree";
 import { nameOfType, typeOfName, TYPES } from "./types";
 import { type KeyFilter, KEYS_MAX, useKeyScan } from "./useKeyScan";
 
-/** The types of New key, and those that their own views create. */
+/** The types that the "New key" form creates, plus those that are created in their own views. */
 const KINDS = [...TYPES, "queue", "graphdata"];
 
 export default function Browser() {
@@ -20,7 +20,7 @@ export default function Browser() {
   const [version, setVersion] = useState(0);
   const [edits, setEdits] = useState(0);
   const [checked, setChecked] = useState<ReadonlySet<string>>(new Set());
-  // The pattern stays when a click on a key changes the address.
+  // Keep the search pattern when clicking a key removes it from the URL.
   if (matchParam !== null && matchParam !== filter.match) setFilter({ ...filter, match: matchParam });
   const scan = useKeyScan(filter, version);
   const name = keyParam === null ? undefined : unescapeBytes(keyParam);

@@ -32,7 +32,7 @@ async function readPending(name: Bytes, group: Bytes, start: string) {
 type Entry = Awaited<ReturnType<typeof readPending>>["rows"][number];
 
 function claim({ name, group, onChange }: Props, { id, consumer, idleMs }: Entry) {
-  // An entry that was delivered again since has been idle for less time, and stays with its consumer.
+  // Moves a pending entry to another consumer. If it was redelivered meanwhile, its idle time is too short and XCLAIM leaves it.
   async function move(to: string) {
     const claimed = list(await call("XCLAIM", name, group, to, idleMs, id, "JUSTID"));
     onChange();

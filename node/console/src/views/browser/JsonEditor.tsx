@@ -1,4 +1,4 @@
-// A JSON document, or the value at one of its paths. It stays text all the way, so that numbers keep their digits.
+// Edits a JSON document, or the value at one of its paths. The JSON is kept as text throughout, so that numbers keep all their digits.
 import { useState } from "react";
 import { call } from "../../lib/api";
 import type { Bytes } from "../../lib/bytes";

@@ -31,7 +31,7 @@ async function describe(name: Bytes) {
 export function KeyPanel({ name, onEdit, onGone }: Props & { onGone: () => void }) {
   const [refreshes, setRefreshes] = useState(0);
   const query = useQuery(() => describe(name), [name, refreshes]);
-  // Polled apart from the editor, so that a failed poll does not throw away what is being typed.
+  // Poll the metadata separately from the editor, so that a failed poll does not discard what is being typed.
   const now = useQuery(() => describe(name), [name], 1000);
   if (!query.data) return <Loaded query={query}>{() => null}</Loaded>;
   const { type } = query.data;

@@ -1,4 +1,4 @@
-// Only the rows in view are in the page, and only their types, sizes and TTLs are asked for.
+// A virtualized key tree: only the visible rows are rendered, and only their types, sizes and TTLs are fetched.
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { type KeyboardEvent, useEffect, useMemo, useRef, useState } from "react";
 import { display, fromRaw } from "../../lib/bytes";
@@ -11,7 +11,7 @@ import { describeKeys, type KeyMeta, ttlTone, TypeBadge } from "./types";
 
 interface Props {
   keys?: string[];
-  /** How many keys each of these stands for, while the scan is not complete. */
+  /** While the scan is incomplete: the estimated number of keys in the database for each key found so far. */
   scale: number;
   current?: string;
   edits: number;
@@ -22,7 +22,7 @@ interface Props {
 const ROW_HEIGHT = 30;
 const STEPS: Record<string, number> = { ArrowDown: 1, ArrowUp: -1, PageDown: 20, PageUp: -20, End: Infinity, Home: -Infinity };
 
-/** Asks once scrolling rests. If that fails the rows show only names. */
+/** Fetches the metadata of the rows once scrolling stops. If that fails, the rows show only names. */
 function useMeta(rows: Row[], edits: number) {
   const [meta, setMeta] = useState(new Map<string, KeyMeta | undefined>());
   const wanted = JSON.stringify(rows.filter((row) => !row.folder).map((row) => row.name));

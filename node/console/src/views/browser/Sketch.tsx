@@ -1,4 +1,4 @@
-// Filters and sketches: what they tell of themselves, and the questions and changes that each takes.
+// Shows a filter or sketch: its info, and the queries and updates that its type supports.
 import { useState } from "react";
 import { call } from "../../lib/api";
 import { type Bytes, display } from "../../lib/bytes";
@@ -11,9 +11,9 @@ import { edit } from "./edit";
 import { readValues, ValueInput } from "./ValueInput";
 
 interface Kind {
-  /** The first word of its commands. */
+  /** The prefix of the type's commands, such as BF. */
   family: string;
-  /** What makes an empty one. Filters come into being with their first item. */
+  /** The command that creates an empty key. Filters need none, because adding the first item creates them. */
   create?: Command;
   noun: string;
   add: (key: Bytes, item: Bytes) => Command;

@@ -12,7 +12,7 @@ const ENCODINGS = {
 };
 type Encoding = keyof typeof ENCODINGS;
 
-/** The bytes in the inputs with these labels. */
+/** Returns the bytes that were entered in the inputs with these labels. */
 export function readValues(value: (name: string) => string, labels: string[]): Item {
   const [first = "", second = ""] = labels.map((label) => ENCODINGS[value(`${label} encoding`) as Encoding].read(value(label)));
   return [first, second];

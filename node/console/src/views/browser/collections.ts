@@ -18,25 +18,25 @@ export interface Page {
 export interface Collection {
   noun: string;
   lengthCommand: string;
-  /** The field of that command's reply that has the length, if the reply is a map. */
+  /** If lengthCommand replies with a map: the field that holds the length. */
   lengthField?: string;
   columns: string[];
-  /** A further column that says what the items of a page mean. */
+  /** Returns an extra column that interprets the items of a page. */
   note?: (items: Item[]) => { title: string; cells: (string | undefined)[] } | undefined;
   /** Whether `read` takes a pattern. */
   searchable?: boolean;
-  /** The names of its usual order and of the reverse, if `read` has both. */
+  /** The labels of the normal and the reverse order, if `read` supports both. */
   orders?: [string, string];
   read: (key: Bytes, cursor: Bytes | undefined, pattern: string, isReversed: boolean) => Promise<Page>;
-  /** Tells in Lua whether the item is still as it was read: see edit.ts. */
+  /** A Lua expression that is true if the item is unchanged since it was read; see edit.ts. */
   unchanged: string;
-  /** What a new item is asked for. */
+  /** The labels of the inputs for a new item. */
   inputs: string[];
-  /** A reply of 0 says that the item was there. */
+  /** Builds the command that adds an item. A reply of 0 means that the item already existed. */
   add: (key: Bytes, values: Item) => Command;
-  /** Tells in Lua whether there is no such item yet, if `add` would replace one. */
+  /** A Lua expression that is true if the item does not exist yet. Needed only if `add` would overwrite it. */
   absent?: string;
-  /** Replaces the last column. */
+  /** Builds the commands that replace the value in an item's last column. */
   update?: (key: Bytes, item: Item, value: Bytes) => Command[];
   remove: (key: Bytes, item: Item) => Command[];
 }
@@ -45,7 +45,7 @@ const PAGE = 100;
 const EMPTY_SCANS_MAX = 50;
 
 const reading = (command: string) => `redis.call('${command}', KEYS[1], ARGV[1])`;
-/** A number may be written in more than one way. */
+/** A Lua test that compares numerically too, because one number can be written in several ways. */
 const isSameNumber = (read: string) => `(function(now) return now == ARGV[2] or (tonumber(now) or 0/0) == tonumber(ARGV[2]) end)(${read})`;
 const SAMPLE = "(redis.call('TS.RANGE', KEYS[1], ARGV[1], ARGV[1])[1] or {0, {}})[2]";
 
@@ -61,7 +61,7 @@ async function scanItems(command: string, key: Bytes, cursor: Bytes = "0", patte
   }
 }
 
-/** Ranges are read with one item more than a page: where that one is, the next page begins. */
+/** Ranges are read with one item more than a page. That extra item gives the cursor of the next page. */
 function rangePage(items: Item[], cursorOf: (first: Item) => Bytes = ([name]) => name): Page {
   const extra = items[PAGE];
   return { items: items.slice(0, PAGE), next: extra && cursorOf(extra) };
@@ -96,7 +96,7 @@ export const COLLECTIONS: Record<string, Collection> = {
     unchanged: `${reading("LINDEX")} == ARGV[2]`,
     add: (key, [element]) => ["RPUSH", key, element],
     update: (key, [index], value) => [["LSET", key, index, value]],
-    // No command removes by index, so the element first becomes one that no other equals.
+    // No command removes by index, so overwrite the element with a unique value and then remove that value.
     remove(key, [index]) {
       const unique = `removed-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
       return [
@@ -114,7 +114,7 @@ export const COLLECTIONS: Record<string, Collection> = {
     read: (key, cursor, pattern) => scanItems("SSCAN", key, cursor, pattern),
     unchanged: `${reading("SISMEMBER")} == 1`,
     add: (key, [member]) => ["SADD", key, member],
-    // Adds first: a set that is empty for a moment loses its TTL.
+    // Add the new member first: if the set became empty even briefly, it would lose its TTL.
     update: (key, [member], value) =>
       toRaw(member) === toRaw(value)
         ? []
@@ -129,7 +129,7 @@ export const COLLECTIONS: Record<string, Collection> = {
     lengthCommand: "ZCARD",
     columns: ["Member", "Score"],
     inputs: ["Member", "Score"],
-    // Nothing marks a set that GEOADD has made, but other scores are seldom whole numbers of this size.
+    // Nothing marks a sorted set that GEOADD has made, so guess from the scores: others are seldom integers this large.
     note: (items) =>
       items.every(([, score]) => Number(score) > 2 ** 44 && placeOf(Number(score)))
         ? { title: "As a place (longitude, latitude)", cells: items.map(([, score]) => placeOf(Number(score))) }

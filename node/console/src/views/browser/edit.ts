@@ -1,11 +1,14 @@
-// Changes a key only if it is still there, and still has what the user saw. Otherwise an edit would bring an expired key back for
-// ever, or overwrite what somebody else has written.
+// Changes a key only if it still exists and still holds what the user saw. Otherwise an edit could recreate an expired key without a TTL,
+// or overwrite another client's write.
 import { call } from "../../lib/api";
 import type { Bytes } from "../../lib/bytes";
 import type { Command } from "../../lib/commandLine";
 import { has } from "../../lib/reply";
 
-/** `test` is an expression of Lua, which may use KEYS[1], and `seen` as ARGV[1] and ARGV[2]. `otherwise` says what its failure means. */
+/**
+ * A precondition of an edit. `test` is a Lua expression that may use KEYS[1], and the `seen` values as ARGV[1] and ARGV[2]. `otherwise` is
+ * the error message if it fails.
+ */
 export interface Expectation {
   otherwise: string;
   test: string;
@@ -27,7 +30,7 @@ return reply`;
 
 const ANYTHING: Expectation = { otherwise: "", test: "true", seen: ["", ""] };
 
-/** Runs the commands as one step, and returns the last reply. The second word of each is the key. */
+/** Runs the commands atomically, and returns the last reply. The second word of each command must be the key. */
 export async function edit(key: Bytes, commands: Command[], expected = ANYTHING) {
   const words = commands.flatMap(([name = "", , ...rest]) => [rest.length, name, ...rest]);
   const reply = await call("EVAL", script(expected.test), 1, key, ...expected.seen, ...words);

@@ -11,7 +11,7 @@ export interface JsonNode {
 
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]/g;
 
-/** It is undefined for what is neither an object nor an array. */
+/** Returns the children of an object or array, or undefined for any other value. */
 export function childrenOf({ path, text }: JsonNode): JsonNode[] | undefined {
   if (!/^[[{]/.test(text)) return undefined;
   const children: JsonNode[] = [];

@@ -17,7 +17,7 @@ import { readValues, ValueInput } from "./ValueInput";
 
 const TAKEN = "A key of this name exists already.";
 
-/** Reads "90", "15 min" or "none", and returns what makes the command for a key. */
+/** Parses "90", "15 min" or "none", and returns a function that builds the matching command for a key. */
 export function expiryCommand(typed: string): (key: Bytes) => Command {
   const text = typed.trim().toLowerCase();
   if (["", "none", "never", "-1"].includes(text)) return (key) => ["PERSIST", key];
@@ -44,7 +44,9 @@ export function ExpiryForm({ name, ttl, onDone }: { name: Bytes; ttl: number; on
 
 const DELETE_IF_UNCHANGED = "if redis.call('DUMP', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('UNLINK', KEYS[1])";
 
-/** RENAME works within one slot of a cluster. Between slots the value is copied, and the old key goes only if it is unchanged. */
+/**
+ * In a cluster, RENAME works only within one slot. Between slots the value is copied, and the old key is deleted only if it is unchanged.
+ */
 async function renameKey(name: Bytes, to: Bytes) {
   const renamed = await call("RENAMENX", name, to).catch((error) =>
     messageOf(error).startsWith("CROSSSLOT") ? null : Promise.reject(error),

@@ -16,7 +16,9 @@ export const parseId = (id: string) => ({ isFolder: id.startsWith("f"), name: id
 
 const { compare } = new Intl.Collator("en", { numeric: true });
 
-/** `toggled` holds the user's choices. Without one, a folder is open if it is alone or holds the current key. */
+/**
+ * `toggled` holds the folders that the user has opened or closed. Any other folder is open if it has no siblings or holds the current key.
+ */
 export function flatten(root: Folder, toggled: ReadonlyMap<string, boolean>, current = ""): Row[] {
   const rows: Row[] = [];
   function visit(parent: Folder, depth: number) {

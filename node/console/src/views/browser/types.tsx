@@ -9,7 +9,7 @@ import { SKETCHES } from "./Sketch";
 export const JSON_TYPE = "ReJSON-RL";
 export const TYPES = ["string", ...Object.keys(COLLECTIONS), JSON_TYPE, ...Object.keys(SKETCHES)];
 
-/** TYPE answers with the names that Redis's modules have. People know these. */
+/** TYPE replies with the internal names of Redis's modules. This maps them to the names that users know. */
 const NAMES: Record<string, string> = {
   [JSON_TYPE]: "json",
   "TSDB-TYPE": "series",

@@ -22,13 +22,13 @@ async function withExpiry(keys: Bytes[], expiry: string): Promise<Bytes[]> {
   return keys.filter((_, i) => (expiry === "Expiring" ? num(ttls[i]) >= 0 : ttls[i] === -1));
 }
 
-/** A full name is found at once, however far the scan has come. */
+/** Looks up the pattern as an exact key name, so that the key is found at once without waiting for the scan. */
 async function lookUp({ match, type }: KeyFilter): Promise<Bytes[]> {
   const [found] = match ? await batch([["TYPE", match]]) : [];
   return has(found, "status") && text(found) !== "none" && (!type || type === text(found)) ? [match] : [];
 }
 
-/** The raw names of matching keys. Each reload scans on from where the last one stopped; a new `version` starts over. */
+/** Returns the raw names of matching keys. Each reload continues the scan where the last one stopped; a new `version` restarts it. */
 export function useKeyScan(filter: KeyFilter, version: number) {
   const id = JSON.stringify([filter, version]);
   const start = () => ({ id, cursor: "0", visited: 0, keys: new Set<string>() });
@@ -53,7 +53,7 @@ export function useKeyScan(filter: KeyFilter, version: number) {
       } while (at.cursor !== "0" && at.visited < stop && at.keys.size < enough);
       setVisited(at.visited);
       const complete = at.cursor === "0";
-      // SCAN goes by the hashes of keys, so what it has seen is a fair sample. Under a filter its size is known only roughly.
+      // SCAN runs in hash order, so the keys seen so far are a fair sample. With a filter, the sample's size is known only roughly.
       const seen = filter.match || filter.type || filter.expiry ? at.visited : at.keys.size;
       const total = complete ? 0 : num((await batch([["DBSIZE"]]))[0]);
       return { keys: [...at.keys], complete, scale: Math.max(1, total / seen || 1) };

@@ -13,7 +13,7 @@ type Slot = { node: Member; fields: Record<string, Reply> };
 
 const isShared = ({ fields }: Slot) => fields.scope === "cluster";
 
-/** Every member lists the slots of the cluster and of its group, so the first that names one stands for it. */
+/** Merges the CDC slots of all members. Cluster and group slots are listed by several members, so the first listing of each is used. */
 function slotsOf({ answers }: FromNodes<Reply[]>): Slot[] {
   const all = answers.flatMap(({ node, value }) => list(value[0]).map((slot) => ({ node, fields: record(slot) })));
   const owner = (slot: Slot) => (isShared(slot) ? "" : slot.fields.scope === "group" ? (slot.node.primary ?? slot.node.id) : slot.node.id);

@@ -1,4 +1,4 @@
-// The latest changes of the chosen database, from the WAL of every primary. Reading them moves no slot.
+// The latest changes of the chosen database, from the WAL of every primary. Reading them does not advance any CDC slot.
 import { useRef, useState } from "react";
 import { database } from "../../lib/api";
 import type { Bytes } from "../../lib/bytes";
@@ -41,7 +41,7 @@ const COLUMNS: Column<Change>[] = [
   ["", (change) => <LinkButton onClick={() => showJson(change)}>JSON</LinkButton>, "right"],
 ];
 
-/** `restart` goes to the end of the stream. That costs the node a pass over its log, so only the user asks for it. */
+/** `restart` skips to the end of the stream. That makes the node scan its WAL, so it happens only when the user asks. */
 function useLatestChanges(prefix: string, paused: boolean) {
   const [round, setRound] = useState(0);
   const start = {

@@ -68,7 +68,7 @@ function useExpanded(name: string, result: GraphResult | undefined, ids: string[
 
 export function Explorer({ name }: { name: string }) {
   const [mode, setMode] = useState("Read only");
-  // `mayWrite` holds for one run: moving the slider or switching the mode never repeats a write.
+  // `mayWrite` applies to one run only, so that moving the slider or switching the mode never repeats a write.
   const [run, setRun] = useState({ query: sampleQuery(), mayWrite: false, validAt: undefined as number | undefined, runs: 0 });
   const [expanded, setExpanded] = useState<string[]>([]);
   const result = useKept(useQuery(() => runCypher(name, [run.query], run), [run.runs]));

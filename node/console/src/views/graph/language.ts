@@ -35,7 +35,7 @@ function openBracket(text: string): string | undefined {
   return open.at(-1);
 }
 
-/** What may stand at the end of `typed`. `length` is that of the word which it would replace. */
+/** Returns the completions at the end of `typed`. `length` is the length of the partial word that they replace. */
 export function completeCypher(typed: string, schema: Schema, explicit: boolean): { length: number; options: Completion[] } | undefined {
   const last = cypherTokens(typed).at(-1);
   if (last?.to === typed.length && ["string", "comment"].includes(last.kind)) return undefined;
@@ -49,6 +49,6 @@ export function completeCypher(typed: string, schema: Schema, explicit: boolean)
   if (mark === "." || (bracket === "{" && "{,".includes(mark))) return { length, options: names(schema.properties, "property") };
   if (bracket === "[" && ":|".includes(mark)) return { length, options: names(schema.types, "type") };
   if (bracket !== "{" && mark === ":") return { length, options: names(schema.labels, "label") };
-  // One letter is most often a variable.
+  // Do not complete a single letter unless asked to: it is usually a variable.
   return length > 1 || explicit ? { length, options: [...plain(KEYWORDS), ...plain(FUNCTIONS, "function")] } : undefined;
 }

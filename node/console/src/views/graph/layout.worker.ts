@@ -1,7 +1,7 @@
-// Lays a graph out away from the page's thread, and reports positions while they settle.
+// Computes a graph layout in a web worker, and reports the positions while they settle.
 import { forceLink, forceManyBody, forceSimulation, forceX, forceY, forceZ } from "d3-force-3d";
 
-/** In the units of the simulation. */
+/** A position in the force simulation's units. */
 export type Place = { x?: number; y?: number; z?: number };
 
 export interface LayoutRequest {
@@ -17,7 +17,7 @@ const REPORT_EVERY_MS = 150;
 onmessage = ({ data: { places: nodes, links, dimensions } }: MessageEvent<LayoutRequest>) => {
   const springs = links.filter(({ from, to }) => from !== to).map(({ from, to }) => ({ source: from, target: to }));
   const isFresh = nodes.every(({ x }) => x === undefined);
-  // A new node begins beside a neighbour that is there already, so that the others can stay where they are.
+  // Start a new node next to an already placed neighbour, so that the other nodes need not move.
   springs.forEach(({ source, target }, i) => {
     const [known, added] = nodes[source]?.x === undefined ? [nodes[target], nodes[source]] : [nodes[source], nodes[target]];
     if (known?.x !== undefined && added && added.x === undefined)

@@ -47,8 +47,8 @@ async function measure(limit: number, signal: AbortSignal, onProgress: (keys: nu
 }
 
 /**
- * The largest folders and keys in a folder, and one part for the rest. In a sample a folder stands for `scale` times as much.
- * A single key stands for itself, and those like it that were not measured count with the rest.
+ * Returns the largest folders and keys in a folder, plus one part for the rest. In a sample, a folder's size is multiplied by `scale`. A
+ * single key is not scaled; similar keys that were not sampled count towards the rest.
  */
 function partsOf(folder: Folder, sizes: Map<string, number>, scale: number, enter: (child: Folder) => void): Part[] {
   const scaled = (child: Folder) => (child.count < SCALED_MIN ? child : { size: child.size * scale, count: child.count * scale });

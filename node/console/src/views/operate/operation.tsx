@@ -25,10 +25,10 @@ export interface Intent {
   button: string;
   about: ReactNode;
   request: Record<string, string>;
-  /** The plan, for an action without a dry run. */
+  /** The text to show as the plan, for an action that has no dry run. */
   plan?: string;
   danger?: boolean;
-  /** Inputs whose values join the request. The plan is made when they are filled in. */
+  /** Inputs whose values are added to the request. The plan is fetched once they are filled in. */
   options?: { names: string[]; inputs: ReactNode };
 }
 
@@ -46,7 +46,7 @@ const TONES = { running: "warn", done: "ok", failed: "bad", cancelled: "warn" } 
 const started = new Store(0);
 const printed = ({ output, messages }: Operation) => (output + messages).trim();
 
-/** A list or a dry run. What moonctl has said of a failure is thrown. */
+/** Runs a listing or a dry run. On failure it throws moonctl's error output. */
 export async function ask(body: object): Promise<Answer & { operation: Operation }> {
   const { operation, backup_url } = await request<Answer>("POST", "operation", body);
   if (operation?.state !== "done") throw new Error(operation ? printed(operation) : "");
@@ -58,7 +58,7 @@ export const operate = (intent: Intent) => openDialog(intent.title, <Planner {..
 function Planner({ button, about, request: fixed, plan: given, danger, options }: Intent) {
   const needsPassword = session.get()?.logged_in;
   const asksFirst = !given && (needsPassword || options);
-  // What runs is exactly the request whose plan was shown.
+  // Keep the request, so that the operation that runs is exactly the one whose plan was shown.
   const [body, setBody] = useState<object | undefined>(asksFirst ? undefined : fixed);
   const plan = useQuery(async () => given ?? (body ? printed((await ask({ ...body, dry_run: true })).operation) : ""), [body]);
   async function submit(field: (name: string) => string) {
@@ -98,7 +98,7 @@ function Progress({ line }: { line: string }) {
   );
 }
 
-/** The newest operation of the node that serves the console, whoever started it. */
+/** Shows the latest operation of the node that serves the console, even if another user started it. */
 export function OperationCard({ onEnd }: { onEnd?: () => void }) {
   const [operation, setOperation] = useState<Operation | null>(null);
   const look = async () => setOperation((await request<Answer>("GET", "operation")).operation);

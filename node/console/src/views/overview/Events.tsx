@@ -1,4 +1,4 @@
-// The timeline of events: those of the cluster, and what this node says of itself.
+// The timeline of events: those of the cluster, and those derived from this node's INFO.
 import { call } from "../../lib/api";
 import { rowsOf, useInCluster } from "../../lib/cluster";
 import { clock, duration, timestamp } from "../../lib/format";
@@ -22,13 +22,13 @@ function ownEvents(info: Fields): Mark[] {
   ].filter(({ time }) => time > 0);
 }
 
-/** The latest come first. */
+/** Returns the events, the latest first. */
 export function useEvents() {
   const inCluster = useInCluster();
   const { info } = useStore(live);
   const { data = [], error } = useQuery(async () => (inCluster ? rowsOf(await call("CLUSTER", "EVENTS")) : []), [inCluster], 3000);
   const marks = [...data.map(({ time, event = "" }) => ({ time: Number(time), label: event })).reverse(), ...ownEvents(info)];
-  // The times of INFO are whole seconds, and would make an event jump back and forth.
+  // Sort by two-second intervals. INFO's times are whole seconds, so an exact sort would make an event jump back and forth.
   return { marks: marks.sort((a, b) => Math.floor(b.time / 2000) - Math.floor(a.time / 2000)), error };
 }
 

@@ -14,7 +14,7 @@ function Condition({ node }: { node: Member }) {
   return <Status tone={state === "up" ? "ok" : ["hangs", "disk-failed"].includes(state) ? "bad" : "warn"}>{state}</Status>;
 }
 
-/** The last figures of a silent node are out of date, so it shows none. */
+/** A node that has stopped answering shows no figures, because its last ones are out of date. */
 const figure = (title: string, name: string, format: (value: number) => string): Column<Member> => [
   title,
   (node) => format(node.silent ? NaN : Number(node.vitals[name])),

@@ -17,7 +17,7 @@ import { Welcome } from "./Welcome";
 const RANGES = { "5 min": 300_000, "15 min": 900_000, "1 h": 3_600_000, "6 h": 21_600_000 };
 type Range = keyof typeof RANGES;
 
-/** Per second, between each sample and the one before it. A counter that was reset gives 0. */
+/** Returns a counter's rate per second between each sample and the one before it. A counter that was reset gives 0. */
 function rates(samples: Sample[], counter: keyof Sample): number[] {
   return samples.slice(1).map((sample, i) => {
     const before = samples[i] ?? sample;

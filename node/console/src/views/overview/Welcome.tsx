@@ -20,7 +20,7 @@ const SIZES: Record<string, object> = {
   "50,000 vectors": { vectors: 50_000, nodes: 10_000 },
 };
 
-/** It lives outside of the view, so loading goes on while the user looks at another one. */
+/** This state lives outside the view, so that loading continues while the user looks at another view. */
 const loading = new Store<{ at?: Step; done?: boolean; error?: string } | undefined>(undefined);
 
 export async function runSample(options: object, onStep: (at: Step) => void) {

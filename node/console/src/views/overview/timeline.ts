@@ -18,11 +18,11 @@ function parse(reply: Reply): Sample {
 
 const sum = (samples: Sample[], of: (sample: Sample) => number) => samples.reduce((total, sample) => total + of(sample), 0);
 
-/** Percentiles cannot be added, so a point has the worst of its nodes and intervals. */
+/** Percentiles cannot be added, so each point takes the worst value among its nodes and intervals. */
 function join({ answers }: FromNodes<Sample[]>, rangeMs: number): Point[] {
   const width = Math.ceil(rangeMs / POINTS_MAX / INTERVAL_MS) * INTERVAL_MS;
   const newest = answers.flatMap(({ value }) => value.at(-1)?.time ?? []);
-  // A node may not have closed the newest interval yet. Its share would show as a dip.
+  // Leave out the newest interval if some node has not reported it yet. The missing share would show as a dip.
   const end = Math.max(Math.min(...newest), Math.max(...newest) - INTERVAL_MS);
   const points = new Map<number, Point>();
   for (const { node, value } of answers) {
@@ -53,7 +53,7 @@ export function useTimeline(rangeMs: number, only: string) {
     const from = await askNodes(chosenNodes(only), async (node) => {
       const name = `${rangeMs} ${node.id}`;
       const old = kept.current.get(name) ?? [];
-      // The node's own clock says where the range begins: that of the browser may differ.
+      // Use the node's own clock for the start of the range, because the browser's may differ.
       const now = old.length ? 0 : Number(/server_time_usec:(\d+)/.exec(String((await callOn(node, ["INFO", "server"]))[0]))?.[1]) / 1000;
       const [fresh] = await callOn(node, ["LATENCY", "TIMELINE", old.at(-1)?.time ?? Math.floor(now - rangeMs)]);
       const all = [...old, ...list(fresh).map(parse)].slice(-rangeMs / INTERVAL_MS);

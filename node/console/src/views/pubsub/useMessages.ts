@@ -22,7 +22,7 @@ interface Feed {
   error?: string;
 }
 
-/** While it is paused, messages are counted and dropped. */
+/** While `paused` is set, messages are counted and dropped. */
 export function useMessages(subscription: Command, paused: boolean): Feed {
   const [feed, setFeed] = useState<Feed>({ rows: [], total: 0 });
   const isPaused = useLatest(paused);

@@ -1,4 +1,4 @@
-// One queue, in the view Queues and in the Browser. Looking at messages leases none.
+// Shows one queue, in the Queues view and in the Browser. Viewing messages does not lease them.
 import { callAll } from "../../lib/api";
 import type { Bytes } from "../../lib/bytes";
 import { formatCommand } from "../../lib/commandLine";

@@ -26,7 +26,7 @@ const COLUMNS: Column<Row>[] = [
   ["Oldest", ({ info }) => duration(num(info.length) ? num(info["oldest-age-ms"]) / 1000 : NaN), "right"],
 ];
 
-/** Leaves out queues that are gone or denied, unless that is all of them. */
+/** Leaves out queues that were deleted or are denied to the user, unless that applies to all of them. */
 async function describe(names: Bytes[]): Promise<Row[]> {
   const infos = await batch(names.map((name) => ["MQ", "INFO", name]));
   const rows = names.flatMap((name, i) => (has(infos[i], "error") ? [] : [{ name, info: record(infos[i]) }]));

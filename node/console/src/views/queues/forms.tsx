@@ -6,7 +6,7 @@ import { type Reply, text } from "../../lib/reply";
 import { Field } from "../../ui/basics";
 import { Form } from "../../ui/dialogs";
 
-/** The option of MQ CREATE, the field of MQ INFO, the label. */
+/** Each row has the option of MQ CREATE, the matching field of MQ INFO, and the label. */
 const SETTINGS = [
   ["MAXDELIVERY", "max-delivery", "Deliveries (0: no limit)"],
   ["MAXLEN", "max-length", "Length (0: no limit)"],
@@ -14,7 +14,7 @@ const SETTINGS = [
   ["DEDUPWINDOW", "dedup-window-ms", "Deduplication window in ms"],
 ] as const;
 
-/** Without a name it creates a queue. */
+/** Edits a queue's settings, or creates a queue if `name` is not given. */
 export function SettingsForm({ name, info, onDone }: { name?: Bytes; info?: Record<string, Reply>; onDone: (name: Bytes) => void }) {
   const isNew = name === undefined;
   async function save(value: (name: string) => string) {

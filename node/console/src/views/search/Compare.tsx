@@ -1,4 +1,4 @@
-// Ways to search, side by side. Only a search by the vector has a recall, because only it has an exact answer.
+// Compares search methods side by side. Only a vector search shows a recall, because only it has an exact answer to compare with.
 import { type Bytes, display, toRaw } from "../../lib/bytes";
 import { clip, percent } from "../../lib/format";
 import { useKept, useQuery } from "../../lib/hooks";
@@ -9,7 +9,7 @@ import type { Effort, Hit, Probe, Space } from "./space";
 export interface Way {
   title: string;
   score: "Score" | "Distance";
-  /** It is missing if the query lacks what this way needs. */
+  /** Undefined if the query lacks the input that this search method needs. */
   find?: () => Promise<Hit[]>;
 }
 
@@ -17,7 +17,7 @@ interface Props {
   space: Space;
   probe?: Probe;
   effort: Effort;
-  /** What the ways depend on beside the vector and the effort. */
+  /** What the search methods depend on, apart from the vector and the effort. */
   inputs: unknown[];
   ways: Way[];
   onLike: (key: Bytes) => void;
@@ -48,7 +48,7 @@ interface ColumnProps extends Pick<Props, "inputs" | "onLike"> {
 function Column({ way: { title, score, find }, exact = [], inputs, span, areKeys, onLike }: ColumnProps) {
   const query = useKept(useQuery(async () => find?.() ?? null, [...inputs, !find]));
   const wanted = new Set(exact.map(({ key }) => toRaw(key)));
-  // A document as near as the last exact one is as good as that one.
+  // Ties count as correct: a document as near as the last exact result is an equally good answer.
   const isByVector = score === "Distance";
   const isTrue = (hit: Hit) => isByVector && (wanted.has(toRaw(hit.key)) || hit.score <= (exact.at(-1)?.score ?? -Infinity) + TIE);
   const recall = exact.length && !query.loading ? (query.data?.filter(isTrue).length ?? NaN) / exact.length : NaN;

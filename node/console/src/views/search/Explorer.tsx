@@ -77,7 +77,7 @@ export function SetExplorer({ space }: { space: Space & { first: Bytes } }) {
   );
 }
 
-/** Without a chosen document, the best match of the words lends its vector: the console has no embedding model. */
+/** If no document is chosen, uses the vector of the best text match, because the console has no embedding model. */
 async function findProbe(index: Index, space: Space | undefined, words: string, like: string) {
   const [best] = !space || like || !words ? [] : await findByWords(index, words, 1).catch(() => []);
   if (space && like) return probeOf(space, like);

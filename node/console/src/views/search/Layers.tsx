@@ -40,7 +40,7 @@ function parseTrace(reply: Reply) {
   };
 }
 
-/** A step keeps its angle when the search goes down a layer, and the path turns a little with each hop. */
+/** Positions the steps of a search. A step keeps its angle when the search descends a layer, and the path turns a little with each hop. */
 function placeSteps({ steps, path, top }: Trace) {
   const distances = steps.map(({ distance }) => distance);
   const [least, most] = [Math.min(...distances), Math.max(...distances)];
@@ -102,7 +102,7 @@ function Figures({ trace: { steps, path, linked, m, top } }: { trace: Trace }) {
       rows={Array.from({ length: top + 1 }, (_, i) => top - i)}
       columns={[
         ["Layer", (layer) => String(layer)],
-        // Each layer has one in M of the nodes below it.
+        // Estimate the count: each HNSW layer has 1/M of the nodes of the layer below.
         ["Nodes", (layer) => (layer ? `≈ ${count(Math.max(inLayer(layer).length, linked / m ** layer))}` : count(linked)), "right"],
         ["Visited", (layer) => count(inLayer(layer).filter(({ followed }) => followed).length), "right"],
         ["Hops", (layer) => count(Math.max(0, steps.filter((step, i) => step.layer === layer && path.has(i)).length - 1)), "right"],

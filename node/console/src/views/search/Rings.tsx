@@ -1,4 +1,4 @@
-// The neighbours of a query, each at its true distance from the centre. The map distorts distances; this does not.
+// Draws the neighbours of a query, each at its true distance from the centre. Unlike the UMAP map, this does not distort distances.
 import { type Bytes, display } from "../../lib/bytes";
 import { clip } from "../../lib/format";
 import { color } from "../../lib/theme";
@@ -7,10 +7,10 @@ import type { Hit } from "./space";
 
 interface Props {
   hits: Hit[];
-  /** So many are the result; the others are drawn dimmer. */
+  /** The first k neighbours are the result; the others are drawn dimmer. */
   k: number;
   metric: string;
-  /** The angle at which a neighbour lies on the map, if that is known. */
+  /** The angle of a neighbour on the UMAP map, if that is known. */
   direction: (index: number) => number | undefined;
   onLike: (key: Bytes) => void;
 }
@@ -19,7 +19,7 @@ const [INNER, OUTER] = [34, 142];
 export const GOLDEN_ANGLE = 2.39996;
 const SAME = 1e-4;
 
-/** Up to six round distances that enclose the values. Embeddings lie in a thin shell, so the first ring is not at 0. */
+/** Returns up to six round distances that enclose the values. Embedding distances fall in a narrow band, so the first ring is not at 0. */
 function ringsFor(least: number, most: number): number[] {
   const span = most - least || Math.abs(most) || 1;
   const power = 10 ** Math.floor(Math.log10(span / 4));

@@ -59,7 +59,7 @@ function useUmap(cloud: Cloud | undefined, dimensions: number) {
   return state.of === cloud ? state : {};
 }
 
-/** The index of the point that stands for a vector on the map: its own, or else the nearest of the sample. */
+/** Returns the index of the point that represents a vector on the map: its own point, or else the nearest one in the sample. */
 function standIn(cloud: Cloud, vector: Float32Array): number {
   let [best, least] = [-1, Infinity];
   cloud.vectors.forEach((other, i) => {

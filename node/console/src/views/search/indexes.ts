@@ -1,4 +1,4 @@
-// FT.* as the view needs it.
+// Wrappers for the FT.* commands that the search view uses.
 import { batch, call, checked } from "../../lib/api";
 import { type Bytes, fromArray, toArray, toRaw } from "../../lib/bytes";
 import type { Command } from "../../lib/commandLine";
@@ -12,7 +12,7 @@ export type IndexField = ReturnType<typeof parseField>;
 export type Index = Awaited<ReturnType<typeof describeIndex>>;
 
 export const PAGE = 10;
-/** With so many candidates a search compares all vectors, and its answer is exact. */
+/** With this many candidates a search compares all vectors, so its answer is exact. */
 const EF_EXACT = 65_535;
 
 /** The constant of reciprocal rank fusion, and how much of each ranking is fused. */
@@ -45,7 +45,7 @@ export async function describeIndex(name: string) {
   };
 }
 
-/** From when to when the index can be searched with AS_OF. It is missing if no rule keeps the history of all its keys. */
+/** Returns the time range in which the index can be searched with AS_OF, or undefined if no rule keeps the history of all its keys. */
 export async function historyOf(index: Index) {
   const [rules, time] = await batch([["TEMPORAL.RULES"], ["TIME"]]);
   const horizons = (index.prefixes.length ? index.prefixes : [""]).map((prefix) =>
@@ -69,14 +69,14 @@ const blobOf = (field: IndexField, vector: Float32Array) => fromArray(writeVecto
 
 const isSyntaxError = (error: unknown) => /syntax error/i.test(messageOf(error));
 
-/** What the server has against the syntax of a query, if anything. */
+/** Returns the server's syntax error for a query, or an empty string. */
 export const mistakeIn = (index: Index, query: string) =>
   call("FT.EXPLAIN", index.name, query || "*", "DIALECT", 2).then(
     () => "",
     (error) => (isSyntaxError(error) ? messageOf(error) : ""),
   );
 
-/** Words such as "c++ (cross" are no query, and are then searched as text that a person typed. */
+/** Input such as "c++ (cross" is not a valid query, so it is retried as plain text. */
 const callSearch = (index: Index, query: string, ...options: Command) =>
   call("FT.SEARCH", index.name, query, ...options).catch((error) =>
     isSyntaxError(error) && !query.includes("=>") ? call("FT.SEARCH", index.name, query, ...options, "LENIENT") : Promise.reject(error),

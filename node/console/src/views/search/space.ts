@@ -1,4 +1,4 @@
-// A collection of vectors, as the map, the rings and the layers see it: a field of an index, or a vector set.
+// A collection of vectors for the search views (map, rings and layers): either a field of an index, or a vector set.
 import { call, callAll } from "../../lib/api";
 import { type Bytes, display, fromArray, toArray, toRaw, unescapeBytes } from "../../lib/bytes";
 import type { Command } from "../../lib/commandLine";
@@ -14,7 +14,7 @@ export interface Hit {
 
 export interface Effort {
   k: number;
-  /** Candidates of the HNSW search; 0 is the index's own number. */
+  /** The number of candidates in the HNSW search; 0 uses the index's default. */
   ef: number;
   exact?: boolean;
   asOf?: number;
@@ -37,7 +37,7 @@ export interface Space {
   trace: (vector: Float32Array, ef: number) => Promise<Reply[]>;
 }
 
-/** The query vector. `name` says where it came from. */
+/** The query vector. `name` describes where it came from. */
 export interface Probe {
   name: string;
   vector: Float32Array;
@@ -51,7 +51,7 @@ export async function inBatches(commands: Command[]): Promise<Reply[]> {
   return replies;
 }
 
-/** `like` is a key, escaped as in addresses, or numbers in square brackets. */
+/** Builds the query vector from `like`: either a key, escaped as in URLs, or numbers in square brackets. */
 export async function probeOf(space: Space, like: string): Promise<Probe> {
   const isTyped = like.startsWith("[");
   const key = unescapeBytes(like);
@@ -68,7 +68,7 @@ function attributesOf(reply?: Reply): Record<string, unknown> {
   }
 }
 
-/** VEMB … RAW. Similarity depends only on the direction, so the length is left out. */
+/** Decodes a reply of VEMB … RAW. Similarity depends only on the direction, so the vector's length is ignored. */
 function readStored(reply: Reply, dim: number): Float32Array {
   const [kind, blob] = list(reply);
   const data = toArray(toRaw(bytes(blob)));

@@ -1,20 +1,20 @@
-// Runs UMAP away from the page's thread, and reports positions while they settle.
+// Runs UMAP in a web worker, and reports the positions while they settle.
 import { UMAP } from "umap-js";
 import { distance } from "../../lib/vectors";
 import type { Position } from "../../ui/drawScene";
 
 export interface UmapReport {
-  /** From 0 to 1. */
+  /** The progress, from 0 to 1. */
   done: number;
   positions: Position[];
 }
 
 const REPORT_EVERY_MS = 500;
-/** Few neighbours and strong repulsion keep a point's true nearest near it, which is what the map is read for. */
+/** Few neighbours and strong repulsion keep a point's true nearest neighbours close to it, which is what users look for in the map. */
 const OPTIONS = { nNeighbors: 10, minDist: 0.05, repulsionStrength: 4, nEpochs: 200 };
 const POINTS_MIN = 4;
 
-/** The same data gives the same map. */
+/** A seeded random generator, so that the same data always gives the same map. */
 function seeded(state = 1) {
   return () => (state = (state * 48271) % 2147483647) / 2147483647;
 }
@@ -50,7 +50,7 @@ onmessage = ({ data: { vectors, dimensions } }: MessageEvent<{ vectors: Float32A
     );
   const nNeighbors = Math.min(OPTIONS.nNeighbors, vectors.length - 1);
   const umap = new UMAP({ ...OPTIONS, nNeighbors, nComponents: dimensions, distanceFn: distance, random: seeded() });
-  // The library only indexes its rows, so typed arrays serve, in half the memory.
+  // umap-js only indexes into its rows, so typed arrays work and take half the memory.
   const epochs = umap.initializeFit(vectors as unknown as number[][]);
   for (let epoch = 1, reported = 0; epoch <= epochs; epoch++) {
     umap.step();

@@ -26,7 +26,7 @@ interface Setting {
 const MODES = { live: "", start: "needs a restart", ignored: "no effect", refused: "no effect" };
 const UNITS: Record<string, number> = { k: 1e3, kb: 2 ** 10, m: 1e6, mb: 2 ** 20, g: 1e9, gb: 2 ** 30 };
 
-/** "64mb" as a number of bytes; any other text as it is. */
+/** Converts a size such as "64mb" to a number of bytes, and leaves any other text unchanged. */
 const plain = (value: string) =>
   value.replace(/\b(\d+)([kmg]b?)\b/g, (_, n: string, unit: string) => String(Number(n) * (UNITS[unit] ?? 1)));
 const isChanged = (setting: Setting) => plain(setting.value) !== plain(setting.default);

@@ -7,7 +7,7 @@ import { Card, Field, LinkButton, Loaded, Status } from "../../ui/basics";
 import { confirmCommand, Form, openDialog, toast } from "../../ui/dialogs";
 import { type Column, Table } from "../../ui/Table";
 
-/** `passwords` holds the rules about them: hashes, or nopass. */
+/** `passwords` holds the user's password rules: hashes, or nopass. */
 interface User {
   name: string;
   passwords: string[];

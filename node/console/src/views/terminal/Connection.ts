@@ -1,4 +1,4 @@
-// A tab of the console: one WebSocket and the transcript of what went over it. It outlives the view.
+// A tab of the console: one WebSocket and its transcript. It stays open when the user leaves the view.
 import { openSocket } from "../../lib/api";
 import { type Bytes, toRaw } from "../../lib/bytes";
 import { commandDocs, docOfLine, plainWords } from "../../lib/commandDocs";
@@ -47,7 +47,7 @@ export class Connection {
     const started = performance.now();
     const update = (change: Partial<Entry>) => this.entries.set(this.entries.get().map((e) => (e.id === id ? { ...e, ...change } : e)));
     const start = (words: number) => formatCommand(command.slice(0, words)) + (words < command.length ? " ••••••" : "");
-    // Arguments stay hidden, and out of the history, unless the node says that they are no secrets.
+    // Arguments stay hidden, and out of the history, until the node's command docs show that they are not secrets.
     this.entries.set([...this.entries.get().slice(1 - ENTRIES_MAX), { id, line: start(1) }]);
     void commandDocs()
       .catch(() => [])
@@ -95,7 +95,7 @@ export class Connection {
     return socket;
   }
 
-  /** MONITOR can send thousands of lines a second, so they are drawn ten times a second. */
+  /** MONITOR can send thousands of lines a second, so lines are batched and drawn ten times a second. */
   private addPush(line: string) {
     if (this.arrived.push(line) > 1) return;
     setTimeout(() => this.pushes.set([...this.pushes.get(), ...this.arrived.splice(0)].slice(-PUSHES_MAX)), 100);

@@ -43,7 +43,7 @@ function toJson(reply: Reply): string {
   return JSON.stringify(has(reply, "status") ? reply.status : reply);
 }
 
-/** A row of FT.SEARCH keeps its fields one level down. */
+/** Returns the fields of a row. FT.SEARCH nests them one level down, in extra_attributes. */
 function fieldsOf(row: Reply): Map<string, Reply> {
   const { id, score, extra_attributes } = record(row);
   const fields = extra_attributes ? { id, score, ...record(extra_attributes) } : record(row);
@@ -68,7 +68,7 @@ function toTable(line: string, reply: Reply): { titles: string[]; rows: Reply[][
   return { titles: ["#", "Value"], rows: items.map((item, i) => [i + 1, item]) };
 }
 
-/** Whether it is JSON that gains by being indented. */
+/** Returns true if the text is JSON that indenting would change. */
 function isJson(source: string): boolean {
   try {
     return indentJson(source) !== source;

@@ -36,7 +36,7 @@ function closeTab() {
   active.set(tabs.get().at(-1) ?? active.get());
 }
 
-// A tab keeps its own database, so the choice in the header leads to a tab that is in it.
+// Each tab keeps its own database, so choosing one in the header switches to a tab in that database, or opens one.
 database.subscribe(() => {
   const tab = tabs.get().find(({ db }) => db.get() === database.get());
   if (tab) active.set(tab);
@@ -142,7 +142,7 @@ function Prompt({ tab }: { tab: Connection }) {
     editor.current?.focus();
     return () => editor.current?.destroy();
   }, [run]);
-  // A link only fills the line: it never runs a command.
+  // A command in the URL only fills the input line. It is never run automatically.
   useEffect(() => {
     if (suggested === null || !editor.current) return;
     setText(editor.current, suggested);

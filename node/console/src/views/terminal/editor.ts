@@ -18,7 +18,7 @@ const BEFORE_CYPHER = /(?:^|\n)[ \t]*graph\.(?:query|ro_query|explain|profile)[ 
 const SCANS_MAX = 10;
 const KEYS_MAX = 50;
 
-/** The quoted argument of a GRAPH command has the colours of Cypher. */
+/** The quoted argument of a GRAPH command is highlighted as Cypher. */
 function tokenize(text: string): Token[] {
   return tokensOf(TOKENS, text).flatMap((token) => {
     const line = text.slice(text.lastIndexOf("\n", token.from) + 1, token.from);

@@ -89,7 +89,7 @@ function Usage({ used, quota, format }: { used: number; quota: number; format: (
   );
 }
 
-/** Takes amounts as the table shows them, too: 1,000 and 64 MiB. */
+/** Also accepts amounts as the table shows them, such as 1,000 and 64 MiB. */
 const quotaOptions = (value: (name: string) => string) =>
   Object.keys(QUOTAS).flatMap((name) => [name, value(name).replace(/\s|,(?=\d{3})|i(?=b)/gi, "") || 0]);
 
