@@ -16,11 +16,14 @@
 #define LOOK_MS 1000
 #define SETTLE_MS 100 /* Files that change within this time are still being written. */
 
-/* A version stands for the settings and the state of their files. */
+/* The TLS context of each kind of listener. A version is a hash of the TLS settings and of the
+ * state of their files. */
 static struct {
     struct tls_context *_Atomic context;
     _Atomic uint64_t version;
-    uint64_t refused_version; /* The watcher has logged why it cannot use this one. */
+    /* The last version that the watcher could not load. It logs the reason only once per
+     * version. */
+    uint64_t refused_version;
 } uses[CERTIFICATES_USES];
 static const char *const use_names[] = {[CERTIFICATES_CLIENTS] = "client ports",
                                         [CERTIFICATES_ADMIN] = "admin port",
@@ -71,7 +74,7 @@ static struct tls_context *read_context(enum certificates_use use, const struct 
     return rc == RC_OK ? made : NULL;
 }
 
-/* Takes ownership of `made`. */
+/* Makes `made` the listener's current TLS context, and takes ownership of it. */
 static void install(enum certificates_use use, struct tls_context *made, uint64_t version)
 {
     if (uses[use].context == NULL)
@@ -83,7 +86,7 @@ static void install(enum certificates_use use, struct tls_context *made, uint64_
 
 /* ---- The watcher's thread */
 
-/* Returns false if the node stops. */
+/* Sleeps for `ms` milliseconds. Returns false if the node is stopping. */
 static bool rest(uint64_t ms)
 {
     uint64_t until_ns = clock_mono_ns(&clock_real) + ms * 1000000;
@@ -91,8 +94,8 @@ static bool rest(uint64_t ms)
     return sem_clockwait(&watcher.stop, CLOCK_MONOTONIC, &until) != 0;
 }
 
-/* A certificate that clients would refuse must not replace one that they take. It is tried again at each look, because it may
- * only be early. */
+/* Reloads a listener's certificates. An expired or not yet valid certificate never replaces a valid
+ * one. It is tried again at each poll, because it may become valid. */
 static void reload(enum certificates_use use, const struct tls_opts *t, uint64_t version)
 {
     char why[400];

@@ -1,5 +1,5 @@
-/* node/certificates.h: the TLS contexts of the node's listeners. One thread watches their files and reloads them when they change.
- * Existing connections keep what they have agreed on. */
+/* node/certificates.h: the TLS contexts of the node's listeners. One thread watches their files and
+ * reloads them when they change. Existing connections keep their negotiated TLS sessions. */
 #ifndef MOON_NODE_CERTIFICATES_H
 #define MOON_NODE_CERTIFICATES_H
 
@@ -17,7 +17,7 @@ enum certificates_use {
 MUST_CHECK bool certificates_load(enum certificates_use use, char *why_out, size_t why_bytes);
 /* Returns NULL before the first load, and afterwards the same context for the life of the process. Any thread may call it. */
 struct tls_context *certificates_of(enum certificates_use use);
-/* Ends the watching. The main thread calls it. */
+/* Stops the thread that watches the certificate files. The main thread calls it. */
 void certificates_stop(void);
 
 #endif

@@ -12,7 +12,7 @@ extern struct client_evict_opts {
 
 /* Returns the number of connections closed so far. Any thread may call it. */
 uint64_t client_evicted_count(void);
-/* Call it after the limit has changed. It returns true. */
+/* Applies a changed maxmemory-clients limit. Always returns true. */
 bool client_evict_configure(void);
 
 #endif

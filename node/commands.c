@@ -51,15 +51,17 @@ static inline struct ends ends_of(const uint8_t *name, size_t len)
     return e;
 }
 
-/* The hash table, with linear probing. Each entry holds the ends of the name in lower and in
- * upper case. Clients send one or the other, so a lookup rarely has to read the spec. */
+/* The hash table, with linear probing. Each entry holds the first and last 8 bytes of the name in
+ * lower and in upper case. Clients send one or the other, so a lookup rarely has to read the
+ * spec. */
 static struct place {
     const struct cmd_spec *spec; /* NULL if the entry is free. */
     struct ends lower, upper;
     size_t len; /* 0 if the command was renamed. */
 } places[PLACES];
 
-#define FOLD 0x2020202020202020u /* A letter differs from its capital only in this bit. */
+/* The ASCII case bit of each byte. Or-ing it in makes the hash case-insensitive. */
+#define FOLD 0x2020202020202020u
 
 static inline uint32_t place_of(struct ends e, size_t len)
 {

@@ -194,7 +194,9 @@ void conn__move(struct conn *c, struct worker *to)
     enum rc rc = io_stream_open(to->shard.io, &c->stream, c->stream.fd);
     if (rc != RC_OK) {
         rc = io_stream_open(from->shard.io, &c->stream, c->stream.fd);
-        assert(rc == RC_OK); /* The stream reuses the slot that it has just left. */
+        /* Reopening on the old worker cannot fail: the stream reuses the I/O slot that it has just
+         * freed. */
+        assert(rc == RC_OK);
         return;
     }
     delist(c);
@@ -257,8 +259,8 @@ void conn_close_now(struct conn *c)
         break;
     }
     dispatch_conn_closes(c);
-    /* The ready list or the batch may be in use. Both skip a closing connection, and settle() in
-     * worker.c unlinks it. */
+    /* The worker may be walking its ready list or its batch, so c stays in them. Both walks skip a
+     * closing connection, and settle() in worker.c unlinks it. */
     c->flags = (c->flags & (CONN_READY | CONN_UNIX)) | CONN_CLOSING;
     for (part_conn *const *closed = part_steps.conn_closed; *closed != NULL; closed++)
         (*closed)(c);
@@ -300,9 +302,10 @@ static bool is_blocked(const struct conn *c)
     return c->waits != 0 || (c->flags & CONN_CLOSE_AFTER_REPLY);
 }
 
-/* True if c's socket is still read although c waits. A client in a blocking command may write
- * much before it reads, or plan to unblock itself from another connection. One whose replies
- * exceed the work budget may read them only when it has written its whole pipeline. */
+/* True if c's socket must still be read although its requests wait. A client in a blocking command
+ * may write a lot before it reads, or plan to unblock itself from another connection. A client
+ * whose replies exceed the work budget may read them only after it has written its whole
+ * pipeline. */
 static bool is_read_on(const struct conn *c)
 {
     return unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) && !conn__memory_is_short(c);
@@ -480,7 +483,8 @@ __attribute__((flatten)) static bool parse_requests(struct worker *w, struct con
         q->bad = NULL;
         q->end = at += request.wire_bytes;
         prepare(w, c, &q->rq, &request);
-        /* A command may authenticate, which changes the parser's limits for the next one. */
+        /* Parse only one request at a time for an unauthenticated client. The command may log it
+         * in, which changes the parser's limits for the next request. */
         stops = !known;
         q++;
     }
@@ -576,7 +580,7 @@ static struct pend *push_pend(struct conn *c)
     return p;
 }
 
-/* Queues the bytes written to `held` from `start` on, behind all earlier replies. */
+/* Queues the bytes written to `held` from `start` on, after all earlier replies. */
 __attribute__((noinline)) static void hold_back(struct conn *c, size_t start)
 {
     struct pend *last = &c->pends[(c->pends_head + c->pends_count - 1) & (c->pends_cap - 1)];
@@ -617,8 +621,8 @@ static bool blocks_elsewhere(const struct conn *c)
     return c->part[CONN_PART(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
 }
 
-/* Replies in flight may be older than the push, so it queues behind them. A client in a blocking
- * command gets it at once. */
+/* Replies in flight may be older than the push message, so the message is queued after them. A
+ * client in a blocking command gets the message at once. */
 void conn_push_here(struct conn *c, struct bytes wire)
 {
     if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) return;
@@ -654,8 +658,8 @@ static void append_out(struct conn *c, const uint8_t *data, size_t len)
     conn__dirty(c);
 }
 
-/* Pops the first placeholder, whose reply is already in `out`, and moves the ready replies
- * behind it to `out`. */
+/* Pops the first placeholder, whose reply is already in `out`, and moves the ready replies after it
+ * to `out`. */
 static void leave_head(struct conn *c)
 {
     c->pends_head++;
@@ -780,8 +784,8 @@ static void send_prefix(struct conn *c, size_t len)
     send(c);
 }
 
-/* Moves a large `out` buffer to the queue of chunks. Output in a commit wait stays in `out`,
- * because the commit-wait marks refer to it there. */
+/* Moves a large `out` buffer to the queue of output chunks. Output that waits for the WAL stays in
+ * `out`, because c->marks holds offsets into that buffer. */
 static void set_aside(struct conn *c)
 {
     if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks != NULL) return;
@@ -798,7 +802,8 @@ static void set_aside(struct conn *c)
     buf_init(&c->out, MEM_CONN);
 }
 
-/* Compacts `held`. It would never empty for a pipeline that always has an answer in flight. */
+/* Compacts `held`, the buffer of replies that wait for an earlier one. Under a pipeline that always
+ * has an answer in flight, the buffer would otherwise never empty. */
 static void tidy_held(struct conn *c)
 {
     struct buf held;
@@ -848,8 +853,8 @@ void conn_flush(struct conn *c)
     size_t may = c->marks != NULL ? (size_t)(c->open_end - c->out_begin) : c->out.len;
     if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
     if (unlikely(c->pieces != NULL)) {
-        /* A fast reader's sends finish within the iteration, so the CONN_SENDING case above
-         * never splits its output. */
+        /* Split off a large `out` buffer here too. A fast reader's sends finish within the loop
+         * iteration, so it never reaches the CONN_SENDING case above. */
         set_aside(c);
         take_piece(c);
         send(c);
@@ -878,8 +883,8 @@ static void on_sent(struct io_stream *s, int32_t err)
         dispatch_resend(c);
     else if ((c->waits & WAIT_OUTPUT) && conn_output_bytes(c) < OUT_RESUME_BYTES)
         conn_resume(c, WAIT_OUTPUT);
-    /* Lower the allowance as a backlog drains. Otherwise one iteration could refill all of it
-     * into a single buffer. */
+    /* Lower the output allowance as unsent output drains. Otherwise one loop iteration could use
+     * the whole old allowance and put it all into a single buffer. */
     size_t left = conn_output_bytes(c),
            fits = OUT_PAUSE_BYTES + (left > OUT_PAUSE_BYTES ? left : 0);
     if (fits < c->output_fits) c->output_fits = fits;

@@ -33,14 +33,15 @@ struct pend {
     bool muted; /* CLIENT REPLY OFF or SKIP was in force, so the answer is dropped. */
     /* The reply depends on a WAL that has failed, so OUTCOME_UNKNOWN takes its place. */
     bool failed;
-    /* Assembles the reply of an EXEC that includes connection commands (dispatch/multi.c). */
+    /* Assembles the reply of an EXEC that includes commands that run on the connection, such as
+     * SELECT (dispatch/multi.c). */
     struct join *join;
     /* Requests that other shards sent back without running them (dispatch/answer.c). */
     struct returned *returned;
 };
 
-/* A chunk of output queued behind a slow send. A single buffer would be copied each time it
- * grew. */
+/* A chunk of output that waits for a slow send to finish. Output is chunked because a single buffer
+ * would be copied each time it grew. */
 struct out_piece {
     struct out_piece *next;
     struct buf bytes;
@@ -60,7 +61,8 @@ enum conn_flag {
     CONN_FIN = 1 << 9,     /* During shutdown: all output and the FIN were sent. */
     CONN_MULTI = 1 << 10,  /* Inside MULTI: commands are queued (dispatch/multi.c). */
     CONN_TXN = 1 << 11,    /* Inside TXN BEGIN (txn/txn.c). */
-    /* Requests go through the optional last steps of admission; see conn_review(). */
+    /* Requests go through the optional admission checks, such as those for subscribers, CLIENT
+     * PAUSE and MONITOR; see conn_review(). */
     CONN_INSPECTED = 1 << 12,
     CONN_TLS = 1 << 13, /* The connection uses TLS (secure.h). */
     /* Another node forwards a client's requests over this connection (proxy/). */
@@ -74,34 +76,39 @@ enum conn_flag {
     CONN_OFFLOADS = 1 << 18,
     /* Small output waits for the replies of forwarded requests, to share one send (proxy/). */
     CONN_LINGERS = 1 << 19,
-    /* Its pipeline stops every few requests, so only so many are parsed in its next turn. */
+    /* The connection's pipeline keeps stalling, so at most FEW_REQUESTS requests are parsed in its
+     * next turn. */
     CONN_PARSES_FEW = 1 << 20,
     CONN_SENTINEL_PORT = 1 << 21, /* The client has connected to cluster-sentinel-port. */
-    CONN_ASKS_SENTINEL = 1 << 22, /* It has sent SENTINEL. */
+    CONN_ASKS_SENTINEL = 1 << 22, /* The client has sent a SENTINEL command. */
 };
-/* The reasons for which a connection's requests wait. Its input is not parsed while it has any. */
+/* The reasons for which a connection's requests wait. Input is not parsed while any is set. */
 enum wait_reason {
-    WAIT_TURN = 1 << 0,     /* For the next loop iteration. It ends by itself. */
-    WAIT_ORDER = 1 << 1,    /* For all earlier replies. It ends by itself. */
-    WAIT_MAILBOX = 1 << 2,  /* For space in the mailbox of another shard. */
-    WAIT_LOG = 1 << 3,      /* For the WAL, or the delivery of push messages, to catch up. */
-    WAIT_KEY_LOCK = 1 << 4, /* For the release of a key lock. */
-    WAIT_OUTPUT = 1 << 5,   /* For memory for more output, or for requests that were sent back. */
-    WAIT_BLOCKED = 1 << 6,  /* In a blocking command (dispatch/block.c). */
-    /* For an event of a module, such as the end of CLIENT PAUSE. The client is shown as blocked,
-     * and is closed if it disconnects. */
+    WAIT_TURN = 1 << 0,     /* Waits for the next loop iteration. Needs no conn_resume(). */
+    WAIT_ORDER = 1 << 1,    /* Waits for all earlier replies. Needs no conn_resume(). */
+    WAIT_MAILBOX = 1 << 2,  /* Waits for space in another shard's mailbox. */
+    WAIT_LOG = 1 << 3,      /* Waits for the WAL, or the delivery of push messages, to catch up. */
+    WAIT_KEY_LOCK = 1 << 4, /* Waits for the release of a key lock. */
+    /* Waits for memory for more output, or for requests that another shard sent back without
+     * running them. */
+    WAIT_OUTPUT = 1 << 5,
+    WAIT_BLOCKED = 1 << 6, /* Waits in a blocking command (dispatch/block.c). */
+    /* Waits for an event of a module, such as the end of CLIENT PAUSE. The client is shown as
+     * blocked, and is closed if it disconnects. */
     WAIT_PAUSE = 1 << 7,
-    WAIT_DISK = 1 << 8,  /* For offloaded values to be loaded, or for memory to be freed. */
-    WAIT_SHARD = 1 << 9, /* For a shard that is in a long command (dispatch/hold.c). */
+    WAIT_DISK = 1 << 8,  /* Waits for offloaded values to be loaded, or for memory to be freed. */
+    WAIT_SHARD = 1 << 9, /* Waits for a shard that is running a long command (dispatch/hold.c). */
 };
-/* With these reasons the connection is in its worker's queue (dispatch/backpressure.h). */
+/* A connection that waits for one of these reasons is in its worker's backpressure queue
+ * (dispatch/backpressure.h). */
 #define WAITS_IN_QUEUE (WAIT_MAILBOX | WAIT_LOG | WAIT_KEY_LOCK | WAIT_SHARD)
 #define PENDS_MIXED UINT8_MAX
 
 struct conn {
     struct io_stream stream; /* Must be first: I/O callbacks cast it back to the connection. */
     struct worker *worker;
-    struct io *io;  /* What carries the stream: the worker's I/O, or a link from another node. */
+    /* The I/O backend of `stream`: the worker's own, or a link from another node. */
+    struct io *io;
     uint32_t index; /* Index in worker.conns. */
     uint32_t flags;
     uint32_t waits; /* Bits of enum wait_reason. */
@@ -124,11 +131,13 @@ struct conn {
     /* When output began to wait for other shards' answers, to share one send; otherwise 0. */
     uint64_t lingers_ns;
     uint64_t out_begin;        /* Offset of out.data[0] in the connection's output stream. */
-    struct commit_mark *marks; /* The commit waits of the output, oldest first. */
-    uint64_t open_end;         /* With `marks`: the stream offset of the first output that waits. */
-    int64_t soft_since_ms;     /* When the output exceeded its soft limit; 0 while it is below. */
-    size_t output_fits;        /* How much output may accumulate before memory is checked again. */
-    /* In a workspace, unread output counts toward the work budget. Outside, `tenant` is 0. */
+    struct commit_mark *marks; /* The WAL positions that unsent output waits for, oldest first. */
+    /* If `marks` is set: the stream offset at which the output that waits for the WAL begins. */
+    uint64_t open_end;
+    int64_t soft_since_ms; /* When the output exceeded its soft limit; 0 while it is below. */
+    size_t output_fits;    /* How much output may accumulate before memory is checked again. */
+    /* Unread output of a workspace's client counts toward the work budget. For other clients,
+     * `tenant` is 0. */
     struct work_memory unread;
     bool is_over_budget;
     size_t pushed;           /* Upper bound on the unsent bytes of push messages (push.h). */
@@ -146,17 +155,22 @@ struct conn {
     uint32_t round;
     size_t far_last;     /* Size of the last large answer from another shard. */
     uint64_t *far_bytes; /* Bytes of large answers received, by shard. NULL until the first one. */
-    /* Links of the worker's lists. A ready connection that has had its turn is linked by
-     * `touched_next`. */
+    /* Links of the worker's connection lists. `touched_next` links the ready connections that were
+     * already served in this loop iteration. */
     struct conn *ready_next, *touched_next, *dirty_next, *commit_next, *queue_next;
     uint8_t awaited; /* With WAIT_MAILBOX or WAIT_SHARD: the shard that it waits for. */
-    /* The value of `commands` for the last request that had WAIT_SHARD, and when it first had. */
+    /* The last request that was postponed with WAIT_SHARD, identified by the value of `commands`,
+     * and the time when it was first postponed. */
     uint64_t late_command, late_since_ticks;
     /* Input parsed in this loop iteration, which is capped for fairness. */
     uint32_t iteration_bytes, iteration_commands;
-    bool drained;  /* Every complete request of the input is in the batch. */
-    uint32_t deal; /* worker.deal when the connection was last assigned (dispatch/balance.c). */
-    bool pinned;   /* It never moves, because others address it by worker and index. */
+    bool drained; /* Every complete request of the input is in the batch. */
+    /* The rebalancing round in which the connection was last assigned to a worker
+     * (dispatch/balance.c). */
+    uint32_t deal;
+    /* The connection never moves to another worker, because other code refers to it by worker and
+     * index. */
+    bool pinned;
     /* When the connection was opened and last active, for CLIENT LIST and timeouts. */
     int64_t created_ms, active_ms;
     const struct cmd_spec *last_spec;
@@ -167,7 +181,7 @@ struct conn {
     /* CONN_INSPECTED is set for a temporary reason, so each request checks whether the flag is
      * still needed. */
     bool inspected_for_now;
-    bool in_exec; /* EXEC is running one of its connection commands. */
+    bool in_exec; /* EXEC is running a queued connection command, such as SELECT. */
     uint64_t commands, in_bytes, out_bytes;
     uint64_t monitored; /* The value of `commands` for the last request that MONITOR reported. */
     char peer[64], local[64];
@@ -178,8 +192,8 @@ static inline struct conn *call_conn(const struct call *c)
     return c->conn;
 }
 
-/* ---- Waiting. A request that has to wait holds nothing. It stays in the input, and is parsed
- * and admitted again when the wait is over. */
+/* ---- Postponing requests. A request that has to wait holds no resources. It stays in the input,
+ * and is parsed and admitted again when the wait is over. */
 /* Makes c's later requests wait, until conn_resume() is called with each of those reasons. */
 static inline void conn_wait(struct conn *c, uint32_t reasons)
 {
@@ -189,7 +203,8 @@ static inline void conn_wait(struct conn *c, uint32_t reasons)
 static inline enum admission conn_postpone(struct conn *c, enum wait_reason reason)
 {
     c->waits |= reason | WAIT_TURN;
-    if (!(c->flags & CONN_READY)) c->waits &= ~(uint32_t)WAIT_TURN; /* Its turn is over already. */
+    /* A connection that is not on the ready list has no turn in this iteration to cut short. */
+    if (!(c->flags & CONN_READY)) c->waits &= ~(uint32_t)WAIT_TURN;
     return ADMISSION_WAIT;
 }
 /* True after conn_postpone(), for the rest of the loop iteration. */
@@ -216,7 +231,8 @@ struct conn_traits conn_traits(const struct conn *c);
  * enters a workspace. */
 void conn_review(struct conn *c);
 /* Sets CONN_INSPECTED on all of w's connections. Call it when a module starts to report
- * all_inspected. Each connection clears the flag at its first request after that has ended. */
+ * all_inspected. Each connection clears the flag at its first request after no module reports
+ * all_inspected any more. */
 void conn_inspect_all(struct worker *w);
 
 static inline bool conn_is_peer(const struct conn *c)
@@ -257,14 +273,14 @@ size_t multi_bytes(const struct conn *c);
 size_t conn_memory_bytes(const struct conn *c);
 
 /* Moves the ids of new connections to a random range, so that an id names one client of the whole
- * cluster. They stay below 2^53, which is what JavaScript and Lua can count to. */
+ * cluster. They stay below 2^53, so that JavaScript and Lua numbers hold them exactly. */
 void conn_choose_cluster_ids(void);
 
 /* ---- Functions that worker.c and dispatch/ call */
 /* Creates a connection for a socket. `kind` is 0, CONN_UNIX or CONN_TLS. */
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind);
-/* Creates a connection without a socket, which does not count toward maxclients. `io` carries its
- * stream. */
+/* Creates a connection without a socket, which does not count toward maxclients. `io` is the
+ * backend that transports its bytes. */
 struct conn *conn__open_carried(struct worker *w, struct io *io, const char *peer);
 /* Gives c an established TLS session, which c then owns. Call it right after conn__open() of a
  * plain socket. */

@@ -2,10 +2,10 @@
  * toward the work budget, and a client whose replies exceed it is paused until it reads.
  *
  * Many clients write a whole pipeline before they read, and some never read the replies to their
- * writes. So a client outside a workspace is paused only after a read, and its socket is still
- * read meanwhile (conn.c). All connections together may take a quarter of the process's memory.
- * Beyond that, or beyond a workspace's part of the budget, a client with much unread output is
- * neither served nor read, and is closed after client-write-timeout-ms. */
+ * writes. So a client outside a workspace is paused only after a read, and its socket is still read
+ * meanwhile (conn.c). All connections together may take a quarter of the process's memory. Beyond
+ * that, or beyond a workspace's share of the budget, a client with much unread output is neither
+ * served nor read, and is closed after client-write-timeout-ms. */
 #include "node/conn_memory.h"
 
 #include <stdio.h>
@@ -103,8 +103,9 @@ static bool has_just_read(const struct conn *c)
     return c->last_spec != NULL && (c->last_spec->flags & CMD_READONLY) && !(c->flags & CONN_PEER);
 }
 
-/* A client outside a workspace may never read, and is not closed for that. So its replies stop at
- * a quarter of the budget, which leaves another quarter for cursors. */
+/* Charges c's unread output to the work budget, and returns false if it does not fit. A client
+ * outside a workspace is not closed if it never reads. So its replies may fill the budget only up
+ * to a quarter, which leaves another quarter for cursors. */
 static bool keep_unread(struct conn *c)
 {
     uint64_t others = (uint64_t)memory_budget.held - c->unread.held;
@@ -112,7 +113,8 @@ static bool keep_unread(struct conn *c)
     uint64_t room = quarter > others ? quarter - others : 0;
     if (c->unread.tenant != 0 || conn_output_bytes(c) <= room)
         return work_memory_keep(&c->unread, conn_output_bytes(c));
-    /* Replies from other shards can arrive together. They still count, as far as there is room. */
+    /* The output may overshoot, because replies from other shards can arrive together. Charge as
+     * much of it as fits. */
     if (room > c->unread.held && !work_memory_keep(&c->unread, room)) return false;
     memory_budget.refusals++;
     return false;

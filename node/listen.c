@@ -102,8 +102,9 @@ static void on_accept(struct io_listener *l, int fd)
     reactor_wake(&to->shard.reactor);
 }
 
-/* While a script occupies this thread, new connections stay here. They may want to kill the
- * script, and other workers may be stuck waiting for this shard. */
+/* While a script occupies this thread, new connections are not handed to other workers. Their
+ * clients may want to kill the script, and the other workers may be stuck waiting for this
+ * shard. */
 void listen_take_now(void)
 {
     for (uint32_t i = 0; i < doors_count; i++) {

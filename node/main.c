@@ -216,8 +216,8 @@ static void wait_for_stop(const sigset_t *signals)
             notify_service("STATUS=Saving all keys\nEXTEND_TIMEOUT_USEC=%u", SAVE_PATIENCE_US);
         if (signal_number == SIGHUP) reload();
         if (signal_number != SIGINT && signal_number != SIGTERM) {
-            /* Check even when nothing is logged: an open log file that was rotated and deleted
-             * still uses disk space. */
+            /* Check for log rotation even when nothing is logged: an open log file that was rotated
+             * and deleted still uses disk space. */
             log_follow();
             continue;
         }

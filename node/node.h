@@ -70,7 +70,7 @@ struct node {
     _Atomic uint64_t next_client_id;
     _Atomic uint32_t clients;      /* Connected clients on all workers. */
     _Atomic int32_t blocked;       /* Clients that wait in a blocking command. */
-    _Atomic int32_t blocked_timed; /* Those of them whose wait has a timeout. */
+    _Atomic int32_t blocked_timed; /* Blocked clients whose command has a timeout. */
     atomic_bool cron_paused;       /* Set by DEBUG PAUSE-CRON. */
     struct node_load load;
     /* Connections are spread over the first `active` workers (dispatch/balance.c). */

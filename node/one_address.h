@@ -1,5 +1,6 @@
-/* node/one_address.h: what other modules need so that a cluster looks like one server. node/proxy
- * implements it, and its README.md has the overview. These functions run on the client's worker. */
+/* node/one_address.h: the interface that other modules use in proxy mode, in which a whole cluster
+ * looks like one server at one address. node/proxy implements it, and its README.md has the
+ * overview. These functions run on the client's worker. */
 #ifndef MOON_NODE_ONE_ADDRESS_H
 #define MOON_NODE_ONE_ADDRESS_H
 
@@ -7,41 +8,44 @@
 
 /* Returns true if a search on this node must also query other nodes. */
 bool proxy_searches_other_nodes(const struct worker *w);
-/* Returns true if c takes the cluster for one server, or is the peer of a client that does. */
+/* Returns true if c is a proxy-mode client that sees the cluster as one server, or is the
+ * connection over which another node forwards such a client's requests. */
 static inline bool proxy_is_one_address(const struct conn *c)
 {
     return c->session.access & ACCESS_ONE_ADDRESS;
 }
 /* Returns true if c has asked for proxy mode, by its port or with CLIENT CAPA. */
 bool proxy_is_asked_for(const struct conn *c);
-/* Returns the error for a command that a script may not call at the one address, or NULL. */
+/* Returns the error for a command that a proxy-mode client's script may not call, or NULL. */
 const char *proxy_refuses_call(const struct worker *w, const struct request *rq);
-/* Aborts c's TXN on the node to which it has gone, if it has. */
+/* If c's TXN was forwarded to another node, aborts it there. */
 void proxy_abort_txn(struct conn *c);
 
-/* ---- Commands whose answer has a share on every node (shares.c). */
+/* ---- Commands whose reply is merged from a partial result ("share") of every node (shares.c). */
 
 enum proxy_merge {
-    MERGE_SUM,      /* Integers. */
-    MERGE_COUNTS,   /* Arrays of the same names, each followed by its count. */
-    MERGE_NAMES,    /* Arrays of names, of which each is listed once. */
-    MERGE_DISTINCT, /* The same, but the reply is the number of distinct items. */
-    MERGE_LINES,    /* Texts. */
-    MERGE_SUCCESS,  /* The first reply that is no error. */
-    MERGE_KEYSPACE, /* INFO, whose section Keyspace counts the keys of all groups. */
+    MERGE_SUM, /* Adds up integers. */
+    /* Adds up the counts in arrays of name-count pairs. All nodes list the same names. */
+    MERGE_COUNTS,
+    MERGE_NAMES,    /* Merges arrays of names, and lists each name once. */
+    MERGE_DISTINCT, /* Replies the number of distinct names in the arrays. */
+    MERGE_LINES,    /* Concatenates texts. */
+    MERGE_SUCCESS,  /* Takes the first reply that is not an error. */
+    MERGE_KEYSPACE, /* For INFO: makes the Keyspace section count the keys of all groups. */
 };
-/* Returns true if the reply to that call must include the other nodes. */
+/* Returns true if the reply to this command must include the results of the other nodes. */
 bool proxy_needs_shares(const struct call *c);
-/* The command has written this node's share to its reply, from offset `start` on. If
- * proxy_needs_shares(), this function takes that back, sends `question` to the other nodes and
- * replies all shares merged. A node that does not answer within two seconds has no share. */
+/* Call it after a command has written this node's result to its reply, from offset `start` on. If
+ * proxy_needs_shares(), it removes that result from the reply, sends `question` to the other nodes,
+ * and replies with all results merged. A node that does not answer within two seconds is left
+ * out. */
 void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct bytes question);
 /* Appends a command in RESP. */
 void proxy_write_command(struct buf *out, const struct bytes *argv, uint32_t argc);
 /* Call it after a client has subscribed, or has begun to track prefixes. The reply that begins at
- * `start` then waits until the other nodes know. */
+ * `start` then waits until the other nodes have been notified. */
 void proxy_announce(struct call *c, size_t start);
-/* Returns true if a client of the one address has subscribed on another node. Any thread. */
+/* Returns true if a proxy-mode client has subscribed on another node. Any thread may call it. */
 bool proxy_has_listeners(void);
 
 #endif

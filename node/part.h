@@ -36,28 +36,30 @@ typedef void part_conn(struct conn *c);
 
 /* The outcome of admission, or of one of its steps. */
 enum admission {
-    ADMISSION_RUN,     /* The request goes on. */
+    ADMISSION_RUN,     /* The request proceeds to the next step, or runs. */
     ADMISSION_REFUSED, /* An error was replied, or the connection was closed. */
     ADMISSION_TAKEN,   /* A module answers the request, for example by forwarding it. */
     ADMISSION_WAIT,    /* The request is parsed again later; see conn_postpone(). */
 };
-/* The admission steps of a client's request, in order. Each runs only on the condition given,
- * and exactly one module supplies it. */
+/* The admission steps of a client's request, in order. Each step runs only on the condition in its
+ * comment, and exactly one module supplies it. */
 enum admit_stage {
-    /* Runs with CONN_TXN, and does all admission itself. With ADMISSION_RUN, the request runs as
-     * it would outside a TXN. */
+    /* This step runs for a connection with CONN_TXN, and replaces all other steps. If it returns
+     * ADMISSION_RUN, the request runs as it would outside a TXN. */
     ADMIT_TXN,
     ADMIT_UNKNOWN, /* Runs if the registry has no such command, and may set the request's spec. */
-    ADMIT_ADD_ID,  /* Runs with CMD_NEEDS_ID, before the arity is checked. */
-    ADMIT_ADD_FIELDS, /* Runs with CMD_NEEDS_FIELDS, before the arity is checked. */
-    /* Runs with ACCESS_SCOPED. Later steps see key names with the workspace prefix. */
+    ADMIT_ADD_ID,  /* Runs for commands with CMD_NEEDS_ID, before the arity is checked. */
+    ADMIT_ADD_FIELDS, /* Runs for commands with CMD_NEEDS_FIELDS, before the arity is checked. */
+    /* Runs for a client in a workspace (ACCESS_SCOPED). Later steps see key names with the
+     * workspace prefix. */
     ADMIT_WORKSPACE,
     ADMIT_RIGHTS, /* Runs if the user has ACL restrictions. */
     /* Runs in cluster mode, and calls admit_locally() for a request that this node serves. */
     ADMIT_ROUTE,
-    ADMIT_ROLE,       /* Runs if role_is_limited(). */
-    ADMIT_OFFLOAD,    /* Runs with CONN_OFFLOADS. */
-    ADMIT_SUBSCRIBED, /* This step and those up to ADMIT_MONITOR run with CONN_INSPECTED. */
+    ADMIT_ROLE,    /* Runs if role_is_limited(). */
+    ADMIT_OFFLOAD, /* Runs for connections with CONN_OFFLOADS. */
+    /* This step and those up to ADMIT_MONITOR run for connections with CONN_INSPECTED. */
+    ADMIT_SUBSCRIBED,
     ADMIT_PAUSE,
     ADMIT_PUSHES,
     ADMIT_TRACKING,
@@ -87,14 +89,14 @@ struct worker_part {
     size_t state_bytes;
     /* If set, the per-iteration hooks and conn_closed are never called outside cluster mode. */
     bool cluster_only;
-    /* While this is false, the per-iteration hooks and conn_closed are not called. A change takes
-     * effect with parts_list_steps(). */
+    /* While *only_if is false, the per-iteration hooks and conn_closed are not called. A change
+     * takes effect with parts_list_steps(). */
     const bool *only_if;
-    /* If set, the per-iteration hooks are not called before the first part_use(). */
+    /* If set, the per-iteration hooks are not called until part_use() switches them on. */
     bool on_demand;
 
-    /* The hooks down to `stop` run on the main thread, in this order. If `init` or `bind`
-     * returns false, it has logged the reason and the node does not start. */
+    /* The hooks from `run_tool` to `stop` run on the main thread, in this order. If `init` or
+     * `bind` returns false, it has logged the reason and the node does not start. */
     /* Runs a tool instead of the server and returns the exit status, or -1 if the command line
      * asks for none. */
     int (*run_tool)(struct io *io);
@@ -106,13 +108,13 @@ struct worker_part {
      * requested or if it has set *failed_out. */
     bool (*load)(struct io *io, const sigset_t *signals, bool *failed_out);
     part_step *load_shard;
-    /* Called on SIGTERM or SIGINT. True keeps the node running until the module calls
+    /* Called on SIGTERM or SIGINT. Returning true keeps the node running until the module calls
      * node_stop(). */
     bool (*before_stop)(const sigset_t *signals, const char *signal_name);
     void (*stop)(void); /* Called at shutdown, while the workers still run. */
 
-    /* Called when the shard exists but has no data yet. False means that the reason was logged
-     * and the node does not start. */
+    /* Called when the shard exists but has no data yet. If it returns false, it has logged the
+     * reason and the node does not start. */
     bool (*open)(struct worker *w);
 
     /* Called for each worker, with all shards paused, when cluster mode is switched on at run
@@ -147,7 +149,8 @@ struct worker_part {
     bool (*conn_unblock)(struct conn *c, struct bytes error);
     /* Implements CLIENT KILL TYPE master. Returns false if there is no such link. */
     bool (*kill_primary_link)(void);
-    /* Called when c closes. It takes no more replies, but its memory is still valid. */
+    /* Called when a connection closes. The connection accepts no more replies, but its memory is
+     * still valid. */
     part_conn *conn_closed;
     /* Called before an idle connection moves, if the module has state in c->part. Returns true
      * if that state is valid on any worker or has been freed. Without this hook, such a
@@ -202,8 +205,8 @@ extern const struct worker_part *all_parts[PART_STEPS_MAX]; /* NULL-terminated. 
 #define FOR_PARTS(p, hook)                                                                         \
     for (const struct worker_part *const *at_ = all_parts, *p; (p = *at_) != NULL; at_++)          \
         if (p->hook != NULL)
-/* The frequent hooks, collected from all modules. For a per-iteration hook it is the mask of the
- * modules that have it. conn_closed is NULL-terminated. */
+/* The frequent hooks, collected from all modules. Each per-iteration hook has a bit mask of the
+ * modules that define it. conn_closed is NULL-terminated. */
 extern struct part_steps {
     uint64_t iteration_begin, go_on, iteration_end, replies_sent, pending;
     part_conn *conn_closed[PART_STEPS_MAX];
@@ -211,8 +214,8 @@ extern struct part_steps {
     call_step *admit_call[CALL_STAGES];
 } part_steps;
 extern _Atomic uint64_t parts_in_use; /* Mask of the modules whose per-iteration hooks run. */
-/* Switches a module's per-iteration hooks on, on all workers and for good. Any thread may call it,
- * before it gives those hooks work. */
+/* Switches a module's per-iteration hooks on permanently, on all workers. Any thread may call it,
+ * and must do so before it gives those hooks work. */
 static inline void part_use(enum part_id id)
 {
     if (!(atomic_load(&parts_in_use) >> id & 1)) atomic_fetch_or(&parts_in_use, UINT64_C(1) << id);

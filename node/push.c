@@ -127,7 +127,8 @@ static void take_in(struct worker *w)
         w->pushes_behind = false;
 }
 
-/* Credits a delivered push to its sender, and wakes the sender if that ends its backpressure. */
+/* Subtracts a delivered push message from its sender's undelivered bytes, and wakes the sender if
+ * that ends its backpressure. */
 static void count_off(const struct push *p)
 {
     struct worker *from = node.workers[p->from];

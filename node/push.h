@@ -36,8 +36,8 @@ void worker_notify(struct worker *w, uint32_t to, push_hear *hear, struct bytes 
 /* Like worker_notify(), for a thread that is not a worker. It sends at once, without waiting for
  * any WAL. */
 void worker_post(uint32_t to, push_hear *hear, struct bytes body);
-/* Appends a push to c's output. Call it on c's own thread between two commands: in hear() or in
- * a module's pass hook. */
+/* Appends a push to c's output. Call it on c's own thread between two commands: in hear() or in a
+ * module's per-iteration hook. */
 void conn_push_here(struct conn *c, struct bytes wire);
 
 /* The number of channels and patterns that have subscribers on this node. pubsub/ maintains it. */
@@ -50,9 +50,10 @@ struct push_work {                  /* The push queues of one worker. */
     /* Pushes that may leave, right after this iteration's answers are published. */
     struct push *ready, **ready_tail;
     struct inbox in; /* Incoming pushes from any thread. */
-    /* Pushes taken from `in` before the answers were read, to be delivered after them. */
+    /* Push messages taken from `in` before other workers' answers were read. They are delivered
+     * after those answers. */
     struct inbox_link *arrived;
-    _Atomic size_t ahead; /* Bytes created here and not yet delivered. */
+    _Atomic size_t ahead; /* Bytes of push messages created on this worker and not yet delivered. */
 };
 static inline struct push_work *push_work(const struct worker *w)
 {

@@ -13,7 +13,7 @@
 #include "shard/base/log.h"
 #include "shard/rt/tls.h"
 
-#define PIECE_BYTES (64u << 10)   /* Plaintext encrypted at a time. */
+#define PIECE_BYTES (64u << 10)   /* The most plaintext that is encrypted in one step. */
 #define STEPS_US_MAX 1000u        /* Time for handshakes in one loop iteration. */
 #define SESSION_BYTES (24u << 10) /* Approximate memory that OpenSSL uses per connection. */
 #define KEEP_BYTES 512u
@@ -27,7 +27,7 @@ struct secure { /* TLS state of one connection. */
     struct buf early; /* Received bytes that wait for the next handshake step. */
     uint32_t heard;   /* Bytes received during the handshake. */
     bool ready, over, waits;
-    bool ended;                   /* EOF follows the bytes in `early`. */
+    bool ended;                   /* The socket reached EOF after the bytes in `early`. */
     struct secure *next_step;     /* Links the connections that have bytes in `early`. */
     struct secure *older, *newer; /* Links the connections that are still in the handshake. */
 };
@@ -281,7 +281,8 @@ static void receive(struct conn *c, struct secure *s, struct bytes sealed)
     if (!s->ready && tls_ready(s->tls)) {
         s->ready = true;
         leave_waiting(s);
-        /* Requests that arrived with the end of the handshake have not run yet. */
+        /* Log the client in now, before any requests that arrived with the end of the handshake
+         * run. */
         find_user(c, s->tls);
     }
     if (!(c->flags & CONN_SENDING)) (void)seal(c, s);

@@ -16,7 +16,8 @@
 bool secure_load(void);
 /* Gets the time until the certificate expires. Returns false if there is none. */
 bool secure_seconds_left(int64_t *out);
-bool secure_ca_seconds_left(int64_t *out); /* The same for the CA that has signed it. */
+/* Like secure_seconds_left(), for the CA that signed the certificate. */
+bool secure_ca_seconds_left(int64_t *out);
 
 /* ---- Functions that conn.c calls for connections with CONN_TLS */
 

@@ -8,9 +8,11 @@
 
 /* Returns "sentinel", "cluster" or "standalone", for INFO and HELLO. c may be NULL. */
 const char *sentinel_mode_for(const struct conn *c);
-/* Returns false after refusing a command about data. */
+/* For a client of the sentinel port: replies an error to a command that accesses data, and then
+ * returns false. */
 bool sentinel_admits(struct conn *c, const struct request *rq);
 void sentinel_reply_role(struct reply *reply);
-void sentinel_info(const struct conn *c, struct info_writer *w); /* Writes the section Sentinel. */
+/* Writes the Sentinel section of INFO. */
+void sentinel_info(const struct conn *c, struct info_writer *w);
 
 #endif

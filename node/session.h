@@ -11,11 +11,14 @@
 /* Users are identified by number (session.user). A number is reused only after all others have
  * been used. */
 #define ACL_USERS_MAX 65536u
-#define ACL_NOBODY 0u /* A client that has not authenticated. */
+#define ACL_NOBODY 0u /* The user of a client that has not authenticated. */
 #define ACL_DEFAULT 1u
-/* This node on a connection to itself. The original request was already authorized. */
+/* The user of a connection from this node to itself. The original request was already
+ * authorized. */
 #define ACL_NODE 2u
-#define ACL_PEER 3u /* Another node that forwards for a client whose rights it has checked. */
+/* The user of another node that forwards a client's requests, and has already checked that client's
+ * rights. */
+#define ACL_PEER 3u
 
 /* True for each user without restrictions, whose requests skip the ACL check. acl/ writes it. */
 extern bool acl_free[ACL_USERS_MAX];
@@ -24,8 +27,9 @@ static inline bool acl_may_all(uint16_t user)
     return acl_free[user];
 }
 
-/* A bit of session.access beside those of enum exec_access: the client uses the one address, and
- * so takes the cluster for one server. It is set only from ONE_ADDRESS_LEVEL on. */
+/* A bit of session.access, in addition to those of enum exec_access. The client is in proxy mode
+ * and sees the cluster as one server. The bit is set only at feature level ONE_ADDRESS_LEVEL or
+ * higher. */
 #define ACCESS_ONE_ADDRESS 4u
 
 enum reply_mode { REPLY_ON, REPLY_OFF, REPLY_SKIP_NEXT, REPLY_SKIP_THIS };
@@ -37,9 +41,11 @@ struct session {
     bool authenticated; /* The connection has a user. */
     uint8_t access;     /* Bits of enum exec_access. */
     bool no_evict;
-    bool readonly;        /* Set by READONLY: a replica may answer reads. */
-    bool wants_proxy;     /* Set by CLIENT CAPA proxy: serve it as under `cluster-mode proxy`. */
-    bool wants_node;      /* Set by CLIENT CAPA node: serve it as under `cluster-mode redirect`. */
+    bool readonly; /* Set by READONLY: a replica may answer reads. */
+    /* Set by CLIENT CAPA proxy: serve the client as under `cluster-mode proxy`. */
+    bool wants_proxy;
+    /* Set by CLIENT CAPA node: serve the client as under `cluster-mode redirect`. */
+    bool wants_node;
     bool takes_redirects; /* Set by CLIENT CAPA redirect. */
     uint8_t reply_mode;   /* An enum reply_mode. */
     /* Set by CLIENT SETNAME, or NULL. The session owns it (MEM_CONN, strlen + 1 bytes). */

@@ -89,7 +89,8 @@ static uint64_t count_replies(const uint8_t *data, size_t len, size_t sent)
     return count;
 }
 
-/* Counts c's unsent replies. Requests that were sent back have not run, so they do not count. */
+/* Counts c's unsent replies. Requests that another shard sent back have not run, so they are not
+ * counted. */
 static uint64_t unsent_replies(struct conn *c)
 {
     uint64_t count = count_replies(c->sending.data, c->sending.len, sent_bytes(c)) +
@@ -157,16 +158,16 @@ static bool log_refuses(const struct worker *w)
     return s.refusing;
 }
 
-/* Called after shutdown-timeout. Shards that are still waiting would otherwise run later writes
- * without a WAL. */
+/* Makes all shards refuse writes, once shutdown-timeout has passed. Shards that are still waiting
+ * would otherwise run later writes without a WAL. */
 static void refuse_writes(void)
 {
     atomic_store_explicit(&node.shared.refuse_rc, RC_CLOSED, memory_order_relaxed);
     atomic_fetch_add_explicit(&node.shared.refusing, 1, memory_order_relaxed);
 }
 
-/* Gives up on a client that has stopped reading while it has requests that were sent back. Those
- * would run only once it takes more replies. */
+/* Gives up on a client that has stopped reading while it has requests that another shard sent back
+ * unrun. Those requests would run only after the client has read more replies. */
 static void drop_if_returned(struct conn *c, void *ctx)
 {
     if (c->returned_count > 0 && ((c->flags & CONN_SENDING) || (c->waits & WAIT_KEY_LOCK)))
@@ -190,7 +191,8 @@ static void finish_answers(struct worker *w)
     while (!all_have(&node.stop_quiet)) {
         /* A failing WAL may take long to recover, so do not wait for it. */
         if (log_refuses(w)) worker__fail_commit_waits(w);
-        /* Connections are no longer parsed, so these counts stay at 0 once they reach it. */
+        /* No more input is parsed, so the counts of unfinished requests below stay at 0 once they
+         * reach it. */
         if (w->returned > 0 && has_run_out(w, &patience)) drop_returned(w);
         bool alone = w->outstanding == 0 && w->later.len == 0 && !parts_owe(w);
         if (!done && alone && w->returned == 0) {

@@ -158,7 +158,8 @@ void worker_settle_cut(void)
 void worker__log_moved(struct worker *w)
 {
     struct shard *s = &w->shard;
-    /* Shards whose tokens we hold need no wakeup. Their cut is checked when they are returned. */
+    /* Do not wake the shards whose run tokens this thread holds. Their cut is checked when they are
+     * given back. */
     wake_shards(shard_log_moved(s) & ~worker_holds(self));
     if (unlikely(s->awaits_commit) && !journal_makes_wait(s->journal))
         shard_set_awaits_commit(s, false);
@@ -191,8 +192,8 @@ static void look_at_cut(struct worker *w)
     worker_look_at_cut(w);
 }
 
-/* The clocks are reread after this many ticks, so that a TTL set after a slow command does not
- * count from a stale time. A tick is a nanosecond or less. */
+/* The clocks are reread after this many ticks of clock_ticks(), so that a TTL set after a slow
+ * command does not count from a stale time. A tick is a nanosecond or less. */
 #define CLOCK_TICKS_MAX (UINT64_C(1) << 20)
 
 static void clocks_are_read(struct worker *w)
@@ -252,7 +253,8 @@ static void pass(void *ctx)
     begin_iteration(w);
     look_at_cut(w);
     if (shard_has_ready(&w->shard))
-        /* Another thread made keys ready here, or the WAL was full earlier. */
+        /* Serve blocked clients whose keys another thread has made ready, or that could not be
+         * served earlier because the WAL was full. */
         shard_serve_waiters(&w->shard);
     if (unlikely(w->shard.has_woken_engine)) engines_run_remote_wakes(&w->shard);
     PARTS_RUN(iteration_begin, w);
@@ -268,7 +270,8 @@ static void pass(void *ctx)
     /* Connections still on the ready list ran out of time. Their leftover input must be saved
      * too. */
     for (struct conn *c = w->ready_head; c != NULL; c = c->ready_next)
-        /* A connection that was cut short has had its turn, and goes to the back. */
+        /* A connection that already ran some commands in this iteration goes to the back of the
+         * queue. */
         touch(c->iteration_commands > 0 ? &touched : &unreached, c);
     w->ready_head = NULL;
     w->ready_tail = &w->ready_head;
@@ -411,7 +414,8 @@ static void cron(struct timer *t)
 {
     struct worker *w = container_of(t, struct worker, cron);
     int64_t now_ms = reactor_now_ms(&w->shard.reactor);
-    /* On whole seconds a sleeping thread wakes once for all its timers. */
+    /* Fire on a whole second, so that a sleeping thread wakes only once for all its periodic
+     * timers. */
     timer_arm(w->shard.reactor.timers, t,
               (reactor_mono_ms(&w->shard.reactor) + 1500) / 1000 * 1000);
     if (unlikely(atomic_load_explicit(&node.cron_paused, memory_order_relaxed))) return;

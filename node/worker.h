@@ -1,12 +1,12 @@
-/* node/worker.h: a worker is one thread of the node, with its shard, its connections, and
- * mailboxes to and from the other workers.
+/* node/worker.h: a worker is one thread of the node, with its shard, its connections, and mailboxes
+ * to and from the other workers.
  *
- * The thread runs an event loop. A pass is one iteration: it parses requests into a batch, runs
- * or forwards them, writes the WAL and sends the replies.
+ * The thread runs an event loop. Each iteration ("pass" in identifiers) parses requests into a
+ * batch, runs or forwards them, writes the WAL and sends the replies.
  *
- * A worker's state belongs to the thread that holds its run token. That is normally its own
- * thread. Another worker may borrow the token while the thread sleeps (dispatch/borrow.h), or
- * hold it for a multi-shard command (dispatch/hold.h). */
+ * A worker's state belongs to the thread that holds its run token. That is normally its own thread.
+ * Another worker may borrow the token while the thread sleeps (dispatch/borrow.h), or hold it for a
+ * multi-shard command (dispatch/hold.h). */
 #ifndef MOON_NODE_WORKER_H
 #define MOON_NODE_WORKER_H
 
@@ -40,7 +40,7 @@ struct peer {
     uint32_t outstanding; /* Requests sent and not yet answered. */
     /* Bytes of large requests in flight. The peer subtracts each one that it has run. */
     _Atomic size_t block_bytes;
-    bool wake_due; /* We have reduced the peer's block_bytes, so it must be woken. */
+    bool wake_due; /* This worker has reduced the peer's block_bytes, so the peer must be woken. */
     /* Flow control for answers to the peer's connections, by conn.index (dispatch/answer.c). */
     struct flow *flows;
     uint32_t flows_cap;
@@ -50,7 +50,7 @@ struct peer {
 struct for_conn { /* Identifies a connection on any worker. An id of 0 means no connection. */
     uint64_t id;
     uint32_t index;
-    uint16_t home, user; /* The connection's worker and its ACL user. */
+    uint16_t home, user; /* The index of the connection's worker, and the connection's ACL user. */
 };
 
 struct queued { /* One request of a batch. */
@@ -75,7 +75,7 @@ struct queued { /* One request of a batch. */
     };
 };
 
-/* Returns the connection behind a request that another worker sent. */
+/* Returns the client connection for which another worker sent this request. */
 static inline struct for_conn asker_of(const struct queued *q)
 {
     return (struct for_conn){
@@ -87,8 +87,10 @@ struct hold {
     bool on;
     uint64_t shards; /* Mask of the held shards, apart from the worker's own. */
     uint64_t mono_ns;
-    uint64_t until_ticks; /* When a wait for tokens is given up. */
-    uint32_t missed;      /* The last shard whose token was awaited in vain. */
+    /* The clock_ticks() time at which the worker stops waiting for run tokens. */
+    uint64_t until_ticks;
+    /* The last shard whose run token the worker waited for but did not get. */
+    uint32_t missed;
     /* Mask of the workers that want to be woken when this one begins its next loop iteration. */
     _Atomic uint64_t callers;
     /* Statistics, which other threads read with stat_get(). `commands` and `barriers` count
@@ -100,7 +102,7 @@ struct hold {
 
 /* State of the script that a worker is running (dispatch/script.c). */
 struct script_work {
-    /* The script has the node-wide right to roam, that is, to wait for more shards while it
+    /* The script has the node's single "right to roam": it may wait for more shards while it
      * runs. */
     bool has_right;
     bool widened; /* The script began on one shard and has since taken others. */
@@ -116,10 +118,12 @@ struct script_work {
  * (dispatch/backpressure.c). */
 struct wait_queue {
     struct conn *first, **tail;
-    struct conn **front; /* The point after those that made no progress in this iteration. */
-    uint64_t mailboxes;  /* Mask of the shards in whose mailboxes they wait for space. */
-    uint64_t shards;     /* Mask of the shards whose long commands they wait for. */
-    bool log;            /* Some connection waits for the WAL to catch up. */
+    /* The insertion point after the connections that ran no request in this loop iteration. */
+    struct conn **front;
+    /* Mask of the shards whose mailboxes are full and have connections waiting. */
+    uint64_t mailboxes;
+    uint64_t shards; /* Mask of the shards whose long commands connections are waiting for. */
+    bool log;        /* Some connection waits for the WAL to catch up. */
     struct unlock_wait locks;
 };
 
@@ -137,15 +141,16 @@ struct worker {
     };
     /* Mask of the shards whose run tokens we have borrowed (dispatch/borrow.h). */
     uint64_t borrowed;
-    /* Mask of the borrowed or held shards whose threads pause between two commands. The threads
-     * of the others are in the kernel. */
+    /* Mask of the borrowed or held shards whose threads are paused between two commands. The
+     * threads of the other borrowed or held shards are asleep in the kernel. */
     uint64_t paused;
-    uint64_t borrowed_ticks; /* clock_ticks() when we borrowed the first of those shards. */
+    uint64_t borrowed_ticks; /* clock_ticks() when the first of the borrowed shards was taken. */
     uint64_t borrows;        /* Tokens borrowed so far. Other threads read it with stat_get(). */
     bool publish_due;        /* There are answers or pushes that have not been published. */
     bool pushes_behind; /* Undelivered pushes exceed PUSH_AHEAD_BYTES, so writes wait (push.h). */
-    /* Backpressure after a transaction left another shard's WAL lagging: writes wait until
-     * replies up to this position of our own WAL may leave. 0 if no transaction did. */
+    /* Backpressure for a transaction that left another shard's WAL lagging. Writes on this worker
+     * wait until its own WAL is committed up to this position. 0 if there was no such
+     * transaction. */
     uint64_t behind_lsn;
     /* Number of requests of this worker's connections that other shards sent back without
      * running them (dispatch/answer.c). */
@@ -164,19 +169,21 @@ struct worker {
     uint32_t deal;
     struct inbox sockets; /* Sockets that worker 0 has accepted for this worker (listen.c). */
     struct wait_queue queue;
-    struct buf later; /* The functions that worker_later() was given. */
+    struct buf later; /* The functions queued by worker_later(). */
     struct queued *batch;
     uint32_t batch_count;
     uint64_t batch_id;
-    uint8_t shard_of_block[SLOT_COUNT / SLOT_BLOCK]; /* For worker_shard_of(). */
+    /* Maps each block of slots to its shard, for worker_shard_of(). */
+    uint8_t shard_of_block[SLOT_COUNT / SLOT_BLOCK];
     uint64_t read_ticks; /* clock_ticks() when the clocks were last read. */
-    /* After this tick, dispatch_run() rereads the clocks or returns borrowed shards. */
+    /* Once clock_ticks() passes this value, dispatch_run() rereads the clocks or gives back
+     * borrowed shards. */
     uint64_t due_ticks;
-    /* The connection whose request in the batch has begun and not ended. Unlike `running`, it
-     * stays set during a wait. */
+    /* The connection whose request dispatch_run() is processing. Unlike `running`, it stays set
+     * while the worker waits for other shards. */
     const struct conn *in_turn;
-    /* The connection whose request is running. If NULL, `running_for` identifies it, if there is
-     * one. */
+    /* The connection whose request is running. For another worker's connection it is NULL, and
+     * `running_for` identifies the client, if any. */
     const struct conn *running;
     struct for_conn running_for;
     struct arena args;     /* Holds the argv arrays of the batch. */
@@ -194,7 +201,7 @@ struct worker {
         uint64_t commands_per_s, in_per_s, out_per_s;
     } ops;
     uint64_t txids;                  /* Sequence number of the last node_txid(). */
-    bool wal_had_failed;             /* shard.lifted as of the previous loop iteration. */
+    bool wal_had_failed;             /* shard.wal_failed as of the previous loop iteration. */
     bool refuses;                    /* This worker's WAL cannot be written. */
     _Atomic uint64_t replayed_bytes; /* Progress of WAL replay (persistence/load.c). */
     /* Progress of shutdown (stop.c). */
@@ -276,7 +283,8 @@ bool worker_is_held_up(const struct worker *w);
 /* Releases the replies that waited for the cut over the WALs, if the cut has advanced. The
  * caller must hold w's token. */
 void worker_look_at_cut(struct worker *w);
-/* Computes the cut after WALs were written with `tail.defers`. */
+/* Recomputes the cut once, after several WALs were written with `tail.defers` set to postpone
+ * that. */
 void worker_settle_cut(void);
 
 /* Returns an id for a transaction that w coordinates (shard_tx_begin()). It is unique among the
@@ -286,13 +294,12 @@ uint64_t node_txid(struct worker *w);
 /* Turns a connected socket into a connection of w. Call it on w's own thread. */
 void worker_adopt(struct worker *w, int fd, uint32_t kind);
 
-/* Runs a function on every worker for one command, such as CLIENT LIST or CONFIG SET
- * appendfsync.
+/* Runs a function on every worker for one command, such as CLIENT LIST or CONFIG SET appendfsync.
  *
  * `part` runs on each worker's thread and writes any bytes to `out`. Then `join` runs on the
- * connection's worker with those outputs, by worker index, and writes the reply. The command's
- * argv is gone by then, so pass what is needed in `arg`. If the connection has closed, `join`
- * still runs so that it can free `arg`, with c->conn NULL and a muted reply. */
+ * connection's worker with those outputs, by worker index, and writes the reply. The command's argv
+ * is gone by then, so pass what is needed in `arg`. If the connection has closed, `join` still runs
+ * so that it can free `arg`, with c->conn NULL and a muted reply. */
 typedef void everywhere_part(struct worker *w, void *arg, struct buf *out);
 typedef void everywhere_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count);
 everywhere_join everywhere_reply_ok;

@@ -10,7 +10,8 @@
 struct worker_start {
     struct worker *worker;
     pthread_barrier_t *made, *checked;
-    /* The main thread sets *go between the two thread barriers. False ends the worker's thread. */
+    /* The main thread sets *go between the two thread barriers. If it is false, the worker's thread
+     * exits. */
     const bool *go;
     bool ok;
 };

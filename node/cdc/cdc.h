@@ -18,13 +18,13 @@ void cdc_settings_changed(void);
 
 bool cdc_is_subscribed(const struct conn *c);
 void cdc_unsubscribe(struct conn *c);
-/* Makes the reader let go of the WAL, and waits for it. Call it before the WAL directory is
- * closed. */
+/* Makes the CDC reader thread close the WAL files, and waits until it has. Call it before the WAL
+ * directory is closed. */
 void cdc_release_log(void);
 /* Hands the cluster's change stream over during a slot migration. The source calls it while the
- * hash slots are frozen; it blocks until the source's next tick is confirmed. It then queues
- * commands on the link that order the target's changes after that tick. Returns the number of
- * commands (0 without a cluster stream), or -1 on failure. */
+ * hash slots are frozen; it blocks until the source's next tick (a position marker; see ticker.h)
+ * is confirmed. It then queues commands on the link that order the target's changes after that
+ * tick. Returns the number of commands (0 without a cluster stream), or -1 on failure. */
 struct link;
 struct topo_id;
 int32_t cdc_hand_over(struct link *to_target, const struct topo_id *own_group_id);

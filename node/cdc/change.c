@@ -75,7 +75,8 @@ static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uin
     a->first_word.len = 0;
 }
 
-/* Adds a change made of the variadic words followed by `rest`. Word number key_at is the key. */
+/* Adds a change (a command) whose arguments are the variadic ones followed by `rest`. Argument
+ * number key_at is the key. */
 #define ADD(a, key_at, rest, rest_count, ...)                                                      \
     do {                                                                                           \
         const struct bytes words_[] = {__VA_ARGS__};                                               \
@@ -121,7 +122,7 @@ static void add_xcfgset(struct adding *a, const struct bytes *args)
     }
 }
 
-/* Translates XSETID. When an empty stream is logged whole, this effect comes first and must
+/* Translates XSETID. When an empty stream's whole value is logged, this effect comes first and must
  * create the stream, which a client can only do with MKSTREAM. */
 static void add_xsetid(struct adding *a, const struct bytes *args)
 {
@@ -147,8 +148,8 @@ static void add_xgroup(struct adding *a, const struct bytes *args)
         ADD(a, 2, args + 3, a->u.argc > 3, WORD("XGROUP"), args[1], args[0], args[2]);
 }
 
-/* Translates XCLAIM. Entries whose message is deleted need CDC.APPLY, because the XCLAIM command
- * would acknowledge them. */
+/* Translates XCLAIM. A pending entry whose message is deleted needs CDC.APPLY, because the XCLAIM
+ * command would acknowledge it. */
 static void add_xclaim(struct adding *a, const struct bytes *args, uint32_t argc)
 {
     for (uint32_t i = 4; i + 2 < argc; i += 3) {

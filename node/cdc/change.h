@@ -18,22 +18,23 @@ enum change_scope {
     CHANGE_KEY,
     CHANGE_DATABASES, /* FLUSHDB, FLUSHALL or SWAPDB. */
     CHANGE_FUNCTIONS,
-    /* A tick (a position marker; see ticker.h). Its words are the WAL record's arguments. */
+    /* A tick (a position marker; see ticker.h). Its arguments are those of the WAL record. */
     CHANGE_TICK,
-    CHANGE_COPYING, /* The node was copying hash slots from its primary. */
+    /* Marks that the node was copying hash slots from its primary at this point of the WAL. */
+    CHANGE_COPYING,
 };
 struct cdc_change {
-    size_t size; /* Size including the words and padding. */
-    /* `parts` is a bit mask of the logs that take part in the transaction. */
+    size_t size; /* Size including the arguments and padding. */
+    /* `parts` is a bit mask of the shards' WALs that take part in the transaction. */
     uint64_t lsn, txid, parts;
     int64_t ms;
-    uint32_t argc; /* Number of words, including the command name. */
+    uint32_t argc; /* Number of arguments, including the command name. */
     uint16_t log, slot;
     uint8_t db, opcode, scope, key_at;
     bool joined;
     bool is_move; /* The change only moves a key between groups, as part of a slot migration. */
-    /* Each word follows its u32 length. An extra word comes first: the before-image, which may
-     * be empty, or for CHANGE_DATABASES a struct cdc_blocks. */
+    /* The arguments, each preceded by its u32 length. An extra one comes first: the key's previous
+     * value (before-image), which may be empty, or for CHANGE_DATABASES a struct cdc_blocks. */
     uint8_t words[];
 };
 static inline struct cdc_change *cdc_change_at(const struct buf *changes, size_t at)
@@ -53,7 +54,7 @@ uint32_t cdc_checksum(uint8_t type, struct bytes effect);
 
 struct cdc_changes {
     struct buf all;
-    struct buf image; /* The before-image for the next effect. */
+    struct buf image; /* The key's previous value (before-image), for the next effect. */
     uint32_t count;
     uint64_t lsn; /* LSN of the first change. Each later change counts up by one. */
     bool in_move;

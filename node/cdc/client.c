@@ -1,6 +1,6 @@
 /* node/cdc/client.c: connections that wait for a CDC job or have subscribed, on their worker. A
- * subscription is a series of blocking reads, each pushed as one batch, for as long as the
- * client has credit. */
+ * subscription is a series of blocking reads, each pushed as one batch, for as long as the client
+ * has credit, that is, not too many unacknowledged events. */
 #include "node/cdc/client.h"
 
 #include "engines/cdc/images.h"
@@ -33,12 +33,14 @@ struct client {
     const struct cmd_spec *asked_by;
     uint32_t pend;
     const struct cmd_spec *subscribed; /* The command by which the client subscribed, or NULL. */
-    struct cdc_request stream;         /* The subscription's request. Its `limit` is the credit. */
+    /* The subscription's request. Its `limit` is the credit: the most events that may be
+     * unacknowledged. */
+    struct cdc_request stream;
     bool advances; /* The client subscribed to a CDC slot by name, so CDC.ACK advances that slot. */
     struct cdc_job *reading;
     struct timer linger;
     struct buf batches;
-    struct batch unacked; /* Totals over `batches`. */
+    struct batch unacked; /* Sums over all unacknowledged batches in `batches`. */
 };
 
 static struct client *client_of(const struct conn *c)

@@ -14,7 +14,8 @@
 
 #define LIMIT_DEFAULT 256
 #define CREDIT_DEFAULT 4096
-#define STREAM_LEVEL 2u /* The cluster feature level from which CDC slots belong to groups. */
+/* The cluster feature level from which CDC slots belong to groups instead of single nodes. */
+#define STREAM_LEVEL 2u
 #define LIMIT_MAX 10000
 #define DEL_BYTES 64u /* WAL bytes to reserve for a DEL, in addition to its key. */
 #define ERR_CURSOR                                                                                 \
@@ -33,8 +34,9 @@ static const char *parse_name(struct bytes name, struct cdc_request *rq)
     return NULL;
 }
 
-/* Chooses the route for the named CDC slot. A group without hash slots may not know the
- * cluster's CDC slots, so it always uses a coordinator. */
+/* Decides whether this node or a coordinator thread serves a request about the named CDC slot. A
+ * group without hash slots may not know the cluster's CDC slots, so it always uses a
+ * coordinator. */
 static void route_to_slot(struct cdc_request *rq)
 {
     const struct worker *w = worker_self();
@@ -163,8 +165,8 @@ static void run_unsubscribe(struct call *c)
 
 /* ---- CDC.SLOT verb [name [cursor] [CLUSTER]] */
 
-/* Chooses the route for a new CDC slot. It belongs to the group, unless it starts at a node
- * cursor or is created on a replica. */
+/* Decides whether a new CDC slot belongs to this node or to its group. It belongs to the group,
+ * unless it starts at a node cursor or is created on a replica. */
 static const char *route_new_slot(struct cdc_request *rq, bool of_cluster)
 {
     const struct slotmap *map = worker_self()->map;

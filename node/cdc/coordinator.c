@@ -1,9 +1,9 @@
-/* node/cdc/coordinator.c: serves one request for a group's or cluster's change stream, on its
- * own thread. It passes the cursor from group to group; each adds its events and updates its own
+/* node/cdc/coordinator.c: serves one request for a group's or cluster's change stream, on its own
+ * thread. It passes the cursor from group to group; each adds its events and updates its own
  * position.
  *
- * Groups do not wait for each other, except where a hash slot has moved. The target's member
- * then stops until the cursor has passed the move on the source. */
+ * Groups do not wait for each other, except where a hash slot has moved. Reading from the move's
+ * target group then pauses until the cursor has passed the move in the source group. */
 #include "node/cdc/coordinator.h"
 
 #include <stdio.h>
@@ -119,7 +119,7 @@ struct run {
     char error[300];  /* The error from the last member queried. */
     struct buf owned; /* For CREATE: each group's bitmap of hash slots. */
     bool has_more;    /* Some member has more changes than it returned. */
-    bool is_held_up;  /* A group could not be read. */
+    bool is_held_up;  /* Some group could not be read in this round. */
     uint32_t turn;
 };
 
@@ -162,9 +162,9 @@ static bool says(const struct run *r, const char *word, uint64_t *number_out)
            (number_out == NULL || num_parse_u64(text, number_out));
 }
 
-/* Sends CDC.PART to a member. Returns false with the reason in r->error. A pooled connection may
- * be dead, or be fenced since the member refused a request on it (node/proxy/peer.c). The request
- * is then retried on another. */
+/* Sends CDC.PART to a member. Returns false with the reason in r->error. A pooled connection may be
+ * dead, or may refuse all requests because the member refused an earlier one (node/proxy/peer.c).
+ * The request is then retried on another connection. */
 static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t number)
 {
     struct topo_id id = r->map->nodes[member].info.id;
@@ -250,8 +250,8 @@ static uint16_t snapshot_holder(const struct run *r, const struct stream_place *
 
 /* ---- Reading changes from the groups. */
 
-/* Fetches the CDC slot's position. This node's group is asked first, because a slot of that
- * group alone needs no other. */
+/* Fetches the CDC slot's position. This node's group is asked first, because no other group is
+ * needed if the CDC slot is private to this one. */
 static void find_slot(struct run *r)
 {
     struct cdc_request *rq = &r->job->rq;

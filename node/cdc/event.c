@@ -60,8 +60,8 @@ static uint32_t find_ranges(const struct cdc_view *v, const struct cdc_change *c
     return count;
 }
 
-/* Returns true if the change passes the view's filters. Every group has the same functions, so
- * in a cluster's stream only the owner of hash slot 0 reports their changes. */
+/* Returns true if the change passes the consumer's filters. Every group has the same function
+ * libraries, so in a cluster's stream only the owner of hash slot 0 reports their changes. */
 static bool passes(const struct cdc_view *v, const struct cdc_change *c)
 {
     if (c->scope >= CHANGE_TICK || (c->is_move && v->hides_moves)) return false;
@@ -214,7 +214,8 @@ bool cdc_view_lacks_value(const struct cdc_view *view, const struct buf *changes
 {
     for (size_t i = 0; i < changes->len; i += cdc_change_at(changes, i)->size) {
         const struct cdc_change *c = cdc_change_at(changes, i);
-        /* The next change is the DEL of the old key. */
+        /* A RENAME is followed by a change that deletes the old key. If the filter hides that
+         * change, it hides the old key. */
         if (c->opcode == OP_RENAME && c->scope == CHANGE_KEY && passes(view, c) &&
             !passes(view, cdc_change_at(changes, i + c->size)))
             return true;

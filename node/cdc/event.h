@@ -9,7 +9,7 @@
 #define CDC_PREFIX_MAX 1024u
 
 struct cdc_view {
-    int64_t shard, db; /* -1 means all. */
+    int64_t shard, db; /* Filters by shard and by database; -1 means all. */
     bool as_resp;
     uint8_t proto;
     /* The fields below are for the stream of a group or cluster. `owned` is NULL, or a bitmap of
@@ -22,8 +22,8 @@ struct cdc_view {
     uint8_t prefix[CDC_PREFIX_MAX];
 };
 
-/* Returns true if a key outside the view was renamed into it, and the WAL has only the two
- * names, not the value. */
+/* Returns true if a key that the consumer's filters hide was renamed to one that they show, and the
+ * WAL has only the two names, not the value. */
 bool cdc_view_lacks_value(const struct cdc_view *view, const struct buf *changes);
 /* Appends an event for each change of this transaction that passes the view's filters. Returns
  * the number of events. */

@@ -1,10 +1,10 @@
-/* node/cdc/feed.c: merges the node's logs into one sequence of transactions, on the reader
- * thread.
+/* node/cdc/feed.c: merges the WALs of the node's shards into one sequence of transactions, on the
+ * reader thread.
  *
- * Each log is read in its own order. Among the record groups at the heads of the logs, the
- * oldest goes first; a cross-shard transaction waits until all its parts are at the heads. Two
- * transactions on different keys may appear in opposite orders in two logs. They are then
- * returned as one, together with everything between their parts. */
+ * Each WAL is read in its own order. Among the record groups at the heads of the WALs, the oldest
+ * goes first; a cross-shard transaction waits until its records are at the head of each of its
+ * WALs. Two transactions on different keys may appear in opposite orders in two WALs. They are then
+ * returned as one, together with everything between their records. */
 #include "node/cdc/feed.h"
 
 #include "shard/base/log.h"
@@ -17,7 +17,7 @@
     for (uint64_t rest_ = (bits), l; rest_ != 0 && (l = (uint64_t)__builtin_ctzll(rest_), true);   \
          rest_ &= rest_ - 1)
 
-struct source { /* The read state of one log. */
+struct source { /* The read state of one shard's WAL. */
     struct log_follower *follower;
     struct log_decoder *decoder;
     uint64_t end;
@@ -29,7 +29,8 @@ struct source { /* The read state of one log. */
     size_t at, group_end;
     uint64_t txid, parts;
 };
-struct begun { /* A cross-shard transaction whose records were taken from only some of its logs. */
+/* A cross-shard transaction whose records were taken from only some of its WALs so far. */
+struct begun {
     uint64_t txid, missing;
 };
 struct cdc_feed {
@@ -200,7 +201,7 @@ const struct cdc_cursor *cdc_feed_cursor(const struct cdc_feed *f)
     return &f->cursor;
 }
 
-/* ---- Reading the next record group of one log. */
+/* ---- Reading the next record group of one WAL. */
 
 static enum rc decode_frame(struct source *s, uint64_t until)
 {
@@ -218,8 +219,8 @@ static enum rc decode_frame(struct source *s, uint64_t until)
     return rc == RC_AGAIN ? RC_OK : rc;
 }
 
-/* Loads one frame, or more if a record group, or the effect after a before-image, continues in
- * the next. */
+/* Loads one frame. It loads more if a record group continues in the next frame, or if a
+ * before-image's effect is there. */
 static enum rc load(struct source *s, uint64_t until)
 {
     uint64_t lsn;
@@ -253,8 +254,8 @@ static void leave_frame_if_read(struct source *s)
     *c = (struct cdc_changes){.all = c->all, .image = c->image, .lsn = next.lsn};
 }
 
-/* Finds the record group at the head of log `l`. Returns RC_OK if there is one, RC_AGAIN if not
- * yet, and RC_CLOSED if the log has ended. */
+/* Finds the record group at the head of WAL `l`. Returns RC_OK if there is one, RC_AGAIN if not
+ * yet, and RC_CLOSED if that WAL has ended. */
 static enum rc peek(struct cdc_feed *f, uint32_t l)
 {
     struct source *s = &f->sources[l];
@@ -269,7 +270,8 @@ static enum rc peek(struct cdc_feed *f, uint32_t l)
     s->parts = BIT(l);
     do {
         const struct cdc_change *c = cdc_change_at(&s->changes.all, s->group_end);
-        if (c->txid != 0) { /* If the group has several txids, the last one counts. */
+        /* If the record group has several transaction ids, the last one counts. */
+        if (c->txid != 0) {
             s->txid = c->txid;
             s->parts = c->parts;
         }
@@ -290,9 +292,10 @@ static void step(struct source *s)
     s->place.skip++;
 }
 
-/* ---- Taking a transaction's records from each of its logs. */
+/* ---- Taking a transaction's records from each of its WALs. */
 
-/* Takes the changes of the head group. Returns true if it stopped at a CHANGE_DATABASES. */
+/* Takes the changes of the record group at the head of a WAL. Returns true if it stopped at a
+ * CHANGE_DATABASES. */
 static bool take_keys(struct cdc_feed *f, struct source *s)
 {
     for (; s->at < s->group_end && head(s)->scope != CHANGE_DATABASES; step(s)) {
@@ -302,8 +305,8 @@ static bool take_keys(struct cdc_feed *f, struct source *s)
     return s->at < s->group_end;
 }
 
-/* Merges the logs' copies of a change such as FLUSHALL, each of which covers its own hash slots,
- * into one. */
+/* A change such as FLUSHALL is in several WALs, and each copy covers its own hash slots. This
+ * merges the copies into one change. */
 static void take_databases(struct cdc_feed *f, uint64_t logs)
 {
     struct cdc_change *all = head(&f->sources[__builtin_ctzll(logs)]);
@@ -357,8 +360,9 @@ static bool changes_databases(const struct source *s)
     return false;
 }
 
-/* Takes the transaction at the head of log `l`, or the one that it waits for. `heads` is a bit
- * mask of the logs that have a group at their head. Returns false if a part has not arrived yet. */
+/* Takes the transaction at the head of WAL `l`, or the one that it waits for. `heads` is a bit mask
+ * of the WALs that have a record group at their head. Returns false if some of the transaction's
+ * records have not arrived yet. */
 static bool take_from(struct cdc_feed *f, uint32_t l, uint64_t heads)
 {
     for (uint32_t hops = 0; heads & BIT(l); hops++) {
@@ -369,8 +373,8 @@ static bool take_from(struct cdc_feed *f, uint32_t l, uint64_t heads)
             if (f->sources[other].txid == s->txid) here |= BIT(other);
         }
         uint64_t missing = parts & ~here;
-        /* After this many hops the waits form a cycle. Break it, preferably where no FLUSHALL is
-         * split. */
+        /* After as many hops as there are WALs, the transactions wait for each other in a cycle.
+         * Break the cycle, preferably where no FLUSHALL is split. */
         if (missing == 0 || (hops >= f->count && !changes_databases(s)) || hops >= 2 * f->count) {
             note_missing(f, s->txid, missing);
             take_groups(f, here);
@@ -406,7 +410,8 @@ static enum rc advance(struct cdc_feed *f)
     }
     if (take_next(f, heads)) return RC_OK;
     if (f->sources[0].end == UINT64_MAX) return RC_AGAIN;
-    /* Recovery ends a generation at a cut, so a leftover part means corruption. */
+    /* Recovery ends a generation at a cut, so leftover records of an incomplete transaction mean
+     * corruption. */
     return heads == 0 && f->begun.len == 0 ? next_generation(f) : RC_CORRUPT;
 }
 

@@ -1,5 +1,5 @@
-/* node/cdc/feed.h: a feed reads the changes after a cursor, merging the node's logs into whole
- * transactions. It runs on the reader thread. */
+/* node/cdc/feed.h: a feed reads the changes after a cursor, merging the WALs of the node's shards
+ * into whole transactions. It runs on the reader thread. */
 #ifndef MOON_NODE_CDC_FEED_H
 #define MOON_NODE_CDC_FEED_H
 
@@ -9,16 +9,16 @@
 struct cdc_log { /* This node's WAL. */
     struct journal_set *set;
     struct io *io;
-    /* Returns how far a log that is being written may be read. Recovery keeps everything below
-     * that LSN. */
+    /* Returns the LSN up to which a WAL that is still being written may be read. Recovery keeps
+     * everything below that LSN. */
     uint64_t (*visible)(uint32_t log);
 };
 
 /* Returns the start of the stream: the beginning of the checkpoint if `with_snapshot`, otherwise
  * the WAL just after it. */
 void cdc_origin(const struct cdc_log *log, bool with_snapshot, struct cdc_cursor *out);
-/* Computes the WAL bytes after the cursor. Returns false if the cursor is not within the known
- * logs. */
+/* Computes the WAL bytes after the cursor. Returns false if the cursor is not within the known WAL
+ * files. */
 MUST_CHECK bool cdc_lag(const struct cdc_log *log, const struct cdc_cursor *c, uint64_t *bytes_out);
 
 struct cdc_feed;

@@ -18,8 +18,8 @@
 
 struct scan {
     struct cdc_feed *feed; /* NULL if the scan is not in use. */
-    uint64_t from;         /* The last tick that the scan has passed, or 0. */
-    bool has_end;          /* `interval` has been read up to its closing tick. */
+    uint64_t from;         /* The last tick (position marker) that the scan has passed, or 0. */
+    bool has_end;          /* `interval` has been read up to the tick that ends it. */
     bool is_whole;         /* `interval` has all its changes; none was skipped. */
     bool is_copy;
     uint64_t used_ms;
@@ -74,7 +74,8 @@ bool intervals_tick_of(const struct buf *changes, struct cdc_tick *out, uint64_t
     return false;
 }
 
-/* Reads on to the next tick. Returns RC_CLOSED if the budget runs out first. */
+/* Reads the WAL up to the next tick (position marker). Returns RC_CLOSED if the budget runs out
+ * first. */
 static enum rc read_interval(struct scan *s, bool keeps, uint32_t *budget)
 {
     struct interval *v = &s->interval;
@@ -82,7 +83,7 @@ static enum rc read_interval(struct scan *s, bool keeps, uint32_t *budget)
         enum rc rc = *budget == 0 ? RC_CLOSED : cdc_feed_next(s->feed, &changes);
         if (rc != RC_OK) return rc;
         s->has_end = intervals_tick_of(changes, &v->end, s != &base ? v->owned : NULL);
-        /* A tick that shares its transaction with changes is no position. */
+        /* A tick that shares its transaction with changes is not a valid stream position. */
         s->is_copy |= s->has_end && cdc_change_at(changes, 0)->size != changes->len;
         if (s->has_end || changes->len == 0) continue;
         for (size_t i = 0; i < changes->len; i += cdc_change_at(changes, i)->size)
@@ -104,8 +105,8 @@ static bool has_survived(const struct cdc_tick *t)
     return survived;
 }
 
-/* Starts the next interval. A tick that did not survive a failover is not a position, and makes
- * the interval after it unusable. */
+/* Starts the next interval between ticks. A tick that a failover discarded is not a valid stream
+ * position, and makes the interval after it unusable. */
 static void pass_tick(struct scan *s, bool survived)
 {
     if (survived) s->from = s->interval.end.time;
@@ -177,8 +178,8 @@ bool intervals_hold(const struct cdc_log *log, bool *stands_out, uint64_t *lag_b
             return rc == RC_CLOSED;
     }
     close_scan(&base);
-    /* These errors may be temporary, as when no file descriptor is free. So the hold stays, up to
-     * cdc-max-lag. */
+    /* These errors may be temporary, as when no file descriptor is free. So the WAL stays retained,
+     * up to cdc-max-lag. */
     if ((rc == RC_IO || rc == RC_NOMEM) && cdc_slot_cursor(CDC_BASE_SLOT, &at) == NULL &&
         cdc_lag(log, &at, lag_bytes_out) && *lag_bytes_out <= cdc_max_lag_bytes)
         return false;

@@ -6,11 +6,12 @@
 #include "engines/cdc/group.h"
 #include "node/cdc/feed.h"
 
-struct interval { /* The changes between two ticks. */
+struct interval { /* The changes between two ticks (position markers). */
     struct cdc_tick end;
     uint64_t owned[SLOT_COUNT / 64]; /* The group's hash slots at the end of the interval. */
     uint32_t generation;             /* The generation of this node's WAL. */
-    struct buf transactions;         /* Each transaction follows its length, a size_t. */
+    /* The interval's transactions, each preceded by its length as a size_t. */
+    struct buf transactions;
 };
 /* Finds the interval after tick `from`, valid until the next call. RC_AGAIN: it is not complete
  * in the WAL yet. RC_CLOSED: the search used up its slice, so call again. RC_NOTFOUND: this
@@ -19,9 +20,9 @@ MUST_CHECK enum rc intervals_find(const struct cdc_log *log, uint64_t from, stru
 /* Returns true and decodes the tick if these changes hold one. `owned_out` may be NULL. */
 bool intervals_tick_of(const struct buf *changes, struct cdc_tick *out, uint64_t *owned_out);
 
-/* Moves the WAL hold toward the oldest tick that a CDC slot needs. Returns true if it should be
- * called again at once. *stands_out is true once it has reached that tick, and *lag_bytes_out is
- * the amount of WAL held. */
+/* Advances the position from which the WAL is retained toward the oldest tick that a CDC slot
+ * needs. Returns true if it should be called again at once. *stands_out is true once it has reached
+ * that tick, and *lag_bytes_out is the amount of WAL retained. */
 bool intervals_hold(const struct cdc_log *log, bool *stands_out, uint64_t *lag_bytes_out);
 /* Closes the scans that were last used before idle_since_ms. */
 void intervals_close(uint64_t idle_since_ms);

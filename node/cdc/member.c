@@ -10,7 +10,9 @@
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
 
-#define PATIENCE_MS 3000u /* Time limit for waiting for a tick, and for searching for a position. */
+/* Time limit for waiting for a tick (a position marker in the WAL), and for searching for a
+ * position. */
+#define PATIENCE_MS 3000u
 #define SLICE_TRANSACTIONS 16384u
 #define BATCH_BYTES (4u << 20)
 #define ERR_NOT_NOW "TRYAGAIN a group has no serving primary, or its replicas are behind"
@@ -92,8 +94,8 @@ static const char *advance(struct cdc_job *job, struct group_slot *s)
     if (to->tick > cdc_group.last.time) return ERR_CURSOR_TOO_OLD;
     if (to->tick < s->acked || (to->tick == s->acked && s->snapshot_node == 0))
         return NULL; /* The acknowledgement is late or repeated. */
-    /* Save only if real progress was acknowledged. Saving writes a tick, whose acknowledgement
-     * would otherwise cause another save, forever. */
+    /* Save the CDC slot only if real progress was acknowledged. Saving writes a tick (a position
+     * marker), whose acknowledgement would otherwise cause another save, forever. */
     if (s->snapshot_node != 0 || ticker_lag_ms(s->acked) > 0 || s->acked < cdc_group.arrival)
         (void)ticker_note_change(false);
     s->acked = to->tick;
@@ -263,8 +265,8 @@ static bool must_wait(struct stream_cursor *c, const struct cdc_tick *t)
            (source == NULL || source->node != 0 || source->tick < t->after_time);
 }
 
-/* Reads the intervals that end at or before tick `limit`. `whole` means that `limit` covers
- * every write that this request must see. */
+/* Reads the changes up to tick `limit`, in whole intervals between ticks. `whole` means that
+ * `limit` covers every write that this request must see. */
 static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *job, uint64_t limit,
                                     bool whole, uint64_t now_ms)
 {
@@ -319,7 +321,8 @@ static enum progress run_read(const struct cdc_log *log, struct cdc_job *job, ui
     cdc_group_lock();
     uint64_t same = cdc_group_skip_quiet(place->tick);
     cdc_group_unlock();
-    /* A tick that is not confirmed yet may be lost, so it must not get into a cursor. */
+    /* A tick (position marker) that is not confirmed yet may be lost in a failover, so it must not
+     * get into a cursor. */
     if (place->node == 0 && same != place->tick && same > limit && leads && rq->until_tick == 0)
         return wait_or_fail(job, now_ms);
     if (place->node == 0 && same != place->tick && same <= limit) {

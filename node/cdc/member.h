@@ -8,14 +8,15 @@
 
 /* Errors that only the coordinator sees. */
 #define PART_NO_SLOT "NOSLOT"
-/* This member's WAL lacks the interval. The newest confirmed tick follows the word. */
+/* This member's WAL lacks the requested changes. The error code is followed by the newest confirmed
+ * tick. */
 #define PART_HOLE "HOLE"
-/* Another group's changes must be read first. Its number follows the word. */
+/* Another group's changes must be read first. The error code is followed by that group's number. */
 #define PART_WAITS "WAITS"
 
 enum progress cdc_member_run(const struct cdc_log *log, struct cdc_job *job, uint64_t now_ms);
-/* Advances the WAL holds, marks CDC slots that lag too far as broken, and updates the INFO
- * figures. Returns true if it should be called again at once. */
+/* Releases WAL that is no longer needed, marks CDC slots that lag too far as broken, and updates
+ * the INFO figures. Returns true if it should be called again at once. */
 bool cdc_member_upkeep(const struct cdc_log *log);
 /* Appends the group's CDC slots to the reply of CDC.SLOT LIST, and returns their number. */
 uint32_t cdc_member_list(const struct cdc_request *rq, struct reply *r);

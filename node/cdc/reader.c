@@ -1,6 +1,6 @@
 /* node/cdc/reader.c: the reader thread and its jobs. Writes never wake this thread. While a job
- * waits for changes, the thread polls the ends of the logs: often after a recent change, then
- * less often. Writes therefore pay nothing for it, and events come in batches. */
+ * waits for changes, the thread polls the ends of the WALs: often after a recent change, then less
+ * often. Writes therefore pay nothing for it, and events come in batches. */
 #include "node/cdc/reader.h"
 
 #include <time.h>
@@ -35,8 +35,8 @@ static struct {
     bool started;
     struct cdc_job *submitted;
     struct journal_set *_Atomic set;
-    /* With several shards, the cut limits what is visible. A single shard reports its safe LSN
-     * through this listener instead. */
+    /* With several shards, the cut limits what consumers may see. A single shard has no cut, and
+     * reports its safe LSN through this listener instead. */
     struct log_listener listener;
     _Atomic uint64_t safe_lsn;
 } shared = {.lock = PTHREAD_MUTEX_INITIALIZER, .woken = PTHREAD_COND_INITIALIZER};
@@ -55,8 +55,8 @@ static struct {
     bool moves_base; /* cdc_member_upkeep() has more to do. */
 } reader = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-/* ---- Feeds stay open between jobs, because the next job usually starts at the cursor where the
- * last one ended. */
+/* ---- Cached feeds (open WAL readers). They stay open between jobs, because the next job usually
+ * starts at the cursor where the last one ended. */
 
 static void close_feed(struct cdc_feed **feed)
 {
@@ -132,7 +132,8 @@ static enum progress run_at_cursor(struct cdc_job *job)
 {
     struct cdc_request *rq = &job->rq;
     enum rc rc = job->feed != NULL ? RC_OK : cdc_reader_feed(&rq->cursor, &job->feed);
-    /* To start at $, read to the end: only reading finds an end that splits no transaction. */
+    /* To start at $ (the end of the stream), read up to the end: only reading finds an end position
+     * that splits no transaction. */
     bool seeks = rq->start == CDC_FROM_END, hurried = job->hurried || node.stopping;
     if (rc == RC_OK && (seeks || rq->verb == CDC_READ)) rc = read_slice(job, !seeks);
     if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);

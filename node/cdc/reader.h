@@ -15,7 +15,8 @@ enum cdc_verb {
     CDC_SLOT_ADVANCE,
     CDC_SLOT_DROP,
     CDC_SLOT_LIST,
-    CDC_PART_FIND, /* This verb and the next occur only in CDC.PART. */
+    /* CDC_PART_FIND and the verb after it occur only in the internal command CDC.PART. */
+    CDC_PART_FIND,
     CDC_PART_ARRIVAL
 };
 enum cdc_start { CDC_FROM_CURSOR, CDC_FROM_ORIGIN, CDC_FROM_END, CDC_FROM_SLOT };
@@ -23,7 +24,8 @@ enum cdc_start { CDC_FROM_CURSOR, CDC_FROM_ORIGIN, CDC_FROM_END, CDC_FROM_SLOT }
 enum cdc_route {
     CDC_OF_NODE,   /* The request is about this node's own WAL and CDC slots. */
     CDC_OF_STREAM, /* The request is about the stream of a group or cluster (coordinator.h). */
-    CDC_OF_MEMBER  /* A coordinator asks for this node's share of such a stream (member.h). */
+    /* A coordinator asks for this node's share of a group's or cluster's stream (member.h). */
+    CDC_OF_MEMBER
 };
 
 struct cdc_request {

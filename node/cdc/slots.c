@@ -1,5 +1,5 @@
-/* node/cdc/slots.c: this node's CDC slots and the file log/SLOTS, on the reader thread. The WAL
- * is held from the positions last saved, not from those advanced in memory, because a restart
+/* node/cdc/slots.c: this node's CDC slots and the file log/SLOTS, on the reader thread. The WAL is
+ * retained from the positions last saved, not from those advanced in memory, because a restart
  * returns to the saved ones. */
 #include "node/cdc/slots.h"
 
@@ -20,7 +20,8 @@ static struct slot {
     bool broken;
     uint64_t lag_bytes;
     struct cdc_cursor cursor;
-} slots[2 * SLOTS_MAX + 1]; /* Includes the hidden slots. */
+    /* Includes the hidden CDC slots, which retain the WAL for the group's CDC slots. */
+} slots[2 * SLOTS_MAX + 1];
 static uint32_t count;
 static bool unsaved;
 
@@ -36,8 +37,8 @@ static bool is_hidden(const char *name)
     return name[0] == CDC_BASE_SLOT[0];
 }
 
-/* Returns true if the slot exceeds cdc-max-lag. The base slot is exempt: the primary makes it
- * advance by marking one of the group's slots as broken. */
+/* Returns true if the CDC slot exceeds cdc-max-lag. The hidden base slot is exempt: the primary
+ * makes it advance by marking one of the group's CDC slots as broken. */
 static bool lags_too_far(const struct slot *s)
 {
     return s->lag_bytes > cdc_max_lag_bytes && strcmp(s->name, CDC_BASE_SLOT) != 0;
@@ -91,8 +92,8 @@ static bool save(const struct cdc_log *log)
     }
     unsaved = journal_slots_write(log->set, log->io, &text, &why) != RC_OK;
     if (unsaved) log_warning("cdc", "%.*s", (int)why.len, (const char *)why.data);
-    /* Move the holds even if saving failed. On a full disk, freeing space matters more than
-     * keeping the old position for a restart. */
+    /* Release the WAL before the new positions even if saving them failed. On a full disk, freeing
+     * space matters more than keeping the old position for a restart. */
     hold_log(log);
     buf_free(&text);
     buf_free(&why);

@@ -7,7 +7,7 @@
 #include "node/cdc/feed.h"
 #include "shard/resp/reply.h"
 
-/* CDC slots whose names begin with this byte are hidden. They hold the WAL on behalf of the
+/* CDC slots whose names begin with this byte are hidden. They retain the WAL on behalf of the
  * group's CDC slots (member.c). */
 #define CDC_BASE_SLOT "\x01"
 #define ERR_NO_SLOT "ERR no such slot: CDC.SLOT LIST names them, CDC.SLOT CREATE makes one"

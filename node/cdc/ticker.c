@@ -1,6 +1,7 @@
-/* node/cdc/ticker.c: writes and confirms ticks, on worker 0 (see ticker.h). A tick is written
- * with all shards paused and no transaction in flight, so every change is entirely before or
- * after it. A tap on each shard notes writes, so that an idle group writes no ticks. */
+/* node/cdc/ticker.c: writes and confirms ticks (position markers in the WAL), on worker 0 (see
+ * ticker.h). A tick is written with all shards paused and no transaction in flight, so every change
+ * is entirely before or after it. A tap on each shard notes writes, so that an idle group writes no
+ * ticks. */
 #include "node/cdc/ticker.h"
 
 #include "engines/engines.h"
@@ -21,23 +22,27 @@
 static struct watcher {
     _Alignas(64) struct shard_tap tap;
     atomic_bool written;
-    atomic_bool
-        has_tick; /* A tick has passed the tap, so `written` tells of all writes since the last one. */
+    /* This shard's tap has seen a tick (a position marker), so `written` covers all writes since
+     * the last one. */
+    atomic_bool has_tick;
 } watchers[SHARDS_MAX];
 
 static struct {
-    /* cdc_group_lock() guards these fields. A ticket is the number of a tick among those that
-     * this process has written. */
+    /* cdc_group_lock() guards these fields. A ticket is the sequence number of a tick (a position
+     * marker) among those that this process has written. */
     uint64_t term; /* A random ID of this tenure as primary, or 0 before its first tick. */
     uint64_t made, confirmed, lost, confirmed_time;
     /* The oldest tick that the CDC slots needed as of the last confirmed tick. */
     uint64_t confirmed_oldest;
     uint64_t written_time;       /* Time of the last tick that had writes before it. */
     uint64_t calm_from, calm_to; /* The last long idle period between two ticks with writes. */
-    uint64_t
-        copied_tick; /* The last tick when this node's last copy ended. Its WAL lacks the changes up to the next. */
+    /* The last tick at the time when this node last finished copying data from its primary. The
+     * node's WAL lacks the changes from that tick to the next. */
+    uint64_t copied_tick;
     bool changed, urgent;
-    uint32_t after_group, after_ticks; /* So many of the next ticks name that source. */
+    /* After a slot migration: the source group, and how many of the next ticks record that they
+     * follow its tick `after_time`. */
+    uint32_t after_group, after_ticks;
     uint64_t after_time;
     /* Worker 0 uses these fields. */
     struct timer timer;
@@ -73,7 +78,8 @@ uint64_t ticker_note_arrival(uint32_t group, uint64_t time, bool begins_slot)
 {
     ticker.after_group = group;
     ticker.after_time = time;
-    /* A new CDC slot starts after its first tick, so its consumer sees only the second. */
+    /* A new CDC slot starts after its first tick, so its consumer would miss that tick. Record the
+     * migration in two ticks. */
     ticker.after_ticks = begins_slot ? 2 : 1;
     return ticker_note_change(true) + ticker.after_ticks - 1;
 }
@@ -167,7 +173,8 @@ static void tap_shards(bool on)
     ticker.tapped = on;
 }
 
-/* A replica watches too, so that it knows at its promotion whether anything has changed since the last tick. */
+/* A replica also taps its shards for writes, so that it knows at its promotion whether anything has
+ * changed since the last tick. */
 static void tap_replica(struct worker *w)
 {
     ticker.asked = false;
@@ -186,7 +193,8 @@ static bool is_quiet(void)
     return quiet;
 }
 
-/* The marks are logged with the state, so a quiet tick always logs that. */
+/* Records in the group's CDC state that this tick had no writes before it, or that hash slots
+ * arrived at it. Either way the state has changed, so the tick logs it. */
 static void move_marks(bool quiet)
 {
     if (quiet) cdc_group_note_quiet();
@@ -298,14 +306,15 @@ static void tick_now(struct worker *w)
 
 /* ---- Deciding when to write a tick. */
 
-/* Resets the ticker when this node's role changes. Pending tickets of a deposed primary become
- * TICKET_LOST. The caller holds cdc_group_lock(). */
+/* Resets the ticker when this node's role changes. On a deposed primary, the ticks that callers
+ * still wait for are reported as TICKET_LOST. The caller holds cdc_group_lock(). */
 static void follow_office(void)
 {
     uint64_t office = flow_office();
     if (office == ticker.office) return;
     if (ticker.office != 0) {
-        /* Tickets have been given out for up to two more ticks. */
+        /* Callers may hold tickets for up to two ticks that were not written yet. Mark those as
+         * lost too. */
         ticker.confirmed = ticker.lost = ticker.made += 2;
         ticker.after_time = ticker.after_group = ticker.after_ticks = 0;
     }
@@ -314,7 +323,8 @@ static void follow_office(void)
     ticker.confirmed_oldest = ticker.written_time = 0;
 }
 
-/* A new replica gets a tick at once, even in a quiet group, so that its WAL can continue the stream. */
+/* Requests a tick (a position marker) as soon as there is a new replica, even in an idle group, so
+ * that the replica's WAL can continue the change stream. */
 static void follow_members(const struct worker *w)
 {
     bool copying;
@@ -351,7 +361,8 @@ bool ticker_has_news(const struct worker *w)
     return w->index == 0 && atomic_load_explicit(&ticker.news, memory_order_relaxed);
 }
 
-/* These cannot wait for the timer, because a failover may follow as soon as a new replica is in sync. */
+/* True if the slot map has changed or this node has begun a new copy from its primary. Such changes
+ * cannot wait for the timer, because a failover may follow as soon as a new replica is in sync. */
 static bool members_have_changed(const struct worker *w)
 {
     bool copying;

@@ -15,22 +15,24 @@
 void ticker_pass(struct worker *w);
 bool ticker_has_news(const struct worker *w);
 
-/* Returns what the agent must know to keep unread changes, as enum vitals_flag. Any thread may call it. */
+/* Returns the enum vitals_flag bits that the cluster agent needs in order not to lose unread
+ * changes. Any thread may call it. */
 agent_flags_of cdc_vitals_flags;
 
 /* ---- Any thread may call these under cdc_group_lock(). A ticket identifies a past or future
  * tick. */
 bool ticker_leads(void);
 /* Returns false while this node may lack some of its group's CDC slots: a full sync drops them
- * before it brings them again. The WAL must then stay held for those that are missing. */
+ * before it copies them again. The WAL must then stay retained for those that are missing. */
 bool ticker_knows_slots(void);
-/* Notes that the CDC slots have changed, and returns the ticket of the tick that will log it.
- * Unless `urgent`, that may take up to a second. */
+/* Notes that the CDC slots have changed, and returns the ticket (sequence number) of the tick that
+ * will log the change. Unless `urgent`, that may take up to a second. */
 uint64_t ticker_note_change(bool urgent);
-/* Makes the next tick depend on tick `time` of another group, and returns its ticket. If the
- * move begins a CDC slot here, it is the tick after the next. */
+/* For a slot migration: orders this group's next tick after tick `time` of the source group, and
+ * returns that next tick's ticket. If the migration begins a CDC slot here, the ticket is for the
+ * tick after the next. */
 uint64_t ticker_note_arrival(uint32_t group, uint64_t time, bool begins_slot);
-/* Returns the ticket of a tick that covers all writes so far. */
+/* Returns the ticket (sequence number) of a tick that comes after all writes so far. */
 uint64_t ticker_ticket_for_writes(void);
 /* TICKET_LOST means that this node stopped being the primary. */
 enum ticket { TICKET_WAITS, TICKET_CONFIRMED, TICKET_LOST };

@@ -6,8 +6,8 @@
 #include "shard/resp/fields.h"
 
 #define ASK_EVERY_MS 500u
-#define ASKED_MAX 3u     /* Nodes that are asked in one round. */
-#define REPORTED_MAX 64u /* Addresses in one answer. */
+#define ASKED_MAX 3u     /* The most nodes that are asked for addresses in one round. */
+#define REPORTED_MAX 64u /* The most addresses in one answer. */
 
 static uint64_t ask_at_ms;
 static uint32_t turn;
@@ -25,8 +25,9 @@ static void tick(struct loop *l)
     }
 }
 
-/* A node that listens on all interfaces announces no address. It is then looked for where its link
- * comes from, at the bus port that it had. */
+/* Sends node `to` the addresses of the nodes that this one has links to. A node that listens on all
+ * interfaces announces no address. It is reported with the IP address that its link comes from and
+ * its last known bus port. */
 static void report_addresses(struct loop *l, struct topo_id to)
 {
     const struct topology *t = ctl_topology(loop_ctl(l));
@@ -44,7 +45,8 @@ static void report_addresses(struct loop *l, struct topo_id to)
     buf_free(&lines);
 }
 
-/* The handshake proves who answers at an address, so a wrong one costs only a dial. */
+/* Dials the addresses that another node reported. The handshake proves which node answers at an
+ * address, so a wrong address costs only a connection attempt. */
 static void try_addresses(struct loop *l, struct bytes lines)
 {
     for (uint32_t count = 0; lines.len > 0 && count < REPORTED_MAX; count++) {
@@ -56,7 +58,7 @@ static void try_addresses(struct loop *l, struct bytes lines)
             continue;
         memcpy(address.text, line.data, line.len);
         enum rc rc = bus_meet(loop_bus(l), address.text, 0);
-        (void)rc; /* The next round tries again. */
+        (void)rc; /* A failure is ignored, because the next round tries again. */
     }
 }
 

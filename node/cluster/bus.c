@@ -11,7 +11,8 @@
 #include "node/config/tls.h"
 #include "shard/rt/sock.h"
 
-/* Copies, because the control thread reads them while CONFIG SET may change `bind`. */
+/* Copies of the bind addresses, because the control thread reads them while CONFIG SET may change
+ * `bind`. */
 static char bind_texts[CONFIG_BIND_MAX][64];
 static const char *binds[CONFIG_BIND_MAX];
 static struct bus_address announce;

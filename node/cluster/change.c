@@ -39,8 +39,8 @@ static void finish(struct running *r, const char *error)
     cluster_answer(&r->answer);
 }
 
-/* Returns the error for a refused entry, or NULL if the slot already is as the client wanted.
- * Tools announce a slot's new owner to several nodes, and this node's map may have been behind
+/* Returns the error for a refused Raft entry, or NULL if the slot already is as the client wanted.
+ * Tools announce a slot's new owner to several nodes, and this node's map may have been out of date
  * when it made the entry. */
 static const char *check_refusal(const struct cluster_change *change, const struct topology *t,
                                  const char *text)

@@ -15,7 +15,7 @@ struct cluster_change {
         struct topo_slot_assign assign;
         struct topo_slot_mark mark;
         struct topo_mig_plan plan;
-        struct topo_mig_abort abort; /* The `reason` in this entry must be a static string. */
+        struct topo_mig_abort abort; /* The `reason` in this Raft entry must be a static string. */
         struct topo_group_epoch epoch;
         struct topo_replica_add replica;
         struct topo_feature_level level;

@@ -94,7 +94,8 @@ static void take_map(struct worker *w)
     sizes__measure(w);
     if (w->index == 0) engine_withhold_new_types(has_older_member(w->map));
     if (w->index == 0) search_settings.has_older_member = has_older_member(w->map);
-    /* The control thread's answers to worker 0 raise the same version as new maps do. */
+    /* A version change may also mean that the control thread has answers for worker 0, since both
+     * use the same counter. */
     if (w->index == 0) cluster__take_answers(w);
 }
 
@@ -233,7 +234,8 @@ static const char *refused_change(const struct worker *w, const struct request *
                : NULL;
 }
 
-/* Returns why this node may not run a request although it has the keys that it names, or NULL. */
+/* Returns why this node may not run a request although it owns the request's keys, or NULL if it
+ * may. */
 static const char *refused(struct worker *w, const struct request *rq)
 {
     if (unlikely(cluster_fence.is_up) && fence_holds(w, rq)) return FENCE_ERROR;
@@ -305,7 +307,8 @@ void cluster_reply_route(const struct conn *c, enum route r, uint16_t slot, stru
         route_reply(r, m, slot, cluster_client_of(c), reply);
 }
 
-/* At the one address a shard channel belongs to no node. */
+/* True if the command is routed by hash slot. For a proxy-mode client a shard channel belongs to no
+ * node, so pub/sub commands are not. */
 static bool has_slots(const struct conn *c, const struct cmd_spec *spec)
 {
     if (unlikely(spec->flags & CMD_PUBSUB) && proxy_is_one_address(c)) return false;

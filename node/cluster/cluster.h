@@ -42,9 +42,12 @@ extern struct cluster_opts cluster_opts;
 /* The state of cluster-wide definitions on this node. node/catalog writes it, and any thread may
  * read it. */
 extern struct cluster_definitions {
-    atomic_bool pending;      /* The node still lacks some definitions, and is not ready. */
-    _Atomic uint32_t awaited; /* How many members have yet to restart with a new password. */
-    _Atomic uint32_t aside;   /* How many definitions were set aside in a merge. */
+    atomic_bool pending; /* The node still lacks some definitions, and is not ready. */
+    /* The number of members that have yet to restart with a new password. */
+    _Atomic uint32_t awaited;
+    /* The number of definitions that were set aside, not applied, because they conflicted with the
+     * cluster's when a node's definitions were merged in. */
+    _Atomic uint32_t aside;
     /* The credential that a node needs to join: "anybody" (none), "password" or "certificate". */
     const char *_Atomic admission;
 } cluster_definitions;
@@ -55,7 +58,8 @@ extern struct cluster_definitions {
  * that this node has. */
 const char *cluster_refuses_first_slots(const struct worker *w);
 
-/* If set, the control thread calls it with each slot map before any worker gets that. */
+/* If set, the control thread calls this function with each new slot map before any worker gets the
+ * map. */
 extern void (*cluster_before_map)(const struct slotmap *map, uint16_t me);
 
 /* ---- Functions that worker 0 calls. */
@@ -74,11 +78,11 @@ void cluster_answer(struct cluster_answer *answer);
  * false it has logged the reason. */
 bool cluster_claim_slots(struct worker *w);
 
-/* ---- The main thread calls this function at startup. It validates the cluster settings; on
- * false it has logged the reason. */
+/* ---- Startup. The main thread calls this function to validate the cluster settings; on false it
+ * has logged the reason. */
 bool cluster_settings_fit(void);
 
-/* ---- Any worker may use what follows. */
+/* ---- Functions and variables for any worker. */
 /* A counter that rises with each new slot map, and with each answer of the control thread to
  * worker 0. */
 extern _Atomic uint64_t cluster_map_version;
@@ -102,21 +106,25 @@ bool cluster_is_on(struct call *c);
 uint64_t cluster_keys(void);
 /* Returns the number of keys that a shard has in the slot, in all databases. */
 uint64_t cluster_slot_keys(const struct shard *s, uint16_t slot);
-/* Returns true if another group owns slots or may hold keys of a marked slot. */
+/* Returns true if another group owns slots, or may hold keys of a slot that CLUSTER SETSLOT has
+ * marked as moving. */
 bool cluster_has_other_groups(const struct worker *w);
-bool cluster_is_primary(const struct worker *w); /* By the slot map. Also true without a group. */
+/* Returns true if the slot map shows this node as a primary, or as in no group. */
+bool cluster_is_primary(const struct worker *w);
 /* Returns true if a request may use keys in several slots of one group. */
 bool cluster_crosses_slots(const struct slotmap *m);
 /* node/proxy sets these functions. */
 extern struct cluster_proxy {
-    /* Where this node would answer MOVED, these two forward the request instead and return true, if
-     * the client uses the one address. */
+    /* For a proxy-mode client, takes_request() and takes_blocked() forward a request that would get
+     * MOVED, and return true. */
     bool (*takes_request)(struct conn *c, const struct request *rq);
-    bool (*takes_blocked)(struct conn *c); /* For the request in which c is blocked. */
-    /* For a connection inside a TXN: txn_reply_not_here() and txn_fence() of node/txn/txn.h. */
+    bool (*takes_blocked)(struct conn *c); /* Forwards the request in which c is blocked. */
+    /* For a connection inside a TXN. These point to txn_reply_not_here() and txn_fence() of
+     * node/txn/txn.h. */
     void (*reply_in_txn)(const struct conn *c, uint16_t slot, struct reply *reply);
     void (*fence_txn)(struct conn *c);
-    /* Replies pairs of a tag rule and the number of refused requests that it would have let run. */
+    /* Replies with suggested tag rules, each paired with the number of refused requests that it
+     * would have allowed. */
     void (*suggest_rules)(struct reply *reply);
 } cluster_proxy;
 void cluster_self(struct ctl_self *out); /* Fills in what this node announces, from the settings. */
@@ -135,7 +143,8 @@ struct cluster_client cluster_client_of(const struct conn *c);
  * thread may set or read it. */
 void cluster_set_offset(uint64_t offset);
 uint64_t cluster_offset(void);
-/* Stores the agent's survey for CLUSTER INFO. Called on the control thread. */
+/* Stores the cluster agent's latest health summary, for CLUSTER INFO. Called on the control
+ * thread. */
 void cluster_set_health(struct cluster_health surveyed);
 
 #endif

@@ -33,8 +33,8 @@ static const struct slotmap_node *me_of(const struct call *c)
     return &map_of(c)->nodes[call_conn(c)->worker->map_me];
 }
 
-/* Stands in for the group of a node that has none, such as a replica that was forgotten or whose
- * primary was reset. */
+/* A placeholder for the group of a node that has none, such as a replica that was forgotten or
+ * whose primary was reset. */
 static const struct slotmap_group no_group;
 
 static const struct slotmap_group *group_at(const struct call *c, const struct slotmap_node *n)
@@ -179,7 +179,8 @@ static void slot_part(struct worker *w, void *arg, struct buf *out)
         reply_i64(&n.reply, (int64_t)keys);
         return;
     }
-    /* A tool that knows only database 0 would now give the slot away, with those keys left here. */
+    /* Reply an error if only other databases have keys in the slot. A resharding tool that knows
+     * only database 0 would take the slot for empty and give it away, leaving those keys here. */
     if (keys == 0 && q->db == 0 && migration_is_migrating(w, q->slot) &&
         cluster_slot_keys(&w->shard, q->slot) > 0) {
         reply_error(
@@ -473,9 +474,9 @@ static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
                   group_at(c, &map_of(c)->nodes[peer])->id);
 }
 
-/* CLUSTER SETSLOT NODE. Only the two ends of a move may take a slot from a live owner. Tools
- * send the command to all nodes, whose maps may be behind; on the other nodes the entry expects
- * the new owner, and so merely confirms it. */
+/* CLUSTER SETSLOT NODE. Only the source or the target of a move may take a slot from a live owner.
+ * Tools send the command to all nodes, whose maps may be out of date. On the other nodes, the Raft
+ * entry expects the new owner to have the slot already, and so merely confirms it. */
 static void set_slot_node(struct call *c, uint16_t slot, const struct slotmap_node *to)
 {
     const struct slotmap_group *owner = slotmap_owner(map_of(c), slot), *next = group_at(c, to);
@@ -585,7 +586,8 @@ static void run_reset(struct call *c)
     } else if (hard || map_of(c)->nodes_count > 1) {
         cluster_change(c, &(struct cluster_change){.kind = CHANGE_RESET, .reset_id = hard});
     } else {
-        run_flushslots(c); /* The node is alone, so only its slots need to go. */
+        /* The node is alone in its cluster, so a soft reset only has to release its slots. */
+        run_flushslots(c);
     }
 }
 

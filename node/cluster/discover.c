@@ -11,7 +11,8 @@
 #include "shard/base/thread.h"
 #include "shard/rt/sock.h"
 
-#define EAGER_ROUNDS 40u /* This many rounds after startup come every EAGER_MS. */
+/* The number of DNS rounds after startup that run at the short interval EAGER_MS. */
+#define EAGER_ROUNDS 40u
 #define EAGER_MS 250u
 #define ROUND_MS 1000u
 #define LOG_EVERY_MS 30000u
@@ -109,7 +110,7 @@ static void dial_node(struct loop *l, const struct lookup *k)
     const char *address = k->found[lookups.rounds % k->count].text;
     enum rc rc = k->is_address ? bus_peer_add(loop_bus(l), k->node, address)
                                : bus_meet(loop_bus(l), address, 0);
-    (void)rc; /* The next round tries again. */
+    (void)rc; /* A failure is ignored, because the next round tries again. */
 }
 
 static uint32_t add_seeds(const struct lookup *k, struct bus_address *seeds, uint32_t count)

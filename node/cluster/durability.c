@@ -22,7 +22,8 @@ static struct move move_of(const struct topology *t, const struct cluster_change
     return (struct move){topology_owner(t, c->mark.slot), topology_group_find(t, to)};
 }
 
-/* Returns the weakest mode of any group with slots. That is the mode that unowned slots need. */
+/* Returns the weakest durability mode of any group that has slots. A group that takes unowned slots
+ * needs at least that mode. */
 static uint8_t weakest_mode(const struct topology *t)
 {
     uint8_t mode = 0;
@@ -37,8 +38,8 @@ static struct topo_group_mode needed_mode(const struct topology *t, const struct
                                           struct move m)
 {
     uint8_t mode = m.from != NULL ? m.from->mode : weakest_mode(t);
-    /* SLOT_ASSIGN does not carry over min_isr: it either ends a move that was checked when it
-     * began, or rescues the slots of a group that is down. */
+    /* TOPO_SLOT_ASSIGN does not carry over the source's min_isr. It either ends a move that was
+     * checked when it began, or rescues the slots of a group that is down. */
     uint32_t least = m.from != NULL && c->type != TOPO_SLOT_ASSIGN ? m.from->min_isr : 1;
     return (struct topo_group_mode){.group = m.to->id,
                                     .mode = mode > m.to->mode ? mode : m.to->mode,

@@ -1,4 +1,5 @@
-/* node/cluster/fence.c: tests requests against the fence (fence.h), on their workers. */
+/* node/cluster/fence.c: tests whether a request uses a key whose slot a pending change of the tag
+ * rules would alter (fence.h). It runs on the request's worker. */
 #include "node/cluster/fence.h"
 
 #define NEW_MS 2000u

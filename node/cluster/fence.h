@@ -1,5 +1,6 @@
-/* node/cluster/fence.h: keeps requests away from the keys whose slots a change of the tag rules
- * alters (node/catalog/tags.c). It is written while all shards are paused, and workers read it. */
+/* node/cluster/fence.h: the fence keeps requests away from the keys that a change of the tag rules
+ * moves to other slots (node/catalog/tags.c). The fence is written while all shards are paused, and
+ * workers read it. */
 #ifndef MOON_NODE_CLUSTER_FENCE_H
 #define MOON_NODE_CLUSTER_FENCE_H
 
@@ -9,7 +10,8 @@ extern struct cluster_fence {
     bool is_up;
     bool was_ever_up;
     uint64_t since_ms;
-    /* A key is fenced if one of these gives it another slot than the rules in force do. */
+    /* A key is fenced off if one of these rule sets gives it a different slot than the current
+     * rules do. */
     struct tag_rules rules[3];
 } cluster_fence;
 
@@ -17,10 +19,11 @@ extern struct cluster_fence {
     "TRYAGAIN The tag rules for this key are changing. CLUSTER TAGRULES LIST shows the change"
 bool fence_holds_key(struct bytes key);
 bool fence_holds(struct worker *w, const struct request *rq);
-/* Returns true while the fence is so new that a request should wait rather than fail. */
+/* Returns true while the fence is recent enough that a request for a fenced key should wait rather
+ * than fail. */
 bool fence_is_new(const struct worker *w);
 
-/* node/catalog sets this function. It puts the rules of the Raft log in force, on a node that is
+/* node/catalog sets this function. It applies the tag rules from the Raft log, on a node that is
  * starting and has no keys yet. */
 extern void (*cluster_take_tag_rules)(void);
 

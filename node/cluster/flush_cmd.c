@@ -1,12 +1,13 @@
-/* node/cluster/flush_cmd.c: SFLUSH and CLUSTER FLUSHSLOT, which delete the keys of some slots in all databases. Both
- * run on every shard, and each shard deletes the keys of its own slots. The keys go as by UNLINK, so
- * replicas, indexes, history and change capture need to know nothing of these commands. */
+/* node/cluster/flush_cmd.c: SFLUSH and CLUSTER FLUSHSLOT, which delete the keys of some slots in
+ * all databases. Both run on every shard, and each shard deletes the keys of its own slots. The
+ * keys are deleted as by UNLINK, so replicas, indexes, history and change capture need to know
+ * nothing of these commands. */
 #include "node/cluster/cluster.h"
 #include "node/commands.h"
 #include "shard/exec/exec.h"
 
 #define ERR_SLOT "ERR Invalid or out of range slot"
-#define DEL_RECORD_BYTES 32u /* the WAL bytes of a DEL, apart from its key */
+#define DEL_RECORD_BYTES 32u /* The WAL bytes of a DEL record, apart from its key. */
 
 struct choice {
     bool slot[SLOT_COUNT];
@@ -46,7 +47,8 @@ static bool choose(struct exec *x, struct choice *c, struct bytes from, struct b
     return first > last;
 }
 
-/* Slots of other groups have no keys here, unless they are arriving. Those are not this node's yet. */
+/* Removes other groups' slots from the selection. Such slots have keys here only while they are
+ * being imported, and this node does not own those keys yet. */
 static void keep_own_slots(struct choice *c)
 {
     const struct worker *w = worker_self();
@@ -54,7 +56,8 @@ static void keep_own_slots(struct choice *c)
         c->slot[slot] &= w->map->group_of[slot] == w->map->nodes[w->map_me].group;
 }
 
-/* The keys of a slot that moves key by key are on two nodes. Returns false after replying so. */
+/* Returns false after replying an error if a selected slot is being migrated key by key, because
+ * its keys are then on two nodes. */
 static bool none_is_moving(struct exec *x, const struct choice *c)
 {
     const struct slotmap *map = worker_self()->map;
@@ -103,7 +106,8 @@ static bool flush_slot(struct exec *x, uint8_t db, uint16_t slot)
     return true;
 }
 
-/* Returns false after replying an error. If the WAL got no memory, the earlier slots are empty. */
+/* Deletes the keys of the selected slots. Returns false after replying an error. If the WAL runs
+ * out of memory midway, the earlier slots stay emptied. */
 static bool flush_slots(struct exec *x, struct choice *c)
 {
     bool ok = none_is_moving(x, c);
@@ -120,7 +124,8 @@ static bool flush_slots(struct exec *x, struct choice *c)
 
 /* ---- the commands */
 
-/* The replies of the shards are joined, so only the first shard names the ranges. */
+/* Replies the slot ranges that were flushed. The shards' replies are concatenated, so only the
+ * first shard lists them. */
 static void reply_ranges(struct exec *x, const struct choice *c)
 {
     struct reply_later later = reply_later(x->reply, '*');

@@ -119,7 +119,8 @@ static void turn(struct loop *l)
 {
     const struct ctl *ctl = loop_ctl(l);
     struct group_report report;
-    /* Only the initial load counts here. A later one is a full sync, which the report covers. */
+    /* Only the load at startup counts here. Any later load is a full sync, which `report`
+     * covers. */
     has_loaded |= !node_loading();
     if (!has_loaded) {
         uint64_t hold_ms = (uint64_t)cluster_group_settings_copy().lease_ms * LOADING_HOLD_LEASES;

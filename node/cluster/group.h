@@ -12,7 +12,7 @@
 extern struct group_settings cluster_group_settings;
 void cluster_group_settings_changed(void);
 
-/* ---- Any thread may use the following. */
+/* ---- Functions and variables for any thread. */
 struct group_settings cluster_group_settings_copy(void);
 /* True once requests have been held back long enough and are refused: the failover state machine
  * has ordered GROUP_REFUSE, or the node is taking long to load. */
@@ -20,7 +20,7 @@ extern atomic_bool cluster_group_refusing;
 extern atomic_bool cluster_group_promotion_due;   /* A copy of group_status.promotion_due. */
 extern _Atomic uint64_t cluster_group_lost_bytes; /* A copy of group_status.lost_bytes, for INFO. */
 
-/* ---- Only the control thread may use the following. */
+/* ---- Functions for the control thread only. */
 struct group *cluster_group(void);
 /* A command that waits for the group. `is_over` is called after every step, and with NULL when
  * the node stops. Once it returns true, the wait is not touched again. */

@@ -8,7 +8,7 @@
 #include "shard/base/log.h"
 
 /* A primary waits this long before it hands over. If the whole cluster is being stopped, its
- * replicas have said so by then, and all nodes keep their roles. */
+ * replicas have announced their own shutdown by then, and all nodes keep their roles. */
 #define HEAD_START_MS 60u
 #define WAIT_LEASES 3u
 #define WAIT_MS_MAX 8000u /* Docker kills a container after ten seconds. */

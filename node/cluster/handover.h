@@ -15,10 +15,10 @@ void handover_begin(void);
 /* Returns true if the node may stop: it has handed over, has no replica to hand over to, or has
  * tried long enough. */
 bool handover_is_over(void);
-void handover_cancel(void); /* Call it if the node keeps running after all. */
+void handover_cancel(void); /* Cancels the handover, if the node keeps running after all. */
 
-/* How many of each worker's w->outstanding requests a handover does not wait for, because they
- * wait for it: SHUTDOWN, and changes of definitions. Each worker uses its own element. */
+/* For each worker, the number of requests in w->outstanding that a handover does not wait for,
+ * because they themselves wait for the handover. These are SHUTDOWN and changes of definitions. */
 extern uint32_t handover_exempt[SHARDS_MAX];
 
 /* ---- The control thread calls these before and after each step of the failover state machine. */

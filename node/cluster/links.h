@@ -11,9 +11,9 @@
  * or if the link was interrupted. */
 MUST_CHECK bool cluster_dial(struct link *l, struct topo_id node_id, uint32_t wait_ms);
 
-/* CLUSTER_DIAL is the upper half of the tags that cluster_dial() uses. The control thread passes
- * such a connection to cluster_take_link(), which returns false if no thread waits for it any
- * more. */
+/* cluster_dial() tags its connections, and CLUSTER_DIAL is the upper half of each such tag. The
+ * control thread passes such a connection to cluster_take_link(), which returns false if no thread
+ * waits for it any more. */
 #define CLUSTER_DIAL UINT32_MAX
 struct bus_bulk;
 bool cluster_take_link(const struct bus_bulk *bulk);

@@ -23,7 +23,7 @@
 #include "shard/base/thread.h"
 
 static char dir[sizeof node.dir + 8];
-static struct ctl *solo; /* The log without cluster mode; worker 0 owns it. */
+static struct ctl *solo; /* The Raft log of a node without cluster mode; worker 0 owns it. */
 static struct {
     pthread_t thread;
     struct loop *loop; /* NULL without cluster mode, and once the node stops. */
@@ -123,7 +123,8 @@ static bool open_part(struct worker *w)
     if (w->index != 0) return true;
     char why[768] = "";
     (void)snprintf(dir, sizeof dir, "%s/raft", node.dir);
-    /* It holds the cluster's secret, and 0.1.0 wrote its files for everybody to read. It may not exist yet. */
+    /* The Raft directory holds the cluster's secret, and release 0.1.0 made its files
+     * world-readable. The directory may not exist yet, so errors are ignored. */
     (void)chmod(dir, 0700);
     enum rc rc =
         config.cluster_enabled ? open_thread(why, sizeof why) : open_solo(w, why, sizeof why);
@@ -341,7 +342,8 @@ static bool may_serve_restored_log(const struct worker *w)
     return false;
 }
 
-/* Returns false if the feature level would hide keys of a database other than 0. */
+/* Returns false if there are keys in a database other than 0, which cluster mode cannot serve at
+ * this feature level. */
 static bool may_serve_databases(const struct worker *w)
 {
     for (uint32_t i = 0; w->map->level < ONE_ADDRESS_LEVEL && i < node.shards; i++)
@@ -362,7 +364,8 @@ bool cluster_claim_slots(struct worker *w)
     if (config.cluster_enabled) cluster__begin_iteration(w);
     if (!may_serve_restored_log(w)) return false;
     if (!config.cluster_enabled) return true;
-    /* A node with peers claims nothing by itself, because its map may be stale. */
+    /* A node that knows other nodes claims no slots on its own, because its slot map may be
+     * stale. */
     bool alone = w->map->nodes_count == 1 && w->map->groups_count == 1;
     if (alone && !(may_serve_databases(w) && claim_slots(w))) return false;
     loop_post(control.loop, &loaded);

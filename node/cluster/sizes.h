@@ -5,8 +5,9 @@
 #include "cluster/agent/size.h"
 #include "node/worker.h"
 
-/* Any thread may call these. sizes_ask() returns the ticket with which sizes_read() fills in
- * SLOT_COUNT sizes, or returns false while a shard has not measured its slots since. */
+/* Any thread may call these functions. sizes_ask() requests a measurement and returns a ticket.
+ * With that ticket, sizes_read() fills in SLOT_COUNT sizes, or returns false while some shard has
+ * not measured its slots since the request. */
 uint64_t sizes_ask(void);
 MUST_CHECK bool sizes_read(uint64_t ticket, struct slot_size *out);
 

@@ -67,7 +67,7 @@ static void find_tags(void)
 
 static uint32_t fingerprint(void)
 {
-    /* The hash key is random for each process. */
+    /* The hash function's key is random for each process, so this value identifies the process. */
     return (uint32_t)hash_bytes(BYTES_LIT("clusterscan"));
 }
 
@@ -156,7 +156,8 @@ static void reply_cursor(struct reply *r, uint32_t mark, uint32_t slot, uint64_t
     reply_bulk(r, bytes_view(text, (size_t)n));
 }
 
-/* Returns the next slot to scan: `with_keys`, or an earlier slot that belongs to another node. */
+/* Returns the next slot to scan. That is `with_keys`, the next slot with keys here, unless an
+ * earlier slot belongs to another node. */
 static uint32_t next_slot(const struct call *c, uint32_t slot, uint32_t with_keys)
 {
     do

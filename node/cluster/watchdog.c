@@ -12,8 +12,10 @@
 #include "shard/base/log.h"
 
 #define PROBE_MS 100u
-#define TICK_MS_MAX 100u /* A longer gap between two ticks was a pause of the control thread. */
-#define BLOCKED_MS 50u   /* A shorter wait is ordinary load. */
+/* A longer gap between two watchdog ticks means that the control thread itself was paused. */
+#define TICK_MS_MAX 100u
+/* A shard that answers the probe within this time is under ordinary load, not blocked. */
+#define BLOCKED_MS 50u
 #define WINDOW_MS 10000u /* The period that the figures of the report cover. */
 #define HANG_LEASES 3u
 /* A shard that uses more than this percentage of a CPU is computing. */
@@ -138,7 +140,8 @@ static void watch_shards(uint64_t now_ms, uint64_t step_ms)
         struct watched_shard *s = &shards[i];
         if (probes[i].asked) {
             s->waited_ms += step_ms;
-            /* The shard's WAL positions are stale, so keep the last verdict. */
+            /* The shard has not answered, so its WAL positions are stale. Keep the previous result
+             * for the disk. */
             any_disk_hangs |= report.disk_hangs;
         } else {
             s->waited_ms = s->cpu_ns_before = 0;

@@ -14,7 +14,7 @@ struct watchdog_report {
     /* The longest that a request would have waited for a shard in the last ten to twenty
      * seconds. */
     uint32_t delay_ms;
-    /* The wait that is going on now. */
+    /* How long the current unanswered probe has been waiting. */
     uint32_t waiting_ms;
 };
 

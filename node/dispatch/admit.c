@@ -103,7 +103,8 @@ const char *admit_call(const struct request *rq, bool wrote)
     return error;
 }
 
-/* Runs a step if its condition holds, and returns from the caller unless the request goes on. */
+/* Runs a step if its condition holds, and returns from the caller unless the request is to
+ * proceed. */
 #define STEP(condition, stage)                                                                     \
     do {                                                                                           \
         enum admission outcome_ = unlikely(condition) ? admit_at(stage, c, rq) : ADMISSION_RUN;    \

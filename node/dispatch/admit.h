@@ -17,7 +17,7 @@ static inline bool admit__is_open(const struct worker *w, const struct conn *c)
  * Returns NULL, or an error text that is valid until the next call. */
 const char *admit_call(const struct request *rq, bool wrote);
 /* admit_locally() runs the steps from ADMIT_ROLE on, for a request that this node serves itself.
- * admit_inspect() runs only the steps of CONN_INSPECTED. */
+ * admit_inspect() runs only the optional steps for connections with CONN_INSPECTED. */
 admit_step admit_locally, admit_inspect;
 
 static inline enum admission admit_at(enum admit_stage stage, struct conn *c, struct request *rq)

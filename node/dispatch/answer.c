@@ -17,7 +17,8 @@
  * WAL has fallen behind within the batch. */
 #include "node/dispatch/dispatch_priv.h"
 
-/* Smaller answers are not counted, because the limit on unanswered messages already bounds them. */
+/* Flow control ignores answers smaller than this, because the limit on unanswered messages already
+ * bounds their total. */
 #define COUNTED_BYTES_MIN 4096u
 #define AHEAD_BYTES (2u << 20)
 
@@ -59,7 +60,7 @@ static struct flow *flow_of(struct peer *p, const struct queued *q)
     struct flow *f = &p->flows[q->conn_index];
     if (f->conn_id == q->conn_id) return f;
     assert(p->over >= f->over);
-    p->over -= f->over; /* The index now belongs to a new connection. */
+    p->over -= f->over; /* A new connection has reused this index, so reset its state. */
     *f = (struct flow){.conn_id = q->conn_id};
     return f;
 }
@@ -74,7 +75,8 @@ static void count_answer(struct peer *p, const struct queued *q, size_t len)
     p->over++;
 }
 
-/* Credits a large request's block back to its sender, which may then send the next. */
+/* Frees the sender's allowance for a large request that this shard has run, so that the sender may
+ * send the next one. */
 static void took_block(struct worker *w, const struct queued *q)
 {
     assert_slow(q->block != NULL);
@@ -85,7 +87,8 @@ static void took_block(struct worker *w, const struct queued *q)
     w->in_touch |= shard_bit(q->from);
 }
 
-/* Sends the request back, and likewise the connection's later requests of the same round. */
+/* Sends the request back without running it. The connection's later requests with the same round
+ * number are sent back too. */
 COLD static void give_back(struct worker *w, const struct queued *q, struct shard *locked)
 {
     assert_slow(q->conn == NULL && q->rq.argc > 0);
@@ -134,8 +137,8 @@ static bool is_over_limit(struct peer *p, const struct queued *q)
 }
 
 /* True if the WAL has fallen behind within this batch. Short requests such as COPY or scripts may
- * log much. Each connection's first request still runs, so that a pipeline of such writes cannot
- * starve other clients. */
+ * write a lot to the WAL. Each connection's first request still runs, so that a pipeline of such
+ * writes cannot starve other clients. */
 static bool outruns_log(const struct worker *w, const struct queued *q)
 {
     if (likely(!w->shard.awaits_commit) || !(q->rq.spec->flags & MAY_WRITE) || q == w->batch)
@@ -200,8 +203,9 @@ static void send_returned(struct conn *c, struct returned *r)
     c->worker->returned--;
 }
 
-/* Resends returned requests, oldest first. It sends as many as fit if their answers are the size
- * of the last large one. That number doubles in each round without a large answer. */
+/* Resends the requests that other shards sent back, oldest first. It sends as many as fit if their
+ * answers are the size of the last large one. That number doubles in each round without a large
+ * answer. */
 static void send_round(struct worker *w, struct conn *c)
 {
     assert(worker_is_held(w) && c->due == 0 && c->returned_count > 0);
@@ -267,7 +271,8 @@ static void take_answer(struct worker *w, uint32_t from, const struct msg_answer
             take_reply(c, from, a);
         else
             keep_returned(c, a);
-        /* conn_flush() delayed the output for this answer. */
+        /* conn_flush() held the output back to send it together with this answer, so flush it
+         * now. */
         if (c->due == 0 && c->out.len > 0) conn__dirty(c);
         if (unlikely(c->returned_count > 0)) dispatch_resend(c);
     }

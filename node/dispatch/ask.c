@@ -13,7 +13,8 @@
 #include "shard/exec/running.h"
 
 #define URGENT_WAIT_NS 100000000u
-#define CUT_WAITS_MAX 3u /* A search fails once so many waits were too short for it. */
+/* On a replica, a search fails once this many pauses of replay have ended before it finished. */
+#define CUT_WAITS_MAX 3u
 #define TOO_SLOW_FOR_REPLICA                                                                       \
     "-TRYAGAIN transactions kept overtaking this search, and a replica in a sync mode delays "     \
     "them "                                                                                        \
@@ -22,21 +23,24 @@
 struct question {
     const struct engine *engine;
     struct buf text;
-    bool *foreign; /* NULL, or the slots to leave out. */
-    void *plan;    /* NULL, or the engine's plan. */
+    bool *foreign; /* NULL, or a flag for each slot whose data the query must leave out. */
+    void *plan;    /* The engine's plan for the query, or NULL if it has none. */
     engine_join *join;
     void *arg;
-    struct question *next, **link; /* Links the queries of the worker that asked. */
-    const struct conn *conn;       /* NULL once the connection has closed. */
-    uint64_t commits;              /* The commit counter when the query started. */
-    uint64_t cut_waits;            /* That counter when the query was first repeated. */
+    /* Links of the list of queries that the connection's worker has in flight. */
+    struct question *next, **link;
+    const struct conn *conn; /* NULL once the connection has closed. */
+    /* The global count of multi-document commits when the query started. */
+    uint64_t commits;
+    /* The global count of replay pauses that were cut short, when the query was first repeated. */
+    uint64_t cut_waits;
     bool saw_eof, repeated;
     _Atomic bool overtaken, too_large;
-    struct running_query running; /* `killed` is also set when the client has gone. */
+    struct running_query running; /* running.killed is also set when the client has disconnected. */
     struct asked_part {
         struct question *question;
         struct everywhere *ask;
-        /* The next slice runs inside the command's own call, which is timed already. */
+        /* The next slice runs inside the command's own call, whose time is already measured. */
         bool in_call;
         struct work_memory memory; /* Accounts for the memory of this shard's answer. */
     } part[];                      /* One per shard. */
@@ -44,8 +48,8 @@ struct question {
 
 struct questions {
     struct question *first; /* The queries in flight. */
-    /* The query whose join is running. If the join starts another query, QUERY LIST shows both
-     * as one. */
+    /* The query whose shard results are being merged (its "join"). If the join starts another
+     * query, QUERY LIST shows both as one. */
     const struct question *joining;
 };
 
@@ -88,7 +92,7 @@ void ask_replay_ends(uint64_t shards)
 bool ask_holds_replay(bool is_urgent)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-    static _Atomic uint64_t began_ns; /* When the current wait began, or 0. */
+    static _Atomic uint64_t began_ns; /* When the current pause of replay began, or 0. */
     static uint64_t free_until_ns, held_at;
     if (likely(repeating == 0 && began_ns == 0)) return false;
     (void)pthread_mutex_lock(&lock);
@@ -109,8 +113,9 @@ bool ask_holds_replay(bool is_urgent)
     return holds;
 }
 
-/* The request is admitted again before each slice, so rights, pauses and roles apply as to any write.
- * When a slice leaves nothing to do, the request itself runs (ADR 152). */
+/* Does the index work of a command that deletes many keys in slices. The request is admitted again
+ * before each slice, so ACLs, pauses and roles apply as to any write. When a slice leaves nothing
+ * to do, the request itself runs (ADR 152). */
 bool ask__runs_in_slices(struct conn *c, struct request *rq)
 {
     assert_slow(spread_is_everywhere(rq->spec) && !c->in_exec);
@@ -255,7 +260,8 @@ static bool must_repeat(const struct question *q, const struct call *c)
     return q->overtaken && !q->running.killed && !c->reply->muted && q->engine->indexes != NULL;
 }
 
-/* Runs the engine's join. If `error` is not NULL, it replaces each shard's answer. */
+/* Runs the engine's join, which merges the shards' answers. If `error` is not NULL, it replaces
+ * each shard's answer. */
 static void run_join(struct question *q, struct call *c, const struct bytes *parts, uint32_t count,
                      const char *error)
 {
@@ -304,7 +310,8 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
     mem_free(MEM_REPLY, q, question_bytes());
 }
 
-/* Another node's request carries only the encoded question. */
+/* Describes a query from another node for QUERY LIST. Its request carries only the encoded query,
+ * so the engine has to recover the first arguments from that. */
 static void describe_for_peer(struct question *q, const struct cmd_spec *spec)
 {
     struct bytes args[3];

@@ -14,13 +14,14 @@ bool ask_holds_commits(void);
 /* Returns a counter that increases whenever the last repeated search ends. */
 uint64_t ask_releases(void);
 
-/* A replica cannot tell a TXN from other transactions, so it treats all alike. It calls the first
- * function before it applies one on those shards, and the second before it releases them. */
+/* A replica calls ask_replay_begins() before it applies a transaction on those shards, and
+ * ask_replay_ends() before it releases them. It cannot tell a TXN from other transactions, so it
+ * treats them all alike. */
 void ask_replay_begins(uint64_t shards);
 void ask_replay_ends(uint64_t shards);
-/* True if a replica should apply nothing now, because a search is being repeated. Each such wait
- * is followed by as long a time without one. With `is_urgent` a wait is cut short, and a search
- * that needs longer fails. */
+/* True if a replica should pause applying its primary's writes, because a search is being repeated.
+ * After each pause, replay runs for at least as long. With `is_urgent` a pause is cut short, and a
+ * search that needs longer fails. */
 bool ask_holds_replay(bool is_urgent);
 
 #endif

@@ -1,6 +1,7 @@
 /* Runs a query while its worker holds all shards (ask_held.h). The command's code is the same as
- * outside a transaction. Its call of engine_ask() only leaves the request here, and the loop in
- * ask_run_held() computes every shard's answer and calls the join, which may ask again. */
+ * outside a transaction. Its call of engine_ask() only records the request. The loop in
+ * ask_run_held() then computes every shard's answer and calls the engine's join function, which
+ * merges them and may ask again. */
 #include "node/dispatch/ask_held.h"
 
 #include "node/dispatch/borrow.h"
@@ -9,13 +10,14 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/running.h"
 
-#define SLICE_US 1000u /* The limits are checked after each slice. */
+/* Length of one slice of a query. The query's limits are checked after each slice. */
+#define SLICE_US 1000u
 #define TOO_SLOW                                                                                   \
     "-ERR a query inside a transaction of a workspace ran longer than busy-reply-threshold. Send " \
     "it outside the transaction"
 
 struct round {
-    const struct engine *engine; /* NULL if nothing was asked. */
+    const struct engine *engine; /* NULL if the command made no engine_ask() call. */
     struct buf text;
     engine_join *join;
     void *arg;
@@ -26,7 +28,7 @@ struct held {
     struct round next;
     struct running_query running;
     uint64_t end_ns;   /* A workspace's query is cancelled at this time. 0 means never. */
-    const char *error; /* If not NULL, it replaces the answers of all shards. */
+    const char *error; /* If not NULL, this error replaces the answers of all shards. */
     struct engine_answer answer[SHARDS_MAX];
     struct buf out[SHARDS_MAX];
 };
@@ -139,7 +141,7 @@ void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply)
     struct worker *w = c->worker;
     assert(workers_are_paused() && held == NULL && ask_is_query(rq->spec));
     struct held h = {.worker = w};
-    /* Joins expect a buffer that holds only their own reply. */
+    /* An engine's join function expects a buffer that holds only its own reply. */
     struct buf out = {.tag = MEM_REPLY};
     struct reply own = {.out = &out, .proto = reply->proto};
     struct call call = {.spec = rq->spec,

@@ -14,13 +14,15 @@ static inline bool ask_is_query(const struct cmd_spec *spec)
            (spec->txn == IN_TXN_INDEX || spec->txn == IN_TXN_DATABASE || spec->txn == IN_TXN_NAMES);
 }
 
-/* Runs a query to its end and counts it. c's worker must hold all shards. */
+/* Runs a query to completion and adds it to the command statistics. c's worker must hold all
+ * shards. */
 void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply);
-/* True during ask_run_held(). engine_ask() must then end in ask_held(). */
+/* True during ask_run_held(). engine_ask() must then hand its request to ask_held(). */
 bool ask_is_held(void);
 void ask_held(const struct engine *engine, struct bytes question, engine_join *join, void *arg);
 
-/* Set at startup. It returns true if queries also go to other primaries, which cannot be held. */
+/* A callback that is set at startup. It returns true if queries also go to other primaries, whose
+ * shards this node cannot hold. */
 extern bool (*ask_reaches_other_nodes)(const struct worker *w);
 /* Returns false only if `write` is sure to leave the answer of `query` as it is. */
 bool ask_may_be_changed(struct worker *w, const struct request *query, const struct request *write);

@@ -36,7 +36,7 @@ void backpressure__wait(struct conn *c, enum wait_reason reason, uint64_t what)
     assert(worker_is_held(c->worker) && *q->tail == NULL && (reason & WAITS_IN_QUEUE));
     if ((c->waits & WAITS_IN_QUEUE) || (c->flags & CONN_CLOSING)) return;
     conn_wait(c, reason);
-    /* A connection that made progress in this iteration queues behind those that made none. */
+    /* A connection that ran requests in this iteration is queued after those that ran none. */
     struct conn **link = c->consumed > 0 ? q->tail : q->front;
     c->queue_next = *link;
     *link = c;
@@ -76,10 +76,10 @@ void backpressure__leave(struct conn *c)
 
 /* ---- Resuming queued connections */
 
-/* A relief lists the awaited resources that have become available. */
+/* The resources that queued connections waited for and that have become available. */
 struct relief {
     uint64_t mailboxes, shards;
-    uint32_t reasons; /* WAIT_LOG and WAIT_KEY_LOCK. */
+    uint32_t reasons; /* Bits WAIT_LOG and WAIT_KEY_LOCK, if those waits are over. */
 };
 
 static bool is_any(struct relief r)
@@ -105,7 +105,7 @@ bool backpressure__came(const struct worker *w)
 }
 
 /* Only as many connections resume as there is mailbox space for. Otherwise 1,000 waiting
- * connections would all be parsed again for each free place. */
+ * connections would all be parsed again whenever space for one message is freed. */
 static bool is_relieved(const struct conn *c, struct relief *r, uint32_t *promised)
 {
     assert_slow(c->waits & WAITS_IN_QUEUE);

@@ -25,10 +25,10 @@ static inline bool backpressure__behind(const struct worker *w)
 /* Queues c for one of WAITS_IN_QUEUE, unless it is queued already. `what` is the shard for
  * WAIT_MAILBOX and WAIT_SHARD, and the result of shard_await_unlock() for WAIT_KEY_LOCK. */
 void backpressure__wait(struct conn *c, enum wait_reason reason, uint64_t what);
-/* Like backpressure__wait(), for the current request too (conn_postpone()). */
+/* Like backpressure__wait(), but the current request is postponed too (conn_postpone()). */
 void backpressure__postpone(struct conn *c, enum wait_reason reason, uint64_t what);
 void backpressure__leave(struct conn *c); /* Takes a closing connection out of the queue. */
-/* True if something has come that a queued connection waits for. */
+/* True if a resource that a queued connection waits for has become available. */
 bool backpressure__came(const struct worker *w);
 
 #endif

@@ -18,20 +18,20 @@
 #define GROW_AFTER_NS (40 * MS)
 #define SHRINK_AFTER_NS (300 * MS)
 #define EVEN_OUT_AFTER_NS (500 * MS)
-/* After threads have mostly waited for each other's shards, their number does not grow for this
- * long. */
+/* After the active threads have mostly waited for each other's shards, no threads are added for
+ * this long. */
 #define FUTILE_NS (3000 * MS)
-/* A connection stays where it is if it is not idle after this time and this many loop
- * iterations. */
+/* A connection's move to another worker is abandoned if it is not idle after this time and this
+ * many loop iterations. */
 #define LEAVE_NS (5 * MS)
 #define LEAVE_PASSES 8u
-/* Thresholds in percent of a thread's time. The first thread must be nearly full, because a
- * second one makes each request more expensive. */
+/* Load thresholds for adding and removing active threads, in percent of a thread's time. The first
+ * thread must be nearly full, because a second one makes each request more expensive. */
 #define FIRST_GROWS_AT 85u
 #define GROWS_AT 70u
 #define SHRINKS_AT 55u
-/* With this much serial work, further threads would mostly wait for each other. Their number then
- * does not grow for SERIAL_NS, because such loads come in bursts. */
+/* If this percentage of the work cannot run in parallel, further threads would mostly wait for each
+ * other. No threads are then added for SERIAL_NS, because such loads come in bursts. */
 #define SERIAL_MAX 45u
 #define SERIAL_NS (500 * MS)
 
@@ -64,8 +64,9 @@ static uint64_t percent_since(uint64_t *last_ns, uint64_t now_ns, uint64_t elaps
     return percent;
 }
 
-/* Returns the share of time for which w kept all other shards held, on average, or had the one
- * right to roam (script.c). */
+/* Returns the percentage of time in which w kept other threads from working. That is the larger of
+ * two shares: holding the other shards (averaged over them), and running the one script that may
+ * wait for more shards (script.c). */
 static uint64_t serial_percent(const struct worker *w, uint64_t elapsed_ns)
 {
     uint64_t others = node.shards > 1 ? node.shards - 1 : 1;
@@ -76,8 +77,8 @@ static uint64_t serial_percent(const struct worker *w, uint64_t elapsed_ns)
     return held > scripted ? held : scripted;
 }
 
-/* CPU time omits waiting for a CPU, and time in the event loop omits the kernel's socket work.
- * So the larger of the two counts. */
+/* Measures each worker's load as the larger of two times. CPU time omits waiting for a CPU, and
+ * time in the event loop omits the kernel's socket work. */
 static struct usage measure(uint32_t active, uint64_t elapsed_ns)
 {
     assert(elapsed_ns > 0 && atomic_load(&load.looks));
@@ -173,7 +174,7 @@ COLD static void look(struct worker *w, uint64_t now_ns)
 
 #define PASSING (CONN_READY | CONN_DIRTY | CONN_SENDING | CONN_COMMITS | CONN_RECV_PAUSED)
 
-struct leaving { /* A connection that may move. It is the connection's state in this module. */
+struct leaving { /* The per-connection state of a connection that may move to another worker. */
     struct leaving *next;
     struct conn *conn;
     uint64_t since_ns; /* When `to` was chosen; 0 before that. */
@@ -215,7 +216,8 @@ static bool is_at_rest(const struct conn *c)
            conn_output_bytes(c) == 0 && c->marks == NULL;
 }
 
-/* True if nothing but its worker's table refers to c, now or once c is idle. */
+/* True if c can move to another worker: only its worker's table refers to it, now or once it is
+ * idle. */
 static bool may_move(struct conn *c)
 {
     const uint32_t harmless =
@@ -240,8 +242,8 @@ static bool set_out(struct worker *w, struct leaving *l)
     return l->to != w->index;
 }
 
-/* Advances the connections that are to move. Returns the mask of the workers to which one can
- * move now. */
+/* Advances the pending moves of connections. Returns the mask of the workers to which a connection
+ * can move now. */
 static uint64_t sort_out(struct worker *w)
 {
     struct io *io = w->shard.io;
@@ -264,7 +266,7 @@ static uint64_t sort_out(struct worker *w)
     return targets;
 }
 
-/* Moves the idle connections that are bound for `to`. They are checked again, because other
+/* Moves the idle connections whose target is worker `to`. They are checked again, because other
  * threads may have written to them or closed them while we waited for the token. */
 static void move_all(struct worker *w, struct worker *to)
 {
@@ -320,7 +322,8 @@ static void try_again(struct conn *c, void *unused)
     c->deal = c->worker->deal - 1;
 }
 
-/* On a worker that should be asleep, retries the connections that could not move earlier. */
+/* On a worker that should be asleep, retries moving away the connections that could not move
+ * earlier. */
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;

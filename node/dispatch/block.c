@@ -56,8 +56,8 @@ struct blocked {
     /* The command timed out while its shards were still being tried, so the last of them replies
      * the timeout. */
     atomic_bool overdue;
-    bool has_timeout; /* It is set before any shard sees the command. */
-    /* These fields belong to the home worker. */
+    bool has_timeout; /* Set before any shard sees the command. */
+    /* These fields belong to the connection's worker (the "home" worker). */
     struct conn *conn; /* NULL once the connection has closed or been answered. */
     uint64_t conn_id;
     uint32_t conn_index, home, pend;
@@ -66,7 +66,8 @@ struct blocked {
     /* The keys in argv that are still to be tried. Only the shard that is being tried uses these
      * fields. */
     uint32_t from, end;
-    /* The thread that claims the waiter writes the reply, and then hands it to the home worker. */
+    /* The thread that wins the right to answer the command writes the reply here, and then hands it
+     * to the connection's worker. */
     struct buf reply;
     struct commit_wait *commit_wait; /* The WAL positions that the reply waits for, or NULL. */
     struct block_note home_note;
@@ -75,7 +76,7 @@ struct blocked {
     struct block_part part[]; /* Followed by argv and the arguments' bytes. */
 };
 
-/* Returns NULL unless c has WAIT_BLOCKED. */
+/* Returns the command in which c is blocked, or NULL unless c has WAIT_BLOCKED. */
 static struct blocked *blocked_of(const struct conn *c)
 {
     return c->part[CONN_PART(block)];
@@ -126,7 +127,7 @@ static struct blocked *blocked_try_new(struct conn *c, const struct request *rq,
     if (b == NULL) return NULL;
     b->bytes = bytes;
     b->waiter.proto = c->session.proto;
-    b->holders = 1; /* The home worker's reference. */
+    b->holders = 1; /* This first reference belongs to the connection's worker. */
     b->home = c->worker->index;
     b->conn_id = c->id;
     b->conn_index = c->index;
@@ -199,8 +200,8 @@ static struct block_part *part_of(struct blocked *b, uint32_t shard)
 
 /* ---- Notes: the messages about a blocked command between workers */
 
-/* True if only the target's own thread may process the note. Answers need the connection's
- * thread, and a job's stack belongs to one thread. */
+/* True if only the target worker's own thread may process this message. An answer needs the
+ * connection's thread, and a job's stack belongs to one thread. */
 static bool needs_thread(const struct block_note *n)
 {
     return n == &n->of->home_note || n->of->waiter.rq.spec->spread == SPREAD_JOB;
@@ -223,7 +224,8 @@ static void post(uint32_t to, struct block_note *n)
     deliver(node.workers[to], n);
 }
 
-/* Removes a registration if it is on this shard, or else sends a note to its shard to do so. */
+/* Unregisters a blocked command from one shard: directly if that is this shard, or else by a
+ * message to it. */
 static void forget(struct worker *w, struct block_part *p)
 {
     assert(worker_is_held(w));
@@ -268,7 +270,8 @@ static void report_slowlog(struct worker *w, const struct blocked *b, size_t rep
 
 /* ---- On the connection's worker (the "home" worker) */
 
-/* Detaches c from its blocked command. The home worker's reference is released elsewhere. */
+/* Detaches c from its blocked command. The reference that c's worker holds is released
+ * elsewhere. */
 static void detach(struct conn *c)
 {
     struct worker *w = c->worker;
@@ -334,8 +337,8 @@ static void on_eof_timeout(struct timer *t)
     conn_close_now(container_of(t, struct blocked, timer)->conn);
 }
 
-/* A closed socket looks the same as a half-closed one whose client still reads, so a job gets
- * another second. */
+/* A closed socket looks the same as a half-closed one whose client still reads. So after EOF, a
+ * running job (such as GRAPH.QUERY) gets another second to finish. */
 bool block_outlasts_eof(struct conn *c)
 {
     struct blocked *b = blocked_of(c);
@@ -345,7 +348,7 @@ bool block_outlasts_eof(struct conn *c)
     return true;
 }
 
-/* Delivers the answer on the home worker. */
+/* Delivers a blocked command's answer, on the connection's worker. */
 static void arrive(struct blocked *b)
 {
     assert(worker_is_self(node.workers[b->home]) && waiter_is_taken(&b->waiter));
@@ -376,8 +379,8 @@ static void start(struct conn *c, struct blocked *b)
 
 /* ---- On the shard of a key that the command waits for */
 
-/* Delivers the reply after this shard has claimed the waiter. The reply waits for the current state
- * of those shards. */
+/* Delivers the reply after this shard has won the right to answer the blocked command. The reply
+ * waits until the current writes of `shards` are committed. */
 static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint64_t shards)
 {
     assert(b->reply.len == 0 && b->commit_wait == NULL);
@@ -391,7 +394,7 @@ static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint6
     b->reply = *reply;
     buf_init(reply, MEM_REPLY);
     forget_all(w, b);
-    /* Only the home worker's own thread may touch its sockets. */
+    /* Only the connection's own worker thread may touch its socket. */
     if (b->home == w->index && worker_self() == w) {
         arrive(b);
         return;
@@ -463,7 +466,9 @@ static void on_apart(struct shard *shard, struct waiter_part *wp)
     struct reply reply = {.out = &out, .proto = b->waiter.proto};
     rq.key = db_key(rq.key.db, rq.argv[1]);
     run_apart(w, shards, &rq, &run, &reply);
-    assert(!run.waits); /* The source has an element, and both keys are locked or free. */
+    /* The move cannot block again: the source has an element, and both keys are locked for it or
+     * free. */
+    assert(!run.waits);
     shard_unwait(shard, wp);
     p->registered = false;
     if (!run.lost) {
@@ -475,8 +480,9 @@ static void on_apart(struct shard *shard, struct waiter_part *wp)
     release(b);
 }
 
-/* The thread that has made the key ready serves it before its next command, so that others seldom
- * meet the lock. */
+/* Called when a key is locked for a blocked move that needs shard `other`. The thread that made the
+ * key ready serves the move before its next command, so that other requests seldom meet the
+ * lock. */
 static void on_kept(struct shard *shard, uint32_t other)
 {
     assert_slow(other != shard->index && other < node.shards);
@@ -566,7 +572,8 @@ static COLD bool is_parked(struct worker *w, struct blocked *b, uint32_t until)
     return true;
 }
 
-/* Tries the command's next keys on this shard, as one step of the walk over its shards. */
+/* Tries the blocked command's next keys that are on this shard. The command visits its shards one
+ * at a time, in key order. */
 static void walk(struct worker *w, struct blocked *b)
 {
     assert(worker_is_held(w) && b->from <= b->end);
@@ -619,8 +626,8 @@ void block_take(struct worker *w)
     }
 }
 
-/* Processes the notes that this thread has left for other shards by borrowing them, or else
- * wakes their threads. */
+/* Processes the messages about blocked commands that this thread has left for other shards. It
+ * borrows each shard to do so, or else wakes the shard's thread. */
 static void visit(struct worker *w)
 {
     assert(worker_is_self(w) && !w->hold.on);
@@ -649,7 +656,8 @@ void block__end_batches(struct worker *w)
 
 /* ---- Starting a blocking command */
 
-/* Hands the data from exec_keep() to b. If b is NULL, frees it and releases the job. */
+/* Hands the data that the command saved with exec_keep() to its blocked state b. If b is NULL,
+ * frees the data and releases the job. */
 static void take_kept(struct blocked *b, struct block_run *run)
 {
     if (b == NULL && run->job != NULL) run->job->release(run->job);
@@ -686,8 +694,8 @@ static void run_or_wait(struct worker *w, struct conn *c, const struct request *
     dispatch__reply_end(c, &w->shard, &reply, begin);
 }
 
-/* Tries a job on a borrowed shard, since most jobs finish in their first run. Returns false if
- * it must start on that shard's own thread. */
+/* Tries a job (a command that runs in slices) on a borrowed shard, since most jobs finish in their
+ * first slice. Returns false if the job must start on that shard's own thread. */
 static bool ran_borrowed(struct worker *w, struct conn *c, const struct request *rq)
 {
     assert(rq->spec->spread == SPREAD_JOB);
@@ -723,7 +731,8 @@ static void wait_apart(struct worker *w, struct conn *c, const struct request *r
     release(b);
 }
 
-/* Registers a move on the held shard of its source. Returns NULL if memory runs out. */
+/* Registers a blocking move (such as BLMOVE) on the shard of its source key, which is held. Returns
+ * NULL if memory runs out. */
 static struct blocked *wait_there(struct conn *c, const struct request *rq,
                                   const struct block_run *run)
 {
@@ -741,7 +750,8 @@ static struct blocked *wait_there(struct conn *c, const struct request *rq,
     return b;
 }
 
-/* Registers a read on the held shards of all its keys. Returns NULL if memory runs out. */
+/* Registers a blocking read on the shards of all its keys, which are held. Returns NULL if memory
+ * runs out. */
 static struct blocked *wait_everywhere(struct conn *c, const struct request *rq,
                                        struct block_run *run)
 {

@@ -14,10 +14,10 @@ struct block_work {
     /* Answers to be sent at the end of the loop iteration. */
     struct block_note *served_head, **served_tail;
     uint64_t visits; /* Mask of the shards to which this worker has sent notes. */
-    /* Masks of the shards whose keys this thread has locked for blocked moves, and of the shards
-     * that those moves need. */
+    /* `kept` is the mask of the shards on which this thread has locked keys for blocked moves (such
+     * as BLMOVE). `kept_for` is the mask of the other shards that those moves need. */
     uint64_t kept, kept_for;
-    /* Notes for this shard whose commands have met a key lock, oldest first. */
+    /* Messages for this shard about blocked commands that wait for a key lock, oldest first. */
     struct block_note *parked, **parked_tail;
     struct unlock_wait locks;
     uint32_t count; /* Number of blocked connections. */
@@ -27,7 +27,8 @@ static inline struct block_work *block_work(const struct worker *w)
     return part_state(w, block);
 }
 
-/* False if this SPREAD_WAIT_READ or SPREAD_JOB can run like SPREAD_KEY. */
+/* For a SPREAD_WAIT_READ or SPREAD_JOB command: false if this call cannot block, and so can run
+ * like a plain single-key command (SPREAD_KEY). */
 bool block_may_wait(const struct request *rq);
 /* Runs a command that may block, or blocks c. Its spread is SPREAD_WAIT, SPREAD_WAIT_MOVE,
  * SPREAD_JOB, or SPREAD_WAIT_READ with BLOCK. */
@@ -35,17 +36,18 @@ void block__place(struct worker *w, struct conn *c, struct request *rq);
 /* Unblocks c with the reply `wire`, which may be empty. Returns false if c is not blocked, or if
  * its answer is already on the way. */
 bool block_let_go(struct conn *c, struct bytes wire);
-/* Handles EOF from the client. Returns true if it waits for a job; it is then closed if the job
- * takes another second. */
+/* Handles EOF from the client. Returns true if the client waits for a job. The connection is then
+ * closed if the job takes another second. */
 bool block_outlasts_eof(struct conn *c);
 bool block_shown(const struct conn *c); /* True if CLIENT LIST shows c with the flag "b". */
-/* True if c is blocked and no thread has claimed its answer yet. */
+/* True if c is blocked and no thread has begun to answer it. */
 bool block_waits(const struct conn *c);
 /* Returns the request that c is blocked in, or NULL. */
 const struct request *block_request(const struct conn *c);
 
-/* Processes the incoming notes. Call it in each batch, after requests are taken in and before
- * they run. A client that the sender of one of those requests saw as blocked is then registered. */
+/* Processes the incoming messages about blocked commands. Call it in each batch, after other
+ * workers' requests are taken in and before they run. If the sender of such a request saw a client
+ * as blocked, that client is then registered before the request runs. */
 void block_take(struct worker *w);
 static inline bool block_noted(const struct worker *w)
 {

@@ -21,12 +21,13 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch_priv.h"
 
-/* About the cost of a wakeup, in nanoseconds. The value is also used as a tick count; a tick is
- * at most a nanosecond. */
+/* The time for which shards may stay borrowed: about the cost of a wakeup, in nanoseconds. The
+ * value is also used as a count of clock ticks, each at most a nanosecond. */
 #define HOLD_NS_MAX 50000u
 
-/* Outside `appendfsync always`, replies wait for a WAL that has outrun its prepared segments. Only
- * the shard's own thread can prepare more. */
+/* True if this shard may stay borrowed. Unless `appendfsync always` is set, replies wait for the
+ * WAL only when it has run out of prepared segments, and only the shard's own thread can prepare
+ * more. */
 static bool may_keep(const struct worker *owner)
 {
     const struct shard *s = &owner->shard;
@@ -108,7 +109,8 @@ static void write_logs(struct worker *w)
     dispatch_flush_feed();
     EACH_SHARD (i, w->borrowed) {
         struct shard *s = &node.workers[i]->shard;
-        /* A paused thread is about to write and sync its WAL itself, and replies wait for that. */
+        /* Skip a shard whose thread is only paused. It is about to write and sync its WAL itself,
+         * and the replies wait for that. */
         if (s->awaits_commit && (w->paused >> i & 1)) continue;
         s->tail.defers = several;
         shard_end_iteration(s);
@@ -138,14 +140,15 @@ void borrow__give_back_all(struct worker *w)
         struct worker *owner = w->peers[__builtin_ctzll(w->borrowed)].worker;
         if (unlikely(owner->publish_due || block_served(owner))) dispatch__publish_for(owner);
         bool wake = has_own_work(owner);
-        /* From here on, a thread that advances this shard's cut wakes it. */
+        /* Once the shard is no longer marked as borrowed, any thread that advances its cut wakes
+         * it. */
         w->borrowed &= w->borrowed - 1;
         borrow__give_token(w, owner->index);
         if (wake) reactor_wake(&owner->shard.reactor);
     }
 }
 
-/* True if a borrowed shard may have clients, or some thread waits for its token. */
+/* True if a borrowed shard may have clients of its own, or some thread waits for its run token. */
 static bool is_missed(const struct worker *w)
 {
     if (w->paused != 0 || atomic_load_explicit(&node.active, memory_order_relaxed) > 1) return true;

@@ -26,9 +26,9 @@ void borrow__leave(struct worker *w, struct worker *owner, struct slab *own);
 /* Gives the borrowed shards back if one of them needs its own thread. Call it after a hold, or after
  * a command that may have written much to the WAL. */
 void borrow__keep(struct worker *w);
-/* Brings the time and the memory pressure of a shard up to date, after its token was taken. */
+/* Updates a shard's clock and memory pressure, after its run token was taken. */
 void borrow__prepare(struct worker *w, uint32_t shard);
-/* Releases a token, and does nothing else. */
+/* Releases a shard's run token, without writing its WAL or waking its thread. */
 static inline void borrow__give_token(struct worker *w, uint32_t shard)
 {
     reactor_give(&node.workers[shard]->shard.reactor,

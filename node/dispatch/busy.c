@@ -68,8 +68,8 @@ static bool is_shutdown(const struct request *rq)
            bytes_is(rq->argv[1], "nosave");
 }
 
-/* True if the script's thread can run this request. WATCH cannot, because it may need shards
- * that are waiting for this one. */
+/* True if the thread that runs the long script can run this request itself. It cannot run WATCH,
+ * which may need shards that are waiting for this one. */
 static bool is_heard(const struct request *rq)
 {
     return spec_fits_arity(rq->spec, rq->argc) && (rq->spec->flags & CMD_ALLOW_BUSY) &&
@@ -115,7 +115,8 @@ bool busy_admits(struct conn *c, const struct request *rq)
     return false;
 }
 
-/* Several scripts and queries may be busy at once, so the calls are counted. */
+/* Sets or clears the node's BUSY state. Several scripts and queries may be busy at once, so the
+ * calls are counted. */
 void busy_set(bool on)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -127,7 +128,7 @@ void busy_set(bool on)
     else
         atomic_fetch_and(&node.role_limits, ~(uint32_t)ROLE_BUSY);
     (void)pthread_mutex_unlock(&lock);
-    /* Requests that wait for a shard get their BUSY now. */
+    /* Wake all workers, so that requests that wait for a shard get their BUSY reply now. */
     EACH_SHARD (i, on ? shards_all() : 0)
         reactor_wake(&node.workers[i]->shard.reactor);
 }

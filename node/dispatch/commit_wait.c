@@ -1,5 +1,6 @@
-/* The commit waits of a worker's connections (commit_wait.h). They last for a write, or for a sync
- * under `appendfsync always`, so a connection has few. */
+/* The commit waits of a worker's connections: replies that are held back until the WAL is safe
+ * (commit_wait.h). A wait lasts for one WAL write, or for one sync under `appendfsync always`, so a
+ * connection has few at a time. */
 #include "node/dispatch/commit_wait.h"
 
 #include "node/push.h"
@@ -9,10 +10,11 @@
  * of the earlier marks. Replies of one loop iteration share a mark. */
 struct commit_mark {
     struct commit_mark *next;
-    struct commit_mark *last; /* In the first mark: the newest one. */
+    struct commit_mark *last; /* Only in a connection's first mark: its newest mark. */
     uint64_t from, turn;
-    uint64_t shards; /* Mask of the shards whose position is not known to be reached. */
-    uint64_t cut;    /* Mask of those that had COMMIT_WAIT_CUT. */
+    /* Mask of the shards whose WAL is not yet known to have reached its position. */
+    uint64_t shards;
+    uint64_t cut; /* Mask of the shards whose position had the COMMIT_WAIT_CUT flag. */
     uint64_t lsn[];
 };
 struct held_pushes {
@@ -26,7 +28,8 @@ static size_t mark_bytes(void)
     return sizeof(struct commit_mark) + node.shards * sizeof(uint64_t);
 }
 
-/* Without a tracker there is one shard, or the WALs were switched off after they were written. */
+/* True if that shard's WAL is committed up to lsn. node.track is NULL if there is only one shard,
+ * or if the WALs were switched off after they were written. */
 static bool is_reached(const struct worker *w, uint32_t shard, uint64_t lsn)
 {
     assert_slow(shard < node.shards && !(lsn & COMMIT_WAIT_CUT));
@@ -34,8 +37,9 @@ static bool is_reached(const struct worker *w, uint32_t shard, uint64_t lsn)
     return node.track == NULL || journal_track_cut(journal_track_shared(node.track), shard) >= lsn;
 }
 
-/* A full disk may recover, so a reply goes on waiting for that WAL. But while any WAL is broken, the
- * cut may never advance. The worker handles failures of its own WAL (commit_wait_fail()). */
+/* True if a reply should stop waiting and fail. A full disk may recover, so a reply goes on waiting
+ * for that WAL. But while any WAL is broken, the cut may never advance. The worker handles failures
+ * of its own WAL (commit_wait_fail()). */
 static bool is_hopeless(const struct worker *w, const struct commit_mark *m)
 {
     uint64_t broken =
@@ -82,7 +86,8 @@ void commit_wait_begin(struct conn *c, size_t from, uint32_t shard, uint64_t lsn
     m->shards |= shard_bit(shard);
 }
 
-/* The pushes were made in this loop iteration, so the WAL's current end covers their causes. */
+/* The push messages were created in this loop iteration, so the writes that caused them are before
+ * the WAL's current end. */
 bool commit_wait_hold_pushes(struct worker *w, struct push *list)
 {
     assert_slow(worker_is_held(w));
@@ -136,7 +141,8 @@ static void add_unknown(struct conn *c, const uint8_t *replies, size_t len, stru
     }
 }
 
-/* Replaces the waiting replies, including those that are held behind an unanswered request. */
+/* Replaces the replies that wait for the WAL with errors, including those that are queued after an
+ * unanswered request. */
 COLD static void fail_output(struct conn *c)
 {
     size_t at = (size_t)(c->open_end - c->out_begin);
@@ -167,7 +173,8 @@ static void look_at_marks(struct conn *c, uint64_t failed)
 {
     assert_slow(c->marks != NULL && c->open_end == c->marks->from);
     for (struct commit_mark *m = c->marks; m != NULL; m = m->next) {
-        /* A failed WAL no longer makes replies wait, which must not count as having reached. */
+        /* Keep failed WALs in the mask. A failed WAL stops making replies wait, which must not be
+         * mistaken for having reached the position. */
         m->shards = unreached(c->worker, m) | (m->shards & failed);
     }
     while (c->marks != NULL && c->marks->shards == 0) {
@@ -204,7 +211,7 @@ void commit_wait_fail(struct worker *w, uint64_t shards)
     look(w, shards);
 }
 
-/* It subscribes to the WALs before it reads their positions, so that no progress is missed. */
+/* Subscribes to each WAL's progress before reading its position, so that no progress is missed. */
 bool commit_wait_pending(const struct worker *w)
 {
     uint64_t watched = shard_bit(w->index);

@@ -1,10 +1,10 @@
 /* node/dispatch/commit_wait.h: the commit wait. A reply may show data that a crash could still
- * lose. It then stays in its connection's output, with everything after it, until the WALs are
- * safe up to the positions that it depends on. The connection's later requests run meanwhile.
- * If such a WAL fails, the waiting replies become OUTCOME_UNKNOWN.
+ * lose. It then stays in its connection's output, with everything after it, until the WALs are safe
+ * up to the positions that it depends on. The connection's later requests run meanwhile. If such a
+ * WAL fails, the waiting replies become OUTCOME_UNKNOWN.
  *
  * The wait is the same wherever the command ran: another shard's answer only names its position.
- * These functions run on the thread that holds the connection's worker. */
+ * These functions run on the thread that holds the run token of the connection's worker. */
 #ifndef MOON_NODE_DISPATCH_COMMIT_WAIT_H
 #define MOON_NODE_DISPATCH_COMMIT_WAIT_H
 
@@ -23,7 +23,8 @@ static inline uint64_t commit_wait_needed(const struct shard *s, uint64_t lsn)
     if (likely(lsn == 0) || lsn <= shard_released(s)) return 0;
     return s->tail.unfinished ? lsn | COMMIT_WAIT_CUT : lsn;
 }
-/* Adds the current state of a held shard. It costs one branch if nothing has to wait. */
+/* Adds a held shard's current WAL position to what a reply waits for. It costs one branch if
+ * nothing has to wait. */
 static inline void commit_wait_add(struct commit_wait *h, const struct shard *s)
 {
     assert_slow(worker_is_held(node.workers[s->index]));
@@ -42,7 +43,8 @@ static inline void commit_wait_begin_all(struct conn *c, size_t from, const stru
     EACH_SHARD (i, h->shards)
         commit_wait_begin(c, from, i, h->lsn[i]);
 }
-/* Returns `from` for a reply that conn__reply_begin() has begun at `start`. */
+/* Returns the `from` argument of commit_wait_begin() for a reply that conn__reply_begin() has begun
+ * at `start`. */
 static inline size_t commit_wait_from(const struct conn *c, const struct reply *r, size_t start)
 {
     return r->out == &c->out ? start : c->out.len;
@@ -55,7 +57,8 @@ static inline bool commit_wait_holds(const struct worker *w)
 {
     return unlikely(w->awaits_commit != NULL || w->held_pushes != NULL);
 }
-void commit_wait_look(struct worker *w); /* Releases the output that may leave. */
+/* Releases the output whose WAL positions have been reached. */
+void commit_wait_look(struct worker *w);
 /* True if commit_wait_look() has work. Otherwise w's thread is woken when that may have changed. */
 bool commit_wait_pending(const struct worker *w);
 /* Fails the output that waits for the WAL of one of these shards. */

@@ -1,17 +1,18 @@
-/* Requests whose keys are on several shards. The connection's worker holds those shards
- * (hold.h), runs the request on their data (shard/exec/cross.h), and releases them. The request
- * first waits for all earlier replies of its connection.
+/* Requests whose keys are on several shards. The connection's worker holds those shards (hold.h),
+ * runs the request on their data (shard/exec/cross.h), and releases them. The request first waits
+ * for all earlier replies of its connection.
  *
- * Its reply waits until everything that it read and wrote on those shards is inside the cut
- * (commit_wait.h). */
+ * Its reply waits until everything that it read and wrote on those shards is before the cut, where
+ * recovery would keep it (commit_wait.h). */
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/push.h"
 #include "shard/exec/evict.h"
 
-/* Postpones c's request until a lagging shard has caught up. That shard takes in no requests until
- * then, so the answer to an empty probe resumes c. */
+/* Postpones c's request until a shard whose WAL lags has caught up. It sends that shard an empty
+ * probe request. The shard reads no requests while it lags, so the probe's answer resumes c at the
+ * right time. */
 static void wait_for_log(struct conn *c, uint32_t shard)
 {
     assert_slow(shard != c->worker->index && c->pends_count == 0);
@@ -72,7 +73,9 @@ void cross__begin_inside(struct worker *w, struct shard *home)
     w->cross.inside = true;
     begin_on(w, home, shard_bit(home->index));
     cross__tx_begin(w, true);
-    w->cross.binds_home = true; /* The script's reply may leave as an answer of the home shard. */
+    /* The script's reply may be sent through its first ("home") shard, and must then wait for the
+     * whole transaction. */
+    w->cross.binds_home = true;
 }
 
 void cross__tx_begin(struct worker *w, bool scripts)
@@ -89,9 +92,9 @@ static bool is_behind(const struct shard *s)
     return s->journal != NULL && unlikely(journal_behind(s->journal));
 }
 
-/* Messages that a script has published wait until its home shard's replies may leave. If the
- * script left a WAL lagging, later writes wait just as long, because a script writes to
- * undeclared shards without checking their WALs first. */
+/* Messages that a script has published wait until the replies of its first ("home") shard may be
+ * sent. If the script left any WAL lagging, later writes wait just as long, because a script writes
+ * to undeclared shards without checking their WALs first. */
 void cross__tx_end(struct worker *w)
 {
     assert(w->hold.on && w->cross.in_tx);
@@ -179,7 +182,8 @@ void cross_leave_all(struct worker *w)
     barrier_end();
 }
 
-/* A cache can stay at its limit for good, so the pauses of all shards must be rare. */
+/* Minimum time between two evictions that pause all shards. A cache can stay at maxmemory
+ * permanently, so these pauses must be rare. */
 #define EVICT_NOW_EVERY_MS 100u
 
 bool dispatch_evict_now(struct worker *w)
@@ -245,7 +249,7 @@ bool dispatch_step(struct conn *c, const struct request *rq, struct step *s)
         cross__end(w, NULL, 0, 0);
         return false;
     }
-    /* A step expects a buffer that holds only its own reply. */
+    /* The step's run function expects a buffer that holds only its own reply. */
     struct reply own = {.out = &w->part_reply, .proto = c->session.proto};
     s->run(s, w, &own);
     w->shard.ticks = clock_ticks();

@@ -82,8 +82,8 @@ HOT_INLINE void run_in_place(struct worker *w, struct conn *c, const struct requ
 
 /* ---- Choosing between taking a shard's token and sending it a message */
 
-/* A command that takes this long on average is worth a wakeup. Borrowing would keep two threads
- * from their clients. */
+/* A command that takes this long on average is sent to its shard's own thread, despite the cost of
+ * a wakeup. Running it on a borrowed shard would stall the clients of both threads. */
 #define SLOW_COMMAND_NS 10000u
 
 static bool is_left_to_owner(const struct worker *w, const struct request *rq, uint32_t shard)
@@ -99,8 +99,8 @@ bool dispatch__borrows(struct worker *w, const struct request *rq, uint32_t shar
     return !is_left_to_owner(w, rq, shard) && borrow__take(w, shard);
 }
 
-/* Returns the shards of the batch's remaining requests, or 0 if none of those would have to wait for
- * the answer to q, which is for `shard`. */
+/* q is a request for `shard`. If a later request of q's connection would have to wait for q's
+ * answer, returns the shards of all remaining requests in the batch. Otherwise it returns 0. */
 static uint64_t shards_of_pipelines(const struct worker *w, const struct queued *q, uint32_t shard)
 {
     const struct conn *c = q->conn;
@@ -116,7 +116,7 @@ static uint64_t shards_of_pipelines(const struct worker *w, const struct queued 
 }
 
 /* Under `pipeline-order strict` a pipeline would need a round trip at every change of shard.
- * Instead, one crossing takes the shards for the rest of the batch. */
+ * Instead, the worker takes the shards once, for the rest of the batch. */
 bool dispatch__takes(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
     assert_slow(shard != w->index && !w->hold.on);
@@ -151,7 +151,8 @@ static bool reads_any_key(const struct request *rq)
     return rq->spec->any_key != NULL && rq->spec->any_key(rq->argv, rq->argc);
 }
 
-/* `keys` describes all keys unless they are movable. For ZUNIONSTORE it covers only the first. */
+/* True if spec->keys describes all keys of the command. It does not with CMD_MOVABLE_KEYS: for
+ * ZUNIONSTORE it covers only the first key. */
 static bool has_key_range(const struct cmd_spec *spec)
 {
     return spec->keys.first > 0 && likely(!(spec->flags & CMD_MOVABLE_KEYS));
@@ -176,7 +177,8 @@ uint64_t dispatch__shards_of(struct worker *w, const struct request *rq)
     return mask;
 }
 
-/* Returns the shards of a request that is placed by its keys, and addresses its first key. */
+/* Returns the shards of a request that is routed by its keys, and fills in rq->key for its first
+ * key. */
 static uint64_t shards_by_keys(struct worker *w, struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
@@ -241,16 +243,17 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
     dispatch__call(w, c, rq, &reply);
     assert(!w->hold.on && !w->script.has_right);
     if (c->flags & CONN_CLOSING) return;
-    /* If the command called worker_everywhere(), it has a placeholder and wrote nothing here. */
+    /* If the command called worker_everywhere(), its reply comes later through a placeholder, and
+     * nothing was written here. */
     w->shard.commit_lsn = shard_commit_lsn(&w->shard);
     dispatch__reply_end(c, &w->shard, &reply, start);
 }
 
-/* ---- Placing a request
+/* ---- Choosing where a request runs
  *
  * Under `pipeline-order strict`, a connection's requests take effect in order, as on a single
- * shard. Those for one shard run there in order. Any other waits until all before it are
- * answered. */
+ * shard. Consecutive requests for one shard run there in order. Any other request waits until all
+ * before it are answered. */
 
 static void place_on(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
 {
@@ -347,7 +350,7 @@ HOT_INLINE bool may_not_run(struct queued *q)
     /* Small requests can have huge replies. Of 512 GETs of a megabyte each, one runs per
      * iteration. */
     if (unlikely(conn_output_bytes(c) > c->output_fits)) {
-        /* With enough memory, other clients are served first. */
+        /* If there is memory for more output, c waits only until other clients have been served. */
         conn_postpone(c, conn__look_at_memory(c) ? WAIT_TURN : WAIT_OUTPUT);
         return true;
     }
@@ -362,7 +365,8 @@ __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct q
     struct conn *c = q->conn;
     const struct cmd_spec *spec = q->rq.spec;
     if (unlikely((c->flags & CONN_STOPS) || c->waits != 0)) {
-        /* The wait may end before the batch does, but the later requests must still be skipped. */
+        /* Skip c's remaining requests in this batch, even if its wait ends before the batch
+         * does. */
         conn_postpone(c, WAIT_TURN);
         return;
     }
@@ -385,8 +389,8 @@ __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct q
     c->consumed = q->end;
 }
 
-/* ---- The short path. Most requests have one key, and nothing stands in their way. For them,
- * all the decisions of run_queued_conn() come down to one test and the choice of a shard. */
+/* ---- The fast path. Most requests have one key and need not wait for anything. For them, all the
+ * decisions of run_queued_conn() reduce to one test and the choice of a shard. */
 
 HOT_INLINE bool is_unhindered(const struct worker *w, const struct conn *c,
                               const struct request *rq)
@@ -438,12 +442,13 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
-/* The whole short path is inlined here, up to the command's own function. */
+/* The whole fast path is inlined here, up to the command's own function. */
 __attribute__((flatten)) static void run_group(struct worker *w, struct queued *q, uint32_t n)
 {
     for (const struct queued *end = q + n; q < end; q++) {
         if (unlikely(w->shard.ticks > w->due_ticks)) worker_see_to_due(w);
-        /* A crossing for which other threads pause is not cut short. It ends in time. */
+        /* Lend this shard to threads that want it, unless other threads are paused because this one
+         * has their shards. That borrowing has its own time limit. */
         if (hold_is_wanted(w) && w->paused == 0) {
             w->in_turn = NULL;
             hold_yield(w);

@@ -22,14 +22,15 @@ void dispatch_publish(struct worker *w);
 void dispatch__publish_for(struct worker *owner);
 /* Resumes the connections of w->queue whose wait is over. */
 void dispatch_resume_queue(struct worker *w);
-/* True if a message has arrived, or something that a queued connection waits for. */
+/* True if a message has arrived, or a resource that a queued connection waits for has become
+ * available. */
 bool dispatch_pending(struct worker *w);
 /* Resends the requests that other shards sent back, if c has memory for their answers now. */
 void dispatch_resend(struct conn *c);
 /* Takes a closing connection off the lists of dispatch, and frees its unanswered requests. */
 void dispatch_conn_closes(struct conn *c);
-/* Runs `slice` without a reply on every shard, in the place of c's request rq. Returns false if the
- * request was postponed instead, or c has closed. */
+/* Runs the command `slice` on every shard instead of c's request rq, and discards its reply.
+ * Returns false if the request was postponed instead, or c has closed. */
 bool dispatch_slice(struct conn *c, const struct request *rq, const struct cmd_spec *slice);
 /* If w's undelivered push messages exceed their limit, postpones c's request and returns true. */
 bool dispatch_waits_for_pushes(struct worker *w, struct conn *c);
@@ -40,12 +41,13 @@ enum admission dispatch_refuse(struct conn *c, const struct request *rq, const c
  * it is then in use and about to be idle. */
 COLD void balance_offer(struct conn *c);
 
-/* ---- A step answers a request while some shards are held. TXN uses steps for its commands and its
- * commit. */
+/* ---- Steps. A step is a function that answers a request while some shards are held. TXN uses
+ * steps for its commands and its commit. */
 struct step {
     uint64_t shards; /* Mask of the shards that the step needs. */
     bool writes;
-    /* NULL, or calls `each` for the keys that it uses and that the request does not name. */
+    /* If not NULL, calls `each` for every key that the step uses and that the request does not
+     * name. */
     bool (*each_key)(struct step *s, bool (*each)(void *ctx, const struct db_key *key), void *ctx);
     void (*run)(struct step *s, struct worker *w, struct reply *reply);
 };
@@ -62,8 +64,8 @@ void multi_spoil_watch(struct conn *c); /* Makes EXEC answer as if a watched key
  * command in order. */
 typedef void multi_visit(struct conn *c, const struct request *rq, void *ctx);
 void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *each, void *ctx);
-/* Within a connection command that EXEC runs: gets the queued command `distance` positions away.
- * Returns false if there is none. */
+/* Call it from a connection command that EXEC is running. It gets the queued command `distance`
+ * positions away, and returns false if there is none. */
 bool multi_neighbour(struct conn *c, int32_t distance, struct request *out);
 
 /* ---- Services that the node provides to scripts */
@@ -88,8 +90,8 @@ void busy_set(bool on);
 /* The admission step while a script runs too long. Returns false after replying BUSY. */
 bool busy_admits(struct conn *c, const struct request *rq);
 
-/* ask.c: runs engine_ask() on this node's shards. `foreign` is NULL, or marks by slot the data
- * to leave out; this function takes ownership of it. */
+/* Runs engine_ask() on this node's shards (ask.c). `foreign` is NULL, or has a flag for each slot
+ * whose data to leave out; this function takes ownership of it. */
 void dispatch_ask_engines(struct call *c, const struct engine *engine, struct bytes question,
                           engine_join *join, void *arg, bool *foreign);
 

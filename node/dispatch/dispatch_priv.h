@@ -65,20 +65,23 @@ struct everywhere {
     struct everywhere *next; /* Links the calls that wait for mailbox space. */
     everywhere_part *part;
     ask_begin *begin; /* Set instead of `part` by worker_ask() and worker_ask_all(). */
-    ask_begin *lead;  /* See everywhere__ask_all(). It is NULL once it has been called. */
+    /* The `lead` argument of everywhere__ask_all(). It is set to NULL once it has been called. */
+    ask_begin *lead;
     bool borrows;
-    bool visits; /* The asker is running `begin` on a borrowed shard. Only its thread reads this. */
+    /* The requesting worker is running `begin` on a borrowed shard. Only that worker's thread reads
+     * this flag. */
+    bool visits;
     uint32_t asker;
     everywhere_join *join;
     void *arg;
     const struct cmd_spec *spec;
     uint64_t conn_id;
     uint32_t conn_index, pend, left, count;
-    bool in_exec; /* The joined reply is an element of the EXEC reply at placeholder `pend`. */
+    bool in_exec; /* The merged reply is one element of the EXEC reply at placeholder `pend`. */
     uint32_t element;
     uint64_t lsn[SHARDS_MAX]; /* The WAL positions that the reply waits for, or 0. */
-    /* `ticks` is the time that workers have spent after the command returned. `call` is a copy
-     * of that command, if it is counted only at the end. */
+    /* `ticks` is the time that workers have spent on the command after it returned. `call` is a
+     * copy of the command, if it is added to the statistics only at the end. */
     _Atomic uint64_t ticks;
     struct open_call *call;
     struct buf out[SHARDS_MAX];
@@ -103,15 +106,17 @@ static inline bool spread_is_everywhere(const struct cmd_spec *spec)
     return spec->spread == SPREAD_EVERY_SUM || spec->spread == SPREAD_EVERY_CONCAT ||
            spec->spread == SPREAD_EVERY_OK || spec->spread == SPREAD_ANY;
 }
-/* Returns the shards that a SCAN needs. */
+/* Returns the mask of the shards that a SCAN needs. */
 uint64_t spread__scan_shards(const struct request *rq, bool may_end_early);
 
 /* ---- Engines that keep indexes (ask.c) */
 extern const struct engine_indexes *ask__indexes;
-/* Returns true if the request was postponed, after a slice of it may have run. */
+/* Does one slice of the index work for a command that deletes many keys. Returns true if the
+ * request was postponed because more is left. */
 bool ask__runs_in_slices(struct conn *c, struct request *rq);
 
-/* ---- Key locks (locks.c). The first three functions return a shard with such a lock, or NULL. */
+/* ---- Key locks (locks.c). The first three functions return a shard that has a matching key lock,
+ * or NULL. */
 struct shard *locks__any(uint64_t shards);
 struct shard *locks__of_key(const struct db_key *key);
 COLD struct shard *locks__met(struct worker *w, const struct request *rq);
@@ -123,8 +128,8 @@ size_t message__args_bytes(const struct bytes *argv, uint32_t argc);
 void message__write_args(uint8_t *to, const struct bytes *argv, uint32_t argc);
 /* Decodes a message's arguments, which then point into `from`. */
 void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc);
-/* Queues a message that will be answered, and returns the place for `bytes` after it. The caller has
- * checked for space (backpressure.h). */
+/* Queues a message that will be answered, and returns the address of `bytes` bytes of payload space
+ * after it. The caller has checked for space (backpressure.h). */
 uint8_t *message__put(struct worker *w, uint32_t to, const struct msg_request *m, size_t bytes);
 /* Returns the mask of the peers that may have sent something. */
 uint64_t message__senders(struct worker *w);
@@ -134,21 +139,22 @@ uint8_t *message__send(struct conn *c, uint32_t to, struct msg_request *m, size_
 void message__send_request(struct conn *c, const struct request *rq, uint32_t to);
 
 /* ---- Running a function on other workers for one command (everywhere.c) */
-/* Runs this worker's share of a call from worker `from`. */
+/* Runs this worker's share of a worker_everywhere() or worker_ask() call from worker `from`. */
 void everywhere__here(struct worker *w, uint32_t from, struct everywhere *e);
-/* Counts one answer. The last one runs the join. */
+/* Counts one worker's answer. After the last one it runs the join function, which writes the
+ * reply. */
 void everywhere__part_done(struct worker *w, struct everywhere *e);
 
-/* Call these two functions before and after running a connection command. The second returns
- * true if the command still waits for workers' answers. The command is then counted when they
- * have arrived, including their time and that of its join. */
+/* Call these two functions before and after running a connection command. The second returns true
+ * if the command still waits for workers' answers. The command is then added to the statistics when
+ * they have arrived, with the time of the workers and of the join function. */
 void everywhere__call_begins(struct worker *w);
 bool everywhere__call_goes_on(struct worker *w, const struct request *rq, uint64_t ticks);
 
 /* ---- Prefetching a batch's keys into the CPU cache (prefetch.c) */
 /* Requests that are prefetched together. A core keeps about twenty cache misses in flight, and a
- * prefetch that waits for a page walk or a free buffer stalls those behind it. Groups of 16 cost
- * 10 to 15 % less than groups of 32, or than prefetching one by one while other requests run. */
+ * prefetch that waits for a page walk or a free buffer stalls those after it. Groups of 16 cost 10
+ * to 15 % less than groups of 32, or than prefetching one by one while other requests run. */
 #define PREFETCH_GROUP 16u
 void prefetch__group(struct worker *w, const struct queued *q, uint32_t n);
 
@@ -160,7 +166,7 @@ MUST_CHECK bool dispatch__borrows(struct worker *w, const struct request *rq, ui
  * requests of c would otherwise have to wait for this one. c may close meanwhile. */
 MUST_CHECK bool dispatch__takes(struct worker *w, struct conn *c, struct request *rq,
                                 uint32_t shard);
-/* Runs and counts a connection command. */
+/* Runs a connection command, such as SELECT, and adds it to the statistics. */
 void dispatch__call(struct worker *w, struct conn *c, const struct request *rq,
                     struct reply *reply);
 /* Adds a connection command to the statistics, the slow log and the latency monitor. */
@@ -177,15 +183,16 @@ void cross__dispatch(struct worker *w, struct conn *c, struct request *rq, uint6
 MUST_CHECK bool cross__hold(struct conn *c, const struct request *rq, uint64_t mask);
 /* Like cross__hold(), and begins w->cross; call cross__end() soon. */
 MUST_CHECK bool cross__begin(struct conn *c, const struct request *rq, uint64_t mask, bool writes);
-/* Ends the hold. c's output from offset `from` of c->out on waits for what it has seen of those
- * shards. c may be NULL if `shards` is 0. */
+/* Releases the held shards. c's output from offset `from` of c->out on waits until the current
+ * writes of `shards` are committed. c may be NULL if `shards` is 0. */
 void cross__end(struct worker *w, struct conn *c, uint64_t shards, size_t from);
 /* Ends the hold and finishes c's reply, which leaves once the WALs allow it. */
 void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start);
 /* The commands that run between these two calls form one transaction in the WALs. */
 void cross__tx_begin(struct worker *w, bool scripts);
 void cross__tx_end(struct worker *w);
-/* Holds the shards, and serves the kept keys of those in `sources`. */
+/* Holds `shards`, and serves the blocked moves (such as BLMOVE) whose keys are locked on the shards
+ * in `sources`. */
 enum hold_result cross__serve_kept(struct worker *w, uint64_t sources, uint64_t shards);
 /* Begins a cross-shard run in the middle of a script that has so far used only `home`. */
 void cross__begin_inside(struct worker *w, struct shard *home);
@@ -220,8 +227,9 @@ void multi__element_due(struct conn *c, uint32_t *number_out, uint32_t *element_
 void multi__element(struct conn *c, uint32_t number, uint32_t element, struct bytes wire);
 
 /* ---- Answering other workers' requests (answer.c) */
-/* Sends the request back without running it, and returns true, if that is due: for flow control,
- * because it has met a key lock, or because an earlier one of its connection was sent back. */
+/* Sends the request back without running it if necessary, and then returns true. That is necessary
+ * for flow control, if a key of the request is locked, or if an earlier request of its connection
+ * was sent back. */
 bool answer__gave_back(struct worker *w, const struct queued *q);
 /* Sends the answer to a peer's request, which is in w->part_reply, and frees the request. */
 void answer__send(struct worker *w, const struct queued *q);

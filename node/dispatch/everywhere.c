@@ -1,7 +1,7 @@
 /* Connection commands that ask one worker or all of them: worker_everywhere(), worker_ask() and
- * worker_ask_all() (node/worker.h). The call is one struct everywhere, which is passed by
- * address. Each worker writes to its own output buffer, and the last answer runs the join on the
- * connection's worker. */
+ * worker_ask_all() (node/worker.h). The call is one struct everywhere, which is passed by address.
+ * Each worker writes to its own output buffer, and the last answer runs the join function, which
+ * merges the outputs, on the connection's worker. */
 #include "node/dispatch/backpressure.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
@@ -9,16 +9,18 @@
 
 #define MOVED_BYTES_MIN (256u << 10)
 
-/* Per-worker state for a join that asks all workers again; the last join then writes the reply.
- * Mailbox space was checked only before the first call, so a follow-up call may have to wait for
- * it. */
+/* Per-worker state for follow-up calls. A join function may ask all workers again; the last join
+ * then writes the reply. Mailbox space was checked only before the first call, so a follow-up call
+ * may have to wait for it. */
 struct again {
-    const struct everywhere *joins; /* The call whose join is running, or NULL. */
+    const struct everywhere *joins; /* The call whose join function is running, or NULL. */
     bool asked;
-    bool borrowing; /* A call is being begun on borrowed shards, and no other may begin. */
+    /* This worker is starting a call on borrowed shards, so no other call may start. */
+    bool borrowing;
     /* Follow-up calls that wait for mailbox space. `tail` is NULL until the first one. */
     struct everywhere *waits, **tail;
-    /* The unanswered calls that the running command and the running join have started, or NULL. */
+    /* `open` is the unanswered call that the running command has started, and `follows` the one
+     * that the running join function has started. Either may be NULL. */
     struct everywhere *open, *follows;
 };
 
@@ -63,8 +65,8 @@ void worker_answer_took(struct everywhere *e, uint64_t ticks)
     atomic_fetch_add_explicit(&e->ticks, ticks, memory_order_relaxed);
 }
 
-/* Counts the command after e's join has run. If the join has asked again, `follows` inherits the
- * command instead. */
+/* Adds the command to the statistics after e's join function has run. If that function started a
+ * follow-up call, `follows` inherits the command instead. */
 static void count_join(struct worker *w, const struct everywhere *e, struct everywhere *follows,
                        uint64_t ticks, size_t reply_bytes)
 {
@@ -171,7 +173,8 @@ void worker_ask(struct call *call, uint32_t to, ask_begin *begin, everywhere_joi
     send_everywhere(w, to, e);
 }
 
-/* Returns true if the shard has answered at once. */
+/* Runs the call's `begin` function on a borrowed shard. Returns true if the shard has answered at
+ * once. */
 static bool visit(struct worker *w, uint32_t shard, struct everywhere *e)
 {
     assert(worker_is_self(w) && e->asker == w->index);
@@ -183,7 +186,8 @@ static bool visit(struct worker *w, uint32_t shard, struct everywhere *e)
     e->begin(owner, e, e->arg);
     e->visits = false;
     borrow__leave(w, owner, own);
-    if (e->left == left) { /* The answer will come as if a message had asked for it. */
+    /* The shard will answer later by message, so count a request as outstanding. */
+    if (e->left == left) {
         w->peers[shard].outstanding++;
         w->in_touch |= shard_bit(shard);
     }
@@ -192,8 +196,9 @@ static bool visit(struct worker *w, uint32_t shard, struct everywhere *e)
     return has_answered;
 }
 
-/* Returns the shards that need a message. Another borrower has a shard only for a moment, so it
- * is tried again. Once a shard needs more than a slice, the rest do better on their own threads. */
+/* Starts the call on each shard that can be borrowed, and returns the shards that need a message
+ * instead. A shard is tried three times, because another borrower has it only for a moment. Once a
+ * shard needs more than one slice, the rest are left to their own threads. */
 static uint64_t visit_sleeping(struct worker *w, struct everywhere *e, uint64_t shards)
 {
     for (uint32_t tries = 0; tries < 3; tries++)
@@ -265,7 +270,8 @@ static bool may_go_on(const struct worker *w)
     return unlikely(a->waits != NULL) && backpressure__any_full(w) == SHARDS_MAX;
 }
 
-/* Shards are borrowed only between two batches, where they can be given back at once. */
+/* Starts the queued calls. A call that borrows shards starts only between two batches, where the
+ * shards can be given back at once. */
 static void begin_waiting(struct worker *w, bool may_borrow)
 {
     struct again *a = part_state(w, again);
@@ -315,7 +321,8 @@ void worker_answer(struct worker *w, struct everywhere *e)
         return;
     }
     if (worker_is_self(node.workers[e->asker]) && e->visits) {
-        /* The asker's own part begins last, so this is not the last answer. */
+        /* This cannot be the last answer, because the requesting worker starts its own share
+         * last. */
         assert(e->left > 1 && node.workers[e->asker]->outstanding > 1);
         node.workers[e->asker]->outstanding--;
         e->left--;
@@ -333,7 +340,8 @@ void worker_answer_on_commit(struct worker *w, struct everywhere *e, uint64_t ls
 
 /* ---- Joining the workers' answers into a reply */
 
-/* Runs the join. Returns true if the join has started a follow-up call. */
+/* Runs the join function, which merges the workers' answers. Returns true if it has started a
+ * follow-up call. */
 static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
 {
     struct again *a = part_state(w, again);

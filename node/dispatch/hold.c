@@ -18,7 +18,8 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 
-#define SOON_TICKS 400000u /* A tick is a nanosecond or less. */
+/* How long hold_begin_soon() waits, in clock ticks. A tick is a nanosecond or less. */
+#define SOON_TICKS 400000u
 #define PATIENT_TICKS 4000000u
 #define FOREVER UINT64_MAX
 
@@ -82,8 +83,8 @@ static bool gives_way(const struct worker *w)
     return atomic_load(&script_waits) || node_is_busy() || is_stopped(w) || is_late(w);
 }
 
-/* Spins or sleeps briefly. While a busy script holds this thread up, the thread answers its own
- * clients with BUSY. */
+/* Spins or sleeps briefly. While a long-running script blocks this thread, the thread answers its
+ * own clients with BUSY. */
 static void pause_listening(uint32_t *spins)
 {
     reactor_pause(spins);
@@ -213,7 +214,7 @@ static enum hold_result wait_for(struct worker *w, uint64_t shards, bool minds_b
     }
 }
 
-/* Begins the hold. Borrowed shards become part of it until it ends. */
+/* Marks the start of a hold. Shards that are already borrowed count as held until it ends. */
 static void enter(struct worker *w)
 {
     struct hold *h = &w->hold;
@@ -225,8 +226,9 @@ static void enter(struct worker *w)
     w->borrowed = 0;
 }
 
-/* A waiting request is admitted but has not run. It counts as in flight for those who drain the
- * node's requests under a barrier, as a message would. */
+/* Takes the run tokens of `shards`. A request that waits here is admitted but has not run. It is
+ * counted as in flight, like a request in a mailbox, so that code that drains the node's requests
+ * under a barrier sees it. */
 static enum hold_result begin(struct worker *w, uint64_t shards, bool is_request, uint64_t patience)
 {
     assert(worker_is_self(w) && !w->hold.on);
@@ -260,7 +262,7 @@ enum hold_result hold_begin_soon(struct worker *w, uint64_t shards)
 }
 
 /* Returns how long the thread may wait for the shards of c's request. That grows with the time for
- * which the request has been postponed, so that a row of long commands cannot starve it. */
+ * which the request has been postponed, so that a series of long commands cannot starve it. */
 static uint64_t patience_for(const struct conn *c)
 {
     uint64_t late = c->late_command == c->commands ? clock_ticks() - c->late_since_ticks : 0;
@@ -289,7 +291,7 @@ enum hold_result hold_begin_for(struct conn *c, uint64_t shards)
         if (hold_is_stalled(w, i) && !node_is_busy()) return postpone(c, i);
     enum hold_result result = begin(w, shards, true, patience_for(c));
     if (likely(result == HOLD_TAKEN) || (result == HOLD_BUSY && node_is_busy())) return result;
-    /* At shutdown the request stays unread, like those behind it. */
+    /* At shutdown the request is never run, like the connection's later ones. */
     return postpone(c, result == HOLD_STOPS ? w->index : w->hold.missed);
 }
 

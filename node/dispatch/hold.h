@@ -9,7 +9,7 @@
 enum hold_result {
     HOLD_TAKEN,
     HOLD_STOPS, /* The node is shutting down. */
-    HOLD_BUSY,  /* A long-running script may be holding one of the shards, or the time is up. */
+    HOLD_BUSY,  /* A long-running script may be holding one of the shards, or the wait timed out. */
     HOLD_POSTPONED,
 };
 /* Takes the shards. Call it between two commands. While w waits, other threads may work on its
@@ -20,8 +20,8 @@ MUST_CHECK enum hold_result hold_begin_soon(struct worker *w, uint64_t shards);
 /* Like hold_begin(), for the current request of c. If a shard is in a long command, the request is
  * postponed, so that w goes on serving its other clients. */
 MUST_CHECK enum hold_result hold_begin_for(struct conn *c, uint64_t shards);
-/* Ends the hold. The shards stay borrowed (borrow.h), so that the following requests share the
- * crossing. */
+/* Ends the hold. The shards stay borrowed (borrow.h), so that the following requests need not take
+ * them again. */
 void hold_end(struct worker *w);
 
 /* Takes more shards in the middle of a script, beginning a hold if there is none. Returns false,
@@ -44,7 +44,7 @@ static inline bool hold_is_wanted(const struct worker *w)
     return unlikely(reactor_is_wanted(&w->shard.reactor));
 }
 
-/* True while w waits to hear that this shard's long command has ended. */
+/* True while w waits to be notified that this shard's long command has ended. */
 static inline bool hold_is_stalled(const struct worker *w, uint32_t shard)
 {
     return atomic_load(&node.workers[shard]->hold.callers) >> w->index & 1;

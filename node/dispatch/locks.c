@@ -1,6 +1,6 @@
-/* Finds the key locks (shard/exec/key_locks.h) that a request meets. The calling thread holds the
- * shards of the request's keys. A request that meets one is postponed, or sent back to its
- * connection, and holds nothing while it waits. */
+/* Finds the key locks (shard/exec/key_locks.h) that conflict with a request. The calling thread
+ * holds the shards of the request's keys. A request with a locked key is postponed, or sent back to
+ * its connection, and holds nothing while it waits. */
 #include "node/dispatch/dispatch_priv.h"
 
 struct shard *locks__of_key(const struct db_key *key)

@@ -146,8 +146,9 @@ void dispatch_take_requests(struct worker *w)
      * each batch starts with a different peer. */
     uint32_t most = w->ready_head != NULL ? BATCH_MAX / 2 : BATCH_MAX;
     size_t block_bytes = 0;
-    if (unlikely(backpressure__behind(w)))
-        return; /* Requests stay in the mailboxes until the backlog has cleared. */
+    /* While this worker's WAL or push delivery lags, other workers' requests stay in the
+     * mailboxes. */
+    if (unlikely(backpressure__behind(w))) return;
     uint64_t senders = message__senders(w);
     if (senders == 0) return;
     uint32_t first = (uint32_t)(w->batch_id % w->shard.count);
@@ -177,7 +178,8 @@ void dispatch_take_requests(struct worker *w)
 /* ---- Making queued messages visible to their receivers, at the end of a loop iteration or of
  * borrowing */
 
-/* The batch of a paused worker still points into its request rings, so only it releases them. */
+/* Publishes w's queued messages. A paused worker's batch still points into its incoming request
+ * rings, so only the worker's own thread frees ring space (`releases`). */
 HOT_INLINE void publish(struct worker *w, bool releases)
 {
     if (block_served(w)) block__publish(w);
@@ -191,7 +193,7 @@ HOT_INLINE void publish(struct worker *w, bool releases)
         if (mail) atomic_fetch_or(&p->worker->mail, shard_bit(w->index));
         if (mail || room) reactor_wake(&p->worker->shard.reactor);
     }
-    if (push_waits(w)) push_publish(w); /* Pushes must follow the answers. */
+    if (push_waits(w)) push_publish(w); /* Push messages must be sent after the answers. */
 }
 
 void dispatch_publish(struct worker *w)

@@ -31,7 +31,8 @@
 
 struct body {
     size_t log_bytes;
-    uint32_t count, data_count; /* All queued commands, and the data commands among them. */
+    /* The number of queued commands, and the number of data commands among them. */
+    uint32_t count, data_count;
     uint32_t queries;
     uint32_t flags; /* The flags of all queued commands, or-ed. */
     bool scripts;
@@ -47,7 +48,9 @@ struct entry {
     uint16_t slot;
     uint8_t db, proto;
     uint8_t access; /* Bits of enum exec_access. */
-    bool is_data;   /* It is a data command, or a query that runs among them. */
+    /* The entry is a data command, or a query (such as a search) that runs in order with the data
+     * commands. */
+    bool is_data;
 };
 static_assert(sizeof(struct body) % 8 == 0 && sizeof(struct entry) % 8 == 0,
               "what lies behind is aligned");
@@ -59,10 +62,12 @@ struct join {
     uint32_t next; /* The connection commands before this index have run. */
     size_t from;   /* Offset in `body` of the entry at `next`. */
     bool busy, dropped;
-    bool after_query; /* The last connection command that was begun is a query. */
-    /* The data commands ran on other shards, whose commit wait must end before a PUBLISH. */
+    /* The last connection command that was started is a query, such as a search. */
+    bool after_query;
+    /* The data commands ran on other shards, so a queued PUBLISH must wait until their writes are
+     * committed. */
     bool awaits_commit;
-    bool waits; /* The next one waits until all earlier ones have replied. */
+    bool waits; /* The next connection command waits until all earlier ones have replied. */
     struct buf element[];
 };
 
@@ -281,8 +286,9 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
 
 /* ---- Running the data commands on held shards */
 
-/* A script's spec does not say whether it writes. If a write would be refused now, the
- * transaction is not admitted for writes, and each script is checked at its first write. */
+/* True if the transaction is admitted as a write. A script's spec does not say whether it writes.
+ * So if a write would be refused now, a transaction with scripts is not admitted for writes, and
+ * each script is checked at its first write. */
 static bool admits_writes(struct shard *shard, const struct body *b)
 {
     return (b->flags & CMD_WRITE) ||
@@ -296,7 +302,8 @@ static bool admit_all(struct cross *cross, const struct body *b, struct reply *r
     assert(!shard->runs_to_end);
     struct buf why = {.tag = MEM_REPLY};
     struct reply refusal = {.out = &why, .proto = 2};
-    /* Each WAL reserves an equal share. A command that needs more asks when it runs. */
+    /* Each WAL reserves an equal share of the transaction's space. A command that needs more
+     * reserves it when it runs. */
     size_t logs = cross->mask == 0 ? 1 : (size_t)__builtin_popcountll(cross->mask);
     bool ok = cross_admit(cross, b->flags, b->log_bytes / logs, &refusal);
     assert(ok || (why.len >= 3 && why.data[0] == '-'));
@@ -405,7 +412,7 @@ static struct join *join_new(const struct buf *queue)
     return j;
 }
 
-/* Counts one finished piece of the reply. The last one writes the reply. */
+/* Counts one finished piece of the EXEC reply, and writes the whole reply after the last piece. */
 static void step(struct conn *c, uint32_t number, struct join *j)
 {
     assert(j->left > 0);
@@ -656,8 +663,9 @@ static bool is_served_here(const struct worker_part *by, struct conn *c, struct 
 
 /* ---- Queries among the queued commands */
 
-/* Decides whether the queries run among the data commands, and returns that. One that is alone
- * need not. */
+/* Decides whether the transaction's queries (such as searches) run in order with its data commands,
+ * on held shards. Returns true if so. A query that is the only command and has no watched keys need
+ * not. */
 static bool place_queries(const struct worker *w, struct multi *m)
 {
     struct body *b = body_of(&m->queue);
@@ -673,7 +681,8 @@ static bool place_queries(const struct worker *w, struct multi *m)
     return in_place;
 }
 
-/* True if an index is still being built, for which EXEC should not hold the shards. */
+/* True if a queued query needs an index that is still being built. EXEC should not hold the shards
+ * while it waits for that. */
 static bool awaits_index(struct conn *c, const struct buf *queue)
 {
     struct worker *w = c->worker;

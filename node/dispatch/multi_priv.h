@@ -13,13 +13,16 @@ struct multi {
     /* Masks of the shards with keys of queued commands, and with watched keys. */
     uint64_t keys, watched;
     uint32_t watched_keys; /* Number of watched keys, valid while `watched` is not 0. */
-    uint16_t watched_slot; /* The slot of the first of them. */
-    bool watches_slots;    /* Others are in other slots. */
-    bool is_spoiled;       /* They count as changed. */
+    uint16_t watched_slot; /* The slot of the first watched key. */
+    bool watches_slots;    /* The watched keys are in more than one slot. */
+    bool is_spoiled;       /* EXEC must act as if a watched key had changed. */
     bool aborted;          /* A command was refused while queueing. */
-    /* The placeholder of an EXEC with connection commands, and the index of the one that runs. */
+    /* While EXEC runs its connection commands: the number of its reply placeholder, and the index
+     * of the running command. */
     uint32_t place, element;
-    bool rests; /* Those commands have to wait, so the connection is on multi_work.resting. */
+    /* EXEC's remaining connection commands have to wait, so the connection is on
+     * multi_work.resting. */
+    bool rests;
     struct conn *resting_next;
 };
 

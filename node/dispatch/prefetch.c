@@ -4,7 +4,8 @@
 #include "node/dispatch/dispatch_priv.h"
 #include "shard/base/num.h"
 
-/* Scripts with many keys, such as those of job queues, mostly find them in the cache. */
+/* The most keys of a script that are prefetched. Scripts with many keys, such as those of job
+ * queues, mostly find them in the CPU cache. */
 #define SCRIPT_KEYS_MAX 2u
 
 /* Returns the keyspace of one of the request's keys, borrowing its shard if possible. Returns NULL
@@ -25,7 +26,8 @@ static bool has_key(const struct request *rq)
     return rq->argc != 0 && rq->spec != NULL && request_has_key(rq);
 }
 
-/* The parser prefetches only the slots of this worker's own shard. This does it for the others. */
+/* Prefetches the slots of keys on other shards. The parser prefetches only those of this worker's
+ * own shard. */
 __attribute__((noinline)) static void prefetch_slots(struct worker *w, const struct queued *q,
                                                      uint32_t n)
 {

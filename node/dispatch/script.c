@@ -101,7 +101,8 @@ static bool script_widen(struct shard *s, uint64_t shards, bool may_repeat)
 
 /* ---- Before and after a script that begins on one shard */
 
-/* Ends the hold of a script that has taken other shards. Its reply waits as for cross__end(). */
+/* Releases the shards of a script that began on one shard and has taken others. Its reply waits for
+ * their WALs, as in cross__end(). */
 static void end_widened(struct worker *w, struct conn *c, size_t from)
 {
     assert(w->hold.on && w->cross.inside && w->cross.in_tx);
@@ -117,11 +118,13 @@ static bool is_monitored(void)
     return atomic_load_explicit(&node.monitors, memory_order_relaxed) != 0;
 }
 
-/* ---- Scripts that meet an offloaded value. Only one that runs on its connection's worker can
- * wait for it. So once another has had to block, scripts stay on those workers for a while. */
+/* ---- Scripts that need an offloaded value. Only a script that runs on its connection's worker can
+ * be postponed until the value is loaded. So once a script elsewhere has had to block, all scripts
+ * run on their connections' workers for a while. */
 
 static script_claim *claim_values;
-static _Thread_local struct conn *placing; /* The connection whose own script is running. */
+/* The connection whose script this thread is running, if that connection belongs to this worker. */
+static _Thread_local struct conn *placing;
 static _Atomic uint64_t cold_until_ms;
 
 static bool script_waits_for_disk(struct shard *s, const struct request *rq)
@@ -139,7 +142,7 @@ void script_claim_values(script_claim *claim)
     script_host.waits_for_disk = script_waits_for_disk;
 }
 
-/* ---- Running a script, again if it was aborted */
+/* ---- Running a script, and restarting it after an abort */
 
 static bool runs_again(struct worker *w)
 {
@@ -222,7 +225,8 @@ static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t
 void script__place(struct worker *w, struct conn *c, struct request *rq)
 {
     uint64_t shards = dispatch__shards_of(w, rq);
-    /* Even a script with declared keys may use others, which only a relaxed order ignores. */
+    /* Wait for the connection's earlier requests, because even a script with declared keys may use
+     * other keys. Only a relaxed `pipeline-order` ignores that. */
     if (unlikely(c->pends_count > 0) && node.shards > 1 && (shards == 0 || config.strict_order)) {
         conn_postpone(c, WAIT_ORDER);
         return;

@@ -5,7 +5,7 @@
 
 #include "node/worker.h"
 
-/* Returns true if rq needs a value that is on disk. It has then postponed it with WAIT_DISK,
+/* Returns true if rq needs a value that is on disk. The request is then postponed with WAIT_DISK,
  * unless c is NULL. */
 typedef bool script_claim(struct conn *c, struct shard *s, const struct request *rq);
 /* Call it at startup, or while the workers are paused. */

@@ -34,7 +34,8 @@ static void merge_counted(const struct buf *part, uint32_t count, struct reply *
     }
 }
 
-/* Each result is a key or null. A key's chance is proportional to the size of its shard. */
+/* For RANDOMKEY: picks one of the shards' results, each a key or null. A key's chance is
+ * proportional to the size of its shard. */
 static uint32_t pick_random(const struct cross *s, const struct buf *part, uint8_t db)
 {
     assert_slow(workers_are_paused());
@@ -89,7 +90,7 @@ static uint32_t shard_of_cursor(uint64_t cursor)
     return slot_shard(db_scan_slot(cursor_place(cursor)), node.shards);
 }
 
-/* The command itself refuses a bad cursor. */
+/* Returns the shard of the SCAN cursor. A bad cursor is left for the command itself to refuse. */
 static uint32_t first_shard(const struct request *rq)
 {
     uint64_t cursor;
@@ -105,8 +106,9 @@ static int64_t count_of(const struct request *rq)
     return count;
 }
 
-/* Clients expect COUNT keys in each reply but the last. So a scan needs the shard of its cursor, and
- * as many after it as have that many keys. The sizes are read without synchronization. */
+/* Clients expect COUNT keys in each reply but the last. So a scan needs the shard of its cursor,
+ * and enough of the following shards to hold COUNT keys. The sizes are read without
+ * synchronization. */
 uint64_t spread__scan_shards(const struct request *rq, bool may_end_early)
 {
     uint32_t at = first_shard(rq);

@@ -19,8 +19,10 @@ struct keys { /* The keys of a request. For EXEC, this covers all queued command
     struct bytes first;
     uint32_t count, missing;
     uint16_t slot;
-    bool several, cross_slot, apart; /* `apart`: the keys belong to several groups. */
-    bool marked, frozen;             /* Some key's slot moves key by key, or is frozen. */
+    bool several, cross_slot, apart; /* `apart` is true if the keys belong to several groups. */
+    /* `marked`: some key's slot is being migrated key by key. `frozen`: some key's slot is about to
+     * change owner in an atomic migration. */
+    bool marked, frozen;
     bool other_database;      /* The request may use another database than the selected one. */
     bool flushes, undeclared; /* `undeclared`: the request may touch keys that it does not name. */
 };
@@ -177,7 +179,7 @@ static bool counts_keys(const struct request *rq)
 }
 
 /* Returns true if the request scans a frozen slot. If it ran just before the owner changes, it
- * could reach the shard after the purge has begun. */
+ * could reach the shard after the deletion of the slot's keys has begun. */
 static bool scans_frozen_slot(const struct migration_worker *s, const struct request *rq)
 {
     return (rq->spec->traits & TRAIT_SCANS_SLOT) &&
@@ -200,7 +202,8 @@ enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
     if (k.count == 0 && scans_frozen_slot(s, rq)) return hold(c, rq);
     if (k.count == 0 || (k.cross_slot && !cluster_crosses_slots(s->map))) return MIGRATION_ROUTE;
     if (k.frozen) return hold(c, rq);
-    /* Only within one slot and database can this node tell whether it has all the keys. */
+    /* This node can tell whether it has all of a request's keys only if they are in one slot and
+     * one database. */
     if (k.marked && (k.cross_slot || k.other_database) && !k.apart) return refuse(c, rq, TRY_AGAIN);
     if (k.cross_slot) return MIGRATION_ROUTE;
     switch ((enum slot_state)s->state[k.slot]) {
@@ -225,8 +228,8 @@ const char *migration_refuses_script(struct worker *w, const struct request *rq)
     if (k.flushes && (s->exports || s->imports)) return NO_FLUSH;
     if (k.marked && (k.cross_slot || k.other_database)) return NOT_LOCAL;
     if (k.count == 0 || s->state[k.slot] != SLOT_MIGRATING) return NULL;
-    /* The script was already in flight when the slot was marked, and no key leaves before it has
-     * run. */
+    /* The script was already in flight when the slot was marked as migrating, and no key is moved
+     * away before the script has run. */
     if (w->running == NULL && !migration__drained(s->map->version) &&
         !migration__is_in_turn(k.slot))
         return NULL;

@@ -12,7 +12,8 @@ struct migration_client {
     struct conn *conn;
     struct migration_client *next; /* Link in migration_worker.clients, while `listed`. */
     bool listed, held, drains, is_migrate;
-    /* Each holds the number (as in conn.commands) of the request that its state applies to. */
+    /* Each field is the number (as in conn.commands) of one request: the one that ASKING covers,
+     * the one that is postponed, and the one whose missing keys were counted. */
     uint64_t asking_for, held_for, missing_for;
     uint64_t held_ms;
     uint32_t drain_pend, turn_pend;
@@ -26,8 +27,8 @@ struct migration_client {
     uint32_t missing;
 };
 
-/* The clients of all workers that hold or await a turn, in order of arrival. The first client of
- * each slot holds the turn. */
+/* The clients of all workers that hold or wait for a slot's FIFO lock (its "turn"), in order of
+ * arrival. The first client of each slot holds the lock. */
 static struct migration_client *queue;
 static pthread_mutex_t queue_lock = PTHREAD_MUTEX_INITIALIZER;
 
@@ -68,8 +69,8 @@ bool migration__hold(struct conn *c)
 
 /* ---- Turns: the FIFO locks on slots that CLUSTER SETSLOT has marked. */
 
-/* Adds the client to the queue if necessary. Returns true if it is first for its slot and has no
- * lookup pending. */
+/* Adds the client to the queue for its slot's lock if necessary. Returns true if it is first for
+ * that slot and has no key lookup pending. */
 static bool may_go(struct migration_client *sc)
 {
     assert(sc->listed);
@@ -203,7 +204,8 @@ void migration__begin_drain(struct conn *c)
     sc->drain_pend = c->pends_head + c->pends_count - 1;
 }
 
-/* Updates a client's drain and turn. Returns true if its request should be parsed again. */
+/* Updates whether the client still has an older request in flight, and whether it still needs its
+ * slot's lock. Returns true if its request should be parsed again. */
 static bool visit(struct migration_client *sc, bool news)
 {
     assert(sc->listed && sc->conn->part[CONN_PART(migration)] == sc);
@@ -213,7 +215,7 @@ static bool visit(struct migration_client *sc, bool news)
         const struct pend *p = conn_pend_at(c, sc->turn_pend);
         if (p == NULL || !(sc->is_migrate || (!p->is_ready && has_work_under_way(c)))) end_turn(sc);
     } else if (sc->turn == TURN_GRANTED && !(c->flags & CONN_READY)) {
-        end_turn(sc); /* The retried request did not use the turn. */
+        end_turn(sc); /* The retried request did not use the slot's lock, so release it. */
     } else if ((sc->turn == TURN_QUEUED || sc->turn == TURN_ASKS) && news && may_go(sc)) {
         sc->turn = TURN_GRANTED;
         return true;

@@ -21,10 +21,11 @@
 #define RETRY_MS 100
 #define DIAL_MS 10000u
 #define WINDOW 16u            /* The maximum number of commands in flight to the target. */
-#define LAG_BYTES (64u << 10) /* Catch-up ends once a round sends less than this. */
+#define LAG_BYTES (64u << 10) /* The catch-up phase ends once a round sends less than this. */
 /* Catch-up also ends after this many rounds, if writes keep the lag high. */
 #define CATCH_UP_ROUNDS_MAX 16u
-/* The first rounds end with an fsync on the target, which shortens the one during the freeze. */
+/* This many catch-up rounds at the start end with an fsync on the target, which shortens the fsync
+ * during the freeze. */
 #define CATCH_UP_SYNCS 3u
 
 struct driver {
@@ -172,8 +173,8 @@ static void add_import(struct driver *d, const char *verb, struct bytes argument
              bytes_of(verb), argument);
 }
 
-/* Waits until the target has adopted the migration's last step, and has everything sent so far
- * on its disk and on its in-sync replicas. */
+/* Waits until the target has seen the migration's latest state, and has everything sent so far on
+ * its disk and on its in-sync replicas. */
 static bool sync_target(struct driver *d)
 {
     assert(d->unanswered == 0);

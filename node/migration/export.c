@@ -13,9 +13,9 @@
 #include "shard/exec/engines.h"
 
 #define WALK_US 300u
-/* Backpressure: with this much unsent, the snapshot waits. */
+/* The snapshot pauses while this many of its bytes are unsent. */
 #define SNAPSHOT_AHEAD_BYTES (4u << 20)
-/* With more unsent changes on one shard, the migration is aborted. */
+/* The migration is aborted if one shard has more than this many bytes of unsent changes. */
 #define CHANGES_BYTES_MAX (1u << 30)
 
 struct slot_export slot_export;
@@ -112,7 +112,7 @@ static enum rc begin_snapshot(struct worker *w)
 
 static void no_snapshot(enum rc rc)
 {
-    (void)rc; /* The next iteration tries again. */
+    (void)rc; /* A failure is ignored, because the next loop iteration tries again. */
     saving_over();
 }
 
@@ -159,7 +159,7 @@ static void start(const struct migration_worker *s)
     struct slot_export *e = &slot_export;
     const struct topo_migration *m = migration__migration_of(s->map, s->group);
     const char *fault = migration__obstacle(s->map, m);
-    /* The target starts a driver only to abort. */
+    /* On the target of a migration, a driver thread is started only to abort it. */
     if (fault == NULL && !migration__is_ours(s, m->source)) return;
     if (fault == NULL && m->state != TOPO_MIG_PLANNED) fault = "the source was restarted";
     if (fault == NULL && s->map->groups[slotmap_group_find(s->map, m->target)].slots_count == 0) {

@@ -12,7 +12,7 @@
 struct export_queue {
     struct byte_window records;
     uint64_t sent;
-    _Atomic uint64_t unsent; /* May be read without the lock. */
+    _Atomic uint64_t unsent; /* Bytes not yet sent. May be read without the lock. */
 };
 /* A lane is one worker's share of the export: its queues of data for the target. */
 struct export_lane {

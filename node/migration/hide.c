@@ -1,5 +1,5 @@
-/* node/migration/hide.c: hides staged keys, and keys waiting to be purged, from DBSIZE, SCAN,
- * KEYS and RANDOMKEY on each worker's shard.
+/* node/migration/hide.c: hides imported keys of slots that are not owned yet, and keys waiting to
+ * be purged, from DBSIZE, SCAN, KEYS and RANDOMKEY on each worker's shard.
  *
  * Workers adopt a new map at different times, and a scan may repeat a key but must not miss one.
  * The target therefore shows a slot from the freeze on, and the source hides it only after all

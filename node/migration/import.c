@@ -15,7 +15,7 @@
 #include "shard/journal/record.h"
 
 #define PURGE_SLICE_NS 300000u
-#define MARGIN_SHARE 32u /* An import leaves one part in so many of maxmemory to the clients. */
+#define MARGIN_SHARE 32u /* An import leaves 1/MARGIN_SHARE of maxmemory free for clients. */
 
 /* Checks the argument count. Most effects have the same arguments as their commands; opcode.def
  * describes the exceptions. */
@@ -96,8 +96,8 @@ static enum rc apply_history(struct shard *s, const struct journal_record_raw *r
 
 /* ---- CLUSTER IMPORTSLOTS id <EFFECTS units | SYNC version | ROOM bytes> */
 
-/* Returns true if this node can take so many bytes and still stay clear of maxmemory. A node that
- * offloads values makes room by itself. Otherwise it replies with the error. */
+/* Returns true if this node can take `bytes` more and still stay clear of maxmemory, or if it
+ * offloads values and so can free memory itself. Otherwise it replies with an error. */
 static bool has_room(struct call *c, uint64_t bytes)
 {
     uint64_t limit = atomic_load(&node.shared.maxmemory), used = mem_limited_bytes();
@@ -228,7 +228,8 @@ static void publish(struct migration_worker *s)
     migration_wake();
 }
 
-/* After a restart or promotion, this examines all migrations that the topology still lists. */
+/* Finds the slots whose leftover keys must be purged. After a restart or promotion, it examines all
+ * migrations that the topology still lists. */
 void migration__find_stale(struct worker *w)
 {
     assert(worker_is_self(w) && migration__of(w)->map == w->map);
@@ -295,7 +296,8 @@ void migration__purge(struct worker *w)
         while (db_slot_count(s->ks, db, slot) == 0)
             db++;
         names.len = 0;
-        /* Imported keys may be among those purged, so their bytes must not delay a checkpoint. */
+        /* The purge may delete imported keys. Reset the count of imported bytes, which would
+         * otherwise delay the next checkpoint. */
         checkpoint_imported_bytes = 0;
         if (db_scan_slot(sw->purge_cursor) != slot) sw->purge_cursor = db_scan_from_slot(slot);
         sw->purge_cursor = db_scan(s->ks, db, sw->purge_cursor, add_name, &names);

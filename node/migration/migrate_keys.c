@@ -116,7 +116,8 @@ static bool greet(struct migration *m)
     char host[256];
     (void)snprintf(host, sizeof host, "%.*s", (int)m->host.len, (const char *)m->host.data);
     if (!link_connect(&m->there, host, m->port)) {
-        /* Redis notices a refusal only when it writes. */
+        /* For a refused connection, use Redis's error text: Redis notices the refusal only when it
+         * writes. */
         bool refused = m->there.failure == LINK_REFUSED;
         return fail(m,
                     refused ? "IOERR error or timeout writing to target instance"

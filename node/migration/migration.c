@@ -115,8 +115,8 @@ static void read_migrations(struct migration_worker *s)
             s->state[slot] = frozen ? SLOT_FROZEN : source ? SLOT_STABLE : SLOT_STAGED;
         }
     }
-    /* Suspend expiry and eviction during an import: the source's next effect may need any staged
-     * key. */
+    /* Suspend expiry and eviction during an import: the source's next effect may need any key
+     * imported so far. */
     if (imported != s->imports) atomic_fetch_add(&node.shared.key_holds, imported ? UINT32_MAX : 1);
 }
 
@@ -141,7 +141,8 @@ static void leave_old_map(struct conn *c, void *before)
     migration__begin_drain(c);
 }
 
-/* The slots whose keys another node may now change, unseen by those who watch them here. */
+/* The slots that this node has stopped serving. Another node may now change their keys without the
+ * clients that WATCH them here noticing. */
 struct losses {
     bool any;
     uint64_t slots[SLOT_COUNT / 64];

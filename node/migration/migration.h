@@ -22,11 +22,11 @@
 
 #include "node/worker.h"
 
-/* ---- Any thread may call the following. */
+/* ---- Functions for any thread. */
 /* Makes all workers run an event-loop iteration, in which they adopt the newest map. */
 void migration_wake(void);
 
-/* ---- Workers use the following in cluster mode. */
+/* ---- Functions that workers use in cluster mode. */
 
 /* For each worker: true while a slot is moving to or from this group, so that requests must pass
  * migration_admit(). */
@@ -41,7 +41,8 @@ void migration_asking(struct conn *c); /* Records that the client has sent ASKIN
 /* Returns true if this group owns the slot and is not handing it over, so background work may
  * change its keys. */
 bool migration_is_stable(const struct worker *w, uint16_t slot);
-/* These return true if CLUSTER SETSLOT has marked the slot as importing, or as migrating. */
+/* migration_is_importing() and migration_is_migrating() return true if CLUSTER SETSLOT has marked
+ * the slot that way. */
 bool migration_is_importing(const struct worker *w, uint16_t slot);
 bool migration_is_migrating(const struct worker *w, uint16_t slot);
 /* Returns why a command called by a script may not run, or NULL. */

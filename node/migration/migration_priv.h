@@ -8,7 +8,7 @@
 
 enum slot_state {
     SLOT_STABLE,
-    SLOT_MIGRATING, /* CLUSTER SETSLOT sets this state and the next. */
+    SLOT_MIGRATING, /* CLUSTER SETSLOT sets SLOT_MIGRATING and SLOT_IMPORTING. */
     SLOT_IMPORTING,
     SLOT_STAGED, /* An atomic migration is copying the slot to this group. */
     SLOT_FROZEN, /* The owner is about to change, so requests wait on both sides. */
@@ -32,7 +32,7 @@ struct migration_worker {
     bool hides, hide_due;
 
     bool stale[SLOT_COUNT]; /* Slots whose keys must be purged. */
-    uint32_t purge_slot;    /* No slot below this one is stale. */
+    uint32_t purge_slot;    /* No slot below this one has keys left to purge. */
     uint64_t purge_cursor;
     uint64_t judged; /* `stale` reflects all migrations that changed up to this map version. */
 
@@ -68,7 +68,8 @@ const char *migration__obstacle(const struct slotmap *map, const struct topo_mig
 /* Returns true if all workers have drained up to map `version`: the requests that they admitted
  * under older maps have run. Any thread may call it. */
 bool migration__drained(uint64_t version);
-/* Returns true if all workers have both drained and purged up to `version`. */
+/* Returns true if all workers have run the requests admitted before map `version`, and have purged
+ * leftover keys as of that version. */
 bool migration__ready(uint64_t version);
 
 /* ---- The migration state of connections (clients.c). */
@@ -78,16 +79,18 @@ MUST_CHECK bool migration__hold(struct conn *c);
 /* Takes the slot's turn, a FIFO lock that lets one request at a time run in a slot marked by
  * CLUSTER SETSLOT. Returns false if `c` must wait. */
 MUST_CHECK bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migrate);
-/* Asks the slot's worker how many of `names` (encoded like WAL record arguments) do not exist.
- * `c` must hold the turn. Returns false if `c` must wait for the answer and then call again. */
+/* Asks the slot's worker how many of `names` (encoded like WAL record arguments) do not exist. `c`
+ * must hold the slot's lock (its "turn"). Returns false if `c` must wait for the answer and then
+ * call again. */
 MUST_CHECK bool migration__ask_missing(struct conn *c, struct bytes names, uint32_t *missing_out);
 void migration__answer_missing(struct worker *w);
 uint32_t migration__count_missing(struct shard *s, uint8_t db, struct bytes names);
-/* Returns true if a client holds or awaits the slot's turn. Any thread may call it. */
+/* Returns true if a client holds or waits for the slot's FIFO lock (its "turn"). Any thread may
+ * call it. */
 bool migration__is_in_turn(uint16_t slot);
 void migration__begin_drain(struct conn *c);
-/* Ends finished turns and, with `news`, lets waiting clients retry. Returns true if no request
- * from an older map is still in flight. */
+/* Releases the slot locks of finished requests and, with `news`, lets waiting clients retry.
+ * Returns true if no request admitted under an older map is still in flight. */
 bool migration__visit_clients(struct worker *w, bool news);
 void migration__client_closed(struct conn *c);
 

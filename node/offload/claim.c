@@ -1,10 +1,12 @@
-/* Carries claims between workers. The shard of a claim's keys reads and pins their values on its
- * own thread, and then returns the claim. */
+/* Carries claims between workers. A claim lists the offloaded keys on one shard that a connection
+ * is about to use. That shard reads and pins their values on its own thread, and then sends the
+ * claim back. */
 #include "node/node.h"
 #include "node/offload/offload_priv.h"
 #include "shard/types/cold.h"
 
-/* A value that is larger on disk is not loaded before its request's turn. */
+/* A value that is larger than this on disk is not read ahead. It is loaded only when its request is
+ * next to run. */
 #define READ_AHEAD_BYTES_MAX (32u << 10)
 
 struct claimed_key {

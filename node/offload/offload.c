@@ -1,7 +1,7 @@
 /* Loads cold values before requests run, on the connection's worker. Before a connection's first
- * request in a batch, the keys of all its requests in that batch are looked up. The cold ones
- * are claimed together, so a pipeline's disk reads overlap. No request has begun while the
- * connection waits, so ordering, transactions and scripts are unaffected. This is only an
+ * request in a batch, the keys of all its requests in that batch are looked up. The cold ones are
+ * loaded and pinned ("claimed") together, so a pipeline's disk reads overlap. No request has begun
+ * while the connection waits, so ordering, transactions and scripts are unaffected. This is only an
  * optimization: if a value is cold after all, the lookup reads it and blocks the shard. */
 #include <errno.h>
 
@@ -19,25 +19,31 @@
 #include "shard/types/engine_value.h"
 
 #define RECHECK_MS 1u
-/* A claim ends after this long if its connection waits for something else, such as BLPOP or a
- * pause. */
+/* A connection's pinned values are unpinned after this long if it waits for something else, such as
+ * BLPOP or a pause. */
 #define CLAIM_MS_MAX 2000u
 
-/* A script that meets an undeclared cold key is restarted at most this often. */
+/* A script that needs an undeclared key whose value is on disk is restarted at most this many
+ * times. */
 #define SCRIPT_WAITS_MAX 64u
 
 struct client {
-    struct conn *conn; /* NULL once closed. The client is freed when its claims have come back. */
+    /* NULL once the connection has closed. This struct is freed when the shards have answered all
+     * its load requests (claims). */
+    struct conn *conn;
     struct client *next;
     struct claim *granted;
     uint32_t asking;
     uint64_t batch;      /* The last batch that was checked for cold keys. */
-    uint64_t seen_until; /* The last request that was checked. */
-    /* When this request's turn comes, it and the later ones are checked again. 0 for none. */
+    uint64_t seen_until; /* The number of the last request that was checked for cold keys. */
+    /* The number of a request that must be checked for cold keys again, with the later ones, when
+     * it is next to run. 0 for none. */
     uint64_t put_off;
     uint64_t rechecked; /* The last request that was checked a second time. */
     uint64_t granted_ms;
-    uint64_t script; /* The last request that was restarted, and how often. */
+    /* The number of the last script request that was restarted. `script_waits` counts its
+     * restarts. */
+    uint64_t script;
     uint32_t script_waits;
     bool is_active, waits_for_memory;
 };
@@ -65,7 +71,7 @@ static void stall(struct worker *w, struct client *client)
 
 struct survey {
     struct client *client;
-    struct claim *claims; /* At most one per shard. */
+    struct claim *claims; /* The load requests being built, at most one per shard. */
     uint64_t request;
 };
 
@@ -108,7 +114,7 @@ static void survey_key(struct conn *c, struct survey *s, const struct db_key *ke
     add_to_claim(s, shard, key);
 }
 
-/* The request is checked again when its turn comes. */
+/* Arranges for the request to be checked for cold keys again when it is next to run. */
 static void look_again(const struct survey *s)
 {
     struct client *client = s->client;
@@ -148,13 +154,15 @@ static void survey_sort(struct survey *s, const struct request *rq, uint8_t db,
                                .survey = s,
                                .db = db};
     sort_look_ahead(rq->argv, rq->argc, r, &sort.ahead);
-    /* A shard that is running may stay so, and is not waited for. */
+    /* Check again only if the look-ahead stopped at a cold value. If it stopped at a busy shard,
+     * that shard may stay busy, so do not wait for it. */
     if (sort.ahead.is_unfinished && sort.met_cold) look_again(s);
 }
 
-/* Looks for the keys that a value names: those of SORT's patterns, and the other end of a
- * compaction rule. A value on disk is looked at again when it has been loaded. One on a shard that
- * is running cannot be read from here, and its keys are then loaded by the command. */
+/* Finds the cold keys that a value refers to: those formed by SORT's patterns, and the other end of
+ * a time series' compaction rule. If the value itself is on disk, it is examined again once it has
+ * been loaded. A value on a busy shard cannot be read from here, so the command itself loads the
+ * keys that it refers to. */
 static void survey_named_keys(struct survey *s, const struct request *rq, const struct db_key *key)
 {
     struct client *client = s->client;
@@ -177,7 +185,8 @@ static void survey_named_keys(struct survey *s, const struct request *rq, const 
     }
 }
 
-/* Pushing, taking and acknowledging messages never read the dead letters. */
+/* Adds a queue's dead-letter key to the keys to load. Commands that push, take or acknowledge
+ * messages never read that key, and are skipped. */
 static void survey_dead_letters(struct survey *s, const struct cmd_spec *spec,
                                 const struct db_key *queue)
 {
@@ -234,7 +243,8 @@ static const struct request *next_of(const struct conn *c, const struct request 
     const struct worker *w = c->worker;
     size_t at = ((uintptr_t)rq - (uintptr_t)w->batch) / sizeof *w->batch + 1;
     if (at >= w->batch_count || w->batch[at].conn != c) return NULL;
-    /* In a workspace, a request's keys get their prefix only when its turn comes. */
+    /* In a workspace, a request's keys get their prefix only when it is next to run, so looking
+     * ahead is impossible. */
     if (workspace_is_bound(c)) return NULL;
     return is_plain(rq) && is_plain(&w->batch[at].rq) ? &w->batch[at].rq : NULL;
 }
@@ -323,11 +333,11 @@ static enum admission admit(struct conn *c, struct request *rq)
     struct offload *o = offload_of(w);
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return ADMISSION_RUN;
     struct client *client = client_of(c);
-    /* Writes wait while offloading lags. A client with pinned values goes on, because those may
-     * be what fills the memory. */
+    /* Writes wait while offloading lags. A client with pinned values does not wait, because those
+     * values may be what fills the memory. */
     if (tier_is_behind(o->tier) && client->granted == NULL && may_need_memory(c, rq)) {
         client->waits_for_memory = true;
-        /* Values go to disk meanwhile, so check all keys again afterwards. */
+        /* More values are offloaded during the wait, so check all keys again afterwards. */
         client->seen_until = 0;
         stat_bump(&o->write_waits, 1);
         stall(w, client);
@@ -368,8 +378,9 @@ static void end_claims(struct client *client, uint64_t now_ms)
     bool all = c == NULL || (client->asking == 0 && now_ms > client->granted_ms + CLAIM_MS_MAX);
     if (all && client->granted != NULL) client->seen_until = 0;
     for (struct claim **link = &client->granted, *claim; (claim = *link) != NULL;) {
-        /* Requests still in flight on other shards are the latest ones. Replies behind them share
-         * placeholders, so allow for BATCH_MAX more. */
+        /* Unpin the values once all requests that need them have run. Requests still in flight on
+         * other shards are the latest ones. Replies queued after them share placeholders, so allow
+         * for BATCH_MAX more. */
         if (all ||
             c->commands >= claim->last + (c->pends_count == 0 ? 0 : c->pends_count + BATCH_MAX)) {
             *link = claim->next;

@@ -1,5 +1,6 @@
-/* node/persistence/aside.c: makes and counts the copies under <dir>/aside (see aside.h). A copy is
- * built under a name that ends in .part, and renamed when it is on disk. */
+/* node/persistence/aside.c: makes and counts the safety copies of the node's files under
+ * <dir>/aside (see aside.h). A copy is built under a name that ends in .part, and renamed when it
+ * is on disk. */
 #include "node/persistence/aside.h"
 
 #include <dirent.h>
@@ -78,8 +79,9 @@ static void remove_copy(const char *name)
     remove_folder(path_of(name, "").text);
 }
 
-/* Counts the copies. If `made` names a new copy, this also deletes the unfinished ones and the oldest
- * of async failovers. The new one always stays: its name is not the newest if the clock went back. */
+/* Counts the safety copies. If `made` names a new copy, this also deletes the unfinished copies and
+ * the oldest of those made for async failovers. The new copy is always kept, even if the clock went
+ * back and its name does not sort as the newest. */
 static void visit_copies(const char *made)
 {
     struct buf found = {.tag = MEM_NODE};

@@ -21,7 +21,8 @@
 #define WAL_BYTES_PER_COUNTER 2u
 #define PIECE_BYTES (1u << 20)
 #define SLICE_US 10000u
-#define NAMED 1u /* The two bits of a counter. */
+/* The two bits of a key's counter: one WAL record names the key, and more than one does. */
+#define NAMED 1u
 #define NAMED_AGAIN 2u
 
 struct piece {
@@ -36,18 +37,21 @@ struct bypass {
     uint8_t *counters;
     size_t counters_bytes;
     uint32_t counters_per_slot;
-    bool is_useless; /* A record changes keys that it does not name. */
-    /* The key that the previous record may have created, and whether it was bypassed. */
+    /* Some WAL record changes keys that it does not name, so no key of this shard can skip the
+     * replay. */
+    bool is_useless;
+    /* The key that the previous record may have created, and whether that record went straight to
+     * the dump. */
     struct buf previous;
     bool has_previous, took_previous;
-    size_t previous_at; /* Its offset in the last piece. */
+    size_t previous_at; /* The offset of that key's RDB bytes in the last output piece. */
     struct piece *first, *last;
 };
 
 bool bypass_is_on;
 static struct bypass bypasses[SHARDS_MAX];
 
-/* ---- What both passes ask about a record */
+/* ---- Classifying WAL records, for both passes */
 
 static uint64_t counter_of(const struct bypass *b, uint32_t slot, struct bytes key)
 {
@@ -55,8 +59,9 @@ static uint64_t counter_of(const struct bypass *b, uint32_t slot, struct bytes k
     return own_slot * b->counters_per_slot + ((hash_bytes(key) >> 32) * b->counters_per_slot >> 32);
 }
 
-/* Returns the RDB type of the value that the record makes of a new key, or -1 if it needs a
- * replay. moonctl asks the keyspace whether there are other databases than 0, so those stay. */
+/* Returns the RDB type of the value that the record creates for a new key, or -1 if the record must
+ * be replayed. Keys outside database 0 are always replayed, because moonctl asks the keyspace
+ * whether any exist. */
 static int type_of(const struct journal_record *u)
 {
     if (u->engine != 0 || u->db != 0 || u->argc < 2) return -1;
@@ -89,7 +94,7 @@ static bool is_expiry_of_previous(struct bypass *b, const struct journal_record 
     return is_expiry;
 }
 
-/* ---- The first pass */
+/* ---- The first pass, which counts the records that name each key */
 
 static void count_name(struct bypass *b, uint32_t slot, struct bytes key)
 {
@@ -99,13 +104,14 @@ static void count_name(struct bypass *b, uint32_t slot, struct bytes key)
     *four |= (uint8_t)(((uint32_t)*four >> shift & NAMED ? NAMED_AGAIN : NAMED) << shift);
 }
 
-/* Tells whether a record about all slots is known to leave keys as they are. */
+/* Returns true if a record that applies to all slots is known to change no key. */
 static bool spares_keys(const struct bypass *b, const struct journal_record *u)
 {
     if (u->engine == 0) return u->opcode == OP_TX;
     if (u->engine == ENGINE_ID(workspace))
         return u->opcode == WORKSPACE_RECORD_DEFINE || u->opcode == WORKSPACE_RECORD_COUNT;
-    /* The checkpoint states its retention rules before its keys, so take_record() knows them. */
+    /* History records are harmless only inside the checkpoint. It lists its retention rules before
+     * its keys, so take_record() knows them in time. */
     if (u->engine == ENGINE_ID(temporal))
         return journal_replay_done_bytes(b->first_pass) < b->checkpoint_bytes;
     return u->engine == ENGINE_ID(search) || u->engine == ENGINE_ID(cdc);
@@ -159,7 +165,7 @@ static struct buf *piece_with_room(struct bypass *b)
     return &p->bytes;
 }
 
-/* Returns false if a score is no number. The replay then reports that. */
+/* Returns false if a score is not a number. The normal replay then reports the error. */
 static bool add_scored_members(struct buf *out, const struct journal_record *u)
 {
     for (uint32_t i = 1; i < u->argc; i += 2) {
@@ -200,7 +206,8 @@ static void insert_expiry(struct bypass *b, int64_t ms)
 
 static bool is_final(const struct bypass *b, const struct journal_record *u)
 {
-    /* Later records are not in the order of slots, which the target's batches need. */
+    /* Only records of the checkpoint qualify. Later records are not sorted by slot, which the
+     * restore target's batches require. */
     if (shard_replay_bytes(b->replay) >= b->checkpoint_bytes) return false;
     uint64_t i = counter_of(b, u->slot, u->args[0]);
     return !((uint32_t)b->counters[i / 4] >> (i % 4 * 2) & NAMED_AGAIN) &&

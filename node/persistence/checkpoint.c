@@ -38,7 +38,7 @@ static struct {
     _Atomic uint32_t left; /* Shards that have not finished. */
     _Atomic uint32_t rc;   /* The first failure. */
     struct journal_checkpoint *cp;
-    uint64_t cut_bytes; /* log_bytes() at the start of the checkpoint. */
+    uint64_t cut_bytes; /* The value of log_bytes() at the start of the checkpoint. */
     /* Other threads read the fields below. */
     _Atomic int64_t last_ms;
     _Atomic uint64_t count, failures;
@@ -48,7 +48,7 @@ static struct {
     int64_t not_before_ms;
     atomic_bool prunes;
     int64_t prune_ms;        /* When retained files are next pruned. */
-    _Atomic uint32_t kept_s; /* The retention last applied to the files. */
+    _Atomic uint32_t kept_s; /* The log-retention value that was last applied to the files. */
 } run = {.last_ms = -1};
 
 static int64_t mono_ms(void)

@@ -1,5 +1,6 @@
-/* node/persistence/disk.c: the reserve of the disk (see disk.h), and its fields of INFO. The shards
- * notice that the disk is low when they prepare a segment; worker 0 does the rest once a second. */
+/* node/persistence/disk.c: the reserve of free disk space (see disk.h), and its fields of INFO. The
+ * shards notice that the disk is low when they prepare a segment; worker 0 does the rest once a
+ * second. */
 #include "node/persistence/disk.h"
 
 #include <stdlib.h>
@@ -11,12 +12,15 @@
 #include "shard/base/log.h"
 
 #define SEGMENT_BYTES_MIN (64u << 10)
-/* Each shard's share of the reserve beyond the data: segments for deletions and the checkpoint. */
+/* What each shard adds to the disk reserve beyond the size of the data: WAL segments for deletions
+ * and for the checkpoint. */
 #define SPARE_BYTES (16 * SEGMENT_BYTES_MIN)
-#define RESERVE_SHARE_MAX 3u /* The reserve is at most one part in so many of the disk. */
-#define SEGMENTS_AHEAD 4u    /* Writes end this early, because the reserve grows with the data. */
+#define RESERVE_SHARE_MAX 3u /* The reserve is at most 1/RESERVE_SHARE_MAX of the disk. */
+/* Writes are refused this many segments before the WAL reaches the reserve, because the reserve
+ * grows with the data. */
+#define SEGMENTS_AHEAD 4u
 #define RETRY_MS 2000
-#define LOOK_EVERY 5u /* The seconds between two counts of the files that are set aside. */
+#define LOOK_EVERY 5u /* The seconds between two counts of the safety copies (aside.h). */
 
 struct space {
     uint64_t free, total, reserve;
@@ -35,7 +39,8 @@ static uint64_t wal_bytes(void)
     return facts.bytes;
 }
 
-/* A checkpoint has about the size of the data, and it is of use only if the WAL is larger. */
+/* Estimates the disk space that a checkpoint needs. A checkpoint is about as large as the data, and
+ * it frees space only if the WAL is larger. */
 static uint64_t checkpoint_bytes(void)
 {
     return least(mem_live_bytes(MEM_DATA), wal_bytes());
@@ -58,8 +63,8 @@ static bool is_low(void)
     return (atomic_load(&node.role_limits) & ROLE_DISK_LOW) != 0;
 }
 
-/* If other files have taken the reserve, no checkpoint helps, and the WAL takes what is left. That
- * lasts until there is room again. */
+/* Returns true if other files have used up the disk reserve. No checkpoint helps then, so the WAL
+ * may use the remaining space. This state lasts until there is ample free space again. */
 static bool is_reserve_lost(const struct space *s)
 {
     static atomic_bool is_lost;
@@ -70,7 +75,8 @@ static bool is_reserve_lost(const struct space *s)
     return is_lost;
 }
 
-/* Segments shrink as the disk fills, so that those prepared ahead do not take the reserve. */
+/* Returns the size for a new WAL segment. Segments shrink as the disk fills, so that those prepared
+ * ahead do not use up the reserve. */
 uint32_t disk_fit_segment(uint32_t bytes, bool of_checkpoint)
 {
     struct space s;

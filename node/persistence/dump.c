@@ -62,7 +62,8 @@ static struct {
     pthread_mutex_t mutex;
     pthread_cond_t came;
     struct piece *head, **tail; /* The queue, guarded by the mutex. */
-    /* While a large value is being written, only pieces with this key may leave the queue. */
+    /* While a large value is being written in several pieces, only pieces with this key may leave
+     * the queue. */
     const void *key;
     uint32_t left;            /* Shards still producing pieces, guarded by the mutex. */
     _Atomic uint64_t waiting; /* Bytes in the queue. */

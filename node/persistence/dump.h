@@ -7,7 +7,8 @@
 
 #include "node/worker.h"
 
-/* Call these functions on worker 0, unless a comment says otherwise. */
+/* The results of dump_begin(). Call the functions below on worker 0, unless a comment says
+ * otherwise. */
 enum dump_begin {
     DUMP_BEGINS,
     DUMP_RUNS,     /* A dump is already running. */
@@ -26,8 +27,9 @@ enum dump_cancelled dump_cancel(struct worker *w);
 /* A sink receives the RDB bytes instead of the file. Its dump includes expired keys. */
 struct snap_dump;
 struct dump_sink {
-    /* Called with all shards paused. It may add auxiliary fields to `about` and change each
-     * shard's encoder. It returns whether the reader wants the saved words of indexes. */
+    /* Called with all shards paused. It may add auxiliary fields to `about` and change each shard's
+     * encoder. It returns whether the reader wants the search indexes' saved words, from which they
+     * load. */
     bool (*begin)(struct buf *about, struct snap_dump *formats);
     /* Called on the dump's thread, and may block. Returning false cancels the dump. */
     bool (*write)(struct bytes b);

@@ -25,14 +25,14 @@ struct dump_file {
     uint64_t plain_bytes; /* When reading: the size of the decrypted file. */
 };
 
-/* These write to an empty, open file and return 0 or an errno. The last block is written only by
- * dump_file_end(). */
+/* The next functions write to an empty, open file and return 0 or an errno. The last block is
+ * written only by dump_file_end(). */
 int dump_file_begin(struct dump_file *f, int fd);
 int dump_file_write(struct dump_file *f, struct bytes b);
 int dump_file_end(struct dump_file *f);
 
-/* These read an open file of `size` bytes, decrypting it if needed. They return -errno on
- * failure. If the errno does not explain the failure, *why is set to a static text. */
+/* The next functions read an open file of `size` bytes, decrypting it if needed. They return -errno
+ * on failure. If the errno does not explain the failure, *why is set to a static text. */
 int64_t dump_file_open(struct dump_file *f, struct io *io, int fd, uint64_t size);
 int64_t dump_file_pread(struct dump_file *f, struct io *io, void *into, size_t len, uint64_t offset,
                         const char **why);

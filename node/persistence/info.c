@@ -27,7 +27,7 @@ void loading_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
     bool syncs = atomic_load(&node.role_limits) & ROLE_LOADING;
-    bool loads = node_loading(); /* It is read once, because the load may end meanwhile. */
+    bool loads = node_loading(); /* Read the flag once, because the load may end meanwhile. */
     info_i64(w, "loading", loads || syncs);
     info_i64(w, "async_loading", node.load.syncs && !syncs);
     if (loads) loading_fields(w);

@@ -22,7 +22,8 @@ static struct {
     struct journal_set *set;
     int dir_fd[SHARDS_MAX];
     uint64_t not_before_ms;
-    struct journal *ending[SHARDS_MAX]; /* Logs being closed. Each belongs to its worker. */
+    /* The WALs that are being closed. Each belongs to its worker. */
+    struct journal *ending[SHARDS_MAX];
     bool saved; /* A dump has completed since `appendonly` was switched off. */
 } late;
 enum stage {
@@ -32,7 +33,7 @@ enum stage {
     LATE_BEGAN,
     LATE_COUNTS,
     LATE_SAVES, /* Switching off: a dump is being saved. */
-    LATE_ENDS,  /* The shards have stopped logging and are closing their logs. */
+    LATE_ENDS,  /* The shards have stopped logging and are closing their WALs. */
     LATE_CLOSES /* A background thread is closing the directory. */
 };
 
@@ -117,12 +118,13 @@ void late_log_counts(void)
 static enum rc take_logs(struct worker *leader);
 static void cannot_end(enum rc rc)
 {
-    (void)rc; /* Replies still wait for the WAL. The next cron run tries again. */
+    /* Replies still wait for the WAL, so it cannot be closed yet. The next cron run tries again. */
+    (void)rc;
     saving_over();
 }
 static const struct saving ending = {.begin = take_logs, .failed = cannot_end};
 
-/* Returns true if any reply is waiting for this worker's log. */
+/* Returns true if any reply is waiting for this worker's WAL. */
 static bool is_waited_for(const struct worker *w)
 {
     const struct shard *s = &w->shard;
@@ -136,7 +138,8 @@ static enum rc take_logs(struct worker *leader)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = node.workers[i];
         shard_end_iteration(&w->shard);
-        /* Leave `appendfsync always`, under which some reply would always be waiting. */
+        /* Switch away from `appendfsync always`, under which some reply would always be waiting for
+         * the WAL. */
         worker__set_policy(w, JOURNAL_EVERYSEC);
         if (is_waited_for(w)) return RC_AGAIN;
     }

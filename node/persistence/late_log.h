@@ -22,7 +22,7 @@ void late_log_counts(void);
 
 /* Advances the steps of switching the WAL off, if `appendonly` is no. It is called periodically. */
 void late_log_end(struct worker *w);
-/* Continues closing this worker's log. Each worker calls it for itself. */
+/* Continues closing this worker's WAL. Each worker calls it for itself. */
 void late_log_step(struct worker *w);
 
 /* Returns true while shutdown must wait for a switch in progress. Each worker calls it for

@@ -237,7 +237,8 @@ static bool load_node(struct io *io, const sigset_t *signals, bool *failed_out)
     if (config.appendonly && !load_data(io, signals, failed_out)) return false;
     *failed_out = !load_step(NODE_OPENS, signals, "opening") && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
-    /* A dump has no slots, so its keys must be placed by the cluster's rules. */
+    /* An RDB file stores no slots, so load the cluster's tag rules first, to put imported keys into
+     * the right slots. */
     if (config.cluster_enabled && cluster_keys() == 0) cluster_take_tag_rules();
     *failed_out = !import_run(io, signals) && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
@@ -376,8 +377,9 @@ bool load_take(struct worker *w, enum node_phase phase, bool (*step)(struct work
     return true;
 }
 
-/* All shards do this before any serves, because a transaction runs on the shards of other workers
- * whether or not those have noticed that the load has ended. */
+/* Starts a shard's indexes, history and expiry. All shards do this before any serves clients,
+ * because a transaction may run on another worker's shard before that worker has noticed the end of
+ * the load. */
 static bool make_ready(struct worker *w)
 {
     search_set_loading(&w->shard, false);

@@ -10,11 +10,11 @@
 #include "shard/journal/copy.h"
 
 int log_copy_run(struct io *io);
-/* Runs journal_copy_run(), but refuses a time before the node last copied its data from another
- * node. */
+/* Runs journal_copy_run(), but refuses a target time that is earlier than the node's last full copy
+ * from another node. */
 MUST_CHECK enum rc log_copy_checked(const struct journal_copy *c, struct io *io,
                                     struct journal_copied *out, struct buf *why);
-/* Turns a time into the stamp that it has in the WAL of that data directory. */
+/* Converts a wall-clock time into the timestamp that the WAL in that data directory uses for it. */
 MUST_CHECK enum rc log_copy_stamp_of(const char *dir, int64_t *us, struct buf *why);
 
 #endif

@@ -133,7 +133,8 @@ static void log_reload(struct call *c)
     }
     struct checkpoint_facts checkpoints;
     checkpoint_facts(&checkpoints);
-    /* Renames that cross shards need several threads to replay. */
+    /* Replaying a RENAME whose keys are now on two shards needs several threads, and this reload
+     * has only one. */
     if (rename_was_handed_over() && checkpoints.count == 0) {
         reply_error(c->reply, "ERR the WAL has renames that were logged with a different number of "
                               "shards: run BGREWRITEAOF first");

@@ -18,16 +18,18 @@ void renames_keep_values(void)
 bool renames_may_log_names(const struct shard *s, const struct db_key *from,
                            const struct db_key *to)
 {
-    /* A TXN runs its commands on a private shard and commits each key separately. */
+    /* A TXN runs its commands on a private shard and commits each key separately, so its renames
+     * must log the value. */
     if (s != &node.workers[s->index]->shard || keeps_values) return false;
     /* Change-capture slots from an earlier run exist but are not loaded yet, and may need the
      * value. */
     if (s->journal != NULL && journal_awaits_holds(node.journal_set)) return false;
-    /* The history of a key is rebuilt from that key's effects alone. */
+    /* The history of a key is rebuilt from that key's effects alone, so it needs the value. */
     if (temporal_records(s, from) || temporal_records(s, to)) return false;
     if (!config.cluster_enabled) return true;
     /* A cluster copies and moves slots separately, so both keys must be in one slot. At feature
-     * level 1 a node may still go back to the previous release, which cannot read the record. */
+     * level 1 a node may still be downgraded to the previous release, which cannot read the
+     * record. */
     const struct slotmap *map = worker_self()->map;
     return from->slot == to->slot && map != NULL && map->level >= 2;
 }

@@ -10,7 +10,7 @@
 
 NAMES(fsync_names, {"everysec", JOURNAL_EVERYSEC}, {"always", JOURNAL_ALWAYS}, {"no", JOURNAL_NO});
 NAMES(cipher_names, {"off", ENCRYPT_OFF}, {"aes-256-gcm", ENCRYPT_AES_256_GCM});
-/* These values are accepted for compatibility and have no effect. */
+/* The values of sanitize-dump-payload, which are accepted for compatibility and have no effect. */
 NAMES(sanitize_names, {"no", 0}, {"yes", 0}, {"clients", 0});
 
 static bool check_save(struct bytes text, const char **error_out)

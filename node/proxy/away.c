@@ -1,7 +1,8 @@
-/* node/proxy/away.c: a TXN that runs on another node, on the client's worker. A transaction goes to
- * the primary of its first key, whatever kind of client has begun it. The connection stays inside
- * an empty transaction here, which checks each request as usual before it is forwarded. Nothing is
- * retried: the transaction exists only on its channel, and ends in a conflict if that is lost. */
+/* node/proxy/away.c: forwards a TXN to another node, from the client's worker. A transaction goes
+ * to the primary of its first key, whatever kind of client has begun it. The connection stays
+ * inside an empty transaction on this node, which checks each request as usual before it is
+ * forwarded. Nothing is retried: the transaction exists only on the client's channel to that node,
+ * and ends in a conflict if the channel is lost. */
 #include "node/proxy/proxy_priv.h"
 #include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
@@ -51,7 +52,8 @@ static bool is_away(const struct conn *c)
     return proxy__of(c) != NULL && !topo_id_is_none(proxy__of(c)->txn.node);
 }
 
-/* Returns true if the transaction is on the node of that slot, or can still go there. */
+/* Returns true if the client's TXN is already on the node that owns `slot`, or can still be started
+ * there. */
 static bool may_list(const struct conn *c, const struct request *rq, uint16_t slot)
 {
     const struct slotmap *m = c->worker->map;

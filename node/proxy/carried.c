@@ -1,13 +1,14 @@
-/* node/proxy/carried.c: the connections that an accepted link carries, on its worker. Each channel
- * is an ordinary connection whose stream is the link instead of a socket. So blocking, WATCH, TXN
- * and the waits for disk and replicas work as for any client, and none delays another channel.
+/* node/proxy/carried.c: the receiving end of a link from another node, on the link's worker. Each
+ * of the link's channels (one per remote client) is an ordinary connection whose stream is the link
+ * instead of a socket. So blocking, WATCH, TXN and the waits for disk and replicas work as for any
+ * client, and no channel delays another.
  *
- * A stream keeps its channel in `slot`. Its input cannot be paused, and need not be: the other
- * node limits the requests that a client has in flight. */
+ * A stream keeps its channel number in `slot`. Its input cannot be paused, and need not be: the
+ * other node limits the requests that a client has in flight. */
 #include "node/proxy/link.h"
 
-/* Above this much unsent output, the link takes no further output of the connections that have
- * added to it. */
+/* Backpressure: above this much unsent output on a link, the connections that have written to it
+ * cannot send more. */
 #define CONGESTED_BYTES (2u << 20)
 
 static struct conn *conn_of(struct io_stream *s)
@@ -49,7 +50,8 @@ const struct io_ops carried__ops = {.stream_send = stream_send,
                                     .stream_pause = stream_ignore,
                                     .stream_resume = stream_ignore};
 
-/* At shutdown a connection closes after its last send, which must then have left the node. */
+/* True if the link has too much unsent output. At shutdown any unsent output is too much, because a
+ * connection closes after its last send, which must have left the node by then. */
 static bool is_congested(const struct proxy_link *l)
 {
     return link__unsent_bytes(l) > (l->worker->stage == WORKER_RUNS ? CONGESTED_BYTES : 0);
@@ -82,7 +84,8 @@ bool carried__is_due(const struct proxy_link *l)
 
 void carried__hear(struct conn *c, struct bytes data)
 {
-    /* The client sends more only when its blocking request has been answered. */
+    /* New input means that the client's blocking request has been answered, so a pending CLIENT
+     * UNBLOCK no longer applies. */
     if (proxy__of(c) != NULL) proxy__of(c)->peer.unblocks = false;
     c->stream.events->on_data(&c->stream, data.data, data.len);
 }

@@ -1,12 +1,12 @@
-/* node/proxy/client.c: a connection's proxy state, and the worker hooks that drive it. Socket
- * and timer callbacks only put a client on the ready list. Jobs complete in one place, go_on(),
- * at the start of an event-loop iteration. */
+/* node/proxy/client.c: a connection's proxy state, and the worker hooks that drive it. Socket and
+ * timer callbacks only put a client on the ready list. Forwarded requests (jobs) complete in one
+ * place, go_on(), at the start of an event-loop iteration. */
 #include "node/dispatch/ask_held.h"
 #include "node/proxy/link.h"
 #include "node/txn/txn.h"
 #include "shard/exec/engines.h"
 
-/* How long replies may wait for later ones of their pipeline. */
+/* The longest that a reply waits for later replies of its pipeline, to share one send. */
 #define LINGER_MS 5u
 
 void proxy__wake(struct proxy_client *p)

@@ -1,5 +1,5 @@
-/* node/proxy/dial.c: gets a link its socket. The control thread dials the other node's bus
- * port, and at both ends the bus hands the connection to a worker. */
+/* node/proxy/dial.c: opens the socket for a link between two nodes. The control thread dials the
+ * other node's bus port, and at both ends the bus hands the connection to a worker. */
 #include <unistd.h>
 
 #include "node/cluster/cluster.h"
@@ -11,7 +11,7 @@
 /* The bus drops handshakes beyond BUS_STRANGERS_MAX, so a burst of new clients dials only a few
  * at a time. */
 #define DIALS_AT_ONCE 8u
-/* After this long the next dial starts, even if this one has not finished. */
+/* After this long the next dial starts, even if the current one has not finished. */
 #define DIAL_TURN_MS 100u
 
 struct dial {
@@ -24,8 +24,8 @@ struct dial {
 };
 struct arrival {
     struct inbox_link link;
-    /* An fd of -1 means that the other node is unreachable. Tag 0 means that it dialed this
-     * node. */
+    /* An fd of -1 means that the other node is unreachable. Tag 0 means that the other node dialed
+     * this one. */
     struct bus_bulk bulk;
 };
 
@@ -63,7 +63,8 @@ static void on_bulk(const struct bus_bulk *bulk)
     }
     for (uint32_t i = 0; i < DIALS_AT_ONCE; i++)
         if (turns[i].tag == bulk->tag) turns[i].until_ms = 0;
-    /* A node uses its first workers while its load is light, and so then does this one. */
+    /* Give the link to the worker with the same index as the dialing worker. Under light load a
+     * node uses only its first workers, and so this node then does too. */
     uint32_t to = bus_kind_is_link(bulk->kind) ? bulk->kind - BUS_KIND_LINK : accepted++;
     to = bulk->tag != 0 ? (uint32_t)bulk->tag : to % node.shards;
     assert(to < node.shards);

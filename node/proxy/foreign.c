@@ -14,7 +14,8 @@ bool *proxy_foreign_slots(const struct worker *w)
         memset(foreign + r.first, false, r.last + 1u - r.first);
     }
     for (uint32_t i = 0; i < m->marks_count; i++)
-        /* With MIGRATE each key is on one node, so both nodes count theirs. */
+        /* A slot that MIGRATE moves key by key has each key on only one node, so both nodes count
+         * their own keys. */
         foreign[m->marks[i].slot] = false;
     return foreign;
 }

@@ -1,7 +1,7 @@
-/* node/proxy/job.c: the queue of a client's forwarded requests, on its worker. A fragment is
- * resent only if it is known not to have run, or if it only reads. While one awaits a retry, the
- * client starts nothing new and the queue is sent one job at a time, so a redirect never
- * reorders requests. */
+/* node/proxy/job.c: the queue of a client's forwarded requests (jobs), on its worker. A fragment is
+ * the part of a job that goes to one node. It is resent only if it is known not to have run, or if
+ * it only reads. While a fragment awaits a retry, the client starts nothing new and the queue is
+ * sent one job at a time, so a redirect never reorders requests. */
 #include <stdio.h>
 
 #include "node/proxy/proxy_priv.h"
@@ -12,7 +12,8 @@
 #define RETRY_PAUSE_MS_MAX 100u
 #define RETRY_MS_MAX 5000u /* Total retry time, long enough for a failover. */
 
-/* Most jobs have one short fragment. The worker keeps some of those, with their buffers. */
+/* Limits on the freed jobs that a worker keeps for reuse, with their buffers. Most jobs have one
+ * short fragment. */
 #define SPARE_JOBS_MAX 256u
 #define SPARE_BYTES_MAX 512u
 
@@ -37,7 +38,7 @@ struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
     return j;
 }
 
-/* The fragments beyond `count` keep their buffers, which job__add() uses again. */
+/* Empties the job's list of fragments. They keep their buffers, which job__add() reuses. */
 static void drop_fragments(struct proxy_job *j)
 {
     for (uint32_t i = 0; i < j->count; i++) {
@@ -152,7 +153,7 @@ void fragment__add_request(struct fragment *f, const struct request *rq)
         buf_add_bytes(&j->scripts, rq->argv[1]);
 }
 
-/* ---- jobs for all primaries */
+/* ---- Requests that go to all primaries */
 
 static bool takes_part(const struct proxy_job *j, uint32_t index)
 {
@@ -184,8 +185,8 @@ void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t 
     add_primaries(j, model.request);
 }
 
-/* Moves the job to the newest slot map. Answers given under different layouts cannot be
- * combined, so a job for all primaries then starts over. */
+/* Switches a forwarded request to the newest slot map. Answers given under different slot
+ * assignments cannot be combined, so a request to all primaries then starts over. */
 static void take_newest_map(struct proxy_job *j)
 {
     struct slotmap *newest = j->client->worker->map;
@@ -257,7 +258,8 @@ void fragment__not_delivered(struct fragment *f)
 void fragment__outcome_unknown(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT);
-    /* A JOB_SAME_LAYOUT job only reads, and a TXN has no effect before its commit. */
+    /* These requests are safe to resend: a JOB_SAME_LAYOUT job only reads, and a TXN has no effect
+     * before its commit. */
     if (((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) ||
         (f->job->flags & (JOB_IN_TXN | JOB_COMMITS_TXN)) == JOB_IN_TXN) {
         fragment__not_delivered(f);
@@ -316,8 +318,8 @@ static uint16_t group_for(struct fragment *f)
     return m->group_of[f->slot];
 }
 
-/* Consumes the client's WATCH, and returns true if it still holds. It is valid for one attempt,
- * and only on the connection on which it was made. */
+/* Consumes the client's forwarded WATCH, and returns true if it is still valid. It is valid for one
+ * attempt, and only on the channel on which it was made. */
 static bool use_watch(const struct fragment *f)
 {
     struct proxy_client *p = f->job->client;
@@ -418,7 +420,8 @@ static void answer(struct conn *c, struct proxy_job *j)
     buf_free(&merged);
 }
 
-/* Turns a flush that has succeeded into the job that drops the indexes. */
+/* After a forwarded flush has succeeded, reuses its job to send @FLUSHED, which drops the
+ * indexes. */
 static void follow_flush(struct proxy_job *j)
 {
     struct proxy_client *p = j->client;

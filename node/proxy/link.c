@@ -1,15 +1,17 @@
 /* node/proxy/link.c: the links of a worker to other nodes. One link carries the channels of all the
- * worker's clients to one node, and what an event-loop iteration adds to it leaves in one write.
- * A channel is a stream of bytes in both directions, between an upstream (upstream.c) and a peer
+ * worker's clients to one node, and what an event-loop iteration adds to it leaves in one write. A
+ * channel is a stream of bytes in both directions, between an upstream (upstream.c) and a peer
  * (carried.c). A node reaches itself through two links without a socket.
  *
  * A frame is a struct frame_head and that many bytes. The dialling side numbers the channels. The
  * other side ends each with exactly one CLOSE or REFUSE, after which the number is free again.
  *
- * A write costs as much as many requests. So while a near node is working on many, the links
- * gather the next ones until it has answered. All clients' pipelines then advance in common rounds.
+ * A socket write costs as much as many requests. So while a node with low latency is working on
+ * many requests, the links collect the next ones until it has answered. All clients' pipelines then
+ * advance in common rounds.
  *
- * Below ONE_ADDRESS_LEVEL every upstream has a plain link of its own, without frames. */
+ * Below feature level ONE_ADDRESS_LEVEL, every upstream has a plain link of its own, without
+ * frames. */
 #include "node/proxy/link.h"
 
 #include "shard/rt/sock.h"
@@ -18,14 +20,16 @@
 #define CHANNELS_MAX (1u << 24)
 #define KEEP_BYTES (64u << 10)
 #define NO_FRAME SIZE_MAX
-#define NEAR_NS 200000u /* A node is near for a second after it has answered within this time. */
+/* A node that has answered within this time counts as having low latency for the next second. */
+#define NEAR_NS 200000u
 #define GATHER_REQUESTS_MIN 8u
 #define GATHER_BYTES_MAX (32u << 10)
 #define GATHER_MS_MAX 1u
 
 struct frame_head {
     uint32_t channel;
-    uint32_t type_and_length; /* An enum frame_type << 28, and the length. */
+    /* An enum frame_type in the top 4 bits, and the length in the low 28. */
+    uint32_t type_and_length;
 };
 
 static struct proxy_worker *work_of(const struct proxy_link *l)
@@ -149,7 +153,8 @@ void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type)
     want_flush(l);
 }
 
-/* Returns false if the last frame cannot take so many more bytes of that channel. */
+/* Adds `len` bytes to the length of the output's last frame. Returns false if that frame belongs to
+ * another channel or cannot grow. */
 static bool extend_frame(struct proxy_link *l, uint32_t channel, size_t len)
 {
     struct frame_head head;
@@ -231,7 +236,7 @@ static void take_data(struct proxy_link *l, struct bytes data)
         upstream__hear(end, data);
 }
 
-/* Returns false if the other end has no business to send this frame. */
+/* Handles a frame header. Returns false if the frame violates the protocol. */
 static bool take_head(struct proxy_link *l, struct frame_head head)
 {
     enum frame_type type = head.type_and_length >> 28;
@@ -250,7 +255,8 @@ static bool take_head(struct proxy_link *l, struct frame_head head)
     return true;
 }
 
-/* A peer parses its input in place, so that stays in the buffer until the iteration ends. */
+/* Hands received frames to their channels. A connection parses its input in place, so the input
+ * stays in the link's buffer until the loop iteration ends. */
 static void read_frames(struct proxy_link *l)
 {
     const struct buf *in = input_of(l);
@@ -274,7 +280,7 @@ static void read_frames(struct proxy_link *l)
     }
 }
 
-/* ---- Gathering requests. */
+/* ---- Batching requests into fewer writes. */
 
 static void stop_awaiting(struct proxy_link *l)
 {
@@ -372,7 +378,8 @@ void links__poll(struct worker *w)
     }
 }
 
-/* Returns false if the output stays, to be gathered with more. */
+/* Sends the link's output. Returns false if the output is held back, to be sent together with later
+ * requests. */
 static bool flush(struct proxy_link *l, bool gathers)
 {
     if (l->taken > 0) buf_consume(input_of(l), l->taken);

@@ -5,55 +5,66 @@
 
 #include "node/proxy/proxy_priv.h"
 
-/* The numbers are part of the protocol. */
+/* The kinds of frame on a link. The numbers are part of the protocol. */
 enum frame_type {
     FRAME_DATA,
     FRAME_OPEN,
     FRAME_CLOSE,
-    FRAME_REFUSE,  /* Answers OPEN like CLOSE, and says that nothing of the channel has run. */
-    FRAME_UNBLOCK, /* CLIENT UNBLOCK of the channel's peer. */
+    /* Ends a channel like FRAME_CLOSE, and also reports that none of the channel's requests has
+     * run. */
+    FRAME_REFUSE,
+    FRAME_UNBLOCK, /* Applies CLIENT UNBLOCK to the connection at the far end of the channel. */
     FRAME_UNBLOCK_ERROR,
 };
 enum link_kind {
-    LINK_SHARED,   /* This node has dialled it. Its channels end in upstreams. */
-    LINK_PLAIN,    /* The link carries a single channel, without frames. */
-    LINK_ACCEPTED, /* Its channels end in peer connections. */
+    /* This node has dialled the link. Its channels belong to this node's clients (struct
+     * upstream). */
+    LINK_SHARED,
+    LINK_PLAIN, /* The link carries a single channel, without frames. */
+    /* Another node has dialled the link. Its channels end in connections on this node ("peers"). */
+    LINK_ACCEPTED,
 };
 
 struct proxy_link {
-    struct io io; /* Must be first. The peer connections use it in place of the worker's. */
+    /* Must be first. The connections on an accepted link use this I/O backend instead of the
+     * worker's. */
+    struct io io;
     struct proxy_link *next, *next_busy;
     struct worker *worker;
     struct topo_id node;
     enum link_kind kind;
     uint64_t tag;             /* Identifies the link in a dial request. */
-    uint32_t dial_s;          /* How long it has been dialling. */
-    struct flow_link *socket; /* NULL while dialling, and within one node. */
-    struct proxy_link *twin;  /* The other end within one node, or NULL. */
-    struct buf in, out;       /* They stand in for those of a missing socket. */
+    uint32_t dial_s;          /* Seconds for which the link has been dialling. */
+    struct flow_link *socket; /* NULL while dialling, and for a link from this node to itself. */
+    /* For a link from this node to itself: its other end. Otherwise NULL. */
+    struct proxy_link *twin;
+    struct buf in, out; /* The input and output buffers, used while the link has no socket. */
     bool was_up, is_lost;
-    bool is_over;  /* It is lost, and its channels have been told. */
-    bool is_busy;  /* It is on proxy_worker.busy_links. */
+    bool is_over;  /* The link is lost, and its channels have been notified. */
+    bool is_busy;  /* The link is on proxy_worker.busy_links. */
     bool has_news; /* links__poll() has work to do. */
     char address[64];
-    /* For each channel a pointer to its upstream or connection, or NULL if this end has closed. */
+    /* For each channel, a pointer to its struct upstream or its connection, or NULL if this end has
+     * closed. */
     struct buf ends;
-    struct buf free_channels; /* Numbers of type uint32_t. */
+    struct buf free_channels; /* The unused channel numbers, as an array of uint32_t. */
     size_t last_frame;        /* Where the output's last frame begins, if it may still grow. */
     size_t taken;             /* The bytes of input that were handed to the channels. */
     size_t frame_left;        /* The bytes that the frame being read still lacks. */
-    uint32_t channel;         /* That frame's channel. */
-    /* Quick requests that are yet to leave, and those of the last write if that is unanswered. */
+    uint32_t channel;         /* The channel of the frame being read. */
+    /* Counts of pipelined requests: those not yet sent, and those in the last write if it is
+     * unanswered. */
     uint32_t quick_unsent, quick_sent;
-    uint64_t sent_ns;       /* When the oldest unanswered write left, or 0. */
-    uint64_t near_until_ns; /* Until then the other node counts as one that answers at once. */
-    /* The streams of its peer connections: how many exist, and those that await an event. */
+    uint64_t sent_ns;       /* When the oldest unanswered write was sent, or 0. */
+    uint64_t near_until_ns; /* Until this time the other node counts as having low latency. */
+    /* The number of connections on an accepted link. The two lists below hold their streams that
+     * await a send or close event. */
     uint32_t streams;
     struct io_stream *sending, *closed;
 };
 
 /* ---- Links and channels (link.c). */
-/* Opens a channel to u->node, and a link if there is none. */
+/* Opens a channel to u->node, creating a link to that node if there is none. */
 void link__attach(struct upstream *u);
 void link__detach(struct upstream *u);
 void link__write(struct proxy_link *l, uint32_t channel, struct bytes data);
@@ -61,21 +72,23 @@ void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type);
 void **link__end(struct proxy_link *l, uint32_t channel);
 size_t link__unsent_bytes(const struct proxy_link *l);
 void link__wake(struct proxy_link *l);
-/* These two take over the socket of `bulk`. Its fd is -1 if the dial has failed. */
+/* The next two functions take over the socket of `bulk`. Its fd is -1 if the dial has failed. */
 void link__connected(struct proxy_link *l, const struct bus_bulk *bulk);
 void link__accept(struct worker *w, const struct bus_bulk *bulk);
-void links__poll(struct worker *w);  /* Hands the input to the channels, before requests run. */
-void links__flush(struct worker *w); /* Sends the output, after the connections have sent theirs. */
+/* Hands the links' input to their channels, before requests run. */
+void links__poll(struct worker *w);
+/* Sends the links' output, after the connections have written theirs. */
+void links__flush(struct worker *w);
 void links__cron(struct worker *w);
 void links__close(struct worker *w);
 
-/* ---- The peer connections of an accepted link (carried.c). */
+/* ---- The connections at the far end of a link's channels (carried.c). */
 extern const struct io_ops carried__ops;
 void carried__hear(struct conn *c, struct bytes data);
 /* Returns false if the frame breaks the protocol. */
 bool carried__take_signal(struct proxy_link *l, uint32_t channel, enum frame_type type);
 void carried__finish(struct proxy_link *l); /* Reports the sends and closes that are complete. */
-/* Returns true if some connection cannot go on before carried__finish(). */
+/* Returns true if some connection on the link is waiting for carried__finish(). */
 bool carried__is_due(const struct proxy_link *l);
 
 /* ---- Getting a socket for a link (dial.c). */

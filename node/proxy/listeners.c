@@ -1,9 +1,11 @@
-/* node/proxy/listeners.c: clients of the one address that wait for news of other nodes, on the
- * client's worker. A subscriber keeps a channel to every node. While a node has such a peer, it
- * broadcasts its keyspace events and sharded messages (node/pubsub/broadcast.c).
+/* node/proxy/listeners.c: proxy-mode clients that need messages from other nodes: subscribers and
+ * clients with CLIENT TRACKING. It runs on the client's worker. A subscriber keeps a channel open
+ * to every node. While a node has such a channel, it broadcasts its keyspace events and sharded
+ * messages (node/pubsub/broadcast.c).
  *
- * The peers of a client with CLIENT TRACKING track for it, and their invalidations come back on
- * the channels. Whenever one may have been lost, the client is told to drop its whole cache. */
+ * For a client with CLIENT TRACKING, its connections on other nodes (peers) track the keys, and
+ * send invalidations back on the channels. Whenever one may have been lost, the client is told to
+ * drop its whole cache. */
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
@@ -33,7 +35,8 @@ bool listeners__review(struct conn *c)
     return begins || tracks_prefixes(c);
 }
 
-/* Reaches the nodes that have joined or come back, and covers clients from before proxy mode. */
+/* Keeps a subscriber's channels to all nodes open. This covers nodes that have joined or come back,
+ * and clients that subscribed before proxy mode was switched on. */
 void listeners__cron(struct conn *c)
 {
     const struct worker *w = c->worker;
@@ -53,7 +56,8 @@ static void drop_cache(struct conn *c, void *unused)
         tracking_report(c, bytes_view(NULL, 0));
 }
 
-/* A slot's new primary does not know who has read its keys. */
+/* Invalidates the tracking clients' caches when a slot gets a new primary, because that node does
+ * not know which clients have read the slot's keys. */
 void listeners__follow_map(struct worker *w)
 {
     struct proxy_worker *pw = part_state(w, proxy);

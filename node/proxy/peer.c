@@ -87,7 +87,8 @@ void peer__try_unblock(struct proxy_client *p)
         reactor_arm(&p->worker->shard.reactor, &p->retry, 1);
 }
 
-/* ---- @SESSION, which passes the client's user and options to the peer. */
+/* ---- @SESSION, which passes the client's user and options to its connection on the other node
+ * (the peer). */
 
 /* The client's own node has already checked the request's ACL. Only the commands of a script or
  * trigger must be checked where they run. */
@@ -100,8 +101,9 @@ uint32_t peer__user_flags(const struct cmd_spec *spec)
 }
 
 enum session_option {
-    OPTION_LISTENS = 1 << 16,   /* The client is a subscriber (listeners.c). */
-    OPTION_UNTRACKED = 1 << 17, /* The client does not cache what it reads next. */
+    OPTION_LISTENS = 1 << 16, /* The client is a subscriber (listeners.c). */
+    /* The client will not cache the keys that it reads next, so they need no tracking. */
+    OPTION_UNTRACKED = 1 << 17,
 };
 
 static uint32_t options_of(const struct proxy_job *j)
@@ -116,7 +118,8 @@ static uint32_t options_of(const struct proxy_job *j)
 
 static bool needs_record(const struct peer_session *s, const struct peer_session *told)
 {
-    /* A user's rules may have changed since. */
+    /* A session that runs as the client's user is always sent again, because the user's ACL rules
+     * may have changed. */
     return told->is_set && !s->as_user && !told->as_user && s->is_scoped == told->is_scoped &&
            s->proto == told->proto && s->options == told->options &&
            s->durability == told->durability && s->layout == told->layout;
@@ -186,7 +189,8 @@ static void run_session(struct call *call)
         p->peer.denied |= workspace_bind(c, call->argv[7]) != NULL;
 }
 
-/* ---- The fence: after one refusal, a peer refuses all requests until @RESUME. */
+/* ---- Fencing: after one refusal, a forwarded connection (a peer) refuses all requests until
+ * @RESUME. */
 
 static void run_resume(struct call *call)
 {
@@ -212,13 +216,13 @@ bool peer__admits(struct conn *c, const struct request *rq)
                         "has other rules. Define the user alike on all nodes");
     else
         return true;
-    /* Fence the peer: if the refused command was MULTI, the commands after it must not run one
-     * by one. */
+    /* Refuse all later requests too: if the refused command was MULTI, the commands after it must
+     * not run one by one. */
     proxy__of(c)->peer.fenced = true;
     return false;
 }
 
-/* ---- The commands that only peers may send. */
+/* ---- Internal commands, which only other nodes may send. */
 
 static struct cmd_spec commands[18], scope_command;
 
@@ -252,12 +256,12 @@ static void run_definitions(struct call *call)
         reply_array(call->reply, 0);
 }
 
-/* Builds the command spec of a peer command, which is admitted and counted like the public
+/* Builds the command spec of an internal command, which is admitted and counted like the public
  * command `like`. */
 static struct cmd_spec derive(const char *like, const char *name, int16_t arity, cmd_run_conn *run)
 {
     const struct cmd_spec *model = commands_by_own_name(like);
-    /* This program was built without that engine. */
+    /* This program was built without the engine that has that command. */
     if (model == NULL) return (struct cmd_spec){.name = NULL};
     struct cmd_spec spec = *model;
     spec.name = name;

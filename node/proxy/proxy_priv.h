@@ -22,58 +22,71 @@ enum proxy_verdict {
 #define NOT_IN_MULTI                                                                               \
     "ERR This command involves all primaries and cannot be part of a transaction. Send it "        \
     "outside of MULTI"
-#define RESEND_ERROR "RESEND not run" /* Only nodes see this error; it means "safe to retry". */
+/* Only other nodes see this error, never clients. It means "safe to retry". */
+#define RESEND_ERROR "RESEND not run"
 
-/* Where the keys of a request or transaction are. It begins as NOWHERE. */
+/* The slots of the keys of a request or transaction. Initialize it to NOWHERE. */
 struct whereabouts {
     uint16_t slot; /* The slot of the first key, or NO_SLOT. */
-    bool several;  /* Other keys are in other slots. */
-    bool apart;    /* No one node may serve them all. */
+    bool several;  /* Some keys are in other slots than `slot`. */
+    bool apart;    /* No single node can serve all the keys. */
     bool marked;   /* CLUSTER SETSLOT has marked one of the slots to move key by key. */
 };
 #define NOWHERE ((struct whereabouts){.slot = NO_SLOT})
 
-/* A fragment holds the commands that one node is sent for a job. Its reply is the first error
- * among their replies, or else the last reply. */
+/* A fragment holds the commands that are sent to one node for a forwarded request (a job). Its
+ * reply is the first error among their replies, or else the last reply. */
 struct fragment {
     struct proxy_job *job;
-    struct fragment *next_sent; /* The next fragment in flight on the same upstream. */
+    struct fragment *next_sent; /* The next fragment in flight on the same channel. */
     enum { FRAGMENT_UNSENT, FRAGMENT_SENT, FRAGMENT_DONE } state;
     uint16_t slot; /* The fragment goes to this slot's primary, or to `node` if it is NO_SLOT. */
-    bool several;  /* It also has keys of other slots of that group. */
+    bool several;  /* The fragment also has keys in other slots of the same group. */
     struct topo_id node; /* The node that the fragment was last sent to. */
-    bool is_optional;    /* It is not retried or waited for long, and its failure is no error. */
-    bool asking;         /* Send the fragment with ASKING to the node that imports the slot. */
+    /* The fragment is not retried or waited for long, and its failure does not fail the request. */
+    bool is_optional;
+    bool asking; /* Send the fragment with ASKING to the node that imports the slot. */
     uint32_t commands, replies_due;
-    uint32_t keys; /* While a command is split: the keys that are still to be written. */
+    /* While a command is being split: the number of keys that are still to be added to this
+     * fragment. */
+    uint32_t keys;
     struct buf request, reply;
     size_t merged; /* Bytes of the reply that the merge has consumed. */
 };
 
-/* Merges the fragments' replies into the client's reply. It is called only if job__error() found
- * no error. */
+/* Merges the replies of the nodes (one per fragment) into the client's reply. It is called only if
+ * job__error() found no error. */
 typedef void job_merge(struct proxy_job *j, struct reply *r);
 
 enum job_flag {
-    JOB_PIPELINED = 1 << 0,   /* May be in flight together with other jobs. */
-    JOB_BLOCKS = 1 << 1,      /* May block indefinitely. */
-    JOB_SCRIPT = 1 << 2,      /* Runs a script, whose commands this node cannot check. */
-    JOB_WATCHED = 1 << 3,     /* An EXEC that is valid only on the upstream of its WATCH. */
+    /* The request may be in flight together with the client's other forwarded requests. */
+    JOB_PIPELINED = 1 << 0,
+    JOB_BLOCKS = 1 << 1, /* The request may block indefinitely. */
+    /* The request runs a script, whose commands this node cannot check. */
+    JOB_SCRIPT = 1 << 2,
+    /* The request is an EXEC that is valid only on the channel that carried its WATCH. */
+    JOB_WATCHED = 1 << 3,
     JOB_SAME_LAYOUT = 1 << 4, /* All nodes must agree with `map` about who owns each slot. */
-    JOB_SLOTLESS = 1 << 5,    /* Also goes to primaries without slots. */
-    /* Concerns indexes or workspaces, so "not found" from only some nodes is not an error. */
+    JOB_SLOTLESS = 1 << 5,    /* The request also goes to primaries without slots. */
+    /* The request concerns indexes or workspaces, so "not found" from only some nodes is not an
+     * error. */
     JOB_CATALOG = 1 << 6,
-    JOB_UNWATCH = 1 << 7,  /* The peer first drops the client's earlier WATCH. */
-    JOB_OWN_NODE = 1 << 8, /* Also runs on this node, and on the other replicas that answer. */
-    /* The peer must run the job as the client's user, even an unrestricted one. */
+    JOB_UNWATCH = 1 << 7, /* The other node first drops the client's earlier WATCH. */
+    /* The request also runs on this node, and on the other replicas that answer. */
+    JOB_OWN_NODE = 1 << 8,
+    /* The other node must run the request as the client's user, even an unrestricted one. */
     JOB_AS_USER = 1 << 9,
-    JOB_SELECTS = 1 << 10,       /* An EXEC that changes the selected database to `db`. */
-    JOB_ONE_NODE_EACH = 1 << 11, /* Each node answers for itself, and asks no other. */
-    JOB_IN_TXN = 1 << 12,        /* Is valid only on the upstream of the client's TXN. */
+    /* The request is an EXEC that changes the selected database to `db`. */
+    JOB_SELECTS = 1 << 10,
+    JOB_ONE_NODE_EACH = 1 << 11, /* Each node answers only for itself, and asks no other node. */
+    /* The request is valid only on the channel that carries the client's TXN. */
+    JOB_IN_TXN = 1 << 12,
     JOB_BEGINS_TXN = 1 << 13,
     JOB_COMMITS_TXN = 1 << 14,
-    JOB_FLUSHES = 1 << 15,   /* If it succeeds, the indexes are dropped before the reply. */
-    JOB_UNBLOCKED = 1 << 16, /* CLIENT UNBLOCK has ended it, so it must not block anew elsewhere. */
+    /* The request is a flush. If it succeeds, the indexes are dropped before the reply. */
+    JOB_FLUSHES = 1 << 15,
+    /* CLIENT UNBLOCK has ended the request, so it must not block again on another node. */
+    JOB_UNBLOCKED = 1 << 16,
 };
 
 /* One forwarded request of a client. */
@@ -86,25 +99,28 @@ struct proxy_job {
     uint32_t count, capacity, done;
     /* For a split command: each key's fragment index, and the number of keys. */
     uint32_t *fragment_of, keys;
-    const struct cmd_spec *split; /* The split command, or NULL. */
+    /* The spec of the command that was split across nodes, or NULL. */
+    const struct cmd_spec *split;
     uint8_t db;
-    uint64_t cursor_tag; /* For SCAN: the layout tag at the time the job was created. */
+    /* For SCAN: a hash of the slot assignment and the primaries when the job was created
+     * (scan.c). */
+    uint64_t cursor_tag;
     job_merge *merge;
-    struct buf scripts; /* The hashes of the scripts that it calls by hash. */
+    struct buf scripts; /* The SHA1 hashes of the scripts that the request calls by hash. */
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
      * instead of the merged reply. */
     bool malformed;
     uint32_t pend; /* The job's place in the connection's reply order. */
-    /* If set, the request to all primaries (scatter.c) that takes the result; `merge` and `pend`
-     * are then not used. */
+    /* If set, the result goes to this engine request to all primaries (scatter.c), and `merge` and
+     * `pend` are not used. */
     struct everywhere *ask;
 };
 
-/* The options with which a peer runs a client's requests. */
+/* The options with which another node runs a client's forwarded requests. */
 struct peer_session {
     bool is_set, as_user, is_scoped;
     uint8_t proto, durability;
-    uint32_t options; /* See @SESSION in peer.c. */
+    uint32_t options; /* The `options` argument of @SESSION; see peer.c. */
     uint64_t layout;
 };
 
@@ -113,17 +129,20 @@ struct upstream {
     struct upstream *next;
     struct proxy_client *client;
     struct topo_id node;
-    uint64_t tag;            /* Tells this upstream from the client's earlier ones. */
+    uint64_t tag;            /* Distinguishes this channel from the client's earlier ones. */
     struct proxy_link *link; /* NULL once the channel is lost. */
     uint32_t channel;
     bool lost;          /* The node is unreachable or has failed. */
-    bool was_delivered; /* If it is lost: the node may have got its requests. */
-    bool fenced; /* The peer has returned an error, and may refuse all requests until @RESUME. */
+    bool was_delivered; /* For a lost channel: the other node may have received its requests. */
+    /* The other node has returned an error, and may refuse all requests until @RESUME. */
+    bool fenced;
     uint32_t silent_s;
-    struct buf in;               /* Replies that are still to be read. */
-    struct peer_session session; /* The session that the last @SESSION command sent to the peer. */
-    uint64_t tracking;  /* The version of the client's CLIENT TRACKING that the peer has, or 0. */
-    struct buf scripts; /* The hashes of the scripts that the peer was given. */
+    struct buf in; /* Replies that are still to be read. */
+    /* The session that the last @SESSION command sent to the other node. */
+    struct peer_session session;
+    /* The version of the client's CLIENT TRACKING options that the other node has, or 0. */
+    uint64_t tracking;
+    struct buf scripts; /* The hashes of the scripts that were sent to the other node. */
     struct fragment *sent, **sent_tail;
     size_t scanned;      /* Bytes of an incomplete reply that were already scanned. */
     uint64_t values_due; /* RESP values that the incomplete reply still lacks. */
@@ -135,48 +154,58 @@ struct proxy_client {
     struct conn *conn;
     struct proxy_client *next_ready;
     bool ready, wrote, saw_eof;
-    bool has_lingered; /* The replies so far have waited long enough. */
+    /* The buffered replies have waited long enough for later ones, and must be sent. */
+    bool has_lingered;
     bool on_proxy_port;
-    bool queues_ruled; /* Its MULTI has queued a key whose slot a tag rule decides. */
-    bool listens;      /* It has subscribed to something, and so needs the news of all nodes. */
-    /* @SCOPE has chosen the whole cluster, or this member. */
+    /* The client's MULTI has queued a key whose slot is decided by a tag rule. */
+    bool queues_ruled;
+    bool listens; /* The client has subscriptions, and so needs messages from all nodes. */
+    /* @SCOPE has chosen the whole cluster. If it has chosen one member instead, that is
+     * `chosen_node`. */
     bool covers_cluster;
     struct topo_id chosen_node;
     /* An enum catalog_followers: which commands the client's MULTI may still queue. */
     uint8_t followers;
     struct proxy_job *jobs, *last_job;
     uint32_t jobs_count;
-    uint32_t unsent, in_flight; /* Counts of fragments. */
+    /* The numbers of fragments that are not yet sent, and sent but unanswered. */
+    uint32_t unsent, in_flight;
     struct upstream *upstreams;
     struct timer retry;
-    struct timer linger;   /* Ends CONN_LINGERS. */
-    uint64_t lingers_from; /* The offset of the output for which it was armed, plus 1. */
+    struct timer linger;   /* Ends the time in which replies wait for later ones (CONN_LINGERS). */
+    uint64_t lingers_from; /* The output offset for which `linger` was armed, plus 1. */
     uint32_t waited_ms;    /* Time spent on retries and dials since the last reply. */
     struct {
-        struct whereabouts keys; /* NOWHERE if nothing is watched on an upstream. */
-        uint64_t tag;            /* Tag of the upstream that holds the WATCH, or 0. */
-        bool asking;             /* The WATCH is on the node that imports the slot. */
+        /* The keys watched on another node, or NOWHERE if there are none. */
+        struct whereabouts keys;
+        uint64_t tag; /* Tag of the channel that carries the WATCH, or 0. */
+        bool asking;  /* The WATCH is on the node that imports the slot. */
     } watch;
     struct {
-        struct topo_id node; /* Where the client's TXN has gone, or none. */
-        uint64_t tag;        /* Tag of the upstream that holds it, or 0 if it is lost. */
+        struct topo_id node; /* The node that runs the client's TXN, or none. */
+        uint64_t tag;        /* Tag of the channel that carries the TXN, or 0 if it is lost. */
     } txn;
-    struct { /* Used when this connection is the far end of another node's upstream. */
+    struct { /* State for a connection over which another node forwards a client's requests. */
         bool fenced, denied, listens;
         /* CLIENT UNBLOCK has arrived, and the request that it is for has yet to block. */
         bool unblocks, unblocks_by_error;
-        uint64_t layout; /* The slot layout that requests require, or 0 for any. */
+        /* The checksum of the slot assignment (peer__layout()) that requests require, or 0 for
+         * any. */
+        uint64_t layout;
     } peer;
 };
 
 struct proxy_worker {
     struct proxy_client *ready;
-    /* All links, and those that an iteration must look at. */
+    /* All links to other nodes, and those that have work for the next loop iteration. */
     struct proxy_link *links, *busy_links;
-    bool links_are_due;           /* The thread must not sleep before it has. */
-    uint64_t map_version, layout; /* The last slot map seen, and its layout. */
-    uint32_t quick_sent;          /* The sum of the links' fields of that name. */
-    struct timer gather;          /* Ends the wait for their answers. */
+    bool links_are_due; /* The thread must not sleep before it has served `busy_links`. */
+    /* The version of the last slot map seen, and the checksum of its slot assignment. */
+    uint64_t map_version, layout;
+    /* Unanswered pipelined requests on all links: the sum of proxy_link.quick_sent. */
+    uint32_t quick_sent;
+    /* Ends the time in which new requests are held back until the unanswered ones have replied. */
+    struct timer gather;
     struct proxy_job *spare_jobs;
     uint32_t spare_jobs_count;
     uint32_t dials;
@@ -204,7 +233,8 @@ static inline bool proxy__begins(struct bytes text, const char *start)
 struct proxy_client *proxy__client(struct conn *c);
 /* Schedules the client for the next event-loop iteration. */
 void proxy__wake(struct proxy_client *p);
-/* Lets the client's earlier replies wait a moment for those of its jobs. */
+/* Lets the client's earlier replies wait a moment for the replies of its forwarded requests, to
+ * share one send. */
 void proxy__linger(struct proxy_client *p);
 
 /* ---- The queue of forwarded requests (job.c). */
@@ -224,7 +254,8 @@ void jobs__free_spares(struct worker *w);
 struct bytes job__error(const struct proxy_job *j);
 void jobs__advance(struct proxy_client *p);
 void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc);
-/* Adds a client's command. A script becomes known by its hash, here and there. */
+/* Adds a client's command to the fragment. If it is a script, both this node and the other will
+ * then know it by its hash. */
 void fragment__add_request(struct fragment *f, const struct request *rq);
 /* A fragment that was sent ends with exactly one of these three calls. */
 void fragment__answered(struct fragment *f);
@@ -238,7 +269,8 @@ void upstream__send(struct fragment *f); /* Sends the fragment to f->node. */
 void upstream__report(struct upstream *u, struct bytes command);
 /* Opens a channel to that node if there is none, and brings its session up to date. */
 void upstream__keep_reported(struct proxy_client *p, struct topo_id id);
-/* The link calls these two functions. */
+/* A link calls the next two functions, when data arrives on a channel and when the channel is
+ * lost. */
 void upstream__hear(struct upstream *u, struct bytes data);
 void upstream__lose(struct upstream *u, bool was_delivered);
 bool upstreams__unblock(struct conn *c, struct bytes error);
@@ -247,15 +279,17 @@ void upstreams__cron(struct proxy_client *p);
 
 /* ---- Serving requests that other nodes forward here (peer.c). */
 void peer__init(void);
-/* Opens the peer of a plain link, taking over the socket of `bulk`. Returns true if it also took over
- * the TLS session. */
+/* Opens the connection at the far end of a single-channel link, taking over the socket of `bulk`.
+ * Returns true if it also took over the TLS session. */
 bool peer__open(struct worker *w, const struct bus_bulk *bulk);
 void peer__try_unblock(struct proxy_client *p);
-void peer__begin(struct conn *c); /* Makes a new connection a peer. */
-/* Writes the @SESSION command that a job needs, unless *told already says the same. */
+/* Marks a new connection as a peer: one over which another node forwards a client's requests. */
+void peer__begin(struct conn *c);
+/* Writes the @SESSION command that a job needs, unless *told, the session sent last, is the
+ * same. */
 void peer__write_session(const struct proxy_job *j, struct peer_session *told, struct buf *out);
-/* Returns true if the slot layout is still the one that `c` requires. Otherwise it replies with
- * RESEND_ERROR. */
+/* Returns true if the assignment of slots to primaries is still the one that `c` requires.
+ * Otherwise it replies with RESEND_ERROR. */
 bool peer__layout_held(struct call *c);
 uint32_t peer__user_flags(const struct cmd_spec *spec); /* Returns JOB_SCRIPT, JOB_AS_USER or 0. */
 bool peer__admits(struct conn *c, const struct request *rq);
@@ -265,8 +299,8 @@ uint64_t peer__layout(const struct slotmap *m);
 /* ---- Deciding whether a request runs here or is forwarded (route.c). */
 void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t slot);
 void route__add_keys(struct worker *w, struct whereabouts *keys, const struct request *rq);
-/* Returns the place of a request that names no key but needs the data: this node's group, or if
- * that has no slots another. */
+/* Chooses where a request runs that names no key but needs data: on this node's group, or on
+ * another if this one has no slots. */
 struct whereabouts route__home(const struct worker *w);
 /* Returns true if CLUSTER SETSLOT has marked the slot to move key by key. */
 bool route__is_migrating(const struct slotmap *m, uint16_t slot);
@@ -274,16 +308,18 @@ bool route__is_migrating(const struct slotmap *m, uint16_t slot);
  * replica, unless the request writes. */
 bool route__is_local(const struct conn *c, struct whereabouts keys, bool writes);
 bool route__is_one_group(const struct slotmap *m); /* True if one group has all keys. */
-/* Returns true if c uses the one address, so that its requests may be forwarded. */
+/* Returns true if c's request may be forwarded, as in proxy mode. */
 bool route__is_proxied(const struct conn *c, const struct request *rq);
 bool route__is_one_address(const struct conn *c);
-void route__note_address(struct conn *c); /* Brings ACCESS_ONE_ADDRESS up to date. */
+/* Sets or clears the connection's ACCESS_ONE_ADDRESS bit. */
+void route__note_address(struct conn *c);
 /* Returns true for KEYS, FLUSHALL and the like. */
 bool route__covers_all_keys(const struct cmd_spec *spec);
-/* Returns the one slot to which a workspace or a pattern confines such a command, or NO_SLOT. */
+/* For a command about all keys, such as KEYS: returns the one slot to which a workspace or a
+ * pattern confines it, or NO_SLOT. */
 uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq);
 bool route__writes(const struct request *rq);
-/* These implement struct cluster_proxy. */
+/* The next functions implement struct cluster_proxy. */
 bool route__takes_request(struct conn *c, const struct request *rq);
 bool route__takes_blocked(struct conn *c);
 /* Returns false if the request must wait for earlier requests or for the end of a pause, or if
@@ -303,10 +339,10 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq);
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay);
 void transaction__unwatch(struct conn *c);
 
-/* ---- A TXN on another node (away.c). */
+/* ---- Forwarding a TXN to another node (away.c). */
 enum proxy_verdict away__route(struct conn *c, const struct request *rq);
 
-/* ---- Clients that wait for news of other nodes (listeners.c). */
+/* ---- Subscribers and tracking clients, which need messages from other nodes (listeners.c). */
 /* Returns true if the other nodes must be updated on c's subscriptions. */
 bool listeners__review(struct conn *c);
 void listeners__set_peer(struct proxy_client *p, bool listens);
@@ -314,12 +350,13 @@ void listeners__cron(struct conn *c);
 void listeners__follow_map(struct worker *w);
 
 /* ---- Finding the tag rules that would have kept a request on one node (suggest.c). */
-struct kinship { /* The common beginning of some keys. It begins as zero. */
+struct kinship { /* The common prefix of a set of keys. Initialize it to zero. */
     uint8_t common[256];
     size_t len, keys;
 };
 void suggest__add_keys(struct conn *c, const struct request *rq, void *kinship);
-void suggest__note(const struct kinship *k); /* Those keys were refused with CROSSSLOT. */
+/* Records that a request with these keys was refused with CROSSSLOT. */
+void suggest__note(const struct kinship *k);
 void suggest__reply(struct reply *r);
 
 /* ---- SCAN over all primaries (scan.c). */
@@ -337,15 +374,16 @@ struct fragment *split__distribute(struct proxy_job *j, uint32_t k, uint16_t slo
 void split__distributed(struct proxy_job *j);
 bool split__is_possible(const struct request *rq);
 void split__start(struct conn *c, const struct request *rq);
-/* Splits the fragments by slot that a node has refused. No fragment may be in flight. */
+/* Splits each fragment that a node has refused into one fragment per slot. No fragment may be in
+ * flight. */
 void split__again(struct proxy_job *j);
 
 /* ---- Parsing and merging the replies of other nodes (replies.c). */
 #define MALFORMED_ERROR                                                                            \
     "-ERR Another node sent a reply of an unexpected form, so the outcome of this command is "     \
     "unknown. Check that the versions of the nodes work together"
-/* These read the next item of the fragment's reply. If it has another type, they set the job's
- * `malformed` and return 0 or "". */
+/* The next functions read the next item of the fragment's reply. If it has another type, they set
+ * the job's `malformed` and return 0 or "". */
 int64_t fragment__next_count(struct fragment *f); /* Reads the header of an array, set or map. */
 int64_t fragment__next_number(struct fragment *f);
 struct bytes fragment__next_string(struct fragment *f);
@@ -359,7 +397,7 @@ cmd_run_conn scatter__answer, scatter__answer_clock, scatter__answer_series, sca
 
 /* ---- Hooks that client.c registers. */
 admit_step proxy_admit; /* The ADMIT_ROUTE stage of admission. */
-/* The ADMIT_UNKNOWN stage: resolves the commands that only peers may send. */
+/* The ADMIT_UNKNOWN stage: resolves the commands that only other nodes may send. */
 admit_step proxy_peer_command;
 /* Returns true if `c` waits in a forwarded blocking command. */
 bool proxy_blocks(const struct conn *c);

@@ -86,7 +86,8 @@ void replies__sum(struct proxy_job *j, struct reply *r)
     reply_i64(r, sum);
 }
 
-/* Merges integers, or arrays of two, into the least of each. */
+/* Merges integer replies into their minimum. Arrays of two integers are merged element by
+ * element. */
 void replies__least(struct proxy_job *j, struct reply *r)
 {
     int64_t count = j->fragments[0].reply.data[0] == RESP_ARRAY ? 2 : 1;
@@ -175,8 +176,8 @@ void replies__all_true(struct proxy_job *j, struct reply *r)
 /* ---- Merging replies that are lists of keys. */
 
 /* Returns true if a key of `slot` that node `id` reported should be listed. During an atomic
- * migration two nodes have the key, and only the owner's counts. With MIGRATE each key is on one
- * node, so either node's counts. */
+ * migration two nodes have the key, and only the owner's copy is listed. With MIGRATE each key is
+ * on one node, so it is listed from either. */
 static bool counts_on(const struct slotmap *m, struct topo_id id, uint16_t slot)
 {
     const struct slotmap_group *owner = slotmap_owner(m, slot);

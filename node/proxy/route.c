@@ -16,7 +16,8 @@
 #include "shard/rt/sock.h"
 #include "shard/script/script.h"
 
-/* Bounds the replies in flight for a client that does not read them. */
+/* The most forwarded requests that a client may have in flight. This bounds the memory for a client
+ * that does not read its replies. */
 #define PIPELINED_JOBS_MAX 64u
 #define FLUSH_ALONE                                                                                \
     "ERR In a cluster, a flush inside a script or MULTI cannot drop the indexes. Send it by "      \
@@ -62,8 +63,8 @@ bool route__is_migrating(const struct slotmap *m, uint16_t slot)
     return false;
 }
 
-/* A migrating slot never counts as local. Its requests go through an upstream even to this node,
- * so that the proxy handles any ASK and the client never sees it. */
+/* A migrating slot never counts as local. Its requests are forwarded even to this node itself, so
+ * that the proxy handles any ASK and the client never sees it. */
 bool route__is_local(const struct conn *c, struct whereabouts keys, bool writes)
 {
     const struct worker *w = c->worker;
@@ -102,7 +103,8 @@ uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq)
     return slot_has_tag(pattern) ? slot_of_key(pattern) : NO_SLOT;
 }
 
-/* Returns true for a flush that takes indexes or dictionaries along, as it would on one node. */
+/* Returns true for a flush that must also drop indexes or dictionaries, as it would on a single
+ * node. */
 static bool drops_indexes(struct bytes scope, const struct request *rq, uint8_t db)
 {
     uint32_t opcode = rq->spec->opcode;
@@ -137,8 +139,8 @@ enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const
 
 /* ---- Keeping the requests of a pipeline in order. */
 
-/* Returns true if a request for `slot` may start while the client's earlier jobs are in flight.
- * Requests on the same upstream still run in order. */
+/* Returns true if a request for `slot` may start while the client's earlier forwarded requests are
+ * in flight. Requests on the channel to one node still run in order. */
 static bool may_overlap(const struct conn *c, uint16_t slot)
 {
     const struct proxy_client *p = proxy__of(c);
@@ -221,7 +223,7 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     struct whereabouts keys = keys_of(c->worker, rq);
     if (keys.slot == NO_SLOT || (unlikely(rq->spec->flags & CMD_PUBSUB) && proxy_is_one_address(c)))
         return after_jobs(c, rq);
-    /* Tools send MIGRATE to the node that they mean. */
+    /* Do not forward MIGRATE: resharding tools send it to the node that must run it. */
     if (keys.marked && (rq->spec->traits & TRAIT_SENDS_KEYS)) return after_jobs(c, rq);
     if (c->flags & CONN_MULTI) {
         if (keys.apart) return refuse_apart(c, rq);
@@ -279,7 +281,8 @@ static enum proxy_verdict exec(struct conn *c, const struct request *rq)
     return transaction__exec(c, rq, true);
 }
 
-/* Every primary waits for all that it has acknowledged, and the least count is the answer. */
+/* Routes WAIT and WAITAOF. Each primary waits for all writes that it has acknowledged, and the
+ * reply is the smallest count. */
 static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *rq)
 {
     bool wrote_elsewhere = proxy__of(c) != NULL && proxy__of(c)->wrote;
@@ -360,7 +363,8 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
     bool is_for_replicas = proxy_is_one_address(c) && (rule->flags & JOB_OWN_NODE) &&
                            w->map->nodes_count > 1 && !(c->flags & CONN_MULTI);
     if (flushes && (c->flags & CONN_MULTI)) return route__refuse(c, rq, FLUSH_ALONE);
-    /* This node sends a script's text along, so it alone decides whether a script exists. */
+    /* Answer SCRIPT EXISTS here. This node sends a script's text along when it forwards a call, so
+     * only its own script cache matters. */
     if (rq->spec->proxy == VIA_SCRIPTS_EXIST && proxy_is_one_address(c)) return after_jobs(c, rq);
     if (cluster_is_primary(w) && !cluster_has_other_groups(w) && !flushes && !is_for_replicas)
         return after_jobs(c, rq);
@@ -379,7 +383,8 @@ bool proxy_is_asked_for(const struct conn *c)
     return (proxy__of(c) != NULL && proxy__of(c)->on_proxy_port) || c->session.wants_proxy;
 }
 
-/* A client in a workspace cannot compute the slots of its keys. */
+/* True if c's requests are forwarded instead of redirected. That includes a client in a workspace,
+ * which cannot compute the slots of its prefixed keys. */
 static bool wants_forwarding(const struct conn *c)
 {
     return proxy_is_asked_for(c) || cluster_opts.mode == CLUSTER_MODE_PROXY ||
@@ -391,7 +396,8 @@ static bool wants_own_node(const struct conn *c)
     return c->session.wants_node || c->session.user == ACL_NODE;
 }
 
-/* A cluster client computes another slot for such a key, so a redirect would not help it. */
+/* True if a tag rule decides the slot of one of the request's keys. A cluster client computes a
+ * different slot for such a key, so a redirect would not help it. */
 static bool has_ruled_key(struct worker *w, const struct request *rq)
 {
     if (likely(slot_rules()->len == 0) || rq->argc == 0 || (rq->spec->flags & CMD_PUBSUB))
@@ -405,7 +411,8 @@ static bool has_ruled_key(struct worker *w, const struct request *rq)
     return has;
 }
 
-/* Makes the rest of a MULTI go where its ruled keys are. */
+/* Notes that a MULTI has queued a key whose slot a tag rule decides, so that the rest of the
+ * transaction is forwarded too. */
 static void note_ruled(struct conn *c, const struct request *rq)
 {
     if ((c->flags & CONN_MULTI) && has_ruled_key(c->worker, rq))
@@ -426,7 +433,8 @@ bool route__is_proxied(const struct conn *c, const struct request *rq)
            !wants_own_node(c);
 }
 
-/* The admin port reports on its own node, unless the request has a scope (scope.c). */
+/* True if c sees the cluster as one server. An admin-port connection does not: it reports on its
+ * own node, unless the request has a scope (scope.c). */
 bool route__is_one_address(const struct conn *c)
 {
     return !(c->flags & (CONN_LOCAL | CONN_ADMIN_PORT | CONN_SENTINEL_PORT)) &&
@@ -541,7 +549,8 @@ enum admission proxy_admit(struct conn *c, struct request *rq)
         return admit_stopped(c);
     }
     if (is_served_here(c, rq)) return admit_locally(c, rq);
-    /* Fence a peer, so that the requests it sent after the refused one are refused too. */
+    /* If another node forwarded the refused request, refuse the requests that it sent after it
+     * too. */
     if (conn_is_peer(c) && !conn_is_postponed(c)) proxy__of(c)->peer.fenced = true;
     return admit_stopped(c);
 }

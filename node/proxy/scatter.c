@@ -13,7 +13,7 @@ struct scatter {
     void *arg;
 };
 
-/* The engines whose requests go to all primaries, and the peer command that carries each. */
+/* The engines whose requests go to all primaries, and the internal command that carries each. */
 enum { SEARCH, CLOCK, SERIES, LINKS, SCATTERED };
 static const struct {
     const char *engine, *command;
@@ -39,8 +39,8 @@ static void reply_parts(struct call *c, void *arg, const struct bytes *parts, ui
         reply_bulk(c->reply, parts[i]);
 }
 
-/* Returns the slots to leave out. A peer gets results only for the slots that this group answers
- * for. */
+/* Returns the slots to leave out. Another node gets results only for the slots that this group
+ * answers for. */
 static bool *foreign_for(const struct conn *c)
 {
     return conn_is_peer(c) ? proxy_foreign_slots(c->worker) : NULL;
@@ -120,7 +120,8 @@ bool proxy_searches_other_nodes(const struct worker *w)
     return w->map != NULL && cluster_has_other_groups(w);
 }
 
-/* A replica's data lags, so it answers at the one address only after READONLY. */
+/* True if the request must go to the primaries instead of running only on this node. A replica's
+ * data lags, so it answers a proxy-mode client itself only after READONLY. */
 static bool needs_primaries(const struct conn *c, const struct cmd_spec *spec)
 {
     return cluster_has_other_groups(c->worker) ||
@@ -141,7 +142,8 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
     while (w->map != NULL && which < SCATTERED &&
            strcmp(engine->name, scattered[which].engine) != 0)
         which++;
-    /* GRAPH.LIST asks the graphs too, and has a routing rule of its own. */
+    /* Only the graph requests of searches go to all primaries. GRAPH.LIST uses the same engine, but
+     * has its own routing rule. */
     if (which == LINKS && (c->spec->preset != PRESET_SEARCH || w->map->level < ONE_ADDRESS_LEVEL))
         which = SCATTERED;
     if (w->map == NULL || which == SCATTERED || (conn->flags & CONN_CLOSING) ||

@@ -1,17 +1,17 @@
 /* node/proxy/scope.c: decides where the commands of an admin-port connection run. It runs on the
  * worker of that connection.
  *
- * Such a connection always has its keys forwarded, because a browser cannot follow MOVED. The
- * admin port may send "@SCOPE cluster", after which SCAN, DBSIZE and their like cover all
- * primaries, or "@SCOPE node-id", after which commands about a node run on that member. This
- * node checks the user's rights first, and the member checks them again. */
+ * Such a connection always has its keys forwarded, because a browser cannot follow MOVED. The admin
+ * port may send "@SCOPE cluster", after which SCAN, DBSIZE and similar commands cover all
+ * primaries, or "@SCOPE node-id", after which commands about a node run on that member. This node
+ * checks the user's rights first, and the member checks them again. */
 #include "node/acl/acl.h"
 #include "node/commands.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/workspace/workspace.h"
 
-/* These commands neither use keys nor change the state of a connection. A command that has
- * subcommands stands for all of them. */
+/* The commands about a node that @SCOPE can send to another member. They neither use keys nor
+ * change the state of a connection. A command's name covers all its subcommands. */
 static const char *const about_a_node[] = {"ping",
                                            "info",
                                            "role",

@@ -1,6 +1,7 @@
-/* node/proxy/shares.c: commands whose answer has a share on every node, such as CLIENT LIST and
- * PUBSUB NUMSUB. A load balancer spreads the clients of the one address, so no node knows them all.
- * The command first runs here, and the client's worker then adds what the other nodes answer. */
+/* node/proxy/shares.c: commands whose reply is merged from a partial result ("share") of every
+ * node, such as CLIENT LIST and PUBSUB NUMSUB. A load balancer spreads proxy-mode clients over the
+ * nodes, so no node knows them all. The command first runs here, and the client's worker then adds
+ * what the other nodes answer. */
 #include <stdlib.h>
 
 #include "node/proxy/proxy_priv.h"
@@ -13,7 +14,8 @@ static bool has_answered(const struct fragment *f)
     return f->state == FRAGMENT_DONE && f->reply.data[0] != RESP_ERROR;
 }
 
-/* Runs the next statement for each fragment f that has a share. This node's is the first. */
+/* Runs the next statement for each fragment f whose node has answered. This node's own result comes
+ * first. */
 #define EACH_SHARE(f, j)                                                                           \
     for (struct fragment *f = (j)->fragments; f < (j)->fragments + (j)->count; f++)                \
         if (has_answered(f))
@@ -208,7 +210,8 @@ void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct
     worker_ask(c, w->index, submit, join, j);
 }
 
-/* The session that precedes the question tells the other nodes what the client listens to. */
+/* Sends @NOP to the other nodes and waits for them. The session options that precede the command
+ * notify them of the client's subscriptions. */
 void proxy_announce(struct call *c, size_t start)
 {
     struct conn *conn = call_conn(c);

@@ -1,5 +1,6 @@
 /* node/proxy/split.c: splits a multi-key command such as MGET, MSET or DEL into one command per
- * group, on the client's worker. It splits by slot where a node may not take keys of several. */
+ * group, on the client's worker. It splits by slot where a node would refuse keys of several
+ * slots. */
 #include <stdio.h>
 
 #include "node/commands.h"
@@ -7,7 +8,8 @@
 
 static job_merge *merge_of(const struct cmd_spec *spec)
 {
-    spec = commands_by_id(spec->id); /* A workspace has a copy with another spread. */
+    /* Use the original spec: in a workspace the spec is a copy with a different spread. */
+    spec = commands_by_id(spec->id);
     if (spec->spread == SPREAD_SUM) return replies__sum;
     if (spec->spread == SPREAD_GATHER || (spec->traits & TRAIT_REPLIES_BY_KEY))
         return replies__by_key;
@@ -63,7 +65,7 @@ void split__distributed(struct proxy_job *j)
     }
 }
 
-/* ---- Dealing a command's keys to fragments. */
+/* ---- Distributing a command's keys over fragments. */
 
 static void add_words(struct fragment *f, const struct bytes *words, uint32_t count)
 {
@@ -77,7 +79,8 @@ static uint32_t trailing_of(const struct cmd_spec *spec)
     return (uint32_t)(-spec->keys.last - 1);
 }
 
-/* Writes the command into fragments that have none yet, and each key's fragment to `owners_out`. */
+/* Distributes the command's keys over fragments, and writes each fragment's command. Stores each
+ * key's fragment index in `owners_out`. */
 static void deal(struct proxy_job *j, const struct bytes *argv, uint32_t argc, bool by_group,
                  uint32_t *owners_out)
 {
@@ -119,7 +122,7 @@ void split__start(struct conn *c, const struct request *rq)
     job__submit(j);
 }
 
-/* The fragment keeps the keys of its first slot, and new ones take the others. */
+/* Splits a fragment into one fragment per slot. The original keeps the keys of its first slot. */
 static void split_by_slot(struct proxy_job *j, uint32_t index)
 {
     struct arena *arena = &j->client->worker->args;

@@ -1,6 +1,6 @@
-/* node/proxy/suggest.c: finds the tag rules that would have helped. Workers note the requests that
- * they refuse because their keys are on several nodes. If all those keys begin alike, up to a colon,
- * a rule for that beginning keeps them together. */
+/* node/proxy/suggest.c: suggests tag rules that would have avoided CROSSSLOT errors. Workers note
+ * the requests that they refuse because their keys are on several nodes. If all those keys have the
+ * same prefix, up to a colon, a rule for that prefix keeps them together. */
 #include "node/proxy/proxy_priv.h"
 #include "shard/base/scope.h"
 
@@ -10,7 +10,8 @@
 static struct {
     pthread_mutex_t lock;
     struct family {
-        char name[NAME_BYTES_MAX]; /* The beginning of its keys, up to the first colon. */
+        /* The common prefix of the refused keys, up to the first colon. */
+        char name[NAME_BYTES_MAX];
         size_t len;
         bool differs_next; /* The keys of some request differed before their second colon. */
         uint64_t refused;

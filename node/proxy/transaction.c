@@ -8,7 +8,8 @@
 #include "node/proxy/proxy_priv.h"
 #include "shard/resp/value.h"
 
-#define WATCH_LOST UINT64_MAX /* A tag that matches no upstream. */
+/* A tag that matches no channel, so that EXEC finds the WATCH lost. */
+#define WATCH_LOST UINT64_MAX
 
 static void add_word(struct fragment *f, const char *command)
 {
@@ -21,7 +22,7 @@ void transaction__unwatch(struct conn *c)
     if (proxy__of(c) != NULL) proxy__of(c)->watch.keys = NOWHERE;
 }
 
-/* Returns where the watched keys are by the current map, as far as their first slot tells. */
+/* Returns where c's watched keys are in the current slot map, judging only by their first slot. */
 static struct whereabouts watched_by(const struct conn *c)
 {
     struct whereabouts keys = NOWHERE,
@@ -147,7 +148,8 @@ static void forward_exec(struct conn *c, const struct request *rq, const struct 
 struct dealer {
     struct proxy_job *job;
     uint32_t dealt;
-    /* The last slot seen. A command without keys, such as PUBLISH, joins the one before it. */
+    /* The last slot seen. A command without keys, such as PUBLISH, goes to the same slot as the
+     * command before it. */
     uint16_t slot;
 };
 

@@ -8,10 +8,11 @@
 #include "shard/resp/value.h"
 #include "shard/script/script.h"
 
-/* A timeout of last resort: without a majority of voters, no node is ever declared failed. */
+/* A timeout of last resort for a silent node. Without a majority of voters, the cluster never
+ * declares a node failed. */
 #define SILENT_S_MAX 300u
 #define OPTIONAL_SILENT_S_MAX 1u
-#define SCRIPTS_MAX 64u /* How many scripts an upstream remembers having sent. */
+#define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
 
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
 {
@@ -60,7 +61,8 @@ static struct fragment *take_oldest(struct upstream *u)
 static void upstream_close(struct upstream *u)
 {
     bool was_delivered = u->link != NULL ? u->link->was_up : u->was_delivered;
-    /* Requests that wait for a shared link to come up will still be sent. */
+    /* Requests that wait for a shared link to connect will still be sent, so they count as
+     * delivered. */
     was_delivered |= u->link != NULL && u->link->kind == LINK_SHARED;
     while (u->sent != NULL)
         (was_delivered ? fragment__outcome_unknown : fragment__not_delivered)(take_oldest(u));
@@ -75,12 +77,14 @@ static void upstream_close(struct upstream *u)
 
 /* ---- Sending fragments. */
 
-/* Makes the peer track keys as the client does. With `is_late`, changes may have gone unnoticed. */
+/* Makes the other node track keys with the client's CLIENT TRACKING options. `is_late` means that
+ * changes may already have gone unnoticed. */
 static void write_tracking(struct upstream *u, bool is_late, struct buf *out)
 {
     const struct conn *c = u->client->conn;
     const struct tracking *t = proxy_is_one_address(c) ? tracking_of(c) : NULL;
-    /* This node tells the client of its own prefixes. */
+    /* A channel to this same node needs no BCAST tracking, because this node notifies the client
+     * directly. */
     if (t != NULL && (t->how & TRACKING_BCAST) && u->link->twin != NULL) t = NULL;
     if (likely(u->tracking == (t != NULL ? t->version : 0))) return;
     u->tracking = t != NULL ? t->version : 0;
@@ -95,7 +99,8 @@ static bool has_script(const struct upstream *u, const uint8_t *sha)
     return false;
 }
 
-/* Gives the peer the text of the scripts that a job calls by hash, as far as this node has them. */
+/* Sends the other node the text of the scripts that a forwarded request calls by hash, if this node
+ * has them. */
 static void write_scripts(struct upstream *u, const struct proxy_job *j, struct buf *out)
 {
     for (size_t at = 0; at < j->scripts.len; at += SHA1_TEXT) {
@@ -115,7 +120,8 @@ static void write_preamble(struct upstream *u, const struct fragment *f, struct 
     if (u->fenced && u->sent == NULL) {
         buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@RESUME\r\n"));
         u->fenced = false;
-        /* The peer may have got a user that it lacked, or have forgotten a script. */
+        /* After an error, send the session and the scripts again. The other node may have lacked
+         * the user and have it now, or may have forgotten a script. */
         u->session.is_set = false;
         u->scripts.len = 0;
     }
@@ -230,7 +236,8 @@ static void take_reply(struct upstream *u, struct bytes wire)
     if (last) fragment__answered(take_oldest(u));
 }
 
-/* The push holds the array of the changed keys, or nothing if all may have changed. */
+/* Passes an invalidation from another node on to the client. The push message holds the array of
+ * the changed keys, or nothing if all may have changed. */
 static void take_invalidation(struct upstream *u, struct bytes wire)
 {
     size_t head = dispatch_wire_head(wire, &(int64_t){0});

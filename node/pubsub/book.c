@@ -1,6 +1,6 @@
-/* An idset is an open-addressing table without tombstones: a deletion shifts later entries back.
- * A book uses linear hashing: it adds one chain per new page, by splitting the next chain in
- * turn. Neither has a lock. */
+/* Two hash tables. An idset (a set of ids) is an open-addressing table without tombstones: a
+ * deletion shifts later entries back. A book (a map from names to sets of ids) uses linear hashing:
+ * it adds one chain per new entry, by splitting the next chain in turn. Neither has a lock. */
 #include "node/pubsub/book.h"
 
 #include "shard/base/assert.h"
@@ -71,7 +71,7 @@ bool idset_drop(struct idset *s, uint64_t id)
     uint32_t mask = s->cap - 1, gap = (uint32_t)(e - s->at);
     for (uint32_t i = (gap + 1) & mask; s->at[i].id != 0; i = (i + 1) & mask) {
         uint32_t home = place_of(s->at[i].id, s->cap);
-        /* Moving this entry to the gap would put it before its home position. */
+        /* Skip an entry that would end up before its home position if it moved into the gap. */
         if (((i - home) & mask) < ((i - gap) & mask)) continue;
         s->at[gap] = s->at[i];
         gap = i;

@@ -20,7 +20,7 @@ struct idset {
         struct entry *at; /* An open-addressing table. An id of 0 marks a free place. */
     };
 };
-/* Returns the entry, valid until the set changes, or NULL. */
+/* Returns the entry for `id`, valid until the set changes, or NULL. */
 struct entry *idset_find(struct idset *s, uint64_t id);
 /* Returns false if the id was already there. */
 bool idset_add(struct idset *s, uint64_t id, uint64_t with);
@@ -55,12 +55,12 @@ static inline struct bytes page_name(const struct page *p)
 {
     return bytes_view(p->name, p->len);
 }
-/* Returns the page of that name, or NULL. */
+/* Returns the entry (page) for that name, or NULL. */
 struct page *book_find(const struct book *b, uint64_t hash, struct bytes name);
-/* Finds or creates a page. Returns NULL if memory runs out. If the caller adds no id to a new
- * page, it must close the page again. */
+/* Finds or creates the entry (page) for a name. Returns NULL if memory runs out. If the caller adds
+ * no id to a new entry, it must remove it again with book_close(). */
 MUST_CHECK struct page *book_open(struct book *b, uint64_t hash, struct bytes name);
-void book_close(struct book *b, struct page *p); /* Removes and frees a page with all its ids. */
-/* To visit all pages, follow `next` from each of b->chain[0 … b->chains - 1]. */
+void book_close(struct book *b, struct page *p); /* Removes and frees an entry with all its ids. */
+/* To visit all entries of a book, follow `next` from each of b->chain[0 … b->chains - 1]. */
 
 #endif

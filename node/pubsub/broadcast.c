@@ -1,8 +1,8 @@
-/* Pub/sub across a cluster. PUBLISH reaches the subscribers of all nodes, and SPUBLISH those of
- * the publisher's group. While the one address has subscribers, sharded messages and keyspace
- * events go to all nodes too. Workers append messages to an outbox, and the control thread sends its
- * contents as one batch (cluster/control/broadcast.h). On the receiving node, worker 0 publishes
- * them. As in Redis, a disconnected node misses messages. */
+/* Pub/sub across a cluster. PUBLISH reaches the subscribers of all nodes, and SPUBLISH those of the
+ * publisher's group. While any proxy-mode client has subscriptions, sharded messages and keyspace
+ * events go to all nodes too. Workers append messages to an outbox, and the control thread sends
+ * its contents as one batch (cluster/control/broadcast.h). On the receiving node, worker 0
+ * publishes them. As in Redis, a disconnected node misses messages. */
 #include "cluster/control/broadcast.h"
 #include "node/cluster/cluster.h"
 #include "node/one_address.h"
@@ -17,7 +17,7 @@ struct record_head { /* The channel and the message follow this header. */
 static struct {
     pthread_mutex_t lock;
     struct loop *loop;   /* The control thread's event loop, or NULL while it is closed. */
-    struct buf batch[2]; /* For all nodes, and for this group. */
+    struct buf batch[2]; /* The outgoing messages for all nodes, and those for this group only. */
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
@@ -85,7 +85,8 @@ static void publish_batch(struct cluster_answer *answer, struct worker *w)
                      message = bytes_view(channel + head.channel_bytes, head.message_bytes);
         if (head.kind == BROADCAST_EVENT)
             channel__publish_event(w, HEARD_AT_ONE_ADDRESS, name, message);
-        /* A node of an earlier release lets its clients publish on any channel. */
+        /* Drop messages on reserved channels. A node of an earlier release lets its clients publish
+         * on any channel. */
         else if (!channel_is_reserved(w, kind, name))
             (void)channel_publish(w, kind, name, message);
     }
@@ -96,7 +97,7 @@ static void publish_batch(struct cluster_answer *answer, struct worker *w)
 
 static void arrives(struct buf batch)
 {
-    /* Drop the batch if worker 0 is held up, perhaps by a script. */
+    /* Drop the batch if worker 0 has fallen behind, perhaps because of a script. */
     if (atomic_load(&arrived_bytes) >= BROADCAST_BACKLOG_BYTES) {
         buf_free(&batch);
         return;

@@ -27,8 +27,8 @@ struct message {
     uint64_t hash; /* Hash of the channel. */
     enum channel_kind kind;
     enum hearers by;
-    /* Where the channel's name is in the bytes that follow: the channel and the message as bulk
-     * strings. */
+    /* The offset and length of the channel's name in the bytes after this struct. Those bytes are
+     * the channel and the message, as RESP bulk strings. */
     uint32_t channel_at, channel_len;
 };
 
@@ -39,7 +39,7 @@ struct delivery {
     struct bytes channel, payload; /* `payload` is already a RESP bulk string. */
 };
 
-/* Subscribers in a workspace get the pattern and channel without its prefix. */
+/* Subscribers in a workspace get the pattern and channel without the workspace's prefix. */
 static void write_message(struct buf *wire, const struct page *p, const struct delivery *d,
                           bool bound)
 {
@@ -54,8 +54,8 @@ static void write_message(struct buf *wire, const struct page *p, const struct d
     reply_raw(&reply, d->payload);
 }
 
-/* Sends the message to the subscribers of one channel or pattern. Only its first byte depends on
- * the protocol. */
+/* Sends the message to the subscribers of one channel or pattern. Only the message's first byte
+ * depends on the protocol. */
 static void report_page(void *delivery, const struct page *p)
 {
     const struct delivery *d = delivery;
@@ -141,7 +141,8 @@ void channel_run_audience(struct call *c)
     reply_i64(c->reply, (int64_t)audience_of(kind, hash_bytes(c->argv[2]), c->argv[2]).subscribers);
 }
 
-/* Sentinel clients connect to the addresses that these events name, or stop using them. */
+/* True for the channels of Sentinel events, on which only the cluster may publish. Sentinel clients
+ * connect to the addresses that these events name, or stop using them. */
 bool channel_is_reserved(const struct worker *w, enum channel_kind kind, struct bytes channel)
 {
     static const char *const events[] = {"switch-master",

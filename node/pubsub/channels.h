@@ -14,7 +14,8 @@ uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes 
  * Their subscribers are not counted. */
 uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,
                                     struct bytes message);
-/* These answer other nodes, for their clients' PUBLISH and PUBSUB NUMPAT (node/proxy/peer.c). */
+/* These two handlers answer other nodes, for their clients' PUBLISH and PUBSUB NUMPAT
+ * (node/proxy/peer.c). */
 cmd_run_conn channel_run_audience, channel_run_patterns;
 /* Runs PUBLISH or SPUBLISH for a script on that shard. Returns false for any other command. */
 bool channel_run_in_script(struct shard *s, const struct request *rq, struct reply *reply);

@@ -106,7 +106,8 @@ static void run_sunsubscribe(struct call *c)
 
 /* ---- PUBLISH */
 
-/* At the one address, adds the other nodes' subscribers to the reply that begins at `start`. */
+/* For a proxy-mode client, merges the other nodes' results into the reply that begins at
+ * `start`. */
 static void add_shares(struct call *c, size_t start, enum proxy_merge how, const struct bytes *argv,
                        uint32_t argc)
 {

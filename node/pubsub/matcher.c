@@ -1,7 +1,7 @@
-/* Finds the patterns that match a text; matcher.h says which threads may call it. A text can
- * match a pattern only if it has the pattern's literal head and tail. So one lookup for each
- * distinct pair of head and tail lengths finds all candidates. A pattern with wildcards at both
- * ends is a candidate for every text. */
+/* Finds the patterns that match a text; matcher.h says which threads may call it. A text can match
+ * a pattern only if it has the pattern's literal prefix ("head") and suffix ("tail"). So one lookup
+ * for each distinct pair of head and tail lengths finds all candidates. A pattern with wildcards at
+ * both ends is a candidate for every text. */
 #include "node/pubsub/matcher.h"
 
 #include "shard/base/glob.h"
@@ -25,7 +25,8 @@ static struct shape shape_of(bool globs, struct bytes name)
     while (s.head < name.len && !is_special(name.data[s.head]))
         s.head++;
     for (size_t i = s.head; i < name.len; i++) {
-        /* Only glob_match() knows where a class or an escape ends, so use no tail. */
+        /* Only glob_match() knows where a character class or an escape ends, so treat the pattern
+         * as having no literal suffix. */
         if (name.data[i] == '[' || name.data[i] == '\\') return (struct shape){.head = s.head};
         s.tail = is_special(name.data[i]) ? 0 : s.tail + 1;
     }

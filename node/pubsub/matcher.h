@@ -7,18 +7,18 @@
 #include "node/pubsub/book.h"
 
 struct matcher {
-    /* Names with the same literal head and tail form a group, which holds their pages'
-     * addresses. */
+    /* Patterns with the same literal prefix and suffix form a group, which holds the addresses of
+     * their entries (struct page). */
     struct book groups;
-    /* The distinct pairs of head and tail lengths, each with its number of pages. */
+    /* The distinct pairs of prefix and suffix lengths, each with its number of patterns. */
     struct idset shapes;
 };
 
-/* Adds a page, which must stay at its address until it is dropped. `globs` says whether this
- * matcher's names are patterns or prefixes. Returns false if memory runs out. */
+/* Adds a name's entry (page), which must stay at its address until it is dropped. `globs` says
+ * whether this matcher's names are patterns or prefixes. Returns false if memory runs out. */
 MUST_CHECK bool matcher_add(struct matcher *m, bool globs, const struct page *p);
 void matcher_drop(struct matcher *m, bool globs, const struct page *p);
-/* Calls `each` for every page whose name matches `text`. `each` must not change the matcher. */
+/* Calls `each` for every entry whose name matches `text`. `each` must not change the matcher. */
 void matcher_each(const struct matcher *m, bool globs, struct bytes text,
                   void (*each)(void *ctx, const struct page *p), void *ctx);
 

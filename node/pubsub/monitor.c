@@ -10,7 +10,7 @@
 
 struct monitors {     /* Per-worker state. */
     struct idset who; /* The monitoring connections, from id to index. */
-    struct buf lines; /* The lines of this loop iteration. */
+    struct buf lines; /* The MONITOR lines produced in this loop iteration. */
 };
 
 static struct monitors *monitors_of(const struct worker *w)
@@ -124,8 +124,8 @@ static void begin_part(struct worker *w, void *arg, struct buf *out)
     conn_inspect_all(w);
 }
 
-/* Registers the connection before asking the workers. If it closes meanwhile, monitor_leave()
- * removes it. */
+/* Registers the connection as a monitor before it notifies the other workers. If the connection
+ * closes meanwhile, monitor_leave() removes it. */
 static void run_monitor(struct call *c)
 {
     struct conn *conn = call_conn(c);
@@ -133,7 +133,7 @@ static void run_monitor(struct call *c)
         reply_error(c->reply, "ERR MONITOR isn't allowed for DENY BLOCKING client");
         return;
     }
-    if (monitor_is(conn)) { /* Redis does not reply either. */
+    if (monitor_is(conn)) { /* A repeated MONITOR gets no reply, as in Redis. */
         return;
     }
     (void)idset_add(&monitors_of(conn->worker)->who, conn->id, conn->index);
@@ -168,7 +168,8 @@ static void close_part(struct worker *w)
 static enum admission admit(struct conn *c, struct request *rq)
 {
     if (!monitor_on()) return ADMISSION_RUN;
-    /* With MONITOR even reads create pushes, so they too wait for the backlog. */
+    /* With MONITOR even reads create push messages, so reads too must wait while push delivery
+     * lags. */
     if (dispatch_waits_for_pushes(c->worker, c)) return ADMISSION_WAIT;
     monitor_request(c->worker, c, rq);
     return ADMISSION_RUN;

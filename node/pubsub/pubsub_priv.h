@@ -11,13 +11,13 @@ void channel__spublish(struct call *c);
 
 /* The kinds of message between nodes. The numbers are part of the protocol. */
 enum broadcast_kind { BROADCAST_PLAIN, BROADCAST_SHARD, BROADCAST_EVENT };
-/* In cluster mode, forwards a message to all other nodes. A sharded one stays within this group if
- * no other can have subscribers. */
+/* In cluster mode, forwards a message to all other nodes. A sharded message (SPUBLISH) stays within
+ * this group if no other group can have subscribers. */
 void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
                      struct bytes message);
 
-/* These are the audiences of a keyspace event. A client of the one address hears the primaries of
- * all groups, and any other client hears its own node. */
+/* Which subscribers get a keyspace event. A proxy-mode client gets the events of the primaries of
+ * all groups. Any other client gets those of its own node. */
 enum hearers { HEARD_BY_ALL, HEARD_AT_ONE_ADDRESS, HEARD_AT_THIS_NODE };
 void channel__publish_event(struct worker *w, enum hearers by, struct bytes channel,
                             struct bytes message);

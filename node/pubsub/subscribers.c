@@ -19,7 +19,8 @@
 
 struct names {
     struct book book;
-    struct matcher matcher; /* Used only for patterns and prefixes. */
+    /* Finds the names that match a text. Used only for patterns and prefixes. */
+    struct matcher matcher;
 };
 
 static bool is_matched(enum channel_kind kind)
@@ -45,7 +46,8 @@ static void close_name(struct names *n, enum channel_kind kind, struct page *p)
     book_close(&n->book, p);
 }
 
-/* ---- the registry: for each name, from worker index + 1 to its number of subscribers */
+/* ---- The node-wide registry. For each name, it maps worker index + 1 to that worker's number of
+ * subscribers. */
 
 #define SHELVES 16u /* Lock stripes, so that publishers rarely contend. */
 struct shelf {
@@ -267,7 +269,8 @@ void channel_leave_kind(struct conn *c, enum channel_kind kind,
 {
     if (subscriptions_of(c) == NULL) return;
     struct idset *own = &subscriptions_of(c)->of[kind];
-    /* Iterate over a copy. Only own->count changes until the set is freed. */
+    /* Iterate over a copy of the set's header. The loop changes only own->count, and the set is
+     * freed afterwards. */
     const struct idset all = *own;
     const struct entry *e;
     for (uint32_t i = 0; (e = idset_next(&all, &i)) != NULL;) {
@@ -288,7 +291,8 @@ static void channel_leave_all(struct conn *c)
 
 /* ---- Hooks that the worker calls (node/part.h) */
 
-/* The names are not counted, because other connections may share them. */
+/* Returns the memory of c's subscriptions. The channel names are not counted, because other
+ * connections may share them. */
 static size_t conn_bytes(const struct conn *c)
 {
     const struct subscriptions *s = subscriptions_of(c);

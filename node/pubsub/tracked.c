@@ -15,7 +15,7 @@ struct shelf {
     _Alignas(64) pthread_mutex_t lock;
     struct book book; /* For each key, from a connection's id to its worker and index. */
     uint64_t items;   /* Number of (key, connection) pairs in `book`. */
-    uint32_t at;      /* The next chain to trim. */
+    uint32_t at;      /* The next hash chain from which to evict keys. */
 };
 static struct shelf shelves[SHELVES] = {[0 ... SHELVES - 1] = {.lock = PTHREAD_MUTEX_INITIALIZER}};
 static _Atomic uint64_t keys, items;
@@ -175,7 +175,8 @@ void tracked_forget_all(struct tracked_old *old)
 {
     for (uint32_t i = 0; i < SHELVES; i++) {
         struct shelf *s = &shelves[i];
-        /* No lock is needed: a reader that is being added now reads after the change. */
+        /* No lock is needed to skip an empty stripe: a client that is being added right now will
+         * read after the change. */
         if (s->book.pages == 0) continue;
         struct old_pages *o = mem_alloc(MEM_CONN, sizeof *o);
         uint64_t readers = 0;

@@ -18,13 +18,15 @@
 #define KEEP_BYTES (64u << 10)
 
 struct trackings { /* Per-worker state. */
-    /* This iteration's changes for BCAST: each a struct changed and the key's name. */
+    /* This iteration's changes for BCAST clients. Each is a struct changed, followed by the key's
+     * name. */
     struct buf news;
     struct buf wire; /* Scratch buffer for one message. */
     bool flushed;    /* A database was flushed. */
     struct tracked_old old;
     struct task free_task;
-    /* See sender_for(). `sender` is valid while worker.txids equals `sender_txids`. */
+    /* The worker that sends the current transaction's BCAST changes; see sender_for(). It is valid
+     * while worker.txids equals `sender_txids`. */
     struct worker *sender;
     uint64_t sender_txids;
 };
@@ -84,7 +86,7 @@ static void forget_keys(struct worker *w)
 }
 
 /* Every shard flushes its own keys, but only shard 0 reports the flush. That suffices, because a
- * client can read from the others only once all are done. */
+ * client can read from the other shards only once all are done. */
 static void report_flushed(struct worker *w)
 {
     if (w->index != 0) return;
@@ -94,13 +96,14 @@ static void report_flushed(struct worker *w)
 }
 
 /* Returns the worker that sends a BCAST change of w's shard. All changes of a transaction on held
- * shards leave through one worker, so that they arrive together. That worker's WAL is part of
- * the transaction, so the changes still wait until all of it is safe. */
+ * shards leave through one worker, so that they arrive together. That worker's WAL is part of the
+ * transaction, so the changes still wait until the whole transaction is safe. */
 static struct worker *sender_for(struct worker *w)
 {
     struct worker *self = worker_self();
     if (!self->hold.on || !w->shard.tx.admitted) return w;
-    /* Such a script began on one shard, and may have changed keys there before it took others. */
+    /* A script that took more shards while it ran may already have changed keys on its first shard,
+     * so use that shard's worker. */
     if (self->cross.inside) return node.workers[self->cross.home->index];
     struct trackings *t = trackings_of(self);
     if (t->sender == NULL || t->sender_txids != self->txids || !worker_is_held(t->sender))
@@ -157,7 +160,8 @@ static void deliver(struct conn *c, struct bytes keys, bool redirected)
     struct reply reply = {.out = wire, .proto = c->session.proto};
     wire->len = 0;
     if (conn_is_peer(c)) {
-        if (!cluster_is_primary(c->worker)) return; /* The client hears of it from the primary. */
+        /* A replica sends no invalidation for a forwarded client, because the primary sends it. */
+        if (!cluster_is_primary(c->worker)) return;
         buf_add_bytes(wire, keys.len > 0 ? BYTES_LIT(">1\r\n") : BYTES_LIT(">0\r\n"));
         buf_add_bytes(wire, keys);
         conn_push_here(c, buf_bytes(wire));
@@ -389,7 +393,8 @@ static void report_all_flushed(struct conn *c, void *ctx)
     if (tracking_of(c) != NULL) tracking_report(c, bytes_view(NULL, 0));
 }
 
-/* Runs after push.c has delivered this iteration's changes (see the order in parts.def). */
+/* Sends the BCAST invalidations. It runs after push.c has delivered this iteration's changes (see
+ * the order in parts.def). */
 static void go_on(struct worker *w)
 {
     struct trackings *t = trackings_of(w);
@@ -460,8 +465,9 @@ static bool may_keep(const struct conn *c, struct tracking *t, const struct requ
     return !said || !(t->how & TRACKING_CACHING_NO);
 }
 
-/* True if keys were evicted to pay for c's last write, and c must wait one iteration for their
- * invalidations. As in Redis, these then precede the reply to its next request. */
+/* True if keys were evicted to make room for c's last write, and c must wait one loop iteration for
+ * their invalidations. As in Redis, the invalidations then precede the reply to c's next
+ * request. */
 static bool waits_for_eviction(struct conn *c, struct tracking *t, const struct request *rq)
 {
     struct worker *w = c->worker;
@@ -490,7 +496,8 @@ static enum admission admit(struct conn *c, struct request *rq)
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return ADMISSION_RUN;
     bool runs_others = rq->spec->spread == SPREAD_SCRIPT || (c->flags & CONN_MULTI);
     if (runs_others && keeps != t->scripts) {
-        if (c->pends_count > 0) { /* An earlier script may still be running with the old setting. */
+        /* Wait, because an earlier script may still be running with the old tracking setting. */
+        if (c->pends_count > 0) {
             conn_postpone(c, WAIT_ORDER);
             return ADMISSION_WAIT;
         }

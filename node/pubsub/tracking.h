@@ -7,11 +7,12 @@
 #include "node/worker.h"
 
 enum tracking_how {
-    TRACKING_BCAST = 1 << 0, /* Notified of all keys with its prefixes, whatever it has read. */
+    /* The client is notified of all keys with its prefixes, whatever it has read. */
+    TRACKING_BCAST = 1 << 0,
     TRACKING_OPTIN = 1 << 1, /* Only reads after CLIENT CACHING YES are tracked. */
     TRACKING_OPTOUT = 1 << 2,
-    TRACKING_NOLOOP = 1 << 3, /* Not notified of its own changes. */
-    TRACKING_BROKEN = 1 << 4, /* The connection that it redirects to has closed. */
+    TRACKING_NOLOOP = 1 << 3, /* The client is not notified of its own changes. */
+    TRACKING_BROKEN = 1 << 4, /* The REDIRECT target connection has closed. */
     TRACKING_CACHING_YES = 1 << 5,
     TRACKING_CACHING_NO = 1 << 6,
 };
@@ -19,7 +20,7 @@ struct tracking { /* Per-connection state, which exists only while tracking is o
     uint32_t how;
     bool scripts;       /* The reads of the connection's scripts and EXECs are being tracked. */
     bool keeps;         /* The client caches what its current request reads. */
-    uint64_t version;   /* Differs after each CLIENT TRACKING ON. */
+    uint64_t version;   /* A number that changes with each CLIENT TRACKING ON. */
     struct for_conn to; /* The REDIRECT target. Its id is 0 if there is none. */
     /* CLIENT CACHING applies to the request after this value of conn.commands. */
     uint64_t caching_at;
@@ -36,16 +37,17 @@ void tracking_leave(struct conn *c);
 /* Sends an invalidation to c, which tracks. `keys` is a RESP array, or empty for all keys. */
 void tracking_report(struct conn *c, struct bytes keys);
 
-/* ---- At the one address, a client's peers on other nodes track for it (node/proxy/listeners.c).
- * They push each invalidation back as the array of its keys, or as an empty push. */
-/* Writes the command that makes a peer track like `t`, or stop if that is NULL. With `is_late` the
- * peer first invalidates all keys. */
+/* ---- Tracking in proxy mode. A client's connections on other nodes (peers) track keys for it
+ * (node/proxy/listeners.c). They push each invalidation back as the array of its keys, or as an
+ * empty push. */
+/* Writes the @TRACK command, which makes another node track with the options in `t`, or stop if `t`
+ * is NULL. With `is_late` that node first invalidates all keys. */
 void tracking_write_for_peer(const struct conn *c, const struct tracking *t, bool is_late,
                              struct buf *out);
-cmd_run_conn tracking_run_for_peer; /* Runs that command, which has no reply. */
+cmd_run_conn tracking_run_for_peer; /* Runs @TRACK, which has no reply. */
 
-/* An invalidation from tracked.c. It is followed by `readers` times struct entry, and then the
- * key. */
+/* An invalidation from tracked.c. It is followed by one struct entry for each of the `readers`, and
+ * then by the key. */
 struct tracking_news {
     uint64_t by;
     uint64_t readers;

@@ -162,7 +162,8 @@ static bool check_prefixes(struct call *c, const struct asked *a)
     return true;
 }
 
-/* ---- CLIENT TRACKING ON: every worker starts to listen, and looks for the REDIRECT target */
+/* ---- CLIENT TRACKING ON: every worker starts to report changes, and looks for the REDIRECT
+ * target */
 
 static void find_one(struct conn *c, void *ctx)
 {
@@ -242,8 +243,8 @@ static void listening(struct call *c, void *arg, const struct bytes *parts, uint
     asked_free(a);
 }
 
-/* Counts the client now, so that no shard stops listening meanwhile. Its later requests wait, so
- * that they are tracked. */
+/* Counts the client as tracking at once, so that no shard stops reporting changes meanwhile. The
+ * client's later requests wait, so that they are tracked. */
 static void begin_listening(struct call *c, struct asked *a)
 {
     atomic_fetch_add_explicit(&tracking_clients, 1, memory_order_seq_cst);
@@ -269,7 +270,8 @@ static void run_tracking(struct call *c)
     reply_ok(c->reply);
 }
 
-/* ---- @TRACK how is-late [prefix …], by which a peer tracks for its client. `how` is -1 for off. */
+/* ---- @TRACK how is-late [prefix …], which makes this node track keys for another node's client.
+ * `how` is -1 for off. */
 
 static void write_prefix(void *reply, struct bytes name)
 {

@@ -1,17 +1,21 @@
-/* The timers of message queues, on the thread of each queue's shard. A queue has one timer, for
- * its earliest deadline. The timer is not postponed when that deadline goes away, so a stream of
- * POP and ACK does not touch it. A task handles the queues whose timers have fired, in slices. */
+/* The timers of message queues, on the thread of each queue's shard. A queue has one timer, for its
+ * earliest deadline. The timer is not postponed when that deadline is removed, so a steady load of
+ * POP and ACK never has to rearm it. A task handles the queues whose timers have fired, in
+ * slices. */
 #include "engines/queue/dead_letters.h"
 #include "node/migration/migration.h"
 #include "node/queue/trigger.h"
 #include "shard/db/cold.h"
 
-#define RETRY_MS 50 /* Retry delay while the queue may not be changed, or its trigger still runs. */
-#define READ_POLL_MS 2  /* Retry delay while its dead letters are read from disk. */
+/* Retry delay while the queue may not be changed, or its trigger is still running. */
+#define RETRY_MS 50
+#define READ_POLL_MS 2  /* Retry delay while the queue's dead letters are being read from disk. */
 #define RELOCATE_MS 500 /* Retry delay while the queue is in no database that clients can use. */
-/* Deadlines are on the wall clock, which may jump, so sleeps are limited. */
+/* The longest timer delay. Deadlines are on the wall clock, which may jump, so they are rechecked
+ * at least this often. */
 #define SLEEP_MAX_MS 10000
-/* Deduplication ids are removed this long after they are due, so that they go in batches. */
+/* Deduplication ids are removed this long after they are due, so that they are removed in
+ * batches. */
 #define FORGET_LATE_MS 1000
 #define ITEMS_PER_STEP 64u
 
@@ -40,8 +44,8 @@ static int64_t next_deadline(const struct queue *q, int64_t now_ms)
     int64_t at_ms = q->trigger_due_ms;
     for (uint32_t state = 0; state < TIMED_STATES; state++) {
         const struct message *m = queue_first(&q->by_due[state]);
-        /* A message that is already due needs no timer: no consumer is waiting, and taking it
-         * commits the queue again. */
+        /* A message that is already due needs no timer: no consumer is waiting, and taking the
+         * message updates the queue, which rearms the timer. */
         if (m != NULL && (m->head.due_ms > now_ms || state == MESSAGE_LAST_LEASE))
             at_ms = earlier(at_ms, m->head.due_ms);
     }
@@ -62,8 +66,9 @@ static void arm(struct queue_alarm *a, int64_t at_ms)
 
 /* ---- handling deadlines */
 
-/* Finds the queue's key, since SWAPDB moves a queue without a commit. Returns false if the queue
- * waits to be freed, has expired, or is in a database that a full sync is still building. */
+/* Finds the queue's current key, since SWAPDB moves a queue to another database without notifying
+ * it. Returns false if the queue waits to be freed, has expired, or is in a database that a full
+ * sync is still building. */
 static bool locate(struct queue_alarm *a, struct db_key *key)
 {
     const struct shard *s = a->shard;
@@ -102,7 +107,7 @@ static void forget_old_ids(struct queue_edit *e)
 }
 
 /* Removes old deduplication ids, fires the trigger and moves dead letters. If that changes the
- * queue, its commit arms the timer for the rest. */
+ * queue, committing the change arms the timer for the remaining work. */
 static void sweep(struct exec *x)
 {
     struct queue_edit e;
@@ -185,7 +190,7 @@ static void on_timer(struct timer *t)
 static void on_commit(struct queue *q, const struct exec *x, const struct db_key *key)
 {
     if (q->trigger.len > 0) queue_trigger_check_copied(q, x);
-    if (x->shard->origin != NULL) return; /* The copy in a TXN has no timer. */
+    if (x->shard->origin != NULL) return; /* A TXN's private copy of a queue has no timer. */
     if (q->alarm == NULL) {
         q->alarm = mem_alloc(MEM_ENGINE, sizeof *q->alarm);
         *q->alarm = (struct queue_alarm){

@@ -56,7 +56,7 @@ static void end_run(struct io_stream *s, int32_t err)
     io_stream_close(worker_self()->shard.io, s);
 }
 
-/* The first bytes of the reply show that the command has run. */
+/* The trigger's command is finished once the first bytes of its reply arrive. */
 static void on_reply(struct io_stream *s, const uint8_t *data, size_t len)
 {
     if (len > 3 && data[0] == '-')
@@ -217,7 +217,7 @@ static bool runs_as(const struct queue *q, uint16_t user)
            bytes_equal(first, bytes_of(acl_user_name(user)));
 }
 
-/* TRAIT_DB_OPTION identifies COPY. */
+/* TRAIT_DB_OPTION identifies COPY, and TRAIT_RESTORES identifies RESTORE. */
 void queue_trigger_check_copied(struct queue *q, const struct exec *x)
 {
     if (x->replay || x->now_ms == 0 || x->spec == NULL ||
@@ -256,7 +256,7 @@ static const char *refuse_command(uint16_t user, const struct db_key *key, const
 }
 
 struct trigger_args {
-    const struct bytes *words; /* The trigger's words, as struct queue stores them. */
+    const struct bytes *words; /* The trigger's arguments, as struct queue stores them. */
     uint32_t count, options_at;
 };
 

@@ -7,13 +7,14 @@
 #include "node/replication/role.h"
 
 enum replication_wake {
-    WAKE_DEMOTED = 1 << 0,   /* The node has become a replica. */
-    WAKE_WAITERS = 1 << 1,   /* Clients blocked in WAIT may be ready for their reply. */
-    WAKE_FEED = 1 << 2,      /* The worker has collected effects for the backlog. */
-    WAKE_REPLICAS = 1 << 3,  /* The worker's replicas can be sent more, or must be closed. */
-    WAKE_STAGING = 1 << 4,   /* Keys of a full sync have arrived. */
-    WAKE_CONTROL = 1 << 5,   /* Worker 0 has node-wide work to do (psync/control.h). */
-    WAKE_POSITIONS = 1 << 6, /* An import has begun to read the stream (node/site/landmarks.h). */
+    WAKE_DEMOTED = 1 << 0,  /* The node has become a replica. */
+    WAKE_WAITERS = 1 << 1,  /* Clients blocked in WAIT may be ready for their reply. */
+    WAKE_FEED = 1 << 2,     /* The worker has collected effects for the backlog. */
+    WAKE_REPLICAS = 1 << 3, /* The worker's replicas can be sent more, or must be closed. */
+    WAKE_STAGING = 1 << 4,  /* Keys of a full sync have arrived. */
+    WAKE_CONTROL = 1 << 5,  /* Worker 0 has node-wide work to do (psync/control.h). */
+    /* `moonctl import` has begun to read the stream (node/site/landmarks.h). */
+    WAKE_POSITIONS = 1 << 6,
 };
 /* Wakes the workers in the bit mask. Each handles `why` at the end of its next event-loop
  * iteration. Any thread may call it. */

@@ -12,7 +12,7 @@
 #include "node/replication/psync/follow.h"
 #include "shard/base/log.h"
 
-#define SOURCES_MAX 2u /* One source for PSYNC and one for cluster replication. */
+#define SOURCES_MAX 2u /* One replication source for PSYNC and one for cluster replication. */
 
 struct role_site role_site;
 static const struct role_source *_Atomic sources[SOURCES_MAX + 1]; /* NULL-terminated. */

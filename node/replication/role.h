@@ -23,7 +23,7 @@ void role_release_writers(struct worker *w, const char *error);
 /* Returns the error for a script with these needs, or NULL if it may run. */
 const char *role_script_refusal(bool writes, bool fresh_data);
 
-/* ---- The calls to node/site, which sets them before the workers start. */
+/* ---- Callbacks into node/site, which sets them before the workers start. */
 extern struct role_site {
     const char *(*refuses)(const struct conn *c, bool writes);
     void (*open_soon)(void);

@@ -10,7 +10,8 @@ struct replication_opts replication_opts;
 
 NAMES(diskless_names, {"disabled", LOAD_DISABLED}, {"on-empty-db", LOAD_ON_EMPTY},
       {"swapdb", LOAD_SWAPDB});
-/* These values are accepted for compatibility and have no effect. */
+/* The values of propagation-error-behavior, which are accepted for compatibility and have no
+ * effect. */
 NAMES(propagation_names, {"ignore", 0}, {"panic", 0}, {"panic-on-replicas", 0});
 
 static bool parse_replicaof(struct bytes text, bool apply, const char **error_out)
@@ -45,7 +46,8 @@ static void apply_import_mode(void)
     atomic_fetch_add(&node.shared.key_holds, holds ? 1 : UINT32_MAX);
 }
 
-/* Version 0.1.0 closed a site with this setting, and its manual says to open it so. */
+/* Setting min-replicas-to-write to 0 also reopens a site that is closed to writes. Release 0.1.0
+ * closed a site with this setting, and its manual says to reopen it this way. */
 static void apply_min_replicas(void)
 {
     role_count_replicas();

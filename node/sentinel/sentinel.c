@@ -270,7 +270,7 @@ static const struct directive rows[] = {
 const struct cmd_table sentinel_cmds = {.rows = commands, .count = COUNT_OF(commands)};
 CONFIG_SUBJECT(sentinel);
 
-/* ---- The port that calls itself a sentinel. */
+/* ---- The sentinel port (cluster-sentinel-port). */
 
 static void conn_opened(struct conn *c)
 {
@@ -337,7 +337,8 @@ static void note_switch_channel(void *found, struct bytes name)
     *(bool *)found |= bytes_equal(name, BYTES_LIT("+switch-master"));
 }
 
-/* Returns true if the client has not come to this node because it was the primary. */
+/* Returns true if the client may stay connected after a demotion, because it did not choose this
+ * node for being the primary. */
 static bool may_stay(const struct conn *c)
 {
     const uint32_t others = CONN_PEER | CONN_ADMIN_PORT | CONN_SENTINEL_PORT | CONN_ASKS_SENTINEL;
@@ -347,7 +348,8 @@ static bool may_stay(const struct conn *c)
     return stays;
 }
 
-/* Disconnects a client of a demoted primary, as Sentinel does. It then asks for the primary again. */
+/* Disconnects a client of a demoted primary, as Sentinel does. The client then asks for the primary
+ * again. */
 static void disconnect(struct conn *c, void *unused)
 {
     (void)unused;

@@ -1,6 +1,6 @@
-/* node/site/cmd.c: the SITE commands. A change of the record goes from the connection's worker
- * through worker 0 to the thread of the Raft log, which proposes it only if no other change came
- * first. */
+/* node/site/cmd.c: the SITE commands. A change of the site's record (its role and epoch) goes from
+ * the connection's worker through worker 0 to the thread of the Raft log, which proposes it only if
+ * no other change came first. */
 #include <stdio.h>
 
 #include "node/cluster/cluster.h"
@@ -25,9 +25,9 @@ struct site_change {
     char error[CTL_TEXT_BYTES + 16];
 };
 
-/* ---- Changing the record, on the thread of the Raft log. */
+/* ---- Changing the site's record, on the thread of the Raft log. */
 
-/* Returns an error, or NULL. */
+/* Applies a change to the site's record. Returns an error, or NULL. */
 static const char *edit(const struct site_change *c, struct site_record *r)
 {
     const struct site_record before = *r;
@@ -104,7 +104,7 @@ static void arrives(struct loop_post *post, struct loop *l)
     propose(container_of(post, struct site_change, post), loop_ctl(l));
 }
 
-/* ---- Passing a change on, and its answer back, on worker 0. */
+/* ---- Passing a change to the Raft log's thread and its answer back, on worker 0. */
 
 static bool is_opening;
 
@@ -254,7 +254,8 @@ static void run_report(struct call *c)
     reply_ok(c->reply);
 }
 
-/* The caller asks again until the answer is 1. */
+/* Makes a safety copy of the node's files in the background. The client repeats the command until
+ * the reply is 1. */
 static void run_aside(struct call *c)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;

@@ -1,5 +1,6 @@
-/* node/site/landmarks.c: tells an import who owns the slots, and how the PSYNC stream
- * relates to the group's own replication (see landmarks.h). The backlog lock guards the state. */
+/* node/site/landmarks.c: adds landmarks to the PSYNC stream (see landmarks.h). They show `moonctl
+ * import` which group owns each slot, and how the PSYNC stream relates to the group's own
+ * replication. The backlog lock guards the state. */
 #include "node/site/landmarks.h"
 
 #include "node/cluster/cluster.h"
@@ -73,7 +74,8 @@ static void on_map(const struct slotmap *map, uint16_t me)
         memcmp(fresh.data + skip, owners.data + skip, fresh.len - skip) != 0) {
         owners.len = 0;
         buf_add_bytes(&owners, buf_bytes(&fresh));
-        /* An import that has lost its link must find them when it goes on. */
+        /* Add the new slot owners even while no import is connected. One that has lost its link
+         * must find them in the backlog when it resumes. */
         if (backlog.has_landmarks) add(LANDMARK_OWNERS, buf_bytes(&owners));
     }
     backlog_unlock();
@@ -105,7 +107,8 @@ static void state_position(struct timer *t)
     if (is_read && !node.stopping) reactor_arm(&w->shard.reactor, t, POSITION_MS);
 }
 
-/* Makes the worker state its position now and then, while an import reads the stream. */
+/* Makes the worker add its group replication position to the PSYNC stream periodically, while
+ * `moonctl import` reads that stream. */
 static void begin_positions(struct worker *w)
 {
     static _Thread_local struct timer timer = {.fire = state_position};
@@ -113,7 +116,8 @@ static void begin_positions(struct worker *w)
     if (w->map != NULL && !timer_armed(&timer)) reactor_arm(&w->shard.reactor, &timer, 1);
 }
 
-/* Begins the PSYNC stream at the promotion, so that an import misses none of the new writes. */
+/* Begins the PSYNC stream when this node is promoted, so that `moonctl import` misses none of the
+ * new writes. */
 static void on_fork(const struct flow_changes *at)
 {
     assert(workers_are_paused());

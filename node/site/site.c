@@ -15,11 +15,12 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct { /* Guarded by the lock. */
     struct site_record record;
     uint32_t level, attached;
-    uint64_t equal_ms; /* The standby has all that its source had at this time. */
+    uint64_t equal_ms; /* The standby has all the data that its source had at this time. */
     bool has_report;
 } site;
 static _Atomic uint64_t flags, epoch;
-static _Atomic uint64_t opened_in; /* The epoch whose fence was lifted by CONFIG SET. */
+/* The site epoch in which CONFIG SET reopened the site for writes. */
+static _Atomic uint64_t opened_in;
 
 static uint64_t now_ms(void)
 {
@@ -41,7 +42,7 @@ static bool is_closed(void)
     return (flags & SITE_CLOSED) != 0 && opened_in != epoch;
 }
 
-/* ---- The record. */
+/* ---- The site's record in the Raft log. */
 
 uint64_t site_read(const struct topology *t, struct site_record *out)
 {
@@ -79,7 +80,7 @@ void site_open_soon(void)
     if ((flags & (SITE_CLOSED | SITE_STANDBY)) == SITE_CLOSED) opened_in = epoch;
 }
 
-/* ---- The fence. */
+/* ---- Refusing requests on a closed or standby site. */
 
 uint64_t site_attached_to(const struct conn *c)
 {
@@ -118,7 +119,8 @@ const char *site_refuses(const struct conn *c, bool writes)
     uint64_t attached = c != NULL ? site_attached_to(c) : 0;
     if (attached != 0 && attached != epoch)
         return "NOPERM This site was promoted, or follows another import, since this one began";
-    /* The node's own connections apply the definitions of the Raft log. */
+    /* The node's connections to itself are exempt, because they apply the definitions from the Raft
+     * log. */
     bool is_exempt = attached != 0 || (c != NULL && c->session.user == ACL_NODE);
     return writes && !is_exempt && is_closed() ? ERR_SITE_CLOSED : NULL;
 }
@@ -159,7 +161,8 @@ void site_info(struct info_writer *w, const struct info_sums *t)
     (void)pthread_mutex_unlock(&lock);
 }
 
-/* The name of a single node ends with the identity of its WAL, which may be lost by itself. */
+/* Appends the lines of SITE INFO. Outside cluster mode, the site's name ends with the identity of
+ * the node's WAL, because the WAL can be lost while the Raft log survives. */
 void site_describe(struct buf *out)
 {
     (void)pthread_mutex_lock(&lock);
@@ -196,7 +199,8 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-/* A client that is blocked in a pop would take what an import pushes. */
+/* On a closed site, disconnects the clients that are blocked in a pop. They would otherwise take
+ * the elements that an import pushes. */
 static void cron(struct worker *w, int64_t wall_ms)
 {
     uint64_t *released_in = part_state(w, site);

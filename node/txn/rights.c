@@ -6,7 +6,7 @@
 #include "node/commands.h"
 #include "node/worker.h"
 
-#define WORD_BYTES_MAX 24u /* A longer argument cannot be an option or a key count. */
+#define WORD_BYTES_MAX 24u /* An argument longer than this cannot be an option or a key count. */
 
 struct head {
     uint16_t command, user;

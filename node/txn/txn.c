@@ -1,6 +1,6 @@
 /* TXN BEGIN, COMMIT and ABORT, and the requests between them. Commands run on a draft, the
- * transaction's private copies of its keys (engines/txn). Each request is a step
- * so the thread that runs it owns the draft. */
+ * transaction's private copies of its keys (engines/txn). Each request runs as a step on held
+ * shards (dispatch_step()), one at a time, so the thread that runs it owns the draft. */
 #include "node/txn/txn.h"
 
 #include <stdio.h>
@@ -37,21 +37,22 @@
 enum outcome { ABORTED, COMMITTED, CONFLICTED, TIMED_OUT, OUTCOMES };
 
 struct transaction {
-    struct step step; /* Must be first: the step is cast back to its transaction. */
+    struct step step; /* Must be first: callbacks cast the struct step back to its transaction. */
     struct draft draft;
     struct worker *worker;
-    struct conn
-        *conn; /* NULL if the connection left the transaction while a step waited for its shards. */
-    struct request rq; /* The request of the current step. */
+    /* NULL if the connection left the transaction while a request waited for its shards. */
+    struct conn *conn;
+    struct request rq; /* The request that is running. */
     bool read_committed, stepping, step_ok;
-    bool is_away;      /* It runs on another node, which counts its outcome (node/proxy/away.c). */
-    struct timer hold; /* Armed while the commit waits for a repeated search. */
-    uint64_t held_at;  /* ask_releases() when that wait began. */
+    /* The transaction runs on another node, which counts its outcome (node/proxy/away.c). */
+    bool is_away;
+    struct timer hold;    /* Armed while the commit waits for a repeated search. */
+    uint64_t held_at;     /* The value of ask_releases() when the commit began to wait. */
     enum outcome outcome; /* How the transaction would be counted if it ended now. */
     uint64_t used_ms, bytes;
     uint32_t refused;
     const char *first_refused;
-    struct buf writes;   /* The list for txn_rights_recheck(). */
+    struct buf writes;   /* The transaction's writes, for txn_rights_recheck(). */
     struct buf conflict; /* The error text of a conflict that was reported before the commit. */
 };
 
@@ -97,7 +98,9 @@ static void end(struct transaction *t)
         t->conn->part[CONN_PART(txn)] = NULL;
         t->conn = NULL;
     }
-    if (t->stepping) return; /* start() calls this function again. */
+    /* One of the transaction's requests is running. start() calls this function again when it is
+     * done. */
+    if (t->stepping) return;
     roll_back(t);
     stat_bump(&all->open, UINT64_MAX);
     if (t->outcome != TIMED_OUT && !t->is_away) stat_bump(&all->ended[t->outcome], 1);
@@ -137,7 +140,7 @@ static void refuse(struct conn *c, const struct request *rq, const char *error)
     dispatch__reply_error(c, error);
 }
 
-/* Runs a step. t may be freed by the time this returns. */
+/* Runs one request of the transaction on held shards. t may be freed by the time this returns. */
 static void start(struct transaction *t, const struct request *rq, struct step step)
 {
     if (step.shards == 0) step.shards = shard_bit(t->worker->index);
@@ -220,8 +223,8 @@ static void publish(void *shard, const struct request *rq)
     (void)channel_run_in_script(shard, rq, &(struct reply){.out = &none, .muted = true});
 }
 
-/* Checks the whole draft against the quota, since each command was checked only against
- * committed data. Returns false after replying the refusal. */
+/* Checks all the transaction's writes together against the workspace's quota, since each command
+ * was checked only against committed data. Returns false after replying the refusal. */
 static bool fits_quota(const struct draft *d, struct reply *reply)
 {
     int64_t keys, bytes;
@@ -238,8 +241,8 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
     uint64_t began = clock_ticks();
     if (fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
         if (d->documents > 1) ask_note_commit();
-        /* Publish from a shard that has logged, so that the messages wait for its WAL as the
-         * reply does. */
+        /* Publish from a shard that the transaction has written to, so that the messages wait for
+         * its WAL as the reply does. */
         draft_each_message(d, publish,
                            d->shard[__builtin_ctzll(s->writes ? d->written : s->shards)]);
         t->outcome = COMMITTED;
@@ -528,7 +531,8 @@ static bool is_of_own_group(void *worker, const struct db_key *key)
     return w->map->group_of[key->slot] == w->map->nodes[w->map_me].group;
 }
 
-/* Makes the commit report a conflict, unless an earlier error has doomed it. */
+/* Makes the commit report a conflict because this node does not serve the slot, unless an earlier
+ * error already makes it fail. */
 static void note_not_here(struct transaction *t, uint16_t slot)
 {
     if (t->refused > 0 || t->outcome != ABORTED) return;

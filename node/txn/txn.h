@@ -9,13 +9,15 @@ bool txn_is_commit(const struct cmd_spec *spec);
 bool txn_reads_committed(const struct conn *c);
 /* Returns true if the transaction depends on no data of this node. */
 bool txn_is_empty(const struct conn *c);
-/* Notes that an empty transaction goes on elsewhere, and hands out the messages that it has kept. */
+/* Notes that an empty transaction continues on another node, and calls `each` for every message
+ * that it has queued for publishing. */
 void txn_send_away(struct conn *c, void (*each)(void *ctx, const struct request *rq), void *ctx);
 /* Replies the error that takes the place of a redirect to that slot's node. A client would follow
  * a redirect on another connection, outside the transaction. */
 void txn_reply_not_here(const struct conn *c, uint16_t slot, struct reply *reply);
-/* Rolls the transaction back if it has used a fenced key (node/cluster/fence.h). */
+/* Rolls the transaction back if it has used a key whose slot a change of the tag rules alters
+ * (node/cluster/fence.h). */
 void txn_fence(struct conn *c);
-void txn_abort(struct conn *c); /* Does nothing outside a transaction. */
+void txn_abort(struct conn *c); /* Aborts c's TXN. Does nothing outside a transaction. */
 
 #endif

@@ -8,7 +8,8 @@
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
-#define PURGE_BUCKETS 64u /* Buckets purged in one slice: about 300 keys. */
+/* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
+#define PURGE_BUCKETS 64u
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 
 static _Thread_local char refusal[256];
@@ -19,7 +20,8 @@ struct bytes workspace_scope(const struct conn *c)
     return b != NULL ? scope_bytes(&b->scope) : BYTES_LIT("");
 }
 
-/* When the node is nearly out of connections, a workspace that has half of them gets no more. */
+/* When the node is nearly out of connections, a workspace that has half of maxclients gets no
+ * more. */
 static bool has_too_many(const struct workspace *ws)
 {
     int64_t most = config.maxclients;
@@ -57,7 +59,8 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
 
 bool (*workspace_is_defined)(struct bytes scope);
 
-/* A node that takes a new copy, or a new role, lacks the cluster's workspaces for a moment. */
+/* True if the cluster has this workspace although this node lacks it. That happens for a moment
+ * after a full sync or a change of role. */
 static bool is_on_its_way(struct bytes scope)
 {
     return workspace_is_defined != NULL && workspace_is_defined(scope);
@@ -104,7 +107,8 @@ static const char *charge(struct conn *c, const struct workspace *ws, const stru
 #define DIMENSION_BYTES 16u
 #define VECTOR_FIELD_BYTES 1024u
 
-/* Estimates the memory of a definition. Every shard keeps its words, and a vector field has a rotation of its dimensions. */
+/* Estimates the memory of an index or dictionary definition. Every shard keeps a copy of its
+ * arguments, and a vector field needs a rotation that grows with its dimensions. */
 static int64_t definition_bytes(const struct request *rq)
 {
     uint64_t bytes = 2 * (uint64_t)rq->wire_bytes * node.shards, dimensions;
@@ -133,8 +137,8 @@ static const char *refuse_definition(struct conn *c, const struct workspace *ws,
     return refusal;
 }
 
-/* Rewrites a bound connection's request in the batch's memory, or stalls c. Returns NULL, or the
- * error text. */
+/* Rewrites the request of a connection in a workspace, in the batch's memory, or stalls c. Returns
+ * NULL, or the error text. */
 static const char *rewrite(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
@@ -150,7 +154,9 @@ static const char *rewrite(struct conn *c, struct request *rq)
     }
     workspace__binding(c)->waits = false;
     if (!(c->flags & CONN_MULTI)) workspace__binding(c)->defining = 0;
-    if (!conn_is_peer(c)) { /* For a forwarded request, the client's own node has done this. */
+    /* For a forwarded request, the client's own node has already done the checks and the
+     * rewriting. */
+    if (!conn_is_peer(c)) {
         if (!workspace__has_turn(c, ws)) return NULL;
         const char *error = confine(rq, scope, &w->args);
         if (error == NULL) error = refuse_definition(c, ws, rq);
@@ -197,7 +203,7 @@ static bool purge_slice(struct task *t, uint32_t budget_us)
            (ws->state != WORKSPACE_DROPPED || ws->totals->keys == 0))
         p->purge_at++;
     if (ws == NULL || node.stopping || node_loading() || shard_keeps_keys(s->shared)) return false;
-    /* Some of these keys may be locked, so try again later. */
+    /* Some of the keys to delete may be locked, so try again later. */
     if (key_locks_any(&s->locks)) return true;
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec x = s->run;

@@ -6,8 +6,8 @@
 #include "node/commands.h"
 #include "node/workspace/workspace_priv.h"
 
-#define RECORDS_BYTES 512u /* WAL space for one change of the catalog. */
-/* Buckets purged before WS DROP replies: about 10,000 keys per shard. */
+#define RECORDS_BYTES 512u /* WAL space for one change of the workspace catalog. */
+/* Hash buckets purged before WS DROP replies: about 10,000 keys per shard. */
 #define DROP_FIRST_BUCKETS 2048u
 
 /* Finds a workspace by id. Returns NULL after replying an error. */

@@ -5,7 +5,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
-/* A flush that has to scan at most this many keys runs without slices. */
+/* A flush that has to scan at most this many keys runs in one step, without slices. */
 #define ONE_STEP_KEYS 4096
 #define POLL_MS 10u
 

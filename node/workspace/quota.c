@@ -8,14 +8,14 @@
 #include "shard/resp/fields.h"
 #include "shard/types/cold.h"
 
-/* A value takes more memory than its arguments, so a full workspace may exceed its quota by this
- * much. */
+/* Slack for the test whether a workspace is far over its quota. A value takes more memory than its
+ * arguments, so a full workspace may exceed its quota by this much. */
 #define OVER_BYTES 4096
-#define SPARED_MAX 2048u /* A command with more arguments evicts nothing. */
+#define SPARED_MAX 2048u /* A command with more arguments than this never causes eviction. */
 #define SECOND_NS UINT64_C(1000000000)
 
-/* Takes one operation from a token bucket that holds one second's operations. The bucket is
- * stored as the time up to which it is used. */
+/* Takes one operation from a token bucket that holds one second's operations. The bucket is stored
+ * as a timestamp: the time up to which its tokens are spent. */
 bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns)
 {
     uint64_t cost_ns = SECOND_NS / (uint64_t)ws->def.quota[QUOTA_OPS];
@@ -128,10 +128,10 @@ static int64_t padding_of(struct exec *x)
     return padding > 0 ? padding : 0;
 }
 
-/* Tells whether the workspace may evict one of its own keys for a write. Under an eviction policy a full workspace
- * acts as its own cache, but may evict only about as much as the write needs. So nothing is
- * evicted for a write that can never fit, or if the workspace is already far over its quota, as
- * after a lowered quota or a new index. The command's own keys are spared. */
+/* Returns true if the workspace may evict one of its own keys for a write. Under an eviction policy
+ * a full workspace acts as its own cache, but may evict only about as much as the write needs. So
+ * nothing is evicted for a write that can never fit, or if the workspace is already far over its
+ * quota, as after a lowered quota or a new index. The command's own keys are spared. */
 static bool may_evict(const struct exec *x, const struct workspace *ws,
                       struct workspace_usage growth)
 {
@@ -150,9 +150,9 @@ static bool evict_own_key(const struct exec *x, const struct workspace *ws)
     return shard_evict_from(x->shard, scope_bytes(&ws->def.scope), x->argv, x->argc);
 }
 
-/* A write may turn out to store nothing, as SET XX of a missing key does. So a small one runs
- * first, and keys are evicted for what it really added. A large one makes room before it runs,
- * because this shard may not have enough keys to pay for it. */
+/* True if the write may run first, with keys evicted afterwards for what it really added. That
+ * suits a small write, which may store nothing, as SET XX of a missing key does. A large write
+ * evicts before it runs, because this shard may not have enough keys to evict. */
 static bool may_pay_later(const struct exec *x, const struct workspace *ws,
                           struct workspace_usage growth)
 {
@@ -169,7 +169,8 @@ static bool is_over_quota(const struct workspace *ws)
     return (bytes > 0 && ws->totals->bytes > bytes) || (keys > 0 && ws->totals->keys > keys);
 }
 
-/* Sets *debtor_out to the workspace if it has to evict after the write. */
+/* Returns true if the write fits the quotas. Sets *debtor_out to the workspace if it has to evict
+ * keys after the write. */
 static bool fits(struct exec *x, const struct workspace **debtor_out)
 {
     uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);

@@ -1,15 +1,16 @@
-/* Limits a workspace's share of CPU time while another workspace is active too. A workspace that
- * is alone may use all of it.
+/* Limits a workspace's share of CPU time while another workspace is active too. A workspace that is
+ * alone may use all of it.
  *
  * Fast commands take turns: a worker runs a workspace's commands for only TURN_NS per loop
  * iteration, and its background tasks for one slice.
  *
- * A slow command or a large transfer cannot be interrupted; it is a hold. Each hold is charged, and
- * the workspace's next requests wait until it is paid off. The price is the higher of two: the
- * time at which the workspace's share has earned it, and the time in which the neighbours make
- * TRIPS_PER_DELAY round trips for each one that the hold has probably delayed. The second keeps
- * holds out of the neighbours' 99th percentile. It would starve ordinary scripts and searches, so
- * by default only long holds pay it. Waiting connections queue on their worker. */
+ * A slow command or a large transfer cannot be interrupted. This file calls it a "hold", because it
+ * holds up the thread. After each hold, the workspace's next requests wait for the longer of two
+ * times. The first is the time in which the workspace's share of CPU covers the hold. The second is
+ * the time in which other workspaces make TRIPS_PER_DELAY round trips for each one that the hold
+ * has probably delayed, which keeps holds out of their 99th percentile. The second wait would
+ * starve ordinary scripts and searches, so by default only long holds cause it. Waiting connections
+ * queue on their worker. */
 #include "node/admin/slowlog.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/dispatch.h"
@@ -18,7 +19,7 @@
 #include "shard/rt/brief.h"
 
 #define MS_NS UINT64_C(1000000)
-#define SLOW_NS 100000u /* A faster command is not charged. */
+#define SLOW_NS 100000u /* A command faster than this is not charged to the workspace. */
 #define CREDIT_NS MS_NS
 #define DEBT_NS_MAX (15000 * MS_NS)
 /* A workspace counts as active for this long after its last request. */
@@ -31,15 +32,17 @@
 #define LONG_NS (5 * MS_NS)
 #define LONG_BYTES 1000000u
 #define TRIPS_PER_DELAY 200.0
-#define PAUSE_NS_MAX (120 * MS_NS) /* the longest pause for each delayed round trip */
-/* Holds that take less than this part of the time cause no pause. FREE_BURST_NS can be saved up. */
+/* The longest pause that a workspace gets for each round trip of others that it has delayed. */
+#define PAUSE_NS_MAX (120 * MS_NS)
+/* Slow commands and transfers that take less than 1/FREE_ONE_IN of the time cause no pause. Up to
+ * FREE_BURST_NS of unused allowance can be saved up. */
 #define FREE_ONE_IN 200u
 #define FREE_BURST_NS (2 * MS_NS)
 #define WINDOW_NS (128 * MS_NS)
-/* A connection holds its thread if it moves so many bytes between two requests. */
+/* A connection that moves this many bytes between two requests is charged like a slow command. */
 #define TRANSFER_BYTES_MIN (64u << 10)
 #define TRANSFER_BYTES_PER_NS 2u
-/* A transfer is as many holds as it has parts of this size. */
+/* A large transfer counts as one delay of other clients for each part of this size. */
 #define TRANSFER_PART_BYTES (1u << 20)
 
 uint32_t workspace__time_share;
@@ -72,7 +75,8 @@ static bool has_neighbour(const struct workspace_totals *totals, uint64_t at_ns)
     return false;
 }
 
-/* ---- The rate of round trips. A pipeline counts once per turn. Threads may race, and lose a few. */
+/* ---- Measuring the rate of round trips. A pipeline counts once per turn. Threads may race, and
+ * lose a few counts. */
 
 static struct trip_meter all_trips;
 
@@ -104,15 +108,17 @@ static void count_trip(struct workspace *ws, uint64_t now_ns)
     ws->metered_ns = now_ns;
 }
 
-/* ---- Charging a workspace for its holds */
+/* ---- Charging a workspace for its slow commands and large transfers */
 
 struct hold_time {
     uint64_t begin_ns, end_ns, cpu_ns;
-    double parts; /* A waiting client is delayed at most once by each part. */
+    /* The number of uninterrupted parts of the work. Each delays a waiting client at most once. */
+    double parts;
     bool is_long;
 };
 
-/* Moves *until_ns on by cost_ns, from begin_ns at the earliest to most_ns at the latest. */
+/* Advances *until_ns by cost_ns, counting from begin_ns if that is later, and caps it at most_ns.
+ * Returns the new value. */
 static uint64_t add_debt(_Atomic uint64_t *until_ns, uint64_t begin_ns, uint64_t cost_ns,
                          uint64_t most_ns)
 {
@@ -148,7 +154,8 @@ static void charge_hold(const struct shard *s, const struct workspace *ws, struc
                    share_ns > pause_ns ? share_ns : pause_ns, h.end_ns + DEBT_NS_MAX);
 }
 
-/* Charges what c has received and been answered since its last request, if that was much. */
+/* Charges the workspace for the bytes that c has received and sent since its last request, if there
+ * were many. */
 static void charge_transfer(struct conn *c, const struct workspace *ws, uint64_t now_ns)
 {
     struct binding *b = workspace__binding(c);
@@ -188,14 +195,15 @@ static uint64_t cpu_within(uint64_t ns)
     return used_ns < ns ? used_ns : ns;
 }
 
-/* It runs on the shard that ran the command. */
+/* Charges a slow command to its workspace. It runs on the shard that ran the command. */
 static void charge(struct shard *s, const struct request *rq, uint64_t ns)
 {
     if (ns < SLOW_NS) return;
     uint64_t cpu_ns = cpu_within(ns), now_ns = clock_mono_ns(s->reactor.clock);
     const struct workspace *ws =
         rq->access & ACCESS_SCOPED ? workspace_find(s, scope_of_request(s, rq)) : NULL;
-    /* A search runs in slices, unless its transaction holds the shards. */
+    /* A search runs in slices and so never blocks the thread for long, unless a transaction holds
+     * the shards for it. */
     bool is_long = cpu_ns >= LONG_NS && (!ask_is_query(rq->spec) || workers_are_paused());
     if (ws != NULL) charge_hold(s, ws, (struct hold_time){now_ns - ns, now_ns, cpu_ns, 1, is_long});
 }
@@ -230,7 +238,8 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
     struct reactor *r = &w->shard.reactor;
     struct binding *b = workspace__binding(c);
     note_request(ws->totals, r->mono_ns);
-    /* A request that has arrived is charged before it runs, but waits only for older debts. */
+    /* A request that has arrived is charged for its transfer before it runs, but waits only for
+     * earlier charges. */
     bool has_turn = !is_in_debt(ws, r->mono_ns) && is_within_turn(&w->shard, ws);
     if (has_turn) {
         charge_transfer(c, ws, r->mono_ns);
@@ -252,7 +261,7 @@ static struct conn **waiting_of(const struct workspace_worker *own, size_t *coun
     return (struct conn **)(void *)own->waiting.data;
 }
 
-/* Resumes the waiting connections whose workspaces are out of debt, oldest first. */
+/* Resumes the waiting connections whose workspaces have waited off their charges, oldest first. */
 bool workspace__give_turns(struct task *t, uint32_t budget_us)
 {
     struct workspace_worker *own = container_of(t, struct workspace_worker, turns);
@@ -274,7 +283,8 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         bytes += conn_input(c).len;
         c->active_ms = reactor_now_ms(r);
         workspace__binding(c)->waits_for_turn = false;
-        /* Requests beyond the turn are not parsed, because they would only be parsed again. */
+        /* Limit parsing to one turn's worth of requests. Any further ones would be postponed and
+         * parsed again. */
         c->iteration_commands = ITERATION_CONN_COMMANDS_MAX - ITERATION_COMMANDS - 1;
         conn_resume(c, WAIT_ORDER);
     }

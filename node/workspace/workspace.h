@@ -15,7 +15,7 @@ static inline bool workspace_is_bound(const struct conn *c)
 /* Returns the connection's prefix, which is empty if it is not bound. */
 struct bytes workspace_scope(const struct conn *c);
 
-/* Binds c to a workspace for the rest of its life. Returns NULL, or the error text. */
+/* Binds c to a workspace until it closes. Returns NULL, or the error text. */
 const char *workspace_bind(struct conn *c, struct bytes scope);
 bool workspace_allows(const struct cmd_spec *spec);
 

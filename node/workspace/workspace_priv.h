@@ -8,16 +8,18 @@
 
 #define WORKSPACE_BOUND "ERR connection already bound to a workspace"
 
-struct binding { /* The state of a bound connection. */
+struct binding { /* The state of a connection that is bound to a workspace. */
     struct scope scope;
     /* The conn.commands last charged to the OPS quota, so that a stalled request is charged
      * once. */
     uint64_t charged;
     uint64_t flush;   /* conn.commands of the flush that this connection runs in slices, or 0. */
-    uint64_t pass;    /* The loop iteration of its last request. */
-    uint64_t traffic; /* Its bytes in and out at its last request. */
-    int64_t defining; /* The estimated bytes of the definitions that its MULTI has queued. */
-    bool waits;       /* The connection waits for a flush to end. */
+    uint64_t pass;    /* The loop iteration of the connection's last request. */
+    uint64_t traffic; /* The connection's total bytes in and out at its last request. */
+    /* The estimated bytes of the index and dictionary definitions that the connection's MULTI has
+     * queued. */
+    int64_t defining;
+    bool waits; /* The connection waits for a flush to end. */
     bool waits_for_turn, is_counted;
 };
 static inline struct binding *workspace__binding(const struct conn *c)
@@ -30,7 +32,8 @@ static inline uint64_t workspace__traffic(const struct conn *c)
     return c->in_bytes + c->out_begin + c->out.len;
 }
 
-/* The scope of the connection whose request this worker is running, for commands without keys. */
+/* Returns the workspace prefix of the connection whose request this worker is running, for commands
+ * without keys. */
 struct bytes workspace__caller_scope(void);
 
 struct workspace_worker {
@@ -39,7 +42,8 @@ struct workspace_worker {
     uint32_t purge_at; /* Catalog index of the dropped workspace that is being purged. */
     /* Armed while a connection of this worker runs a sliced flush or waits for one. */
     struct timer poll;
-    /* Pointers to the connections that wait for their turn. A closed one is NULL. */
+    /* Pointers to the connections that wait for their workspace's share of time. The entry of a
+     * closed connection is NULL. */
     struct buf waiting;
     struct task turns;
     struct timer turn_timer;
@@ -47,7 +51,8 @@ struct workspace_worker {
 
 /* ---- Limiting each workspace's share of a worker's time (share.c) */
 extern uint32_t workspace__time_share; /* The workspace-time-share setting, in percent. */
-/* The workspace-protect-latency setting says which holds are paid in the neighbours' round trips. */
+/* The values of workspace-protect-latency. They say after which slow commands and transfers a
+ * workspace pauses to protect other workspaces' latency. */
 enum { PAUSE_AFTER_NONE, PAUSE_AFTER_LONG, PAUSE_AFTER_ALL };
 extern uint32_t workspace__pauses_after;
 void workspace__begin_charging(void);
@@ -78,7 +83,7 @@ bool workspace__is_operation(const struct cmd_spec *spec);
 bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns);
 /* Runs the registered command with x->spec->id, unless it would exceed the KEYS or BYTES quota. */
 cmd_run workspace__run_within_quota;
-/* Checks the quota for a command that adds only to history, and then runs it. */
+/* Checks the quota for a command that adds only to key history, and then runs it. */
 cmd_run workspace__run_if_history_fits;
 
 admit_step workspace__add_id;

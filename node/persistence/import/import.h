@@ -20,29 +20,36 @@ MUST_CHECK bool import_run(struct io *io, const sigset_t *signals);
 /* Runs a worker's share of import_run(). Returns false on shutdown. */
 MUST_CHECK bool import_follow(struct worker *w);
 
-/* ---- writer.c */
+/* ---- Adapting to the server that wrote the data, and skipping what Moon cannot import
+ * (writer.c) */
 
 struct import_writer {
-    bool deletes_empty_json; /* RedisJSON 8 deletes a document whose last member goes. */
-    bool knows_modules; /* The server has named its modules, so its own version does not count. */
+    /* The source server deletes a JSON document when its last member is deleted, as RedisJSON 8
+     * does. */
+    bool deletes_empty_json;
+    /* The source server has listed its modules, so their versions are not inferred from the
+     * server's. */
+    bool knows_modules;
 };
-/* Learns from an auxiliary field of the writer's RDB data. */
+/* Updates what is known about the source server from an auxiliary field of its RDB data. */
 void import_note_about(struct import_writer *w, struct bytes name, struct bytes value);
-/* Rewrites a command into one that does here what it did there. */
+/* Rewrites a command so that it has the same effect in Moon as it had on the source server. */
 struct resp_request;
 void import_adapt(const struct import_writer *w, struct resp_request *r, struct arena *arena);
 
 #define IMPORT_NEXT_STEP "`import-skip-refused yes` goes on without it"
 extern bool import_skips_refused; /* The setting import-skip-refused. */
-/* Tells whether that setting lets a key or a command go that has failed so. */
+/* Returns true if import-skip-refused allows skipping a key or command that failed with `rc`. */
 bool import_may_skip(enum rc rc);
-/* Lists it in the server log, and counts it. */
+/* Reports a skipped key or command in the server log, and counts it. */
 void import_note_skipped(const char *what, struct bytes key, uint32_t db, const char *why);
 uint64_t import_skipped(void);
-/* Works like rdb_skip_value(). With that setting it also skips the values of unknown modules. */
+/* Works like rdb_skip_value(). With import-skip-refused it also skips the values of unknown
+ * modules. */
 struct rdb_in;
 MUST_CHECK bool import_skip_value(struct rdb_in *in, uint8_t type);
-void import_add_name(struct buf *why, struct bytes name); /* Appends it quoted, and cut short. */
+/* Appends a name to an error text, quoted and truncated. */
+void import_add_name(struct buf *why, struct bytes name);
 
 /* Returns the clock value for a command that Redis has logged or replicated. It is usually 0, so
  * that no key counts as expired. */

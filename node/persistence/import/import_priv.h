@@ -27,8 +27,8 @@ typedef bool import_watch(void *ctx, uint64_t done, uint64_t total);
 MUST_CHECK enum rc import__look(struct io *io, import_watch *watch, void *ctx, bool *found_out,
                                 struct buf *why);
 uint64_t import__bytes(void); /* Returns the number of bytes to import. */
-/* Replaces import__look() on a node that has data of its own: it only reports the files that it
- * ignores. */
+/* Called instead of import__look() on a node that has data of its own. It only reports the files
+ * that are ignored. */
 void import__pass_over(void);
 
 /* ---- Loading the data (keys.c, commands.c). Each worker builds its own keys; then worker 0

@@ -18,7 +18,8 @@ struct build {
     int64_t now_ms;
     uint64_t turned_ns;
     bool has_bad_key;
-    uint64_t built, delayed; /* Keys built so far, and keys already charged with key-load-delay. */
+    /* Keys built so far, and keys for which key-load-delay has already been waited. */
+    uint64_t built, delayed;
 };
 
 /* Runs one event-loop iteration, so that the WAL is written and can take more records. */

@@ -45,7 +45,8 @@ static enum rc mark(struct io *io, const char *word, struct buf *why)
     return n < 0 ? say(why, MARK, n) : sync_path(io, "log", O_RDONLY | O_DIRECTORY, why);
 }
 
-/* Reads the mark and fills read_files. Returns the mark's first letter, or 0 if there is none. */
+/* Reads the file log/IMPORT and fills read_files. Returns the first letter of its line, or 0 if
+ * there is no such file. */
 static char read_mark(struct io *io)
 {
     char line[IMPORT_PATH_MAX + 16] = "";

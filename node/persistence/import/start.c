@@ -23,7 +23,8 @@ static void say(const char *what, enum rc rc, struct buf *why)
 
 /* ---- Driving the import, on the main thread. */
 
-/* The WAL has a checkpoint, so the node has had data of its own, even if it is empty now. */
+/* True if the WAL has a checkpoint. The node has then had data of its own, even if it is empty
+ * now. */
 static bool had_data;
 
 void import_drop_part(struct io *io)

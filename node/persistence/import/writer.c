@@ -1,5 +1,6 @@
-/* node/persistence/import/writer.c: the rules by which the writer of a log or of a replication stream ran its commands, and what
- * happens to a key or a command that Moon cannot take. Any thread may call these functions. */
+/* node/persistence/import/writer.c: adapts commands to the behaviour of the server that wrote an
+ * append-only file or a replication stream, and handles keys and commands that Moon cannot import.
+ * Any thread may call these functions. */
 #include "node/persistence/import/import.h"
 #include "shard/base/log.h"
 #include "shard/exec/foreign.h"
@@ -16,7 +17,7 @@ static _Atomic uint64_t skipped;
 
 void import_note_about(struct import_writer *w, struct bytes name, struct bytes value)
 {
-    /* From version 8 on, the modules have the version of their server. */
+    /* From Redis 8 on, the bundled modules have the same version as the server. */
     if (w->knows_modules || !bytes_is(name, "redis-ver") || value.len < 2) return;
     w->deletes_empty_json = value.data[0] >= '8' || value.data[1] != '.';
 }
@@ -32,7 +33,8 @@ void import_adapt(const struct import_writer *w, struct resp_request *r, struct 
     memcpy(words, r->argv, r->argc * sizeof *words);
     if (keeps) {
         words[r->argc++] = BYTES_LIT(FOREIGN_KEEP_EMPTY);
-    } else { /* The ranges follow the word RANGES and their number. */
+        /* Turn TRIMSLOTS into SFLUSH. The slot ranges follow RANGES and their count. */
+    } else {
         words += 2;
         r->argc -= 2;
         words[0] = BYTES_LIT("SFLUSH");

@@ -1,6 +1,6 @@
 /* node/replication/group/admit.c: decides, on the client's worker, which data requests a group
- * member accepts. A primary follows the control thread's orders (cluster/failover/orders.h). A
- * replica accepts what the client has allowed with READONLY. */
+ * member accepts. A primary follows the control thread's instructions ("orders")
+ * (cluster/failover/orders.h). A replica accepts what the client has allowed with READONLY. */
 #include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
 #include "node/dispatch/block.h"
@@ -21,7 +21,7 @@ struct access { /* Describes what a request accesses. For EXEC, this covers all 
     uint16_t slot; /* JOURNAL_SLOT_ALL if the request names no key. */
 };
 
-/* Returns the slot of the first key. Sets *several if another key has another. */
+/* Returns the slot of the first key. Sets *several if the keys are in more than one slot. */
 static uint16_t slot_of(struct worker *w, const struct request *rq, bool *several)
 {
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return JOURNAL_SLOT_ALL;
@@ -146,8 +146,9 @@ static bool is_fresh(uint64_t max_lag_ms, uint64_t now_ms)
     return fresh;
 }
 
-/* In the modes that wait for replicas, a primary acknowledges writes without a replica once that has
- * been silent for 0.6 leases. Its last heartbeat may precede its stall, so 0.4 leaves a margin. */
+/* In the sync modes, a primary acknowledges writes without a replica once that replica has been
+ * silent for 0.6 of a lease. The replica's last heartbeat may precede its stall, so it trusts its
+ * data for only 0.4 of a lease, which leaves a margin. */
 bool flow_is_current(uint64_t now_ms, uint64_t lease_ms)
 {
     if (flows.orders.role == GROUP_PRIMARY) return flow__has_lease();
@@ -170,12 +171,13 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
     bool is_copy = flows.stream != 0 && !loading && !flows.leads;
     if (a->slot != JOURNAL_SLOT_ALL && (!c->session.readonly || writes || !is_copy))
         return redirect(c, rq, a->slot);
-    /* The slot map already shows the demotion, but the control thread's orders do not yet. */
+    /* The slot map already shows the demotion, but the control thread has not applied it yet. */
     if (a->writes && !role_is_replica()) {
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
         return false;
     }
-    /* A write gets READONLY instead. EXEC does not if only its scripts may write. */
+    /* During a load, a write gets READONLY instead of LOADING. An EXEC in which only scripts may
+     * write does not count as a write. */
     bool is_write = rq->spec->spread == SPREAD_SCRIPT ? writes : rq->spec->flags & CMD_WRITE;
     if (loading && !is_write && !(rq->spec->traits & TRAIT_SHOWS_PROGRESS)) {
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");

@@ -1,11 +1,12 @@
-/* node/replication/group/apply.c: applies the received flows (one replication stream per shard
- * of the primary) on a replica. A record group that affects one shard, which in a cluster is
- * nearly every group, is applied by that shard's thread in parallel with the others.
+/* node/replication/group/apply.c: applies the received flows (one replication stream per shard of
+ * the primary) on a replica. A record group that affects one shard, which in a cluster is nearly
+ * every group, is applied by that shard's thread in parallel with the others.
  *
- * A shard stops reading a flow at any other group (a script over several slots, FLUSHALL, an index
- * definition). When all flows of that transaction have reached it, one of those threads holds the
- * shards that it concerns. It keeps them for a slice of time, and applies whatever else their flows
- * contain meanwhile, so that many transactions share one hold and one transaction of the WALs. */
+ * A shard stops reading a flow at any other record group (a script over several slots, FLUSHALL, an
+ * index definition). When all flows of that transaction have reached it, one of those threads holds
+ * the affected shards. It keeps them for a slice of time, and applies whatever else their flows
+ * contain meanwhile. So many replicated transactions share one hold and one transaction in the
+ * local WALs. */
 #include "engines/search/loading.h"
 #include "node/cluster/cluster.h"
 #include "node/dispatch/ask.h"
@@ -20,23 +21,28 @@
 /* Record groups per batch. They are prefetched together, and the clock is read once per batch. */
 #define BATCH_GROUPS 32u
 #define BATCH_STRINGS 128u
-/* While a shard waits for an offloaded value, it reads those of this many later groups too. */
+/* While a shard waits for an offloaded value, it also starts reading the values for this many later
+ * record groups. */
 #define READ_AHEAD_GROUPS 1024u
 
 /* A queue block that holds complete record groups. It counts its remaining readers, and the last
- * one to leave frees it. */
+ * reader to finish frees it. */
 struct flow_block {
     struct flow_block *_Atomic next;
     _Atomic uint32_t readers;
     enum flow_type type;
-    uint64_t offset; /* For FLOW_RECORDS blocks: the flow offset of the first byte. */
+    /* For FLOW_RECORDS blocks: the offset of the first byte in the replication stream. */
+    uint64_t offset;
     struct buf bytes;
 };
-struct reader { /* One shard's read position in one flow. */
+/* One local shard's read position in one flow (the replication stream of one primary shard). */
+struct reader {
     struct flow_block *block;
     size_t at;
     size_t prefetched; /* The offset in `block` up to which keys are prefetched. */
-    bool stands;       /* The reader has stopped at `group`, which needs a hold. */
+    /* The reader has stopped at `group`, a record group that can be applied only while several
+     * shards are held. */
+    bool stands;
     struct flow_group group;
     uint64_t written; /* The offset applied and handed to the WAL. Other workers use stat_get(). */
 };
@@ -46,17 +52,20 @@ static struct applier { /* The apply state of one shard. */
     /* The next slot to check while a repair deletes the old keys of its slots. */
     uint32_t drop_slot;
     uint64_t drop_cursor;
-    uint64_t busy_shards; /* The shards of the last hold, if it used up its slice. */
-    struct buf args;      /* Scratch array of struct bytes. */
+    /* The shards of the last multi-shard apply, if it used up its time slice. */
+    uint64_t busy_shards;
+    struct buf args; /* Scratch array of struct bytes. */
 } appliers[SHARDS_MAX];
 
-/* Where each flow has stopped. Other threads read this without a hold, to see if one would pay. */
+/* The transaction at which each replication stream has stopped. Other threads read this without
+ * holding the shards, to decide whether holding them is worthwhile. */
 static struct stop {
-    _Alignas(64) _Atomic uint64_t readers; /* Mask of the shards that stand. */
+    /* Mask of the shards that have stopped at that transaction. */
+    _Alignas(64) _Atomic uint64_t readers;
     _Atomic uint64_t txid;
 } stops[SHARDS_MAX];
 
-/* Readers that have not reached the end of their snapshot. */
+/* The number of readers that have not reached the end of their snapshot. */
 static _Atomic uint32_t snapshots_left;
 static atomic_bool damaged;
 
@@ -83,7 +92,7 @@ void flow__apply_queue(struct flow_inlet *in, enum flow_type type)
     bool large = in->partial.len > FLOW_BODY_MAX;
     add_block(in, type, in->partial);
     buf_init(&in->partial, MEM_JOURNAL);
-    /* The newest block cannot be freed, so follow a large one with an empty one. */
+    /* The newest block of the queue is never freed, so add an empty block after a large one. */
     if (large) add_block(in, FLOW_RECORDS, in->partial);
     flow__wake(in->layout.readers & ~(UINT64_C(1) << worker_self()->index));
 }
@@ -162,8 +171,8 @@ static void apply_record(struct shard *s, uint32_t flow, const struct journal_re
                                .log = (uint16_t)flow,
                                .logs = (uint16_t)flows.count};
     if (unlikely(u.engine != 0 && u.slot == JOURNAL_SLOT_ALL)) {
-        /* Every flow carries a copy of an engine definition. Each shard applies it from just one
-         * flow, as if it were its own record. */
+        /* Every replication stream carries a copy of an engine definition. Each shard applies it
+         * from just one stream, as if it were its own record. */
         if (s->index % flows.count != flow) return;
         u.log = (uint16_t)s->index;
         u.logs = (uint16_t)s->count;
@@ -176,7 +185,8 @@ static void apply_record(struct shard *s, uint32_t flow, const struct journal_re
         damage("a malformed record", &(struct buf){.len = 0});
 }
 
-/* Returns true if the repair's snapshot already includes this record's effect. */
+/* Returns true if the snapshot of a repair (a resync of the slots that differ) already includes
+ * this record's effect. */
 static bool is_superseded(uint32_t flow, const struct journal_record_raw *u, uint64_t end)
 {
     const struct flow_plan *plan = &flow_replica.plan;
@@ -184,7 +194,7 @@ static bool is_superseded(uint32_t flow, const struct journal_record_raw *u, uin
            flow_slots_has(&plan->slots, u->slot);
 }
 
-/* Applies this shard's records of the group at its reader's position. The caller has called
+/* Applies this shard's records of the record group at its reader's position. The caller has called
  * shard_tx_begin(). */
 static void apply_group(struct flow_worker *fw, uint32_t flow, const struct flow_group *g)
 {
@@ -226,8 +236,9 @@ static bool is_for_all(const struct reader *r, const struct flow_group *g)
            ((g->shards & (g->shards - 1)) != 0 || (g->flows & (g->flows - 1)) != 0);
 }
 
-/* A record about all slots gets a batch of its own, also on a node of one shard. It may be a tick
- * of change capture, which must lie between two transactions of the local WAL. */
+/* True if the record group needs a batch of its own, even on a node with one shard. That holds for
+ * a record about all slots: it may be a position marker of change capture, which must fall between
+ * two transactions of the local WAL. */
 static bool goes_alone(const struct flow_group *g)
 {
     return g->first.slot == JOURNAL_SLOT_ALL && (g->first.engine != 0 || g->first.opcode != OP_TX);
@@ -270,7 +281,7 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
     db_prefetch_records(bucket, hash, n);
 }
 
-/* Starts reading the offloaded values that a group needs. Returns true if there are none. */
+/* Starts reading the offloaded values that a record group needs. Returns true if there are none. */
 static bool fetch_values(struct shard *s, const uint8_t *data, const struct flow_group *g)
 {
     struct journal_record_raw u;
@@ -296,8 +307,8 @@ static void read_ahead(struct shard *s, struct reader r, uint32_t flow)
     }
 }
 
-/* Returns how many of the reader's next groups can be applied without blocking on the disk. If
- * that is none, the shard serves others and tries again soon. */
+/* Returns how many of the reader's next record groups can be applied without blocking on the disk.
+ * If that is none, the shard serves other work and tries again soon. */
 static uint32_t count_resident(struct flow_worker *fw, uint32_t flow,
                                const struct flow_group *groups, uint32_t count)
 {
@@ -334,8 +345,8 @@ static void apply_alone(struct flow_worker *fw, uint32_t flow, const struct flow
     pass_group(fw, flow, g);
 }
 
-/* Applies one batch from a flow. Returns false if there was nothing to do. The batch is a single
- * record group in the local WAL, so shard_apply() never returns RC_AGAIN for it. */
+/* Applies one batch from a replication stream. Returns false if there was nothing to do. The batch
+ * is a single record group in the local WAL, so shard_apply() never returns RC_AGAIN for it. */
 static bool apply_batch(struct flow_worker *fw, uint32_t flow)
 {
     struct shard *s = &fw->worker->shard;
@@ -376,8 +387,8 @@ static void collect_key(void *names, struct record *r)
     buf_add_bytes(names, key);
 }
 
-/* Deletes the keys in one hash bucket of a slot that is being repaired. Returns false once all
- * those slots are empty. */
+/* Deletes the keys in one hash bucket of a slot that is being copied again from the primary.
+ * Returns false once all those slots are empty. */
 static bool drop_keys(struct shard *s)
 {
     struct applier *a = &appliers[s->index];
@@ -437,10 +448,11 @@ static bool may_apply(struct flow_worker *fw)
 /* ---- Record groups that are applied while their shards are held. */
 
 struct held {
-    uint64_t shards, wanted; /* The held shards, and those that their flows wait for. */
-    uint64_t txid;           /* The id of the transaction in the local WALs. */
-    bool has_begun;          /* That transaction is open. */
-    bool is_over;            /* Nothing more may join it. */
+    /* Masks of the held shards, and of the further shards that their pending transactions need. */
+    uint64_t shards, wanted;
+    uint64_t txid;  /* The id of the transaction in the local WALs. */
+    bool has_begun; /* The transaction in the local WALs is open. */
+    bool is_over;   /* No more records may be added to the local transaction. */
 };
 
 static uint64_t readers_of(uint64_t of_flows)
@@ -451,7 +463,7 @@ static uint64_t readers_of(uint64_t of_flows)
     return shards;
 }
 
-/* True if all flows of the group have stopped at it. */
+/* True if all replication streams that are part of this transaction have stopped at it. */
 static bool is_whole(const struct flow_group *g)
 {
     EACH_SHARD (i, g->flows)
@@ -489,8 +501,9 @@ static void prefetch_ahead(const struct shard *s, struct reader *r, uint32_t flo
     prefetch(s, groups, count);
 }
 
-/* Applies a held shard's groups of one flow, up to a batch or until it stands. Anything unusual is
- * left to the shard's own thread. Returns true if the reader has advanced. */
+/* Applies a held shard's record groups from one replication stream, up to one batch or until a
+ * multi-shard transaction stops it. Anything unusual is left to the shard's own thread. Returns
+ * true if the reader has advanced. */
 static bool advance_held(struct held *h, uint32_t shard, uint32_t flow)
 {
     struct flow_worker *fw = flow__worker(shard);
@@ -528,7 +541,8 @@ static void apply_parts(struct flow_worker *fw, uint64_t of_flows)
     }
 }
 
-/* Applies the transaction at which a flow stands, if it can. Returns true if it did. */
+/* Applies the multi-shard transaction at which a replication stream has stopped, if possible.
+ * Returns true if it did. */
 static bool apply_whole(struct held *h, uint32_t flow)
 {
     const struct reader *first = &appliers[__builtin_ctzll(flows.readers[flow])].readers[flow];
@@ -549,7 +563,8 @@ static bool apply_whole(struct held *h, uint32_t flow)
     return true;
 }
 
-/* Gives each flow of the held shards one step. Returns false if none has advanced. */
+/* Advances each replication stream of the held shards by one step. Returns false if none has
+ * advanced. */
 static bool step_held(struct held *h)
 {
     bool moved = false;
@@ -562,7 +577,8 @@ static bool step_held(struct held *h)
     return moved;
 }
 
-/* Returns true if the slice has ended before the work. */
+/* Applies records on the held shards. Returns true if the time slice ran out before the work was
+ * done. */
 static bool apply_held(struct held *h, const struct clock *clock, uint64_t until_ns)
 {
     EACH_SHARD (i, h->shards)
@@ -572,8 +588,8 @@ static bool apply_held(struct held *h, const struct clock *clock, uint64_t until
     return false;
 }
 
-/* Holds those shards, and more as their transactions turn out to need them. Their own threads then
- * acknowledge, and continue with what is left. */
+/* Holds those shards and applies their records, taking more shards as transactions turn out to need
+ * them. The shards' own threads then send the acknowledgements, and continue with what is left. */
 static void hold_and_apply(struct flow_worker *fw, uint64_t shards)
 {
     struct worker *w = fw->worker;
@@ -584,7 +600,8 @@ static void hold_and_apply(struct flow_worker *fw, uint64_t shards)
     while (!is_busy && h.wanted != h.shards) {
         h = (struct held){.shards = h.wanted, .wanted = h.wanted, .txid = node_txid(w)};
         if (hold_begin_soon(w, h.shards) != HOLD_TAKEN) break;
-        /* A pause may have ended the session while this thread waited. */
+        /* Worker 0 may have ended the replication session while this thread waited for the
+         * shards. */
         if (flow_replica.stage >= REPLICA_STREAMS)
             is_busy = apply_held(&h, w->shard.reactor.clock, until_ns);
         end_held(&h);
@@ -596,8 +613,9 @@ static void hold_and_apply(struct flow_worker *fw, uint64_t shards)
     if (!h.has_begun) flow__retry(fw);
 }
 
-/* The last thread to stop at a transaction finds it whole. If every flow that it needs has stopped,
- * but at another one, a pause tells whether they wait for each other. */
+/* Applies a multi-shard transaction once all its replication streams have stopped at it; the last
+ * thread to stop sees that. If all streams have stopped, but at different transactions, it asks
+ * worker 0 to pause the workers and check for a circular wait. */
 static void look_at_stops(struct flow_worker *fw)
 {
     uint64_t shards = 0;
@@ -677,8 +695,8 @@ void flow__apply_paused(struct worker *w)
         standing |= shard_bit(i);
         awaited |= appliers[__builtin_ctzll(flows.readers[i])].readers[i].group.flows;
     }
-    /* Transactions hold their shards on the primary, so all flows have them in one order. A
-     * circular wait therefore means that the stream is damaged. */
+    /* Transactions hold their shards on the primary, so all replication streams list them in the
+     * same order. A circular wait therefore means that the stream is damaged. */
     if (standing != 0 && awaited == standing)
         damage("transactions that wait for each other", &(struct buf){.len = 0});
 }

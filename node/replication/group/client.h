@@ -6,7 +6,8 @@
 
 #include "node/replication/group/flow_priv.h"
 
-/* Slots tracked individually. Beyond this, replies depend on all slots. */
+/* The most slots that are tracked individually per client. Beyond this, its replies wait for the
+ * writes to all slots. */
 #define CLIENT_SLOTS_MAX 32u
 
 struct flow_client {
@@ -15,12 +16,13 @@ struct flow_client {
     struct flow_client *next, **link;
     /* Options set by CLIENT DURABILITY and READONLY. */
     enum topo_mode durability;
-    uint64_t max_lag_ms; /* 0 means no limit. */
+    /* The most that this replica may lag for the client's reads. 0 means no limit. */
+    uint64_t max_lag_ms;
     struct flow_token *after;
     /* The client's next request is postponed. */
     bool held;
     uint64_t after_ms; /* When the client began to wait for the `after` token, or 0. */
-    /* The durability level and the slots of the replies that have not reached the commit wait
+    /* The durability level and the slots of the replies that have not begun to wait for replication
      * yet. */
     enum topo_mode level;
     uint32_t slots_count;
@@ -36,15 +38,16 @@ struct flow_client {
     uint64_t needs[];
 };
 struct flow_token {
-    uint64_t group, history; /* `group` is the first bytes of the group's ID. */
+    /* `group` holds the first bytes of the group's ID, and `history` its count of promotions. */
+    uint64_t group, history;
     struct flow_position at;
 };
 
 /* ---- The commit wait and postponed requests (commit_wait.c). */
 /* Returns the connection's replication state, creating it on first use. */
 struct flow_client *flow__client(struct conn *c);
-/* Makes the reply to the next request of `c` wait for the commit of `slot`, or of all slots with
- * JOURNAL_SLOT_ALL. */
+/* Makes the reply to the next request of `c` wait until the writes to `slot` are committed in the
+ * group. JOURNAL_SLOT_ALL means all slots. */
 void flow__commit_wait_reply(struct conn *c, uint16_t slot);
 /* Postpones the current request. It is parsed again when the state changes. */
 void flow__hold_request(struct conn *c);

@@ -115,7 +115,8 @@ static void run_readonly(struct call *c)
             error = "ERR MAXLAG takes a positive number of milliseconds";
         else if (!lag && !parse_token(c->argv[i + 1], after = &token))
             error = "ERR AFTER takes a token that CLIENT TOKEN returned";
-        /* A node that is starting knows no group yet. Its reads check the token's group again. */
+        /* A node that is starting knows no group yet, so it accepts any token here. Each read
+         * checks the token's group again. */
         else if (!lag && group_number() != 0 && token.group != group_number())
             error = "ERR the token is from another group; ask this group's primary for one";
     }

@@ -1,7 +1,8 @@
-/* node/replication/group/flow.c: connects group replication to the node. It receives orders
- * (cluster/failover/orders.h) and connections from the control thread, and pauses the workers so
- * that worker 0 can act on them. On every worker it feeds the shard's effects into its
- * replication stream (its "flow") and drives the replication steps of each event-loop iteration. */
+/* node/replication/group/flow.c: connects group replication to the node. It receives role
+ * instructions ("orders", cluster/failover/orders.h) and connections from the control thread, and
+ * pauses the workers so that worker 0 can act on them. On every worker it feeds the shard's effects
+ * into its replication stream (its "flow") and drives the replication steps of each event-loop
+ * iteration. */
 #include "node/replication/group/flow.h"
 
 #include "node/cluster/cluster.h"
@@ -19,8 +20,9 @@ struct flow_node flows = {.lock = PTHREAD_MUTEX_INITIALIZER};
 bool flow_alone[SHARDS_MAX];
 
 static struct group_orders next_orders; /* Guarded by flows.lock. */
-static atomic_bool pause_wanted = true; /* Initially true: the first pause recovers the position. */
-static bool pause_asked;                /* Only worker 0 uses this. */
+/* Initially true, because the first pause of the workers recovers the replication position. */
+static atomic_bool pause_wanted = true;
+static bool pause_asked; /* Only worker 0 uses this. */
 static atomic_bool diverged, damaged, following;
 static _Atomic uint64_t office;
 /* Bit mask of the workers that can be woken. The control thread may start before a worker and
@@ -133,8 +135,9 @@ static void on_record(struct shard_tap *t, const struct journal_head *head, bool
     if (unlikely(head->txid != 0)) stat_bump(&fw->tx_records, 1);
     if (!flows.leads) {
         if (likely(fw->applying)) return;
+        /* An OP_TX record changes no data. It only shows that a script has read several shards. */
         if (head->engine == 0 && head->opcode == OP_TX)
-            fw->moved = true; /* OP_TX changes no data; a script has read several shards. */
+            fw->moved = true;
         else
             flow__diverge(false); /* This write was in flight when the node was demoted. */
         return;

@@ -27,7 +27,7 @@ void flow_obey(const struct group_orders *orders);
 void flow_set_lease(uint64_t until_ms);
 void flow_report(struct group_report *out);
 struct bus_bulk;
-/* Takes over a bus connection that will carry a flow. */
+/* Takes over a bus connection that will carry a replication stream. */
 void flow_take_bulk(const struct bus_bulk *bulk);
 
 /* ---- Called by workers in cluster mode. */
@@ -56,14 +56,14 @@ void flow_commit_wait_output(struct conn *c);
  * of c->out may be sent now. The connection is flushed again when more may be sent. */
 size_t flow_commit_wait(struct conn *c, size_t ready);
 
-/* Returns how many repairs and full syncs this replica has begun, and in *copying_out whether
- * one is in progress. */
+/* Returns how many repairs (resyncs of the slots that differ) and full syncs this replica has
+ * begun, and in *copying_out whether one is in progress. */
 uint64_t flow_copies(bool *copying_out);
 /* Returns true if this replica has applied all that its primary had written by that time. */
 bool flow_has_all_until(uint64_t mono_ms);
 
-/* Returns true if this node's data is its group's at this moment: it holds the primary's lease, or has everything that its primary
- * had written a moment ago. Call it on worker 0. */
+/* Returns true if this node's data is up to date with its group: it holds the primary's lease, or
+ * has everything that its primary had written a moment ago. Call it on worker 0. */
 bool flow_is_current(uint64_t now_ms, uint64_t lease_ms);
 
 /* ---- Functions for change data capture, which logs position markers (node/cdc/ticker.h). */
@@ -74,10 +74,10 @@ uint64_t flow_office(void);
 /* Returns true if this replica has a complete copy and receives its primary's changes. Any
  * thread may call it. */
 bool flow_is_following(void);
-/* Returns the end offset of each shard's flow. The workers must be paused. */
+/* Returns the end offset of each shard's replication stream. The workers must be paused. */
 void flow_ends(uint64_t *out);
-/* Returns true if every replica that could be promoted has applied the flows up to `ends`. Call
- * it on worker 0. */
+/* Returns true if every replica that could be promoted has applied the shards' replication streams
+ * up to `ends`. Call it on worker 0. */
 bool flow_is_committed(const uint64_t *ends);
 /* Returns true if this WAL record is a position marker that a replica logged during a repair or
  * full sync. */
@@ -87,9 +87,11 @@ bool flow_marks_copying(const struct journal_record *u);
  * are paused. */
 void flow_restate(struct worker *w, struct journal *checkpoint);
 
-/* Returns the stream that this primary produces, or 0, and the end of the worker's flow. */
+/* Returns the ID of the stream that this primary produces, or 0. *offset_out is the end offset of
+ * this worker's share of it. */
 uint64_t flow_own_position(const struct worker *w, uint64_t *offset_out);
-/* If set, it is called in a pause when this node begins a stream, with the state of its data. */
+/* If set, this function is called with the workers paused when this node begins a replication
+ * stream as primary. Its argument describes the node's data at that moment. */
 struct flow_changes;
 extern void (*flow_on_fork)(const struct flow_changes *at);
 

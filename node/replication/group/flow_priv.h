@@ -23,22 +23,26 @@ struct flow_node {
     /* The control thread's instructions (cluster/failover/orders.h) that are in effect. Serial 0
      * means none yet. */
     struct group_orders orders;
-    /* The stream that this node's data follows or produces, or 0. */
+    /* The ID of the replication stream that this node's data follows or produces, or 0. */
     uint64_t stream, history;
-    /* The lineage of the data. While there is a stream, flow__lineage() adds the offsets. */
+    /* Where the data comes from and how far it reaches (cluster/failover/lineage.h). While there is
+     * a stream, flow__lineage() adds the offsets. */
     struct lineage lineage;
     uint32_t count; /* Number of flows in the stream: one per shard of the primary. */
-    /* For each flow, a bit mask of the local shards that hold its slots. */
+    /* For each flow (one primary shard's stream), a bit mask of the local shards that hold its
+     * slots. */
     uint64_t readers[SHARDS_MAX];
     bool leads;    /* This node produces the stream, as its primary. */
     bool loading;  /* The data is not a consistent copy, as during a repair or full sync. */
-    bool unplaced; /* Some changes have the offset FLOW_UNKNOWN. */
-    bool
-        unmarked; /* The WAL has changes that the lineage omits: after a marker, or on one shard. */
+    bool unplaced; /* Some changes have no known position in the stream (offset FLOW_UNKNOWN). */
+    /* The WAL has changes that the recorded lineage does not cover, because they follow the last
+     * position marker or reached only some shards. */
+    bool unmarked;
     bool started; /* The position has been recovered from the WAL. */
     uint64_t resyncs[FLOW_KINDS], slots_repaired; /* Statistics of this node as a replica. */
     _Alignas(64) pthread_mutex_t lock;
-    /* For each flow, the offset up to which a client wants an immediate sync. */
+    /* For each flow (one shard's stream), the offset up to which a client wants an immediate
+     * fsync. */
     _Atomic uint64_t fsync_wanted[SHARDS_MAX];
 };
 extern struct flow_node flows;
@@ -50,15 +54,16 @@ struct flow_worker {
     bool tapped, applying, stopped;
     struct task output; /* Sends data after the event-loop iteration has written the WAL. */
     struct timer tick, retry;
-    /* When `tick` was last armed, by group_clock_ms(). The control thread reads it. */
+    /* When the `tick` timer was last armed, by group_clock_ms(). The control thread reads it. */
     uint64_t ticked_ms;
     uint64_t stop_ms; /* During shutdown, the deadline of the wait for replicas. */
-    /* Serial number of the control thread's orders that this worker has adopted. */
+    /* Serial number of the control thread's latest instructions that this worker has adopted. */
     _Atomic uint64_t obeyed;
-    /* The applied offset of each flow that this shard reads. On a primary, a shard has only its
-     * own flow. */
+    /* The applied offset of each flow (one primary shard's stream) that this shard reads. On a
+     * primary, a shard has only its own flow. */
     uint64_t applied[SHARDS_MAX];
-    uint64_t wide[SHARDS_MAX];    /* See flow_changes.wide. */
+    /* For each flow, the offset of the last change that is not confined to one slot. */
+    uint64_t wide[SHARDS_MAX];
     uint64_t durable[SHARDS_MAX]; /* The offsets that are applied and synced to this node's disk. */
     bool moved;                   /* `applied` has advanced since the position was last logged. */
     /* Counts of cross-shard transaction records that are logged, and that are synced. */
@@ -97,19 +102,21 @@ static inline bool flow__is_wide(uint8_t engine, uint32_t opcode, uint16_t slot)
 /* ---- Waking and pausing the workers, and other node-wide operations (flow.c). */
 /* Makes the workers in the mask run an iteration. Any thread may call it. */
 void flow__wake(uint64_t workers);
-/* Requests a pause, in which the …_paused() functions run. Any thread may call it. */
+/* Asks worker 0 to pause the other workers and run the …_paused() functions. Any thread may call
+ * it. */
 void flow__ask_pause(void);
 /* Schedules another iteration of this worker in a millisecond. */
 void flow__retry(struct flow_worker *fw);
 void flow__want_output(struct flow_worker *fw);
-/* Installs the shards' effect taps if there is a stream, and removes them if not. Call it in a
- * pause. */
+/* Installs the shards' effect taps if there is a replication stream, and removes them if not. Call
+ * it with the workers paused. */
 void flow__tap_shards(void);
 void flow__hold_keys(bool hold); /* Suspends or resumes expiry and eviction. */
-/* Reports that the data no longer matches its position. `damaged` means that it is not a
- * consistent copy either. Any worker may call it. */
+/* Reports that the data no longer matches its replication position. `damaged` means that it is not
+ * a consistent copy either. Any worker may call it. */
 void flow__diverge(bool damaged);
-/* Opens connections to the primary for a range of flows. Call it on worker 0. */
+/* Opens connections to the primary for a range of its shards' replication streams. Call it on
+ * worker 0. */
 void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt);
 
 /* ---- This node's position in the replication stream (position.c). */
@@ -123,40 +130,50 @@ static inline void flow__note(struct flow_worker *fw, uint32_t flow, const struc
     else
         stat_set(&flows.slot_offset[h->slot], offset);
 }
-/* Returns the offset that all shards reading the flow have applied. */
+/* Returns the offset in one flow (one primary shard's stream) that all local shards reading it have
+ * applied. */
 uint64_t flow__applied(uint32_t flow);
-uint64_t flow__offset(void); /* Returns the sum of the applied offsets of all flows. */
+/* Returns the sum of the applied offsets of all the primary's shards. */
+uint64_t flow__offset(void);
 void flow__lineage(struct lineage *out);
 void flow__changes(struct flow_changes *out);
-/* Sets the data's position to `at`, or to none if `at` is NULL, and logs it. Call it in a pause. */
+/* Sets the data's replication position to `at`, or to none if `at` is NULL, and logs it. Call it
+ * with the workers paused. */
 void flow__place(const struct flow_position *at, bool loading);
-void flow__log_positions(void); /* Logs the position on every shard. Call it in a pause. */
+/* Writes the replication position to every shard's WAL. Call it with the workers paused. */
+void flow__log_positions(void);
 void flow__log_position(struct flow_worker *fw);
-/* Returns how many offsets a position marker in log `log` of `logs` has. */
+/* Returns how many offsets a position marker holds in WAL number `log`, of `logs` WALs. */
 uint32_t flow__marker_offsets(uint32_t count, uint32_t log, uint32_t logs);
 void flow__on_replay(struct shard *s, const struct journal_record *u);
-/* Adopts the position found during replay. It is called once, in a pause. */
+/* Adopts the replication position found during replay. It is called once, with the workers
+ * paused. */
 void flow__recover(void);
 
-/* A position marker, stored as the argument of an OP_TX record that changes no data. It holds
- * only the offsets of the flows that the shard reads. The lineage may follow them. */
+/* A position marker, stored as the argument of an OP_TX record that changes no data. It holds only
+ * the offsets of the replication streams that the shard reads. A struct lineage may follow them. */
 struct flow_marker {
     uint64_t stream, history;
     uint32_t flows, loading;
     uint64_t offset[SHARDS_MAX];
 };
 
-/* ---- Finding the lineage in the WAL, and guarding the data that it describes (lineage.c). */
-/* Notes a marker during replay, on the shard's thread. */
+/* ---- Finding the data's lineage (its origin and extent) in the WAL, and protecting that data
+ * (lineage.c). */
+/* Notes a position marker during replay, on the shard's thread. */
 void flow__lineage_replay(uint32_t shard, const struct journal_record *u);
-/* Combines what all shards have found into flows.lineage. Call it once, in a pause. */
+/* Combines the lineage that each shard found during replay into flows.lineage. Call it once, with
+ * the workers paused. */
 void flow__lineage_recover(void);
-/* Makes the lineage that of the orders in effect, for data that enters `stream`. */
+/* Sets the data's lineage from the control thread's current instructions, as the data enters
+ * `stream`. */
 void flow__lineage_enter(uint64_t stream);
-/* Returns NULL if this replica may take its primary's copy, because that loses nothing or the
- * files have been set aside. Otherwise returns why it must ask again. Call it on worker 0. */
+/* Returns NULL if this replica may replace its data with its primary's, because that loses nothing
+ * or a safety copy of the files has been made. Otherwise returns why it must try again later. Call
+ * it on worker 0. */
 const char *flow__lineage_guard(const struct flow_changes *own, const struct flow_offer *offer);
-/* Notes that the data has been given up on purpose, or replaced. Call it in a pause. */
+/* Notes that the node's data has been given up on purpose, or replaced. Call it with the workers
+ * paused. */
 void flow__lineage_release(bool released);
 
 /* ---- Tracking which offsets are on this node's disk (fsync.c). */
@@ -169,7 +186,8 @@ bool flow__has_lease(void);
 /* Makes the workers check their waiting clients again. Any thread may call it. */
 void flow__wake_clients(void);
 void flow__clients_tick(struct worker *w);
-/* Called in a pause. The flags say whether this node began or stopped serving as primary. */
+/* Called with the workers paused. The flags say whether this node began or stopped serving as
+ * primary. */
 void flow__clients_paused(bool began, bool ended);
 void flow__clients_begin_iteration(struct worker *w);
 void flow__clients_stop(struct worker *w);

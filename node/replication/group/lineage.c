@@ -1,22 +1,24 @@
-/* node/replication/group/lineage.c: finds the lineage of this node's data
- * (cluster/failover/lineage.h) in the position markers of its WAL, whatever the number of shards
- * was, and keeps a replica from giving that data up for less. Each shard replays on its own
- * thread; the rest runs on worker 0. */
+/* node/replication/group/lineage.c: finds the lineage of this node's data (its origin and extent,
+ * cluster/failover/lineage.h) in the position markers of its WAL, whatever the number of shards
+ * was. It also keeps a replica from replacing that data with a copy that has less. Each shard
+ * replays on its own thread; the rest runs on worker 0. */
 #include "node/cluster/cluster.h"
 #include "node/persistence/aside.h"
 #include "node/replication/group/flow_priv.h"
 
-#define ANY_OFFSET UINT64_MAX /* The slots concerned have no part in this flow. */
-/* A flag that exists only during the replay: some slots reach further than the lineage says. */
+/* An offset that sets no limit, because this flow carries none of the slots in question. */
+#define ANY_OFFSET UINT64_MAX
+/* A lineage flag that exists only during replay: some slots have newer data than the lineage
+ * states. */
 #define UNEVEN (UINT32_C(1) << 31)
 
-/* Each shard records the newest lineage that it has read in each log of the current generation. */
+/* Each shard records the newest lineage that it has read in each WAL of the current generation. */
 static struct sighting_of_shard {
     struct lineage *of_log;
     uint32_t logs;
 } seen[SHARDS_MAX];
 
-/* The node was taken from the group of its data while it ran, so others hold that data. */
+/* The node was removed from its data's group while it ran, so other nodes still have that data. */
 static bool is_released;
 static struct aside_job aside;
 
@@ -28,8 +30,8 @@ static bool is_newer(const struct lineage *a, const struct lineage *b)
     return a->epoch != b->epoch ? a->epoch > b->epoch : a->stream != 0 && b->stream == 0;
 }
 
-/* Widens *all to further slots, whose lineage is `part`. The result is in the newer stream, and
- * reaches only as far as both do. */
+/* Merges `part`, the lineage of further slots, into *all. The result is in the newer of the two
+ * streams, and has the smaller offset for each flow. */
 static void combine(struct lineage *all, const struct lineage *part)
 {
     uint32_t kept = (all->flags | part->flags) & (LINEAGE_CUT | UNEVEN);
@@ -43,7 +45,8 @@ static void combine(struct lineage *all, const struct lineage *part)
     } else {
         kept |= UNEVEN;
         if (is_newer(part, all)) *all = *part;
-        /* The slots of one shard stand in an older stream, so some flow has not been reached. */
+        /* Some slots are still in an older stream. Set an offset to 0, to show that the copy has
+         * not reached the start of every flow of the newer one. */
         for (uint32_t i = 0; i < all->flows; i++)
             if (all->offset[i] == ANY_OFFSET) all->offset[i] = 0;
         if (all->flows > 0 && !lineage_is_torn(all)) all->offset[0] = 0;
@@ -56,7 +59,7 @@ static bool holds_slots_of(uint32_t log, uint32_t logs, uint32_t shard)
     return flow_layout_of(log, logs, node.shards).readers >> shard & 1;
 }
 
-/* Returns the lineage of the shard's slots, and forgets the logs. */
+/* Returns the combined lineage of the shard's slots, and frees what was recorded for each WAL. */
 static struct lineage take_seen(uint32_t shard)
 {
     assert(shard < node.shards);
@@ -83,7 +86,8 @@ static void read_marker(struct lineage *l, struct bytes arg, uint32_t log, uint3
     size_t end = offsetof(struct flow_marker, offset) +
                  flow__marker_offsets(m.flows, log, logs) * sizeof *m.offset;
     bool stated = arg.len > end && lineage_parse(bytes_view(arg.data + end, arg.len - end), l);
-    /* An older program has written this marker, or has begun another stream. */
+    /* An older release wrote this marker without a lineage, and the marker names another stream or
+     * none. Start a new lineage from the marker alone. */
     if (!stated && (m.stream == 0 || m.stream != l->stream || m.flows != l->flows))
         *l = (struct lineage){.history = m.history, .stream = m.stream, .flows = m.flows};
     if (m.stream == 0 || m.stream != l->stream || m.flows != l->flows) return;
@@ -176,12 +180,13 @@ const char *flow__lineage_guard(const struct flow_changes *own, const struct flo
     enum lineage_loss loss =
         is_covered ? LOSES_NOTHING
                    : lineage_loss(&lineage, o->group, o->history, o->mode, &o->source);
-    /* Changes that the lineage omits were probably in flight, unless the WAL was cut there or the
-     * mode is async. */
+    /* Changes that the lineage does not cover were probably unacknowledged, so losing them is
+     * harmless. That does not hold if the source came from a recovery, or in async mode. */
     if (loss == LOSES_NOTHING && flows.unmarked && (o->source.recovered || o->mode == TOPO_ASYNC) &&
         lineage.history < o->history)
         loss = LOSES_TAIL;
-    /* Half a copy proves nothing, but after a recovery it may be all that is left of some keys. */
+    /* An incomplete copy is normally worth nothing. But after a recovery it may be all that is left
+     * of some keys. */
     if (flows.loading)
         loss = o->source.recovered && lineage.history < o->history ? LOSES_ACKNOWLEDGED
                                                                    : LOSES_NOTHING;

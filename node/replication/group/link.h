@@ -27,7 +27,7 @@ struct flow_link {
 /* Takes over the socket, TLS session and buffer of `bulk`. On failure it closes them and returns
  * NULL. */
 struct flow_link *flow_link_open(struct reactor *r, const struct bus_bulk *bulk);
-void flow_link_close(struct flow_link *l); /* Accepts NULL. */
+void flow_link_close(struct flow_link *l); /* Closes and frees a link. Accepts NULL. */
 /* Sends REFUSE with the reason, if possible, and closes the link. */
 void flow_link_refuse(struct flow_link *l, const char *why);
 

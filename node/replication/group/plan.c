@@ -1,8 +1,10 @@
-/* node/replication/group/plan.c: chooses between a partial resync, a repair and a full sync by
- * comparing per-slot offsets (see plan.h). Worker 0 calls these pure functions. */
+/* node/replication/group/plan.c: chooses between a partial resync, a repair (copying only the slots
+ * that differ) and a full sync by comparing per-slot offsets (see plan.h). Worker 0 calls these
+ * pure functions. */
 #include "node/replication/group/plan.h"
 
-/* With more slots than this, a full sync is used: one flush is faster than deleting their keys. */
+/* If more slots than this differ, a full sync is used: one flush is faster than deleting their keys
+ * slot by slot. */
 #define REPAIR_SLOTS_MAX (SLOT_COUNT / 4 * 3)
 
 static bool same_stream(const struct flow_position *a, const struct flow_position *b)

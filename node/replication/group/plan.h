@@ -16,16 +16,17 @@
  * but never too low. */
 struct flow_changes {
     struct flow_position at; /* Everything before this position is applied. */
-    /* For each flow, the last change that is not confined to the keys of one slot. */
+    /* For each flow (one shard's stream), the offset of the last change that is not confined to the
+     * keys of one slot. */
     uint64_t wide[SHARDS_MAX];
-    const uint64_t *slot; /* The last change of each slot; SLOT_COUNT entries. */
+    const uint64_t *slot; /* The offset of each slot's last change; SLOT_COUNT entries. */
 };
 
-/* Computes the replica's answer to an OFFER. */
+/* Computes the replica's answer (HAVE) to the primary's OFFER message. */
 void flow_plan_have(const struct flow_changes *replica, const struct flow_offer *offer,
                     struct flow_have *out);
-/* Computes the primary's plan, except its session number. `fork` describes the primary's data
- * when it was promoted, and `oldest` gives the start of each flow's backlog. */
+/* Computes the primary's resync plan, except its session number. `fork` describes the primary's
+ * data when it was promoted, and `oldest` gives the start of each flow's backlog. */
 void flow_plan_make(const struct flow_changes *now, const struct flow_changes *fork,
                     const uint64_t *oldest, const struct flow_have *have, struct flow_plan *out);
 

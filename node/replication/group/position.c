@@ -1,9 +1,9 @@
 /* node/replication/group/position.c: tracks this node's position in its replication stream and
- * preserves it across restarts. After each event-loop iteration that advanced it, a shard's
- * thread appends a marker with its offsets to its WAL.
+ * preserves it across restarts. After each event-loop iteration that advanced it, a shard's thread
+ * appends a marker with its offsets to its WAL.
  *
- * Replay assigns every change the offset of the next marker. Changes after the last marker have
- * no known offset, so their slots are repaired. */
+ * Replay assigns every change the offset of the next marker. Changes after the last marker have no
+ * known offset, so their slots are copied again from the primary. */
 #include "node/replication/group/flow_priv.h"
 
 uint64_t flow__applied(uint32_t flow)
@@ -68,7 +68,8 @@ static void set_stream(uint64_t stream, uint64_t history, uint32_t count)
         flows.readers[i] = flow_layout_of(i, count, node.shards).readers;
 }
 
-/* Returns true if this node is a primary whose lineage does not say so yet. */
+/* Returns true if this node has become primary, and the lineage of its data does not record that
+ * promotion yet. */
 static bool is_new_term(void)
 {
     const struct group_orders *o = &flows.orders;
@@ -83,7 +84,9 @@ void flow__place(const struct flow_position *at, bool loading)
     if (at == NULL && flows.stream == 0 && flows.loading == loading && !is_new_term()) return;
     if (at != NULL || flows.orders.role == GROUP_PRIMARY) {
         flow__lineage_enter(at != NULL ? at->stream : 0);
-    } else { /* The data has diverged. It keeps its origin, but no longer reaches anywhere. */
+        /* The data has diverged from its stream. Keep its origin in the lineage, but clear its
+     * position. */
+    } else {
         flows.lineage.stream = flows.lineage.flows = flows.lineage.epoch = 0;
         flows.lineage.history = flows.history;
     }
@@ -116,8 +119,8 @@ uint32_t flow__marker_offsets(uint32_t count, uint32_t log, uint32_t logs)
     return offsets;
 }
 
-/* Appends a marker. A marker without a stream always states the lineage, because a later one
- * without it would be taken for that of an older program. */
+/* Appends a position marker to the WAL. A marker without a stream always includes the lineage,
+ * because otherwise it would be mistaken for a marker of an older release. */
 static void append_marker(const struct flow_worker *fw, struct journal *log, bool with_lineage)
 {
     assert_slow(!flows.unplaced || !flows.leads);
@@ -164,8 +167,8 @@ void flow__log_positions(void)
         log_position(flow__worker(shard), true);
 }
 
-/* Writes two markers. The one in the checkpoint says whether it is a consistent copy. The one in
- * the WAL after it assigns offsets to the checkpoint's keys. */
+/* Writes two position markers. The one in the checkpoint says whether the checkpoint is a
+ * consistent copy. The one in the WAL after it assigns offsets to the checkpoint's keys. */
 void flow_restate(struct worker *w, struct journal *checkpoint)
 {
     assert(workers_are_paused());
@@ -188,12 +191,15 @@ bool flow_marks_copying(const struct journal_record *u)
 
 static struct replay { /* The replay state of one shard. */
     struct flow_marker last;
-    uint64_t reads;   /* Bit mask of the last marker's flows that this shard reads. */
-    uint64_t loading; /* Bit mask of the logs whose last marker has `loading` set. */
+    /* Bit mask of the flows (per-shard streams) in the last position marker that this shard
+     * reads. */
+    uint64_t reads;
+    uint64_t loading; /* Bit mask of the WALs whose last position marker has `loading` set. */
     uint16_t logs;
-    struct buf slots;  /* Array of uint16_t: the slots changed since the last marker. */
-    bool wide;         /* A change not confined to one slot was seen since the last marker. */
-    uint64_t unmarked; /* Bit mask of the logs that have changes after their last marker. */
+    struct buf slots; /* Array of uint16_t: the slots changed since the last marker. */
+    bool wide;        /* A change not confined to one slot was seen since the last marker. */
+    /* Bit mask of the WALs that have changes after their last position marker. */
+    uint64_t unmarked;
 } replays[SHARDS_MAX];
 
 static void enter_stream(struct replay *r, struct flow_worker *fw, const struct flow_marker *m)
@@ -276,6 +282,7 @@ void flow__recover(void)
     flows.unplaced = agree && unplaced;
     flow__lineage_recover();
     flows.started = true;
-    /* The sign of a repair lasts for one start only, so the WAL itself must keep it. */
+    /* That a repair has truncated the WAL is known only during this startup, so write it into the
+     * WAL with the position. */
     if ((flows.lineage.flags & LINEAGE_CUT) != 0) flow__log_positions();
 }

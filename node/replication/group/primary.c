@@ -16,7 +16,7 @@ struct flow_primary flow_primary;
 static uint64_t fork_slots[SLOT_COUNT];
 static struct flow_changes fork_point;
 
-/* ---- Keeping the list of replicas in line with the control thread's orders. */
+/* ---- Updating the list of replicas from the control thread's instructions. */
 
 /* Starts a new session with a replica. Each worker later closes its link of the old session. */
 static void new_session(struct flow_feed *feed)
@@ -125,8 +125,9 @@ static void begin_stream(void)
     flows.leads = true;
 }
 
-/* A fenced primary keeps its stream, because it may be ordered to resume and its in-flight
- * commands still complete. */
+/* Applies new instructions from the control thread. A primary that was told to stop serving
+ * (fenced) keeps its stream, because it may be told to resume and its in-flight commands still
+ * complete. */
 void flow__primary_obey(const struct group_orders *before)
 {
     assert(workers_are_paused() && before->serial < flows.orders.serial);
@@ -238,7 +239,8 @@ static const struct saving snapshot = {.begin = begin_snapshot, .failed = no_sna
 
 /* ---- The links to the replicas and their messages. */
 
-/* Closes the link of one flow to one replica. If `why` is NULL, no reason is logged or sent. */
+/* Closes the link that carries this shard's replication stream to one replica. If `why` is NULL, no
+ * reason is logged or sent. */
 void flow__lane_drop(struct flow_worker *fw, struct flow_feed *feed, const char *why)
 {
     assert(worker_is_self(fw->worker));

@@ -1,6 +1,7 @@
 /* node/replication/group/replica.c: a replica's session with its primary, which has one link per
- * flow. Worker 0 runs the handshake and changes the stages; each flow's worker reads its link.
- * If any link fails, all are closed, and the next attempt begins with a handshake on flow 0. */
+ * flow (one shard's replication stream). Worker 0 runs the handshake and changes the stages; each
+ * flow's worker reads its link. If any link fails, all are closed, and the next attempt begins with
+ * a handshake on flow 0. */
 #include "node/replication/group/replica.h"
 
 #include <stdio.h>
@@ -10,10 +11,11 @@
 
 #define RETRY_MS_MIN 25u
 #define RETRY_MS_MAX 800u
-/* Time limit for draining. Data not applied by then is left to the next resync. */
+/* Time limit for applying the data that was received before the links closed. Data not applied by
+ * then is left to the next resync. */
 #define DRAIN_MS 1000u
-/* For how many pauses of the workers a repair or full sync waits for in-flight reads. Reads need
- * two or three; other commands must not delay it forever. */
+/* A repair or full sync waits for in-flight reads during at most this many pauses of the workers.
+ * Reads need two or three; other commands must not delay it forever. */
 #define READ_PAUSES_MAX 100u
 
 struct flow_replica flow_replica;
@@ -22,9 +24,11 @@ static struct {
     uint64_t since_ms; /* When the current stage began. */
     uint64_t dial_ms;  /* Earliest time of the next connection attempt. */
     uint32_t retry_ms;
-    uint32_t read_pauses; /* Pauses for which the plan has waited for reads. */
+    /* The number of worker pauses during which the resync has waited for in-flight reads. */
+    uint32_t read_pauses;
     atomic_bool failed;
-    /* The failure reason, written by the worker that set `failed`, and the last one logged. */
+    /* `why` is the failure reason, written by the worker that set `failed`. `logged` is the last
+     * reason that was logged. */
     char why[160], logged[160];
 } session = {.retry_ms = RETRY_MS_MIN};
 
@@ -55,8 +59,8 @@ void flow__replica_fail(const char *why)
 
 /* ---- Changing the session's stage while the workers are paused. */
 
-/* Returns true if the copy must wait for in-flight reads. A copy begins by deleting keys, which
- * those reads would then miss. No new reads are admitted meanwhile. */
+/* Returns true if the resync must wait for in-flight reads. A repair or full sync begins by
+ * deleting keys, which those reads would then miss. No new reads are admitted meanwhile. */
 static bool wait_for_reads(void)
 {
     assert(flow_replica.stage == REPLICA_PLANNED);

@@ -145,8 +145,8 @@ static void mark_ends(struct role_mark *mark)
     read_ends(mark->flow_ends);
 }
 
-/* Counts the replicas that have reached the mark. If the stream began after the mark, its start
- * already includes the marked writes. */
+/* Counts the replicas that have reached the position that WAIT waits for (the mark). If the stream
+ * began after the mark was taken, its start already includes those writes. */
 static uint32_t count_replicas(const struct role_mark *mark, bool durable)
 {
     uint64_t ends[SHARDS_MAX] = {0};

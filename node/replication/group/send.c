@@ -1,15 +1,15 @@
-/* node/replication/group/send.c: the primary's output. Each worker sends its own flow to all
- * replicas from one shared backlog, produces its shard's snapshot, and computes how far the flow
- * is committed. */
+/* node/replication/group/send.c: the primary's output. Each worker sends its shard's replication
+ * stream (its flow) to all replicas from one shared backlog, produces its shard's snapshot, and
+ * computes how far the flow is committed. */
 #include "node/config/config.h"
 #include "node/persistence/saving.h"
 #include "node/replication/group/primary.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
 
-#define SEND_BYTES (512u << 10)          /* Size at which one send is full. */
+#define SEND_BYTES (512u << 10)          /* The size at which a send buffer is full. */
 #define SNAPSHOT_SEND_BYTES (128u << 10) /* Snapshot bytes gathered before they are sent. */
-/* With this much unsent, the snapshot waits for the network. */
+/* The snapshot pauses while this many bytes wait for the network. */
 #define SNAPSHOT_AHEAD_BYTES (2u << 20)
 #define KEPT_BYTES (256u << 10) /* Backlog kept even after all replicas have acknowledged it. */
 #define ABSENT_MS 60000u        /* How long the backlog is kept for a disconnected replica. */
@@ -81,7 +81,7 @@ void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
         if (plan->kind == FLOW_FULL) engines_restate(s, save_engine_record, &lane->snapshot);
         lane->snapshot_due = true;
         /* Let the backlog grow by the size of the data. Dropping the replica sooner would only
-         * start a copy that is larger than the backlog. */
+         * cause a full sync that is larger than the backlog. */
         lane->keep_bytes = db_data_bytes(s->ks);
         source->walk = (struct snap_effects){.shard = s,
                                              .out.record = save_record,
@@ -154,7 +154,7 @@ static void walk(struct flow_source *source, uint32_t budget_us)
     flow__wake(1); /* Another replica may be waiting for a snapshot. */
 }
 
-/* ---- Sending the flow to the replicas. */
+/* ---- Sending the stream to the replicas. */
 
 static void put_range(struct flow_link *link, enum flow_type type, struct byte_window *from,
                       uint64_t *sent, uint64_t end)
@@ -205,7 +205,7 @@ static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
     if (lane->link == NULL || flow_link_busy(lane->link)) return;
     if (lane->ping != 0) {
         /* Without a lease this primary may have been replaced, so it must not confirm that the
-         * replica is fresh. */
+         * replica is up to date. */
         const struct flow_pong pong = {.stamp = flow__has_lease() ? lane->ping : 0,
                                        .offset = backlog->end};
         flow_link_put(lane->link, FLOW_PONG, &pong, sizeof pong);
@@ -230,8 +230,8 @@ bool flow__primary_has_output(const struct flow_worker *fw)
     return may_walk(source_of(fw));
 }
 
-/* Drops the backlog that no replica needs. The size limit is for the whole node, so a flow may
- * exceed its share while the others use less. */
+/* Drops the backlog that no replica needs. The size limit is for the whole node, so one shard's
+ * stream may exceed its share while the others use less. */
 static void trim_backlog(struct flow_worker *fw)
 {
     assert(flows.leads && worker_is_self(fw->worker));
@@ -266,7 +266,7 @@ bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us)
     return may_walk(source);
 }
 
-/* ---- Computing how far the flow is committed. */
+/* ---- Computing the committed offset of the stream. */
 
 void flow__commit(struct flow_worker *fw)
 {

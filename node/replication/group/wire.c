@@ -1,5 +1,6 @@
-/* node/replication/group/wire.c: encodes and validates replication messages, and splits a flow
- * into record groups (see wire.h). It does no I/O, and any thread may call it. */
+/* node/replication/group/wire.c: encodes and validates replication messages, and splits a
+ * replication stream into record groups (see wire.h). It does no I/O, and any thread may call
+ * it. */
 #include "node/replication/group/wire.h"
 
 #include "shard/base/assert.h"
@@ -109,10 +110,11 @@ enum rc flow_message_take(struct bytes *in, struct flow_message *out, const char
     return RC_OK;
 }
 
-/* ---- Splitting a flow into record groups. */
+/* ---- Splitting a replication stream into record groups. */
 
-/* Slots are assigned in blocks: block b is in flow b % flows and on shard b % shards. A shard
- * therefore reads a flow if their numbers are equal modulo gcd(flows, shards). */
+/* Slots are assigned in blocks. Block b is in the primary's stream (flow) b % flows, and on the
+ * replica's shard b % shards. A shard therefore reads a flow if their numbers are equal modulo
+ * gcd(flows, shards). */
 struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards)
 {
     assert(flow < flows && flows <= SHARDS_MAX && shards > 0 && shards <= SHARDS_MAX);

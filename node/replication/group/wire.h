@@ -12,7 +12,7 @@
 #define FLOW_VERSION 1u
 #define FLOW_HEAD_BYTES 12u
 #define FLOW_BODY_MAX (256u << 10)
-#define FLOW_BEGIN 1u /* The first offset of every flow. Offset 0 means "nothing". */
+#define FLOW_BEGIN 1u /* The first offset of every replication stream. Offset 0 means "nothing". */
 
 enum flow_type {
     FLOW_MSYNC = 1,
@@ -43,7 +43,7 @@ static inline void flow_slots_add(struct flow_slots *s, uint32_t slot)
 }
 uint32_t flow_slots_count(const struct flow_slots *s);
 
-/* A position in one primary's stream: a byte offset in each of its flows. */
+/* A position in one primary's stream: a byte offset in each of its flows (one per shard). */
 struct flow_position {
     uint64_t stream; /* A random ID chosen by the primary. 0 means no position. */
     uint64_t flows;
@@ -56,7 +56,8 @@ struct flow_msync {
 };
 struct flow_offer {
     uint64_t stream;
-    struct flow_position fork; /* The position in the previous stream at which this one began. */
+    /* The position in the previous primary's stream at which the current stream began. */
+    struct flow_position fork;
 };
 /* The replica's data equals the data at `base`, except for the slots in `differ`. */
 struct flow_have {
@@ -64,8 +65,8 @@ struct flow_have {
     struct flow_slots differ;
 };
 enum flow_kind { FLOW_CONTINUE, FLOW_REPAIR, FLOW_FULL, FLOW_KINDS };
-/* The resync plan. Each flow carries its records from `start` to `cut`, then a snapshot of
- * `slots` as of `cut`, then the records after `cut`. */
+/* The resync plan. Each shard's stream (flow) carries its records from `start` to `cut`, then a
+ * snapshot of `slots` as of `cut`, then the records after `cut`. */
 struct flow_plan {
     uint64_t session, kind;
     struct flow_position start;
@@ -81,7 +82,9 @@ struct flow_pong {
 
 struct flow_message {
     enum flow_type type;
-    bool more;         /* For UNITS and SNAPSHOT: the body may end inside a record group. */
+    /* For the message types that carry records or a snapshot: the body may end inside a record
+     * group. */
+    bool more;
     struct bytes body; /* Borrowed from the input. */
     union {
         struct flow_msync msync;
@@ -103,23 +106,26 @@ MUST_CHECK enum rc flow_message_take(struct bytes *in, struct flow_message *out,
 /* A record group: records that are applied atomically. */
 struct flow_group {
     size_t bytes;
-    uint64_t shards; /* Bit mask of the replica's shards that the group affects. */
-    uint64_t txid;   /* The cross-shard transaction that the group is part of, or 0. */
-    uint64_t flows;  /* Bit mask of the transaction's flows, or just the group's own flow. */
+    uint64_t shards; /* Bit mask of the replica's shards that the record group affects. */
+    uint64_t txid;   /* The cross-shard transaction that the record group is part of, or 0. */
+    /* Bit mask of the flows (per-shard streams) that carry the transaction, or just of the record
+     * group's own flow. */
+    uint64_t flows;
     struct journal_record_raw first;
 };
-/* Says which of a replica's shards (`readers`) hold slots of one flow. */
+/* Which of a replica's shards (`readers`) hold slots of one flow, the stream of one primary
+ * shard. */
 struct flow_layout {
     uint32_t flow, flows, shards;
     uint64_t readers;
 };
 struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards);
 /* Describes the record group at the start of `records`. Returns false if the records are malformed
- * or belong to another flow. */
+ * or belong to another shard's stream. */
 MUST_CHECK bool flow_group_scan(struct bytes records, const struct flow_layout *layout,
                                 struct flow_group *out);
 
-/* Appends an encoded record. A group of joined records stays in one chunk. */
+/* Appends an encoded record to the backlog. The records of one record group stay in one chunk. */
 void flow_backlog_add(struct byte_window *b, const struct journal_head *head, bool joined,
                       const struct bytes *args, uint32_t argc);
 

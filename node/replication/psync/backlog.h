@@ -7,7 +7,8 @@
 #include "node/replication/role.h"
 #include "shard/ds/byte_window.h"
 
-#define REPL_ID_LEN 40u /* Also the length of the marker that ends a streamed snapshot. */
+/* The length of a replication ID, and also of the marker that ends a streamed snapshot. */
+#define REPL_ID_LEN 40u
 
 enum replica_state {
     REPLICA_WAITS,  /* The replica waits for a snapshot to begin. */
@@ -27,8 +28,9 @@ struct replica {
     bool takes_eof, takes_psync2, is_moon, takes_words, rdb_only,
         no_keys; /* Options set by REPLCONF. */
     bool takes_landmarks;
-    uint8_t *only_slots; /* A bitmap of the slots that its snapshot holds, or NULL for all. */
-    bool old_sync;       /* The replica used SYNC, so it never acknowledges. */
+    /* A bitmap of the slots that the replica wants in its snapshot, or NULL for all. */
+    uint8_t *only_slots;
+    bool old_sync; /* The replica used SYNC, so it never acknowledges. */
     /* The reply to PSYNC, and the snapshot's length line, were sent. */
     bool sent_reply, sent_length;
     uint64_t copied;      /* Snapshot bytes sent. */
@@ -46,9 +48,11 @@ struct backlog {
     char id[REPL_ID_LEN + 1], previous_id[REPL_ID_LEN + 1];
     int64_t previous_end; /* -1 if there is no previous ID. */
     struct byte_window ring;
-    bool relays;        /* The stream comes from a primary, and this node adds nothing to it. */
-    bool has_landmarks; /* An import reads the stream, or is expected to (landmarks.h). */
-    uint8_t db;         /* The database selected at the end of the stream. */
+    bool relays; /* The stream comes from a primary, and this node adds nothing to it. */
+    /* `moonctl import` reads the stream, or is expected to, so it carries landmarks
+     * (landmarks.h). */
+    bool has_landmarks;
+    uint8_t db; /* The database selected at the end of the stream. */
     struct replica *replicas;
     int64_t used_ms; /* When the backlog was last in use, for repl-backlog-ttl. */
     uint64_t full_syncs, partial_syncs, partial_refusals;
@@ -56,7 +60,8 @@ struct backlog {
 extern struct backlog backlog;
 
 void backlog_lock(void);
-void backlog_unlock(void);    /* Also wakes the workers whose replicas have new data. */
+/* Releases the lock, and wakes the workers whose replicas have new data. */
+void backlog_unlock(void);
 bool backlog_is_locked(void); /* Returns true if this thread holds the lock. */
 void backlog_set_state(struct replica *r, enum replica_state state);
 void backlog_add(struct bytes b);

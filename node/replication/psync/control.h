@@ -6,7 +6,8 @@
 
 #include "node/worker.h"
 
-MUST_CHECK bool control_open(void);  /* Returns false after logging the reason. */
+/* Sets up worker 0's PSYNC work. Returns false after logging the reason. */
+MUST_CHECK bool control_open(void);
 void control_step(struct worker *w); /* Runs at the end of an event-loop iteration. */
 void control_cron(void);
 

@@ -15,7 +15,8 @@
 #include "node/replication/psync/follow.h"
 #include "shard/base/log.h"
 
-/* Longest wait for idle shards. Reads could otherwise keep them busy forever. */
+/* The longest that FAILOVER waits for in-flight requests to finish. Reads could otherwise keep the
+ * shards busy forever. */
 #define DRAIN_MS 1000
 
 enum phase { NONE, WAITS, SWITCHES, REFUSED };
@@ -102,7 +103,8 @@ void failover_step(void)
     int64_t waited_ms = replication_now_ms() - plan.begin_ms;
     bool late = plan.timeout_ms > 0 && waited_ms >= plan.timeout_ms;
     feed_mark(&mark);
-    /* The target needs the whole stream, including PINGs, or a partial resync fails. */
+    /* The target replica must have the whole stream, including PINGs, or the partial resync after
+     * the switch fails. */
     struct search s = {.plan = &plan, .offset = role_offset()};
     if (mark.ticket > s.offset) s.offset = mark.ticket;
     if (are_shards_idle() || waited_ms >= DRAIN_MS) role_each_replica(consider, &s);

@@ -9,8 +9,8 @@
 void failover_run(struct call *c);
 bool failover_runs(void);
 const char *failover_state(void); /* Returns the state's name in INFO. */
-/* Worker 0 calls these two with all shards paused: the first every few milliseconds during a
- * failover, the second when the target has answered or cannot be reached. */
+/* Worker 0 calls the next two functions with all shards paused: the first every few milliseconds
+ * during a failover, the second when the target has answered or cannot be reached. */
 void failover_step(void);
 void failover_answered(bool accepted);
 /* Handles PSYNC … FAILOVER on the target replica. Returns the error, or NULL. */

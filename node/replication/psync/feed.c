@@ -24,7 +24,7 @@ static _Thread_local struct collector {
     struct buf out;
     uint8_t db;
     uint32_t depth, muted;
-    /* Set between the two calls of on_value() for a stream or an engine value. */
+    /* True between the two calls of on_value(), for a stream and for an engine value. */
     bool in_stream, in_engine;
     size_t group_at; /* Offset in `out` of the open MULTI. */
 } mine = {.out = {.tag = MEM_JOURNAL}};

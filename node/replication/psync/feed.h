@@ -11,8 +11,8 @@
 #include "node/dispatch/dispatch.h"
 #include "node/replication/role.h"
 
-/* Turns the feed (dispatch_feed) on or off. All shards must be paused, with no transaction in
- * flight. */
+/* Turns the collection of effects for PSYNC (dispatch_feed) on or off. All shards must be paused,
+ * with no transaction in flight. */
 void feed_switch(bool on);
 
 /* While muted, this thread's effects are left out of the stream. Calls nest. */
@@ -24,7 +24,7 @@ void feed_field_times(uint8_t db, const struct record *hash);
 void feed_ping(void);
 /* Makes a promoted replica produce the stream itself, under a new ID. Call it under the barrier. */
 void feed_take_over(void);
-/* Makes all readers of the stream copy everything again. Call it under the barrier. */
+/* Forces all replicas into a full sync. Call it under the barrier. */
 void feed_begin_anew(void);
 
 /* feed_mark() sets mark->ticket to the offset after all writes so far, and asks the replicas to

@@ -16,7 +16,8 @@
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 
-/* The lock keeps `current` alive. Worker 0 holds it while it runs a job. */
+/* Holding this lock keeps `current`, the link to the primary, from being freed. Worker 0 holds it
+ * while it runs a job of that link. */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t job_over = PTHREAD_COND_INITIALIZER;
 static struct upstream *current;

@@ -7,8 +7,8 @@
 #include "node/replication/role.h"
 
 void follow_run_replicaof(struct call *c);
-/* Call these two under the barrier or at startup. With `failover`, the other node is asked to
- * become the primary. */
+/* Call follow_start() and follow_stop() under the barrier or at startup. With `failover`, the other
+ * node is asked to become the primary. */
 void follow_start(const char *host, uint32_t port, bool failover);
 void follow_stop(void); /* Makes the node a primary. */
 

@@ -30,10 +30,14 @@ struct receiver {
     char mark[REPL_ID_LEN];
     struct staging_load load;
     struct staged_batch *batch[SHARDS_MAX];
-    /* Function libraries and engine records, kept as RDB strings until the swap. */
+    /* Function libraries and engine records, kept as RDB strings until the new data replaces the
+     * old. */
     struct buf libraries, records;
-    struct segment *words; /* The saved words of search indexes, which bypass the WAL. */
-    struct buf commands;   /* The commands of RDB_COMMANDS entries, kept until the swap. */
+    /* The words that the primary saved for its search indexes. They bypass the WAL. */
+    struct segment *words;
+    /* The commands of RDB_COMMANDS entries (index definitions), kept until the new data replaces
+     * the old. */
+    struct buf commands;
     uint64_t keys;
 };
 
@@ -62,7 +66,7 @@ static bool read_more(struct rdb_in *in, size_t need)
     while (ok && upstream_unread(u).len - kept < need)
         ok = keep_alive(u) && upstream_receive(u);
     uint64_t have = upstream_unread(u).len - kept;
-    /* The bytes after the snapshot are commands. */
+    /* Do not read beyond the snapshot: the bytes after it are the command stream. */
     if (have > in->size - offset) have = in->size - offset;
     in->summed = in->at = upstream_unread(u).data + kept;
     in->end = in->at + have;
@@ -299,12 +303,13 @@ static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
     return JOB_DONE;
 }
 
-/* ---- Keeping the files when the primary turns out to have far less. Only the link thread runs
- * this. The size of a snapshot is known only at its end, so the files are always set aside first,
- * and deleted again in the usual case. */
+/* ---- A safety copy of the old files, in case the primary has far fewer keys. Only the link thread
+ * runs this. The size of a snapshot is known only at its end, so the copy is always made first, and
+ * deleted again in the usual case. */
 
 static struct {
-    char name[ASIDE_NAME_BYTES]; /* Empty if no copy awaits the end of a full sync. */
+    /* The name of the safety copy. Empty if none awaits the end of a full sync. */
+    char name[ASIDE_NAME_BYTES];
     uint64_t keys;
 } aside;
 
@@ -312,7 +317,7 @@ static void set_aside(void)
 {
     if (aside.name[0] != '\0' || !stat_get(&node.workers[0]->shard.log_stats.is_on)) return;
     aside.keys = aside_count_keys();
-    /* As in Redis, a replica follows its primary even if its files cannot be kept. */
+    /* As in Redis, a replica follows its primary even if the safety copy of its files fails. */
     if (aside.keys > 0 && !aside_make(ASIDE_REPLACED, NULL, aside.name)) aside.name[0] = '\0';
 }
 

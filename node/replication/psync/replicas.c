@@ -13,7 +13,8 @@
 #include "node/replication/psync/snapshot.h"
 #include "shard/base/log.h"
 
-/* Bytes copied to a connection at once. It buffers at most two such pieces. */
+/* The most bytes copied to a replica's connection at once. A connection buffers at most two such
+ * pieces. */
 #define SEND_BYTES (128u << 10)
 #define REPLICAS_MAX 256u
 

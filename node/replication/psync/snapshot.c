@@ -21,16 +21,18 @@
 
 enum form {
     FORM_WHOLE,
-    FORM_PORTABLE, /* Only what Redis 7 with its modules can load. */
+    FORM_PORTABLE, /* The snapshot holds only what Redis 7 with its modules can load. */
     FORM_NO_KEYS,
-    FORM_SLOTS, /* Only the keys of some slots. No two replicas share it. */
+    /* The snapshot holds only the keys of some slots. No two replicas share such a snapshot. */
+    FORM_SLOTS,
 };
-/* Guarded by the backlog lock. Shards read, without it, the fields set when the snapshot begins. */
+/* The running snapshot, guarded by the backlog lock. Shards read the fields that are set when the
+ * snapshot begins without the lock. */
 static struct {
     struct byte_window ring;
     bool runs, whole;
-    /* If true, `mark` ends the snapshot. If false, its length is sent first, so all of it is
-     * buffered. */
+    /* If true, the snapshot is streamed and `mark` ends it. If false, its length is sent first, so
+     * all of it is buffered. */
     bool streams;
     enum form form;
     uint8_t slots[SLOT_COUNT / 8];

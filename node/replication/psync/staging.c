@@ -190,7 +190,8 @@ void staging_open(struct worker *w)
     x->task = (struct task){.run = build, .name = "full sync"};
     x->timer = (struct timer){.fire = on_timer};
     if (w->index != 0 || access(CLAIM_FILE, F_OK) != 0) return;
-    /* With this many databases, clients use the former staging databases. */
+    /* With more than 128 databases, the staging databases are ordinary user databases, so the
+     * marker file no longer applies. */
     if (is_in_place()) (void)unlink(CLAIM_FILE);
     atomic_store(&node.load.stages, !is_in_place());
     atomic_store(&needs_sweep, !is_in_place());
@@ -215,7 +216,8 @@ static enum rc flush(struct worker *w, uint32_t from, uint32_t to)
     return rc;
 }
 
-/* FUNCTION FLUSH keeps the libraries of JavaScript, so they are deleted by name. */
+/* Deletes all function libraries. FUNCTION FLUSH keeps the JavaScript ones, so those are deleted by
+ * name. */
 static enum rc drop_libraries(struct worker *w)
 {
     struct buf names = {.tag = MEM_NODE};

@@ -36,7 +36,7 @@ struct staged_batch *staging_batch_new(struct staging_load *load);
 /* Hands the batch to a shard, which frees it. */
 void staging_send(uint32_t shard, struct staged_batch *b);
 
-/* ---- Worker 0 calls these with all shards paused. Errors are as in apply.h. */
+/* ---- Functions for worker 0, with all shards paused. Errors are as in apply.h. */
 enum rc staging_begin(struct worker *w);
 enum rc staging_drop_old(struct worker *w); /* Drops the old keys, indexes and functions. */
 enum rc staging_swap_in(struct worker *w);

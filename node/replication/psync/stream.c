@@ -14,7 +14,8 @@
 #include "shard/journal/record.h"
 
 #define SLICE_NS 250000u
-#define READ_AHEAD_STEPS 512u /* The offloaded values of so many commands are read together. */
+/* The number of commands whose offloaded values are read from disk together. */
+#define READ_AHEAD_STEPS 512u
 #define ACK_EVERY_MS 1000
 /* ACK interval during the first second. Redis starts streaming only on an ACK that arrives after
  * it has finished the snapshot. */
@@ -23,7 +24,8 @@
 enum step_kind { STEP_NONE, STEP_REQUEST, STEP_RECORD, STEP_MULTI, STEP_EXEC };
 struct step {
     enum step_kind kind;
-    struct request rq; /* For every kind of step, rq.key.db is the database selected after it. */
+    /* For every kind of step (a parsed command), rq.key.db is the database selected after it. */
+    struct request rq;
     /* The command's clock: 0, so that no key expires, unless it sets a relative time. */
     int64_t now_ms;
     size_t end; /* The command's end offset in the unread input. */
@@ -40,8 +42,8 @@ struct stream_reader {
     size_t done;
     bool asked; /* The primary has asked for an ACK. */
     int64_t begin_ms;
-    /* For WAITAOF: `mark` is the WAL position that covers stream offset `marked`, and `synced`
-     * is the offset on disk, or -1. */
+    /* For WAITAOF: `mark` is the WAL position that covers stream offset `marked`. `synced` is the
+     * stream offset that is on disk, or -1. */
     struct role_mark mark;
     int64_t marked, synced;
 };
@@ -80,7 +82,8 @@ static struct shard *shard_of(uint16_t slot)
     return &node.workers[slot_shard(slot, node.shards)]->shard;
 }
 
-/* Starts reading the offloaded values that a step needs. Returns true if there are none. */
+/* Starts reading the offloaded values that a parsed command (a step) needs. Returns true if there
+ * are none. */
 static bool fetch_values(struct worker *w, const struct step *s)
 {
     const struct request *rq = &s->rq;
@@ -102,8 +105,8 @@ static bool fetch_values(struct worker *w, const struct step *s)
     return resident;
 }
 
-/* Returns the first step that has to wait for the disk, either for its values or because
- * offloading lags. It is never inside a transaction. */
+/* Returns the index of the first command that has to wait for the disk, either for its values or
+ * because offloading lags. That command is never inside a transaction. */
 static size_t end_of_ready(struct worker *w, const struct stream_reader *r, size_t count)
 {
     const struct step *steps = (const void *)r->steps.data;
@@ -134,7 +137,8 @@ static enum rc run_step(struct worker *w, const struct step *s)
     return RC_OK;
 }
 
-/* Returns true if the replica may go on without the step. An index is no data, and Moon does without one that it refuses. */
+/* Returns true if the replica may skip a command that failed. An index definition that Moon refuses
+ * is always skipped, because an index holds no data of its own. */
 static bool skip_step(struct upstream *u, const struct step *s)
 {
     const struct request *rq = &s->rq;
@@ -285,7 +289,8 @@ static bool has_new_log(const struct stream_reader *r)
     return false;
 }
 
-/* Updates `synced`. Returns true if it advanced. */
+/* Updates `synced`, the stream offset that is on this replica's disk. Returns true if it
+ * advanced. */
 static bool see_disk(struct stream_reader *r)
 {
     assert(r->synced <= r->marked && r->marked <= (int64_t)r->u->offset);

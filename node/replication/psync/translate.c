@@ -14,7 +14,9 @@
 #include "shard/script/library.h"
 #include "shard/types/stream.h"
 
-#define TRY_FIELDS_MAX 1024u /* Lua's unpack() handles only a few thousand values. */
+/* The most hash fields in one EVAL-wrapped command. Lua's unpack() handles only a few thousand
+ * values. */
+#define TRY_FIELDS_MAX 1024u
 
 /* ---- writing commands */
 
@@ -29,7 +31,7 @@ static void add_command(struct buf *out, const struct bytes *words, uint32_t cou
         reply_bulk(&r, rest[i]);
 }
 
-/* Appends a command made of the variadic words followed by `rest`. */
+/* Appends a command made of the variadic arguments followed by `rest`. */
 #define COMMAND_WITH(out, rest, rest_count, ...)                                                   \
     do {                                                                                           \
         const struct bytes words_[] = {__VA_ARGS__};                                               \
@@ -218,7 +220,8 @@ void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids
         for (uint64_t i = 0; delref && i < s->groups.count; i++)
             COMMAND(out, WORD("XACK"), record_key(r),
                     stream_group_name(stream_names_at(&s->groups, i)), ID(id));
-        /* ACKED kept an older entry, so XTRIM would not remove this one. */
+        /* The ACKED option kept an older entry, so XTRIM would not remove this entry. Delete it
+         * with XDEL. */
         if (s->count > 0 && stream_id_compare(id, s->first) > 0)
             COMMAND(out, WORD("XDEL"), record_key(r), ID(id));
     }
@@ -375,7 +378,9 @@ static bool add_xreadgroup(struct buf *out, const struct effect *e)
     return true;
 }
 
-#define ACKS_MAX (1u << 18) /* Beyond that, a full sync costs less memory. */
+/* If the translation would need more XACK commands than this, it gives up, because a full sync then
+ * costs less memory. */
+#define ACKS_MAX (1u << 18)
 
 /* Translates XDELEX and XACKDEL by sending the resulting state of each ID. Another argument that
  * happens to parse as an ID is harmless, since its commands only repeat the current state. Only
@@ -404,7 +409,8 @@ static bool add_deletions(struct buf *out, const struct effect *e)
 
 /* ---- Choosing the translation for each kind of effect. */
 
-/* Redis has no JavaScript. It skips a FUNCTION inside TRY, because its scripts may not call that. */
+/* Translates FUNCTION commands. Redis has no JavaScript, so those libraries are sent inside the TRY
+ * script. Redis then skips the command, because its scripts may not call FUNCTION. */
 static bool add_function(struct buf *out, const struct effect *e)
 {
     if (e->head->opcode == OP_FUNCTION_LOAD && rdb_library_is_javascript(e->args[0]))
@@ -456,7 +462,8 @@ bool translate_effect(struct buf *out, const struct effect *e)
     enum opcode op = e->head->engine == 0 ? (enum opcode)e->head->opcode : OP_NONE;
     if (e->head->engine == ENGINE_ID(cdc))
         return true; /* These records belong to this group's own change capture. */
-    /* Every shard logs the same all-slots effect in one transaction, so only shard 0's is sent. */
+    /* Every shard logs the same effect about all slots (such as FLUSHALL) in one transaction, so
+     * only shard 0's is sent. */
     if (unlikely(e->head->slot == JOURNAL_SLOT_ALL) && op != OP_SOME && e->shard->index != 0)
         return true;
     return add_effect(out, e, op);

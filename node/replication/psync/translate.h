@@ -27,7 +27,7 @@ struct effect { /* An effect that has just run: the key is still as the effect l
     /* The effect is part of an engine value that translate_value() has already sent whole. */
     bool restored;
 };
-/* These two return false if there is no translation or no memory. */
+/* The next two functions return false if there is no translation or no memory. */
 MUST_CHECK bool translate_effect(struct buf *out, const struct effect *e);
 MUST_CHECK bool translate_value(struct buf *out, struct bytes key, const struct record *r);
 void translate_select(struct buf *out, uint8_t db);

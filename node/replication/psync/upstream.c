@@ -140,7 +140,8 @@ static bool offer(struct upstream *u, const char *name, const char *value)
     return exchange(u, reply);
 }
 
-/* The versions of the modules decide some rules. A primary may refuse to tell them. */
+/* Asks the primary for the versions of its modules, on which the behaviour of some commands
+ * depends. A primary may refuse to report them. */
 static bool ask_modules(struct upstream *u)
 {
     char line[256];
@@ -173,8 +174,8 @@ static bool introduce(struct upstream *u)
            offer(u, "capa", "moon-words") && offer(u, "version", "9.0.0");
 }
 
-/* A job that reads the position to continue from. If this node was a primary, its last in-flight
- * writes are in the stream by now. */
+/* A job for worker 0 that reads the stream position from which to continue. If this node was a
+ * primary, its last in-flight writes are in the stream by now. */
 static enum job_result take_position(struct worker *w, struct upstream *u, void *arg)
 {
     assert(role_is_replica() && !node.load.syncs);

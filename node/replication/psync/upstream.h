@@ -16,13 +16,16 @@ typedef enum job_result upstream_job(struct worker *w, struct upstream *u, void 
 struct upstream {
     char host[ROLE_HOST_BYTES];
     uint32_t port;
-    atomic_bool cancelled;   /* Set under the barrier. The link changes no data afterwards. */
+    /* Set under the barrier to cancel the link, which changes no data afterwards. */
+    atomic_bool cancelled;
     atomic_bool interrupted; /* Asks the thread to close the current connection. */
     /* INFO reads these fields. */
     _Atomic uint32_t state; /* An enum role_link. */
     _Atomic int64_t heard_ms, down_ms;
     _Atomic uint64_t sync_bytes;
-    atomic_bool is_stopped; /* A write could not be applied. Only REPLICAOF starts again. */
+    /* A write of the primary could not be applied, so replication has stopped. Only REPLICAOF
+     * restarts it. */
+    atomic_bool is_stopped;
     /* The pending job, guarded by the lock in follow.c. */
     upstream_job *job;
     void *job_arg;
