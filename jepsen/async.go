@@ -13,7 +13,7 @@ import (
 
 const (
 	appendAndReturn = `redis.call('RPUSH', KEYS[1], ARGV[1]) return redis.call('LRANGE', KEYS[1], 0, -1)`
-	// A failover that a fault has set off can end this long after the fault.
+	// A failover that a fault has triggered can finish this long after the fault has ended.
 	aftermath = int64(5 * time.Second)
 	// A replica leaves the in-sync set when it lags by ten seconds, so no fault drops a value that is older than this.
 	oldestLoss = int64(15 * time.Second)
@@ -31,10 +31,10 @@ func readWholeList(c *client) error {
 	return c.recordCommand(op{Kind: read}, "LRANGE", c.key, 0, -1)
 }
 
-// A sighting is what the history says about one value.
+// A sighting is what the history shows about one value of the list.
 type sighting struct {
 	index, before int // the value's position in the list, and its predecessor
-	first, last   op  // of the operations that saw it, the first to return and the last to be called
+	first, last   op  // among the operations that saw the value: the first to return and the last to be called
 }
 
 func sightings(ops []op) (map[int]*sighting, error) {

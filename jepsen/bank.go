@@ -56,7 +56,7 @@ func transfer(c *client, begin []any, beforeWrites [][]any, commit []any) error 
 
 func readBalances(c *client) error { return c.recordCommand(op{Kind: read}, onAccounts(c, "MGET")...) }
 
-// readBank sees the balances, followed by the ledger.
+// readBank reads the balances, followed by the ledger.
 func readBank(c *client) error {
 	const script = `return {redis.call('MGET', unpack(KEYS, 2)), redis.call('LRANGE', KEYS[1], 0, -1)}`
 	return c.recordCommand(op{Kind: final}, append([]any{"EVAL", script, 1 + accounts}, onAccounts(c, c.key)...)...)

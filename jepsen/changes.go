@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Changes are what an operator does to the cluster, one at a time and without regard for the faults.
+// Changes are an operator's actions on the cluster. They run one at a time, whatever faults are active.
 var changes = map[string]func(*round, *rand.Rand) error{
 	"migrate":         migrate,
 	"failover":        failover,
@@ -38,7 +38,8 @@ func (r *round) runChanges(rng *rand.Rand) {
 	}
 }
 
-// inviteFault announces a step that takes milliseconds, which faults and writes would rarely hit by chance.
+// inviteFault asks for a fault and a burst of writes now. It precedes a step that takes only milliseconds, which faults and
+// writes would rarely hit by chance.
 func (r *round) inviteFault() {
 	r.burst()
 	select {
@@ -90,7 +91,8 @@ func checkpoint(r *round, rng *rand.Rand) error {
 	return until("a checkpoint", func() error { return pick(rng, r.members()).do("BGREWRITEAOF") })
 }
 
-// Five nodes vote, so this mostly changes the voters too.
+// replaceNode adds a node to a group and removes an old member. Five nodes are Raft voters, so this usually changes the voters
+// too.
 func replaceNode(r *round, rng *rand.Rand) error {
 	g := pick(rng, lastingGroups)
 	old := pick(rng, r.group(g))
@@ -126,7 +128,8 @@ func growAndShrink(r *round, rng *rand.Rand) error {
 	return nil
 }
 
-// All members are asked, since moonctl may have asked one that is cut off and seen nothing to move.
+// emptyExtra moves all slots off the extra group. It checks the result on all members, since moonctl may have asked a
+// partitioned one and seen nothing to move.
 func (r *round) emptyExtra(heir int32) error {
 	if err := r.moveSlots(r.slots, heir); err != nil {
 		return err

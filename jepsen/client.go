@@ -12,18 +12,19 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// The clients of one key. They share no routes, so some still ask a deposed primary when others have found the new one.
+// The kinds of client that each key has. They share no routing state, so some still ask a deposed primary after others have
+// found the new one.
 const (
 	patientClient = iota // A patient client waits out a fault, and so gets the replies that a node sends afterwards.
-	hastyClient          // soon tries another node
-	readingClient        // is not held up by a write of its own
+	hastyClient          // A hasty client soon gives up and tries another node.
+	readingClient        // A reading client never waits for a write of its own.
 	clientsPerKey
 )
 
 // Errors by which a node promises that the command had no effect.
 var refusals = []string{"MOVED", "CLUSTERDOWN", "LOADING", "NOREPLICAS", "MISCONF", "TRYAGAIN", "EXECABORT", "TXNCONFLICT"}
 
-// errDeclined is an answer that is in order but has no result, such as a transaction's conflict.
+// errDeclined is a legitimate answer that has no result, such as a transaction's conflict.
 var errDeclined = errors.New("declined")
 
 // noEffect marks an error that came before anything could take effect.
@@ -36,7 +37,7 @@ var ping = []any{"PING"}
 type client struct {
 	round         *round
 	workload, key string
-	names         []string // the keys that the client sends, whereas key names its history
+	names         []string // the key names that the client sends; the field key only names the history
 	id            int
 	rng           *rand.Rand
 	addr          string

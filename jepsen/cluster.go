@@ -18,7 +18,8 @@ const adminTimeout = 6 * time.Second
 
 var lastingGroups = []int32{firstGroup, secondGroup}
 
-// Slots move only between groups with the same MIN-IN-SYNC, so a round has one for all. With 1, a primary may go on alone.
+// minInSync returns the MIN-IN-SYNC of all groups in this round, since slots move only between groups with the same value. With
+// 1, a primary may accept writes without a replica.
 func (r *round) minInSync() int {
 	if r.mode == "async" || r.seed%3 == 0 {
 		return 1
@@ -45,7 +46,7 @@ func (r *round) nodeAt(addr string) *node {
 	return filter(r.nodes, func(n *node) bool { return n.addr() == addr })[0]
 }
 
-// onPrimary calls do with a node that takes itself for the group's primary.
+// onPrimary calls do with a node that believes it is the group's primary.
 func (r *round) onPrimary(g int32, do func(*node) error) error {
 	for _, n := range r.group(g) {
 		if n.isPrimary() {
@@ -100,7 +101,7 @@ func (r *round) setMode(g int32, minInSync int) error {
 
 func (r *round) addNode(g int32) error { return r.join(r.group(spare)[0], g) }
 
-// join starts an empty node: as a replica, if the group has other members.
+// join starts an empty node and adds it to a group, as a replica if the group has other members.
 func (r *round) join(n *node, g int32) error {
 	members, mates := without(r.members(), n), without(r.group(g), n)
 	r.note("%s joins %v", n, mates)
@@ -128,7 +129,7 @@ func (r *round) join(n *node, g int32) error {
 	})
 }
 
-// healthy: every group has a primary that serves, and all its members are in sync.
+// healthy checks that every group has a primary that serves, and that all its members are in sync.
 func (r *round) healthy() error {
 	for _, n := range r.members() {
 		info, err := n.text("CLUSTER", "GROUP", "INFO")

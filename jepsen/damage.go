@@ -11,10 +11,12 @@ import (
 
 // These faults damage the disk of one member. Another member of its group has an intact copy, so nothing may be lost.
 
-// A damage is prepared while the victim runs. The function that it returns is called after the victim was killed.
+// A damage is a disk fault. It is prepared while the victim runs, and the function that it returns is called after the victim
+// was killed.
 type damage func(s scene) func()
 
-// damaged kills the victim alone, its group or the whole cluster. The nodes return in any order, some of them late.
+// damaged makes a fault that damages the victim's disk and kills the victim alone, its group or the whole cluster. The nodes
+// restart in any order, some of them late.
 func damaged(prepare damage) func(scene) {
 	return func(s scene) {
 		inflict := prepare(s)
@@ -40,7 +42,7 @@ func emptyWAL(s scene) func() {
 	return func() { must(os.RemoveAll(s.victim.wal())) }
 }
 
-// editSegment passes one segment to edit, with an offset in the later half of what was written to it.
+// editSegment passes one WAL segment to edit, with an offset in the later half of what was written to it.
 func (s scene) editSegment(edit func(text []byte, at int) []byte) {
 	names, err := filepath.Glob(s.victim.wal() + "/log-*")
 	must(err)
@@ -55,7 +57,7 @@ func (s scene) editSegment(edit func(text []byte, at int) []byte) {
 			break
 		}
 	}
-	// An operator does this when a node refuses to start. It leaves a WAL alone that merely ends early.
+	// Run the repair that an operator would run when a node refuses to start. It does not change a WAL that merely ends early.
 	out, err := child(s.moonctl, "data", "repair", s.victim.data(), "--yes").CombinedOutput()
 	s.note("moonctl data repair: %q", out)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A fault strikes, holds for a while, and is undone.
+// A fault is injected, lasts for a while, and is undone.
 type fault struct {
 	strike func(scene)
 	traits trait
@@ -17,9 +17,9 @@ type trait int
 
 const (
 	survivable trait = 1 << iota // The fault hits one node, so a healthy cluster must keep serving.
-	kills                        // it restarts nodes
-	onDisk                       // it needs the faulty disk, which every member of the first group has
-	forgets                      // nodes lose data
+	kills                        // The fault restarts nodes.
+	onDisk                       // The fault needs the simulated faulty disk, which every member of the first group has.
+	forgets                      // The fault makes nodes lose data.
 )
 
 var faults = map[string]fault{
@@ -68,7 +68,7 @@ func killAtOnce(nodes []*node) {
 	}
 }
 
-// killFor kills nodes, of which some also lose power.
+// killFor kills nodes for the length of the fault. Those in powerless also lose their unsynced writes.
 func (s scene) killFor(nodes, powerless []*node) {
 	killAtOnce(nodes)
 	for _, n := range powerless {
@@ -81,7 +81,8 @@ func (s scene) killFor(nodes, powerless []*node) {
 	})
 }
 
-// Mode sync does not promise to survive this, so there the nodes only get killed.
+// powerLossOfAll cuts the power of all nodes. The mode sync does not promise to survive that, so in that mode the nodes are
+// only killed.
 func powerLossOfAll(s scene) {
 	if s.mode == "sync" {
 		s.killFor(s.members(), nil)
@@ -90,7 +91,7 @@ func powerLossOfAll(s scene) {
 	}
 }
 
-// The node comes back empty at its address, and an operator puts it in the place of its former self.
+// diskLost brings the node back empty at its old address. An operator then adds it to the cluster in place of the old node.
 func diskLost(s scene) {
 	id, err := s.victim.id()
 	if s.trouble(err) {
@@ -125,7 +126,7 @@ func (s scene) split(bridges int) {
 	s.holdThen(partition(a, b))
 }
 
-// The clocks stay wrong, so the faults that follow meet nodes that disagree about the time.
+// clockJump leaves the clocks wrong, so later faults hit nodes that disagree about the time.
 func clockJump(s scene) {
 	for _, n := range s.nodes {
 		ahead := upTo(s.rng, 2*longestJump).Truncate(time.Minute) - longestJump
@@ -143,7 +144,7 @@ func (s scene) hangDisk(how string) {
 	s.holdThen(s.victim.mendDisk)
 }
 
-// A log that has failed takes no writes until its node restarts.
+// After a disk error, a node's WAL accepts no writes until the node restarts.
 func diskError(s scene) {
 	s.orderDisk("fail", "log-")
 	s.holdThen(s.victim.kill)
@@ -157,7 +158,7 @@ func diskFull(s scene) {
 		must(syscall.Statfs(s.victim.disk(), &disk))
 		return s.victim.resizeDisk((disk.Blocks - disk.Bfree) * uint64(disk.Bsize))
 	}))
-	// Use up the room that the log has reserved. The key's slot, 3300, never leaves the first group.
+	// Use up the disk space that the WAL has preallocated. The key's slot, 3300, never leaves the first group.
 	filler := strings.Repeat("x", 1<<20)
 	_ = s.onPrimary(firstGroup, func(n *node) (err error) {
 		for i := 0; i < 16 && err == nil; i++ {

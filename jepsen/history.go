@@ -71,7 +71,7 @@ func (h *history) size() int {
 	return len(h.ops)
 }
 
-// newValue is above all that were written to the key so far.
+// newValue returns a value greater than all that were written to the key so far.
 func (h *history) newValue(key string) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -94,7 +94,8 @@ func (h *history) served(key string, since int64) bool {
 	return done[read] && done[write]
 }
 
-// possible is what checkers get: answered operations, and writes that may have happened. The final read is the last.
+// possible returns the operations that checkers get: those that were answered, and writes that may have happened. The final
+// read comes last.
 func (h *history) possible(key string) []op {
 	return filter(h.ops, func(o op) bool { return o.Key == key && (o.Outcome == ok || o.Outcome == unknown && !o.reads()) })
 }

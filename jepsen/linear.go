@@ -45,8 +45,8 @@ func linearizable(ops []op, seen map[int]bool, step func(state int, o op) (legal
 	return errors.New("not linearizable")
 }
 
-// linearizableInOrder is for writes whose order the final read tells. fits says whether an operation may have seen what it
-// did after so many writes.
+// linearizableInOrder checks a history in which the final read reveals the order of the writes. fits reports whether an
+// operation's result is legal after that number of writes.
 func linearizableInOrder(ops []op, order []int, fits func(writes int, o op) bool) error {
 	kept := map[int]bool{}
 	for _, value := range order {

@@ -23,12 +23,12 @@ type plan struct {
 	seed                       int64
 	length                     time.Duration
 	pace                       time.Duration // a client's mean pause between operations
-	lasting                    float64       // the share of survivable faults that outlast every timeout
+	lasting                    float64       // the share of survivable faults that last longer than every timeout
 	workloads, faults, changes []string
 	modes                      []string
 	mode                       string // the durability mode of all groups in this round
 	moon, moonctl              string
-	plant                      string // the name of a mistake in shard/base/planted.h
+	plant                      string // the name of a deliberate bug in shard/base/planted.h
 	folder                     string // This folder has the preloaded libraries, and receives the histories.
 }
 
@@ -174,7 +174,8 @@ func runPlanted(p plan, _ time.Duration) (found, missed int) {
 	return found, missed
 }
 
-// Only the workload's own checker and the demand for progress count: a crash or replicas that differ do not.
+// findsMistake reports whether a workload detects a deliberately planted bug. Only the workload's own checker and the progress
+// check count as detection. A crash or replicas that differ do not.
 func findsMistake(p plan, name string, m mistake) bool {
 	p.workloads, p.plant, p.faults, p.changes = []string{name}, m.plant, []string{m.fault}, []string{m.change}
 	p.length, p.pace = plantedLength, p.pace/5

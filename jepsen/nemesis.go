@@ -10,13 +10,13 @@ import (
 // The nemesis decides which fault strikes when, and for how long. faults.go has the faults themselves.
 
 const (
-	// A lasting fault outlasts the lease, the lag limits, cluster-node-timeout and cluster-voter-timeout.
+	// A lasting fault is longer than the lease, the lag limits, cluster-node-timeout and cluster-voter-timeout.
 	lastingLength = 20 * time.Second
-	// While one holds, clients must be served within this time, even on a busy machine.
+	// During a lasting fault, clients must be served within this time, even on a busy machine.
 	progressLimit = time.Minute
 )
 
-// A scene is what a fault works on. Its victim is mostly a primary.
+// A scene is the context of one fault: the round and the victim, which is usually a primary.
 type scene struct {
 	*round
 	rng    *rand.Rand
@@ -24,17 +24,17 @@ type scene struct {
 	hold   func() // This returns when the fault must end.
 }
 
-// A span is the time for which a fault held, in nanoseconds of the round.
+// A span is the time during which a fault was active, in nanoseconds since the round began.
 type span struct{ from, to int64 }
 
-// runFaults strikes at least once, and demands progress after each fault.
+// runFaults injects at least one fault, and checks after each that clients make progress again.
 func (r *round) runFaults(rng *rand.Rand) {
 	defer r.faultsOver.Store(true)
 	for began := time.Now(); ; {
 		for _, name := range shuffled(rng, r.faults) {
 			from := r.now()
 			r.episode(name, rng)
-			// Without this wait, the next fault meets replicas that are still catching up.
+			// Without this wait, the next fault hits replicas that are still catching up.
 			if faults[name].is(forgets) || rng.Intn(3) > 0 {
 				r.trouble(until("recovery from "+name, r.healthy))
 			}
@@ -47,23 +47,23 @@ func (r *round) runFaults(rng *rand.Rand) {
 	}
 }
 
-// needsCalm says whether Moon promises to bear a fault only in a healthy cluster. What one node loses must be on another,
-// and a primary that is alone with a bad disk serves reads of what it could not store (docs/operating/node.md).
+// needsCalm reports whether Moon promises to survive a fault only in a healthy cluster. Data that one node loses must exist on
+// another. Also, a primary that is alone with a bad disk serves reads of data that it could not store (docs/operating/node.md).
 func (r *round) needsCalm(f fault) bool { return f.is(forgets) || f.is(onDisk) && r.minInSync() == 1 }
 
-// admits says whether a second fault may strike another victim while the first holds. A node may refuse to start on a bad
-// disk, and the nodes that have what another has lost must keep running.
+// admits reports whether a second fault may hit another victim while the first is active. A node may refuse to restart on a bad
+// disk, and the nodes that still have the data that another has lost must keep running.
 func (r *round) admits(first, second fault) bool {
 	restartsVictim := second.is(kills) && !second.is(survivable)
 	return !r.needsCalm(second) && !(first.is(forgets) && second.is(kills)) && !(first.is(onDisk) && restartsVictim)
 }
 
-// episode runs one fault, and sometimes a second one while the first holds.
+// episode runs one fault, and sometimes a second one while the first is active.
 func (r *round) episode(name string, rng *rand.Rand) {
 	f := faults[name]
 	lasts := f.is(survivable) && rng.Float64() < r.lasting
 	if lasts || r.needsCalm(f) {
-		// No change may be half done.
+		// Wait for the operator's current change to finish, and allow no new one during this fault.
 		r.operator.Lock()
 		defer r.operator.Unlock()
 		if r.trouble(until("the calm before "+name, r.healthy)) {
@@ -85,11 +85,11 @@ func (r *round) episode(name string, rng *rand.Rand) {
 	})
 }
 
-// Some brief faults end before a lease does, most well after a failover.
+// briefly returns the length of a short fault. Some end before a lease expires, most well after a failover.
 func briefly(rng *rand.Rand) time.Duration { return 500*time.Millisecond + upTo(rng, 4*time.Second) }
 
-// strikeLasting demands progress while a fault holds: at its beginning, and again when every timeout has passed. If
-// five nodes vote, the other group can lose a node too.
+// strikeLasting runs a long fault and checks that clients make progress during it: at its beginning, and again when every
+// timeout has passed. If there are five Raft voters, the other group can lose a node too.
 func (r *round) strikeLasting(name string, rng *rand.Rand) {
 	seconds := filter(r.faults, func(second string) bool {
 		return faults[second].is(survivable) && r.admits(faults[name], faults[second])
@@ -142,7 +142,7 @@ func (r *round) chooseVictim(f fault, candidates []*node, rng *rand.Rand) *node 
 	return pick(rng, candidates)
 }
 
-// strike returns when the fault is over, or false if no candidate suits it.
+// strike injects a fault and returns when it is over. It returns false if no candidate node suits the fault.
 func (r *round) strike(name string, candidates []*node, rng *rand.Rand, hold func(victim *node)) bool {
 	f := faults[name]
 	victim := r.chooseVictim(f, candidates, rng)

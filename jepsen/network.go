@@ -15,8 +15,8 @@ const (
 	nobody    = "02:00:00:00:00:ff" // a hardware address that no host has
 )
 
-// enterSandbox runs this program again in a network and a mount namespace of its own, and returns only there. So no packet
-// leaves, and the kernel removes all links and disks however the run ends.
+// enterSandbox runs this program again in its own network and mount namespaces, and returns only in that process. So no packet
+// leaves the sandbox, and the kernel removes all links and disks however the run ends.
 func enterSandbox() {
 	const name = "jepsen-sandbox"
 	if os.Args[0] == name {
@@ -48,7 +48,7 @@ func ip(script string, options ...string) {
 	}
 }
 
-// A host is a network namespace. All hang on one bridge, where the clients are.
+// A host is a network namespace. All hosts are attached to one bridge, and so are the clients.
 type host int
 
 func (h host) String() string { return fmt.Sprintf("n%d", int(h)) }

@@ -80,7 +80,7 @@ func (n *node) commandLine() []string {
 		"--cluster-enabled", "yes", "--tls-cluster", "no", "--cluster-voter-timeout", "10000")
 }
 
-// start does nothing if the node runs or is spare.
+// start launches the node's process. It does nothing if the node is running or is a spare.
 func (n *node) start() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -121,7 +121,7 @@ func (n *node) signal(signal syscall.Signal) {
 
 func (n *node) kill() { n.signal(syscall.SIGKILL) }
 
-// retire makes the node spare, with an empty disk.
+// retire turns the node into a spare, with an empty disk.
 func (n *node) retire() {
 	n.group.Store(spare)
 	n.kill()
@@ -143,7 +143,7 @@ func (n *node) mendDisk() {
 	must(n.resizeDisk(diskBytes))
 }
 
-// text runs a command that is not part of the history.
+// text runs a command that is not recorded in the history, and returns its reply as text.
 func (n *node) text(args ...any) (string, error) {
 	reply, err := n.admin.Do(context.Background(), args...).Result()
 	if err != nil {
@@ -165,7 +165,7 @@ func (n *node) id() (id string, err error) {
 	return id, err
 }
 
-// expect fails unless the reply contains a text.
+// expect runs a command, and fails unless the reply contains wanted.
 func (n *node) expect(wanted string, args ...any) error {
 	text, err := n.text(args...)
 	if err == nil && !strings.Contains(text, wanted) {

@@ -58,7 +58,8 @@ func undoWrites(path string, writes []undo) {
 	}
 }
 
-// losePower drops the unsynced writes of a node that has been killed. Some files keep the first of them.
+// losePower drops the unsynced writes of a node that has been killed. Some files, chosen at random, keep their earliest
+// unsynced writes.
 func (n *node) losePower(rng *rand.Rand) {
 	records, err := os.ReadFile(n.undoFile())
 	if os.IsNotExist(err) {

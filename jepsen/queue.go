@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// An MQ queue. A read pops a message and mostly acknowledges it; the others come back when their lease ends.
+// The workload for an MQ queue. A read pops a message and usually acknowledges it. Unacknowledged messages are delivered again
+// when their lease ends.
 
 func createQueue(c *client) error {
 	_, err := c.do("MQ", "CREATE", c.key, "MAXDELIVERY", 0, "LEASE", 2000)
@@ -62,7 +63,7 @@ func drainQueue(c *client) (err error) {
 	})
 }
 
-// checkQueue: only pushed messages are delivered, again and again until they are acknowledged, and never afterwards.
+// checkQueue checks that only pushed messages are delivered, repeatedly until they are acknowledged, and never afterwards.
 func checkQueue(ops []op) error {
 	pushes, removals, maybeRemoved := map[int]op{}, map[int]op{}, map[int]bool{}
 	for _, o := range ops {

@@ -10,8 +10,9 @@ return old`
 
 func readRegister(c *client) error { return c.recordCommand(op{Kind: read}, "GET", c.key) }
 
-// Reads wait behind a write that cannot be committed, so a deposed primary can only give stale values of keys that it has not
-// written. Hence most registers rest when a fault begins, and are then written wherever a random node sends the client.
+// Writes to most registers pause for this long when a fault begins, and then go wherever a random node sends the client. This
+// exposes stale reads. A read of a key with an uncommitted write waits, so a deposed primary can return stale values only for
+// keys that it has not written.
 const restAfterFault = 1500 * time.Millisecond
 
 func writeRegister(c *client) error {

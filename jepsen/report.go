@@ -68,7 +68,7 @@ func cpuTime(who int) time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano()).Round(time.Second)
 }
 
-// keep tells why a round failed, and puts that, the history and the nodes' state beside its logs.
+// keep prints why a round failed, and saves that reason, the history and the nodes' state next to the round's logs.
 func (r *round) keep() {
 	const shown = 5
 	var verdict, history bytes.Buffer

@@ -15,13 +15,14 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Around a fault or a change, clients are this much faster for this long.
+// Around a fault or an operator's change, clients send burstFactor times as fast for burstLength.
 const (
 	burstFactor = 8
 	burstLength = 200 * time.Millisecond
 )
 
-// A round is the life of one cluster: it forms, bears clients, faults and changes at once, heals, and is read a last time.
+// A round is one test run on one cluster. The cluster forms, gets clients, faults and operator changes all at once, heals, and
+// is read a last time.
 type round struct {
 	plan
 	dir      string
@@ -35,10 +36,10 @@ type round struct {
 	burstUntil, struckAt              atomic.Int64
 	changing, faultsOver, clientsOver atomic.Bool
 	faultsDone, changesDone           counts
-	operator                          sync.Mutex // A change holds this lock, and so does a fault that allows no changes.
+	operator                          sync.Mutex // An operator's change holds this lock, and so does a fault that allows no changes.
 	replicaReads                      atomic.Int64
 
-	// These belong to the nemesis.
+	// These fields belong to the nemesis, which injects the faults.
 	holding      int // the number of faults that are active now
 	spans        []span
 	tally        counts
@@ -82,7 +83,7 @@ func (r *round) note(format string, args ...any) {
 	r.timeline.Printf("%.3f %s", time.Since(r.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// trouble fails the round if there is an error, and says whether there is.
+// trouble fails the round if err is not nil, and reports whether it did.
 func (r *round) trouble(err error) bool {
 	if err != nil {
 		r.note("trouble: %v", err)
@@ -143,7 +144,7 @@ func (r *round) prepare() error {
 			return r.moveSlots([]string{together}, firstGroup)
 		}
 		if setup := workloads[c.workload].setup; setup != nil {
-			c.greeting = ping // The usual greeting may need something that the setup creates.
+			c.greeting = ping // The workload's usual first command may need something that the setup creates.
 			return c.route(func() error { return setup(c) })
 		}
 		return nil

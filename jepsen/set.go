@@ -34,11 +34,12 @@ func readNewMembers(c *client) error {
 
 func readSet(c *client) error { return c.recordCommand(readOfAll(c), "SMEMBERS", c.key) }
 
-// checkSet: a member appears only after its write began, and once acknowledged or seen it is in every later read, once.
-// That is linearizability of each member, and needs no search.
+// checkSet checks that a member appears only after its write began. Once it was acknowledged or seen, it must be in every later
+// read exactly once. That is linearizability of each member, and needs no search.
 func checkSet(ops []op) error { return checkMembers(ops, func(op) bool { return true }) }
 
-// Only the operations that bind oblige later reads to have what they showed.
+// checkMembers is like checkSet, but later reads must contain a member only if an operation for which binds is true has shown
+// it.
 func checkMembers(ops []op, binds func(op) bool) error {
 	writes, witness := map[int]op{}, map[int]op{}
 	for _, o := range ops {

@@ -14,7 +14,8 @@ const (
 	siteKeys = 100
 )
 
-// siteCut keeps a second site, silences its import, promotes it, and lets the import return. The site must keep its own writes.
+// siteCut sets up a standby site, stalls its import, promotes the standby, and then lets the import resume. The promoted site
+// must keep its own writes.
 func siteCut(s scene) {
 	dir := filepath.Join(scratch, "site")
 	must(os.MkdirAll(dir, 0o700))

@@ -71,7 +71,7 @@ func readLengths(c *client) error {
 	})
 }
 
-// readAllLists sees three numbers for each entry: its list, the total that its transaction saw, and the transaction.
+// readAllLists reads three numbers for each entry: its list, the total that its transaction saw, and the transaction.
 func readAllLists(c *client) error {
 	return c.record(op{Kind: final}, func() (seen []int, err error) {
 		lists, err := inTxn(c, []any{"LRANGE", 0, -1}, nil)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Whatever takes longer than this hangs, even on a busy machine.
+// Anything that takes longer than this counts as hung, even on a busy machine.
 const patience = 3 * time.Minute
 
 // until repeats try until it succeeds or patience ends.

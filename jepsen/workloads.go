@@ -22,10 +22,10 @@ func (w workload) verdict(ops []op, faults []span) error {
 	return w.check(ops)
 }
 
-// A mistake is one that a workload must find, with the fault and the change that bring it out.
+// A mistake is a deliberately planted bug that a workload must find, with the fault and the operator's change that trigger it.
 type mistake struct{ plant, fault, change string }
 
-// These mistakes show that a fault has teeth. The append workload must find them in a sync-fsync group.
+// These planted bugs prove that the disk faults are effective. The append workload must find them in a sync-fsync group.
 var diskMistakes = []mistake{{"hang-unnoticed", "disk-hang", "checkpoint"}, {"fsync-skipped", "power-loss-all", "checkpoint"}}
 
 var workloads = map[string]workload{
@@ -58,7 +58,7 @@ var workloads = map[string]workload{
 		mistake: mistake{"no-lease", "isolate", "checkpoint"}},
 }
 
-// Each is a hash tag, which a workload may extend to several keys of one slot.
+// keysOf returns a workload's keys. Each is a hash tag, which the workload may extend to several keys of one slot.
 func keysOf(workload string) (keys []string) {
 	for i := 0; i < workloads[workload].keys; i++ {
 		keys = append(keys, fmt.Sprintf("{%s-%d}", workload, i))
