@@ -1,24 +1,24 @@
 image:
   repository: moon # build the Dockerfile, and push it to your registry
-  tag: "" # the chart's appVersion
+  tag: "" # empty: the chart's appVersion
   pullPolicy: IfNotPresent
   pullSecrets: [] # [{name: …}]
 
 cluster:
   enabled: true # false: one node
   primaries: 3
-  replicas: 1 # of each primary
-  mode: any # async, sync or sync-fsync; any: as CLUSTER GROUP MODE has set it, at first async
-  minInSync: 1 # copies that a write needs in the sync modes, the primary too
-  tagRules: [] # of a new cluster, such as ["bull:*:"]; later: moonctl cluster tag-rules
+  replicas: 1 # replicas of each primary
+  mode: any # async, sync or sync-fsync; any: keep what CLUSTER GROUP MODE has set, initially async
+  minInSync: 1 # copies that a write needs in the sync modes, including the primary's
+  tagRules: [] # tag rules for a new cluster, such as ["bull:*:"]; change them later with moonctl cluster tag-rules
   replaceAfterSeconds: 300
-  zoneFromPodLabel: auto # Kubernetes copies the zone of its node to each pod from 1.35 on; true or false
-  shrinkTimeout: 1h # for moving the data off the pods that go; give helm a --timeout as long
+  zoneFromPodLabel: auto # auto, true or false; Kubernetes 1.35 and later copies each node's zone label to its pods
+  shrinkTimeout: 1h # time for moving the data off pods that are removed; give helm a --timeout as long
 
 auth:
-  enabled: true # false: whoever reaches the pods has all rights
+  enabled: true # false: any client that reaches the pods has all rights
   password: "" # random at the first install, and kept afterwards
-  existingSecret: "" # with the key `password`
+  existingSecret: "" # the name of a Secret with the key `password`
 
 tls:
   # A secret with tls.crt, tls.key and ca.crt turns TLS on for clients, nodes and the admin port. The certificate must be
@@ -36,7 +36,7 @@ resources:
 persistence:
   enabled: true
   size: 8Gi
-  storageClass: "" # the default class
+  storageClass: "" # empty: the default class
 
 backup:
   # With a URL, one more pod runs `moonctl backup run`: it makes backups on a schedule and archives the WAL between them.
@@ -55,11 +55,11 @@ admin:
 
 metrics:
   login: false # true: scrapers need a user; the ServiceMonitor then takes it from scrapeSecret
-  scrapeSecret: "" # with the keys `username` and `password`
+  scrapeSecret: "" # the name of a Secret with the keys `username` and `password`
   serviceMonitor: false
   rules: false # a PrometheusRule with files/alerts.yaml
   dashboard: false # a ConfigMap with files/dashboard.json, for Grafana's sidecar
-  labels: {} # by which your Prometheus selects the first two
+  labels: {} # labels by which your Prometheus selects the ServiceMonitor and the PrometheusRule
 
 networkPolicy: true # only Moon's pods reach the cluster bus
 terminationGracePeriodSeconds: 120

@@ -61,7 +61,7 @@ data:
     cluster-enabled yes
     cluster-proxy-port 6380
     cluster-preferred-endpoint-type hostname
-  # A change of this file restarts no pod: new pods and the hook bring it to the cluster.
+  # A change of shape.conf restarts no pod. New pods and the Helm hook apply it to the cluster.
   shape.conf: |
     cluster-initial-nodes 6
     cluster-initial-replicas 1
@@ -81,7 +81,7 @@ spec:
   selector:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-  sessionAffinity: ClientIP # a login of the console holds on one node
+  sessionAffinity: ClientIP # a console login is valid on only one node
   ports:
     - {name: redis, port: 6379, targetPort: redis}
     - {name: plain, port: 6380, targetPort: plain} # for clients without cluster support
@@ -121,7 +121,7 @@ metadata:
 spec:
   serviceName: moon-headless
   replicas: 6
-  podManagementPolicy: Parallel # no pod is ready before all have met
+  podManagementPolicy: Parallel # start all pods at once, because none is ready before all have joined
   minReadySeconds: 5
   selector:
     matchLabels:
@@ -136,7 +136,7 @@ spec:
       annotations:
         checksum/config: 0b9f2a3592ada781ac4538d8a65bbf4f2db5e953782900393b285ba3733700af
     spec:
-      enableServiceLinks: false # their MOON_… variables look like settings
+      enableServiceLinks: false # the MOON_… variables of service links would be read as settings
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 120
       securityContext:
@@ -191,7 +191,7 @@ spec:
             - {name: plain, containerPort: 6380}
             - {name: admin, containerPort: 9100}
             - {name: bus, containerPort: 16379}
-          livenessProbe: # answers while the data is loaded, too
+          livenessProbe: # this probe also succeeds while the data is loading
             httpGet: {path: /healthz, port: admin, scheme: HTTP}
             timeoutSeconds: 5
             failureThreshold: 6
@@ -220,7 +220,7 @@ spec:
       volumes:
         - {name: scratch, emptyDir: {}}
         - {name: config, configMap: {name: moon}}
-  volumeClaimTemplates: # they outlast the release
+  volumeClaimTemplates: # these volumes are kept when the release is deleted
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]

@@ -138,7 +138,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a certificate whose CA ends within 30 days. Renew the CA and all certificates."
       - alert: MoonArchiveBehind
-        # The nodes keep their WAL for an absent archiver for ten minutes, so this fires before there can be a gap.
+        # Nodes keep their WAL for ten minutes while the archiver is absent, so this fires before the archive has a gap.
         expr: moon_backup_archive_age_seconds > 300 and moon_backup_archive_age_seconds < 7 * 86400
         for: 1m
         labels: {severity: warning}

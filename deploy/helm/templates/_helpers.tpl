@@ -20,7 +20,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{ .Values.auth.existingSecret | default (include "moon.name" .) }}
 {{- end }}
 
-{{/* A name that the certificate of every pod covers, for who connects by IP address. */}}
+{{/* A host name that the certificate of every pod covers, for clients that connect by IP address. */}}
 {{- define "moon.tlsName" -}}
 {{ include "moon.name" . }}-0.{{ include "moon.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
@@ -29,7 +29,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{ if .Values.tls.existingSecret }} --cacert=/etc/moon-tls/ca.crt --cert=/etc/moon-tls/tls.crt --key=/etc/moon-tls/tls.key --sni={{ include "moon.tlsName" . }}{{ end }}
 {{- end }}
 
-{{/* Pairs of a name and a value. The defaults are repeated here for `helm upgrade --reuse-values` from a chart without them. */}}
+{{/* The cluster's shape, as name-value pairs. The defaults are repeated here for `helm upgrade --reuse-values` from a chart without them. */}}
 {{- define "moon.shape" -}}
 {{- with .Values.cluster -}}
 primaries {{ int .primaries }} replicas {{ int .replicas }} mode {{ dig "mode" "any" . }} min-in-sync {{ dig "minInSync" 1 . | int }} replace-after {{ dig "replaceAfterSeconds" 300 . | int }}
@@ -41,7 +41,7 @@ primaries {{ int .primaries }} replicas {{ int .replicas }} mode {{ dig "mode" "
 {{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "moon.name" .) | dig "spec" "replicas" 0 }}
 {{- end }}
 
-{{/* The password that was given. A random one never changes. */}}
+{{/* The password from the values or from the existing Secret. A generated one is left out, because it never changes. */}}
 {{- define "moon.givenPassword" -}}
 {{- if .Values.auth.existingSecret -}}
 {{ lookup "v1" "Secret" .Release.Namespace .Values.auth.existingSecret | dig "data" "password" "" }}

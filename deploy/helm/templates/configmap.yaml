@@ -38,7 +38,7 @@ metadata:
 data:
   moon.conf: |{{ include "moon.conf" . }}
   {{- if .Values.cluster.enabled }}
-  # A change of this file restarts no pod: new pods and the hook bring it to the cluster.
+  # A change of shape.conf restarts no pod. New pods and the Helm hook apply it to the cluster.
   shape.conf: |
     cluster-initial-nodes {{ include "moon.pods" . }}
     cluster-initial-replicas {{ .Values.cluster.replicas }}

@@ -5,7 +5,7 @@ metadata:
   labels: {{- include "moon.labels" . | nindent 4 }}
 spec:
   selector: {{- include "moon.selector" . | nindent 4 }}
-  sessionAffinity: ClientIP # a login of the console holds on one node
+  sessionAffinity: ClientIP # a console login is valid on only one node
   ports:
     - {name: redis, port: 6379, targetPort: redis}
     {{- if .Values.cluster.enabled }}

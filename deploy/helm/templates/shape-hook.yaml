@@ -1,5 +1,5 @@
-{{- /* Kubernetes deletes pods at once when there are to be fewer. So a job first tells the cluster its shape, and ends when the
-data has left those pods. If it fails, the release stays as it was. A rollback runs the job of the revision that it returns to. */ -}}
+{{- /* On a scale-down, Kubernetes deletes the surplus pods at once. So this job first gives the cluster its new shape, and ends
+when the data has left those pods. If it fails, the release stays as it was. A rollback runs the job of the revision that it returns to. */ -}}
 {{- $name := include "moon.name" . -}}
 {{- $pods := include "moon.pods" . | int -}}
 {{- $present := include "moon.presentPods" . | int -}}

@@ -11,7 +11,7 @@ metadata:
 spec:
   serviceName: {{ $name }}-headless
   replicas: {{ include "moon.pods" . }}
-  podManagementPolicy: Parallel # no pod is ready before all have met
+  podManagementPolicy: Parallel # start all pods at once, because none is ready before all have joined
   minReadySeconds: 5
   selector:
     matchLabels: {{- include "moon.selector" . | nindent 6 }}
@@ -25,7 +25,7 @@ spec:
         {{- end }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      enableServiceLinks: false # their MOON_… variables look like settings
+      enableServiceLinks: false # the MOON_… variables of service links would be read as settings
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
@@ -77,7 +77,7 @@ spec:
             - {name: plain, containerPort: 6380}
             - {name: admin, containerPort: 9100}
             - {name: bus, containerPort: 16379}
-          livenessProbe: # answers while the data is loaded, too
+          livenessProbe: # this probe also succeeds while the data is loading
             httpGet: {path: /healthz, port: admin, scheme: {{ $scheme }}}
             timeoutSeconds: 5
             failureThreshold: 6
@@ -112,7 +112,7 @@ spec:
   {{- if not .Values.persistence.enabled }}
         - {name: data, emptyDir: {}}
   {{- else }}
-  volumeClaimTemplates: # they outlast the release
+  volumeClaimTemplates: # these volumes are kept when the release is deleted
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
