@@ -1,4 +1,4 @@
-# Moon's build: one file. `make help` names the words, tests/README.md tells how tests are found.
+# Moon's whole build. `make help` lists the targets, and tests/README.md explains how tests are found.
 #
 # MODE=release|debug|asan|tsan|fuzz   each in its own build/<mode>/
 # WERROR=1 (or CI=1)                  warnings are errors
@@ -24,12 +24,12 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 .SECONDARY:
 Q := $(if $(V),,@)
 
-# ---- rooms: folders, their floors and what they stand on come from tests/lint/floors.txt
+# ---- Modules ("rooms"). Their folders, layers ("floors") and dependencies come from tests/lint/floors.txt.
 
 FLOORS := tests/lint/floors.txt
-# Highest floor first, which is the order in which archives are linked.
+# The modules, highest layer first, which is the order in which their archives are linked.
 ROOMS := $(shell sort -k2,2nr -s $(FLOORS) | awk '$$1 == "room" { print $$3 }')
-# BELOW_<room>: all rooms it may call, directly or through others, highest floor first.
+# BELOW_<room>: all modules that a module may call, directly or through others, highest layer first.
 $(foreach line,$(shell awk ' \
     $$1 == "room" { floor[$$3] = $$2; name[++n] = $$3; for (i = 5; i <= NF; i++) may[$$3] = may[$$3] " " $$i } \
     function room_of(path) { while (path != "" && !(path in floor)) { if (!sub(/\/[^\/]*$$/, "", path)) return "" } return path } \
@@ -45,14 +45,14 @@ ifeq ($(ROOMS),)
 $(error no rooms in $(FLOORS))
 endif
 
-# Sources of a room: its folder and two levels below, without what belongs to a room inside it.
+# The sources of a module: its folder and two levels below, except those of another module nested inside it.
 room_all = $(filter-out $(foreach r,$(filter $1/%,$(ROOMS)),$r/%),$(sort $(wildcard $1/*.c $1/*/*.c $1/*/*/*.c)))
 room_srcs = $(filter-out node/main.c cli/main.c,$(call room_all,$1))
 room_of = $(lastword $(sort $(foreach r,$(ROOMS),$(if $(filter $r $r/%,$1),$r))))
 lib_of = $(OUT)/lib$(subst /,_,$1).a
-# What protoc-c makes of a room's *.proto; in build/, never committed.
+# The objects that protoc-c generates from a module's *.proto files. They are in build/, and never committed.
 protos_of = $(patsubst %.proto,$(OUT)/%.pb-c.o,$(wildcard $1/*.proto $1/*/*.proto))
-# A room without sources has no archive yet.
+# A module without sources has no archive.
 libs_of = $(foreach r,$1,$(if $(call room_srcs,$r),$(call lib_of,$r)))
 objs_of = $(patsubst %.c,$(OUT)/%.o,$1)
 
@@ -66,39 +66,40 @@ ifneq ($(CROSS_ROOT),)
 CFLAGS += $(addprefix -isystem $(CROSS_ROOT)/usr/include,/ /$(CROSS:-=))
 LDFLAGS += -L$(CROSS_ROOT)/usr/lib/$(CROSS:-=)
 endif
-# Where it is installed and has a folder to write to. No part of COMPILE: objects are the same without it.
+# Use ccache if it is installed and its cache folder is writable. It is not part of COMPILE, because objects are the same
+# without it.
 ifeq ($(origin CCACHE),undefined)
 CCACHE := $(shell dir=$$(ccache --get-config cache_dir 2>/dev/null) && mkdir -p "$$dir" 2>/dev/null && [ -w "$$dir" ] && echo ccache)
 endif
 # ccache learns the headers from the compiler's own list, instead of running the preprocessor first.
 export CCACHE_DEPEND ?= 1
 
-# Checked on every build; -Werror only where a machine builds.
+# These warnings are on in every build. They are errors only with WERROR or CI.
 WARN := -Wall -Wextra -Wshadow -Wconversion -Wvla -Walloca -Wformat=2 -Wundef -Wstrict-prototypes \
     -Wmissing-prototypes -Wold-style-definition -Wpointer-arith -Wcast-qual -Wcast-align=strict \
     -Wwrite-strings -Wswitch-enum -Wimplicit-fallthrough=5 -Wlogical-op -Wduplicated-cond \
     -Wduplicated-branches -Wnull-dereference -Wdouble-promotion -Wjump-misses-init \
     -Wuse-after-free=3 -Wframe-larger-than=16384
-# Sanitizers put checks into the paths that these two follow: they then warn of what cannot happen.
+# Sanitizers insert checks into the paths that these warnings analyse, which causes false warnings.
 WARN_asan := -Wno-null-dereference -Wno-maybe-uninitialized -Wno-stringop-overread
 WARN_tsan := $(WARN_asan)
-# clang takes every use of NAN or INFINITY for the promotion of a float.
+# clang reports every use of NAN or INFINITY as the promotion of a float.
 WARN_fuzz := -Wno-unknown-warning-option -Wno-double-promotion -Wthread-safety
 
-# Code that runs in production only to stop an attacker. Each costs something: measure, then decide.
+# Hardening: run-time checks whose only purpose is to stop an attacker. Each costs time, so measure before you add one.
 HARDEN ?= -fstack-protector-strong -fstack-clash-protection -D_FORTIFY_SOURCE=3 -ftrivial-auto-var-init=zero
 LTO ?= -flto
 # On ARM, the compiler would fuse a * b + c into one step that rounds once. Scripts and scores would then differ from x86's.
 ARCH := $(if $(filter x86_64-%,$(shell $(CC) -dumpmachine)),-march=x86-64-v2,-ffp-contract=off)
 
-# Debug information names sources from the root of the tree, wherever that is: ccache then finds what another
-# work tree compiled. gdb finds the sources when it is started at the root.
-# Lines are enough for stack traces and profiles; variables cost a quarter of the build (MODE=debug, or CFLAGS=-g).
+# Debug information names sources relative to the root of the tree, so ccache can reuse what another work tree compiled. gdb
+# finds the sources when it is started at the root. Line numbers are enough for stack traces and profiles. Information on
+# variables costs a quarter of the build time, so it needs MODE=debug or CFLAGS=-g.
 DEBUG := $(if $(filter debug,$(MODE)),-g,-g1) "-fdebug-prefix-map=$(CURDIR)=."
 CODE := -pipe -std=gnu17 -D_GNU_SOURCE $(DEBUG) -fno-omit-frame-pointer -fno-strict-aliasing -fno-common $(ARCH)
 CODE_release := -O2 -ffunction-sections -fdata-sections $(HARDEN)
 CODE_debug := -Og -DMOON_TEST $(HARDEN)
-# Without what ASan sees, too, where it matters: these cost a third of the build.
+# Leave out the UBSan checks whose important cases ASan catches anyway. They cost a third of the build time.
 SAN_asan := -fsanitize=address,undefined -fno-sanitize=null,alignment,object-size,pointer-overflow -fno-sanitize-recover=all
 SAN_tsan := -fsanitize=thread
 SAN_fuzz := -fsanitize=address,undefined -fno-sanitize-recover=all
@@ -109,13 +110,13 @@ CODE_fuzz := -O1 -DMOON_SANITIZE -DMOON_TEST -DMOON_FUZZ $(SAN_fuzz) -fsanitize=
 WERROR ?= $(CI)
 COMPILE = $(CC) $(CODE) $(CODE_$(MODE)) $(WARN) $(WARN_$(MODE)) -I. -I$(OUT) $(CFLAGS)
 LINK_release := -O2 $(if $(LTO),$(LTO)=auto) -Wl,--gc-sections
-# Unit tests are some hundred programs: mold, where it is installed, links them several times as fast.
+# The unit tests are a few hundred programs. If mold is installed, it links them several times as fast.
 LINK_asan := $(if $(shell command -v mold),-fuse-ld=mold -Xlinker --no-threads)
 LINK = $(CC) $(DEBUG) $(ARCH) $(LINK_$(MODE)) $(SAN_$(MODE)) $(LDFLAGS) $(PROFILE_$(PROFILE))
 
-# Third-party libraries by the room that opens the door to them (floors.txt). They are linked dynamically, so that an upgrade of the
-# system brings their fixes. Lua is not: Moon changes functions of its archive. A cross build has only archives to link with.
-# Sanitizers bring their own allocator.
+# Third-party libraries, listed by the module that is allowed to use them (floors.txt). They are linked dynamically, so that a
+# system upgrade brings their fixes. Lua is linked statically, because Moon replaces functions in its archive. A cross build
+# has only static archives. Sanitizers bring their own allocator.
 shared = $(if $(CROSS_ROOT),$(patsubst %,-l:lib%.a,$1),$(addprefix -l,$1))
 LIBS_shard/base := $(if $(filter release debug,$(MODE)),$(call shared,jemalloc)) $(call shared,crypto xxhash) -lpthread -lm
 LIBS_shard/rt := $(call shared,uring ssl)
@@ -127,11 +128,11 @@ LIBS_cluster := $(call shared,protobuf-c)
 LIBS_raftlog := $(call shared,raft)
 LIBS_node := $(call shared,http_parser)
 LIBS_cli := $(call shared,expat edit $(if $(CROSS_ROOT),tinfo bsd))
-# All symbols are bound at the start, and their tables are read-only from then on.
+# Full RELRO: all symbols are bound at startup, and their tables are read-only from then on.
 FULL_RELRO := -Wl,-z,relro,-z,now,--as-needed
 third_party = $(foreach r,$1,$(LIBS_$r))
 
-# ---- what there is to build
+# ---- Programs and their sources
 
 PROGRAMS := $(if $(wildcard node/main.c),$(OUT)/moon) $(if $(wildcard cli/main.c),$(OUT)/moonctl)
 UNIT_SRCS := $(sort $(foreach depth,* */* */*/* */*/*/*,$(wildcard tests/unit/$(depth)/test_*.c)))
@@ -141,7 +142,7 @@ TSAN_SRCS := $(filter tests/unit/shard/rt/test_mailbox% tests/unit/shard/rt/test
 SIM_SRCS := $(sort $(wildcard tests/sim/sim_*.c))
 # sim_cluster replaces the bus, so its world stays out of the archive that every test links.
 SIM_CLUSTER_SRCS := tests/sim/sim_cluster.c $(sort $(wildcard tests/sim/cluster/*.c))
-# So does that of sim_group, which replaces the journal and all of node/ but node/replication/group.
+# sim_group's files stay out of that archive too, because they replace the WAL and all of node/ except node/replication/group.
 SIM_GROUP_SRCS := tests/sim/sim_group.c $(sort $(wildcard tests/sim/group/*.c))
 SIM_PROCESS_SRCS := $(sort $(wildcard node/replication/group/*.c tests/sim/group/process_*.c))
 FUZZ_SRCS := $(sort $(wildcard tests/fuzz/fuzz_*.c))
@@ -182,26 +183,27 @@ help:
 
 # ---- compile
 
-# A release spends the compiler's time where commands spend theirs, in three tiers.
-# hot: the path of a request, which is optimised as a whole when it is linked.
+# A release build has three optimisation tiers, so that the compiler's time goes to the code in which commands spend theirs.
+# The hot tier is the path of a request, which gets link-time optimisation.
 HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,shard/cmd/%.c,string string_set hash list set zset keys) \
     $(patsubst %,node/%/%,dispatch replication/group) $(patsubst %,node/%,conn% worker.c part.c commands.c) cluster/topology/route.c
-# cold: what operators and the control plane run. Everything else is warm.
+# The cold tier is the code that operators and the control plane run. Everything else is warm.
 COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent backup catalog config http sentinel)
 tier_of = $(if $(filter $(HOT),$1),hot,$(if $(filter $(COLD),$1),cold,warm))
-# These warnings appear only without link-time optimisation, and are guesses about paths that cannot be taken.
+# These warnings appear only without link-time optimisation, and are false alarms about paths that cannot be taken.
 NO_GUESSES := -Wno-null-dereference -Wno-maybe-uninitialized -Wno-format-truncation
 TIER_release_hot = $(or $(LTO),$(NO_GUESSES)) $(PROFILE_$(PROFILE))
 TIER_release_warm := $(NO_GUESSES)
 TIER_release_cold := -O1 $(NO_GUESSES)
-# `make tuned` compiles that path twice: to count what deploy/train makes it do, and by those counts. What did not run is
-# compiled as ever. The warnings of -O2 have been seen; those of a profile are guesses again.
+# `make tuned` compiles the hot tier twice: first to collect a profile under deploy/train, then optimised by that profile. Code
+# that did not run is compiled as usual. Warnings are off: the normal build shows those of -O2, and a profile adds only false
+# ones.
 PROFILE_count := -fprofile-generate -w
 PROFILE_use := -fprofile-use -fprofile-partial-training -fprofile-correction -Wno-coverage-mismatch -w
 
-# Reading the same system headers for each file is an eighth of a first build, so they are precompiled, once for each tier.
-# ccache cannot share what was compiled that way, and makes up for it.
+# Parsing the same system headers for each file takes an eighth of a first build, so they are precompiled, once for each tier.
+# With ccache they are not, because ccache cannot share such objects and saves the time in its own way.
 COMMON_HEADERS := math.h pthread.h stdatomic.h stdio.h stdlib.h string.h $(if $(findstring x86,$(ARCH)),emmintrin.h)
 PRECOMPILED := $(if $(CCACHE)$(filter-out release,$(MODE)),,$(patsubst %,$(OUT)/%.h.gch,hot warm cold))
 $(OUT)/%.h.gch: $(OUT)/.flags
@@ -214,25 +216,26 @@ $(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h $(PRECOMPILED)
 	$(Q)$(CCACHE) $(COMPILE) $(TIER_$(MODE)_$(call tier_of,$<)) $(if $(PRECOMPILED),-include $(OUT)/$(call tier_of,$<).h) \
 	    $(if $(WERROR),-Werror) -MMD -MP -c -o $@ $<
 
-# -w: generated code is not ours to mend. On Debian 13 protoc-c advises protoc, which would be another package.
+# -w: warnings in generated code are not ours to fix. On Debian 13 protoc-c advises using protoc, which would be another
+# package.
 $(OUT)/%.pb-c.c: %.proto $(OUT)/.flags
 	@mkdir -p $(@D)
 	$(if $(V),,@echo '  PB   $@')
 	$(Q)said=$$(protoc-c --c_out=$(OUT) $< 2>&1) || { echo "$$said" >&2; false; }
 $(OUT)/%.pb-c.o: $(OUT)/%.pb-c.c
 	$(Q)$(CCACHE) $(COMPILE) -w -c -o $@ $<
-# Other flags, other objects: a change on the command line or here rebuilds what it concerns.
+# This file records the compiler flags, so that changing them here or on the command line rebuilds what depends on them.
 $(OUT)/.flags: FORCE
 	@mkdir -p $(@D)
 	@echo '$(COMPILE) | $(LINK)' | cmp -s - $@ || echo '$(COMPILE) | $(LINK)' >$@
 
-# A source that was moved or removed must leave its archive.
+# This file lists the sources, so that an archive is rebuilt without a source that was moved or removed.
 $(OUT)/.sources: FORCE
 	@mkdir -p $(@D)
 	@echo '$(foreach r,$(ROOMS),$(call room_srcs,$r)) $(HELP_SRCS)' | cmp -s - $@ || \
 	    echo '$(foreach r,$(ROOMS),$(call room_srcs,$r)) $(HELP_SRCS)' >$@
 
-# MOON_COMMIT is missing outside a git checkout. Rewritten only when it changes.
+# MOON_COMMIT is missing outside a git checkout. The header is rewritten only when its content changes.
 $(OUT)/version.h: FORCE
 	@mkdir -p $(@D)
 	@{ echo '#define MOON_VERSION "$(VERSION)"'; \
@@ -254,7 +257,7 @@ $(OUT)/console_files.o: node/http/embed $(CONSOLE_FILES)
 	$(Q)$(CC) -c -o $@ $(@:.o=.s)
 $(call lib_of,node): $(OUT)/console_files.o
 
-# Lua's % must follow the rule of Lua 5.1, and fmod() that of C in the rest of the program.
+# Redirect fmod() inside Lua's archive only: Lua's % must follow the rule of Lua 5.1, while the rest of the program needs C's.
 $(OUT)/lua/liblua5.4.a: $(wildcard $(if $(CROSS_ROOT),$(CROSS_ROOT)/usr/lib/$(CROSS:-=)/liblua5.4.a,$(shell gcc -print-file-name=liblua5.4.a)))
 	@mkdir -p $(@D)
 	$(Q)$(CROSS)objcopy --redefine-sym fmod=script__modulo $< $@
@@ -271,12 +274,13 @@ $(OUT)/lib%.a:
 	@rm -f $@
 	$(Q)$(AR) rcs $@ $(filter %.o,$^)
 
-# What is generated and included, for tools that read sources: tests/lint/lint has it made in a folder of its own.
+# The generated files that sources include, for tools that read the sources. tests/lint/lint builds them in a folder of its
+# own.
 headers: $(OUT)/version.h $(OUT)/udf_runtime.h $(foreach r,$(ROOMS),$(patsubst %.o,%.c,$(call protos_of,$r)))
 
 # ---- link
 
-# link_rule: program, its own objects, rooms (highest first), helper archive, further flags
+# link_rule: program, its own objects, modules (highest layer first), helper archive, further flags
 define link_rule
 $1: $2 $4 $(call libs_of,$3) $(OUT)/.flags
 	@mkdir -p $$(@D)
@@ -289,8 +293,8 @@ NODE_ROOMS := $(filter-out cli,$(ROOMS))
 $(eval $(call link_rule,$(OUT)/moon,$(OUT)/node/main.o,$(NODE_ROOMS)))
 $(eval $(call link_rule,$(OUT)/moonctl,$(OUT)/cli/main.o,$(CLI_ROOMS)))
 
-# A unit test links its room and the floors below, no others: a call upward does not link. Files
-# beside it or one folder up that are not test_*.c are linked with it.
+# A unit test links only its module and the layers below, so a call into a higher layer fails to link. Files in the test's
+# folder or one folder up that are not test_*.c are linked with it.
 unit_room = $(call room_of,$(patsubst tests/unit/%/,%,$(dir $1)))
 shared_in = $(filter-out $1test_%,$(wildcard $1*.c))
 unit_shared = $(call shared_in,$(dir $1)) $(call shared_in,$(dir $(patsubst %/,%,$(dir $1))))
@@ -310,7 +314,7 @@ $(foreach s,$(filter-out $(SIM_CLUSTER_SRCS) $(SIM_GROUP_SRCS),$(SIM_SRCS)) $(BE
 $(foreach s,$(FUZZ_SRCS),\
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s),$(NODE_ROOMS),$(HELP_LIB),-fsanitize=fuzzer)))
 
-# ---- the other words
+# ---- Other targets
 
 run:
 	@sh deploy/setup run
@@ -325,7 +329,7 @@ fuzz-programs: $(call bins,$(FUZZ_SRCS))
 bench-programs: $(call bins,$(BENCH_SRCS))
 proc-programs: $(PROC_SRCS:%.c=$(OUT)/%)
 
-# build_and_run: mode, kind, sources. What does not build fails; the rest still runs.
+# build_and_run: mode, kind, sources. A program that does not build counts as failed, and the others still run.
 define build_and_run
 @status=0; $(MAKE) -s -k MODE=$1 $2-programs || status=1; \
     sh tests/run-each $2 $(patsubst %.c,build/$1/%,$(call one,$3)) || status=1; exit $$status
@@ -347,7 +351,7 @@ fuzz:
 	$(call none_named,$(FUZZ_SRCS))
 	+$(call build_and_run,fuzz,fuzz,$(FUZZ_SRCS))
 
-# Measures the product beside its peers; with T, runs the microbenchmark of one folder.
+# Benchmarks Moon against comparable servers. With T, runs the microbenchmark of one folder.
 BESIDE_PEERS = MOON_REFERENCE_BIN="$${MOON_REFERENCE_BIN:-$$(tests/bench/peers)}"
 bench:
 ifeq ($(T),)
@@ -379,7 +383,7 @@ tuned:
 
 SHARE = $(DESTDIR)$(PREFIX)/share
 UNIT_DIR ?= $(PREFIX)/lib/systemd/system
-# Where the programs are taken from; those of another folder are not built.
+# The folder from which the programs are installed. If you name another folder, its programs are not rebuilt.
 BIN := $(OUT)
 BINARIES := $(BIN)/moon $(BIN)/moonctl
 # install_output: command, file
@@ -395,7 +399,7 @@ install: $(BINARIES)
 	$(Q)$(call install_output,$(BIN)/moonctl completion fish,$(SHARE)/fish/vendor_completions.d/moonctl.fish)
 	install -D -m 644 -t $(SHARE)/moon deploy/helm/files/alerts.yaml deploy/helm/files/dashboard.json
 
-# A service of systemd; settings that are there already stay.
+# Installs the systemd service. An existing configuration file is kept.
 install-service: install
 	$(call install_output,sed 's|/usr/local/|$(PREFIX)/|g' deploy/moon.service,$(DESTDIR)$(UNIT_DIR)/moon.service)
 	$(call install_output,sed 's|/usr/local/|$(PREFIX)/|g' deploy/moon-backup.service,$(DESTDIR)$(UNIT_DIR)/moon-backup.service)
