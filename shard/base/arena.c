@@ -1,6 +1,7 @@
-/* shard/base/arena.c: blocks of scratch, newest first. Rewinding to the beginning keeps one block
- * of the usual size in place, so that the next command starts without the heap. Under sanitizers
- * every allocation is a block of its own: overruns and uses after the rewind are seen. */
+/* shard/base/arena.c: an arena is a list of scratch blocks, newest first. Rewinding to the
+ * beginning keeps one block of the usual size, so that the next command needs no heap allocation.
+ * Under sanitizers every allocation is a separate block, so that overruns and uses after a rewind
+ * are detected. */
 #include "shard/base/arena.h"
 
 #include "shard/base/arena_steps.h"
@@ -78,7 +79,7 @@ __attribute__((noinline)) void *arena_alloc_slow(struct arena *a, size_t bytes)
 
 __attribute__((noinline)) static void rewind_blocks(struct arena *a, struct arena_mark mark)
 {
-    /* A mark of an empty arena has no block: it stands for "before the first one". */
+    /* A mark taken on an empty arena has no block. It means the position before the first block. */
 #ifndef MOON_SANITIZE
     while (a->head != NULL && a->head->prev != mark.head)
         pop(a);
@@ -89,7 +90,8 @@ __attribute__((noinline)) static void rewind_blocks(struct arena *a, struct aren
     }
 #endif
     while (a->head != mark.head) {
-        /* This fails for a mark of another arena, or one that was rewound past. */
+        /* The assertion fails if the mark belongs to another arena, or if the arena was already
+         * rewound past it. */
         assert(a->head != NULL);
         pop(a);
     }
@@ -97,7 +99,7 @@ __attribute__((noinline)) static void rewind_blocks(struct arena *a, struct aren
     a->end = mark.head != NULL ? block_end(mark.head) : NULL;
 }
 
-/* Runs after every command, most of which took nothing. */
+/* Runs after every command. Most commands allocate nothing, so that case is the fast path. */
 void arena_rewind(struct arena *a, struct arena_mark mark)
 {
     if (likely(a->head == mark.head))

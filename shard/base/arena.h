@@ -13,7 +13,8 @@ struct arena_meter {
 struct arena {
     struct arena_block *head;
     uint8_t *next, *end;
-    /* It is NULL if there is none, and is set while the arena is empty. */
+    /* Optional: NULL if the arena's blocks are not counted. Set it only while the arena is
+     * empty. */
     struct arena_meter *meter;
 };
 struct arena_mark {
@@ -23,7 +24,8 @@ struct arena_mark {
 
 void arena_init(struct arena *a);
 void arena_free(struct arena *a);
-/* 16-byte aligned, uninitialised; aborts when out of memory (callers bound their asks). */
+/* Returns uninitialised memory, aligned to 16 bytes. Aborts when out of memory, so callers must
+ * bound the size. */
 void *arena_alloc_slow(struct arena *a, size_t bytes);
 static inline void *arena_alloc(struct arena *a, size_t bytes)
 {
@@ -39,7 +41,7 @@ static inline struct arena_mark arena_mark(const struct arena *a)
 {
     return (struct arena_mark){.head = a->head, .next = a->next};
 }
-/* Everything since the mark is gone. Keeps at most one spare block. */
+/* Frees everything that was allocated since the mark. Keeps at most one spare block. */
 void arena_rewind(struct arena *a, struct arena_mark mark);
 
 #endif

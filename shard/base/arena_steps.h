@@ -6,7 +6,8 @@
 
 /* Returns the contents of the block that the next step frees, or NULL. */
 void *arena_last_block(const struct arena *a, size_t *bytes_out);
-/* Frees that block. Nothing may be allocated until the last one is gone. */
+/* Frees the block that arena_last_block() returns. Do not allocate from the arena until all its
+ * blocks are freed. */
 void arena_free_step(struct arena *a);
 
 #endif

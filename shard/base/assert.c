@@ -1,4 +1,4 @@
-/* shard/base/assert.c: the end of a process that found itself wrong. */
+/* shard/base/assert.c: reports a failed assertion and aborts the process. */
 #include "shard/base/assert.h"
 
 #include <stdio.h>

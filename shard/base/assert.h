@@ -1,9 +1,10 @@
-/* shard/base/assert.h: assertions that stay on in production. A failed one prints file, line and
- * expression to stderr and aborts. assert_slow() walks structures: only with MOON_TEST. */
+/* shard/base/assert.h: assertions that stay on in production. A failed assertion prints its file,
+ * line and expression to stderr and aborts. assert_slow() is for expensive checks, and runs only
+ * with MOON_TEST. */
 #ifndef MOON_BASE_ASSERT_H
 #define MOON_BASE_ASSERT_H
 
-#include <assert.h> /* It is included only for static_assert. */
+#include <assert.h> /* Included only for static_assert. */
 
 #include "shard/base/attr.h"
 

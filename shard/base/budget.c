@@ -11,7 +11,8 @@
 #define TENANTS 16384u
 #define LIMIT_MIN_BYTES (8u << 20)
 #define OWN_BYTES (1u << 20)
-#define TENANT_MIN_BYTES (16u << 20) /* A smaller quota does not lower a workspace's share. */
+/* The least share of the work budget that a workspace gets, even if its quota is smaller. */
+#define TENANT_MIN_BYTES (16u << 20)
 #define RESTING_BYTES_MAX (1u << 20)
 #define RESTING_SHARD_BYTES_MAX (256u << 10)
 #define WORK_TAGS (1u << MEM_CONN | 1u << MEM_REPLY | 1u << MEM_EXEC | 1u << MEM_SCRIPT)
@@ -47,7 +48,9 @@ uint64_t budget_resting_work(struct memory_use use, uint32_t shards)
     return lower(use.work, RESTING_BYTES_MAX + (uint64_t)shards * RESTING_SHARD_BYTES_MAX);
 }
 
-/* Work gets a sixteenth of maxmemory on top of it, and whatever the data leave free below it. The process limit works alike. */
+/* Returns the size of the work budget: maxmemory-work if it is set. Otherwise it is a sixteenth of
+ * maxmemory, plus whatever the data leave free below maxmemory, and the process's memory limit
+ * bounds it in a similar way. */
 uint64_t budget_limit(struct memory_use use)
 {
     uint64_t max = memory_budget.maxmemory, process = memory_budget.process_bytes,
@@ -62,7 +65,8 @@ uint64_t budget_limit(struct memory_use use)
     return higher(limit, LIMIT_MIN_BYTES);
 }
 
-/* Such a block may hold a copy of the data or of a request, or what the budget can admit. A buffer may have doubled beyond that. */
+/* A large block is plausible if it could hold a copy of the data or of a request, plus what the
+ * work budget can admit. Twice that is allowed, because buffers grow by doubling. */
 bool budget__explains(size_t old_bytes, size_t bytes)
 {
     struct memory_use use = budget_use();
@@ -113,7 +117,7 @@ static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
 
 _Thread_local uint64_t budget_reply_tenant;
 
-/* A reply may be copied once on its way, so it counts twice. */
+/* A reply may be copied once before it is sent, so its size counts twice. */
 bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
 {
     struct memory_use use = budget_use();
@@ -128,7 +132,7 @@ bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
     return takes;
 }
 
-/* ---- one piece of work */
+/* ---- The memory of one piece of work */
 
 struct work_memory work_memory_for(struct bytes name)
 {
@@ -142,7 +146,8 @@ static void hold(struct work_memory *m, size_t bytes)
     m->held = bytes;
 }
 
-/* `most` bounds what all work of the node may hold afterwards. */
+/* Raises the memory that `m` holds to `bytes`. Fails if all work on the node together would then
+ * hold more than `most`. */
 static bool grow(struct work_memory *m, size_t bytes, uint64_t most, uint64_t limit)
 {
     uint64_t more = bytes - m->held;
@@ -163,7 +168,8 @@ bool work_memory_keep(struct work_memory *m, size_t bytes)
     return grow(m, bytes, limit / 2, limit);
 }
 
-/* Work that shrinks and grows by a little asks only once. Others cannot take its first megabyte away. */
+/* Small decreases are not returned to the budget, so work whose size fluctuates need not ask again.
+ * The first megabyte is granted however much other work holds. */
 bool work_memory_change(struct work_memory *m, size_t bytes)
 {
     if (bytes <= m->held) {

@@ -1,5 +1,5 @@
-/* shard/base/buf.c: growth of owned buffers. Capacities are allocator size classes, so that the
- * rounding of the heap is room we can use. */
+/* shard/base/buf.c: growth of owned buffers. Capacities are the allocator's size classes, so the
+ * bytes that it adds by rounding up are usable. */
 #include "shard/base/buf.h"
 
 #include <stdarg.h>
@@ -15,7 +15,8 @@ void buf_free(struct buf *b)
     *b = (struct buf){.tag = b->tag};
 }
 
-/* Doubling, but never less than asked. 0 if the sum does not fit a size_t. */
+/* Returns the new capacity: double the old one, or more if `more` needs it. Returns 0 if the size
+ * overflows. */
 static size_t cap_for(const struct buf *b, size_t more)
 {
     size_t need;

@@ -1,5 +1,5 @@
-/* shard/base/buf.h: an owned, growing byte buffer. Growth doubles; allocation failure of these
- * (bounded by their callers' limits) aborts unless the try form is used. */
+/* shard/base/buf.h: an owned, growing byte buffer. The capacity doubles as it grows. A failed
+ * allocation aborts, except in the `try` functions, so callers must bound the size. */
 #ifndef MOON_BASE_BUF_H
 #define MOON_BASE_BUF_H
 
@@ -19,7 +19,7 @@ static inline void buf_init(struct buf *b, enum mem_tag tag)
     *b = (struct buf){.tag = tag};
 }
 void buf_free(struct buf *b);
-/* Room for `more` bytes after len; returns where they go. Caller adds to len. */
+/* Reserves `more` bytes after `len` and returns a pointer to them. The caller advances `len`. */
 void *buf_grow(struct buf *b, size_t more);
 static inline void *buf_room(struct buf *b, size_t more)
 {
@@ -45,7 +45,7 @@ static inline void buf_add_bytes(struct buf *b, struct bytes v)
 void buf_addf(struct buf *b, const char *fmt, ...) PRINTF_LIKE(2, 3);
 /* Drops the first n bytes, moving the rest down. */
 void buf_consume(struct buf *b, size_t n);
-/* Gives back memory if cap > keep and len is 0. */
+/* Frees the buffer's memory if it is empty and its capacity exceeds `keep`. */
 void buf_shrink(struct buf *b, size_t keep);
 static inline struct bytes buf_bytes(const struct buf *b)
 {

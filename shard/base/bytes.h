@@ -9,7 +9,7 @@
 #include <string.h>
 
 struct bytes {
-    const uint8_t *data; /* It may be NULL only if len is 0. */
+    const uint8_t *data; /* May be NULL only if len is 0. */
     size_t len;
 };
 

@@ -1,6 +1,6 @@
-/* shard/base/clock.c: the kernel's clocks behind the table, and the cycle counter for statistics.
- * The counter is used only where the processor says that it runs at one rate on all cores;
- * elsewhere a tick is a nanosecond of the monotonic clock. */
+/* shard/base/clock.c: the implementation of struct clock on the kernel's clocks, and the cycle
+ * counter for statistics. The counter is used only if the processor reports that it runs at the
+ * same rate on all cores. Otherwise a tick is a nanosecond of the monotonic clock. */
 #include "shard/base/clock.h"
 #include "shard/base/boot_clock.h"
 
@@ -11,9 +11,11 @@
 #include <x86intrin.h>
 #endif
 
-#define CALIBRATE_NS 200000u /* Two clock readings of ±50 ns then give an error of 0.05 %. */
+/* How long the cycle counter is calibrated. Two clock readings of ±50 ns give an error of 0.05 %
+ * over this time. */
+#define CALIBRATE_NS 200000u
 
-static uint64_t ns_per_tick_q32; /* It is 32.32 fixed point, or 0 if ticks are nanoseconds. */
+static uint64_t ns_per_tick_q32; /* In 32.32 fixed point, or 0 if ticks are nanoseconds. */
 
 static uint64_t read_ns(clockid_t id)
 {
@@ -65,8 +67,8 @@ struct reading {
     uint64_t ns, ticks;
 };
 
-/* Both clocks at one moment. Of several tries the one that took least: a pause between the two
- * readings would spoil the ratio for the life of the process. */
+/* Reads the monotonic clock and the cycle counter at the same moment. It keeps the fastest of
+ * several tries, because a pause between the two readings would spoil the calibration for good. */
 static struct reading read_both(void)
 {
     struct reading best = {0};

@@ -1,4 +1,5 @@
-/* shard/base/clock.h: time as a table, so the simulator can own it. */
+/* shard/base/clock.h: the clocks as a table of function pointers, so that the simulator can replace
+ * them. */
 #ifndef MOON_BASE_CLOCK_H
 #define MOON_BASE_CLOCK_H
 
@@ -7,7 +8,7 @@
 
 struct clock {
     int64_t (*wall_us)(void *ctx);  /* The time since 1970, which may jump. */
-    uint64_t (*mono_ns)(void *ctx); /* This time never goes backwards. */
+    uint64_t (*mono_ns)(void *ctx); /* Monotonic time, which never goes backwards. */
     void *ctx;
 };
 extern const struct clock clock_real;

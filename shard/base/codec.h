@@ -42,7 +42,8 @@ static inline uint8_t *varint_put(uint8_t *to, uint64_t v)
     return to;
 }
 
-/* Returns the byte after it, or NULL if it is cut off or has over 64 bits. */
+/* Decodes a varint and returns a pointer past it, or NULL if it is truncated or has over 64
+ * bits. */
 static inline const uint8_t *varint_get(const uint8_t *from, const uint8_t *end, uint64_t *out)
 {
     uint64_t v = 0;

@@ -1,34 +1,41 @@
-/* shard/base/compact.h: moving blocks off pages that are mostly empty, so that those go back to the kernel.
+/* shard/base/compact.h: moves blocks off mostly empty pages, so that those pages can be returned to
+ * the kernel.
  *
- * The owner of a block calls a move function and stores the pointer that it returns. That is the same pointer if the block lies
- * well. Under sanitizers every block moves, so that a pointer which was kept elsewhere is noticed. All of this is for the thread
- * that works on the current slab set. */
+ * The owner of a block calls a move function and stores the pointer that it returns, which is
+ * unchanged if the block need not move. Under sanitizers every block moves, so that a stale copy of
+ * the pointer is detected. Only the thread that works on the current slab set may call these
+ * functions. */
 #ifndef MOON_BASE_COMPACT_H
 #define MOON_BASE_COMPACT_H
 
 #include "shard/base/mem.h"
 
-/* `bytes` as allocated: by mem_alloc() and its like; by slab_alloc(). */
+/* `bytes` is the size that was allocated. mem_move() takes blocks from mem_alloc() and its
+ * variants, and slab_move() blocks from slab_alloc(). */
 MUST_CHECK void *mem_move(void *p, size_t bytes);
 MUST_CHECK void *slab_move(void *p, size_t bytes);
-/* For a block that others must find while it moves: true if it should. The caller then allocates, copies and frees. */
+/* Returns true if the block should move. The caller then allocates, copies and frees it itself, for
+ * blocks that others must be able to find during the move. */
 bool slab_should_move(const void *p, size_t bytes);
 /* Returns false if slab_move() would surely leave that block alone. It does not read `p`, which may be any number. */
 bool slab_may_move(const void *p, size_t bytes);
-/* Call it before each cycle. A thrifty cycle leaves nearly full pages and size classes alone, because emptying those costs many
- * copies for little. */
+/* Call this before each compaction cycle. A thrifty cycle skips nearly full pages and size classes,
+ * because emptying them takes many copies and frees little. */
 void mem_begin_moves(bool thrifty);
 /* Counts what this thread has moved so far. */
 extern _Thread_local struct moved {
     uint64_t blocks, bytes, left_alone;
 } mem_moved;
 
-/* A cycle over a slab set: call the first until it says false, which picks the runs to be emptied; then slab_move() for all
- * blocks; then the second until it says false. Each call looks at up to 32 runs. The second may come at any time, to give up. */
+/* A compaction cycle over a slab set has three phases. Call slab_plan_step() until it returns
+ * false, which picks the runs to empty. Then call slab_move() for all blocks. Then call
+ * slab_finish_step() until it returns false; calling it earlier abandons the cycle. Each step looks
+ * at up to 32 runs. */
 bool slab_plan_step(void);
 bool slab_finish_step(void);
-/* After a plan, until it says false: shows a few blocks of the picked runs, one run after the other, free blocks too. `each` may
- * move the block. Afterwards another plan may add further runs. */
+/* Calls `each` for the next few blocks of the runs that the plan picked, including free blocks.
+ * `each` may move the block. Repeat until it returns false. Another plan may then add further
+ * runs. */
 bool slab_sweep_step(void (*each)(void *ctx, void *block, size_t bytes), void *ctx);
 /* The run that contains a block: `count` blocks of `bytes` each, of which `used` are allocated.
  * Under sanitizers there are no runs. */
@@ -37,19 +44,23 @@ struct slab_run {
     uint32_t count, used, bytes;
 };
 struct slab_run slab_run_of(const void *block);
-/* After a sweep, until it says false: shows each run that is in use. */
+/* Returns the next slab run that is in use, or false after the last. Call it only after
+ * slab_sweep_step() has finished. */
 bool slab_next_run(struct slab_run *out);
-/* Until the next call, the run of that block gets no new blocks, and slab_move() moves its own. `block` may be NULL. */
+/* Starts emptying the run that contains `block`: until the next call, nothing is allocated from it,
+ * and slab_move() moves its blocks out. With NULL it only ends the previous call's effect. */
 void slab_vacate(const void *block);
 /* Returns some pages that hold no block to the kernel. Returns true if there are more. */
 bool slab_release_step(void);
 
-/* Resident bytes that are not of files, and how many of them hold nothing. A sanitizer's build always says that one byte does. */
+/* The resident memory that is not backed by files, and how much of it is unused. A sanitizer build
+ * always reports one wasted byte. */
 struct resident {
     uint64_t bytes, wasted;
 };
 struct resident mem_resident(void);
-/* Has another thread give the heap's free pages back now, instead of within a second. It needs mem_background(). */
+/* Asks a background thread to return the heap's free pages to the kernel now, instead of within a
+ * second. Requires mem_background(). */
 void mem_release_soon(void);
 
 #endif

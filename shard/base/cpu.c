@@ -3,8 +3,9 @@
  *   /proc/self/cgroup    0::/system.slice/moon.service    version 2: <root>/system.slice/moon.service/cpu.max
  *                        4:cpu,cpuacct:/docker/1234       version 1: <root>/cpu/docker/1234/cpu.cfs_quota_us
  *
- * The smallest from there up to the root counts. In a container the path may be the host's while the root shows
- * the container's own group: what is not there is passed over, and the root is always looked at. */
+ * The smallest quota between the process's cgroup and the root applies. In a container the path may
+ * be the host's, while the root directory shows the container's own cgroup. So missing directories
+ * are skipped, and the root is always read. */
 #include "shard/base/cpu.h"
 
 #include <fcntl.h>
@@ -28,7 +29,7 @@ static bool read_text(const char *path, char *out, size_t cap)
     return n > 0;
 }
 
-/* "max" and -1 are no quota. */
+/* Converts a quota to whole CPUs. "max" and -1 mean that there is no quota. */
 static uint32_t whole_cpus(long long quota_us, long long period_us)
 {
     if (quota_us <= 0 || period_us <= 0) return UINT32_MAX;
@@ -56,7 +57,8 @@ static uint32_t quota_v1(const char *folder)
     return whole_cpus(strtoll(quota, NULL, 10), strtoll(period, NULL, 10));
 }
 
-/* The smallest of `group`, a path below root, and all above it. */
+/* Returns the smallest quota of the cgroup `group`, a path below `root`, and of all its
+ * ancestors. */
 static uint32_t quota_upwards(const char *root, const char *group, size_t group_len,
                               uint32_t (*quota)(const char *folder))
 {

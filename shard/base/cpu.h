@@ -1,4 +1,5 @@
-/* shard/base/cpu.h: the CPUs this process may use. It reads files, so it is for the start only. */
+/* shard/base/cpu.h: the CPUs that this process may use. These functions read files, so call them
+ * only at startup. */
 #ifndef MOON_BASE_CPU_H
 #define MOON_BASE_CPU_H
 
@@ -8,10 +9,11 @@
 
 #include "shard/base/attr.h"
 
-/* CPUs of the affinity mask, which *set_out gets; fewer if a cgroup, ours or one above, has a quota. ≥ 1. */
+/* Returns the number of CPUs in the affinity mask, and stores the mask in *set_out. A quota of our
+ * cgroup or of an ancestor lowers the number. It is at least 1. */
 uint32_t cpu_usable(cpu_set_t *set_out);
-/* The quota alone, in whole CPUs, rounded up; UINT32_MAX: none. `groups`: text of /proc/self/cgroup; `root`:
- * /sys/fs/cgroup. */
+/* Returns the cgroup quota in whole CPUs, rounded up, or UINT32_MAX if there is none. `groups` is
+ * the text of /proc/self/cgroup, and `root` is normally /sys/fs/cgroup. */
 uint32_t cpu_quota(const char *groups, const char *root);
 /* Parses a list like "0-3,6" or "0-20:4" (every fourth), as in Redis's server-cpulist. Returns
  * false if it is invalid. */

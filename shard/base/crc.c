@@ -63,7 +63,8 @@ static struct {
     __m128i fold;   /* x^128 and x^192 modulo P. */
     __m128i reduce; /* x^64 modulo P, and the quotient x^80 / P without its top bit. */
     __m128i poly;
-    size_t from; /* The least length for this method, or SIZE_MAX if the CPU lacks it. */
+    /* The shortest input that uses this method, or SIZE_MAX if the CPU lacks the instruction. */
+    size_t from;
 } clmul16 = {.from = SIZE_MAX};
 
 /* Returns x^n modulo P. The low 64 bits of the quotient go to *quotient_out. */
@@ -195,7 +196,8 @@ static uint64_t crc64_table(uint64_t crc, const uint8_t *p, size_t len)
 
 #ifdef __x86_64__
 #define FOLD_BYTES 64u
-static __m128i fold_factors; /* They move the two halves of a lane forward by FOLD_BYTES. */
+/* Multipliers that shift the two halves of a 128-bit lane forward by FOLD_BYTES. */
+static __m128i fold_factors;
 static bool folds;
 
 /* Returns x to that power modulo the polynomial of crc64, reflected. The power is 7 modulo 8. */
@@ -207,7 +209,8 @@ static uint64_t power64(uint32_t power)
     return crc;
 }
 
-/* Folds the input into four lanes that have the same checksum. It has at least FOLD_BYTES. */
+/* Folds the input, which has at least FOLD_BYTES, into four 128-bit lanes that have the same
+ * checksum. */
 __attribute__((target("pclmul"))) static uint64_t crc64_folded(uint64_t crc, const uint8_t *p,
                                                                size_t len)
 {
@@ -235,7 +238,8 @@ __attribute__((constructor(101))) static void crc_start(void)
     __builtin_cpu_init();
     if (__builtin_cpu_supports("pclmul")) clmul16_start();
     folds = __builtin_cpu_supports("pclmul");
-    /* A product of reflected numbers is one place short, which the powers make up for. */
+    /* The carry-less product of bit-reflected numbers is shifted by one bit. The exponents
+     * compensate for that. */
     fold_factors = _mm_set_epi64x((long long)power64(8 * FOLD_BYTES - 1),
                                   (long long)power64(8 * FOLD_BYTES + 63));
     if (__builtin_cpu_supports("sse4.2")) crc32c_raw = crc32c_raw_sse42;

@@ -1,5 +1,5 @@
-/* shard/base/crc.h: CRC16 (XMODEM, slots), CRC32C (log; SSE4.2 with a table twin), CRC64 Jones
- * (reflected, as Redis: DUMP and RDB). */
+/* shard/base/crc.h: CRC16 (XMODEM) for slots, CRC32C for the WAL (with SSE4.2, or else by tables),
+ * and CRC64 (Jones, reflected, as in Redis) for DUMP and RDB. */
 #ifndef MOON_BASE_CRC_H
 #define MOON_BASE_CRC_H
 
@@ -7,7 +7,7 @@
 
 uint16_t crc16(const void *data, size_t len);
 uint32_t crc32c(uint32_t seed, const void *data, size_t len);
-/* This portable twin is for tests. */
+/* The portable, table-driven version of CRC32C, exposed for tests. */
 uint32_t crc32c_table(uint32_t seed, const void *data, size_t len);
 uint64_t crc64(uint64_t seed, const void *data, size_t len);
 

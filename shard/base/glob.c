@@ -1,8 +1,9 @@
 /* shard/base/glob.c: Redis's patterns, byte for byte, oddities included.
  *
- * Every element but the star takes exactly one byte, so when a match fails only the last star need
- * take one byte more: what an earlier star could still try, the last one has tried. That makes the
- * matcher a loop of at most pattern x text steps, without recursion.
+ * Every pattern element except the star matches exactly one byte. So after a mismatch it is enough
+ * to let the last star take one more byte: that covers everything that an earlier star could still
+ * try. The matcher is therefore a loop of at most pattern length x text length steps, without
+ * recursion.
  *
  * Oddities that clients can see and that are kept:
  *   - a pattern of stars alone does not match the empty text (the loop never looks at it);
@@ -15,7 +16,9 @@
 
 #include "shard/base/limits.h"
 
-#define FREE_STEPS 64 /* for each byte of the text; a step reads one byte of the pattern */
+/* The steps that are not charged, for each byte of the text. A step reads one byte of the
+ * pattern. */
+#define FREE_STEPS 64
 
 struct glob {
     const uint8_t *next; /* The next byte of the pattern. */
@@ -48,7 +51,8 @@ static bool in_range(const struct glob *g, uint8_t from, uint8_t to, uint8_t c)
     return (int8_t)c >= (int8_t)from && (int8_t)c <= (int8_t)to;
 }
 
-/* Starts after the '[', and leaves `next` after the ']' or at the end. */
+/* Matches `c` against a [...] class. `next` starts after the '[', and is left after the ']' or at
+ * the pattern's end. */
 static bool match_class(struct glob *g, uint8_t c)
 {
     bool found = false;
@@ -71,7 +75,7 @@ static bool match_class(struct glob *g, uint8_t c)
     return found != negated;
 }
 
-/* One element that is not a star, against one byte. */
+/* Matches one pattern element other than a star against one byte. */
 static bool match_one(struct glob *g, uint8_t c)
 {
     uint8_t p = *g->next++;
@@ -92,7 +96,8 @@ HOT_INLINE bool match(struct bytes pattern, struct bytes text, bool nocase, int6
     if (text.len == 0) return pattern.len == 0;
     struct glob g = {.next = pattern.data, .end = pattern.data + pattern.len, .nocase = nocase};
     const uint8_t *t = text.data, *text_end = t + text.len;
-    /* The pattern after the last star, and the text that the star has left over. */
+    /* Where to resume after a mismatch: the pattern after the last star, and the text after what
+     * that star has matched. */
     const uint8_t *star_next = NULL, *star_text = NULL;
     uint32_t stars = 0;
     while (t != text_end) {

@@ -6,9 +6,10 @@
 #include "shard/base/bytes.h"
 
 bool glob_match(struct bytes pattern, struct bytes text, bool nocase);
-/* Matches with case, and with a bound on the work, since that can be the product of both lengths.
- * An ordinary pattern is free. Further steps are taken from *steps_left, and if that ends up
- * negative, the result is false and means nothing. */
+/* Matches case-sensitively with a bound on the work, which could otherwise reach the product of
+ * both lengths. The few steps that an ordinary pattern needs are not charged. Further steps are
+ * subtracted from *steps_left. If it ends up negative, the match was abandoned and the result is
+ * false. */
 bool glob_match_within(struct bytes pattern, struct bytes text, int64_t *steps_left);
 
 #endif

@@ -45,7 +45,7 @@ HOT_INLINE uint64_t load_tail(const uint8_t *data, size_t len)
            (uint64_t)data[len - 1] << (8 * (len - 1));
 }
 
-/* ASCII capitals of eight bytes to small letters. */
+/* Converts the ASCII capitals among eight bytes to lower case. */
 HOT_INLINE uint64_t lower8(uint64_t v)
 {
     const uint64_t ones = 0x0101010101010101;
@@ -106,12 +106,14 @@ HOT_INLINE uint64_t sip13(const uint8_t *data, size_t len, bool nocase)
 
 static struct {
     __m128i round[AES_ROUNDS];
-    /* Each length has its own secret start, which makes CBC-MAC safe for inputs of several lengths. */
+    /* Each input length has its own secret initial state, which makes CBC-MAC safe for
+     * variable-length inputs. */
     __m128i start[AES_BYTES_MAX + 1];
     size_t below; /* Inputs shorter than this use AES. It is 0 until hash_use_aes(). */
 } aes;
 
-/* SipHash never again sees an input this short, so clients cannot learn these values. */
+/* Derives a secret AES value by hashing a counter with SipHash. Clients cannot learn the value,
+ * because from then on inputs this short are hashed with AES. */
 static __m128i derive(uint64_t *counter)
 {
     uint64_t half[2];
@@ -140,7 +142,8 @@ HOT_INLINE __m128i aes_encrypt(__m128i block)
     return block;
 }
 
-/* The two halves of the input may overlap. Together with the length they still determine it. */
+/* Hashes a short input with AES. Its two loads may overlap, but together with the length they still
+ * identify the input uniquely. */
 HOT_INLINE uint64_t aes_mac(const uint8_t *data, size_t len)
 {
     __m128i state = aes.start[len], last;

@@ -1,5 +1,5 @@
-/* shard/base/hash.h: keyed hash for every table that client bytes can reach. The key is one per
- * process, set once at start before any shard runs. */
+/* shard/base/hash.h: the keyed hash for every table whose keys a client can choose. The process has
+ * one hash key, which is set at startup before any shard runs. */
 #ifndef MOON_BASE_HASH_H
 #define MOON_BASE_HASH_H
 

@@ -7,7 +7,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
 
-/* This limits one formatted value. Longer ones go through info_str. */
+/* The longest formatted value. Use info_str for longer ones. */
 #define INFO_VALUE_BYTES_MAX 1024
 
 static void begin(struct info_writer *w, const char *name)
@@ -63,7 +63,8 @@ void info_human(struct info_writer *w, const char *name, uint64_t bytes)
     static const char units[] = "BKMGTP";
     double scaled = (double)bytes;
     uint32_t unit = 0;
-    /* By the integer, not by the rounded text: 1048575 is 1024.00K, as Redis writes it. */
+    /* The unit is chosen from the exact number, not the rounded one: 1048575 is 1024.00K, as in
+     * Redis. */
     for (uint64_t rest = bytes; rest >= 1024 && unit < sizeof units - 2; rest >>= 10) {
         scaled /= 1024;
         unit++;

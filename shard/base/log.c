@@ -4,18 +4,18 @@
  *   logfmt   ts=2025-03-07T10:20:30.123Z level=notice pid=1234 role=M thread=shard-0 room=shard msg="message"
  *   json     {"ts":"2025-03-07T10:20:30.123Z","level":"notice","pid":1234,...,"msg":"message"}
  *
- * A conversion in the format may be followed by a field name in braces: "replica %s{replica} is gone".
- * The message leaves the name out. In logfmt and JSON the value also becomes a field of that name,
- * and the field `event` holds the format with the names, which is the same for all such lines. The
- * names of the fixed fields above cannot be used.
+ * A conversion in the format may be followed by a field name in braces: "replica %s{replica} is
+ * gone". The message leaves the name out. In logfmt and JSON the value also becomes a field of that
+ * name, and the field `event` holds the format with the names, which is the same for all such
+ * lines. The names of the fixed fields above cannot be used.
  *
- * The text form is Redis's, so that what reads Redis logs reads ours; its time is local, the time of
- * the other two is UTC. The descriptor never changes once a file is open: opening again (another
- * path, or the same after rotation) puts the new file under the old number by dup3, so a thread that
- * writes at that moment writes to one of the two. Append mode keeps whole lines apart.
+ * The text format is Redis's, so tools that read Redis logs can read ours. It uses local time, and
+ * the other two formats use UTC. The descriptor number never changes once a file is open.
+ * Reopening, for another path or after rotation, moves the new file to the old number with dup3, so
+ * a concurrent write goes to one of the two files. Append mode keeps lines from interleaving.
  *
- * Who rotates as Debian does for Redis renames the file and sends no signal. So each line looks first
- * where the name leads (log_follow): a stat beside the write that it costs anyway. */
+ * Debian's log rotation for Redis renames the file and sends no signal. So before each line,
+ * log_follow checks whether the path still names the open file, which adds a stat to the write. */
 #include "shard/base/log.h"
 
 #include <errno.h>
@@ -34,13 +34,14 @@
 #include "shard/base/num.h"
 #include "shard/base/utf8.h"
 
-#define MESSAGE_BYTES_MAX 2048 /* Longer messages are cut. */
-/* This holds any message except one that is mostly escapes, which is cut too. */
+#define MESSAGE_BYTES_MAX 2048 /* Longer messages are truncated. */
+/* Large enough for any message except one that is mostly escapes, which is truncated. */
 #define LINE_BYTES_MAX 8192
 #define THREAD_NAME_BYTES 16
 #define FORMAT_BYTES_MAX 512
 #define FIELDS_MAX 8
-#define FIELD_BYTES_MAX 400 /* A longer value is cut. The message may have more of it. */
+/* A longer field value is truncated, although the message may show more of it. */
+#define FIELD_BYTES_MAX 400
 
 static _Atomic int log_fd = STDOUT_FILENO;
 static _Atomic int log_level = LOG_NOTICE;
@@ -48,7 +49,8 @@ static _Atomic int log_format = LOG_TEXT;
 static _Atomic char log_role = 'M';
 static _Thread_local char thread_name[THREAD_NAME_BYTES];
 
-/* The file's name, from the root: a node changes its folder after it has opened its log. "": stdout. */
+/* The absolute path of the log file, or "" for stdout. It is absolute because a node changes
+ * directory after it has opened its log. */
 static char log_path[PATH_MAX];
 static pthread_mutex_t path_lock = PTHREAD_MUTEX_INITIALIZER;
 
@@ -76,7 +78,7 @@ static bool redirect(int fd)
 {
     int at = atomic_load_explicit(&log_fd, memory_order_relaxed);
     if (at == STDOUT_FILENO) {
-        /* A number of our own: stdout itself is never replaced. */
+        /* Use a separate descriptor, so that stdout itself is never replaced. */
         int own = fcntl(fd, F_DUPFD_CLOEXEC, 3);
         if (own < 0) return false;
         atomic_store_explicit(&log_fd, own, memory_order_relaxed);
@@ -119,7 +121,8 @@ bool log_open(const char *path, enum log_level level, enum log_format format)
     return true;
 }
 
-/* Pipes and terminals have no successor, and opening one may wait. */
+/* Returns true if the log's path no longer names the open file. Only regular files count: pipes and
+ * terminals are not rotated, and opening one may block. */
 static bool leads_elsewhere(void)
 {
     struct stat here, there;
@@ -131,8 +134,8 @@ static bool leads_elsewhere(void)
 
 void log_follow(void)
 {
-    if (pthread_mutex_trylock(&path_lock) != 0) return; /* Another thread is doing it already. */
-    /* Where the new one cannot be opened the old one is better than none. */
+    if (pthread_mutex_trylock(&path_lock) != 0) return; /* Another thread is already checking. */
+    /* If the new file cannot be opened, keep writing to the old one. */
     if (log_path[0] != '\0' && leads_elsewhere()) (void)open_file(log_path);
     pthread_mutex_unlock(&path_lock);
 }
@@ -173,8 +176,9 @@ struct field {
 };
 struct message {
     char text[MESSAGE_BYTES_MAX];
-    char format[FORMAT_BYTES_MAX];  /* The caller's format without the field names. */
-    char pattern[FORMAT_BYTES_MAX]; /* The same with {name}, or {}, in place of each conversion. */
+    char format[FORMAT_BYTES_MAX]; /* The caller's format without the field names. */
+    /* The format with {name}, or {}, in place of each conversion. */
+    char pattern[FORMAT_BYTES_MAX];
     struct field fields[FIELDS_MAX];
     uint32_t count;
 };
@@ -186,7 +190,8 @@ static size_t name_length(const char *text)
     return len > 1 && text[len] == '}' ? len + 1 : 0;
 }
 
-/* Fills in the format, the pattern and the fields. For now `start` and `end` are offsets in the format. */
+/* Fills in the format, the pattern and the fields of `m`. At this stage a field's `start` and `end`
+ * are offsets in the format. */
 static void parse_format(struct message *m, const char *fmt)
 {
     char *format = m->format, *pattern = m->pattern;
@@ -212,7 +217,8 @@ static void parse_format(struct message *m, const char *fmt)
     *format = *pattern = '\0';
 }
 
-/* Formats the first `len` bytes of the format, and returns the length of the result, at most that of a whole message. */
+/* Formats only the first `len` bytes of `format`. Returns the length of the output, capped at the
+ * maximum length of a message. */
 static size_t format_start(char *out, size_t len, char *format, va_list args)
 {
     va_list copy;
@@ -220,8 +226,8 @@ static size_t format_start(char *out, size_t len, char *format, va_list args)
     format[len] = '\0';
     va_copy(copy, args);
 #pragma GCC diagnostic push
-#pragma GCC diagnostic ignored                                                                     \
-    "-Wformat-nonliteral" /* It was checked at the call of log_write(). */
+/* The compiler checked the format at the call of log_write(). */
+#pragma GCC diagnostic ignored "-Wformat-nonliteral"
     int n = vsnprintf(out, MESSAGE_BYTES_MAX, format, copy);
 #pragma GCC diagnostic pop
     va_end(copy);
@@ -230,9 +236,9 @@ static size_t format_start(char *out, size_t len, char *format, va_list args)
     return n < MESSAGE_BYTES_MAX ? (size_t)n : MESSAGE_BYTES_MAX - 1;
 }
 
-/* A value is the difference between the format's output up to its conversion and up to the end of
- * that conversion. So the arguments are never taken apart here, and no text in them can be mistaken
- * for a field. */
+/* Finds each field's value by formatting twice: up to the start of its conversion, and up to the
+ * end. So the arguments never have to be parsed here, and no text in them can be mistaken for a
+ * field. */
 static void format_message(struct message *m, bool with_fields, va_list args)
 {
     if (!with_fields) m->count = 0;
@@ -250,7 +256,8 @@ struct line {
     char text[LINE_BYTES_MAX];
 };
 
-/* A line whose message was cut must still take a quote, a brace and a newline. */
+/* Bytes reserved at the end of a line, so that a truncated message can still be closed with a
+ * quote, a brace and a newline. */
 #define LINE_TAIL_BYTES 4
 
 static void put(struct line *l, const char *text, size_t len)
@@ -292,7 +299,8 @@ static void put_hex_byte(struct line *l, const char *prefix, uint8_t c)
     put(l, text, len + 2);
 }
 
-/* One byte that may not stand as it is: a forged line or a terminal command must not get through. */
+/* Writes one byte as an escape sequence, so that logged text cannot forge a line or send commands
+ * to a terminal. */
 static void put_escaped(struct line *l, uint8_t c, bool json)
 {
     switch (c) {
@@ -315,7 +323,7 @@ static void put_escaped(struct line *l, uint8_t c, bool json)
         break;
     }
     if (json && c >= 0x80)
-        put_text(l, "\\ufffd"); /* JSON has no way to write a stray byte. */
+        put_text(l, "\\ufffd"); /* JSON cannot represent a byte that is not valid UTF-8. */
     else
         put_hex_byte(l, json ? "\\u00" : "\\x", c);
 }
@@ -367,7 +375,7 @@ static bool is_decimal(const char *text)
 static void put_field(struct line *l, struct bytes name, const char *value, bool bare,
                       enum log_format format)
 {
-    if (l->len > LINE_BYTES_MAX / 2) return; /* The message must still fit. */
+    if (l->len > LINE_BYTES_MAX / 2) return; /* Skip the field, to leave space for the message. */
     put_text(l, format == LOG_JSON ? ",\"" : " ");
     put(l, (const char *)name.data, name.len);
     put_text(l, format == LOG_JSON ? "\":" : "=");
@@ -467,13 +475,14 @@ static void line_write(const struct line *l)
     do
         n = write(fd, l->text, l->len);
     while (n < 0 && errno == EINTR);
-    /* A full disk must not stop the database: the line is lost, the next one is tried. */
+    /* Write errors are ignored, because a full disk must not stop the database. Only this line is
+     * lost. */
 }
 
 void log_write(enum log_level level, const char *room, const char *fmt, ...)
 {
     if (level < log_get_level() || level >= LOG_NOTHING) return;
-    int former_errno = errno; /* Callers log and then read errno. */
+    int former_errno = errno; /* Preserve errno, which callers may read after logging. */
     enum log_format format =
         (enum log_format)atomic_load_explicit(&log_format, memory_order_relaxed);
     struct message m;

@@ -13,8 +13,8 @@ enum log_format { LOG_TEXT, LOG_LOGFMT, LOG_JSON };
  * opened, and the log then stays where it was. It may be called again at any time with another
  * path. */
 MUST_CHECK bool log_open(const char *path, enum log_level level, enum log_format format);
-/* Opens the file anew if its name leads elsewhere: it was rotated. Every line begins with it; called besides, a
- * file that was deleted gives its space back though nothing is logged. */
+/* Reopens the log file if it was rotated. This runs before every line. Calling it at other times
+ * too frees the space of a deleted file even when nothing is logged. */
 void log_follow(void);
 void log_set_level(enum log_level level);
 void log_set_format(enum log_format format);

@@ -1,13 +1,13 @@
 /* shard/base/mem.c: tagged, counted allocation.
  *
- * Every allocation is counted at the size class it occupies, not at what was asked, so that the
- * sums are what the process really holds. Sizes come back at free: sdallocx then needs no look-up
- * of its own. Plain malloc() and calloc() are used where no flag is needed because jemalloc has a
- * fast path for them that mallocx() lacks.
+ * Every allocation is counted at the size class it occupies, not at the requested size, so that the
+ * totals are what the process really holds. The caller passes the size when it frees a block, so
+ * sdallocx need not look it up. Plain malloc() and calloc() are used where no flag is needed
+ * because jemalloc has a fast path for them that mallocx() lacks.
  *
  * Counters live in thread-local storage. A thread enters the list at its first allocation and folds
- * its sums into `ended` when it ends (pthread key destructor). Under sanitizers the heap is theirs,
- * and every free checks that the size given back belongs to the block. */
+ * its sums into `ended` when it ends (pthread key destructor). Sanitizer builds use the sanitizer's
+ * heap, and every free checks that the size matches the block. */
 #include "shard/base/mem.h"
 
 #include <fcntl.h>
@@ -39,8 +39,9 @@ static pthread_key_t thread_key;
 static pthread_once_t thread_key_once = PTHREAD_ONCE_INIT;
 
 _Thread_local bool mem__is_thrifty;
-/* For each size class, how many blocks in a row lay among pages that were full enough. After DENSE_IN_A_ROW of them, only one block
- * in sixteen is looked at. Some must be, because each thread's heap has pages of its own. */
+/* For each size class, dense_answers counts the consecutive blocks that compaction found on
+ * well-filled pages. After DENSE_IN_A_ROW of them, only one block in sixteen is checked. Checking
+ * cannot stop entirely, because each thread's heap has its own pages. */
 #define DENSE_IN_A_ROW 32u
 static _Thread_local uint8_t dense_answers[64];
 
@@ -54,7 +55,7 @@ static uint8_t *dense_answers_of(size_t bytes)
     return &dense_answers[4 * lg + (bytes >> (lg - 2) & 3)];
 }
 
-/* ---- the heap below: jemalloc, or the sanitizer's */
+/* ---- The underlying heap: jemalloc, or the sanitizer's */
 
 #ifdef MOON_SANITIZE
 
@@ -71,8 +72,9 @@ static void *heap_resize(void *p, size_t old_bytes, size_t bytes)
     (void)old_bytes;
     return realloc(p, bytes);
 }
-/* A size given back must be of the class that was taken: else the counters and, in normal builds,
- * the allocator's own lists go wrong. Only the sanitizers remember the exact size. */
+/* Checks that a block is freed with a size of the class it was allocated in. A wrong size corrupts
+ * the counters and, in normal builds, the allocator's lists. Only sanitizer builds can check
+ * this. */
 static void heap_check(const void *p, size_t bytes)
 {
 #if defined(__SANITIZE_ADDRESS__) || defined(__SANITIZE_THREAD__)
@@ -153,7 +155,8 @@ static void *heap_zalloc(size_t bytes)
     return calloc(1, bytes);
 }
 #define COPY_PIECE_BYTES ((size_t)1 << 20)
-/* A huge block that has to move gives its pages back as they are copied. Otherwise it would be resident twice. */
+/* If a huge block has to move, its old pages are returned to the kernel as they are copied.
+ * Otherwise it would be resident twice. */
 static void *heap_resize(void *p, size_t old_bytes, size_t bytes)
 {
     if (old_bytes < 2 * COPY_PIECE_BYTES || bytes < old_bytes) return rallocx(p, bytes, 0);
@@ -231,7 +234,8 @@ struct utilization {
     void *next_slab;
     size_t free, blocks, slab_bytes, bin_free, bin_blocks;
 };
-/* As Redis decides: a block leaves a slab that is emptier than the others of its bin. */
+/* Returns true if the block should move. As in Redis, it should if its slab is emptier than the
+ * other slabs of its bin. */
 static bool is_badly_placed(void *p, size_t bytes)
 {
     static _Thread_local size_t mib[3], mib_len;
@@ -291,7 +295,9 @@ static void thread_leave(void *unused)
         threads = t->next;
     if (t->next != NULL) t->next->prev = t->prev;
     t->prev = t->next = NULL;
-    t->listed = false; /* A later destructor that frees memory enters and leaves again. */
+    /* If a later thread destructor frees memory, the thread is added to the list and removed
+     * again. */
+    t->listed = false;
     pthread_mutex_unlock(&threads_lock);
 }
 
@@ -325,7 +331,8 @@ static uint64_t counter_sum(uint32_t counter)
         sum += atomic_load_explicit(&t->live[counter], memory_order_relaxed);
     }
     pthread_mutex_unlock(&threads_lock);
-    /* The sum is negative if a block is caught between two threads' counters. */
+    /* The sum can be negative if one thread's free is read but another thread's matching allocation
+     * is not. */
     return sum > 0 ? (uint64_t)sum : 0;
 }
 
@@ -394,7 +401,9 @@ const char *mem_tag_name(enum mem_tag tag)
 /* ---- fault injection */
 
 #ifdef MOON_TEST
-static _Thread_local uint32_t fault_nth; /* It is 0 when disarmed or spent. */
+/* Counts down to the allocation that fails. It is 0 when no fault is armed or the fault has
+ * fired. */
+static _Thread_local uint32_t fault_nth;
 static _Thread_local bool fault_fired;
 
 void mem_fault_arm(uint32_t nth)
@@ -517,7 +526,8 @@ static USES_THREAD_COUNTERS void *resize_raw(enum mem_tag tag, void *p, size_t o
     if (unlikely(new_bytes > PTRDIFF_MAX)) return NULL;
     size_t old_class = mem__class_bytes(old_bytes), new_class = mem__class_bytes(new_bytes);
 #ifdef MOON_SANITIZE
-    heap_check(p, old_bytes); /* The block always moves, so that a stale pointer is noticed. */
+    /* Under sanitizers the block always moves, so that a stale pointer is detected. */
+    heap_check(p, old_bytes);
 #else
     if (old_class == new_class) return p;
 #endif
@@ -579,7 +589,8 @@ void mem_stats_read(struct mem_stats *out)
     out->mapped_bytes += mapped_bytes;
 }
 
-/* "size resident shared ...", in pages. */
+/* Reads the first three numbers of /proc/self/statm (size, resident, shared), which are in
+ * pages. */
 static void read_statm(uint64_t bytes_out[static 3])
 {
     char text[128];
@@ -599,7 +610,7 @@ uint64_t mem_rss_bytes(void)
     return bytes[1];
 }
 
-/* The buffers of the WAL are touched bit by bit, so they count with half of their size. */
+/* The WAL's buffers become resident only gradually, so half of their size is counted as in use. */
 struct resident mem_resident(void)
 {
     uint64_t bytes[3];
@@ -612,7 +623,9 @@ struct resident mem_resident(void)
     return (struct resident){.bytes = own, .wasted = own > live ? own - live : 0};
 }
 
-/* jemalloc's own thread looks only ten times a second, in which a few queries can free and take the work budget several times. */
+/* Wakes a thread that returns free pages to the kernel on demand. jemalloc's own thread checks only
+ * ten times a second, and in that time a few queries can free and reallocate the whole work budget
+ * several times. */
 static sem_t release_wanted;
 static atomic_bool releaser_waits;
 
@@ -631,7 +644,8 @@ static void start_releaser(void)
 {
     (void)sem_init(&release_wanted, 0, 0);
     int error = thread_start("release", release_when_wanted, NULL, NULL);
-    (void)error; /* jemalloc's own thread then does all the work. */
+    /* If the thread cannot be started, jemalloc's own background thread does all the work. */
+    (void)error;
 }
 
 void mem_release_soon(void)

@@ -1,7 +1,8 @@
-/* shard/base/mem.h: the one door to the heap: tagged and counted allocation over jemalloc, and the
- * slabs that records live in. Sizes are given back at free, so nothing is stored per block.
- * mem_… abort on failure (small, fixed sizes); mem_try_… may fail (client-sized).
- * Counters are per thread (no atomics on the path); mem_live_bytes() sums all threads. */
+/* shard/base/mem.h: the only interface to the heap: tagged and counted allocation on top of
+ * jemalloc, and the slabs that hold key records. The caller passes a block's size when it frees it,
+ * so nothing is stored per block. The mem_… functions abort on failure and are for small, fixed
+ * sizes. The mem_try_… functions may fail and are for sizes that a client chooses. Counters are per
+ * thread, so the hot path needs no atomic operations; mem_live_bytes() sums all threads. */
 #ifndef MOON_BASE_MEM_H
 #define MOON_BASE_MEM_H
 
@@ -34,28 +35,32 @@ void *mem_zalloc(enum mem_tag tag, size_t bytes) __attribute__((malloc, returns_
 MUST_CHECK void *mem_try_alloc(enum mem_tag tag, size_t bytes);
 MUST_CHECK void *mem_try_zalloc(enum mem_tag tag, size_t bytes);
 void *mem_alloc_aligned(enum mem_tag tag, size_t align, size_t bytes);
-/* As realloc; old_bytes as allocated. mem_resize aborts, mem_try_resize leaves p valid on NULL. */
+/* Like realloc. `old_bytes` is the size that was allocated. On failure mem_resize aborts, and
+ * mem_try_resize returns NULL and leaves `p` valid. */
 void *mem_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes);
 MUST_CHECK void *mem_try_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes);
-/* `bytes` as allocated; aligned blocks by mem_free_aligned. p may be NULL. */
+/* `bytes` is the size that was allocated, and `p` may be NULL. Free aligned blocks with
+ * mem_free_aligned. */
 void mem_free(enum mem_tag tag, void *p, size_t bytes);
 void mem_free_aligned(enum mem_tag tag, void *p, size_t align, size_t bytes);
-/* The size class that `bytes` occupies: grow to it for free. */
+/* Returns the size class that `bytes` occupies. A block can grow to that size at no cost. */
 size_t mem_good_size(size_t bytes);
-/* As the calls above end when there is no memory: for who maps pages himself. */
+/* Aborts as a failed allocation does. It is for code that maps pages itself. */
 COLD void mem_die(size_t bytes) __attribute__((noreturn));
 
-/* Bytes live under a tag over all threads (approximate while others run). */
+/* Returns the bytes allocated under a tag by all threads. It is approximate while other threads
+ * run. */
 uint64_t mem_live_bytes(enum mem_tag tag);
 uint64_t mem_live_bytes_all(void);
-/* Returns the memory that a limit applies to. That is all but the WAL's buffers, which have their
- * own bound (limits.h) and which no deletion makes smaller. */
+/* Returns the memory that counts toward a memory limit. The WAL's buffers are excluded: they have
+ * their own bound (limits.h), and deleting keys does not shrink them. */
 uint64_t mem_limited_bytes(void);
 const char *mem_tag_name(enum mem_tag tag);
 /* Bytes this thread has live under MEM_DATA + MEM_TABLE, slabs included: before/after differences
  * give the cost of a change. May be negative in a thread that frees what another allocated. */
 int64_t mem_thread_data_bytes(void);
-/* Counts so many live bytes under another tag, until they are moved back, which is before they are freed. */
+/* Counts `bytes` of allocated memory under the tag `to` instead of `from`. Move them back before
+ * they are freed. */
 void mem_retag(enum mem_tag from, enum mem_tag to, int64_t bytes);
 /* Allocator totals (jemalloc: stats.allocated, resident, ...; zeros under sanitizers). */
 struct mem_stats {
@@ -69,16 +74,16 @@ uint64_t mem_rss_bytes(void);
 void mem_report(void (*write)(void *ctx, const char *text), void *ctx);
 /* Gives unused pages back to the kernel (MEMORY PURGE). */
 void mem_purge(void);
-/* Freed pages return to the kernel a second later. With `on`, the allocator's own thread does that.
- * By default it is done by whichever thread allocates or frees when they are due, and a shard,
- * which seldom allocates, then pays for many at once: 1 to 2 ms were measured after 16,384 tables
- * had grown. Returns false if the thread cannot be started. */
+/* Chooses which thread returns freed pages to the kernel, a second after they were freed. With
+ * `on`, the allocator's background thread does. By default it is whichever thread next allocates or
+ * frees, so a shard, which seldom allocates, can stall on many pages at once: 1 to 2 ms were
+ * measured after 16,384 tables had grown. Returns false if the thread cannot be started. */
 bool mem_background(bool on);
 
 /* ---- slabs: blocks with 8-byte steps, 8 .. SLAB_BYTES_MAX, in 64 KiB runs; larger sizes fall
- * through to mem_. One slab set per shard; slab_use() names the set this thread works on (lending
- * swaps it). A thread that never calls slab_use() gets a private set on first use. Under ASan
- * every block is a plain allocation, so overruns are seen. */
+ * through to mem_. One slab set per shard; slab_use() names the set this thread works on (borrowing
+ * a shard switches it). A thread that never calls slab_use() gets a private set on first use. Under
+ * ASan every block is a plain allocation, so overruns are seen. */
 #define SLAB_BYTES_MAX 1024
 struct slab;
 struct slab *slab_new(void);

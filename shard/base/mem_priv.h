@@ -1,4 +1,5 @@
-/* shard/base/mem_priv.h: what mem.c and slab.c share: the counters of a thread, and the fault. */
+/* shard/base/mem_priv.h: what mem.c and slab.c share: the per-thread counters, and fault
+ * injection. */
 #ifndef MOON_BASE_MEM_PRIV_H
 #define MOON_BASE_MEM_PRIV_H
 
@@ -6,9 +7,9 @@
 
 #include "shard/base/mem.h"
 
-/* Counters beside those of the tags. Slab blocks have one of their own, so that counting a block is
- * one addition and the totals of the allocator can still tell them apart; readers see them under
- * MEM_DATA. The other two are for mem_stats_read. */
+/* Counters in addition to the one for each tag. Slab blocks have their own, so that counting a
+ * block is one addition and the allocator's totals can still separate them. They are reported under
+ * MEM_DATA. The last two counters are for mem_stats_read. */
 enum {
     MEM__SLAB = MEM_TAG_COUNT,
     MEM__LIVE_COUNTERS, /* The counters up to here add up to the live memory. */
@@ -18,9 +19,10 @@ enum {
 };
 
 struct mem__thread {
-    /* Only its thread writes these, and any thread reads them. */
+    /* Only the owning thread writes these counters. Any thread may read them. */
     _Atomic int64_t live[MEM__COUNTERS];
-    struct mem__thread *prev, *next; /* These link all threads, under the lock in mem.c. */
+    /* Links in the list of all threads, protected by the lock in mem.c. */
+    struct mem__thread *prev, *next;
     bool listed;
 };
 extern _Thread_local struct mem__thread mem__self __attribute__((tls_model("initial-exec")));
@@ -38,9 +40,9 @@ static inline void mem__count(uint32_t counter, int64_t delta)
     atomic_store_explicit(&t->live[counter], live + delta, memory_order_relaxed);
 }
 
-/* The size class of the heap: 8, then steps of 16 to 128, then four steps per power of two.
- * Computed here because asking the allocator costs more than some allocations; mem.c checks once
- * per thread that the allocator agrees. */
+/* Returns the heap's size class for `bytes`: 8, then multiples of 16 up to 128, then four classes
+ * per power of two. It is computed here because asking the allocator costs more than some
+ * allocations do. mem.c checks once per thread that the allocator agrees. */
 static inline size_t mem__class_bytes(size_t bytes)
 {
     if (bytes <= 8) return 8;
@@ -59,7 +61,7 @@ static inline bool mem__fault(void)
 }
 #endif
 
-/* mem_try_alloc without the fault: for callers that have asked mem__fault() themselves. */
+/* Like mem_try_alloc without fault injection, for callers that have already called mem__fault(). */
 MUST_CHECK void *mem__alloc(enum mem_tag tag, size_t bytes);
 /* The argument of mem_begin_moves(), and whether mem_move() would look at that block. `p` is not
  * read. */
@@ -68,7 +70,7 @@ bool mem__may_move(const void *p, size_t bytes);
 /* Returns true if a block may grow to this size in an allocator that aborts. It is defined in
  * budget.c. */
 bool budget__explains(size_t old_bytes, size_t bytes);
-/* Gives back what the slab set of this thread keeps spare. */
+/* Returns the spare memory of this thread's slab set to the kernel. */
 void slab__purge(void);
 
 #endif

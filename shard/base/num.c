@@ -78,7 +78,8 @@ static const uint64_t powers_of_10[20] = {
 
 size_t num_digits_u64(uint64_t v)
 {
-    /* 1233 / 4096 is log10(2): a guess that is at most one too low. */
+    /* Estimates the number of digits from the number of bits: 1233 / 4096 is log10(2). The estimate
+     * is at most one too low. */
     size_t bits = 64 - (size_t)__builtin_clzll(v | 1);
     size_t guess = bits * 1233 >> 12;
     return guess + (v >= powers_of_10[guess] || guess == 0);

@@ -6,8 +6,9 @@
 
 #define NUM__DIGITS_MAX 18 /* 17 digits suffice for every double. */
 
-/* Digits d1..dn, no leading or needless trailing zero, with v = d1..dn * 10^power, that read back
- * as v. v must be finite and > 0. Returns n. */
+/* Writes the decimal digits d1..dn of `v`, such that d1..dn * 10^power parses back to `v`, and
+ * returns n. There is no leading zero and no needless trailing zero. `v` must be finite and
+ * positive. */
 size_t num__shortest(double v, char digits[NUM__DIGITS_MAX], int *power_out);
 
 #endif

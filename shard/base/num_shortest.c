@@ -3,13 +3,14 @@
  *
  * The numbers that read back as v lie between the midpoints to its two neighbours. All three are
  * scaled by a power of ten that brings their binary exponent into SCALED_EXP_MIN..MAX; then the
- * digits of the upper midpoint are produced until the rest is so small that what stands there is
+ * digits of the upper midpoint are produced until the rest is so small that the digits so far are
  * inside the interval, and the last digit is moved as near to v as the interval allows.
  *
  * Why Grisu2 and not an algorithm that always finds the shortest digits: for one double in a
  * thousand 64-bit scaling is too coarse to prove the shortest text and Grisu2 gives one digit more.
- * Redis prints those digits, and clients see them. So also the choice of the scaling power, where
- * two would do, and the narrowing by one unit at each end are as in the library Redis uses. */
+ * Redis prints those digits, and clients see them. For the same reason, two details follow the
+ * library that Redis uses: which scaling power is chosen when two would do, and the narrowing of
+ * the interval by one unit at each end. */
 #include "shard/base/num_priv.h"
 
 #include <stdint.h>
@@ -28,7 +29,7 @@
 #define POWER_FIRST (-348)
 #define POWER_STEP 8
 
-/* Its value is frac * 2^exp. */
+/* A number with the value frac * 2^exp. */
 struct scaled {
     uint64_t frac;
     int exp;
@@ -88,7 +89,8 @@ static struct scaled of_double(double v)
     return (struct scaled){.frac = frac | HIDDEN_BIT, .exp = exp - EXPONENT_BIAS};
 }
 
-/* The cached power that brings `exp` into the window. The first guess decides where two would do. */
+/* Returns the cached power of ten that brings `exp` into SCALED_EXP_MIN..MAX. If two would do, the
+ * initial guess decides. */
 static struct scaled power_for(int exp, int *power_out)
 {
     const int count = (int)COUNT_OF(power_fracs);
@@ -107,7 +109,7 @@ static struct scaled power_for(int exp, int *power_out)
     }
 }
 
-/* The rest of the interval while digits are produced, all in units of 2^exp. */
+/* The state of digit generation: distances from the interval's upper end, in units of 2^exp. */
 struct rest {
     uint64_t width;    /* upper - lower */
     uint64_t to_value; /* upper - v */
@@ -131,7 +133,8 @@ static size_t produce(struct scaled upper, struct rest r, char *digits, int *dro
 {
     int point = -upper.exp; /* This is the number of binary digits after the point. */
     uint64_t one = (uint64_t)1 << point;
-    uint32_t whole = (uint32_t)(upper.frac >> point); /* It fits, because point >= 32. */
+    /* The integer part fits 32 bits, because point >= 32. */
+    uint32_t whole = (uint32_t)(upper.frac >> point);
     uint64_t part = upper.frac & (one - 1);
     size_t n = 0;
     int places = 10;
@@ -147,7 +150,7 @@ static size_t produce(struct scaled upper, struct rest r, char *digits, int *dro
             return n;
         }
     }
-    uint64_t to_value = r.to_value; /* It grows tenfold for each place after the point. */
+    uint64_t to_value = r.to_value; /* Multiplied by ten for each digit after the decimal point. */
     for (;;) {
         part *= 10;
         r.width *= 10;

@@ -1,9 +1,11 @@
-/* shard/base/planted.h: mistakes that tests plant, in a node or in a part of one, to see that they would be found.
+/* shard/base/planted.h: deliberate bugs that tests switch on, in a node or in one module, to check
+ * that the tests would find them.
  *
  *     if (planted(LOSE_PART)) …
  *
- * Without MOON_TEST planted() is the constant false: nothing of it is in a release. With it, a node plants what
- * MOON_PLANT names (`MOON_PLANT=lose-part,own-wal-only`), unit tests and simulations call plant(). */
+ * Without MOON_TEST planted() is the constant false: a release contains none of the bugs. With
+ * MOON_TEST, a node enables the bugs that MOON_PLANT names (`MOON_PLANT=lose-part,own-wal-only`),
+ * and unit tests and simulations call plant(). */
 #ifndef MOON_BASE_PLANTED_H
 #define MOON_BASE_PLANTED_H
 
@@ -40,12 +42,13 @@ enum plant {
 };
 
 #ifdef MOON_TEST
-extern uint32_t plant_bits; /* It is set before other threads begin. */
+/* One bit for each enabled bug. It is set before other threads start. */
+extern uint32_t plant_bits;
 #define planted(name) ((plant_bits >> PLANT_##name & 1u) != 0)
 
 void plant(enum plant what);
 void plant_nothing(void);
-/* Takes words joined by commas. Returns false if one of them is unknown. */
+/* Enables the bugs in a comma-separated list of names. Returns false if a name is unknown. */
 bool plant_words(const char *words);
 const char *plant_text(enum plant what); /* Describes what the planted bug does. */
 #else

@@ -1,4 +1,4 @@
-/* shard/base/rc.c: texts of the result codes, and errno brought to them. */
+/* shard/base/rc.c: the texts of the result codes, and the mapping from errno. */
 #include "shard/base/rc.h"
 
 #include <errno.h>

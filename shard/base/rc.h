@@ -1,4 +1,5 @@
-/* shard/base/rc.h: the error codes of every room, one X-macro list (rc.def), and their texts. */
+/* shard/base/rc.h: the result codes of all modules, generated from the X-macro list in rc.def, and
+ * their texts. */
 #ifndef MOON_BASE_RC_H
 #define MOON_BASE_RC_H
 
@@ -11,7 +12,8 @@ enum rc {
 
 /* Static text, never NULL. */
 const char *rc_text(enum rc rc);
-/* The nearest rc of a negative errno (as io_uring and our syscall wrappers return it). */
+/* Returns the result code closest to a negative errno, as io_uring and our system call wrappers
+ * return it. */
 enum rc rc_from_errno(int negative_errno);
 
 #endif

@@ -46,8 +46,8 @@ uint64_t rng_next(struct rng *r)
     return result;
 }
 
-/* Lemire: the high half of a product is uniform once the few low halves that would favour some
- * results are drawn again. */
+/* Lemire's method: the result is the high half of random * bound. It is uniform if the few products
+ * whose low half would cause a bias are rejected. */
 uint64_t rng_below(struct rng *r, uint64_t bound)
 {
     assert(bound > 0);

@@ -11,7 +11,8 @@
 
 static bool allowed[SANDBOX_KINDS];
 
-/* The filter sees a call before the kernel finds that its target does not exist. */
+/* Makes the system calls with invalid targets, so they have no effect. A seccomp filter still sees
+ * them, because it runs before the kernel checks the arguments. */
 static void make_calls(enum sandbox_calls calls)
 {
     if (calls == SANDBOX_SCHEDULING) {
@@ -29,7 +30,7 @@ static bool child_survives(enum sandbox_calls calls)
     int status = 0;
     pid_t child = fork();
     if (child == 0) {
-        (void)prctl(PR_SET_DUMPABLE, 0); /* Its death is no crash to be kept. */
+        (void)prctl(PR_SET_DUMPABLE, 0); /* Write no core dump if the filter kills this child. */
         make_calls(calls);
         _exit(0);
     }

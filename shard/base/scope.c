@@ -1,4 +1,5 @@
-/* The digits of an id: 12 of time, 8 that mark its mode (with the UUID's version and variant), 12 random ones. */
+/* A workspace id has 32 hex digits: 12 for the time, 8 that mark its mode (including the UUID's
+ * version and variant), and 12 random ones. */
 #include "shard/base/scope.h"
 
 #include <ctype.h>
@@ -8,7 +9,7 @@
 #include "shard/base/rng.h"
 
 enum { DIGITS = 32, TIME_DIGITS = 12, MARK_DIGITS = 8 };
-/* They are indexed by `tagged`. */
+/* The 8 marker digits of a SPREAD and of a TAGGED workspace, indexed by `tagged`. */
 static const char marks[2][MARK_DIGITS + 1] = {"7c5e9d3b", "7c5e9d3a"};
 
 static bool has_mark(const void *digits, bool tagged)

@@ -1,5 +1,6 @@
-/* shard/base/scope.h: the prefix that puts a key, channel or index into a workspace: "{32 hex digits}:" (TAGGED) or
- * "32 hex digits:" (SPREAD). The digits are the workspace's id. Eight of them are fixed, so a name alone tells its scope. */
+/* shard/base/scope.h: the prefix that puts a key, channel or index into a workspace: "{32 hex
+ * digits}:" (TAGGED) or "32 hex digits:" (SPREAD). The digits are the workspace's id. Eight of them
+ * are fixed, so the scope can be recognized from a name alone. */
 #ifndef MOON_BASE_SCOPE_H
 #define MOON_BASE_SCOPE_H
 
@@ -10,7 +11,7 @@
 #define SCOPE_ID_TEXT 36u
 
 struct scope {
-    uint8_t len; /* It is 0 for no scope. */
+    uint8_t len; /* 0 means no workspace. */
     char text[SCOPE_BYTES_MAX];
 };
 static inline struct bytes scope_bytes(const struct scope *s)
@@ -24,9 +25,10 @@ static inline bool scope_is_tagged(struct bytes scope)
 
 /* The result is empty if the name is in no workspace. */
 struct bytes scope_of(struct bytes name);
-struct bytes scope_strip(struct bytes name); /* Returns what follows scope_of(). */
+struct bytes scope_strip(struct bytes name); /* Returns the name without its workspace prefix. */
 struct scope scope_copy(struct bytes name);  /* Returns a copy of scope_of(). */
-/* For these three an empty scope is the whole server: it holds every name, and changes none. */
+/* In the next three functions an empty scope means the whole server: it contains every name and
+ * adds no prefix. */
 bool scope_holds(struct bytes scope, struct bytes name);
 struct bytes scope_add(struct bytes scope, struct bytes name, struct arena *arena);
 struct bytes scope_remove(struct bytes scope, struct bytes name);

@@ -1,7 +1,8 @@
 #include "shard/base/sha.h"
 
-/* The functions of OpenSSL 1.1.1 allocate nothing and cannot fail. The EVP interface does both for each digest, and first loads a
- * provider, which would stall a shard for milliseconds. */
+/* Use the OpenSSL 1.1.1 functions, which allocate nothing and cannot fail. The EVP interface
+ * allocates and can fail for each digest, and it first loads a provider, which would stall a shard
+ * for milliseconds. */
 #define OPENSSL_API_COMPAT 10101
 #include <openssl/sha.h>
 

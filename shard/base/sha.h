@@ -1,4 +1,5 @@
-/* shard/base/sha.h: SHA-1 and SHA-256, from OpenSSL. Redis names scripts by the first and keeps passwords as the second. */
+/* shard/base/sha.h: SHA-1 and SHA-256, from OpenSSL. Redis names scripts by their SHA-1 and stores
+ * passwords as SHA-256. */
 #ifndef MOON_BASE_SHA_H
 #define MOON_BASE_SHA_H
 

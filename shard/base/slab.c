@@ -6,31 +6,34 @@
  *   | run 0  |     |     |       +-------+-------+-------+-------------------+
  *   +--------+-----+-----+--             ^ run->free      ^ run->fresh       ^ run->end
  *
- * The descriptors of a chunk's runs lie in its head, one cache line each, found from a block by two
- * masks. Not at the start of each run: descriptors 64 KiB apart would all fall into the same few
- * cache sets, and blocks of 1,024 bytes would waste one in 64.
+ * The descriptors of a chunk's runs are in the chunk's head, one cache line each, and are found
+ * from a block's address with two masks. They are not at the start of each run, because descriptors
+ * 64 KiB apart would all fall into the same few cache sets, and blocks of 1,024 bytes would waste
+ * one in 64.
  *
  * Pages are touched in order and only when blocks on them are handed out, so a class with one block
  * costs one page, however large its run. Chunks refuse huge pages: one of them would make 2 MiB
  * resident at the first block (batch prefetch hides what they would save).
  *
- * A class keeps a list of its runs that may have room; the head serves. A full head is found at the
- * next allocation and dropped from the list; the first free into a full run puts it back, behind
- * the head. A run without blocks goes back to its chunk at once. Its pages stay for the next taker
- * until the set has too many of them (dirty_runs_max); above that each retired run costs a madvise()
- * or two, so mass deletion never stalls in one big purge. A chunk without runs is unmapped, except
- * for one.
+ * Each size class keeps a list of its runs that may have free blocks, and allocates from the head.
+ * A full head is dropped from the list at the next allocation. The first free into a full run puts
+ * it back, after the head. An empty run returns to its chunk at once. Its pages stay resident for
+ * reuse until the set has too many such runs (dirty_runs_max). Above that, each retired run costs a
+ * madvise() or two, so a mass deletion never stalls in one big purge. Empty chunks are unmapped,
+ * except for one.
  *
- * Compaction (compact.h) counts for each class how full its runs are, and picks the emptiest ones whose blocks fit into the others.
- * A picked run is `leaving`: it is in no list, so it gets no new blocks, and its own are moved as their owners come by.
+ * Compaction (compact.h) counts for each class how full its runs are, and picks the emptiest ones
+ * whose blocks fit into the others. A picked run is `leaving`: it is in no list, so it gets no new
+ * blocks, and its blocks move out when their owners call slab_move().
  *
- * A set belongs to one thread at a time (slab_use). Under sanitizers blocks are plain allocations. */
+ * A set belongs to one thread at a time (slab_use). Under sanitizers blocks are plain
+ * allocations. */
 #include <pthread.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
 #ifdef MOON_SANITIZE
-#include <sanitizer/asan_interface.h> /* Without ASan its macros are empty. */
+#include <sanitizer/asan_interface.h> /* Without ASan, this header's macros are empty. */
 #endif
 
 #include "shard/base/assert.h"
@@ -59,7 +62,8 @@ static pthread_once_t private_key_once = PTHREAD_ONCE_INIT;
 
 static bool slab_is_empty(const struct slab *s);
 
-/* A thread's private set dies with it, unless blocks of it were handed to others: those stay. */
+/* Frees a thread's private slab set when the thread ends. The set stays if some of its blocks are
+ * still allocated. */
 static void private_end(void *set)
 {
     struct slab *s = set;
@@ -168,14 +172,16 @@ static bool is_leaving(const void *p)
     return true;
 }
 
-/* Before each block, poisoned: what the real runs know of a block by its address. */
+/* In sanitizer builds this poisoned header precedes each block. It holds what a normal build
+ * derives from the block's address. */
 struct block_head {
     struct slab *owner;
     size_t bytes;
 };
 static_assert(sizeof(struct block_head) == 16, "blocks keep the alignment of the heap");
 
-/* Counted as a slab block, allocated as exactly the bytes asked for, so that overruns are seen. */
+/* The sanitizer version: the block is counted as a slab block, but allocated with exactly the
+ * requested size, so that overruns are detected. */
 static void *block_take(struct slab *s, size_t bytes)
 {
     struct block_head *head = mem__alloc(MEM_DATA, sizeof *head + bytes);
@@ -192,7 +198,7 @@ static void block_give(struct slab *s, void *p, size_t bytes)
 {
     struct block_head *head = (struct block_head *)p - 1;
     ASAN_UNPOISON_MEMORY_REGION(head, sizeof *head);
-    assert(head->owner == s); /* The real runs below check the same. */
+    assert(head->owner == s); /* The normal build makes the same check. */
     assert(class_of(head->bytes) == class_of(bytes));
     assert(s->blocks > 0);
     s->blocks--;
@@ -209,10 +215,11 @@ struct run {
     uint8_t *fresh; /* The blocks from here to `end` were never allocated. */
     uint8_t *end;
     struct slab *owner;
-    struct run *prev, *next; /* These link the class's list, if the run is in it. */
+    struct run *prev, *next; /* Links in the size class's list of runs, while the run is in it. */
     uint32_t used;           /* The number of allocated blocks. */
     uint16_t class;
-    /* A leaving run counts as listed, so that no free puts it back. */
+    /* A run that compaction is emptying (`leaving`) counts as `listed`, so that freeing a block
+     * does not put it back in the list. */
     bool listed, leaving, swept;
     bool dirty_tail; /* Pages from `fresh` on may be resident from an earlier use. */
 };
@@ -220,8 +227,8 @@ static_assert(sizeof(struct run) <= 64, "a descriptor is one cache line");
 
 struct chunk {
     struct run runs[CHUNK_RUNS];
-    struct chunk *prev, *next;           /* These link all chunks of the set. */
-    struct chunk *open_prev, *open_next; /* These link the chunks with idle runs. */
+    struct chunk *prev, *next;           /* Links in the list of all chunks of the set. */
+    struct chunk *open_prev, *open_next; /* Links in the list of chunks that have idle runs. */
     /* A bit for each run that has no blocks and belongs to no class. */
     uint32_t idle;
     uint32_t dirty; /* A bit for each idle run whose pages may be resident. */
@@ -233,28 +240,34 @@ static_assert(CHUNK_RUNS == 32, "one bit per run in a u32");
 #define PICKED_BITS 16384u
 #define FILL_LEVELS 16u
 struct class_plan {
-    /* The runs by how full they are. After the count, how many of them are still to be picked. */
+    /* The number of runs at each fill level. Once counting is over, it is the number of runs still
+     * to be picked for emptying. */
     uint32_t runs[FILL_LEVELS];
     uint64_t free_blocks;
 };
 
 struct slab {
-    struct run *heads[CLASS_COUNT]; /* A head is never NULL, since &nothing ends the search. */
+    /* The first run of each size class. It is never NULL: a class without runs points to
+     * `nothing`. */
+    struct run *heads[CLASS_COUNT];
     struct chunk *chunks;
     struct chunk *open;
     uint32_t used_runs;   /* The number of runs that belong to a class. */
     uint32_t dirty_runs;  /* The number of idle runs whose pages may be resident. */
     uint32_t idle_chunks; /* The number of chunks whose runs are all idle. */
     enum { PLAN_NONE, PLAN_COUNTS, PLAN_PICKS, PLAN_MADE, PLAN_SHOWS, PLAN_ENDS } phase;
-    struct chunk *plan_at;           /* The next chunk of that phase. */
-    uint32_t sweep_run, sweep_block; /* The position in that chunk. */
-    uint64_t picked[PICKED_BITS /
-                    64];     /* A bit for each picked run, by its address. Runs may share a bit. */
-    struct run *vacated;     /* The run of slab_vacate(), which is leaving but is in no plan. */
+    struct chunk *plan_at;           /* The next chunk that the current compaction phase visits. */
+    uint32_t sweep_run, sweep_block; /* The sweep's position in the chunk `plan_at`. */
+    /* A bit for each run that compaction has picked, indexed by its address. Several runs may share
+     * a bit. */
+    uint64_t picked[PICKED_BITS / 64];
+    /* The run that slab_vacate() is emptying. It is marked `leaving` but is not part of the
+     * plan. */
+    struct run *vacated;
     struct class_plan *plan; /* The plan for each class, while it is being made. */
 };
 
-/* Stands for "no run": no blocks, so every allocation from it takes the slow path. */
+/* A placeholder for "no run". It has no blocks, so every allocation from it takes the slow path. */
 static struct run nothing;
 
 static struct chunk *chunk_of(const void *p)
@@ -288,7 +301,7 @@ static void *map_aligned(void)
         munmap(p + before + CHUNK_BYTES, CHUNK_BYTES - before);
         p += before;
     }
-    /* A kernel without huge pages refuses this, which is just as good. */
+    /* A kernel without huge pages refuses this call, which is harmless. */
     (void)madvise(p, CHUNK_BYTES, MADV_NOHUGEPAGE);
     return p;
 }
@@ -353,7 +366,8 @@ static void run_clean(struct slab *s, struct chunk *c, uint32_t index)
 
 /* ---- runs */
 
-/* Chunks with dirty idle runs are at the front, where run_retire puts them. */
+/* Takes an idle run, preferably one whose pages are still resident (dirty). run_retire puts the
+ * chunks with such runs first in the list. */
 static struct run *run_acquire(struct slab *s, uint32_t class)
 {
     struct chunk *c = s->open;
@@ -395,7 +409,8 @@ static void list_unlink(struct slab *s, struct run *r)
     r->listed = false;
 }
 
-/* Behind the head: the head's lines are warm, and an emptying run should be left to empty. */
+/* Inserts the run after the head of its class's list. The head stays first because its cache lines
+ * are warm, and because a run that is emptying should get the chance to empty. */
 static void list_link(struct slab *s, struct run *r)
 {
     struct run *head = s->heads[r->class];
@@ -412,7 +427,8 @@ static void list_link(struct slab *s, struct run *r)
     head->next = r;
 }
 
-/* 2 MiB, or 3 % of a large set: what churns should find its pages, a fault costs more than a SET. */
+/* Returns how many empty runs may keep their pages: 2 MiB, or 3 % of a large set. A workload that
+ * frees and allocates should reuse them, because a page fault costs more than a SET. */
 static uint32_t dirty_runs_max(const struct slab *s)
 {
     return 32 + s->used_runs / 32;
@@ -438,14 +454,16 @@ static COLD void run_retire(struct slab *s, struct run *r)
             return;
         }
     }
-    /* Two per run retired: the limit falls while runs are retired. */
+    /* Release up to two runs for each one retired, because the limit itself falls as runs are
+     * retired. */
     for (int i = 0; i < 2 && c->dirty != 0 && s->dirty_runs > dirty_runs_max(s); i++) {
         run_clean(s, c, (uint32_t)__builtin_ctz(c->dirty));
     }
 }
 
-/* No block is out. A head that has touched one page only stays: a block taken and given back in
- * turns would otherwise cost a run each time, and a page per class is cheap. */
+/* Called when a run's last block is freed. The run is retired, unless it heads its class's list and
+ * has touched only one page. Otherwise allocating and freeing one block repeatedly would cost a run
+ * each time, and one page per class is cheap. */
 static COLD void run_emptied(struct slab *s, struct run *r)
 {
     const struct chunk *c = chunk_of(r);
@@ -539,7 +557,8 @@ static void count_run(struct slab *s, struct chunk *c, uint32_t index)
     plan->free_blocks += blocks_of(c, index) - c->runs[index].used;
 }
 
-/* As many runs can go as the free blocks of the class would fill. Nearly full ones are not worth their moves. */
+/* Decides how many runs of each size class to empty, emptiest first: as many as the class's free
+ * blocks add up to. Nearly full runs are skipped, because they need too many moves. */
 static void choose_levels(struct slab *s)
 {
     for (uint32_t class = 1; class < CLASS_COUNT; class ++) {
@@ -558,7 +577,8 @@ static uint32_t picked_bit(const void *p)
     return (uint32_t)((uintptr_t)p / RUN_BYTES % PICKED_BITS);
 }
 
-/* A run that was once full and is now nearly empty goes even if it is the last of its class: a new one touches fewer pages. */
+/* Marks the run for emptying if the plan wants it. A run that was once full and is now nearly empty
+ * is picked even if it is the last of its class, because a new run touches fewer pages. */
 static void pick_run(struct slab *s, struct chunk *c, uint32_t index)
 {
     struct run *r = &c->runs[index];
@@ -640,8 +660,8 @@ bool slab_plan_step(void)
     return ++s->phase != PLAN_MADE;
 }
 
-/* A move may retire the run and unmap its chunk, so each block is found again. Returns NULL when
- * the run is done. */
+/* Returns the sweep's next block, or NULL when the run is done. The position is looked up on each
+ * call, because a move may retire the run and unmap its chunk. */
 static void *next_to_sweep(struct slab *s, size_t *bytes_out)
 {
     struct chunk *c = s->plan_at;
@@ -721,7 +741,8 @@ bool slab_release_step(void)
     while (c != NULL && c->dirty == 0)
         c = c->open_next;
     if (c != NULL) {
-        open_unlink(s, c); /* This makes the next step find it first. */
+        /* Move the chunk to the front of the list, so that the next step finds it at once. */
+        open_unlink(s, c);
         open_link(s, c);
         for (uint32_t i = 0; i < 4 && c->dirty != 0; i++)
             run_clean(s, c, (uint32_t)__builtin_ctz(c->dirty));
@@ -732,7 +753,8 @@ bool slab_release_step(void)
     return false;
 }
 
-/* A block also leaves a run that has lost two thirds of its blocks, unless new ones go there. */
+/* Returns true if the block should move: its run was picked for emptying, or has lost two thirds of
+ * its blocks and is not the run that serves new allocations. */
 static bool is_leaving(const void *p)
 {
     const struct run *r = &chunk_of(p)->runs[run_index(p)];
@@ -741,7 +763,8 @@ static bool is_leaving(const void *p)
                           (size_t)r->used * r->class * STEP_BYTES * 3 < touched);
 }
 
-/* The head has no block left: drop full runs, then find or make one with room. */
+/* The slow path, for when the class's first run is full: drops full runs from the list, then finds
+ * or creates a run with a free block. */
 static COLD void *block_take_slow(struct slab *s, uint32_t class)
 {
     struct run *r = s->heads[class];
@@ -788,7 +811,8 @@ HOT_INLINE void block_give(struct slab *s, void *p, size_t bytes)
 {
     uint32_t class = class_of(bytes);
     struct run *r = &chunk_of(p)->runs[run_index(p)];
-    /* Blocks return to their owner by message, because free lists have no lock. */
+    /* Only a block's owner may free it, because free lists have no lock. Other threads send it back
+     * in a message. */
     assert(r->owner == s);
     assert(r->class == class);
     assert(r->used > 0);

@@ -1,5 +1,6 @@
-/* shard/base/slot.c: the slot of a key, by Redis Cluster's rule: what stands between the first '{'
- * and the next '}' is hashed alone if it is not empty. Tag rules do the same for a beginning. */
+/* shard/base/slot.c: computes a key's slot by Redis Cluster's rule: if the text between the first
+ * '{' and the next '}' is not empty, only that text is hashed. Tag rules can make a key's prefix
+ * its hash tag in the same way. */
 #include "shard/base/slot.h"
 
 #include <stdatomic.h>
@@ -12,8 +13,8 @@
 
 static_assert((SLOT_COUNT & (SLOT_COUNT - 1)) == 0, "slots are taken by mask");
 
-/* Returns false if the key has no '{'. Most keys have none and are short, so eight or 16 bytes are
- * tested at a time, the last ones twice. */
+/* A quick test that returns false only if the key has no '{'. Most keys have none and are short, so
+ * 8 or 16 bytes are tested at a time, and the last load overlaps the one before. */
 static bool may_have_tag(struct bytes key)
 {
     const uint64_t ones = UINT64_C(0x0101010101010101), open = ones * '{';
@@ -50,9 +51,11 @@ __attribute__((noinline)) static struct bytes hashed_part(struct bytes key)
 
 #define RULE_BYTES_MAX 64u
 
-/* Other threads may still be reading the rules before the current ones. */
+/* The last few sets of tag rules are kept, because other threads may still be reading an earlier
+ * one. */
 static struct tag_rules recent[4];
-static const struct tag_rules *_Atomic in_force; /* NULL if there are none. */
+/* The current tag rules, or NULL if there are none. */
+static const struct tag_rules *_Atomic in_force;
 
 struct bytes tag_rules_next(struct bytes *text)
 {
@@ -112,7 +115,7 @@ bool tag_rules_parse(struct bytes text, struct tag_rules *out)
     return true;
 }
 
-/* Returns the length of the key's beginning that the rule matches, or 0. */
+/* Returns the length of the key's prefix that the rule matches, or 0. */
 static size_t match(struct bytes rule, struct bytes key)
 {
     size_t at = 0;
@@ -129,7 +132,7 @@ static size_t match(struct bytes rule, struct bytes key)
     return at;
 }
 
-/* Returns the length of the tag that the rules give a key without one of its own, or 0. */
+/* Returns the length of the hash tag that the tag rules give to a key without a {tag}, or 0. */
 static size_t ruled_length(const struct tag_rules *r, struct bytes key)
 {
     size_t len = 0;

@@ -1,5 +1,6 @@
 /* shard/base/stat.c: histogram with 32 equal steps in every power of two. Values below 32 have a
- * bucket each; from there on the bucket is the exponent and the five bits behind the leading one. */
+ * bucket each; for larger values the bucket is given by the exponent and the five bits after the
+ * leading 1. */
 #include "shard/base/stat.h"
 
 #include "shard/base/assert.h"

@@ -1,6 +1,6 @@
-/* shard/base/stat.h: counters and log-linear latency histograms (2 significant digits, mergeable; 1 ns …
- * ~18 s). Their owner alone writes them; other threads may read at any time and see each number as it
- * once was, several numbers not as of one moment. */
+/* shard/base/stat.h: counters, and log-linear latency histograms that can be merged (2 significant
+ * digits, 1 ns to about 18 s). Only the owning thread writes them. Other threads may read at any
+ * time: each number is consistent, but several numbers are not from the same moment. */
 #ifndef MOON_BASE_STAT_H
 #define MOON_BASE_STAT_H
 
@@ -8,8 +8,9 @@
 
 /* ---- counters */
 
-/* The owner's side of a relaxed atomic: one plain instruction, no lock. gcc would make three of a relaxed
- * load and store (it fuses no atomics), eight times a command. */
+/* Adds to a counter that only this thread writes, with one plain instruction and no lock. For a
+ * relaxed atomic load and store gcc would emit three instructions, and this runs eight times per
+ * command. */
 static inline void stat_bump(uint64_t *at, uint64_t n)
 {
 #if defined(__x86_64__) && !defined(MOON_SANITIZE)
@@ -30,7 +31,7 @@ static inline void stat_set(uint64_t *at, uint64_t n)
 {
     __atomic_store_n(at, n, __ATOMIC_RELAXED);
 }
-/* Any thread. */
+/* Reads a counter. Any thread may call this. */
 static inline uint64_t stat_get(const uint64_t *at)
 {
     return __atomic_load_n(at, __ATOMIC_RELAXED);
@@ -49,9 +50,9 @@ struct stat_histogram {
     uint32_t bucket[STAT_BUCKETS];
 };
 void stat_add(struct stat_histogram *h, uint64_t ns);
-/* `from` may be another thread's. */
+/* Adds `from` to `into`. `from` may belong to another thread. */
 void stat_merge(struct stat_histogram *into, const struct stat_histogram *from);
-/* Returns the upper edge of the bucket, in nanoseconds. */
+/* Returns the percentile in nanoseconds, as the upper edge of the bucket that contains it. */
 uint64_t stat_percentile(const struct stat_histogram *h, double percent);
 uint64_t stat_count_below(const struct stat_histogram *h, uint64_t ns);
 void stat_clear(struct stat_histogram *h);

@@ -1,5 +1,6 @@
-/* shard/base/steady.c: keeps the settings that the wall clock has had, as eras. A reader takes the current era without a lock,
- * because an era is never changed, and its place is reused only after ERAS_MAX further steps. */
+/* shard/base/steady.c: records the steps of the wall clock. An era is the time between two steps. A
+ * reader takes the current era without a lock, because an era never changes, and its array entry is
+ * reused only after ERAS_MAX further steps. */
 #include "shard/base/steady.h"
 
 #include <stdatomic.h>
@@ -14,16 +15,19 @@
 #define READING_US 1000 /* Both clocks must be read within this time. */
 
 struct era {
-    int64_t began_us;          /* when it began, on the monotonic clock */
-    int64_t wall_us, stamp_us; /* Both are added to the monotonic clock. */
+    int64_t began_us; /* When the era began, on the monotonic clock. */
+    /* The offsets from the monotonic clock to the wall clock and to WAL timestamps. */
+    int64_t wall_us, stamp_us;
 };
 static struct {
     pthread_mutex_t lock;
     struct era eras[ERAS_MAX];
     _Atomic uint64_t count;
-    _Atomic int64_t believed_us; /* the wall_us of the era that is trusted */
+    /* The wall clock's offset (wall_us) in the latest era that has lasted long enough to be
+     * trusted. */
+    _Atomic int64_t believed_us;
     struct steady_memory at_start, memory;
-    int64_t first_stamp_us; /* the stamp_us of the first era */
+    int64_t first_stamp_us; /* The timestamps' offset (stamp_us) in the first era. */
     bool went_back;
     void (*remember)(struct steady_memory);
 } steady = {.lock = PTHREAD_MUTEX_INITIALIZER};
@@ -53,7 +57,7 @@ static uint64_t oldest(void)
     return steady.count > ERAS_MAX ? steady.count - ERAS_MAX : 0;
 }
 
-/* Returns an era that begins now, without its stamps. */
+/* Reads both clocks and returns an era that begins now. Its stamp_us is not set. */
 static struct era read_clocks(void)
 {
     for (uint32_t tries = 0;; tries++) {
@@ -63,7 +67,7 @@ static struct era read_clocks(void)
     }
 }
 
-/* ---- These run under the lock. */
+/* ---- Functions that run under the lock */
 
 static void add_era(struct era e)
 {
@@ -76,7 +80,8 @@ static void take_step(struct era e)
     const struct era *last = current();
     log_warning("clock", "the clock was set by %.3f{seconds} s",
                 (double)(e.wall_us - last->wall_us) / 1e6);
-    /* A clock that returns to its setting of before leaves a lead of a few microseconds, which is none. */
+    /* If the clock returns to its earlier setting, timestamps may still lead it by a few
+     * microseconds. Treat that as no lead. */
     if (is_near(e.wall_us, last->stamp_us) && e.wall_us < last->stamp_us)
         e.wall_us = last->stamp_us;
     e.stamp_us = e.wall_us > last->stamp_us ? e.wall_us : last->stamp_us;
@@ -141,7 +146,8 @@ struct steady_memory steady_recall(void)
     return memory;
 }
 
-/* The clock was set back while the node was down, or the WAL comes from a node whose stamps led. */
+/* A timestamp in the WAL can be ahead of ours if the clock was set back while the node was down, or
+ * if the WAL comes from a node whose timestamps were ahead. */
 void steady_reach(int64_t stamp_us)
 {
     if (steady.count == 0) return;
@@ -158,7 +164,8 @@ void steady_reach(int64_t stamp_us)
     unlock();
 }
 
-/* A reading may be older than a step, and is then replaced by the present. */
+/* Converts a wall clock reading to a timestamp or to trusted time. A reading from before a clock
+ * step is replaced by the current time. */
 static int64_t convert(int64_t wall_us, bool to_stamp)
 {
     if (steady.count == 0) return wall_us;

@@ -5,10 +5,12 @@
 #include <unistd.h>
 
 #define READ_BYTES 4096u
-/* A file of secrets fits, so that its buffer never moves. */
+/* The first buffer is large enough for a file of secrets, so that no reallocation leaves a copy of
+ * them in memory. */
 #define FIRST_BYTES 32768u
 
-/* No such file holds a zero byte, so one at the start shows UTF-16 without a mark, too. */
+/* Detects big-endian UTF-16 by its byte order mark, or by a leading zero byte, which no other text
+ * file contains. */
 static bool is_big_endian(const uint8_t *t)
 {
     return (t[0] == 0xfe && t[1] == 0xff) || (t[0] == 0 && t[1] != 0);
@@ -39,7 +41,7 @@ static uint32_t unit_at(struct bytes text, size_t at, bool big_endian)
     return big_endian ? first << 8 | second : second << 8 | first;
 }
 
-/* As PowerShell's > and old Notepads write it. */
+/* Converts UTF-16, which PowerShell's > and old versions of Notepad write, to UTF-8. */
 static void from_utf16(struct buf *text, bool big_endian)
 {
     struct buf out;
@@ -60,7 +62,8 @@ static void from_utf16(struct buf *text, bool big_endian)
     *text = out;
 }
 
-/* Files that were joined have a mark at the start of any line. */
+/* A byte order mark is removed at the start of any line, because files may have been
+ * concatenated. */
 void text_file_decode(struct buf *text)
 {
     static const uint8_t mark[] = {0xef, 0xbb, 0xbf};

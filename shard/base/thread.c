@@ -12,7 +12,8 @@
 
 #define URGENT_NICE (-5)
 
-/* It comes from malloc(), because mem.c starts a thread too. */
+/* The arguments of a new thread. They are allocated with malloc() and not mem_alloc(), because
+ * mem.c itself starts a thread. */
 struct start {
     char name[16];
     void *(*run)(void *);
@@ -26,7 +27,8 @@ int thread_pin(pthread_t thread, const cpu_set_t *cpus)
     return pthread_setaffinity_np(thread, sizeof *cpus, cpus);
 }
 
-/* Gets the CPUs of the process's main thread, and returns true if the caller has others. */
+/* Gets the CPU set of the process's main thread, and returns true if the calling thread's set
+ * differs. */
 static bool is_pinned(pid_t process, cpu_set_t *all_out)
 {
     cpu_set_t own;
@@ -52,7 +54,7 @@ static void *begin(void *arg)
     return s.run(s.arg);
 }
 
-/* Faults stay deliverable, so that a sanitizer can report them. */
+/* Blocks all signals except faults such as SIGSEGV, which a sanitizer must be able to report. */
 static void block_signals(sigset_t *before_out)
 {
     static const int faults[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGABRT, SIGSYS};

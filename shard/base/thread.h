@@ -1,5 +1,6 @@
-/* shard/base/thread.h: starts every thread of both programs. A new thread would inherit the CPUs and the signal mask of its
- * creator, which is often a pinned shard. This gives it its own, within what the sandbox allows. Any thread may call it. */
+/* shard/base/thread.h: starts every thread of moon and moonctl. A new thread would inherit the CPU
+ * affinity and signal mask of its creator, which is often a pinned shard. These functions reset
+ * both, as far as the sandbox allows. Any thread may call them. */
 #ifndef MOON_BASE_THREAD_H
 #define MOON_BASE_THREAD_H
 
@@ -8,11 +9,11 @@
 
 #include "shard/base/attr.h"
 
-/* A priority is a wish: without the right to it, the thread runs as THREAD_NORMAL. */
+/* A priority is best effort: without the permission for it, the thread runs as THREAD_NORMAL. */
 enum thread_priority {
     THREAD_NORMAL,
-    THREAD_URGENT, /* It runs before the shards. */
-    THREAD_BATCH,  /* It preempts no thread when it wakes, and keeps its share of a busy CPU. */
+    THREAD_URGENT, /* Scheduled ahead of the shards' threads. */
+    THREAD_BATCH,  /* Preempts no other thread when it wakes, but keeps its share of a busy CPU. */
 };
 
 struct thread_opts {
@@ -32,7 +33,8 @@ MUST_CHECK static inline int thread_start(const char *name, void *(*run)(void *)
 
 /* Confines a thread to these CPUs. Returns 0 or an errno, which is EPERM if the sandbox forbids it. */
 int thread_pin(pthread_t thread, const cpu_set_t *cpus);
-/* Gives the calling thread the CPUs of that process's main thread. It is for a process that a shard has spawned. */
+/* Gives the calling thread the CPU affinity of the main thread of `process`. A child process that a
+ * pinned shard has spawned uses this. */
 void thread_unpin(pid_t process);
 
 #endif

@@ -13,7 +13,8 @@ int64_t time_text_parse(const char *text)
     if (at == NULL) return -1;
     const int day = tm.tm_mday;
     int64_t us = (int64_t)timegm(&tm) * 1000000, unit = 100000;
-    if (tm.tm_mday != day) return -1; /* timegm() makes 31 November 1 December. */
+    /* Reject a day that does not exist: timegm() turns 31 November into 1 December. */
+    if (tm.tm_mday != day) return -1;
     if (*at == '.')
         for (at++; *at >= '0' && *at <= '9'; at++, unit /= 10)
             us += (*at - '0') * unit;

@@ -8,9 +8,9 @@ size_t utf8_char_len(const uint8_t *p, size_t left)
         if ((p[i] & 0xc0) != 0x80) return 0;
     }
     if (p[0] == 0xe0 && p[1] < 0xa0) return 0; /* The encoding is overlong. */
-    if (p[0] == 0xed && p[1] > 0x9f) return 0; /* It is a surrogate. */
+    if (p[0] == 0xed && p[1] > 0x9f) return 0; /* The code point is a surrogate. */
     if (p[0] == 0xf0 && p[1] < 0x90) return 0; /* The encoding is overlong. */
-    if (p[0] == 0xf4 && p[1] > 0x8f) return 0; /* It is above U+10FFFF. */
+    if (p[0] == 0xf4 && p[1] > 0x8f) return 0; /* The code point is above U+10FFFF. */
     return n;
 }
 

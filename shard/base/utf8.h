@@ -1,4 +1,4 @@
-/* shard/base/utf8.h: whether bytes are UTF-8. */
+/* shard/base/utf8.h: validates UTF-8. */
 #ifndef MOON_BASE_UTF8_H
 #define MOON_BASE_UTF8_H
 

@@ -150,8 +150,8 @@ static bool fit(const struct operation *op, wide *number)
     return false;
 }
 
-/* Returns the signed number that SET stores. As in Redis, under OVERFLOW SAT a number whose
- * distance below the maximum does not fit 64 bits counts as above the maximum. */
+/* Returns the signed number that SET stores. It copies a quirk of Redis: under OVERFLOW SAT, a
+ * number so negative that max - number overflows 64 bits is treated as too large. */
 static wide set_signed(const struct operation *op)
 {
     wide max = ((wide)1 << (op->width - 1)) - 1;

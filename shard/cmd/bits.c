@@ -97,7 +97,8 @@ static void run_bitcount(struct exec *x)
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes s = r == NULL ? bytes_view("", 0) : str_view(r, tmp);
     uint64_t from, to;
-    /* If both ends are before the first bit, resolve() would clamp them to that bit. */
+    /* Check for an inverted range here. If both ends are before the first bit, resolve() would
+     * clamp both to that bit and count it. */
     bool inverted = range.start < 0 && range.end < 0 && range.start > range.end;
     bool any = !inverted && resolve(&range, s, &from, &to);
     reply_i64(x->reply, any ? (int64_t)bits_count(s, from, to) : 0);
@@ -129,7 +130,8 @@ static void run_bitpos(struct exec *x)
     uint64_t from, to, at = BITS_NONE;
     if (resolve(&range, s, &from, &to)) {
         at = bits_find(s, bit, from, to);
-        /* Without an end, zeros follow the string. */
+        /* If the client gave no end, the string counts as padded with zeros, so a clear bit is
+         * found just past it. */
         if (at == BITS_NONE && bit == 0 && x->argc < 5) at = to;
     }
     reply_i64(x->reply, at == BITS_NONE ? -1 : (int64_t)at);

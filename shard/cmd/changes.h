@@ -5,7 +5,7 @@
 
 #include "shard/exec/shard.h"
 
-/* Makes the preceding commit count as this many changes. */
+/* Makes the preceding commit count as `elements` changes instead of one. */
 static inline void changes_were(struct exec *x, uint64_t elements)
 {
     if (unlikely(elements != 1)) stat_bump(&x->shard->stats.dirty, elements - 1);

@@ -15,7 +15,8 @@ static void run_ok(struct call *c)
     reply_ok(c->reply);
 }
 
-/* A longer sleep is a mistake, since no other client is served meanwhile. */
+/* The longest DEBUG SLEEP. A longer one is surely a mistake, since the shard serves no other client
+ * meanwhile. */
 #define SLEEP_S_MAX 3600.0
 
 /* Deliberately blocks the connection's shard, with all its clients. */
@@ -63,7 +64,7 @@ static void run_set_active_expire(struct exec *x)
 static void run_object(struct exec *x)
 {
     struct db_key key = exec_key(x, x->argv[2]);
-    const struct record *r = db_find(x->ks, &key); /* This finds expired keys too. */
+    const struct record *r = db_find(x->ks, &key); /* db_find() returns expired keys too. */
     if (r == NULL) {
         reply_error(x->reply, ERR_NO_KEY);
         return;
@@ -87,8 +88,8 @@ static void run_digest_value(struct exec *x)
         struct db_key key = exec_key(x, x->argv[i]);
         const struct record *r = exec_peek(x, &key);
         uint64_t digest = r == NULL ? 0 : value_digest(r);
-        if (r != NULL && record_expire_ms(r) != -1)
-            digest = ~digest; /* The digest covers that the key expires, but not when. */
+        /* The digest depends on whether the key has a TTL, but not on its value. */
+        if (r != NULL && record_expire_ms(r) != -1) digest = ~digest;
         char text[64];
         (void)snprintf(text, sizeof text, "%040llx", (unsigned long long)digest);
         reply_status(x->reply, text);
@@ -174,7 +175,9 @@ static void run_populate(struct exec *x)
 /* ---- RELOAD encodes each value in Redis's format and replaces it by the decoded copy. There are
  * no events, and nothing is logged. */
 
-struct seen { /* The records of one scan step, which must end before anything changes. */
+/* The records that one scan step found. They are collected first, because nothing may change during
+ * the step. */
+struct seen {
     struct seen *next;
     struct record *record;
 };

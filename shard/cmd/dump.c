@@ -10,8 +10,9 @@
 #include "shard/types/engine_value.h"
 #include "shard/types/str.h"
 
-#define GROWTH_MAX 256u       /* No compressed payload grows by more than this factor. */
-#define RECORD_HEAD_BYTES 64u /* A WAL record of a SET needs less than this beside its arguments. */
+#define GROWTH_MAX 256u /* No compressed payload grows by more than this factor. */
+/* An upper bound on the size of a SET's WAL record, apart from its arguments. */
+#define RECORD_HEAD_BYTES 64u
 #define GROWTH_FREE_BYTES (1u << 20)
 
 static void run_dump(struct exec *x)
@@ -80,7 +81,9 @@ static bool parse_ttl(struct exec *x, struct restore *o)
     return refuse(x, "ERR invalid expire time in 'restore' command");
 }
 
-/* Admission and quotas go by the size of the request, but a few bytes can describe a sketch of gigabytes. */
+/* Returns true if a restored engine value is far larger than its payload and must be refused.
+ * Admission and quotas only see the request's size, but a few bytes can describe a sketch of
+ * gigabytes. */
 static bool outgrows_limits(const struct exec *x, const struct record *r, size_t encoded_bytes)
 {
     uint64_t limit = memory_budget.maxmemory;
@@ -152,8 +155,8 @@ static void put(struct exec *x, const struct restore *o, struct record *r)
         exec_free_record(x, r);
         return;
     }
-    if (was != VALUE_NONE)
-        exec_notify(x, &key, NOTIFY_NEW, "new"); /* The key counts as deleted and created again. */
+    /* A replaced key is reported as new, as if it had been deleted and created again. */
+    if (was != VALUE_NONE) exec_notify(x, &key, NOTIFY_NEW, "new");
     if (!exec_put_value(x, key, r, NOTIFY_GENERIC, "restore")) return;
     exec_notify_replaced(x, &key, was, now);
     if (o->idle_s >= 0) db_set_idle(r, (uint64_t)o->idle_s * 1000, x->now_ms);
@@ -185,9 +188,9 @@ static void run_restore(struct exec *x)
 /* ---- BACKUP.LOAD key expiry value [key expiry value …]. The expiry is empty if there is none. A value is its RDB type, in one
  * byte, and its RDB encoding. */
 
-enum loaded { LOADED, KEPT, REFUSED /* An error was replied. */ };
+enum loaded { LOADED, KEPT, REFUSED /* REFUSED: an error reply was sent. */ };
 
-/* Most keys of a large database are plain strings, so these take the short way of SET. */
+/* Most keys of a large database are plain strings, so they are loaded through SET's fast path. */
 static enum loaded load_plain_string(struct exec *x, struct db_key key, struct rdb_in *in)
 {
     struct bytes args[2] = {key.name};
@@ -239,8 +242,8 @@ static enum loaded load_key(struct exec *x, uint32_t arg, struct rdb_in *in)
     return REFUSED;
 }
 
-/* If a key fails, the earlier ones stay loaded. moonctl sends keys of one slot, whose table stays
- * in the CPU's cache, so nothing is prefetched. */
+/* If one key fails, the earlier ones stay loaded. No prefetching is needed, because moonctl sends
+ * keys of one slot, whose table stays in the CPU's cache. */
 static void run_load(struct exec *x)
 {
     struct rdb_in in;

@@ -99,7 +99,8 @@ static bool parse_member(struct exec *x, uint32_t i, struct search *s)
     return true;
 }
 
-/* Matches an option. It may be repeated, but may not follow another option for the same purpose. */
+/* Returns true if `word` is the option `name`, and records that in *by. An option may be repeated,
+ * but may not follow a conflicting one. */
 static bool says(struct bytes word, const char *name, const char **by)
 {
     if (!bytes_is(word, name) || (*by != NULL && *by != name)) return false;
@@ -183,8 +184,8 @@ static bool parse_options(struct exec *x, const struct form *form, struct search
 
 /* ---- Finding the members. */
 
-#define FREE_CORNERS                                                                               \
-    500u /* Each further corner of a polygon costs a step for each member nearby. */
+/* Each polygon corner beyond this number is charged as one step of work for each nearby member. */
+#define FREE_CORNERS 500u
 
 struct found {
     struct bytes member;
@@ -298,8 +299,8 @@ static uint32_t find_center(const struct geo_area *a, const struct geo_range *ra
     return 0;
 }
 
-/* Searches the center's range first and then wraps around, so that ANY and unordered searches get
- * nearby members first. */
+/* Searches the score range that contains the center first, and then the others, so that ANY and
+ * unordered searches find nearby members first. */
 static void find(struct result *r, const struct record *places)
 {
     struct geo_range ranges[GEO_RANGES_MAX];
@@ -378,7 +379,7 @@ static void search(struct exec *x, struct search *s, const char *event)
             reply_array(x->reply, 0);
         return;
     }
-    /* COUNT means the nearest members, unless ANY is given. */
+    /* COUNT without ANY returns the nearest members, so it implies sorting by distance. */
     if (s->limit > 0 && s->order == AS_FOUND && !s->any) s->order = NEAREST_FIRST;
     find(&r, s->places);
     sort(&r);
@@ -410,7 +411,8 @@ static bool check(struct exec *x, const struct search *s)
         return false;
     }
     bool polygon = s->shape_by != NULL && s->area.shape == GEO_POLYGON;
-    /* A polygon has its own center. */
+    /* A polygon's center is computed from its corners, so FROMMEMBER and FROMLONLAT are not allowed
+     * with it. */
     if (polygon && s->center_by != NULL) return refuse(x, ERR_SYNTAX);
     if (!polygon && s->center_by == NULL) return refuse_parts(x, "FROMMEMBER or FROMLONLAT");
     if (s->shape_by == NULL) return refuse_parts(x, "BYRADIUS and BYBOX");
@@ -446,7 +448,7 @@ static uint32_t find_keys(const struct bytes *argv, uint32_t argc, uint32_t *pos
     if (argc > 1) positions_out[n++] = 1;
     for (uint32_t i = 5; i + 1 < argc; i++) {
         if (!bytes_is(argv[i], "STORE") && !bytes_is(argv[i], "STOREDIST")) continue;
-        positions_out[1] = ++i; /* The last STORE option counts. */
+        positions_out[1] = ++i; /* If STORE is repeated, the last one wins. */
         n = 2;
     }
     return n;

@@ -128,7 +128,7 @@ static void run_hdel(struct exec *x)
         if (hash_delete(&c.e.record, x->argv[i])) names[deleted++] = x->argv[i];
     if (deleted > 0) {
         exec_name_fields(x, names, deleted, 1);
-        exec_commit(x, &c, NOTIFY_HASH, "hdel"); /* Only the commit of a new key can fail. */
+        exec_commit(x, &c, NOTIFY_HASH, "hdel"); /* The key exists, so this cannot fail. */
         changes_were(x, deleted);
         exec_log_same(x, &c);
     }
@@ -262,7 +262,7 @@ static void run_hstrlen(struct exec *x)
     reply_i64(x->reply, found ? (int64_t)value.len : 0);
 }
 
-/* Returns how many fields reply_walk() shows. */
+/* Returns the number of unexpired fields, which reply_walk() will return. */
 static int64_t live_fields(const struct exec *x, const struct record *r)
 {
     struct hash_times_iter it;
@@ -312,11 +312,12 @@ static void run_hvals(struct exec *x)
     if (r != NULL) reply_walk(x, r, false, true);
 }
 
-/* ---- HRANDFIELD.
+/* ---- HRANDFIELD
  *
- * For distinct fields, a walk takes each field with the probability that makes all subsets equally
- * likely, which reads every field. If fewer than a third of a table are wanted, it is cheaper to
- * pick at random and retry on duplicates: that takes at most 1.5 picks a field. */
+ * There are two ways to pick distinct fields. Selection sampling walks the whole hash and takes
+ * each field with the probability that makes all subsets equally likely. If fewer than a third of a
+ * table's fields are wanted, it is cheaper to pick at random and retry on duplicates, which takes
+ * at most 1.5 picks per field. */
 
 struct draws {
     struct exec *x;
@@ -365,8 +366,8 @@ static void draw_walking(const struct draws *d)
     assert(wanted == 0);
 }
 
-/* A set of the addresses of fields, with open addressing. The fields of a full hash do not move
- * while it is read. */
+/* An open-addressing set of the addresses of picked fields. An address identifies a field, because
+ * the fields of a hash table do not move while it is read. */
 struct seen {
     const void **places;
     uint64_t mask;

@@ -8,7 +8,7 @@
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
 
-#define TIME_MS_MAX ((INT64_C(1) << 46) - 1) /* The limit is that of Redis. */
+#define TIME_MS_MAX ((INT64_C(1) << 46) - 1) /* The latest expiry time of a field, as in Redis. */
 
 enum flag {
     IF_NX = 1 << 0, /* Only if the field has no TTL. */
@@ -158,7 +158,9 @@ static struct bytes field_at(const struct exec *x, const struct fields *f, uint3
 struct done {
     struct exec *x;
     struct change c;
-    struct bytes *args; /* Space for the leading words, and then the fields, perhaps with values. */
+    /* The arguments of the WAL record: space for the leading words, and then the fields, perhaps
+     * with values. */
+    struct bytes *args;
     uint32_t count;
 };
 
@@ -192,7 +194,8 @@ static void log_done(struct done *d, enum opcode op, struct bytes word)
 /* Commits, notifies and logs the changes, if there were any. */
 static void finish(struct done *d, enum opcode op, struct bytes word, const char *event)
 {
-    if (d->count == 0) { /* A failed attempt may have moved the record. */
+    /* Nothing changed, but a failed attempt may have moved the record, so put it back. */
+    if (d->count == 0) {
         exec_put_back(d->x, &d->c);
         return;
     }
@@ -338,7 +341,7 @@ static void report_times(struct exec *x, int64_t unit_ms, bool absolute)
     reply_array(x->reply, f.count);
     for (uint32_t i = 0; i < f.count; i++) {
         int64_t time_ms = r == NULL ? NO_FIELD : hash_time(r, field_at(x, &f, i));
-        /* It has expired, but is not dropped yet. */
+        /* A field that has expired but is not deleted yet counts as missing. */
         if (time_ms >= 0 && time_ms <= x->now_ms) time_ms = NO_FIELD;
         if (time_ms >= 0 && !absolute) time_ms -= x->now_ms;
         reply_i64(x->reply, time_ms < 0 ? time_ms : (time_ms + unit_ms - 1) / unit_ms);
@@ -423,7 +426,8 @@ static void run_hgetdel(struct exec *x)
     finish(&d, OP_HDEL, no_word, "hdel");
 }
 
-/* If memory runs out, HGETEX still returns a field's value, and the field keeps its TTL. */
+/* Returns the work of copying a field's value into the reply, which is charged when the field is
+ * named repeatedly. */
 static uint64_t cost_of_field(struct exec *x, struct bytes field, const void *record)
 {
     char tmp[NUM_I64_TEXT_MAX];
@@ -432,6 +436,7 @@ static uint64_t cost_of_field(struct exec *x, struct bytes field, const void *re
     return record != NULL && hash_get(record, field, tmp, &value) ? COPY_STEPS(value.len) : 0;
 }
 
+/* If memory runs out, HGETEX still returns a field's value, and the field keeps its TTL. */
 static void run_hgetex(struct exec *x)
 {
     static const struct form form = {
@@ -514,7 +519,8 @@ static void log_stored(struct done *d, const struct fields *f)
     exec_log_group_end(d->x);
 }
 
-/* With a time that is past they are deleted, if they are there. Subscribers hear that all were set and deleted, as in Redis. */
+/* Handles an HSETEX whose expiry time has already passed: the fields that exist are deleted. As in
+ * Redis, subscribers are notified that all fields were set and then deleted. */
 static void drop_fields(struct done *d, const struct fields *f)
 {
     exec_name_fields(d->x, d->x->argv + f->first, f->count, 2);

@@ -43,8 +43,9 @@ static bool in_scratch(struct exec *x, struct edit *e, struct bytes s, uint32_t 
     return true;
 }
 
-/* A dense value is changed in place. A sparse one is copied, because it may turn out to be corrupt
- * halfway. Returns false after an error reply. */
+/* Opens a HyperLogLog for a change. A dense value is changed in place. A sparse one is copied
+ * first, because it may turn out to be corrupt halfway through. Returns false after an error
+ * reply. */
 static bool open_one(struct exec *x, struct bytes key, uint32_t raises, struct edit *e)
 {
     const char *error = NULL;
@@ -158,7 +159,7 @@ static uint8_t *merge_all(struct exec *x, uint32_t first, bool *any_dense)
 static void keep_estimate(struct exec *x, uint64_t count)
 {
     struct bytes key = x->argv[1];
-    if (shard_keeps_keys(x->shard->shared)) return; /* A replica changes nothing by itself. */
+    if (shard_keeps_keys(x->shard->shared)) return; /* A replica must not change data on its own. */
     if (x->replay || !exec_try_reserve(x, key.len + 64)) return;
     struct change c;
     exec_open(x, key, &c);
@@ -204,7 +205,8 @@ static void run_pfmerge(struct exec *x)
         !open_one(x, x->argv[1], HLL_REGISTERS, &e))
         return;
     bool ok = !any_dense || hll_make_dense(&e.hll);
-    if (ok && any_dense) hll_set_dense(&e.hll, registers); /* The target is one of the sources. */
+    /* Overwriting loses nothing, because the target is one of the merged sources. */
+    if (ok && any_dense) hll_set_dense(&e.hll, registers);
     for (uint32_t i = 0; ok && !any_dense && i < HLL_REGISTERS; i++)
         if (registers[i] > 0) ok = hll_raise(&e.hll, i, registers[i]) != HLL_CORRUPT;
     if (!ok) {
@@ -274,8 +276,9 @@ static void debug_decode(struct exec *x, struct bytes s)
         return;
     }
     const uint8_t *p = s.data + HLL_HEAD_BYTES, *end = s.data + s.len;
-    size_t cap = (size_t)(end - p) * sizeof "v:32,4" + 1,
-           len = 0; /* Two bytes of code can print as "Z:16384". */
+    /* The longest output for one byte of code is "v:32,4 ". A two-byte code prints at most "Z:16384
+     * ". */
+    size_t cap = (size_t)(end - p) * sizeof "v:32,4" + 1, len = 0;
     char *text = arena_alloc(x->scratch, cap);
     for (struct hll_run run; p < end; p += run.bytes) {
         run = hll_run_at(p, end);
@@ -311,8 +314,9 @@ static void run_pfdebug(struct exec *x)
                  (int)(x->argv[1].len < 128 ? x->argv[1].len : 128), (const char *)x->argv[1].data);
 }
 
-#define TEST_ELEMENTS 10000u /* This takes a few milliseconds. */
-#define TEST_ERROR_MAX 0.04  /* This is five times the standard error. */
+#define TEST_ELEMENTS 10000u /* A self-test of this size takes a few milliseconds. */
+/* The largest accepted relative error: five times the standard error. */
+#define TEST_ERROR_MAX 0.04
 
 struct test {
     uint8_t sparse[HLL_SPARSE_BYTES_MAX + 3], dense[HLL_DENSE_BYTES];

@@ -12,7 +12,7 @@ struct increx {
     struct exec *x;
     /* The index in argv of each option's value, or 0 if it is not given. */
     uint32_t at[WORDS_WITH_VALUE];
-    /* only_new is ENX: only a key without a TTL gets one. */
+    /* only_new is the option ENX: set the TTL only if the key has none. */
     bool is_float, saturates, persists, only_new;
     int64_t time_unit_ms;
     bool time_is_absolute;

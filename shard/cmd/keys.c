@@ -19,7 +19,8 @@ static void delete_open(struct exec *x, struct change *c)
     exec_delete(x, c, NOTIFY_GENERIC, "del");
 }
 
-/* Runs DEL and UNLINK, which are the same: large values are always freed in slices. */
+/* Runs DEL and UNLINK. They behave the same, because large values are always freed in the
+ * background, in slices. */
 static void run_del(struct exec *x)
 {
     int64_t deleted = 0;
@@ -221,8 +222,8 @@ static void run_persist(struct exec *x)
     reply_i64(x->reply, 1);
 }
 
-/* ---- RENAME moves the record to another key. Whatever may fail is done before the first visible
- * change, so a missing destination first gets an empty string as a placeholder. */
+/* ---- RENAME moves the record to another key. Every step that can fail is done before the first
+ * visible change, so a missing destination first gets an empty string as a placeholder. */
 
 static bool hold_place(struct exec *x, struct change *to)
 {
@@ -240,7 +241,7 @@ static void remove_open(struct exec *x, struct change *c)
     c->e.record = NULL;
     bool removed = db_commit(x->ks, &c->key, &c->e);
     exec_touch_removed(x, c);
-    assert(removed); /* Only inserts allocate. */
+    assert(removed); /* A removal cannot fail, because only inserts allocate. */
 }
 
 /* Replaces the record of `to`, which must exist. Returns false, with nothing changed, if memory
@@ -303,12 +304,13 @@ static bool put_copy(struct exec *x, const struct record *source, struct db_key 
         exec_reply_nomem(x);
         return false;
     }
-    exec_open_at(x, key, to); /* The source is not read after this. */
+    exec_open_at(x, key, to); /* `source` must not be read after this call. */
     struct record *old = to->e.record;
     to->e.record = copy;
     *replaced_out = old != NULL;
     if (!exec_commit(x, to, NOTIFY_GENERIC, NULL)) return false;
-    /* The copy was made before the slot was open, so its bytes are counted here. */
+    /* The copy was allocated before its key was opened, so the commit did not count its bytes. Add
+     * them to the slot here. */
     db_move_bytes(x->ks, &to->key, (int64_t)value_bytes(copy));
     if (old != NULL) exec_free_rebuilt(x, to, old);
     return true;
@@ -374,7 +376,8 @@ static bool rename_record(struct exec *x, const struct record *source, const str
     return true;
 }
 
-/* An engine's value may name other keys, whose values name its key in turn. */
+/* An engine's value may be linked with other keys, whose values store this key's name. The engine
+ * can refuse the rename, and updates those links afterwards. */
 static bool rename_to(struct exec *x, const struct record *source, const struct record *target)
 {
     const struct engine_value *v = record_is_engine(source) ? engine_value_of(source) : NULL;
@@ -444,7 +447,7 @@ static void copy_to(struct exec *x, const struct record *source, struct db_key k
     struct change to;
     bool replaced;
     if (!put_copy(x, source, key, &to, &replaced)) return;
-    /* The key counts as deleted and created again. */
+    /* A replaced key is reported as new, as if it had been deleted and created again. */
     if (replaced) exec_notify(x, &to.key, NOTIFY_NEW, "new");
     log_renamed(x, NULL, &to, replaced);
     exec_notify(x, &to.key, NOTIFY_GENERIC, "copy_to");
@@ -489,7 +492,9 @@ static void move_to(struct exec *x, struct change *from, struct change *to)
     struct exec_move move = {.from = &from->key, .to = &to->key};
     x->move = &move;
     bool stored = exec_commit(x, to, NOTIFY_GENERIC, NULL);
-    assert(stored); /* The record is already stored. This commit is for its other effects. */
+    /* This cannot fail: db_commit() above has stored the record. exec_commit() is called for its
+     * notifications. */
+    assert(stored);
     db_move_bytes(x->ks, &to->key, bytes);
     db_reopen(x->ks, &from->key, &from->e);
     db_move_bytes(x->ks, &from->key, -bytes);
@@ -569,8 +574,8 @@ static void run_object_idletime(struct exec *x)
         reply_i64(x->reply, (int64_t)(db_idle_ms(r, x->now_ms) / 1000));
 }
 
-/* Redis shares small integers unless each key needs its own access time, and clients' tests expect
- * the reference count of a shared object. */
+/* Returns true if Redis would share small integers, as it does unless each key needs its own access
+ * time. Clients' tests expect OBJECT REFCOUNT to show a shared object then. */
 static bool shares_integers(const struct exec *x)
 {
     return db_stamps.mode == DB_STAMP_NONE ||

@@ -1,8 +1,9 @@
 /* Longest common subsequence of two strings, by dynamic programming.
  *
- * L(i, j) is the length for the first i bytes of a and j of b. Only one row of lengths is kept at a time. The way
- * back needs no more than a bit per place: whether it leads to i - 1 or to j - 1 where the bytes differ. Even those
- * are kept for one block of rows only; from the row before each block, which is kept, it can be filled again:
+ * L(i, j) is the length for the first i bytes of a and j of b. Only one row of lengths is kept at a
+ * time. Backtracking needs only one bit per cell, called a step: whether to go to i - 1 or to j - 1
+ * where the bytes differ. The steps are kept for only one block of rows. The row before each block
+ * is saved, so that the block's steps can be recomputed:
  *
  *        b (the shorter text is across)
  *   +----------------+ saved[0]: zeros
@@ -13,7 +14,8 @@
 #include "shard/cmd/string_run.h"
 #include "shard/types/str.h"
 
-/* A block has at least this many bytes of steps, so most inputs need one block. */
+/* The least size of one block's backtracking bits. It is large enough that most inputs need only
+ * one block. */
 #define LCS_STEPS_BYTES (256u << 10)
 
 struct lcs {
@@ -24,11 +26,11 @@ struct lcs {
     struct bytes down, across;
     bool a_down;
     size_t words;      /* The number of words of `steps` for each row. */
-    size_t block_rows; /* This is a power of two. */
-    size_t block;      /* The block whose steps are in memory. */
-    uint32_t *row;     /* It has across.len + 1 lengths, as each saved row does. */
+    size_t block_rows; /* The number of rows in a block, a power of two. */
+    size_t block;      /* The block whose backtracking bits are in `steps`. */
+    uint32_t *row;     /* The current row. Like each saved row, it has across.len + 1 lengths. */
     uint32_t *saved;   /* The row before each block. */
-    uint64_t *steps;   /* A set bit leads to i - 1. */
+    uint64_t *steps;   /* One backtracking bit per cell. A set bit means going to i - 1. */
 };
 
 static bool lcs_options(struct exec *x, struct lcs *l)
@@ -68,8 +70,8 @@ static size_t lcs_bytes(const struct lcs *l)
     return l->block_rows * l->words * sizeof *l->steps + (lcs_blocks(l) + 1) * lcs_row_bytes(l);
 }
 
-/* Chooses the block size. Saved rows and steps take about the same memory if a block has √(32 ×
- * rows) rows. */
+/* Chooses the block size. The saved rows and one block's backtracking bits take about the same
+ * memory if a block has √(32 × rows) rows. */
 static void lcs_plan(struct lcs *l)
 {
     l->a_down = l->a.len >= l->b.len;
@@ -157,7 +159,7 @@ static int64_t lcs_walk(struct exec *x, struct lcs *l, uint8_t *result, size_t a
             if (result != NULL) result[at - 1] = l->a.data[i - 1];
             at--, i--, j--, run++;
         }
-        /* A run ends where the texts differ, or at the start of either. */
+        /* A matching range ends where the texts differ, or at the start of either text. */
         if (run > 0 && (!same || i == 0 || j == 0)) {
             if (l->want_idx && run >= (size_t)l->match_len_min) {
                 lcs_reply_range(x, l, i, j, run);
@@ -210,7 +212,8 @@ void string_run_lcs(struct exec *x)
     l.b = b == NULL ? bytes_view("", 0) : str_view(b, tmp_b);
     lcs_plan(&l);
     uint64_t cells = ((uint64_t)l.a.len + 1) * ((uint64_t)l.b.len + 1);
-    /* Redis gives this error at its own limit, which Moon applies in a workspace. */
+    /* Redis refuses a table larger than proto-max-bulk-len with this error. Moon applies that limit
+     * only in a workspace, and a higher one elsewhere. */
     if (cells > (x->access & ACCESS_SCOPED ? x->string_bytes_max / 4 : UINT32_MAX)) {
         reply_error(x->reply,
                     "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");

@@ -127,7 +127,7 @@ static void pop(struct exec *x, enum list_end end)
         reply_elements(x, c.e.record, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, n);
     }
     list_drop(&c.e.record, end, n);
-    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* Only the commit of a new key can fail. */
+    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* The key exists, so this cannot fail. */
     changes_were(x, n);
     exec_log_same(x, &c);
 }
@@ -154,7 +154,7 @@ static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *
     reply_array(x->reply, (int64_t)n);
     reply_elements(x, c.e.record, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, n);
     list_drop(&c.e.record, end, n);
-    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* Only the commit of a new key can fail. */
+    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* The key exists, so this cannot fail. */
     changes_were(x, n);
     char text[NUM_I64_TEXT_MAX];
     struct bytes logged[2] = {x->argv[place], bytes_view(text, num_format_u64(text, n))};
@@ -199,7 +199,7 @@ static void block_pop(struct exec *x, enum list_end end)
     reply_bulk(x->reply, exec_shown(x, c.key.name));
     reply_end(x, c.e.record, end);
     list_drop(&c.e.record, end, 1);
-    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* Only the commit of a new key can fail. */
+    exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* The key exists, so this cannot fail. */
     exec_log(x, &c, end == LIST_HEAD ? OP_LPOP : OP_RPOP, &x->argv[place], 1);
 }
 
@@ -284,7 +284,7 @@ static void run_ltrim(struct exec *x)
     } else {
         list_drop(&c.e.record, LIST_TAIL, len - keep.first - keep.count);
         list_drop(&c.e.record, LIST_HEAD, keep.first);
-        exec_commit(x, &c, NOTIFY_LIST, "ltrim"); /* Only the commit of a new key can fail. */
+        exec_commit(x, &c, NOTIFY_LIST, "ltrim"); /* The key exists, so this cannot fail. */
         exec_log_same(x, &c);
     }
     reply_ok(x->reply);
@@ -309,7 +309,7 @@ static void run_lset(struct exec *x)
         exec_abandon(x, &c);
         return;
     }
-    exec_commit(x, &c, NOTIFY_LIST, "lset"); /* Only the commit of a new key can fail. */
+    exec_commit(x, &c, NOTIFY_LIST, "lset"); /* The key exists, so this cannot fail. */
     exec_log_same(x, &c);
     reply_ok(x->reply);
 }
@@ -350,7 +350,7 @@ static void run_linsert(struct exec *x)
         return;
     }
     uint64_t len = list_len(c.e.record);
-    exec_commit(x, &c, NOTIFY_LIST, "linsert"); /* Only the commit of a new key can fail. */
+    exec_commit(x, &c, NOTIFY_LIST, "linsert"); /* The key exists, so this cannot fail. */
     exec_log_same(x, &c);
     reply_i64(x->reply, (int64_t)len);
 }
@@ -364,7 +364,7 @@ static void run_lrem(struct exec *x)
     uint64_t removed = 0, max = count < 0 ? -(uint64_t)count : (uint64_t)count;
     if (c.e.record != NULL) removed = list_remove_equal(&c.e.record, x->argv[3], max, count < 0);
     if (removed > 0) {
-        exec_commit(x, &c, NOTIFY_LIST, "lrem"); /* Only the commit of a new key can fail. */
+        exec_commit(x, &c, NOTIFY_LIST, "lrem"); /* The key exists, so this cannot fail. */
         exec_log_same(x, &c);
     }
     reply_i64(x->reply, (int64_t)removed);
@@ -491,8 +491,8 @@ static void move_between(struct exec *x, const struct record *source, enum list_
     changes_were(x, 0); /* A move counts as one change, not two. */
 }
 
-/* Puts a popped element back when there was no memory to push it. The space that it just left
- * normally takes it. If that fails too, the element is lost, and the pop is logged. */
+/* Puts a popped element back when there was no memory to push it. It normally fits into the space
+ * that it just left. If that fails too, the element is lost, and the pop is logged. */
 static void undo_pop(struct exec *x, struct change *c, enum list_end from, struct bytes element)
 {
     if (list_try_push(&c->e.record, from, element)) {
@@ -526,7 +526,7 @@ static void move_round(struct exec *x, enum list_end from, enum list_end to)
             undo_pop(x, &c, from, element);
             return;
         }
-        exec_commit(x, &c, NOTIFY_LIST, NULL); /* Only the commit of a new key can fail. */
+        exec_commit(x, &c, NOTIFY_LIST, NULL); /* The key exists, so this cannot fail. */
         log_move(x, &c, from, &c, to, element);
     } else {
         changes_touch_only(x, &c.key);

@@ -47,7 +47,7 @@ static bool parse(struct exec *x, uint32_t options_at, struct move *m)
     return parsed;
 }
 
-/* ---- the parts of a move */
+/* ---- The steps of a move */
 
 /* Copies the elements, and returns their size in the WAL. */
 static size_t copy_elements(struct exec *x, const struct record *source, struct move *m)
@@ -132,7 +132,8 @@ static bool move_between(struct exec *x, const struct move *m)
     return exec_commit(x, &source, NOTIFY_LIST, pop_event(m));
 }
 
-/* The log must never empty the list, which would lose its expiry. So if all elements move, they go to the other end. */
+/* Moves elements within one list. If all of them move, they are pushed at the opposite end, so that
+ * a replay of the WAL never empties the list, which would lose its TTL. */
 static bool move_round(struct exec *x, const struct move *asked, uint64_t len)
 {
     struct move m = *asked;
@@ -144,7 +145,7 @@ static bool move_round(struct exec *x, const struct move *asked, uint64_t len)
         list_remove(&c.e.record, m.to == LIST_HEAD ? m.count : len - m.count, m.count);
     else
         list_drop(&c.e.record, m.from, m.count);
-    exec_commit(x, &c, NOTIFY_LIST, push_event(asked)); /* Only the commit of a new key can fail. */
+    exec_commit(x, &c, NOTIFY_LIST, push_event(asked)); /* The key exists, so this cannot fail. */
     exec_notify(x, &c.key, NOTIFY_LIST, pop_event(asked));
     exec_log_group_begin(x);
     (m.from == m.to ? log_pop : log_push)(x, &c, &m);

@@ -6,8 +6,8 @@
 
 struct mpop_args {
     uint32_t first, keys; /* The keys start at argv[first]. */
-    bool other_end;       /* The client chose the second of the two ends. */
-    uint64_t count;       /* The default is 1. */
+    bool other_end;       /* The client chose `other_end` of mpop_parse(), such as RIGHT or MAX. */
+    uint64_t count;       /* COUNT, which defaults to 1. */
 };
 /* Parses the arguments from numkeys, at argv[at], on. Returns false after an error reply. */
 MUST_CHECK bool mpop_parse(struct exec *x, uint32_t at, const char *end, const char *other_end,
@@ -16,8 +16,8 @@ MUST_CHECK bool mpop_parse(struct exec *x, uint32_t at, const char *end, const c
  * after an error reply if it has another type. As in Redis, later keys are not checked. */
 MUST_CHECK bool mpop_find(struct exec *x, const struct mpop_args *args, enum value_type type,
                           uint32_t *place_out);
-/* Is like mpop_find(), for a blocking command. It also returns false if no key exists: the client
- * is then blocked, or has got the null reply of a timeout. */
+/* Like mpop_find(), for a blocking command. It also returns false if no key exists: the client is
+ * then blocked, or has got the null reply of a timeout. */
 MUST_CHECK bool mpop_find_or_wait(struct exec *x, const struct mpop_args *args,
                                   enum value_type type, uint32_t *place_out);
 

@@ -14,7 +14,8 @@
 
 struct filter {
     struct scan_args args;
-    /* The type of args.type. It is VALUE_NONE for an unknown name, which no key matches. */
+    /* The value type that TYPE names. It is VALUE_NONE for an unknown name, which no key
+     * matches. */
     enum value_type type;
 };
 
@@ -28,7 +29,8 @@ struct found {
 struct walk {
     struct exec *x;
     struct filter filter;
-    int64_t seen; /* The number of keys before filtering, since COUNT limits work. */
+    /* The number of keys visited, before filtering. COUNT limits this number, not the matches. */
+    int64_t seen;
     int64_t kept_count;
     struct found *kept, **kept_tail;
     struct found *expired;
@@ -86,7 +88,8 @@ static void reply_kept(struct walk *w)
             reply_bulk(w->x->reply, exec_shown(w->x, record_key(f->at[i])));
 }
 
-/* Must run after the walk and after the reply is written, because deleting may merge buckets. */
+/* Deletes the expired keys that the scan met. This must wait until the scan is over and the reply
+ * is written, because deleting may merge buckets. */
 static void delete_expired(struct walk *w)
 {
     for (const struct found *f = w->expired; f != NULL; f = f->next) {
@@ -232,8 +235,9 @@ static bool flush_options(struct exec *x)
     return false;
 }
 
-/* Returns true if the flush must be logged. Taps and readers of all WALs need it even from an empty
- * shard, because they may take one shard's record for all. */
+/* Returns true if the flush must be logged. Taps, and readers of all shards' WALs, need the record
+ * even from an empty shard, because they may treat one shard's record as the flush of all
+ * shards. */
 static bool needs_record(const struct exec *x, uint64_t keys)
 {
     return keys > 0 || x->shard->taps.first != NULL || x->shard->tx.txid != 0 ||
@@ -255,8 +259,8 @@ static void run_flushall(struct exec *x)
     if (!flush_options(x) || !engines_flush_request(x, -1)) return;
     uint64_t keys = 0;
     for (uint32_t db = 0; db < DATABASES_MAX; db++) {
-        /* Databases beyond `databases` can hold keys from a run with a higher setting
-         * (replay.c). */
+        /* A database number beyond the setting `databases` can still hold keys, if the node ran
+         * with a higher setting before (replay.c). */
         if (db >= x->shard->databases && db_count(x->ks, (uint8_t)db) == 0) continue;
         exec_touch_db(x, (uint8_t)db, -1);
         keys += flush(x, (uint8_t)db);

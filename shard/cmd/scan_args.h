@@ -9,10 +9,11 @@
 
 struct scan_args {
     const struct exec *x;
-    struct reply *reply;  /* The command's own reply. x->reply may be a buffer meanwhile. */
+    /* The reply to the client. x->reply may point to a temporary buffer during the scan. */
+    struct reply *reply;
     bool matches;         /* MATCH was given with a pattern other than "*". */
     bool no_values;       /* NOVALUES of HSCAN, or NOSCORES of ZSCAN. */
-    struct bytes pattern; /* It points into the request. */
+    struct bytes pattern; /* MATCH's pattern, which points into the request. */
     struct bytes type;    /* TYPE of SCAN. Its data is NULL if it was not given. */
     int64_t count;        /* COUNT, which is positive. */
 };

@@ -81,7 +81,8 @@ static bool move_in(struct exec *x, struct db_key key, struct bytes member, stru
         exec_abandon(x, to);
         return false;
     }
-    /* As in Redis, the event follows the removal from the source. */
+    /* No event is sent yet: as in Redis, it must follow the event of the removal from the
+     * source. */
     return exec_commit(x, to, NOTIFY_SET, NULL);
 }
 

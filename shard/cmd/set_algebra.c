@@ -147,7 +147,7 @@ static void run_sdiffcard(struct exec *x)
 
 struct storing {
     struct exec *x;
-    struct record *result; /* It is NULL if memory has run out. */
+    struct record *result; /* NULL if memory has run out. */
 };
 
 static bool added(struct storing *s, bool ok)
@@ -206,7 +206,8 @@ static struct record *make_result(struct exec *x, enum op op, const struct recor
     if (op == UNION) {
         if (record_encoding(s.result) != ENC_HASHTABLE && set_union_in_order(sets, count, &sink))
             return s.result;
-        sink.take = add_any; /* A table rejects duplicates by itself. */
+        /* A hash table ignores duplicates, so all members can simply be added. */
+        sink.take = add_any;
         set_each(sets, count, &sink);
     } else if (!run_op(op, sets, count, &sink)) {
         (void)added(&s, false);

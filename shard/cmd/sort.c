@@ -19,13 +19,15 @@ struct sort {
     struct exec *x;
     /* The pattern of BY. If its data is NULL, the elements themselves are compared. */
     struct bytes by;
-    bool as_they_come; /* BY names the same key for all elements, so they are not sorted. */
+    /* Skip sorting, because the BY pattern names the same key for all elements. */
+    bool as_they_come;
     bool alpha, descending;
     int64_t offset, count; /* A negative count means all elements. */
     uint32_t first_get,
         gets; /* The number of GET options, and the index in argv from which to look for them. */
     uint32_t store_arg;
-    struct sort_ahead *ahead; /* NULL unless this is a look ahead. */
+    /* Set only while sort_look_ahead() collects the keys that SORT will read. */
+    struct sort_ahead *ahead;
 };
 
 #define FREE_GETS 32u
@@ -68,7 +70,7 @@ static uint32_t find_keys(const struct bytes *argv, uint32_t argc, uint32_t *pos
     for (uint32_t i = 2; i < argc; i++) {
         uint32_t args = option_args(argv, argc, i, &what);
         if (what == 'S') {
-            positions_out[1] = i + 1; /* The last STORE option counts. */
+            positions_out[1] = i + 1; /* If STORE is repeated, the last one wins. */
             n = 2;
         }
         i += args;
@@ -259,7 +261,8 @@ static void take_zset(struct items *to, const struct record *r, uint64_t first, 
     }
 }
 
-/* Returns how many of `count` elements LIMIT keeps, and the index of the first. */
+/* Returns how many of `count` elements LIMIT keeps, and sets *first_out to the index of the
+ * first. */
 static uint64_t window(const struct sort *s, uint64_t count, uint64_t *first_out)
 {
     *first_out = s->offset > 0 ? (uint64_t)s->offset : 0;
@@ -415,7 +418,8 @@ static struct record *build(struct bytes key, const struct sink *from)
     return fresh;
 }
 
-/* GET can name one large value for every element, so the new list counts as work while it is made. */
+/* Checks that the list to be stored fits the work budget. It can be huge, because GET can name one
+ * large value for every element. */
 static bool has_room_for(struct exec *x, const struct sink *kept)
 {
     size_t bytes = 0;
@@ -461,7 +465,8 @@ static void give_set_an_order(struct sort *s, const struct record *r)
     s->by = bytes_view(NULL, 0);
 }
 
-/* Each pattern makes a name for each element. Returns the steps beyond those of a few patterns of usual length. */
+/* Returns the work to charge for building a key name from each BY and GET pattern for each element.
+ * A few patterns of usual length are free. */
 static uint64_t pattern_steps(const struct sort *s, const struct record *r)
 {
     uint64_t bytes = s->by.len, first, len = r != NULL ? value_len(r) : 0;
@@ -499,7 +504,7 @@ static void sort(struct exec *x, bool stores)
     answer(&s, &items);
 }
 
-/* ---- Looking ahead for the keys that it will read */
+/* ---- Finding the keys that a SORT will read */
 
 bool sort_has_patterns(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)
 {

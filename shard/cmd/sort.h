@@ -10,16 +10,18 @@
 bool sort_has_patterns(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc);
 
 struct sort_ahead {
-    /* Returns the resident record of a key, or NULL. It sets has_missed if a value may exist that it
-     * cannot show. */
+    /* Returns a key's record if its value is in memory, or NULL. It sets has_missed if the key may
+     * have a value that is not available yet. */
     const struct record *(*peek)(struct sort_ahead *ahead, struct bytes name);
-    struct arena *arena; /* The names are allocated here. */
+    struct arena *arena; /* The arena for the key names that are built. */
     int64_t now_ms;
     bool has_missed;
-    /* Which keys GET reads depends on values of BY that were missed, so look again later. */
+    /* Some BY values were not in memory, and they decide which keys GET reads. The caller must look
+     * ahead again later. */
     bool is_unfinished;
 };
-/* Calls `peek` with the names that BY and GET make of the elements of r. It changes nothing. */
+/* Calls `peek` with each key name that the BY and GET patterns build from the elements of `r`. It
+ * changes nothing. */
 void sort_look_ahead(const struct bytes *argv, uint32_t argc, const struct record *r,
                      struct sort_ahead *ahead);
 

@@ -17,12 +17,14 @@ static void replace(struct exec *x, struct bytes key, struct record *fresh, enum
     int64_t len = (int64_t)value_len(fresh);
     struct db_key to = exec_key(x, key);
     enum value_type was = exec_peek_type(x, &to);
-    /* Besides the value, reserve a DEL of the destination, and another in case it has expired. */
+    /* Reserve WAL space for the value, for a DEL of the destination, and for another DEL in case
+     * the destination has expired. */
     if (!exec_reserve(x, exec_value_log_bytes(fresh) + 2 * key.len + 64)) {
         exec_free_record(x, fresh);
         return;
     }
-    /* From here on a source may be gone, since it may be the destination. */
+    /* From here on the sources must not be read, because one of them may be the destination, which
+     * is replaced. */
     exec_notify_replaced(x, &to, was, record_type(fresh));
     if (exec_put_value(x, to, fresh, cls, event)) reply_i64(x->reply, len);
 }

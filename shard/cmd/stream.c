@@ -65,7 +65,7 @@ static bool read_id(struct exec *x, uint32_t i, struct add *a)
     if (!a->any_seq) return stream_arg_id(x, i, 0, &a->id);
     text.len -= 2;
     if (memchr(text.data, '-', text.len) == NULL && stream_parse_id(text, 0, &a->id)) return true;
-    return stream_arg_id(x, i, 0, &a->id); /* This call replies with the error. */
+    return stream_arg_id(x, i, 0, &a->id); /* Called only to send its error reply. */
 }
 
 /* Parses the arguments up to the ID. Returns false after an error reply. */
@@ -146,7 +146,7 @@ static struct bytes hash_pairs(struct exec *x, const struct bytes *pairs, uint32
     for (uint32_t i = 0; i < 2 * count; i += 2) {
         uint64_t h[2] = {UINT64_C(0x243f6a8885a308d3), UINT64_C(0x13198a2e03707344)};
         for (uint32_t part = i; part < i + 2; part++) {
-            /* The last round takes the bytes after the whole words. */
+            /* The last iteration takes the bytes that remain after the whole 8-byte words. */
             for (size_t at = 0; at <= pairs[part].len; at += 8) {
                 uint64_t word = pairs[part].len;
                 size_t left = pairs[part].len - at;
@@ -212,7 +212,8 @@ static size_t pairs_bytes(const struct exec *x, uint32_t place)
     return bytes;
 }
 
-/* If the producer has sent this entry before, replies with its ID from then and returns true. */
+/* If an idempotent producer has sent this entry before, replies with the ID that it got then, and
+ * returns true. */
 static bool is_known(struct exec *x, struct change *c, struct add *a)
 {
     if (c->e.record == NULL || stream_ran_before(x)) return false;
@@ -276,7 +277,7 @@ static void run_xtrim(struct exec *x)
     if (gone.count > 0) {
         struct bytes args[5] = {c.key.name};
         uint32_t n = 1 + stream_trim_effect(x, &t, stream_of(c.e.record)->count, args + 1);
-        exec_commit(x, &c, NOTIFY_STREAM, "xtrim"); /* Only the commit of a new key can fail. */
+        exec_commit(x, &c, NOTIFY_STREAM, "xtrim"); /* The key exists, so this cannot fail. */
         exec_log(x, &c, OP_XTRIM, args, n);
         finish_trim(x, &c, &gone);
     }
@@ -335,7 +336,7 @@ static void run_xdel(struct exec *x)
     for (uint32_t i = 2; i < x->argc && c.e.record != NULL; i++)
         gone += stream_remove(stream_of(c.e.record), ids[i]);
     if (gone > 0) {
-        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* Only the commit of a new key can fail. */
+        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* The key exists, so this cannot fail. */
         exec_log_same(x, &c);
     }
     reply_i64(x->reply, gone);
@@ -345,7 +346,7 @@ static void run_xdel(struct exec *x)
 
 struct set_id {
     struct stream_id last, max_deleted;
-    int64_t added; /* It is -1 if it was not given. */
+    int64_t added; /* ENTRIESADDED, or -1 if it was not given. */
 };
 
 static bool parse_set_id(struct exec *x, struct set_id *a)
@@ -387,7 +388,8 @@ static const char *refuses_id(const struct stream *s, const struct set_id *a)
     return NULL;
 }
 
-/* Sets the count of added entries. No group may have read more than that. */
+/* Sets the stream's count of added entries, and lowers each group's count of read entries to at
+ * most that. */
 static void set_added(struct stream *s, int64_t added)
 {
     s->added = (uint64_t)added;
@@ -442,9 +444,10 @@ static void run_xdelex(struct exec *x)
     for (uint32_t i = 0; i < a.count; i++)
         reply_i64(x->reply, stream_delete_by(s, a.ids[i], a.refs));
     if (s->count != count)
-        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* Only the commit of a new key can fail. */
+        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* The key exists, so this cannot fail. */
     else if (s->bytes != bytes)
-        exec_commit_aside(x, &c); /* Groups have dropped references to deleted entries. */
+        /* No entry was deleted, but consumer groups have dropped references to entries. */
+        exec_commit_aside(x, &c);
     else
         return;
     exec_log_same(x, &c);

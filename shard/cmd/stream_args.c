@@ -263,8 +263,10 @@ const char *stream_trim_close(const struct exec *x, struct stream_trim_args *t)
         return "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy";
     if (t->wanted && !t->given)
         return "ERR syntax error, XTRIM must be called with a trimming strategy";
+    /* In its AOF and replication stream, Redis rewrites ~ to an exact trim but keeps LIMIT. Ignore
+     * that LIMIT. */
     if (!t->how.blocks && (stream_ran_before(x) || exec_is_foreign(x)))
-        t->how.limit = 0; /* Redis rewrites ~ to the exact result, but keeps LIMIT. */
+        t->how.limit = 0;
     else if (t->limit_given && !t->how.blocks)
         return "ERR syntax error, LIMIT cannot be used without the special ~ option";
     /* The default limit is about a hundred blocks. */

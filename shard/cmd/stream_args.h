@@ -36,7 +36,7 @@ void stream_reply_all_absent(struct reply *r, uint32_t count);
 
 /* Replies with the iterator's current entry: its ID, fields and values. */
 void stream_reply_entry(struct reply *r, struct stream_iter *it);
-/* Does the same without the array's header. */
+/* Like stream_reply_entry(), without the array's header. */
 void stream_reply_entry_body(struct reply *r, struct stream_iter *it);
 /* Replies with the entry that has this ID, or with the ID and a null if it was deleted. */
 void stream_reply_entry_of(struct reply *r, const struct stream *s, struct stream_id id);
@@ -61,7 +61,8 @@ struct stream_trim_args {
 const char *stream_trim_option(const struct exec *x, uint32_t *i, struct stream_trim_args *t);
 /* Checks that the parsed options fit together. Returns NULL, or an error. */
 const char *stream_trim_close(const struct exec *x, struct stream_trim_args *t);
-/* Writes the options that make an effect trim to the length `left`, and returns their number. */
+/* Writes the trimming options for the WAL record, which make a replay trim to the length `left`.
+ * Returns their number. */
 uint32_t stream_trim_effect(struct exec *x, const struct stream_trim_args *t, uint64_t left,
                             struct bytes out[4]);
 /* Returns true if the command has already run elsewhere, and comes from a WAL, Redis's append-only

@@ -16,7 +16,8 @@ struct claim {
     bool ids_only;      /* JUSTID, under which a claim does not count as a delivery. */
     bool by_force;      /* FORCE also claims entries that are not pending. */
     struct log_claims log;
-    struct stream_id *taken, *gone; /* The claimed IDs, and those whose entries were deleted. */
+    /* The IDs that were claimed, and the pending IDs whose entries had been deleted. */
+    struct stream_id *taken, *gone;
     uint32_t taken_count, gone_count;
 };
 
@@ -244,7 +245,7 @@ static uint64_t cost_of_entry(struct exec *x, struct bytes id_bytes, const void 
     return COPY_STEPS(bytes);
 }
 
-/* Charges for repeated IDs, since an entry is in the reply as often as it is named. */
+/* Charges work for repeated IDs, since an entry appears in the reply as often as it is named. */
 static bool afford_ids(const struct claim *k, const struct claim_options *o)
 {
     if (k->ids_only || o->count <= FREE_REPEATS) return true;
@@ -269,7 +270,7 @@ static void run_xclaim(struct exec *x)
         return;
     advance_group(&k, o.last);
     for (uint32_t i = 0; i < o.count; i++)
-        if (!claim_id(&k, o.ids[i])) break; /* It stops here if memory runs out. */
+        if (!claim_id(&k, o.ids[i])) break; /* Stop if memory runs out. */
     reply_taken(&k);
     end(&k);
 }
@@ -318,7 +319,9 @@ static struct stream_id claim_from(struct claim *k, struct stream_id start, uint
             if (!take(k, n, id)) return id;
             count--;
         }
-        idtree_step(&at, false); /* The group's own tree has not changed. */
+        /* The cursor is still valid, because a claim does not change the group's tree of pending
+         * entries. */
+        idtree_step(&at, false);
     }
     return at.leaf == NULL ? STREAM_ID_MIN : idtree_at(at)->id;
 }

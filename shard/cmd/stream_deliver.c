@@ -3,8 +3,8 @@
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
 
-/* ---- The effect holds the number of entries and not their IDs, since a replay finds the same
- * ones. */
+/* ---- Logging. The WAL record holds only the number of delivered entries, since a replay finds the
+ * same ones. */
 
 #define EFFECT_ARGS 8u
 
@@ -76,8 +76,9 @@ static void reply_claimed(const struct stream_delivery *d, const struct stream_n
     reply_i64(r, (int64_t)n->deliveries);
 }
 
-/* Delivers entries of any consumer that have been pending for long. The WAL names them, because a
- * copy made by CDC has other delivery times and would choose others. Older WALs only count them. */
+/* Delivers entries that have been pending with any consumer since until_ms or earlier. The WAL
+ * record lists their IDs, because a copy made by CDC has other delivery times and would choose
+ * other entries. Records in older WALs hold only a count. */
 static uint64_t give_idle(struct stream_delivery *d, uint64_t max, int64_t until_ms)
 {
     struct stream *s = stream_in(d);
@@ -138,8 +139,10 @@ void stream_deliver_again(struct stream_delivery *d, struct stream_id after)
     struct reply_later list = reply_later(d->x->reply, '*');
     uint64_t count = give_again(d, d->max, after);
     reply_later_done(d->x->reply, list, (int64_t)count);
-    if (count == 0) return;             /* Nothing has changed. */
-    exec_commit_uncounted(d->x, &d->c); /* Redis does not count this change, or even log it. */
+    if (count == 0) return; /* Nothing has changed. */
+    /* Redis does not count a redelivery as a change, so it is left out of
+     * rdb_changes_since_last_save. */
+    exec_commit_uncounted(d->x, &d->c);
     log_delivery(d, count, "HISTORY", &after);
 }
 

@@ -1,5 +1,5 @@
-/* shard/cmd/stream_deliver.h: delivers entries to a consumer of a group. This is one stream's share
- * of XREADGROUP, and its effect in the WAL. */
+/* shard/cmd/stream_deliver.h: delivers entries to a consumer of a group. This is what XREADGROUP
+ * does for one stream, including its WAL record. */
 #ifndef MOON_CMD_STREAM_DELIVER_H
 #define MOON_CMD_STREAM_DELIVER_H
 
@@ -10,7 +10,7 @@
  * delivered. */
 struct stream_budget {
     uint64_t entries;
-    size_t until; /* The length at which the reply's buffer is full. */
+    size_t until; /* The length of the reply buffer at which MAXSIZE is reached. */
     bool begun;
 };
 static inline bool stream_budget_allows(const struct stream_budget *b, const struct reply *r)
@@ -31,17 +31,17 @@ struct stream_delivery {
     struct stream_consumer *consumer;
     int64_t when_ms;
     uint64_t max;                 /* The most entries to deliver, or 0 for all. */
-    struct stream_budget *budget; /* It is NULL if there is no budget. */
+    struct stream_budget *budget; /* What remains of MAXCOUNT and MAXSIZE, or NULL without them. */
     bool noack;                   /* NOACK: the entries do not become pending. */
 };
 /* Delivers new entries: replies with them as an array, commits and logs. Unless idle_ms is
  * negative, they are preceded by the entries that have been pending that long, each with its idle
  * time and delivery count. */
 void stream_deliver_new(struct stream_delivery *d, int64_t idle_ms);
-/* Does the same with the consumer's pending entries after an ID. A deleted entry is shown by its ID
- * alone. */
+/* Like stream_deliver_new(), but delivers the consumer's own pending entries after an ID again. A
+ * deleted entry is shown by its ID alone. */
 void stream_deliver_again(struct stream_delivery *d, struct stream_id after);
-/* Replays an effect of those two functions. */
+/* Replays a WAL record of stream_deliver_new() or stream_deliver_again(). */
 void stream_redeliver(struct exec *x);
 
 /* Returns NULL after an error reply if memory runs out. */

@@ -23,7 +23,7 @@ static bool open_group(struct exec *x, struct change *c, struct stream_group **g
     return false;
 }
 
-/* Does the same, but the group must exist. */
+/* Like open_group(), but a missing group is an error. */
 static bool open_known_group(struct exec *x, struct change *c, struct stream_group **group_out)
 {
     if (!open_group(x, c, group_out)) return false;

@@ -25,7 +25,7 @@ static void put_known(struct reply *r, const char *name, int64_t n)
         reply_i64(r, n);
 }
 
-/* Replies with how far a group has read. */
+/* Replies with the fields that describe a group's read position. */
 static void put_progress(struct reply *r, const struct stream *s, const struct stream_group *g)
 {
     put_id(r, "last-delivered-id", g->last);
@@ -37,7 +37,8 @@ static void put_progress(struct reply *r, const struct stream *s, const struct s
 
 #define HEAD_FACTS 13
 
-/* IDs whose time is over are freed by later writes, but count no more. */
+/* Replies with the numbers of tracked producers and idempotency IDs. Expired IDs are not counted,
+ * although they stay in memory until a later write frees them. */
 static void put_tracked(struct reply *r, const struct stream_idmp *m, int64_t now_ms)
 {
     uint64_t producers = 0, iids = m->tracked;

@@ -64,7 +64,7 @@ static void run_xackdel(struct exec *x)
     if (stream_of(c.e.record)->count == before)
         exec_commit_aside(x, &c);
     else
-        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* Only the commit of a new key can fail. */
+        exec_commit(x, &c, NOTIFY_STREAM, "xdel"); /* The key exists, so this cannot fail. */
     exec_log_same(x, &c);
 }
 
@@ -75,7 +75,7 @@ struct range { /* The pending entries that XPENDING is to show. */
     int64_t min_idle;
     uint64_t count;
     bool given;
-    const struct bytes *consumer; /* It is NULL for all consumers. */
+    const struct bytes *consumer; /* NULL means all consumers. */
 };
 
 /* Parses "[[IDLE min-idle-time] start end count [consumer]]". As in Redis, two further words are

@@ -3,9 +3,11 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 
-/* ---- XCFGSET. In the WAL it also carries the state that no other command sets. */
+/* ---- XCFGSET. In the WAL it also carries the parts of a stream's state that no other command can
+ * set. */
 
-/* Replays the IDs that producers have sent. */
+/* Replays the idempotency IDs that producers have sent, given as triples of producer, idempotency
+ * ID and entry ID. */
 static bool record_iids(struct exec *x, struct stream *s)
 {
     for (uint32_t i = 3; i + 2 < x->argc; i += 3) {
@@ -19,7 +21,7 @@ static bool record_iids(struct exec *x, struct stream *s)
     return true;
 }
 
-/* Replays one block of a few dozen entries, as they were packed. */
+/* Replays one block of a few dozen stream entries, which the WAL record holds in packed form. */
 static void replay_node(struct exec *x)
 {
     struct change c;

@@ -14,26 +14,29 @@
 #include "shard/exec/meter.h"
 
 struct reading {
-    /* The index in argv of the first key, and the number of keys. As many IDs follow them. */
+    /* The index in argv of the first key, and the number of keys. One ID for each key follows the
+     * keys. */
     uint32_t first, keys;
     bool of_group, noack, waits;
     uint64_t max; /* The most entries from each stream, or 0 for all. */
     /* CLAIM takes entries that have been pending this long; -1 without it. */
     int64_t idle;
-    struct stream_budget *budget; /* It is NULL if there is no budget. */
+    struct stream_budget *budget; /* What remains of MAXCOUNT and MAXSIZE, or NULL without them. */
     struct bytes group, consumer;
-    uint32_t from, until; /* The range of keys that this run looks at. */
+    /* The range of keys that this attempt reads. It may be narrower than all keys when a blocked
+     * command runs again. */
+    uint32_t from, until;
 };
 
 /* One of the streams that are read. */
 struct source {
-    const struct stream *stream; /* It is NULL if the key is missing. */
+    const struct stream *stream; /* NULL if the key is missing. */
     struct stream_id after;
     bool serves;
     /* The fields of XREADGROUP. With `history`, the consumer gets its pending entries. */
     bool history;
     struct stream_group *group;
-    struct stream_consumer *consumer; /* It is NULL until the consumer is created. */
+    struct stream_consumer *consumer; /* NULL until the consumer is created. */
 };
 
 /* ---- arguments */
@@ -82,8 +85,8 @@ static const char *read_budget(const struct exec *x, bool of_size, struct bytes 
 /* Parses the option at argv[*i] and advances *i. */
 static const char *read_option(const struct exec *x, uint32_t *i, struct reading *a)
 {
-    struct bytes word = x->argv[*i],
-                 next = x->argv[*i + 1]; /* It exists, because keys and IDs follow. */
+    /* The next argument exists, because keys and IDs follow the options. */
+    struct bytes word = x->argv[*i], next = x->argv[*i + 1];
     int64_t number;
     *i += 2;
     if (bytes_is(word, "BLOCK")) {
@@ -197,7 +200,7 @@ static void begin_reply(struct exec *x, uint32_t streams)
         reply_array(x->reply, streams);
 }
 
-/* Begins a stream's part of the reply. Its entries follow. */
+/* Writes a stream's key into the reply. The stream's entries follow. */
 static void name_stream(struct exec *x, struct bytes key)
 {
     if (x->reply->proto != 3) reply_array(x->reply, 2);
@@ -300,7 +303,8 @@ static bool find_group_sources(struct exec *x, const struct reading *a, struct s
     return true;
 }
 
-/* The most entries that CLAIM takes of stream i. With CLAIM 0, a stream that is named again gives back what it just delivered. */
+/* Returns an upper bound on the idle entries that CLAIM takes from stream i. With CLAIM 0, a stream
+ * that is named twice can claim again the entries that it has just delivered. */
 static uint64_t count_idle(const struct exec *x, const struct reading *a, const struct source *s,
                            uint32_t i)
 {
@@ -340,7 +344,8 @@ static void serve_group(struct exec *x, const struct reading *a, const struct so
                                 .budget = a->budget,
                                 .noack = a->noack};
     exec_open(x, key, &d.c);
-    /* Each stream in the reply gives at least one entry. */
+    /* Each stream in the reply delivers at least one entry, even if MAXCOUNT or MAXSIZE is used
+     * up. */
     if (a->budget != NULL) a->budget->begun = false;
     name_stream(x, key);
     if (s->history)
@@ -349,11 +354,12 @@ static void serve_group(struct exec *x, const struct reading *a, const struct so
         stream_deliver_new(&d, a->idle);
 }
 
-/* A consumer's last visit is noted without opening the key, because it is not logged. */
+/* Reports to offloading that the stream is about to change. This is needed because a consumer's
+ * last-seen time is updated without opening the key, since it is not logged. */
 static void report_offload(struct exec *x, struct bytes name)
 {
     struct db_key key = exec_key(x, name);
-    (void)exec_peek(x, &key); /* This makes x->ks the key's own shard. */
+    (void)exec_peek(x, &key); /* The lookup switches x->ks to the key's own shard. */
     db_will_change(x->ks, &key);
 }
 
@@ -402,7 +408,9 @@ static void serve_groups(struct exec *x, const struct reading *a, struct source 
                !exec_wait_any(x, VALUE_STREAM, a->first + a->from, a->until - a->from)) {
         reply_null_array(x->reply);
     } else {
-        x->wait->polls = a->idle >= 0; /* An entry becomes idle without any change of its key. */
+        /* With CLAIM the blocked client must poll, because an entry becomes idle without any change
+         * of its key. */
+        x->wait->polls = a->idle >= 0;
     }
 }
 

@@ -147,7 +147,8 @@ static void run_xnack(struct exec *x)
     int64_t done = release_all(x, &c, g, &r);
     exec_log_group_end(x);
     exec_commit_aside(x, &c);
-    exec_wake(x, &c); /* A client that is blocked with CLAIM may take them now. */
+    /* A client that is blocked in XREADGROUP … CLAIM may take the released entries. */
+    exec_wake(x, &c);
     reply_i64(x->reply, done);
 }
 

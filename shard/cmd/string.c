@@ -6,7 +6,7 @@
 #include "shard/cmd/string_run.h"
 #include "shard/types/str.h"
 
-/* This is apart because its buffer would cost every GET a stack guard. */
+/* This is a separate function because its buffer would add a stack guard to every GET. */
 __attribute__((noinline)) static void reply_digits(struct exec *x, const struct record *r)
 {
     char tmp[NUM_I64_TEXT_MAX];

@@ -31,7 +31,7 @@ struct set_options {
     uint32_t flags;
     uint32_t time_arg;  /* The index of the time in argv, or 0. */
     uint32_t match_arg; /* The index in argv of the value or digest to compare, or 0. */
-    int64_t expire_ms;  /* It is -1 for no expiry. */
+    int64_t expire_ms;  /* The expiry time, or -1 for none. */
 };
 
 enum option_of { OF_SET = 1, OF_GETEX = 2, OF_MSETEX = 4, OF_DELEX = 8 };
@@ -61,8 +61,8 @@ static const struct option *find_option(struct bytes word, enum option_of of)
     return NULL;
 }
 
-/* Options of one kind exclude each other. The same option may be repeated, and then the last
- * counts. */
+/* Returns true if the option `flag` is compatible with `flags`. Options of one kind exclude each
+ * other, but the same option may be repeated, and then the last one wins. */
 static bool goes_with(uint32_t flags, uint32_t flag)
 {
     uint32_t kind = flag & SET_ANY_TTL         ? SET_ANY_TTL
@@ -137,8 +137,8 @@ static bool check_value(struct exec *x, const struct set_options *o, const struc
     return true;
 }
 
-/* Tests the conditions and sets *holds_out. A missing key equals no value. Returns false after an
- * error reply. */
+/* Tests the conditions and sets *holds_out. A missing key is unequal to every value. Returns false
+ * after an error reply. */
 static bool judge(struct exec *x, const struct set_options *o, const struct record *old,
                   bool *holds_out)
 {
@@ -346,7 +346,7 @@ void string_run_getex(struct exec *x)
     bool persists = (o.flags & SET_PERSIST) && record_expire_ms(c.e.record) >= 0;
     if (o.time_arg == 0 && !persists) return;
     if (!record_try_set_expire(&c.e.record, o.expire_ms))
-        return; /* Memory has run out, so the TTL stays. */
+        return; /* Memory has run out, so the TTL stays unchanged. */
     if (!exec_commit(x, &c, NOTIFY_GENERIC, persists ? "persist" : "expire")) return;
     char text[NUM_I64_TEXT_MAX];
     struct bytes args[2] = {c.key.name};

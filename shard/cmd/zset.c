@@ -26,7 +26,8 @@ struct zadd {
     uint32_t how;   /* The bits of enum zset_how, and ZADD_CH. */
     uint32_t first; /* The index in argv of the first score. A member follows each score. */
     uint32_t pairs;
-    /* In scratch memory. Once applied they are the results, with NAN where nothing changed. */
+    /* The parsed scores, in scratch memory. As each is applied, it is replaced by the member's new
+     * score, or by NAN if nothing changed. */
     double *scores;
     uint32_t added, moved;
     enum zset_result last; /* The result of the last pair that was applied. */
@@ -102,8 +103,8 @@ static void apply_zadd(struct exec *x, struct change *c, struct zadd *z)
         z->added += z->last == ZSET_ADDED;
         z->moved += z->last == ZSET_MOVED;
         if (z->last == ZSET_ADDED || z->last == ZSET_MOVED) continue;
-        /* An increment keeps its result for the reply even if nothing changed. It is a single pair,
-         * and `last` decides whether it is logged. */
+        /* NAN marks an unchanged pair, which is not logged. With INCR the score is kept for the
+         * reply instead: there is only one pair, and `last` shows whether it changed. */
         if (!(z->how & ZSET_INCR)) *score = NAN;
         if (unlikely(z->last == ZSET_NOMEM)) {
             for (k++; k < z->pairs; k++)
@@ -309,7 +310,8 @@ static void report_popped(struct exec *x, const struct change *c, bool highest, 
         if (pairs) reply_array(x->reply, 2);
         reply_bulk(x->reply, args[i]);
         reply_double(x->reply, score);
-        /* The view points into the record, which changes only later. */
+        /* A member that points into the record needs no copy, because the record changes only
+         * later. */
         if (args[i].data != (const uint8_t *)tmp) continue;
         uint8_t *own = arena_alloc(x->scratch, args[i].len);
         memcpy(own, tmp, args[i].len);
@@ -449,7 +451,7 @@ static void run_bzpopmax(struct exec *x)
 /* ---- ZRANDMEMBER */
 
 /* A set of ranks: open addressing, at most half full; 0 is an empty place, so rank + 1 is stored. */
-#define DRAWN_MAX (1u << 18) /* This many take 4 MiB of scratch memory. */
+#define DRAWN_MAX (1u << 18) /* A set of this many ranks takes 4 MiB of scratch memory. */
 
 struct drawn {
     uint64_t *places;
@@ -587,7 +589,8 @@ struct zscan {
     uint64_t seen;
 };
 
-/* Redis shows scores of a packed set as it stores them, others with 17 digits; never as a double. */
+/* Replies with a score as Redis's ZSCAN does: always as a string, in the shortest form for a packed
+ * set and with 17 digits otherwise. */
 static void reply_scanned_score(struct reply *reply, double score, bool packed)
 {
     char text[NUM_DOUBLE_TEXT_MAX];

@@ -17,15 +17,15 @@ enum ends { REPLIED, COUNTED, STORED };
 struct form {
     enum op op;
     enum ends ends;
-    const char *event; /* The keyspace event, for STORED. */
+    const char *event; /* The keyspace event, if the result is stored. */
 };
 struct query {
     const struct form *form;
     uint32_t count;
-    struct zset_source *sources; /* They are in scratch memory. */
+    struct zset_source *sources; /* The input sets, in scratch memory. */
     enum zset_aggregate how;
     bool with_scores;
-    int64_t limit; /* The LIMIT of COUNTED, or 0. */
+    int64_t limit; /* The LIMIT option of a counting form, or 0. */
 };
 
 /* ---- Arguments, checked in Redis's order: the number of keys, the keys, and then the options. */

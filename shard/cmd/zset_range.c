@@ -67,7 +67,8 @@ static bool parse_lex_bound(struct bytes text, struct lex_bound *out)
     switch (out->kind) {
     case '-':
     case '+':
-        return text.len == 1 || text.data[1] == 0; /* Redis compares it as a C string. */
+        /* Redis compares "+" and "-" as C strings, so it ignores anything after a NUL. */
+        return text.len == 1 || text.data[1] == 0;
     case '[':
     case '(':
         return true;
@@ -98,11 +99,12 @@ static bool parse_lex(struct exec *x, uint32_t min, uint32_t max, struct zset_le
 
 /* ---- options of ZRANGE and its relatives */
 
-/* What a command's name already fixes. It does not accept the options for that. */
+/* The syntax of one range command. A command whose name fixes the range type or direction, such as
+ * ZREVRANGE, does not accept options for them. */
 struct form {
     uint32_t first; /* The index in argv of the first bound. */
     bool any_by, any_direction;
-    bool stores; /* It stores its result, and so has no WITHSCORES. */
+    bool stores; /* The command stores its result, so WITHSCORES is not allowed. */
 };
 
 static bool parse_limit(struct exec *x, uint32_t i, struct range *q)
@@ -182,7 +184,8 @@ static struct run clip(int64_t start, int64_t stop, uint64_t members)
     return (struct run){.first_rank = (uint64_t)start, .count = (uint64_t)(stop - start) + 1};
 }
 
-/* Turns places counted in the order of the reply into ranks: `first` is the lowest rank of `members`. */
+/* Converts run->first_rank from a position in reply order to an ascending rank. The whole range has
+ * `members` members, starting at rank `first`. */
 static void place(struct run *run, uint64_t first, uint64_t members, bool downwards)
 {
     if (run->count == 0) return;
@@ -293,7 +296,7 @@ static void run_zlexcount(struct exec *x)
 
 /* ---- Removing ranges. */
 
-/* Logs the range as ranks, however the client gave it. */
+/* Logs the removed range as ranks, whether the client gave ranks, scores or members. */
 static void log_removed(struct exec *x, const struct change *c, const struct run *run)
 {
     char first[NUM_I64_TEXT_MAX], last[NUM_I64_TEXT_MAX];

@@ -70,7 +70,8 @@ static void show_item(void *ctx, void *item)
     s->each(s->ctx, s->slot, item);
 }
 
-/* Moves the hand on to a bucket that exists, and returns its table, or NULL if none is left. */
+/* Advances the clock hand to a bucket that exists and returns its table, or NULL if no bucket is
+ * left. */
 static const struct table *table_at(const struct keyspace *ks, struct db_hand *hand)
 {
     for (; hand->db < ks->databases; *hand = (struct db_hand){.db = hand->db + 1}) {
@@ -92,8 +93,9 @@ bool db_sweep(const struct keyspace *ks, struct db_hand *hand, db_sampled *each,
     struct sweep s = {.each = each, .ctx = ctx, .slot = (uint16_t)hand->slot};
     uint32_t end = hand->bucket + SWEEP_BUCKETS;
     if (end > t->buckets) end = t->buckets;
+    /* The bucket's index can be passed as the hash, because that hash maps to this bucket. */
     for (uint32_t i = hand->bucket; i < end + SWEEP_BUCKETS && i < t->buckets; i++)
-        table_prefetch_bucket(t, i); /* A bucket's index is one of its hashes. */
+        table_prefetch_bucket(t, i);
     for (uint32_t i = hand->bucket; i < end; i++)
         table_bucket_each(t, i, prefetch_item, NULL);
     for (; hand->bucket < end; hand->bucket++)

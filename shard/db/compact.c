@@ -1,11 +1,12 @@
-/* A lap of compaction goes through the buckets in order. It changes no content, so nothing is
- * notified. A bucket that a table splits or merges meanwhile may be left out until the next lap. A
- * large value is noted by its name, and done in steps of its own. */
+/* A lap of compaction goes through all buckets in order. It changes no content, so nothing is
+ * notified. A bucket that is split or merged meanwhile may be missed until the next lap. The name
+ * of a large value is queued, and the value is compacted later in separate steps. */
 #include "shard/ds/compact.h"
 #include "shard/db/db_priv.h"
 #include "shard/db/upkeep.h"
 
-#define STEPS_AT_ONCE 4u /* A value that needs more steps counts as large. */
+/* A value that needs more compaction steps than this is treated as large. */
+#define STEPS_AT_ONCE 4u
 
 struct visit {
     struct keyspace *ks;
@@ -19,7 +20,7 @@ static bool must_stay(struct keyspace *ks, const struct db_lap *lap, const struc
            (lap->is_held != NULL && lap->is_held(lap->ctx, r));
 }
 
-/* Returns true if there is more. */
+/* Compacts a few parts of a value. Returns true if more remain. */
 static bool compact_some(struct record *r, struct value_cursor *cursor)
 {
     for (uint32_t i = 0; i < STEPS_AT_ONCE; i++)

@@ -1,8 +1,9 @@
-/* shard/db/cursor.h: the cursors that clients of SCAN, HSCAN, SSCAN and ZSCAN see. They are below 2^31, because clients keep
- * them in doubles and redis-cli in an int.
+/* shard/db/cursor.h: the cursors that clients of SCAN, HSCAN, SSCAN and ZSCAN see. They are below
+ * 2^31, because clients keep them in doubles and redis-cli in an int.
  *
- * A position in a table (table_scan) uses its highest bits first. Mirrored, it is a number below that of the table's buckets.
- * A place in a database (db_scan) is slot << 32 | position, and its cursor is the mirrored position << 14 | slot. */
+ * A position in a table (table_scan) uses its highest bits first. With its bits reversed, or
+ * mirrored, it is less than the table's number of buckets. A place in a database (db_scan) is slot
+ * << 32 | position. The cursor for that place is mirrored position << 14 | slot. */
 #ifndef MOON_DB_CURSOR_H
 #define MOON_DB_CURSOR_H
 
@@ -23,13 +24,15 @@ static inline uint64_t cursor_of_place(uint64_t place)
     return cursor_mirror(place) * SLOT_COUNT + (place >> 32);
 }
 
-/* Only a slot of more than 780,000 keys has places without a small cursor. SCAN does not stop at those. */
+/* Returns true if the place's cursor is below 2^31. Only a slot of more than 780,000 keys has other
+ * places, and SCAN never ends a call at one. */
 static inline bool cursor_is_small_at(uint64_t place)
 {
     return cursor_of_place(place) <= INT32_MAX;
 }
 
-/* A number from 2^32 on is a place already: older versions gave those out, and a cluster may still have such nodes. */
+/* Converts a client's cursor to a place in a database. A cursor of 2^32 or more is a place already:
+ * older versions return those, and a cluster may still have such nodes. */
 static inline uint64_t cursor_place(uint64_t cursor)
 {
     if (cursor > UINT32_MAX) return cursor;

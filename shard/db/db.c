@@ -1,4 +1,5 @@
-/* shard/db/db.c: find, open, commit, and what keeps their counts true. */
+/* shard/db/db.c: finding, opening and committing keys, and maintaining the counters of keys and
+ * bytes. */
 #include "shard/db/db.h"
 
 #include "shard/db/db_priv.h"
@@ -35,7 +36,8 @@ static bool database_fill(struct database *db)
     return true;
 }
 
-/* The memory belongs to no slot, so open entries leave it out. Returns false if memory runs out. */
+/* Allocates the block of table heads that contains `slot`. Its memory belongs to no slot, so it is
+ * excluded from what open entries count. Returns false if memory runs out. */
 COLD static bool make_block(struct keyspace *ks, struct database *db, uint32_t slot)
 {
     int64_t before = mem_thread_data_bytes();
@@ -46,7 +48,8 @@ COLD static bool make_block(struct keyspace *ks, struct database *db, uint32_t s
     return b != NULL;
 }
 
-/* For changes that cannot fail. A block has a small fixed size, as what mem_alloc() is for. */
+/* Like make_block(), for changes that must not fail. It aborts without memory, as mem_alloc() does
+ * for small fixed sizes. */
 static void need_block(struct keyspace *ks, struct database *db, uint32_t slot)
 {
     if (unlikely(!has_block(db, slot)) && !make_block(ks, db, slot))
@@ -87,7 +90,7 @@ static struct database *database_of(struct keyspace *ks, const struct db_key *ke
     return &ks->db[key->db];
 }
 
-/* NULL if the database has no slots. */
+/* Returns the table of the key's slot, or NULL if the database has no tables. */
 static inline const struct table *slot_table(const struct keyspace *ks, const struct db_key *key)
 {
     assert(key->db < ks->databases);
@@ -170,7 +173,8 @@ COLD static void report_open(struct keyspace *ks, const struct db_key *key, stru
     if (ks->walk.held != NULL) db__walk_release(ks, r);
     if (ks->tier != NULL) ks->tier->opened(ks->tier, key);
     if (ks->on_open == NULL) return;
-    ks->on_open(ks->on_open_ctx, key, r); /* This comes first, because it may load the value. */
+    /* The listener runs before entry->before is filled, because it may load a cold value. */
+    ks->on_open(ks->on_open_ctx, key, r);
     entry->before = (struct db_before){.type = r != NULL ? record_type(r) : VALUE_NONE,
                                        .expire_ms = r != NULL ? record_expire_ms(r) : -1,
                                        .bytes = r != NULL ? value_stored_bytes(r) : 0};
@@ -214,7 +218,8 @@ void db_on_open(struct keyspace *ks, db_opened *fn, void *ctx)
     db__settle_telling(ks);
 }
 
-/* Not `attributed`: the memory does not change, so what entries have seen stays true. */
+/* ks->attributed stays unchanged: nothing is allocated or freed, so the baselines of open entries
+ * remain valid. */
 void db_move_bytes(struct keyspace *ks, const struct db_key *key, int64_t bytes)
 {
     struct database *db = database_of(ks, key);
@@ -224,7 +229,8 @@ void db_move_bytes(struct keyspace *ks, const struct db_key *key, int64_t bytes)
     db__counters(db, key->slot)->bytes += bytes;
 }
 
-/* So many more with that sum; both may be negative. */
+/* Adds `count` keys with a TTL, whose expiry times add up to `sum_ms`, to the statistics. Both may
+ * be negative, modulo 2^64. */
 static void add_expiries(struct database *db, uint64_t count, uint64_t sum_ms)
 {
     if (db->expires == 0) {
@@ -269,7 +275,8 @@ static void commit_remove(struct database *db, const struct db_key *key,
     db->groups[key->slot / GROUP_SLOTS]--;
 }
 
-/* Expiry of the key, or of fields, before or now. */
+/* Updates the expiry counters and deadlines at a commit, if the key or its fields have a TTL or had
+ * one before. */
 static void commit_times(struct keyspace *ks, struct database *db, const struct db_key *key,
                          const struct db_entry *entry)
 {
@@ -365,7 +372,7 @@ void db_slot_stats(const struct keyspace *ks, uint16_t slot, struct db_slot_stat
     out->bytes = bytes > 0 ? (uint64_t)bytes : 0;
 }
 
-/* Open entries leave out what is attributed. */
+/* Open entries do not count the bytes that are added to `attributed`. */
 void db_grew_beside(struct keyspace *ks, int64_t bytes)
 {
     ks->attributed += bytes;
@@ -394,13 +401,15 @@ void db_note_read(struct keyspace *ks, const struct db_key *key)
 
 /* The former contents of a flushed database, while they are freed. */
 struct db_garbage {
-    struct keyspace *ks; /* The keyspace that it belonged to. */
+    struct keyspace *ks; /* The keyspace that the flushed database belonged to. */
     struct database db;
     uint32_t slot;
-    struct record *big; /* A value that is out of its table, and is freed in slices of its own. */
+    /* A large value that was taken out of its table and is being freed in slices. */
+    struct record *big;
 };
 
-/* Not by a copy of the whole: others may be reading the counts. */
+/* Moves the fields one by one instead of copying the struct, because other threads may be reading
+ * the counters. */
 static void database_move(struct database *to, const struct database *from)
 {
     to->blocks = from->blocks;
@@ -435,7 +444,8 @@ static void garbage_item(void *ctx, void *item)
         g->big = item;
 }
 
-/* Takes steps off *left; true when the slot is empty. */
+/* Frees the keys of the current slot, subtracting the work from *left. Returns true when the slot
+ * is empty. */
 static bool garbage_slot(struct db_garbage *g, uint32_t *left)
 {
     struct table *t = db__table(&g->db, g->slot);
@@ -472,7 +482,7 @@ bool db_garbage_free_slice(struct db_garbage *g, uint32_t max_items)
 {
     struct database *db = &g->db;
     if (unlikely(db->walk.open) && db__walk_step(g->ks, db, &max_items)) return false;
-    /* The value that the walk holds may be one of these. */
+    /* Wait while the snapshot walk holds a value, because it may belong to this database. */
     if (unlikely(g->ks->walk.held != NULL)) return false;
     while (g->slot < SLOT_COUNT) {
         bool used = has_block(db, g->slot);
@@ -498,7 +508,7 @@ void db_swap(struct keyspace *ks, uint8_t a, uint8_t b)
     database_move(&ks->db[b], &t);
 }
 
-/* ---- some slots of a database */
+/* ---- Operations on selected slots of a database */
 
 struct slot_totals {
     int64_t keys, bytes;

@@ -5,8 +5,9 @@
  *                            ├─ groups     keys per 64 slots: RANDOMKEY and SCAN skip by them
  *                            └─ deadlines  from the first expiry on (expire.c)
  *
- * The arrays of a database come with its first key, and a block with the first key of its slots; all go with FLUSHDB. Slots are
- * dealt to shards block by block, so the blocks of all shards together are no more than those of one. */
+ * A database's arrays are allocated with its first key, and a block with the first key of its
+ * slots. FLUSHDB frees all of them. Slots are assigned to shards in whole blocks, so all shards
+ * together need no more blocks than a single shard would. */
 #ifndef MOON_DB_DB_PRIV_H
 #define MOON_DB_DB_PRIV_H
 
@@ -28,28 +29,32 @@ struct slot_block {
     struct table tables[SLOT_BLOCK];
     struct slot_counters counters[SLOT_BLOCK];
 };
-/* It stands for all blocks that were not made, so that readers need no test. */
+/* An empty placeholder for every block that is not allocated, so that readers need no NULL
+ * check. */
 extern const struct slot_block db__no_block;
 
 struct deadlines; /* expire.c */
 
-struct walk_place { /* How far a walk over the keyspace has come in a database (walk.c). */
-    bool open;      /* Later buckets may not be saved yet. */
-    uint8_t db;     /* The database's number when the walk began. */
+struct walk_place { /* The snapshot walk's position in one database (walk.c). */
+    /* The walk has not finished this database: later buckets may not be saved yet. */
+    bool open;
+    uint8_t db; /* The database's number when the walk began. */
     uint32_t slot, bucket;
 };
 
 struct database {
-    /* It is NULL if there was no key since the start or the last flush. */
+    /* NULL if the database has had no key since startup or its last flush. */
     struct slot_block **blocks;
     uint64_t *groups;
-    struct deadlines *deadlines; /* It is NULL if there was no expiry since then. */
-    int64_t bytes;               /* The sum of its slots' counters. */
+    struct deadlines *deadlines; /* NULL if no TTL was set since startup or the last flush. */
+    int64_t bytes;               /* The sum of the byte counters of the database's slots. */
     /* Other threads read this and the following fields with stat_get(). */
     uint64_t keys;
     uint64_t expires;
-    uint64_t timed;          /* The number of hashes with field TTLs. */
-    uint64_t expire_base_ms; /* The expiry of the first of the current keys that got one. */
+    uint64_t timed; /* The number of hashes with field TTLs. */
+    /* The base for expire_sum_ms: the first expiry time that was set after the database had
+     * none. */
+    uint64_t expire_base_ms;
     /* The sum of all expiries minus the base, modulo 2^64, for the average. */
     uint64_t expire_sum_ms;
     struct walk_place walk;
@@ -59,27 +64,34 @@ struct keyspace {
     uint32_t databases;
     uint64_t expire_at; /* Where active expiry continues; see expire.c. */
     int64_t epoch_ms;   /* The time from which deadlines count, or -1 until it is set. */
-    int64_t attributed; /* The bytes ever attributed to slots, since open entries may overlap. */
-    int64_t quiet_ms;   /* Deadlines from this time on leave has_deadlines alone; 0: none do. */
+    /* A running total of the bytes already accounted for, so that entries that are open at the same
+     * time do not count them twice. */
+    int64_t attributed;
+    /* A new deadline at or after this time does not set has_deadlines. If it is 0, every deadline
+     * does. */
+    int64_t quiet_ms;
     bool has_deadlines; /* See db_may_expire(). */
     bool reports;       /* Each db_open() must notify on_open, the walk or the tier. */
-    db_opened *on_open; /* It is NULL if there is no listener. */
+    db_opened *on_open; /* NULL if there is no listener. */
     void *on_open_ctx;
-    struct db_tier *tier; /* It is NULL if all values are in memory. */
+    struct db_tier *tier; /* The offloading tier, or NULL if all values are in memory. */
     struct db_walk {
-        db_saved *save; /* It is NULL if the walk was given up. */
+        db_saved *save; /* NULL if the walk was abandoned. */
         void *ctx;
-        /* The databases that are not done, including emptied ones. It is 0 without a walk. */
+        /* The number of databases that the walk has not finished, including flushed ones. It is 0
+         * without a walk. */
         uint32_t open;
-        uint8_t mark; /* The mark that saved and new buckets carry. */
+        /* The mark of the buckets that need no saving: those already saved, and new ones. */
+        uint8_t mark;
         struct db_held *held;
         const uint64_t *slots; /* See db_walk_only(). */
     } walk;
-    const bool *hidden; /* hidden.h */
+    const bool *hidden; /* The hidden slots; see hidden.h. */
     struct database db[];
 };
 
-/* These two may be written to only if the slot has or had keys. */
+/* A slot's table and counters may be written only if the slot has or had keys. Otherwise they may
+ * be in the shared db__no_block. */
 static inline struct table *db__table(const struct database *db, uint32_t slot)
 {
     return &db->blocks[slot / SLOT_BLOCK]->tables[slot % SLOT_BLOCK];
@@ -97,22 +109,23 @@ uint64_t db__hash_of(const void *item);
 
 /* ---- walk.c */
 
-/* The key's bucket is about to change. */
+/* Saves the key's bucket for the snapshot walk, before the bucket changes. */
 COLD void db__walk_before(struct keyspace *ks, const struct db_key *key);
-/* The record is about to change, or to go. */
+/* Ends the walk's hold on a record that is about to be changed or deleted. */
 COLD void db__walk_release(struct keyspace *ks, const struct record *r);
-/* db_walk_begin() and db_on_open() decide whether db_open() tells. */
+/* Recomputes ks->reports, which decides whether db_open() must notify a listener, the walk or the
+ * tier. */
 void db__settle_telling(struct keyspace *ks);
-/* The same of a whole slot, at once. */
+/* Like db__walk_before(), for all buckets of a slot. */
 COLD void db__walk_slot(struct keyspace *ks, struct database *db, uint16_t slot);
 /* Walks at most this many buckets. Returns false when the walk is done with the database. */
 bool db__walk_step(struct keyspace *ks, struct database *db, uint32_t *buckets);
-/* Enough cold values wait to be saved: the walk pauses. */
+/* Returns true if so many cold values are waiting to be saved that the walk must pause. */
 static inline bool db__walk_is_ahead(const struct keyspace *ks)
 {
     return ks->tier != NULL && ks->tier->unsaved >= DB_UNSAVED_MAX;
 }
-/* The first bucket of a table: there is nothing of it to be saved. */
+/* Marks the first bucket of a new table as saved, since it has no keys from before the walk. */
 static inline void db__walk_new(const struct keyspace *ks, struct table *t)
 {
     if (unlikely(ks->walk.mark != 0)) table_bucket_set_mark(t, 0, ks->walk.mark);
@@ -121,7 +134,8 @@ bool db__walk_check(const struct keyspace *ks, const struct table *t);
 
 /* ---- scan.c */
 
-/* First slot from `slot` on that has keys, SLOT_COUNT if none: at most 64 heads and 256 groups. */
+/* Returns the first slot from `slot` on that has keys, or SLOT_COUNT. It reads at most 64 table
+ * heads and 256 group counters. */
 uint32_t db__slot_with_keys(const struct database *db, uint32_t slot);
 /* Picks a slot of a database that has keys, weighted by its number of keys. */
 uint32_t db__random_slot(const struct database *d, struct rng *rng);
@@ -131,16 +145,19 @@ uint32_t db__random_slot(const struct database *d, struct rng *rng);
 /* Notes that bucket `home` now has a record with this expiry. */
 void db__deadline_add(struct keyspace *ks, struct database *db, uint16_t slot, uint32_t home,
                       int64_t expire_ms);
-/* The slot's table had `before` buckets and may have one more or one less now. */
+/* Adjusts the deadlines after a split or merge. The slot's table had `before` buckets, and may have
+ * one more or one fewer. */
 void db__deadlines_follow(struct database *db, uint16_t slot, uint32_t before);
-/* The slot is empty, or its database is being thrown away; `t` as it was when they were last told. */
+/* Frees a slot's deadlines when the slot is empty or its database is flushed. `buckets` is the
+ * table's size at the last update of the deadlines. */
 void db__deadlines_drop_slot(struct deadlines *d, uint16_t slot, uint32_t buckets);
 void db__deadlines_free(struct deadlines *d);
-/* First slot from `from` on that may hold an expiry, SLOT_COUNT if none; first bucket of a slot, UINT32_MAX if none. */
+/* These return the first slot from `from` on that may have a TTL (or SLOT_COUNT), and the first
+ * such bucket of a slot (or UINT32_MAX). */
 uint32_t db__deadlines_next_slot(const struct deadlines *d, uint32_t from);
 uint32_t db__deadlines_next_bucket(const struct deadlines *d, uint32_t slot, uint32_t buckets,
                                    uint32_t from);
-/* Beside the slot's tables, which are swapped as they are. */
+/* Swaps a slot's deadlines between two databases. The caller swaps the slot's tables. */
 void db__deadlines_swap_slot(struct database *a, struct database *b, uint16_t slot);
 bool db__deadlines_check(const struct keyspace *ks, const struct database *db);
 

@@ -1,5 +1,5 @@
-/* shard/db/expire.c: which keys are due, or have fields that are, without sampling: the earliest deadline of
- * every bucket, of every 64 buckets, and so on up to the database.
+/* shard/db/expire.c: finds the keys and hash fields that have expired, without sampling. It keeps
+ * the earliest deadline of every bucket, of every 64 buckets, and so on up to the database.
  *
  *   groups[256]  min of 64 slots                     up to 64 buckets: an array, 4 B per bucket
  *   slots[16384] min of a slot       slot[16384] ->  more: struct tree: high[] min of a branch
@@ -7,20 +7,22 @@
  *                                                                       leaf -> 64 buckets, or NULL
  *
  * A deadline is a u32 of 16 ms units since the keyspace's epoch, rounded down and clamped, so it is
- * never later than the record's own; the record decides. It is a lower bound, not more: a key that
- * goes or is given more time leaves it, a split copies it. Looking at a bucket that is due makes it
- * exact again, so each such leftover costs one look. Units reach 2.2 years; when time has used up half
- * of that, all deadlines are moved to a new epoch (4 B per bucket, once in a year).
+ * never later than the record's exact expiry, which decides. It is only a lower bound: deleting a
+ * key or extending its TTL leaves the deadline unchanged, and a split copies it. Visiting a due
+ * bucket makes its deadline exact again, so each stale deadline costs one visit. The units cover
+ * 2.2 years. When half of that has passed, all deadlines are moved to a new epoch (4 B per bucket,
+ * once a year).
  *
- * Small and seldom: memory is taken with mem_alloc(), which aborts, so committing a change of an
- * expiry cannot fail half-way. */
+ * Allocations are small and rare, so they use mem_alloc(), which aborts on failure. That way
+ * committing a change of an expiry cannot fail half-way. */
 #include "shard/db/db_priv.h"
 #include "shard/db/upkeep.h"
 
 #define UNIT_MS 16
 #define NONE UINT32_MAX
 #define LATEST (UINT32_MAX - 1)
-/* Where "now" stands after a new epoch: clocks may step back 99 days before the next one. */
+/* A new epoch starts this far before the current time, so the clock can step back 99 days before
+ * another epoch is needed. */
 #define EPOCH_LEAD_UNITS (INT64_C(1) << 29)
 #define EPOCH_USED_UNITS (INT64_C(1) << 31)
 
@@ -35,7 +37,8 @@ struct branch {
     uint32_t *leaf[FAN];
 };
 
-/* 12 B per 4,096 buckets are all that is copied when a tree doubles. */
+/* The deadlines of a table with more than 64 buckets. Doubling the tree copies only 12 B per 4,096
+ * buckets. */
 struct tree {
     uint32_t branches, cap;
     uint32_t *high;
@@ -44,7 +47,8 @@ struct tree {
 
 struct slot_group {
     uint32_t earliest[GROUP_SLOTS];
-    /* A uint32_t array or a struct tree, as the table has at most 64 buckets or more; NULL: no deadline. */
+    /* Each slot's bucket deadlines: a uint32_t array for up to 64 buckets, a struct tree for more,
+     * or NULL if the slot has none. */
     void *buckets[GROUP_SLOTS];
 };
 
@@ -66,7 +70,8 @@ static void *buckets_of(const struct deadlines *d, uint32_t slot)
     return g != NULL ? g->buckets[slot % GROUP_SLOTS] : NULL;
 }
 
-/* Makes the slot's group if there is none. */
+/* Returns the address of the pointer to a slot's bucket deadlines. Allocates the slot's group if
+ * necessary. */
 static void **buckets_place(struct deadlines *d, uint32_t slot)
 {
     struct slot_group **g = &d->group[slot / GROUP_SLOTS];
@@ -115,7 +120,7 @@ static void none_free(uint32_t *p, uint32_t count)
 
 /* ---- The deadlines of one slot. */
 
-/* In steps of 8 bytes: every other split moves the array. */
+/* The array grows by two deadlines (8 bytes) at a time, so every other split reallocates it. */
 static uint32_t array_cap(uint32_t buckets)
 {
     return (buckets + 1) & ~1u;
@@ -197,8 +202,8 @@ static uint32_t slot_get(void *p, uint32_t buckets, uint32_t bucket)
     return leaf != NULL ? leaf[bucket % FAN] : NONE;
 }
 
-/* Stores a bucket's deadline and returns the slot's. `exact`: it may have become later, so what stands
- * above is computed anew; else it is only lowered. */
+/* Stores a bucket's deadline and returns the slot's. With `exact` the deadline may have become
+ * later, so the minima above it are recomputed. Otherwise they are only lowered. */
 static uint32_t slot_set(void *p, uint32_t buckets, uint32_t bucket, uint32_t value, bool exact)
 {
     if (buckets <= ARRAY_BUCKETS) {
@@ -365,7 +370,8 @@ bool db_postpone_expiry(struct keyspace *ks, int64_t until_ms)
     return true;
 }
 
-/* Bucket `before` was split off another one, which gave it its expiry bit. */
+/* Updates the deadlines after a split created bucket number `before`. The new bucket inherits the
+ * expiry bit and the deadline of its source. */
 static void follow_split(struct deadlines *d, const struct table *t, uint16_t slot, uint32_t before)
 {
     void **p = buckets_place(d, slot);
@@ -384,7 +390,7 @@ static void follow_split(struct deadlines *d, const struct table *t, uint16_t sl
     (void)slot_set(*p, t->buckets, before, value, false);
 }
 
-/* Bucket `after` was merged into another one. */
+/* Updates the deadlines after bucket number `after` was merged into another one. */
 static void follow_merge(struct deadlines *d, uint16_t slot, uint32_t after)
 {
     void **p = buckets_place(d, slot);
@@ -420,8 +426,9 @@ void db__deadlines_follow(struct database *db, uint16_t slot, uint32_t before)
 
 /* ---- the epoch */
 
-/* Zero means "at or before the epoch" and stays; what was clamped at the far end may come out too
- * early, never too late. Order is kept, so the minima need no new computation. */
+/* Moves deadlines to a new epoch. Zero means "at or before the epoch" and stays zero. A deadline
+ * that was clamped at the maximum may become too early, but never too late. The order is preserved,
+ * so the minima stay valid. */
 static void shift(uint32_t *at, uint32_t count, int64_t units)
 {
     for (uint32_t i = 0; i < count; i++) {
@@ -452,7 +459,8 @@ static void shift_slot(void *p, uint32_t buckets, int64_t units)
 static void set_epoch(struct keyspace *ks, int64_t now_ms)
 {
     int64_t before = ks->epoch_ms;
-    /* A whole number of units away from the former one, or deadlines would round up. */
+    /* The new epoch must be a whole number of units from the old one, or deadlines could be rounded
+     * up. */
     int64_t start = now_ms - EPOCH_LEAD_UNITS * UNIT_MS;
     __int128 units = before == -1 ? 0 : ((__int128)before - start) / UNIT_MS;
     ks->epoch_ms = before == -1 ? start : (int64_t)(before - units * UNIT_MS);
@@ -472,7 +480,7 @@ static void set_epoch(struct keyspace *ks, int64_t now_ms)
 
 /* ---- active expiry */
 
-/* A place to look at: database, slot, bucket in one number, so that the next one is a comparison. */
+/* Packs database, slot and bucket into one number, so that positions can be compared directly. */
 static uint64_t place_of(uint32_t db, uint32_t slot, uint32_t bucket)
 {
     return ((uint64_t)db * SLOT_COUNT + slot) << 32 | bucket;
@@ -504,7 +512,7 @@ static uint64_t next_due(const struct keyspace *ks, uint32_t now, uint64_t place
 
 struct look {
     int64_t now_ms;
-    int64_t earliest_ms; /* It is INT64_MAX if there is none. */
+    int64_t earliest_ms; /* INT64_MAX if there is no deadline. */
     uint32_t count;
     struct record *due[DUE_MAX];
 };
@@ -556,9 +564,10 @@ bool db_expire_due(struct keyspace *ks, int64_t now_ms, uint32_t max_buckets,
     if (ks->epoch_ms == -1 || used < 0 || used > EPOCH_USED_UNITS) set_epoch(ks, now_ms);
     uint32_t now = unit_of(ks, now_ms);
     struct look look = {.now_ms = now_ms};
-    /* One round: from where the last call stopped to the end, then from the start to there. Buckets
-     * that stay due (within the unit, or left alone by `each`) are so looked at once per round. A merge
-     * may carry due keys to where the round has been: then there is another one. */
+    /* One round runs from where the last call stopped to the end, and then from the start up to
+     * that point. So a bucket that stays due is visited only once per round. That happens if a key
+     * expires later in the same 16 ms unit, or if `each` keeps it. A merge may move due keys into a
+     * bucket that the round has passed, and then another round follows. */
     bool again;
     do {
         uint64_t start = ks->expire_at, at = start, end = UINT64_MAX;
@@ -614,7 +623,8 @@ static bool check_tree(const struct tree *t)
     return true;
 }
 
-/* A minimum may be too early only together with what it stands for: it must be exact. */
+/* Checks that each minimum exactly equals the earliest deadline below it. Only the buckets' own
+ * deadlines may be too early. */
 static bool check_minima(const struct deadlines *d, uint32_t slot, const struct table *t)
 {
     uint32_t min = NONE;

@@ -8,9 +8,10 @@
 /* The array is borrowed, and may be NULL. */
 void db_hide_slots(struct keyspace *ks, const bool *by_slot);
 uint64_t db_count_in(const struct keyspace *ks, uint8_t db, const bool *by_slot);
-bool db_has_keys_in(const struct keyspace *ks, const bool *by_slot); /* It checks all databases. */
+/* Returns true if any database has a key in these slots. */
+bool db_has_keys_in(const struct keyspace *ks, const bool *by_slot);
 
-/* As their namesakes in db.h, without the hidden slots. */
+/* Like the functions of the same name in db.h, but they skip the hidden slots. */
 uint64_t db_count_visible(const struct keyspace *ks, uint8_t db);
 uint64_t db_scan_visible(const struct keyspace *ks, uint8_t db, uint64_t cursor,
                          void (*each)(void *ctx, struct record *r), void *ctx);

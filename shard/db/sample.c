@@ -1,9 +1,10 @@
-/* shard/db/sample.c: some keys to choose from, for eviction. Hashes are keyed, so the keys of a bucket have nothing in common
- * but, perhaps, a hash tag: neighbours serve as well as keys from all over, and cost a cache miss less each. */
+/* shard/db/sample.c: samples keys for eviction. The hash is keyed, so the keys of a bucket are
+ * unrelated, except perhaps for a hash tag. Neighbouring keys are therefore as good a sample as
+ * scattered ones, and each saves a cache miss. */
 #include "shard/db/db_priv.h"
 #include "shard/db/upkeep.h"
 
-/* Buckets looked at, in all. */
+/* The most buckets that one sample visits. */
 #define LOOKS_MAX 64u
 
 struct sample {
@@ -26,13 +27,13 @@ static void take_item(void *ctx, void *item)
 {
     struct sample *s = ctx;
     struct record *r = item;
-    /* This key only shares a bucket with one that expires. */
+    /* Skip a key without a TTL, which only shares its bucket with one that has a TTL. */
     if (s->expiring && !(r->flags & RECORD_EXPIRES)) return;
     s->found++;
     s->each(s->ctx, s->slot, r);
 }
 
-/* The whole bucket: its last ones shall not live for ever. */
+/* Samples the whole bucket, since otherwise its last keys would never be evicted. */
 static void take_bucket(struct sample *s, const struct table *t, uint32_t bucket)
 {
     s->looks++;
@@ -55,7 +56,7 @@ static void take_buckets(struct sample *s, uint32_t slot, uint32_t from, uint32_
     }
 }
 
-/* From a random bucket on, once around. */
+/* Samples a slot's buckets, starting at a random one and wrapping around. */
 static void take_slot(struct sample *s, uint32_t slot)
 {
     uint32_t buckets = db__table(s->db, slot)->buckets;
@@ -85,8 +86,9 @@ void db_sample(const struct keyspace *ks, uint8_t db, bool expiring, uint32_t wa
     if ((expiring ? d->expires : d->keys) == 0) return;
     struct sample s = {
         .db = d, .rng = rng, .each = each, .ctx = ctx, .expiring = expiring, .want = want};
-    /* Drawing by the number of keys finds a slot with many. Drawing by chance finds expiring keys
-     * beside a slot full of others, so it is done only as far as there are others. */
+    /* Picking a slot weighted by its number of keys favours full slots. Picking one uniformly also
+     * finds keys with a TTL when another slot is full of keys without one. So the more keys lack a
+     * TTL, the more often the pick is uniform. */
     bool by_chance = expiring && rng_below(rng, 2 * d->keys) < d->keys - d->expires;
     uint32_t first = by_chance ? (uint32_t)rng_below(rng, SLOT_COUNT) : db__random_slot(d, rng);
     take_slots(&s, first, SLOT_COUNT);

@@ -1,6 +1,7 @@
-/* shard/db/scan.c: walks over slots: SCAN, one slot whole, a random key.
+/* shard/db/scan.c: iterating over slots: SCAN, reading one whole slot, and picking a random key.
  *
- * A cursor is slot << 32 | position in the slot's table. Clients see it in a shorter form (cursor.h). */
+ * A cursor is slot << 32 | position in the slot's table. Clients see it in a shorter form
+ * (cursor.h). */
 #include "shard/db/db_priv.h"
 
 #define POSITION_BITS 32u
@@ -55,7 +56,7 @@ uint64_t db_scan(const struct keyspace *ks, uint8_t db, uint64_t cursor,
 
 uint16_t db_scan_slot(uint64_t cursor)
 {
-    /* A client may send any cursor. */
+    /* The mask keeps the slot in range, since a client may send any cursor. */
     return (uint16_t)(cursor >> POSITION_BITS & (SLOT_COUNT - 1));
 }
 
@@ -78,7 +79,8 @@ void db_slot_each(const struct keyspace *ks, uint8_t db, uint16_t slot,
 
 uint32_t db__random_slot(const struct database *d, struct rng *rng)
 {
-    /* Slots weigh what they hold: the n-th key of all decides which one. */
+    /* Pick a random key number n, and find the slot that holds the n-th key. This weights each slot
+     * by its number of keys. */
     uint64_t n = rng_below(rng, d->keys);
     uint32_t group = 0;
     while (n >= d->groups[group])

@@ -1,11 +1,14 @@
-/* shard/db/stamp.c: when, or how often, a record was used: the 24 bits in its head.
- * LRU: seconds, modulo 2^24 (194 days), 0 meaning never. LFU: minutes modulo 2^16 in the high bits and
- * a logarithmic counter of 8 bits, as Redis counts: a hit adds one with probability
- * 1 / ((counter - 5) * factor + 1), and every decay time without one takes one away. */
+/* shard/db/stamp.c: records when or how often a key was used, in 24 bits of its record's head.
+ *
+ * LRU stores seconds modulo 2^24 (194 days), where 0 means never. LFU stores minutes modulo 2^16 in
+ * the high bits, and a logarithmic counter in the low 8 bits. As in Redis, a hit increments the
+ * counter with probability 1 / ((counter - 5) * factor + 1), and each decay period without a hit
+ * decrements it. */
 #include "shard/db/db_priv.h"
 
 #define LRU_MASK 0xffffffu
-/* With this count, a new key outlives one that was not used since its count decayed. */
+/* A new key's LFU counter. It is above zero, so that a new key is evicted after keys whose counters
+ * have decayed. */
 #define LFU_START 5u
 
 struct db_stamps db_stamps = {.mode = DB_STAMP_NONE, .lfu_log_factor = 10, .lfu_decay_minutes = 1};

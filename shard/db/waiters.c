@@ -5,26 +5,30 @@
 
 #define CAP_MIN 16u
 
-/*  wait_key k ── queue: entry ─ entry ─ entry      in the order of coming
+/* An entry links one waiter to one key, and is in two lists:
+ *
+ *   wait_key k ── queue: entry ─ entry ─ entry      in arrival order
  *                          │       │
- *  waiting w ── entries: entry ─ entry             in no order */
+ *   waiting w ── entries: entry ─ entry             in no order */
 struct wait_entry {
-    struct wait_entry *next, **link; /* These link the key's queue. */
+    struct wait_entry *next, **link; /* Links in the key's queue. */
     struct wait_entry *of_waiting;
     struct wait_key *key;
     struct waiting *who;
     uint32_t place;
-    uint32_t round; /* The round in which it was skipped. */
+    uint32_t round; /* The key's `round` in which this waiter was skipped. */
 };
 struct wait_key {
-    struct wait_key *next; /* Links the table's chain. */
+    struct wait_key *next; /* The next key in the hash chain. */
     struct wait_entry *head, **tail;
     struct wait_key *ready_next;
-    bool ready;     /* It is in the list of ready keys. */
-    bool taken;     /* waiters_take_ready() has taken it. */
-    bool mixed;     /* Not all of its waiters wait for the same type. */
-    uint32_t round; /* Counts how often it was taken, and is never 0 after that. */
-    uint32_t anys;  /* The number of waiters that are woken when it is deleted. */
+    bool ready; /* The key is in the list of ready keys. */
+    /* waiters_take_ready() has returned the key, and its waiters are being served. */
+    bool taken;
+    bool mixed; /* The key's waiters do not all wait for the same type. */
+    /* Counts how often the key was taken to be served. After the first time it is never 0. */
+    uint32_t round;
+    uint32_t anys; /* The number of waiters that are also woken when the key is deleted. */
     uint64_t hash;
     uint16_t slot;
     uint8_t db;
@@ -88,7 +92,7 @@ static struct wait_key *try_take_key(struct waiters *ws, const struct db_key *ke
     return *at = k;
 }
 
-/* A key that somebody waits for, or serves, stays. */
+/* Frees the key's entry unless it has waiters, is ready, or is being served. */
 static void free_if_unused(struct waiters *ws, struct wait_key *k)
 {
     if (k->head != NULL || k->ready || k->taken) return;
@@ -100,7 +104,8 @@ static void free_if_unused(struct waiters *ws, struct wait_key *k)
 
 /* ---- Adding and removing waiters. */
 
-/* Both lists have it, so the search ends with the shorter one. */
+/* Finds the entry that links this waiter and key. It would be in both lists, so the search can stop
+ * at the end of the shorter one. */
 static struct wait_entry *entry_of(const struct waiting *who, const struct wait_key *k)
 {
     struct wait_entry *own = who->entries, *queued = k->head;
@@ -242,7 +247,7 @@ struct waiting *waiters_first(const struct wait_key *k, enum value_type type, ui
     if (planted(LAST_WAITER_FIRST)) return last_of(k, type, place_out);
     for (const struct wait_entry *e = k->head; e != NULL; e = e->next) {
         if (!wants(e, type)) continue;
-        /* The queue has come round to the skipped waiters. */
+        /* All remaining waiters were already skipped in this round. */
         if (e->round == k->round) return NULL;
         *place_out = e->place;
         return e->who;
@@ -276,7 +281,7 @@ void waiters_release(struct waiters *ws, struct wait_key *k)
 void waiters_put_back(struct waiters *ws, struct wait_key *k)
 {
     k->taken = false;
-    if (k->ready) return; /* It has become ready again meanwhile. */
+    if (k->ready) return; /* The key has become ready again meanwhile. */
     k->ready = true;
     k->ready_next = ws->ready_head;
     if (ws->ready_head == NULL) ws->ready_tail = &k->ready_next;

@@ -1,8 +1,9 @@
-/* shard/db/waiters.h: which keys blocking commands wait for (BLPOP, BZPOPMIN …), and in which order. Keys carry no
- * mark: a change asks `count` first and looks here only while somebody waits. One owner thread.
+/* shard/db/waiters.h: the registry of the keys that blocking commands (BLPOP, BZPOPMIN …) wait for.
+ * Keys carry no flag for this: a change checks `count` first, and looks here only if there are
+ * waiters. One thread owns the registry.
  *
- * A key that gets a value is noted as ready; who runs the command takes the ready keys when it is done, in the
- * order in which they became so, and serves those who wait, in the order in which they came. */
+ * A key that gets a value is marked as ready. When the command is done, its caller takes the ready
+ * keys in the order in which they became ready, and serves each key's waiters in arrival order. */
 #ifndef MOON_DB_WAITERS_H
 #define MOON_DB_WAITERS_H
 
@@ -11,16 +12,17 @@
 struct wait_entry;
 struct wait_key;
 
-/* One who waits: for any of some keys to hold a value of this type, … Embedded in whatever the owner knows of it,
- * zeroed but for `type` before its first key. */
+/* A waiter, which waits for any of several keys to hold a value of `type`. The caller embeds it in
+ * its own struct. Before the first key is added, it must be zeroed except for `type`. */
 struct waiting {
     struct wait_entry *entries;
     enum value_type type;
-    bool any; /* It is also woken when the key is deleted, or gets another type. */
+    bool any; /* Also wake the waiter when the key is deleted or changes its type. */
 };
 struct waiters {
     uint32_t count; /* The number of pairs of key and waiter. */
-    /* The keys with any waiter, and with one that a deletion wakes. Other threads may read them. */
+    /* The number of keys that have a waiter, and of keys with a waiter that a deletion wakes. Other
+     * threads may read these. */
     uint32_t keys, keys_any;
     uint32_t cap;
     struct wait_key **table; /* A hash table with chains. */
@@ -30,14 +32,15 @@ struct waiters {
 void waiters_init(struct waiters *ws);
 void waiters_free(struct waiters *ws); /* The waiters are forgotten, not woken. */
 
-/* Adds `who` to the end of the key's queue, unless it is there already. `place` is given back when
- * it is served. Returns false, with nothing changed, if memory runs out. */
+/* Adds `who` to the end of the key's queue, unless it is already in it. waiters_first() returns
+ * `place` with the waiter. Returns false, with nothing changed, if memory runs out. */
 MUST_CHECK bool waiters_try_add(struct waiters *ws, struct waiting *who, const struct db_key *key,
                                 uint32_t place);
-/* It waits for nothing any more. */
+/* Removes the waiter from the queues of all its keys. */
 void waiters_drop(struct waiters *ws, struct waiting *who);
 
-/* The key holds a value now (or: all keys of a database may): if somebody waits, it is noted as ready. */
+/* Marks a key that has got a value as ready, if it has waiters. waiters_ready_db() does so for all
+ * keys of a database. */
 void waiters_ready(struct waiters *ws, const struct db_key *key);
 void waiters_ready_db(struct waiters *ws, uint8_t db);
 
@@ -45,17 +48,18 @@ void waiters_ready_db(struct waiters *ws, uint8_t db);
  * first. */
 struct wait_key *waiters_take_ready(struct waiters *ws);
 struct db_key waiters_address(const struct wait_key *k); /* The result borrows the name of k. */
-/* Returns the longest waiter for the key to hold that type (or to be gone, for VALUE_NONE). Returns
- * NULL if there is none, apart from those skipped since the key was taken. */
+/* Returns the earliest waiter that waits for the key to hold `type` (or to be deleted, for
+ * VALUE_NONE). Waiters that were skipped since the key was taken are ignored. Returns NULL if there
+ * is none. */
 struct waiting *waiters_first(const struct wait_key *k, enum value_type type, uint32_t *place_out);
-/* Skips the first waiter, for which there was nothing, so that later ones get their turn. Once all
- * were skipped, the order is as before. */
+/* Skips the first waiter, which could not be served, so that later ones get their turn. Once all
+ * are skipped, the queue is in its original order. */
 void waiters_pass(struct wait_key *k, const struct waiting *who);
-/* All in the key's queue wait for the same type. */
+/* Returns true if all of the key's waiters wait for the same type. */
 bool waiters_are_alike(const struct wait_key *k);
 void waiters_release(struct waiters *ws, struct wait_key *k);
 void waiters_put_back(struct waiters *ws, struct wait_key *k);
 
-bool waiters_check(const struct waiters *ws); /* It is for tests. */
+bool waiters_check(const struct waiters *ws); /* Checks all invariants, for tests. */
 
 #endif

@@ -1,13 +1,15 @@
-/* shard/db/walk.c: all keys as they were at one moment. Nothing is copied when a walk begins: from then on a bucket is saved
- * before one of its keys can change, or when the steps come to it, whichever is first.
+/* shard/db/walk.c: the snapshot walk, which visits all keys as they were at one moment. Nothing is
+ * copied when a walk begins. Each bucket is saved when the walk reaches it, or just before one of
+ * its keys changes, whichever is first.
  *
- * Every bucket carries a mark, and what the marks mean turns when a walk begins (`walk.mark`): all are unsaved at once. A
- * split gives both halves the mark of the one, and a merge waits until both have the same (ds/table.h), so no key moves
- * between what is saved and what is not. Buckets are taken by index: one that is added later was split off from a
- * lower one, and one that goes away has gone into a lower one of the same mark.
+ * Every bucket has a mark. Beginning a walk flips which mark means "saved" (`walk.mark`), so all
+ * buckets become unsaved at once. A split gives both halves the old bucket's mark, and a merge
+ * waits until both buckets have the same (ds/table.h). So no key moves between saved and unsaved
+ * buckets. The walk takes buckets in index order. That is safe because a new bucket is split off
+ * from a lower one, and a removed bucket is merged into a lower one with the same mark.
  *
- * A database that is emptied meanwhile takes its place along (struct walk_place) and is saved as it is freed; one that
- * changes places with another, likewise, is saved under its old number. */
+ * A database that is flushed during the walk keeps its position (struct walk_place) and is saved as
+ * it is freed. A swapped database keeps its position too, and is saved under its old number. */
 #include "shard/db/db_priv.h"
 
 struct saving {
@@ -27,7 +29,8 @@ static void save_record(void *ctx, void *item)
         s->tier->save_later(s->tier, s->db, s->slot, item);
 }
 
-/* Their records come from all over the memory. Inlined by force: gcc drops the call of a function that only prefetches. */
+/* Prefetches a bucket's records, which are scattered in memory. Inlining is forced, because gcc
+ * drops calls of a function that only prefetches. */
 HOT_INLINE void fetch(const struct table *t, uint32_t bucket)
 {
     if (bucket >= t->buckets) return;

@@ -5,7 +5,7 @@
 struct pair {
     struct watched *key;
     struct watcher *watcher;
-    struct pair *of_key, *of_watcher; /* These link the pairs of one key, and of one watcher. */
+    struct pair *of_key, *of_watcher; /* Links in the key's list of pairs, and in the watcher's. */
     bool expired;
 };
 struct watched {
@@ -57,7 +57,8 @@ static struct watcher **find_watcher(const struct watches *ws, uint64_t number)
     return at;
 }
 
-/* Without memory a table stays as it is, only longer to walk; the first one must be there. */
+/* Doubles the table. If memory runs out, an existing table stays usable, with longer chains. Only
+ * the first allocation must succeed. */
 static bool grow_keys(struct watches *ws)
 {
     uint32_t old_cap = ws->keys_cap, cap = old_cap == 0 ? CAP_MIN : old_cap * 2;
@@ -120,7 +121,7 @@ static struct watcher *take_watcher(struct watches *ws, uint64_t number)
     return *at = w;
 }
 
-/* ---- keys come and go */
+/* ---- Adding and removing watched keys */
 
 static struct db_key address(const struct watched *k)
 {
@@ -144,7 +145,8 @@ static void forget_watcher(struct watches *ws, struct watcher *w)
     mem_free(MEM_EXEC, w, sizeof *w);
 }
 
-/* It would be in both lists: the shorter one says. A client may watch very many keys, and very many a key. */
+/* Returns true if the watcher watches the key. Their pair would be in both lists, so the search
+ * stops at the end of the shorter one. Either list can be very long. */
 static bool is_pair(const struct watched *k, const struct watcher *w)
 {
     const struct pair *a = k->pairs, *b = w->pairs;
@@ -229,8 +231,9 @@ void watch_touch(struct watches *ws, const struct db_key *key, bool is_there)
     const struct watched *k = *find_key(ws, key);
     if (k == NULL) return;
     for (struct pair *p = k->pairs; p != NULL; p = p->of_key) {
+        /* The key had already expired when it was watched, so deleting it is not a change. */
         if (p->expired && !is_there)
-            p->expired = false; /* The key already read as missing, so nothing has changed. */
+            p->expired = false;
         else
             p->watcher->changed = true;
     }

@@ -99,7 +99,7 @@ struct block {
     uint8_t twice[BLOCK_BYTES_MAX]; /* The bits that are set in more than one. */
 };
 
-/* Returns the part of a source that falls into the block. */
+/* Returns the bytes of a source string that fall into the block. */
 static struct bytes part_of(struct bytes s, const struct block *b)
 {
     if (s.len <= b->at) return bytes_view("", 0);

@@ -22,10 +22,10 @@ enum bits_op {
     BITS_OR,
     BITS_XOR,
     BITS_NOT,   /* This takes a single source. */
-    BITS_DIFF,  /* Set in the first source and in no other. */
-    BITS_DIFF1, /* Set in any other source and not in the first. */
-    BITS_ANDOR, /* Set in the first source and in any other. */
-    BITS_ONE,   /* Set in exactly one source. */
+    BITS_DIFF,  /* The bits that are set in the first source and in no other. */
+    BITS_DIFF1, /* The bits that are set in another source but not in the first. */
+    BITS_ANDOR, /* The bits that are set in the first source and in at least one other. */
+    BITS_ONE,   /* The bits that are set in exactly one source. */
 };
 /* `out` must have space for `len` bytes, the length of the longest source, and must not overlap any
  * of them. */

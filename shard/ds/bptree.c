@@ -8,7 +8,7 @@
  * lines, which are prefetched together once the descent has chosen the leaf. Entry i > 0 of an
  * inner node is exactly the smallest entry below child i; entry 0 is unused. An insertion never
  * changes it, since an entry that is smaller than all of a leaf goes into the previous leaf.
- * Removing a leaf's first entry does.
+ * Removing a leaf's first entry does change it.
  *
  * A full leaf first shares with a sibling and only then splits, so random insertions fill leaves to
  * four fifths instead of two thirds. At the edges of the tree only the new entry is split off, so
@@ -176,7 +176,7 @@ struct probe {
 static uint32_t scores_before(const double *scores, uint32_t n, double score, bool or_equal)
 {
     const double *base = scores;
-    while (n > 0) { /* The compiler turns the choice into a conditional move. */
+    while (n > 0) { /* Binary search without branches: the compiler uses a conditional move. */
         uint32_t half = n / 2;
         bool right = or_equal ? base[half] <= score : base[half] < score;
         base = right ? base + half + 1 : base;
@@ -185,8 +185,8 @@ static uint32_t scores_before(const double *scores, uint32_t n, double score, bo
     return (uint32_t)(base - scores);
 }
 
-/* Returns the first of the entries [low, high) that is not before the probe. They differ only in
- * their keys. */
+/* Returns the first of the entries [low, high) that is not before the probe. These entries have
+ * equal scores, so only their keys are compared. */
 static uint32_t keys_before(struct entries e, uint32_t low, uint32_t high, const struct probe *p)
 {
     while (low < high) {
@@ -221,8 +221,8 @@ static void prefetch_node(const void *node, bool leaf)
         __builtin_prefetch((const char *)node + at);
 }
 
-/* Returns the leaf in which the entries before the probe end. *before_out gets the number of
- * entries in earlier leaves. `path` and `before_out` may be NULL. */
+/* Descends to the leaf where the probe belongs. *before_out gets the number of entries in earlier
+ * leaves. `path` and `before_out` may be NULL. */
 static struct leaf *descend(const struct bptree *t, const struct probe *p, struct path *path,
                             uint64_t *before_out)
 {
@@ -413,7 +413,8 @@ static void add_to_sums(const struct path *path, uint32_t levels, int32_t delta)
         path->node[i]->below[path->index[i]] += (uint32_t)delta;
 }
 
-/* Inserts a split of the node below the path into its ancestors, splitting them as needed. */
+/* Inserts the new node of a split into the parent at the end of `path`, and splits the ancestors as
+ * needed. */
 static void split_rise(struct bptree *t, const struct path *path, struct split s,
                        struct spares *spares)
 {
@@ -501,8 +502,8 @@ static void shift_left(struct inner *parent, uint32_t left_index, uint32_t n)
     parent->below[left_index + 1] -= n;
 }
 
-/* Moves entries of a full leaf to a neighbour that has an eighth free. If it returns true, the
- * caller must search again. */
+/* Makes space in a full leaf by moving entries to a neighbour that is at least an eighth empty. If
+ * this returns true, the caller must search again. */
 static bool try_share(const struct path *path, const struct leaf *l, uint32_t at)
 {
     if (path->depth == 0) return false;
@@ -537,7 +538,7 @@ static bool root_leaf_try_grow(struct bptree *t)
 struct place {
     const struct leaf *leaf;
     uint32_t at;
-    bool rebuilt; /* Other entries have moved too. */
+    bool rebuilt; /* The insertion moved other entries too, so earlier positions are invalid. */
 };
 
 static bool try_insert(struct bptree *t, double score, void *item, bptree_key_fn key_of,
@@ -777,7 +778,7 @@ uint64_t bptree_compact(struct bptree *t, uint64_t rank)
 
 /* ---- walks */
 
-/* A walk prefetches this many items, since each is a cache miss of its own. */
+/* An iteration prefetches this many items ahead, since each item is a separate cache miss. */
 #define ITEMS_AHEAD 8u
 
 static void prefetch_item(const struct leaf *l, uint32_t index)
@@ -867,7 +868,8 @@ static bool leaf_check(const struct leaf *l, struct check *c)
     return true;
 }
 
-/* Depth first with the levels on `path`: a node's children are checked from index[level] on. */
+/* Checks the tree depth first, with `path` as the stack. index[level] is the next child to check on
+ * each level. */
 static bool walk_check(const struct bptree *t, struct check *c)
 {
     struct path path = {.depth = 0};

@@ -10,10 +10,10 @@
 #include "shard/base/bytes.h"
 
 struct bptree {
-    void *root; /* It is NULL if the tree is empty. */
+    void *root; /* NULL if the tree is empty. */
     uint64_t count;
     uint64_t bytes;  /* The memory of all nodes. */
-    uint32_t height; /* It is 1 if the root is a leaf. */
+    uint32_t height; /* 1 if the root is a leaf. */
 };
 
 /* Returns the bytes that order items of equal score. They must stay valid while the item lives. */
@@ -44,13 +44,13 @@ MUST_CHECK bool bptree_try_move(struct bptree *t, double score, const void *item
 uint64_t bptree_rank(const struct bptree *t, double score, const void *item, bptree_key_fn key_of);
 /* Returns how many entries have a lower score, or with `inclusive`, not a higher one. */
 uint64_t bptree_count_scores(const struct bptree *t, double score, bool inclusive);
-/* Does the same for keys, in a tree whose scores are all equal. */
+/* Like bptree_count_scores(), but compares keys. All scores in the tree must be equal. */
 uint64_t bptree_count_keys(const struct bptree *t, struct bytes key, bool inclusive,
                            bptree_key_fn key_of);
 
 /* A position in the tree. Any change invalidates it. */
 struct bptree_cursor {
-    const void *leaf; /* It is NULL past either end. */
+    const void *leaf; /* NULL past either end. */
     uint32_t index;
 };
 /* Positions a cursor at a rank of at most `count`. `step` is the direction of the coming walk. */

@@ -7,7 +7,7 @@
 
 struct window_chunk {
     uint64_t offset;
-    struct buf bytes; /* It grows only when bytes are joined to it. */
+    struct buf bytes; /* It grows only when byte_window_extend() is called with `joined`. */
 };
 
 static uint64_t end_of(const struct window_chunk *c)

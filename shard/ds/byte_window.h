@@ -1,5 +1,6 @@
-/* shard/ds/byte_window.h: the recent part of a byte stream, addressed by offset. It grows at its end and is cut at its start.
- * One thread uses it at a time. It does not count for maxmemory: evicting keys would only add their DELs to it. */
+/* shard/ds/byte_window.h: the recent part of a byte stream, addressed by offset, for replication
+ * backlogs. It grows at its end and is trimmed at its start. One thread uses it at a time. It does
+ * not count toward maxmemory, because evicting keys would only add their DELs to it. */
 #ifndef MOON_DS_BYTE_WINDOW_H
 #define MOON_DS_BYTE_WINDOW_H
 
@@ -19,14 +20,14 @@ void byte_window_reset(struct byte_window *w, uint64_t offset);
 uint8_t *byte_window_extend(struct byte_window *w, size_t len, bool joined);
 void byte_window_add(struct byte_window *w, struct bytes b);
 /* Returns at most `max` bytes from `offset`, which must be in the window. They are valid until the
- * next change. *more_out says whether their chunk continues. */
+ * next change. *more_out is set if their chunk has more bytes. */
 struct bytes byte_window_view(const struct byte_window *w, uint64_t offset, size_t max,
                               bool *more_out);
 /* Appends at most `max` bytes from *at on, and moves *at. */
 void byte_window_read(const struct byte_window *w, uint64_t *at, size_t max, struct buf *out);
 /* Frees the chunks that end at or before `offset`, so `begin` stays at the start of a chunk. */
 void byte_window_trim(struct byte_window *w, uint64_t offset);
-/* Does the same, but `begin` rises to `offset` itself. */
+/* Like byte_window_trim(), but `begin` rises to exactly `offset`. */
 void byte_window_drop_before(struct byte_window *w, uint64_t offset);
 
 #endif

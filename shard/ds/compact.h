@@ -12,8 +12,8 @@
  * change the table. */
 void table_compact(struct table *t, uint32_t home_index, void *(*move)(void *ctx, void *item),
                    void *ctx);
-/* These compact the nodes down to the entry of a rank, or the chunk of the element at an index.
- * Both return the first position after what they covered. */
+/* These compact the tree nodes on the path to the entry at `rank`, or the list chunk that holds the
+ * element at `index`. Both return the next position to compact. */
 uint64_t bptree_compact(struct bptree *t, uint64_t rank);
 uint64_t quicklist_compact(struct quicklist *ql, uint64_t index);
 

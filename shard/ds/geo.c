@@ -23,7 +23,8 @@ bool geo_is_valid(struct geo_point p)
     return fabs(p.lon) <= GEO_LON_MAX && fabs(p.lat) <= GEO_LAT_MAX;
 }
 
-/* ---- Cells. A coordinate is cut into 2^26 steps, and its maximum is a step of its own. */
+/* ---- Cells. Each coordinate is divided into 2^26 steps. Its maximum value falls into one extra
+ * step. */
 
 static uint32_t cell_of(double v, double max)
 {
@@ -64,7 +65,7 @@ double geo_score(struct geo_point p)
                     bits_apart(cell_of(p.lon, GEO_LON_MAX)) << 1);
 }
 
-/* Converts a score as x86 does, also where C leaves the result undefined. */
+/* Converts a score to an integer as x86 does, including the cases that C leaves undefined. */
 static uint64_t score_bits(double score)
 {
     if (score >= 0x1p64) return 0;
@@ -85,7 +86,8 @@ void geo_text(struct geo_point p, char out[static GEO_TEXT_BYTES])
     uint64_t bits = bits_apart(cell_of(p.lat, 90)) | bits_apart(cell_of(p.lon, GEO_LON_MAX)) << 1;
     for (uint32_t i = 0; i + 1 < GEO_TEXT_BYTES; i++)
         out[i] = letters[bits >> (2 * STEPS - 5 * (i + 1)) & 31];
-    out[GEO_TEXT_BYTES - 1] = '0'; /* Only two bits are left, and Redis shows them as 0. */
+    /* Only two bits are left for the last character, and Redis always shows it as 0. */
+    out[GEO_TEXT_BYTES - 1] = '0';
 }
 
 /* ---- Distances, by the haversine formula. */
@@ -101,7 +103,8 @@ double geo_distance_m(struct geo_point a, struct geo_point b)
 
 /* ---- areas */
 
-/* Treats the corners as points in space. Their mean is directly below the center. */
+/* Computes a polygon's center: the mean of its corners as 3D points, projected onto the earth's
+ * surface. */
 void geo_center(struct geo_area *a)
 {
     double x = 0, y = 0, z = 0;
@@ -144,13 +147,15 @@ bool geo_has(const struct geo_area *a, struct geo_point p, double *distance_m_ou
     return a->shape != GEO_CIRCLE || *distance_m_out <= a->radius_m;
 }
 
-/* ---- The cells of an area.
+/* ---- The cells that cover an area
  *
- * Its bounds are one rectangle of cells, or two if it crosses the date line. The world is quartered
- * recursively, in the order of scores, down to cells of about a quarter of that size. Those that
- * touch a rectangle are taken, and adjacent ones form one range. */
+ * An area's bounding box is one rectangle of cells, or two if it crosses the date line. The world
+ * is quartered recursively, in the order of scores, down to cells of about a quarter of the
+ * rectangle's size. The cells that touch a rectangle are taken, and adjacent ones form one range of
+ * scores. */
 
-#define MARGIN 1e-7 /* This is about a centimetre in degrees, and more than all rounding errors. */
+/* A safety margin of about a centimetre, in degrees. It exceeds all rounding errors. */
+#define MARGIN 1e-7
 
 struct span { /* A range of cells that includes both ends. */
     uint32_t first, last;
@@ -169,8 +174,8 @@ static struct span span_of(double from, double to, double max)
     return (struct span){.first = cell_of(from, max), .last = cell_of(to, max)};
 }
 
-/* Returns the degrees of longitude that an arc spans from that latitude eastwards or westwards. 180
- * means all. */
+/* Returns how many degrees of longitude an arc of `rad` radians spans at latitude `lat`, to the
+ * east or west. 180 means all longitudes. */
 static double degrees_east(double rad, double lat)
 {
     double share = sin(rad / 2) / cos(radians(lat));
@@ -203,8 +208,8 @@ static void bound_polygon(struct cover *c, const struct geo_area *a)
     c->lon[c->lons++] = span_of(low.lon, high.lon, GEO_LON_MAX);
 }
 
-/* A circle is bounded like the box around it, which is wider than needed at its northernmost
- * latitude. */
+/* Computes the bounds of a box or a circle. A circle uses the box around it, which is wider than
+ * needed at its northernmost latitude. */
 static void bound_box(struct cover *c, const struct geo_area *a)
 {
     double height_m = a->shape == GEO_BOX ? a->height_m / 2 : a->radius_m,
@@ -251,7 +256,9 @@ static void quarter(struct cover *c, uint32_t lat, uint32_t lon, uint32_t level)
 
 uint32_t geo_ranges(const struct geo_area *a, struct geo_range out[static GEO_RANGES_MAX])
 {
-    struct cover c = {.out = out, .level = 1}; /* The highest scores are even. */
+    /* Level 1 is the finest: the highest scores exceed 2^53, where a double holds only even
+     * numbers. */
+    struct cover c = {.out = out, .level = 1};
     if (a->shape == GEO_POLYGON)
         bound_polygon(&c, a);
     else
@@ -261,7 +268,7 @@ uint32_t geo_ranges(const struct geo_area *a, struct geo_range out[static GEO_RA
         if (c.lon[i].last - c.lon[i].first > widest) widest = c.lon[i].last - c.lon[i].first;
     while (widest >> c.level >= 4)
         c.level++;
-    quarter(&c, 0, 0, STEPS + 1); /* One more level covers the maximum degrees. */
+    quarter(&c, 0, 0, STEPS + 1); /* The extra level covers the maximum longitude and latitude. */
     static_assert(2 * (STEPS + 1) == 54, "GEO_SCORES_END");
     assert(c.count > 0);
     return c.count;

@@ -8,14 +8,14 @@
 #include "shard/base/bytes.h"
 
 #define GEO_LON_MAX 180.0
-#define GEO_LAT_MAX 85.05112878 /* This is where the square world of web maps ends. */
+#define GEO_LAT_MAX 85.05112878 /* The highest latitude of the Web Mercator projection. */
 #define GEO_TEXT_BYTES 11
 
 struct geo_point { /* Both coordinates are in degrees. */
     double lon, lat;
 };
 
-/* All scores of positions are below this. Those at the maximum degrees exceed 2^52. */
+/* Every position's score is below this. Scores at the maximum longitude or latitude exceed 2^52. */
 #define GEO_SCORES_END 0x1p54
 
 bool geo_is_valid(struct geo_point p);
@@ -32,7 +32,7 @@ struct geo_area {
     struct geo_point center;         /* Distances are measured from here. */
     double radius_m;                 /* For a circle. */
     double width_m, height_m;        /* For a box. */
-    const struct geo_point *corners; /* For a polygon. The caller owns them. */
+    const struct geo_point *corners; /* The corners of a polygon. The caller owns the array. */
     uint32_t corners_count;
 };
 /* Sets the center of a polygon, which may be beyond the valid latitudes. */

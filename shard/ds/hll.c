@@ -84,15 +84,15 @@ enum hll_done hll_raise(struct hll *h, uint32_t index, uint8_t value)
 enum hll_done hll_add(struct hll *h, struct bytes element)
 {
     uint64_t hash = murmur64(element, 0xadc83b19u);
-    /* The extra bit ends the run of zeros. */
+    /* The extra bit ends the run of zeros even if the rest of the hash is 0. */
     uint64_t rest = hash >> INDEX_BITS | UINT64_C(1) << REST_BITS;
     return hll_raise(h, hash & (HLL_REGISTERS - 1), (uint8_t)(__builtin_ctzll(rest) + 1));
 }
 
 /* ---- all registers */
 
-/* Spreads eight registers from six bytes into eight. It also reads the two bytes before them, and
- * moves halves apart, then quarters, then single registers. */
+/* Unpacks eight 6-bit registers from six bytes into one byte each. It shifts the halves apart, then
+ * the quarters, then single registers. The load also reads the two bytes before `p`. */
 static inline uint64_t spread_eight(const uint8_t *p)
 {
     uint64_t x;
@@ -112,7 +112,9 @@ static void pack_eight(uint64_t x, uint8_t *p)
     memcpy(p, &x, 6);
 }
 
-#define AT_ONCE 512u /* This many spread registers stay in the cache until they are compared. */
+/* This many registers are unpacked at a time, so that they stay in the cache until they are
+ * compared. */
+#define AT_ONCE 512u
 
 static void raise_all(uint8_t *restrict registers, const uint8_t *restrict to)
 {
@@ -214,7 +216,8 @@ static double tau(double x)
 
 uint64_t hll_estimate(const uint8_t registers[static HLL_REGISTERS])
 {
-    /* Four histograms avoid stalls, since neighbours are often equal. */
+    /* Four histograms avoid pipeline stalls, since neighbouring registers often increment the same
+     * counter. */
     uint32_t with[4][VALUE_MASK + 1] = {{0}};
     for (uint32_t i = 0; i < HLL_REGISTERS; i += 4) {
         with[0][registers[i] & VALUE_MASK]++;
@@ -230,6 +233,6 @@ uint64_t hll_estimate(const uint8_t registers[static HLL_REGISTERS])
         z = (z + with[0][i]) * 0.5;
     z += m * sigma(with[0][0] / m);
     double count = 0.721347520444481703680 * m * m / z; /* 1 / (2 ln 2) */
-    /* No elements can produce such registers. Answer as Redis does on x86. */
+    /* An estimate of 2^63 or more cannot come from real elements. Return what Redis does on x86. */
     return count < 0x1p63 ? (uint64_t)llround(count) : UINT64_C(1) << 63;
 }

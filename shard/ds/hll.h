@@ -38,11 +38,11 @@ size_t hll_room_bytes(size_t len, uint32_t raises);
 /* Checks the header, and the length of a dense value. */
 bool hll_is_one(struct bytes s);
 bool hll_is_dense(struct bytes s);
-void hll_clear(struct hll *h); /* Makes it empty and sparse. */
+void hll_clear(struct hll *h); /* Makes the value empty and sparse. */
 MUST_CHECK enum hll_done hll_add(struct hll *h, struct bytes element);
 /* Raises a register to `value`, if it is lower. */
 MUST_CHECK enum hll_done hll_raise(struct hll *h, uint32_t index, uint8_t value);
-MUST_CHECK bool hll_make_dense(struct hll *h); /* Returns false if it is corrupt. */
+MUST_CHECK bool hll_make_dense(struct hll *h); /* Returns false if the value is corrupt. */
 
 /* Reads the cached estimate. Returns false if it is outdated. */
 MUST_CHECK bool hll_estimated(struct bytes s, uint64_t *count_out);

@@ -5,7 +5,9 @@
 
 #define SHORT_ZEROS_MAX 64u
 #define VALUES_MAX 4u /* The most non-zero registers in one run. */
-#define JOIN_STEPS 5u /* After a change this many runs are examined, from the previous one on. */
+/* After a change, this many runs are checked for joining, starting with the run before the changed
+ * one. */
+#define JOIN_STEPS 5u
 
 struct hll_run hll_run_at(const uint8_t *p, const uint8_t *end)
 {
@@ -44,7 +46,8 @@ static uint32_t count_eight(const uint8_t *p)
     uint64_t w;
     memcpy(&w, p, sizeof w);
     if (~w >> 1 & w & each * 0x40) return 0;
-    uint64_t values = (w >> 7 & each) * 0x3c; /* In these codes only two bits are the count. */
+    /* In the code of a non-zero run, only the low two bits are the count. Mask out the others. */
+    uint64_t values = (w >> 7 & each) * 0x3c;
     uint64_t counts = (w & each * 0x3f & ~values) + each;
     return (uint32_t)(((counts & low) + (counts >> 8 & low)) * 0x0001000100010001u >> 48);
 }

@@ -1,10 +1,16 @@
-/*           root: | id child | id child | …          a child's id: no entry left of it is as high, none below it is
- *                    │           │                   lower; that of the first child says nothing
- *    first → leaf  ⇄  leaf  ⇄  leaf ← last
+/* The layout of the tree:
  *
- * A full leaf at the right edge is left full, and a new one begun; elsewhere it is halved. A leaf that removals have
- * left a quarter full joins a neighbour if the two then fill no more than half. Inner nodes do not join: they go with
- * their last child. The first leaf is small and grows while it is alone. */
+ *          root: | id child | id child | …
+ *                    │          │
+ *   first → leaf  ⇄  leaf  ⇄  leaf ← last
+ *
+ * A child's id is above all entries to its left, and not above any entry in its subtree. The first
+ * child's id is unused.
+ *
+ * A full leaf at the right edge stays full, and a new leaf is started. Any other full leaf is split
+ * in half. A leaf that removals have left a quarter full joins a neighbour if the two fill at most
+ * half a leaf. Inner nodes are never joined, but are freed with their last child. The first leaf
+ * starts small and grows while it is the only one. */
 #include "shard/ds/idtree.h"
 
 #include <string.h>
@@ -345,7 +351,8 @@ uint64_t idtree_leaf_bytes(const struct idtree_node *leaf)
 uint64_t idtree_nodes(const struct idtree *t)
 {
     uint64_t full = node_bytes(CAP);
-    return (t->bytes + full - 1) / full; /* Only a tree's single leaf is smaller. */
+    /* Rounding up is exact, because only a tree's sole leaf can be smaller than a full node. */
+    return (t->bytes + full - 1) / full;
 }
 
 /* ---- Lookups. */
@@ -383,7 +390,7 @@ struct idtree_cursor idtree_until(const struct idtree *t, struct stream_id id)
 /* ---- Checking the invariants. */
 
 struct walk {
-    const struct idtree_node *leaf; /* The leaf that the links say is next. */
+    const struct idtree_node *leaf; /* The next leaf according to the leaves' links. */
     struct stream_id last;
     uint64_t count, bytes;
     bool any;

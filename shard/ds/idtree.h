@@ -42,17 +42,18 @@ struct idtree_entry {
 };
 struct idtree_node {
     uint16_t count, cap;
-    /* In a leaf, the tree's owner may keep sums over the items here, if it only ever appends. */
+    /* In a leaf, the tree's owner may use these fields for totals over the leaf's items, provided
+     * that it only appends. */
     uint64_t sum, sum_bytes;
     struct idtree_node *prev, *next;
     struct idtree_entry entries[];
 };
 struct idtree {
-    struct idtree_node *root; /* It is NULL if the tree is empty. */
+    struct idtree_node *root; /* NULL if the tree is empty. */
     struct idtree_node *first, *last;
     uint64_t count;
     uint64_t bytes;  /* The memory of all nodes. */
-    uint32_t height; /* It is 1 if the root is a leaf. */
+    uint32_t height; /* 1 if the root is a leaf. */
 };
 
 /* Adds a new ID. Returns false, with nothing changed, if memory runs out. */
@@ -64,7 +65,7 @@ void *idtree_remove(struct idtree *t, struct stream_id id);
 
 /* A position in the tree. Any change invalidates it. */
 struct idtree_cursor {
-    struct idtree_node *leaf; /* It is NULL past either end. */
+    struct idtree_node *leaf; /* NULL past either end. */
     uint32_t index;
 };
 /* These return the first entry at or above the ID, and the last one at or below it. */

@@ -27,7 +27,7 @@ static int64_t load(const uint8_t *blob, uint32_t width, uint32_t index)
 static void store(uint8_t *blob, uint32_t width, uint32_t index, int64_t v)
 {
     memcpy(blob + offset_of(width, index), &v,
-           (size_t)2 << width); /* On a little-endian machine these are the low bytes. */
+           (size_t)2 << width); /* On a little-endian machine this copies the number's low bytes. */
 }
 
 static void set_head(uint8_t *blob, uint32_t width, uint32_t count)

@@ -86,7 +86,8 @@ static inline bool lp__same(const uint8_t *a, const uint8_t *b, size_t n)
 }
 static inline bool lp_matches(const uint8_t *entry, const struct lp_item *item)
 {
-    /* An equal first byte means an equal head length, so nothing past the entry is read. */
+    /* Equal first bytes imply equal head lengths, so the comparison reads nothing past the
+     * entry. */
     if (entry[0] != item->head[0]) return false;
     if (item->head_len > 1 && memcmp(entry, item->head, item->head_len) != 0) return false;
     return lp__same(entry + item->head_len, item->text.data, item->text.len);
@@ -133,7 +134,7 @@ const uint8_t *lp_find(const uint8_t *begin, const uint8_t *end, const struct lp
 /* Returns true if untrusted bytes are well-formed entries, each in its canonical encoding. It takes
  * O(len), and reads nothing outside them. */
 MUST_CHECK bool lp_check_entries(struct bytes entries, uint64_t *count_out);
-/* Does the same for a blob, with its count and padding. */
+/* Like lp_check_entries(), for a whole blob with its count and padding. */
 MUST_CHECK bool lp_check(struct bytes blob);
 
 #endif

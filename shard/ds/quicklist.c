@@ -1,23 +1,23 @@
-/* Chunks in order, and the same chunks as a treap (Aragon & Seidel 1989): search tree by position,
- * heap by random priority, each node with the sum of its subtree's elements. The links lie in the
- * chunks, so the tree never allocates.
+/* The chunks form a linked list, and also a treap (Aragon & Seidel 1989): a search tree by position
+ * and a heap by random priority. Each node has the number of elements in its subtree. The tree's
+ * links are in the chunks, so it never allocates.
  *
  *   head ⇄ chunk ⇄ chunk ⇄ … ⇄ tail          data: | slack | entry entry … | slack |
  *    0      n       n           0   weights         0    begin            end     cap
  *
- * Pushes and pops touch only the chunk at that end: first and last chunk weigh nothing in the tree,
- * their count is read from themselves. Sums change when a chunk becomes or ceases to be an end, once
- * per some hundred elements, and when the middle is changed.
+ * Pushes and pops touch only the chunk at that end: the first and last chunk have weight 0 in the
+ * tree, and their counts are read directly. Sums change when a chunk becomes or ceases to be an
+ * end, once per some hundred elements, and when the middle is changed.
  *
- * A chunk has slack at both ends, so neither end moves bytes at each push: it slides its entries only
- * when a quarter of it is free, and grows by doubling until it has its full size. */
+ * A chunk has slack at both ends, so neither end moves bytes at each push: it slides its entries
+ * only when a quarter of it is free, and grows by doubling until it has its full size. */
 #include "shard/ds/quicklist.h"
 
 #include "shard/base/hash.h"
 #include "shard/base/mem.h"
 #include "shard/ds/compact.h"
 
-/* With this many chunks, new ones start at the average size of the others. */
+/* Once a list has this many chunks, a new chunk starts at their average size. */
 #define GROWN_CHUNKS 4u
 
 /* ---- tree */
@@ -76,7 +76,8 @@ static void tree_insert(struct quicklist *ql, struct ql_chunk *c)
         ql->root = c;
         return;
     }
-    /* One of two neighbours has no child on this side. */
+    /* Attach the chunk as a leaf: either its successor has no left child, or its predecessor has no
+     * right child. */
     if (c->next != NULL && c->next->left == NULL) {
         c->parent = c->next;
         c->next->left = c;
@@ -143,7 +144,8 @@ static void chunk_free(struct quicklist *ql, struct ql_chunk *c)
     mem_free(MEM_DATA, c, block_of(c->cap));
 }
 
-/* Puts c between prev and next, one of which may be NULL, and counts its elements in. */
+/* Links `c` between `prev` and `next`, one of which may be NULL, and adds its elements to the
+ * counts. */
 static void link_between(struct quicklist *ql, struct ql_chunk *prev, struct ql_chunk *c,
                          struct ql_chunk *next)
 {
@@ -503,7 +505,8 @@ bool quicklist_try_set(struct quicklist *ql, uint64_t index, const struct lp_ite
     if (fresh < old) {
         uint32_t end = c->end;
         gap_close(c, at, old - fresh);
-        if (c->end == end) at += old - fresh; /* The earlier entries have moved up. */
+        /* The gap was closed by moving the earlier entries up, so adjust the offset. */
+        if (c->end == end) at += old - fresh;
     }
     lp_write(c->data + at, item);
     return true;
@@ -559,7 +562,8 @@ void quicklist_remove(struct quicklist *ql, uint64_t index, uint64_t count, stru
     try_join(ql, before, limit);
 }
 
-/* Drops the matches numbered [skip, skip + n) of the chunk in one pass. */
+/* Removes `n` entries that equal `item` from the chunk in one pass, after skipping the first `skip`
+ * matches. */
 static void chunk_remove_matches(struct quicklist *ql, struct ql_chunk *c,
                                  const struct lp_item *item, uint32_t skip, uint32_t n)
 {

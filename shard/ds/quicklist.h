@@ -12,20 +12,21 @@
 struct ql_chunk {
     struct ql_chunk *prev, *next;
     struct ql_chunk *left, *right, *parent;
-    uint64_t sum;             /* The sum of the weights in this subtree. */
-    uint32_t weight;          /* It equals `count`, but is 0 in the first and the last chunk. */
-    uint32_t priority;        /* No child has a higher priority. */
-    uint32_t cap, begin, end; /* These count bytes of `data`. */
+    uint64_t sum; /* The sum of the weights in this subtree. */
+    /* Equal to `count`, except that it is 0 in the first and the last chunk. */
+    uint32_t weight;
+    uint32_t priority;        /* The treap priority. No child has a higher one. */
+    uint32_t cap, begin, end; /* The capacity of `data` and the offsets of its entries, in bytes. */
     uint32_t count;
     uint8_t data[];
 };
 
 struct quicklist {
-    struct ql_chunk *head, *tail, *root; /* They are NULL if the list is empty. */
+    struct ql_chunk *head, *tail, *root; /* NULL if the list is empty. */
     uint64_t count;                      /* The number of elements. */
     uint64_t bytes;                      /* The memory of all chunks. */
     uint32_t chunks;
-    uint32_t flags; /* The list's owner may use these. */
+    uint32_t flags; /* Flags for the list's owner to use. */
 };
 
 /* How large chunks may grow. Each change is given the limit, so a new setting applies from then

@@ -6,20 +6,20 @@
  *                          +----+----+----+----+----+----+----+----+  +----+--
  *                            16 hash bits | 48-bit pointer  `- with META LINK: the overflow bucket
  *
- * Up to 64 buckets lie in one array that grows along the allocator's size classes (ARRAY_ROOM), so
- * most splits move nothing. Above, segments of 64 buckets hang off a directory; a directory of more
- * than 512 segments has two levels, so nothing larger than 4 KiB is ever copied below 2^27 buckets.
- * flags bits 1–5 say how much room there is: of an array the index into ARRAY_ROOM, of a directory
- * the binary logarithm of the segments it can name.
+ * Up to 64 buckets are stored in one array that grows along the allocator's size classes
+ * (ARRAY_ROOM), so most splits move nothing. A larger table has a directory of segments of 64
+ * buckets; a directory of more than 512 segments has two levels, so nothing larger than 4 KiB is
+ * ever copied below 2^27 buckets. Bits 1–5 of `flags` hold the capacity: for an array the index
+ * into ARRAY_ROOM, and for a directory the binary logarithm of its number of segments.
  *
- * Chains are dense: a bucket with a link has six entries, the last one of a chain has its entries in
- * front, and an overflow bucket that would hold a single one is folded back. So a chain of m entries
- * has exactly chain_buckets(m) buckets, splitting one never needs an overflow bucket that the chain
- * did not have already (ceil x + ceil y <= ceil (x + y) + 1), and growth fails only for want of the
- * new bucket itself: it is then put off to the next insert.
+ * Chains are dense: a bucket with a link has six entries, the last one of a chain has its entries
+ * in front, and an overflow bucket that would hold a single one is folded back. So a chain of m
+ * entries has exactly chain_buckets(m) buckets, splitting one never needs an overflow bucket that
+ * the chain did not have already (ceil x + ceil y <= ceil (x + y) + 1), and growth fails only if
+ * the new bucket itself cannot be allocated. It is then put off to the next insert.
  *
  * Bit-reversed, the hashes of one bucket are one interval; splits and merges refine and coarsen the
- * intervals but never reorder them. That is the whole of the SCAN guarantee. */
+ * intervals but never reorder them. This is why SCAN misses no entry. */
 #include "shard/ds/table.h"
 
 #include "shard/base/assert.h"
@@ -33,8 +33,9 @@
 #define BUCKETS_MAX (UINT32_C(1) << 30)
 #define STORED_HASH_BITS 24u
 
-/* Grow above 0.85 × 7 entries per bucket, shrink below half full. Simulated with size classes and
- * overflow buckets: 15.0 B per key and 1.16 lines per hit at 61 keys, 13.7–14 B and 1.2 above. */
+/* The table grows above 0.85 × 7 entries per bucket, and shrinks below half full. A simulation with
+ * size classes and overflow buckets gave 15.0 B per key and 1.16 cache lines per hit at 61 keys,
+ * and 13.7–14 B and 1.2 lines for more keys. */
 #define GROW_NUM 119u
 #define GROW_DEN 20u
 #define SHRINK_ENTRIES_X2 7u
@@ -46,7 +47,7 @@ static const uint8_t ARRAY_ROOM[] = {1,  2,  3,  4,  5,  6,  7,  8,  10, 12,
 #define ARRAY_ROOM_LAST (COUNT_OF(ARRAY_ROOM) - 1)
 static_assert(COUNT_OF(ARRAY_ROOM) <= 32, "the index has five bits");
 
-/* ---- the head's bits */
+/* ---- The flag bits in struct table */
 
 static void set_root(struct table *t, const void *p)
 {
@@ -240,7 +241,7 @@ static void dir_shrink(struct table *t, uint32_t segments)
         d = page;
     } else {
         d = mem_try_resize(MEM_TABLE, d, dir_bytes(places), dir_bytes(places / 2));
-        if (d == NULL) return; /* It can shrink later. */
+        if (d == NULL) return; /* Without memory, leave the shrinking to a later call. */
     }
     set_root(t, d);
     set_room(t, true, room - 1);
@@ -337,7 +338,9 @@ struct writer {
 struct pour {
     struct table_bucket *spare; /* Spare buckets, linked through entry[0]. */
     struct writer low, high;
-    uint32_t bit; /* The hash bit that sends an entry to `high`, or 64 for none. */
+    /* The number of the hash bit that sends an entry to the `high` writer, or 64 if all go to
+     * `low`. */
+    uint32_t bit;
     table_hash_fn hash_of;
 };
 
@@ -439,7 +442,8 @@ static void merge(struct table *t)
     if ((target->meta ^ source->meta) & (TABLE__WALK_A | TABLE__WALK_B)) return;
     struct pour p = {.low = {.at = target, .buckets = 1}, .bit = 64};
     if (chain_count(target) + chain_count(source) > TABLE__ENTRIES) {
-        /* While entries move, the chain may be two buckets longer than what was freed of the others. */
+        /* While entries are being moved, the merged chain may need two more overflow buckets than
+         * have been freed so far. */
         for (int i = 0; i < 2; i++) {
             struct table_bucket *b = overflow_new(t);
             if (b != NULL)
@@ -512,7 +516,8 @@ void table_replace(struct table *t, const struct table_pos *pos, void *item)
     *entry = (*entry & ~TABLE__PTR_MASK) | (make_entry(0, item) & TABLE__PTR_MASK);
 }
 
-/* The chain's last entry fills the hole; an overflow bucket with one left is folded back. */
+/* Removes an entry and fills the hole with the chain's last entry. If an overflow bucket is left
+ * with one entry, that moves into the previous bucket. */
 static void chain_remove(struct table *t, const struct table_pos *pos)
 {
     struct table_bucket *before;
@@ -570,8 +575,8 @@ bool table_can_join(const struct table *b)
     return b->buckets <= UINT32_C(1) << STORED_HASH_BITS;
 }
 
-/* A join works on many entries at a time, in loops without branches that depend on them: whether an
- * entry has a partner cannot be predicted. */
+/* A join probes this many entries at a time. Its loops have no data-dependent branches, because the
+ * CPU cannot predict whether an entry has a match. */
 #define JOIN_PROBES 128u
 #define JOIN_AHEAD 16u /* Buckets are prefetched this far ahead. */
 struct probe {
@@ -583,7 +588,8 @@ struct probe {
     };
 };
 
-/* Returns the overflow bucket if b has one. Otherwise the result is only good for a prefetch. */
+/* Returns b's overflow bucket, if it has one. Otherwise the result is an arbitrary pointer that may
+ * only be prefetched. */
 HOT_INLINE const struct table_bucket *last_entry(const struct table_bucket *b)
 {
     return table__entry_item(b->entry[TABLE__ENTRIES - 1]);
@@ -619,7 +625,7 @@ static bool run_probes(struct probe *probes, uint32_t count, const struct table 
                        table_pair_fn *each, void *ctx)
 {
     struct probe found[JOIN_PROBES] UNINITIALIZED;
-    const struct table probed = *t; /* A copy stays in registers. */
+    const struct table probed = *t; /* A local copy of the table can stay in registers. */
     for (struct probe *p = probes; p < probes + count; p++) {
         uint64_t hash = p->entry >> 48 | (uint64_t)p->tag << 16;
         __builtin_prefetch(p->bucket = table__bucket(&probed, table__index(&probed, hash)));
@@ -738,10 +744,10 @@ uint64_t table_scan(const struct table *t, uint64_t cursor, void (*each)(void *c
 void *table_random(const struct table *t, struct rng *rng)
 {
     if (t->count == 0) return NULL;
-    /* Every position in every possible bucket is equally likely, and so is every entry. A chain of
-     * more than eight buckets, which keyed hashing does not produce, offers only its first eight.
-     * Most picks hit no entry, so large tables, where each is a cache miss, make several at
-     * once. */
+    /* Rejection sampling: every position in every possible bucket of a chain is equally likely, and
+     * so is every entry. Only a chain's first eight buckets are sampled, but keyed hashing produces
+     * no longer chains. Most picks hit no entry, so large tables, where each pick is a cache miss,
+     * make several at once. */
     static const uint8_t places[] = {7, 14, 28, 56};
     uint32_t place_count = places[t->flags >> 6 & 3], draws = t->flags & TABLE__SEGMENTED ? 6 : 1;
     for (;;) {

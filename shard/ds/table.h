@@ -26,14 +26,15 @@
 struct table_bucket;
 struct table {
     uint64_t root : 48; /* The bucket array, or the directory above 64 buckets; 0 if empty. */
-    /* Bit 0 means segmented, and bit 15 is TABLE_WATCHED. The owner may use bits 8–14. */
+    /* Bit 0 is TABLE__SEGMENTED, and bit 15 is TABLE_WATCHED. The table's owner may use bits
+     * 8–14. */
     uint64_t flags : 16;
     uint32_t buckets; /* The buckets in use, without overflow buckets. */
     uint32_t count;   /* The number of entries. */
 };
 static_assert(sizeof(struct table) == 16, "hot slot head");
 
-/* The bytes by which an item is found. */
+/* Returns an item's key. */
 typedef struct bytes (*table_key_fn)(const void *item);
 /* The item's hash, needed when the stored 24 bits do not suffice to split (over 2^24 buckets). */
 typedef uint64_t (*table_hash_fn)(const void *item);
@@ -60,22 +61,23 @@ void table_replace(struct table *t, const struct table_pos *pos,
                    void *item); /* The new item must have the same key and hash. */
 /* Removes an entry, and may merge one bucket if the load is low. */
 void table_remove(struct table *t, const struct table_pos *pos, table_hash_fn hash_of);
-/* These prefetch for a batch of keys, one sweep each: first the bucket, then the item whose tag and
- * hash bits match. If none matches and the chain continues, the second sweep prefetches the
- * overflow bucket and returns true. table_prefetch_overflow() then gets the item in a third sweep,
- * which one key in six needs. */
+/* These prefetch a batch of keys, each function in its own sweep over the batch: first the bucket,
+ * then the item whose tag and hash bits match. If no item matches and the chain continues, the
+ * second sweep prefetches the overflow bucket and returns true. table_prefetch_overflow() then
+ * prefetches the item in a third sweep, which one key in six needs. */
 HOT_INLINE const struct table_bucket *table_prefetch_bucket(const struct table *t, uint64_t hash);
-/* The same sweeps for a caller that keeps the buckets, which are valid until the table changes. It
- * prefetches the item in b, or else prefetches and returns b's overflow bucket, if there is one. */
+/* A prefetch sweep for a caller that keeps the bucket pointers, which are valid until the table
+ * changes. It prefetches the matching item in `b`. If there is none, it prefetches and returns b's
+ * overflow bucket, if any. */
 HOT_INLINE const struct table_bucket *table_prefetch_in(const struct table_bucket *b,
                                                         uint64_t hash);
 HOT_INLINE bool table_prefetch_item(const struct table *t, uint64_t hash);
 HOT_INLINE void table_prefetch_overflow(const struct table *t, uint64_t hash);
 
 /* SCAN: calls `each` for all entries of the bucket that holds position `cursor` (a position in
- * bit-reversed hash order, below 2^32) and returns the next position, 0 at the end. With any growth or
- * shrinking in between: every entry present throughout is seen at least once. `each` must not change
- * the table. */
+ * bit-reversed hash order, below 2^32) and returns the next position, 0 at the end. Every entry
+ * that is present throughout the scan is seen at least once, even if the table grows or shrinks
+ * between calls. `each` must not change the table. */
 uint64_t table_scan(const struct table *t, uint64_t cursor, void (*each)(void *ctx, void *item),
                     void *ctx);
 /* Returns a uniformly random entry, or NULL if the table is empty. */
@@ -94,13 +96,14 @@ bool table_check(const struct table *t, table_key_fn key_of, table_hash_fn hash_
  * buckets, a merge keeps it if either had it. */
 bool table_bucket_expires(const struct table *t, uint32_t home_index);
 void table_bucket_set_expires(struct table *t, uint32_t home_index, bool on);
-/* The mark of a walk over the buckets (db/walk.c): 0 or TABLE__WALK_A. A split gives it to both, buckets of different
- * marks are not merged, the first bucket of a table has none. */
+/* A bucket's mark for the snapshot walk (db/walk.c): 0 or TABLE__WALK_A. A split gives the mark to
+ * both halves, and buckets with different marks are not merged. A new table's first bucket has mark
+ * 0. */
 static inline uint8_t table_bucket_mark(const struct table *t, uint32_t home_index);
 static inline void table_bucket_set_mark(struct table *t, uint32_t home_index, uint8_t mark);
-/* A table with this flag notifies table_watcher before a home bucket's entries, or their items,
- * change. The functions above do that, except for table_drain(), and so must a caller that changes
- * an item in place. */
+/* A table with this flag notifies table_watcher before the entries of a bucket chain, or their
+ * items, change. The table's own functions do so, except for table_drain(). A caller that changes
+ * an item in place must notify it too. */
 enum { TABLE_WATCHED = 1 << 15 };
 extern void (*table_watcher)(struct table *t, uint32_t home_index);
 static inline void table_will_change(struct table *t, uint32_t home_index)
@@ -121,7 +124,7 @@ static inline uint32_t table_split_source(uint32_t n)
 
 #define TABLE__ENTRIES 7u
 #define TABLE__SEGMENT_SHIFT 6u /* A segment has 64 buckets, or 4 KiB. */
-#define TABLE__PAGE_SHIFT 9u    /* A directory page names 512 segments. */
+#define TABLE__PAGE_SHIFT 9u    /* A directory page points to 512 segments. */
 #define TABLE__PTR_MASK ((UINT64_C(1) << 48) - 1)
 
 enum { TABLE__SEGMENTED = 1 }; /* A bit of table.flags. See table.c for bits 1–7. */
@@ -149,8 +152,8 @@ HOT_INLINE uint32_t table__room(const struct table *t)
     return (uint32_t)t->flags >> 1 & 31u;
 }
 
-/* Returns a hash's bucket: its lowest bits, with one more for buckets that were split in this
- * round. */
+/* Returns the index of a hash's bucket: the hash's lowest bits. Buckets that linear hashing has
+ * already split in the current round use one more bit. */
 HOT_INLINE uint32_t table__index(const struct table *t, uint64_t hash)
 {
     uint32_t mask = UINT32_MAX >> __builtin_clz((t->buckets - 1) | 1);
@@ -185,7 +188,7 @@ HOT_INLINE uint32_t table__match(const struct table_bucket *b, uint8_t tag)
     uint64_t zero = ~(((x & UINT64_C(0x7f7f7f7f7f7f7f7f)) + UINT64_C(0x7f7f7f7f7f7f7f7f)) | x |
                       UINT64_C(0x7f7f7f7f7f7f7f7f));
     return (uint32_t)((zero >> 7) * UINT64_C(0x0102040810204080) >> 56) &
-           used; /* The multiplication gathers the bits. */
+           used; /* The multiplication packs one bit of each byte into a mask. */
 #endif
 }
 

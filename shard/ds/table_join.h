@@ -6,7 +6,8 @@
 
 #include "shard/ds/table.h"
 
-/* Returns false if b is so large that the stored bits do not select its buckets. */
+/* Returns false if table `b` is so large that the stored hash bits are not enough to select its
+ * buckets. */
 bool table_can_join(const struct table *b);
 /* Calls `each` for every pair of items whose stored bits are equal, in no particular order.
  * The caller compares their keys. The join stops and returns false once `each` returns false. */

@@ -1,5 +1,5 @@
-/* shard/link/curl.h: libcurl, for threads that may wait. It is loaded when it is first needed, because it brings some thirty other
- * libraries, which would slow down every start. */
+/* shard/link/curl.h: libcurl, for threads that may block. It is loaded when it is first needed,
+ * because it brings some thirty other libraries, which would slow down every start. */
 #ifndef MOON_LINK_CURL_H
 #define MOON_LINK_CURL_H
 

@@ -10,7 +10,7 @@
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
-#define LOOK_MS 100 /* The flags that end a wait are checked this often. */
+#define LOOK_MS 100 /* While waiting, the interruption flags are checked at this interval. */
 #define ATTEMPTS_MAX 32u
 #define READ_BYTES (256u << 10)
 #define PARSED_BYTES_PER_MS (64u << 10)
@@ -60,7 +60,7 @@ static int look_ms(const struct link *l)
     return l->idle_ms_max > 0 && l->idle_ms_max < LOOK_MS ? (int)l->idle_ms_max : LOOK_MS;
 }
 
-/* An error of the link counts: the next call will tell of it. */
+/* Waits until the socket is ready. A socket error counts as ready, and the next call reports it. */
 static bool wait_for(struct link *l, short events)
 {
     struct pollfd p = {.fd = l->fd, .events = events};
@@ -224,7 +224,8 @@ bool link_secure(struct link *l, struct tls_context *context, const char *name)
     return false;
 }
 
-/* A partial reply is scanned from its start each time: reading until it has doubled, or pauses, keeps that linear. */
+/* Reads more of an incomplete reply. The parser restarts from the beginning each time, so keep
+ * reading until the data has doubled or the sender pauses. That keeps the total work linear. */
 static bool receive_more(struct link *l)
 {
     struct pollfd more = {.fd = l->fd, .events = POLLIN | POLLRDHUP};

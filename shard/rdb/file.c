@@ -1,5 +1,9 @@
-/* "REDIS" | version, 4 digits (or "VALKEY" | 3 digits) | (opcode …)* | ff | crc64 of all before (from version 5 on; 0: none)
- * A key: (opcodes about it) | type | name | value */
+/* The layout of an RDB file:
+ *
+ *   "REDIS" | version, 4 digits (or "VALKEY" | 3 digits) | (opcode …)* | ff | checksum
+ *   a key: (opcodes about it) | type | name | value
+ *
+ * The checksum, from version 5 on, is the crc64 of all earlier bytes, or 0 for none. */
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
 #include "shard/rdb/indexes.h"
@@ -111,9 +115,10 @@ static enum rdb_what end(struct rdb_file *f)
     return RDB_BAD;
 }
 
-/* ---- one thing after the other */
+/* ---- Reading the file's entries in order */
 
-/* Returns false if the opcode is not about the next key, or it is damaged. */
+/* Consumes an opcode that gives the caller no entry, such as the next key's database or expiry.
+ * Returns false for any other opcode. *ok is set to false if reading it failed. */
 static bool take_small(struct rdb_file *f, uint8_t opcode, bool *ok)
 {
     switch (opcode) {

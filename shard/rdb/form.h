@@ -1,11 +1,12 @@
-/* shard/rdb/form.h: how Redis stores a value that Moon keeps in an engine. A key type lists its forms (engine_value.h), and files,
- * DUMP, RESTORE and full syncs then read and write them. The functions run on the thread of the value's shard.
+/* shard/rdb/form.h: how Redis stores a value that Moon keeps in an engine. A key type lists its
+ * forms (engine_value.h), and files, DUMP, RESTORE and full syncs then read and write them. The
+ * functions run on the thread of the value's shard.
  *
  *     static bool load(struct rdb_in *in, struct rdb_loading l) { return rdb_module_take_unsigned(in, &count) && …; }
  *     static void save(struct buf *out, const struct engine_value *v, struct bytes key) { rdb_module_add_unsigned(out, …); }
  *     static const struct rdb_form forms[] = {{.module = "CMSk-TYPE", .load = load, .save = save}};
  *
- * The number of the module before the value and the mark of its end are not the form's business. */
+ * A form does not handle the module ID before the value, or the end marker after it. */
 #ifndef MOON_RDB_FORM_H
 #define MOON_RDB_FORM_H
 
@@ -13,7 +14,8 @@
 #include "shard/types/engine_value.h"
 
 struct rdb_loading {
-    struct engine_value *value; /* It starts empty, and its memory is counted afterwards. */
+    /* The value to load into. It starts empty, and the caller counts its memory afterwards. */
+    struct engine_value *value;
     struct bytes key;
     uint32_t version;
 };
@@ -21,23 +23,25 @@ struct rdb_loading {
 struct rdb_form {
     const char
         *module; /* The module type's name of 9 characters, or NULL if the value is an RDB_ARRAY. */
-    /* Versions from `oldest` to `newest` are read, and others are refused by name. `written` lies between them. */
+    /* Encoding versions from `oldest` to `newest` are read. Others are refused with an error that
+     * names them. `written` is the version that Moon writes, and is within that range. */
     uint16_t oldest, newest, written;
-    /* The bytes may come from a client. If it returns false and `in` has not failed, the value
-     * counts as damaged; it is freed as it is. rdb_fail() with RC_UNSUPPORTED or RC_NOMEM gives
-     * another reason. */
+    /* Loads a value. The bytes are untrusted, since they may come from a client. Returning false
+     * without failing `in` reports the value as damaged, and it is freed in whatever state it is.
+     * To give another reason, call rdb_fail() with RC_UNSUPPORTED or RC_NOMEM. */
     bool (*load)(struct rdb_in *in, struct rdb_loading l);
     /* Saves the whole value at once, and is called again for each long text of
      * rdb_module_add_own_text(). It is NULL if this form is only read. */
     void (*save)(struct buf *out, const struct engine_value *v, struct bytes key);
-    /* Returns false if `load` would not give this value back. Such a value is written as effects,
-     * which only Moon reads. If this is NULL, all values fit. */
+    /* Returns false if saving and loading would not reproduce this value. Such a value is written
+     * as effects, which only Moon reads. If this hook is NULL, all values fit. */
     bool (*fits)(const struct engine_value *v);
-    /* Instead of all three, for a module type that Moon keeps in a plain key type. *out is freed by the caller, also after a failure. */
+    /* Replaces load, save and fits for a module type that Moon stores as a plain key type. The
+     * caller frees *out, even after a failure. */
     bool (*load_record)(struct rdb_in *in, struct bytes key, int64_t expire_ms,
                         struct record **out);
 };
-/* Makes the one form with `load_record` known, before any shard runs. */
+/* Registers the one form that has `load_record`. Call it before any shard runs. */
 void rdb_form_register(const struct rdb_form *form);
 
 /* Returns the form in which the value of r is written, or NULL if r belongs to no engine or is
@@ -57,7 +61,8 @@ enum rdb_part {
 enum rdb_part rdb_module_peek(struct rdb_in *in);
 MUST_CHECK bool rdb_module_skip_part(struct rdb_in *in);
 
-/* The parts of a module's value. A part of another kind is damage. A text is borrowed as rdb_take_text() says. */
+/* These read the typed parts of a module's value. A part of another kind counts as damage. A text
+ * is borrowed, as with rdb_take_text(). */
 MUST_CHECK bool rdb_module_take_unsigned(struct rdb_in *in, uint64_t *out);
 MUST_CHECK bool rdb_module_take_signed(struct rdb_in *in, int64_t *out);
 MUST_CHECK bool rdb_module_take_float(struct rdb_in *in, float *out);

@@ -9,7 +9,8 @@
 
 void rdb_in_init(struct rdb_in *in, struct bytes all)
 {
-    if (all.data == NULL) all = BYTES_LIT(""); /* C allows no arithmetic on NULL, not even by 0. */
+    /* Use a non-NULL empty input, because C allows no arithmetic on NULL, not even adding 0. */
+    if (all.data == NULL) all = BYTES_LIT("");
     *in = (struct rdb_in){
         .at = all.data, .end = all.data + all.len, .end_offset = all.len, .size = all.len};
     in->summed = in->at;

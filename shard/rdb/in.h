@@ -1,6 +1,6 @@
-/* shard/rdb/in.h: bytes from outside that are taken one after the other: a file through a window, or all at once. No
- * length is believed before its bytes are there. What fails, fails for good: all that is taken afterwards fails, too, and
- * rc, bad and bad_at tell of the first time. */
+/* shard/rdb/in.h: a sequential reader of untrusted bytes, either from a file through a window or
+ * all in memory. No length is trusted before its bytes are available. Errors are sticky: after the
+ * first, every read fails, and rc, bad and bad_at describe that first error. */
 #ifndef MOON_RDB_IN_H
 #define MOON_RDB_IN_H
 
@@ -8,7 +8,8 @@
 #include "shard/base/buf.h"
 #include "shard/base/rc.h"
 
-/* Where a string stays that was taken: until more is, or until the next one of its place. */
+/* Where a string that was read is kept. With RDB_PASSING it is valid only until the next read. Each
+ * other place is a buffer that keeps it until the next string is read into that place. */
 enum rdb_place { RDB_PASSING, RDB_KEPT, RDB_VALUE, RDB_NAME, RDB_REWRITTEN, RDB_PLACES };
 
 struct rdb_in {
@@ -19,12 +20,13 @@ struct rdb_in {
      * size. Returns false after setting `rc` and `bad`. It is NULL if the whole input is in
      * memory. */
     bool (*more)(struct rdb_in *in, size_t need);
-    bool may_seek; /* Skipped bytes need not be read: `more` continues at end_offset. */
-    bool sums;     /* Whether to compute `crc`, the crc64 of all bytes consumed. */
+    /* Skipped bytes need not be read from the file, because `more` can seek to end_offset. */
+    bool may_seek;
+    bool sums; /* Whether to compute `crc`, the crc64 of all bytes consumed. */
     /* Whether omitted data is reported in the server log. A file that is read several times sets
      * this for one pass only. */
     bool reports;
-    const uint8_t *summed; /* The checksum covers the bytes before this one. */
+    const uint8_t *summed; /* `crc` covers the bytes before this pointer. */
     uint64_t crc;
     enum rc rc;
     uint64_t bad_at;
@@ -39,11 +41,12 @@ static inline uint64_t rdb_offset(const struct rdb_in *in)
 {
     return in->end_offset - (uint64_t)(in->end - in->at);
 }
-/* Always false, for `return`. The second names the place. */
+/* These record an error and always return false, so callers can return their result. rdb_fail_at()
+ * also takes the error's offset. */
 COLD bool rdb_fail(struct rdb_in *in, enum rc rc, const char *fmt, ...) PRINTF_LIKE(3, 4);
 COLD bool rdb_fail_at(struct rdb_in *in, uint64_t offset, enum rc rc, const char *fmt, ...)
     PRINTF_LIKE(4, 5);
-/* For `more`, before it moves what was taken. */
+/* Adds the consumed bytes to the checksum. `more` must call this before it discards them. */
 void rdb_sum(struct rdb_in *in);
 
 COLD bool rdb_need_more(struct rdb_in *in, uint64_t need);
@@ -51,7 +54,7 @@ MUST_CHECK static inline bool rdb_need(struct rdb_in *in, uint64_t need)
 {
     return likely((uint64_t)(in->end - in->at) >= need) || rdb_need_more(in, need);
 }
-/* Borrowed until more is taken. */
+/* Reads `len` bytes. The view is valid until the next read. */
 MUST_CHECK static inline bool rdb_take(struct rdb_in *in, uint64_t len, struct bytes *out)
 {
     if (!rdb_need(in, len)) return false;
@@ -67,7 +70,7 @@ MUST_CHECK static inline bool rdb_take_byte(struct rdb_in *in, uint8_t *out)
 }
 MUST_CHECK bool rdb_skip(struct rdb_in *in, uint64_t len);
 
-/* ---- as Redis writes them. Little endian, but lengths. */
+/* ---- Numbers and strings in Redis's encodings. All are little-endian, except for lengths. */
 MUST_CHECK bool rdb_take_u32(struct rdb_in *in, uint32_t *out);
 MUST_CHECK bool rdb_take_u64(struct rdb_in *in, uint64_t *out);
 /* Reads a binary double of 8 bytes. */
@@ -75,16 +78,17 @@ MUST_CHECK bool rdb_take_double(struct rdb_in *in, double *out);
 /* The oldest sorted sets store scores as text. */
 MUST_CHECK bool rdb_take_text_double(struct rdb_in *in, double *out);
 MUST_CHECK bool rdb_take_length(struct rdb_in *in, uint64_t *out);
-/* A string in whatever form. */
+/* Reads a string in any encoding: plain, integer or compressed. */
 MUST_CHECK bool rdb_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out);
 MUST_CHECK bool rdb_skip_text(struct rdb_in *in);
 
 /* Decompresses LZF, which Redis uses for strings. Returns false unless the input expands to exactly
  * out_len bytes. */
 MUST_CHECK bool rdb_unpack(struct bytes packed, uint8_t *out, size_t out_len);
-/* The most that can come of a packed byte: 264 of three. */
+/* LZF's highest compression ratio: three bytes expand to at most 264. */
 #define RDB_PACKED_RATIO_MAX 88u
-/* Returns the length, 0: more than cap. The text is below 4 GiB. */
+/* Compresses with LZF. Returns the compressed length, or 0 if it exceeds `cap`. The text must be
+ * below 4 GiB. */
 size_t rdb_pack(struct bytes text, uint8_t *out, size_t cap);
 
 #endif

@@ -42,7 +42,8 @@ struct reader {
     struct rdb_in *in;
     uint32_t version;
     bool lost; /* The input did not match the layout, so reading has stopped. */
-    /* Words are a varint length and bytes. A command is the varint count of its words, and these. */
+    /* A list of command arguments. Each is a varint length and its bytes. A command is the varint
+     * count of its arguments, followed by them. */
     struct words {
         struct buf all;
         uint32_t count;
@@ -72,7 +73,7 @@ static double real(struct reader *r)
     return v;
 }
 
-/* Most texts end with a zero byte, which is no part of them. */
+/* Reads a string, and drops the terminating zero byte that most of them have. */
 static struct bytes text(struct reader *r)
 {
     struct bytes v = BYTES_LIT("");
@@ -89,7 +90,7 @@ static void pass_numbers(struct reader *r)
         r->lost = !rdb_module_skip_part(r->in);
 }
 
-/* ---- Building the words of a command. */
+/* ---- Building the arguments of a command */
 
 static void add(struct words *to, struct bytes word)
 {
@@ -185,7 +186,7 @@ static void read_graph_options(struct reader *r, struct words *options)
     if (has_capacity) n[3] = number(r);
     add_count(options, "M", n[has_capacity]);
     add_count(options, "EF_CONSTRUCTION", n[has_capacity + 1]);
-    /* Moon chooses better than Redis's default. */
+    /* Omit EF_RUNTIME if it is Redis's default, so that Moon uses its own, better default. */
     if (n[has_capacity + 2] != DEFAULT_EF_RUNTIME)
         add_count(options, "EF_RUNTIME", n[has_capacity + 2]);
 }
@@ -276,7 +277,8 @@ static void read_rule(struct reader *r)
     for (size_t i = 0; i < COUNT_OF(index_rule_options); i++) {
         if (number(r) == 0) continue;
         struct bytes value = text(r);
-        if (bytes_is(value, "__language")) continue; /* Old versions always said it. */
+        /* Skip the default language field, which old versions always stored. */
+        if (bytes_is(value, "__language")) continue;
         add_word(&r->head, index_rule_options[i]);
         add(&r->head, value);
     }
@@ -302,7 +304,8 @@ static void read_synonyms(struct reader *r)
     buf_free(&word);
 }
 
-/* SKIPINITIALSCAN is left out, because Redis too indexes all keys that it loads. So is TEMPORARY: the index stays. */
+/* Translates an index into FT.CREATE. SKIPINITIALSCAN is dropped, because Redis too indexes all
+ * keys that it loads. TEMPORARY is dropped as well, so the index is permanent. */
 static void read_index(struct reader *r)
 {
     read_name(r);

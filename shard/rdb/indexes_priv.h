@@ -22,7 +22,8 @@ enum { /* These are the flags of an index. */
 };
 #define DEFAULT_EF_RUNTIME 10u
 
-/* Each name stands at its number. That of a field's option is the number of its bit, and some bits have no name. */
+/* These tables map Redis's numbers to names. A field option is indexed by its bit number, and some
+ * bits have no name. */
 extern const char *const index_field_options[10],
     *const index_rule_options[4], *const index_languages[29], *const index_vector_types[6],
                                                                   *const index_metrics[3];

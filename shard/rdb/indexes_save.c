@@ -1,5 +1,6 @@
-/* Writes an index in the layout that RediSearch 2.10 writes (version 23), which later versions read. indexes.c shows the layout.
- * The words of FT.CREATE come from a node, which has checked them. Options that only Moon has, such as QUANTIZATION, are dropped. */
+/* Writes an index in the layout that RediSearch 2.10 writes (version 23), which later versions
+ * read. indexes.c shows the layout. The arguments of FT.CREATE come from a node, which has checked
+ * them. Options that only Moon has, such as QUANTIZATION, are dropped. */
 #include <ctype.h>
 
 #include "shard/base/num.h"
@@ -18,7 +19,7 @@ enum {
 };
 #define NARROW_TEXTS_MAX 32u
 #define INITIAL_VECTORS 1024u
-#define TAG_FLAGS 6u /* The lowest bit is added for CASESENSITIVE. */
+#define TAG_FLAGS 6u /* The default flags of a TAG field. CASESENSITIVE adds the lowest bit. */
 #define NO_TIMEOUT (-1000)
 
 struct list {
@@ -37,7 +38,7 @@ struct writer {
     struct buf fields;
 };
 
-/* ---- Reading the words of a command. */
+/* ---- Reading the arguments of a command */
 
 static struct bytes take(struct writer *w)
 {
@@ -71,7 +72,7 @@ static struct list take_list(struct writer *w)
     return list;
 }
 
-/* Returns `count` if the word is none of the names. */
+/* Returns the index of `word` in `names`, or `count` if it is not among them. */
 static size_t place_of(struct bytes word, const char *const *names, size_t count)
 {
     size_t i = 0;

@@ -8,8 +8,9 @@
 
 #define LANDMARK_FLOWS_MAX 64u
 
-/* The owners of all slots. Runs follow it in slot order. It precedes every write that was admitted
- * under that slot map. A snapshot has it as an auxiliary field of the same name. */
+/* A landmark that gives the owners of all slots, as runs that follow this struct in slot order. In
+ * the stream it precedes every write that was admitted under that slot map. A snapshot has it as an
+ * auxiliary field of the same name. */
 #define LANDMARK_OWNERS "moon-owners:"
 struct landmark_owners {
     uint64_t version, own_group;
@@ -19,14 +20,15 @@ struct landmark_run {
     uint64_t group; /* 0 if the slots have no owner, or move key by key. */
 };
 
-/* The stream so far holds the group's replication flow up to `offset`, and nothing later. */
+/* A landmark that gives a position: the PSYNC stream so far holds exactly the writes of the group's
+ * replication stream `flow` up to `offset`. */
 #define LANDMARK_POSITION "moon-position:"
 struct landmark_position {
     uint64_t stream, flows, flow, offset;
 };
 
-/* The reply to SITE FORK: where the node stood in its predecessor's flows when it was promoted,
- * and where its own PSYNC stream begins. */
+/* The reply to SITE FORK: the node's offsets in the former primary's replication streams when it
+ * was promoted, and the offset at which its own PSYNC stream begins. */
 struct landmark_fork {
     char psync_id[40];
     uint64_t psync_offset, stream, flows;

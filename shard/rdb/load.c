@@ -1,5 +1,5 @@
-/* Values become records by the same functions that commands call: encodings follow from this node's settings, whatever
- * they were in the file. */
+/* Values are loaded into records by the same functions that commands call. Their encodings
+ * therefore follow this node's settings, whatever they were in the file. */
 #include <math.h>
 
 #include "shard/rdb/module.h"
@@ -82,7 +82,7 @@ static bool add_to_zset(struct build *b, struct bytes member, double score)
     return added == 0 ? twice(b) : no_memory(b);
 }
 
-/* ---- values of elements that stand alone */
+/* ---- Values that are stored as a sequence of separate elements */
 
 static bool load_string(struct build *b)
 {
@@ -137,7 +137,7 @@ static bool load_hash_with_shared_names(struct build *b, uint8_t type)
     return ok;
 }
 
-/* As save.c writes it. */
+/* Loads a hash with field TTLs, in the layout that save.c writes. */
 static bool load_timed_hash(struct build *b)
 {
     uint64_t first_ms, count, later;
@@ -250,7 +250,8 @@ static bool load_timed_listpack(struct build *b)
     }
 }
 
-/* Chunks of a list; from version 10 on, an element too large for one stands alone. */
+/* Loads a list that is stored as packed chunks. From RDB version 10 on, an element too large for a
+ * chunk is stored as a plain string. */
 static bool load_chunks(struct build *b, bool ziplists)
 {
     enum { ALONE = 1, LISTPACK = 2 };
@@ -341,7 +342,8 @@ static bool load(struct build *b, uint8_t type)
     }
 }
 
-/* Sets are made with their first member. */
+/* Creates the empty value for an RDB type. A set is created later, with its first member, which
+ * decides its encoding. */
 static bool make_empty(struct build *b, uint8_t type)
 {
     switch (type) {

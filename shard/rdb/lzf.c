@@ -1,6 +1,7 @@
-/* LZF. A run begins with a byte: below 32, one more literal bytes than it says follow. Else its high 3 bits and, if they
- * are 7, the next byte are a length less 2; the low 5 bits and the byte after that say how far back, less 1, such bytes
- * stand. They may overlap what they become. */
+/* LZF compression. Each run begins with a control byte. A byte below 32 means that this number + 1
+ * literal bytes follow. Any other byte begins a back-reference. Its high 3 bits are the length - 2,
+ * and if they are 7, the next byte is added. Its low 5 bits and the following byte are the distance
+ * - 1. The referenced bytes may overlap the output. */
 #include "shard/rdb/in.h"
 
 bool rdb_unpack(struct bytes packed, uint8_t *out, size_t out_len)

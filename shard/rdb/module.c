@@ -1,10 +1,10 @@
-/* The layout is: module number | (kind, content)* | 0. Auxiliary data has an unsigned number after
- * the module number, which says when it is loaded. */
+/* The layout is: module ID | (kind, content)* | 0. Auxiliary data has an unsigned number after the
+ * module ID, which gives the phase in which it is loaded. */
 #include "shard/rdb/module.h"
 
 #include "shard/rdb/rdb.h"
 
-/* A module's number spells 9 of these, and a version. */
+/* A 64-bit module ID encodes a name of 9 characters from this alphabet, and a version. */
 static const char letters[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 #define NAME_LETTERS 9u
 #define VERSION_BITS 10u
@@ -40,7 +40,7 @@ void rdb_module_add_unsigned(struct buf *out, uint64_t v)
     rdb_add_length(out, v);
 }
 
-/* Redis marks a signed number as an unsigned one too. */
+/* Redis writes a signed number with the type marker of an unsigned one. */
 void rdb_module_add_signed(struct buf *out, int64_t v)
 {
     rdb_module_add_unsigned(out, (uint64_t)v);
@@ -58,7 +58,7 @@ void rdb_module_add_double(struct buf *out, double v)
     buf_add(out, &v, sizeof v);
 }
 
-/* A long text is not packed, because that would hold up the shard. */
+/* A long text is not compressed, because that would stall the shard. */
 void rdb_module_add_text(struct buf *out, struct bytes v)
 {
     if (v.len > PACKED_BYTES_MAX) {
@@ -69,9 +69,13 @@ void rdb_module_add_text(struct buf *out, struct bytes v)
     rdb_add_text(out, v);
 }
 
-/* A form is written without its long strings. A stretch is the output between two long strings. */
+/* Long strings in a module value are written in pieces, without a copy. For that, the form's `save`
+ * runs repeatedly with the long strings left out, and each run keeps one stretch: the output
+ * between two long strings. */
 static _Thread_local struct stretch {
-    uint32_t wanted, texts; /* The wanted stretch follows so many long texts. */
+    /* The wanted stretch is the one after `wanted` long strings. `texts` counts those seen so
+     * far. */
+    uint32_t wanted, texts;
     size_t from, to;
     struct bytes text; /* the long string after the stretch */
 } stretch;

@@ -14,7 +14,7 @@
 
 #define END_MARK 0xffu
 
-/* So many bytes as a signed integer. */
+/* Reads a little-endian signed integer of `width` bytes. */
 static int64_t get_int(const uint8_t *p, uint32_t width)
 {
     uint64_t v = 0;
@@ -67,7 +67,7 @@ bool rdb_packed_start(struct rdb_packed *p, enum rdb_packing packing, struct byt
     return false;
 }
 
-/* ---- entries: each moves `at` past one */
+/* ---- Reading entries. Each function advances `at` past one entry. */
 
 static enum rdb_packed_next text(struct rdb_packed *p, size_t head, size_t len, struct bytes *out)
 {
@@ -152,7 +152,8 @@ static enum rdb_packed_next next_ziplist(struct rdb_packed *p, struct bytes *out
     return RDB_PACKED_ONE;
 }
 
-/* The limits are Redis's, one too low each. */
+/* Returns the size of a listpack entry's back length. The upper three limits are one too low,
+ * exactly as in Redis. */
 static size_t back_bytes(size_t size)
 {
     if (size <= 127) return 1;
@@ -221,7 +222,8 @@ enum rdb_packed_next rdb_packed_next(struct rdb_packed *p, struct bytes *out)
 
 /* ---- Writing listpacks. */
 
-/* The same heads and payloads; another way back. */
+/* Converts elements from Moon's listpack format to Redis's. The heads and payloads are the same,
+ * and only the back lengths differ. */
 static uint32_t add_elements(struct buf *out, struct bytes elements)
 {
     uint32_t count = 0;

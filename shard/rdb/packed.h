@@ -1,5 +1,5 @@
-/* shard/rdb/packed.h: the packed collections of Redis, of all its times, as they stand in files: elements one after the
- * other. Pure; reads nothing outside of the bytes given. */
+/* shard/rdb/packed.h: reads the elements of the packed collections in RDB files, in the formats of
+ * all Redis versions. The functions are pure, and read nothing outside the given bytes. */
 #ifndef MOON_RDB_PACKED_H
 #define MOON_RDB_PACKED_H
 
@@ -22,10 +22,11 @@ struct rdb_packed {
 /* Returns false if the header is damaged. */
 MUST_CHECK bool rdb_packed_start(struct rdb_packed *p, enum rdb_packing packing, struct bytes blob);
 enum rdb_packed_next { RDB_PACKED_BAD, RDB_PACKED_END, RDB_PACKED_ONE };
-/* A listpack of these numbers, and then of elements packed as ds/listpack.h tells. */
+/* Appends a Redis listpack that holds `numbers`, followed by `elements`, which are in the format of
+ * ds/listpack.h. */
 void rdb_add_listpack(struct buf *out, const int64_t *numbers, size_t count, struct bytes elements);
 
-/* An element stays until two more were taken. */
+/* Reads the next element. It stays valid until two more have been read. */
 enum rdb_packed_next rdb_packed_next(struct rdb_packed *p, struct bytes *out);
 
 #endif

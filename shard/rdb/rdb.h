@@ -1,5 +1,6 @@
-/* shard/rdb/rdb.h: files of Redis (RDB, versions 1 to 15) and Valkey (to 11, and 80) and the payloads of DUMP: keys one after the other, and
- * their values into and out of records. No I/O: bytes come by in.h. Owned by the thread that calls. */
+/* shard/rdb/rdb.h: reads and writes the RDB files of Redis (versions 1 to 15) and Valkey (up to 11,
+ * and 80), and DUMP payloads. It converts between their values and key records. It does no I/O: the
+ * input comes through in.h. All state belongs to the calling thread. */
 #ifndef MOON_RDB_RDB_H
 #define MOON_RDB_RDB_H
 
@@ -16,7 +17,7 @@
  * version is unknown. */
 MUST_CHECK bool rdb_know_version(uint32_t version, uint8_t *type);
 
-/* ---- a file: what stands in it, one thing after the other */
+/* ---- Reading a file, entry by entry */
 
 enum rdb_what {
     RDB_BAD,       /* in->rc has the cause. */
@@ -45,7 +46,8 @@ MUST_CHECK enum rdb_what rdb_next(struct rdb_file *f);
  * other parts of its file is returned as an RDB_HASH in *rewritten_out. Otherwise *rewritten_out is
  * unchanged. */
 MUST_CHECK bool rdb_pass_value(struct rdb_file *f, struct bytes *rewritten_out);
-/* Takes one off the value of RDB_COMMANDS: `argv` then holds its words as struct bytes. Returns their count; 0: there is no more. */
+/* Removes the first command from the value of RDB_COMMANDS, and stores its arguments in `argv` as
+ * an array of struct bytes. Returns their count, or 0 if no command is left. */
 uint32_t rdb_take_command(struct bytes *commands, struct buf *argv);
 
 /* ---- values. `type` is the byte before the key. */
@@ -66,13 +68,14 @@ MUST_CHECK bool rdb_skip_stream(struct rdb_in *in, uint8_t type);
 MUST_CHECK bool rdb_save_stream(struct buf *out, const struct stream *s, struct idtree_cursor *at,
                                 bool begun, size_t end);
 
-/* The other way: what stands before the key, and what follows it. */
-/* Whether long strings are compressed. Only the owner of the settings changes it. */
+/* Whether long strings are compressed. Only the thread that owns the settings changes it. */
 extern bool rdb_compression;
 extern _Thread_local size_t rdb_plain_below; /* Shorter strings are not compressed, to save time. */
+/* Saving values. rdb_type_of() gives the type byte before the key, and rdb_save_value() writes the
+ * value after it. */
 uint8_t rdb_type_of(const struct record *r);
 void rdb_save_value(struct buf *out, const struct record *r);
-/* The same in pieces, for a value that does not change between them. */
+/* The position in a value that is saved in pieces. The value must not change between the pieces. */
 struct rdb_pieces {
     bool begun; /* The caller initializes this to false. */
     union {
@@ -98,7 +101,8 @@ void rdb_save_elements(struct buf *out, const struct value_walk *w, void *const 
  * compressed. */
 MUST_CHECK bool rdb_save_piece(struct buf *out, const struct record *r, struct rdb_pieces *p,
                                size_t bytes);
-/* Never less than that appends, but only an estimate for a form of form.h. */
+/* Returns an upper bound on the size of the saved value. For a module format (form.h) it is only an
+ * estimate. */
 size_t rdb_value_bytes_max(const struct record *r);
 void rdb_add_length(struct buf *out, uint64_t v);
 void rdb_add_text(struct buf *out, struct bytes v);
@@ -106,29 +110,29 @@ void rdb_add_text(struct buf *out, struct bytes v);
 /* ---- payloads of DUMP */
 /* Returns false if memory runs out. */
 MUST_CHECK bool rdb_try_dump(struct buf *out, const struct record *r);
-/* Appends the version and the checksum of the bytes from `from` on. Its inverse returns false if
- * the payload is damaged or has a newer version. */
+/* Appends the version and the checksum of the bytes from `from` on. Its inverse, rdb_unseal(),
+ * returns false if the payload is damaged or has a newer version. */
 void rdb_seal(struct buf *out, size_t from);
-/* The same for a payload whose CRC-64 so far is known. */
+/* rdb_add_seal() is like rdb_seal(), for a payload whose CRC-64 is already known. */
 #define RDB_SEAL_BYTES 10u
 void rdb_add_seal(struct buf *out, uint64_t crc);
 MUST_CHECK bool rdb_unseal(struct bytes payload, struct bytes *inside_out);
 /* Splits a DUMP payload into its type and value. Returns false if it is damaged or has a newer
  * version. */
 MUST_CHECK bool rdb_payload_open(struct bytes payload, uint8_t *type_out, struct bytes *value_out);
-/* ---- writing a file: its head, keys in any order, its end */
+/* ---- Writing a file: its header, its keys in any order, and its end */
 
-struct rdb_use { /* A field is -1 if it is not recorded. */
+struct rdb_use { /* A key's idle time and access frequency. Each is -1 if it is not recorded. */
     int64_t idle_s;
     int32_t frequency;
 };
-/* This field has the tag rules of the node that wrote the file, if it had any. */
+/* This auxiliary field holds the tag rules of the node that wrote the file, if it had any. */
 #define RDB_TAG_RULES "moon-tag-rules"
-#define RDB_OURS "moon-dump" /* Only files that Moon wrote have this in their header. */
+#define RDB_OURS "moon-dump" /* Only files that Moon wrote have this auxiliary field. */
 /* Writes an auxiliary field. Readers skip names that they do not know. */
 void rdb_save_about(struct buf *out, const char *name, struct bytes value);
-/* Redis refuses a file with a function library that is not Lua. One of JavaScript therefore goes into an auxiliary field, which
- * Redis ignores and rdb_next() returns as RDB_FUNCTIONS. */
+/* Redis refuses a file with a function library that is not Lua. A JavaScript library therefore goes
+ * into an auxiliary field, which Redis ignores and rdb_next() returns as RDB_FUNCTIONS. */
 void rdb_save_library(struct buf *out, struct bytes text);
 #define RDB_JAVASCRIPT "moon-javascript"
 bool rdb_library_is_javascript(struct bytes text);

@@ -1,5 +1,6 @@
-/* Values as elements one after the other, whatever Moon keeps them in: forms that Redis reads since version 4 (RDB 8), and
- * turns into its packed ones as its settings say. */
+/* Saves every collection as a plain sequence of elements, whatever its encoding in Moon. Redis has
+ * read these formats since version 4 (RDB 8), and converts them to its packed encodings according
+ * to its own settings. */
 #include "shard/base/crc.h"
 #include "shard/base/slot.h"
 #include "shard/rdb/module.h"
@@ -53,10 +54,11 @@ static void add_int(struct buf *out, int32_t v)
 bool rdb_compression = true;
 _Thread_local size_t rdb_plain_below;
 
-/* Shorter texts gain nothing. */
+/* Shorter strings are not compressed, because they would not shrink. */
 #define PACK_BYTES_MIN 21u
 #define PACK_GAIN_MIN 4u
-#define PACK_BYTES_MAX (256u << 10) /* Compressing this much takes about a millisecond. */
+/* The longest string that is compressed, which takes about a millisecond. */
+#define PACK_BYTES_MAX (256u << 10)
 #define PACK_HEAD_MAX (1 + 2 * LENGTH_BYTES_MAX)
 
 /* Returns false if compression does not shorten the string. */
@@ -150,7 +152,8 @@ static bool save_hash(struct buf *out, const struct record *r, struct rdb_pieces
     return true;
 }
 
-/* The highest first: what reads them puts each before all others, which is the cheapest place in a skiplist. */
+/* Saves the highest score first. Redis then inserts each member at the head of its skiplist, which
+ * is the cheapest position. */
 static bool save_zset(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
 {
     char tmp[NUM_I64_TEXT_MAX];
@@ -165,7 +168,7 @@ static bool save_zset(struct buf *out, const struct record *r, struct rdb_pieces
     return true;
 }
 
-/* A long one is not packed: that would take all of it at once. */
+/* A long string is not compressed, because compression could not be split into pieces. */
 static bool save_string(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
 {
     char tmp[NUM_I64_TEXT_MAX];
@@ -260,8 +263,8 @@ void rdb_save_value(struct buf *out, const struct record *r)
     assert(!more);
 }
 
-/* An element's text is at most its stored bytes and a number's digits; a score is 8 bytes, which may be stored as less, and a
- * time no longer than a length. */
+/* Each element is bounded by its size in memory plus a margin. The margin covers numbers that are
+ * written as text, scores that take 8 bytes, and expiry times, which are written as lengths. */
 size_t rdb_value_bytes_max(const struct record *r)
 {
     if (record_is_engine(r))
@@ -269,7 +272,9 @@ size_t rdb_value_bytes_max(const struct record *r)
                LENGTH_BYTES_MAX + 1;
     size_t elements = record_type(r) == VALUE_STRING ? 1 : (size_t)value_len(r);
     size_t each = 2 * (LENGTH_BYTES_MAX + NUM_I64_TEXT_MAX) + LENGTH_BYTES_MAX;
-    if (record_type(r) == VALUE_STREAM) elements *= 2; /* A pending entry is written twice. */
+    /* Count stream entries twice, because a pending entry is written for both its group and its
+     * consumer. */
+    if (record_type(r) == VALUE_STREAM) elements *= 2;
     return value_bytes(r) + LENGTH_BYTES_MAX + PACK_HEAD_MAX + elements * each;
 }
 
@@ -282,7 +287,7 @@ static uint16_t version_of(uint8_t type)
     return type == RDB_STREAM_2 ? 10 : PLAIN_VERSION; /* Redis 7.0 */
 }
 
-/* `crc` is that of the bytes before `from`. */
+/* Appends the version and the checksum. `crc` is the checksum of the bytes before `from`. */
 static void seal(struct buf *out, size_t from, uint16_t version, uint64_t crc)
 {
     buf_add(out, &version, sizeof version);

@@ -1,4 +1,4 @@
-/* Past a value, without a look at more of it than where it ends. */
+/* Skips a value, reading only as much of it as is needed to find its end. */
 #include "shard/rdb/module.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/templates.h"
@@ -107,7 +107,7 @@ bool rdb_skip_value(struct rdb_in *in, uint8_t type)
     case RDB_MODULE:
     case RDB_MODULE_1:
         return rdb_skip_module(in);
-    default: /* The type cannot be loaded either, and the error names it. */
+    default: /* An unknown type cannot be loaded either, so fail with an error that names it. */
         return rdb_load_value(in, type, bytes_view("", 0), -1, &none);
     }
 }

@@ -6,7 +6,8 @@
  *     | pending: count | (16 bytes, ID | time u64 | deliveries)…
  *     | consumers: count | (name | seen u64 | from 7.2: active u64 | pending: count | 16 bytes, ID …)… )…
  *
- * IDs of 16 bytes are big endian, others two lengths. Whose an entry is that a group waits for, only the consumer says. */
+ * An ID of 16 bytes is big-endian, and any other is two lengths. A group's list of pending entries
+ * does not name their owners: only the consumers' lists do. */
 #include "shard/types/stream.h"
 #include "shard/rdb/packed.h"
 #include "shard/rdb/rdb.h"
@@ -69,7 +70,7 @@ static bool take_count(struct rdb_packed *p, uint32_t *out)
     return v <= UINT32_MAX;
 }
 
-/* The elements of a listpack, packed as ds/listpack.h tells. */
+/* Converts the elements of a Redis listpack to the format of ds/listpack.h. */
 static enum rc repack(struct rdb_packed *p, struct buf *out)
 {
     struct bytes text;
@@ -118,11 +119,14 @@ static bool load_entries(struct rdb_in *in, struct stream *s)
 static bool load_counters(struct rdb_in *in, uint8_t type, struct stream *s)
 {
     uint64_t entries;
-    /* These IDs cover only the entries that still exist. */
+    /* `newest` is the ID of the last entry that still exists. The stream's stored last ID may be
+     * higher, but not lower. */
     struct stream_id first, newest = s->last;
     if (!rdb_take_length(in, &entries) || !take_id(in, &s->last)) return false;
     if (stream_id_compare(s->last, newest) < 0) return damaged(in, "the last ID");
-    s->added = entries; /* Prereleases of Redis 5 counted too many entries. */
+    /* The stored count is not checked against the entries, because prereleases of Redis 5 counted
+     * too many. */
+    s->added = entries;
     if (type == RDB_STREAM_1) return true;
     return take_id(in, &first) && take_id(in, &s->max_deleted) && rdb_take_length(in, &s->added);
 }
@@ -195,7 +199,8 @@ static bool load_consumer(struct rdb_in *in, uint8_t type, struct stream *s, str
     return load_owned(in, s, g, c, all);
 }
 
-/* Pending for nobody: stream_nobody(). */
+/* Loads the pending entries that XNACK has released. They belong to the nameless consumer
+ * (stream_nobody()). */
 static bool load_released(struct rdb_in *in, struct stream *s, struct stream_group *g,
                           const struct buf *all)
 {
@@ -228,7 +233,8 @@ static bool load_group(struct rdb_in *in, uint8_t type, struct stream *s, struct
     return g->pending.count == pending || damaged(in, "what is pending");
 }
 
-/* ---- producers: duration | size | count { name | count { iid | ID } } | added | duplicates. s NULL: they are skipped. */
+/* ---- Idempotent producers, which are skipped if `s` is NULL. The layout is: duration | size |
+ * count { name | count { iid | ID } } | added | duplicates. */
 
 static bool take_producer(struct rdb_in *in, struct stream *s)
 {
@@ -342,7 +348,7 @@ static void add_raw_id(struct buf *out, struct stream_id id)
     buf_add(out, both, sizeof both);
 }
 
-/* From *at on, until out has `end` bytes. */
+/* Appends the stream's nodes from *at on, until `out` has `end` bytes. */
 static void save_nodes(struct buf *out, struct idtree_cursor *at, size_t end)
 {
     struct buf blob;

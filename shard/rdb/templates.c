@@ -12,7 +12,8 @@
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
 
-#define TEMPLATES_MAX (1u << 22) /* Redis numbers its templates from 0. */
+/* Template IDs must be below this. Redis numbers its templates from 0. */
+#define TEMPLATES_MAX (1u << 22)
 enum { NAMES_PACKED, NAMES_PLAIN };
 
 static bool damaged(struct rdb_in *in)
@@ -52,7 +53,8 @@ static bool take_names(struct rdb_in *in, uint64_t form, struct buf *out)
     return count > 0 || damaged(in);
 }
 
-/* Offsets are one more than they are, so that 0 says there is no such template. */
+/* Reads one template. Its offset is stored plus 1, so that 0 means that there is no such
+ * template. */
 bool rdb_take_template(struct rdb_in *in)
 {
     struct buf *offsets = &in->template_offsets;
@@ -73,7 +75,8 @@ static struct bytes template_of(const struct rdb_in *in, uint64_t id)
                    : bytes_view(in->templates.data + at - 1, in->templates.len - at + 1);
 }
 
-/* If `packed` is NULL, the values follow in the file. */
+/* Pairs a template's field names with their values, to form a plain hash. The values are in
+ * `packed`, or follow in the file if that is NULL. */
 static bool join(struct rdb_in *in, struct bytes names, struct rdb_packed *packed)
 {
     struct buf *out = &in->text[RDB_REWRITTEN];

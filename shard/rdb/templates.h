@@ -5,7 +5,8 @@
 #include "shard/rdb/in.h"
 
 MUST_CHECK bool rdb_take_template(struct rdb_in *in);
-/* Takes a value of one of the four types. in->text[RDB_REWRITTEN] then holds it as an RDB_HASH. */
+/* Reads a hash of one of the four RDB types that share field names. in->text[RDB_REWRITTEN] then
+ * holds it as an RDB_HASH. */
 MUST_CHECK bool rdb_rewrite_hash(struct rdb_in *in, uint8_t type);
 
 #endif

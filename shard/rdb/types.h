@@ -1,4 +1,4 @@
-/* shard/rdb/types.h: the bytes by which a file says what comes. */
+/* shard/rdb/types.h: the type bytes and opcodes of an RDB file. */
 #ifndef MOON_RDB_TYPES_H
 #define MOON_RDB_TYPES_H
 
@@ -6,7 +6,7 @@ enum rdb_type {
     RDB_STRING = 0,
     RDB_LIST = 1,
     RDB_SET = 2,
-    RDB_ZSET_TEXT = 3, /* Its scores are stored as text. */
+    RDB_ZSET_TEXT = 3, /* A sorted set whose scores are stored as text. */
     RDB_HASH = 4,
     RDB_ZSET = 5,
     RDB_MODULE_1 = 6,
@@ -32,7 +32,8 @@ enum rdb_type {
     RDB_STREAM_4 = 26, /* Redis 8.6 added the IDs of producers. */
     RDB_STREAM_5 = 27, /* Redis 8.8 added released entries (XNACK). */
     RDB_ARRAY = 28,    /* Redis 8.8 added arrays. */
-    /* Hashes that share their names, from Redis 8.10 on. Those with an ID name a template of the file. */
+    /* Hashes that share their field names, from Redis 8.10 on. The types with ID refer to a
+     * template in the file. */
     RDB_HASH_NAMES_LISTPACK = 29,
     RDB_HASH_ID_LISTPACK = 30,
     RDB_HASH_NAMES = 31,
@@ -41,7 +42,8 @@ enum rdb_type {
     RDB_HASH_TIMES_VALKEY =
         128, /* This number is Moon's own, because Valkey reused one of Redis's. */
 };
-/* An RDB_ARRAY: count | 1 and the index inserted last, or 0 | for each element its index, one of these, and its value. */
+/* The kinds of element in an RDB_ARRAY. An array begins with its count. Then comes 1 and the last
+ * inserted index, or 0. Each element is its index, its kind and its value. */
 enum rdb_element {
     RDB_ELEMENT_TEXT,
     RDB_ELEMENT_INTEGER,

@@ -5,7 +5,8 @@
 #include "shard/base/buf.h"
 #include "shard/resp/value.h"
 
-/* Takes off *rest what stands before the next separator, or all, and returns it without blanks around it. */
+/* Removes the text up to the next separator from *rest, or all of it if there is none. Returns that
+ * text without surrounding blanks. */
 struct bytes fields_cut(struct bytes *rest, char separator);
 /* Removes `prefix` from *text, ignoring case. Returns false if the text does not begin with it. */
 bool fields_skip(struct bytes *text, const char *prefix);
@@ -17,7 +18,7 @@ bool fields_next(struct bytes *rest, struct bytes *name_out, struct bytes *value
 struct bytes fields_text(struct bytes info, const char *name);
 double fields_number(struct bytes info, const char *name);
 double fields_keys(struct bytes info); /* Returns the number of keys in all databases. */
-/* The same in a value of the form "calls=3,usec=12". */
+/* These return the value of a named item in a list of the form "calls=3,usec=12". */
 struct bytes fields_item_text(struct bytes list, const char *name);
 double fields_item(struct bytes list, const char *name);
 
@@ -30,7 +31,8 @@ struct fields_replica {
  * has fewer replicas. */
 bool fields_replica(struct bytes info, uint32_t index, struct fields_replica *out);
 
-/* The value of a key in a map, or in an array of keys and values. A null reply if there is none. */
+/* Returns the value of a key in a map, or in an array of keys and values. Returns a null reply if
+ * the key is missing. */
 const struct resp_value *fields_get(const struct resp_value *map, const char *key);
 
 /* Appends a line for each reason why the node with this INFO and CLUSTER INFO cannot serve. */

@@ -40,8 +40,8 @@ static enum resp_result done(struct resp_parser *p)
     return RESP_DONE;
 }
 
-/* Finds `stop`, the end of the line that begins at `start`. A line may be found up to 64 KiB long;
- * a longer one is `error`, however its bytes arrive. */
+/* Finds the byte `stop`, which ends the line that begins at `start`. A line longer than 64 KiB
+ * fails with `error`, no matter how its bytes arrive. */
 static enum resp_result find_line_end(struct resp_parser *p, const uint8_t *in, size_t len,
                                       size_t start, uint8_t stop, const char *error,
                                       size_t *end_out)
@@ -94,8 +94,9 @@ static enum resp_result bad_dollar(struct resp_parser *p, uint8_t got)
 static enum resp_result bulk_len_check(struct resp_parser *p, const struct resp_limits *limits,
                                        struct bytes digits, int64_t *len_out)
 {
-    /* A caller may have put the smaller limit of strangers into bulk_max; what is over the
-     * server's own limit is "invalid" to them, too. */
+    /* The caller may have set bulk_max to the lower limit for unauthenticated clients. They should
+     * still get "invalid bulk length" only above the server's normal limit, and "unauthenticated
+     * bulk length" below it. */
     int64_t bulk_max = limits->bulk_max;
     if (!limits->authenticated && bulk_max <= BULK_UNAUTH_MAX) bulk_max = BULK_DEFAULT_MAX;
     if (!num_parse_i64(digits, len_out) || *len_out < 0 || *len_out > bulk_max)
@@ -132,8 +133,8 @@ static enum resp_result read_bulk(struct resp_parser *p, const struct resp_limit
     return RESP_DONE;
 }
 
-/* All arguments are there and were checked one by one: the headers are read once more for their
- * places. Kept apart from the checks, since between calls there is nowhere to keep a million views. */
+/* Builds argv by reading the headers again, once all arguments have arrived and been checked. This
+ * is a second pass because the parser has nowhere to keep a million views between calls. */
 static void collect(const struct resp_parser *p, struct arena *args, const uint8_t *in,
                     struct resp_request *out)
 {
@@ -186,7 +187,8 @@ static int hex_value(uint8_t c)
     return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 
-/* A line being split: `at` moves to `end`; what quotes and escapes change is written to `text`. */
+/* The state of splitting an inline request. `at` advances to `end`. Arguments with quotes or
+ * escapes are decoded into `text`. */
 struct split {
     const uint8_t *at, *end;
     uint8_t *text;
@@ -247,14 +249,14 @@ static bool split_single_quoted(struct split *s)
     return false;
 }
 
-/* VT and FF part arguments only where one begins: they are spaces to skip, but no ends. */
+/* Vertical tab and form feed are skipped as whitespace before an argument, but do not end one. */
 static bool ends_bare_argument(uint8_t c)
 {
     return c == ' ' || c == '\n' || c == '\r' || c == '\t';
 }
 
-/* One argument; a quote may open in its middle, and then its end is the argument's. Without quotes
- * it is a view into the line. */
+/* Parses one inline argument. A quote may open in the middle of it, and the closing quote then ends
+ * the argument. An argument without quotes is returned as a view into the line. */
 static bool split_one(struct split *s, struct arena *args, struct bytes *arg_out)
 {
     const uint8_t *start = s->at;
@@ -265,7 +267,7 @@ static bool split_one(struct split *s, struct arena *args, struct bytes *arg_out
         *arg_out = bytes_view(start, bare);
         return true;
     }
-    /* One piece of scratch for the whole line: nothing grows by unquoting. */
+    /* One scratch buffer serves the whole line, because unquoting never makes text longer. */
     if (s->text == NULL) s->text = arena_alloc(args, (size_t)(s->end - start));
     uint8_t *text = s->text;
     memcpy(text, start, bare);
@@ -286,7 +288,7 @@ static enum resp_result parse_inline(struct resp_parser *p, struct arena *args, 
     size_t line_len = end > 0 && in[end - 1] == '\r' ? end - 1 : end;
     struct arena_mark mark = arena_mark(args);
     struct split s = {.at = in, .end = in + line_len};
-    /* "a b c" has the most arguments for its length. */
+    /* The most arguments that the line can have: one for every two bytes, as in "a b c". */
     struct bytes *argv = arena_alloc(args, (line_len / 2 + 1) * sizeof *argv);
     uint32_t argc = 0;
     for (;;) {

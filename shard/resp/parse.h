@@ -1,5 +1,6 @@
-/* shard/resp/parse.h: incremental parser of requests (RESP arrays of bulk strings, and inline
- * commands), views into the input. Pure. Errors and limits are Redis's, texts included. */
+/* shard/resp/parse.h: an incremental parser of requests: RESP arrays of bulk strings, and inline
+ * commands. It returns views into the input and does no I/O. Its limits and errors, including their
+ * texts, are those of Redis. */
 #ifndef MOON_RESP_PARSE_H
 #define MOON_RESP_PARSE_H
 
@@ -28,9 +29,9 @@ struct resp_request {
     uint32_t argc;
     size_t wire_bytes;
 };
-/* Remembers how far an incomplete request was understood, so that input arriving in small pieces
- * costs linear time. Zero-initialised; reset by the parser after DONE. Limits must not change while
- * a request is under way. */
+/* Remembers how much of an incomplete request was parsed, so that input arriving in small pieces
+ * costs linear time. Start with a zeroed struct; the parser resets it after RESP_DONE. The limits
+ * must not change in the middle of a request. */
 struct resp_parser {
     /* the offset of the first incomplete argument, or 0 before the header is parsed */
     size_t resume_at;
@@ -41,7 +42,8 @@ struct resp_parser {
     const char *error; /* valid until this thread's next RESP_BAD */
 };
 
-/* The reader of whole requests is here, for it is a tenth of what a GET costs, and the connection's loop takes it in. */
+/* The fast parser for complete requests is in this header so that the connection's loop can inline
+ * it. It accounts for a tenth of the cost of a GET. */
 #define RESP_ARG_BYTES_MIN 6u /* The shortest argument is "$0" and two CRLFs. */
 /* resp__read_count() reads at most '$' or '*', 8 digits and CRLF. */
 #define RESP_HEAD_BYTES_MAX 12u
@@ -69,8 +71,8 @@ HOT_INLINE const uint8_t *resp__read_count(const uint8_t *at, uint32_t *count_ou
     return NULL;
 }
 
-/* The last argument may end closer to the end of the input than RESP_HEAD_BYTES_MAX: its header is then
- * of the form "$n" or "$nn", or the careful reader takes the request. */
+/* Like resp__read_count(), for a last argument that starts less than RESP_HEAD_BYTES_MAX before the
+ * end of the input. It accepts only "$n" and "$nn", and leaves other headers to the slow parser. */
 HOT_INLINE const uint8_t *resp__read_count_near_end(const uint8_t *at, uint32_t *count_out)
 {
     uint32_t count = (uint32_t)at[1] - '0';
@@ -125,9 +127,10 @@ enum resp_result resp__parse(struct resp_parser *p, const struct resp_limits *li
                              struct arena *args, const uint8_t *in, size_t len,
                              struct resp_request *out);
 
-/* `in` begins at a request's start. Allocates argv in `args` only when the request is complete, so a
- * half frame that announces a million arguments costs nothing. The result does not depend on how
- * the input was cut into calls. After RESP_BAD the stream is lost: close it. */
+/* Parses the request that starts at `in`. argv is allocated in `args` only when the request is
+ * complete, so a partial request that announces a million arguments costs nothing. The result does
+ * not depend on how the input was split into calls. After RESP_BAD the connection must be
+ * closed. */
 HOT_INLINE enum resp_result resp_parse(struct resp_parser *p, const struct resp_limits *limits,
                                        struct arena *args, const uint8_t *in, size_t len,
                                        struct resp_request *out)

@@ -12,7 +12,8 @@
 #define HEAD_BYTES_MAX 24u /* a type byte, a sign, 19 digits and CRLF */
 #define LATER_BYTES 6u     /* reply_later() leaves room for a header with three digits. */
 
-#define ASKS_FROM_BYTES (4u << 20) /* A smaller buffer just grows. */
+/* A reply buffer below this size grows without asking the work budget. */
+#define ASKS_FROM_BYTES (4u << 20)
 
 #define TENS(t) t "0" t "1" t "2" t "3" t "4" t "5" t "6" t "7" t "8" t "9"
 static const char digit_pairs[] = TENS("0") TENS("1") TENS("2") TENS("3") TENS("4") TENS("5")
@@ -23,7 +24,8 @@ static bool dropped(const struct reply *r)
     return unlikely(r->muted) || unlikely(r->out == NULL);
 }
 
-/* Returns false if the reply is too large. It is muted from then on. */
+/* Grows the buffer. Returns false if the work budget refuses the reply, which is muted from then
+ * on. */
 static COLD bool grow_within_budget(struct reply *r, size_t more)
 {
     struct buf *out = r->out;
@@ -143,7 +145,7 @@ void reply_bulk_i64(struct reply *r, int64_t v)
     reply_bulk(r, bytes_view(digits, num_format_i64(digits, v)));
 }
 
-/* One line after its type byte: text is no place for CR and LF. */
+/* Writes a type byte and one line of text. CR and LF cannot appear inside the line. */
 static void write_line(struct reply *r, char type, struct bytes text)
 {
     if (!has_room(r, 1 + text.len + 2)) return;
@@ -189,12 +191,13 @@ void reply_errorf(struct reply *r, const char *fmt, ...)
     va_start(ap, fmt);
     int len = vsnprintf(text, sizeof text, fmt, ap);
     va_end(ap);
-    assert(len >= 0); /* The format is a literal of ours, so it is valid. */
+    assert(len >= 0); /* Formatting cannot fail, because the format is a literal in our code. */
     if ((size_t)len < sizeof text) {
         write_line(r, '-', trim_newlines(bytes_view(text, (size_t)len)));
         return;
     }
-    /* Long (an argument is quoted in it): formatted again where there is room. */
+    /* The message was too long for the stack buffer, as it can be when it quotes an argument.
+     * Format it again in a larger one. */
     size_t room = (size_t)len + 1;
     char *longer = mem_alloc(MEM_REPLY, room);
     va_start(ap, fmt);

@@ -1,6 +1,7 @@
-/* shard/resp/reply.h: writer of replies. `proto` 2 or 3 decides the shape; a command says what it
- * means (map, set, double, null) and never asks for the version, but where Redis's shapes differ by
- * more than the type byte. A NULL out (replay) drops everything at no cost. */
+/* shard/resp/reply.h: the reply writer. `proto`, 2 or 3, decides the encoding. A command states the
+ * logical type (map, set, double, null), and checks the version only where Redis's replies differ
+ * by more than the type byte. If `out` is NULL, as in a replay, everything is dropped at no
+ * cost. */
 #ifndef MOON_RESP_REPLY_H
 #define MOON_RESP_REPLY_H
 
@@ -19,20 +20,22 @@ struct reply {
     size_t start; /* the offset in `out` at which the current command's reply begins */
 };
 
-/* After a command whose reply is `too_large`, and was muted from there on: puts the error in its place. */
+/* Replaces a reply that was muted as `too_large` by an error. Call it after the command. */
 void reply_refuse_large(struct reply *r);
 void reply_raw(struct reply *r, struct bytes wire);
 void reply_ok(struct reply *r);
 void reply_status(struct reply *r, const char *text);
-/* `text` with its prefix and without '-': "ERR syntax error", "WRONGTYPE …". CR, LF at its ends are
- * dropped, others become spaces. Sets errored even when muted. */
+/* Writes an error. `text` includes its code but not the '-', as in "ERR syntax error". CR and LF
+ * are dropped at its ends and become spaces elsewhere. Sets `errored` even when the reply is
+ * muted. */
 void reply_error(struct reply *r, const char *text);
 void reply_errorf(struct reply *r, const char *fmt, ...) PRINTF_LIKE(2, 3);
 void reply_i64(struct reply *r, int64_t v);
 void reply_bulk(struct reply *r, struct bytes v);
 void reply_bulk_text(struct reply *r, const char *text);
 void reply_bulk_i64(struct reply *r, int64_t v); /* Writes the number as a bulk string. */
-/* Room for a bulk of exactly len bytes, to be filled by the caller; NULL when muted. */
+/* Reserves a bulk string of exactly `len` bytes, which the caller fills. Returns NULL if the reply
+ * is muted. */
 void *reply_bulk_space(struct reply *r, size_t len);
 void reply_null(struct reply *r);       /* Writes "$-1" in RESP2 and "_" in RESP3. */
 void reply_null_array(struct reply *r); /* Writes "*-1" in RESP2 and "_" in RESP3. */
@@ -47,9 +50,10 @@ void reply_bool(struct reply *r, bool v); /* In RESP2 this is 1 or 0. */
 void reply_big_number(struct reply *r, struct bytes digits);
 /* In RESP2 this is a bulk string. */
 void reply_verbatim(struct reply *r, const char ext[3], struct bytes text);
-/* Deferred aggregate: reserve the header now, say the count later. `type` one of '*', '%', '~'
- * (count in elements for '*','~', pairs for '%'). Nesting allowed, the innermost is done first. Costs
- * a move of what was written since, unless the count has three digits: know the count if you can. */
+/* A deferred aggregate: reserve the header now, and give the count later. `type` is '*' or '~',
+ * which count elements, or '%', which counts pairs. Aggregates may nest, and the innermost is
+ * finished first. Unless the count has three digits, finishing moves everything written since, so
+ * prefer a known count. */
 struct reply_later {
     size_t at;
     char type;
@@ -57,11 +61,11 @@ struct reply_later {
 struct reply_later reply_later(struct reply *r, char type);
 void reply_later_done(struct reply *r, struct reply_later l, int64_t count);
 
-/* The texts everybody uses, as Redis writes them. */
+/* Common error texts, as Redis writes them. */
 #define ERR_SYNTAX "ERR syntax error"
 #define ERR_WRONGTYPE "WRONGTYPE Operation against a key holding the wrong kind of value"
 #define ERR_NOT_INT "ERR value is not an integer or out of range"
-/* Counts and ranks that may be negated. */
+/* The error for a count or rank of INT64_MIN, which cannot be negated. */
 #define ERR_NOT_NEGATABLE                                                                          \
     "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807"
 #define ERR_NOT_POSITIVE "ERR value is out of range, must be positive"

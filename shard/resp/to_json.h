@@ -6,9 +6,9 @@
 #include "shard/base/buf.h"
 #include "shard/resp/value.h"
 
-/* Always a string: bytes that are not UTF-8 become U+FFFD. */
+/* Appends a JSON string. Bytes that are not UTF-8 become U+FFFD. */
 void to_json_text(struct buf *out, struct bytes text);
-/* A string if it is UTF-8, else {"base64": …}. */
+/* Appends a JSON string if the data is UTF-8, and otherwise {"base64": …}. */
 void to_json_bytes(struct buf *out, struct bytes data);
 void to_json_reply(struct buf *out, const struct resp_value *reply);
 

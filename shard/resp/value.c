@@ -1,7 +1,7 @@
-/* shard/resp/value.c: replies of servers. resp_value_skip() walks a reply with a small stack of
- * counts and checks everything; resp_value_parse() runs it first and then builds the tree without
- * doubts, so a half or hostile reply allocates nothing and an announced count is never trusted
- * before its elements are there. */
+/* shard/resp/value.c: parses the replies of servers. resp_value_skip() validates a reply, using a
+ * small stack of counts. resp_value_parse() runs it first and then builds the tree without further
+ * checks. So a partial or hostile reply allocates nothing, and a count is never trusted before its
+ * elements have arrived. */
 #include "shard/resp/value.h"
 
 #include <math.h>
@@ -61,7 +61,7 @@ static bool is_bignum(struct bytes line)
     return true;
 }
 
-/* Length-prefixed text: `line` is its length, `in` what follows. */
+/* Reads a length-prefixed string. `line` holds its length, and `in` the bytes that follow. */
 static int read_blob(struct bytes line, const uint8_t *in, size_t len, struct resp_value *v,
                      size_t *used_out)
 {
@@ -196,7 +196,8 @@ int64_t resp_value_skip(const uint8_t *in, size_t len)
     return (int64_t)at;
 }
 
-/* Builds what resp_value_skip() has found whole and right. Returns the bytes used. */
+/* Builds the tree for a reply that resp_value_skip() has found complete and valid. Returns the
+ * bytes used. */
 static size_t build(struct arena *a, const uint8_t *in, size_t len, struct resp_value *out)
 {
     struct token t;

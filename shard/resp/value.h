@@ -27,9 +27,9 @@ struct resp_value {
     bool null;       /* set for "$-1", "*-1" and "_" */
     int64_t integer; /* A boolean is stored here too. */
     double number;
-    /* It points into the input. A verbatim string has no "txt:" prefix. */
+    /* Points into the input. For a verbatim string, the "txt:" prefix is removed. */
     struct bytes text;
-    struct resp_value *items; /* They are in the arena. A map has 2 × count items. */
+    struct resp_value *items; /* The elements, in the arena. A map has 2 × count items. */
     uint32_t count;
 };
 #define RESP_VALUE_DEPTH_MAX 64
@@ -37,10 +37,11 @@ struct resp_value {
 #define RESP_VALUE_BULK_MAX (1LL << 32) /* This exceeds any string that a server can hold. */
 #define RESP_VALUE_COUNT_MAX INT32_MAX
 
-/* 1: parsed, *used_out bytes; 0: incomplete; -1: not RESP, nesting over 64, or over the limits above.
- * On 0 and -1 nothing was allocated and *out is untouched. Pushes and attributes at the top are
- * values of their own, the reply follows them; attributes inside a reply are passed over, pushes
- * inside one are errors. Memory: at most 20 bytes per byte of input. */
+/* Returns 1 if a reply of *used_out bytes was parsed, and 0 if it is incomplete. Returns -1 if it
+ * is not RESP, is nested over 64 deep, or exceeds the limits above. After 0 and -1 nothing is
+ * allocated and *out is untouched. A top-level push or attribute is returned as a separate value,
+ * and the reply follows it. Inside a reply, attributes are skipped and pushes are errors. It
+ * allocates at most 20 bytes per byte of input. */
 int resp_value_parse(struct arena *a, const uint8_t *in, size_t len, struct resp_value *out,
                      size_t *used_out);
 /* Length of one complete reply at the start of `in`, 0 if incomplete, -1 if malformed. No allocation. */

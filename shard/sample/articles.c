@@ -1,8 +1,9 @@
 /* shard/sample/articles.c: the articles of the sample, with a search index and a vector set.
  *
- * No model computes the vectors. Each topic, subject, angle and audience stands for a fixed random direction, and an article's
- * vector is a weighted sum of its directions plus noise. As with real embeddings, topics form clusters, subjects form smaller ones
- * inside them, and articles that share words lie near each other. */
+ * No model computes the vectors. Each topic, subject, angle and audience stands for a fixed random
+ * direction, and an article's vector is a weighted sum of its directions plus noise. As with real
+ * embeddings, topics form clusters, subjects form smaller ones inside them, and articles that share
+ * words are near each other. */
 #include "shard/sample/sample_priv.h"
 
 #include <math.h>
@@ -10,7 +11,8 @@
 
 #define DIM 384u
 #define SUBJECTS 6u
-#define VECTOR_SET_MAX 2500u /* The vector set repeats the first articles. */
+/* The vector set holds the vectors of at most this many articles, the first ones. */
+#define VECTOR_SET_MAX 2500u
 
 // clang-format off
 static const struct topic {

@@ -104,7 +104,7 @@ static void write_visitors(struct sample *s, const char *key, struct rng *rng)
         SAMPLE_SEND(s, "PFADD|%s|%u", key, below(rng, 500));
 }
 
-/* The first SINGLES kinds have one key each. The others take turns. */
+/* The first SINGLES kinds have one key each. The remaining keys cycle through the other kinds. */
 #define SINGLES 4u
 static const struct kind {
     const char *name;

@@ -40,7 +40,7 @@ static void add_company(struct batch *b, uint32_t id, struct rng *rng)
     if (id % 4 == 1) buf_addf(&b->rows[OWNS], "[%u,%u],", id, 1 + (uint32_t)rng_below(rng, 9));
 }
 
-/* One in four had another job before the present one. */
+/* Adds a person's jobs. One person in four had another job before the current one. */
 static void add_jobs(struct batch *b, uint32_t id, uint32_t company, struct rng *rng)
 {
     static const char *const roles[] = {"engineer", "designer", "analyst", "manager", "cook"};

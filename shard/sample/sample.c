@@ -1,4 +1,5 @@
-/* shard/sample/sample.c: divides loading and removing the sample into steps, and judges the replies. See sample.h. */
+/* shard/sample/sample.c: divides loading and removing the sample into steps, and checks the
+ * replies. See sample.h. */
 #include "shard/sample/sample_priv.h"
 
 #include <stdarg.h>
@@ -105,8 +106,8 @@ static void name_index(struct sample *s, uint32_t first, uint32_t end)
 enum expect {
     NO_ERROR,
     NO_KEY,      /* Each reply answers the EXISTS of a name, and must be 0. */
-    NO_INDEX,    /* The reply must say that the index is unknown. */
-    MAYBE_INDEX, /* The reply may say that the index is unknown. */
+    NO_INDEX,    /* The reply must be the error for an unknown index. */
+    MAYBE_INDEX, /* The reply may be the error for an unknown index. */
 };
 struct phase {
     const char *doing;

@@ -30,7 +30,7 @@ void sample__index_write(struct sample *s, uint32_t first, uint32_t end);
 void sample__articles_write(struct sample *s, uint32_t first, uint32_t end);
 void sample__people_write(struct sample *s, uint32_t first, uint32_t end);
 
-/* Draws a first and a last name. */
+/* Picks a random first and last name. */
 void sample__person(struct rng *rng, char out[static SAMPLE_NAME_BYTES]);
 #define SAMPLE_CITIES 12u
 extern const struct sample_city {

@@ -1,18 +1,24 @@
-/* shard/snapshot/checkpoint.c: from the walk over the keys into the checkpoint's log.
+/* shard/snapshot/checkpoint.c: writes the keys that the snapshot walk visits to the checkpoint's
+ * log.
  *
- * Memory: the steps wait while more than AHEAD_BYTES have not reached the kernel. What is about to change is saved all the
- * same; if that goes on for long writers wait for this log as for their own (journal_behind).
+ * Memory: the walk pauses while more than AHEAD_BYTES have not reached the kernel. Keys that are
+ * about to change are still saved. If that goes on for long, write commands wait for this log as
+ * they do for the WAL (journal_behind).
  *
- * Pacing: a slice delays the requests that arrive during it, and a thread that never sleeps competes with the clients for
- * a CPU. So while the shard serves many requests, the task runs one slice in a millisecond. It runs without rest when the WAL
- * grows too fast for that, which bounds the space on the disk. */
+ * Pacing: a slice delays the requests that arrive during it, and a thread that never sleeps
+ * competes with the clients for a CPU. So while the shard serves many requests, the task runs one
+ * slice per millisecond. If the WAL grows too fast for that, it runs without pauses, which bounds
+ * the disk space. */
 #include "shard/snapshot/checkpoint.h"
 
 #define AHEAD_BYTES (4u << 20)
 #define TICK_MS 1u
 #define WINDOW_MS 8u
-#define WINDOW_COMMANDS_MIN 16u /* Fewer commands in a window are not worth resting for. */
-#define LEAD_MIN 4u /* The checkpoint writes at least this many bytes for each byte of the WAL. */
+/* With fewer client commands than this in a pacing window, the checkpoint runs without pauses. */
+#define WINDOW_COMMANDS_MIN 16u
+/* To keep ahead of the WAL's growth, the checkpoint writes at least this many bytes for each byte
+ * of the WAL. */
+#define LEAD_MIN 4u
 
 static void save_record(struct shard_tap *t, const struct journal_head *head, bool joined,
                         const struct bytes *args, uint32_t argc)

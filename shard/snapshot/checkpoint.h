@@ -1,9 +1,10 @@
-/* shard/snapshot/checkpoint.h: a shard's part in a checkpoint of its node: all its keys as they were at one moment, into a
- * log of their own (journal/checkpoint.h), by a task in slices. On the thread that works on the shard.
+/* shard/snapshot/checkpoint.h: one shard's share of a node's checkpoint. A task writes all its
+ * keys, as they were at one moment, to a separate log (journal/checkpoint.h), in slices. It runs on
+ * the thread that works on the shard.
  *
- *     snap_checkpoint_begin(c, cp)     while no shard works, right after journal_end_iteration()
- *       … the task runs …              a key that is about to change is saved before (db/walk.c)
- *     c->over(c, rc)                   its log is on disk, or why it is not; then the next may begin */
+ *     snap_checkpoint_begin(c, cp)   while all shards are paused, right after journal_end_iteration()
+ *       … the task runs …            a key that is about to change is saved first (db/walk.c)
+ *     c->over(c, rc)                 the log is on disk, or rc is the error; the next one may begin */
 #ifndef MOON_SNAPSHOT_CHECKPOINT_H
 #define MOON_SNAPSHOT_CHECKPOINT_H
 
@@ -14,7 +15,8 @@
 /* The caller owns this struct, and keeps it for as long as the shard lives. */
 struct snap_checkpoint {
     struct shard *shard;
-    /* From the task: nothing of it is under way any more. rc: its part is whole; or why not (RC_CLOSED: given up). */
+    /* Called by the task when this shard's checkpoint has ended and nothing is in flight. `rc` is
+     * RC_OK if it is complete, RC_CLOSED if it was abandoned, or another error. */
     void (*over)(struct snap_checkpoint *c, enum rc rc);
     const atomic_bool *stops; /* The checkpoint gives up soon after any thread sets this. */
 

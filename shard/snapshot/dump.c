@@ -2,7 +2,8 @@
 
 #define PIECE_BYTES (16u << 10)
 
-/* How a key was used is said where the policy keeps it, as Redis does. */
+/* Writes what precedes a key's value. As in Redis, that includes its idle time or access frequency
+ * if the eviction policy tracks it. */
 static void save_head(const struct snap_dump *d, struct buf *out, int32_t *last_db, uint8_t db,
                       const struct record *r)
 {

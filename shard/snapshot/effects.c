@@ -8,7 +8,8 @@
 #define HELD_MAX 16u
 #define WALK_BUCKETS 16u /* how many buckets of a value one step reads */
 #define RECORD_BYTES (64u << 10)
-#define PIECES_AT_ONCE 4u /* A value with more pieces than this is read in steps. */
+/* A value with more pieces than this is read in several steps instead of at once. */
+#define PIECES_AT_ONCE 4u
 
 /* ---- keys */
 
@@ -20,7 +21,8 @@ static void save_record(const struct snap_held *h, enum opcode op, const struct 
     out->record(out, &head, false, args, argc);
 }
 
-/* As exec_log_piece() has them. */
+/* Turns the visited elements of a large value into effects, in the same form as
+ * exec_log_piece(). */
 static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count)
 {
     static const enum opcode ops[] = {
@@ -91,7 +93,7 @@ static void save_value(struct snap_effects *c, uint8_t db, uint16_t slot, const 
         snap_hold_elements(h, record_is_engine(r) ? on_effects : on_elements);
         return;
     }
-    struct value_pieces at; /* Its iterators are too large to zero. */
+    struct value_pieces at; /* The struct is not zeroed, because its iterators are large. */
     at.begun = at.in_times = false;
     for (uint32_t i = 0; i < PIECES_AT_ONCE || c->walk.held_count == HELD_MAX; i++)
         if (!shard_save_piece(c->shard, &c->out, db, slot, r, &at)) return;
@@ -100,7 +102,8 @@ static void save_value(struct snap_effects *c, uint8_t db, uint16_t slot, const 
     h->list_at = &h->pieces.at.list;
 }
 
-/* Expired keys, too: what runs at an earlier time than the snapshot's may still have seen them. */
+/* Saves a key even if it has expired, because a command that runs with an earlier clock than the
+ * snapshot's may still have seen it. */
 static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *r)
 {
     struct snap_effects *c = ctx;
@@ -111,7 +114,8 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
         save_value(c, db, slot, r);
         return;
     }
-    /* The commonest key needs none of the state for pieces. */
+    /* The fast path for the most common key, a small string: one SET, without the state for saving
+     * in pieces. */
     const struct journal_head head = {.opcode = OP_SET, .slot = slot, .db = db};
     c->out.record(&c->out, &head, false, (struct bytes[]){record_key(r), str_view(r, digits)}, 2);
 }

@@ -1,5 +1,6 @@
-/* shard/snapshot/effects.h: a shard's keys as they were at one moment, as the effects that would make them: what a
- * checkpoint holds and a new replica is sent. On the thread that works on the shard; one walk at a time. */
+/* shard/snapshot/effects.h: turns a shard's keys, as they were at one moment, into the effects that
+ * would create them. A checkpoint holds these effects, and a new replica receives them. It runs on
+ * the thread that works on the shard, one walk at a time. */
 #ifndef MOON_SNAPSHOT_EFFECTS_H
 #define MOON_SNAPSHOT_EFFECTS_H
 
@@ -8,7 +9,8 @@
 
 struct snap_effects {
     struct shard *shard;
-    /* It gets the effects in steps, and also inside a command that is about to change a key. */
+    /* Receives the effects. It is called from the walk's steps, and also inside a command that is
+     * about to change a key. */
     struct shard_tap out;
     const uint64_t *slots; /* a bitmap of the wanted slots, or NULL for all slots */
     bool with_engines;     /* Whether engines_save() is called too. */
@@ -17,7 +19,7 @@ struct snap_effects {
     /* the keys saved so far and the keys at the start, which other threads read with stat_get() */
     uint64_t keys, keys_total;
 };
-/* Starts while no shard works; the fields above `walk` are set. */
+/* Starts the walk. Call it while all shards are paused, after setting the fields above `walk`. */
 void snap_effects_begin(struct snap_effects *c);
 #define snap_effects_step(c, budget_us) snap_walk_step(&(c)->walk, budget_us)
 #define snap_effects_give_up(c) snap_walk_give_up(&(c)->walk)

@@ -1,7 +1,7 @@
 /* shard/snapshot/format.h: the interface of a snapshot's format. A snapshot holds a shard's keys as
- * they were at one moment, and is taken while the shard keeps serving. There is no fork: each pass
- * saves some buckets, and a bucket that is about to change is saved first. One snapshot runs at a
- * time, on the thread that works on the shard.
+ * they were at one moment, and is taken while the shard keeps serving. There is no fork: each
+ * event-loop iteration saves some buckets, and a bucket that is about to change is saved first. One
+ * snapshot runs at a time, on the thread that works on the shard.
  *
  * A struct snap_out receives the keys and appends their bytes. pieces.h feeds it. A format consists
  * of a function, the state that it keeps between keys, and its position in a large value:
@@ -39,7 +39,8 @@ struct snap_out {
      * to other buffers between two pieces of one key. *db is the database that this buffer selected
      * last, and is -1 at its start. */
     bool (*piece)(struct snap_out *to, struct buf *out, int32_t *db, struct snap_key *k);
-    /* The same for a value that may change before all of it is taken: what stands before its elements, then some of them. */
+    /* Like `piece`, for a value that may change before all of it is saved. `begin` writes what
+     * precedes the elements, and `elements` writes some of them. */
     void (*begin)(struct snap_out *to, struct buf *out, const struct record *r, uint8_t db);
     void (*elements)(struct buf *out, const struct value_walk *w, void *const *nodes,
                      uint32_t count);

@@ -1,4 +1,5 @@
-/* Small keys are gathered. The pieces of a large one follow each other in the file; keys that change meanwhile go into others. */
+/* Small keys are collected into shared pieces. The pieces of a large value must be adjacent in the
+ * file, so keys that are saved meanwhile go into separate pieces. */
 #include "shard/snapshot/pieces.h"
 
 #include <unistd.h>
@@ -39,7 +40,8 @@ static bool lacks_memory(const struct snap_pieces *p)
     return use.work > budget_limit(use);
 }
 
-/* A value that is about to change is given all at once. If there is no room for that copy, the shard goes at the writer's pace. */
+/* A large value that is about to change must be written out all at once. If there is no memory to
+ * buffer it, this blocks the shard until the file writer makes progress. */
 static void wait_for_writer(struct snap_pieces *p)
 {
     uint64_t waiting = p->held_waiting;
@@ -54,7 +56,8 @@ static bool take_piece(struct snap_held *h)
 {
     struct snap_pieces *p = owner_of(h);
     int32_t db = -1;
-    if (!h->walks) h->key.record = h->held.record; /* A list may have been copied. */
+    /* Refresh the pointer, because a list may have been replaced by its copy. */
+    if (!h->walks) h->key.record = h->held.record;
     bool more = h->walks ? value_walk_step(&h->walk, WALK_BUCKETS)
                          : p->out->piece(p->out, &h->bytes, &db, &h->key);
     if (h->walks && h->walk.quiet) return more;
@@ -93,7 +96,8 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     size_t before = p->bytes.len;
     int32_t db_before = p->db;
     if (p->out->piece(p->out, &p->bytes, &p->db, &k)) {
-        /* Its begin goes into bytes of its own, which name the database. */
+        /* The value needs more than one piece. Undo what was appended, and start it again in a
+         * separate buffer, which selects the database itself. */
         buf_init(&large, MEM_EXEC);
         p->bytes.len = before;
         p->db = db_before;
@@ -116,7 +120,8 @@ static void save_engine_record(void *pieces, uint8_t engine, const struct engine
     if (p->bytes.len >= PIECE_BYTES) give_gathered(p);
 }
 
-/* The bytes of a large value are waited for by themselves: nothing else is written before it is whole. */
+/* Returns true if too many bytes are waiting for the file writer. While a large value is held, only
+ * its own bytes count, because nothing else is written until it is complete. */
 static bool is_ahead(const struct snap_pieces *p)
 {
     const _Atomic uint64_t *waiting = p->walk.held != NULL ? &p->held_waiting : p->waiting;

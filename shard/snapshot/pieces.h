@@ -14,11 +14,13 @@ struct snap_piece {
 };
 struct snap_pieces { /* The caller owns this struct, and keeps it for as long as the shard lives. */
     struct shard *shard;
-    /* Takes the bytes, which it frees: any time, also in the midst of a command. */
+    /* Receives a piece and takes ownership of its bytes. It may be called at any time, even in the
+     * middle of a command. */
     void (*piece)(struct snap_pieces *p, const struct snap_piece *piece);
     /* The task calls this after the last piece. The next snapshot may then begin. */
     void (*over)(struct snap_pieces *p);
-    /* the bytes that are not written yet, which slow the snapshot down */
+    /* The bytes that the file writer has not written yet. The snapshot pauses while there are too
+     * many. */
     const _Atomic uint64_t *waiting;
     const atomic_bool *stops; /* Setting this ends the snapshot soon. */
 
@@ -28,8 +30,9 @@ struct snap_pieces { /* The caller owns this struct, and keeps it for as long as
     struct snap_walk walk;
     /* the unwritten bytes of large values, which the receiver of the pieces updates */
     _Atomic uint64_t held_waiting;
-    int64_t now_ms;    /* Keys that had expired by this time are left out. */
-    bool writer_hangs; /* The shard has waited for it in vain. */
+    int64_t now_ms; /* Keys that had expired by this time are left out. */
+    /* The shard has timed out waiting for the file writer, and does not wait for it again. */
+    bool writer_hangs;
     struct task task;
     struct timer tick; /* armed while the snapshot waits for the writer */
     /* the keys seen so far and the keys at the start, which other threads read with stat_get() */
@@ -37,7 +40,8 @@ struct snap_pieces { /* The caller owns this struct, and keeps it for as long as
 };
 /* The caller must have set the fields before `out`. */
 void snap_pieces_init(struct snap_pieces *p);
-/* While no shard works. `out` is borrowed until it is over. */
+/* Starts a snapshot. Call it while all shards are paused. `out` is borrowed until the snapshot
+ * ends. */
 void snap_pieces_begin(struct snap_pieces *p, struct snap_out *out, int64_t now_ms);
 
 #endif

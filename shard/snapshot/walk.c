@@ -4,7 +4,8 @@
 #include "shard/types/value.h"
 
 #define STEP_BUCKETS 8u /* how many buckets are saved between two checks of the clock */
-/* Saving fewer remaining elements than this is faster than copying the list. */
+/* If fewer elements than this remain to be saved, saving them at once is faster than copying the
+ * list. */
 #define LEFT_MIN 1000u
 
 /* Moves `at` to a copy of the list. Returns NULL if the record is no list, or if writing the rest
@@ -60,8 +61,8 @@ static void on_changes(struct db_held *held)
 
 struct snap_held *snap_hold(struct snap_walk *w, const struct record *r)
 {
-    struct snap_held *h =
-        mem_alloc(MEM_JOURNAL, sizeof *h); /* Its iterators are too large to zero. */
+    /* The struct is not zeroed, because its iterators are large. */
+    struct snap_held *h = mem_alloc(MEM_JOURNAL, sizeof *h);
     h->held = (struct db_held){.record = r, .changes = on_changes};
     h->next = NULL;
     h->link = w->held_end;
@@ -84,7 +85,8 @@ void snap_hold_elements(struct snap_held *h,
     value_walk_begin(&h->walk, h->held.record);
 }
 
-/* Held values come first: they keep memory, and a file waits for the oldest. Returns whether there is more. */
+/* Does one step, and returns true if there is more to do. Held values come first, because they use
+ * memory and the file is waiting for the oldest. */
 static bool step(struct snap_walk *w)
 {
     struct snap_held *h = w->held;
@@ -114,8 +116,10 @@ void snap_walk_give_up(struct snap_walk *w)
     for (struct snap_held *h = w->held, *next; h != NULL; h = next) {
         next = h->next;
         h->detached = true;
+        /* The value's walk must still run to its end, without output, so that all its buckets get
+         * the new mark. */
         if (h->walks)
-            h->walk.quiet = true; /* Its marks must be set to the end. */
+            h->walk.quiet = true;
         else
             drop(h);
     }

@@ -11,17 +11,18 @@
 #include "shard/snapshot/format.h"
 
 struct snap_held {
-    struct db_held held; /* It comes first. */
+    struct db_held held; /* This must be the first member. */
     struct snap_held *next, **link;
     struct snap_walk *owner;
-    /* `walk` is in use, and the record is not needed. */
+    /* The value is saved through `walk`, so its record is not needed. */
     bool walks;
-    /* A command has taken the record. A list goes on in `copy`. */
+    /* A command has changed or deleted the record. A list continues to be saved from `copy`. */
     bool detached;
     struct record *copy;
     struct list_iter *list_at;
 
-    /* The rest belongs to the writer. `bytes` is freed with the struct. */
+    /* The remaining fields belong to the code that writes the value. `bytes` is freed with the
+     * struct. */
     uint16_t slot;
     uint8_t db;
     int64_t expire_ms;
@@ -37,7 +38,8 @@ struct snap_walk {
     struct shard *shard;
     /* Writes the next piece of a held value. Returns whether there is more. */
     bool (*piece)(struct snap_held *h);
-    /* Receives what engines keep beside the keys. NULL leaves that out. */
+    /* Receives the state that engines keep apart from the keys. If it is NULL, that state is left
+     * out. */
     void (*engine_record)(void *to, uint8_t engine, const struct engine_record *u);
     void *engine_to;
 
@@ -45,17 +47,20 @@ struct snap_walk {
     struct snap_held *held, **held_end;
     uint32_t held_count;
 };
-/* Starts while no shard works; the fields above `held` are set. Returns the number of keys. */
+/* Starts the walk and returns the number of keys. Call it while all shards are paused, after
+ * setting the fields above `held`. */
 uint64_t snap_walk_begin(struct snap_walk *w,
                          void (*key)(void *ctx, uint8_t db, uint16_t slot, const struct record *r),
                          void *ctx);
 /* Returns whether there is more. */
 MUST_CHECK bool snap_walk_step(struct snap_walk *w, uint32_t budget_us);
-/* Nothing more is written, but the steps must still be taken to their end. */
+/* Abandons the walk. Nothing more is written, but snap_walk_step() must still be called until it
+ * returns false. */
 void snap_walk_give_up(struct snap_walk *w);
-/* The caller then sets list_at, or calls snap_hold_elements(). */
+/* Holds a large value, to be saved in later steps. The caller then sets list_at, or calls
+ * snap_hold_elements(). */
 struct snap_held *snap_hold(struct snap_walk *w, const struct record *r);
-/* For a value of which value_walk_fits() is true. */
+/* Saves a held value through a value_walk. value_walk_fits() must be true for it. */
 void snap_hold_elements(struct snap_held *h,
                         void (*see)(struct value_walk *w, void *const *nodes, uint32_t count));
 

@@ -1,6 +1,6 @@
-/* shard/types/cold.h: a record whose value is on disk (RECORD_COLD, ENC_COLD). It keeps its key,
- * type, expiry and stamp, and can be freed, overwritten or given another expiry. Its record_out
- * holds the value's location, which shard/offload interprets. */
+/* shard/types/cold.h: a cold record, whose value is on disk (RECORD_COLD, ENC_COLD). It keeps its
+ * key, type, expiry and LRU/LFU stamp, and can be freed, overwritten or given another expiry. Its
+ * record_out holds the value's location, which shard/offload interprets. */
 #ifndef MOON_TYPES_COLD_H
 #define MOON_TYPES_COLD_H
 
@@ -9,11 +9,12 @@
 
 struct engine_value;
 
-/* The struct that a cold record's record_out.ptr points to begins with this. */
+/* A cold record's record_out.ptr points to a struct that begins with these fields. */
 struct cold_owner {
     void (*release)(const struct record_out *place);
-    struct engine_value
-        *stand_in; /* What the type's `stand_in` returned (engine_value.h), or NULL. */
+    /* The placeholder that represents the cold value in an index (the type's `stand_in` hook in
+     * engine_value.h), or NULL. */
+    struct engine_value *stand_in;
 };
 
 static inline struct engine_value *cold_stand_in(const struct record *r)

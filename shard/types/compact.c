@@ -20,7 +20,8 @@ bool value_compact(struct record *r, struct value_cursor *cursor)
     return value_has_parts(r) && full_ops_of(r)->compact(&record_out(r)->ptr, cursor->at);
 }
 
-/* A table that a value_walk is reading stays as it is. */
+/* Does one step of compacting a table-based value. A table that a snapshot's value_walk is reading
+ * is skipped. */
 bool full_compact_table(void **full, size_t bytes, uint64_t at[static 2],
                         void *(*move)(void *full, void *node), size_t tree_offset)
 {

@@ -8,14 +8,14 @@
 /* Moves the record and its blob. Returns its new address, which the caller puts into the table. */
 MUST_CHECK struct record *record_compact(struct record *r);
 
-/* The position at which the compaction of a full encoding continues. It starts zeroed, and stays
- * valid however the value changes. */
+/* The position at which the compaction of a large value continues. It starts zeroed, and stays
+ * valid even if the value changes between steps. */
 struct value_cursor {
     uint64_t at[2];
 };
 /* True if the value has parts that value_compact() moves. */
 bool value_has_parts(const struct record *r);
-/* Moves a few parts. Returns true if there are more. */
+/* Moves a few of the value's allocations. Returns true if there are more. */
 bool value_compact(struct record *r, struct value_cursor *cursor);
 
 #endif

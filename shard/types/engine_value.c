@@ -23,10 +23,10 @@ const struct engine_type *engine_type_by_id(uint32_t id)
     return id < COUNT_OF(types) ? types[id] : NULL;
 }
 
-/* ---- making and changing */
+/* ---- Creating and changing a value */
 
-/* Slots and eviction measure a value by the change in the thread's data bytes, so this makes that
- * agree with value_bytes(). */
+/* Slot counters and eviction measure a value by the change in the thread's data bytes. This retags
+ * memory so that the change agrees with value_bytes(). */
 void engine_value_recount(struct engine_value *v, int64_t data_before)
 {
     int64_t bytes = (int64_t)v->type->bytes(v);
@@ -102,7 +102,8 @@ bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct by
     struct buf piece;
     bool more = true, ok = true;
     buf_init(&piece, MEM_EXEC);
-    (void)buf_room(&piece, 1); /* Even an empty piece needs an address. */
+    /* Allocate the buffer now, so that even an empty piece has a non-NULL address. */
+    (void)buf_room(&piece, 1);
     while (more && ok) {
         more = v->type->save(v, &cursor, &piece);
         if (more && piece.len < ENGINE_PIECE_BYTES) continue;
@@ -153,7 +154,7 @@ bool engine_walk_step(struct value_walk *w)
     return false;
 }
 
-/* ---- as a full encoding */
+/* ---- The operations that every full encoding has */
 
 static uint64_t full_len(const void *full)
 {
@@ -166,7 +167,8 @@ static size_t full_bytes(const void *full)
     return (size_t)((const struct engine_value *)full)->counted;
 }
 
-/* A value with few elements may hold much memory: old versions, or an index that has not shrunk. */
+/* The cost includes the value's size, because a value with few elements may still hold much memory,
+ * such as old versions or an index that has not shrunk. */
 static uint64_t full_cost(const void *full)
 {
     return full_len(full) + full_bytes(full) / 4096;
@@ -190,7 +192,8 @@ static bool apply_to_copy(void *copy, struct bytes effect)
 
 static void *full_try_copy(const void *full)
 {
-    struct engine_value *v = (struct engine_value *)(uintptr_t)full; /* It is only read. */
+    /* Casting away const is safe, because the value is only read. */
+    struct engine_value *v = (struct engine_value *)(uintptr_t)full;
     struct engine_value *copy = create(v->type);
     if (engine_value_save(v, apply_to_copy, copy)) return copy;
     while (!full_free_slice(copy, UINT32_MAX))
@@ -204,7 +207,8 @@ static bool full_check(const void *full)
     return v->type->check(v);
 }
 
-/* A value with an activity is known by its address, so it waits for the next lap. */
+/* A value that has an engine_activity must not move, because the activity points to it. A later
+ * compaction pass may move it. */
 static bool full_compact(void **full, uint64_t at[static 2])
 {
     struct engine_value *v = *full;

@@ -1,11 +1,13 @@
 /* shard/types/engine_value.h: key types that engines define (vector sets, graphs).
  *
- * A type describes its values by *effects*: bytes in its own format that say what changed. Effects laid end to end are an
- * effect too. `apply` performs one; `save` writes those that build a value from nothing. The log, replicas, checkpoints, dumps,
- * DUMP, RESTORE, COPY and RENAME are all made of these two. Commands reach values through shard/exec/engine_key.h.
+ * A type describes its values by *effects*: bytes in its own format that say what changed.
+ * Concatenated effects are an effect too. `apply` performs one; `save` writes those that build a
+ * value from nothing. The WAL, replicas, checkpoints, dumps, DUMP, RESTORE, COPY and RENAME are all
+ * built on these two hooks. Commands reach values through shard/exec/engine_key.h.
  *
- * A type's struct embeds a struct engine_value. A value stays on the shard that it was made for, and knows neither its key
- * nor its expiry. Its memory is MEM_ENGINE, or that of the containers of shard/ds. */
+ * A type's struct embeds a struct engine_value. A value stays on the shard that it was made for,
+ * and knows neither its key nor its expiry. Its memory is MEM_ENGINE, or that of the containers of
+ * shard/ds. */
 #ifndef MOON_TYPES_ENGINE_VALUE_H
 #define MOON_TYPES_ENGINE_VALUE_H
 
@@ -14,7 +16,9 @@
 #include "shard/types/record.h"
 
 #define ENGINE_TYPE_FIRST 6u
-#define ENGINE_TYPE_LAST 31u /* VALUE_NONE is in this range, but is no engine's type. */
+/* The highest type id for engines. VALUE_NONE is within their range, but is not an engine's
+ * type. */
+#define ENGINE_TYPE_LAST 31u
 #define ENGINE_PIECE_BYTES (32u << 10)
 
 struct db_key;
@@ -22,35 +26,37 @@ struct exec;
 struct rdb_form;
 struct value_walk;
 struct engine_link {
-    struct engine_link *next, *prev; /* They are NULL outside a list. */
+    struct engine_link *next, *prev; /* NULL while not in a list. */
 };
-/* The state that a value needs only while it is being saved or has work. It is separate, so that
- * small values stay small. */
+/* The state that a value needs only while it is being saved or has background work. It is a
+ * separate allocation, so that small values stay small. */
 struct engine_activity {
     struct engine_value *value;
     struct value_walk *walk;  /* The walk that saves the frozen version, or NULL. */
-    struct engine_link queue; /* Links the shard's values that want `work`. */
+    struct engine_link queue; /* A link in the shard's queue of values whose `work` hook is due. */
     void *frozen;             /* A type may keep its frozen version here. */
 };
 struct engine_value { /* The keyspace owns these fields. A type must not change them. */
     const struct engine_type *type;
-    struct engine_activity *activity; /* It is NULL while the value is idle. */
+    struct engine_activity *activity; /* NULL while the value is idle. */
     int64_t counted;                  /* The value's size at the last commit. */
-    /* The part of that which was moved from MEM_ENGINE to MEM_DATA. */
+    /* The bytes of `counted` that were retagged from MEM_ENGINE to MEM_DATA. */
     int64_t retagged;
 };
 
 struct engine_cursor {
-    /* Save the frozen version. Otherwise save the current one, which does not change meanwhile. */
+    /* If set, save the version that was frozen for a snapshot. Otherwise save the current version,
+     * which does not change meanwhile. */
     bool frozen;
     uint64_t at[3]; /* The type's own position, which starts zeroed. */
 };
 
-/* Receives the commands that an effect stands for. */
+/* Receives the Redis commands that an effect is translated into. */
 struct engine_commands {
     void (*add)(struct engine_commands *to, const struct bytes *words, uint32_t count);
-    struct bytes key; /* The key, which is word 1 of every command. */
-    /* Set for change capture: the commands must give the very same value, also if the type draws random numbers. */
+    struct bytes key; /* The key, which is argument 1 of every command. */
+    /* Set for CDC: the commands must reproduce the value exactly, even if the type uses random
+     * numbers. */
     bool exact;
 };
 #define ENGINE_COMMAND_WORDS_MAX 1024u
@@ -58,13 +64,15 @@ struct engine_commands {
 struct engine_type {
     const char *name;      /* The name in TYPE and SCAN TYPE. */
     const char *dump_name; /* The module type in dumps: 9 characters of A-Z, a-z, 0-9, - and _. */
-    /* Its enum value_type, from ENGINE_TYPE_FIRST to LAST. It is logged, so it is never reused. */
+    /* The type's enum value_type, from ENGINE_TYPE_FIRST to ENGINE_TYPE_LAST. It is stored in the
+     * WAL, so an id is never reused. */
     uint8_t id;
     /* Without this, RESTORE refuses an empty value. Commands delete empty values themselves. */
     bool may_be_empty;
     bool never_evicted;
-    bool
-        may_be_offloaded; /* It has no `work`, and nothing points at a value unless it has `stand_in`. */
+    /* Values may be offloaded to disk. The type must have no `work` hook, and nothing may point to
+     * its values unless it has `stand_in`. */
+    bool may_be_offloaded;
 
     struct engine_value *(*create)(void); /* Returns a small, empty value, and cannot fail. */
     /* Frees about `max` elements, and returns true when the value is gone. No other hook is called
@@ -80,14 +88,15 @@ struct engine_type {
      * engine_value_save_early(). There is one freeze at a time, and it may end before everything is
      * saved. */
     void (*freeze)(struct engine_value *v, bool on);
-    /* Optional. Does a slice of upkeep, which changes no content and allocates only MEM_ENGINE.
-     * Each commit of the key schedules it. Returns true to be called again. */
+    /* Optional. Does a slice of background maintenance, which changes no content and allocates only
+     * MEM_ENGINE. Each commit of the key schedules it. Returns true to be called again. */
     bool (*work)(struct engine_value *v, uint32_t budget_us);
     /* Optional. Moves a few of the value's blocks (shard/base/compact.h), and perhaps the value
      * itself, which is not frozen. `at` starts zeroed, and must stay valid whatever changes between
      * two calls. Returns true to be called again. */
     bool (*compact)(struct engine_value **v, uint64_t at[static 2]);
-    /* Optional: the value is being committed under this key, by any command or by replay. It is not logged yet. */
+    /* Optional. Called when a command or a replay commits the value under this key, before the
+     * change is logged. */
     void (*committed)(struct engine_value *v, const struct exec *x, const struct db_key *key);
 
     /* Optional, for values that an index points at. `stand_in` makes a small value, or NULL, that
@@ -99,12 +108,14 @@ struct engine_type {
     /* Optional, for values that name each other's keys. Gives the i-th name, without the
      * workspace's prefix, or returns false if there is none. */
     bool (*link)(const struct engine_value *v, uint32_t i, struct bytes *name_out);
-    /* Optional, for such values (shard/exec/links.h). The first returns the error that refuses a
-     * RENAME, or NULL, and the second runs after a RENAME. Neither is called in a replay. */
+    /* Optional, for values that name each other's keys (shard/exec/links.h). `may_rename` returns
+     * the error that refuses a RENAME, or NULL. `renamed` runs after a RENAME. Neither is called in
+     * a replay. */
     const char *(*may_rename)(struct exec *x, const struct engine_value *v, struct bytes key);
     void (*renamed)(struct exec *x, struct bytes from, struct bytes to);
 
-    /* Optional: how Redis and Valkey store such a value (shard/rdb/form.h). Dumps and DUMP are written in the first form. */
+    /* Optional: the RDB formats in which Redis and Valkey store such a value (shard/rdb/form.h).
+     * Dumps and DUMP use the first one. */
     const struct rdb_form *forms;
     uint8_t forms_count;
     /* Optional. Translates an effect into Redis commands, for CDC and for a redis-server that
@@ -121,9 +132,9 @@ struct engine_type {
     bool (*begin_dump)(struct exec *x, const struct record *source);
     bool (*begin_copy)(struct exec *x, const struct record *source, bool replaces);
 
-    /* These three are O(1). */
+    /* len, bytes and saved_bytes must take O(1). */
     uint64_t (*len)(const struct engine_value *v); /* Returns the number of elements. */
-    /* Returns its memory, and never overestimates. */
+    /* Returns the value's memory. It must never overestimate. */
     size_t (*bytes)(const struct engine_value *v);
     /* Returns an upper bound of all that `save` appends. */
     size_t (*saved_bytes)(const struct engine_value *v);
@@ -147,7 +158,8 @@ static inline struct engine_value *engine_value_of(const struct record *r)
     return record_out(r)->ptr;
 }
 
-/* Returns the value's activity, which is made if it has none. engine_value_rest() frees one that has nothing left in it. */
+/* Returns the value's activity, creating it if necessary. engine_value_rest() frees an activity
+ * that is empty. */
 struct engine_activity *engine_value_activity(struct engine_value *v);
 void engine_value_rest(struct engine_value *v);
 
@@ -155,7 +167,7 @@ void engine_value_rest(struct engine_value *v);
  * frozen. */
 void engine_value_save_early(struct engine_value *v, struct bytes effect);
 
-/* ---- for the keyspace */
+/* ---- Functions for the keyspace */
 
 /* Returns a record with an empty value, or NULL if memory runs out. */
 MUST_CHECK struct record *engine_record_try_new(const struct engine_type *type, struct bytes key,
@@ -169,7 +181,8 @@ MUST_CHECK enum rc engine_value_apply(struct engine_value *v,
  * ENGINE_PIECE_BYTES. Returns false if `each` does. */
 bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct bytes effect),
                        void *ctx);
-/* Returns an upper bound of these pieces' size, with `overhead` bytes for each. */
+/* Returns an upper bound on the total size of the pieces that engine_value_save() produces, with
+ * `overhead` bytes for each. */
 size_t engine_value_saved_bytes(const struct engine_value *v, size_t overhead);
 void engine_value_dequeue(struct engine_value *v);
 

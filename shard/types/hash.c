@@ -36,7 +36,7 @@ out_free:
     return false;
 }
 
-/* Stores the earliest expiry time in the record. */
+/* Stores the earliest expiry time of the hash's fields in the record. */
 static void note_due(struct record *r)
 {
     struct bptree_cursor first;

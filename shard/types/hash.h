@@ -23,7 +23,7 @@ enum hash_set_result { HASH_NOMEM = -1, HASH_UPDATED, HASH_ADDED };
 /* Sets a field and removes its TTL. If the field or value is too long, or there are too many
  * fields, the hash is first converted to the full encoding. */
 enum hash_set_result hash_set(struct record **r, struct bytes field, struct bytes value);
-/* Does the same, but an existing field keeps its TTL. */
+/* Like hash_set(), but an existing field keeps its TTL. */
 enum hash_set_result hash_set_value(struct record **r, struct bytes field, struct bytes value);
 /* Converts the hash before several fields are stored, if `longest_bytes` is too long for a packed
  * one. Returns false, with nothing changed, if memory runs out. */
@@ -47,10 +47,12 @@ MUST_CHECK bool hash_try_set_time(struct record **r, struct bytes field, int64_t
 uint64_t hash_times(const struct record *r); /* Returns how many fields have a TTL. */
 /* Drops up to `max` expired fields, by time and then by name. Returns their number. */
 uint64_t hash_drop_due(struct record *r, int64_t now_ms, uint64_t max);
-/* Iterates over the fields with a TTL, in that order. Any change invalidates it. */
+/* Iterates over the fields that have a TTL, by expiry time and then by name. Any change of the hash
+ * invalidates the iterator. */
 struct hash_times_iter {
     struct bptree_cursor cursor;
-    const struct record *packed; /* It is NULL if the cursor is used instead. */
+    /* The record of a packed hash, or NULL for a full hash, which uses `cursor`. */
+    const struct record *packed;
     const uint8_t *last;
     char tmp[NUM_I64_TEXT_MAX]; /* Holds a numeric field's text until the next call. */
 };
@@ -64,7 +66,7 @@ struct hash_iter { /* Any change of the hash invalidates an iterator. */
     struct window window;
 };
 void hash_iter_start(const struct record *r, struct hash_iter *it_out);
-/* tmp_f and tmp_v hold integers of packed entries. */
+/* Integer fields and values of a packed hash are written as text into tmp_f and tmp_v. */
 MUST_CHECK bool hash_iter_next(struct hash_iter *it, char tmp_f[NUM_I64_TEXT_MAX],
                                char tmp_v[NUM_I64_TEXT_MAX], struct bytes *field_out,
                                struct bytes *value_out);

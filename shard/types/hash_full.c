@@ -2,11 +2,11 @@
  *
  *   small   form u8 | field length u8  | value length u16 | field | value
  *   large   form u8 | 3 B unused | field length u32 | value length u32 | field | value, or a pointer to it
- *   either, of a field that has a time: … | unused | time i64: the last bytes of the block
+ *   either, for a field with a TTL: … | unused | time i64: the last bytes of the block
  *
- * so that the usual field costs 4 bytes beside its text, and a lookup touches the bucket and the node.
- * A value goes to a block of its own when the node would exceed what slabs hold well: overwriting a
- * large value then leaves the node where it is. */
+ * A typical field thus costs 4 bytes in addition to its text, and a lookup touches only the bucket
+ * and the node. A value goes to a block of its own when the node would exceed what slabs hold well:
+ * overwriting a large value then leaves the node where it is. */
 #include "shard/base/hash.h"
 #include "shard/ds/compact.h"
 #include "shard/types/hash_priv.h"
@@ -199,7 +199,7 @@ static void drain_one(void *ctx, void *item)
 static bool full_free_slice(void *full, uint32_t max)
 {
     struct hash_full *h = full;
-    /* The tree is freed first, which reads none of the table's nodes. */
+    /* Free the tree of expiry times first. That reads none of the field nodes. */
     if (h->due.count > 0 && !bptree_free_slice(&h->due, max)) return false;
     if (table_drain(&h->fields, max, drain_one, h)) return false;
     assert(h->node_bytes == 0);
@@ -236,8 +236,8 @@ bool hash_full_try_add(struct hash_full *h, struct bytes field, struct bytes val
     return try_add(h, hash_bytes(field), field, value);
 }
 
-/* Replaces `node` (expiry `before`) by `fresh` (expiry `after`) in the order by time. -1 means no
- * TTL. */
+/* Replaces `node`, which expires at `before`, by `fresh`, which expires at `after`, in the tree of
+ * expiry times. -1 means no TTL. */
 static bool try_reorder(struct hash_full *h, void *node, int64_t before, void *fresh, int64_t after)
 {
     if (before != -1 && after != -1)
@@ -394,7 +394,8 @@ static void *move_node(void *full, void *node)
     int64_t time_ms = view_time(node, &v);
     memcpy(to, node, v.is.bytes);
     bool moved = try_reorder(full, node, time_ms, to, time_ms);
-    assert(moved); /* The time is unchanged, so this cannot fail. */
+    /* This cannot fail, because the field's expiry time, its score in the tree, is unchanged. */
+    assert(moved);
     slab_free(node, v.is.bytes);
     return to;
 }

@@ -1,4 +1,5 @@
-/* shard/types/hash_priv.h: the full encoding of a hash (hash_full.c), and the packed one with times (hash_timed.c), for hash.c. */
+/* shard/types/hash_priv.h: declarations for hash.c: the full encoding of a hash (hash_full.c), and
+ * the packed encoding with field TTLs (hash_timed.c). */
 #ifndef MOON_TYPES_HASH_PRIV_H
 #define MOON_TYPES_HASH_PRIV_H
 
@@ -27,7 +28,8 @@ static inline bool hash_is_full(const struct record *r)
 
 /* ---- Packed hashes. Those with RECORD_TIMED have a time after each value (hash_timed.c). */
 
-/* The limit is low because their order by time is found by searching. */
+/* The most fields of a packed hash with TTLs. It is low because finding the next field to expire
+ * takes a linear search. */
 #define HASH_TIMED_FIELDS_MAX 64u
 static inline bool hash_is_timed(const struct record *r)
 {
@@ -41,12 +43,14 @@ static inline const uint8_t *hash_packed_first(const struct record *r)
 {
     return hash_is_timed(r) ? lp_next(lp_begin(record_blob(r))) : lp_begin(record_blob(r));
 }
-/* Adds space for times to a hash of pairs, after which the caller must set one. Returns false, with
- * nothing changed, if memory runs out. */
+/* Converts a packed hash to the layout with an expiry time for each field. The caller must then set
+ * at least one. Returns false, with nothing changed, if memory runs out. */
 MUST_CHECK bool hash_timed_try_begin(struct record **r);
-void hash_timed_item(const int64_t *time_ms, struct lp_item *out); /* The item borrows *time_ms. */
+/* Makes a listpack item for an expiry time. The item borrows *time_ms. */
+void hash_timed_item(const int64_t *time_ms, struct lp_item *out);
 int64_t hash_timed_read(const uint8_t *entry);
-/* These three leave the record where it is. It has no RECORD_TIMED afterwards if no time is left. */
+/* These three functions never move the record. They clear RECORD_TIMED if no field has a TTL
+ * afterwards. */
 void hash_timed_set(struct record *r, const uint8_t *field, int64_t time_ms);
 void hash_timed_note_due(struct record *r);
 uint64_t hash_timed_drop_due(struct record *r, int64_t now_ms, uint64_t max);

@@ -1,16 +1,19 @@
-/* A small hash some of whose fields have times stays packed, and has the flag RECORD_TIMED:
+/* A small hash with field TTLs stays packed, and has the flag RECORD_TIMED:
  *
  *     earliest time | field | value | time | field | value | time | …
  *
- * A time is an entry of 8 raw bytes, -1 for none, so that it changes in place and the earliest lies at a fixed offset. When the
- * last time goes the hash is made of pairs again. */
+ * A time is an entry of 8 raw bytes, -1 for none, so that it changes in place and the earliest is
+ * at a fixed offset. When the last TTL is removed, the hash returns to plain pairs of field and
+ * value. */
 #include "shard/types/hash_priv.h"
 #include "shard/types/packed_priv.h"
 
 #define TIME_ENTRY_BYTES 10u
-#define TIME_AT 1u /* The time follows the entry's head. */
+/* The offset of an expiry time in its listpack entry, after the one-byte head. */
+#define TIME_AT 1u
 
-/* A time's highest byte is 0 or 0xff, so it is never packed as a number. */
+/* A time's highest byte is 0 or 0xff, which is no digit, so the listpack never encodes these 8
+ * bytes as an integer. */
 void hash_timed_item(const int64_t *time_ms, struct lp_item *out)
 {
     lp_item_text(bytes_view(time_ms, sizeof *time_ms), out);

@@ -11,16 +11,17 @@
 #include "shard/types/types_priv.h"
 #include "shard/types/value.h"
 
-/* A blob of this size stays inline with a key of usual length. A larger one would cost more to copy
- * on each change. */
+/* The largest list that is kept as one blob. With a key of usual length it stays inline in the
+ * record. A larger blob would cost more to copy on each change. */
 #define BLOB_BYTES_MAX 448u
-#define BLOB_BYTES_BACK 224u     /* A chunked list of at most this size becomes a blob again. */
-#define REDIS_LISTPACK_FRAME 7u  /* Redis counts a listpack's header and end byte. */
-#define REDIS_SAFETY_BYTES 8192u /* A node's size limit when the setting is a count. */
+#define BLOB_BYTES_BACK 224u    /* A chunked list of at most this size becomes a blob again. */
+#define REDIS_LISTPACK_FRAME 7u /* Redis counts a listpack's header and end byte. */
+/* Redis's limit on the size of a list node when list-max-listpack-size is a count. */
+#define REDIS_SAFETY_BYTES 8192u
 
-/* In quicklist.flags: the list is a quicklist by Redis's rules. Without it the list is one that Redis
- * would keep in a single listpack; we chunk it already when it no longer fits its record, so that
- * pushing at the head does not move kilobytes. */
+/* A bit of quicklist.flags: Redis would call this list a quicklist. Without the bit, Redis would
+ * keep the list in a single listpack. Moon splits such a list into chunks as soon as it outgrows
+ * its record, so that a push at the head does not move kilobytes. */
 #define LIST_QUICK 1u
 
 /* ---- limits */
@@ -39,8 +40,8 @@ static struct ql_limit chunk_limit(void)
                              .count = size == 0 ? 1u : (uint32_t)size};
 }
 
-/* Returns true if this is more than one listpack may hold. With `part` 2 it uses half the limit,
- * for shrinking. */
+/* Returns true if a list of this size and length exceeds the limit of one listpack. With `part` 2
+ * the limit is halved, which is the test for shrinking. */
 static bool exceeds(uint64_t bytes, uint64_t count, uint32_t part)
 {
     int32_t size = type_limits.list_listpack_size;
@@ -98,7 +99,8 @@ out_free:
     return false;
 }
 
-/* Changes the state if needed, before an element of this length is added or replaces another. */
+/* Converts the list to a larger encoding if needed, before an element of this length is added or
+ * replaces another. */
 static bool try_grow(struct record **r, size_t element_len)
 {
     if (list_is_quick(*r)) return true;

@@ -1,9 +1,9 @@
 /* shard/types/list.h: lists. Encodings: listpack (one packed chunk), quicklist (packed chunks in a
- * counted structure: index, range and trim in O(log chunks + chunk)). Elements are bytes; those that
- * are canonical integers are packed as such and read back the same. An element over the chunk size
- * gets a chunk of its own ("plain").
+ * counted structure: index, range and trim in O(log chunks + chunk)). Elements are bytes; those
+ * that are canonical integers are packed as such and read back the same. An element over the chunk
+ * size gets a chunk of its own ("plain").
  *
- * Elements given to a changing call must not lie inside the record that it changes. */
+ * Elements given to a changing call must not point into the record that it changes. */
 #ifndef MOON_TYPES_LIST_H
 #define MOON_TYPES_LIST_H
 
@@ -31,10 +31,11 @@ void list_drop(struct record **r, enum list_end end, uint64_t count);
  * invalidates the iterator. */
 struct list_iter {
     const struct record *record;
-    const void *chunk; /* It is NULL in a packed list. */
+    const void *chunk; /* The current chunk, or NULL in a packed list. */
     uint64_t index;    /* The index of the next element. */
-    uint32_t at;       /* The offset of its start, or of its end when going backwards. */
-    int8_t step;       /* It is +1 or -1. */
+    /* The offset of the next element's start, or of its end when going backwards. */
+    uint32_t at;
+    int8_t step; /* The direction, +1 or -1. */
 };
 MUST_CHECK bool list_iter_start(const struct record *r, int64_t index, int step,
                                 struct list_iter *it_out);

@@ -7,7 +7,8 @@ static void give_back(struct record **r, size_t used)
 {
     if (record_try_resize_blob(r, (uint32_t)used)) return;
     if ((*r)->flags & RECORD_OUT) {
-        record_out(*r)->len = (uint32_t)used; /* `cap` still has the allocated size. */
+        /* Only the length shrinks. `cap` keeps the allocated size, for freeing. */
+        record_out(*r)->len = (uint32_t)used;
         return;
     }
     struct bytes blob = record_blob(*r);
@@ -24,7 +25,7 @@ uint8_t *packed_try_splice(struct record **r, size_t used, size_t at, size_t cut
     if (used_after > blob.len && !record_try_resize_blob(r, (uint32_t)used_after)) return NULL;
     uint8_t *p = packed_bytes(*r) + at;
     if (tail > 0 && room != cut) memmove(p + room, p + cut, tail);
-    /* The blob has shrunk, or was padded. */
+    /* Free the unused end of the blob, which this change or earlier padding has left. */
     if (record_blob(*r).len > used_after) give_back(r, used_after);
     return packed_bytes(*r) + at;
 }

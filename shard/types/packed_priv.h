@@ -6,8 +6,8 @@
 #include "shard/ds/listpack.h"
 #include "shard/types/record.h"
 
-/* Larger blobs become full encodings whatever the thresholds say: their lengths are u32 and changing
- * them costs O(length). Redis's limit. */
+/* A larger blob is converted to a full encoding regardless of the settings, because its length is a
+ * u32 and each change costs O(length). Redis has the same limit. */
 #define PACKED_BYTES_MAX (1u << 30)
 
 static inline uint8_t *packed_bytes(const struct record *r)

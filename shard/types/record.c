@@ -9,8 +9,8 @@
 #include "shard/base/assert.h"
 #include "shard/types/types_priv.h"
 
-/* A shrinking blob moves back inline only below this size. Otherwise packed collections near the
- * limit would move at every other command. */
+/* A shrinking blob moves back inline only below this size. Otherwise a packed collection near the
+ * limit would move in and out with every other command. */
 #define INLINE_AGAIN_MAX (RECORD_INLINE_MAX * 3 / 4)
 
 static uint8_t *value_at(const struct record *r)
@@ -31,7 +31,7 @@ size_t record_block_bytes(const struct record *r)
 void *record_blob_try_alloc(uint32_t len, uint32_t *cap_out)
 {
     size_t good = slab_good_size(len == 0 ? 1 : len);
-    /* The class is the same, but record_out.cap has 32 bits. */
+    /* Clamp the size, because record_out.cap has 32 bits. The size class stays the same. */
     if (good > UINT32_MAX) good = UINT32_MAX;
     void *p = slab_try_alloc(good);
     if (p != NULL) *cap_out = (uint32_t)good;
@@ -140,8 +140,8 @@ struct record *record_try_new_blob(struct bytes key, enum value_type t, enum val
     return r;
 }
 
-/* Returns a block with the same type and stamps in another layout, with the given expiry. It takes
- * over record_out if both have one. */
+/* Returns a new block in another layout, with r's type and LRU/LFU stamp and the given expiry. If
+ * both blocks have a record_out, it is copied. */
 static struct record *block_try_remake(const struct record *r, struct bytes key, uint32_t value_len,
                                        bool out, int64_t expire_ms)
 {
@@ -260,7 +260,8 @@ bool record_try_set_expire(struct record **r, int64_t expire_ms)
     bool had = old->flags & RECORD_EXPIRES, wants = expire_ms != -1;
     if (had && wants) memcpy((uint8_t *)old + 8, &expire_ms, 8);
     if (had == wants) return true;
-    /* The value stays where it is, inline or not: 8 bytes over RECORD_INLINE_MAX do no harm. */
+    /* An inline value stays inline, even if the added expiry takes the record 8 bytes over
+     * RECORD_INLINE_MAX. */
     struct record *n =
         block_try_remake(old, record_key(old), old->value_len, old->flags & RECORD_OUT, expire_ms);
     if (n == NULL) return false;

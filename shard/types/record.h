@@ -3,11 +3,11 @@
  *   head 8 B | expiry i64 (RECORD_EXPIRES) | struct record_out 16 B (RECORD_OUT) |
  *   key length u32 (RECORD_LONG_KEY) | key | inline value (value_len bytes, unless RECORD_OUT)
  *
- * A record is one slab block. Small values (the whole record ≤ RECORD_INLINE_MAX) lie inline: strings,
- * integers (8 bytes, host order) and packed collections alike. Larger ones hang off record_out: a
- * headerless block (strings, packed), or the struct of a full encoding. Records move when they are
- * resized: every function that may do so takes struct record ** and stores the new place; db puts it
- * back into the table. Owned by one shard thread. */
+ * A record is one slab block. Small values (the whole record ≤ RECORD_INLINE_MAX) are stored
+ * inline: strings, integers (8 bytes, host order) and packed collections alike. For larger values
+ * record_out points to a headerless block (strings, packed), or the struct of a full encoding.
+ * Records move when they are resized: every function that may do so takes struct record ** and
+ * stores the new address, which db_commit() puts into the table. One shard thread owns a record. */
 #ifndef MOON_TYPES_RECORD_H
 #define MOON_TYPES_RECORD_H
 
@@ -44,7 +44,7 @@ enum {
     RECORD_OUT = 2,
     RECORD_LONG_KEY = 4,
     RECORD_TIMED = 8, /* Some fields of this hash have TTLs. record_due_ms() gives the earliest. */
-    RECORD_TYPE_HIGH = 16, /* This is the fifth bit of the type. */
+    RECORD_TYPE_HIGH = 16, /* The fifth bit of the value type, whose low four bits are in `kind`. */
     RECORD_COLD = 32,      /* The value is on disk (cold.h). */
 };
 
@@ -52,7 +52,7 @@ struct record {
     uint8_t kind; /* The type is in the low 4 bits, and the encoding in the high 4. */
     uint8_t flags;
     uint8_t lru[3];     /* The LRU clock or LFU counter, or 0 if the policy needs neither. */
-    uint8_t key_len;    /* It is unused with RECORD_LONG_KEY. */
+    uint8_t key_len;    /* Unused with RECORD_LONG_KEY. */
     uint16_t value_len; /* The length of an inline value. */
 };
 static_assert(sizeof(struct record) == 8, "head of every key");
@@ -60,11 +60,12 @@ static_assert(sizeof(struct record) == 8, "head of every key");
 struct record_out {
     void *ptr;
     union {
-        struct {          /* This form is for strings and packed blobs. */
+        struct {          /* For strings and packed blobs. */
             uint32_t len; /* The bytes in use. */
-            uint32_t cap; /* The allocated bytes, which are needed to free it. */
+            uint32_t cap; /* The allocated size, which is needed to free the blob. */
         };
-        int64_t due_ms; /* In a full encoding, the type may use this field. */
+        /* A full encoding may use this field. A hash keeps its earliest field expiry here. */
+        int64_t due_ms;
     };
 };
 static_assert(sizeof(struct record_out) == 16, "as drawn above");
@@ -80,7 +81,8 @@ static inline enum value_encoding record_encoding(const struct record *r)
 static inline void record_set_kind(struct record *r, enum value_type t, enum value_encoding e)
 {
     r->kind = (uint8_t)(((unsigned)t & 15) | (unsigned)e << 4);
-    r->flags |= (uint8_t)t & RECORD_TYPE_HIGH; /* A record of such a type never gets another one. */
+    /* The bit is never cleared, because a record of a type above 15 never changes its type. */
+    r->flags |= (uint8_t)t & RECORD_TYPE_HIGH;
 }
 static inline bool record_is_cold(const struct record *r)
 {
@@ -119,7 +121,8 @@ static inline struct record_out *record_out(const struct record *r)
     return (struct record_out *)((uintptr_t)r + record__out_offset(r));
 }
 #define RECORD_TIMES (RECORD_EXPIRES | RECORD_TIMED)
-int64_t record__packed_due_ms(const struct record *r) __attribute__((pure)); /* hash_timed.c */
+/* Returns the earliest field expiry of a packed hash. It is defined in hash_timed.c. */
+int64_t record__packed_due_ms(const struct record *r) __attribute__((pure));
 /* Returns the earliest time at which the record or one of its hash fields expires, or -1. */
 static inline int64_t record_due_ms(const struct record *r)
 {
@@ -150,8 +153,9 @@ static inline bool record_is_full(const struct record *r)
     enum value_encoding e = record_encoding(r);
     return e == ENC_QUICKLIST || e >= ENC_HASHTABLE;
 }
-/* Whether a value of value_len bytes lies inside the record: the whole stays within
- * RECORD_INLINE_MAX, or the value is no larger than the record_out it would need instead. */
+/* Returns true if a value of value_len bytes is stored inline. It is if the whole record stays
+ * within RECORD_INLINE_MAX, or if the value is no larger than the record_out that would replace
+ * it. */
 static inline bool record_fits_inline(size_t key_len, size_t value_len, bool expires)
 {
     size_t rest = 8u + (expires ? 8u : 0u) + (key_len > UINT8_MAX ? 4u : 0u) + key_len;

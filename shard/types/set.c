@@ -216,7 +216,9 @@ struct record *set_try_new(struct bytes key, struct bytes first, uint64_t expect
         struct record *r = packed_try_new(key, VALUE_SET, expire_ms);
         if (r == NULL) return NULL;
         record_set_kind(r, VALUE_SET, ENC_INTSET);
-        intset_init(packed_bytes(r)); /* An intset's header is as long as a listpack's. */
+        /* The empty listpack can be overwritten in place, because an intset's header has the same
+         * length. */
+        intset_init(packed_bytes(r));
         return r;
     }
     if (expected <= type_limits.set_listpack_entries)
@@ -444,7 +446,7 @@ struct bytes set_random(const struct record *r, struct rng *rng, char tmp[NUM_I6
     return lp_text(lp_seek(lp_begin(blob), lp_end(blob), lp_count(blob), index), tmp);
 }
 
-/* ---- Members that pass between sets. */
+/* ---- Members that are passed between sets */
 
 void set_member_of(struct set_member *m_out, struct bytes text)
 {
@@ -540,7 +542,7 @@ struct record *set_try_new_result(struct bytes key, uint64_t at_least)
     return set_try_new(key, BYTES_LIT("0"), 0, -1);
 }
 
-/* The encoding that r's members would have in a set that was made for them. */
+/* Returns the encoding that a new set with r's members would have. */
 static enum value_encoding fresh_encoding(const struct record *r)
 {
     uint64_t len = set_len(r);

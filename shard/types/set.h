@@ -1,6 +1,6 @@
 /* shard/types/set.h: sets. Encodings: intset, listpack, hashtable (struct table of member nodes).
  *
- * A member given to set_add must not lie inside the record that it changes; set_remove may be given
+ * A member given to set_add must not point into the record that it changes; set_remove may be given
  * what set_random has returned. */
 #ifndef MOON_TYPES_SET_H
 #define MOON_TYPES_SET_H
@@ -14,8 +14,8 @@
  * must then add. `expected` is the number of members to come, or 0 if unknown. */
 MUST_CHECK struct record *set_try_new(struct bytes key, struct bytes first, uint64_t expected,
                                       int64_t expire_ms);
-/* Converts a packed set before `count` members are added, if that alone is too many. Returns false,
- * with nothing changed, if memory runs out. */
+/* Converts a packed set to a table before `count` members are added, if that number alone exceeds
+ * the packed limit. Returns false, with nothing changed, if memory runs out. */
 MUST_CHECK bool set_try_expect(struct record **r, uint64_t count);
 MUST_CHECK bool set_try_unpack(struct record **r); /* Converts to a table, whatever the size. */
 uint64_t set_len(const struct record *r);
@@ -35,14 +35,14 @@ void set_iter_start(const struct record *r, struct set_iter *it_out);
 MUST_CHECK bool set_iter_next(struct set_iter *it, char tmp[NUM_I64_TEXT_MAX],
                               struct bytes *member_out);
 
-/* A member that is passed from one set to others. Its text, hash and number are each computed once,
- * when first needed, so an intset's member never becomes text among intsets. The struct must not
- * move, since the text may be in tmp, and is valid until its source changes. */
+/* A member that is passed from one set to others. Its text, hash and number are each computed when
+ * first needed, so an integer that moves between intsets is never converted to text. The struct
+ * must not be moved, since the text may be in `tmp`. It is valid until the source set changes. */
 enum { SET_KNOWS_TEXT = 1, SET_KNOWS_HASH = 2, SET_KNOWS_NUMBER = 4, SET_IS_NUMBER = 8 };
 struct set_member {
     struct bytes text; /* Read it with set_member_text(). */
     uint64_t hash;     /* Read it with set_member_hash(). */
-    int64_t number;    /* It is valid after set_member_is_number(). */
+    int64_t number;    /* Valid after set_member_is_number() has returned true. */
     uint8_t knows;
     char tmp[NUM_I64_TEXT_MAX];
 };
@@ -52,7 +52,7 @@ uint64_t set_member_hash(struct set_member *m);
 bool set_member_is_number(struct set_member *m);
 MUST_CHECK bool set_iter_next_member(struct set_iter *it, struct set_member *m_out);
 bool set_has_member(const struct record *r, struct set_member *m);
-/* As set_add(). */
+/* Like set_add(), for a struct set_member. */
 int set_add_member(struct record **r, struct set_member *m);
 /* Adds a member that must not exist yet. Returns false, with nothing changed, if memory runs
  * out. */

@@ -1,9 +1,11 @@
-/* All three operations are one walk: take a set's members in batches, and let each other set in
- * turn drop those that it has, or lacks. Within a batch the cache misses of a large table overlap,
- * and the set that drops most comes first. A union is the largest set, and then from each other set
- * what no earlier one has. That needs no memory, and for few sets fewer lookups than one table of
- * everything. With many sets, members are gathered first: all of them for a union, and those to
- * subtract for a difference. */
+/* Intersection, union and difference share one loop: read a set's members in batches, and let each
+ * other set in turn remove from the batch the members that it has, or lacks. Within a batch the
+ * cache misses in a large table overlap, and the set that removes most comes first.
+ *
+ * A union is the largest set, plus the members of each other set that no earlier set has. That
+ * needs no memory, and for a few sets it takes fewer lookups than building one table of everything.
+ * With many sets, members are first gathered in a temporary table: all of them for a union, and
+ * those to subtract for a difference. */
 #include "shard/types/set_algebra.h"
 
 #include <stdlib.h>
@@ -14,11 +16,13 @@
 #include "shard/types/set_gather.h"
 #include "shard/types/value.h"
 
-/* Gathering a member costs about two look-ups: one to find that it is new, one to put it there. */
+/* Adding a member to the temporary table costs about two lookups: one to find that it is new, and
+ * one to insert it. */
 #define GATHER_COST 2.0
 /* This many elements of a listpack are scanned in the time of one lookup in a table. */
 #define LISTPACK_STEP 64.0
-/* With more sets than this, searching the earlier ones never pays. */
+/* With more sets than this, looking up each member in all earlier sets is never faster than a
+ * temporary table. */
 #define IN_ORDER_MAX 16u
 
 /* ---- order of sources */
@@ -29,7 +33,8 @@ static int by_len(const void *a, const void *b)
                         *y = *(const struct record *const *)b;
     uint64_t x_len = value_len(x), y_len = value_len(y);
     if (x_len != y_len) return x_len < y_len ? -1 : 1;
-    return (x > y) - (x < y); /* Repeated sets end up adjacent. */
+    /* Ties are ordered by address, so that repeats of one set are adjacent. */
+    return (x > y) - (x < y);
 }
 
 static int by_len_down(const void *a, const void *b)
@@ -72,7 +77,8 @@ static void filter(struct batch *b, const struct batch_indexes *x, uint32_t i,
 
 #define STEPS_MAX 8u
 
-/* Does the same for two intsets. Both are sorted, so each search continues where the last ended. */
+/* Like filter(), for two intsets. Both are sorted, so each search continues where the last one
+ * ended. */
 static void filter_numbers(struct batch *b, const struct record *r, bool wanted)
 {
     struct bytes blob = record_blob(r);
@@ -114,7 +120,8 @@ static bool batch_report(struct batch *b, const struct set_sink *sink)
     return true;
 }
 
-/* Passes on the members of `source` that all of `others` have (if `wanted`), or that none has. */
+/* Passes to the sink the members of `source` that are in all of `others` (if `wanted`), or in none
+ * of them. */
 static bool walk(const struct record *source, const struct record *const *others, uint32_t count,
                  bool wanted, const struct set_sink *sink)
 {
@@ -189,8 +196,9 @@ static void report_gathered(const struct gather *g, const struct set_sink *sink)
 
 /* ---- intersection */
 
-/* Two tables of similar size are joined: both are read nearly in order, and only the members that
- * are probably in both are looked at. In a much larger table, prefetched look-ups are faster. */
+/* Two tables whose sizes differ by at most this factor are intersected with a join, which reads
+ * both nearly in order and compares only probable matches. If one table is much larger, prefetched
+ * lookups are faster. */
 #define JOIN_RATIO_MAX 8u
 
 struct joining {
@@ -198,7 +206,8 @@ struct joining {
     uint32_t count;
     struct batch batch;
     struct batch_indexes indexes;
-    const struct record *const *others; /* The sets after the two that are joined. */
+    /* The remaining sets, apart from the two that are joined. */
+    const struct record *const *others;
     uint32_t others_count;
     const struct set_sink *sink;
 };
@@ -265,7 +274,8 @@ void set_inter(const struct record **sets, uint32_t count, const struct set_sink
 
 /* ---- union */
 
-/* Returns true if searching the earlier sets for every member is cheaper than gathering. */
+/* Returns true if looking up every member in the earlier sets is cheaper than gathering all members
+ * in a temporary table. */
 static bool asking_pays(const struct record *const *sets, uint32_t count)
 {
     double asked = 0, gathered = 0, before = 0;
@@ -278,7 +288,7 @@ static bool asking_pays(const struct record *const *sets, uint32_t count)
     return asked <= gathered;
 }
 
-/* Passes on the members of each set that no earlier set has. */
+/* Passes to the sink the members of each set that no earlier set has. */
 static void ask_those_before(const struct record *const *sets, uint32_t count,
                              const struct set_sink *sink)
 {
@@ -327,7 +337,8 @@ static bool has_first_again(const struct record *const *sets, uint32_t count)
     return false;
 }
 
-/* Returns true if searching every other set is cheaper than gathering their members. */
+/* Returns true if looking up each member in every other set is cheaper than gathering their members
+ * in a temporary table. */
 static bool asking_others_pays(const struct record *first, const struct record *const *others,
                                uint32_t count)
 {

@@ -9,13 +9,13 @@
 
 struct set_sink {
     bool (*take)(void *ctx, struct set_member *m, double score); /* Returns false to stop. */
-    /* Is called for each member of a batch before it is taken, to prefetch what taking it will
-     * read. May be NULL. */
+    /* Called for each member of a batch before it is taken, to prefetch what taking it will read.
+     * May be NULL. */
     void (*prefetch)(void *ctx, struct set_member *m);
     void *ctx;
 };
 
-/* This reorders `sets`. */
+/* Computes the intersection. It reorders `sets`. */
 void set_inter(const struct record **sets, uint32_t count, const struct set_sink *sink);
 /* Returns false if memory runs out, before anything has reached the sink. */
 MUST_CHECK bool set_union(const struct record **sets, uint32_t count, const struct set_sink *sink);

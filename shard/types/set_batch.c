@@ -7,10 +7,11 @@
 #include "shard/types/value.h"
 #include "shard/types/zset_priv.h"
 
-/* Below this a table stays in the cache anyway. */
+/* Smaller tables are not prefetched, because they stay in the cache anyway. */
 #define PREFETCH_LEN_MIN 2048u
 
-/* An index of a listpack pays from this many entries and this many lookups on. */
+/* A listpack is indexed only if it has at least this many entries and gets at least this many
+ * lookups. */
 #define INDEXED_LEN_MIN 8u
 #define INDEXED_ASKED_MIN 4u
 #define INDEXED_LEN_MAX (BATCH_PLACES / 2)
@@ -47,7 +48,8 @@ static uint32_t fill_packed(struct batch *b, struct batch_source *s)
     return n;
 }
 
-/* The tree has the scores and pointers to the nodes, which are scattered in memory. */
+/* Fills a batch from a large sorted set. The tree holds the scores, but the members are in nodes
+ * that are scattered in memory. */
 static uint32_t fill_full(struct batch *b, struct batch_source *s)
 {
     void *nodes[BATCH];
@@ -82,7 +84,7 @@ void batch_prefetch(struct batch *b, const struct record *r)
 
 /* ---- listpacks */
 
-/* There must be at least 2 bytes. */
+/* Loads the first bytes of an entry, up to 8, as a number. `n` must be at least 2. */
 static inline uint64_t load_start(const uint8_t *p, size_t n)
 {
     uint64_t v;

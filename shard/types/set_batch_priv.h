@@ -1,5 +1,5 @@
-/* shard/types/set_batch_priv.h: members of a set or a sorted set taken a few at a time, so that what they miss
- * in other sets overlaps: for set_algebra.c and zset_algebra.c. */
+/* shard/types/set_batch_priv.h: reads the members of a set or sorted set in small batches, so that
+ * the cache misses of their lookups in other sets overlap. For set_algebra.c and zset_algebra.c. */
 #ifndef MOON_TYPES_SET_BATCH_PRIV_H
 #define MOON_TYPES_SET_BATCH_PRIV_H
 
@@ -19,14 +19,15 @@ struct batch_source { /* A sorted set is walked in its order. */
 struct batch {
     struct set_member members[BATCH];
     double scores[BATCH]; /* The scores in the source, or 1 for a plain set. */
-    uint8_t left[BATCH];  /* The indexes of the members that remain. */
+    uint8_t left[BATCH];  /* The indexes of the members that have not been filtered out. */
     uint32_t count;       /* The length of `left`. */
 };
 
 /* An index for a listpack that is searched often. It finds members by a hash of their bytes. */
 #define BATCH_PLACES 512u
 struct batch_index {
-    uint16_t places[BATCH_PLACES]; /* An entry's offset, or 0 if free. No entry is at offset 0. */
+    /* The offset of a listpack entry, or 0 for a free place. No entry is at offset 0. */
+    uint16_t places[BATCH_PLACES];
 };
 /* The indexes of the first few sources, on the caller's stack. */
 #define BATCH_INDEXES 4u
@@ -42,12 +43,12 @@ static inline bool batch_takes(const struct record *r)
 void batch_start(const struct record *r, struct batch_source *s_out);
 /* Fills the batch with the next members. Its count is 0 at the end. */
 void batch_fill(struct batch *b, struct batch_source *s);
-/* Makes an index of r, the i-th source, if that pays for `members` lookups. */
+/* Builds a hash index of `r`, the i-th source set, if that is worthwhile for `members` lookups. */
 void batch_index(struct batch_indexes *x, uint32_t i, const struct record *r, uint64_t members);
 /* Returns true if m is a member of r, the i-th source, and gives its score. */
 MUST_CHECK bool batch_find(const struct batch_indexes *x, uint32_t i, const struct record *r,
                            struct set_member *m, double *score_out);
-/* Starts loading what looking for the batch in r will read. */
+/* Prefetches the memory that looking up the batch's members in `r` will read. */
 void batch_prefetch(struct batch *b, const struct record *r);
 
 static inline struct set_member *batch_member(struct batch *b, uint32_t i)

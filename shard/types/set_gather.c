@@ -1,8 +1,9 @@
-/* The index is open addressing with linear probing, at most half full, so a look-up reads one line of it and,
- * where 32 hash bits agree, one entry.
+/* The index is open addressing with linear probing, at most half full, so a look-up reads one cache
+ * line of it and, where 32 hash bits agree, one entry.
  *
- * Sorting merges runs that are there already: members of a sorted set come in order, so a union of k of them
- * is about k runs and a difference is one. Short runs are first made RUN_MIN long by insertion. */
+ * Sorting is a natural merge sort, which uses the existing sorted runs: members of a sorted set
+ * come in order, so a union of k of them is about k runs and a difference is one. Short runs are
+ * first extended to RUN_MIN by insertion sort. */
 #include "shard/types/set_gather.h"
 
 #include "shard/base/assert.h"

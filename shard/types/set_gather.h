@@ -10,7 +10,7 @@
 
 struct gather_entry {
     const uint8_t *data;
-    uint64_t hash; /* It is set only if there is an index. */
+    uint64_t hash; /* Set only if the gather has an index. */
     double score;
     uint32_t len;
 };
@@ -30,11 +30,11 @@ static inline struct bytes gather_member(const struct gather_entry *e)
     return bytes_view(e->data, e->len);
 }
 
-/* Makes it empty, with space for `expected` entries; it grows as needed. Returns false, with
- * nothing to free, if memory runs out. */
+/* Initializes an empty gather with space for `expected` entries. It grows as needed. Returns false,
+ * with nothing to free, if memory runs out. */
 MUST_CHECK bool gather_init(struct gather *g, uint64_t expected, bool indexed);
 void gather_free(struct gather *g);
-/* Starts loading the place where a member of this hash is looked for. */
+/* Prefetches the index position for a member with this hash. */
 void gather_prefetch(const struct gather *g, uint64_t hash);
 /* Returns NULL if the member is missing. It needs the index, as gather_put() does. */
 const struct gather_entry *gather_find(const struct gather *g, uint64_t hash, struct bytes member);
@@ -43,7 +43,7 @@ const struct gather_entry *gather_find(const struct gather *g, uint64_t hash, st
  * nothing changed, if memory runs out. */
 MUST_CHECK struct gather_entry *gather_put(struct gather *g, uint64_t hash, struct bytes member,
                                            bool copied, bool *added_out);
-/* Does the same without an index, for a member that is known to be new. */
+/* Like gather_put(), for a gather without an index and a member that is known to be new. */
 MUST_CHECK struct gather_entry *gather_append(struct gather *g, struct bytes member, bool copied);
 /* Sorts by score and then by member, which invalidates the index. It takes nearly O(n) if the
  * entries came as a few sorted runs. Returns false if memory runs out. */

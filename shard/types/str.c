@@ -6,7 +6,7 @@
 #include "shard/base/assert.h"
 
 #define EMBSTR_BYTES_MAX 44u
-#define INT_TEXT_MAX 20u /* No integer has a longer text. */
+#define INT_TEXT_MAX 20u /* The longest text of a 64-bit integer. */
 
 struct form {
     enum value_encoding encoding;

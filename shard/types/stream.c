@@ -8,9 +8,12 @@
 #include "shard/types/types_priv.h"
 #include "shard/types/value.h"
 
-#define REDIS_LISTPACK_FRAME 7u     /* Redis counts a listpack's header and end byte. */
-#define BLOCK_BYTES_MAX (1u << 30)  /* This holds even if the setting allows more. */
-#define ENTRY_NUMBERS_BYTES_MAX 60u /* This covers the flags, ms, seq, n and the count back. */
+#define REDIS_LISTPACK_FRAME 7u /* Redis counts a listpack's header and end byte. */
+/* The largest block, even if stream-node-max-bytes allows more. */
+#define BLOCK_BYTES_MAX (1u << 30)
+/* An upper bound on an entry's numeric elements: its flags, ms, seq, field count and trailing
+ * element count. */
+#define ENTRY_NUMBERS_BYTES_MAX 60u
 
 /* ---- memory */
 
@@ -68,7 +71,8 @@ static size_t int_size(int64_t v)
 
 static inline uint8_t *put_int(uint8_t *p, int64_t v)
 {
-    if (likely(v >= 0 && v < 128)) { /* The head and the back length take one byte each. */
+    /* A small integer takes two bytes: the entry's head and its back length. */
+    if (likely(v >= 0 && v < 128)) {
         p[0] = (uint8_t)v;
         p[1] = 1;
         return p + 2;
@@ -162,7 +166,8 @@ bool stream_try_add(struct stream *s, struct stream_id id, const struct bytes *p
     }
     struct idtree_node *last = s->blocks.last;
     struct stream_block *b = last == NULL ? NULL : last->entries[last->count - 1].item;
-    /* This is an upper bound. The rest is freed when the block is full. */
+    /* Reserve an upper bound of the entry's size. The unused space is freed when the block is
+     * full. */
     size_t room = text + 2 * (size_t)count * LP_ENTRY_OVERHEAD_MAX + ENTRY_NUMBERS_BYTES_MAX;
     if (b == NULL || !belongs(b, text)) {
         size_t head = names + (size_t)count * LP_ENTRY_OVERHEAD_MAX + ENTRY_NUMBERS_BYTES_MAX;
@@ -409,7 +414,8 @@ static void cut_leaves(struct stream *s, const struct stream_trim *how, uint64_t
         s->count -= leaf->sum;
         s->bytes -= leaf->sum_bytes;
         rest->bytes += leaf->sum_bytes + idtree_leaf_bytes(leaf);
-        rest->count += leaf->count; /* Here `count` counts blocks. */
+        /* In the trimmed remainder, `count` is the number of blocks, not of entries. */
+        rest->count += leaf->count;
         leaf->next = rest->loose;
         rest->loose = leaf;
     }
@@ -456,11 +462,12 @@ static bool is_done(const struct stream *s, const struct stream_trim *how, uint6
     return !within_limit(how, gone, 1);
 }
 
-/* Where the search for acknowledged entries ends. */
+/* Bounds the search for acknowledged entries when trimming with ACKED. */
 struct acked_search {
-    /* No later entry was read by all groups. */
+    /* The lowest last-delivered ID of all groups. No later entry has been read by all of them. */
     struct stream_id read;
-    /* The first ID of the block that it is in, and whether that is the last one to search. */
+    /* The first ID of the block being searched, and whether that block is the last one to
+     * search. */
     struct stream_id block;
     bool in_last_block;
 };
@@ -475,7 +482,8 @@ static struct acked_search acked_search_of(const struct stream *s)
     return a;
 }
 
-/* As in Redis, MAXLEN ~ looks no further than the first block that holds more entries than are to go. */
+/* Returns true when the search must stop. As in Redis, MAXLEN ~ stops after the first block that
+ * holds more entries than remain to be trimmed. */
 static bool acked_search_ends(struct acked_search *a, const struct stream *s,
                               const struct stream_trim *how, const struct stream_iter *it)
 {

@@ -14,7 +14,8 @@
 #include "shard/ds/idtree.h"
 #include "shard/types/record.h"
 
-#define STREAM_READ_UNKNOWN INT64_C(-1) /* It is not known how many entries a group has read. */
+/* The number of entries that a group has read is unknown. */
+#define STREAM_READ_UNKNOWN INT64_C(-1)
 
 struct stream_idmp;
 struct stream {
@@ -23,8 +24,10 @@ struct stream {
     uint64_t added; /* The number of entries that were ever added. */
     struct stream_id first, last, max_deleted;
     struct bptree groups;
-    struct stream_idmp *idmp;  /* It is NULL until a producer is named or a default is changed. */
-    struct idtree_node *loose; /* Leaves of blocks that are waiting to be freed. */
+    /* The state for idempotent producers. It is NULL until a producer is named or a default is
+     * changed. */
+    struct stream_idmp *idmp;
+    struct idtree_node *loose; /* Trimmed tree leaves, whose blocks are still to be freed. */
     uint64_t bytes;            /* The memory of the blocks, the groups and idmp. */
 };
 static inline struct stream *stream_of(const struct record *r)
@@ -48,8 +51,8 @@ MUST_CHECK bool stream_has_after(const struct stream *s, struct stream_id id);
 /* Returns 0-0 for an empty stream. */
 struct stream_id stream_last_entry(const struct stream *s);
 
-/* Iterates over a range of entries in either direction. Any change except of groups invalidates
- * it. */
+/* Iterates over a range of entries in either direction. Any change of the stream, except of its
+ * groups, invalidates the iterator. */
 struct stream_iter {
     struct idtree_cursor at;
     /* The position in the current block; NULL at its start or, backwards, its end. */
@@ -58,9 +61,10 @@ struct stream_iter {
     bool back;
     /* These fields describe the current entry. */
     struct stream_id id;
-    const uint8_t *entry; /* Its packed form. */
+    const uint8_t *entry; /* The current entry's packed bytes. */
     const uint8_t *value; /* What stream_iter_pair() reads next. */
-    const uint8_t *names; /* The field names if they are the block's own, or else NULL. */
+    /* The next field name, if the entry uses its block's shared field names. Otherwise NULL. */
+    const uint8_t *names;
     uint32_t pairs;
 };
 void stream_iter_start(const struct stream *s, struct stream_id from, struct stream_id to,
@@ -72,8 +76,8 @@ void stream_iter_pair(struct stream_iter *it, char tmp_f[NUM_I64_TEXT_MAX],
 
 /* What happens to the groups' references to an entry that is deleted. */
 enum stream_refs {
-    STREAM_KEEPREF, /* They stay. */
-    STREAM_DELREF,  /* They are deleted too. */
+    STREAM_KEEPREF, /* The groups keep their references. */
+    STREAM_DELREF,  /* The references are deleted too. */
     STREAM_ACKED,   /* The entry is deleted only if all groups have read and acknowledged it. */
 };
 /* How to trim a stream, from its first entry on. */
@@ -84,30 +88,33 @@ struct stream_trim {
     uint64_t limit;          /* The most entries to remove, or 0 for no limit. */
     bool blocks;             /* Remove only whole blocks. */
     enum stream_refs refs;
-    /* If not NULL, it gets the removed IDs whenever they depend on the groups. */
+    /* If not NULL, it receives the removed IDs whenever the choice of entries depends on the
+     * groups' state. */
     struct buf *ids_out;
 };
-/* Returns the number of removed entries. *rest_out is NULL, or a record that is slow to free, for
- * value_free_slice(). */
+/* Returns the number of removed entries. If they are slow to free, *rest_out is a record that holds
+ * them, for value_free_slice(). Otherwise it is NULL. */
 uint64_t stream_trim(struct stream *s, const struct stream_trim *how, struct record **rest_out);
 
-/* ---- groups. Their names and those of consumers are in order in the trees. */
+/* ---- Consumer groups. Groups and their consumers are kept in trees, ordered by name. */
 
 struct stream_group {
     struct stream_id last; /* The last delivered ID. */
     /* The number of entries ever added up to that ID, or STREAM_READ_UNKNOWN. */
     int64_t read;
     struct idtree pending; /* The pending entries by ID, as struct stream_nack. */
-    struct idtree times;   /* The same by {delivered_ms, order}, so the oldest comes first. */
-    uint64_t orders;       /* The number of `order` values given out so far. */
+    /* The pending entries by {delivered_ms, order}, so the oldest comes first. */
+    struct idtree times;
+    uint64_t orders; /* The number of `order` values given out so far. */
     struct bptree consumers;
     uint64_t bytes; /* All of the group's memory. */
     uint32_t name_len;
     uint8_t name[];
 };
 struct stream_consumer {
-    int64_t seen_ms, active_ms; /* When it last asked, and when it last got entries (or -1). */
-    struct idtree pending;      /* Its share of the group's pending entries. */
+    /* When the consumer last tried to read, and when it last got entries (or -1). */
+    int64_t seen_ms, active_ms;
+    struct idtree pending; /* The group's pending entries that this consumer owns. */
     uint32_t name_len;
     uint8_t name[];
 };
@@ -155,13 +162,15 @@ void *stream_names_at(const struct bptree *names, uint64_t rank);
 MUST_CHECK struct stream_nack *stream_try_pend(struct stream *s, struct stream_group *g,
                                                struct stream_consumer *c, struct stream_id id,
                                                int64_t when_ms);
-/* Returns false if a search for idle entries has found that this one's entry is deleted. */
+/* Returns true if the pending entry is in its group's `times` tree. A search for idle entries
+ * removes it from there once its stream entry is deleted. */
 MUST_CHECK bool stream_nack_is_timed(const struct stream_group *g, const struct stream_nack *n);
 /* Returns true if an existing entry has been pending since `until_ms` or longer. */
 MUST_CHECK bool stream_has_pending(const struct stream *s, const struct stream_group *g,
                                    int64_t until_ms);
-/* Returns the oldest such entry, or NULL. Ties go to the one that became pending first. Older ones
- * whose entries are deleted are not visited again. */
+/* Returns the existing entry that has been pending longest, if that is since `until_ms` or earlier,
+ * or else NULL. Ties go to the one that became pending first. Older pending IDs whose entries are
+ * deleted are dropped from `times`, so that they are not visited again. */
 struct stream_nack *stream_oldest_pending(struct stream *s, struct stream_group *g,
                                           int64_t until_ms);
 bool stream_ack(struct stream *s, struct stream_group *g, struct stream_id id);
@@ -176,14 +185,16 @@ enum stream_deleted stream_delete_by(struct stream *s, struct stream_id id, enum
 /* Returns an ID's position since the first entry ever, as Redis counts it, or
  * STREAM_READ_UNKNOWN. */
 int64_t stream_read_at(const struct stream *s, struct stream_id id);
-/* Returns true if an entry after `id` was deleted, so that counting on from it would be wrong. */
+/* Returns true if an entry after `id` was deleted, so that positions after `id` cannot be computed
+ * by counting. */
 bool stream_has_gap(const struct stream *s, struct stream_id id);
 /* Returns how many entries a group has yet to read, or STREAM_READ_UNKNOWN. */
 int64_t stream_group_lag(const struct stream *s, const struct stream_group *g);
 /* Records that the entry was delivered to the group. */
 void stream_group_advance(const struct stream *s, struct stream_group *g, struct stream_id id);
 
-/* ---- Producers. The ID that a producer gave to a message is remembered for some time. */
+/* ---- Idempotent producers. The ID that a producer gave to a message is remembered for some time,
+ * to detect retries. */
 
 struct stream_idmp {
     uint32_t duration_s, max_size;
@@ -212,28 +223,32 @@ MUST_CHECK bool stream_idmp_find(const struct stream *s, struct bytes producer, 
 /* Remembers a message. It forgets those that are too old at the time of `id`, or too many. */
 MUST_CHECK bool stream_idmp_try_add(struct stream *s, struct bytes producer, struct bytes iid,
                                     struct stream_id id);
-/* Forgets the producer's newest message, after its entry ran out of memory. */
+/* Forgets the producer's newest message, when there was no memory to add its entry. */
 void stream_idmp_forget(struct stream *s, struct bytes producer);
 /* Changes the settings, and forgets all messages. */
 MUST_CHECK bool stream_idmp_try_set(struct stream *s, uint32_t duration_s, uint32_t max_size);
 
-/* ---- for who writes streams elsewhere and reads them back (DUMP, RDB)
+/* ---- Serializing and loading streams (DUMP, RDB)
  *
- * Writing: entries node by node, as below; s->count, first, last, max_deleted, added; groups by
- * stream_names_at(&s->groups, i), their consumers likewise; what is pending by a cursor of g->pending or k->pending, whose
- * items are struct stream_nack; producers and their IDs by s->idmp, or NULL.
+ * To write a stream, take its entries node by node, as shown below, and s->count, first, last,
+ * max_deleted and added. stream_names_at(&s->groups, i) gives the groups, and their consumers in
+ * the same way. A cursor over g->pending or k->pending gives the pending entries, as struct
+ * stream_nack. s->idmp has the producers and their IDs, or is NULL.
  *
  *     struct idtree_cursor at = idtree_from(&s->blocks, STREAM_ID_MIN);
  *     for (; at.leaf != NULL; idtree_step(&at, false)) { struct stream_node n; stream_node_at(at, &n); … }
  *
- * Reading: stream_try_new(), stream_try_add_node() for each, then last, max_deleted and added are the caller's to set;
- * stream_group_try_new(), stream_consumer_try_new(), and for each that is pending, best in the order of their times,
- * stream_try_pend(), whose `deliveries` the caller sets; stream_idmp_try_set() and stream_idmp_try_add(). */
+ * To load a stream, call stream_try_new(), then stream_try_add_node() for each node, and set last,
+ * max_deleted and added. Create groups and consumers with stream_group_try_new() and
+ * stream_consumer_try_new(). Add each pending entry with stream_try_pend(), preferably in order of
+ * delivery time, and set its `deliveries`. Restore producers with stream_idmp_try_set() and
+ * stream_idmp_try_add(). */
 
-/* A run of entries: what one listpack of a stream in Redis holds, without its first two elements, which are live and dead.
- * The elements are packed as ds/listpack.h tells: integers and texts as in Redis, another way back. */
+/* A run of stream entries: the content of one of Redis's stream listpacks, without its first two
+ * elements, the counts of live and dead entries. The elements are packed as in ds/listpack.h:
+ * integers and texts as in Redis, but with a different back length. */
 struct stream_node {
-    struct stream_id first; /* The base of the IDs in it. */
+    struct stream_id first; /* The ID to which the IDs in this node are relative. */
     uint32_t live, dead;
     struct bytes elements;
 };

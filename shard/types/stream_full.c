@@ -159,7 +159,7 @@ static bool full_check(const void *full)
     return bytes == s->bytes && check_order(s);
 }
 
-/* The cursor is the ID from which on blocks are still to be moved. */
+/* The cursor `at` is the ID of the first block that is still to be compacted. */
 static bool full_compact(void **full, uint64_t at[static 2])
 {
     if (at[0] == 0 && at[1] == 0) *full = slab_move(*full, sizeof(struct stream));

@@ -35,7 +35,7 @@ void stream__name_remove(struct bptree *names, const void *item, bptree_key_fn k
 {
     uint64_t before = names->bytes;
     bptree_remove(names, 0, item, key_of);
-    /* The difference may wrap, and the sum then wraps to the right value. */
+    /* If the tree shrank, the unsigned difference wraps, and the sum still comes out right. */
     *bytes += names->bytes - before;
 }
 
@@ -49,7 +49,7 @@ static struct bytes consumer_key(const void *item)
     return stream_consumer_name(item);
 }
 
-/* ---- memory: each change counts for the group and for the stream */
+/* ---- Memory accounting. Each change counts for both the group and the stream. */
 
 static size_t group_bytes(const struct stream_group *g)
 {
@@ -124,14 +124,17 @@ struct stream_group *stream_group_try_new(struct stream *s, struct bytes name,
     return g;
 }
 
-/* Frees up to *max of what t's leaves point to, and the leaves. */
+/* Frees a tree of pending entries leaf by leaf, about *max entries per call. With `nacks` it frees
+ * the entries too. Returns true when the tree is empty. */
 static bool free_pending(struct stream_group *g, struct idtree *t, bool nacks, uint32_t *max)
 {
     while (t->root != NULL) {
         if (*max == 0) return false;
         uint64_t before = t->bytes;
         struct idtree_node *leaf = idtree_take_leaf(t);
-        g->bytes += t->bytes - before; /* Inner nodes may have been freed too. */
+        /* Account for the tree's whole change in size, since inner nodes may have been freed
+         * too. */
+        g->bytes += t->bytes - before;
         for (uint32_t i = 0; i < leaf->count && nacks; i++)
             nack_free(g, leaf->entries[i].item);
         *max -= *max < leaf->count ? *max : leaf->count;
@@ -367,7 +370,7 @@ enum stream_deleted stream_delete_by(struct stream *s, struct stream_id id, enum
     return stream_remove(s, id) ? STREAM_DELETED : STREAM_ABSENT;
 }
 
-/* ---- counting what was read */
+/* ---- Counting the entries that a group has read */
 
 bool stream_has_gap(const struct stream *s, struct stream_id id)
 {
@@ -417,8 +420,8 @@ void stream_group_advance(const struct stream *s, struct stream_group *g, struct
 
 /* ---- Copying and checking groups. */
 
-/* Copies the pending entries in the order of their times, which preserves it. Those whose entries
- * are deleted come last. */
+/* Copies the pending entries in order of delivery time, so that the copy has the same order. Those
+ * whose stream entries are deleted come last. */
 static bool try_copy_pending(const struct stream_group *from, const struct idtree *t,
                              struct stream *to, struct stream_group *g)
 {

@@ -1,5 +1,6 @@
-/* Keeps the IDs that producers gave to their messages, by name and from the oldest to the newest.
- * An ID's age counts from the ms part of its entry's ID, so that a replay forgets the same ones. */
+/* Keeps the IDs that producers gave to their messages, indexed by name and listed from the oldest
+ * to the newest. An ID's age counts from the ms part of its entry's ID, so that a replay forgets
+ * the same ones. */
 #include "shard/base/assert.h"
 #include "shard/types/stream_priv.h"
 
@@ -92,8 +93,8 @@ static struct stream_producer *try_take_producer(struct stream *s, struct bytes 
     return p;
 }
 
-/* Forgets expired IDs. That includes an earlier use of `iid`, which is older than those that
- * stay. */
+/* Forgets a producer's oldest IDs until none has expired, there is space for one more, and any
+ * earlier use of `iid` is gone. */
 static void forget(struct stream *s, struct stream_producer *p, struct bytes iid, uint64_t now_ms)
 {
     const struct stream_idmp *m = s->idmp;
@@ -102,7 +103,8 @@ static void forget(struct stream *s, struct stream_producer *p, struct bytes iid
         drop_oldest(s, p);
 }
 
-/* Checks two other producers in each call, so that those that never return are not kept forever. */
+/* Expires the IDs of two other producers in each call, so that inactive producers are not kept
+ * forever. */
 static void forget_silent(struct stream *s, uint64_t now_ms)
 {
     struct stream_idmp *m = s->idmp;

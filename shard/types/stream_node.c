@@ -110,7 +110,8 @@ enum rc stream_try_add_node(struct stream *s, const struct stream_node *n)
         .first = n->first, .live = n->live, .dead = n->dead, .used = (uint32_t)n->elements.len};
     if (!check_node(n, &f, &head.begin)) return RC_CORRUPT;
     if (s->blocks.count > 0 && stream_id_compare(n->first, s->last) <= 0) return RC_CORRUPT;
-    if (n->live == 0) return RC_OK; /* XTRIM MINID can leave such a node in Valkey. */
+    /* Skip a node without live entries, which XTRIM MINID can leave in Valkey. */
+    if (n->live == 0) return RC_OK;
     if (!stream__try_append_block(s, &head, n->elements.data)) return RC_NOMEM;
     if (s->count == 0) s->first = f.first;
     s->count += n->live;

@@ -6,8 +6,8 @@
 
 #include "shard/types/record.h"
 
-/* `full` is record_out.ptr of a full encoding. Those of hashes, sets and sorted sets begin with their
- * struct table. */
+/* The operations of a full encoding. `full` is the record's record_out.ptr. For hashes, sets and
+ * sorted sets, it begins with their struct table. */
 struct full_ops {
     uint64_t (*len)(const void *full);  /* Returns the number of elements. */
     size_t (*bytes)(const void *full);  /* Returns all its memory, in O(1). */
@@ -22,7 +22,8 @@ struct full_ops {
 extern const struct full_ops list_full_ops, hash_full_ops, set_full_ops, zset_full_ops,
     stream_full_ops, engine_full_ops;
 
-/* `compact` for a struct of `bytes` that begins with its table, and has a tree over the same nodes at that offset, or 0. */
+/* Implements `compact` for a struct of `bytes` bytes that begins with its table. `tree_offset` is
+ * the offset of a B+ tree over the same nodes, or 0 if it has none. */
 bool full_compact_table(void **full, size_t bytes, uint64_t at[static 2],
                         void *(*move)(void *full, void *node), size_t tree_offset);
 
@@ -38,7 +39,7 @@ void engine_walk_begin(struct value_walk *w, struct engine_value *v);
 bool engine_walk_step(struct value_walk *w);
 
 struct engine_value;
-/* Returns the walk that is saving it, or NULL. */
+/* Returns the snapshot walk that is saving the value, or NULL. */
 struct value_walk *engine_value_walk(const struct engine_value *v);
 
 #endif

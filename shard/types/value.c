@@ -85,7 +85,8 @@ enum value_type value_type_by_name(struct bytes name)
     return VALUE_NONE;
 }
 
-/* Redis packs a small hash with times of fields, too, under a name of its own. */
+/* Returns true if Redis would keep this hash with field TTLs in its packed encoding, which has its
+ * own name in OBJECT ENCODING. */
 static bool is_small_with_times(const struct record *r)
 {
     char tmp_f[NUM_I64_TEXT_MAX], tmp_v[NUM_I64_TEXT_MAX];
@@ -112,7 +113,7 @@ const char *value_encoding_name(const struct record *r)
         [ENC_HASHTABLE] = "hashtable",
         [ENC_SKIPLIST] = "skiplist",
         [ENC_STREAM] = "stream",
-        [ENC_ENGINE] = "raw", /* Redis says "raw" for values of modules. */
+        [ENC_ENGINE] = "raw", /* Redis reports "raw" for the values of modules. */
     };
     enum value_encoding e = record_encoding(r);
     assert((size_t)e < COUNT_OF(names));
@@ -190,7 +191,8 @@ bool value_free_slice(struct record *r, uint32_t max)
 
 /* ---- Prefetching. */
 
-/* All but lists and streams begin with their table (types_priv.h). */
+/* Returns the table of a large hash, set or sorted set. Their structs begin with it
+ * (types_priv.h). */
 static const struct table *table_of(const struct record *r)
 {
     enum value_encoding e = record_encoding(r);

@@ -12,11 +12,11 @@ struct type_limits {
     uint32_t zset_listpack_entries, zset_listpack_value;
     /* A number of entries if positive; -1 to -5 mean 4, 8, 16, 32 and 64 KiB. */
     int32_t list_listpack_size;
-    uint32_t list_compress_depth; /* It is accepted, but lists are not compressed. */
+    uint32_t list_compress_depth; /* The setting is accepted, but lists are never compressed. */
     /* The limits of one block of a stream, or 0 for none. */
     uint32_t stream_node_bytes, stream_node_entries;
 };
-extern struct type_limits type_limits; /* It starts with Redis 7.4's defaults. */
+extern struct type_limits type_limits; /* Initialized with Redis 7.4's defaults. */
 
 const char *value_type_name(enum value_type t); /* Returns the name that TYPE shows. */
 /* Returns the name that OBJECT ENCODING shows. */

@@ -8,7 +8,8 @@
 #include "shard/types/value.h"
 #include "shard/types/zset_priv.h"
 
-/* The walks of all shards. There are few at a time, and only watched tables look here. */
+/* The list of value walks of all shards. It is short, and is searched only when a watched table
+ * changes. */
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static struct value_walk *walks;
 
@@ -96,7 +97,8 @@ void value_walk_begin(struct value_walk *w, const struct record *r)
         engine_walk_begin(w, engine_value_of(r));
         return;
     }
-    /* Between walks all buckets have the same mark. */
+    /* Between walks all buckets have the same mark, so the opposite of bucket 0's mark means
+     * "visited". */
     w->mark = table_bucket_mark(t, 0) ^ TABLE__WALK_A;
     lock();
     table_watcher = on_change;

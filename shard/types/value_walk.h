@@ -14,22 +14,22 @@
 #include "shard/types/engine_value.h"
 
 #define VALUE_WALK_NODES 64u
-/* Smaller values are quick to save whole. */
+/* Smaller values are not walked, because they are quick to save at once. */
 #define VALUE_WALK_LEN_MIN 1024u
 
-struct value_walk { /* A walk must not move until it has ended. */
+struct value_walk { /* The struct must not move in memory until the walk has ended. */
     /* Receives some elements, borrowed for the call. It is called from steps, and in the middle of
      * commands. */
     void (*see)(struct value_walk *w, void *const *nodes, uint32_t count);
     struct value_walk *next;
-    struct table *table;         /* It is NULL once all elements were visited. */
-    struct engine_value *engine; /* An engine's value is walked instead of a table. */
+    struct table *table;         /* NULL once all elements were visited. */
+    struct engine_value *engine; /* The engine's value, if one is walked instead of a table. */
     struct engine_cursor cursor;
     enum value_type type;
     uint64_t len; /* The number of elements when the walk began. */
     uint32_t bucket, count;
     uint8_t mark;
-    bool quiet; /* The remaining elements are not wanted. */
+    bool quiet; /* The walk was abandoned, so the remaining elements are not passed to `see`. */
     void *nodes[VALUE_WALK_NODES];
 };
 static inline bool value_walk_is_engine(const struct value_walk *w)
@@ -42,7 +42,8 @@ bool value_walk_fits(const struct record *r);
 void value_walk_begin(struct value_walk *w, const struct record *r);
 /* Returns true if there is more to do. */
 bool value_walk_step(struct value_walk *w, uint32_t buckets);
-/* An element: a member; a field and its value; a member and its score. */
+/* One element of a value: a set's member, a hash's field and value, or a sorted set's member and
+ * score. */
 struct value_element {
     struct bytes name, value;
     double score;

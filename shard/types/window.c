@@ -1,5 +1,5 @@
-/* A chain seldom holds more than 14 entries, so a window is nearly always a whole chain. A longer one
- * is read again with what was seen skipped. */
+/* A bucket chain seldom holds more than 14 entries, so a window nearly always holds a whole chain.
+ * A longer chain is read again, skipping the entries already returned. */
 #include "shard/types/window.h"
 
 struct fill {
@@ -12,7 +12,8 @@ static void fill_one(void *ctx, void *item)
     struct fill *f = ctx;
     if (f->seen++ < f->w->skip || f->w->filled == WINDOW_ITEMS) return;
     f->w->items[f->w->filled++] = item;
-    __builtin_prefetch(item); /* Each item of a chain is a cache miss, so let them overlap. */
+    /* Each item of a chain is a cache miss. Prefetching lets the misses overlap. */
+    __builtin_prefetch(item);
 }
 
 static void refill(struct window *w)

@@ -1,5 +1,5 @@
-/* shard/types/window.h: pulling the items of a table one by one: a window over one bucket chain at a
- * time, refilled as it runs empty. Part of the iterators of hashes and sets. */
+/* shard/types/window.h: a pull iterator over a table, used by the iterators of hashes and sets. It
+ * buffers one bucket chain at a time, the window, and refills it when it is empty. */
 #ifndef MOON_TYPES_WINDOW_H
 #define MOON_TYPES_WINDOW_H
 

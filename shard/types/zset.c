@@ -1,6 +1,7 @@
 /* A packed sorted set is a listpack of alternating members and scores, ordered by score and then
- * member. The full encoding is in zset_full.c. As in Redis 7.4, one member too many or too long
- * converts a set, none converts back, and a packed set stores -0 as 0. */
+ * member. The full encoding is in zset_full.c. As in Redis 7.4, a set is converted when it gets too
+ * many members or a member that is too long, it is never converted back, and a packed set stores -0
+ * as 0. */
 #include "shard/types/zset.h"
 
 #include "shard/types/packed_priv.h"

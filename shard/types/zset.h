@@ -1,8 +1,9 @@
-/* shard/types/zset.h: sorted sets. Encodings: listpack (member, score, … in order), skiplist (the name
- * Redis gives the full form; here a counted B+ tree by (score, member) and a struct table by member).
+/* shard/types/zset.h: sorted sets. Encodings: listpack (member, score, … in order), skiplist (the
+ * name Redis gives the full form; here a counted B+ tree by (score, member) and a struct table by
+ * member).
  *
- * A member given to zset_put must not lie inside the record that it changes; zset_remove may be given
- * what a read of the same record has returned. */
+ * A member given to zset_put must not point into the record that it changes; zset_remove may be
+ * given what a read of the same record has returned. */
 #ifndef MOON_TYPES_ZSET_H
 #define MOON_TYPES_ZSET_H
 
@@ -37,7 +38,7 @@ enum zset_result {
     ZSET_REFUSED, /* A condition in `how` did not hold. */
     ZSET_NAN,     /* ZSET_INCR met infinities of both signs. Nothing has changed. */
 };
-/* Is like zset_put() with the options of enum zset_how, in one lookup. *score must not be NaN, and
+/* Like zset_put() with the options of enum zset_how, in one lookup. *score must not be NaN, and
  * becomes the member's score. It is undefined after ZSET_REFUSED, ZSET_NAN and ZSET_NOMEM. */
 MUST_CHECK enum zset_result zset_update(struct record **r, struct bytes member, uint32_t how,
                                         double *score);

@@ -1,5 +1,6 @@
-/* Rules of Redis for scores that are no numbers: 0 times infinity is 0 in the first place where a member is
- * met, and elsewhere only when it is added; infinities of both signs add up to 0. */
+/* Union, intersection and difference of sorted sets. Scores that would be NaN follow Redis's rules.
+ * A weight of 0 times infinity is 0 in the first source that has the member, and in later sources
+ * only when scores are summed. Infinities of opposite signs add up to 0. */
 #include "shard/types/zset_algebra.h"
 
 #include <math.h>
@@ -240,7 +241,7 @@ static struct record *build_packed(struct record *r, const struct gather *g, siz
     return r;
 }
 
-/* Members are added in order, so that the leaves are full. */
+/* Members are added in sorted order, so that the tree's leaves are full. */
 static struct record *build_full(struct record *r, const struct gather *g)
 {
     struct zset_full *z = zset_full_try_new(g->count);

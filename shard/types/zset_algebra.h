@@ -7,10 +7,10 @@
 #include "shard/types/record.h"
 #include "shard/types/set_gather.h"
 
-/* ZSET_COUNT: each source counts as its weight, whatever the score. */
+/* With ZSET_COUNT, each source that has the member contributes its weight, whatever the score. */
 enum zset_aggregate { ZSET_SUM, ZSET_MIN, ZSET_MAX, ZSET_COUNT };
 struct zset_source {
-    const struct record *record; /* It is NULL for a missing key. */
+    const struct record *record; /* NULL for a missing key. */
     double weight;
     uint32_t place; /* The call uses this field internally. */
 };
@@ -23,11 +23,11 @@ MUST_CHECK bool zset_union(struct zset_source *sources, uint32_t count, enum zse
                            struct gather *out);
 MUST_CHECK bool zset_inter(struct zset_source *sources, uint32_t count, enum zset_aggregate how,
                            struct gather *out);
-/* The result has the first source's scores. */
+/* Computes the difference, whose members keep their scores from the first source. */
 MUST_CHECK bool zset_diff(const struct record **sources, uint32_t count, struct gather *out);
 
-/* Builds a sorted set from such a result, in the encoding that Redis would choose. Returns NULL if
- * memory runs out. */
+/* Builds a sorted set from the result of a union, intersection or difference, in the encoding that
+ * Redis would choose. Returns NULL if memory runs out. */
 MUST_CHECK struct record *zset_try_build(struct bytes key, const struct gather *members);
 
 #endif

@@ -2,8 +2,9 @@
  *
  *   form u8 | member length u8 (long: 0) | score, 4 or 8 bytes | long: length u32 | member
  *
- * Scores that are 32-bit integers or exact floats take 4 bytes, so a member of 16 bytes fits a block
- * of 24. The tree keeps its own copy of the score, so that its searches do not come here. */
+ * Scores that are 32-bit integers or exact floats take 4 bytes, so a member of 16 bytes fits a
+ * block of 24. The tree keeps its own copy of the score, so that its searches need not read the
+ * nodes. */
 #include "shard/ds/compact.h"
 #include "shard/types/types_priv.h"
 #include "shard/types/zset_priv.h"
@@ -66,7 +67,7 @@ double zset_node_score(const void *node)
     }
 }
 
-/* The score must fit the form that the node has. */
+/* The score must fit the node's current score format (4 or 8 bytes). */
 static void node_set_score(void *node, double score)
 {
     uint8_t *p = node;
@@ -181,7 +182,7 @@ enum zset_result zset_full_update(struct zset_full *z, struct bytes member, uint
 {
     uint64_t hash = hash_bytes(member);
     table_prefetch_bucket(&z->members, hash);
-    /* The score's leaf is needed whether or not the member is new. */
+    /* Prefetch the tree's leaf for this score, which is needed whether or not the member is new. */
     if (!(how & ZSET_INCR)) bptree_prefetch(&z->order, *score);
     struct table_pos pos;
     void *old = table_find(&z->members, hash, member, node_member, &pos);
@@ -265,7 +266,7 @@ static size_t full_bytes(const void *full)
     return slab_good_size(sizeof *z) + table_bytes(&z->members) + z->order.bytes + z->node_bytes;
 }
 
-/* Members are copied in order, so that the copy's leaves are full. */
+/* Members are copied in sorted order, so that the leaves of the copy's tree are full. */
 static void *try_copy(const void *full)
 {
     const struct zset_full *z = full;

@@ -36,8 +36,8 @@ uint64_t zset_full_keys_before(const struct zset_full *z, struct bytes member, b
 struct bytes zset_node_member(const void *node);
 double zset_node_score(const void *node);
 
-/* Applies the options to an existing member with the score `old`. Returns ZSET_MOVED if it is to
- * get *score (the sum, for ZSET_INCR), or else the reason why not. */
+/* Applies ZADD's options to an existing member with the score `old`. Returns ZSET_MOVED if the
+ * member should get *score (the sum, for ZSET_INCR), or else the reason why not. */
 static inline enum zset_result zset_judge(uint32_t how, double old, double *score)
 {
     if (unlikely(how != 0)) {
