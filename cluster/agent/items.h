@@ -26,15 +26,16 @@ enum agent_action {
     AGENT_WAIT = 0,
     AGENT_FORGET = 1, /* Remove a node that is gone. */
     AGENT_ADD_REPLICA = 2,
-    AGENT_PROMOTE = 3,    /* The node asks its primary to hand over. */
-    AGENT_RELEASE = 4,    /* A replica leaves its group. */
-    AGENT_MAKE_SPARE = 5, /* A node without a group gets an empty one and drops its data. */
-    AGENT_LEAVE = 6,      /* The node resets itself. */
+    AGENT_PROMOTE = 3, /* A replica asks its primary to hand over the primary role. */
+    AGENT_RELEASE = 4, /* A replica leaves its group. */
+    /* A node without a group becomes a spare: it gets an empty group and drops its data. */
+    AGENT_MAKE_SPARE = 5,
+    AGENT_LEAVE = 6, /* The node leaves the cluster by resetting itself. */
     AGENT_SET_MODE = 7,
     AGENT_ASSIGN_SLOTS = 8, /* Give unowned slots to a group. */
     AGENT_MOVE_SLOTS = 9,
     AGENT_MOVE_LOAD = 10, /* Move slots to balance data size or load. */
-    AGENT_TAKE_OVER = 11, /* The node succeeds a lost primary, although it is not in sync. */
+    AGENT_TAKE_OVER = 11, /* A replica replaces a lost primary, although it is not in sync. */
 };
 
 struct agent_job {

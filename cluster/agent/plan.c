@@ -55,8 +55,8 @@ static bool can_hold(const struct agent_node *n, const struct agent_group *g)
            g->bytes_per_slot * g->slots <= (double)n->vitals->memory_max_bytes;
 }
 
-/* Returns the placement penalty between n and the staying members of g, other than n itself and
- * `without`. */
+/* Returns the penalty for the zones and machines that `n` shares with the members that stay in `g`,
+ * not counting `n` itself and `without`. */
 static int64_t overlap(const struct agent_node *n, const struct agent_group *g,
                        const struct agent_node *without)
 {
@@ -67,8 +67,8 @@ static int64_t overlap(const struct agent_node *n, const struct agent_group *g,
     return sum;
 }
 
-/* Returns true if the group is wanted and all its staying members are in sync, so that any
- * replica can go without loss. */
+/* Returns true if the shape wants the group and all members that stay in it are in sync, so that
+ * any replica can be removed without losing data. */
 static bool is_calm(const struct agent_group *g)
 {
     return g->wanted && g->primary->fit && g->synced == g->staying;
@@ -115,8 +115,9 @@ static bool is_surplus(const struct agent_view *v, const struct agent_node *n)
            may_leave(n);
 }
 
-/* Returns the spare node or surplus replica that spreads the copies of g best, or NULL. Among
- * equals it prefers the successor of one of the group's members. */
+/* Returns the spare node or surplus replica that best spreads the copies of `g` over zones and
+ * machines, or NULL. Among equals it prefers a member's successor: a new node at that member's
+ * address. */
 static struct agent_node *best_newcomer(const struct agent_view *v, const struct agent_group *g)
 {
     struct agent_node *best = NULL;
@@ -181,8 +182,8 @@ static bool had_no_keys(const struct agent_node *n)
     return n->vitals != NULL && n->vitals->keys == 0 && (n->vitals->flags & VITALS_LOADING) == 0;
 }
 
-/* A successor shows that a node's process has ended and that its data directory was replaced. A
- * member that is merely down may come back with the data. */
+/* A member that has a successor, a new node at its address, has lost its process and its data
+ * directory for good. A member that is merely down may come back with the data. */
 bool agent_may_revive(const struct agent_group *g)
 {
     if (g->primary->successor == NULL) return false;
@@ -192,7 +193,8 @@ bool agent_may_revive(const struct agent_group *g)
     return g->mode == TOPO_ASYNC || had_no_keys(g->primary);
 }
 
-/* True if a replica that is out of sync may still hold most of the keys, but cannot say so now. */
+/* Returns true if a replica that is out of sync may still hold most of the keys, but is down or has
+ * not reported yet. */
 static bool awaits_replica(const struct agent_group *g)
 {
     EACH_MEMBER_OF (m, g) {
@@ -201,7 +203,8 @@ static bool awaits_replica(const struct agent_group *g)
     return false;
 }
 
-/* If the primary had keys, an operator gets replace-after to bring its disk back. */
+/* Gives a new primary to groups whose primary lost its disk. If that primary had keys, the takeover
+ * waits for the replace-after time, so that an operator can bring the disk back. */
 static struct agent_step revive_groups(const struct agent_view *v)
 {
     EACH_GROUP (g, v) {
@@ -312,8 +315,8 @@ struct agent_step agent_wanted_mode(const struct agent_view *v, struct agent_gro
         step.reason = "the group has no slots, and is to release its replicas";
     } else if (v->shape.mode != 0) {
         step.mode = v->shape.mode;
-        /* A group that is being drained must not start to require more in-sync copies than the
-         * groups that receive its slots. */
+        /* A group that is being drained may have its min-in-sync lowered, but is not made to
+         * require more in-sync copies. */
         if (g->wanted || v->shape.min_in_sync < g->min_isr) step.min_isr = v->shape.min_in_sync;
     } else if (g->slots == 0 && g->wanted) {
         EACH_GROUP (other, v) {
@@ -346,15 +349,16 @@ static struct agent_step set_modes(const struct agent_view *v)
     return NOTHING;
 }
 
-/* ---- Rules for copies that share a zone or machine. Each step here begins a swap that lowers
- * the overlap, and the rules above complete it. */
+/* ---- Rules for copies that share a zone or machine. Each step here begins a swap of replicas that
+ * spreads them better, and the rules above complete it. */
 
 static bool is_settled(const struct agent_view *v, const struct agent_group *g)
 {
     return is_calm(g) && !g->moving && g->members == agent_copies(v) && g->staying == g->members;
 }
 
-/* Returns by how much the overlap in the group of `out` falls if `in` replaces `out`. */
+/* Returns how much the penalty for shared zones and machines falls in the group of `out`, if `in`
+ * replaces `out`. */
 static int64_t gain(const struct agent_node *out, const struct agent_node *in)
 {
     return overlap(out, out->group, NULL) - overlap(in, out->group, out);

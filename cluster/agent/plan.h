@@ -18,7 +18,8 @@ struct agent_step {
     struct agent_group *source; /* The group that gives up the slots. */
     uint32_t slots, min_isr;
     uint8_t mode;
-    const char *reason; /* A static clause, such as "the group lacks a replica". */
+    /* Why the step is taken, as static text such as "the group lacks a replica". */
+    const char *reason;
 };
 
 struct agent_step agent_plan(const struct agent_view *v);
@@ -28,8 +29,8 @@ struct agent_step agent_plan_slots(const struct agent_view *v);
  * it. */
 struct agent_step agent_wanted_mode(const struct agent_view *v, struct agent_group *g);
 bool agent_mode_is_possible(const struct agent_step *step);
-/* Returns true if a stranded group may go on without its primary's data, at the latest after
- * replace-after, without asking an operator. */
+/* Returns true if a group that no failover can recover may continue without its primary's data and
+ * without an operator's consent, at the latest after the replace-after time. */
 bool agent_may_revive(const struct agent_group *g);
 
 /* ---- Describing a step and carrying it out (step.c). */
@@ -55,8 +56,8 @@ struct agent_entry {
 /* Builds the entry for a step. `fresh` is the id to use for a new group or migration. */
 void agent_step_entry(const struct agent_view *v, const struct agent_step *step,
                       struct topo_id fresh, struct agent_entry *out);
-/* Builds the entry of a move from the real sizes of the source's slots, passing over those that do
- * not fit. Returns false if no move is left that is possible and of use. */
+/* Builds the entry for a slot move from the real sizes of the source's slots, skipping those that
+ * do not fit into the target. Returns false if no useful move is possible. */
 MUST_CHECK bool agent_step_weighed_entry(const struct agent_view *v, const struct agent_step *step,
                                          const struct slot_size *sizes, struct topo_id fresh,
                                          struct agent_entry *out);

@@ -1,8 +1,8 @@
-/* cluster/agent/plan_slots.c: the planner's rules for slots. They are pure, and the control
- * thread runs them. Groups first get an even share of the slots. Then slots move from a group
- * whose data size or load stands out to the lightest group.
+/* cluster/agent/plan_slots.c: the planner's rules for slots. They are pure, and the control thread
+ * runs them. Groups first get an even share of the slots. Then slots move from a group whose data
+ * size or load stands out to the lightest group.
  *
- * The planner knows only the average over a group's slots. It says how many should move, and the
+ * The planner knows only the average over a group's slots. It decides how many should move, and the
  * source then picks them by their real sizes (agent_step_weighed_entry()). So that no slots are
  * passed around for ever, a group that has taken load gives none away for an hour, and no group
  * goes below half of its share. */
@@ -91,8 +91,8 @@ static bool can_take(const struct agent_view *v, struct agent_group *g,
            (g->synced >= agent_copies(v) && agent_wanted_mode(v, g).action == AGENT_WAIT);
 }
 
-/* Returns the step that raises the target's mode to that of the source, or AGENT_WAIT if none is
- * needed. Moved slots must either get the declared mode or keep their durability. */
+/* Returns the step that raises the target's durability mode to that of the source, or AGENT_WAIT if
+ * none is needed. Moved slots must either get the declared mode or keep their durability. */
 static struct agent_step raise_mode(const struct agent_view *v, const struct agent_group *source,
                                     struct agent_group *target)
 {
@@ -120,7 +120,7 @@ static uint32_t slots_that_fit(const struct agent_view *v, const struct agent_gr
     return count;
 }
 
-/* Returns the lightest group that can receive slots and has fewer than `below`, or NULL. */
+/* Returns the lightest group that can receive slots and has fewer than `below` slots, or NULL. */
 static struct agent_group *lightest_target(const struct agent_view *v, const struct scales *s,
                                            const struct agent_group *source, uint32_t below)
 {
@@ -162,8 +162,9 @@ static struct agent_step assign_unowned(const struct agent_view *v, const struct
                                .reason = "they have no owner"};
 }
 
-/* A group with too few nodes for its min-in-sync does not count, because it may be waiting for
- * the nodes of the group that is being drained. */
+/* Returns true if all wanted groups are ready to receive slots. A group with too few nodes for its
+ * min-in-sync is ignored, because it may be waiting for the nodes of the group that is being
+ * drained. */
 static bool all_are_ready(const struct agent_view *v)
 {
     EACH_GROUP (g, v) {
@@ -194,7 +195,7 @@ static uint32_t slots_to_level(const struct scales *s, const struct agent_group 
 static struct agent_step even_out(const struct agent_view *v, const struct scales *s,
                                   struct agent_group *source)
 {
-    /* A shortfall of up to 1% is not worth a migration. */
+    /* A group that is within 1% of its even share of slots is not worth a migration. */
     struct agent_group *target = lightest_target(v, s, source, s->share - s->share / 100);
     if (target == NULL || source->slots <= s->share) return NOTHING;
     uint32_t count = least(source->slots - s->share, s->share - target->slots);
@@ -216,13 +217,15 @@ static struct agent_step shed_load(const struct agent_view *v, const struct scal
     uint32_t count = least(least(slots_to_level(s, source, target), source->slots - s->share / 2),
                            LOAD_SLOTS_MAX);
     struct agent_step step = move(v, source, target, count, "the source has far more data or load");
-    if (step.action != AGENT_MOVE_SLOTS)
-        return NOTHING; /* Load alone is no reason to change a group's mode. */
+    /* Skip the move if it first needs a change of the target's mode. Balancing load does not
+     * justify that. */
+    if (step.action != AGENT_MOVE_SLOTS) return NOTHING;
     step.action = AGENT_MOVE_LOAD;
     return step;
 }
 
-/* Returns the heaviest wanted group that can give slots and has more than `above`, or NULL. */
+/* Returns the heaviest wanted group that can give away slots and has more than `above` slots, or
+ * NULL. */
 static struct agent_group *heaviest_source(const struct agent_view *v, const struct scales *s,
                                            uint32_t above, bool for_load)
 {
@@ -242,7 +245,9 @@ struct agent_step agent_plan_slots(const struct agent_view *v)
     struct scales s = scales_of(v);
     if (v->unowned_slots > 0) return v->shape.primaries != 0 ? assign_unowned(v, &s) : NOTHING;
     EACH_NODE (n, v) {
-        if (agent_says(n, VITALS_RESTORING)) return NOTHING; /* It fills the groups unevenly. */
+        /* Do not balance while a backup is being restored, because a restore fills the groups
+         * unevenly. */
+        if (agent_says(n, VITALS_RESTORING)) return NOTHING;
     }
     EACH_GROUP (g, v) {
         moving += g->moving;

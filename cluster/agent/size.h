@@ -1,11 +1,12 @@
-/* cluster/agent/size.h: what slots weigh, and how much memory their move takes on the target. The
- * functions are pure. */
+/* cluster/agent/size.h: the memory size of slots, and how much memory moving them takes on the
+ * target. The functions are pure. */
 #ifndef MOON_CLUSTER_AGENT_SIZE_H
 #define MOON_CLUSTER_AGENT_SIZE_H
 
 #include <stdint.h>
 
-#define SIZES_LEVEL 3u /* Programs of this feature level or later weigh the slots that they move. */
+/* Programs of this feature level or later measure the size of the slots that they move. */
+#define SIZES_LEVEL 3u
 
 struct slot_size {
     uint64_t bytes, keys;
@@ -15,8 +16,8 @@ struct move_size {
     uint64_t transit; /* The extra buffer memory that the largest value needs while it arrives. */
 };
 
-/* Only a slot's total is known, so its largest value is taken to be four times the average. A
- * value is buffered twice on its way. */
+/* Adds a slot to the size of a move. Only the slot's total size is known, so its largest value is
+ * estimated as four times the average. A value is buffered twice in transit. */
 static inline struct move_size move_size_with(struct move_size move, struct slot_size slot)
 {
     uint64_t transit = 2 * (slot.keys > 4 ? slot.bytes / slot.keys * 4 : slot.bytes);

@@ -103,7 +103,7 @@ void agent_step_assume(struct agent_view *v, const struct agent_step *s)
     case AGENT_FORGET:
     case AGENT_LEAVE:
         change_group(s->node, NULL);
-        /* Every rule ignores a node in this state. */
+        /* The planner's rules ignore a node that is neither alive nor gone. */
         s->node->alive = s->node->fit = s->node->gone = false;
         break;
     case AGENT_ADD_REPLICA:
@@ -192,7 +192,8 @@ static bool fits(const struct agent_group *target, struct move_size move)
     return true;
 }
 
-/* Returns how many bytes a move may carry. One for the balance must not overshoot. */
+/* Returns how many bytes a move may carry. Only a move that balances data or load is limited, so
+ * that it does not make the target the heavier group. */
 static double bytes_allowed(const struct agent_step *s)
 {
     double ahead =
@@ -211,7 +212,9 @@ bool agent_step_weighed_entry(const struct agent_view *v, const struct agent_ste
     struct move_size move = {0};
     uint32_t count = 0, used = 0;
     plan_migration(v->topology, s, fresh, e);
-    struct topo_range *end = e->ranges + TOPOLOGY_RANGES_MAX; /* They are found last to first. */
+    /* The slots are picked from last to first, so the ranges are filled in from the end of the
+     * array. */
+    struct topo_range *end = e->ranges + TOPOLOGY_RANGES_MAX;
     for (uint16_t slot = SLOT_COUNT; slot-- > 0 && count < s->slots;) {
         struct move_size more = move_size_with(move, sizes[slot]);
         if (topology_owner(v->topology, slot) != source || !fits(s->group, more) ||
@@ -224,7 +227,8 @@ bool agent_step_weighed_entry(const struct agent_view *v, const struct agent_ste
     }
     e->body.move.ranges = end - used;
     e->body.move.ranges_count = used;
-    /* The data may lie in a few slots that cannot move. Moving the others would change nothing. */
+    /* The data may be concentrated in a few slots that cannot move. Moving only the others would
+     * not improve the balance. */
     bool by_load = s->source->load_per_slot * s->source->slots >= AGENT_LOAD_THAT_COUNTS;
     bool of_use = s->action != AGENT_MOVE_LOAD || by_load ||
                   (double)move.bytes >= s->source->bytes_per_slot * s->slots / 10;

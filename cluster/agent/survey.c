@@ -53,8 +53,8 @@ static void survey_node(struct survey *s, const struct agent_node *n)
             v->blocked_percent, v->delay_ms);
 }
 
-/* Returns a phrase if all copies of the group share a machine or zone although the cluster has
- * another one, and otherwise NULL. */
+/* Returns a phrase for the report if all copies of the group share one machine or zone, although
+ * the cluster has several. Otherwise returns NULL. */
 static const char *shared_place(const struct agent_view *v, const struct agent_group *g)
 {
     bool zone = v->several_zones, machine = v->several_machines;

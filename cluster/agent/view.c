@@ -1,6 +1,7 @@
-/* cluster/agent/view.c: builds the planner's view and decides which groups the shape wants, on
- * the control thread. That choice is not stored. Instead the ranking is such that the planner's
- * own steps reinforce it, so a group that is being drained or filled stays so under any leader. */
+/* cluster/agent/view.c: builds the planner's view and decides which groups the shape wants, on the
+ * control thread. That choice is not stored, but recomputed from a ranking of the groups. The
+ * planner's own steps reinforce the ranking, so a group that is being drained or filled stays so
+ * under any leader. */
 #include "cluster/agent/view.h"
 
 #include <stdio.h>
@@ -8,7 +9,8 @@
 
 #include "cluster/topology/topology_priv.h"
 
-/* A node must be silent this long before a newer one with its name counts as its successor. */
+/* A node must be silent this long before a newer node with the same host and port counts as its
+ * successor. */
 #define SUCCESSION_MS 2000u
 #define REST_US (UINT64_C(3600) * 1000000)
 
@@ -128,10 +130,12 @@ static void describe_group(struct agent_view *v, struct agent_group *g,
     v->unowned_slots -= g->slots;
 }
 
-/* ---- Changes that a consumer of CDC has not read are only in the WALs of the members that saw them. */
+/* ---- Nodes that CDC still needs. Changes that a consumer has not read exist only in the WALs of
+ * the members that saw them. */
 
-/* A group that has received slots needs their former group until a consumer has passed the move. Vitals that were taken before the
- * move do not tell. */
+/* Returns true if CDC consumers are done with a group that has given away its slots. They need it
+ * until they have read past the slots' arrival in the new groups. Vitals from before the move
+ * cannot show that. */
 static bool is_read_to_its_end(const struct agent_view *v, const struct agent_group *g)
 {
     if (!agent_says(g->primary, VITALS_HAS_FEEDS)) return true;

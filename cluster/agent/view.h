@@ -16,7 +16,8 @@ struct agent_node {
     struct agent_group *group; /* NULL if the node is in no group. */
     /* If this node is silent: a newer node with the same host and port, or NULL. */
     struct agent_node *successor;
-    /* If this node has the name of a silent primary: that primary's group, which may need it. */
+    /* If this node has the host and port of a silent primary: that primary's group, for which the
+     * node is reserved. */
     const struct agent_group *kept_for;
     uint8_t standing; /* The node's enum topo_standing in the topology. */
     bool in_sync;     /* The node is in the in-sync set in its current incarnation. */
@@ -27,8 +28,8 @@ struct agent_node {
     bool gone;
     bool overdue; /* The node has been silent for the shape's replace-after time. */
     bool leaving, witness;
-    bool
-        kept_for_consumer; /* It must stay in its group, because only it has changes that a CDC slot needs. */
+    /* The node must stay in its group, because only it has changes that a CDC slot needs. */
+    bool kept_for_consumer;
     uint64_t room_bytes;     /* The memory that the node has free below 90% of its maxmemory. */
     struct agent_node *next; /* The next member of the same group. */
 };
@@ -42,7 +43,8 @@ struct agent_group {
     bool moving;                          /* Slots are migrating to or from the group. */
     /* The group has taken load from another group within the last hour, so it gives none away. */
     bool rests;
-    bool keeps_slots; /* Its primary has found that a move would not improve the balance. */
+    /* The group's primary has found that moving slots would not improve the balance. */
+    bool keeps_slots;
     /* agent_view_count() derives the remaining fields. */
     struct agent_node *first;
     uint32_t members, leaving, lost;

@@ -1,6 +1,6 @@
 /* cluster/bus/bulk.c: hands bulk connections over from the control thread to other threads. The
- * socket moves as a duplicate descriptor, after the bus's event loop has released the original.
- * No byte is lost on the way: the new owner sends the acceptor's HELLO_OK, and the dialler sends
+ * socket moves as a duplicate descriptor, after the bus's event loop has released the original. No
+ * byte is lost on the way: the new owner sends the acceptor's HELLO_OK, and the dialling side sends
  * nothing until it has received that. */
 #include "cluster/bus/bulk.h"
 

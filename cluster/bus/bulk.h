@@ -14,7 +14,8 @@ struct tls;
  * shard of the primary, of kind BUS_KIND_FLOW + shard. */
 #define BUS_KIND_FLOW 256u
 #define BUS_KIND_PROXY 200u /* Carries the RESP requests of one proxied client. */
-/* Plus the index of the dialling worker: carries the requests of all its clients. */
+/* A connection that carries the requests of all clients of one worker. Its kind is this number plus
+ * the dialling worker's index. */
 #define BUS_KIND_LINK 128u
 static inline bool bus_kind_is_link(uint32_t kind)
 {
@@ -34,7 +35,8 @@ struct bus_bulk {
     uint64_t tag; /* The tag passed to bus_dial_bulk(). */
     int fd;
     struct tls *tls; /* NULL for plain text. */
-    /* The rest of the hello, not yet encrypted. The new owner must send it first. */
+    /* The rest of the handshake, not yet encrypted. The connection's new owner must send it
+     * first. */
     struct buf unsent;
 };
 typedef void bus_bulk_taker(const struct bus_bulk *bulk);

@@ -1,16 +1,16 @@
-/* cluster/bus/bus.c: manages the peers of the bus: dialling, accepting, admission and timers.
- * Runs on the control thread.
+/* cluster/bus/bus.c: manages the peers of the bus: dialling, accepting, admission and timers. Runs
+ * on the control thread.
  *
- * Two nodes that dial each other create two links. The node with the larger id dials first, and
- * it alone decides which link stays: the one that came up last. The others retire, which means
- * that they close after a delay in which messages in flight can arrive. The node with the
- * smaller id sends on its newest link. So the two never close both links, whichever each saw
- * first. A link that the other end has lost is replaced at once, because a node dials only when
- * it has no link. Links that are opened on demand carry messages at once, which a change of links
- * could reorder, so there the node with the larger id lets only one of the two come up.
+ * Two nodes that dial each other create two links. The node with the larger id dials first, and it
+ * alone decides which link stays: the one that came up last. The others retire, which means that
+ * they close after a delay in which messages in flight can arrive. The node with the smaller id
+ * sends on its newest link. So the two never close both links, whichever each saw first. A link
+ * that the other end has lost is replaced at once, because a node dials only when it has no link.
+ * Links that are opened on demand carry messages at once, and switching links could reorder those.
+ * In that mode the node with the larger id therefore lets only one of the two links come up.
  *
- * A stranger is a connection that has not completed its hello. When there are too many, the
- * oldest is closed, so a flood of silent connections cannot lock out real nodes. */
+ * A stranger is a connection that has not completed its hello. When there are too many, the oldest
+ * is closed, so a flood of silent connections cannot lock out real nodes. */
 #include "cluster/bus/bus_priv.h"
 
 #include <errno.h>
@@ -23,11 +23,12 @@
 #include "shard/rt/sock.h"
 
 #define BACKLOG 128
-#define PORT_WAIT_MS 1000u /* How long to wait for a killed predecessor to release the port. */
+#define PORT_WAIT_MS 1000u /* How long to wait for a killed earlier process to release the port. */
 #define YIELD_MS 100u      /* The node with the smaller id waits this long before it dials. */
 #define STEADY_MS 1000u    /* A link that lasted this long resets the redial back-off. */
 #define SEED_RETRY_MS 1000u
-/* Links to one peer besides the newest, which retire or are about to. */
+/* The most links to one peer in addition to the newest. These are being closed, or are about to
+ * be. */
 #define LINKS_PER_PEER_MAX 3u
 #define RETIRE_MS 500u /* A replaced link may still deliver messages for this long. */
 
@@ -282,8 +283,9 @@ static enum bus_refusal check_guest(struct bus_link *l, const struct bus_peer *p
     return ours ? BUS_REFUSED_NODE : BUS_REFUSED_CLUSTER;
 }
 
-/* Returns true if the peer dialled `l` while this node dialled the peer, and has had our hello.
- * A dial that has not come so far is given up instead: it may lead to an outdated address. */
+/* Returns true if the incoming link `l` crossed our own dial to the same peer, which has already
+ * sent its hello. If our dial has not got that far, it is abandoned instead, since it may lead to
+ * an outdated address. */
 static bool has_crossed(const struct bus_link *l, const struct bus_peer *p)
 {
     const struct bus *b = l->bus;
@@ -316,7 +318,7 @@ enum bus_refusal bus__check_peer(struct bus_link *l, const char **why_out)
     return check_guest(l, p, why_out);
 }
 
-/* Closes or retires an older link to the same peer, now that `l` is up. */
+/* Closes an older link to the same peer, at once or after a delay, because `l` has come up. */
 static void replace(struct bus_link *old, const struct bus_link *l, bool we_decide_it)
 {
     struct bus *b = l->bus;
@@ -436,7 +438,8 @@ void bus__link_over(struct bus_link *l)
     if (p->link != NULL) return;
     if (b->now_ms - l->up_ms >= STEADY_MS) p->retry_ms = 0;
     p->retry_at_ms = b->now_ms + retry_after(b, &p->retry_ms);
-    /* A guest is freed only by the next tick, since the callback may add it as a peer. */
+    /* A guest (a linked node that is not a peer) is freed only by the next tick, since the callback
+     * may add it as a peer. */
     report(b, p, false);
 }
 
@@ -552,8 +555,9 @@ static struct bus_link *dial(struct bus *b, const char *address, struct topo_id 
     return l;
 }
 
-/* Returns true if a linked node announces the peer's address, as a node does that has lost its
- * disk and its id. It would take a dial for a new link, and drop the good one in its favour. */
+/* Returns true if a linked node announces the peer's address, as a node does after losing its disk
+ * and its id. Dialling the peer would reach that node, which would drop its working link in favour
+ * of the new one. */
 static bool address_is_taken(const struct bus *b, const struct bus_peer *p)
 {
     for (const struct bus_link *l = b->oldest; l != NULL; l = l->newer)

@@ -63,9 +63,9 @@ struct bus_events {
     /* Reports that a link is up, so messages may be sent, or down, so queued ones are lost. A
      * new incarnation of the node appears as a down and an up. May be NULL. */
     void (*on_link)(void *ctx, const struct bus_node *node, bool up);
-    /* Decides whether a guest may have a link. That is a node we have not added as a peer, or a
-     * node of another cluster that takes part in a CLUSTER MEET. If NULL, only nodes of our
-     * cluster are admitted. */
+    /* Decides whether a guest may have a link. A guest is a node we have not added as a peer, or a
+     * node of another cluster that takes part in a CLUSTER MEET. If NULL, only nodes of our cluster
+     * are admitted. */
     bool (*admit)(void *ctx, const struct bus_node *node);
     /* Returns a reason to refuse a node, even a peer, or NULL to allow it. The callback may be
      * NULL. */
@@ -82,13 +82,15 @@ struct bus_events {
 
 /* The reason that on_meet() gets in `why` when a node has dialled itself. */
 #define BUS_WHY_SELF "that is this node itself"
-/* The reason of a dialler that expected another node. */
+/* The reason given when another node than the expected one answers a dial. */
 #define BUS_WHY_OTHER "another node answers at this address"
 
 /* A shared key. In the hello, both ends of a link prove that they know it. */
 struct bus_secret {
     bool is_set;
-    bool is_of_hash; /* A dialler must also show the password (vault.h). */
+    /* The key is derived from a password's hash, so the dialling node must also present the
+     * password (vault.h). */
+    bool is_of_hash;
     uint8_t key[32];
 };
 /* Derives a key; an empty password gives a key that is not set. */
@@ -169,9 +171,9 @@ void bus_peer_need(struct bus *b, struct topo_id id);
 /* Closes the link to a peer, which stays a peer. on_link() reports that later. */
 void bus_hang_up(struct bus *b, struct topo_id id);
 /* Dials an address whose node is not known (CLUSTER MEET), retrying for `give_up_ms`, or once if
- * that is 0. The node that answers becomes a guest, as if it had dialled us, with the usual
- * calls of admit() and on_link(). The two ends may be of different clusters; each asks its own
- * admit(). Returns RC_FULL beyond BUS_SEEDS_MAX addresses. */
+ * that is 0. The node that answers is linked without being a peer, as if it had dialled us, with
+ * the usual calls of admit() and on_link(). The two ends may be of different clusters; each asks
+ * its own admit(). Returns RC_FULL beyond BUS_SEEDS_MAX addresses. */
 MUST_CHECK enum rc bus_meet(struct bus *b, const char *address, uint32_t give_up_ms);
 
 /* Queues a copy of the message. Fails with RC_CLOSED if there is no link to the node, RC_FULL if

@@ -26,7 +26,8 @@ struct bus_item {
 };
 struct bus_lane {
     struct bus_item *head, **tail;
-    size_t done; /* Bytes of the first message that have already been put into frames. */
+    /* How many bytes of the queue's first message have already been put into frames. */
+    size_t done;
     size_t bytes;
     uint32_t messages;
 };
@@ -117,8 +118,9 @@ struct bus {
 
 /* ---- Opening, using and closing one connection (link.c). */
 
-/* Opens a link, which takes over fd. `expected` is the node that must answer; it is all zeros
- * for an incoming connection or a seed. Returns NULL on failure, and the caller then closes fd. */
+/* Opens a link, which takes over fd. `expected` is the node that must answer; it is all zeros for
+ * an incoming connection or a bus_meet() address. Returns NULL on failure, and the caller then
+ * closes fd. */
 MUST_CHECK struct bus_link *bus__link_open(struct bus *b, int fd, bool dialled,
                                            struct topo_id expected, bool meet);
 /* Closes the link and updates its peer. The link must not be used afterwards. */
@@ -134,7 +136,7 @@ MUST_CHECK enum rc bus__link_send(struct bus_link *l, uint16_t channel, uint8_t 
 
 void bus__refused(struct bus *b, enum bus_refusal refusal, const char *who, const char *why);
 enum bus_refusal bus__check_peer(struct bus_link *l, const char **why_out);
-/* If the link was dialled for a seed, reports the failure to on_meet(). */
+/* If the link was dialled for bus_meet(), reports the failure to on_meet(). */
 void bus__seed_failed(struct bus_link *l, const char *why);
 void bus__link_up(struct bus_link *l);
 /* Called after `l` was closed and taken off the list of links. */

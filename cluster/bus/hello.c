@@ -21,7 +21,8 @@
 #include "shard/base/assert.h"
 #include "shard/rt/cipher.h"
 
-#define SHORT_ADDRESS_BYTES 80u /* Beside a longer one, a hello has less room for passwords. */
+/* If this node's address is longer than this, its hello has only half the space for passwords. */
+#define SHORT_ADDRESS_BYTES 80u
 #define OR_PASSWORD ", or its password or cluster secret differs"
 
 /* ---- Answering nonces, which proves knowledge of a key. */
@@ -50,7 +51,7 @@ static struct bus_nonce answer_to(const struct bus_secret *secret, struct bus_no
 struct answers {
     struct bus_nonce at[BUS_PROOFS_MAX];
     uint32_t count;
-    /* These come from a received hello: the nonces of both sides, and the sealed passwords. */
+    /* From a received hello: the nonces of both sides, and the encrypted passwords. */
     struct bus_nonce salt[2];
     uint8_t sealed[BUS_SEALED_BYTES];
     size_t sealed_bytes;
@@ -227,7 +228,8 @@ static bool refuse(struct feed *f, enum bus_refusal refusal, const char *why)
 /* Like refuse(), but also sends the reason to the other end in a HelloReject. */
 static bool reject(struct feed *f, enum bus_refusal refusal, const char *why)
 {
-    /* An acceptor that has sent its HELLO_OK reads only frames of the version that it chose. */
+    /* If we dialled and are rejecting the HELLO_OK, use the protocol version that the other side
+     * chose. It reads no other version by now. */
     bool is_agreed = f->t->phase == BUS_WAITS_OK;
     put_reject(f->out, is_agreed ? (uint8_t)f->t->node.version : BUS_VERSION_HELLO, refusal, why);
     return refuse(f, refusal, why);

@@ -91,7 +91,7 @@ struct bus_talk {
     bool pong_due;
     uint32_t kind;
     struct topo_id expected; /* The node that must answer; all zeros accepts any. */
-    struct bus_nonce nonce;  /* Our nonce. */
+    struct bus_nonce nonce;  /* The nonce that the other end must answer. */
     struct bus_node node;    /* The other end, valid once it has identified itself. */
     struct bus_reader reader;
     char why[200]; /* The text of a refusal. */

@@ -53,7 +53,7 @@ static void lanes_drop(struct bus_link *l)
     }
 }
 
-/* Appends the lane's next frame to `out`. Returns false if the lane is empty. */
+/* Appends the next frame of a send queue to `out`. Returns false if the queue is empty. */
 static bool lane_frame(struct bus_link *l, struct bus_lane *lane)
 {
     const struct bus_item *item = lane->head;
@@ -73,7 +73,8 @@ static void fill(struct bus_link *l)
     bool more = true;
     while (l->lanes[LANE_URGENT].head != NULL && l->out.len < BUS_SEND_BYTES)
         (void)lane_frame(l, &l->lanes[LANE_URGENT]);
-    /* One long frame can fill a send, so l->turn carries the alternation over to the next. */
+    /* Alternate between the Raft and META queues. One long frame can fill a send, so l->turn
+     * remembers whose turn it is for the next send. */
     while (more && l->out.len < BUS_SEND_BYTES) {
         uint32_t lane = l->turn;
         l->turn = lane == LANE_RAFT ? LANE_META : LANE_RAFT;
@@ -99,7 +100,8 @@ static void seal(struct bus_link *l)
         l->out.len = 0;
         buf_shrink(&l->out, KEEP_BYTES);
     }
-    if (rc != RC_OK) l->broken = true; /* A TLS alert in `wire` may still be sent. */
+    /* The link is broken, but a TLS alert in `wire` may still be sent. */
+    if (rc != RC_OK) l->broken = true;
 }
 
 static void pump(struct bus_link *l)
@@ -370,7 +372,8 @@ void bus__link_refuse(struct bus_link *l, enum bus_refusal refusal, const char *
     char of_tls[256];
     (void)snprintf(of_tls, sizeof of_tls, "TLS: %s; both nodes need certificates of one CA", why);
     bus__seed_failed(l, refusal == BUS_REFUSED_TLS ? of_tls : why);
-    l->goodbye = true; /* The hello timeout bounds the wait for the send. */
+    /* Close once the rejection has been sent. The hello timeout limits the wait for that. */
+    l->goodbye = true;
     pump(l);
 }
 

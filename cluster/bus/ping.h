@@ -35,7 +35,8 @@ static inline enum bus_ping_action bus_ping_tick(struct bus_ping *p, const struc
     }
     uint64_t silent_ms = now_ms - p->heard_ms;
     if (silent_ms >= o->silence_ms) return BUS_PING_CLOSE;
-    /* A lazy ping waits longer than the one-second interval between status messages. */
+    /* With lazy pings, wait longer than the one second between status messages, so that a link
+     * which carries them needs no ping. */
     bool due = silent_ms >= (lazy ? o->silence_ms / 2 : o->ping_ms);
     return due && now_ms - p->asked_ms >= o->ping_ms ? BUS_PING_SEND : BUS_PING_WAIT;
 }

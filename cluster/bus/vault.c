@@ -1,5 +1,6 @@
-/* cluster/bus/vault.c: seals and opens the passwords of a hello (vault.h). A sealed password is its length, its text and zeros up to
- * a multiple of MASK_BYTES. Block i of all sealed bytes is XORed with HMAC-SHA-256(key, i, salt). */
+/* cluster/bus/vault.c: encrypts (seals) and decrypts the passwords of a hello (vault.h). A sealed
+ * password is its length, its text and zeros up to a multiple of MASK_BYTES. Block i of all sealed
+ * bytes is XORed with HMAC-SHA-256(key, i, salt). */
 #include "cluster/bus/vault.h"
 
 #include "shard/base/sha.h"
@@ -45,7 +46,9 @@ static void mask(const struct bus_secret *key, struct bytes salt, uint8_t *all, 
     assert(salt.len <= SALT_BYTES_MAX);
     memcpy(text + 1, salt.data, salt.len);
     for (size_t at = from; at < to; at += MASK_BYTES) {
-        text[0] = (uint8_t)(0x80 + at / MASK_BYTES); /* No answer to a nonce begins so. */
+        /* This first byte separates these HMAC inputs from those that answer a nonce, which never
+         * begin with it. */
+        text[0] = (uint8_t)(0x80 + at / MASK_BYTES);
         cipher_hmac(bytes_view(key->key, sizeof key->key), bytes_view(text, 1 + salt.len), stream);
         for (size_t i = 0; i < MASK_BYTES; i++)
             all[at + i] ^= stream[i];

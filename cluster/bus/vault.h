@@ -1,7 +1,9 @@
-/* cluster/bus/vault.h: the passwords of administrators that this process has seen in plain text. They are never written to disk.
+/* cluster/bus/vault.h: the passwords of administrators that this process has seen in plain text.
+ * They are never written to disk.
  *
- * A key that is derived from the hash of a password could be derived from a backup too. So a dialler that has only such a key in
- * common with the acceptor must also show the password. Any thread may use a vault. */
+ * A key that is derived from the hash of a password could be derived from a backup too. So a
+ * dialling node that shares only such a key with the accepting node must also present the password.
+ * Any thread may use a vault. */
 #ifndef MOON_CLUSTER_BUS_VAULT_H
 #define MOON_CLUSTER_BUS_VAULT_H
 
@@ -10,15 +12,15 @@
 #include "cluster/bus/bus.h"
 
 #define BUS_VAULT_PASSWORDS 16u
-#define BUS_SEALED_BYTES 128u /* The most that a hello has room for. */
+#define BUS_SEALED_BYTES 128u /* The most bytes of encrypted passwords that fit into a hello. */
 
 struct bus_vault {
     pthread_mutex_t lock;
     uint32_t count;
     struct bus_password {
-        struct bus_secret key; /* It is derived from the hash. */
+        struct bus_secret key; /* The key that is derived from the password's hash. */
         uint8_t len, text[BUS_SEALED_BYTES - 1];
-    } at[BUS_VAULT_PASSWORDS]; /* The newest is the first. */
+    } at[BUS_VAULT_PASSWORDS]; /* Newest first. */
 };
 
 /* Derives the key of a password from the hexadecimal text of its SHA-256. */
@@ -29,7 +31,8 @@ void bus_vault_note(struct bus_vault *v, struct bytes password);
  * number of bytes, at most `room`. */
 size_t bus_vault_seal(const struct bus_keys *keys, struct bytes salt, size_t room,
                       uint8_t out[static BUS_SEALED_BYTES]);
-/* Tells whether the password of `key` is among the sealed ones, and then remembers it. */
+/* Returns true if the password for `key` is among the encrypted ones in `sealed`, and then adds it
+ * to the vault. */
 bool bus_vault_open(struct bus_vault *v, const struct bus_secret *key, struct bytes salt,
                     struct bytes sealed);
 

@@ -4,7 +4,7 @@
 
 #include <stdlib.h>
 
-#define BACKLOG_BYTES (1u << 20)   /* Holds about 10,000 failover entries. */
+#define BACKLOG_BYTES (1u << 20)   /* This size holds about 10,000 failover entries. */
 #define MESSAGE_BYTES (256u << 10) /* The size limit of a message; a larger entry is sent alone. */
 
 struct start {

@@ -6,7 +6,8 @@
 #include "shard/base/log.h"
 
 #define PIECE_BYTES (60u << 10) /* A piece fits in one frame. */
-#define QUEUED_MAX 16u          /* A link is fed only while fewer messages are queued on it. */
+/* More pieces are queued on a link only while it has fewer messages than this waiting. */
+#define QUEUED_MAX 16u
 #define BATCH_BYTES_MAX (1u << 30)
 #define LOG_EVERY_MS 10000u
 #define LINK_WAIT_MS 10000u /* Batches wait this long for a link that is opened on demand. */
@@ -20,7 +21,9 @@ struct broadcast_batch {
 struct broadcast_link {
     struct topo_id node;
     bool up;
-    uint64_t wait_until_ms; /* Not 0 while the batches wait for the link. */
+    /* The deadline until which the batches wait for this link to open, or 0 if they are not
+     * waiting. */
+    uint64_t wait_until_ms;
     /* The batch being sent on this link; NULL if all have been sent. */
     struct broadcast_batch *batch;
     size_t offset;
@@ -64,7 +67,7 @@ static struct broadcast_link *link_to(struct broadcast *b, struct topo_id node)
     return k;
 }
 
-/* Removes the entries that have neither a link nor a batch to wait with. */
+/* Removes the entries of nodes that have no link and no batch waiting to be sent. */
 static void drop_unused(struct broadcast *b)
 {
     size_t kept = 0;

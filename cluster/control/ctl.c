@@ -34,12 +34,13 @@ void ctl__show_map(struct ctl *c)
 {
     struct slotmap *map;
     if (c->starting || c->opts.on_map == NULL || c->shown == slotmap_changed(c->t)) return;
-    if (ctl_is_forgotten(c)) return; /* Clients of a forgotten node keep getting its last map. */
+    /* A node that was removed from the cluster keeps its last slot map for its clients. */
+    if (ctl_is_forgotten(c)) return;
     if (slotmap_build(c->t, &map) != RC_OK) {
         log_warning("cluster", "no memory for a new slot map: the old one stays for now");
         return; /* The next tick tries again. */
     }
-    /* CLUSTER RESET HARD has changed this node's id. */
+    /* If the topology does not list our id, CLUSTER RESET HARD has changed it. */
     if (topology_node_find(c->t, c->me) == NULL) c->me = ctl__find_me(c);
     map->unconfirmed = ctl_listed_incarnation(c) == 0;
     c->shown = slotmap_changed(c->t);
@@ -375,7 +376,7 @@ static void look_at_self(struct ctl *c)
     if (c->now_ms < c->update_at_ms) return;
     struct topo_node_update update = {
         .node = ctl__info(c, c->is_member ? c->life : node->info.incarnation)};
-    /* The settings normally reject such values. */
+    /* Do not propose invalid node information. The settings normally reject such values already. */
     if (topology__info_fault(&update.node) != NULL) return;
     c->update.done = update_done;
     c->updating = ctl_propose(c, &c->update, TOPO_NODE_UPDATE, &update, &why);

@@ -49,7 +49,7 @@ struct ctl_opts {
     /* The ids that the node takes if this is its first start. */
     struct topo_cluster_id new_cluster;
     struct topo_id new_node, new_group;
-    bool lacks_wal; /* The node is to keep a WAL, and there is none yet. */
+    bool lacks_wal; /* The node is configured to keep a WAL, but none exists yet. */
     /* Receives each new slot map with a reference, which the callee must release, and this
      * node's index in it. The first call comes at the end of ctl_open_*(). NULL if no maps are
      * wanted. */
@@ -145,7 +145,7 @@ void ctl_observe_snapshot(struct ctl *c, struct bytes snapshot);
 
 /* Sets the IP address that this node announces if ctl_self has none. */
 void ctl_set_found_ip(struct ctl *c, const char *ip);
-/* Makes new proposals fail with the text `why`. NULL allows them again. */
+/* Makes new proposals fail with the text `why`. NULL allows proposals again. */
 void ctl_freeze(struct ctl *c, const char *why);
 /* Returns true if no proposal of this node is pending and the topology has its current
  * incarnation and addresses. */

@@ -6,7 +6,8 @@
 #include "shard/base/log.h"
 
 #define SAVE_REST_MS 100u
-/* A large cluster has a large member file, so it is saved less often. */
+/* The interval between saves of the member file grows with the number of nodes, because the file
+ * does too. */
 #define SAVE_REST_MS_PER_NODE 5u
 #define SAVE_RETRY_MS 10000u
 

@@ -20,7 +20,8 @@ struct ctl_driver {
     const char *(*failure)(const void *log);
     uint64_t (*leader)(const void *log);
     void (*status)(const void *log, struct rl_status *out);
-    void (*run)(void *log); /* NULL if proposals start by themselves. */
+    /* Starts the queued proposals. NULL if the driver starts them immediately. */
+    void (*run)(void *log);
     /* NULL for the standalone driver. */
     void (*receive)(void *log, uint64_t now_ms, struct bytes message);
 };

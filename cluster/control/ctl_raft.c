@@ -7,7 +7,8 @@
 #include "shard/base/clock.h"
 #include "shard/base/log.h"
 
-/* As small as the segments of a standalone node, which may have a small disk. */
+/* The Raft log's segment size, unless the voters are fixed. It is as small as on a standalone node,
+ * which may have a small disk. */
 #define LONE_SEGMENT_BYTES (256u << 10)
 
 static enum rc propose(void *log, struct rl_call *call, const struct rl_request *request,

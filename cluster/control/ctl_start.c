@@ -74,8 +74,8 @@ static enum rc settle_node(struct ctl *c, char *why, size_t why_bytes)
         struct topo_node_join join = {.node = ctl__info(c, 1)};
         return propose_now(c, TOPO_NODE_JOIN, &join, why, why_bytes);
     }
-    /* Slots without a WAL mean that the data is lost. A new incarnation makes the group ask for
-     * consent, as it does in a larger cluster. */
+    /* A node that owns slots but has no WAL has lost its data. Registering a new incarnation makes
+     * the group wait for an operator's consent before it serves, as in a larger cluster. */
     const struct topo_group *group = topology_group_of(c->t, c->me);
     if (rc == RC_OK && c->opts.lacks_wal && group != NULL && group->slots_count > 0) {
         struct topo_node_join join = {.node = ctl__info(c, node->info.incarnation + 1)};

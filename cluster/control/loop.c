@@ -100,7 +100,8 @@ enum sender { OURS = 1, FOREIGN = 2 };
 static const struct handling {
     uint16_t channel;
     uint8_t type, senders;
-    const struct wire_type *table; /* If NULL, the handler gets the raw body. */
+    /* The table for decoding the message. If it is NULL, the handler gets the raw body. */
+    const struct wire_type *table;
     loop_handler *handle;
 } handlings[] = {
     {BUS_HEALTH, HEALTH_STATUS, OURS, &meta_status_wire, health__on_status},
@@ -200,9 +201,10 @@ static const char *veto(void *ctx, const struct bus_node *node)
     return "another process runs with the same node id: was a data directory copied?";
 }
 
-/* The topology lists a joining node a moment before that node has changed clusters. Other nodes
- * that dial it meanwhile are refused, and try again. A node that has lost its disk is dialled
- * under its former id until that is forgotten, even by itself. The other diallers log that. */
+/* Returns true if a refused link needs no warning. The topology lists a joining node a moment
+ * before that node has changed clusters, so other nodes that dial it meanwhile are refused, and
+ * retry. A node that has lost its disk is dialled under its former id until that id is forgotten,
+ * even by the node itself. Only the other nodes that dial it log that refusal. */
 static bool expects_refusal(void *ctx, struct topo_id dialled, const char *why)
 {
     const struct loop *l = ctx;

@@ -23,7 +23,7 @@ struct loop_part {
     void (*on_topology)(struct loop *l);
     /* Called in every event-loop iteration, after its messages and posts. */
     void (*on_turn)(struct loop *l);
-    /* Returns false if the message is not for this part. */
+    /* Handles a message. Returns false if it is not for this module. */
     bool (*on_message)(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
                        struct bytes body);
     void (*on_link)(struct loop *l, const struct bus_node *node, bool up);

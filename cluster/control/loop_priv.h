@@ -26,7 +26,9 @@ struct peer {
     /* The peer's number in the topology and its Raft id. They are equal unless its status
      * message says otherwise; 0 if unknown. */
     uint64_t number, raft_id;
-    uint64_t dial_at_ms; /* When to give the peer's address to the bus; 0 once that is done. */
+    /* When to give the peer's address to the bus, which then dials it. It is 0 once that is
+     * done. */
+    uint64_t dial_at_ms;
     uint64_t newcomer_until_ms; /* Until then the peer may still be joining. */
     uint64_t drop_at_ms;        /* When to drop the peer if it is not in the topology. */
     /* When the peer's last status message came, or when this node began to watch the peer. */
@@ -34,7 +36,9 @@ struct peer {
     uint64_t used_ms; /* When a link to the peer was last needed, or brought a message. */
     bool has_link;
     bool released; /* This node has offered to close the link, and must not send on it. */
-    bool awaited;  /* The peer had no need of a link when this node began to watch it. */
+    /* The peer had no link when this node began to watch it, because none was needed, and has sent
+     * no status since. */
+    bool awaited;
     bool has_status, log_failed;
     bool status_due;      /* The peer has sent no status message since its link came up. */
     uint32_t address_crc; /* A checksum of the peer's address in the topology, to detect changes. */
@@ -57,7 +61,7 @@ struct quorum {
     bool settled;
 };
 
-/* The nodes with which this one exchanges statuses. */
+/* The nodes with which this node exchanges status messages, to detect their failure. */
 struct watched {
     uint32_t count; /* The number of `ids`, or WATCH_ALL. */
     struct topo_id ids[RAFT_MEMBERS_MAX + TOPOLOGY_MEMBERS_MAX];
@@ -98,7 +102,8 @@ struct seeds {
     struct seed at[MEMBERSHIP_SEEDS_MAX];
     uint32_t count;
     bool complete;
-    bool off; /* Seeds are ignored from CLUSTER RESET until the next start. */
+    /* After CLUSTER RESET, the cluster-join addresses are ignored until the next start. */
+    bool off;
     bool meeting;
     struct membership_call call;
     uint64_t rest_until_ms, log_at_ms;
@@ -126,8 +131,10 @@ struct loop {
     struct gossip *gossip; /* NULL if the voters are fixed. */
     struct quorum quorum;
     struct {
-        bool spare;    /* The Raft log could do without any one node at the last tick. */
-        bool taken_up; /* This node has got its vote, or has seen that it needs none. */
+        /* At the last tick, the Raft log would have kept its majority without any one node. */
+        bool spare;
+        /* This node has become a Raft voter, or has seen that it is not needed as one. */
+        bool taken_up;
     } votes;
     uint64_t quorum_changed_ms; /* On the leader: when the leadership or the voters last changed. */
     uint64_t status_at_ms, health_tick_ms;
@@ -135,7 +142,8 @@ struct loop {
     bool statuses_due; /* Some peer has sent no status message since its link came up. */
     bool had_data;     /* This node's last status had a nonzero replication offset. */
     bool data_is_news; /* had_data has changed, and not all nodes have been notified. */
-    uint32_t rotation; /* Picks the next unwatched node to get a status. */
+    /* The round-robin position for sending a status message to the next unwatched node. */
+    uint32_t rotation;
     struct chore verdicts[LOOP_VERDICTS_MAX], forming;
     /* How many verdicts (a node is down, or up again) the last round proposed. */
     uint32_t verdicts_count;
@@ -153,8 +161,10 @@ struct loop {
         /* `stable` means that the roles have been unchanged for long enough to count; `replica`
          * is this node's role. */
         bool stable, replica;
-    } roles;                    /* Primary and replica roles, for choosing voters. */
-    uint64_t retiring_until_ms; /* Like peer.retiring_until_ms, for this node. */
+    } roles; /* Primary and replica roles, for choosing voters. */
+    /* Like peer.retiring_until_ms: until this time, this node itself should give up its Raft
+     * vote. */
+    uint64_t retiring_until_ms;
     struct meeting *meetings;
     struct admission *admissions;
     struct joining joining;
@@ -183,7 +193,7 @@ bool loop__is_ours(const struct loop *l, const struct bus_node *node);
 /* Sends a message on the META channel. If `table` is NULL, the message has no body. */
 void loop__send(struct loop *l, struct topo_id to, uint8_t type, const struct wire_type *table,
                 const void *message);
-/* Returns false if the chore cannot be proposed now. */
+/* Proposes one of the loop's own Raft entries. Returns false if that is not possible now. */
 bool loop__propose(struct loop *l, struct chore *chore, uint32_t type, const void *body);
 /* Call these before and after ctl_join(), ctl_leave() or ctl_recover(), and not from a bus
  * callback. */
@@ -229,7 +239,8 @@ void health__on_link(struct loop *l, struct peer *p);
 void health__send_status(struct loop *l, const struct peer *to);
 void health__take_own_log(struct loop *l);
 bool health__is_alive(const struct loop *l, const struct peer *p);
-/* True if the peer has not failed, and the lack of a link to it would not say otherwise. */
+/* Returns true if the peer has not failed and is not expected to have a link, so a missing link is
+ * no sign of failure. */
 bool health__needs_no_link(const struct loop *l, const struct peer *p);
 struct place health__place(const struct loop *l, struct topo_id node);
 bool health__votes(const struct loop *l, struct topo_id node);

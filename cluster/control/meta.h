@@ -28,12 +28,14 @@ enum meta_message_type {
     META_HAS_APPLIED = 41,
     /* Clients are using the sender as a sentinel. The body is its Sentinel port (u16), or empty. */
     META_SENTINEL = 42,
-    META_IS_APPLYING = 43, /* No body. The sender is still applying what it was asked about. */
+    /* No body. The sender is still applying the definitions that a META_ASK_APPLIED asked about. */
+    META_IS_APPLYING = 43,
 };
 enum health_message_type {
     HEALTH_STATUS = 1,
     HEALTH_ASK = 2, /* No body. Asks the receiver for its status. */
-    /* No body. The sender will not use the link again unless it gets a status. 3 to 5 are gossip's. */
+    /* No body. The sender offers to close an idle link, and will not use it again unless it gets a
+     * status. Types 3 to 5 belong to gossip. */
     HEALTH_RELEASE = 6,
 };
 

@@ -8,10 +8,15 @@
 
 #include "shard/base/log.h"
 
-#define PAUSE_TENTHS 4u    /* A longer gap between two steps means that this process was paused. */
-#define PROBE_TENTHS 3u    /* The interval between probes of the Raft log. */
-#define HOLD_TENTHS 20u    /* Commands are held back this long, then refused. */
-#define REQUEST_TENTHS 50u /* A CLUSTER FAILOVER fails after this long. */
+/* A gap between two steps of more than this many tenths of the lease time means that this process
+ * was paused. */
+#define PAUSE_TENTHS 4u
+/* The interval between probes of the Raft log, in tenths of the lease time. */
+#define PROBE_TENTHS 3u
+/* While the primary cannot serve, commands are held back for this many tenths of the lease time,
+ * and then refused. */
+#define HOLD_TENTHS 20u
+#define REQUEST_TENTHS 50u /* A CLUSTER FAILOVER fails after this many tenths of the lease time. */
 /* The longest heartbeat interval, since other members may still use a shorter lease time. */
 #define HEARTBEAT_MS_MAX 100u
 #define RETRY_MS 100u /* The shortest time between two proposals of the same type. */
@@ -141,7 +146,8 @@ void group_receive(struct group *g, struct topo_id from, const struct group_hear
 static void send_heartbeat(struct group *g, const struct peer *to)
 {
     struct group_heartbeat h = g->heartbeat;
-    /* A member that has not been heard yet will ask, so it is spared the round trip. */
+    /* Send our lineage (the origin of our data) to a member that asks for it. A member that we have
+     * not heard from yet would ask, so send it at once and save the round trip. */
     bool wanted = to->heard_ms == 0 || (to->heartbeat.flags & HEARTBEAT_ASKS_LINEAGE) != 0;
     h.has_lineage = wanted && keeps_lineage(g, to);
     g->out.send(g->out.ctx, to->who.node, &h);
@@ -376,8 +382,8 @@ bool group_step(struct group *g, const struct group_inputs *in)
     if (active) take_part(g);
     watch_request(g, active);
     give_orders(g);
-    /* An earlier heartbeat would claim that this member has no data, and a member with less could
-     * be promoted. */
+    /* Send no heartbeat before the data plane has reported its position. It would claim that this
+     * member has no data, and a member with less could be promoted. */
     if (active && group__has_reported(g)) send_heartbeats(g);
     return g->hurry;
 }

@@ -32,7 +32,7 @@
 #define GROUP_LEASE_MS_MIN 200u
 #define GROUP_LEASE_MS_MAX 600000u
 
-/* A beat is a heartbeat, the only message on the BUS_GROUP channel. failover.proto explains its
+/* The heartbeat is the only message on the BUS_GROUP channel. failover.proto explains its
  * fields. */
 #define GROUP_HEARTBEAT 1u
 struct group_heartbeat {
@@ -66,15 +66,19 @@ struct group_settings {
     /* In async mode, how long a restarted member waits for others that may have more data. */
     uint64_t restart_wait_ms;
     bool no_failover; /* As a replica, this node is promoted only on request. */
-    bool async_lease; /* The caller never sets waives_lease. */
+    /* The setting cluster-async-lease. If it is on, the caller never sets
+     * group_inputs.waives_lease. */
+    bool async_lease;
 };
 
 struct group_inputs {
-    uint64_t now_ms; /* Above 0, and read after the last group_receive(). */
+    /* The current time. It must be above 0, and read after the last group_receive(). */
+    uint64_t now_ms;
     const struct topology *topology;
     struct topo_member me; /* The member is inactive until the topology lists this incarnation. */
     struct group_settings settings;
-    const struct group_report *report; /* Must be fetched after now_ms was read. */
+    /* The data plane's report, which must be fetched after now_ms was read. */
+    const struct group_report *report;
     /* The node is about to stop: a primary hands over, and a replica does not run for promotion. */
     bool stopping;
     /* In async mode the primary may serve now without a lease, at the risk of stale answers. */
@@ -108,14 +112,14 @@ void group_request(struct group *g, enum group_request request);
 
 /* ---- The member's status as of the last group_step(). */
 
-/* Where the group stands when its primary is gone and this member does not have all acknowledged
- * writes in memory. */
+/* The state of the group's recovery, when its primary is gone and this member does not have all
+ * acknowledged writes in memory. */
 enum group_recovery {
     RECOVERY_NONE,
     RECOVERY_LEADS, /* This member is to be promoted. */
-    RECOVERY_OTHER, /* Another member is. */
-    RECOVERY_WAITS, /* A member that may have more has not come back. */
-    /* All are back, and no willing member provably has all acknowledged writes. */
+    RECOVERY_OTHER, /* Another member is to be promoted. */
+    RECOVERY_WAITS, /* A member that may have more data has not come back yet. */
+    /* All members are back, but no candidate provably has all acknowledged writes. */
     RECOVERY_UNPROVEN,
 };
 
@@ -128,11 +132,12 @@ struct group_status {
     struct topo_id successor;
     bool promotion_due; /* This member proposed its own promotion less than a lease time ago. */
     enum group_recovery recovery;
-    bool has_best_copy; /* During a recovery, a TAKEOVER on this member loses the least. */
+    /* During a recovery, CLUSTER FAILOVER TAKEOVER on this member would lose the least data. */
+    bool has_best_copy;
     bool request_pending;
     const char *request_error; /* Why the last CLUSTER FAILOVER failed, or NULL. */
-    /* How many bytes another member is known to have been ahead of this one, at most, when this
-     * one was last promoted. */
+    /* An upper bound on the bytes by which another member was known to be ahead of this one at this
+     * one's last promotion. */
     uint64_t lost_bytes;
 };
 struct group_status group_status(const struct group *g);

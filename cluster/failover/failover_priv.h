@@ -25,30 +25,32 @@ enum heartbeat_flag {
     /* The replica is shutting down, and waits to be taken out of the in-sync set. */
     HEARTBEAT_STOPS = 16,
     HEARTBEAT_RECOVERED = 32, /* See lineage_source.recovered. */
-    /* The sender needs the receiver's lineage. Without this flag none is sent, to save traffic. */
+    /* The sender needs the receiver's lineage (lineage.h). Without this flag it is not sent, to
+     * save traffic. */
     HEARTBEAT_ASKS_LINEAGE = 64,
 };
-/* A claim says how good a member's data is for promotion; higher is better. */
+/* A claim rates a member's data for promotion. Higher is better. */
 enum claim {
     CLAIM_NONE = 0,
     CLAIM_EMPTY = 1,     /* The former primary, restarted without a WAL. */
     CLAIM_BEHIND = 2,    /* The member has a complete copy, but commits went on without it. */
     CLAIM_ON_DISK = 3,   /* The member was in sync or eligible, and has restarted from its WAL. */
-    CLAIM_IN_MEMORY = 4, /* The member is in sync or eligible. */
+    CLAIM_IN_MEMORY = 4, /* The member is in sync or eligible, and has not restarted. */
 };
 
 /* Another member of the group, in the incarnation that the topology lists for it. */
 struct peer {
     struct topo_member who;
     struct group_heartbeat
-        heartbeat; /* The peer's last heartbeat in the group's current history. */
+        heartbeat; /* The peer's last heartbeat since the group's last promotion. */
     bool heartbeat_is_new;
     uint64_t heard_ms; /* When the peer's last heartbeat came; 0 if none has. */
     /* Only the primary uses the remaining fields. */
     /* The start and end of the newest lease that the peer granted. */
     uint64_t granted_ms, lease_until_ms;
     uint64_t synced_ms; /* The peer has everything that was written before this time. */
-    /* How much of the time since synced_ms the primary itself was stalled. */
+    /* How much of the time since synced_ms the primary itself was stalled. That time does not count
+     * as the peer's lag. */
     uint64_t excused_ms;
     /* When the peer's heartbeats began to have HEARTBEAT_STOPS; 0 if they do not have it. */
     uint64_t stops_ms;
@@ -81,13 +83,15 @@ struct tenure {
     struct peer peers[TOPOLOGY_MEMBERS_MAX];
     /* These fields are used on the primary. */
     uint64_t opens_ms; /* Until this time the previous primary may still hold a lease. */
-    /* Everything that the primary had at its promotion is committed, so it may serve. */
+    /* The primary may serve, because everything that it had at its promotion is committed. */
     bool opened;
     struct attempt join, handover;
     struct topo_id successor; /* See group_status.successor. */
     /* These fields are used on the other members. */
-    uint64_t gone_ms; /* When the primary began to count as gone; 0 if it does not. */
-    /* This member's promotion may be applied at any time until the group leaves bound_epoch. */
+    /* When this member began to consider the primary gone, or 0 if it does not. */
+    uint64_t gone_ms;
+    /* This member has proposed its promotion, and that entry may be applied at any time until the
+     * group's epoch changes from bound_epoch. */
     bool bound;
     uint64_t bound_epoch, bound_ms;
     enum topo_cause cause;
@@ -115,7 +119,8 @@ struct group {
     uint64_t sent_ms;
     const char *state;
     uint64_t started_ms;
-    /* When this process last resumed from a pause. Silence before then proves nothing. */
+    /* When this process last resumed from a pause. Peers' silence before then is no sign that they
+     * failed. */
     uint64_t awake_ms;
     /* Until this time a primary may rely on a lease granted by this member. */
     uint64_t promised_ms;
@@ -142,7 +147,8 @@ static inline uint64_t tenths(const struct group *g, uint32_t n)
 {
     return (uint64_t)g->in.settings.lease_ms * n / 10;
 }
-#define SUSPECT_TENTHS 6u /* A member that is silent for this long counts as gone. */
+/* A member that is silent for this many tenths of the lease time counts as gone. */
+#define SUSPECT_TENTHS 6u
 
 static inline uint64_t later(uint64_t a, uint64_t b)
 {
@@ -160,7 +166,8 @@ static inline uint64_t grace_ms(uint64_t lease_ms)
     return lease_ms + (guard(CLOCK_MARGIN) ? lease_ms / 10 + 2 : 0);
 }
 
-/* After a restart, the data plane finds its position only once it has its first orders. */
+/* Returns true once the data plane has reported its position. After a restart it can do so only
+ * after it has received its first orders. */
 static inline bool group__has_reported(const struct group *g)
 {
     return g->in.report->intact || g->in.report->serial != 0;
@@ -177,7 +184,8 @@ struct peer *group__primary(struct group *g);
  * of primary. */
 uint64_t group__since(const struct group *g, uint64_t then_ms);
 bool group__hears(const struct group *g, const struct peer *p);
-/* Returns true if the peer's last heartbeat has its lineage, or its program never sends one. */
+/* Returns true if the peer's last heartbeat included its lineage (lineage.h), or if its program is
+ * too old to send one. */
 bool group__knows_lineage(const struct group *g, const struct peer *p);
 /* Returns true if the data plane follows the orders (orders.h) that it was last given. */
 bool group__obeyed(const struct group *g);

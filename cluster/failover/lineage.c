@@ -57,11 +57,13 @@ enum lineage_order lineage_compare(const struct lineage *a, const struct lineage
         return order_of(lineage_offset(a), lineage_offset(b));
     if (order == LINEAGE_SAME && a->stream != 0 && a->stream == b->stream && a->flows == b->flows)
         return compare_flows(a, b);
-    /* One primary begins a new stream whenever it gets a replica after having had none. */
+    /* With the same primary, compare epochs: it begins a new replication stream whenever it gets a
+     * replica after having had none. */
     if (order == LINEAGE_SAME) order = order_of(a->epoch, b->epoch);
     if (order == LINEAGE_SAME && a->stream != 0 && b->stream != 0) return LINEAGE_PARTED;
     if (order == LINEAGE_SAME) order = order_of(a->stream != 0, b->stream != 0);
-    /* A later stream begins with all of the earlier one, but only on the shards that reached it. */
+    /* A later replication stream includes all data of the earlier one, but only on the shards that
+     * have reached it. If some have not, neither copy contains the other. */
     return order != LINEAGE_SAME && lineage_is_torn(order == LINEAGE_AHEAD ? a : b) ? LINEAGE_PARTED
                                                                                     : order;
 }
@@ -75,7 +77,8 @@ enum lineage_loss lineage_loss(const struct lineage *own, struct topo_id group, 
         return LOSES_FOREIGN;
     if (own->history >= history)
         return own->history == history ? LOSES_NOTHING : LOSES_ACKNOWLEDGED;
-    /* Without a stream there are no offsets that could show the copy to be covered. */
+    /* Nothing is lost if the primary's copy contains ours. Without a replication stream there are
+     * no offsets that could prove that. */
     if (own->history == fork->history && own->stream != 0 && lineage_covers(fork, own))
         return LOSES_NOTHING;
     bool passed = own->history < fork->history && !lineage_is_torn(fork);

@@ -1,6 +1,7 @@
-/* cluster/failover/lineage.h: the lineage of a copy of a group's data: where it comes from and how
- * far it reaches. Each member keeps it in its WAL, so it describes the disk that is really there,
- * even if that was emptied, cut or rolled back. The functions are pure; any thread may call them.
+/* cluster/failover/lineage.h: the lineage of a copy of a group's data: which primary and
+ * replication stream it comes from, and its offsets in that stream. Each member keeps it in its
+ * WAL, so it describes the data that is really on disk, even after the disk was emptied, truncated
+ * or rolled back. The functions are pure; any thread may call them.
  * docs/adr/0180-copies-prove-their-lineage.md gives the reasons. */
 #ifndef MOON_CLUSTER_FAILOVER_LINEAGE_H
 #define MOON_CLUSTER_FAILOVER_LINEAGE_H
@@ -10,26 +11,32 @@
 
 #define LINEAGE_LEVEL 3u /* Only programs of this feature level or later are sent a lineage. */
 
-/* The numbers are stored and sent. */
+/* The numbers are stored on disk and sent to other nodes, so they must not change. */
 enum lineage_flag {
     LINEAGE_BLANK = 1, /* The node started without keys and without a lineage. */
-    LINEAGE_CUT = 2,   /* A repair has cut the WAL, so the copy lacks something that it had. */
-    LINEAGE_SUM = 4,   /* The only offset is the sum of all flows, as older programs report it. */
+    /* A repair has truncated the WAL, so the copy lacks data that it once had. */
+    LINEAGE_CUT = 2,
+    /* There is only one offset, the sum over all shards' replication streams, as older programs
+     * report it. */
+    LINEAGE_SUM = 4,
 };
 
-/* The struct is the format: little-endian, without padding, and it ends after `flows` offsets. */
+/* The struct is also the stored and transmitted format: little-endian, without padding, and cut off
+ * after `flows` offsets. */
 struct lineage {
     struct topo_cluster_id cluster;
     struct topo_id group; /* All zeros if the data was not written as a member of a group. */
     uint32_t flags;
-    /* The group's count of promotions, and its epoch, when the copy entered its stream. */
+    /* The group's count of promotions, and its epoch, when the copy joined its replication
+     * stream. */
     uint64_t history, epoch;
-    /* The newest history in the copy's past that began with a recovery, and may therefore lack
-     * acknowledged writes of the histories before it. */
+    /* The `history` number of the latest recovery in this copy's past. A recovery may have lost
+     * acknowledged writes from before it. */
     uint64_t recovered_in;
     uint64_t stream; /* The replication stream; 0 if the primary had no replicas. */
     uint64_t flows;
-    /* How much of each flow the copy has; 0 means that it has not even reached its start. */
+    /* The copy's offset in each shard's replication stream. 0 means that it has not even reached
+     * that stream's start. */
     uint64_t offset[SHARDS_MAX];
 };
 
@@ -39,7 +46,7 @@ static inline struct bytes lineage_bytes(const struct lineage *l)
 }
 MUST_CHECK bool lineage_parse(struct bytes in, struct lineage *out);
 uint64_t lineage_offset(const struct lineage *l); /* Returns the sum of the offsets. */
-/* Returns true if the shards of the copy do not all stand in its newest stream. */
+/* Returns true if some shards of the copy have not reached its newest replication stream. */
 bool lineage_is_torn(const struct lineage *l);
 /* Returns true if the copy is known to hold the data of a group other than `group`. */
 bool lineage_is_foreign(const struct lineage *l, struct topo_id group);
@@ -48,7 +55,9 @@ enum lineage_order {
     LINEAGE_SAME,
     LINEAGE_AHEAD,
     LINEAGE_BEHIND,
-    LINEAGE_PARTED, /* Each has something that the other lacks, or their groups differ. */
+    /* The copies have diverged: each has data that the other lacks, or they belong to different
+     * groups. */
+    LINEAGE_PARTED,
 };
 enum lineage_order lineage_compare(const struct lineage *a, const struct lineage *b);
 static inline bool lineage_covers(const struct lineage *a, const struct lineage *b)
@@ -56,13 +65,15 @@ static inline bool lineage_covers(const struct lineage *a, const struct lineage 
     return lineage_compare(a, b) <= LINEAGE_AHEAD;
 }
 
-/* A member knows this about the primary whose copy it must take. */
+/* What a member knows about the primary whose data it must copy. */
 struct lineage_source {
-    bool known;          /* The primary has been heard, so the other fields are valid. */
-    bool recovered;      /* Its promotion was a recovery. */
-    struct lineage fork; /* Its copy at that promotion. */
+    /* A heartbeat of the primary has arrived, so the other fields are valid. */
+    bool known;
+    /* The primary was promoted by a recovery, and may lack acknowledged writes. */
+    bool recovered;
+    struct lineage fork; /* The lineage of the primary's data when it was promoted. */
 };
-/* These are the kinds of data that a member would lose by taking its primary's copy. */
+/* The kinds of data that a member would lose by replacing its data with its primary's. */
 enum lineage_loss {
     LOSES_NOTHING,      /* At most writes that were never acknowledged. */
     LOSES_TAIL,         /* Perhaps the last writes before a failover in mode async. */

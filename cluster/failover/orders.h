@@ -17,12 +17,12 @@ static inline uint64_t group_clock_ms(void)
     return clock_boot_ms();
 }
 
-/* A primary sends a reply that depends on data only if its lease was still valid after the
- * command ran; otherwise the reply waits until the lease is extended. The lease is passed
- * separately from the orders, because it changes ten times a second.
+/* A primary sends a reply that depends on data only if its lease was still valid after the command
+ * ran; otherwise the reply waits until the lease is extended. The lease is passed separately from
+ * the orders, because it changes ten times a second.
  *
- * This value is the lease of a primary that no member could replace, which need not read the
- * clock. */
+ * GROUP_LEASE_FOREVER is the lease of a primary that no member could replace. Such a primary need
+ * not read the clock. */
 #define GROUP_LEASE_FOREVER UINT64_MAX
 
 enum group_role {
@@ -78,8 +78,8 @@ struct group_position {
 #define GROUP_NO_STREAM UINT32_MAX
 
 struct group_report {
-    /* The serial of the newest orders that every shard follows. Under GROUP_HOLD it is reported
-     * only when no command is still in flight. */
+    /* The serial number of the newest orders that every shard has put into effect. Under GROUP_HOLD
+     * it is reported only when no command is still in flight. */
     uint64_t serial;
     /* The data is a complete copy as of some moment. It is false while the node loads, and from
      * the first change of a full sync or repair to the last, even across a restart. */
@@ -90,10 +90,11 @@ struct group_report {
     /* A shard has not returned to its event loop for a while, so it neither sends writes nor
      * reads acknowledgements. */
     bool stalled;
-    /* A shard or its disk has made no progress for so long that another member should serve. */
+    /* A shard or its disk has made no progress for so long that another member should become
+     * primary. */
     bool hangs;
     struct group_position position;
-    struct lineage lineage; /* It is valid only if the data is intact. */
+    struct lineage lineage; /* Valid only if `intact` is set. */
     /* On a primary: the progress of the replicas, in any order. A member that is not listed has
      * no replication stream. */
     uint32_t replicas_count;

@@ -10,15 +10,21 @@
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 
-/* A replica that lags less than this is close enough for commits to wait for it. */
+/* A replica that lags less than this many tenths of the lease time is close enough for commits to
+ * wait for it. */
 #define NEAR_TENTHS 3u
-/* A replica that lags this much leaves the in-sync set in the sync modes, where clients wait for
- * it. */
+/* In the sync modes, where clients wait for it, a replica leaves the in-sync set if it lags this
+ * many tenths of the lease time. */
 #define LAG_TENTHS_SYNC 10u
-#define LAG_TENTHS_ASYNC 100u /* The lag limit in async mode, where no client waits. */
-#define ATTEMPT_TENTHS 10u    /* A join or handover is abandoned after this long. */
-#define TAKE_OVER_TENTHS 20u  /* A replica that runs for promotion needs at most this long. */
-/* A primary that cannot serve for this long resigns, since another member may do better. */
+/* The lag limit in async mode, where no client waits, in tenths of the lease time. */
+#define LAG_TENTHS_ASYNC 100u
+/* Adding a replica to the in-sync set, or a handover, is abandoned after this many tenths of the
+ * lease time. */
+#define ATTEMPT_TENTHS 10u
+/* A replica that runs for promotion needs at most this many tenths of the lease time. */
+#define TAKE_OVER_TENTHS 20u
+/* A primary that cannot serve for this many tenths of the lease time resigns, since another member
+ * may do better. */
 #define RESIGN_TENTHS 10u
 /* The delay before a stopping replica is taken out of the in-sync set. If the whole cluster is
  * being stopped, the primary knows by then that it stops too, and its replicas stay in sync. */
@@ -98,8 +104,8 @@ static const char *reason_to_expel(const struct group *g, const struct peer *p)
     uint32_t lag_max = g->topo->mode == TOPO_ASYNC ? LAG_TENTHS_ASYNC : LAG_TENTHS_SYNC;
     if (group__member(g, p->who.node)->incarnation != p->who.incarnation) return "has restarted";
     if ((p->heartbeat.flags & HEARTBEAT_DISK_FAILED) != 0) return "cannot write to its disk";
-    /* The entry may need the stopping replica's Raft vote, so it is proposed before the replica
-     * exits. */
+    /* Removing a stopping replica from the in-sync set may need that replica's Raft vote, so it is
+     * proposed before the replica exits. */
     if (p->stops_ms != 0 && g->in.now_ms - p->stops_ms >= FAREWELL_MS && !g->in.stopping)
         return "stops";
     /* A replica that runs for promotion grants no lease. It gets extra time, because expelling
@@ -158,8 +164,8 @@ static void shrink(struct group *g)
 
 /* ---- attempts: adding a replica to the in-sync set (a join), and handing over to one */
 
-/* Begins an attempt, but only if the Raft log answers. Without a majority, an attempt whose
- * entry was proposed could never be ended. */
+/* Begins adding a replica to the in-sync set, or a handover, but only if the Raft log answers.
+ * Without a Raft majority, an attempt could never be ended once its entry was proposed. */
 static void attempt_begin(struct group *g, struct attempt *a, const struct peer *p)
 {
     assert(g->tenure.join.stage == ATTEMPT_NONE && g->tenure.handover.stage == ATTEMPT_NONE);
@@ -174,8 +180,8 @@ static bool attempt_is_late(const struct group *g, const struct attempt *a)
     return g->in.now_ms - a->began_ms > tenths(g, ATTEMPT_TENTHS);
 }
 
-/* Ends an attempt whose entry may still be applied. Only a new epoch rules that out, so this
- * proposes one when the attempt is overdue. */
+/* Ends an attempt (a change of the in-sync set, or a handover) whose Raft entry may still be
+ * applied. Only a new epoch rules that out, so this proposes one when the attempt is overdue. */
 static void attempt_settle(struct group *g, struct attempt *a)
 {
     assert(a->stage == ATTEMPT_BOUND);
@@ -186,8 +192,8 @@ static void attempt_settle(struct group *g, struct attempt *a)
         (void)group__propose(g, TOPO_GROUP_EPOCH, &next);
 }
 
-/* Advances an attempt. Returns true once the replica has everything that was written before the
- * data plane followed the new orders. */
+/* Advances a handover, or a replica's entry into the in-sync set. Returns true once the replica has
+ * everything that was written before the data plane followed the new orders. */
 static bool attempt_advance(struct group *g, struct attempt *a)
 {
     if (a->stage == ATTEMPT_BOUND) attempt_settle(g, a);
@@ -202,8 +208,8 @@ static bool attempt_advance(struct group *g, struct attempt *a)
         if (group__obeyed(g)) a->stage = ATTEMPT_CATCH_UP;
         return false;
     }
-    /* The time is taken one step after the report that confirmed the orders, because that step
-     * read its clock before the report. */
+    /* Record the time one step after the report that confirmed the orders. The step that saw the
+     * report had read its clock before it, so that time would be too early. */
     if (a->obeyed_ms == 0) a->obeyed_ms = g->in.now_ms;
     return p->synced_ms > a->obeyed_ms || !guard(CATCH_UP);
 }
@@ -282,7 +288,8 @@ static void hand_over(struct group *g)
                    topo_id_hex(a->with.node).text);
     }
     if (a->stage == ATTEMPT_BOUND) g->heartbeat.successor = a->with.node;
-    /* Serve clients between two attempts. */
+    /* Start no handover while a replica is being added or clients are held back, so that clients
+     * are served between two attempts. */
     if (g->tenure.join.stage != ATTEMPT_NONE || g->orders.service != GROUP_SERVE) return;
     for (uint32_t i = 0; i < g->tenure.peers_count && a->stage == ATTEMPT_NONE; i++) {
         const struct peer *p = &g->tenure.peers[i];
@@ -327,9 +334,9 @@ static void list_replicas(struct group *g)
         any_eligible |= group__member(g, p->who.node)->standing == TOPO_ELIGIBLE;
     }
     if (!any_eligible || !guard(LOG_LEASE)) return;
-    /* An eligible member grants no lease but can be promoted. None had been promoted when our
-     * last entry was decided, and one that is promoted later waits a full lease time, so that
-     * entry gives us a lease. */
+    /* An eligible member grants no lease, but could be promoted. None had been promoted when our
+     * last Raft entry was decided, and one that is promoted later waits a full lease time before it
+     * serves. So that entry acts as a lease. */
     (void)group__log_answers(g);
     shorten_lease(g, g->log.confirmed_ms == 0 ? 0 : g->log.confirmed_ms + tenths(g, 10));
 }
@@ -369,8 +376,9 @@ void group__lead(struct group *g)
     take_progress(g);
     excuse_own_stall(g);
     if (g->in.now_ms >= t->opens_ms) {
-        /* While too few members are in sync, another one could be promoted without the newest
-         * writes that this one received as a replica. No client may read those writes yet. */
+        /* Serve only once enough members are in sync. Until then another member could be promoted
+         * without the newest writes that this one received as a replica, so no client may read
+         * those writes. */
         t->opened |= !g->next.too_few;
         shrink(g);
         grow(g);

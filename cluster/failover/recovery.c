@@ -1,15 +1,16 @@
-/* cluster/failover/recovery.c: chooses the member that leads after the primary is gone and no
+/* cluster/failover/recovery.c: chooses the member to promote after the primary is gone and no
  * member has all acknowledged writes in memory. Every member runs it on the control thread, on the
  * same heartbeats, and so comes to the same choice.
  *
- * A member cannot tell that its disk was rolled back. So the group waits for all members that were
- * in sync. Those without a sign of damage are the witnesses. If even one of them is intact, a copy
- * that covers them all has every acknowledged write. */
+ * A member cannot detect that its disk was rolled back. So the group waits for all members that
+ * were in sync. Those without a sign of damage are called witnesses in this file. If even one of
+ * them is intact, a copy that contains the data of all witnesses has every acknowledged write. */
 #include "cluster/failover/failover_priv.h"
 
 #include "cluster/membership/place.h"
 
-/* A member is silent this long before a newer node with its name counts as its replacement. */
+/* A member must be silent for this many tenths of the lease time before a newer node with its host
+ * and port counts as its replacement. */
 #define REPLACED_TENTHS 20u
 
 struct copy {
@@ -17,23 +18,24 @@ struct copy {
     enum claim claim;
     const struct lineage *lineage;
     bool is_primary, may_lead;
-    /* It is the former primary, and another member has writes of it that it lacks itself. */
+    /* This is the former primary's copy, and it lacks some of its own writes that another member
+     * has. */
     bool lost_writes;
     bool is_witness;
-    bool covers; /* It has everything that any witness has. */
-    bool lags;   /* Some witness has all of it, and more. */
+    bool covers; /* This copy has all data of every witness (an undamaged copy that was in sync). */
+    bool lags;   /* Some witness has all of this copy's data, and more. */
 };
 struct copies {
     struct copy at[TOPOLOGY_MEMBERS_MAX];
     uint32_t count, witnesses;
-    bool parted; /* No witness covers the others. */
+    bool parted; /* The witnesses have diverged: none has all data of the others. */
 };
 #define EACH_COPY(c, all) for (struct copy *c = (all)->at; c < (all)->at + (all)->count; c++)
 
-/* ---- Deciding for whom the group waits. */
+/* ---- The members that the recovery waits for */
 
 /* Returns true if a node with a new identity has taken this one's address, so that its data
- * directory is gone. A name that several other nodes share identifies none of them. */
+ * directory is gone. An address that several other nodes share identifies none of them. */
 static bool is_replaced(const struct group *g, const struct peer *p)
 {
     const struct topology *t = g->in.topology;
@@ -55,8 +57,9 @@ static bool has_reported(const struct group *g, const struct peer *p)
     return group__hears(g, p) && p->heartbeat.epoch == g->topo->epoch && group__knows_lineage(g, p);
 }
 
-/* A member outside the in-sync set is no witness, but it can show that a witness has lost data.
- * It is awaited only until the cluster marks it as down. */
+/* Returns true if the recovery must wait for this member. A member outside the in-sync set cannot
+ * prove a copy complete, but can show that an in-sync one has lost data. It is awaited only until
+ * the cluster marks it as down. */
 static bool is_awaited(const struct group *g, const struct peer *p)
 {
     if (has_reported(g, p) || is_replaced(g, p)) return false;
@@ -72,7 +75,8 @@ static bool waits_for_members(const struct group *g)
         any |= is_awaited(g, &g->tenure.peers[i]);
     if (g->topo->mode == TOPO_SYNC) return any && guard(RESTART_WAITS);
     if (g->topo->mode == TOPO_SYNC_FSYNC) return any && guard(FSYNC_WAITS);
-    /* In mode async a copy goes on alone in the end, but a WAL that is missing does not. */
+    /* In async mode a member with data stops waiting for the others after restart_wait_ms. A member
+     * that has lost its WAL keeps waiting. */
     bool lost_wal = g->heartbeat.claim == CLAIM_EMPTY && g->in.report->persistent;
     return any && (lost_wal || g->in.now_ms - g->tenure.gone_ms < g->in.settings.restart_wait_ms);
 }
@@ -89,8 +93,8 @@ static void add_copy(struct group *g, struct copies *all, struct topo_id node,
                        .claim = (enum claim)h->claim,
                        .lineage = &h->lineage,
                        .is_primary = topo_id_equal(node, g->topo->primary)};
-    /* A primary that is merely silent needs no lease from a member that is behind, and may still
-     * be serving. */
+    /* A member that is behind may be promoted only if the primary's process has ended. A primary
+     * that is merely silent needs no lease from that member, and may still be serving. */
     c->may_lead = (h->flags & HEARTBEAT_NOT_CANDIDATE) == 0 &&
                   (c->claim >= CLAIM_ON_DISK || group__primary(g) == NULL);
 }
@@ -104,7 +108,8 @@ static void find_witnesses(const struct group *g, struct copies *all)
         {
             c->lost_writes |= c->is_primary && !lineage_covers(c->lineage, other->lineage);
         }
-        /* In mode sync-fsync a power failure takes only writes that were not acknowledged. */
+        /* Missing writes disqualify a copy only in sync mode. In sync-fsync mode a power failure
+         * loses only writes that were not acknowledged. */
         bool shrunk = g->topo->mode == TOPO_SYNC && (c->lost_writes || lineage_is_torn(c->lineage));
         c->is_witness = c->claim == CLAIM_IN_MEMORY || (c->claim == CLAIM_ON_DISK && !shrunk &&
                                                         (c->lineage->flags & LINEAGE_CUT) == 0);
@@ -131,8 +136,9 @@ static void compare_with_witnesses(struct copies *all)
     }
 }
 
-/* Witnesses part when each has writes that were in flight on another shard. Those were never
- * acknowledged, so any of them will do; the others set their files aside. */
+/* Returns true if the copy provably has all acknowledged writes. Undamaged in-sync copies can
+ * diverge when each has in-flight writes of a different shard. Those writes were never
+ * acknowledged, so any of these copies will do, and the other members set their files aside. */
 static bool is_proven(const struct copies *all, const struct copy *c)
 {
     return c->covers || (all->parted && c->is_witness && !c->lags);
@@ -162,8 +168,8 @@ static bool is_better(const struct copies *all, const struct copy *a, const stru
     return topo_id_compare(a->node, b->node) < 0;
 }
 
-/* Mode async promises less, so there the best copy leads without a proof. Even so, an empty
- * member does not lead while another has data. */
+/* Async mode promises less, so the best copy may be promoted without proof that it is complete.
+ * Even so, an empty member is not promoted while another has data. */
 static bool may_lead(const struct group *g, const struct copies *all, const struct copy *c)
 {
     if (g->topo->mode != TOPO_ASYNC) return c->may_lead && is_proven(all, c);

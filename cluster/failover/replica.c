@@ -9,7 +9,8 @@
 
 #include "shard/base/log.h"
 
-#define RANK_TENTHS 10u /* A candidate waits this long for each candidate that ranks better. */
+/* A candidate waits this many tenths of the lease time for each candidate that ranks better. */
+#define RANK_TENTHS 10u
 
 static const struct topo_group_member *self(const struct group *g)
 {
@@ -37,9 +38,9 @@ static enum claim own_claim(const struct group *g)
     return r->lineage.history != 0 || r->lineage.stream != 0 ? CLAIM_BEHIND : CLAIM_NONE;
 }
 
-/* Returns true if this node was the primary of some slots and has come back without its WAL. It then
- * leads only on request. Older programs kept no lineage, so before an upgrade is finished, a WAL
- * without one may simply be that of an empty group. */
+/* Returns true if this node was the primary of some slots and has come back without its WAL. It is
+ * then promoted only on request. This needs LINEAGE_LEVEL: older programs stored no lineage in the
+ * WAL, so during an upgrade a WAL without one may simply belong to an empty group. */
 static bool has_lost_wal(const struct group *g)
 {
     return g->heartbeat.claim == CLAIM_EMPTY && g->in.report->persistent &&
@@ -54,7 +55,8 @@ static bool is_better(const struct group *g, const struct peer *p)
     return topo_id_compare(p->who.node, g->in.me.node) < 0;
 }
 
-/* Counts the willing members that have all acknowledged writes in memory too, and more besides. */
+/* Counts the other candidates that also have all acknowledged writes in memory, and have more data
+ * than this member. */
 static uint32_t better_candidates(const struct group *g)
 {
     assert(g->heartbeat.claim == CLAIM_IN_MEMORY);
@@ -209,8 +211,8 @@ static void grant(struct group *g, const struct peer *primary)
     g->promised_ms = later(g->promised_ms, g->in.now_ms + grace_ms(from->lease_ms));
 }
 
-/* Notes where the primary's data comes from. An older program does not say, and may have taken
- * the lead without its WAL, so its promotion counts as a recovery. */
+/* Records the lineage of the primary's data. An older program does not send one, and may have been
+ * promoted without its WAL, so its promotion counts as a recovery. */
 static void note_source(struct group *g, const struct peer *primary)
 {
     struct tenure *t = &g->tenure;
@@ -230,7 +232,9 @@ void group__follow(struct group *g)
     g->heartbeat.lineage = g->in.report->lineage;
     note_source(g, primary);
     if (!is_primary_node(g, g->in.me.node)) {
-        g->next.service = GROUP_SERVE; /* The slot map redirects clients to the primary. */
+        /* A replica need not hold back commands, because the slot map redirects clients to the
+         * primary. */
+        g->next.service = GROUP_SERVE;
         if (g->in.settings.no_failover || g->in.report->disk_failed || g->in.report->hangs ||
             g->in.stopping ||
             (g->in.report->disk_low && primary != NULL && group__hears(g, primary)))
@@ -255,8 +259,9 @@ void group__follow(struct group *g)
     if (primary != NULL && !stays_out) g->next.role = GROUP_REPLICA;
     g->state = t->gone_ms != 0 ? "primary-gone" : "following";
     enum topo_cause cause = reason_for_candidacy(g);
-    /* Without a Raft majority no member can be promoted, so withholding leases would stop the
-     * group for nothing. */
+    /* Run for promotion only if the Raft log answers, unless the primary's process has ended or
+     * this is a handover. Without a Raft majority no member can be promoted, so withholding leases
+     * would stop the group for nothing. */
     if (cause != NO_CAUSE && (primary == NULL || cause == TOPO_PLANNED || group__log_answers(g))) {
         stand(g, cause);
         return;

@@ -10,8 +10,9 @@
 #include "shard/base/rng.h"
 
 #define SOURCES 4u
-#define ROUND_MS 250u        /* One source is asked in each round. */
-#define RELAY_AFTER_MS 1500u /* After this much silence, probe through the other sources. */
+#define ROUND_MS 250u /* In each round, this node pulls from one of its sources. */
+/* If a source is silent for this long, it is probed through the other sources. */
+#define RELAY_AFTER_MS 1500u
 #define SUSPECT_AFTER_MS 3000u
 #define PAUSE_MS 1000u    /* A longer gap between rounds means that this process was paused. */
 #define NEWS_GAP_MS 1000u /* The shortest time between two versions of this node's vitals. */
@@ -33,7 +34,8 @@ struct gossip {
     struct gossip_opts opts;
     struct rng rng;
     struct vitals_table table;
-    struct source sources[SOURCES]; /* sources[0] is the predecessor. */
+    /* The nodes to pull from. sources[0] is this node's predecessor in the order of ids. */
+    struct source sources[SOURCES];
     uint32_t round;
     uint64_t round_ms, published_ms, swept_ms;
 };
@@ -155,8 +157,9 @@ static bool is_suspected(const struct gossip *g, struct topo_id node)
     return v != NULL && v->suspected;
 }
 
-/* Makes the nearest preceding node that takes part the first source. A suspected one is still
- * asked, because that is how the two sides of a partition find each other again. */
+/* Makes the nearest preceding node that takes part in gossip the first source to pull from. It is
+ * used even if it is suspected, because that is how the two sides of a partition find each other
+ * again. */
 static void choose_predecessor(struct gossip *g, const struct topology *t)
 {
     bool found;

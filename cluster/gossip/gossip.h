@@ -21,19 +21,24 @@ enum vitals_flag {
     VITALS_DISK_FAILED = 4,
     VITALS_PERSISTENT = 8, /* The node has appendonly yes. */
     VITALS_LOADING = 16,
-    /* The node's group recovers (enum group_recovery): it waits for members, or has none that
-     * provably has everything. */
+    /* The node's group is in recovery (enum group_recovery): it waits for members, or has no member
+     * that provably has all acknowledged writes. */
     VITALS_GROUP_WAITS = 32,
     VITALS_GROUP_UNPROVEN = 64,
-    VITALS_BEST_COPY = 128,   /* Of the members that are back, this one has the most. */
-    VITALS_KEEPS_SLOTS = 256, /* The node has found no slots worth moving for the balance. */
-    VITALS_RESTORING = 512,   /* A backup is being restored into the node. */
+    /* Of the group's members that are back, this one has the most data. */
+    VITALS_BEST_COPY = 128,
+    /* The node has found no slots whose move would improve the balance. */
+    VITALS_KEEPS_SLOTS = 256,
+    VITALS_RESTORING = 512, /* A backup is being restored into the node. */
     /* These are about the CDC slots of the node's group (node/cdc/ticker.h). */
-    VITALS_HAS_FEEDS = 1024,      /* It has some. */
-    VITALS_UNREAD = 2048,         /* A primary has changes that a consumer has not confirmed. */
-    VITALS_UNREAD_ARRIVAL = 4096, /* Among them are hash slots that came from another group. */
-    VITALS_LACKS_UNREAD = 8192,   /* The node got its copy after some of the unconfirmed changes. */
-    VITALS_HOLDS_SNAPSHOT = 16384, /* A consumer still reads its snapshot from this node. */
+    VITALS_HAS_FEEDS = 1024, /* The group has CDC slots. */
+    VITALS_UNREAD = 2048,    /* A primary has changes that a CDC consumer has not confirmed. */
+    /* The unconfirmed changes include the arrival of hash slots from another group. */
+    VITALS_UNREAD_ARRIVAL = 4096,
+    /* The node's full sync came after some of the unconfirmed changes, so its WAL lacks them. */
+    VITALS_LACKS_UNREAD = 8192,
+    /* A CDC consumer is still reading its initial snapshot from this node. */
+    VITALS_HOLDS_SNAPSHOT = 16384,
 };
 #define VITALS_SICK (VITALS_SHARD_HANGS | VITALS_DISK_HANGS | VITALS_DISK_FAILED)
 
@@ -51,7 +56,8 @@ struct node_vitals {
     uint64_t offset; /* The replication offset. */
     /* The 99th percentile of latency and the error rate, over the last five seconds. */
     uint32_t p99_us, errors_per_min;
-    uint32_t waiting_ms; /* How long a shard has been blocked by now; 0 below a second. */
+    /* How long a shard has currently been blocked, or 0 if less than a second. */
+    uint32_t waiting_ms;
 };
 
 struct gossip_opts {

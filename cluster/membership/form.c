@@ -17,7 +17,9 @@
 #define MARK BYTES_LIT("initial-layout")
 #define BEGUN "begun"
 #define OVER "over"
-#define SEATS "seats" /* This word is followed by the node id of each seat. */
+/* In the topology item, this word is followed by the node ids of the initial layout, in the order
+ * of their roles. */
+#define SEATS "seats"
 #define SEAT_BYTES (2u * TOPO_ID_BYTES)
 /* A node without a group waits this long before it creates one, because a replica that is being
  * forgotten is briefly in no group. */
@@ -52,8 +54,9 @@ static uint32_t overlap_at(const struct seat *seats, uint32_t count, uint32_t pr
     return sum;
 }
 
-/* Swaps nodes between seats as long as that lowers the overlap within groups. Later seats are
- * tried first, so the oldest nodes stay primaries where possible. */
+/* Swaps nodes between positions (seats) of the initial layout, as long as that reduces the shared
+ * zones and machines within groups. Later positions are tried first, so the oldest nodes stay
+ * primaries where possible. */
 static void spread(struct seat *seats, uint32_t count, uint32_t primaries)
 {
     for (bool better = true; better;) {
@@ -92,7 +95,8 @@ static uint32_t primaries_among(const struct loop *l, uint32_t count)
     return primaries > 0 ? primaries : 1;
 }
 
-/* Seats the `count` oldest nodes that have not failed, once all of them are ready. */
+/* Assigns the `count` oldest nodes that have not failed to the positions of the initial layout,
+ * once all of them are ready. */
 static void choose_seats(struct loop *l, uint32_t count)
 {
     const struct topology *t = loop__topology(l);
@@ -120,7 +124,7 @@ static void choose_seats(struct loop *l, uint32_t count)
     mem_free(MEM_CLUSTER, seats, bytes);
 }
 
-/* The seats as the topology item lists them. */
+/* The initial layout as the topology item lists it: one node id for each position (seat). */
 struct layout {
     const uint8_t *ids;
     uint32_t count, primaries;
@@ -134,7 +138,7 @@ static struct layout layout_of(const struct loop *l, struct bytes value)
     return (struct layout){value.data + word, count, primaries_among(l, count)};
 }
 
-/* Returns the node in seat i, or NULL if it has left the cluster. */
+/* Returns the node at position i of the initial layout, or NULL if it has left the cluster. */
 static const struct topo_node *seated_node(const struct topology *t, const struct layout *y,
                                            uint32_t i)
 {
@@ -144,8 +148,9 @@ static const struct topo_node *seated_node(const struct topology *t, const struc
                : NULL;
 }
 
-/* Returns the node whose group takes the role of seat i's group: the first of that group's seats
- * that is still taken, or else of the following group's. NULL means that all nodes have left. */
+/* Returns the node that acts as primary for position i of the initial layout: the first node of
+ * that position's group that is still in the cluster, or else of the following group. Returns NULL
+ * if all nodes have left. */
 static const struct topo_node *head_of(const struct topology *t, const struct layout *y, uint32_t i)
 {
     for (uint32_t next = 0; next < y->primaries; next++)

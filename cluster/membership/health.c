@@ -107,8 +107,8 @@ bool health__is_alive(const struct loop *l, const struct peer *p)
 
 static bool is_suspected(const struct loop *l, const struct peer *p)
 {
-    /* A new witness must not vouch for a node that is marked down and that it has never heard
-     * from. */
+    /* In a large cluster, keep suspecting a node that is marked down and has never sent us a
+     * status. Otherwise a new voter would appear to vouch for it. */
     bool overdue = l->now_ms - p->heard_ms >= l->settings.node_timeout_ms ||
                    (!p->has_status && is_large(l) && is_marked_down(l, p));
     return p->listed && overdue && is_watched(&l->watched, p->id) && !health__is_alive(l, p);
@@ -119,8 +119,8 @@ static int compare_names(const void *a, const void *b)
     return memcmp(a, b, sizeof(struct meta_name));
 }
 
-/* Returns how many live witnesses suspect `node`. *alive_out gets the number of live witnesses.
- * This node counts in neither. */
+/* Returns how many live witnesses (nodes whose suspicions count) suspect `node`. *alive_out gets
+ * the number of live witnesses. This node counts in neither. */
 static uint32_t count_reports(const struct loop *l, struct topo_id node, uint32_t *alive_out)
 {
     uint32_t reports = 0;
@@ -176,8 +176,9 @@ static bool has_vote_to_spare(const struct loop *l)
     return up > 0 && 2 * (up - 1) > l->quorum.voters_count && (l->quorum.settled || l->votes.spare);
 }
 
-/* Notes whether this node has taken up its part in the Raft log since it started or joined: it
- * votes, or the log has enough voters without it. Fewer than three nodes have one voter only. */
+/* Records whether this node's role in the Raft log is settled since it started or joined: it votes,
+ * or the log has enough voters without it. A cluster of fewer than three nodes has only one
+ * voter. */
 static void review_votes(struct loop *l)
 {
     uint32_t nodes = topology_nodes(loop__topology(l));
@@ -283,8 +284,8 @@ static void encode_status(struct loop *l, bool with_suspects, struct buf *out)
     buf_free(&suspects);
 }
 
-/* Sends this node's status to the linked nodes in `to`. The list of suspects goes only from
- * witness to witness. Each of the two forms is encoded only once. */
+/* Sends this node's status to the linked nodes in `to`. The list of suspects is sent only between
+ * nodes whose suspicions count (witnesses). Each of the two forms is encoded only once. */
 static void send_status(struct loop *l, const struct watched *to)
 {
     struct buf plain, full;
@@ -319,10 +320,10 @@ void health__on_ask(struct loop *l, struct peer *from, const union meta_message 
     health__send_status(l, from);
 }
 
-/* In a large cluster, asks for statuses that would not come by themselves. An unwatched node
- * sends just one when its link comes up, and none if it never saw the link go down. A node that
- * is cut off from the leader does not know of new witnesses, so a witness also asks every node
- * that is late. */
+/* In a large cluster, asks for statuses that would not be sent otherwise. An unwatched node sends
+ * just one when its link comes up, and none if it never saw the link go down. A node that is cut
+ * off from the leader does not know of new voters, so a voter also asks every node whose status is
+ * late. */
 static void ask_for_statuses(struct loop *l)
 {
     bool witness = is_witness(l, ctl_me(l->ctl));
@@ -366,7 +367,8 @@ static bool should_be_down(const struct loop *l, const struct topo_node *node)
 {
     const struct peer *p = peers__find(l, node->info.id);
     if (p == NULL || health__is_alive(l, p)) return false;
-    /* A new witness needs time to report. Until then it would appear to suspect no node. */
+    /* After a change of voters, give the new ones time to report. Until then they would appear to
+     * suspect no node. */
     bool witnesses_are_new = is_large(l) && l->now_ms - l->quorum_changed_ms < 2 * period_ms(l);
     if (witnesses_are_new || !is_suspected(l, p)) return node->down;
     uint32_t alive, reports = count_reports(l, p->id, &alive);
@@ -464,7 +466,8 @@ struct cluster_peer membership_peer(const struct loop *l, struct topo_id node)
     if (p == NULL) return (struct cluster_peer){0};
     uint32_t alive;
     bool silent = !health__is_alive(l, p), distant = is_distant(l, p);
-    /* The leader vouches for a distant node with each of its statuses. */
+    /* For a node that this one does not watch, each status from the leader counts as a sign of
+     * life. */
     uint64_t age_ms = l->now_ms - (distant && !silent ? l->quorum.heard_ms : p->heard_ms);
     int64_t heard_ms = clock_wall_us(l->opts.ctl.clock) / 1000 - (int64_t)age_ms;
     const struct node_vitals *vitals =

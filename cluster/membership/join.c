@@ -146,7 +146,9 @@ void join__on_join(struct loop *l, struct peer *from, const union meta_message *
         admit(l, &m->join);
     else if (group != NULL && topo_id_equal(group->id, m->join.group))
         loop__send(l, from->id, META_WELCOME, NULL, NULL);
-    else /* The node may have been a voter, and its reset erased its Raft log and votes. */
+    else
+        /* The node cannot rejoin under its old entry: it may have been a voter, and its reset
+         * erased its Raft log and votes. */
         refuse(l, from->id,
                "the cluster still lists the joining node from before its reset: CLUSTER FORGET it "
                "first");

@@ -11,8 +11,9 @@
 
 #define SWEEP_MS 1000u
 
-/* Programs of level 1 expect a link to every node. A node that knows no voter yet dials all
- * nodes, because it may have a new address, at which the voters cannot find it. */
+/* Decides whether links are opened on demand. Programs of feature level 1 expect a link to every
+ * node. A node that knows no voter yet dials all nodes, because it may have a new address, at which
+ * the voters cannot find it. */
 void links__choose_mode(struct loop *l)
 {
     const struct topology *t = loop__topology(l);
@@ -57,7 +58,8 @@ static bool is_idle(const struct loop *l, const struct peer *p, uint64_t for_ms)
 void links__on_release(struct loop *l, struct peer *from, const union meta_message *m)
 {
     (void)m;
-    /* The two ends last used the link at slightly different times, so half the time is enough. */
+    /* The two ends last used the link at slightly different times, so accept the release after half
+     * the idle time. */
     if (from->released || is_idle(l, from, LINK_IDLE_MS / 2)) {
         from->released = true;
         bus_hang_up(l->bus, from->id);

@@ -12,8 +12,10 @@
 
 /* Without an answer for this long, the caller gets OK and the meeting continues. */
 #define NO_ANSWER_MS 1000u
-#define REJECTIONS_MAX 3u /* One rejection may be caused by an old link that is just closing. */
-/* A meeting is tried for this long, or for the node timeout if that is longer. */
+/* A CLUSTER MEET fails only after this many rejections, since one may be caused by an old link that
+ * is just closing. */
+#define REJECTIONS_MAX 3u
+/* A CLUSTER MEET is retried for this long, or for the node timeout if that is longer. */
 #define MEETING_MS 15000u
 
 struct meeting {

@@ -32,7 +32,7 @@ void membership_configure(struct loop *l, const struct membership_settings *sett
 /* Returns true if this node has recently heard from most of the primaries that have slots,
  * counting itself. In a large cluster only voters hear from all. */
 bool membership_hears_most_primaries(const struct loop *l);
-/* Returns how far the initial layout of cluster-initial-nodes has come. *replicas_out gets the
+/* Returns the progress of the initial layout of cluster-initial-nodes. *replicas_out gets the
  * configured number of replicas per primary. */
 enum membership_layout { LAYOUT_NONE, LAYOUT_BEGUN, LAYOUT_OVER };
 enum membership_layout membership_layout(const struct loop *l, uint32_t *replicas_out);

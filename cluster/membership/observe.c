@@ -45,8 +45,9 @@ void observe__on_apply(void *loop, const struct ctl_delta *delta)
 {
     struct loop *l = loop;
     if (!l->is_open || l->bus == NULL) return;
-    if (delta->index < topology_version(loop__topology(l)))
-        return; /* The Raft log is being replayed after a start. */
+    /* An entry older than the topology comes from replaying the Raft log at startup, and is not
+     * pushed. */
+    if (delta->index < topology_version(loop__topology(l))) return;
     if (delta->after != l->backlog.version) l->pushed_version = delta->after;
     delta_backlog_add(&l->backlog, delta);
     if (!cluster_is_large(loop__topology(l))) observe__push(l);
@@ -131,7 +132,7 @@ void observe__on_pull(struct loop *l, struct peer *from, const union meta_messag
 {
     struct buf *snapshot = &from->snapshot;
     uint64_t offset = m->pull.offset;
-    /* The node is neither in the topology nor of this cluster. */
+    /* Ignore a node that is neither in the topology nor linked as a member of this cluster. */
     if (!from->listed && !peers__is_linked(l, from->id)) return;
     if (m->pull.version != 0 && send_backlog(l, from->id, m->pull.version)) return;
     if (offset == 0) {

@@ -9,7 +9,9 @@
 /* The delay before dialling a new node. Until it has finished joining it would reject us as
  * another cluster, so it gets time to dial first. */
 #define NEWCOMER_MS 2000u
-#define GUEST_MS 3000u /* Long enough for a forgotten node to learn that it was forgotten. */
+/* A link to a node outside the topology stays open this long, so that a forgotten node can learn
+ * that it was forgotten. */
+#define GUEST_MS 3000u
 
 static int compare_peer(const void *key, const void *element)
 {

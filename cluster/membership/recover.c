@@ -12,7 +12,8 @@
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
 
-#define VERSION_AT 10u /* The cluster id holds the founder's version from this byte on. */
+/* After a recovery, the cluster id holds the founding node's topology version from this byte on. */
+#define VERSION_AT 10u
 
 static uint64_t version_in(struct topo_cluster_id id)
 {

@@ -36,9 +36,9 @@ static struct seed *find(struct seeds *s, const char *address)
 
 /* ---- choosing the seed to meet */
 
-/* Returns a seed to wait for before founding a cluster, or NULL. That is one that has not
- * answered, or one that knows fewer seeds (its DNS answer is older) and may be founding a
- * cluster with those. */
+/* Returns a seed node to wait for before founding a cluster, or NULL. That is a seed that has not
+ * answered, or one that knows fewer seeds (its DNS answer is older) and may be founding a cluster
+ * with those. */
 static const struct seed *awaited(const struct loop *l)
 {
     uint32_t others = seeds__others(l);

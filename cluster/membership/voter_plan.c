@@ -9,8 +9,7 @@
 #include "shard/base/limits.h"
 
 struct census {
-    /* How many voters there should be, how many there are, how many are not retiring, and how
-     * many are alive. */
+    /* The numbers of voters: wanted, current, not retiring, and alive. */
     uint32_t wanted, voters, staying, alive;
     uint32_t candidates, voting_replicas;
     const struct voter_node *voter[RAFT_MEMBERS_MAX];
@@ -90,8 +89,8 @@ static const struct voter_node *dead_voter_to_remove(const struct census *c)
     return NULL;
 }
 
-/* Ranks a voter for losing its vote; higher goes first. That is the one that shares its place
- * with the most voters, and among equals a primary. */
+/* Ranks a voter for losing its vote; higher goes first. That is the one that shares its zone or
+ * machine with the most voters, and among equals a primary. */
 static uint32_t demotion_rank(const struct census *c, const struct voter_node *n)
 {
     return 2 * voters_beside(c, n) + !n->replica;
@@ -118,8 +117,9 @@ static bool all_well(const struct census *c)
 static bool needs_candidate(const struct census *c)
 {
     if (c->candidate == NULL) return false;
-    if (c->voters == 1 && c->staying == 1 && c->candidates == 1)
-        return false; /* Two voters are less available than one. */
+    /* Do not add a second voter if there is no third candidate: two voters are less available than
+     * one. */
+    if (c->voters == 1 && c->staying == 1 && c->candidates == 1) return false;
     if (c->staying != c->wanted) return c->staying < c->wanted;
     const struct voter_node *crowded = live_follower(c, false);
     return all_well(c) && crowded != NULL &&

@@ -49,8 +49,8 @@ static bool is_replica_in(const struct topo_group *g, struct topo_id node)
     return g != NULL && !topo_id_equal(g->primary, node);
 }
 
-/* Returns true if a node is silent but not yet marked down. New voters would restart the count
- * of its silence and so delay the verdict. */
+/* Returns true if a node is silent but not yet marked down. Changing the voters would restart the
+ * count of its silence, and delay marking it down. */
 static bool awaits_verdict(const struct loop *l)
 {
     for (uint32_t i = 0; i < l->peers.count; i++) {

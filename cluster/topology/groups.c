@@ -383,7 +383,7 @@ static void leave_group(struct topology *t, struct topo_group *g, struct topo_id
         return;
     }
     if (topology__member(g, node)->standing == TOPO_IN_SYNC)
-        g->epoch++; /* Commits now wait for fewer members. */
+        g->epoch++; /* Raise the epoch, because commits now wait for fewer members. */
     topology__member_remove(g, node);
 }
 
@@ -579,7 +579,8 @@ enum rc topology__apply_PROMOTE(struct change *c, const void *body)
     if (!all_in_isr(c, g, b->drop, b->drop_count)) return RC_OK;
     settle_isr(g, m, b);
     g->primary = b->to.node;
-    /* As in Redis, a failover raises the largest epoch of the cluster, which tools watch. */
+    /* As in Redis, a failover gives the group the largest epoch in the cluster, because tools watch
+     * that number. */
     for (uint32_t i = 0; c->t->level >= 2 && i < topology_groups(c->t); i++)
         if (topology_group_at(c->t, i)->epoch > g->epoch)
             g->epoch = topology_group_at(c->t, i)->epoch;

@@ -189,8 +189,8 @@ static void reply_place(const struct cluster_view *v, uint16_t node, struct repl
 
 static bool serves_reads(const struct cluster_view *v, uint16_t replica)
 {
-    /* A failed primary is demoted to replica long before it is marked as down; clients must not
-     * try it. */
+    /* Do not list a replica that is unreachable. A failed primary is demoted to replica long before
+     * it is marked as down, and clients must not try it. */
     const struct cluster_peer *peer = &v->peers[replica];
     return !v->map->nodes[replica].down && peer->connected && peer->offset != 0;
 }

@@ -51,7 +51,7 @@ struct cluster_control {
     uint64_t raft_term, raft_commit, raft_applied, raft_snapshot, version;
     uint32_t raft_members, raft_voters_up;
     bool raft_vote_to_spare; /* The Raft log would keep its majority without any one node. */
-    bool awaits_vote;        /* This node is needed as a voter, and is none yet. */
+    bool awaits_vote;        /* This node is needed as a Raft voter, but is not one yet. */
     char raft_failure[160];  /* Why the Raft log has stopped; empty while it is healthy. */
     uint32_t groups_sync, groups_async, groups_down, migrations;
     bool definitions_pending;

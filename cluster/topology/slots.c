@@ -293,8 +293,8 @@ enum rc topology__apply_SLOT_MARK(struct change *c, const void *body)
 
 /* ---- The entries of managed migrations. */
 
-/* Returns the number of open migrations. *of_these_out gets the number that leave `source` or
- * the number that go to `target`, whichever is larger. */
+/* Returns the number of open migrations. *of_these_out gets the number from `source` or the number
+ * to `target`, whichever is larger. */
 static uint32_t open_migrations(const struct topology *t, struct topo_id source,
                                 struct topo_id target, uint32_t *of_these_out)
 {
@@ -508,8 +508,8 @@ uint32_t topology__run_end(const struct topology *t, uint32_t slot)
 {
     enum { STRIDE = 64 };
     const uint16_t *h = t->slot_handle;
-    /* Comparing the table with itself shifted by one shows that a whole stride has the same
-     * handle. */
+    /* Skip STRIDE slots at a time while they have the same owner, which comparing the table with
+     * itself shifted by one shows. */
     while (slot + STRIDE < SLOT_COUNT && memcmp(h + slot, h + slot + 1, STRIDE * sizeof *h) == 0)
         slot += STRIDE;
     while (slot + 1 < SLOT_COUNT && h[slot + 1] == h[slot])

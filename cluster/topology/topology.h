@@ -101,15 +101,17 @@ bool topology_forgot(const struct topology *t, struct topo_id id);
 enum topo_standing { TOPO_OUTSIDE = 0, TOPO_IN_SYNC = 1, TOPO_ELIGIBLE = 2 };
 struct topo_group_member {
     struct topo_id node;
-    uint64_t incarnation; /* The incarnation that earned the standing; 0 for TOPO_OUTSIDE. */
-    uint8_t standing;     /* An enum topo_standing. */
+    /* The member's incarnation when it got its `standing`; 0 for TOPO_OUTSIDE. */
+    uint64_t incarnation;
+    uint8_t standing; /* An enum topo_standing. */
 };
 struct topo_group {
     struct topo_id id;
     uint8_t mode;
     uint32_t min_isr;
     uint64_t epoch;
-    /* Counts promotions. Together with the id it names one lineage of the group's data. */
+    /* Counts promotions. Together with the group's id it identifies one primary's version of the
+     * group's data. */
     uint64_t history;
     struct topo_id primary;
     struct topo_group_member *members; /* Sorted by node id, and includes the primary. */
