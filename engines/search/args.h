@@ -1,4 +1,4 @@
-/* engines/search/args.h: arguments of a command, taken one after the other. */
+/* engines/search/args.h: helpers that consume a command's arguments one by one. */
 #ifndef MOON_SEARCH_ARGS_H
 #define MOON_SEARCH_ARGS_H
 
@@ -38,7 +38,7 @@ MUST_CHECK static inline bool args_take(struct args *a, struct bytes *out)
     *out = a->v[a->at++];
     return true;
 }
-/* The name of a field, with or without its @. */
+/* Consumes the name of a field, with or without its @. */
 MUST_CHECK static inline bool args_field(struct args *a, struct bytes *out)
 {
     if (!args_take(a, out)) return false;

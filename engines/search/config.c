@@ -12,7 +12,8 @@ struct search_settings search_settings = {.default_dialect = 2,
 
 static const struct option {
     const char *name, *help;
-    _Atomic int64_t *value; /* It is NULL for ON_TIMEOUT and DEFAULT_SCORER, which take words. */
+    /* The numeric setting. NULL for ON_TIMEOUT and DEFAULT_SCORER, whose values are keywords. */
+    _Atomic int64_t *value;
     int64_t min, max;
 } options[] = {
     {"DEFAULT_DIALECT", "The dialect of queries that name none", &search_settings.default_dialect,

@@ -1,5 +1,5 @@
-/* engines/search/loading.h: what the node tells the search engine about snapshots and about loading
- * them. A function that takes a shard runs on the thread that holds it. */
+/* engines/search/loading.h: the calls by which the node notifies the search engine of snapshots and
+ * of loading them. A function that takes a shard runs on the thread that holds that shard. */
 #ifndef MOON_SEARCH_LOADING_H
 #define MOON_SEARCH_LOADING_H
 
@@ -11,11 +11,13 @@ struct segment;
 struct shard;
 struct shard_shared;
 
-/* While any shard of the node loads, saved links and words may still come in on a slower one. So
- * the shard links no vectors, and indexes that have saved words wait. */
+/* While any shard of the node is loading, saved vector links and posting lists may still arrive on
+ * a slower one. So while this is on, the shard links no vectors, and indexes with saved posting
+ * lists wait. */
 void search_set_loading(struct shard *s, bool on);
 
-/* Keeps saved words out of the snapshot that has just begun, whose reader has no use for them. */
+/* Leaves the posting lists out of the snapshot that has just begun, for a reader that cannot use
+ * them. */
 void search_leave_out_words(struct shard *s);
 
 /* True if a large index has been built since the last checkpoint, so that a restart would build it
@@ -23,11 +25,11 @@ void search_leave_out_words(struct shard *s);
 bool search_wants_checkpoint(const struct shard_shared *node, uint32_t shards);
 void search_note_checkpoint(struct shard *s); /* Reports that a checkpoint begins. */
 
-/* A load that applies all engine records in one step collects the saved words in a list of its own
- * instead, on any thread. This returns false if the record is of another kind. */
+/* For loads that apply all engine records in one step: adds a record with saved posting lists to
+ * the caller's own list, on any thread. Returns false if the record is of another kind. */
 bool search_collect_words(struct segment **list, uint8_t engine, const struct engine_record *u);
-/* Empties the list into the node of that shard. Each shard takes its share when it is told that the
- * load has ended. */
+/* Hands the collected segments to the node of shard `s`, and empties the list. Each shard takes its
+ * share when the load ends. */
 void search_offer_words(struct segment **list, const struct shard *s);
 void search_discard_words(struct segment **list);
 

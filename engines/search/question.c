@@ -31,7 +31,8 @@ uint32_t question_first_args(struct bytes question, struct bytes *args_out, uint
 {
     if (question.len < 2) return 0;
     struct reader rest = {question.data + 2, question.data + question.len};
-    /* These two begin with the index, and the others with the command's name. */
+    /* ASK_LOOKUP and ASK_JUDGE begin with the index. The other requests begin with the command's
+     * name. */
     uint32_t first = question.data[0] == ASK_LOOKUP || question.data[0] == ASK_JUDGE;
     uint32_t count = first + read_u32(&rest);
     if (count > count_max) count = count_max;

@@ -1,6 +1,6 @@
-/* engines/search/question.h: the requests ("questions") that shards send each other. One has a byte
- * for its kind, the database, the command's arguments, and whatever else it needs. Each shard's
- * part of the answer begins with '+', or is '-' and the text of an error. */
+/* engines/search/question.h: the requests ("questions") that a coordinator sends to the shards. A
+ * request has a byte for its kind, the database, the command's arguments, and then data specific to
+ * its kind. Each shard's answer (a "part") begins with '+', or is '-' and the text of an error. */
 #ifndef MOON_SEARCH_QUESTION_H
 #define MOON_SEARCH_QUESTION_H
 
@@ -8,8 +8,8 @@
 #include "engines/search/query/figures.h"
 #include "engines/search/search.h"
 
-/* There is one part from each shard, in a cluster of every primary. Joins keep two arrays of them
- * on the stack. */
+/* The most answers to one request: one from each shard, and in a cluster from each shard of every
+ * primary. Functions that merge them keep two arrays of this size on the stack. */
 #define ANSWER_PARTS_MAX 384u
 
 enum question {
@@ -24,7 +24,7 @@ enum question {
     ASK_JUDGE = 'j',
 };
 
-struct asked { /* A parsed question, which borrows from its bytes. */
+struct asked { /* A parsed request. It points into the request's bytes. */
     enum question kind;
     uint8_t db;
     struct bytes *argv; /* The array is in the arena. */
@@ -36,58 +36,68 @@ void question_write(struct buf *out, enum question kind, uint8_t db, const struc
 void question_read(struct asked *q, struct bytes question, struct arena *arena);
 uint32_t question_first_args(struct bytes question, struct bytes *args_out, uint32_t count_max);
 
-/* Copies the arguments of a command, so that they still exist when its parts are joined. */
+/* Copies the arguments of a command, so that they still exist when the shards' answers arrive. */
 struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *arena);
 struct bytes copy_bytes(struct bytes text, struct arena *arena);
-/* Asks what FT.INFO asks: an error if there is no such index. */
+/* Sends the shards the request of FT.INFO. They answer with an error if there is no such index. */
 void ask_info(struct call *c, struct bytes index, engine_join *join, void *arg);
 
 /* Makes this error the answer. */
 void answer_error(struct buf *out, const char *text);
-/* If a part is an error, replies with it and returns true. Otherwise parts_out gets the parts
- * without their first byte. */
+/* If a shard's answer is an error, replies with it and returns true. Otherwise parts_out gets the
+ * answers without their status byte. */
 bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
                     uint32_t count);
 
-/* Parts of answers that are kept beyond their join. Those of more than a slice's work are joined by paced_call(). */
+/* Shard answers that must outlive the callback that received them. Answers that take more than a
+ * slice to merge are merged under paced_call(). */
 struct kept_parts {
     struct bytes *v;
     uint32_t count;
     bool are_long;
-    struct buf *taken; /* By part, or NULL: the buffers that were moved here instead of copied. */
+    /* NULL, or for each answer the buffer that was taken over instead of copied. */
+    struct buf *taken;
 };
-/* With `copies`, short parts are also copied into the arena. Otherwise they stay where they are. */
+/* Keeps the shards' answers. Short ones are copied into the arena only if `copies` is set;
+ * otherwise they stay where they are. */
 struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool copies,
                              struct arena *arena);
-void kept_parts_discard(struct kept_parts *kept); /* As paced_discard(). */
-void kept_parts_free(struct kept_parts *kept);    /* Call it before their arena is freed. */
-/* As reply_raw(), but it moves the bytes if it can. It frees `wire`. */
+/* Releases the answers' memory in steps, with paced_discard(). */
+void kept_parts_discard(struct kept_parts *kept);
+/* Call this before the arena that was given to keep_parts() is freed. */
+void kept_parts_free(struct kept_parts *kept);
+/* Like reply_raw(), but moves the buffer instead of copying it if possible. Frees `wire`. */
 void reply_take(struct reply *r, struct buf *wire);
 #define LONG_ITEMS 1024u /* Sorting and writing more hits or rows than this takes several slices. */
 
-/* Clients look for the words of RediSearch 2, or for those of Redis 8.10 and Valkey. */
+/* This text combines the wording of RediSearch 2 with that of Redis 8.10 and Valkey, because
+ * clients look for either. */
 #define ERR_NO_INDEX "Unknown index name: Index not found"
 #define ERR_LATE "Timeout limit was reached"
 
-/* A question waits until its index has read the keys that were there before it, and spends its own slices on that. */
+/* A request waits until its index has scanned the keys that existed before the index, and spends
+ * its own slices on that scan. */
 struct build_wait {
     uint32_t timeout_ms; /* 0 means no limit. */
-    uint64_t begin_ns;   /* It starts at 0. */
+    uint64_t begin_ns;   /* When the wait began. Initialize it to 0. */
 };
-/* If it returns false, call again in the next slice, unless `why` has an error now. */
+/* Returns true when the index is ready. After false, call again in the next slice, unless `why` has
+ * an error. */
 bool wait_for_index(struct engine_state *e, struct index *ix, const struct engine_answer *a,
                     struct build_wait *w, uint64_t until, struct buf *why);
 
-/* Parts of ASK_FIND and ASK_ROWS begin with their total and the share of the keys that their index has not read. Only a node of
- * an older version answers before that is 0. A share of -1 marks a part that TIMEOUT has cut short. */
+/* Answers to ASK_FIND and ASK_ROWS begin with their total count and the share of the keys not yet
+ * indexed. That share is 0, except from an older node, which answers while it is still indexing. A
+ * share of -1 marks an answer that TIMEOUT has cut short. */
 void write_total(struct buf *out, uint64_t total, bool is_partial);
 bool total_is_partial(struct reader r);
 uint64_t read_total(struct reader *r);
-/* As answers_failed(), for such parts. */
+/* Like answers_failed(), for answers that begin with write_total(). */
 bool totals_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
                    uint32_t count);
 
-/* ---- FT.PROFILE (profile.c): how long the questions took, and the nodes and stages of the query */
+/* ---- FT.PROFILE (profile.c): the times of the shard requests, the query nodes and the pipeline
+ * stages */
 #define PROFILE_NOTES_MAX 8u
 #define PROFILE_STAGES_MAX 32u
 struct profile_stage {
@@ -107,14 +117,15 @@ struct profile {
     const struct query *query;
     struct figures figures;
 };
-/* True if a question's arguments are those of FT.PROFILE. Its answers then end with figures. */
+/* True if a request's arguments are those of FT.PROFILE. The shards then append their statistics to
+ * their answers. */
 static inline bool is_profiled(const struct bytes *argv)
 {
     return bytes_is(argv[0], "FT.PROFILE");
 }
-/* Call it when the query has been read, if the command is FT.PROFILE. */
+/* For FT.PROFILE, call this once the query has been parsed. */
 void profile_start(struct profile *p, uint64_t begin_ns, struct query *q, struct arena *arena);
-/* These two each note what was done since their last call. */
+/* Each of these records a named entry with the time since its previous call. */
 void profile_note(struct profile *p, const char *name);
 void profile_stage(struct profile *p, const char *name, uint64_t rows);
 void profile_begin_reply(const struct profile *p, struct reply *r);
@@ -122,7 +133,7 @@ void profile_end_reply(const struct profile *p, struct reply *r);
 void search__find(struct call *c, bool profiles);
 void search__aggregate(struct call *c, bool profiles);
 
-/* ---- The answer to each kind, on each shard. These return true to be called again. */
+/* ---- Each shard's handlers for the kinds of request. They return true to be called again. */
 bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_judge(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);

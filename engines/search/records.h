@@ -4,7 +4,7 @@
 
 #include "shard/exec/spec.h"
 
-/* The kinds of WAL records, with their arguments. `number` is that of the catalog's change. */
+/* The kinds of WAL records, with their arguments. `number` is the catalog's change number. */
 enum {
     /* number, name, options of FT.CREATE: creates an index, or adds fields. */
     RECORD_DEFINE = 1,
@@ -16,34 +16,40 @@ enum {
     RECORD_UNWORDS = 6, /* number, dictionary, words: removes the words. */
     /* number, index, group, words: adds the words to a group of synonyms. */
     RECORD_SYNONYMS = 7,
-    RECORD_GRAPH = 13, /* 0, index, field, piece, records: links of vectors (graphs.c) */
-    /* number, prefix of a workspace: drops its indexes and dictionaries. */
+    /* 0, index, field, piece, records: saved links of a vector graph (graphs.c). */
+    RECORD_GRAPH = 13,
+    /* number, prefix of a workspace: drops that workspace's indexes and dictionaries. */
     RECORD_DROP_SCOPE = 14,
-    RECORD_CLEAR = 15,       /* no arguments: drops everything, and restarts the numbers. */
-    RECORD_SAVED_WORDS = 16, /* 0, index, head, body: a piece of its words (index/saved.h) */
+    RECORD_CLEAR = 15, /* No arguments: drops everything, and resets the change number. */
+    /* 0, index, head, body: a piece of the index's saved posting lists (index/saved.h). */
+    RECORD_SAVED_WORDS = 16,
 };
 
-/* The checks of arguments that the catalog of a cluster shares with the commands. They return NULL or the error. */
+/* Argument checks that both the commands and the cluster's catalog use. They return NULL or an
+ * error message. */
 struct args;
-const char *search_alter_fault(struct args *a); /* Consumes the words up to the first new field. */
+/* Consumes FT.ALTER's arguments up to the first new field. */
+const char *search_alter_fault(struct args *a);
 struct definition;
-/* True if the first field of FT.ALTER, at which `a` stands, is in the definition. */
+/* True if the first field that FT.ALTER adds, which is next in `a`, is already in the
+ * definition. */
 bool search_has_altered(const struct definition *d, const struct args *a);
 /* Reads the options of FT.DROPINDEX, FT.DROP and their variants. */
 const char *search_drop_fault(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
                               bool *deletes_out);
-/* True for FT._CREATEIFNX and its like, which answer OK if their work is done already. */
+/* True for FT._CREATEIFNX and similar variants, which reply OK if their work is already done. */
 bool search_may_repeat(const struct cmd_spec *spec);
 const char *search_synonyms_fault(struct bytes group, const struct bytes *words, uint32_t count);
 const char *search_words_fault(const struct bytes *words, uint32_t count);
 
-/* FT._CREATEIFNX and the two drops, as they are meant in the log of a Redis server. */
+/* FT._CREATEIFNX and the two drop commands, with the meaning that they have in a Redis server's AOF
+ * or replication stream. */
 cmd_run search_replay_create, search_replay_drop;
 
 /* Logs and applies RECORD_DROP_SCOPE, in a command that runs on every shard. */
 void search_drop_scope(struct exec *x, struct bytes scope);
-/* Does the same for the indexes that a flush of that database (all for -1) drops. Returns false
- * after an error reply. */
+/* Logs and applies the drop of the workspace's indexes that a flush of `db` (-1 for all) removes.
+ * Returns false after an error reply. */
 bool search_flush_scope(struct exec *x, struct bytes scope, int32_t db);
 
 #endif

@@ -1,6 +1,6 @@
-/* The rights that the FT.* commands need. Reading an index needs the right to read its keys. Changing or dropping one, keeping
- * history through one and making a TEMPORARY one need the right to change them. Dictionaries, settings and the list of
- * indexes need the right to read all keys. */
+/* The ACL rights that the FT.* commands need. Querying an index needs read access to its keys.
+ * Changing or dropping an index, or creating one that keeps history or is TEMPORARY, needs write
+ * access to them. Dictionaries, settings and the list of indexes need read access to all keys. */
 #include "engines/search/rights.h"
 
 #include "engines/search/search.h"
@@ -50,7 +50,7 @@ static bool may_create(const struct judge *j, const struct request *rq)
     struct buf why = {.tag = MEM_EXEC};
     struct definition *def = definition_new(j->db, 0, rq->argv + 1, rq->argc - 1, &why);
     buf_free(&why);
-    if (def == NULL) return true; /* The command fails for the same reason. */
+    if (def == NULL) return true; /* The definition is invalid, so the command itself will fail. */
     bool allowed = may_definition(j, def, def->retain_ms > 0 || def->idle_ms_max > 0);
     definition_free(def);
     return allowed;

@@ -19,10 +19,11 @@
 #include "shard/exec/engines.h"
 
 #define READ_AHEAD_BUCKETS 64u
-#define SCAN_BUCKETS 8u /* This many are scanned between two reads of the clock. */
+/* This many hash table buckets are scanned between two reads of the clock. */
+#define SCAN_BUCKETS 8u
 
-/* ---- Documents' former values. They are saved when a key is opened, since the change may be
- * anything. */
+/* ---- Documents' old field values, for removing them from the indexes. They are saved when a key
+ * is opened for writing, since the change is not known yet. */
 
 static struct saved *find_saved(struct engine_state *e, const struct db_key *key)
 {
@@ -37,7 +38,7 @@ static struct saved *begin_saved(struct engine_state *e, const struct db_key *ke
 {
     struct saved *s = find_saved(e, key);
     if (s != NULL) s->used = false;
-    /* Entries are reused in turn, so the latest ones are intact. */
+    /* The entries form a ring, so only the oldest is overwritten. */
     s = &e->saved[e->next_saved++ % SAVED_KEYS];
     s->used = true;
     s->db = key->db;
@@ -46,7 +47,8 @@ static struct saved *begin_saved(struct engine_state *e, const struct db_key *ke
     return s;
 }
 
-/* A saved value is its length plus one (0 if the field is missing), and its bytes. */
+/* A saved value is its length plus one, and then its bytes. The length is 0 for a missing field,
+ * and SPARED for one that the command leaves unchanged. */
 #define SPARED UINT32_MAX
 static void save_values(struct saved *s, const struct values *v, uint32_t fields)
 {
@@ -58,7 +60,7 @@ static void save_values(struct saved *s, const struct values *v, uint32_t fields
     }
 }
 
-/* Returns true if a field is spared. */
+/* Decodes saved values. Returns true if some field is marked as unchanged (document_spared). */
 static bool load_values(const struct saved *s, size_t *at, struct values *v, uint32_t fields)
 {
     bool spares = false;
@@ -189,7 +191,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         ix->changing = c->record != NULL ? c->record : c->was;
         ix->loads = c->now_ms == 0;
         if (unlikely(ix->stand_ins != NULL)) stand_ins_forget(ix, c->key);
-        /* A document that was left out before is not counted again when it is loaded again. */
+        /* When a key is reloaded, a document that had already failed to index is not counted as a
+         * failure again. */
         ix->hides_failures = ix->loads && !had && document_is_type(c->type_before);
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
@@ -205,7 +208,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     if (!changed) return;
     e->changed_docs += e->changed_docs == 0 || e->changed_key != c->key->hash;
     e->changed_key = c->key->hash;
-    /* It may be changed again while it is open, but not by a command of JSON. */
+    /* Save the new values, because the key may change again while it is open. JSON commands never
+     * do that. */
     if (is_document(c->record) && !is_edit) save(e, c->key, c->record, NULL);
 }
 
@@ -297,8 +301,8 @@ double search_unread(const struct index *ix)
     return (1 - restore_progress(ix)) * (1 - (double)db_scan_slot(ix->cursor) / SLOT_COUNT);
 }
 
-/* An index stays with the number of its database, so the keys that are there from now on are read
- * again. */
+/* After a flush or a swap of databases, an index stays with its database number, so it is rebuilt
+ * from the keys that are there now. */
 static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots)
 {
     (void)slots;
@@ -308,7 +312,7 @@ static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint
 
 static bool flush_request(struct exec *x, int32_t db)
 {
-    /* In that case the last argument names the workspace. */
+    /* For a flush of one workspace, the last argument names the workspace. */
     bool is_scoped = x->access & ACCESS_SCOPED;
     return search_flush_scope(x, is_scoped ? scope_of(x->argv[x->argc - 1]) : BYTES_LIT(""), db);
 }
@@ -362,8 +366,8 @@ static void fetch_key(void *ctx, struct record *r)
     s->is_cold |= !engine_prefetch(s->e->host, &key);
 }
 
-/* True if the next buckets have no offloaded document. Otherwise those are read together with the
- * ones behind them, while the shard serves others. */
+/* True if the scan's next buckets have no offloaded document. Otherwise starts reading those
+ * documents and the ones in further buckets, while the shard serves other clients. */
 static bool next_are_resident(struct scan *s)
 {
     uint64_t cursor = s->ix->cursor;
@@ -388,8 +392,9 @@ bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
     if (unlikely(until == UINT64_MAX)) emptying_end(ix);
     if (unlikely(ix->emptying != NULL) && emptying_goes_on(ix)) return false;
     assert(ix->is_busy && !ix->dropped);
-    engine_listen(e->host,
-                  true); /* After a start, a query may come before the first slice of work. */
+    /* Subscribe to key changes here too: after startup, a query may arrive before the first
+     * background slice. */
+    engine_listen(e->host, true);
     /* A caller without a deadline cannot come back later, so it blocks on the disk. */
     bool may_wait = until != UINT64_MAX && db_tier(engine_shard(e->host)->ks) != NULL;
     do {
@@ -424,15 +429,17 @@ static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, ui
 {
     if (restore_waits(ix)) return false;
     bool scanned = ix->scans, more = !search_build(e, ix, until);
-    /* A saved graph may wait for the end of the scan. */
+    /* Ask for one more slice after a scan ends, since saved vector links may be waiting for
+     * that. */
     more |= scanned || index_work(ix, budget_us);
     if (unlikely(ix->built_docs > 0 || ix->lacks_checkpoint) && !ix->scans) words_note_built(ix);
     search_count_bytes(e, ix);
     return more;
 }
 
-/* Each new text takes a new document number, and those have 32 bits. So an index is built again when
- * half of them are spent. It first waits a while for a moment in which no query reads it. */
+/* True if the index should be rebuilt to reclaim document numbers. Each change of a text uses up
+ * one of the 2^32 numbers. The rebuild is due at max_spent_numbers, but waits for a moment without
+ * running queries, until half as many again are used up. */
 static bool is_worn(const struct index *ix)
 {
     int64_t spent = ix->docs.end - ix->docs.count, most = search_settings.max_spent_numbers;
@@ -456,7 +463,7 @@ static bool work(struct engine_state *e, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
     bool has_time = true;
-    /* After a start, the engine has not been notified of anything yet. */
+    /* Subscribe to key changes if there are indexes. After startup, that has not happened yet. */
     engine_listen(e->host, e->indexes != NULL);
     if (e->loads) segments_notice(e, false);
     for (const struct index *ix = e->busy; ix != NULL; ix = ix->next_busy)
@@ -543,7 +550,8 @@ static void info(const struct engine_state *const *shards, uint32_t count, struc
     search_cache_info(w);
 }
 
-/* Each document is a key that an index covers, and each such key a document if nothing is being read. */
+/* A consistency check: the key of each indexed document must exist and hold a type that can be
+ * indexed. */
 static bool check(const struct engine_state *e, struct buf *why)
 {
     for (const struct index *ix = e->indexes; ix != NULL && why->len == 0; ix = ix->next)
@@ -674,7 +682,8 @@ static const struct cmd_spec rows[] = {
 };
 // clang-format on
 
-/* The variants of a command share its function, and are told apart by their specs. */
+/* Variants such as FT._CREATEIFNX share the function of the plain command, and are recognized by
+ * the `_` in their name. */
 bool search_may_repeat(const struct cmd_spec *spec)
 {
     return spec->name[strlen("FT.")] == '_';

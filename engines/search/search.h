@@ -15,7 +15,8 @@ struct alias {
     struct alias *next;
     uint64_t version;
     uint8_t db;
-    struct bytes name, index; /* Both are stored after the struct, in one block. */
+    /* Both strings are stored after the struct, in the same allocation. */
+    struct bytes name, index;
 };
 
 struct dictionary {
@@ -27,40 +28,45 @@ struct dictionary {
 };
 
 #define SAVED_KEYS 8u /* A command has at most two keys open at the same time. */
-struct saved {        /* The values that a key's documents had when it was opened. */
+/* The values of a key's indexed fields at the time when the key was opened for writing. */
+struct saved {
     struct buf key, values;
     uint8_t db;
     bool used;
 };
 
-struct graphs { /* graphs.c */
-    /* The one that is being saved. */
+struct graphs { /* The state of graphs.c. */
+    /* The vector store whose graph is being saved. */
     const union store *saved;
     uint32_t cursor;
     uint16_t slot;
-    bool holds; /* Some field links nothing, because saved links have come in for it. */
+    /* Linking is suspended for some field, because its saved links have arrived and wait for its
+     * vectors. */
+    bool holds;
     uint64_t stops_seen;
     struct timer tick;
 };
 
 struct engine_state {
     struct engine_host *host;
-    struct index *indexes; /* They are in the order of their creation. */
-    struct index *dropped; /* These wait to be freed in slices. */
-    /* Those that have changed or scan. A dropped one stays until the next slice of work. */
+    struct index *indexes; /* In the order of their creation. */
+    struct index *dropped; /* Dropped indexes that wait to be freed in slices. */
+    /* The indexes that may have background work, because they changed or are scanning. A dropped
+     * one stays listed until the next slice. */
     struct index *busy;
     struct coverage coverage;
-    struct view *views; /* past.h */
+    struct view *views; /* The AS_OF views (past.h). */
     struct graphs graphs;
     struct words_saving saving;
     _Atomic bool builds, wants_checkpoint; /* For search_wants_checkpoint(). */
-    bool loads;                            /* loading.h */
-    uint64_t segments_seen;                /* segments_notice() has looked at so many. */
-    _Atomic bool is_woken;                 /* Some index has that flag set. */
+    bool loads;                            /* The node is loading its data (loading.h). */
+    /* The number of saved segments that segments_notice() has seen. */
+    uint64_t segments_seen;
+    _Atomic bool is_woken; /* Some index has its own is_woken set. */
     struct alias *aliases;
     struct dictionary *dictionaries;
     uint64_t version;     /* Counts the changes of the catalog. */
-    uint16_t version_log; /* During a replay: the WAL that supplied that version. */
+    uint16_t version_log; /* During a replay: the WAL that supplied `version`. */
     struct saved saved[SAVED_KEYS];
     uint32_t next_saved;
     struct values was, now;
@@ -68,12 +74,13 @@ struct engine_state {
     uint64_t changed_docs, changed_key;
     uint64_t index_bytes; /* The sum of the indexes' counted_bytes. */
     uint64_t bytes, indexes_count, docs_count,
-        restored_docs; /* These are for INFO, so other threads read them. */
+        restored_docs; /* Counters for INFO, which other threads read. */
 };
 
 extern const struct engine search_engine;
 
-/* ---- catalog.c: which indexes there are. All shards have the same, by the same commands in the same order. */
+/* ---- catalog.c: the list of indexes. All shards have the same list, because they run the same
+ * commands in the same order. */
 struct index *catalog_find(const struct engine_state *e, uint8_t db, struct bytes name);
 /* Finds an index by its name or by an alias. */
 struct index *catalog_look(const struct engine_state *e, uint8_t db, struct bytes name);
@@ -92,8 +99,8 @@ void catalog_log_dict(struct engine_state *e, bool adds, uint8_t db, const struc
 void catalog_log_synonyms(struct engine_state *e, uint8_t db, const struct bytes *argv,
                           uint32_t argc);
 
-/* ---- dicts.c, with the same argv. These return how many words were added or removed. A dictionary
- * is deleted with its last word. */
+/* ---- dicts.c. argv is a dictionary's name, then words. These return how many words were added or
+ * removed. A dictionary is deleted with its last word. */
 uint32_t dicts_add(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
 uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
 void dicts_drop(struct engine_state *e, const struct dictionary *d);
@@ -108,28 +115,29 @@ bool dict_has(const struct dictionary *d, struct bytes word);
 void graphs_freeze(struct engine_state *e, bool on);
 bool graphs_save(struct engine_state *e, engine_put *put, void *to);
 void graphs_apply(struct engine_state *e, const struct engine_record *u);
-void graphs_work(struct engine_state *e);   /* It runs before the indexes' own work. */
+void graphs_work(struct engine_state *e);   /* Call this before the indexes' own background work. */
 void graphs_forget(struct engine_state *e); /* Drops the saved links that have arrived. */
 void graphs_end_loading(struct engine_state *e);
 void graphs_close(struct engine_state *e);
 
 /* ---- search.c */
-/* These report that an index has entered or left the catalog. With `scans`, background work reads
- * all keys into it. */
+/* These report that an index was added to or removed from the catalog. With `scans`, background
+ * work indexes all existing keys. */
 void search_entered(struct engine_state *e, struct index *ix, bool scans);
 void search_left(struct engine_state *e, const struct index *ix);
 /* Brings the index's share of the statistics and of its workspace's quota up to date. */
 void search_count_bytes(struct engine_state *e, struct index *ix);
 void search_give_work(struct engine_state *e, struct index *ix);
-/* Begins the idle time of a TEMPORARY index again. */
+/* Resets the idle timer of a TEMPORARY index. */
 void search_keep_alive(struct index *ix);
 /* Counts a query for FT.INFO. Dialect 0 is the default. */
 void search_note_use(struct index *ix, uint32_t dialect);
-/* Reads keys into the index until that time. Returns true once it has all its documents. */
+/* Indexes existing keys until the deadline `until`. Returns true once the index has all its
+ * documents. */
 bool search_build(struct engine_state *e, struct index *ix, uint64_t until);
 /* Indexes a key that the index lacks, if it is a document. */
 void search_index_key(struct index *ix, const struct db_key *key);
-/* The share of the keys that it has still to read. */
+/* Returns the share of the keys that the index has yet to scan. */
 double search_unread(const struct index *ix);
 
 /* ---- rows_ask.c: `cursor_stats` of FT.INFO */
@@ -170,14 +178,14 @@ void search__run_dict_dump(struct exec *x);
 void search__run_spell(struct call *c);
 void search__run_syn_update(struct exec *x);
 void search__run_syn_dump(struct exec *x);
-void search__init(void); /* suggest.c */
+void search__init(void); /* Defined in suggest.c. */
 void search__run_sug_add(struct exec *x);
 void search__run_sug_del(struct exec *x);
 void search__run_sug_get(struct exec *x);
 void search__run_sug_len(struct exec *x);
 bool search__answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
-/* ---- time of a slice */
+/* ---- Slice deadlines */
 static inline uint64_t slice_until(uint32_t budget_us)
 {
     return clock_mono_ns(&clock_real) + (uint64_t)budget_us * 1000;

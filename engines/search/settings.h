@@ -16,15 +16,19 @@ struct search_settings {
     _Atomic uint32_t default_scorer;                           /* An enum text_scoring. */
     _Atomic int64_t max_search_results, max_aggregate_results; /* -1 means no limit. */
     _Atomic int64_t min_prefix;
-    /* It exists for clients that raise it; patterns have no limit. */
+    /* Has no effect: patterns have no limit. The setting exists for clients that raise it. */
     _Atomic int64_t max_expansions;
-    _Atomic int64_t max_spent_numbers; /* A shard rebuilds an index that has used up so many. */
-    bool unstable_features; /* Clients set it before they use COLLECT, which always works here. */
-    bool flush_drops;       /* It is fixed at startup, so that all shards decide alike. */
+    /* A shard rebuilds an index that has used up this many document numbers. */
+    _Atomic int64_t max_spent_numbers;
+    /* Has no effect. Clients set it before they use COLLECT, which Moon always allows. */
+    bool unstable_features;
+    /* Whether a flush drops indexes. Fixed at startup, so that all shards agree. */
+    bool flush_drops;
     bool saves_words;
     /* The node sets this while a member of its cluster runs the previous release. */
     _Atomic bool has_older_member;
-    /* The node sets these. Its primary or its cluster then decides which indexes there are, so a flush drops none. */
+    /* The node sets these. On a replica or in a cluster, the primary or the cluster decides which
+     * indexes exist, so a flush drops none. */
     _Atomic bool is_replica, in_cluster;
 };
 extern struct search_settings search_settings;

@@ -4,16 +4,18 @@
 
 #include "shard/base/bytes.h"
 
-/* FT.INFO of a TEMPORARY index ends with this name and the least idle time of all shards. */
+/* FT.INFO of a TEMPORARY index ends with this field, whose value is the lowest idle time of all
+ * shards. */
 #define INFO_IDLE_MS "idle_ms"
 
 struct idle_index {
     uint8_t db;
-    struct bytes name; /* Borrowed until the shard runs its next command. */
+    struct bytes name; /* Valid until the shard runs its next command. */
     uint64_t idle_ms_max;
 };
 struct shard;
-/* Finds an index that has been idle for too long on this shard, after skipping some such. */
+/* Finds an index that has been idle for too long on this shard, after skipping the first `skipped`
+ * such indexes. */
 bool search_find_idle(struct shard *s, uint32_t skipped, struct idle_index *out);
 
 #endif

@@ -1,4 +1,5 @@
-/* engines/search/window.h: the documents a query looks at in one step, and the parts of a query that look at them. */
+/* engines/search/window.h: a window, which is the 4,096 documents that a query evaluates in one
+ * step, and the interface of the leaf iterators ("parts") that evaluate it. */
 #ifndef MOON_SEARCH_WINDOW_H
 #define MOON_SEARCH_WINDOW_H
 
@@ -11,14 +12,16 @@
 #define NO_DOC UINT32_MAX
 
 struct doc_window {
-    uint32_t base;               /* Its first document, a multiple of WINDOW_DOCS. */
+    uint32_t base;               /* The window's first document, a multiple of WINDOW_DOCS. */
     uint64_t bits[WINDOW_WORDS]; /* The matches. Document base + i is bit i % 64 of word i / 64. */
-    /* WINDOW_DOCS scores for parts to add to, or NULL if none are needed. */
+    /* WINDOW_DOCS scores for iterators to add to, or NULL if none are needed. */
     double *scores;
-    const uint64_t
-        *among; /* The documents that matter, or NULL for all. A part may leave out the others. */
-    const uint64_t *scored; /* Likewise, those whose scores matter. The others may score too low. */
-    struct verdicts *verdicts; /* Only a phrase uses them. They may be NULL. */
+    /* A bitmap of the documents that matter, or NULL for all. An iterator may skip the others. */
+    const uint64_t *among;
+    /* A bitmap of the documents whose scores matter, or NULL for all. The others may get too low a
+     * score. */
+    const uint64_t *scored;
+    struct verdicts *verdicts; /* The state of a phrase that may pause in this window, or NULL. */
 };
 
 static inline bool window_is_empty(const struct doc_window *w)
@@ -29,21 +32,21 @@ static inline bool window_is_empty(const struct doc_window *w)
     return any == 0;
 }
 
-/* What a phrase has found out about the documents of a window, so that it can stop and go on later.
- * A verdict lasts, because a document whose text changes gets a new number. */
+/* A phrase's results for the documents of a window, kept so that it can pause and resume. They stay
+ * valid because a document whose text changes gets a new number. */
 struct verdicts {
-    uint64_t until; /* The phrase may stop at that time. 0 means never. */
+    uint64_t until; /* The deadline at which the phrase may pause. 0 means never. */
     bool is_unfinished, is_too_costly;
     uint32_t base;
     uint64_t judged[WINDOW_WORDS], fitting[WINDOW_WORDS];
 };
 
-/* Takes the runs of words that a part has matched. A place is the number of a TEXT field times 2^32,
- * plus a position in that field. */
+/* Receives the runs of words that an iterator has matched. A `place` is the number of a TEXT field
+ * times 2^32, plus a word position in that field. */
 struct spans {
-    uint32_t from, to; /* The documents that are wanted, up to but without `to`. */
+    uint32_t from, to; /* The range of wanted documents. `to` is exclusive. */
     const uint64_t
-        *docs; /* If it is not NULL, only those with a bit here. They are of one window. */
+        *docs; /* If not NULL, a bitmap over one window that further limits the wanted documents. */
     void (*add)(struct spans *s, uint32_t doc, uint64_t place, uint32_t words);
 };
 static inline bool spans_want(const struct spans *s, uint32_t doc)
@@ -52,16 +55,18 @@ static inline bool spans_want(const struct spans *s, uint32_t doc)
            (s->docs == NULL || (s->docs[doc % WINDOW_DOCS / 64] >> doc % 64 & 1) != 0);
 }
 
-/* A part of a query that knows documents itself: a word, a tag, a range of numbers. Its state begins with this. */
+/* The iterator of a query's leaf: a word, a tag, a numeric range and so on. Each kind's state
+ * begins with this struct. */
 struct part {
     const struct part_ops *ops;
 };
 struct part_ops {
-    /* Sets the bits of those that match (all are 0 when it is called) and adds their scores. Called with rising bases. */
+    /* Sets the bits of the window's matching documents, which are all 0 on entry, and adds their
+     * scores. Windows are passed in ascending order. */
     void (*look)(struct part *p, struct doc_window *w);
     /* Returns the base of the first window at or after `base` that may have matches, or NO_DOC. */
     uint32_t (*next)(struct part *p, uint32_t base);
-    /* About how many match in all: an AND begins with the fewest. */
+    /* Estimates the total number of matches. An AND evaluates the child with the fewest first. */
     uint64_t (*estimate)(const struct part *p);
     void (*free)(struct part *p);
 
@@ -70,12 +75,15 @@ struct part_ops {
     /* Does a short step of the work that must come before look(), next() and estimate(), and adds
      * the memory that it has taken to *bytes. Returns true if there is more. */
     bool (*prepare)(struct part *p, uint64_t *bytes);
-    /* Lets bases begin at 0 again, with the documents of now. A part without it is opened again. */
+    /* Restarts the iterator at window 0, including documents added since. An iterator without this
+     * function is reopened instead. */
     void (*rewind)(struct part *p);
-    /* For each 64 documents of a window, adds to `most` at least what look() would add to the score
-     * of any of them. It is called before look(). A part without it adds no scores. */
+    /* For each 64 documents of a window, adds to `most` an upper bound of what look() would add to
+     * their scores. It is called before look(). An iterator without this function adds no
+     * scores. */
     void (*bound)(struct part *p, uint32_t base, double *most);
-    /* Reports where it has matched, in the window of the last look(). Every part of a text has it. */
+    /* Reports the matched word positions in the window of the last look(). Every full-text iterator
+     * has this function. */
     void (*spans)(struct part *p, struct spans *out);
 };
 

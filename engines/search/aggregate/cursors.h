@@ -5,7 +5,7 @@
 
 #include "shard/base/bytes.h"
 
-void search_sweep_cursors(void);             /* Ends those that were idle for too long. */
-void search_end_cursors(struct bytes scope); /* Ends those of a workspace. */
+void search_sweep_cursors(void);             /* Ends the cursors that were idle for too long. */
+void search_end_cursors(struct bytes scope); /* Ends all cursors of one workspace. */
 
 #endif

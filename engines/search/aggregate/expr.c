@@ -153,7 +153,8 @@ static struct expr *read_call(struct parser *p, struct bytes name)
         if (f->max > f->min) buf_addf(p->why, " to %u", f->max);
         return NULL;
     }
-    /* The first argument of matched_terms() is a column that the shards fill. */
+    /* matched_terms() gets a hidden first argument: the column in which the shards list the matched
+     * words. */
     if (bytes_is(name, "matched_terms")) {
         kids[count++] = kids[0];
         kids[0] = make(p, EXPR_NAME, 0);
@@ -214,7 +215,8 @@ static struct expr *read_one(struct parser *p)
     return is_name(c) ? read_word(p) : syntax(p);
 }
 
-/* An operator comes before those that are its prefixes. */
+/* Longer operators are listed before their prefixes ("<=" before "<"), because the first match
+ * wins. */
 static const struct {
     const char *text;
     enum operation op;
@@ -273,7 +275,8 @@ static bool is_null_literal(const struct expr *e)
     return e->kind == EXPR_VALUE && value_is_null(&e->value);
 }
 
-/* If the text is a decimal number without leading zeros, this cuts the zeros off its fraction. */
+/* If the text is a decimal number without leading zeros, removes the trailing zeros of its
+ * fraction. */
 static struct bytes trim_fraction(struct bytes text)
 {
     size_t first = text.len > 0 && text.data[0] == '-', point = 0;
@@ -290,8 +293,9 @@ static struct bytes trim_fraction(struct bytes text)
     return bytes_view(text.data, text.len == point + 1 ? point : text.len);
 }
 
-/* A missing value has no order, and neither has NaN or a word beside a number. Such values only differ, and a missing one does
- * not even differ from a number. `== NULL` and `!= NULL` ask whether a value is missing. */
+/* Evaluates a comparison. Missing values, NaN, and a non-numeric text compared with a number have
+ * no order, so only != can be true for them. Between a missing value and a number, even != is
+ * false. `== NULL` and `!= NULL` test whether a value is missing. */
 static bool compare(const struct expr *e, const struct value *a, const struct value *b)
 {
     enum operation op = e->op;
@@ -301,8 +305,9 @@ static bool compare(const struct expr *e, const struct value *a, const struct va
         return op == (value_is_null(a) && value_is_null(b) ? OP_EQUAL : OP_DIFFERS);
     if (value_is_null(a) || value_is_null(b))
         return op == OP_DIFFERS && !has_number && a->kind != b->kind;
-    /* As numbers, "007" would equal "7", and so would ids that differ in their 17th digit. But
-     * fields of a hash are texts here even if they hold amounts, so "5.0" does equal "5". */
+    /* Two texts are tested for equality as texts: as numbers, "007" would equal "7", and so would
+     * ids that differ in their 17th digit. Trailing zeros of a fraction are ignored, because hash
+     * fields are texts even if they hold amounts, and "5.0" should equal "5". */
     if (a->kind == VALUE_TEXT && b->kind == VALUE_TEXT && (op == OP_EQUAL || op == OP_DIFFERS))
         return bytes_equal(trim_fraction(a->text), trim_fraction(b->text)) == (op == OP_EQUAL);
     bool are_numbers = value_as_number(a, &x) && value_as_number(b, &y);
@@ -381,7 +386,7 @@ static bool eval_binary(const struct expr *e, const struct value *row, struct ar
 #define ROW_BYTES_FREE (2u << 20)
 #define ROW_PASSES_MAX 16u
 
-/* The texts that the functions of one row have been given. */
+/* Counts the bytes of text passed to functions for the current row, to limit the work per row. */
 static _Thread_local struct {
     bool is_on;
     size_t bytes, longest;

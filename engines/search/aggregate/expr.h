@@ -5,24 +5,26 @@
 #include "engines/search/aggregate/value.h"
 
 #define EXPR_DEPTH_MAX 128u
-/* Evaluating a long sum recurses as deep as it is long, so the parts are limited. */
+/* The most nodes in an expression tree. Evaluation is recursive, and a long sum is as deep as it is
+ * long. */
 #define EXPR_PARTS_MAX 1024u
 
-#define MATCHED_TERMS "__matched_terms" /* The name by which matched_terms() asks for them. */
+#define MATCHED_TERMS "__matched_terms" /* The hidden column that matched_terms() reads. */
 
 struct expr;
-/* Returns the number that stands for a name, or UINT32_MAX with an error in `why` if it is
- * unknown. */
+/* Resolves a name in an expression to its column number. Returns UINT32_MAX with an error in `why`
+ * if the name is unknown. */
 typedef uint32_t expr_name(void *ctx, struct bytes name, struct buf *why);
-/* Parses an expression into the arena; it borrows from the text. Returns NULL with an error in
+/* Parses an expression into the arena. The result points into `text`. Returns NULL with an error in
  * `why`. */
 MUST_CHECK struct expr *expr_read(struct bytes text, expr_name *name, void *ctx,
                                   struct arena *arena, struct buf *why);
-/* Evaluates it for a row of values, indexed by the numbers of their names. Returns false with an
+/* Evaluates the expression for a row of values, indexed by column number. Returns false with an
  * error in `why`. */
 MUST_CHECK bool expr_eval(const struct expr *e, const struct value *row, struct arena *arena,
                           struct value *out, struct buf *why);
-/* Call it before each row. If `on`, the row's calls of expr_eval() share one limit of work. */
+/* Call this before each row. If `on`, all calls of expr_eval() for that row share one limit on the
+ * text that functions may read. */
 void expr_meter_row(bool on);
 
 /* ---- functions (functions.c) */
@@ -36,8 +38,8 @@ typedef bool expr_function(const struct call_args *a, struct value *out);
 struct function {
     const char *name;
     expr_function *run;
-    uint8_t min, max; /* The number of its arguments. */
-    bool takes_null;  /* Without this, a null argument makes the result null. */
+    uint8_t min, max; /* The allowed number of arguments. */
+    bool takes_null;  /* If false, a null argument makes the result null. */
 };
 const struct function *function_find(struct bytes name);
 

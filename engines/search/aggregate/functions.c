@@ -1,4 +1,5 @@
-/* engines/search/aggregate/functions.c: what expressions can call. Names, arguments and results are those of RediSearch. */
+/* engines/search/aggregate/functions.c: the functions that expressions can call. Names, arguments
+ * and results are those of RediSearch. */
 #include <math.h>
 #include <stdio.h>
 #include <time.h>
@@ -55,7 +56,8 @@ OF_NUMBER(run_to_number, x)
 
 /* ---- String functions. */
 
-/* A text is built in the guard's buffer, which a long jump does not lose. The FILTER of an index has no guard. */
+/* Returns an empty buffer for building a text: the guard's, which does not leak if the guard aborts
+ * the work with longjmp(). An index's FILTER runs without a guard and gets `own`. */
 static struct buf *begin_text(const struct call_args *a, struct buf *own)
 {
     struct buf *text = guard_of(a->arena) != NULL ? &guard_of(a->arena)->scratch : own;
@@ -193,7 +195,7 @@ static struct bytes strip(struct bytes s, struct byte_set set)
     return s;
 }
 
-/* split(text, separators ",", stripped " ") */
+/* split(text, separators = ",", characters to strip = " ") */
 static bool run_split(const struct call_args *a, struct value *out)
 {
     struct bytes s = text_of(a, 0);
@@ -227,7 +229,8 @@ static bool run_case(const struct call_args *a, struct value *out)
     return true;
 }
 
-/* expr.c puts the list of terms before the optional limit. */
+/* v[0] is the list of matched terms, which the parser inserts. The user's optional limit is
+ * v[1]. */
 static bool run_matched_terms(const struct call_args *a, struct value *out)
 {
     double most;
@@ -262,7 +265,8 @@ static bool run_geodistance(const struct call_args *a, struct value *out)
 
 /* ---- times: seconds since 1970, UTC */
 
-/* False if the first argument is no time. The result of the function is null then. */
+/* Converts the first argument to a calendar time. Returns false if it is not a valid timestamp; the
+ * calling function then yields null. */
 static bool time_of(const struct call_args *a, struct tm *out)
 {
     double x;

@@ -18,7 +18,7 @@ struct groups {
     struct arena *arena;
     struct group **all;
     uint32_t count, cap; /* `cap` is a power of two, and there are twice as many slots. */
-    uint32_t *slots;     /* Each holds a group's number + 1. */
+    uint32_t *slots;     /* The hash table. Each slot holds a group's index + 1. */
     struct buf *key;     /* The key of the group that is being looked up. */
     struct crowded *crowded;
     struct group *last;
@@ -100,7 +100,7 @@ static struct group *find(struct groups *g, struct bytes key)
     return one;
 }
 
-/* ---- rows into groups */
+/* ---- Adding rows to groups */
 
 static const struct value none;
 
@@ -116,7 +116,8 @@ void groups_add_to(struct groups *g, struct group *one, const struct value *v)
     }
 }
 
-/* A list stands for each of its items, and an empty one for null. */
+/* Adds the row to its groups, recursing over the GROUPBY keys. A key that is a list puts the row
+ * into one group per item. An empty list counts as null. */
 static void add_by(struct groups *g, const struct value *v, uint32_t key)
 {
     if (key == g->step->keys_count) {

@@ -6,7 +6,7 @@
 
 #define MUCH_BYTES (4u << 20)
 #define COPY_STEP 2048u
-#define STEPS_AT_ONCE 1024u /* This many steps run between two reads of the clock. */
+#define STEPS_AT_ONCE 1024u /* guard_step() reads the clock once in this many calls. */
 
 void guard_fail(struct guard *g, const char *why)
 {

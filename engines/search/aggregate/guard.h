@@ -1,7 +1,9 @@
-/* engines/search/aggregate/guard.h: the limits of one aggregation on one thread: the memory budget, its time, and QUERY KILL.
+/* engines/search/aggregate/guard.h: enforces the limits of one aggregation on one thread: the
+ * memory budget, the timeout, and QUERY KILL.
  *
- * All its memory lies in arenas that report to the guard. So a step that passes a limit is simply left by a long jump, and
- * freeing the arenas is all the clean-up. Code under guard_run() must own no other memory while it allocates from these arenas. */
+ * All memory of the aggregation is in arenas that report to the guard. So work that exceeds a limit
+ * is simply aborted with longjmp(), and freeing the arenas is all the clean-up. Code under
+ * guard_run() must own no other memory while it allocates from these arenas. */
 #ifndef MOON_SEARCH_AGGREGATE_GUARD_H
 #define MOON_SEARCH_AGGREGATE_GUARD_H
 
@@ -15,7 +17,7 @@ struct guard {
     struct arena_meter meter;
     struct work_memory memory;
     struct buf scratch; /* A buffer for short-lived use. */
-    jmp_buf *exit;      /* It is NULL outside guard_run(). */
+    jmp_buf *exit;      /* The longjmp() target. NULL outside guard_run(). */
     const char *why;    /* The error, once a limit was exceeded. */
     uint64_t end_ns;    /* 0 means no time limit. */
     uint32_t steps;
@@ -28,21 +30,24 @@ bool guard_run(struct guard *g, void (*work)(void *arg), void *arg);
 
 /* Aborts the work with this error. */
 void guard_fail(struct guard *g, const char *why);
-/* Between the two calls a passed limit is only noted, for code that owns memory of its own. */
+/* Between guard_suspend() and guard_resume(), an exceeded limit is recorded but does not abort the
+ * work. Use them around code that owns memory outside the arenas. */
 jmp_buf *guard_suspend(struct guard *g);
 void guard_resume(struct guard *g, jmp_buf *exit);
 
-/* These find the guard by one of its arenas, and do nothing for an arena without one. */
+/* The functions below find the guard through one of its arenas. They do nothing for an arena that
+ * has no guard. */
 struct guard *guard_of(const struct arena *arena);
 /* Reports one small step: it calls pace(), and checks the limits from time to time. It must not be
  * called from a comparison of qsort(). */
 void guard_step(const struct arena *arena);
 /* True if freeing the guard's arenas takes longer than a slice. */
 bool guard_holds_much(const struct guard *g);
-/* These two call pace() as they go. The second copies `bytes`, and zeroes them if `from` is NULL. */
+/* guard_empty() frees an arena's blocks. guard_copy() allocates `room` bytes and copies `bytes`
+ * into them, or zeroes that many if `from` is NULL. Both call pace() regularly. */
 void guard_empty(struct arena *arena);
 void *guard_copy(struct arena *arena, const void *from, size_t bytes, size_t room);
-/* The work is about to take so many bytes outside of its arenas. */
+/* Tells the guard that the work is about to allocate `bytes` outside its arenas. */
 void guard_expect(const struct arena *arena, size_t bytes);
 
 #endif

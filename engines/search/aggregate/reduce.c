@@ -1,4 +1,5 @@
-/* engines/search/aggregate/reduce.c: what REDUCE makes of the rows of a group. */
+/* engines/search/aggregate/reduce.c: the reducers of GROUPBY, which compute one value from the rows
+ * of a group. */
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -6,7 +7,7 @@
 #include "engines/paced/paced.h"
 #include "engines/search/aggregate/rows.h"
 
-/* ---- bags of values */
+/* ---- Bags: growable collections of values */
 
 static uint64_t hash_value(const struct value *v)
 {
@@ -95,7 +96,7 @@ void acc_read(struct acc *a, struct reader *r, struct arena *arena)
         a->bag.v[i] = value_read(r, arena);
 }
 
-/* ---- numbers */
+/* ---- Numeric reducers */
 
 #define ADD                                                                                        \
     struct acc *a, const struct reducer *r, const struct value *v, const struct value *by,         \
@@ -122,8 +123,8 @@ static struct value finish_count(FINISH)
     return value_number(a->count);
 }
 
-/* Combines two means and their sums of squares, by Chan's method. A single number is a group of its
- * own. */
+/* Merges the count, sum and sum of squared deviations of `b` into `a`, by Chan's parallel variance
+ * algorithm. */
 static void join_numbers(struct acc *a, const struct acc *b)
 {
     double count = a->count + b->count;
@@ -139,7 +140,7 @@ static void add_number(ADD)
     double x;
     UNUSED, (void)by;
     if (!value_as_number(v, &x)) return;
-    double apart = x * a->count - a->sum; /* This is its distance from the mean, times the count. */
+    double apart = x * a->count - a->sum; /* x's distance from the mean, times the count. */
     if (a->count > 0) a->spread += apart * apart / (a->count * (a->count + 1));
     a->sum += x;
     a->count++;
@@ -179,7 +180,7 @@ static struct value finish_deviation(FINISH)
     return without_noise(a->count < 2 ? 0 : sqrt(a->spread / (a->count - 1)));
 }
 
-/* ---- the least, the greatest, the first */
+/* ---- Reducers that keep the least, greatest or first value */
 
 static void take_if(struct acc *a, const struct value *v, const struct value *by, bool better,
                     struct arena *arena)
@@ -226,7 +227,7 @@ static struct value finish_best(FINISH)
     return a->best;
 }
 
-/* ---- lists */
+/* ---- Reducers that keep a list of values */
 
 static void add_distinct(ADD)
 {
@@ -276,8 +277,8 @@ static void swap_numbers(struct value *a, struct value *b)
     b->number = first;
 }
 
-/* Returns the number that sorting would put at `at`, by quickselect. The pivots are drawn by the
- * node's secret hash, so no data makes it slow. */
+/* Returns the number that would be at index `at` after sorting, by quickselect. Pivots are chosen
+ * with the node's secret hash, so crafted data cannot make it slow. */
 static double select_number(struct value *v, uint32_t count, uint32_t at)
 {
     for (uint32_t range[2] = {0, count};;) {
@@ -306,7 +307,8 @@ static struct value finish_quantile(FINISH)
     return value_number(select_number(a->bag.v, a->bag.count, (uint32_t)fmax(at, 0)));
 }
 
-/* Samples by a reservoir: each later value replaces a kept one with the right probability. */
+/* Reservoir sampling: once the sample is full, each new value replaces a random kept one with the
+ * probability that keeps the sample uniform. */
 static void add_sample(ADD)
 {
     (void)by;
@@ -327,7 +329,8 @@ static void merge_samples(MERGE)
         r->how->add(a, r, &b->bag.v[i], &b->by, arena);
 }
 
-/* ---- COLLECT. An entry of its bag is a list of the sort keys and then the pairs that are shown. */
+/* ---- The COLLECT reducer. Each entry is a list: the sort keys, then the name-value pairs to
+ * return. */
 
 static int by_entry(const void *a, const void *b, void *collecting)
 {
@@ -349,7 +352,8 @@ static void keep_first(struct bag *b, const struct collecting *c)
     if (b->count > c->offset + c->count) b->count = c->offset + c->count;
 }
 
-/* Once `a` has been cut to LIMIT, its `best` is the last entry that stayed. */
+/* Adds an entry for COLLECT. Whenever the entries are trimmed to the LIMIT, a->best becomes the
+ * last one kept, so entries that sort after it can be rejected at once. */
 static void add_entry(struct acc *a, const struct collecting *c, const struct value *entry,
                       struct arena *arena)
 {

@@ -15,7 +15,7 @@ void rows_add(struct rows *rows, struct value *one, struct arena *arena)
     rows->v[rows->count++] = one;
 }
 
-/* ---- steps of one row each */
+/* ---- Steps that process each row separately */
 
 bool steps_take(const struct step *from, const struct step *to, struct value *one,
                 struct arena *arena, struct buf *why)
@@ -55,7 +55,7 @@ int rows_compare(const struct value *a, const struct value *b, const struct step
     for (uint32_t i = 0; i < s->keys_count; i++) {
         const struct value *v = &a[s->keys[i].column], *w = &b[s->keys[i].column];
         int order = value_compare(v, w);
-        /* What is missing comes last either way. */
+        /* Missing values sort last, in ascending and in descending order. */
         bool turns = s->keys[i].descending && !value_is_null(v) && !value_is_null(w);
         if (order != 0) return turns ? -order : order;
     }
@@ -112,8 +112,10 @@ static void group(struct rows *rows, const struct step *s, struct arena *arena)
 bool step_run(const struct step *s, struct rows *rows, uint64_t *total, struct arena *arena,
               struct buf *why)
 {
+    /* Checks the limits before sorting: the sort allocates outside the arenas, so it cannot be
+     * aborted. */
     for (uint32_t i = 0; s->kind == STEP_SORT && i < rows->count; i++)
-        guard_step(arena); /* The sort itself holds memory, and so cannot be left. */
+        guard_step(arena);
     if (s->kind == STEP_SORT)
         rows_sort(rows, s);
     else if (s->kind == STEP_LIMIT)

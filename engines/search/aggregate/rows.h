@@ -1,8 +1,9 @@
-/* engines/search/aggregate/rows.h: the rows of FT.AGGREGATE, and the steps that they go through.
+/* engines/search/aggregate/rows.h: the rows of FT.AGGREGATE, and the pipeline steps that process
+ * them.
  *
- * Each shard makes rows of its documents and runs the first steps, as long as they treat each row
- * separately. It then runs as much of the next step as reduces the rows: it forms its own groups,
- * or keeps the first rows of a sort. The node that received the command does the rest. */
+ * Each shard turns its matching documents into rows, and runs the leading steps that process each
+ * row separately. It then runs the next step partially, to send fewer rows: it forms its local
+ * groups, or keeps only the first rows of a sort. The coordinator does the rest. */
 #ifndef MOON_SEARCH_AGGREGATE_ROWS_H
 #define MOON_SEARCH_AGGREGATE_ROWS_H
 
@@ -10,23 +11,24 @@
 #include "engines/search/aggregate/guard.h"
 #include "engines/search/query/find.h"
 
-/* ---- columns: what a row has at some step */
+/* ---- Columns: the layout of a row at one step of the pipeline */
 
 struct column {
     struct bytes name, path;
-    /* It is NULL for a field outside the schema, or where the index is not known. */
+    /* The schema field. NULL if the column is not in the schema, or if the index is not known. */
     const struct field *field;
-    bool loaded;    /* It is read from the document at the start. */
-    bool lowers;    /* It is lowercased, as the index keeps sortable texts. */
-    uint32_t yield; /* The number of the distance that it shows, from 1. */
+    bool loaded;    /* The column is read from the document when the row is built. */
+    bool lowers;    /* The value is lowercased, as the index does with sortable texts. */
+    uint32_t yield; /* Which of the query's named distances the column shows, from 1. */
     bool is_score, is_key;
-    bool is_terms; /* It holds the words for matched_terms(), and is not shown. */
-    bool is_used;  /* A step uses it. Otherwise it is only shown. */
+    bool is_terms; /* A hidden column with the words for matched_terms(). */
+    bool is_used;  /* Some step reads the column. Otherwise it is only needed for the reply. */
 };
 struct columns {
     struct column *v;
     uint32_t count, cap;
-    bool first;     /* These are the columns of documents, so more can be loaded. */
+    /* The rows are still documents (no GROUPBY yet), so more fields can be loaded. */
+    bool first;
     bool takes_all; /* For LOAD *: column 0 has all fields, as alternating names and values. */
 };
 struct rows {
@@ -44,12 +46,12 @@ struct sort_key {
 };
 struct reducer {
     const struct reduce *how;
-    uint32_t column, by; /* UINT32_MAX means none. */
+    uint32_t column, by; /* Column numbers; UINT32_MAX means none. */
     bool descending;
     double number;                       /* The argument of QUANTILE or RANDOM_SAMPLE. */
     const struct collecting *collecting; /* For COLLECT, which is given whole rows. */
 };
-#define COLLECTED_MAX 64u /* This limits COLLECT's fields, and also its sort keys. */
+#define COLLECTED_MAX 64u /* The most fields, and the most sort keys, of one COLLECT. */
 struct collecting {
     uint32_t *columns;
     struct bytes *names;
@@ -61,7 +63,7 @@ struct collecting {
 struct step {
     enum step_kind kind;
     struct step *next;
-    struct columns *columns; /* The columns of the rows that it produces. */
+    struct columns *columns; /* The columns of the step's output rows. */
     struct expr *expr;
     uint32_t column;       /* For APPLY: the column of the result. */
     struct sort_key *keys; /* For SORT and GROUP. */
@@ -80,23 +82,28 @@ struct aggregate {
     struct columns *first, *last;
     /* `shared` is the first step that involves several rows, or NULL. */
     struct step *steps, *shared;
-    const struct step *sorted; /* The SORTBY that gives the last rows their order, or NULL. */
+    /* The SORTBY that determines the order of the final rows, or NULL. */
+    const struct step *sorted;
     bool with_cursor, add_scores;
-    /* The shards run no step, because only the coordinator can tell which rows exist. */
+    /* The shards send their rows without running any step. This is for KNN and hybrid queries,
+     * where only the coordinator knows which documents are in the result. */
     bool is_raw;
-    /* Columns that are only shown are read when their rows are sent. A shard then leaves them
-     * empty, and puts the key after the columns, in place of the distance. */
+    /* Late loading: columns that no step reads are fetched only when their rows are sent to the
+     * client. A shard leaves them empty, and stores the document's key in the extra value after the
+     * columns, which otherwise holds the KNN distance. */
     bool loads_late;
     uint32_t cursor_count, cursor_idle_ms;
 };
-/* How a shard makes its rows. The mode ends the request; a node of an older version sends none,
- * which means ROWS_WHOLE. In the last two modes, the key after the columns is a pair of key and
- * stamp. */
+/* How a shard builds its rows. The mode is sent after the rest of the request; an older node sends
+ * none, which means ROWS_WHOLE. In the last two modes, the value after a row's columns is a pair:
+ * the document's key and its stamp (version). */
 enum rows_mode {
     ROWS_WHOLE,
-    ROWS_LATE,    /* It may leave out the columns that are only shown. */
-    ROWS_STAMPED, /* The same, with stamps. */
-    ROWS_OF_KEYS, /* Keys follow. It returns the whole rows of those that still match, unsorted. */
+    ROWS_LATE,    /* The shard may leave out the columns that no step reads. */
+    ROWS_STAMPED, /* Like ROWS_LATE, and each row has its document's stamp. */
+    /* A list of keys follows. The shard returns whole rows, unsorted, for the keys that still
+     * match. */
+    ROWS_OF_KEYS,
 };
 /* Parses the command. If `def` is NULL the index is unknown, and names are accepted as they come,
  * in the same order. */
@@ -107,13 +114,14 @@ static inline bool column_is_of_hash(const struct column *c)
 {
     return c->loaded && c->yield == 0 && !c->is_score && !c->is_key && !c->is_terms;
 }
-/* With LOAD *, column 0 alone. */
+/* True if column i can be loaded late, when the reply is written. With LOAD *, only column 0
+ * can. */
 static inline bool column_may_be_late(const struct columns *all, uint32_t i)
 {
     return all->takes_all ? i == 0 : column_is_of_hash(&all->v[i]) && !all->v[i].is_used;
 }
 
-/* ---- FT.HYBRID with steps behind the fusion (rows_ask.c) */
+/* ---- FT.HYBRID: pipeline steps that run after the rankings are fused (rows_ask.c) */
 
 /* This internal option of FT.AGGREGATE lists the keys whose rows are wanted. */
 #define FUSED_KEYS "__fused"
@@ -124,17 +132,18 @@ struct fused {
     struct bytes names[FUSED_SCORES];
     struct hybrid *hybrid;
 };
-/* argv: those of FT.AGGREGATE, which load __key first, and the names. Takes the hits and the hybrid query. */
+/* Runs an aggregation over the hits of a hybrid query. `argv` is an FT.AGGREGATE command that loads
+ * __key first and also loads the score names. Takes ownership of fused->hits and fused->hybrid. */
 void search__aggregate_fused(struct call *c, const struct bytes *argv, uint32_t argc,
                              const struct fused *fused);
 
 /* ---- Running the steps. */
 
-/* Takes a row through steps that treat rows separately. If it returns false with `why` empty, the
- * row was filtered out. */
+/* Runs one row through the per-row steps from `from` up to `to`. False with `why` empty means that
+ * the row was filtered out. */
 bool steps_take(const struct step *from, const struct step *to, struct value *one,
                 struct arena *arena, struct buf *why);
-/* Takes all rows through one step. */
+/* Runs one step over all rows. */
 MUST_CHECK bool step_run(const struct step *s, struct rows *rows, uint64_t *total,
                          struct arena *arena, struct buf *why);
 void rows_sort(struct rows *rows, const struct step *s);
@@ -143,15 +152,18 @@ int rows_compare(const struct value *a, const struct value *b, const struct step
 /* ---- groups */
 
 struct groups;
-/* It lies in the arena, which must have a guard. */
+/* Allocates the groups in the arena, which must have a guard. */
 struct groups *groups_new(const struct step *s, struct arena *arena);
-/* Returns the last group that it has added the row to. */
+/* Adds a row to all groups that it belongs to, and returns the last of them. */
 struct group *groups_add(struct groups *g, struct value *one);
-/* Adds a row whose group is known. It takes no memory if all reducers only count and calculate. */
+/* Adds a row whose group is already known. Allocates nothing if all reducers are counters or
+ * arithmetic. */
 void groups_add_to(struct groups *g, struct group *to, const struct value *one);
-/* True if the row has lists whose combinations are too many to be added without a pause. */
+/* True if the row's GROUPBY keys are lists with so many combinations that adding the row must be
+ * spread over slices. */
 bool groups_find_wide(const struct groups *g, const struct value *one);
-/* True if a large table of groups or a large bag will soon be full. Growing it before then can be paced. */
+/* True if a large group table or a large bag of values is nearly full. groups_make_room() can then
+ * grow it ahead of time, in slices. */
 bool groups_need_room(const struct groups *g);
 void groups_make_room(struct groups *g);
 void groups_write(const struct groups *g, struct buf *out);
@@ -159,12 +171,14 @@ void groups_merge(struct groups *g, struct reader *r);
 void groups_finish(struct groups *g, struct rows *out);
 
 /* ---- Reducers (reduce.c). Two states of a reducer can be merged. */
-struct bag { /* A collection of values, without duplicates if it is distinct. */
+struct bag { /* A collection of values. With `is_distinct` it holds no duplicates. */
     struct value *v;
     uint32_t count, cap;
-    uint32_t *slots; /* A hash table of each value's number + 1. */
+    uint32_t *slots; /* A hash table. Each slot holds a value's index + 1. */
     uint32_t slots_cap;
-    bool is_distinct, is_crowded; /* A crowded bag is on its groups' list of those to grow. */
+    /* `is_crowded`: the bag is nearly full, and is on the list of bags for groups_make_room() to
+     * grow. */
+    bool is_distinct, is_crowded;
 };
 void bag_grow(struct bag *b, struct arena *arena);
 struct acc {
@@ -174,7 +188,7 @@ struct acc {
 };
 struct reduce {
     const char *name;
-    uint8_t min, max; /* The number of its arguments. */
+    uint8_t min, max; /* The allowed number of arguments. */
     void (*add)(struct acc *a, const struct reducer *r, const struct value *v,
                 const struct value *by, struct arena *arena);
     void (*merge)(struct acc *a, const struct reducer *r, const struct acc *b, struct arena *arena);

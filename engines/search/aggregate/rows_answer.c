@@ -1,5 +1,5 @@
-/* engines/search/aggregate/rows_answer.c: runs FT.AGGREGATE on one shard: it makes rows of its
- * documents, and takes them through the steps that can run here. */
+/* engines/search/aggregate/rows_answer.c: runs FT.AGGREGATE on one shard. It builds rows from the
+ * matching documents, and runs the pipeline steps that need no other shard's rows. */
 #include <math.h>
 
 #include "engines/search/aggregate/rows.h"
@@ -9,7 +9,7 @@
 #include "engines/search/text/words.h"
 
 #define MATCHED_TERMS_MAX 100u /* The limit is that of RediSearch. */
-#define COSTLY_STEPS 32u       /* With so many, one row can take milliseconds. */
+#define COSTLY_STEPS 32u       /* With this many pipeline steps, one row can take milliseconds. */
 
 struct making {
     struct engine_state *e;
@@ -17,7 +17,7 @@ struct making {
     struct guard guard;
     struct json_meter paths;
     struct arena arena;
-    /* It is rewound after each row that is filtered out or goes into a group. */
+    /* Memory for rows. It is rewound after each row that is filtered out or added to a group. */
     struct arena row_arena;
     struct asked asked;
     struct aggregate a;
@@ -26,21 +26,24 @@ struct making {
     struct awaited awaited;
     struct rows rows;
     struct groups *groups;
-    struct shortcut *shortcut; /* It may be NULL. */
-    struct rows wide;          /* The rows that are added to their groups at the end, in slices. */
+    struct shortcut *shortcut; /* The GROUPBY fast path, or NULL. */
+    /* Rows that belong to very many groups. They are added at the end, in slices. */
+    struct rows wide;
     uint64_t total;
     struct build_wait wait;
     enum rows_mode mode;
     bool reports_stamps;
     bool needs_hash, needs_terms;
-    struct highlighter *words; /* For matched_terms(). It is valid for one slice. */
-    bool loads_late;           /* Some column is loaded late, which the coordinator must support. */
-    const struct step *sort;   /* The shared step, if it is a sort. */
-    const struct value *bar;   /* The last row that the sort has kept so far. */
-    bool matched;              /* All matches have been found. */
-    bool is_ending;            /* Only its memory is left to free. */
+    struct highlighter *words; /* Finds the words for matched_terms(). Valid for one slice only. */
+    /* Some column is left for the coordinator to load later, which it must support. */
+    bool loads_late;
+    const struct step *sort; /* The first step that involves several rows, if that is a sort. */
+    const struct value *bar; /* The last row that the sort has kept so far. */
+    bool matched;            /* All matches have been found. */
+    bool is_ending;          /* The answer is written; only freeing memory remains. */
     struct paced paced;
-    bool is_borrowed; /* As in engine_answer. */
+    /* This slice runs on another thread than later ones, so it must not start a fiber. */
+    bool is_borrowed;
     struct buf *out, folded;
     struct buf why;
 };
@@ -70,7 +73,8 @@ static struct value take_all(struct making *m, const struct record *r)
     return t.all;
 }
 
-/* An index keeps one value of a field for computing. A column that is only shown has what the document has, which may be a list. */
+/* True if the column is read from the JSON document, where it may be a list. Columns that a step
+ * reads get the field's single indexed value instead. */
 static bool shows_json(const struct making *m, const struct column *c)
 {
     return m->ix->def->on_json && !c->is_used;
@@ -117,11 +121,13 @@ static bool is_in_hash(const struct making *m, uint32_t i)
     return column_is_of_hash(c) && !is_number(m, c) && labels_of(m, c) == NULL;
 }
 
-/* Marks the columns that are left to the coordinator as not loaded. */
+/* Decides which columns this shard reads. Columns that the coordinator will fetch later are marked
+ * as not loaded. */
 static void plan_loads(struct making *m, bool may_be_late)
 {
     struct columns *c = m->a.first;
-    /* A stamp does not cover the fields outside the schema, so if a step uses one, all are read together. */
+    /* A document's stamp does not change with fields outside the schema, so a late load could not
+     * detect such a change. If a step reads such a field, all columns are therefore loaded now. */
     for (uint32_t i = 1; i < c->count; i++)
         may_be_late &= !is_in_hash(m, i) || c->v[i].field != NULL || !c->v[i].is_used;
     for (uint32_t i = c->count; i-- > 0;) {
@@ -150,7 +156,7 @@ static void take_term(void *taking, struct bytes word)
         t->all.items[t->all.count++] = value_text(copy_bytes(word, t->arena));
 }
 
-/* Lists the words of the document that the query means, each once. */
+/* Lists the words of the document that match the query, each once. */
 static struct value matched_terms(struct making *m, const struct record *r)
 {
     const struct definition *d = m->ix->def;
@@ -190,7 +196,8 @@ static void fill_row(struct making *m, struct value *one, const struct record *r
     }
 }
 
-/* The distance of KNN is stored after the columns. */
+/* Builds the row of one document. One extra value after the columns holds the KNN distance, or the
+ * document's key. */
 static struct value *make_row(struct making *m, const struct doc *doc, double score,
                               double distance)
 {
@@ -207,23 +214,25 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
     struct bytes name = scope_remove(m->ix->def->scope, doc_key(doc));
     one[count] = m->loads_late || m->reports_stamps ? value_text(copy_bytes(name, &m->row_arena))
                                                     : value_number(distance);
-    one[count].count = doc->stamp; /* A text does not use its `count` otherwise. */
+    one[count].count = doc->stamp; /* The stamp is kept in `count`, which text values do not use. */
     if (m->a.yields_count > 0) match_yields(m->match, doc, distance, yields);
     fill_row(m, one, r, doc, score, yields);
     return one;
 }
 
-/* ---- A shortcut for GROUPBY of one field: if the index has all values, a document whose value has come before needs no row. */
+/* ---- Fast path for GROUPBY of one field: if the index has all needed values, a document whose
+ * group is cached is added without building a row */
 
 #define SHORTCUT_BITS 9u
 
 struct shortcut {
     const struct labels *labels; /* The field's labels, or NULL if it is numeric. */
-    /* The numbers of each column, or NULL for a column without any. */
+    /* For each column, its numeric store, or NULL if it has none. */
     const struct numbers **numbers;
     uint32_t by;
     struct value *row;
-    /* It is emptied for each slice, because a label may be freed and its address used again. */
+    /* A cache from field value to group. It is emptied for each slice, because a label may be freed
+     * and its address reused. */
     struct known_group {
         uint64_t value;
         struct group *group;
@@ -247,7 +256,8 @@ static uint64_t take_known(void *making, uint32_t number, uint64_t bits)
     for (uint64_t value; bits != 0; bits &= bits - 1, m->total++) {
         uint32_t doc = number + (uint32_t)__builtin_ctzll(bits);
         const struct known_group *known = known_group_of(s, doc, &value);
-        if (known->group == NULL || known->value != value) break; /* The order of the rows stays. */
+        /* On a cache miss, stop here, so that rows are added in order. */
+        if (known->group == NULL || known->value != value) break;
         for (uint32_t i = 1; i < columns; i++) {
             double v = s->numbers[i] != NULL ? numbers_get(s->numbers[i], doc) : (double)NAN;
             s->row[i] = isnan(v) ? (struct value){0} : value_number(v);
@@ -319,7 +329,7 @@ static void run_guarded(struct making *m, paced_work *work, void *arg)
     if (!guard_run(&m->guard, work, arg) && m->why.len == 0) buf_addf(&m->why, "%s", m->guard.why);
 }
 
-/* The first rows are enough for a LIMIT. */
+/* True if the pipeline begins with a LIMIT, and the rows made so far fill it. */
 static bool has_enough(const struct making *m)
 {
     const struct step *shared = m->a.shared;
@@ -347,15 +357,15 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     run_guarded(m, take_row, &(struct matched){m, doc, score, distance});
 }
 
-/* ---- All rows. */
+/* ---- Building all rows */
 
-/* The step that the shard takes its rows through as far as it can, or NULL. */
+/* Returns the first step that involves several rows, which the shard runs partially, or NULL. */
 static const struct step *shared_step(const struct making *m)
 {
     return m->a.is_raw || m->mode == ROWS_OF_KEYS ? NULL : m->a.shared;
 }
 
-/* Narrows the query to the keys that the rest of the question lists. */
+/* Restricts the query to the keys that are listed at the end of the request. */
 static void narrow_to_keys(struct making *m)
 {
     struct node *nodes = arena_alloc(&m->arena, 2 * sizeof *nodes);
@@ -377,7 +387,8 @@ static void read_mode(struct making *m)
     const struct aggregate *a = &m->a;
     m->mode = m->asked.rest.at < m->asked.rest.end ? *m->asked.rest.at++ : ROWS_WHOLE;
     if (m->mode == ROWS_OF_KEYS) narrow_to_keys(m);
-    /* A late load does not know the dialect, which decides how JSON is shown. */
+    /* The request for late columns does not carry the dialect, so JSON in the format of dialect 3
+     * must be loaded now. */
     plan_loads(m, a->loads_late && (m->mode == ROWS_LATE || m->mode == ROWS_STAMPED) &&
                       (!m->ix->def->on_json || a->find.dialect < 3));
     bool is_fused = a->is_raw && a->query.knn.k == 0;
@@ -547,7 +558,7 @@ static void end(struct making *m, struct buf *out)
     mem_free(MEM_EXEC, m, sizeof *m);
 }
 
-/* Ends an answer that has been written. Returns true while its memory is being freed. */
+/* Frees the state of a finished answer, in slices. Returns true to be called again. */
 static bool end_in_slices(struct making *m, uint64_t until)
 {
     if (m->match != NULL) match_close(m->match);
@@ -578,7 +589,8 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         end(m, a->out);
         return false;
     }
-    /* An index that was dropped or replaced no longer follows its keys, so begin again. */
+    /* An index that was dropped or replaced is no longer updated, so start again with the current
+     * one. */
     if (unlikely(m->ix->dropped) && !m->matched && !paced_is_running(&m->paced)) {
         end(m, a->out);
         a->job = NULL;

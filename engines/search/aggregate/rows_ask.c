@@ -1,8 +1,10 @@
-/* engines/search/aggregate/rows_ask.c: FT.AGGREGATE where it was sent, and FT.CURSOR, which hands out its rows page by page.
- * A cursor holds what the steps have used of each row; the fields that are only shown are read for each page.
+/* engines/search/aggregate/rows_ask.c: the coordinator's side of FT.AGGREGATE, and FT.CURSOR, which
+ * returns the rows page by page. A cursor stores only the columns that the pipeline steps read. The
+ * other fields are fetched from the shards for each page.
  *
- * If a document has changed by then, a query without a cursor is repeated with whole rows. A
- * cursor has the changed rows made again, in their old places, and leaves out those that no longer match. */
+ * A document may have changed by then. A query without a cursor is then repeated with whole rows. A
+ * cursor asks the shards to rebuild the changed rows, keeps them at their old positions, and leaves
+ * out those that no longer match. */
 #include <math.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -16,7 +18,9 @@
 #include "shard/base/limits.h"
 
 #define FEW_STEPS 8u
-#define HYBRID_REPEATS_MAX 3u /* After that, documents that keep changing are left out. */
+/* How often a hybrid query is repeated because a hit has changed. After that, changed documents are
+ * left out. */
+#define HYBRID_REPEATS_MAX 3u
 
 struct result {
     struct result *next; /* Links the cursors. */
@@ -30,12 +34,12 @@ struct result {
     struct aggregate a;
     struct kept_parts parts; /* The shards' answers, into which the rows' texts point. */
     struct buf why;
-    struct fused *fused; /* It is NULL for FT.AGGREGATE. */
+    struct fused *fused; /* The hits of FT.HYBRID, or NULL for FT.AGGREGATE. */
     uint32_t page;       /* The number of rows in the reply that is being made. */
-    bool
-        is_page_full; /* The cursor then stays, as in RediSearch, even if its next page is empty. */
-    struct bytes counts; /* The counts of the query's words. */
-    bool reads_at_match; /* The shards make whole rows. */
+    /* After a full page the cursor stays open, as in RediSearch, even if no rows remain. */
+    bool is_page_full;
+    struct bytes counts; /* The document frequencies of the query's words, for scoring. */
+    bool reads_at_match; /* The shards load all fields when they match, instead of late. */
     bool is_outdated;    /* A document that the hybrid query found has changed since. */
     struct rows rows;
     uint64_t total;
@@ -76,8 +80,8 @@ static bool is_of(const struct result *s, uint8_t db, struct bytes index, bool a
                         : s->db == db && bytes_equal(index, s->argv[1]);
 }
 
-/* Takes a cursor out of the list, so that its reader has it alone. With id 0 it takes one that has
- * timed out. */
+/* Removes a cursor from the list and returns it, so that the caller has exclusive use of it. With
+ * id 0, returns any cursor that has timed out. */
 static struct result *take_cursor(uint64_t id, uint8_t db, struct bytes index, bool of_any_index)
 {
     struct result *found = NULL;
@@ -123,7 +127,7 @@ static uint32_t count_cursors(uint8_t db, struct bytes index, uint32_t *all_out)
     return own;
 }
 
-/* Returns its id; from then on another thread may take it. */
+/* Puts the cursor on the list and returns its id. From then on another thread may take it. */
 static uint64_t put_cursor(struct result *s)
 {
     (void)pthread_mutex_lock(&cursors.lock);
@@ -238,15 +242,16 @@ static void reply_fused(struct reply *r, const struct result *s, struct value *c
     hybrid_reply_tail(r, s->fused->hybrid->begin_ns);
 }
 
-struct page { /* The s->page rows from s->at on. */
+struct page { /* One reply's worth of rows: result->page rows, starting at result->at. */
     struct result *result;
     struct arena arena;
-    struct value **rows; /* NULL in the place of a row whose document has changed or gone. */
+    struct value **rows; /* An entry is NULL if the row's document has changed or was deleted. */
     uint32_t count, changed;
-    struct rows made;   /* The changed rows, as the shards have made them again. */
-    struct guard guard; /* It bounds the steps of those rows, which use `values`. */
+    struct rows made; /* The rows of changed documents, as rebuilt by the shards. */
+    /* Limits the pipeline steps on the rebuilt rows, which allocate from `values`. */
+    struct guard guard;
     struct arena values;
-    struct buf wire; /* These two are for a page that is written in slices. */
+    struct buf wire; /* `wire` and `reply` hold a page that is written in slices. */
     struct reply reply;
 };
 
@@ -261,7 +266,7 @@ static struct page *page_new(struct result *s)
     return p;
 }
 
-/* It also frees the result, unless that has been taken. */
+/* Frees the page, and also p->result if the page still owns it. */
 static void page_free(struct page *p)
 {
     if (p->result != NULL) result_free(p->result);
@@ -323,13 +328,14 @@ static void send_long_page(struct call *c, void *page)
     end_page(c, p);
 }
 
-/* True if a page of so many rows takes several slices to write, or to free with its result. */
+/* True if writing a page of `rows` rows, or freeing the result afterwards, takes several slices. */
 static bool is_long_page(const struct result *s, uint32_t rows)
 {
     return rows > LONG_ITEMS || (!s->a.with_cursor && guard_holds_much(&s->guard));
 }
 
-/* Replies, and frees the page. Rows that lie in short parts end with their join, and are few. */
+/* Replies with the page, and frees it. Rows that point into short shard answers are written at
+ * once: those answers are freed when the join callback returns, and hold few rows. */
 static void reply_page(struct call *c, struct page *p)
 {
     const struct result *s = p->result;
@@ -344,9 +350,10 @@ static void reply_page(struct call *c, struct page *p)
     end_page(c, p);
 }
 
-/* ---- The third request: the fields that are only shown. */
+/* ---- Third request to the shards: loading the fields that no step reads */
 
-/* Returns the key after a row's columns. Its data is NULL if the shard has put none there. */
+/* Returns the document key that is stored after a row's columns. Its data is NULL if the shard
+ * stored none. */
 static struct bytes key_of(const struct result *s, const struct value *row)
 {
     const struct value *key = &row[s->a.first->count];
@@ -360,7 +367,8 @@ static uint32_t stamp_of_row(const struct result *s, const struct value *row)
     return key->kind == VALUE_ITEMS ? (uint32_t)key->items[1].number : 0;
 }
 
-/* The result's data is NULL if the row is whole. */
+/* Returns the key from which the row's remaining fields must be loaded. Its data is NULL if the row
+ * is complete. */
 static struct bytes late_key(const struct result *s, const struct value *row)
 {
     return s->a.loads_late ? key_of(s, row) : bytes_view(NULL, 0);
@@ -380,7 +388,8 @@ static struct value *complete_row(const struct columns *c, const struct value *r
         if (value_is_null(&one[i]) && value.data != NULL) one[i] = value_text(value);
     }
     if (!c->takes_all) return one;
-    /* Each name and value takes the 8 bytes of its length at least. */
+    /* Each name and each value takes at least 8 bytes, for its length, which bounds their
+     * number. */
     one[0] = (struct value){.kind = VALUE_ITEMS,
                             .items = arena_alloc(arena, fields.len / 8 * sizeof *one + 1)};
     while (r.at < r.end)
@@ -388,8 +397,8 @@ static struct value *complete_row(const struct columns *c, const struct value *r
     return one;
 }
 
-/* Takes a row that was made again through the steps that the shard has left. Returns false if it
- * is filtered out now. */
+/* Runs a rebuilt row through the APPLY and FILTER steps that the shard did not run. Returns false
+ * if the row is filtered out. */
 static bool passes_steps(struct page *p, struct value *row)
 {
     struct result *s = p->result;
@@ -504,7 +513,8 @@ static void complete_page(struct page *p, const struct bytes *parts, uint32_t co
         p->rows[i] = s->rows.v[s->at + i];
         if (late_key(s, p->rows[i]).data == NULL) continue;
         struct bytes own = fields[asked++];
-        /* The parts are freed before the changed rows arrive, or a long page is written. */
+        /* Copy the fields if they must outlive the shards' answers: while changed rows are rebuilt,
+         * or while a long page is written. */
         if (own.data != NULL && (p->changed > 0 || is_long_page(s, s->page)))
             own = copy_bytes(own, &p->arena);
         p->rows[i] = own.data != NULL ? complete_row(s->a.first, p->rows[i], own, &p->arena) : NULL;
@@ -533,7 +543,8 @@ static void join_late(struct call *c, void *arg, const struct bytes *parts, uint
     }
 }
 
-/* As FT.SEARCH asks for the fields of its hits. */
+/* Asks the shards for the page's late columns, with the request that FT.SEARCH uses to load the
+ * fields of its hits. */
 static void ask_late(struct call *c, struct result *s, uint32_t keys)
 {
     const struct columns *all = s->a.first;
@@ -582,7 +593,7 @@ static bool may_keep(struct call *c, struct result *s)
     return false;
 }
 
-/* It takes ownership of s. */
+/* Replies with the next `count` rows. Takes ownership of `s`. */
 static void reply_some(struct call *c, struct result *s, uint32_t count)
 {
     uint32_t left = s->rows.count - s->at, keys = 0;
@@ -600,7 +611,7 @@ static void reply_some(struct call *c, struct result *s, uint32_t count)
     reply_page(c, p);
 }
 
-/* ---- The second request: the rows. */
+/* ---- Second request to the shards: the rows */
 
 static int by_key(const void *a, const void *b)
 {
@@ -608,8 +619,8 @@ static int by_key(const void *a, const void *b)
     return bytes_compare(((const struct hit *)a)->key, ((const struct hit *)b)->key);
 }
 
-/* Gives each row its scores, and its rank in the place of a distance. Leaves out the rows of documents that have
- * changed since they were found. */
+/* Gives each row its hybrid scores, and stores its rank in the extra value after the columns. Drops
+ * the rows of documents that have changed since the hybrid query found them. */
 static void add_fused(struct result *s)
 {
     const struct columns *c = s->a.first;
@@ -730,8 +741,8 @@ static void ran(struct call *c, void *result)
         reply_some(c, s, s->a.cursor_count);
 }
 
-/* Even a few rows can take long: a list puts a row into many groups, and each step visits all
- * rows. */
+/* True if the coordinator's steps may be slow even for few rows: GROUPBY on a list puts a row into
+ * many groups, and each step visits all rows. */
 static bool may_take_long(const struct aggregate *a)
 {
     uint32_t count = 0;
@@ -777,7 +788,8 @@ static void ask_rows(struct call *c, struct result *s, struct bytes counts)
     buf_free(&question);
 }
 
-/* ---- The first request: the counts of the words, if the rows need scores. */
+/* ---- First request to the shards: the document frequencies of the words, if the rows need
+ * scores */
 
 static void counted(struct call *c, void *result, struct bytes counts)
 {
@@ -795,7 +807,7 @@ static void join_count(struct call *c, void *arg, const struct bytes *parts, uin
     match_join_counts(c, &s->a.query, part, count, counted, s);
 }
 
-/* Writes an option with a number and a list. Returns how many arguments those are. */
+/* Writes the arguments `name number list…` to `to`, and returns how many it wrote. */
 static uint32_t put_option(struct bytes *to, const char *name, uint32_t number, struct args list,
                            struct arena *arena)
 {
@@ -806,7 +818,8 @@ static uint32_t put_option(struct bytes *to, const char *name, uint32_t number, 
     return 2 + list.count;
 }
 
-/* As FT.SEARCH asks, with the options that decide what the words of the query are. */
+/* Asks the shards for document frequencies, as FT.SEARCH does. Passes on the options that affect
+ * which terms the query has. */
 static void ask_count(struct call *c, struct result *s)
 {
     struct buf question;
@@ -834,7 +847,8 @@ static void ask_count(struct call *c, struct result *s)
 
 /* ---- commands */
 
-/* The distances that a query names are columns without a LOAD. The shards are told so by one, which all versions read alike. */
+/* The distances that a query names become columns without a LOAD. This adds an explicit LOAD for
+ * them to the shards' request, so that nodes of all versions build the same columns. */
 static void load_yields(struct result *s)
 {
     char number[NUM_I64_TEXT_MAX];

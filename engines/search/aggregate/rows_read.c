@@ -74,7 +74,8 @@ static uint32_t load(struct parser *p, struct bytes path, struct bytes name, boo
     return at;
 }
 
-/* A field of the index need not be loaded first. */
+/* Returns the number of the named column. A field of the index is added as a column on first use,
+ * so it needs no LOAD. */
 static uint32_t find_or_load(struct parser *p, struct bytes name, struct buf *why)
 {
     uint32_t at = find_column(p->columns, name);
@@ -191,8 +192,9 @@ static bool read_sort_keys(struct parser *p, struct args keys, struct sort_key *
     return true;
 }
 
-/* A LIMIT right before SORTBY cuts the sorted rows, as in RediSearch, whose clients write the two in
- * any order. It passes no other step, because a node of the previous release would not run that step. */
+/* Moves a LIMIT that directly precedes SORTBY to after it. RediSearch does so too, and its clients
+ * write the two in either order. The LIMIT is never moved past another step, because a node of the
+ * previous release would not run that step. */
 static void move_limit_behind(struct parser *p, struct step *sort)
 {
     struct step *limit = *p->limit;
@@ -223,8 +225,8 @@ static bool read_sort(struct parser *p, struct args *a)
     return true;
 }
 
-/* After a SORTBY, a LIMIT says how many sorted rows are needed. All are, if a FILTER is between the
- * two. */
+/* Parses LIMIT. After a SORTBY, it also sets how many rows the sort must keep. If a FILTER is
+ * between the two, the sort must keep all rows. */
 static bool read_limit(struct parser *p, struct args *a)
 {
     uint32_t offset, count;
@@ -270,7 +272,7 @@ static struct bytes name_reducer(struct parser *p, const struct reduce *how, con
     "Bad arguments for COLLECT: write FIELDS <* | count @field ...> [SORTBY count @field [ASC | "  \
     "DESC] ...] [LIMIT offset count], with up to 64 fields"
 
-/* `*` stands for the columns that the steps so far have named. */
+/* Parses the FIELDS of COLLECT. `*` means all columns that the earlier steps have named. */
 static bool read_collected(struct parser *p, struct args *v, struct collecting *c)
 {
     struct args names = {0};
@@ -414,7 +416,7 @@ static bool read_step(struct parser *p, struct args *v)
         return true;
     }
     if (args_word(v, "WITHSORTKEYS")) return a->find.with_sort_keys = true;
-    if (find_next_narrows(v)) /* read_query() has taken its value. */
+    if (find_next_narrows(v)) /* read_query() has parsed this option already, so only skip it. */
         return find_read_narrowing(&(struct find){0}, v, p->arena, p->why);
     if (args_word(v, "NOCONTENT")) return a->find.no_content = true;
     if (args_word(v, FUSED_KEYS)) return read_fused_keys(p, v);
@@ -435,8 +437,8 @@ static bool read_step(struct parser *p, struct args *v)
     return false;
 }
 
-/* The options of the query may follow the steps. Lists are skipped, since they may hold the same
- * words. */
+/* Parses the query's options, which may also follow the pipeline steps. Argument lists of steps are
+ * skipped, since they may contain words that look like options. */
 static bool read_query(struct aggregate *a, struct args v, struct arena *arena, struct buf *why)
 {
     static const char *const lists[] = {"LOAD", "GROUPBY", "SORTBY", FUSED_KEYS};
@@ -464,7 +466,8 @@ static bool read_query(struct aggregate *a, struct args v, struct arena *arena, 
     return true;
 }
 
-/* Loading late is worth another request only if many rows are kept for long, or made in vain. */
+/* Late loading costs another request to the shards. It pays only for a cursor, which keeps many
+ * rows for long, or for a sort, which discards many. */
 static bool loads_late(const struct aggregate *a)
 {
     bool sorts = false;
@@ -486,7 +489,8 @@ bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc
     struct parser p = {.a = a, .def = def, .arena = arena, .why = why, .last = &a->steps};
     a->first = p.columns = new_columns(arena);
     a->first->first = true;
-    (void)add_column(&p, bytes_view(NULL, 0)); /* Column 0 has all fields, or nothing. */
+    /* Column 0 holds all fields for LOAD *, and is empty otherwise. */
+    (void)add_column(&p, bytes_view(NULL, 0));
     while (args_left(&v))
         if (!read_step(&p, &v)) return false;
     a->query.scoring = a->find.scoring;

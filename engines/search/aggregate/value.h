@@ -6,7 +6,8 @@
 #include "engines/search/query/hits.h"
 #include "shard/resp/reply.h"
 
-/* The items of PAIRS are names and values in turn. Only the lists of COLLECT have such. */
+/* A VALUE_PAIRS has alternating names and values as its items. It occurs only in the results of
+ * COLLECT. */
 enum value_kind { VALUE_NULL, VALUE_NUMBER, VALUE_TEXT, VALUE_ITEMS, VALUE_PAIRS };
 struct value {
     enum value_kind kind;
@@ -31,7 +32,7 @@ static inline bool value_is_null(const struct value *v)
 {
     return v->kind == VALUE_NULL;
 }
-/* Returns the first item if v is a list. A number is formatted into tmp. */
+/* Returns v as text, or its first item if v is a list. A number is formatted into tmp. */
 struct bytes value_as_text(const struct value *v, char tmp[VALUE_TEXT_MAX]);
 MUST_CHECK bool value_as_number(const struct value *v, double *out);
 bool value_is_true(const struct value *v);

@@ -26,7 +26,8 @@ void docset_free(struct docset *s)
     *s = (struct docset){0};
 }
 
-/* Returns the first chunk at or after that window. Documents are mostly added at the end. */
+/* Returns the index of the first chunk at or after `window`. The end is checked first, since most
+ * documents are added there. */
 static uint32_t find(const struct docset *s, uint32_t window)
 {
     uint32_t from = 0, to = s->count;

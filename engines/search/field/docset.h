@@ -1,5 +1,6 @@
-/* engines/search/field/docset.h: a set of document numbers that is read by windows: for each window with any of them a short
- * list or, from DOCSET_LIST_MAX on, a bit for each document. */
+/* engines/search/field/docset.h: a set of document numbers, stored by window of 4,096 documents.
+ * Each non-empty window has a chunk: a sorted list or, from DOCSET_LIST_MAX documents on, a
+ * bitmap. */
 #ifndef MOON_SEARCH_DOCSET_H
 #define MOON_SEARCH_DOCSET_H
 
@@ -12,15 +13,15 @@ struct docset_chunk {
     uint32_t window;     /* The window's base, divided by WINDOW_DOCS. */
     uint16_t count, cap; /* `cap` is 0 for an inline list, and DOCSET_LIST_MAX + 1 for a bitmap. */
     union {
-        uint16_t few[DOCSET_INLINE]; /* They are ascending, as in `list`. */
+        uint16_t few[DOCSET_INLINE]; /* The inline list, in ascending order like `list`. */
         uint16_t *list;
         uint64_t *bits;
     };
 };
 struct docset {
-    struct docset_chunk *chunks; /* They are sorted by window. */
+    struct docset_chunk *chunks; /* Sorted by window. */
     uint32_t count, cap;
-    uint64_t docs, bytes; /* `bytes` is the memory that it has allocated. */
+    uint64_t docs, bytes; /* `bytes` is the set's allocated memory. */
 };
 
 void docset_free(struct docset *s);
@@ -30,6 +31,7 @@ bool docset_has(const struct docset *s, uint32_t doc);
 /* Adds the documents of one chunk to the bits of its window. */
 void docset_chunk_look(struct docset_chunk *c, uint64_t *bits);
 void docset_look(const struct docset *s, struct doc_window *w);
-uint32_t docset_next(const struct docset *s, uint32_t base); /* It works like part_ops.next. */
+/* Returns the base of the first non-empty window at or after `base`, or NO_DOC. */
+uint32_t docset_next(const struct docset *s, uint32_t base);
 
 #endif

@@ -1,4 +1,5 @@
-/* engines/search/field/field.h: tags, numbers, places or sparse vectors of one field of an index in one shard. */
+/* engines/search/field/field.h: the per-shard stores for one field of an index: tags, numbers,
+ * geographic points, shapes or sparse vectors. */
 #ifndef MOON_SEARCH_FIELD_H
 #define MOON_SEARCH_FIELD_H
 
@@ -11,27 +12,30 @@
 struct buf;
 struct tags_opts {
     char separator;
-    void (*fold)(struct bytes raw, struct buf *out); /* If it is NULL, tags are case-sensitive. */
-    bool keeps_empty;                                /* An empty value is a tag too. */
+    /* Folds a tag's case. NULL makes tags case-sensitive. */
+    void (*fold)(struct bytes raw, struct buf *out);
+    bool keeps_empty; /* An empty value is a tag too. */
 };
 struct tags;
 struct tags *tags_new(const struct tags_opts *opts);
 /* Returns true to be called again. */
 bool tags_free_some(struct tags *t);
-/* The value is the whole field, with several tags. */
+/* Indexes a document. `value` is the field's whole value, which may hold several tags. */
 void tags_put(struct tags *t, uint32_t doc, struct bytes value);
-/* If a document has several values, all of them are removed, one after the other. */
+/* Removes a document from the tags in `was`. If the document has several values in this field, the
+ * caller must remove all of them together. */
 void tags_remove(struct tags *t, uint32_t doc, struct bytes was);
 /* Takes the next tag from the front of a field's value. Returns false if there is none. */
 bool tags_split(struct bytes *rest, char separator, struct bytes *tag);
 enum tags_how { TAGS_EXACT, TAGS_PREFIX, TAGS_SUFFIX, TAGS_INFIX, TAGS_WILDCARD };
-/* Tags may be added and removed while the part exists. */
+/* Returns a query node that matches a tag or a tag pattern. Tags may be added and removed while the
+ * node exists. */
 struct part *tags_part(struct tags *t, enum tags_how how, struct bytes tag);
 /* Visits the tags from `from` on in the order of their bytes, until `each` returns false. */
 void tags_each(const struct tags *t, struct bytes from, bool (*each)(void *ctx, struct bytes tag),
                void *ctx);
 uint64_t tags_count(const struct tags *t);
-uint64_t tags_name_bytes(const struct tags *t); /* The sum of their lengths. */
+uint64_t tags_name_bytes(const struct tags *t); /* The total length of all tag names. */
 uint64_t tags_bytes(const struct tags *t);
 
 /* ---- labels: the whole value of a field, one for each document */
@@ -43,17 +47,19 @@ bool labels_free_some(struct labels *l);
 /* The document must have no label yet. */
 void labels_put(struct labels *l, uint32_t doc, struct bytes value);
 void labels_remove(struct labels *l, uint32_t doc);
-/* The result's data is NULL if there is none. */
+/* Returns the document's label. Its data is NULL if there is none. */
 struct bytes labels_get(const struct labels *l, uint32_t doc);
 uint64_t labels_bytes(const struct labels *l);
 
-/* ---- Numbers. A range finds a document by any of its numbers; everything else uses its first. */
+/* ---- Numbers. A document may have several: a range query matches any of them, and everything else
+ * uses the first. */
 
 struct numbers;
 struct numbers *numbers_new(void);
 void numbers_free(struct numbers *n);
 void numbers_put(struct numbers *n, uint32_t doc, double value); /* The value must not be NaN. */
-void numbers_add(struct numbers *n, uint32_t doc, double value); /* Adds a further number. */
+/* Adds another number to a document. */
+void numbers_add(struct numbers *n, uint32_t doc, double value);
 void numbers_remove(struct numbers *n, uint32_t doc);
 /* Returns NaN if the document has none. */
 double numbers_get(const struct numbers *n, uint32_t doc);
@@ -62,16 +68,18 @@ struct range {
     bool above_min, below_max; /* The bound itself is excluded. */
 };
 struct part *numbers_part(struct numbers *n, const struct range *r);
-/* Asks for the first `keep` documents in the order of their numbers. */
+/* Describes a SORTBY with a LIMIT: only the first `keep` documents, ordered by this field's value,
+ * are wanted. */
 struct numbers_wanted {
     bool descending;
     uint32_t keep;
-    double bar; /* Only numbers up to this one can be among them. NaN means any. */
+    double bar; /* The cutoff: values that sort after it cannot be wanted. NaN means no cutoff. */
 };
 /* Clears the bits of a window's documents that cannot be among the wanted ones. */
 void numbers_narrow(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
                     uint64_t *bits);
-/* Sets the bits of a window's documents that pass the bar, which is not NaN, and clears the others. */
+/* Sets the bits of a window's documents whose values are within wanted->bar, and clears the others.
+ * The bar must not be NaN. */
 void numbers_up_to_bar(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
                        uint64_t *bits);
 uint64_t numbers_bytes(const struct numbers *n);
@@ -83,7 +91,7 @@ struct places *places_new(void);
 void places_free(struct places *p);
 void places_put(struct places *p, uint32_t doc, double longitude, double latitude);
 void places_add(struct places *p, uint32_t doc, double longitude,
-                double latitude); /* Adds a further position. */
+                double latitude); /* Adds another position to a document. */
 void places_remove(struct places *p, uint32_t doc);
 struct part *places_part(struct places *p, double longitude, double latitude, double radius_m);
 uint64_t places_bytes(const struct places *p);
@@ -95,11 +103,13 @@ struct shapes;
 /* On a sphere points are a longitude and a latitude, and edges are parts of great circles. */
 struct shapes *shapes_new(bool spherical);
 bool shapes_free_some(struct shapes *s); /* Returns true to be called again. */
-/* Returns what is wrong with the text, or NULL. The document has no shape so far. */
+/* Adds the shape of a document that has none yet. Returns an error message if the WKT is invalid,
+ * or else NULL. */
 const char *shapes_put(struct shapes *s, uint32_t doc, struct bytes wkt);
 void shapes_remove(struct shapes *s, uint32_t doc);
-/* Returns the documents whose shape has that relation to this one, or NULL with *error_out set. */
-/* It sets *too_costly when it gives up on a window; then the query has to fail. */
+/* Returns a query node for the documents whose shape has that relation to `wkt`, or NULL with
+ * *error_out set. */
+/* The node sets *too_costly if a window takes too much work. The query must then fail. */
 struct part *shapes_part(struct shapes *s, enum shape_relation relation, struct bytes wkt,
                          bool *too_costly, const char **error_out);
 uint64_t shapes_bytes(const struct shapes *s);
@@ -114,8 +124,9 @@ struct sparse *sparse_new(void);
 bool sparse_free_some(struct sparse *s); /* Returns true to be called again. */
 void sparse_put(struct sparse *s, uint32_t doc, struct bytes blob);
 void sparse_remove(struct sparse *s, uint32_t doc, struct bytes was);
-/* Sets the bits of those that share a dimension with the query, and gives them their dot products as scores,
- * which are 0 before. It may leave out those that score no more than `bar`, unless that is NaN. */
+/* Sets the bits of the window's documents that share a dimension with the query, and stores their
+ * dot products in w->scores, which must be 0 on entry. Unless `bar` is NaN, documents that score no
+ * more than `bar` may be left out. */
 void sparse_look(const struct sparse *s, struct bytes query, double bar, struct doc_window *w);
 uint64_t sparse_bytes(const struct sparse *s);
 

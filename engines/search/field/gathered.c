@@ -1,5 +1,5 @@
-/* A window has a bit for each document. Its scores are a list while they are few, and then an array
- * by document, so the memory follows what was found. */
+/* The matches in one window: a bit for each document, and scores. The scores are a list while they
+ * are few and an array indexed by document later, so memory grows with the number of matches. */
 #include "engines/search/field/gathered.h"
 
 #include <string.h>
@@ -17,7 +17,7 @@ struct gathered_window {
     uint64_t bits[WINDOW_WORDS];
     struct listed *list;
     uint32_t count, cap;
-    double *scores; /* NULL while there is a list. */
+    double *scores; /* NULL while the scores are still a list. */
 };
 
 static void free_list(struct gathered *g, struct gathered_window *w)

@@ -10,22 +10,24 @@
 
 #include "engines/search/window.h"
 
-struct gathered { /* It is empty when zeroed. */
+struct gathered { /* A zeroed struct is an empty set. */
     struct gathered_window **windows;
     uint32_t cap;
     uint64_t bytes;
 };
 
 void gathered_free(struct gathered *g);
-/* Returns the bits of the window of a document, for the caller to change. */
+/* Returns the bitmap of the window that contains `doc`, for the caller to change. */
 uint64_t *gathered_bits(struct gathered *g, uint32_t doc);
 void gathered_add(struct gathered *g, uint32_t doc);
-void gathered_add_score(struct gathered *g, uint32_t doc, double score); /* Scores add up. */
-/* The document's score stays. */
+/* Adds `score` to the document's score. */
+void gathered_add_score(struct gathered *g, uint32_t doc, double score);
+/* Clears the document's bit, but not its score. */
 void gathered_remove(struct gathered *g, uint32_t doc);
-/* Prefetches what adding a score will touch. */
+/* Prefetches the memory that gathered_add_score() will touch. */
 void gathered_prefetch(const struct gathered *g, uint32_t doc);
 void gathered_look(const struct gathered *g, struct doc_window *w);
-uint32_t gathered_next(const struct gathered *g, uint32_t base); /* It works like part_ops.next. */
+/* Returns the base of the first window at or after `base` that may have matches, or NO_DOC. */
+uint32_t gathered_next(const struct gathered *g, uint32_t base);
 
 #endif

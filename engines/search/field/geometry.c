@@ -1,6 +1,7 @@
-/* engines/search/field/geometry.c: two shapes whose circles overlap are compared in a plane. Those on a sphere are projected from
- * its centre onto the plane that touches it between them, which makes great circles straight. For that both must lie in one
- * hemisphere, hence the limit on their size. */
+/* engines/search/field/geometry.c: spatial relations. Two shapes whose bounding circles overlap are
+ * compared in a plane. Shapes on a sphere are first projected from its centre onto a tangent plane
+ * between them (a gnomonic projection), which makes great circles straight. Both must then fit in
+ * one hemisphere, so their size is limited. */
 #include "engines/search/field/geometry.h"
 
 #include <math.h>
@@ -10,8 +11,9 @@
 #include "shard/base/mem.h"
 #include "shard/base/num.h"
 
-#define CORNERS_MAX 4096u /* Comparing two polygons costs the product of their corners. */
-#define RADIUS_MAX 0.77   /* This is 44 degrees. */
+/* The most vertices of a shape. Comparing two polygons costs the product of their vertex counts. */
+#define CORNERS_MAX 4096u
+#define RADIUS_MAX 0.77 /* In radians: 44 degrees. */
 #define NEARLY 1e-12
 
 static double dot(struct corner a, struct corner b)
@@ -79,7 +81,7 @@ static bool take_corner(struct bytes *text, bool spherical, struct corner *out)
     return fabs(latitude) <= M_PI / 2 + NEARLY;
 }
 
-/* A ring that does not end where it began is closed. */
+/* Parses one ring of a polygon, and closes it if it does not end at its first vertex. */
 static bool take_ring(struct bytes *text, bool spherical, struct buf *out)
 {
     struct corner first, last;
@@ -161,12 +163,12 @@ struct shape *shape_read(struct bytes wkt, bool spherical, const char **error_ou
     return NULL;
 }
 
-/* ---- in the plane */
+/* ---- Plane geometry */
 
 struct figure {
     const struct corner *c;
     uint32_t count;
-    double nearly; /* A point this near to an edge is on it. */
+    double nearly; /* The tolerance: a point this close to an edge counts as on it. */
     int64_t *steps_left;
 };
 
@@ -186,7 +188,8 @@ static bool is_on_edge(struct corner a, struct corner b, struct corner p, double
 
 enum where { OUTSIDE = 1, ON_BORDER = 2, INSIDE = 4 };
 
-/* A point figure has only a border. */
+/* Returns whether p is inside, outside or on the border of f. A figure that is a single point has
+ * only a border. */
 static enum where where_is(struct corner p, const struct figure *f)
 {
     bool inside = false;
@@ -206,7 +209,8 @@ static int by_value(const void *a, const void *b)
     return (*(const double *)a > *(const double *)b) - (*(const double *)a < *(const double *)b);
 }
 
-/* The edge from a to b is cut where it meets the border of f; each piece lies on one side of that, or on it. */
+/* Returns the set of regions of f (inside, outside, border) that the edge from a to b touches. The
+ * edge is split where it meets f's border, and the midpoint of each piece is tested. */
 static uint32_t where_edge_is(struct corner a, struct corner b, const struct figure *f,
                               double *cuts)
 {
@@ -231,7 +235,7 @@ static uint32_t where_edge_is(struct corner a, struct corner b, const struct fig
     return found | where_is(a, f);
 }
 
-/* Returns the set of places, relative to f, where some of the border of `a` is. */
+/* Returns the set of regions of f (inside, outside, border) that the border of `a` touches. */
 static uint32_t where_border_is(const struct figure *a, const struct figure *f)
 {
     if (a->count == 1) return where_is(a->c[0], f);
@@ -262,7 +266,8 @@ static bool is_within(const struct figure *a, const struct figure *b)
     if (b->count == 1) return false;
     uint32_t found = where_border_is(a, b);
     if ((found & OUTSIDE) != 0 || (where_border_is(b, a) & INSIDE) != 0) return false;
-    return (found & INSIDE) != 0 || has_inside(a, b); /* `a` may be all of b, or a hole in it. */
+    /* If a's border lies wholly on b's, `a` is either all of b or one of its holes. */
+    return (found & INSIDE) != 0 || has_inside(a, b);
 }
 
 static bool figures_relate(const struct figure *a, enum shape_relation relation,

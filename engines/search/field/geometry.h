@@ -1,5 +1,5 @@
-/* engines/search/field/geometry.h: points and polygons with holes, in the plane or on a sphere, and how two of them lie. Pure
- * functions. */
+/* engines/search/field/geometry.h: points and polygons with holes, in the plane or on a sphere, and
+ * the spatial relations between two of them. Pure functions. */
 #ifndef MOON_SEARCH_FIELD_GEOMETRY_H
 #define MOON_SEARCH_FIELD_GEOMETRY_H
 
@@ -7,14 +7,14 @@
 
 struct corner {
     double x, y, z; /* In the plane z is 0. On a sphere the vector has length 1. */
-    bool ends_ring; /* It repeats the first corner of its ring, and no edge begins at it. */
+    bool ends_ring; /* This vertex repeats the first one of its ring, and begins no edge. */
 };
 
 struct shape {
     struct corner middle; /* The centre of a circle around the shape. */
-    double radius;        /* On a sphere it is an angle. */
+    double radius;        /* The radius of that bounding circle; an angle on a sphere. */
     bool spherical;
-    uint32_t count; /* A point has one corner. */
+    uint32_t count; /* The number of vertices; 1 for a point. */
     struct corner corners[];
 };
 
@@ -22,8 +22,10 @@ struct shape {
 struct shape *shape_read(struct bytes wkt, bool spherical, const char **error_out);
 size_t shape_bytes(const struct shape *s);
 void shape_free(struct shape *s);
-/* Is `a` within `b`, and so on? What only touches the border is not within, but intersects. A step compares a point or an edge
- * with an edge. When *steps_left falls below 0 it gives up, and the result means nothing. */
+/* Tests whether `a` has the relation (within, intersects, …) to `b`. A shape that only touches the
+ * border intersects, but is not within. Each comparison of a point or an edge with an edge
+ * decrements *steps_left. If that falls below 0, the test is abandoned and the result is
+ * meaningless. */
 bool shape_relates(const struct shape *a, enum shape_relation relation, const struct shape *b,
                    int64_t *steps_left);
 

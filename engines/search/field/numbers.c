@@ -1,7 +1,8 @@
-/* engines/search/field/numbers.c: numbers and positions by document. Each window has a page with
- * the value of each of its documents, and their minimum and maximum. A range is found by comparing:
- * 4,096 values take 2 µs, and a page whose bounds decide takes nothing. So times and other values
- * that grow with the documents are found as fast as in a sorted index. */
+/* engines/search/field/numbers.c: numeric and geographic fields, stored as columns. Each window of
+ * 4,096 documents has a page with their values and the minimum and maximum. A range query scans the
+ * values, which takes 2 µs per page, and skips the scan if the page's bounds decide the result. So
+ * timestamps and other values that rise with the document number are found as fast as in a sorted
+ * index. */
 #include <float.h>
 #include <math.h>
 #include <string.h>
@@ -12,19 +13,19 @@
 
 /* ---- pages of a column */
 
-struct further { /* A document's values after its first. */
+struct further { /* The additional values of a document that has more than one. */
     uint32_t count, cap;
     double value[];
 };
 struct page {
     uint32_t count;
-    /* They are indexed by document. It is NULL if no document here has had any. */
+    /* Additional values, indexed by document. NULL if no document of this page has had any. */
     struct further **further;
     double min, max;
     double value[WINDOW_DOCS]; /* NaN means no value. */
 };
 struct column {
-    /* They are indexed by window. A page is NULL if none of its documents has a value. */
+    /* Indexed by window. A page is NULL if none of its documents has a value. */
     struct page **pages;
     uint32_t cap;
     uint64_t bytes;
@@ -118,7 +119,8 @@ static void column_add(struct column *c, uint32_t doc, double value)
     p->max = fmax(p->max, value);
 }
 
-/* The page's bounds stay, so they may be too wide. */
+/* Removes a document's values. The page's minimum and maximum are not recomputed, so they may be
+ * too wide. */
 static void column_remove(struct column *c, uint32_t doc)
 {
     struct page *p = page_at(c, doc);
@@ -173,7 +175,7 @@ uint64_t numbers_bytes(const struct numbers *n)
     return sizeof *n + n->column.bytes;
 }
 
-/* ---- a range of them */
+/* ---- Numeric range queries */
 
 struct numbers_part {
     struct part part;
@@ -193,7 +195,7 @@ static uint32_t next_page(const struct column *c, uint32_t base, double min, dou
     return NO_DOC;
 }
 
-/* Returns a bit for each of 64 values, which are compared two at a time. */
+/* Tests 64 values against the range, two per SIMD operation, and returns one bit for each. */
 static uint64_t in_range(const double *values, double min, double max)
 {
     __attribute__((vector_size(16))) double two;
@@ -260,13 +262,13 @@ struct part *numbers_part(struct numbers *n, const struct range *r)
     q->column = &n->column;
     q->min = r->above_min ? nextafter(r->min, INFINITY) : r->min;
     q->max = r->below_max ? nextafter(r->max, -INFINITY) : r->max;
-    /* No number is beyond infinity. */
+    /* A range such as (+inf matches nothing. NaN bounds express that. */
     if ((r->above_min && r->min > DBL_MAX) || (r->below_max && r->max < -DBL_MAX))
         q->min = q->max = NAN;
     return &q->part;
 }
 
-/* ---- the first few in their order */
+/* ---- Pruning for SORTBY with a LIMIT */
 
 static void keep_up_to(const struct page *p, double bar, bool descending, uint64_t *bits)
 {
@@ -283,8 +285,8 @@ void numbers_up_to_bar(const struct numbers *n, const struct numbers_wanted *wan
     keep_up_to(page_at(&n->column, base), wanted->bar, wanted->descending, bits);
 }
 
-/* Returns the worst number among the first or last `keep` documents that have one, or NaN if there
- * are fewer. */
+/* Takes the window's first `keep` matches that have a value (the last ones with `from_end`), and
+ * returns the value among them that sorts last. Returns NaN if there are fewer. */
 static double worst_of_some(const struct page *p, const struct numbers_wanted *wanted,
                             const uint64_t *bits, bool from_end)
 {
@@ -303,7 +305,9 @@ static double worst_of_some(const struct page *p, const struct numbers_wanted *w
     return left == 0 ? worst : (double)NAN;
 }
 
-/* Any `keep` documents set a bar. Where numbers grow with the documents, as times do, those at one end set the best one. */
+/* The worst value of any `keep` matches is a valid cutoff. This tries the matches at both ends of
+ * the window: if values rise with the document number, as timestamps do, one end gives the tightest
+ * cutoff. */
 void numbers_narrow(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
                     uint64_t *bits)
 {
@@ -367,7 +371,8 @@ struct places_part {
     double south, north;
 };
 
-/* This is a little less than at any latitude, so the band is wide enough. */
+/* Slightly less than the length of a degree of latitude, so the band of latitudes is never too
+ * narrow. */
 #define METERS_PER_DEGREE 111000.0
 
 static void places_look(struct part *part, struct doc_window *w)

@@ -10,7 +10,7 @@ struct page {
 
 struct shapes {
     bool spherical;
-    /* They are indexed by window. A page is NULL if none of its documents has a shape. */
+    /* Indexed by window. A page is NULL if none of its documents has a shape. */
     struct page **pages;
     uint32_t cap;
     uint64_t count, bytes;
@@ -90,9 +90,10 @@ uint64_t shapes_bytes(const struct shapes *s)
     return sizeof *s + s->bytes + s->cap * sizeof *s->pages;
 }
 
-/* ---- parts of queries */
+/* ---- Query nodes */
 
-/* A window cannot pause. This is enough for a window of points and the largest polygon. */
+/* Limits the edge comparisons for one window, since a query cannot pause inside a window. It is
+ * enough to test a full window of points against the largest polygon. */
 #define WINDOW_STEPS_MAX 17000000
 
 struct shapes_part {
@@ -121,7 +122,7 @@ static uint32_t next(struct part *part, uint32_t base)
     return next_page(((const struct shapes_part *)part)->shapes, base);
 }
 
-/* The estimate is all shapes, so that an AND evaluates them last. */
+/* Reports all shapes as possible matches, so that an AND evaluates this expensive node last. */
 static uint64_t estimate(const struct part *part)
 {
     return ((const struct shapes_part *)part)->shapes->count;

@@ -1,6 +1,7 @@
-/* engines/search/field/sparse.c: sparse vectors as an inverted index: for each dimension and window, the documents that have
- * a weight there. A query adds up exact dot products, window by window. Once it has a bar, it leaves
- * out long lists of small weights, and looks into them only for the documents that come close. */
+/* engines/search/field/sparse.c: sparse vectors as an inverted index: for each dimension and
+ * window, the documents that have a weight there. A query adds up exact dot products, window by
+ * window. Once it knows the score needed to enter the results (the "bar"), it skips long lists of
+ * small weights, and looks up in them only the documents that come close to that score. */
 #include <math.h>
 #include <stdlib.h>
 
@@ -8,7 +9,8 @@
 #include "shard/base/hash.h"
 #include "shard/ds/table.h"
 
-/* It has the layout of a blob. In a list, `number` is the document's place in its window. */
+/* One (dimension, weight) pair, laid out as in a client's blob. In a posting list, `number` is
+ * instead the document's offset in its window. */
 struct pair {
     uint32_t number;
     float weight;
@@ -17,8 +19,8 @@ struct pair {
 struct list {
     uint64_t id; /* The dimension and the window. */
     uint32_t count, cap;
-    struct pair *docs; /* They are in ascending order. */
-    float most;        /* No weight in it is further from 0. */
+    struct pair *docs; /* In ascending order of document. */
+    float most;        /* An upper bound on the absolute weights in the list. */
 };
 
 struct sparse {
@@ -85,7 +87,7 @@ static struct list *list_with_room(struct sparse *s, uint64_t id)
     return l;
 }
 
-/* Returns where the document is, or belongs. */
+/* Returns the index at which the document is stored or would be inserted. */
 static uint32_t place_in(const struct list *l, uint32_t number)
 {
     uint32_t from = 0, to = l->count;
@@ -156,8 +158,11 @@ void sparse_remove(struct sparse *s, uint32_t doc, struct bytes was)
 
 /* ---- Queries */
 
-#define LEFT_OUT_SHARE 0.5 /* The lists that are left out add at most this share of the bar. */
-#define LOOKUP_COST 16u    /* Finding a document in a list costs as much as adding so many. */
+/* Skipped lists may together contribute at most this share of the score needed to enter the
+ * results. */
+#define LEFT_OUT_SHARE 0.5
+/* Looking up one document in a list costs as much as scoring this many entries in sequence. */
+#define LOOKUP_COST 16u
 #define ROUNDING 1e-9
 
 struct leg { /* A dimension of the query that has a list in this window. */
@@ -176,7 +181,8 @@ static void add_leg(const struct leg *leg, struct doc_window *w)
     }
 }
 
-/* It adds in the order of the query, as add_leg() would, so that the score is the same to the bit. */
+/* Computes one document's exact score. It adds in the order of the query, as add_leg() does, so
+ * that both give bit-identical scores. */
 static double score_of(const struct leg *legs, uint32_t count, uint32_t doc)
 {
     double sum = 0;
@@ -188,7 +194,8 @@ static double score_of(const struct leg *legs, uint32_t count, uint32_t doc)
     return sum;
 }
 
-/* The legs that add least for their length come first. */
+/* Sorts the query's dimensions by maximum contribution per list entry, lowest first. Those are the
+ * best to skip. */
 static int by_thrift(const void *a, const void *b)
 {
     const struct leg *x = a, *y = b;
@@ -196,7 +203,8 @@ static int by_thrift(const void *a, const void *b)
     return (left > right) - (left < right);
 }
 
-/* Keeps the documents that score more than `need`, and returns their number. Scores become 0. */
+/* Keeps the bits of the documents that score more than `need`, and returns their count. Resets the
+ * scores to 0. */
 static uint32_t keep_above(struct doc_window *w, double need)
 {
     uint32_t kept = 0;
@@ -213,7 +221,8 @@ static uint32_t keep_above(struct doc_window *w, double need)
     return kept;
 }
 
-/* Returns false, with the window still empty, if adding all legs is cheaper. */
+/* Scores a window while skipping low-weight lists. Returns false, with the window still empty, if
+ * scoring all lists is cheaper. */
 static bool look_pruned(const struct leg *legs, uint32_t count, double bar, struct leg *sorted,
                         struct doc_window *w)
 {

@@ -1,4 +1,5 @@
-/* engines/search/field/tags.c: each tag with the set of its documents, in the order of their bytes. */
+/* engines/search/field/tags.c: the index of a TAG field: the tags in byte order, each with the set
+ * of its documents. */
 #include <string.h>
 
 #include "engines/search/field/docset.h"
@@ -11,7 +12,9 @@
 #include "shard/ds/table.h"
 
 #define FREED_AT_ONCE 512u
-#define GATHERED_AT_ONCE 512u /* One step gathers this many tags and windows of their sets. */
+/* The work of one step of a pattern's scan, counted in tags and in chunks of their document
+ * sets. */
+#define GATHERED_AT_ONCE 512u
 
 struct tag {
     struct docset docs;
@@ -21,7 +24,9 @@ struct tag {
 
 struct tags {
     struct tags_opts opts;
-    struct bptree tree; /* By name. A score is the start of a name, so most steps read no tag. */
+    /* The tags by name. The tree's sort key is the name's first bytes, so most comparisons need not
+     * load the tag. */
+    struct bptree tree;
     struct table by_name;
     uint64_t bytes; /* The memory of tags and their sets. */
     uint64_t name_bytes;
@@ -36,7 +41,7 @@ struct tags_pattern {
     struct tags_pattern *next;
     struct tags *tags;
     enum tags_how how;
-    struct buf want, from; /* `from` is the tag with which the walk goes on. */
+    struct buf want, from; /* `from` is the tag at which the scan resumes. */
     bool is_gathered;
     struct gathered found;
     uint64_t docs, counted_bytes;
@@ -134,7 +139,7 @@ static struct tag *make(struct tags *t, struct bytes name)
     return tag;
 }
 
-/* ---- the tags of a value */
+/* ---- Splitting a field's value into tags */
 
 static bool is_space(uint8_t c)
 {
@@ -152,7 +157,7 @@ static struct bytes trim(struct bytes v)
     return v;
 }
 
-/* The result is valid until the next call. */
+/* Folds the case of `v`. The result is valid until the next call. */
 static struct bytes fold(struct tags *t, struct bytes v)
 {
     if (t->opts.fold == NULL || v.len == 0) return v;
@@ -245,13 +250,13 @@ uint64_t tags_bytes(const struct tags *t)
     return sizeof *t + t->bytes + t->tree.bytes + table_bytes(&t->by_name);
 }
 
-/* ---- One tag as a part of a query */
+/* ---- The query node for one tag */
 
 struct tag_part {
     struct part part;
     struct tags *tags;
     struct buf want;
-    uint64_t changes; /* The tags' count of changes when `docs` was found. */
+    uint64_t changes; /* The value of tags->changes when `docs` was looked up. */
     const struct docset *docs;
 };
 
@@ -263,7 +268,8 @@ static void find_docs(struct tag_part *p)
     p->changes = p->tags->changes;
 }
 
-/* Between two windows the tag may have come or gone. */
+/* Returns the tag's documents. The tag may have been added or removed between two windows, so it is
+ * looked up again after any change. */
 static const struct docset *docs_of(const struct part *part)
 {
     struct tag_part *p = (struct tag_part *)(uintptr_t)part;
@@ -304,9 +310,11 @@ static struct part *tag_new(struct tags *t, struct bytes tag)
     return &p->part;
 }
 
-/* ---- A pattern gathers the documents of all tags that fit, in slices before the first window. */
+/* ---- The query node for a pattern. It collects the documents of all matching tags, in slices,
+ * before the first window. */
 
-/* `*` stands for any bytes, `?` for one character. Goes back to the last star only. */
+/* Wildcard matching: `*` matches any bytes, `?` one character. It backtracks only to the last
+ * `*`. */
 static bool is_like(struct bytes pattern, struct bytes text)
 {
     size_t p = 0, t = 0, star = SIZE_MAX, from = 0;
@@ -356,7 +364,7 @@ static void gather(struct tags_pattern *p, const struct docset *docs)
     p->docs += docs->docs;
 }
 
-/* Returns true if there are more. */
+/* Collects the documents of the next few matching tags. Returns true if there are more tags. */
 static bool gather_some(struct tags_pattern *p)
 {
     struct bptree_cursor c = seek(p->tags, buf_bytes(&p->from));
@@ -407,7 +415,7 @@ static uint64_t pattern_estimate(const struct part *part)
     return ((const struct tags_pattern *)part)->docs;
 }
 
-/* It can look at any window, and is always up to date. */
+/* Rewinding needs no work: the collected set is kept up to date, and can be read at any window. */
 static void pattern_rewind(struct part *part)
 {
     (void)part;

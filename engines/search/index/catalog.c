@@ -1,10 +1,11 @@
-/* engines/search/index/catalog.c: the definitions of indexes and their aliases, which are the same
- * on each shard.
+/* engines/search/index/catalog.c: the catalog: the definitions of indexes and their aliases, which
+ * are the same on each shard.
  *
- * Changes are numbered consecutively. Each is a record in the WAL of every shard, all in one
- * transaction, so a crash leaves all of them or none (docs/internals/formats/journal.md, the cut).
- * A start with another number of shards reads several WALs, each of which has every change, and
- * skips the numbers that it has seen. A checkpoint states the whole catalog under one number. */
+ * Catalog changes are numbered consecutively. Each change is written to the WAL of every shard in
+ * one transaction, so after a crash all WALs have it or none does
+ * (docs/internals/formats/journal.md, the cut). After a restart with a different number of shards,
+ * a shard reads several WALs, each with every change, and skips the numbers that it has seen. A
+ * checkpoint writes the whole catalog under one number. */
 #include "engines/search/index/emptying.h"
 #include "engines/search/index/past.h"
 #include "engines/search/records.h"
@@ -36,7 +37,7 @@ struct index *catalog_look(const struct engine_state *e, uint8_t db, struct byte
     return a == NULL ? ix : catalog_find(e, db, a->index);
 }
 
-/* ---- changing: live and in replay */
+/* ---- Changing the catalog, for commands and for WAL replay */
 
 static size_t alias_bytes(const struct alias *a)
 {
@@ -115,7 +116,7 @@ static bool has_same_prefixes(const struct definition *a, const struct definitio
 static void enter(struct engine_state *e, struct index **link, struct definition *def)
 {
     struct index *old = *link;
-    /* The old index must leave its graphs before the new one joins them. */
+    /* The old index must leave its shared vector graphs before the new one joins them. */
     if (old != NULL) index_leave_graphs(old);
     struct index *ix = index_new(e->host, def, e);
     ix->next = old == NULL ? NULL : old->next;
@@ -132,8 +133,8 @@ static void enter(struct engine_state *e, struct index **link, struct definition
         coverage_add(&e->coverage, ix);
     }
     if (old != NULL) drop(e, old);
-    /* SKIPINITIALSCAN applies only to a new index. Only a scan brings back the documents that the
-     * old one had. */
+    /* SKIPINITIALSCAN applies only to a new index. An index that replaces another must scan the
+     * keys to get the old one's documents back. */
     search_entered(e, ix, old != NULL || !def->skips_scan);
 }
 
@@ -167,7 +168,8 @@ void catalog_free(struct engine_state *e)
     while (e->dropped != NULL) {
         struct index *ix = e->dropped;
         e->dropped = ix->next;
-        ix->readings = NULL; /* Their answers are no longer needed. */
+        /* Forget the queries that still read the index: their results are not needed. */
+        ix->readings = NULL;
         while (index_free_some(ix))
             continue;
     }
@@ -191,7 +193,7 @@ static enum rc change(struct engine_state *e, const struct engine_record *u, uin
         buf_free(&why);
         if (def == NULL) return RC_UNSUPPORTED;
         define(e, def);
-        /* No scan will find the keys that are written from now on. */
+        /* With SKIPINITIALSCAN no scan will find later keys, so subscribe to key changes now. */
         if (def->skips_scan) engine_listen(e->host, true);
     } else if (u->kind == RECORD_DROP) {
         drop_index(e, u->db, v[1]);
@@ -290,7 +292,8 @@ static void restate_synonyms(const struct index *ix, engine_put *put, void *to, 
 
 void catalog_restate(const struct engine_state *e, engine_put *put, void *to)
 {
-    /* The number is kept even if nothing else is left: a primary and its replicas must count alike. */
+    /* With no index left, write a dummy record that carries the catalog's change number. A primary
+     * and its replicas must agree on that number. */
     if (e->version > 0 && e->indexes == NULL)
         log_record(put, to, e->version, RECORD_DROP, 0, &BYTES_LIT(""), 1);
     for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
@@ -305,7 +308,7 @@ void catalog_restate(const struct engine_state *e, engine_put *put, void *to)
         log_dict(d, RECORD_WORDS, put, to, e->version);
 }
 
-/* ---- commands: the same on every shard */
+/* ---- Commands, which every shard runs identically */
 
 static void put_live(void *to, const struct engine_record *u)
 {
@@ -380,7 +383,7 @@ void search__run_create(struct exec *x)
 
 const char *search_alter_fault(struct args *a)
 {
-    /* The option is ignored, since existing documents would lack the new fields. */
+    /* SKIPINITIALSCAN is ignored: without a scan, existing documents would lack the new fields. */
     (void)args_word(a, "SKIPINITIALSCAN");
     if (!args_word(a, "SCHEMA")) return "ALTER must be followed by SCHEMA";
     if (!args_word(a, "ADD")) return "Unknown action passed to ALTER SCHEMA";
@@ -415,9 +418,9 @@ void search__run_alter(struct exec *x)
     }
 }
 
-/* Drops the index and deletes its keys on this shard. The index goes first, because taking each
- * document out of it would cost more than the rest. Returns false, with nothing changed, after
- * replying an error. */
+/* Drops the index and deletes its keys on this shard. The index is dropped first, because removing
+ * each document from it would cost more than deleting the keys. Returns false, with nothing
+ * changed, after replying with an error. */
 static bool drop_with_keys(struct engine_state *e, struct exec *x, const struct index *ix)
 {
     struct buf keys;
@@ -504,7 +507,8 @@ void search_drop_scope(struct exec *x, struct bytes scope)
     listen(e);
 }
 
-/* An index that retains history stays, since dropping it would discard what a flush is meant to leave readable. */
+/* True if a flush of that database drops the index. An index that retains history is kept, because
+ * its history must stay readable after a flush. */
 static bool goes_with_flush(const struct index *ix, struct bytes scope, int32_t db)
 {
     return (db < 0 || ix->def->db == db) && bytes_equal(ix->def->scope, scope) &&
@@ -626,8 +630,8 @@ void search__run_alias_list(struct exec *x)
 
 /* ---- Index commands in the form that Redis logs and replicates. */
 
-/* Redis has just created this index, so one of the same name is one that Redis has dropped
- * silently, as its FLUSHALL does. */
+/* Replays an FT.CREATE that succeeded on Redis. If an index of that name exists here, Redis must
+ * have dropped it without logging that, as its FLUSHALL does. */
 void search_replay_create(struct exec *x)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
@@ -639,7 +643,8 @@ void search_replay_create(struct exec *x)
     run_define(x, x->argv + 1, x->argc - 1);
 }
 
-/* Its documents are deleted by separate commands. */
+/* Replays the drop of an index. Its keys are kept here, because Redis logs their deletion as
+ * separate commands. */
 void search_replay_drop(struct exec *x)
 {
     run_drop(x, false);

@@ -13,7 +13,8 @@ static int by_prefix(const void *a, const void *b)
     return compare(a, other->db, other->prefix);
 }
 
-/* Returns the first of `from` and its links that is a prefix of the name. */
+/* Follows the `shorter` links from `from`, and returns the first entry that is a prefix of `name`,
+ * or NULL. */
 static const struct covered *first_prefix(const struct covered *from, uint8_t db, struct bytes name)
 {
     if (from == NULL || from->db != db) return NULL;

@@ -1,7 +1,9 @@
-/* engines/search/index/coverage.h: finds the indexes whose prefixes cover a key, without looking at the others.
+/* engines/search/index/coverage.h: finds the indexes whose prefixes cover a key, without checking
+ * every index.
  *
- * The prefixes of all indexes are kept sorted. Each links to the nearest one before it that it begins with, so one binary
- * search and a walk along those links give all prefixes of a key. */
+ * The prefixes of all indexes are kept sorted. Each entry links to the nearest earlier entry that
+ * is a prefix of it. So one binary search and a walk along those links find all prefixes that match
+ * a key. */
 #ifndef MOON_SEARCH_INDEX_COVERAGE_H
 #define MOON_SEARCH_INDEX_COVERAGE_H
 
@@ -9,9 +11,11 @@
 
 struct covered {
     struct index *index;
-    /* The scope of the index and one of its prefixes. The entry owns the bytes. */
+    /* The index's workspace prefix followed by one of its key prefixes. The entry owns the
+     * bytes. */
     struct bytes prefix;
-    /* The nearest earlier entry that this prefix begins with, and the nearest such one that is shorter. Either may be NULL. */
+    /* `next` is the nearest earlier entry that is a prefix of this one or equal to it. `shorter` is
+     * the nearest one that is a proper prefix. Either may be NULL. */
     const struct covered *next, *shorter;
     uint8_t db;
 };
@@ -25,8 +29,9 @@ void coverage_add(struct coverage *c, struct index *ix);
 void coverage_remove(struct coverage *c, const struct index *ix);
 void coverage_free(struct coverage *c);
 
-/* The start of a list, linked by `next`, that has every index that covers the key once. Only a change of the catalog changes
- * its order. An index outside of workspaces is also listed for their keys: definition_covers() has the last word. */
+/* Returns a list, linked by `next`, in which every index that covers the key appears once. Its
+ * order changes only with the catalog. An index outside all workspaces is also listed for keys of
+ * workspaces, so confirm each entry with definition_covers(). */
 const struct covered *coverage_find(const struct coverage *c, const struct db_key *key);
 
 /* `ix` takes the place of `old`, which has the same prefixes. */

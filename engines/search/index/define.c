@@ -11,11 +11,11 @@
 #define EF_MAX 4096u
 #define ERR_SCORE "Bad arguments for SCORE: Invalid score. It goes from 0 to 1"
 
-/* ---- words and what they set */
+/* ---- Keyword options */
 
 struct flag {
     const char *word;
-    size_t at; /* The offset of a bool. */
+    size_t at; /* The offset of the bool field that the keyword sets. */
 };
 
 /* Returns true if the next word is one of the flags, and consumes it. */
@@ -44,7 +44,7 @@ static bool take_choice(struct args *a, const struct choice *choices, uint32_t c
     return false;
 }
 
-/* Notes if the word, which names an option, came after the previous release (released.c). */
+/* Sets has_new_words if the previous release does not know this option (see released.c). */
 static void note_if_new(struct definition *d, struct bytes word)
 {
     // clang-format off
@@ -58,7 +58,7 @@ static void note_if_new(struct definition *d, struct bytes word)
         args_any_word(&(struct args){.v = &word, .count = 1}, words, COUNT_OF(words));
 }
 
-/* ---- vectors */
+/* ---- Options of VECTOR fields */
 
 static const struct choice vector_types[] = {
     {"FLOAT32", VECTOR_FLOAT32},   {"FLOAT64", VECTOR_FLOAT64}, {"FLOAT16", VECTOR_FLOAT16},
@@ -74,7 +74,8 @@ struct vector_seen {
     bool type, dim, metric, bits;
 };
 
-/* The error has RediSearch's name for the option, and then the one that was given. */
+/* Reports an invalid value of a vector option. The message names the option first as RediSearch
+ * does, and then as the client wrote it. */
 static bool wrong_value(struct buf *why, bool flat, struct bytes name)
 {
     static const char *const names[][2] = {{"TYPE", "type"},
@@ -129,10 +130,11 @@ static bool read_vector_option(struct args *a, struct field *f, struct vector_se
         ok = args_double(a, &f->epsilon) && f->epsilon >= 0;
     } else if (args_word(a, "INITIAL_CAP") || args_word(a, "BLOCK_SIZE") ||
                args_word(a, "TRAINING_THRESHOLD") || args_word(a, "REDUCE")) {
-        /* It is ignored: memory is allocated as vectors arrive, and codes need no training. */
+        /* These options are ignored: memory is allocated as vectors arrive, and quantization needs
+         * no training. */
         ok = args_u32(a, UINT32_MAX, &n);
     } else if (args_word(a, "COMPRESSION")) {
-        ok = args_take(a, &name); /* It is ignored, since vectors are kept as codes anyway. */
+        ok = args_take(a, &name); /* Ignored, since vectors are quantized anyway. */
     } else {
         buf_addf(why, "Bad arguments for algorithm %s: %.*s", v->flat ? "FLAT" : "HNSW",
                  (int)name.len, (const char *)name.data);
@@ -191,7 +193,9 @@ static bool read_vector(struct args *a, struct field *f, struct buf *why)
                  f->vector.flat ? "FLAT" : "HNSW", missing);
         return false;
     }
-    /* Codes of few bits say little of few dimensions, and the shortest code is as long as 16 floats. */
+    /* The default bits per dimension. Vectors of few dimensions need more bits for the same
+     * accuracy. The smallest stay floats (0), since the shortest quantized code is as large as 16
+     * floats. */
     if (!seen.bits) f->vector.bits = f->vector.dim >= 256 ? 4 : f->vector.dim > 24 ? 8 : 0;
     return true;
 }
@@ -238,7 +242,7 @@ static bool read_text_option(struct args *a, struct field *f, struct buf *why)
         if (!args_double(a, &f->weight) || !isfinite(f->weight) || f->weight < 0)
             buf_addf(why, "Bad arguments for weight: Could not convert argument to expected type");
     } else if (args_word(a, "PHONETIC")) {
-        f->phonetic = args_take(a, &v); /* All matchers are the same, as in RediSearch. */
+        f->phonetic = args_take(a, &v); /* The matcher's name is ignored, as in RediSearch. */
         if (!f->phonetic) buf_addf(why, "PHONETIC needs a matcher: dm:en");
     } else {
         return false;
@@ -326,7 +330,8 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
     if (why->len > 0) return false;
     for (uint32_t i = type_at; i < a->at; i++)
         note_if_new(d, a->v[i]);
-    f->keeps_case |= d->on_json && f->sortable; /* RediSearch does the same. */
+    /* Sortable JSON fields keep their case, as in RediSearch. */
+    f->keeps_case |= d->on_json && f->sortable;
     if (f->knows_missing && d->missing_count < 64)
         f->missing_bit = UINT64_C(1) << d->missing_count++;
     if (f->kind == FIELD_TEXT) f->text = d->texts_count++;
@@ -413,7 +418,8 @@ static bool read_temporary(struct definition *d, struct args *a, struct buf *why
     return true;
 }
 
-/* Words end at all marks of ASCII but `_`, so only a list that says this can be followed. */
+/* Parses PUNCTUATION. The tokenizer always splits words at all ASCII punctuation except `_`, so
+ * only a list that agrees with this is accepted. */
 static bool read_punctuation(struct args *a, struct buf *why)
 {
     struct bytes marks;
@@ -448,7 +454,8 @@ static uint32_t any_name(void *ctx, struct bytes name, struct buf *why)
     return 0;
 }
 
-/* A value that has swallowed the next option is reported before what follows it. */
+/* Validates option values as soon as they are parsed. If a value was omitted and the next keyword
+ * was taken in its place, the error then names that option instead of a later argument. */
 static bool check_names(struct definition *d, struct bytes option, struct buf *why)
 {
     struct arena_mark mark = arena_mark(&d->arena);
@@ -545,7 +552,8 @@ static bool read_all(struct definition *d, struct buf *why)
         note_if_new(d, a.v[a.at]);
         if (!read_option(d, &a, why)) return false;
     }
-    d->has_new_words |= d->no_stem; /* The previous release has it only for fields. */
+    /* The previous release knows no_stem only as an option of a field, not of the index. */
+    d->has_new_words |= d->no_stem;
     if (d->score_text.data != NULL &&
         !(num_parse_double(d->score_text, &d->score) && d->score >= 0 && d->score <= 1)) {
         buf_addf(why, ERR_SCORE);

@@ -26,40 +26,45 @@ enum field_kind {
 };
 
 struct field {
-    struct bytes path, name;      /* Its name in the document, and in queries. */
+    /* `path` locates the field in the document, and `name` is what queries call it. */
+    struct bytes path, name;
     const struct json_path *json; /* The parsed path, or NULL if the index is ON HASH. */
     enum field_kind kind;
     uint32_t text; /* For TEXT: its number among the text fields. */
     bool sortable, keeps_case, unindexed, knows_missing, knows_empty, with_suffixes;
-    uint64_t
-        missing_bit; /* Its bit in doc.has. Only the first 64 fields with INDEXMISSING have one. */
+    /* The field's bit in doc.has, for ismissing(). Only the first 64 fields with INDEXMISSING have
+     * one. */
+    uint64_t missing_bit;
     bool no_stem, case_sensitive, phonetic, planar;
-    /* It stands behind the others and has no name: the unindexed TAG of LANGUAGE_FIELD, then the NUMERIC of SCORE_FIELD. */
+    /* An internal, unnamed field after the user's fields: an unindexed TAG for LANGUAGE_FIELD, then
+     * a NUMERIC for SCORE_FIELD. */
     bool is_hidden;
     char separator;
     double weight;
-    struct vector_opts vector; /* SPARSE uses only its `dim`, where 0 means any. */
+    /* Vector options. A SPARSE field uses only `dim`, where 0 allows any dimension. */
+    struct vector_opts vector;
     double epsilon;
 };
 
 struct definition {
-    uint64_t version; /* The version of the catalog that introduced it. */
+    uint64_t version; /* The catalog's change number when this definition was made. */
     uint8_t db;
     struct bytes name;
-    /* The scope of its name. The index of a workspace covers only keys in it, and queries and hits name them without that prefix. */
+    /* The workspace prefix of the index's name. A workspace's index covers only the keys of that
+     * workspace, and queries and hits name them without the prefix. */
     struct bytes scope;
     struct args options; /* The arguments after the name, as they were given. */
     struct args prefixes, stop_words;
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
     bool no_stem, on_json, has_many_texts;
-    bool has_new_words; /* It has an option that the previous release does not know. */
+    bool has_new_words; /* The definition uses an option that the previous release does not know. */
     uint32_t stemmed_bytes_min;
     struct bytes language, language_field, score_text, score_field, payload_field;
     double score, k1, b;
-    int64_t retain_ms;    /* TEMPORAL RETAIN, or 0 if it keeps no history. */
-    uint64_t idle_ms_max; /* TEMPORARY, or 0 if it is permanent. */
-    /* FILTER selects the hashes that are documents. Its names are fields of the hash, and `__key`
-     * is the key. */
+    int64_t retain_ms;    /* TEMPORAL RETAIN, or 0 if the index keeps no history. */
+    uint64_t idle_ms_max; /* TEMPORARY, or 0 if the index is permanent. */
+    /* The FILTER expression, which selects the hashes to index. Names in it refer to fields of the
+     * hash, and `__key` to the key. */
     struct bytes filter_text;
     struct expr *filter;
     struct bytes *filter_names;
@@ -67,14 +72,14 @@ struct definition {
     struct arena arena; /* Holds the filter and the paths. */
     struct field *fields;
     uint32_t fields_count, fields_cap, texts_count;
-    uint32_t missing_count; /* The fields with a missing_bit. */
-    /* How many fields can select one JSON value. It is 0 if a path is not plain, or there are too
-     * many. */
+    uint32_t missing_count; /* The number of fields with a missing_bit. */
+    /* The largest number of fields whose JSON paths can select the same value. It is 0, which
+     * disables partial reindexing, if a path is not plain or too many overlap. */
     uint32_t json_overlap;
-    uint32_t named_count; /* The fields that are not hidden. */
+    uint32_t named_count; /* The number of fields that are not hidden. */
     struct bytes *argv;   /* The name, and then the options. */
     uint32_t argc;
-    uint8_t *text; /* The bytes of those arguments. */
+    uint8_t *text; /* The storage that `argv` points into. */
     size_t text_bytes;
 };
 
@@ -89,7 +94,7 @@ size_t definition_bytes(const struct definition *d);
 const struct field *definition_field(const struct definition *d, struct bytes name);
 /* Returns true if the key's name is covered. index_wants() also applies the FILTER. */
 bool definition_covers(const struct definition *d, uint8_t db, struct bytes key);
-/* Returns true if all keys that it covers begin with this prefix. */
+/* Returns true if all keys that the index covers begin with this prefix. */
 bool definition_within(const struct definition *d, struct bytes prefix);
 static inline bool begins_with(struct bytes key, struct bytes prefix)
 {

@@ -1,4 +1,5 @@
-/* Dictionaries of FT.DICTADD: words that a spell check knows or suggests. Every shard has all of them, as the catalog. */
+/* The dictionaries of FT.DICTADD: words that FT.SPELLCHECK accepts or suggests. Like the catalog,
+ * every shard has a full copy. */
 #include "engines/search/records.h"
 #include "engines/search/search.h"
 #include "engines/search/text/words.h"
@@ -75,7 +76,8 @@ uint32_t dicts_add(struct engine_state *e, uint8_t db, const struct bytes *argv,
     if (d == NULL) d = make(e, db, argv[0]);
     for (uint32_t i = 1; i < argc; i++) {
         if (dict_has(d, argv[i])) continue;
-        lexicon_add(&d->words, argv[i], d); /* Any pointer will do, since only the bytes matter. */
+        /* The value `d` is a dummy: only the word itself is used. */
+        lexicon_add(&d->words, argv[i], d);
         count++;
     }
     recount(e, d);
@@ -128,7 +130,8 @@ const char *search_words_fault(const struct bytes *words, uint32_t count)
     return NULL;
 }
 
-/* Every shard does the same. Their replies are added up, so only one of them counts the words. */
+/* Adds or removes words, on every shard alike. The shards' replies are summed, so only shard 0
+ * reports the count. */
 static void run_change(struct exec *x, bool adds)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);

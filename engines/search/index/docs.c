@@ -201,7 +201,8 @@ void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bi
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         bits[i] &= p == NULL ? 0 : p->live[i];
     if (p == NULL || p->soonest_ms > now_ms) return;
-    p->soonest_ms = INT64_MAX; /* That document may have been removed since. */
+    /* Recompute the earliest expiry: the document that set it may have been removed. */
+    p->soonest_ms = INT64_MAX;
     for (uint32_t i = 0; i < WINDOW_DOCS; i++) {
         const struct doc *doc = p->at[i];
         if (doc == NULL || doc->expire_ms < 0) continue;

@@ -1,6 +1,7 @@
-/* engines/search/index/docs.h: the documents of an index in one shard: keys and their numbers. Numbers rise and are never used twice.
- * Words want them in ascending order, so a document whose text changes gets a new one. Its vectors keep the first: they are
- * the costly part, and do not move because a word did. */
+/* engines/search/index/docs.h: the documents of an index in one shard: a mapping between keys and
+ * document numbers. Numbers rise and are never reused. Posting lists must be in ascending order, so
+ * a document whose text changes gets a new number. Its vectors stay under its first number, because
+ * reinserting them would be expensive. */
 #ifndef MOON_SEARCH_INDEX_DOCS_H
 #define MOON_SEARCH_INDEX_DOCS_H
 
@@ -9,13 +10,13 @@
 
 struct doc {
     uint32_t number, first;
-    uint64_t has;      /* The missing_bit of each field that it has. */
-    int64_t expire_ms; /* It is -1 if the document does not expire. */
-    int64_t
-        written_us; /* When it got its number. Across shards, this orders hits that are equal otherwise. */
+    uint64_t has;      /* The missing_bit of each field that the document has. */
+    int64_t expire_ms; /* -1 if the document does not expire. */
+    /* When the document got its number. It breaks ties between hits from different shards. */
+    int64_t written_us;
     uint16_t slot;
     uint32_t len;
-    uint32_t stamp; /* Its version: the index's stamp at its last change. It is never 0. */
+    uint32_t stamp; /* The document's version: the index's stamp at its last change. Never 0. */
     uint8_t key[];
 };
 static inline struct bytes doc_key(const struct doc *d)
@@ -24,19 +25,20 @@ static inline struct bytes doc_key(const struct doc *d)
 }
 
 struct docs_page {
-    uint64_t live[WINDOW_WORDS];  /* The numbers that documents have now. */
-    uint64_t moved[WINDOW_WORDS]; /* The documents that had another number first. */
+    uint64_t live[WINDOW_WORDS];  /* A bit for each number that is a document's current one. */
+    uint64_t moved[WINDOW_WORDS]; /* A bit for each document that has been renumbered. */
     int64_t soonest_ms;           /* No document of this page expires earlier. */
     uint32_t used;
     struct doc *at[WINDOW_DOCS]; /* The documents, by their current and by their first numbers. */
 };
 struct docs {
     struct table by_key;
-    /* They are indexed by window. A page is NULL once all its documents are gone. */
+    /* Indexed by window. A page is NULL once all its documents are removed. */
     struct docs_page **pages;
     uint32_t pages_cap;
     uint32_t end; /* The next number to assign. */
-    /* That of the latest document, so that it rises with the numbers whatever the clock does. */
+    /* The written_us of the newest document. It keeps these times ascending even if the clock goes
+     * back. */
     int64_t written_us;
     bool keeps_first;
     uint32_t count, timed; /* `timed` counts the documents with an expiry. */
@@ -53,23 +55,25 @@ void docs_hide(struct docs *d, struct doc *doc);
 void docs_unhide(struct docs *d, struct doc *doc, int64_t expire_ms);
 void docs_renumber(struct docs *d, struct doc *doc);
 void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms);
-/* These return the document that has this number now, or that had it first, or NULL. */
+/* docs_at() finds a document by its current number, docs_by_first() by its first number. Both
+ * return NULL if there is none. */
 struct doc *docs_at(const struct docs *d, uint32_t number);
 struct doc *docs_by_first(const struct docs *d, uint32_t first);
-/* Finds that for several, so that their cache misses overlap. It only prefetches the documents, and
- * one that is returned may have had another number first. */
+/* A batched docs_by_first() whose cache misses overlap. It prefetches the documents without reading
+ * them, so it does not check that firsts[i] really was the first number of out[i]. */
 void docs_prefetch_firsts(const struct docs *d, const uint32_t *firsts, uint32_t count,
                           const struct doc **out);
 /* Returns the bits of a window's documents, or NULL if there are none. */
 const uint64_t *docs_live(const struct docs *d, uint32_t base);
-/* Clears the bits of a window's documents that are gone or have expired. */
+/* Clears the bits of a window's documents that were removed or have expired. */
 void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bits);
 /* Returns a bit for each of the 64 documents from `number` on that has been renumbered. */
 uint64_t docs_moved(const struct docs *d, uint32_t number);
-/* Prefetches the chosen ones of 64 documents. */
+/* Prefetches the documents that `bits` selects among the 64 from `number` on. */
 void docs_prefetch(const struct docs *d, uint32_t number, uint64_t bits);
 bool docs_may_have_expired(const struct docs *d, int64_t now_ms);
-uint32_t docs_next(const struct docs *d, uint32_t base); /* It works like part_ops.next. */
+/* Returns the base of the first window at or after `base` that may have documents, or NO_DOC. */
+uint32_t docs_next(const struct docs *d, uint32_t base);
 uint64_t docs_bytes(const struct docs *d);
 
 #endif

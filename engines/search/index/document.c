@@ -1,5 +1,6 @@
-/* Hashes and JSON documents as the search sees them. The several values of a JSON field are joined by a byte that UTF-8 lacks;
- * vectors, which have a fixed length, are laid end to end. */
+/* Reads the fields of hashes and JSON documents for the search engine. If a JSON field has several
+ * values, they are joined by a byte that never occurs in UTF-8. Vectors have a fixed length and are
+ * simply concatenated. */
 #include "engines/search/index/document.h"
 
 #include <float.h>
@@ -11,12 +12,14 @@
 #include "shard/types/hash.h"
 
 #define JOINT 0xff
-/* Matches may hold each other, so a path can select any multiple of a document. These bound what one field takes of it. All fields
- * together may take DOCUMENT_FIELDS_WORTH times as much. */
+/* The matches of a JSON path can contain each other, so a path can select many times the document's
+ * size. One field may take FIELD_BYTES_MIN or FIELD_COPIES_MAX times the document, whichever is
+ * more. All fields together may take DOCUMENT_FIELDS_WORTH times that. */
 #define FIELD_BYTES_MIN (64u << 10)
 #define FIELD_COPIES_MAX 4u
 #define DOCUMENT_FIELDS_WORTH 4u
-#define TEXT_PER_BYTE 8u /* A plain path selects no more for each byte of a document's memory. */
+/* A plain path selects at most this many bytes of text per byte of the document's memory. */
+#define TEXT_PER_BYTE 8u
 #define SHOWN_FIELDS_WORTH 16u
 
 static const struct bytes absent;
@@ -56,7 +59,8 @@ static struct bytes of_hash(const struct record *r, struct bytes name, struct ar
 
 /* ---- Limits on the size of a document. */
 
-/* It depends only on the value, not on how that lies in memory, so all copies of a document are judged alike. */
+/* Returns a JSON value's size for the limits. It depends only on the content, not on the memory
+ * layout, so all copies of a document get the same result. */
 static size_t content_bytes(json_ref v)
 {
     size_t bytes = sizeof(double);
@@ -67,7 +71,8 @@ static size_t content_bytes(json_ref v)
     return bytes;
 }
 
-/* Is `bytes` more than so many fields may take? *known is 0 at first: the document is measured only if that matters. */
+/* True if `bytes` exceeds the size limit for `fields` fields. *known caches the document's size. It
+ * is 0 at first, and is computed only if needed. */
 static bool is_too_much(size_t bytes, size_t fields, json_ref root, size_t *known)
 {
     if (likely(bytes <= fields * FIELD_BYTES_MIN)) return false;
@@ -75,7 +80,7 @@ static bool is_too_much(size_t bytes, size_t fields, json_ref root, size_t *know
     return bytes > fields * FIELD_COPIES_MAX * *known || bytes > JSON_BYTES_MAX;
 }
 
-/* ---- for an index */
+/* ---- Reading fields for indexing */
 
 struct gathering {
     const struct field *f;
@@ -83,7 +88,7 @@ struct gathering {
     size_t content_bytes;
     struct buf all;
     uint32_t count;
-    uint32_t only; /* The one vector that is wanted, or UINT32_MAX for all. */
+    uint32_t only; /* The index of the only vector to collect, or UINT32_MAX for all. */
     bool misfits;
 };
 
@@ -134,7 +139,7 @@ static bool add_one(struct gathering *g, json_ref v)
     return kind != FIELD_SHAPE || g->count == 1;
 }
 
-/* An array stands for its elements, unless it is a vector. */
+/* Collects one match of a JSON path. An array counts as a list of values, unless it is a vector. */
 static bool gather(void *ctx, json_ref v, const struct json_trail *trail)
 {
     struct gathering *g = ctx;
@@ -187,7 +192,8 @@ void document_fields(const struct definition *d, const struct record *r, struct 
     }
 }
 
-/* Fields may be read one by one only if no change of one can make another too much. */
+/* Computes definition.json_overlap. Reindexing only the changed fields is safe only if a change of
+ * one field cannot push another over the size limit. */
 uint32_t document_overlap(const struct definition *d)
 {
     uint32_t most = 0;
@@ -213,7 +219,8 @@ bool document_touched_fields(const struct definition *d, const struct record *r,
     for (uint32_t i = 0; i < d->fields_count; i++) {
         const struct field *f = &d->fields[i];
         bool is_spared = !f->is_hidden && json_change_spares(opener, f->json);
-        /* A new text gives the document a new number, under which all fields are indexed again. */
+        /* A changed TEXT field renumbers the document, so all fields must be read and indexed
+         * again. */
         if (!is_spared && f->kind == FIELD_TEXT && !json_change_spares(opener, f->json))
             return false;
         out[i] = is_spared ? document_spared : absent;

@@ -9,42 +9,46 @@
 
 struct exec;
 
-/* The first returns true if keys of this type can be documents. The second returns true if r, which
- * may be NULL, has this index's type. */
+/* document_is_type() is true if keys of this type can be documents. document_fits() is true if `r`,
+ * which may be NULL, has the type that this index covers. */
 bool document_is_type(enum value_type type);
 bool document_fits(const struct definition *d, const struct record *r);
 
-/* ---- Values as an index takes them. They point into the record or the arena, and have NULL data
- * if the document has none. */
+/* ---- Field values for indexing. They point into the record or the arena, and have NULL data if
+ * the document lacks the field. */
 
 struct bytes document_field(const struct field *f, const struct record *r, struct arena *arena);
-/* What a field gives that holds the wrong type of JSON value. */
+/* The marker that is returned for a field with the wrong type of JSON value. */
 extern const struct bytes document_misfit;
-/* The same for all fields of a definition. Those after the ones that take too much together are misfits. */
+/* Reads all fields of a definition into `out`. Once their total size exceeds the limit, the
+ * remaining fields are document_misfit. */
 void document_fields(const struct definition *d, const struct record *r, struct arena *arena,
                      struct bytes *out);
-/* Stands for the value of a field that a change of JSON spares, so that it is read neither before nor after it. */
+/* The marker for a field that a JSON command leaves unchanged. Such a field is read neither before
+ * nor after the change. */
 extern const struct bytes document_spared;
 uint32_t document_overlap(const struct definition *d);
-/* Like document_fields(), for a document that `opener` is about to change. Returns false, having
- * read nothing, if no field is spared. */
+/* Like document_fields(), for a document that the command `opener` is about to change. Fields that
+ * it leaves unchanged become document_spared. Returns false, having read nothing, if there is no
+ * such field. */
 bool document_touched_fields(const struct definition *d, const struct record *r,
                              const struct exec *opener, struct arena *arena, struct bytes *out);
 /* Takes the next of a JSON field's values from `rest`. Returns false if there is none. */
 bool document_next(const struct field *f, struct bytes *rest, struct bytes *one);
-/* One of its vectors alone, which costs only that one. */
+/* Reads only vector number `which` of a field, without the cost of converting the others. */
 struct bytes document_vector(const struct field *f, const struct record *r, uint32_t which,
                              struct arena *arena);
 
-/* ---- Values as replies show them. */
+/* ---- Field values for replies */
 
-/* `name`: of a field of d (which may be NULL), of the hash, or a JSONPath. From dialect 3 on, JSON gives an array of all matches.
- * Returns document_misfit if the path is too costly, which DOCUMENT_TOO_COSTLY says to a client. */
+/* Reads one field for a reply. `name` is a field of `d` (which may be NULL), a field of the hash,
+ * or a JSONPath. From dialect 3 on, JSON gives an array of all matches. Returns document_misfit if
+ * the path is too costly; DOCUMENT_TOO_COSTLY is the client's error for that. */
 #define DOCUMENT_TOO_COSTLY                                                                        \
     "ERR a path takes too many steps, or selects far more than its document holds: use fewer `..`"
 struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
                            uint32_t dialect, struct arena *arena, struct json_meter *meter);
-/* Every field of a hash; or the whole of a JSON document, named `$`. */
+/* Calls `each` for every field of a hash, or once for a whole JSON document, under the name `$`. */
 void document_show_all(const struct record *r, uint32_t dialect,
                        void (*each)(void *ctx, struct bytes name, struct bytes value), void *ctx);
 uint64_t document_count_all(const struct record *r);

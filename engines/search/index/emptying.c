@@ -6,15 +6,17 @@
 #include "shard/exec/engines.h"
 
 #define SLICE_DOCS 256u
-#define ONE_STEP_DOCS 1024u /* A shard with no more documents leaves them to the command itself. */
+/* A shard with at most this many documents deletes them in the final command, without slices. */
+#define ONE_STEP_DOCS 1024u
 #define SCAN_US 500u
 #define PATIENCE_US 2000000u
-#define DEL_RECORD_BYTES 48u /* A DEL takes this much in the WAL, besides its key. */
+#define DEL_RECORD_BYTES 48u /* The WAL size of a DEL record, not counting its key. */
 
 struct emptying {
     struct index *old;
-    struct reading reading; /* It keeps `old` from being freed. */
-    uint32_t next;          /* The document of `old` with which the next slice begins. */
+    /* Registered as a reader of `old`, to keep that index from being freed. */
+    struct reading reading;
+    uint32_t next; /* The document of `old` with which the next slice begins. */
     uint64_t give_up_ns;
 };
 
@@ -40,7 +42,7 @@ bool emptying_goes_on(struct index *ix)
     return ix->emptying != NULL;
 }
 
-/* Returns the new index. */
+/* Replaces `old` by an empty index, and returns the new one. */
 static struct index *begin(struct engine_state *e, struct index *old)
 {
     struct emptying *y = mem_zalloc(MEM_ENGINE, sizeof *y);
@@ -66,7 +68,8 @@ static void judge(void *judged, struct record *r)
     j->is_wanted = index_wants(j->ix, j->ix->def->db, r);
 }
 
-/* The key may have been replaced by one that is no document. */
+/* Deletes a document's key, unless the key has since been overwritten by a value that the index
+ * does not cover. */
 static void delete_doc(struct exec *x, struct index *ix, const struct doc *doc)
 {
     struct db_key key = db_key(ix->def->db, doc_key(doc));

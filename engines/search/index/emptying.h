@@ -8,11 +8,11 @@
 
 #include "engines/search/search.h"
 
-/* True while the index is being emptied. If no slice has come for a while, this gives that up, and
- * the index then reads the keys that are left. */
+/* True while the index's keys are being deleted. If no slice has run for a while, the deletion is
+ * abandoned, and the remaining keys are indexed again. */
 bool emptying_goes_on(struct index *ix);
-/* Deletes the keys that the slices have left. Returns false after replying an error. */
+/* Deletes the keys that remain after the slices. Returns false after replying with an error. */
 MUST_CHECK bool emptying_finish(struct exec *x, struct index *ix);
-void emptying_end(struct index *ix); /* It does nothing if the index is not being emptied. */
+void emptying_end(struct index *ix); /* Does nothing if the index is not being emptied. */
 
 #endif

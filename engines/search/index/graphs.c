@@ -1,9 +1,11 @@
-/* engines/search/index/graphs.c: a shard's part in the vector graphs of its node: work that other shards give it, graphs that they
- * have left, and links in checkpoints, dumps and full syncs. Runs on the shard.
+/* engines/search/index/graphs.c: one shard's duties toward the vector graphs that all shards of a
+ * node share. It does the work that other shards hand to it, rejoins graphs that they have left,
+ * and saves and restores links in checkpoints, dumps and full syncs. Runs on the shard.
  *
- * Each shard's records (vector/saved.h) go out as WAL records before its keys. When they come in again, on any shards, they wait
- * in one list of the process. Nothing is linked in their field until it has as many vectors as it had, or gets no more. They are
- * only ever a hint: without them, the graph is built from the keys. */
+ * Each shard writes its links (vector/saved.h) as WAL records before its keys. On loading, these
+ * records may arrive on any shard, and wait in one process-wide list. Linking in their field is
+ * suspended until it has as many vectors as when it was saved, or no more arrive. Saved links are
+ * only a hint: without them, the graph is built from the keys. */
 #include <pthread.h>
 
 #include "engines/search/records.h"
@@ -17,7 +19,8 @@
 #define NODES_AT_ONCE 256u
 #define TICK_MS 500
 #define IDLE_MS 1000 /* After this long without a new vector, no more are expected. */
-/* The same for the first one: a replica may stage a whole snapshot before its indexes see it. */
+/* How long saved links wait for their field's first vector. A replica may stage a whole snapshot
+ * before its indexes see it. */
 #define PATIENT_MS 300000
 #define ABANDONED_TICKS 3u
 #define PIECE_VERSION 2
@@ -25,9 +28,10 @@
 enum { ARG_NUMBER, ARG_INDEX, ARG_FIELD, ARG_PIECE, ARG_RECORDS, ARGS };
 
 struct __attribute__((packed)) graph_piece {
-    uint64_t source; /* It is the same in all pieces of one graph. */
+    uint64_t source; /* Identifies the graph. All its pieces have the same value. */
     uint32_t linked, vectors;
-    uint8_t metric, version; /* Version 1 has 0 or 1 here, and another number in `linked`. */
+    /* In format version 1, `version` is 0 or 1, and `linked` has a different meaning. */
+    uint8_t metric, version;
 };
 
 /* ---- Saving vector graphs. */
@@ -58,8 +62,8 @@ static union store *next_frozen(const struct engine_state *e)
     return NULL;
 }
 
-/* All pieces of a shard are logged for the slot of one document, so that they reach one shard.
- * Returns false if there is no document. */
+/* Begins saving one graph. All of a shard's pieces are logged under the slot of one document, so
+ * that they are loaded by a single shard. Returns false if there is no document. */
 static bool begin_graph(struct graphs *g, union store *s)
 {
     const struct docs *docs = &s->owner->docs;
@@ -87,7 +91,8 @@ bool graphs_save(struct engine_state *e, engine_put *put, void *to)
     bool more = vectors_save(s->vectors, &g->cursor, NODES_AT_ONCE, name_of, &records);
     const struct graph_piece piece = {vectors_team_id(s->vectors), vectors_linked(s->vectors),
                                       s->frozen_count, (uint8_t)f->vector.metric, PIECE_VERSION};
-    /* By its number 0, a version that does not know this record takes it for a change that it has seen, and passes it over. */
+    /* The record has catalog change number 0. An older version that does not know this record type
+     * therefore takes it for a change that it has seen, and skips it. */
     const struct bytes args[ARGS] = {BYTES_LIT("0"), def->name, f->name,
                                      bytes_view(&piece, sizeof piece), buf_bytes(&records)};
     put(to, &(struct engine_record){
@@ -109,10 +114,10 @@ struct waiting_graph {
     int64_t change_ms;
 };
 
-/* This lock is taken before those of graphs. */
+/* Lock order: waiting_lock is taken before any graph's lock. */
 static pthread_mutex_t waiting_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct waiting_graph *waiting;
-static uint64_t stops; /* How many have left the list. */
+static uint64_t stops; /* Counts the entries removed from `waiting`. */
 static _Atomic uint32_t waiting_count;
 
 static bool is_of_node(const struct engine_state *e, const struct waiting_graph *w)
@@ -125,7 +130,8 @@ static int64_t now_ms(const struct engine_state *e)
     return (int64_t)reactor_mono_ms(&engine_shard(e->host)->reactor);
 }
 
-/* Returns NULL if there is no such field, or not yet. */
+/* Returns the store of the field that the saved graph belongs to, or NULL if that field does not
+ * exist (yet). */
 static union store *store_of(const struct engine_state *e, const struct waiting_graph *w)
 {
     struct index *ix = catalog_find(e, w->db, buf_bytes(&w->index));
@@ -156,7 +162,8 @@ static void stop_waiting(struct waiting_graph **link)
     mem_free(MEM_ENGINE, w, sizeof *w);
 }
 
-/* Returns true if the wait is over. The records have then gone to their field, if it can use them. */
+/* Gives the saved links to their field once its vectors have arrived. Returns true if the wait is
+ * over, whether or not the field could use them. */
 static bool hand_over(struct engine_state *e, struct waiting_graph *w)
 {
     const union store *s = store_of(e, w);
@@ -192,7 +199,7 @@ void graphs_end_loading(struct engine_state *e)
     graphs_work(e);
 }
 
-/* Returns true while records wait. */
+/* Checks all saved graphs that wait for their vectors. Returns true if some still wait. */
 static bool look_at_waiting(struct engine_state *e)
 {
     uint32_t held = 0;
@@ -218,8 +225,9 @@ static bool look_at_waiting(struct engine_state *e)
 
 static void arm_tick(struct engine_state *e);
 
-/* A shard leaves a graph when its index is dropped or starts anew, which the other shards do at about the same time. If this one
- * has not, it reads its documents again and so joins their new graph. */
+/* A shard leaves a shared graph when its index is dropped or rebuilt, and normally all shards do so
+ * at about the same time. If this shard is still in an abandoned graph after a few ticks, it
+ * reindexes its documents, and so joins the others' new graph. */
 static void on_tick(struct timer *t)
 {
     struct engine_state *e = container_of(t, struct engine_state, graphs.tick);
@@ -255,7 +263,7 @@ void graphs_work(struct engine_state *e)
     if (e->graphs.holds) arm_tick(e);
 }
 
-/* ---- records that come in */
+/* ---- Receiving saved links */
 
 static struct waiting_graph *waiting_for(const struct engine_state *e,
                                          const struct engine_record *u,

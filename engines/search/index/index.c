@@ -15,11 +15,12 @@
 #include "shard/ds/geo.h"
 #include "shard/exec/engines.h"
 
-#define FREED_DOCS 256u /* This many are freed at a time. */
+#define FREED_DOCS 256u /* The number of documents freed at a time. */
 #define FREED_NODES 1024u
-#define TIMED_CHANGES 1024u /* After so many, only one change in TIMED_ONE_IN reads the clock. */
+/* After this many changes, only one in TIMED_ONE_IN is timed, to save clock reads. */
+#define TIMED_CHANGES 1024u
 #define TIMED_ONE_IN 31u
-/* The positions between two texts of one field, so that no phrase spans them. */
+/* The gap in word positions between two values of one TEXT field, so that no phrase spans both. */
 #define TEXT_GAP 100u
 
 static const struct arena_mark arena_start;
@@ -98,7 +99,8 @@ struct bytes index_vector(void *store, uint32_t first)
     return index_vector_at(store, first, 0);
 }
 
-/* Linking does not wait for the disk: it asks again when it next meets the vector. */
+/* Returns a document's vector for graph linking, which must not wait for the disk. For an offloaded
+ * document it starts the read and returns nothing; the linker asks again later. */
 static struct bytes resident_vector(void *store, uint32_t first)
 {
     const struct index *ix = ((const union store *)store)->owner;
@@ -155,7 +157,8 @@ static void wake_remote(void *store)
     engine_wake_remote(ix->host);
 }
 
-/* The name is the same on all shards of one node, and differs whenever the codes or links would. */
+/* Joins the graph that the node's shards share for this field. The graph is found by a name built
+ * from everything that affects its codes or links. */
 static struct vectors *join_graph(struct index *ix, uint32_t field, struct vector_opts *o)
 {
     const struct shard *s = engine_shard(ix->host);
@@ -344,7 +347,7 @@ bool index_free_some(struct index *ix)
     return false;
 }
 
-/* ---- one field of a document */
+/* ---- Indexing one field of a document */
 
 static struct bytes text_of(const struct field *f, struct bytes value)
 {
@@ -473,7 +476,8 @@ static void remove_doc(struct index *ix, struct doc *doc, const struct values *w
     drop_doc(ix, doc);
 }
 
-/* The words are those of RediSearch where it has the same case. */
+/* Writes the error text for an invalid value, in RediSearch's wording where RediSearch has the same
+ * error. */
 static void describe_failure(const struct field *f, struct bytes v, const char *why,
                              struct buf *out)
 {
@@ -518,8 +522,9 @@ static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, st
     buf_add_bytes(&own->key, buf_bytes(&ix->error_key));
 }
 
-/* Removes a document whose field i is invalid. The index has its `now` values before that field,
- * and its `was` values from there on. The next write may bring it back. */
+/* Removes a document from the index because its field i is invalid. At this point the fields before
+ * i are indexed with their `now` values, and those after i with their `was` values. A later write
+ * may index the document again. */
 static void give_up(struct index *ix, struct doc *doc, const struct values *was,
                     const struct values *now, uint32_t i, const char *why)
 {
@@ -555,8 +560,9 @@ static bool text_changes(const struct index *ix, const struct values *was, const
     return ix->def->language_field.data != NULL && !same(was->v[language], now->v[language]);
 }
 
-/* A paused query reports a renumbered document once. It does not evaluate its window again, so a
- * match that stays in that window moves to the new number. */
+/* Updates a paused query for a renumbered document, so that it reports the document exactly once.
+ * The query does not evaluate its current window again, so a match that stays in that window is
+ * moved to its new number. */
 static void follow_doc(struct reading *r, uint32_t old, uint32_t now)
 {
     uint32_t from = old - r->base, to = now - r->base;
@@ -601,7 +607,8 @@ static struct doc *add_doc(struct index *ix, const struct db_key *key, const str
     stamp_doc(ix, doc);
     index_use_language(ix, now);
     for (struct reading *r = ix->readings; r != NULL; r = r->next) {
-        /* A query that is paused in this window checks the document before it reports it. */
+        /* For a query that is paused in this window, mark the new document as a candidate. The
+         * query checks it before reporting it. */
         uint32_t at = doc->number - r->base;
         if (was_removed(r, key->name))
             docset_add(&r->reported, doc->number);
@@ -626,7 +633,8 @@ const struct doc *index_add_without_words(struct index *ix, const struct db_key 
                                           int64_t written_us)
 {
     if (written_us < ix->docs.written_us) written_us = ix->docs.written_us;
-    ix->loads = ix->hides_failures = true; /* It is counted when it is indexed as usual. */
+    /* Do not count a failure here. The document is indexed normally later, and counted then. */
+    ix->loads = ix->hides_failures = true;
     struct doc *doc = add_doc(ix, key, now, expire_ms, false);
     ix->hides_failures = false;
     ix->docs.written_us = written_us;
@@ -649,7 +657,8 @@ static void change_doc(struct index *ix, const struct db_key *key, struct values
         remove_doc(ix, doc, was);
         return;
     }
-    /* A query can test any path of a JSON document, but only the schema's fields of a hash. */
+    /* Queries can test any path of a JSON document, so every change of one needs a new stamp. For a
+     * hash, only the schema's fields matter. */
     bool has_moved = text_changes(ix, was, now);
     if (has_moved || ix->def->on_json) stamp_doc(ix, doc);
     if (has_moved) move_doc(ix, doc, was);
@@ -658,7 +667,7 @@ static void change_doc(struct index *ix, const struct db_key *key, struct values
         const char *why;
         if (same(was->v[i], now->v[i])) continue;
         stamp_doc(ix, doc);
-        /* A vector takes the place of the old one. */
+        /* put_value() replaces a vector in place, so the old one need not be removed first. */
         if (ix->def->fields[i].kind != FIELD_VECTOR || now->v[i].data == NULL)
             remove_value(ix, i, doc, was->v[i]);
         if (put_value(ix, i, doc, now->v[i], &why)) continue;
@@ -689,7 +698,7 @@ double index_score(const struct index *ix, const struct doc *doc)
     return isfinite(own) ? own : d->score;
 }
 
-/* ---- which keys are documents */
+/* ---- Deciding which keys to index */
 
 static struct value value_of(const struct definition *d, const struct record *r, struct bytes name,
                              struct arena *arena)
@@ -709,7 +718,9 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r)
     for (uint32_t i = 0; i < d->filter_names_count; i++)
         values[i] = value_of(d, r, d->filter_names[i], &ix->scratch);
     buf_init(&why, MEM_ENGINE);
-    expr_meter_row(false); /* Every copy of an index must decide as it did before. */
+    /* No work limit here: FILTER must give the same result on every copy of the index, and as it
+     * did before. */
+    expr_meter_row(false);
     bool wants =
         expr_eval(d->filter, values, &ix->scratch, &wanted, &why) && value_is_true(&wanted);
     buf_free(&why);

@@ -39,8 +39,8 @@ enum more_count {
     MORE_BLOCKS,
     MORE_INDEXING_NS,
     MORE_LAST_CLEANING_NS,
-    MORE_DIALECTS, /* This one is a set of bits. */
-    MORE_IDLE_MS,  /* The least of all shards counts. */
+    MORE_DIALECTS, /* A bit set, not a count. */
+    MORE_IDLE_MS,  /* Merged by taking the minimum over all shards. */
     MORE_COUNTS,
 };
 
@@ -77,7 +77,8 @@ static void count_text(struct text_figures f, uint64_t *counts)
     counts[MORE_CLEANED_BYTES] = f.cleaned_bytes > 0 ? (uint64_t)f.cleaned_bytes : 0;
 }
 
-/* These counts follow the part that nodes of older versions write and read. */
+/* Writes the additional counts. They come last in the answer, because older nodes neither write nor
+ * read them. */
 static void write_more(const struct index *ix, struct buf *out)
 {
     uint64_t counts[MORE_COUNTS] = {[MORE_KEYS_BYTES] = table_bytes(&ix->docs.by_key),
@@ -130,8 +131,9 @@ static void write_info(const struct index *ix, struct buf *out)
     write_more(ix, out);
 }
 
-/* FT.COMPACT asks the same, and spends its slices on the index's background work first. Under steady writes that work has no end, so
- * it stops when each document could have been written anew. */
+/* FT.COMPACT sends the same request as FT.INFO, but first runs the index's background work. Under
+ * steady writes that work never ends, so it stops once there have been more writes than the index
+ * has documents. */
 static bool compacts_more(struct engine_state *e, struct index *ix, struct engine_answer *a,
                           uint32_t budget_us)
 {
@@ -367,7 +369,7 @@ static void say_rule(struct reply *r, const struct definition *d)
 static void say_definition(struct reply *r, const struct definition *d)
 {
     bool no_highlight = d->no_highlight || d->no_offsets;
-    /* RediSearch sets this option by itself with that many fields. */
+    /* RediSearch sets MAXTEXTFIELDS automatically above 32 text fields. */
     bool is_wide = d->has_many_texts || d->texts_count > 32;
     say_bytes(r, "index_name", scope_strip(d->name));
     reply_status(r, "index_options");
@@ -451,7 +453,8 @@ static void say_cleaning(struct reply *r, const struct summary *t)
     say_share(r, "average_cycle_time_ms", t->more[MORE_CLEANING_NS],
               t->more[MORE_CLEANINGS] * 1000000);
     say_double(r, "last_run_time_ms", floor((double)t->more[MORE_LAST_CLEANING_NS] / 1e6));
-    /* These count what a forked collector had to skip. A shard cleans its own lists, and skips nothing. */
+    /* In RediSearch, these count what its forked garbage collector had to skip. A shard cleans its
+     * own lists and skips nothing. */
     say_double(r, "gc_numeric_trees_missed", 0);
     say_double(r, "gc_blocks_denied", 0);
 }

@@ -1,5 +1,6 @@
-/* Views of an index at past times. The first is built from all keys. It then moves to another time by looking only at the keys
- * that have a history. Queries run on it as on any index, so their scores are those of that time too. */
+/* Views of an index at past times, for AS_OF. A new view is built from all keys. It can then move
+ * to another time by rereading only the keys that have a history. Queries run on a view as on any
+ * index, so their scores are those of that time too. */
 #include "engines/search/index/past.h"
 
 #include "engines/search/index/stand_ins.h"
@@ -20,7 +21,8 @@ struct copy {
 struct view {
     struct view *next;
     struct engine_state *engine;
-    const struct index *live; /* If it is NULL, the view is freed with its last user. */
+    /* The index that this is a view of. If NULL, the view is freed with its last user. */
+    const struct index *live;
     struct index *index;
     struct table copies;
     uint64_t copies_bytes;
@@ -32,7 +34,9 @@ struct view {
     uint64_t slots_version;
     uint32_t users;
     bool lacks_memory;
-    bool missed_expiry; /* A key had expired but had no history yet, so a move would overlook it. */
+    /* A key had expired but had no history yet, so moving the view to another time would miss
+     * it. */
+    bool missed_expiry;
     struct timer idle;
 };
 
@@ -80,7 +84,8 @@ static bool read_copy(const struct shard *s, const struct db_key *key, int64_t a
 {
     if (!temporal_copy(s, key, at_ms, &c->hash)) return false;
     if (c->hash == NULL) return true;
-    /* A hash with field TTLs changes with time alone. */
+    /* A hash with field TTLs can change without a write, so it must be reread for every new
+     * time. */
     if (c->hash->flags & RECORD_TIMES) c->version = 0;
     if (document_is_type(record_type(c->hash)) && temporal_outlives(c->hash, at_ms)) return true;
     record_free(c->hash);
@@ -185,14 +190,16 @@ static struct view *choose_view(struct engine_state *e, const struct index *live
     return unused;
 }
 
-/* Copies are neither offloaded nor evicted, and their documents may be larger than all memory. */
+/* True if the views' copies take more than half of maxmemory. Copies cannot be offloaded or
+ * evicted, and the indexed documents may be larger than all memory. */
 static bool is_too_large(const struct view *v)
 {
     uint64_t max = shard_of(v->engine)->shared->maxmemory;
     return max != 0 && all_copies_bytes > max / 2;
 }
 
-/* Keys are read first, because one that is deleted meanwhile has a history by then. */
+/* Does one step of building a view. Live keys are scanned before histories, so a key that is
+ * deleted during the first scan is found by the second. */
 static void build_step(struct view *v)
 {
     uint8_t db = v->index->def->db;
@@ -351,7 +358,8 @@ uint64_t past_bytes(const struct engine_state *e)
 void past_free(struct engine_state *e)
 {
     while (e->views != NULL) {
-        e->views->index->readings = NULL; /* Their answers are no longer needed. */
+        /* Forget the queries that still read the view: their results are not needed. */
+        e->views->index->readings = NULL;
         free_some(&e->views);
     }
 }

@@ -15,7 +15,8 @@ void past_release(struct view *v);
 struct record *past_hash(struct engine_state *e, const struct index *live, const struct db_key *key,
                          int64_t at_ms, struct buf *why);
 
-/* These return a document's record and the time by which expiry is judged, for a live index or a view. */
+/* For a live index or an AS_OF view, these return a document's record, and the time against which
+ * expiry is checked. */
 const struct record *index_hash(const struct index *ix, const struct doc *doc);
 /* False if index_hash() never reads the disk. A view of the past has its own copies of the documents. */
 bool index_may_be_offloaded(const struct index *ix);

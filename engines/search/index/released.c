@@ -7,7 +7,9 @@
 
 #define RELEASED_TEXT_FIELDS_MAX 64u
 
-/* `texts` are the TEXT fields that the index has already. A wrong definition gets its own error later. */
+/* True if the definition uses a feature that the previous release lacks. `texts` is the number of
+ * TEXT fields that the index has already. An invalid definition is reported later, by the
+ * command. */
 static bool is_new_definition(const struct bytes *argv, uint32_t argc, uint32_t texts)
 {
     struct buf why = {.tag = MEM_EXEC};

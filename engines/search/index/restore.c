@@ -1,10 +1,10 @@
-/* engines/search/index/restore.c: fills an index from saved words, in slices on the shard's thread
- * (saved.h). Keys are served meanwhile, and queries wait as they do for a scan.
+/* engines/search/index/restore.c: fills an index from saved posting lists, in slices on the shard's
+ * thread (saved.h). Keys are served meanwhile, and queries wait as they do for a scan.
  *
- * While the node loads, the index only notes which keys it has been shown. Then it adopts each saved
- * document whose text still has the saved fingerprint, and indexes its other fields as usual. Next
- * it loads the postings of those documents. At last it indexes the noted keys that it still lacks.
- * So saved words need not fit the keys: whatever differs only costs time. */
+ * While the node loads, the index only notes the names of the keys that arrive. Then it adopts each
+ * saved document whose text still has the saved fingerprint, and indexes its other fields as usual.
+ * Next it loads the postings of those documents. Finally it indexes the noted keys that it still
+ * lacks. So the saved data need not agree with the keys: a difference only costs time. */
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/loading.h"
 #include "engines/search/search.h"
@@ -17,8 +17,9 @@
 #define BATCH_KEYS (2 * EXEC_KEYS_AHEAD)
 #define NOTED_BYTES 16000u /* The most bytes of noted keys in one piece. */
 #define FEW_KEYS 4096u
-#define SEGMENTS_SHARE 0.9 /* Progress counts so much for reading the segments. */
-#define LOADED_BYTES 4096u /* A step loads no further term after so many. */
+/* The share of the reported progress that reading the saved segments accounts for. */
+#define SEGMENTS_SHARE 0.9
+#define LOADED_BYTES 4096u /* One step stops loading terms after this many bytes. */
 #define AT_ONCE_BYTES (2u << 20)
 
 enum stage { WAITS, DROPS_DOCS, FREES_TEXT, ADOPTS, LOADS_TERMS, RELEASES, CATCHES_UP, ENDS };
@@ -33,13 +34,14 @@ struct source {
 
 struct restore {
     enum stage stage;
-    bool must_scan; /* The noted keys are not all that the index lacks. */
+    bool must_scan; /* The noted keys are incomplete, so a full scan must follow. */
     struct pieces noted;
-    struct docs failed; /* A key can be noted many times, but counts as one failure. */
+    /* Keys that failed to index. A key can be noted many times, but counts as one failure. */
+    struct docs failed;
     uint64_t noted_count, noted_bytes;
     struct source *sources, *source;
     struct piece *piece; /* The current piece of `source`. */
-    size_t at;           /* How far that piece, or the first of `noted`, has been read. */
+    size_t at;           /* The read offset in `piece`, or in the first piece of `noted`. */
     uint32_t next_dropped;
     struct text *old_text;
     uint64_t adopted, bytes, bytes_done;
@@ -57,12 +59,14 @@ static void report(const struct index *ix, const char *why)
 static void begin(struct index *ix)
 {
     struct engine_state *e = ix->engine;
-    /* A scan that ends now, before the keys come, saves a long one afterwards. */
+    /* Finish the index's initial scan now, while few keys are loaded. That avoids a long scan after
+     * the load. */
     if (e->loads && db_count(engine_shard(ix->host)->ks, ix->def->db) < FEW_KEYS)
         (void)search_build(e, ix, UINT64_MAX);
     ix->restore = mem_zalloc(MEM_ENGINE, sizeof *ix->restore);
     ix->restore->must_scan = ix->scans;
-    ix->lacks_checkpoint = !e->loads; /* Then the pieces are not in the WAL. */
+    /* Outside a load, the saved postings are not in this node's WAL. */
+    ix->lacks_checkpoint = !e->loads;
     ix->scans = true;
     ix->cursor = 0;
     engine_listen(ix->host, true);
@@ -130,13 +134,14 @@ static void choose_sources(struct index *ix)
     if (why != NULL) report(ix, why);
 }
 
-/* Small indexes are restored at once, as far as the budget goes. */
+/* Starts the restore. A small index is restored at once, if it fits in the remaining
+ * *budget_bytes. */
 static void start(struct index *ix, uint64_t *budget_bytes)
 {
     struct restore *r = ix->restore;
     choose_sources(ix);
     search_give_work(ix->engine, ix);
-    /* A document takes many more bytes than its key. */
+    /* Estimate a noted document at 16 times the size of its key. */
     uint64_t bytes = r->bytes + 16 * r->noted_bytes;
     if (r->must_scan || bytes > *budget_bytes) return;
     *budget_bytes -= bytes;
@@ -156,7 +161,8 @@ void search_set_loading(struct shard *s, bool on)
     graphs_end_loading(e);
 }
 
-/* ---- Emptying the index: of documents that came before the segments, or after a failure */
+/* ---- Emptying the index, if it got documents before the saved segments arrived or the restore
+ * failed */
 
 static void enter_source(struct restore *r, struct source *s)
 {
@@ -208,7 +214,8 @@ static void give_up(struct index *ix, const char *why)
 
 /* ---- Reading the segments */
 
-/* Moves on from a piece that has been read, and frees it unless another shard needs it. */
+/* Advances past a piece of a segment that has been read, and frees it unless another shard needs
+ * it. */
 static void leave_piece(struct index *ix)
 {
     struct restore *r = ix->restore;
@@ -253,7 +260,7 @@ bool saved_doc_take(struct bytes *from, uint64_t *behind, struct saved_doc *doc,
     return true;
 }
 
-/* Returns false if some of the values are on disk. They are being read then. */
+/* Prefetches the keys' values. Returns false if some are on disk; reading them has then begun. */
 static bool fetch_keys(const struct index *ix, const struct db_key *keys, uint32_t count,
                        bool may_wait)
 {
@@ -345,7 +352,7 @@ static void load_terms(struct index *ix)
     r->at += before - rest.len;
 }
 
-/* Returns true if there are more. */
+/* Releases the next saved segment, or a part of it. Returns true if there is more to release. */
 static bool release_source(struct index *ix)
 {
     struct source *s = ix->restore->sources;
@@ -357,7 +364,7 @@ static bool release_source(struct index *ix)
     return true;
 }
 
-/* ---- The keys that the segments lack */
+/* ---- Indexing the keys that the saved segments lack */
 
 /* Returns false if it waits for the disk. */
 static bool catch_up(struct index *ix, bool may_wait)
@@ -424,7 +431,7 @@ static bool step(struct index *ix, bool may_wait)
 {
     struct restore *r = ix->restore;
     switch (r->stage) {
-    case WAITS: /* The caller cannot wait for the end of the load. */
+    case WAITS: /* The caller needs the index now, before the load has ended. */
         choose_sources(ix);
         break;
     case DROPS_DOCS:

@@ -1,9 +1,9 @@
-/* engines/search/index/saved.h: the words of an index in checkpoints, dumps and full syncs
- * (docs/internals/formats/words.md).
+/* engines/search/index/saved.h: saving an index's terms and posting lists ("saved words") in
+ * checkpoints, dumps and full syncs (docs/internals/formats/words.md).
  *
- * What one shard has saved of one index is a segment, which travels in pieces. saving.c writes the
- * pieces, segments.c collects them, and restore.c fills an index from them. All of it runs on the
- * thread that holds the shard, unless it says otherwise. */
+ * What one shard has saved of one index is a segment, which is split into pieces of one WAL record
+ * each. saving.c writes the pieces, segments.c collects them, and restore.c fills an index from
+ * them. All functions run on the thread that holds the shard, unless they say otherwise. */
 #ifndef MOON_SEARCH_INDEX_SAVED_H
 #define MOON_SEARCH_INDEX_SAVED_H
 
@@ -20,12 +20,12 @@ enum piece_kind { PIECE_TERMS, PIECE_DOCS, PIECE_LAST_DOCS };
 
 struct __attribute__((packed)) piece_head {
     uint8_t version, kind;
-    uint16_t shard, shards; /* The writer, and how many shards its node had. */
-    uint32_t number;        /* It counts the pieces of the segment from 0. */
-    uint64_t segment;       /* An arbitrary id. */
-    uint64_t signature;     /* text_signature() */
-    uint64_t catalog;       /* The writer's number of changes to its definitions. */
-    uint32_t crc;           /* It covers the fields before it and the body. */
+    uint16_t shard, shards; /* The shard that wrote the piece, and how many shards its node had. */
+    uint32_t number;        /* The piece's position in its segment, from 0. */
+    uint64_t segment;       /* An arbitrary id of the segment. */
+    uint64_t signature;     /* The writer's text_signature(). */
+    uint64_t catalog;       /* The writer's catalog change number. */
+    uint32_t crc;           /* The checksum of the fields above and of the body. */
 };
 uint32_t piece_crc(const struct piece_head *head, struct bytes body);
 
@@ -39,9 +39,10 @@ struct words_saving {
     uint32_t next_doc;
 };
 void words_freeze(struct engine_state *e, bool on);
-/* Puts up to one piece. Returns false if all are out. */
+/* Writes at most one piece. Returns false when all have been written. */
 bool words_save(struct engine_state *e, engine_put *put, void *to);
-/* The index has been built. Asks for a checkpoint if a restart would repeat much of that work. */
+/* Call this when an index has been built. It requests a checkpoint if a restart would repeat much
+ * of that work. */
 void words_note_built(struct index *ix);
 void words_stop_saving(struct engine_state *e);
 /* A hash of all values that decide a document's postings. */
@@ -65,23 +66,25 @@ struct segment {
     uint64_t serial;
     uint8_t db;
     struct buf index;
-    struct piece_head head; /* That of the latest piece. */
+    struct piece_head head; /* The header of the latest piece. */
     bool is_damaged;
     struct pieces terms, docs;
     uint64_t bytes;
-    /* These have a bit for each shard: one that may need it, and one that has not seen it yet. */
+    /* One bit per shard. `readers`: the shard may still need the segment. `unseen`: the shard has
+     * not seen it yet. */
     _Atomic uint64_t readers;
     uint64_t unseen;
 };
-/* Takes a WAL record with a piece. */
+/* Adds the piece in a WAL record to its segment. */
 void segments_apply(struct engine_state *e, const struct engine_record *u);
 /* Gives the segments that have arrived to their indexes. With `is_last`, no more will come. */
 void segments_notice(struct engine_state *e, bool is_last);
-/* Returns true if the segment has all its pieces. It then changes no more. */
+/* Returns true if the segment has all its pieces. It is immutable from then on. */
 bool segment_is_whole(const struct segment *g);
-/* Returns true if no other shard still reads it, so that its pieces may be dropped. */
+/* Returns true if no other shard still reads the segment, so that its pieces may be freed. */
 bool segment_is_mine(const struct segment *g, const struct shard *s);
-/* The shard needs it no more. Returns true if it must be called again, to free more of it. */
+/* Declares that the shard is done with the segment. Returns true if it must be called again, to
+ * free more of the segment. */
 bool segment_release(struct segment *g, const struct shard *s);
 
 /* ---- restore.c */
@@ -93,19 +96,22 @@ struct saved_doc {
     struct text_length length;
 };
 
-/* Takes a document off the front of a piece. Its number is at least *behind, which then moves past
- * it. Returns false if the bytes are damaged. */
+/* Decodes the next document of a piece. Its number must be at least *behind, which is then set to
+ * that number + 1. Returns false if the bytes are damaged. */
 MUST_CHECK bool saved_doc_take(struct bytes *from, uint64_t *behind, struct saved_doc *doc,
                                struct bytes *key);
 
-/* From now on the index only notes the keys of its documents, until the node has loaded. */
+/* Gives a saved segment to the index. Until the node has loaded, the index then only records the
+ * names of arriving keys, without indexing them. */
 void restore_add(struct index *ix, struct segment *g);
-/* The index replaces one that may be waiting. */
+/* `ix` replaces `old`, and takes over its restore if that is still waiting for the load to end. */
 void restore_inherit(struct index *ix, struct index *old);
 bool restore_waits(const struct index *ix);
-/* True while the index takes no new words. The key is then noted, and indexed afterwards. */
+/* True while a restore keeps the index from indexing keys. The key is then recorded, and indexed
+ * afterwards. */
 bool restore_defers(struct index *ix, const struct db_key *key);
-/* Works until that time. Returns true when ix->restore is gone. */
+/* Continues the restore until the deadline `until`. Returns true when it has ended and ix->restore
+ * is freed. */
 bool restore_work(struct index *ix, uint64_t until);
 double restore_progress(const struct index *ix);
 /* Frees a part of ix->restore. Returns true if there is more. */

@@ -1,9 +1,9 @@
-/* engines/search/index/saving.c: writes the words of a shard's indexes into a snapshot, in slices
- * on the shard's thread (saved.h).
+/* engines/search/index/saving.c: writes the posting lists of a shard's indexes into a snapshot, in
+ * slices on the shard's thread (saved.h).
  *
- * Nothing is frozen. The terms go first, and then the list of the documents that had their numbers
- * at the beginning and still have them. A text never changes under its number, so all postings of
- * those documents have been written. */
+ * The index keeps changing meanwhile. The terms are written first. Then follows the list of the
+ * documents that have kept their numbers since saving began. A document whose text changes gets a
+ * new number, so all postings of the listed documents have been written. */
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/loading.h"
 #include "engines/search/records.h"
@@ -17,7 +17,8 @@
 #define SAVED_DOCS (4 * EXEC_KEYS_AHEAD) /* The most documents in one piece. */
 #define PIECE_ROOM 20000u
 #define SAMPLED_DOCS 32u
-#define UNSAVED_DOCS 100000u /* A build of so many, on all shards, is worth a checkpoint. */
+/* Indexing this many documents, over all shards, justifies a checkpoint. */
+#define UNSAVED_DOCS 100000u
 
 uint32_t piece_crc(const struct piece_head *head, struct bytes body)
 {
@@ -103,8 +104,9 @@ void search_leave_out_words(struct shard *s)
     if (e != NULL) words_freeze(e, false);
 }
 
-/* Returns a document, unless more than a quarter of them seem to be offloaded. A restore would have
- * to read those back one by one, which is slower than indexing them as they are loaded. */
+/* Returns a random document, or NULL if more than a quarter of a sample is offloaded. Saving is not
+ * worth it then: a restore would read those documents back one by one, which is slower than
+ * indexing them as they are loaded. */
 static const struct doc *sample_resident(const struct index *ix)
 {
     const struct doc *doc = NULL;
@@ -158,7 +160,7 @@ static void write_doc(struct index *ix, const struct doc *doc, const struct db_k
     buf_add_bytes(out, doc_key(doc));
 }
 
-/* Looks at one window at most. Returns true if there are more documents. */
+/* Writes the next documents, from at most one window. Returns true if there are more. */
 static bool write_docs(struct words_saving *w, struct buf *out)
 {
     struct index *ix = w->ix;
@@ -184,7 +186,8 @@ static void put_piece(struct words_saving *w, struct bytes body, engine_put *put
 {
     const struct definition *def = w->ix->def;
     w->head.crc = piece_crc(&w->head, body);
-    /* Older versions skip the record, because they have seen the catalog's change number 0. */
+    /* The record has catalog change number 0, so older versions skip it as a change that they have
+     * seen. */
     const struct bytes args[WORDS_ARGS] = {BYTES_LIT("0"), def->name,
                                            bytes_view(&w->head, sizeof w->head), body};
     put(to, &(struct engine_record){.kind = RECORD_SAVED_WORDS,

@@ -1,8 +1,9 @@
-/* engines/search/index/segments.c: collects saved words while a node loads its keys (saved.h).
+/* engines/search/index/segments.c: collects saved posting lists while a node loads its keys
+ * (saved.h).
  *
- * The pieces of a segment arrive on one thread, but with another number of shards several shards
- * have documents in it. So segments wait in one list of the process, under a lock, and each is freed
- * by its last reader. */
+ * The pieces of a segment arrive on one thread. But if the number of shards has changed, the
+ * segment's documents belong to several shards. So segments wait in one process-wide list, under a
+ * lock, and each is freed by its last reader. */
 #include <pthread.h>
 
 #include "engines/search/loading.h"
@@ -15,7 +16,7 @@
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct segment *newest;
-static _Atomic uint64_t serials; /* So many segments have entered the list. */
+static _Atomic uint64_t serials; /* Counts the segments ever added to the list. */
 
 struct piece *pieces_add(struct pieces *list)
 {
@@ -33,9 +34,10 @@ void pieces_drop_first(struct pieces *list)
     mem_free(MEM_ENGINE, p, sizeof *p);
 }
 
-/* ---- Pieces that come in */
+/* ---- Receiving pieces */
 
-/* Returns a bit for each shard of this node that has slots of the writer. */
+/* Returns a bit for each shard of this node that owns some of the slots that the writing shard
+ * had. */
 static uint64_t readers_of(const struct piece_head *head, uint32_t shards)
 {
     uint64_t readers = 0;
@@ -70,7 +72,8 @@ static struct segment *add_segment(struct segment **list, const struct engine_re
     return *list = g;
 }
 
-/* Returns the segment if the piece begins one. */
+/* Adds a piece to its segment. Returns the segment if this piece is its first, and otherwise
+ * NULL. */
 static struct segment *add_piece(struct segment **list, const struct engine_record *u,
                                  const struct piece_head *head, struct buf *body)
 {
@@ -182,7 +185,8 @@ bool segment_is_mine(const struct segment *g, const struct shard *s)
     return g->readers == UINT64_C(1) << s->index;
 }
 
-/* Returns true if the shard was its last reader. It has then left the list. */
+/* Removes the shard from the segment's readers. Returns true if it was the last; the segment is
+ * then off the list. */
 static bool leave(struct segment *g, const struct shard *s)
 {
     if (g->readers == 0) return true;
@@ -201,7 +205,8 @@ bool segment_release(struct segment *g, const struct shard *s)
     return is_last && free_some(g);
 }
 
-/* A faster shard may have brought the segment of an index that this one has replaced since. */
+/* Returns the index that can use the segment, or NULL. A faster shard may have delivered a segment
+ * of an older index with the same name, which this shard has replaced since. */
 static struct index *index_for(const struct engine_state *e, const struct segment *g)
 {
     struct index *ix = catalog_find(e, g->db, buf_bytes(&g->index));

@@ -1,4 +1,5 @@
-/* The further vectors of documents. Those of one document form a list, and so do the numbers that are free. */
+/* A document's second and later vectors (several.h). The vectors of one document form a linked
+ * list, and so do the free vector numbers. */
 #include "engines/search/index/several.h"
 
 #include <math.h>
@@ -12,20 +13,23 @@
 #include "shard/exec/engines.h"
 #include "shard/types/value.h"
 
-#define TAKEN_AT_ONCE 128u /* So many hits are taken without a pause, at least. */
+#define TAKEN_AT_ONCE 128u /* At least this many hits are passed on between two pauses. */
 #define MERGED_AT_ONCE 2048u
 #define NONE UINT32_MAX
 #define FREED_NODES 1024u
 
 struct owner {
-    uint32_t first; /* The document's first number, or NONE if this number is free. */
+    /* The first number of the document that owns the vector, or NONE if this vector number is
+     * free. */
+    uint32_t first;
     uint32_t which, next;
 };
 
 struct several {
     struct vectors *vectors;
-    struct numbers *heads; /* They are indexed by a document's first number. */
-    struct buf owners;     /* They are indexed by a vector's number. */
+    /* The head of each document's list, indexed by the document's first number. */
+    struct numbers *heads;
+    struct buf owners; /* A struct owner for each vector number. */
     uint32_t first_free, freed;
 };
 
@@ -126,7 +130,8 @@ uint64_t several_bytes(const union store *s)
 
 /* ---- searching */
 
-/* Where documents have further vectors, the hits of both stores go through the last three stages. */
+/* The last three stages merge the hits of both vector stores. They run only if some document has
+ * more than one vector. */
 enum stage { SEARCH, COLLECT, SORT, PICK };
 
 struct field_search {
@@ -137,8 +142,8 @@ struct field_search {
     union store *store;
     struct vector_query query;
     struct vector_search *search;
-    uint32_t taken;  /* So many hits have had their turn in field_search_take(). */
-    bool is_further; /* The second store is being searched, or has been. */
+    uint32_t taken;  /* The number of hits that field_search_take() has passed on. */
+    bool is_further; /* The search has reached the store of additional vectors. */
     uint32_t asked;  /* The number of vectors that the search asked for. */
     struct buf hits, only;
 };
@@ -154,8 +159,8 @@ static void prefetch_field(const struct record **records, uint32_t count, const 
         (void)value_prefetch_item(records[i], hash);
 }
 
-/* Eight cache misses lie between a document's number and its vector, each waiting for the one before.
- * They are taken one sweep at a time, for all documents together. */
+/* Getting from a document's number to its vector takes eight dependent cache misses. This
+ * prefetches one level at a time for all documents, so that the misses overlap. */
 static void prefetch_vectors(void *store, const uint32_t *firsts, uint32_t count)
 {
     const union store *s = store;
@@ -206,7 +211,8 @@ static struct vector_hit *hits_of(const struct field_search *f, uint32_t *count_
     return (void *)f->hits.data;
 }
 
-/* The filter of the query names documents, and that of the second store names vectors. */
+/* Translates the query's filter from document numbers into the vector numbers of the second
+ * store. */
 static void translate_filter(struct field_search *f, struct vector_query *q)
 {
     const struct several *v = f->store->several;
@@ -251,7 +257,7 @@ static bool passes(const struct vector_query *q, uint32_t doc)
     return q->only == NULL ? doc != NONE : doc < q->docs_max && (q->only[doc / 64] >> doc % 64 & 1);
 }
 
-/* Returns true if it must be called again, as pick_some() does. */
+/* Collects some hits of the finished search. Returns true if it must be called again. */
 static bool collect_some(struct field_search *f)
 {
     uint32_t count;
@@ -283,7 +289,8 @@ static bool pick_some(struct field_search *f)
     return false;
 }
 
-/* One document may own all that were found. Then more are asked for, until no vector that is left can be among the nearest. */
+/* True if the search must be repeated with a larger k. Many of the vectors found may belong to one
+ * document, so an unseen vector could still put another document among the nearest k. */
 static bool may_find_nearer(const struct field_search *f)
 {
     uint32_t k = f->query.k, count, kept;
@@ -401,7 +408,8 @@ double field_refine(const union store *s, const struct doc *doc, struct bytes qu
     const struct index *ix = s->owner;
     const struct field *f = &ix->def->fields[s - ix->stores];
     if (likely(f->vector.type != VECTOR_FLOAT64) || isnan(distance)) return distance;
-    if (!index_prefetch(ix, doc)) return distance; /* It is on the disk. */
+    /* The document is offloaded, so keep the less precise distance. */
+    if (!index_prefetch(ix, doc)) return distance;
     struct arena arena;
     double least = NAN;
     arena_init(&arena);

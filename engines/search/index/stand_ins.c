@@ -1,10 +1,12 @@
-/* Stand-ins for documents (stand_ins.h).
+/* Stand-ins: versions of documents that an index shows in place of the stored ones (stand_ins.h).
  *
- * The index knows when the next field of each hash expires. A query first indexes a copy of each
- * hash that is due, without the expired fields. The copy stays until the key changes.
+ * Expired fields: the index knows when the next field of each hash expires. Before a query runs,
+ * each hash that is due is reindexed from a copy without the expired fields. The copy is kept until
+ * the key changes.
  *
- * An uncommitted version is added as a second document, while the committed one counts as expired
- * and keeps its number, its words and its links. So other clients' paused queries notice nothing. */
+ * Uncommitted versions: a TXN's version is added as a second document. Meanwhile the committed one
+ * counts as expired, but keeps its number, its postings and its vector links. So other clients'
+ * paused queries are not disturbed. */
 #include "engines/search/index/stand_ins.h"
 
 #include <math.h>
@@ -18,7 +20,7 @@
 struct stand_in {
     struct db_key key;
     struct record *unexpired; /* NULL, or the hash without its expired fields. */
-    /* The rest is set while an uncommitted version is shown. */
+    /* The remaining fields are set while a TXN's uncommitted version is in the index. */
     bool is_shown;
     const struct record *uncommitted;
     struct doc *hidden; /* The committed document, or NULL. */
@@ -31,7 +33,8 @@ struct stand_ins {
     struct table by_key;
     struct stand_in *shown;
     struct numbers *due_ms; /* By document: when its next field expires. */
-    /* No field expires earlier than this: in the whole index, and in each window. */
+    /* Lower bounds for the next field expiry: `soonest_ms` for the whole index, and `windows` for
+     * each window. */
     int64_t soonest_ms;
     struct buf windows;
 };
@@ -111,7 +114,8 @@ bool stand_ins_free_some(struct index *ix)
     return false;
 }
 
-/* Replaces one version of a key by another in the index. NULL means that it is no document. */
+/* Replaces one version of a key by another in the index. NULL means that the key is not a document
+ * in that version. */
 static void reindex(struct index *ix, const struct db_key *key, const struct record *was,
                     const struct record *now)
 {
@@ -174,7 +178,8 @@ static void expire_doc(struct index *ix, const struct doc *doc, int64_t now_ms)
     if (docs_find(&ix->docs, &s->key) == NULL) remove_key(ix->stand_ins, &s->key);
 }
 
-/* Returns false if the time is over before the window is done. */
+/* Removes the expired fields of one window's documents from the index. Returns false if the
+ * deadline `until` comes first. */
 static bool expire_window(struct index *ix, uint32_t window, int64_t now_ms, uint64_t until)
 {
     struct stand_ins *all = ix->stand_ins;
@@ -209,7 +214,8 @@ bool stand_ins_expire(struct index *ix, uint64_t until)
 
 /* ---- Uncommitted versions */
 
-/* FT.TAGVALS reads the tags without asking whether their documents have expired. */
+/* Removes or restores the tags of the hidden committed document. Marking it as expired is not
+ * enough, because FT.TAGVALS lists tags without checking their documents. */
 static void set_tags(struct index *ix, const struct stand_in *s, bool on)
 {
     const struct record *r = s->unexpired != NULL ? s->unexpired : engine_find(ix->host, &s->key);

@@ -17,20 +17,23 @@ static inline const struct record *index_record(const struct index *ix, const st
     const struct record *stored = engine_find(ix->host, key);
     return likely(ix->stand_ins == NULL) ? stored : stand_ins_choose(ix, key, stored);
 }
-/* Frees a part of them. Returns true if there is more. */
+/* Frees some of the index's stand-ins. Returns true if there are more. */
 bool stand_ins_free_some(struct index *ix);
 
 /* ---- Expired fields */
 
-/* Call the first before a key is indexed anew, and the second afterwards if it has timed fields. */
+/* Call stand_ins_forget() before a key is reindexed, and stand_ins_watch() afterwards if the hash
+ * has fields with a TTL. */
 void stand_ins_forget(struct index *ix, const struct db_key *key);
 void stand_ins_watch(struct index *ix, const struct db_key *key, const struct record *r);
-/* Takes the expired fields out of the index until that time. Returns true if none is left. */
+/* Removes expired hash fields from the index, working until the deadline `until`. Returns true if
+ * none is left. */
 bool stand_ins_expire(struct index *ix, uint64_t until);
 
-/* ---- Uncommitted versions. The shard must stay held until they are withdrawn. */
+/* ---- Uncommitted versions. The caller must hold the shard until stand_ins_withdraw(). */
 
-/* Makes the index show `r` for the key, or nothing if that is NULL. Both are borrowed. */
+/* Makes the index show `r` for the key, or hide the key if `r` is NULL. `key` and `r` are not
+ * copied. */
 void stand_ins_show(struct index *ix, const struct db_key *key, const struct record *r);
 void stand_ins_withdraw(struct index *ix);
 

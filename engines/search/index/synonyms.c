@@ -1,4 +1,5 @@
-/* FT.SYNUPDATE and FT.SYNDUMP. Synonyms widen the words of queries, so documents are not read again when they change. */
+/* FT.SYNUPDATE and FT.SYNDUMP. Synonyms are expanded at query time, so changing them does not
+ * reindex any document. */
 #include "engines/search/text/synonyms.h"
 
 #include "engines/search/records.h"
@@ -43,7 +44,8 @@ void search__run_syn_update(struct exec *x)
         reply_error(x->reply, error);
         return;
     }
-    /* The index's name may be longer than the alias in the command. */
+    /* The WAL record has the index's name, which may be longer than the alias in the command, so
+     * reserve space for it. */
     if (!exec_reserve(x, ix->def->name.len + 64)) return;
     catalog_log_synonyms(e, x->key.db, argv, argc);
     index_add_synonyms(ix, argv + 1, argc - 1);

@@ -1,15 +1,15 @@
-/* The queue of matches that wait for offloaded documents (awaited.h). It holds their keys, because
- * a document may be deleted meanwhile. It is emptied before matching goes on, so it never holds
- * more than one slice has found. */
+/* The queue of matches that wait for offloaded documents (awaited.h). It holds keys instead of
+ * pointers, because a document may be deleted meanwhile. It is drained before matching continues,
+ * so it never holds more than one slice's matches. */
 #include "engines/search/query/awaited.h"
 
 #include "engines/search/index/past.h"
 #include "shard/exec/engines.h"
 
-#define READ_AHEAD 128u   /* Documents that are read together. */
-#define TAKEN_AT_ONCE 16u /* Documents between two readings of the clock. */
+#define READ_AHEAD 128u   /* This many documents are read from disk together. */
+#define TAKEN_AT_ONCE 16u /* This many documents are processed between two reads of the clock. */
 
-struct waiting_match { /* Its key follows it in the queue. */
+struct waiting_match { /* A queue entry. The document's key follows it in the buffer. */
     double score, distance;
     size_t key_len;
 };

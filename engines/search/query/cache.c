@@ -1,5 +1,5 @@
-/* engines/search/query/cache.c: FT.CACHESEARCH, a semantic cache: the nearest document under a key prefix if it is near enough, else
- * an ordinary KNN search. */
+/* engines/search/query/cache.c: FT.CACHESEARCH, a semantic cache. It returns the nearest document
+ * under a key prefix if that is close enough, and otherwise runs an ordinary KNN search. */
 #include <math.h>
 #include <stdatomic.h>
 
@@ -9,7 +9,7 @@ struct cache_search {
     struct asking *reply;
     struct bytes query;
     double threshold;
-    uint32_t fallback; /* If it is 0, the k of the query is used. */
+    uint32_t fallback; /* The k of the fallback search. 0 means the query's own k. */
 };
 
 static _Atomic uint64_t hits, misses;

@@ -1,5 +1,6 @@
-/* engines/search/query/distances.h: the distances that a VECTOR_RANGE has found, by document. It is an
- * open hash table of a fixed size, so that filling it can pause anywhere. One query on one shard owns it. */
+/* engines/search/query/distances.h: the distances that a VECTOR_RANGE has found, by document. This
+ * is an open-addressing hash table that never resizes, so filling it can pause anywhere. One query
+ * on one shard owns it. */
 #ifndef MOON_SEARCH_QUERY_DISTANCES_H
 #define MOON_SEARCH_QUERY_DISTANCES_H
 
@@ -10,7 +11,7 @@
 
 struct distances {
     struct vector_hit
-        *entries; /* Each has one more than its document's number, or 0 if it is free. */
+        *entries; /* Each entry holds its document's number + 1, or 0 if it is free. */
     uint32_t mask;
 };
 
@@ -38,13 +39,13 @@ static inline struct vector_hit *distances_entry(const struct distances *d, uint
     return &d->entries[at & d->mask];
 }
 
-/* A zeroed table keeps nothing. */
+/* Stores a document's distance. Does nothing if the table is only zeroed, not initialized. */
 static inline void distances_put(struct distances *d, uint32_t doc, float distance)
 {
     if (d->entries != NULL) *distances_entry(d, doc) = (struct vector_hit){doc + 1, distance};
 }
 
-/* Returns NaN for a document that has none. */
+/* Returns NaN for a document that is not in the table. */
 static inline float distances_get(const struct distances *d, uint32_t doc)
 {
     const struct vector_hit *hit = d->entries != NULL ? distances_entry(d, doc) : NULL;

@@ -1,4 +1,5 @@
-/* engines/search/query/explain.c: a query as it was understood, for people: FT.EXPLAIN, FT.EXPLAINCLI. */
+/* engines/search/query/explain.c: FT.EXPLAIN and FT.EXPLAINCLI, which print the parsed form of a
+ * query. */
 #include <stdarg.h>
 #include <stdio.h>
 

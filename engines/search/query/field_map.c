@@ -8,7 +8,7 @@
 
 #define FEW_PAIRS 32u
 
-/* Both are in their RESP encoding. */
+/* `name` and `value` are RESP-encoded. */
 struct pair {
     struct bytes name, value;
 };
@@ -22,9 +22,9 @@ static bool take_element(struct bytes *rest, struct bytes *out)
     return true;
 }
 
-/* Fills `distinct` and returns its count, or 0 if a value is nested too deeply to be skipped.
- * `table` is zeroed and has more places than there are pairs. Each holds an index into
- * `distinct`, plus one. */
+/* Fills `distinct` with one pair per name and returns their count, or 0 if a value is nested too
+ * deeply to be skipped. `table` is a zeroed hash table with more slots (`places`) than there are
+ * pairs. Each slot holds an index into `distinct`, plus one. */
 static size_t find_distinct(struct bytes wire, struct pair *distinct, size_t *table, size_t places)
 {
     size_t count = 0;

@@ -1,9 +1,10 @@
-/* engines/search/query/field_map.h: the fields of a hit or a row as a map in a reply. Any thread
- * may call it.
+/* engines/search/query/field_map.h: writes the fields of a hit or a row as a map in a reply. Any
+ * thread may call it.
  *
- * A name can come twice, as when RETURN repeats it or a distance is named like a field of the
- * hash. A map of RESP3 must have it once, because hiredis would give the second value to another
- * name. It keeps its first place and its last value, as in a dictionary that a client fills. */
+ * A name can occur twice, as when RETURN repeats it or a distance is named like a field of the
+ * hash. A RESP3 map must have it only once, because hiredis would give the second value to another
+ * name. A repeated name keeps its first position and its last value, as in a dictionary that a
+ * client fills. */
 #ifndef MOON_SEARCH_FIELD_MAP_H
 #define MOON_SEARCH_FIELD_MAP_H
 

@@ -1,4 +1,4 @@
-/* See figures.h. */
+/* Per-node statistics of a running query, for FT.PROFILE and EXPLAINSCORE (figures.h). */
 #include "engines/search/query/figures.h"
 
 #include "shard/base/clock.h"

@@ -11,9 +11,9 @@
 #include "shard/types/hash.h"
 
 #define EXPECTED_BYTES_MAX (64u << 20)
-#define LOADS_AT_ONCE 64u /* This many are loaded between two reads of the clock. */
+#define LOADS_AT_ONCE 64u /* This many documents are loaded between two reads of the clock. */
 
-/* ---- Parsing the request, which is the same for all three kinds. */
+/* ---- Parsing the request, which is the same for count, find and load */
 
 struct work { /* A shard's state for one request. */
     struct arena arena;
@@ -34,8 +34,9 @@ static bool begin(struct work *w, const struct engine_answer *a)
         w->asked = plan->asked;
         w->find = plan->find;
         w->query = plan->query;
+        /* Copy the root node, because matching modifies it. */
         w->query.root = memcpy(arena_alloc(&w->arena, sizeof *w->query.root), plan->query.root,
-                               sizeof *w->query.root); /* Matching writes to it. */
+                               sizeof *w->query.root);
         return true;
     }
     question_read(&w->asked, a->question, &w->arena);
@@ -52,14 +53,15 @@ static struct index *index_of(struct engine_state *e, struct work *w)
     return ix;
 }
 
-/* Returns the index to search. NULL without an error means that it or its view is not ready, so
- * call again. */
+/* Returns the index to search, or its AS_OF view. NULL without an error means that it is not ready
+ * yet, so call again. */
 static struct index *index_to_search(struct engine_state *e, struct work *w,
                                      const struct engine_answer *a, uint64_t until)
 {
     struct index *ix = index_of(e, w);
     if (ix == NULL) return NULL;
-    search_keep_alive(ix); /* With AS_OF, only a view of it is searched. */
+    /* Count this as a use of the index, even if AS_OF searches only its view. */
+    search_keep_alive(ix);
     if (w->find.has_as_of) return past_prepare(e, ix, w->find.as_of_ms, &w->view, until, &w->why);
     w->wait.timeout_ms = w->find.timeout_ms;
     return wait_for_index(e, ix, a, &w->wait, until, &w->why) ? ix : NULL;
@@ -113,11 +115,11 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
     return false;
 }
 
-/* ---- The fields that a document shows */
+/* ---- A document's fields for the reply */
 
 struct showing {
     struct work *work;
-    const struct definition *def; /* These two are valid for one slice. */
+    const struct definition *def; /* `def` and `words` are valid for one slice only. */
     struct highlighter *words;
     struct buf shown, fields;
     struct json_meter paths;
@@ -148,7 +150,7 @@ static bool has_payloads(const struct showing *w)
     return w->def != NULL && w->def->payload_field.data != NULL;
 }
 
-/* It comes before the fields, as a pair without a name. */
+/* Writes the document's payload. It precedes the fields, as a pair without a name. */
 static void write_payload(struct showing *w, const struct record *r, struct buf *out)
 {
     struct bytes value = document_show(NULL, r, w->def->payload_field, 2, &w->work->arena, NULL);
@@ -168,7 +170,8 @@ static void write_any(void *showing, struct bytes name, struct bytes value)
     write_value(w, name, value, &w->fields);
 }
 
-/* A JSON document comes as one field, so the field that it was sorted by is written before it. */
+/* Writes all fields. A JSON document is a single field, so the SORTBY field is written separately
+ * before it. */
 static void write_all(struct showing *w, const struct record *r)
 {
     const struct find *find = &w->work->find;
@@ -186,8 +189,8 @@ static void write_returned(struct showing *w, const struct record *r, struct buf
 {
     struct work *work = w->work;
     struct args a = work->find.returns;
-    struct work_memory memory =
-        work_memory_for(work->find.index); /* A field can be named many times. */
+    /* RETURN can name a field many times, so the output counts against the work budget. */
+    struct work_memory memory = work_memory_for(work->find.index);
     for (struct shown s; work->why.len == 0 && find_next_shown(&a, &s);) {
         struct bytes value =
             document_show(w->def, r, s.name, work->find.dialect, &work->arena, &w->paths);
@@ -201,7 +204,7 @@ static void write_returned(struct showing *w, const struct record *r, struct buf
     work_memory_release(&memory);
 }
 
-/* The result is valid until the next call. */
+/* Returns a document's encoded fields. The result is valid until the next call. */
 static struct bytes fields_of(struct showing *w, const struct record *r)
 {
     const struct find *find = &w->work->find;
@@ -263,7 +266,7 @@ struct finding {
     struct buf *out;
 };
 
-/* The result's data is NULL if the document has no such value. */
+/* Returns the document's value of the SORTBY field. Its data is NULL if there is none. */
 static struct bytes sort_value(struct finding *f, const struct doc *doc)
 {
     const struct labels *labels = index_labels(f->ix, f->sorting.field);
@@ -297,7 +300,9 @@ static double number_of(struct finding *f, const struct doc *doc, const struct h
     return num_parse_double(text_of(f, doc), &v) ? v : (double)NAN;
 }
 
-/* Later documents lose ties. Sparse vectors are nearer the more they score; dense ones are never skipped. */
+/* Once enough hits are kept, tells the matcher to skip documents that cannot beat the worst of
+ * them; later documents lose ties. For sparse vectors a higher score means nearer, so the score
+ * cutoff applies too. Dense vectors are never skipped. */
 static void raise_bar(struct finding *f)
 {
     enum order_by by = f->hits.order.by;
@@ -383,12 +388,12 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     if (w->find.explains_score || is_profiled(w->asked.argv))
         figures_attach(&f->figures, &w->query, &w->arena);
     w->query.hidden_slots = a->hidden_slots;
-    /* The views of AS_OF share no graph, and so have no seats in the plan. */
+    /* AS_OF views have private vector graphs, so they do not use the node's shared KNN plan. */
     w->query.plan = w->find.has_as_of ? NULL : a->plan;
     if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
     f->awaited = (struct awaited){.ix = f->ix, .take = on_match, .reads = reads_document, .ctx = f};
     match_set_timeout(f->match, w->find.timeout_ms);
-    /* A KNN keeps all k hits whatever the page, because other shards may have nearer ones. */
+    /* A KNN keeps all k hits regardless of LIMIT, because other shards may have nearer ones. */
     struct order order = f->sorting.order;
     uint32_t keep = w->find.offset + w->find.count;
     if (w->query.knn.k > 0) {
@@ -405,7 +410,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     return true;
 }
 
-/* True if many hits have to be pruned, or will soon need more room. */
+/* True if a large list of hits must be pruned or will soon have to grow. */
 static bool need_upkeep(const struct hits *h)
 {
     return h->prunes_later &&
@@ -497,7 +502,8 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
         }
         if (!plan_repeats(a->plan)) search_note_use(f->ix, f->w.find.dialect);
     }
-    /* An index that was dropped or replaced no longer follows its keys, so begin again. */
+    /* An index that was dropped or replaced is no longer updated, so start again with the current
+     * one. */
     if (unlikely(f->ix->dropped) && !f->matched && !paced_is_running(&f->paced)) {
         end_finding(f, a->out);
         a->job = NULL;
@@ -512,7 +518,7 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
     return false;
 }
 
-/* ---- Judging given documents */
+/* ---- Testing given documents against the query */
 
 bool finding_open(struct finding **link, struct engine_state *e, const struct engine_answer *a,
                   uint64_t until)
@@ -549,14 +555,14 @@ bool finding_close(struct finding *f, struct buf *out)
     return ok;
 }
 
-/* ---- load: names and values of the fields of some keys */
+/* ---- The load request: the fields of the listed keys */
 
 struct loading {
     struct work w;
     struct engine_state *e;
     struct showing show;
     uint32_t next, count;
-    struct reader stamps; /* One for each key. A node of an older version sends none. */
+    struct reader stamps; /* The expected stamp (version) of each key. An older node sends none. */
 };
 
 static void write_loaded(struct loading *l, const struct record *r, struct buf *out)
@@ -575,7 +581,8 @@ static void load_past(struct loading *l, const struct db_key *key, struct buf *o
     record_free(r);
 }
 
-/* Only the shard that has the key finds it, and only in the version that has matched. */
+/* Writes one document's fields. Writes nothing if this shard lacks the key, or if the document has
+ * changed since it matched. */
 static void load_one(struct loading *l, const struct index *ix, struct bytes name, uint32_t stamp,
                      struct buf *out)
 {
@@ -591,8 +598,8 @@ static void load_one(struct loading *l, const struct index *ix, struct bytes nam
     if (stamp == 0 || (doc != NULL && doc->stamp == stamp)) write_loaded(l, r, out);
 }
 
-/* Returns true if the next document is in memory. Otherwise it is read together with the next few,
- * while the shard serves others. */
+/* Returns true if the next document is in memory. Otherwise starts reading it and the next few from
+ * disk, while the shard serves other clients. */
 static bool next_is_resident(struct loading *l, struct bytes scope)
 {
     struct asked ahead = l->w.asked;
@@ -607,12 +614,13 @@ static bool next_is_resident(struct loading *l, struct bytes scope)
     return resident;
 }
 
-/* Makes room for documents like the first ones, because a large buffer would grow in one long step. */
+/* Reserves output space for the remaining documents, estimated from the first ones. Growing a large
+ * buffer later would block for long. */
 static void expect_rest(const struct loading *l, struct buf *out)
 {
     size_t bytes = out->len / l->next * (l->count - l->next) / 8 * 9;
     bool has_room = buf_try_room(out, bytes < EXPECTED_BYTES_MAX ? bytes : EXPECTED_BYTES_MAX);
-    (void)has_room; /* Otherwise it grows as it must. */
+    (void)has_room; /* If this fails, the buffer just grows on demand. */
 }
 
 bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
@@ -623,7 +631,7 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
         a->job = l = mem_zalloc(MEM_EXEC, sizeof *l);
         l->e = e;
         bool ok = begin(&l->w, a);
-        assert(ok); /* The earlier round has parsed the same arguments. */
+        assert(ok); /* The find request has already parsed the same arguments. */
         l->count = read_u32(&l->w.asked.rest);
         l->stamps = l->w.asked.rest;
         for (uint32_t i = 0; i < l->count; i++)

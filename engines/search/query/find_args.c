@@ -12,9 +12,9 @@ static bool refuse(struct buf *why, const char *text)
     return false;
 }
 
-/* ---- FILTER and GEOFILTER: the same as in the query */
+/* ---- The options FILTER and GEOFILTER, which become query nodes */
 
-/* Takes a `(` off the text. */
+/* Parses one bound of a range. A leading `(` excludes the bound, and is removed from the text. */
 static bool read_bound(struct bytes *text, double *out, bool *excluded)
 {
     *excluded = text->len > 0 && text->data[0] == '(';
@@ -36,10 +36,11 @@ static struct node *add_filter(struct find *f, struct arena *arena, enum node_ki
     return n;
 }
 
-/* FILTER takes a query, or the bare name of a NUMERIC field and two bounds. */
+/* True if FILTER's argument is a query. The other form is the name of a NUMERIC field followed by
+ * two bounds. */
 static bool is_query(struct bytes text)
 {
-    if (text.len > 1 && text.data[0] == '@') { /* The name may have its @. */
+    if (text.len > 1 && text.data[0] == '@') { /* A field name may have a leading @. */
         for (size_t i = 1; i < text.len; i++)
             if (text.data[i] != 0 && strchr(":<>=", text.data[i]) != NULL) return true;
         return false;
@@ -165,7 +166,7 @@ bool find_read_narrowing(struct find *f, struct args *a, struct arena *arena, st
 /* These options do not affect what is found, and are accepted because clients send them. */
 static bool read_ignored(struct args *a, struct buf *why)
 {
-    /* The total is exact by default, and all shards answer or the query fails. */
+    /* Moon's total is exact by default, and all shards answer or the query fails. */
     static const char *const words[] = {"WITHCOUNT", "ALLSHARDS", "SOMESHARDS", "CONSISTENT",
                                         "INCONSISTENT"};
     struct bytes value;
@@ -184,8 +185,8 @@ static bool read_scorer(struct find *f, struct args *a, bool has_payload, struct
     struct bytes name;
     if (!args_take(a, &name)) return refuse(why, "Bad arguments for SCORER: Expected an argument");
     f->by_hamming = has_payload && bytes_is(name, "HAMMING");
-    if (f->by_hamming)
-        name = BYTES_LIT("DOCSCORE"); /* Words do not count, and no document is skipped. */
+    /* With HAMMING, DOCSCORE makes the matcher ignore word scores and skip no document. */
+    if (f->by_hamming) name = BYTES_LIT("DOCSCORE");
     if (text_scoring_named(name, &f->scoring)) return true;
     buf_addf(why, "No such scorer %.*s", (int)name.len, (const char *)name.data);
     return false;
@@ -308,7 +309,8 @@ struct bytes *find_copy_args(const struct bytes *argv, uint32_t *argc, struct ar
     bool is_dialect_1 = search_settings.default_dialect == 1;
     if ((!is_dialect_1 && scorer == TEXT_BM25STD) || *argc < 3) return copy;
     struct bytes *more = arena_alloc(arena, (*argc + 4) * sizeof *more);
-    uint32_t at = 3; /* The same options of the command follow, and so win. */
+    /* Insert the defaults before the client's own options, which therefore override them. */
+    uint32_t at = 3;
     memcpy(more, copy, at * sizeof *more);
     if (is_dialect_1) more[at++] = BYTES_LIT("DIALECT");
     if (is_dialect_1) more[at++] = BYTES_LIT("1");
@@ -381,7 +383,8 @@ static struct args without_at_signs(struct args names, struct arena *arena)
     return (struct args){.v = plain, .count = count};
 }
 
-/* INFIELDS also limits the words that name their own fields. */
+/* Applies INFIELDS to all words. A word that names its own fields keeps only those that INFIELDS
+ * lists too. */
 static void set_fields(struct node *n, struct args allowed, struct arena *arena)
 {
     for (; n != NULL; n = n->next) {

@@ -8,8 +8,8 @@
 #include "engines/search/query/hybrid.h"
 #include "shard/base/limits.h"
 
-#define LOADED_AT_ONCE 4096u /* The fields of so many hits are asked for in one question. */
-#define FREED_HITS 32768u    /* The memory of more takes several slices to give back. */
+#define LOADED_AT_ONCE 4096u /* One load request asks for the fields of at most this many hits. */
+#define FREED_HITS 32768u    /* Freeing more hits than this takes several slices. */
 
 struct loaded {
     struct loaded *next;
@@ -84,7 +84,8 @@ static void add_pair(struct reply *r, struct bytes name, struct bytes value, int
 static void add_yield(struct reply *r, struct bytes name, double distance, int64_t *pairs)
 {
     char number[48];
-    /* Twelve digits, as RediSearch gives them, hold all of a float. */
+    /* Print 12 digits, as RediSearch does. That is exact for a float; other values get all their
+     * digits. */
     bool is_float = fabs(distance) <= (double)FLT_MAX && (double)(float)distance == distance;
     size_t len = is_float ? (size_t)snprintf(number, sizeof number, "%.12g", distance)
                           : num_format_double(number, distance);
@@ -140,7 +141,8 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
     field_map_end(r, map, pairs);
 }
 
-/* An explanation comes first in the fields of a hit, and is taken off them. */
+/* Writes a hit's score. With EXPLAINSCORE, the shard has put the explanation at the front of
+ * `fields`, from where it is removed. */
 static void reply_score(struct reply *r, const struct asking *a, const struct hit *one,
                         struct bytes *fields)
 {
@@ -260,7 +262,8 @@ static void send_long(struct call *c, void *long_reply)
     asking_free(l->asking);
 }
 
-/* True if there are or were many hits. The reply is then written after the join has returned. */
+/* True if there are or were so many hits that the reply is written in slices, after the callback
+ * that merges the shards' answers has returned. */
 static bool has_long_reply(const struct asking *a)
 {
     return a->hits.count > LONG_ITEMS || a->hits.cap > FREED_HITS;
@@ -286,7 +289,7 @@ static bool shows_fields(const struct asking *a)
     return !a->find.no_content || a->find.with_payloads || a->find.explains_score;
 }
 
-/* Leaves out the hits whose fields could not be read. */
+/* Lists the fields of each hit, and drops the hits whose fields could not be loaded. */
 static void list_fields(void *asking)
 {
     struct asking *a = asking;
@@ -330,14 +333,15 @@ static void search_again(struct call *c, struct asking *a)
     asking_begin(c, a);
 }
 
-/* Returns how many hits the next question is about. */
+/* Returns the number of hits in the next load request. */
 static uint32_t next_load(const struct asking *a)
 {
     uint32_t left = a->hits.count - a->loaded;
     return left < LOADED_AT_ONCE ? left : LOADED_AT_ONCE;
 }
 
-/* Returns the parts as they are kept, or NULL if they exceed the work budget. */
+/* Keeps the shards' answers to a load request, and returns them. Returns NULL if they exceed the
+ * work budget. */
 static const struct bytes *keep_load(struct asking *a, const struct bytes *parts, uint32_t count)
 {
     struct loaded *kept = arena_alloc(&a->arena, sizeof *kept);
@@ -348,7 +352,7 @@ static const struct bytes *keep_load(struct asking *a, const struct bytes *parts
     return work_memory_resize(&a->memory, a->loaded_bytes) ? kept->parts.v : NULL;
 }
 
-/* Returns true if all the hits that were asked for have their fields now. */
+/* Assigns the loaded fields to their hits. Returns true if all requested hits got their fields. */
 static bool take_load(struct asking *a, const struct bytes *parts, uint32_t count)
 {
     struct hit *hits = a->hits.v + a->loaded;
@@ -495,7 +499,8 @@ static void collect(void *asking)
         figures_add(&a->profile.figures, &r[i]);
     hits_sort(&a->hits);
     if (a->find.without_count && wanted > 0) a->total = a->hits.count;
-    if (k > 0) { /* First keep the nearest of all, and then sort as the client asked. */
+    /* KNN: the first sort kept the k nearest of all shards. Now sort those as the client asked. */
+    if (k > 0) {
         a->total = a->hits.count;
         a->hits.order = a->order;
         hits_sort(&a->hits);
@@ -537,7 +542,8 @@ static void ask_find(struct call *c, struct asking *a, struct bytes counts)
     buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_FIND, a->db, a->argv, a->argc);
     write_bytes(&question, counts);
-    /* Commands that build on a search may have set these two. */
+    /* Send k and the key prefix separately, because commands that build on FT.SEARCH may have
+     * overridden them. */
     write_u32(&question, a->query.knn.k);
     write_bytes(&question, a->query.key_prefix);
     buf_add_byte(&question, a->reads_at_match && shows_fields(a) && !a->find.has_as_of
@@ -585,7 +591,8 @@ static void ask_count(struct call *c, struct asking *a)
 
 /* ---- the command */
 
-/* The default of ten gives way to a lower setting. */
+/* Validates LIMIT. Without a LIMIT, the default of 10 results is lowered to max_search_results if
+ * that is smaller. */
 static bool fit_limit(struct find *f, struct buf *why)
 {
     int64_t most = search_settings.max_search_results;

@@ -7,7 +7,8 @@
 #include "shard/base/assert.h"
 
 #define SORTED_AT_ONCE 1024u
-#define HAS_STAMPS (1u << 31) /* This is set in the count of hits that are written with stamps. */
+/* This bit of the serialized hit count says that the hits carry stamps. */
+#define HAS_STAMPS (1u << 31)
 
 /* ---- Ordering hits. */
 
@@ -57,7 +58,7 @@ static int compare(const void *a, const void *b, void *order)
     return hit_compare(a, b, order);
 }
 
-/* ---- the best so far */
+/* ---- Keeping the best hits */
 
 void hits_init(struct hits *h, struct order order, uint32_t keep)
 {
@@ -100,7 +101,8 @@ static int compare_places(const void *a, const void *b, void *sorted)
     return hit_compare(&s->v[*(const uint32_t *)a], &s->v[*(const uint32_t *)b], s->order);
 }
 
-/* qsort() would move all hits to their places in one step, after its last comparison. */
+/* Sorts an array of indexes, and then moves the hits in steps that can pause. qsort() on the hits
+ * themselves would move them all at once, after its last comparison. */
 static void sort_many(struct hits *h)
 {
     uint32_t *from = mem_alloc(MEM_EXEC, h->count * sizeof *from);

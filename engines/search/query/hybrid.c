@@ -1,5 +1,6 @@
-/* engines/search/query/hybrid.c: runs the legs one after the other, each over all shards, then fuses their ranks or scores. Fusing on
- * each shard would give documents ranks that they do not have. */
+/* engines/search/query/hybrid.c: runs a hybrid query. Its searches ("legs") run one after the
+ * other, each over all shards, and their ranks or scores are then fused. Fusing on each shard would
+ * use local ranks, which differ from the global ones. */
 #include "engines/search/query/hybrid.h"
 #include "engines/search/aggregate/rows.h"
 
@@ -8,7 +9,7 @@
 #include <stdlib.h>
 
 #define SPARES_MIN 8u
-#define LIMIT_AT 5u /* Where the arguments of a leg have the count of LIMIT. */
+#define LIMIT_AT 5u /* The position of LIMIT's count in a leg's FT.SEARCH arguments. */
 
 void hybrid_free(struct hybrid *h)
 {
@@ -28,7 +29,8 @@ static int by_key(const void *a, const void *b)
     return order != 0 ? order : (x->place > y->place) - (x->place < y->place);
 }
 
-/* Returns the value of a position among a leg's hits. A single hit keeps its full weight. */
+/* Returns what a leg's hit at rank `at` adds to the fused score: by reciprocal rank (RRF), or for
+ * LINEAR its score scaled to 0…1. If all scores are equal, each hit gets the leg's full weight. */
 static double worth(const struct hybrid *h, const struct leg *leg, uint32_t at)
 {
     if (!h->linear) return leg->weight / (h->constant + at + 1);
@@ -36,7 +38,8 @@ static double worth(const struct hybrid *h, const struct leg *leg, uint32_t at)
     return leg->weight * (best > worst ? (leg->hits.v[at].score - worst) / (best - worst) : 1);
 }
 
-/* The hits of all legs by key. Each has its leg as `place`, its worth as `score`, and the leg's own score as `number`. */
+/* Returns the hits of all legs, sorted by key. In each, `place` is the leg, `score` its
+ * contribution to the fused score, and `number` the leg's own score. */
 static struct hit *all_hits(struct hybrid *h, uint32_t *count_out)
 {
     uint32_t count = 0;
@@ -54,7 +57,8 @@ static struct hit *all_hits(struct hybrid *h, uint32_t *count_out)
     return all;
 }
 
-/* Equal scores go by key, so the order does not depend on the shards. */
+/* Fuses the legs' hits into one ranking. Ties are broken by key, so the order does not depend on
+ * the shards. */
 static void fuse(struct hybrid *h, struct hits *out)
 {
     uint32_t count;
@@ -79,7 +83,7 @@ static void fuse(struct hybrid *h, struct hits *out)
 struct facts { /* What the reply shows besides the hits. */
     uint64_t begin_ns;
     uint32_t hits[LEGS];
-    uint32_t first_leg; /* The first leg that the reply counts. */
+    uint32_t first_leg; /* The first leg whose number of hits is reported. */
 };
 
 void hybrid_reply_head(struct reply *r, uint64_t total, uint32_t count)
@@ -136,7 +140,7 @@ static uint32_t write_return(struct hybrid *h, struct bytes *argv)
     return 2 + h->loads_count;
 }
 
-/* The arguments of an FT.SEARCH that shows what was found. */
+/* Builds the FT.SEARCH that loads and returns the fields of the fused hits. */
 static struct asking *new_show(struct call *c, struct hybrid *h)
 {
     struct bytes *argv = arena_alloc(&h->arena, (h->loads_count + 5) * sizeof *argv);
@@ -222,7 +226,7 @@ static void add_loads(struct command *to, const struct hybrid *h, const struct f
     add_all(to, h->loads, h->loads_count);
 }
 
-/* Gives the hits of one leg the form of fused ones, with the leg's own score. */
+/* Converts the hits of one leg to the form of fused hits, with the leg's own score. */
 static void take_leg(const struct hybrid *h, uint32_t leg, struct hits *out)
 {
     const struct hits *own = &h->legs[leg].hits;
@@ -235,7 +239,8 @@ static void take_leg(const struct hybrid *h, uint32_t leg, struct hits *out)
     }
 }
 
-/* With WITHCURSOR the steps run on the leg h->at alone. */
+/* Runs the FT.AGGREGATE steps over the fused hits or, with WITHCURSOR, over those of leg h->at
+ * alone. */
 static void run_steps(struct call *c, struct hybrid *h)
 {
     static_assert(FUSED_SCORES == 1 + LEGS, "as fuse() fills the yields");
@@ -368,7 +373,7 @@ static struct asking *new_leg(struct call *c, struct hybrid *h, const struct leg
     return a;
 }
 
-/* A repeated query takes more hits than it wants, to replace those that change meanwhile. */
+/* On a repeat, asks for more hits than needed, to replace documents that change meanwhile. */
 static void ask_for_spares(struct hybrid *h, struct asking *a)
 {
     struct leg *leg = &h->legs[h->at];

@@ -1,4 +1,5 @@
-/* engines/search/query/hybrid_args.c: the three spellings of a hybrid query: FT.HYBRID, FT.SEARCH … HYBRID, FT.SEARCH … SPARSE. */
+/* engines/search/query/hybrid_args.c: parses the three syntaxes of a hybrid query: FT.HYBRID,
+ * FT.SEARCH … HYBRID, and FT.SEARCH … SPARSE. */
 #include <ctype.h>
 #include <math.h>
 
@@ -39,7 +40,7 @@ static struct hybrid *hybrid_new(const struct call *c, enum spelling spelling, s
     return h;
 }
 
-/* ---- the legs of vectors */
+/* ---- The vector searches of a hybrid query */
 
 static bool read_field(struct call *c, struct leg *leg, struct args *a)
 {
@@ -48,7 +49,8 @@ static bool read_field(struct call *c, struct leg *leg, struct args *a)
            refuse(c, "Expected @field and a vector");
 }
 
-/* The bytes of a vector may begin with a $ too, but then hardly go on as a name does. */
+/* True if the text is a $parameter. A binary vector may begin with `$` too, but is unlikely to
+ * consist only of printable ASCII. */
 static bool is_parameter(struct bytes text)
 {
     for (size_t i = 0; i < text.len; i++)
@@ -69,7 +71,7 @@ static bool resolve_vector(struct call *c, const struct hybrid *h, struct leg *l
     return false;
 }
 
-/* Builds the query of such a leg: the nearest of the documents that match `among`. */
+/* Builds the query of a vector leg: the nearest of the documents that match `among`. */
 static struct bytes vector_query(struct hybrid *h, uint32_t leg, struct bytes among)
 {
     bool ranged = leg == DENSE && h->radius >= 0;
@@ -105,7 +107,7 @@ static void begin(struct call *c, struct hybrid *h, struct bytes among, bool ok)
         hybrid_free(h);
 }
 
-/* ---- options of all spellings */
+/* ---- Options that all three syntaxes share */
 
 static bool read_value(struct call *c, struct args *a, struct bytes *out)
 {
@@ -144,13 +146,14 @@ static bool read_combine(struct call *c, struct hybrid *h, struct args *a)
     return !args_word(a, "YIELD_SCORE_AS") || read_value(c, a, &h->score_as);
 }
 
-/* In parentheses, so that FT.SEARCH takes a bare word for a query too. */
+/* Parses the filter of the vector searches. It is wrapped in parentheses, so that FT.SEARCH reads
+ * even a bare word as a query. */
 static bool read_vector_filter(struct call *c, struct hybrid *h, struct args *a)
 {
     struct bytes query;
     struct buf text;
     struct args counted;
-    /* The list has the query, and then hints. */
+    /* In the counted form, the query comes first, and the hints after it are ignored. */
     if (h->spelling == AS_HYBRID && args_list(a, &counted))
         query = counted.count > 0 ? counted.v[0] : BYTES_LIT("*");
     else if (!read_value(c, a, &query))
@@ -226,8 +229,9 @@ static bool read_vector_options(struct call *c, struct hybrid *h, struct args *a
     return !range || h->radius >= 0 || refuse(c, "Missing required argument RADIUS");
 }
 
-/* Before COMBINE and the steps, FILTER is a query for the vectors. After them it is an expression,
- * unless it has a field's colon. */
+/* True if the next FILTER is an aggregation step. Before COMBINE and the steps, FILTER is a query
+ * that restricts the vector search. After them it is an expression, unless it has the query syntax
+ * `@field:`. */
 static bool is_filter_step(const struct hybrid *h, const struct args *a)
 {
     if (!args_next_is(a, "FILTER") || a->at + 1 == a->count) return false;

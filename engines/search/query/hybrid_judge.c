@@ -1,25 +1,27 @@
-/* Makes the legs of a hybrid query agree on one version of each document (ADR 125).
+/* Makes the searches ("legs") of a hybrid query agree on one version of each document (ADR 125).
  *
- * The legs run one after the other. If an index has changed meanwhile, the coordinator sends the
- * hits of all legs to the shards once more. A shard confirms those that have not changed since the
- * first leg began. It judges each of the others for all legs in one step, and the results replace
- * what the legs had found of that document. */
+ * The legs run one after the other. If the index has changed meanwhile, the coordinator sends the
+ * hits of all legs to the shards once more. A shard confirms the documents that have not changed
+ * since the first leg began. It re-evaluates each of the others for all legs at once, and these
+ * results replace the legs' earlier ones for that document. */
 #include <stdlib.h>
 
 #include "engines/search/index/past.h"
 #include "engines/search/query/hybrid.h"
 
-#define REPEATS_MAX 3u /* After that, a leg that has lost hits stays short. */
+/* How often the query is repeated to replace lost hits. After that, a leg keeps fewer hits than
+ * wanted. */
+#define REPEATS_MAX 3u
 
-/* ---- On each shard. The question has one ASK_FIND for each leg, then keys with their stamps. */
+/* ---- On each shard. The request has one ASK_FIND for each leg, then keys with their stamps. */
 
 struct judging {
     struct arena arena;
     struct asked asked;
-    struct bytes questions[LEGS]; /* The data is NULL if there is no such leg. */
+    struct bytes questions[LEGS]; /* Each leg's request. Its data is NULL if the leg is not used. */
     struct finding *legs[LEGS];
     bool are_open;
-    struct buf unchanged; /* A byte for each key that has been read. */
+    struct buf unchanged; /* One flag byte for each key processed so far. */
 };
 
 /* Returns true if there is more to do. */
@@ -42,7 +44,7 @@ static bool has_failed(const struct judging *j)
     return false;
 }
 
-/* An index that was dropped or replaced no longer follows its keys. */
+/* True if a leg's index was dropped or replaced, and so is no longer updated. */
 static bool is_outdated(const struct judging *j)
 {
     for (uint32_t leg = 0; leg < LEGS; leg++) {
@@ -57,7 +59,8 @@ static bool judge_some(struct judging *j, struct engine_state *e, const struct e
                        uint64_t until)
 {
     struct index *ix = catalog_look(e, j->asked.db, j->asked.argv[0]);
-    if (ix == NULL) return open_legs(j, e, a, until); /* They say that there is no such index. */
+    /* Opening the legs produces the error for a missing index. */
+    if (ix == NULL) return open_legs(j, e, a, until);
     if (!search_build(e, ix, until)) return true;
     while (j->asked.rest.at < j->asked.rest.end) {
         struct reader r = j->asked.rest;
@@ -99,7 +102,7 @@ bool answer_judge(struct engine_state *e, struct engine_answer *a, uint32_t budg
         if (j->legs[leg] == NULL)
             hits_write(&(struct hits){0}, true, out);
         else if (!finding_close(j->legs[leg], out))
-            out = &ignored; /* The first error is the answer. */
+            out = &ignored; /* Only the first error is sent. */
     if (a->cancelled) answer_error(a->out, ERR_CANCELLED);
     buf_free(&ignored);
     buf_free(&j->unchanged);
@@ -119,7 +122,7 @@ struct candidate {
 
 struct candidates {
     struct hybrid *hybrid;
-    struct candidate *v; /* By key, each once. */
+    struct candidate *v; /* Sorted by key, without duplicates. */
     uint32_t count;
 };
 
@@ -146,8 +149,9 @@ static struct candidates *list_candidates(struct hybrid *h)
     return all;
 }
 
-/* Replaces a leg's hits of changed documents by the next hits of the parts. Returns false if it
- * has lost hits that others, which it did not take, should replace. */
+/* Replaces a leg's hits for changed documents by the shards' re-evaluated ones. Returns false if
+ * the leg now has too few hits although more documents may match, so that the query must be
+ * repeated. */
 static bool renew_leg(const struct candidates *all, uint32_t at, struct reader *parts,
                       uint32_t count)
 {
@@ -165,7 +169,8 @@ static bool renew_leg(const struct candidates *all, uint32_t at, struct reader *
     }
     for (uint32_t i = 0; i < judged.count; i++) {
         struct hit one = hybrid_leg_hit(all->hybrid, at, judged.v[i]);
-        /* After the last old hit, unknown documents may come first. */
+        /* If the leg's list was truncated, drop a hit that now ranks below the old last one: unseen
+         * documents may rank higher. */
         if (!was_cut || one.score >= old.v[old.count - 1].score) hits_add(&leg->hits, &one);
     }
     hits_sort(&leg->hits);

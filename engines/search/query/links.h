@@ -4,14 +4,16 @@
 
 #include "shard/engine.h"
 
-/* Asks all shards which documents are within `hops` edges of some keys. A shard's part, as hits.h reads it:
- * '+', the number of graphs walked, then hops and key of each find; or '-' and an error. */
+/* A request to all shards for the documents within `hops` edges of some keys. Each shard answers in
+ * the encoding of hits.h: '+', the number of graphs traversed, and then the hop count and key of
+ * each document found. An error is '-' and its text. */
 struct graph_links {
     uint8_t db;
-    struct bytes graph; /* If its data is NULL, all graphs are used. */
+    struct bytes graph; /* The graph to follow. If its data is NULL, all graphs are used. */
     const struct bytes *keys;
     uint32_t key_count, hops;
-    struct bytes scope; /* Only graphs of this workspace are used, or any if it is empty. */
+    /* A workspace prefix that limits which graphs are used. Empty means no limit. */
+    struct bytes scope;
 };
 typedef void links_ask(struct call *c, const struct graph_links *links, engine_join *join,
                        void *arg);

@@ -1,11 +1,12 @@
-/* engines/search/query/lookup.c: one field of some documents, from the shards that have them. */
+/* engines/search/query/lookup.c: fetches one field of several documents from the shards that have
+ * them. */
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/query/similar.h"
 #include "shard/base/limits.h"
 #include "shard/types/hash.h"
 
 #define NO_FIELD ((enum field_kind)UINT8_MAX)
-#define KEYS_AT_ONCE 16u /* This many are read between two reads of the clock. */
+#define KEYS_AT_ONCE 16u /* This many keys are read between two reads of the clock. */
 
 void lookup_ask(struct call *c, const struct asking *a, enum field_kind kind, struct bytes field,
                 struct args keys, engine_join *join, void *arg)
@@ -95,7 +96,8 @@ static void write_next_value(const struct engine_state *e, struct lookup *l, con
     struct bytes one,
         all = l->kind != NO_FIELD ? document_field(f, r, &l->arena) : bytes_view(NULL, 0);
     struct buf value = {.tag = MEM_EXEC};
-    /* Only the first of several vectors counts. Several tags are joined as a hash would have them. */
+    /* Of several vectors, only the first is used. Several tags are joined into one string, as in a
+     * hash. */
     while (document_next(f, &all, &one) && (value.len == 0 || f->kind == FIELD_TAG)) {
         if (value.len > 0) buf_add_byte(&value, (uint8_t)f->separator);
         buf_add_bytes(&value, one);

@@ -1,8 +1,8 @@
-/* engines/search/query/match.c: runs a query over one index of a shard. It first finds the vectors
- * within a distance, then the matches window by window, and then, for KNN, the nearest among all
- * matches. It may pause anywhere, and documents may change meanwhile. One that has changed since it
- * was evaluated is evaluated again before it is reported, so a match holds for the version that the
- * caller sees. */
+/* engines/search/query/match.c: runs a query over one index of a shard. It first evaluates the
+ * VECTOR_RANGE clauses, then finds the matches window by window, and then, for KNN, the nearest
+ * among all matches. It may pause anywhere, and documents may change meanwhile. A document that has
+ * changed since it was evaluated is evaluated again before it is reported, so a match holds for the
+ * version that the caller sees. */
 #include <math.h>
 #include <stdlib.h>
 
@@ -14,11 +14,14 @@
 #include "shard/types/hash.h"
 
 #define REPORTED_AT_ONCE 32u /* This many documents are reported between two reads of the clock. */
-#define COSTLY_AT_ONCE 4u    /* The same, once a slice has lasted so much too long. */
+/* Replaces REPORTED_AT_ONCE once a slice has overrun its deadline by OVERSHOOT_NS. */
+#define COSTLY_AT_ONCE 4u
 #define OVERSHOOT_NS 100000u
 #define AWAITED_MAX 128u  /* This many documents are read from disk together. */
-#define COMPARING_US 500u /* Positions are compared so long for each evaluation of a window. */
-#define KNN_TRIES_MAX 3u  /* After that, a hit whose vector has moved away keeps its place. */
+#define COMPARING_US 500u /* The time for comparing word positions in one evaluation of a window. */
+/* How often a KNN is repeated because a hit's vector has changed. After that, such a hit is
+ * kept. */
+#define KNN_TRIES_MAX 3u
 
 /* ---- Evaluating one window. */
 
@@ -33,7 +36,8 @@ static void look_all(const struct match *m, struct doc_window *w)
 /* Evaluates a word, or compares the positions of the terms of an AND. Either may pause. */
 static void look_near(struct match *m, struct node *n, struct doc_window *w)
 {
-    bool is_word = n->kind == NODE_WORD; /* An AND needs final bits from its kids. */
+    /* An AND's positions are compared only once its children's matches are complete. */
+    bool is_word = n->kind == NODE_WORD;
     if (m->too_costly || (m->may_pause && (is_word ? m->has_stopped : m->awaited > 0))) return;
     if (m->may_pause && m->compares_until == 0) m->compares_until = slice_until(COMPARING_US);
     uint64_t until = m->may_pause ? m->compares_until : 0;
@@ -58,7 +62,8 @@ static void look_and(struct match *m, struct node *n, struct doc_window *w)
     if (unlikely(n->matches != NULL)) memcpy(n->matches, w->bits, sizeof w->bits);
 }
 
-/* What parts of an AND add to documents that it does not match must not count here. */
+/* Evaluates a child of an OR into its own score array, and merges only the scores of its matches
+ * into `sum`. The children of an AND also add scores to documents that the AND then rejects. */
 static void eval_apart(struct match *m, struct node *n, struct doc_window *w, double *sum)
 {
     if (n->scores == NULL) n->scores = arena_alloc(&m->arena, WINDOW_DOCS * sizeof *n->scores);
@@ -73,7 +78,8 @@ static void eval_apart(struct match *m, struct node *n, struct doc_window *w, do
         }
 }
 
-/* DISMAX takes the best of the choices, the others their sum. */
+/* Evaluates an OR. With the DISMAX scorer its score is that of the best child, and otherwise the
+ * sum. */
 static void look_or(struct match *m, struct node *n, struct doc_window *w)
 {
     bool takes_most = w->scores != NULL && m->q->scoring == TEXT_DISMAX;
@@ -98,7 +104,7 @@ static void look_not(struct match *m, const struct node *n, struct doc_window *w
 {
     struct doc_window one = {.base = w->base, .among = w->among};
     look_all(m, w);
-    if (n->kids == NULL) return; /* It negates a stop word. */
+    if (n->kids == NULL) return; /* The negated term was a stop word, so all documents match. */
     eval(m, n->kids, &one);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         w->bits[i] &= ~one.bits[i];
@@ -127,7 +133,8 @@ static struct path_memo *memo_of(struct match *m, const struct node *n)
     return m->memos = memo;
 }
 
-/* As document_has(). With a memo, it counts an offloaded document instead of waiting for it. */
+/* Like document_has(). With a `memo`, results are cached, and an offloaded document is counted in
+ * m->awaited instead of being waited for. */
 static int has_path(struct match *m, const struct node *n, const struct doc *doc,
                     struct path_memo *memo)
 {
@@ -279,8 +286,8 @@ static void filter_keys(const struct match *m, struct doc_window *w)
         }
 }
 
-/* Sets the bits of the documents that match in a window, and fills `scores` unless it is NULL. A sparse KNN
- * may leave out those that score no more than `bar`. */
+/* Sets the bits of the documents that match in a window, and fills `scores` unless it is NULL. A
+ * sparse KNN may leave out documents that score no more than `bar`. */
 HOT_INLINE void judge_window(struct match *m, struct doc_window *w, double *scores, double bar,
                              int64_t now_ms)
 {
@@ -297,7 +304,8 @@ HOT_INLINE void judge_window(struct match *m, struct doc_window *w, double *scor
     }
 }
 
-/* Sets the bits of the documents that may enter the best hits. Returns false if any may. */
+/* Sets the bits of the window's documents that can still enter the top hits. Returns false if no
+ * document can be ruled out. */
 static bool find_wanted(struct match *m, uint64_t *wanted)
 {
     uint32_t base = m->reading.base;
@@ -312,8 +320,8 @@ static bool find_wanted(struct match *m, uint64_t *wanted)
     return true;
 }
 
-/* As judge_window(). Documents that cannot enter the best hits get too low a score, or are left out
- * if nobody counts them. */
+/* Like judge_window(), with pruning. Documents that cannot enter the top hits may get too low a
+ * score, or are left out if no total count is needed. */
 static void judge_wanted(struct match *m, struct doc_window *w, int64_t now_ms)
 {
     struct doc_window wanted;
@@ -329,8 +337,9 @@ static void judge_wanted(struct match *m, struct doc_window *w, int64_t now_ms)
     w->scored = w->among = NULL;
 }
 
-/* Finds the matches of the current window, without reporting any. Returns false if it has to be done
- * again, when documents have come from the disk or more positions can be compared. */
+/* Finds the matches of the current window, without reporting any. Returns false if the window must
+ * be evaluated again later, because documents are being read from disk or comparing positions ran
+ * out of time. */
 static bool find_in_window(struct match *m, int64_t now_ms)
 {
     struct reading *r = &m->reading;
@@ -361,7 +370,8 @@ static bool find_in_window(struct match *m, int64_t now_ms)
 
 #define TANH_FACTOR 4.0
 
-/* Returns a document's score, given that of its words. */
+/* Returns a document's final score from `words`, the score of its matching words, and its own
+ * score. */
 static double score_of(const struct match *m, const struct doc *doc, double words)
 {
     double own = index_score(m->ix, doc);
@@ -370,9 +380,10 @@ static double score_of(const struct match *m, const struct doc *doc, double word
     return m->q->scoring == TEXT_BM25STD_TANH ? tanh(words * own / TANH_FACTOR) : words * own;
 }
 
-/* ---- Judging a changed document again */
+/* ---- Re-evaluating a changed document */
 
-/* Parts read only forwards, so they begin again to look at another window. */
+/* Resets the query's leaf iterators. They only move forwards, so this is needed to evaluate an
+ * earlier window. */
 static void rewind_parts(struct match *m, struct node *n)
 {
     for (; n != NULL; n = n->next) {
@@ -390,7 +401,8 @@ static void rewind_parts(struct match *m, struct node *n)
 
 static double distance_of(const struct match *m, uint32_t field, float distance)
 {
-    /* A vector is at 0 from itself, not at a rounding error below it. */
+    /* Rounding can make a vector's distance from itself slightly negative, so clamp it to 0. Only
+     * inner products can really be negative. */
     bool from_zero = m->ix->def->fields[field].vector.metric != VECTOR_IP;
     return from_zero && distance < 0 ? 0 : (double)distance;
 }
@@ -438,8 +450,8 @@ bool match_still_holds(struct match *m, const struct doc *doc, double *score, do
            match_judge(m, doc, score, distance);
 }
 
-/* Reports those of 64 documents that have changed since their window was judged, if they still
- * match. Returns the bits of the others. */
+/* Re-evaluates the matches among 64 documents that have changed since their window was evaluated,
+ * and reports those that still match. Returns the bits of the unchanged ones. */
 static COLD uint64_t report_changed(struct match *m, const struct visit *v, uint32_t at,
                                     uint64_t bits)
 {
@@ -454,7 +466,7 @@ static COLD uint64_t report_changed(struct match *m, const struct visit *v, uint
     return bits;
 }
 
-/* Lets the query see the documents that were added or reworded while it paused. */
+/* Lets the query see the documents that were added, or whose text changed, while it paused. */
 static COLD void catch_up(struct match *m)
 {
     const struct docs *docs = &m->ix->docs;
@@ -464,7 +476,8 @@ static COLD void catch_up(struct match *m)
     rewind_parts(m, m->q->root);
 }
 
-/* Such documents have the highest numbers, so the query catches up only in the last windows. */
+/* Returns the next window to evaluate. Documents added during a pause have the highest numbers, so
+ * catch_up() is needed only in the last windows. */
 static uint32_t next_window(struct match *m)
 {
     if (m->next == NO_DOC) return NO_DOC;
@@ -478,7 +491,9 @@ static uint32_t next_window(struct match *m)
 
 /* ---- Reporting matches */
 
-/* The 64 documents from `at` on in the window, for the filter of KNN. Most still have their first number and go as one word. */
+/* Adds the matches among 64 documents, from offset `at` in the window, to the KNN's filter. The
+ * filter uses first document numbers. Most documents were never renumbered, so their bits are
+ * copied as one word. */
 static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
 {
     const struct reading *r = &m->reading;
@@ -492,14 +507,15 @@ static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
     for (; bits != 0; bits &= bits - 1) {
         uint32_t b = (uint32_t)__builtin_ctzll(bits);
         const struct doc *doc = docs_at(&m->ix->docs, number + b);
-        if (doc->first >= m->filter.docs) continue; /* It was added after the filter was begun. */
+        if (doc->first >= m->filter.docs) continue; /* The document is newer than the filter. */
         m->filter.only[doc->first / 64] |= UINT64_C(1) << doc->first % 64;
         m->filter.count++;
         if (m->only_scores != NULL) m->only_scores[doc->first] = (float)r->scores[at + b];
     }
 }
 
-/* Reports the same 64 documents to the caller. Returns how many were not skipped. */
+/* Reports the matches among 64 documents, from offset `at` in the window, to the caller. Returns
+ * how many were not skipped. */
 static uint32_t report_some(struct match *m, const struct visit *v, uint32_t at, uint64_t bits)
 {
     const double *scores = m->reading.scores;
@@ -521,7 +537,8 @@ static uint32_t report_some(struct match *m, const struct visit *v, uint32_t at,
     return reported + taken;
 }
 
-/* Returns the first few of the bits of a word, and leaves the others for the next turn. */
+/* Returns the lowest COSTLY_AT_ONCE set bits of a bitmap word, and puts the others back for
+ * later. */
 static uint64_t take_few(struct match *m, uint32_t word, uint64_t bits)
 {
     uint64_t left = bits;
@@ -534,8 +551,8 @@ static uint64_t take_few(struct match *m, uint32_t word, uint64_t bits)
     return bits & ~left;
 }
 
-/* Reports a window's matches, which may take longer than finding them. Returns true if the time is
- * over. */
+/* Reports a window's matches, which may take longer than finding them. Returns true if the slice's
+ * time is up. */
 static bool report_window(struct match *m, const struct visit *v, uint64_t until)
 {
     struct reading *r = &m->reading;
@@ -568,10 +585,11 @@ static bool report_window(struct match *m, const struct visit *v, uint64_t until
     return false;
 }
 
-/* Returns true if the time is over. */
+/* Finds and reports matches, window by window. Returns true if it must be called again. */
 static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
 {
-    /* A document that outranked these may have gone in the pause. */
+    /* Forget which matches were outranked: a document that outranked them may have been deleted
+     * during the pause. */
     if (m->word < WINDOW_WORDS) memset(m->unwanted, 0, sizeof m->unwanted);
     while (true) {
         if (m->word == WINDOW_WORDS && !m->too_costly) {
@@ -632,8 +650,8 @@ uint64_t match_skipped(const struct match *m)
 static void begin_search(struct match *m, uint32_t field, struct vector_query *q)
 {
     m->searched = field;
-    m->search =
-        field_search_new(&m->ix->stores[field], q); /* An invalid blob is near to nothing. */
+    /* NULL for an invalid blob, which then matches nothing. */
+    m->search = field_search_new(&m->ix->stores[field], q);
 }
 
 enum vector_metric match_metric(const struct match *m)
@@ -679,8 +697,9 @@ static bool do_nears(struct match *m, uint64_t until)
     return false;
 }
 
-/* Notes if a change has spoilt a hit of the KNN: it has left the filter, or its vector has moved
- * away. One that has left is taken out of the filter. */
+/* Checks one KNN hit after the index has changed. Clears m->hits_hold, which repeats the search, if
+ * the document no longer matches or its vector is now farther away. A document that no longer
+ * matches is removed from the filter. */
 static COLD void check_hit(void *match, const struct vector_hit *hit)
 {
     struct match *m = match;
@@ -711,7 +730,7 @@ static void report_hit(void *match, const struct vector_hit *hit)
 }
 
 /* Reports the matches that were added during a KNN and are not among its hits. One of them may
- * replace a hit that was deleted. The caller keeps the k nearest of all that it is told. */
+ * replace a hit that was deleted. The caller keeps the k nearest of all reported documents. */
 static COLD void report_added(struct match *m, const struct visit *v)
 {
     uint32_t count;
@@ -762,7 +781,8 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
         if (unlikely(m->began != m->ix->stamp) && field_search_take(m->search, check_hit, m, until))
             return true;
         m->with_hits = HITS_TAKEN;
-        /* This comes first, because a key that is added in a later pause may have been reported. */
+        /* Report added documents before the hits. Otherwise a key that is reported as a hit, and
+         * then deleted and added again during a pause, would be reported twice. */
         if (m->hits_hold && unlikely(m->first_end != m->ix->docs.end)) report_added(m, v);
     }
     m->visit = v;
@@ -773,7 +793,7 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
     return !m->hits_hold && !plan_repeat_knn(m->q->plan);
 }
 
-/* ---- distances with names */
+/* ---- Named distances */
 
 static double distance_in(const struct near *n, uint32_t number)
 {

@@ -1,4 +1,5 @@
-/* engines/search/query/match_open.c: binds a query to one index of a shard, and lets go of it again. */
+/* engines/search/query/match_open.c: binds a query to one index of a shard, and releases it
+ * afterwards. */
 #include <math.h>
 
 #include "engines/search/index/past.h"
@@ -8,7 +9,7 @@
 #include "engines/search/query/word_counts.h"
 #include "engines/search/vector/blob.h"
 
-/* ---- which field */
+/* ---- Resolving field names */
 
 static const struct field *field_of(const struct match *m, struct bytes name, enum field_kind kind,
                                     uint32_t *at)
@@ -54,7 +55,8 @@ static void open_keys(struct match *m, struct node *n)
     }
 }
 
-/* ---- opening: each leaf gets its part; one that can find nothing becomes NODE_NONE */
+/* ---- Opening the query: each leaf gets an iterator (struct part), or becomes NODE_NONE if it
+ * cannot match */
 
 static bool open_shape(struct match *m, struct node *n, uint32_t at, struct buf *why)
 {
@@ -122,7 +124,7 @@ static bool open_missing(const struct match *m, struct node *n, struct buf *why)
     return false;
 }
 
-/* Stop words are as if they were not there. */
+/* True if the node has no effect on the query, as with a stop word. */
 static bool is_ignored(const struct match *m, const struct node *n)
 {
     if (n->kind == NODE_WORD) {
@@ -146,7 +148,9 @@ static bool open_node(struct match *m, struct node *n, struct buf *why)
         struct node *kid = *link;
         kid->weight *= n->weight;
         if (!is_ignored(m, kid) && !open_node(m, kid, why)) return false;
-        /* Options only narrow a query, and an empty group behind `-` or `~` stands for no documents. */
+        /* An ignored node is normally dropped. In two cases it must match nothing instead: it is
+         * the whole query, which options such as FILTER may only narrow; or it is an empty group
+         * after `-` or `~`. */
         if (is_ignored(m, kid) && (kid->is_narrowed || (node_is_group(kid) && !node_is_group(n))))
             kid->kind = NODE_NONE;
         if (is_ignored(m, kid))
@@ -158,7 +162,8 @@ static bool open_node(struct match *m, struct node *n, struct buf *why)
     return true;
 }
 
-/* Returns true if the time is over, or the memory. */
+/* Expands the patterns in the tree. Returns true if the slice's time is up or the memory budget is
+ * exceeded. */
 static bool prepare_nodes(struct match *m, struct node *n, uint64_t until)
 {
     for (; n != NULL; n = n->next) {
@@ -186,7 +191,7 @@ static void close_node(struct node *n)
     }
 }
 
-/* ---- counts of words over all shards */
+/* ---- Document frequencies over all shards */
 
 static void read_counts(struct match *m, struct bytes counts)
 {
@@ -204,7 +209,7 @@ static void read_counts(struct match *m, struct bytes counts)
         m->word_counts[i] = read_bytes(&r);
 }
 
-/* ---- life */
+/* ---- Opening and closing a match */
 
 static bool open_sparse(struct match *m, const struct field *f, struct buf *why)
 {

@@ -1,8 +1,10 @@
-/* engines/search/query/navigate.c: from some documents to those they link to, breadth first. Links in a TAG field take one question to
- * all shards a hop; the edges of graphs are walked by the graph engine.
+/* engines/search/query/navigate.c: follows links from some documents to others, breadth first.
+ * Links in a TAG field cost one request to all shards per hop. Graph edges are traversed by the
+ * graph engine.
  *
- * FT.NAVIGATE ranks: a nearest document scores its distance, a linked one its hops times a penalty, and the k lowest are shown.
- * FT.SEARCH … EXPAND GRAPH appends the linked ones to its page, and FT.EXPAND shows them alone. */
+ * FT.NAVIGATE ranks the documents: a KNN hit scores its distance, a linked document scores its hops
+ * times a penalty, and the k lowest are returned. FT.SEARCH … EXPAND GRAPH appends the linked
+ * documents to its page, and FT.EXPAND returns only them. */
 #include <math.h>
 
 #include "engines/search/query/links.h"
@@ -10,7 +12,7 @@
 #include "engines/search/rights.h"
 #include "shard/base/limits.h"
 
-/* This limits the links of one hop, and the documents reached through graphs. */
+/* The most links followed in one hop, and the most documents reached through graphs. */
 #define LINKS_MAX 4096u
 
 links_ask *search_ask_graphs;
@@ -18,13 +20,13 @@ links_ask *search_ask_graphs;
 struct navigation {
     struct asking *reply;
     struct bytes field; /* The TAG field whose tags are keys. If it is empty, edges are followed. */
-    struct bytes graph; /* If its data is NULL, all graphs are used. */
-    bool expands;       /* The last of the reply's yields is __graph_hops. */
-    uint8_t *hops_of;   /* The hops of the keys that graphs led to. */
+    struct bytes graph; /* The graph to follow. If its data is NULL, all graphs are used. */
+    bool expands;       /* The reply's last named distance is __graph_hops. */
+    uint8_t *hops_of;   /* The hop count of each key that was reached through a graph. */
     uint32_t hops, hop;
     double penalty;
     uint32_t linked;      /* The number of documents found by links. */
-    struct table seen;    /* The keys, as struct bytes in the reply's arena. */
+    struct table seen;    /* The keys visited so far, as struct bytes in the reply's arena. */
     struct args frontier; /* The keys that are `hop` links away. */
 };
 
@@ -48,9 +50,9 @@ static void end(struct call *c, struct navigation *n, bool ok)
     while (table_drain(&n->seen, UINT32_MAX, forget, NULL))
         continue;
     n->reply->total += n->linked;
-    if (!ok)
-        asking_free(n->reply);
-    else if (n->reply->find.expand_hops > 0) /* LIMIT has chosen the documents to start from. */
+    if (!ok) asking_free(n->reply);
+    /* LIMIT has already chosen the starting documents, so it is not applied again. */
+    else if (n->reply->find.expand_hops > 0)
         asking_show(c, n->reply);
     else
         asking_show_page(c, n->reply);
@@ -100,7 +102,7 @@ static void join_hop(struct call *c, void *arg, const struct bytes *parts, uint3
     }
     for (uint32_t i = 0; i < keys.count && n->hop > 0; i++)
         if (links[i].data != NULL) add_linked(n, keys.v[i]);
-    /* Documents further away cannot displace k linked ones. */
+    /* Stop once k linked documents are found: documents more hops away cannot outrank them. */
     bool goes_on = n->hop++ < n->hops && n->linked < n->reply->hits.keep;
     struct bytes *next = new_frontier(n);
     for (uint32_t i = 0; i < keys.count && goes_on; i++)
@@ -112,7 +114,7 @@ static void join_hop(struct call *c, void *arg, const struct bytes *parts, uint3
         end(c, n, true);
 }
 
-/* ---- edges of graphs */
+/* ---- Following graph edges */
 
 static void join_present(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
@@ -128,7 +130,8 @@ static void join_present(struct call *c, void *arg, const struct bytes *parts, u
     end(c, n, ok);
 }
 
-/* Takes the keys that are `hop` edges away. Returns how many graphs the shard walked. */
+/* Adds the keys in one shard's answer that are `hop` edges away. Returns how many graphs the shard
+ * traversed. */
 static uint32_t reach_part(struct navigation *n, struct bytes *keys, struct bytes part,
                            uint32_t hop)
 {

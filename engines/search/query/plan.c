@@ -1,13 +1,15 @@
-/* engines/search/query/plan.c: the walks of a query's vectors, on the shard of the connection that asked. The step before a round
- * reports no errors: it makes no plan for what it cannot read, and the shards' answers then say why. */
+/* engines/search/query/plan.c: traverses the shared vector graph for a query, once for the node, on
+ * the shard of the client's connection (plan.h). This planning step reports no errors. It makes no
+ * plan for a query that it cannot parse, and the shards' answers then carry the error. */
 #include "engines/search/query/plan.h"
 
 #include <strings.h>
 
 #include "engines/search/aggregate/rows.h"
 
-#define WALKS_MAX 4u /* For one KNN. After that, all shards scan. */
-/* After so many rounds the shards stop sharing their KNN, and each repeats its own if it must. */
+#define WALKS_MAX 4u /* The most graph traversals for one KNN. After that, all shards scan. */
+/* After this many rounds the shards stop sharing one KNN search, and each repeats its own if
+ * needed. */
 #define SHARED_ROUNDS_MAX (WALKS_MAX + 2)
 
 /* ---- filters */
@@ -66,7 +68,7 @@ bool plan_waits_for_filters(struct plan *p, const struct vectors *v, const struc
     return p->again;
 }
 
-/* ---- the life of a plan */
+/* ---- Creating and freeing a plan */
 
 static bool has_word(struct bytes text, const char *word)
 {
@@ -76,7 +78,8 @@ static bool has_word(struct bytes text, const char *word)
     return false;
 }
 
-/* This looks only at the words of the query. With one shard, a search walks by itself. */
+/* True if the request may have a vector search, judged by a keyword scan of the query without
+ * parsing it. With one shard there is no plan: the search traverses the graph itself. */
 static bool needs_plan(struct bytes question, uint32_t shards)
 {
     enum question kind = (enum question)question.data[0];
@@ -134,7 +137,7 @@ void plan_free(void *plan)
     mem_free(MEM_EXEC, p, plan_bytes(p->shards));
 }
 
-/* ---- the searches of a query */
+/* ---- A query's vector searches */
 
 uint32_t plan_number_nears(struct node *n, uint32_t next)
 {
@@ -183,16 +186,17 @@ struct vector_query plan_knn_query(const struct plan *p, const struct index *ix,
                                  .plan = shares_knn(p) ? p->knn : NULL};
 }
 
-/* ---- the step before a round */
+/* ---- The planning step that precedes each round of shard answers */
 
 struct planning {
-    struct arena *arena; /* The plan's. */
+    struct arena *arena; /* The plan's arena. */
     struct index *ix;
-    struct reading reading; /* It keeps the index, and with it the graph, from being freed. */
+    /* Registered as a reader, to keep the index and its graph from being freed. */
+    struct reading reading;
     struct query query;
-    uint32_t next; /* The VECTOR_RANGE to walk for. The KNN comes after them. */
+    uint32_t next; /* The number of the next VECTOR_RANGE to search. The KNN comes after them. */
     struct vectors *vectors;
-    struct vector_plan *walks; /* NULL if no walk is running. */
+    struct vector_plan *walks; /* The graph traversal in progress, or NULL. */
 };
 
 static bool read_query(struct planning *j, struct plan *p, struct asked *q)
@@ -217,7 +221,7 @@ static bool read_query(struct planning *j, struct plan *p, struct asked *q)
     return ok;
 }
 
-/* Returns false if there is nothing to walk for. */
+/* Returns false if the query has no vector search to plan. */
 static bool begin_planning(struct planning *j, struct engine_state *e,
                            const struct engine_answer *a)
 {
@@ -235,7 +239,8 @@ static bool begin_planning(struct planning *j, struct engine_state *e,
     return true;
 }
 
-/* Returns the number of the field, and sets j->vectors. That is NULL if there is no such field of vectors. */
+/* Returns the field's number, and sets j->vectors to its vector store, or to NULL if there is no
+ * such VECTOR field. */
 static uint32_t choose_field(struct planning *j, struct bytes name)
 {
     const struct field *f = definition_field(j->ix->def, name);
@@ -253,7 +258,8 @@ static void begin_near(struct planning *j, struct plan *p, const struct node *n)
     vector_plan_walk(j->vectors, j->walks = p->nears[n->number], &q, NULL);
 }
 
-/* A shard that has left no filter for this graph lets all pass, and checks its candidates itself. */
+/* Collects the shards' KNN filters. For a shard that has stored none for this graph, all documents
+ * pass, and the shard checks its candidates itself. */
 static const struct vector_filter *gather_filters(struct planning *j, const struct plan *p)
 {
     struct vector_filter *all = arena_alloc(j->arena, p->shards * sizeof *all);
@@ -281,7 +287,7 @@ static void begin_knn(struct planning *j, struct plan *p)
     vector_plan_walk(j->vectors, j->walks = p->knn, &q, p->round > 0 ? gather_filters(j, p) : NULL);
 }
 
-/* Returns true if the time is over before all walks are. */
+/* Runs the graph traversals. Returns true if the slice's time is up before all are done. */
 static bool walk_some(struct planning *j, struct plan *p, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);

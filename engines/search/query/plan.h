@@ -1,9 +1,11 @@
-/* engines/search/query/plan.h: what the shards of a node share while they answer one query with vectors.
+/* engines/search/query/plan.h: what the shards of a node share while they answer one query with
+ * vectors.
  *
- * Before each round of answers, one shard walks the node's graph for the query's KNN and for each of its VECTOR_RANGEs. In the
- * round, every shard measures the candidates that are its own. A KNN with a filter cannot be walked in advance. If the filter is
- * narrow, the shards scan what passes it. If it is wide, they leave it here as bitmaps and ask for another round. That also
- * happens if too many candidates turn out to be deleted, expired or hidden. */
+ * Before each round of shard answers, one shard traverses the node's graph for the query's KNN and
+ * for each VECTOR_RANGE. In the round, every shard computes exact distances for its own candidates.
+ * A KNN with a filter cannot be traversed in advance. If the filter is selective, the shards scan
+ * the documents that pass it. Otherwise they store it here as bitmaps and ask for another round.
+ * Another round also follows if too many candidates turn out to be deleted, expired or hidden. */
 #ifndef MOON_SEARCH_QUERY_PLAN_H
 #define MOON_SEARCH_QUERY_PLAN_H
 
@@ -12,59 +14,66 @@
 
 /* The documents of one shard that a KNN may find, by their first numbers. */
 struct knn_filter {
-    uint64_t *only; /* If it is NULL, all may be found. */
+    uint64_t *only; /* The bitmap, or NULL if all documents pass. */
     uint32_t docs;
     uint64_t count;
-    uint64_t changes; /* It differs if the index has changed since the filter was begun. */
+    /* The index's change count when the filter was begun, to detect a stale filter. */
+    uint64_t changes;
 };
 void knn_filter_init(struct knn_filter *f, const struct index *ix);
 void knn_filter_free(struct knn_filter *f);
 
 struct plan {
-    uint32_t shards, round, walks; /* The KNN was walked for in so many rounds. */
+    /* `walks` counts the rounds in which the graph was traversed for the KNN. */
+    uint32_t shards, round, walks;
     _Atomic bool again;
-    bool lacks_filters; /* The KNN was not walked, because its filter is not known yet. */
+    bool lacks_filters; /* The KNN traversal was put off, because its filter is not known yet. */
     struct vector_plan *knn;
-    struct vector_plan **nears; /* By node.number. Any of them may be NULL. */
+    /* The VECTOR_RANGE results, by node.number. Any of them may be NULL. */
+    struct vector_plan **nears;
     uint32_t nears_count;
     struct tracing *tracing;
-    /* A search without a filter is read only once. The shards copy it from here. */
+    /* A search without a filter is parsed only once, here, and the shards copy the result. */
     struct arena arena;
     bool is_read;
     struct asked asked;
     struct find find;
     struct query query;
     struct plan_filter {
-        uint64_t graph_id; /* It is 0 if the shard has left no filter. */
+        uint64_t graph_id; /* 0 if the shard has stored no filter. */
         struct knn_filter filter;
     } left[];
 };
 
-/* The hooks of the engine, and the step before a round. */
+/* The engine's planning callbacks. plan_step() runs before each round of shard answers. */
 void *plan_new(struct bytes question, uint32_t shards);
 bool plan_again(void *plan);
 void plan_free(void *plan);
 bool plan_step(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
-/* ---- for a shard's answer. All of these take NULL for the plan. */
+/* ---- Functions for a shard's answer. All accept a NULL plan. */
 
 static inline bool plan_repeats(const struct plan *p)
 {
     return p != NULL && p->round > 0;
 }
-/* Numbers the VECTOR_RANGEs of a tree as it was read, from `next` on. Returns the next number. */
+/* Numbers the VECTOR_RANGE nodes of a freshly parsed tree, from `next` on. Returns the next free
+ * number. */
 uint32_t plan_number_nears(struct node *n, uint32_t next);
 struct vector_query plan_near_query(const struct plan *p, const struct node *near);
 struct vector_query plan_knn_query(const struct plan *p, const struct index *ix, uint32_t field,
                                    const struct knn *knn);
-/* Asks for another round, because this shard's hits have changed since they were shared. Returns
- * false if nothing is shared, so that the shard must search again by itself. */
+/* Asks for another round, because this shard's hits have changed since the shared traversal found
+ * them. Returns false if the KNN is not shared; the shard must then repeat the search on its
+ * own. */
 bool plan_repeat_knn(struct plan *p);
 /* True if there will be another round, so that this shard need not search now. */
 bool plan_waits_for_filters(struct plan *p, const struct vectors *v, const struct vector_query *q);
-/* Returns the first document number that came after the filter which this shard has left, or `end`. */
+/* Returns the first document number that is newer than the filter this shard has stored in the
+ * plan, or `end`. */
 uint32_t plan_filter_end(const struct plan *p, const struct vectors *v, uint32_t end);
-/* Both move the bitmap. Taking returns false if this shard has left none, or its index has changed since. */
+/* These move a shard's filter bitmap into and out of the plan. plan_take_filter() returns false if
+ * the shard has stored none, or if its index has changed since. */
 void plan_give_filter(struct plan *p, const struct vectors *v, struct knn_filter *f);
 bool plan_take_filter(struct plan *p, const union store *s, struct knn_filter *out);
 

@@ -1,5 +1,6 @@
-/* FT.PROFILE: runs a query as FT.SEARCH or FT.AGGREGATE does, and reports on it in the shape of
- * RediSearch 2. It runs on the thread that asked. The times of nodes are sums over all shards. */
+/* FT.PROFILE: runs a query as FT.SEARCH or FT.AGGREGATE does, and reports on it in the format of
+ * RediSearch 2. It runs on the coordinator. The time of each query node is the sum over all
+ * shards. */
 #include "engines/search/question.h"
 
 void profile_start(struct profile *p, uint64_t begin_ns, struct query *q, struct arena *arena)
@@ -82,7 +83,8 @@ static void reply_figures(struct reply *r, uint64_t ns, uint64_t count)
     reply_i64(r, (int64_t)count);
 }
 
-/* RESP2 lists the children after their label, and RESP3 has an array unless there is always one. */
+/* Writes one query node. In RESP2 its children directly follow their label. In RESP3 they are in an
+ * array, except for node types that always have one child. */
 static void reply_node(struct reply *r, const struct node *n)
 {
     bool has_term = n->kind >= NODE_WORD && n->kind <= NODE_SHAPE,
@@ -162,7 +164,8 @@ void profile_end_reply(const struct profile *p, struct reply *r)
         reply_note(r, p->notes[i].name, p->notes[i].ns);
 }
 
-/* Runs the query as a command of its own: its name, the index, and what follows QUERY. */
+/* Runs the profiled query as a separate command, built from its name, the index, and the arguments
+ * after QUERY. */
 void search__run_profile(struct call *c)
 {
     struct args a = {.v = c->argv, .count = c->argc, .at = 2};

@@ -1,14 +1,17 @@
-/* See proximity.h. Each term of the AND reports its spans, which are its runs of words in a
- * document. The slop is the number of words between the chosen spans, in all. */
+/* Checks SLOP and INORDER by word positions (proximity.h). Each term of the AND reports its spans:
+ * the runs of words that it matched in a document. The slop is the total number of words between
+ * the chosen spans. */
 #include "engines/search/query/proximity.h"
 
 #include <stdlib.h>
 
 #define NO_SPAN UINT32_MAX
 #define SORTED_BY_INSERTION 48
-#define CHEAP_SPANS 1024u /* After a step with fewer, the next takes twice as many documents. */
-#define STEP_SPANS 32768u /* A step over several documents is given up at so many. */
-#define DOC_SPANS 250000u /* One document is compared without a pause, so it may not have more. */
+/* After a batch of documents with fewer spans than this, the batch size doubles. */
+#define CHEAP_SPANS 1024u
+#define STEP_SPANS 32768u /* A batch of several documents is abandoned at this many spans. */
+/* The most spans in one document, which must be compared without a pause. */
+#define DOC_SPANS 250000u
 #define FIRST_STEP_DOCS 64u
 #define TOO_FAR (INT64_MAX / 2)
 
@@ -30,7 +33,8 @@ static bool has_same_fields(const struct node *a, const struct node *b)
     return a->fields.count == b->fields.count && a->has_no_fields == b->has_no_fields;
 }
 
-/* Returns the length of the phrase that its terms make, or 0 unless they are plain words of the same fields. */
+/* Returns the length of the phrase that an AND's terms would form, or 0 unless all are plain words
+ * on the same fields. */
 static size_t phrase_len(const struct node *all)
 {
     const struct node *first = NULL;
@@ -74,7 +78,8 @@ static void join_words(struct node *all, struct arena *arena)
     all->has_slop = false;
 }
 
-/* is_placed: an AND above compares the positions of this node. */
+/* Applies the command's SLOP and INORDER to a subtree. `is_placed` means that an enclosing AND
+ * compares this node's positions. */
 static void arrange(struct node *n, const struct find *f, bool is_in_and, bool is_placed,
                     struct arena *arena)
 {
@@ -97,18 +102,21 @@ void proximity_arrange(struct node *root, const struct find *f, struct arena *ar
 
 /* ---- Opening */
 
-/* Terms that can stand in the same field. Positions in different fields cannot be compared. */
+/* A group of terms that can occur in the same field. Positions in different fields cannot be
+ * compared. */
 struct proximity {
     struct proximity *next;
     field_bits fields;
-    const struct node **terms; /* They are in the order of the query's text. */
+    const struct node **terms; /* In the order of the query's text. */
     uint32_t count, cap;
-    /* The verdicts on a window. They last, because a document whose text changes gets a new number. */
+    /* Cached results for one window: the documents checked, and those that fit. They stay valid
+     * because a document whose text changes gets a new number. */
     uint32_t base;
     uint64_t judged[WINDOW_WORDS], fitting[WINDOW_WORDS];
 };
 
-/* Returns the fields in which the node can match, and makes the ANDs in it keep their matches. */
+/* Returns the fields in which the node can match. Also gives each AND below it a bitmap in which to
+ * keep its matches. */
 static field_bits open_term(struct node *n, struct arena *arena)
 {
     field_bits fields = n->kind == NODE_WORD ? n->term.fields : 0;
@@ -140,7 +148,7 @@ static void add_term(struct proximity **link, struct node *term, struct arena *a
     p->terms[p->count++] = term;
 }
 
-/* Parentheses without attributes of their own change nothing. */
+/* Adds an AND's children as terms. A nested AND without its own slop is flattened. */
 static void add_terms(struct proximity **link, const struct node *all, struct arena *arena)
 {
     for (struct node *kid = all->kids; kid != NULL; kid = kid->next)
@@ -166,7 +174,7 @@ struct span {
     uint64_t place;
     int64_t gaps; /* The least number of words between the terms up to this span. */
     uint32_t words, term;
-    uint32_t before; /* The span that was reported before it for the same document. */
+    uint32_t before; /* The index of the previous span of the same document. */
 };
 struct term_spans {
     struct span *at, *end;
@@ -193,14 +201,16 @@ static void sort_spans(struct term_spans t)
     }
 }
 
-/* Gives each span of a term its gaps from the best span of the previous term that ends before it. */
+/* A dynamic-programming step for INORDER. Sets each span's `gaps` from the best span of the
+ * previous term that ends before it. */
 static void follow(struct term_spans previous, struct term_spans own)
 {
     for (struct span *s = previous.at; s < previous.end; s++)
         s->place += s->words;
     sort_spans(previous);
     uint64_t field = UINT64_MAX;
-    int64_t least = TOO_FAR; /* The gaps of that span, less its end. */
+    /* The minimum of (gaps - end position) over the previous term's spans so far. */
+    int64_t least = TOO_FAR;
     for (struct span *s = own.at, *p = previous.at; s < own.end; s++) {
         if (s->place >> 32 != field) least = TOO_FAR;
         field = s->place >> 32;
@@ -221,7 +231,8 @@ static bool fits_in_order(const struct term_spans *terms, uint32_t count, int32_
     return false;
 }
 
-/* It tries the next span of each term, and then moves on from the one that begins first. */
+/* True if the terms occur within `slop` in any order. A sliding window holds one span of each term,
+ * and the span that begins first is advanced. */
 static bool fits_in_any_order(struct term_spans *terms, uint32_t count, int32_t slop)
 {
     while (true) {
@@ -243,10 +254,11 @@ static bool fits_in_any_order(struct term_spans *terms, uint32_t count, int32_t 
 struct comparing {
     struct spans spans;
     uint32_t term;
-    uint32_t room;       /* The step may take so many more spans. */
-    struct buf all, own; /* The spans of all documents, and those of one. */
+    uint32_t room; /* How many more spans this batch may collect. */
+    /* The spans of all documents in the batch, and those of the current document. */
+    struct buf all, own;
     struct term_spans *terms;
-    uint64_t open[WINDOW_WORDS]; /* The documents that need a verdict. */
+    uint64_t open[WINDOW_WORDS]; /* The documents that are still to be checked. */
     uint32_t last[WINDOW_DOCS];  /* For each document, the index of its last span in `all`. */
 };
 
@@ -300,7 +312,7 @@ static bool fits(struct comparing *c, const struct node *n, uint32_t count, uint
                        : fits_in_any_order(c->terms, count, n->slop);
 }
 
-/* Returns the first document from `at` on that needs a verdict, or WINDOW_DOCS. */
+/* Returns the first unchecked document from `at` on, or WINDOW_DOCS. */
 static uint32_t next_open(const struct comparing *c, uint32_t at)
 {
     for (; at < WINDOW_DOCS; at = (at / 64 + 1) * 64) {
@@ -310,7 +322,8 @@ static uint32_t next_open(const struct comparing *c, uint32_t at)
     return WINDOW_DOCS;
 }
 
-/* Collects the spans of the open documents in [from, to). Returns false if they are too many. */
+/* Collects the spans of the unchecked documents in [from, to). Returns false if there are too
+ * many. */
 static bool collect(struct comparing *c, const struct proximity *p, uint32_t from, uint32_t to)
 {
     c->spans = (struct spans){from, to, c->open, add_span};

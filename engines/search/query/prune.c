@@ -1,11 +1,13 @@
-/* A document's score is a sum over the words of the query, so the sum of their bounds is a bound for
- * it, whatever joins them. Bounds are kept for each 64 documents, which are one word of a bitmap. */
+/* A document's score is a sum over the words of the query, so the sum of the words' upper bounds is
+ * an upper bound for it, whatever operators join them. There is one bound for every 64 documents,
+ * which are one word of a bitmap. */
 #include "engines/search/query/prune.h"
 
 #include "engines/search/field/docset.h"
 
 #define PAUSE_MAX 16u
-#define ROUNDING 1.000001 /* A bound is computed in another order than the score. */
+/* A margin for rounding, since a bound is summed in a different order than the score. */
+#define ROUNDING 1.000001
 
 static void add_bounds(const struct node *n, uint32_t base, double *most)
 {
@@ -37,7 +39,7 @@ bool prune_by_score(struct pruning *p, const struct node *root, uint32_t base, d
     return false;
 }
 
-/* ---- The order of an AND */
+/* ---- Ordering the children of an AND */
 
 static uint64_t estimate(const struct node *n, uint64_t all)
 {
@@ -67,7 +69,7 @@ static uint64_t estimate(const struct node *n, uint64_t all)
     case NODE_MISSING:
         break;
     case NODE_PATH:
-        return UINT32_MAX; /* It reads each document, so it comes last. */
+        return UINT32_MAX; /* A JSON path must load each document, so it is evaluated last. */
     }
     return all;
 }

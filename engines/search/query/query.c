@@ -18,7 +18,8 @@
 
 #include "engines/json/path.h"
 
-/* A tag of several pieces ends here, so that parameters cannot multiply. */
+/* The longest tag that can be concatenated from pieces, so that repeating a parameter cannot make
+ * it huge. */
 #define TAG_BYTES_MAX 65536u
 
 struct parser {
@@ -32,8 +33,8 @@ struct parser {
     bool is_dialect_1;
 };
 
-/* In dialect 1, an operator takes in the following parts that begin with something of a higher
- * rank. */
+/* Operator precedence for dialect 1. An operator's operand extends over the following terms whose
+ * first token has a higher rank. */
 enum rank {
     RANK_LOWEST,
     RANK_TILDE,
@@ -109,7 +110,7 @@ static bool is_arrow(const struct parser *p)
     return peek(p) == '=' && peek_at(p, p->at + 1) == '>';
 }
 
-/* Old manuals wrote two dots between the bounds of a range. */
+/* Detects `..`, which old manuals wrote between the bounds of a range. */
 static bool is_dots(const struct parser *p)
 {
     return peek(p) == '.' && peek_at(p, p->at + 1) == '.';
@@ -121,7 +122,7 @@ static void skip_space(struct parser *p)
         p->at++;
 }
 
-/* Two apostrophes by themselves are the empty text. */
+/* Detects `''` outside a word, which means the empty text. */
 static bool is_empty_quotes(const struct parser *p)
 {
     return peek(p) == '\'' && peek_at(p, p->at + 1) == '\'' && !is_word(peek_at(p, p->at + 2)) &&
@@ -152,7 +153,8 @@ static bool starts_word(const struct parser *p)
     return p->at < p->len && (is_word(p->data[p->at]) || p->data[p->at] == '\\');
 }
 
-/* Reads a word as typed, with its backslashes, as texts are read. It is empty if there is none. */
+/* Reads a word and keeps its backslashes, which the text tokenizer interprets later. The result is
+ * empty if there is no word. */
 static struct bytes read_raw(struct parser *p)
 {
     size_t from = p->at;
@@ -224,7 +226,7 @@ static bool is_number_param(struct parser *p)
     return peek(p) == '$' || ((peek(p) == '-' || peek(p) == '+') && peek_at(p, p->at + 1) == '$');
 }
 
-/* A parameter may have a sign of its own. */
+/* Reads a number, or a $parameter, which may have a sign before it. */
 static bool read_number(struct parser *p, double *out)
 {
     struct bytes text;
@@ -237,7 +239,7 @@ static bool read_number(struct parser *p, double *out)
         if (is_negated) *out = -*out;
         return true;
     }
-    /* A comparison has no bracket to end it. */
+    /* After a comparison there is no closing bracket, so operators end the number too. */
     return read_up_to(p, ",;[]{}()|=@~", &text) &&
            (num_parse_double(text, out) || syntax(p) != NULL);
 }
@@ -275,7 +277,8 @@ static bool read_quoted(struct parser *p, uint8_t quote, struct bytes *out)
     return true;
 }
 
-/* The word of a pattern, with backslashes as it would be typed: as it stands, or the value of a parameter. */
+/* Reads the word of a pattern, either literally or from a $parameter. Backslashes in a parameter's
+ * value are doubled, so that the result is escaped either way. */
 static bool read_pattern_word(struct parser *p, struct bytes *out)
 {
     struct bytes value;
@@ -330,7 +333,7 @@ static struct node *read_fuzzy(struct parser *p, struct args fields)
     return n;
 }
 
-/* Reads from a star on, which alone matches all documents. */
+/* Parses a term that begins with `*`. A `*` alone matches all documents. */
 static struct node *read_star(struct parser *p, struct args fields)
 {
     p->at++;
@@ -342,8 +345,8 @@ static struct node *read_star(struct parser *p, struct args fields)
     return make_word(p, fields, open ? TEXT_INFIX : TEXT_SUFFIX, word);
 }
 
-/* RediSearch ends a word at a backslash before a letter or digit, and Moon's documents do not.
- * So the query finds both the joined word and its pieces side by side. */
+/* RediSearch splits a word at a backslash before a letter or digit, but Moon's tokenizer does not.
+ * So for such a word, the query matches either the joined word or its pieces as a phrase. */
 static struct node *or_its_pieces(struct parser *p, struct node *joined)
 {
     struct bytes word = joined->term.text;
@@ -368,8 +371,8 @@ static struct node *read_plain(struct parser *p, struct args fields)
     size_t from = p->at;
     if (!read_pattern_word(p, &word)) return NULL;
     bool open = peek(p) == '*';
-    if (!open && p->data[from] == '$')
-        word = unescape(p, word); /* It is cut into words as a document with that value is. */
+    /* A parameter's value is split into words in the same way as a document's text. */
+    if (!open && p->data[from] == '$') word = unescape(p, word);
     p->at += open;
     struct node *n = make_word(p, fields, open ? TEXT_PREFIX : TEXT_WORD, word);
     return n == NULL || open || p->data[from] == '$' ? n : or_its_pieces(p, n);
@@ -386,7 +389,7 @@ static struct node *read_missing(struct parser *p, struct args fields)
     return make(p, NODE_MISSING, fields);
 }
 
-/* Reads up to the `)` that closes the one opened before. */
+/* Reads up to the `)` that matches an already consumed `(`. */
 static struct bytes read_path_text(struct parser *p)
 {
     size_t start = p->at;
@@ -403,7 +406,7 @@ static struct bytes read_path_text(struct parser *p)
     return bytes_view(p->data + start, p->at - start);
 }
 
-/* The path stands in the query, or is a parameter. */
+/* Parses exists(path). The path is a literal or a $parameter. */
 static struct node *read_exists(struct parser *p)
 {
     struct json_path *path = arena_alloc(p->arena, sizeof *path);
@@ -426,7 +429,8 @@ static bool ends_tag(const struct parser *p)
     return p->at == p->len || peek(p) == '|' || peek(p) == '}' || peek(p) == '*';
 }
 
-/* Characters that mean something elsewhere have to be escaped, but a number may have its sign. */
+/* Reads an unquoted piece of a tag. Syntax characters must be escaped, except for the minus sign of
+ * a number. */
 static bool read_bare_piece(struct parser *p, struct buf *tag)
 {
     uint8_t second = peek_at(p, p->at + 1);
@@ -548,7 +552,8 @@ static bool read_unit(struct parser *p, double *meters)
     return query_unit(unit, meters) || refuse(p, "Invalid GeoFilter unit") != NULL;
 }
 
-/* After two numbers, two more make the range a geographic one. */
+/* Parses the rest of a geographic range. A range is geographic if a radius and a unit follow its
+ * first two numbers. */
 static struct node *read_place_rest(struct parser *p, struct node *n)
 {
     double unit;
@@ -668,7 +673,8 @@ static struct node *copy_for(struct parser *p, const struct node *n, struct args
     return copy;
 }
 
-/* A tag or a range is looked for in one field at a time, so several fields make an OR. */
+/* A tag or range node searches only one field, so for several fields this builds an OR of
+ * copies. */
 static struct node *in_each_field(struct parser *p, struct node *n)
 {
     if (n == NULL || n->fields.count == 1) return n;
@@ -702,7 +708,8 @@ static bool is_ef(struct bytes name)
     return bytes_is(name, "EF_RUNTIME") || bytes_is(name, "SEARCH_WINDOW_SIZE");
 }
 
-/* These attributes say how to search for vectors, which Moon chooses by the filter. */
+/* True for attributes that tune the vector search strategy. Moon ignores them, and chooses the
+ * strategy from the filter. */
 static bool is_hint(struct bytes name)
 {
     return bytes_is(name, "HYBRID_POLICY") || bytes_is(name, "BATCH_SIZE") ||
@@ -779,7 +786,7 @@ static bool has_attributes(const struct parser *p)
     return peek_at(p, at) == '{';
 }
 
-/* ---- parts, and what joins them */
+/* ---- Terms and the operators that join them */
 
 static struct node *read_group(struct parser *p, struct args fields)
 {
@@ -895,7 +902,7 @@ static bool is_plain_word(struct parser *p)
     return is;
 }
 
-/* Plain words side by side are one part. */
+/* Parses one term. Consecutive plain words count as a single term. */
 static struct node *read_words(struct parser *p, struct args fields)
 {
     bool is_word = is_plain_word(p);
@@ -905,7 +912,8 @@ static struct node *read_words(struct parser *p, struct args fields)
     return last == NULL ? NULL : join(p, NODE_AND, fields, first);
 }
 
-/* `left` is the list of that kind that this loop made, or a part by itself. */
+/* Joins `left` and `right` with the operator `kind`. If `left` is such a node that the caller's
+ * loop has built (`is_own`), `right` is appended to its children. */
 static struct node *add_kid(struct parser *p, struct node *left, bool is_own, enum node_kind kind,
                             struct node *right)
 {
@@ -987,7 +995,7 @@ static struct node *read_lenient(struct parser *p)
 {
     static const struct args all;
     struct node *first = NULL, **last = &first,
-                *open = NULL; /* `open` is the part that an OR would join. */
+                *open = NULL; /* `open` is the last term, which a following OR would extend. */
     bool is_or = false;
     for (skip_space(p); p->at < p->len && p->why->len == 0; skip_space(p)) {
         if (is_lenient_or(p)) {
@@ -1088,7 +1096,8 @@ static bool read_query(struct parser *p, struct query *q)
     q->knn_at = p->at;
     if (!is_arrow(p)) return p->at == p->len || syntax(p) != NULL;
     if (!read_knn(p, &q->knn)) return false;
-    if (q->knn.k == 0) { /* With k = 0, it finds the nearest one of no documents. */
+    /* k = 0 is run as k = 1 over no documents, because k = 0 means "no KNN" elsewhere. */
+    if (q->knn.k == 0) {
         q->knn.k = 1;
         *q->root = (struct node){.kind = NODE_NONE, .weight = 1, .slop = -1};
     }

@@ -1,5 +1,5 @@
-/* engines/search/query/query.h: parses the query language into a tree. It knows no index: the kinds
- * of fields are checked when the query runs. */
+/* engines/search/query/query.h: parses the query language into a tree. The parser does not know the
+ * index: field types are checked when the query runs. */
 #ifndef MOON_SEARCH_QUERY_QUERY_H
 #define MOON_SEARCH_QUERY_QUERY_H
 
@@ -20,14 +20,14 @@ enum node_kind {
     NODE_AND,
     NODE_OR,
     NODE_NOT,
-    NODE_OPTIONAL, /* Adds to the score of the documents that match it. */
+    NODE_OPTIONAL, /* `~term`: excludes no document, but adds to the score of those that match. */
     NODE_WORD,     /* Uses `term`. */
     NODE_TAG,      /* Uses `how` and `text`. */
     NODE_RANGE,    /* Uses `range`. */
     NODE_PLACE,    /* Uses longitude, latitude and radius_m. */
     NODE_SHAPE,    /* Uses `relation` and `text`. */
     NODE_NEAR,     /* Finds the vectors within `radius` of `blob`. */
-    NODE_KEYS,     /* Its `fields` are the names of keys. */
+    NODE_KEYS,     /* INKEYS. The node's `fields` hold the key names. */
     NODE_MISSING,
     NODE_PATH, /* Matches JSON documents in which `path` has a match. */
 };
@@ -47,15 +47,15 @@ struct node {
     double radius, epsilon;
     struct bytes score_as; /* The name of a vector's distance in the reply. */
     double weight;
-    uint32_t ef;  /* It is set by the attributes after KNN. */
+    uint32_t ef;  /* EF_RUNTIME, from the attributes after KNN. */
     int32_t slop; /* The slop between the words of an AND, or -1 for any. */
     bool has_slop, in_order;
-    bool has_no_fields; /* INFIELDS has left the word none of its own fields. */
-    bool has_infields;  /* INFIELDS has given or narrowed its `fields`. */
+    bool has_no_fields; /* INFIELDS excludes all of the word's fields, so it matches nothing. */
+    bool has_infields;  /* INFIELDS has set or narrowed `fields`. */
     bool
         may_mean_empty; /* The tag is written `''`, which a field with INDEXEMPTY reads as the empty tag. */
-    bool
-        is_narrowed; /* It is the whole query, and its siblings come from options such as FILTER. */
+    /* This node is the user's whole query, and its siblings come from options such as FILTER. */
+    bool is_narrowed;
     uint32_t yield;  /* The number of score_as among the named distances, from 1. */
     uint32_t number; /* For WORD and NEAR: its number among the nodes of its kind, from 0. */
     /* The remaining fields belong to match.c, which runs the query. */
@@ -67,9 +67,10 @@ struct node {
     uint64_t missing_bit;
     struct proximity
         *proximity;            /* The terms of an AND whose positions are compared (proximity.h). */
-    struct verdicts *verdicts; /* A phrase has them once it has stopped in a window. */
-    uint64_t *matches; /* If it is not NULL, an AND keeps here the bits of its last window. */
-    struct node_figures *figures; /* See figures.h. It is NULL unless the query is watched. */
+    struct verdicts *verdicts; /* A phrase's cached results, once it has paused inside a window. */
+    uint64_t *matches;         /* If not NULL, an AND stores here its matches in the last window. */
+    /* Statistics for FT.PROFILE and EXPLAINSCORE (figures.h), or NULL. */
+    struct node_figures *figures;
 };
 
 static inline bool node_is_group(const struct node *n)
@@ -85,19 +86,20 @@ struct knn { /* The clause =>[KNN k @field $blob]. k is 0 if there is none. */
 struct query {
     struct node *root;
     struct knn knn;
-    size_t knn_at;            /* The offset of =>[KNN in the text, or the text's length. */
-    struct bytes key_prefix;  /* Only keys with this prefix match. */
-    const bool *hidden_slots; /* NULL, or a flag for each slot whose keys do not match. */
-    struct plan *plan;        /* See plan.h. It may be NULL. */
-    uint32_t words;           /* The number of WORD nodes. */
+    size_t knn_at;           /* The offset of =>[KNN in the text, or the text's length. */
+    struct bytes key_prefix; /* Only keys with this prefix match. */
+    /* NULL, or a flag for each hash slot, set if the slot's keys must not match. */
+    const bool *hidden_slots;
+    struct plan *plan; /* The vector search that the shards share (plan.h), or NULL. */
+    uint32_t words;    /* The number of WORD nodes. */
     enum text_scoring scoring;
     bool keeps_stop_words; /* If set, a stop word finds nothing. */
 };
 
 enum query_syntax {
     QUERY_DIALECT_2,
-    QUERY_DIALECT_1, /* The same parts, joined by other precedences. */
-    QUERY_LENIENT,   /* For what a person typed: it is never a syntax error. */
+    QUERY_DIALECT_1, /* The same terms, with the operator precedence of dialect 1. */
+    QUERY_LENIENT,   /* For text typed by a person: never gives a syntax error. */
 };
 
 /* Parses a query. `params` has alternating names and values. The result is in the arena or borrows
@@ -107,7 +109,7 @@ MUST_CHECK bool query_read(struct query *q, struct bytes text, enum query_syntax
 /* Looks up a unit of distance, and gives its length in meters. */
 MUST_CHECK bool query_unit(struct bytes name, double *meters);
 
-/* Writes a name or a tag so that a query reads it as it is. */
+/* Escapes a name or a tag so that the query parser reads it literally. */
 void query_escape(struct bytes text, struct buf *out);
 
 #endif

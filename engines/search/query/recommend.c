@@ -6,7 +6,7 @@
 #include "engines/search/query/similar.h"
 #include "engines/search/vector/blob.h"
 
-#define EXAMPLES_MAX 1000u /* The limit applies to each kind. */
+#define EXAMPLES_MAX 1000u /* The most positive examples, and the most negative ones. */
 #define NEGATIVE_WEIGHT (-0.5)
 
 struct options {
@@ -59,7 +59,8 @@ static struct bytes target_of(const struct recommendation *r, const struct vecto
         for (uint32_t d = 0; d < o->dim; d++)
             sum[d] += weight * one[d];
     }
-    /* For COSINE only the direction counts: a length is chosen at which integers keep it. */
+    /* For COSINE only the direction matters. Scale the vector to the range of INT8, so that
+     * rounding to an integer type preserves it. */
     for (uint32_t d = 0; d < o->dim && o->metric == VECTOR_COSINE; d++)
         largest = fmax(largest, fabs(sum[d]));
     for (uint32_t d = 0; d < o->dim && largest > 0; d++)

@@ -1,5 +1,6 @@
-/* EXPLAINSCORE and SCORER HAMMING, on a shard. To explain a score, the document is judged again
- * while figures.c watches each node. So the explanation is what the scorer has really done. */
+/* EXPLAINSCORE and SCORER HAMMING, on a shard. To explain a score, the document is evaluated again
+ * while figures.c records each node's contribution. So the explanation shows what the scorer really
+ * did. */
 #include "engines/search/index/past.h"
 #include "engines/search/query/word_counts.h"
 
@@ -12,7 +13,8 @@ static bool has_scored_word(const struct node *n)
     return false;
 }
 
-/* Without words, every product with the documents' own scores would be 0, and they would not rank. */
+/* A query without scored words would multiply each document's own score by 0, which loses the
+ * ranking. Such a query uses DOCSCORE instead. */
 enum text_scoring scoring_over(const struct definition *d, const struct query *q)
 {
     bool multiplies = d->score_field.data != NULL && q->scoring != TEXT_DISMAX;
@@ -49,7 +51,8 @@ static void describe_word(const struct explaining *e, const struct node *n, stru
     buf_add_bytes(text, n->term.text);
     buf_addf(text, ": (%.2f = Weight %.2f * %s %.2f", score, n->weight,
              scorer_name(e->query->scoring), score / n->weight);
-    if (n->part->ops->prepare == NULL) /* A pattern would have to be expanded again. */
+    /* Patterns show no frequency, because they would have to be expanded again. */
+    if (n->part->ops->prepare == NULL)
         buf_addf(text, " of Frequency %.0f", frequency_of(e->ix, n, n->figures->watched));
     buf_addf(text, ")");
 }
@@ -59,7 +62,8 @@ static bool adds_to_score(const struct node *n)
     return n->figures->holds && n->figures->score != 0;
 }
 
-/* A leaf is a text, and a group is a text and a list. Weights stand with the words that they apply to. */
+/* Writes a node's explanation: a string for a leaf, or a string and an array of children for a
+ * group. Weights are shown at the words that they apply to. */
 static void explain_node(const struct explaining *e, const struct node *n, struct reply *r)
 {
     struct buf text = {.tag = MEM_EXEC};

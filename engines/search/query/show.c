@@ -49,7 +49,7 @@ bool show_read(struct show *s, struct args *a, struct arena *arena, struct buf *
     return true;
 }
 
-/* ---- in a shard */
+/* ---- Applying the options on a shard */
 
 /* Collects the query's words, except those that a document must not have. */
 static uint32_t words_of(const struct node *n, struct text_term *out)

@@ -1,4 +1,5 @@
-/* engines/search/query/show.h: HIGHLIGHT and SUMMARIZE: how FT.SEARCH shows the text of what it found. */
+/* engines/search/query/show.h: HIGHLIGHT and SUMMARIZE: how FT.SEARCH presents the text of its
+ * hits. */
 #ifndef MOON_SEARCH_QUERY_SHOW_H
 #define MOON_SEARCH_QUERY_SHOW_H
 
@@ -6,24 +7,29 @@
 #include "engines/search/query/query.h"
 #include "engines/search/text/highlight.h"
 
-/* Each option can be given several times, with other FIELDS. */
+/* One HIGHLIGHT or SUMMARIZE option. Each can be given several times, with different FIELDS. */
 struct show_option {
     const struct show_option *before;
-    struct args names;  /* If there are none, it is for the TEXT fields that no other names. */
-    struct summary how; /* HIGHLIGHT sets only the marks. */
+    /* The FIELDS list. If empty, the option applies to all TEXT fields that no other occurrence
+     * names. */
+    struct args names;
+    struct summary how; /* HIGHLIGHT sets only the opening and closing tags. */
 };
 struct show {
-    const struct show_option *highlight, *summarize; /* The last of each, or NULL. */
+    /* The last occurrence of each option, or NULL. */
+    const struct show_option *highlight, *summarize;
 };
 /* Parses one of the two options, and sets *took if it was one. Returns false with an error in
  * `why`. */
 MUST_CHECK bool show_read(struct show *s, struct args *a, struct arena *arena, struct buf *why,
                           bool *took);
 
-/* Looks up the query's words in one shard. Returns NULL if everything is shown as it is. It reads
- * the index, so it must be closed in the slice that opened it. */
+/* Looks up the query's words in one shard. Returns NULL if no field needs highlighting or
+ * summarizing. The result points into the index, so it must be closed in the slice that opened
+ * it. */
 struct highlighter *show_open(const struct show *s, const struct index *ix, const struct query *q);
-/* The value of a field, by its name or its path, as it is to be shown; `out` holds what is new. */
+/* Returns a field's value after highlighting and summarizing. `name` is the field's name or path. A
+ * changed value is built in `out`. */
 struct bytes show_value(const struct show *s, struct highlighter *h, const struct definition *d,
                         struct bytes name, struct bytes value, struct buf *out);
 

@@ -1,6 +1,6 @@
 #include "engines/search/query/similar.h"
 
-#define HEAD_ARGS 3u /* FT.SEARCH begins with its name, the index and the query. */
+#define HEAD_ARGS 3u /* The leading arguments of FT.SEARCH: its name, the index and the query. */
 
 void similar_refuse(struct call *c, struct asking *reply, const char *text)
 {
@@ -42,7 +42,7 @@ struct asking *similar_new(struct call *c, uint32_t first, similar_option *own, 
     buf_free(&why);
     arena_free(&arena);
     if (reply == NULL) return NULL;
-    reply->find.count = seen.count; /* All hits are shown, unless LIMIT says fewer. */
+    reply->find.count = seen.count; /* All hits are returned, unless the client gave a LIMIT. */
     reply->reply = reply_similar;
     reply->shows_scores = reply->reads_at_match = true;
     reply->yields[0] = BYTES_LIT(ANY_SCORE);

@@ -1,5 +1,6 @@
-/* engines/search/query/spell.c: FT.SPELLCHECK: words of a query that no document has, and what may be meant. Each shard says how many of
- * its documents have each word and the words like it; the dictionaries are the same on all, so one shard speaks for them. */
+/* engines/search/query/spell.c: FT.SPELLCHECK: finds the words of a query that no document has, and
+ * suggests corrections. Each shard reports how many of its documents have each word and each
+ * similar word. All shards have the same dictionaries, so one shard's answer is used for those. */
 #include <stdlib.h>
 
 #include "engines/search/query/find.h"
@@ -11,16 +12,18 @@
 
 struct asked_word {
     struct bytes typed, folded;
-    struct args fields; /* The fields that the query names for it. None means all TEXT fields. */
+    /* The fields that the query restricts this word to. None means all TEXT fields. */
+    struct args fields;
 };
-/* The byte that begins a shard's answer about a word. */
+/* Flags in the first byte of a shard's answer about a word. */
 enum {
     WORD_IS_KNOWN = 1,
-    WORD_HAS_FIELDS = 2 /* A third list follows: the like words in its fields. */
+    /* A third list follows: the similar words that occur in the word's fields. */
+    WORD_HAS_FIELDS = 2
 };
 struct spelling {
     struct arena arena;
-    struct find find;  /* Only its dialect is used. */
+    struct find find;  /* Only find.dialect is used. */
     bool gives_counts; /* FULLSCOREINFO */
     uint32_t distance;
     struct asked_word *words; /* The query's distinct words. */
@@ -103,7 +106,7 @@ static bool read_spelling(struct spelling *s, const struct bytes *argv, uint32_t
             if (!find_read_common(&s->find, &a, why, &took)) return false;
         } else {
             s->gives_counts |= args_next_is(&a, "FULLSCOREINFO");
-            a.at++; /* RediSearch ignores what it does not know. */
+            a.at++; /* Unknown options are ignored, as in RediSearch. */
         }
     }
     if (!query_read(&q, argv[2], s->find.dialect == 1 ? QUERY_DIALECT_1 : QUERY_DIALECT_2,
@@ -113,7 +116,8 @@ static bool read_spelling(struct spelling *s, const struct bytes *argv, uint32_t
     return true;
 }
 
-/* The next dictionary of TERMS; the arguments were read before. */
+/* Returns the next dictionary that a TERMS option names. The arguments have been validated
+ * already. */
 static bool next_dict(struct args *a, bool *includes, struct bytes *name)
 {
     while (args_left(a) && !args_word(a, "TERMS"))
@@ -124,9 +128,9 @@ static bool next_dict(struct args *a, bool *includes, struct bytes *name)
     return args_take(a, name);
 }
 
-/* ---- On a shard. Its answer has the total of documents, and for each word: whether a dictionary
- * or the stop words know it, what the dictionaries suggest, its counts, and the counts of similar
- * words. */
+/* ---- On a shard. Its answer has the number of documents, and then for each word: whether it is in
+ * a dictionary or a stop word, the dictionaries' suggestions, its document count, and the counts of
+ * similar words. */
 
 static void suggest(const struct dictionary *d, struct bytes word, uint32_t distance,
                     struct buf *out)
@@ -238,7 +242,8 @@ static bool look_at_word(struct spell_job *j, struct engine_state *e, const stru
                          struct buf *out)
 {
     const struct asked_word *word = &j->s.words[j->at];
-    /* A node of an older version ends its question with the arguments, and reads no third list. */
+    /* An older coordinator sends nothing after the arguments, and cannot read the third list
+     * (WORD_HAS_FIELDS). */
     bool has_fields = word->fields.count > 0 && j->q.rest.at < j->q.rest.end;
     struct text_term like = {
         .how = TEXT_FUZZY, .text = word->typed, .distance = (uint8_t)j->s.distance};
@@ -307,8 +312,8 @@ static bool is_listed(struct bytes list, struct bytes word)
     return false;
 }
 
-/* Collects the words that documents have, and then those that only a dictionary has. `only` is
- * NULL, or lists those of the first kind that count. */
+/* Collects the suggestions: first the words that occur in documents, then those found only in a
+ * dictionary. If `only` is not NULL, a word from documents must be listed in it. */
 static uint32_t gather(struct arena *arena, struct bytes counts, const struct buf *only,
                        struct bytes like, uint64_t docs, struct suggestion **out)
 {
@@ -357,8 +362,8 @@ static void reply_word(struct reply *r, struct bytes word, const struct suggesti
     }
 }
 
-/* Combines what all shards say of one word. Returns true if it is misspelled, after replying with
- * suggestions. */
+/* Combines all shards' answers about one word. If the word is misspelled, replies with suggestions
+ * and returns true. */
 static bool judge(struct call *c, struct spelling *s, struct bytes word, struct reader *parts,
                   uint32_t count, uint64_t docs)
 {
@@ -425,8 +430,8 @@ static void join_spell(struct call *c, void *arg, const struct bytes *parts, uin
     mem_free(MEM_EXEC, s, sizeof *s);
 }
 
-/* Writes the query again as plain quoted words, and reads that. A node of an older version ends if
- * it cannot parse the query, and its syntax is narrower. */
+/* Rewrites the query as plain quoted words, and parses that. An older node supports less syntax,
+ * and exits if it cannot parse the query. */
 static bool simplify(struct spelling *s, struct bytes *argv, uint32_t argc, struct buf *why)
 {
     struct buf text = {.tag = MEM_EXEC};

@@ -1,6 +1,7 @@
-/* Suggestions for autocompletion: FT.SUGADD and related commands. They are members of a sorted set,
- * all with score 0 and so in the order of their bytes: the folded text, 0, the text, 0, its weight,
- * its payload. The WAL, replicas, snapshots and migrations see only that sorted set. */
+/* Suggestions for autocompletion: FT.SUGADD and related commands. Suggestions are members of a
+ * sorted set. All have score 0, so they sort by their bytes. A member consists of the case-folded
+ * text, a zero byte, the original text, a zero byte, the weight and the payload. The WAL, replicas,
+ * snapshots and migrations see only that sorted set. */
 #include <math.h>
 #include <stdlib.h>
 
@@ -15,7 +16,7 @@ struct suggestion {
     double weight;
 };
 
-/* ---- members */
+/* ---- Suggestions as sorted set members */
 
 /* Returns false if the member is not a suggestion. */
 static bool read_member(struct bytes member, struct suggestion *out)
@@ -58,7 +59,8 @@ static bool find(const struct record *r, struct bytes key, struct bytes *member_
     return zset_iter_next(&it, tmp, member_out, &score) && begins_with(*member_out, key);
 }
 
-/* Checks only the first member, because all have the same form. */
+/* True if the sorted set holds suggestions. Checks only the first member, because all have the same
+ * form. */
 static bool has_suggestions(struct exec *x, const struct record *r)
 {
     struct zset_iter it;
@@ -112,7 +114,8 @@ static bool read_adding(struct exec *x, struct adding *a)
     return why == NULL;
 }
 
-/* `was` is the former member, or empty. `member` already begins with its key. */
+/* Appends the weight and payload to `member`, which already has the text. `was` is the member that
+ * it replaces, or empty. */
 static void write_rest(const struct adding *a, struct bytes was, struct buf *member)
 {
     struct suggestion old = {.weight = 0};
@@ -149,8 +152,8 @@ static bool put(struct exec *x, struct change *c, struct bytes was, struct bytes
     *len_out = (int64_t)zset_len(c->e.record);
     if (!exec_commit(x, c, NOTIFY_ZSET, NULL)) return false;
     exec_log_group_begin(x);
-    log_member(x, c, OP_ZADD,
-               member); /* It comes first: an empty key would lose its TTL in replay. */
+    /* Log ZADD before ZREM. Otherwise replay could empty the key, and so lose its TTL. */
+    log_member(x, c, OP_ZADD, member);
     if (replaces) log_member(x, c, OP_ZREM, was);
     exec_log_group_end(x);
     return true;
@@ -189,7 +192,7 @@ void search__run_sug_del(struct exec *x)
     bool found = r != NULL && find(r, buf_bytes(&key), &old);
     if (found) {
         key.len = 0;
-        buf_add_bytes(&key, old); /* It is copied, because the record changes. */
+        buf_add_bytes(&key, old); /* Copy the member, because the record is about to change. */
     }
     if (!found) {
         reply_i64(x->reply, 0);
@@ -210,7 +213,8 @@ void search__run_sug_len(struct exec *x)
     if (read_key(x, &r)) reply_i64(x->reply, r == NULL ? 0 : (int64_t)zset_len(r));
 }
 
-/* ---- Redis's form: a count, then text, weight and payload of each. Texts end with a zero byte. */
+/* ---- Redis's RDB encoding: a count, then each suggestion's text, weight and payload. Strings end
+ * with a zero byte. */
 
 static bool load_member(struct rdb_in *in, struct buf *member)
 {
@@ -226,7 +230,7 @@ static bool load_member(struct rdb_in *in, struct buf *member)
         return false;
     buf_add(member, &weight, sizeof weight);
     buf_add(member, text.data, text.len - (text.len > 0));
-    /* Version 2 counts documents, which suggestions have none of. */
+    /* Encoding version 2 adds a document count, which is meaningless for suggestions. Skip it. */
     return rdb_module_peek(in) != RDB_PART_UNSIGNED || rdb_module_skip_part(in);
 }
 
@@ -299,8 +303,8 @@ struct proposed {
     uint32_t place;
 };
 
-/* A longer text scores less, and one that differs from what was typed much less. An exact match
- * comes first. */
+/* Scores a suggestion. Longer texts score less, and fuzzy matches much less. An exact match ranks
+ * first. */
 static float score(const struct suggestion *s, struct bytes typed, uint32_t typed_chars, bool same)
 {
     if (same && bytes_equal(s->text, typed)) return (float)INT32_MAX;
@@ -348,7 +352,8 @@ static uint32_t propose(const struct record *r, struct bytes typed, bool fuzzy, 
     iterate(r, fuzzy ? BYTES_LIT("") : typed, &it);
     while (zset_iter_next(&it, tmp, &member, &zero)) {
         struct proposed p = {.place = count};
-        if (!read_member(member, &p.s)) continue; /* Another command has added this member. */
+        /* Skip members that are not suggestions, such as one added by ZADD. */
+        if (!read_member(member, &p.s)) continue;
         bool same = begins_with(p.s.folded, typed);
         if (!same && !fuzzy) break;
         if (!same && !begins_almost(p.s.folded, typed)) continue;

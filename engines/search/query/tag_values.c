@@ -1,9 +1,9 @@
-/* FT.TAGVALS. Each shard lists its tags in order, in slices, and goes on by name, so tags may come
- * and go meanwhile. The lists are then merged, in slices too. */
+/* FT.TAGVALS. Each shard lists its tags in order, in slices. It resumes by tag name, so tags may be
+ * added and removed between slices. The coordinator then merges the lists, also in slices. */
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/question.h"
 
-#define TAGS_AT_ONCE 256u /* Tags between two readings of the clock. */
+#define TAGS_AT_ONCE 256u /* This many tags are listed between two reads of the clock. */
 
 /* ---- On each shard */
 
@@ -40,7 +40,7 @@ static bool list_some(struct engine_state *e, const struct asked *q, struct list
     }
     if (!search_build(e, ix, l->until) || !stand_ins_expire(ix, l->until)) return true;
     const struct tags *tags = ix->stores[f - ix->def->fields].tags;
-    /* Growing a large answer later would copy it in one step. */
+    /* Reserve the whole answer now: growing a large buffer later would copy it without a pause. */
     if (l->listed == 0)
         (void)buf_room(l->out,
                        (tags_name_bytes(tags) + tags_count(tags) * sizeof(uint64_t)) * 9 / 8);
@@ -77,17 +77,17 @@ bool answer_tags(struct engine_state *e, struct engine_answer *a, uint32_t budge
     question_read(&q, a->question, &arena);
     struct index *ix = catalog_look(e, q.db, q.argv[1]);
     if (ix != NULL) search_keep_alive(ix);
-    /* trace.c says why FT.TRACE comes this way. */
+    /* FT.TRACE is sent as ASK_TAGS with more arguments (see trace.c). */
     bool again =
         q.argc > 3 ? answer_trace(e, a, &q, budget_us) : answer_values(e, a, &q, budget_us);
     arena_free(&arena);
     return again;
 }
 
-/* ---- Where the command was sent */
+/* ---- On the coordinator */
 
 struct source {
-    struct bytes tag; /* The least tag that it has left. */
+    struct bytes tag; /* The smallest tag of this shard's list that is not merged yet. */
     struct reader rest;
 };
 

@@ -1,8 +1,9 @@
-/* engines/search/query/trace.c: FT.TRACE. In a first round all shards finish reading their keys. Then one of them traces the walk,
- * each fills in the keys of its own steps, and the last one writes the node's part of the reply.
+/* engines/search/query/trace.c: FT.TRACE. In a first round, all shards finish indexing their keys.
+ * Then one shard records the graph search, each shard fills in the keys of the visited nodes that
+ * it owns, and the last one writes this node's part of the reply.
  *
- * The question travels as ASK_TAGS with an empty field name and more arguments. A node of an older version, which would abort
- * on an unknown kind of question, answers that with an error. */
+ * The request is sent as ASK_TAGS with an empty field name and more arguments. An older node
+ * answers that with an error, whereas it would abort on an unknown kind of request. */
 #include "engines/search/query/trace.h"
 
 #include "engines/search/query/plan.h"
@@ -39,8 +40,8 @@ void trace_reply(struct reply *r, const struct vector_trace *t, trace_name *name
 struct tracing {
     uint64_t graph_id;
     _Atomic uint32_t named; /* The number of shards that have filled in their keys. */
-    struct vector_trace
-        trace; /* The number of each step's document is the step's own, once it has a key. */
+    /* Once a step has its key, its `doc` is replaced by the step's own index in `keys`. */
+    struct vector_trace trace;
     struct buf keys[TRACE_STEPS_MAX];
 };
 

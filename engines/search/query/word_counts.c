@@ -1,7 +1,7 @@
-/* Counts the documents that have the words of a query. Each shard counts its own in slices, and
- * the thread that asked adds them up, so that scores are the same on all shards. A pattern that
- * fits very many words gets no counts, and all its words are then equally rare. Exact counts would
- * send megabytes of words to the coordinator and back in one step. */
+/* Counts the documents that contain each word of a query. Each shard counts its own in slices, and
+ * the coordinator adds them up, so that all shards score alike. A pattern that matches very many
+ * words gets no counts, and all its words are then scored as equally rare. Exact counts would send
+ * megabytes of words to the coordinator and back in one step. */
 #include "engines/search/query/word_counts.h"
 
 #define RATED_WORDS_MAX 4096u
@@ -22,10 +22,11 @@ static field_bits text_fields(const struct definition *d, const struct args *nam
     return bits;
 }
 
-/* If a mistyped field matched nothing, its negation would let through the very documents that it was to keep out. */
+/* An unknown field is an error. If a mistyped field just matched nothing, its negation would return
+ * the very documents that the user meant to exclude. */
 bool query_check_fields(const struct definition *d, const struct node *n, struct buf *why)
 {
-    /* The names of INKEYS are keys, and INFIELDS may name any fields. */
+    /* The names in an INKEYS node are keys, not fields. INFIELDS may name unknown fields. */
     if (n->kind == NODE_KEYS || n->has_infields) return true;
     for (const struct bytes *name = n->fields.v;
          name != NULL && name < n->fields.v + n->fields.count; name++) {
@@ -124,7 +125,7 @@ void match_give_up(struct match_counts *c, const struct query *q)
         buf_free(c->each[i]);
 }
 
-/* ---- Adding them up */
+/* ---- Adding up the shards' counts */
 
 struct joining {
     struct arena arena;
@@ -139,12 +140,13 @@ static bool has_too_many_words(struct bytes counts)
 {
     struct bytes word;
     uint64_t docs, words = 0;
+    /* Entries that begin with a zero byte are markers, not words (text/recent.c). */
     for (; text_counts_next(&counts, &word, &docs); pace())
-        words += word.len > 0 && word.data[0] != 0; /* The others are marks (text/recent.c). */
+        words += word.len > 0 && word.data[0] != 0;
     return words > RATED_WORDS_MAX;
 }
 
-/* Takes the counts of the next word or pattern from every part. */
+/* Reads the counts of the next word or pattern from every shard's answer, and appends their sum. */
 static void add_next(struct reader *parts, uint32_t count, const struct node *n, struct buf *sum)
 {
     bool is_unrated = false;

@@ -4,8 +4,8 @@
 
 #include "engines/search/query/find.h"
 
-/* Returns the word of a node, with the bits of its fields. An empty word means an empty value,
- * where those are indexed. */
+/* Returns a node's word together with the bit mask of its fields. An empty word matches empty
+ * values, in fields that index them. */
 struct text_term query_term_of(const struct definition *d, const struct node *n);
 /* Returns false, with an error in `why`, if the node names a field that the index lacks. */
 bool query_check_fields(const struct definition *d, const struct node *n, struct buf *why);

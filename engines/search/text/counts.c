@@ -1,8 +1,8 @@
-/* Each shard counts its documents for each term that a query means, and then builds its part of the
- * query with the sums. So a word is as rare on every shard as it is in the whole index.
+/* Document frequencies for scoring. Each shard counts its documents for each term of a query, and
+ * then scores with the sums over all shards. So a word has the same IDF on every shard.
  *
- * Counts are records in ascending order: length · 2 (+ 1 for a stem), the bytes, and the number of
- * documents. */
+ * Counts are serialized as records in ascending order of term. A record has the term's length · 2
+ * (+ 1 for a stem), its bytes, and the number of documents. */
 #include <math.h>
 
 #include "engines/search/text/text_priv.h"
@@ -57,7 +57,7 @@ bool text_count_some(struct text *t, const struct text_term *term, struct buf *o
     text__close(t);
     struct asked asked = {.slots = NULL};
     bool more = text__ask_some(t, term, steps, &asked);
-    /* Each term is counted once, even if several slots have it. */
+    /* Each term is counted once, even if it occurs at several positions of a phrase. */
     struct picks all = {.terms = NULL};
     for (uint32_t i = 0; i < asked.count; i++) {
         for (uint32_t k = 0; k < asked.slots[i].count; k++)
@@ -129,7 +129,8 @@ double text__idf(struct counts *c, const struct term *term)
 {
     if (c->is_unrated) return c->scorer.weight;
     struct record own = {term->is_stem, term_text(term), 0}, now = {c->is_stem, c->text, 0};
-    if (!c->has || compare_records(&now, &own) > 0) { /* Search again from the start. */
+    /* The cursor is past this term, so restart from the first record. */
+    if (!c->has || compare_records(&now, &own) > 0) {
         c->rest = c->all;
         next_record(c);
     }
@@ -138,11 +139,11 @@ double text__idf(struct counts *c, const struct term *term)
         if (compare_records(&now, &own) >= 0) break;
     }
     bool found = c->has && compare_records(&now, &own) == 0;
-    /* A term that is not found was added after the count. */
+    /* A term without a record was added after the counting, so use this shard's own count. */
     uint64_t live = found ? c->live : term->live;
     double docs = (double)c->scorer.docs, n = live < c->scorer.docs ? (double)live : docs;
     if (c->scorer.how == TEXT_DISMAX) return c->scorer.weight;
-    /* The other scorers use a whole number. */
+    /* Scorers other than BM25STD use an IDF that is rounded down to an integer. */
     if (c->scorer.how != TEXT_BM25STD && c->scorer.how != TEXT_BM25STD_TANH)
         return c->scorer.weight * floor(log2(1 + (docs + 1) / (n > 1 ? n : 1)));
     return c->scorer.weight * log(1 + (docs - n + 0.5) / (n + 0.5));

@@ -1,8 +1,10 @@
-/* A pattern as a part of a query, on the thread of its shard.
+/* The query iterator for a pattern (prefix, wildcard, fuzzy and so on). Runs on the thread of its
+ * shard.
  *
- * A narrow pattern reads its words window by window, as any word does. A wide one walks the lexicon
- * in slices before the first window, and gathers the documents of each word that fits. The text
- * tells both kinds of the documents that come meanwhile, so they never look for their words again. */
+ * A narrow pattern, which matches few words, reads their postings window by window, as a plain word
+ * does. A wide one scans the lexicon in slices before the first window, and collects the documents
+ * of each matching word. The text index notifies both kinds of new documents, so a pattern is never
+ * expanded twice. */
 #include <math.h>
 
 #include "engines/search/field/gathered.h"
@@ -11,30 +13,34 @@
 
 #define NARROW_WORDS 128u
 #define BLOCKS_AT_ONCE 16u
-#define KEPT_DOCS 64u /* The positions of so many documents are kept together. */
+#define KEPT_DOCS 64u /* Word positions are stored in one buffer for this many documents. */
 
 enum stage { UNOPENED, NARROW, GATHERING, GATHERED };
 
 struct expansion {
     struct part part;
-    struct expansion *next; /* In the list of its text, unless it is UNOPENED. */
+    /* Links the text index's list of expansions, unless the stage is UNOPENED. */
+    struct expansion *next;
     struct text *text;
     struct text_term term;
     struct pattern pattern;
     struct worth worth;
     struct counts counts;
     enum stage stage;
-    /* All words of a narrow pattern. A wide one has those here that it has still to gather. */
+    /* Cursors for all words of a narrow pattern, or for the words that a wide pattern has yet to
+     * collect. */
     struct leg *legs;
     uint32_t count, cap;
     struct text_steps steps;
     bool has_more_words;
-    uint32_t end; /* Documents from this one on are added to `found` when they are put. */
+    uint32_t end; /* Documents from this number on are added to `found` as they are indexed. */
     struct gathered found;
     uint64_t postings, counted_bytes;
-    /* With `keeps_places`, a wide pattern also gathers its positions, through `keeper`. */
+    /* With `keeps_places`, a wide pattern also collects word positions, through `keeper`. */
     struct spans keeper;
-    struct buf places; /* For each KEPT_DOCS a struct buf, of place · KEPT_DOCS + document. */
+    /* One struct buf per KEPT_DOCS documents. Each entry in it is position · KEPT_DOCS + doc %
+     * KEPT_DOCS. */
+    struct buf places;
     uint64_t places_bytes;
 };
 
@@ -72,7 +78,7 @@ static void keep_place(struct spans *keeper, uint32_t doc, uint64_t place, uint3
 
 static void gather(struct expansion *x, uint32_t doc, uint32_t tf, double idf)
 {
-    if (x->counts.scorer.docs == 0) { /* Nobody asks for scores. */
+    if (x->counts.scorer.docs == 0) { /* The query needs no scores. */
         gathered_add(&x->found, doc);
         return;
     }
@@ -80,7 +86,8 @@ static void gather(struct expansion *x, uint32_t doc, uint32_t tf, double idf)
     gathered_add_score(&x->found, doc, worth_of(&x->worth, idf, tf, words));
 }
 
-/* Gathers the next block of a word. Returns false if that was its last. */
+/* Collects the documents of a word's next posting block. Returns false if that block was the
+ * last. */
 static bool gather_block(struct expansion *x, struct leg *leg)
 {
     const struct postings *in = &leg->term->in;
@@ -105,7 +112,8 @@ static void take_next_words(struct expansion *x)
     for (uint32_t i = 0; i < picks->count; i++)
         add_leg(x, picks->terms[i]);
     text__asked_free(&asked);
-    /* They are taken from the end, and a document's scores must add up in the order of the words. */
+    /* Reverse the words, because they are consumed from the end. A document's scores must be summed
+     * in word order to be reproducible. */
     for (uint32_t i = 0; i < x->count / 2; i++) {
         struct leg first = x->legs[i];
         x->legs[i] = x->legs[x->count - 1 - i];
@@ -116,7 +124,8 @@ static void take_next_words(struct expansion *x)
 static void gather_some(struct expansion *x)
 {
     if (x->count == 0) take_next_words(x);
-    /* New memory costs page faults, and all windows need theirs at about the same time. */
+    /* End the step after any allocation. New memory costs page faults, and all windows tend to
+     * allocate at about the same time. */
     uint64_t bytes = x->found.bytes;
     uint32_t blocks = x->term.keeps_places ? BLOCKS_AT_ONCE / 4 : BLOCKS_AT_ONCE;
     for (uint32_t i = 0; i < blocks && x->count > 0 && x->found.bytes == bytes; i++)
@@ -126,8 +135,8 @@ static void gather_some(struct expansion *x)
 
 /* ---- Opening */
 
-/* Picks the words that were counted and those that have come since. Returns false if they are not
- * known, or too many. */
+/* Selects the words from the count request, plus matching words added since. Returns false if they
+ * are not known, or too many for a narrow pattern. */
 static bool pick_narrow(const struct expansion *x, struct picks *out)
 {
     struct bytes counts = x->counts.all, word;
@@ -166,7 +175,7 @@ static bool prepare(struct part *p, uint64_t *bytes)
     return x->stage == GATHERING;
 }
 
-/* ---- Documents that come meanwhile */
+/* ---- Documents added while the query runs */
 
 static bool has_leg(const struct expansion *x, const struct term *term)
 {
@@ -183,7 +192,8 @@ void text__report_expansions(struct text *t, struct term *word, const struct pos
         if (x->stage == NARROW) {
             if (!has_leg(x, word)) add_leg(x, word);
         } else if (x->term.fields == 0 || (x->term.fields & new->fields) != 0) {
-            struct counts counts = x->counts; /* The walk keeps its own place among them. */
+            /* Use a copy, so that the lexicon scan keeps its position in the counts. */
+            struct counts counts = x->counts;
             gather(x, new->doc, new->tf, text__idf(&counts, word));
             if (x->term.keeps_places)
                 text__spans_of_posting(new->doc, new->places, x->term.fields, &x->keeper);
@@ -211,7 +221,8 @@ static uint32_t next(struct part *p, uint32_t base)
                               : gathered_next(&x->found, base);
 }
 
-/* What is gathered has been scored already, so a bound would save nothing. */
+/* A wide pattern has no upper bound: its documents are already scored, so pruning would save
+ * nothing. */
 static void bound(struct part *p, uint32_t base, double *most)
 {
     struct expansion *x = container_of(p, struct expansion, part);

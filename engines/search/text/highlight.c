@@ -1,6 +1,6 @@
-/* A passage begins with a word of the query, and takes in those that follow closely. The best
- * passages are then filled up with the words around them. Everything counts in words and cuts
- * between them, never inside a character. */
+/* Highlighting and summarizing. A passage begins at a query word, and includes the query words that
+ * follow closely. The best passages are then padded with the words around them. Lengths are counted
+ * in words, and cuts fall between words, never inside a character. */
 #include "engines/search/text/highlight.h"
 
 #include <math.h>
@@ -111,8 +111,8 @@ void highlighter_each(const struct highlighter *h, struct bytes value,
 
 struct marks {
     struct bytes value, open, close;
-    uint32_t copied; /* How much of the value has been copied. */
-    uint32_t end;    /* The end of the word whose mark is open, or 0. */
+    uint32_t copied; /* The number of bytes of the value that are copied to the output. */
+    uint32_t end;    /* The end offset of the currently open highlight, or 0. */
     struct buf *out;
 };
 
@@ -130,7 +130,8 @@ static void close_mark(struct marks *m)
     m->end = 0;
 }
 
-/* Pairs of ideographs overlap: one mark for all. */
+/* Highlights the bytes from `at` to `end`. Overlapping matches, such as CJK bigrams, are merged
+ * into one highlight. */
 static void mark(struct marks *m, uint32_t at, uint32_t end)
 {
     if (m->end == 0 || at >= m->end) {
@@ -162,7 +163,7 @@ struct seen {
     const struct term *meant;
 };
 struct passage {
-    uint32_t first, last; /* These are indexes of words. */
+    uint32_t first, last; /* Word indexes. */
     double worth;
 };
 struct texture { /* A value, split into words. */
@@ -192,7 +193,8 @@ static void read_words(const struct highlighter *h, struct bytes value, struct t
     }
 }
 
-/* A word that the passage has already adds little. */
+/* Returns a query word's weight for ranking a passage. Rare words weigh more, and a word that
+ * repeats within the passage weighs almost nothing. */
 static double worth(const struct highlighter *h, const struct texture *x, const struct passage *p,
                     uint32_t word)
 {
@@ -232,8 +234,8 @@ static int compare_first(const void *a, const void *b)
     return (x->first > y->first) - (x->first < y->first);
 }
 
-/* Half of the missing words go before the passage and half after it, without reaching into its
- * neighbours. */
+/* Pads a passage to `words` words, half before and half after it, without overlapping the
+ * neighbouring passages. */
 static void fill_up(struct passage *p, uint32_t words, uint32_t low, uint32_t high)
 {
     uint32_t missing = words - (p->last - p->first + 1), before = missing / 2;

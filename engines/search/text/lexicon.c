@@ -1,7 +1,7 @@
-/* A leaf of 2 KiB holds consecutive words, each as a pointer, a length and the bytes. One sorted
- * array over all leaves also has the first eight bytes of each leaf's first word, so the search for
- * a leaf seldom reads one. A new leaf moves part of that array: 16 bytes for every hundred
- * words. */
+/* A sorted word list with two levels. A leaf of 2 KiB holds consecutive words, each as a pointer, a
+ * length and the bytes. One sorted array points to all leaves and caches the first eight bytes of
+ * each leaf's first word, so the search for a leaf seldom reads one. Inserting a leaf shifts part
+ * of that array, which has 16 bytes for every hundred words. */
 #include "engines/search/text/lexicon.h"
 
 #include <endian.h>
@@ -10,15 +10,17 @@
 #include "shard/base/mem.h"
 
 #define LEAF_BYTES 2048u
-#define HEAD_BYTES 9u  /* The bytes before each word. */
-#define START_BYTES 8u /* This many bytes are read of each word, even of the last. */
+#define HEAD_BYTES 9u /* The pointer and the length that precede each word. */
+/* Comparisons load this many bytes of each word, even past the end of a leaf's last word. */
+#define START_BYTES 8u
 
 struct lexicon_leaf {
     uint32_t used;
     uint8_t words[LEAF_BYTES - sizeof(uint32_t)];
 };
 struct lexicon_root {
-    uint64_t start; /* The start of its first word, which compares as the bytes do. */
+    /* The first bytes of the leaf's first word, as an integer that sorts like them. */
+    uint64_t start;
     struct lexicon_leaf *leaf;
 };
 
@@ -57,7 +59,7 @@ static uint32_t leaf_of(const struct lexicon *l, struct bytes word)
     return low;
 }
 
-/* As start_of() its word, without a loop. */
+/* Computes start_of() for the word at offset `at`, with a single load. */
 static uint64_t start_at(const struct lexicon_leaf *leaf, uint32_t at)
 {
     uint32_t len = leaf->words[at + HEAD_BYTES - 1];
@@ -106,7 +108,7 @@ static void new_start(struct lexicon *l, uint32_t i)
     l->roots[i].start = start_of(word_at(l->roots[i].leaf, 0));
 }
 
-/* The upper half goes into a leaf of its own. */
+/* Splits leaf i, moving its upper half into a new leaf. */
 static void split(struct lexicon *l, uint32_t i)
 {
     struct lexicon_leaf *new = insert_leaf(l, i + 1), *old = l->roots[i].leaf;
@@ -215,8 +217,8 @@ void *lexicon_next(struct lexicon_cursor *c, struct bytes *word_out)
     return item;
 }
 
-/* Searches all words of a leaf at once. A match may also be inside a pointer or across two words,
- * so it is checked. */
+/* Runs one substring search over a whole leaf. A match may fall inside a pointer or span two words,
+ * so each is verified. */
 void *lexicon_next_with(struct lexicon_cursor *c, struct bytes part, struct bytes *word_out)
 {
     if (part.len == 0) return lexicon_next(c, word_out);

@@ -9,20 +9,21 @@
 
 struct lexicon_root;
 struct lexicon {
-    struct lexicon_root *roots; /* There is one for each leaf, in order. */
+    struct lexicon_root *roots; /* One entry per leaf, in order. */
     uint32_t count, cap;
 };
 void lexicon_free(struct lexicon *l);
-bool lexicon_free_some(struct lexicon *l, uint32_t leaves); /* Returns true if there are more. */
+/* Frees up to `leaves` leaves. Returns true if there are more. */
+bool lexicon_free_some(struct lexicon *l, uint32_t leaves);
 uint64_t lexicon_bytes(const struct lexicon *l);
 /* Adds a new word of 1 to 255 bytes. */
 void lexicon_add(struct lexicon *l, struct bytes word, void *item);
-void lexicon_remove(struct lexicon *l, struct bytes word); /* The word must be there. */
+void lexicon_remove(struct lexicon *l, struct bytes word); /* The word must be in the lexicon. */
 
 /* A position in the lexicon. Any change invalidates it. */
 struct lexicon_cursor {
     const struct lexicon *lexicon;
-    uint32_t leaf, at, end; /* `end` is the leaf at which it stops. */
+    uint32_t leaf, at, end; /* `end` is the leaf at which the cursor stops. */
 };
 /* Moves to the first word that is not below this one. */
 void lexicon_seek(const struct lexicon *l, struct bytes word, struct lexicon_cursor *out);

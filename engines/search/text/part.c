@@ -2,12 +2,12 @@
 
 #include "engines/search/text/spans.h"
 
-/* ---- a leg in a window */
+/* ---- Reading one term's postings for a window */
 
 static void add_scores(const struct leg *leg, const struct worth *worth, const struct chunk *c,
                        const struct run *run, uint32_t from, uint32_t to, double *scores)
 {
-    /* These are copies, which a store to `scores` cannot change. */
+    /* Local copies tell the compiler that stores to `scores` cannot change these values. */
     const struct worth own = *worth;
     const double idf = leg->idf;
     for (uint32_t i = from; i < to; i++)
@@ -17,7 +17,8 @@ static void add_scores(const struct leg *leg, const struct worth *worth, const s
             worth_of(&own, idf, run->tfs[i], worth_words(&own, c, run->docs[i]));
 }
 
-/* Drops those of run[from, to) that are not among the bits, and returns the new end. */
+/* Drops the documents of run[from, to) whose bits are not set in `among`, and returns the new
+ * end. */
 static uint32_t only_among(const uint64_t *among, struct run *run, uint32_t from, uint32_t to)
 {
     uint32_t kept = from;
@@ -29,8 +30,9 @@ static uint32_t only_among(const uint64_t *among, struct run *run, uint32_t from
     return kept;
 }
 
-/* It has no branch for where a word of bits ends, which could not be predicted. A word grows in a
- * register, because reading back what was just stored would make each document wait for the last. */
+/* Sets the bits for sorted document offsets. The dense loop avoids a branch at the end of each
+ * 64-bit word, which could not be predicted. It accumulates the word in a register, because
+ * reloading it from memory would make each document wait for the previous store. */
 static void add_bits(const uint32_t *at, uint32_t from, uint32_t to, uint64_t *bits)
 {
     if (from == to) return;
@@ -53,7 +55,7 @@ static void add_bits(const uint32_t *at, uint32_t from, uint32_t to, uint64_t *b
         bits[i] |= own[i];
 }
 
-/* Drops those without the word in one of the fields. */
+/* Drops the documents that do not have the word in any of `fields`. */
 static void only_fields(const struct postings *in, uint32_t block, field_bits fields,
                         struct run *run)
 {
@@ -74,7 +76,8 @@ void text__read(const struct postings *in, uint32_t block, field_bits fields, st
     if (fields != 0) only_fields(in, block, fields, out);
 }
 
-/* True if some bit is set near the documents from `first` to `last`, as far as the window has them. */
+/* True if a bit is set in any bitmap word that covers the documents from `first` to `last`, clipped
+ * to the window. */
 static bool has_any(const uint64_t *bits, uint32_t base, uint32_t first, uint32_t last)
 {
     uint64_t any = 0;
@@ -117,7 +120,7 @@ void text__look(const struct text *t, struct leg *leg, field_bits fields, const 
                 struct doc_window *w)
 {
     const struct postings *in = &leg->term->in;
-    /* It is NULL if all the window's documents are deleted. */
+    /* NULL if all the window's documents are deleted. */
     const struct chunk *c = text__chunk(t, w->base);
     uint32_t last = w->base + (WINDOW_DOCS - 1), blocks = postings_blocks(in);
     if (text__next(leg, w->base) > last) return;
@@ -134,7 +137,8 @@ void text__look(const struct text *t, struct leg *leg, field_bits fields, const 
             continue;
         }
         if (w->among == NULL) postings_prefetch(in, k + 1);
-        /* `next` is exact, so that a rare term is not read again in each window. */
+        /* leg->next is set to the term's exact next document, so that a rare term is not read again
+         * in each window. */
         leg->next = fields == 0 ? postings_read_window(in, k, w, &leg->mark, &run)
                                 : read_in_fields(in, k, fields, w, &run);
         if (c != NULL) look_at_run(leg, worth, c, &run, w);
@@ -178,13 +182,15 @@ uint32_t text__next_window(struct leg *legs, uint32_t count, uint32_t base)
     return least == NO_DOC ? NO_DOC : least & ~(WINDOW_DOCS - 1);
 }
 
-/* ---- Bounds of scores. BM25 is idf · scale / (1 + cost), where a document's cost is (fixed + each ·
- * words) / tf. `each` falls as the average length rises, so a block's least cost is kept together
- * with the average for which it was computed. */
+/* ---- Upper bounds of scores. BM25 is idf · scale / (1 + cost), where a document's cost is (fixed
+ * + each · words) / tf. `each` depends on the average document length, so a block stores its lowest
+ * cost together with the average at that time. */
 
-#define THIN_BLOCK_SPAN (2 * WINDOW_DOCS) /* Such a block has less than one in 64 documents. */
+/* A block that spans this many document numbers is "thin": fewer than one in 64 documents has the
+ * word. */
+#define THIN_BLOCK_SPAN (2 * WINDOW_DOCS)
 
-/* It rounds towards 0. */
+/* Returns the upper 16 bits of the value as a float, which rounds towards 0. */
 static uint16_t upper_half(double value)
 {
     float single = (float)(value / 1.000001);
@@ -211,7 +217,7 @@ void text__rate_block(const struct text *t, struct postings *in)
     double fixed = t->k1 * (1 - t->b), each = t->k1 * t->b / from_upper_half(b->average);
     double least = 1e30;
     postings_read(in, block, &run);
-    /* The cache misses overlap only in a loop of their own. */
+    /* Load the document lengths in a separate loop, so that the cache misses overlap. */
     UNINITIALIZED uint32_t words[BLOCK_DOCS];
     for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
         const struct chunk *c = text__chunk(t, run.docs[i]);
@@ -235,7 +241,8 @@ static void bound_by_cost(const struct leg *leg, const struct worth *worth, cons
         if (score > most[i]) most[i] = score;
 }
 
-/* One bound for a thin block would raise that of many documents which lack the word. */
+/* Computes bounds from the individual documents of a thin (sparse) block. One bound for the whole
+ * block would also apply to the many documents between them that lack the word. */
 static void bound_by_reading(const struct leg *leg, const struct worth *worth,
                              const struct chunk *c, uint32_t block, uint32_t base, double *most)
 {
@@ -273,7 +280,7 @@ void text__bound(const struct text *t, struct leg *leg, const struct worth *wort
         most[i] += own[i];
 }
 
-/* ---- One word: any of its terms */
+/* ---- The iterator for one query word: the union of its terms */
 
 struct any {
     struct part part;

@@ -13,7 +13,8 @@ static uint32_t step(struct bytes s, size_t at)
     return (uint32_t)n;
 }
 
-/* The last star takes one character more whenever what follows it fails: no further memory, at most |pattern| · |word|. */
+/* Wildcard matching. On a mismatch it backtracks to the last `*`, which then takes one more
+ * character. That needs no extra memory, and at most |pattern| · |word| steps. */
 bool pattern_matches(struct bytes pattern, struct bytes word)
 {
     size_t p = 0, w = 0, star = SIZE_MAX, star_word = 0;
@@ -44,14 +45,16 @@ bool pattern_matches(struct bytes pattern, struct bytes word)
     return p == pattern.len;
 }
 
-/* One row for each character of the word: the distances between the word so far and each start of `like`. Only those are computed
- * whose lengths differ by no more than the distance; beside them stands FAR. */
+/* A banded Levenshtein matrix, with one row per character of the word. A row holds the edit
+ * distances between the word so far and each prefix of `like`. Cells whose two lengths differ by
+ * more than the allowed distance are not computed; those next to the band hold FAR. */
 #define FAR 100u
 struct fuzzy {
     uint32_t distance, chars, rows;
     uint32_t like[WORD_BYTES_MAX];
-    uint8_t word[WORD_BYTES_MAX]; /* The previous word, as far as the rows reach. */
-    /* The offset in that word at which each row's character ends. */
+    /* The prefix of the previous word that the computed rows cover. */
+    uint8_t word[WORD_BYTES_MAX];
+    /* The offset in `word` at which each row's character ends. */
     uint32_t ends[WORD_BYTES_MAX + 1];
     uint8_t cells[]; /* Each row has chars + 2 cells. */
 };
@@ -92,7 +95,8 @@ void fuzzy_free(struct fuzzy *f)
     mem_free(MEM_ENGINE, f, fuzzy_bytes(f->chars, f->distance));
 }
 
-/* Row n, from the one above it, for the n-th character; returns its least distance. */
+/* Computes row n from the row above it, for the word's n-th character `c`. Returns the row's lowest
+ * distance. */
 static uint32_t make_row(const struct fuzzy *f, uint32_t n, const uint8_t *above, uint8_t *row,
                          uint32_t c)
 {

@@ -1,4 +1,5 @@
-/* engines/search/text/pattern.h: which words a pattern means. Characters are those of Unicode, not bytes. */
+/* engines/search/text/pattern.h: matching words against wildcard and fuzzy patterns. Characters are
+ * Unicode code points, not bytes. */
 #ifndef MOON_SEARCH_PATTERN_H
 #define MOON_SEARCH_PATTERN_H
 
@@ -11,13 +12,15 @@
  * literal. */
 bool pattern_matches(struct bytes pattern, struct bytes word);
 
-/* Words at most `distance` insertions, removals and exchanges of a character from `like`. Asked about words in order, it
- * computes only what differs from the word before. */
+/* A matcher for words within `distance` character insertions, deletions and substitutions of
+ * `like`. It is fastest on sorted words, because it reuses the work for the prefix shared with the
+ * previous word. */
 #define FUZZY_DISTANCE_MAX 4u
 struct fuzzy;
 struct fuzzy *fuzzy_new(struct bytes like, uint32_t distance);
 void fuzzy_free(struct fuzzy *f);
-/* *skip_out is 0, or the length of a prefix with which no matching word begins. */
+/* Sets *skip_out to 0, or to the length of a prefix of `word` that no matching word can begin
+ * with. */
 bool fuzzy_matches(struct fuzzy *f, struct bytes word, uint32_t *skip_out);
 
 #endif

@@ -1,7 +1,9 @@
-/* engines/search/text/phonetic.c: how a word sounds, for fields with PHONETIC. A pure function.
+/* engines/search/text/phonetic.c: phonetic codes of words, for fields with PHONETIC. A pure
+ * function.
  *
- * The code is the primary one of Lawrence Philips's Double Metaphone, without its rules for names of several words. The rules are a
- * table: the first one that fits at a place gives sounds and takes letters. */
+ * The code is the primary one of Lawrence Philips's Double Metaphone, without its rules for names
+ * of several words. The rules are a table: at each position, the first rule that matches emits its
+ * sounds and consumes its letters. */
 #include <string.h>
 
 #include "engines/search/text/words.h"

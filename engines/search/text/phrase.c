@@ -1,30 +1,31 @@
-/* Several words near each other: a window first finds the documents that have them all, then compares places in those. */
+/* Phrase matching. For each window it first finds the documents that have all the words, and then
+ * compares word positions in those. */
 #include <stdlib.h>
 
 #include "engines/search/text/spans.h"
 #include "shard/base/clock.h"
 
-#define STEP_PLACES 20000u /* The clock is read after so many. */
-#define DOC_PLACES                                                                                 \
-    10000000u /* One document is compared without a pause, so it may not have more. */
+#define STEP_PLACES 20000u /* The clock is read after comparing this many word positions. */
+/* The most word positions in one document, which must be compared without a pause. */
+#define DOC_PLACES 10000000u
 
-/* A leg that goes from document to document. */
+/* A cursor over one term's postings that advances document by document. */
 struct reader {
     struct leg leg;
     field_bits fields; /* 0 means any field. */
     bool scored;
-    bool placed;    /* It is a word. Stems have no positions. */
-    uint32_t block; /* The block that was read, when the word had `docs` documents. */
+    bool placed;    /* The term has positions. Words do, and stems do not. */
+    uint32_t block; /* The decoded block, and the term's number of documents when it was decoded. */
     uint32_t docs;
     uint32_t i; /* The index of the current document. */
     struct run run;
     uint32_t places[BLOCK_DOCS];
 };
-/* One word of the phrase: whatever may stand there. */
+/* One position of the phrase, with all terms that may occur there. */
 struct slot {
     struct reader *readers;
     uint32_t count;
-    /* Its positions in the current document, ascending, as field · 2^32 + place. */
+    /* The word's positions in the current document, ascending, as field · 2^32 + position. */
     uint64_t *places;
     uint32_t places_count, places_cap, next;
 };
@@ -35,7 +36,7 @@ struct phrase {
     int32_t slop;
     bool in_order;
     uint32_t count;
-    uint64_t places; /* The last document has had so many. */
+    uint64_t places; /* The number of word positions in the last document compared. */
     bool may_refuse; /* The caller of the last look() can report an error. */
     struct slot slots[];
 };
@@ -97,8 +98,8 @@ static bool slot_read(struct slot *s, uint32_t doc)
     return s->places_count != 0;
 }
 
-/* From each place of the first word the nearest places of the others: no other choice ends earlier. After a
- * match, another call finds the next one. */
+/* For each position of the first word, greedily takes the next positions of the others, which gives
+ * the shortest match. After a match, another call finds the next one. */
 static bool fits_in_order(struct phrase *p)
 {
     while (p->slots[0].next < p->slots[0].places_count) {
@@ -118,8 +119,8 @@ static bool fits_in_order(struct phrase *p)
     return false;
 }
 
-/* The shortest stretch that begins here has each word at its next place; then the word that begins it moves on. One place may
- * serve two words of the phrase that mean the same. */
+/* A sliding window: it holds the current position of each word, and the word with the lowest
+ * position is advanced. One position may serve two phrase words that match the same term. */
 static bool fits_in_any_order(struct phrase *p)
 {
     for (;;) {
@@ -190,7 +191,7 @@ static void add_score(struct phrase *p, struct doc_window *w, uint32_t at)
         w->scores[at] += score(p, w->base + at);
 }
 
-/* Ends a slice inside a window. The verdicts up to `at` are saved for the next slice, and the
+/* Pauses inside a window. The results up to document `at` are saved for the next slice, and the
  * window matches nothing until then. */
 static void stop(struct doc_window *w, const uint64_t *candidates, uint32_t at)
 {
@@ -205,7 +206,8 @@ static void stop(struct doc_window *w, const uint64_t *candidates, uint32_t at)
     memset(w->bits, 0, sizeof w->bits);
 }
 
-/* Clears the bits of the documents that do not fit. Returns false if it has stopped. */
+/* Clears the bits of the documents that do not contain the phrase. Returns false if it has
+ * paused. */
 static bool judge(struct phrase *p, struct doc_window *w, bool scores)
 {
     struct verdicts *v = w->verdicts;
@@ -231,7 +233,7 @@ static bool judge(struct phrase *p, struct doc_window *w, bool scores)
     return true;
 }
 
-/* Goes on in a window in which it has stopped before. */
+/* Continues in a window in which the phrase has paused before. */
 static COLD void resume(struct phrase *p, struct doc_window *w, struct verdicts *v)
 {
     uint64_t fitting[WINDOW_WORDS];
@@ -360,7 +362,8 @@ static bool has(const struct picks *picks, const struct term *term)
     return false;
 }
 
-/* A stem has no positions, so all of its words are read. */
+/* Opens the cursors for one position of the phrase. A stem has no positions, so each word with that
+ * stem gets a cursor too. */
 static void slot_open(struct slot *s, const struct text *t, const struct picks *picks,
                       field_bits fields, struct counts *counts)
 {
@@ -377,7 +380,7 @@ static void slot_open(struct slot *s, const struct text *t, const struct picks *
     for (uint32_t i = 0; i < picks->count; i++) {
         struct term *term = picks->terms[i];
         add_reader(s, term, fields, counts, true);
-        /* All fields are NOSTEM, and to a reader no field would mean any. */
+        /* All of the fields are NOSTEM. An empty mask would mean "any field" to the cursor. */
         if (stemmed == 0) continue;
         for (struct term *w = term->sibling; term->is_stem && w != NULL; w = w->sibling) {
             if (!has(picks, w)) add_reader(s, w, stemmed, counts, false);
@@ -397,7 +400,8 @@ struct part *text__phrase(struct text *t, const struct text_term *q, const struc
                                         .bound = phrase_bound,
                                         .spans = phrase_spans};
     struct phrase *p = mem_zalloc(MEM_ENGINE, sizeof *p + asked->count * sizeof p->slots[0]);
-    bool phrase = q->how == TEXT_PHRASE; /* Otherwise it is one word that is written as several. */
+    /* If not a phrase, this is one query word that the tokenizer has split into several. */
+    bool phrase = q->how == TEXT_PHRASE;
     *p = (struct phrase){.part = {&ops},
                          .text = t,
                          .worth = *worth,

@@ -5,7 +5,8 @@
 #include "engines/search/text/text_priv.h"
 #include "engines/search/text/words.h"
 
-enum { STEP_LEAVES = 6 }; /* About 600 words. Each that fits costs several cache misses. */
+/* Lexicon leaves per step: about 600 words. Each matching word costs several cache misses. */
+enum { STEP_LEAVES = 6 };
 
 void text__pick(struct picks *p, struct term *term)
 {
@@ -45,7 +46,7 @@ void text__picks_free(struct picks *p)
 
 /* ---- words */
 
-/* Picks the word itself, the words with its stem, and the word that is the stem. */
+/* Selects the word itself, the words with the same stem, and the word that equals the stem. */
 static void pick_stems(struct text *t, const struct text_term *q, struct bytes word,
                        struct picks *out)
 {
@@ -54,7 +55,7 @@ static void pick_stems(struct text *t, const struct text_term *q, struct bytes w
     if (!bytes_equal(stem, word)) text__pick(out, text__find_word(t, stem));
 }
 
-/* Picks all words of the groups that this one is in. */
+/* Selects all words of the synonym groups that contain this word. */
 static void pick_synonyms(const struct text *t, struct bytes word, struct picks *out)
 {
     if (t->synonyms == NULL) return;
@@ -68,7 +69,7 @@ static void pick_synonyms(const struct text *t, struct bytes word, struct picks 
     }
 }
 
-/* ---- patterns: walks through the words in order */
+/* ---- Patterns, which scan the sorted word list */
 
 static bool begins_with(struct bytes word, struct bytes start)
 {
@@ -122,12 +123,14 @@ static void pick_fuzzy(struct lexicon_cursor *at, struct bytes like, const struc
 static bool word_matches(enum text_how how, struct bytes word, struct bytes pattern)
 {
     if (how == TEXT_WILDCARD) return pattern_matches(pattern, word);
-    if (how != TEXT_SUFFIX) return true; /* The walk has found the prefix or infix already. */
+    /* For a prefix or an infix, the lexicon scan has already checked the match. */
+    if (how != TEXT_SUFFIX) return true;
     return word.len >= pattern.len &&
            memcmp(word.data + word.len - pattern.len, pattern.data, pattern.len) == 0;
 }
 
-/* What a wildcard begins with, and the longest part that each of its words must have. */
+/* Extracts a wildcard pattern's literal prefix, and its longest literal run, which every matching
+ * word must contain. */
 static void read_wildcard(struct bytes pattern, struct bytes *start_out, struct bytes *part_out)
 {
     size_t from = 0;
@@ -137,7 +140,7 @@ static void read_wildcard(struct bytes pattern, struct bytes *start_out, struct 
         struct bytes part = bytes_view(pattern.data + from, at - from);
         if (from == 0) *start_out = part;
         if (part.len > part_out->len) *part_out = part;
-        /* An escaped character is left out. */
+        /* An escaped character is not included in a literal run. */
         if (at < pattern.len && pattern.data[at] == '\\') at++;
         from = at + 1;
     }
@@ -157,7 +160,7 @@ static bool step_on(struct text_steps *steps, struct lexicon_cursor *at)
     return true;
 }
 
-/* If `steps` is NULL, all words are picked at once. */
+/* Selects the words that match a pattern, in steps. If `steps` is NULL, it selects all at once. */
 static bool pick_pattern(const struct text *t, const struct text_term *q, struct bytes pattern,
                          struct text_steps *steps, struct picks *out)
 {
@@ -166,7 +169,8 @@ static bool pick_pattern(const struct text *t, const struct text_term *q, struct
     if (q->how == TEXT_PREFIX) start = pattern;
     if (q->how == TEXT_SUFFIX || q->how == TEXT_INFIX) part = pattern;
     if (q->how == TEXT_WILDCARD) read_wildcard(pattern, &start, &part);
-    if (start.len != 0) part.len = 0; /* A prefix already leaves few words. */
+    /* With a literal prefix few words remain, so the substring search is not needed. */
+    if (start.len != 0) part.len = 0;
     lexicon_seek(&t->lexicon, start, &at);
     bool more = step_on(steps, &at);
     if (q->how == TEXT_FUZZY) {
@@ -180,7 +184,8 @@ static bool pick_pattern(const struct text *t, const struct text_term *q, struct
     return more;
 }
 
-/* A pattern is folded as one word; only in a wildcard backslashes keep their meaning. */
+/* Case-folds a pattern as a single word. Escaping backslashes are removed, except in a wildcard
+ * pattern. */
 static struct bytes fold_pattern(const struct text_term *q, uint8_t *out)
 {
     UNINITIALIZED uint8_t raw[WORD_BYTES_MAX];
@@ -252,7 +257,8 @@ void text__ask(struct text *t, const struct text_term *q, struct asked *out)
             if (q->how == TEXT_WORD || q->stems) pick_synonyms(t, word.text, slot);
             if (q->how == TEXT_WORD && t->phonetic != 0 && !q->no_sound)
                 text__pick(slot, text__sound(t, word.text, false));
-            text__picks_sort(slot); /* Patterns give their terms in order. */
+            /* Only plain words need sorting; patterns yield their terms in order. */
+            text__picks_sort(slot);
         }
     }
 }

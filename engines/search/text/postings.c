@@ -5,15 +5,17 @@
 #include "shard/base/codec.h"
 #include "shard/base/mem.h"
 
-/* ---- the tail: records of (document − the one before) · 4, plus 2 if the frequency is not 1, plus 1 if the fields are not the
- * first alone; then these two as far as they are there, each less 1; then the length of the places, and the places */
+/* ---- The tail: postings that do not fill a block yet, as varint records. A record begins with
+ * (document delta) · 4, plus 2 if the frequency is not 1, plus 1 if the fields are not just the
+ * first. The frequency − 1 and the field mask − 1 follow if so flagged. Then come the byte length
+ * of the positions, and the positions. */
 
-/* This stands for the fields if one beyond the first 64 is among them. All their bits follow. */
+/* Replaces the field mask if it has a field beyond the first 64. The full 128-bit mask follows. */
 #define WIDE_FIELDS UINT64_MAX
 
 struct record {
     struct posting posting;
-    uint32_t places_at; /* The offset of the length of its positions. */
+    uint32_t places_at; /* The offset in the tail of this record's positions, at their length. */
 };
 
 HOT_INLINE const uint8_t *take(const uint8_t *at, const uint8_t *end, uint64_t *out)
@@ -25,7 +27,7 @@ HOT_INLINE const uint8_t *take(const uint8_t *at, const uint8_t *end, uint64_t *
     return at;
 }
 
-/* `out` holds the record before it. */
+/* Decodes the next record. On entry, `out` must hold the previous record. */
 HOT_INLINE const uint8_t *next_record(const struct postings *p, const uint8_t *at,
                                       struct record *out)
 {
@@ -53,7 +55,7 @@ static uint32_t full_blocks(const struct postings *p)
     return p->docs / BLOCK_DOCS;
 }
 
-/* The document before the tail. */
+/* Returns the starting state for next_record(): the last document before the tail. */
 static struct record tail_start(const struct postings *p)
 {
     uint32_t full = full_blocks(p);
@@ -86,7 +88,7 @@ static uint8_t *fields_put(uint8_t *to, uint32_t bytes, field_bits fields)
     return to + bytes;
 }
 
-/* Most places are a byte or two, which a call of memcpy() would cost more than. */
+/* The positions are usually a byte or two, for which a call of memcpy() would be slower. */
 HOT_INLINE uint8_t *places_put(uint8_t *to, struct bytes places)
 {
     to = varint_put(to, places.len);
@@ -157,7 +159,7 @@ static void read_tail(const struct postings *p, uint32_t full, uint32_t count, s
     }
 }
 
-/* The tail has BLOCK_DOCS records: they become a block. */
+/* Packs the tail into a block, once it has BLOCK_DOCS records. */
 static void seal(struct postings *p, uint64_t *bytes)
 {
     UNINITIALIZED struct posting all[BLOCK_DOCS];
@@ -172,7 +174,7 @@ static void grow_tail(struct postings *p, uint32_t more, uint64_t *bytes)
 {
     if (unlikely(p->tail_cap - p->tail_len < more)) {
         uint32_t need = p->tail_len + more;
-        /* Most words are in one document: no room to spare for a second. */
+        /* Most words occur in only one document, so the first allocation has no spare capacity. */
         uint32_t cap = (uint32_t)mem_good_size(p->docs == 0 ? need : need + need / 2);
         p->tail = mem_resize(MEM_ENGINE, p->tail, p->tail_cap, cap);
         *bytes += cap - p->tail_cap;
@@ -273,7 +275,7 @@ uint32_t postings_seek(const struct postings *p, uint32_t from, uint32_t doc)
     uint32_t full = full_blocks(p), low = from, step = 1;
     if (p->docs == 0 || p->last < doc) return postings_blocks(p);
     if (from >= full || p->blocks[from].last >= doc) return from;
-    /* blocks[low].last is below `doc` too. */
+    /* Galloping search. Invariant: blocks[low].last < doc. */
     while (low + step < full && p->blocks[low + step].last < doc) {
         low += step;
         step *= 2;
@@ -290,7 +292,7 @@ uint32_t postings_seek(const struct postings *p, uint32_t from, uint32_t doc)
     return high;
 }
 
-/* A loop for each width, so that the compiler makes vectors of them. */
+/* One loop for each column width, so that the compiler vectorizes them. */
 #define WIDEN(type, column, base, out)                                                             \
     for (uint32_t i = 0; i < BLOCK_DOCS; i++) {                                                    \
         type v;                                                                                    \
@@ -343,7 +345,7 @@ HOT_INLINE uint32_t cell_of(const uint8_t *column, uint32_t bytes, uint32_t i)
     return v;
 }
 
-/* Returns the place of the block's first document from `doc` on. */
+/* Returns the index in the block of the first document at or after `doc`. */
 HOT_INLINE uint32_t place_of(const struct block *b, uint32_t bytes, uint32_t doc)
 {
     uint32_t at = 0;
@@ -353,9 +355,10 @@ HOT_INLINE uint32_t place_of(const struct block *b, uint32_t bytes, uint32_t doc
     return at;
 }
 
-#define SEARCH_STEPS 8u /* Finding a document costs as much as passing so many. */
+#define SEARCH_STEPS 8u /* A binary search for one document costs as much as scanning this many. */
 
-/* Looks up each wanted document, and leaves its place in out->tfs. Returns false if they are too many for that. */
+/* Looks up each document of w->among by binary search, and stores its index in the block in
+ * out->tfs. Returns false if there are so many that a scan is faster. */
 HOT_INLINE bool find_wanted(const struct block *b, uint32_t bytes, const struct doc_window *w,
                             uint32_t from, uint32_t to, struct run *out)
 {

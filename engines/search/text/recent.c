@@ -1,9 +1,9 @@
-/* Remembers the newest words of a text, on the thread of its shard.
+/* Keeps a short log of the words newest to a text index, on the thread of its shard.
  *
- * A pattern is expanded in slices while its words are counted, and matched in a later round. A
- * document that is reworded in between must still be found. So each shard leaves a mark among the
- * counts, which says how far its log of new words had come. A mark looks like the count of a word
- * that begins with a zero byte. It therefore sorts first, and older nodes pass it on. */
+ * A pattern is expanded in the count request, and matched in a later request. A document that gets
+ * a new word in between must still be found. So each shard adds a marker to its counts, with the
+ * current position of its log. A marker is encoded like the count of a word that begins with a zero
+ * byte. It therefore sorts first, and older nodes pass it on. */
 #include "engines/search/text/text_priv.h"
 #include "shard/base/clock.h"
 
@@ -11,10 +11,11 @@
 static_assert(WORD_BYTES_MAX <= UINT8_MAX, "one byte holds the length of a word");
 
 struct recent_words {
-    uint8_t name[1 + sizeof(uint64_t)]; /* The word of this text's marks. */
-    uint64_t dropped;                   /* So many bytes have left the front of the log. */
+    uint8_t name[1 + sizeof(uint64_t)]; /* The pseudo-word that identifies this index's markers. */
+    /* The number of bytes discarded from the front of the log. */
+    uint64_t dropped;
     uint32_t len;
-    uint8_t log[LOG_BYTES]; /* Each word follows its length. */
+    uint8_t log[LOG_BYTES]; /* Length-prefixed words. */
 };
 
 void text_mark_counts(struct text *t, const struct text_term *term, struct buf *out)

@@ -1,8 +1,8 @@
-/* Saves and loads the terms of a text (saved.h).
+/* Saves and loads the terms of a text index (saved.h).
  *
- * Indexing a document touches the end of another posting list for each of its words, which is a
- * cache miss each. Loading goes term by term, and so writes each list in one run. It builds the
- * lists through postings.c, so no saved byte is trusted as part of a structure. */
+ * Indexing a document appends to a different posting list for each of its words, with a cache miss
+ * each. Loading goes term by term, and so writes each list sequentially. It builds the lists
+ * through postings.c, so no saved byte is trusted as part of a structure. */
 #include "engines/search/text/saved.h"
 
 #include <utf8proc.h>
@@ -14,12 +14,13 @@
 #include "shard/base/hash.h"
 #include "shard/base/xxh3.h"
 
-/* Raise this whenever a document gets other words, sounds, frequencies or places than before. */
+/* Raise this whenever indexing a document yields different words, phonetic codes, frequencies or
+ * positions. */
 #define ANALYSIS_VERSION 1u
 
 #define NAMES_AT_ONCE 128u
-#define SAVED_BYTES 16000u /* A step ends when it has written so much, */
-#define SAVED_BLOCKS 192u  /* or has read so many blocks. */
+#define SAVED_BYTES 16000u /* A step of saving ends after writing this many bytes. */
+#define SAVED_BLOCKS 192u  /* A step of saving also ends after reading this many blocks. */
 #define POSTING_BYTES_MAX (5 * VARINT_BYTES_MAX)
 
 static void hash_stop_word(void *sum, void *item)
@@ -52,7 +53,8 @@ uint64_t text_signature(const struct text *t)
     return t->signature;
 }
 
-/* The stemmer is a library without a version number, so each word is saved with this check. */
+/* Returns a checksum of the word's stem, which is saved with the word. The stemming library has no
+ * version number, so this is how a changed stemmer is detected. */
 static uint32_t check_of_stem(const struct term *word)
 {
     return word->stem != NULL ? crc32c(0, word->stem->text, word->stem->len) : 0;
@@ -96,7 +98,7 @@ static struct bytes name_at(const struct buf *names, size_t at)
     return bytes_view(names->data + at + 1, names->data[at]);
 }
 
-/* Lists the words after the last one of the list so far. */
+/* Refills s->names with the words that follow its last word. */
 static void list_words(const struct text *t, struct text_saving *s)
 {
     uint8_t from[UINT8_MAX + 1] = {0};
@@ -104,7 +106,7 @@ static void list_words(const struct text *t, struct text_saving *s)
     for (size_t at = 0; at < s->names.len; at += 1u + s->names.data[at]) {
         if (at + 1u + s->names.data[at] < s->names.len) continue;
         memcpy(from, name_at(&s->names, at).data, s->names.data[at]);
-        len = 1u + s->names.data[at]; /* With a zero byte, it is the next possible word. */
+        len = 1u + s->names.data[at]; /* Appending a zero byte gives the next possible word. */
     }
     struct lexicon_cursor cursor;
     struct bytes word;
@@ -120,7 +122,8 @@ static void list_words(const struct text *t, struct text_saving *s)
     if (s->names.len == 0) s->stage = SAVING_STEMS;
 }
 
-/* A scan can meet a stem twice. The reader then skips the postings that it has. */
+/* Refills s->names with stems. A hash table scan can return a stem twice; the loader then skips the
+ * postings that it already has. */
 static void list_stems(const struct text *t, struct text_saving *s)
 {
     s->names.len = 0;
@@ -143,7 +146,8 @@ static void write_posting(const struct text *t, const struct posting *p, uint32_
     out->len += (size_t)(to - start) + p->places.len;
 }
 
-/* Appends the term's postings from s->next_doc on. Returns false if the step ends before them. */
+/* Appends the term's postings from s->next_doc on. Returns false if the step's budget ends
+ * first. */
 static bool write_term(const struct text *t, struct text_saving *s, const struct term *term,
                        uint32_t *blocks, struct buf *out)
 {
@@ -199,10 +203,12 @@ void text_begin_loading(struct text *t)
     t->is_loaded = true;
 }
 
-/* Holds 64 saved numbers. Every posting looks one up, and a plain array would not fit the cache. */
+/* Maps 64 saved document numbers to new ones, with a bitmap and a rank. Every posting needs a
+ * lookup, and a plain array would not fit the cache. */
 struct __attribute__((packed)) ranked {
     uint64_t kept;
-    uint32_t first; /* The new number of the first that is kept. The others follow it. */
+    /* The new number of the first kept document. The other kept ones follow consecutively. */
+    uint32_t first;
 };
 
 void renumbering_free(struct renumbering *r)
@@ -253,8 +259,8 @@ struct loading {
     struct bytes name;
     bool is_stem;
     uint32_t check;
-    struct term *term; /* It is made for the first posting that is kept. */
-    field_bits fields; /* All that the kept postings name. */
+    struct term *term; /* Created when the first posting is kept. */
+    field_bits fields; /* The union of the kept postings' fields. */
     uint32_t count;
     struct posting batch[BLOCK_DOCS];
 };
@@ -286,7 +292,8 @@ HOT_INLINE bool take_posting(struct loading *l, uint64_t head, struct posting *p
     return tf - 1 < INT32_MAX && p->fields != 0;
 }
 
-/* Counts the places of a posting. Returns false if phrase.c could not read them. */
+/* Validates and counts a posting's positions. Returns false if they are malformed, so that phrase.c
+ * could not read them. */
 HOT_INLINE bool count_places(struct text *t, struct bytes places)
 {
     const uint8_t *at = places.data, *end = at + places.len;

@@ -1,4 +1,5 @@
-/* See spans.h. It seeks the blocks anew for each call, so a leg keeps its own place in them. */
+/* Reports the word positions of terms (spans.h). Each call seeks its blocks anew, so the term
+ * cursors that the query uses are not moved. */
 #include "engines/search/text/spans.h"
 
 void text__spans_of_posting(uint32_t doc, struct bytes places, field_bits fields, struct spans *out)

@@ -6,7 +6,8 @@
 #include "shard/base/assert.h"
 #include "shard/base/codec.h"
 
-/* Takes the next position off those of a posting. *place holds the previous one, as in struct spans. */
+/* Decodes the next position of a posting. *place holds the previous one, as field · 2^32 +
+ * position. */
 static inline bool places_next(struct bytes *places, uint64_t *place)
 {
     if (places->len == 0) return false;
@@ -27,7 +28,7 @@ void text__spans_of_posting(uint32_t doc, struct bytes places, field_bits fields
                             struct spans *out);
 void text__spans_of_block(const struct postings *in, uint32_t block, field_bits fields,
                           struct spans *out);
-/* A stem stands for all of its words. */
+/* Reports the positions of the terms. For a stem, those of all its words are reported. */
 void text__spans_of_legs(const struct text *t, const struct leg *legs, uint32_t count,
                          field_bits fields, struct spans *out);
 

@@ -18,7 +18,7 @@ void synonyms_add(struct synonyms *s, struct bytes group, struct bytes word)
     struct bytes found, pair = join(word, group, text);
     lexicon_seek(&s->by_word, pair, &at);
     if (lexicon_next(&at, &found) != NULL && bytes_equal(found, pair)) return;
-    lexicon_add(&s->by_word, pair, s); /* Any pointer will do, since only the bytes matter. */
+    lexicon_add(&s->by_word, pair, s); /* The value `s` is a dummy: only the key is used. */
     lexicon_add(&s->by_group, join(group, word, text), s);
 }
 
@@ -42,7 +42,7 @@ bool synonyms_next(struct synonym_cursor *c, struct bytes *first_out, struct byt
         size_t len = (size_t)(zero - pair.data);
         if (c->of.len != 0) {
             if (len < c->of.len || memcmp(pair.data, c->of.data, c->of.len) != 0) return false;
-            if (len > c->of.len) continue; /* The order is `a`, then `a\1`, then `ab`. */
+            if (len > c->of.len) continue; /* Skip a longer word that only begins with c->of. */
         }
         *first_out = bytes_view(pair.data, len);
         *second_out = bytes_view(zero + 1, pair.len - len - 1);

@@ -1,6 +1,6 @@
-/* Words are found by a hash table; for patterns they are in a lexicon, too, in order. Stems are terms of their
- * own, in a table of their own: a word whose stem is another is counted in both, and knows it, so that each word is stemmed
- * once and not each time it occurs. */
+/* The dictionary. Words are found through a hash table, and are also kept sorted in a lexicon for
+ * patterns. Stems are separate terms in their own table. A word that differs from its stem is
+ * indexed under both. It keeps a pointer to the stem, so that each word is stemmed only once. */
 #include <libstemmer.h>
 
 #include "engines/search/text/text_priv.h"
@@ -124,18 +124,23 @@ struct term *text__stem_named(struct text *t, struct bytes key, bool makes)
 
 struct term *text__sound(struct text *t, struct bytes word, bool makes)
 {
-    uint8_t room[1 + PHONETIC_MAX] = {0xff}; /* No stem begins with this byte. */
+    /* Phonetic codes are stored among the stems, under the prefix 0xff, with which no stem
+     * begins. */
+    uint8_t room[1 + PHONETIC_MAX] = {0xff};
     struct bytes key = bytes_view(room, 1 + word_sound(word, room + 1));
     return key.len == 1 ? NULL : text__stem_named(t, key, makes);
 }
 
-/* Folding turns I into i, although in Turkish it is the capital of ı, and İ into i with a further dot. So each of them is spelled as
- * the harmony of vowels has it, which the stemmer needs. The stem then has i for all. `out` has room for twice the word. */
+/* Restores the Turkish i and ı for the stemmer. Case folding turns I into i, although in Turkish it
+ * is the capital of ı, and turns İ into i with an extra dot. So each of these letters is respelled
+ * by vowel harmony. The final stem has i for all of them. `out` must hold twice the word's
+ * length. */
 static struct bytes spell_turkish(struct bytes word, uint8_t *out)
 {
     uint8_t *to = out;
     bool is_back = false;
-    for (size_t i = word.len; i-- > 0;) /* Before the first other vowel, that one decides. */
+    /* An i that precedes all other vowels follows the first of them. */
+    for (size_t i = word.len; i-- > 0;)
         if (memchr("aoue\xb6\xbc", word.data[i], 6) != NULL)
             is_back = memchr("aou", word.data[i], 3) != NULL;
     for (size_t i = 0; i < word.len; i++) {

@@ -1,6 +1,7 @@
-/* A document's words are collected while its fields are put, and its postings are written once it
- * is complete: at the next document or the next query. Removals are only counted. When a fifth of a
- * list's postings belong to deleted documents, text_work() rewrites it, a slice at a time. */
+/* Adds and removes documents. A document's words are collected while its fields are added, and its
+ * postings are written once it is complete: at the next document or the next query. Removals are
+ * only counted. When a fifth of a list's postings belong to deleted documents, text_work() rewrites
+ * it in slices. */
 #include "engines/search/text/text.h"
 
 #include "engines/search/text/text_priv.h"
@@ -16,7 +17,8 @@ enum { BATCH_WORDS = 32, FREED_TERMS = 64, PINNED_PASSED = 64 };
 /* As in RediSearch, shorter words are not stemmed: `its` is not a form of `it`. */
 #define STEMMED_BYTES_MIN 4u
 
-/* As in RediSearch, a stem weighs a fifth of its word, and both are whole numbers from 1. */
+/* Converts a field weight to a term frequency. As in RediSearch, a stem weighs a fifth of its word,
+ * and both are integers of at least 1. */
 static uint32_t frequency(double weight)
 {
     if (!(weight >= 1)) return 1;
@@ -109,7 +111,7 @@ void text_totals(const struct text *t, uint64_t *docs_out, uint64_t *words_out)
     *words_out = t->words_total;
 }
 
-/* Room for one more in an array of the text. */
+/* Grows one of the index's arrays, if needed, to hold one more item. */
 static void *more(struct text *t, void *items, uint32_t count, uint32_t *cap, size_t size)
 {
     if (likely(count < *cap)) return items;
@@ -182,7 +184,8 @@ static bool batch_fill(struct batch *b, struct words *words)
         memcpy(b->text + at, word.text.data, word.text.len);
         b->at[++b->count] = at + (uint32_t)word.text.len;
     }
-    /* Reading a word right after it was written in other pieces would wait for those writes. */
+    /* Hash in a separate loop. Reading a word right after it was written with stores of other sizes
+     * would stall on those stores. */
     for (uint32_t i = 0; i < b->count; i++)
         b->hashes[i] = hash_bytes(bytes_view(b->text + b->at[i], b->at[i + 1] - b->at[i]));
     return b->count != 0;
@@ -198,7 +201,7 @@ static void batch_find(struct text *t, struct batch *b)
         struct bytes word = bytes_view(b->text + b->at[i], b->at[i + 1] - b->at[i]);
         b->terms[i] = text__word(t, word, b->hashes[i]);
     }
-    /* Misses of the TLB overlap only in a tight loop without branches. */
+    /* Prefetch in a separate loop: TLB misses overlap only in a tight loop without branches. */
     for (uint32_t i = 0; i < b->count; i++) {
         const struct term *stem = b->terms[i]->stem != NULL ? b->terms[i]->stem : b->terms[i];
         __builtin_prefetch(stem, 1);
@@ -215,7 +218,8 @@ static void put_stem(struct text *t, struct term *stem, uint32_t field)
     e->fields |= field_bit(field);
 }
 
-/* Such a stem does not know its words, so it keeps their places itself. */
+/* Indexes the stem of a word in a document of another language. Such a stem has no list of its
+ * words, so it stores their positions itself. */
 static void put_foreign_stem(struct text *t, const struct term *word, uint32_t field, uint32_t at)
 {
     struct term *stem = text__foreign_stem(t, word, true);
@@ -266,8 +270,8 @@ uint32_t text_put_at(struct text *t, uint32_t doc, uint32_t field, struct bytes 
     return at;
 }
 
-/* A position is stored as its distance from the previous one, times 2. It has 1 added where another
- * field begins, whose number then follows. */
+/* Encodes a term's positions. Each is stored as twice its distance from the previous one. The low
+ * bit is set where a new field begins, and the field's number then follows. */
 static struct bytes places_of(const struct open_doc *o, const struct entry *e, struct buf *out)
 {
     uint32_t field = 0, at = 0;
@@ -294,7 +298,7 @@ static void add_posting(struct text *t, struct postings *in, const struct postin
     if (in->docs % BLOCK_DOCS == 0) text__rate_block(t, in);
 }
 
-/* Scores compute with 31 bits. */
+/* Clamps a count to 31 bits, the range that scoring works with. */
 static uint32_t countable(uint64_t n)
 {
     return n < INT32_MAX ? (uint32_t)n : INT32_MAX;
@@ -359,7 +363,8 @@ void text__mark_dirty(struct text *t, struct term *term)
     term->dirty = true;
 }
 
-/* While a text is loaded, a term has only the postings that have been read so far. */
+/* True if the term has no posting for the document yet. That can happen while an index is being
+ * loaded. */
 static bool lacks(const struct text *t, const struct term *term, uint32_t doc)
 {
     return unlikely(t->is_loaded) &&
@@ -425,7 +430,8 @@ static bool clean_block(struct text *t)
     return t->cleaned_blocks == postings_blocks(in);
 }
 
-/* Returns a dirty term that no query reads, if there is one among the last few. */
+/* Returns a term with many deleted documents that no query is reading, if there is one among the
+ * last few in the list. */
 static struct term *take_dirty(struct text *t)
 {
     for (uint32_t i = 0; i < t->dirty_count && i < PINNED_PASSED; i++) {
@@ -447,11 +453,13 @@ static bool clean_step(struct text *t)
         if (t->cleaned == NULL) return false;
     }
     struct term *term = t->cleaned;
-    /* The last block still grows: it is read in the step that ends this, when no query needs the old ones. */
+    /* Put off the final step while a query reads the term, since that step frees the old blocks.
+     * The last block is copied only then, because it can still grow. */
     if (term->pins != 0 && (term->live == 0 || t->cleaned_blocks + 1 >= postings_blocks(&term->in)))
         return false;
     if (term->live != 0 && !clean_block(t)) return true;
-    /* Postings that were loaded from a forged file name documents that never had the word. */
+    /* A forged file can have postings for documents that never had the word, which would leave
+     * `live` too high. */
     if (unlikely(term->live > t->fresh.docs)) term->live = t->fresh.docs;
     t->cleaned = NULL;
     term->dirty = false;
@@ -472,7 +480,8 @@ bool text_work(struct text *t, uint32_t budget_us)
     text__close(t);
     if (t->dirty_count == 0 && t->cleaned == NULL) return false;
     uint64_t began = clock_mono_ns(&clock_real), now = began, bytes = t->bytes;
-    bool more; /* What queries still read is cleared away after the next change. */
+    /* Lists that queries are still reading are cleaned after the next change of the index. */
+    bool more;
     while ((more = clean_step(t)) &&
            (now = clock_mono_ns(&clock_real)) - began < (uint64_t)budget_us * 1000)
         continue;

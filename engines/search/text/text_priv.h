@@ -9,20 +9,24 @@
 #include "engines/search/text/words.h"
 #include "shard/ds/table.h"
 
-/* A word, or a stem that differs from the words it stands for. */
+/* A dictionary entry: a word, or a stem that differs from its words. */
 struct term {
     struct postings in;
     /* A word's stem. It is NULL if the word is its own stem, or was not stemmed yet. */
     struct term *stem;
     struct term
-        *sibling;     /* For a word, the next one with the same stem. For a stem, its first word. */
-    uint32_t live;    /* The number of documents that have it. `in` may still hold deleted ones. */
+        *sibling; /* For a word, the next one with the same stem. For a stem, its first word. */
+    /* The number of live documents with this term. `in` may still hold deleted ones. */
+    uint32_t live;
     uint32_t removed; /* The document whose removal was counted last. */
-    uint32_t entry;   /* Its entry in the document that is being put, from 1, or 0. */
-    uint32_t pins;    /* The number of query parts that read it. */
+    /* The term's index + 1 in open_doc.entries, or 0 if the document being added lacks it. */
+    uint32_t entry;
+    uint32_t pins; /* The number of query iterators that are reading the term. */
     uint16_t len;
     bool is_stem, stemmed, stop, dirty;
-    bool has_places; /* A stem has the places of its words in documents of another language. */
+    /* Set for a stem that stores positions itself, which it does for documents in another
+     * language. */
+    bool has_places;
     uint8_t text[];
 };
 static inline struct bytes term_text(const struct term *term)
@@ -30,7 +34,7 @@ static inline struct bytes term_text(const struct term *term)
     return bytes_view(term->text, term->len);
 }
 
-/* Documents of one window. */
+/* Per-document statistics for one window. */
 struct chunk {
     uint64_t live[WINDOW_WORDS];
     uint32_t words[WINDOW_DOCS]; /* Each document's number of words, weighted by field. */
@@ -38,11 +42,12 @@ struct chunk {
     uint32_t count;              /* The number of live documents. */
 };
 
-/* A term of the document that is being put. */
+/* A term of the document that is being added. */
 struct entry {
     struct term *term;
     uint64_t tf;
-    uint32_t first, last; /* Its first and last position, from 1, or 0. */
+    /* The term's first and last entry in open_doc.places, counted from 1, or 0. */
+    uint32_t first, last;
     field_bits fields;
 };
 struct place {
@@ -50,7 +55,7 @@ struct place {
     uint8_t field;
 };
 struct open_doc {
-    uint32_t doc; /* It is NO_DOC if no document is open. */
+    uint32_t doc; /* NO_DOC if no document is being added. */
     uint64_t words;
     struct entry *entries;
     struct place *places;
@@ -59,20 +64,22 @@ struct open_doc {
 
 struct language {
     struct language *next;
-    const char *name; /* It is NULL if the language has no stemmer. */
+    const char *name; /* NULL for a language without a stemmer. */
     struct sb_stemmer *stemmer;
-    const char *own_letters; /* Letters whose marks do not count as accents. */
+    /* Letters whose diacritics are part of the letter, and so are not removed. */
+    const char *own_letters;
     bool is_turkish;
-    bool stems_bare; /* The stemmer knows no accents, so they are removed before it, not after. */
+    /* The stemmer expects no accents, so they are removed before stemming instead of after. */
+    bool stems_bare;
 };
 
 struct text {
     struct table words, stems;
-    const struct synonyms *synonyms; /* It is NULL if there are none. */
+    const struct synonyms *synonyms; /* NULL if there are no synonyms. */
     struct lexicon lexicon;          /* The words in order, without stop words. */
     /* The index's own language, followed by the others that have been used. */
     struct language *language;
-    /* The language of the document that is being put or removed, or NULL for the index's own. */
+    /* The language of the document that is being added or removed, or NULL for the index's own. */
     const struct language *foreign;
     struct chunk **chunks;
     uint32_t chunks_count;
@@ -81,25 +88,27 @@ struct text {
     struct open_doc open;
     struct term **dirty; /* The terms with many deleted documents. */
     uint32_t dirty_count, dirty_cap;
-    struct term *cleaned; /* The term that is being cleaned. `fresh` will become its postings. */
+    /* The term whose posting list is being rewritten. `fresh` will become its postings. */
+    struct term *cleaned;
     struct postings fresh;
     uint32_t cleaned_blocks;
     uint32_t fields;
     uint32_t word_tf[TEXT_FIELDS_MAX], stem_tf[TEXT_FIELDS_MAX];
     field_bits no_stem, phonetic;
     uint32_t stemmed_bytes_min;
-    uint8_t *stem_room;      /* A buffer of WORD_BYTES_MAX. */
-    uint64_t terms, records; /* For text_figures(), without the open document. */
+    uint8_t *stem_room; /* A buffer of WORD_BYTES_MAX. */
+    /* Totals for text_figures(). They exclude the document that is being added. */
+    uint64_t terms, records;
     struct text_figures figures;
     bool no_offsets;
     double k1, b;
     struct recent_words *recent;  /* NULL until a pattern is counted. */
     struct expansion *expansions; /* The patterns of running queries. */
-    uint64_t signature;           /* saved.h */
+    uint64_t signature;           /* See text_signature() in saved.h. */
     /* For saved.c: the number of documents that were renumbered, live or not. */
     uint64_t renumbered;
-    bool is_loaded; /* Some of its postings may have been loaded, not computed. */
-    uint32_t end;   /* All complete documents have lower numbers. */
+    bool is_loaded; /* Some postings may come from a saved file instead of from indexing. */
+    uint32_t end;   /* All completely indexed documents have numbers below this. */
 };
 
 /* ---- terms.c */
@@ -110,43 +119,46 @@ void text__add_stop(struct text *t, struct bytes word);
 struct term *text__find_word(const struct text *t, struct bytes word);
 struct term *text__find_stem(const struct text *t, struct bytes stem);
 struct term *text__stem_named(struct text *t, struct bytes stem, bool makes);
-/* Returns the stem in which the word is also counted, creating it if needed, or NULL if it has
+/* Returns the stem under which the word is also indexed, creating it if needed, or NULL if it has
  * none. */
 struct term *text__stem_of(struct text *t, struct term *word);
 /* Returns the language of that name, or the index's own if the name is unknown. The first call sets the index's own. */
 const struct language *text__language(struct text *t, struct bytes name);
 void text__free_languages(struct text *t);
-/* As text__stem_of(), for t->foreign. The word does not remember it. */
+/* Like text__stem_of(), in the language t->foreign. The result is not cached in the word. */
 struct term *text__foreign_stem(struct text *t, const struct term *word, bool makes);
-/* Returns the term for the word's sound, which is kept among the stems, or NULL if there is
+/* Returns the term for the word's phonetic code, which is kept among the stems, or NULL if there is
  * none. */
 struct term *text__sound(struct text *t, struct bytes word, bool makes);
 /* The stem of any word, without accents; valid until the next call. */
 struct bytes text__stem(const struct text *t, const struct language *l, struct bytes word);
 /* Frees a term that no document has. A stem is freed with its last word. */
 void text__forget(struct text *t, struct term *term);
-bool text__free_terms(struct text *t, uint32_t max); /* Returns true if there are more. */
+/* Frees up to `max` terms. Returns true if there are more. */
+bool text__free_terms(struct text *t, uint32_t max);
 struct bytes text__key_of(const void *term);
 
-/* ---- pick.c: the terms that a question means */
+/* ---- pick.c: expanding a query word into dictionary terms */
 
 struct picks {
-    /* They are distinct and sorted: words and then stems, each by their bytes. */
+    /* Distinct and sorted: words first and then stems, each by their bytes. */
     struct term **terms;
     uint32_t count, cap;
 };
-/* A word or a pattern is one slot, a phrase has one for each of its words. */
+/* The dictionary terms of one query term, by position. A word or a pattern has one slot, and a
+ * phrase has one for each of its words. */
 struct asked {
     struct picks *slots;
     uint32_t count, cap;
 };
-/* The term must not be a pattern. */
+/* Expands a query term, which must not be a pattern, into dictionary terms. */
 void text__ask(struct text *t, const struct text_term *q, struct asked *out);
-/* Picks the terms of the next step. Returns true if there are more. */
+/* Does one step of expanding a query term, which may be a pattern. Returns true if there are more
+ * terms. */
 bool text__ask_some(struct text *t, const struct text_term *q, struct text_steps *steps,
                     struct asked *out);
 void text__asked_free(struct asked *a);
-/* A pattern by itself, for words that are at hand. */
+/* A compiled pattern, for testing single words without scanning the lexicon. */
 struct pattern {
     enum text_how how;
     uint32_t len;
@@ -166,41 +178,42 @@ void text__picks_free(struct picks *p);
 struct counts {
     struct bytes all, rest;
     struct text_scorer scorer;
-    struct bytes text; /* The text of the record before `rest`. */
+    struct bytes text; /* The term of the current record, which precedes `rest`. */
     uint64_t live;
     bool has, is_stem;
-    bool is_unrated; /* All terms are equally rare. */
+    bool is_unrated; /* There are no counts, so all terms get the same IDF. */
 };
 void text__counts_put(struct buf *out, struct bytes word, uint64_t docs);
 void text__counts_open(struct counts *c, struct bytes all, const struct text_scorer *scorer);
-/* How rare the term is, times what this part of the query weighs. Quick if terms come in their order. */
+/* Returns the term's IDF times the query node's weight. It is fastest if terms are passed in sorted
+ * order. */
 double text__idf(struct counts *c, const struct term *term);
 
 /* ---- recent.c */
 
 void text__note_new_word(struct recent_words *r, struct bytes word);
-/* Adds the words of a pattern that came after its counts were marked. Returns false if too many
- * have come to tell. */
+/* Adds the words that match a pattern and were indexed after its counts were taken. Returns false
+ * if the log of new words does not reach back that far. */
 bool text__pick_recent(const struct text *t, const struct text_term *q, struct bytes counts,
                        struct picks *out);
 void text__free_recent(struct text *t);
 
 /* ---- part.c */
 
-/* A term as a query reads it: pinned while it does. */
+/* A query's cursor over one term's postings. It pins the term. */
 struct leg {
     struct term *term;
     uint32_t block; /* The first block that may reach the next window. */
-    uint32_t next;  /* The leg has no unread document before this one. */
+    uint32_t next;  /* The cursor has no unread document before this one. */
     double idf;
     struct tail_mark mark;
 };
-/* What a frequency is worth: idf · scale · tf / (own · tf + fixed + each · words). BM25 is (k1 + 1) · tf / (tf + k1 · (1 − b + b ·
- * words / average)). */
+/* The coefficients of the scoring formula idf · scale · tf / (own · tf + fixed + each · words).
+ * BM25 is the case (k1 + 1) · tf / (tf + k1 · (1 − b + b · words / average)). */
 struct worth {
     double scale, own, fixed, each;
-    bool by_most;   /* It uses the most frequent term instead of the number of words. */
-    double average; /* The words of a document, if this is BM25. Otherwise it is 0. */
+    bool by_most;   /* Normalize by the document's highest term frequency instead of its length. */
+    double average; /* The average document length for BM25, or 0 for other scorers. */
 };
 static inline double worth_of(const struct worth *s, double idf, double tf, double words)
 {
@@ -210,28 +223,31 @@ static inline uint32_t worth_words(const struct worth *s, const struct chunk *c,
 {
     return s->by_most ? c->most[i] : c->words[i];
 }
-/* Adds the leg's documents to the window, if they have the word in one of the fields. 0 means any
+/* Adds the term's documents to the window, if they have it in one of `fields`. 0 means any
  * field. */
 void text__look(const struct text *t, struct leg *leg, field_bits fields, const struct worth *worth,
                 struct doc_window *w);
-/* As part_ops.bound. */
+/* Adds the term's upper score bound for each 64 documents to `most` (see part_ops.bound). */
 void text__bound(const struct text *t, struct leg *leg, const struct worth *worth, uint32_t base,
                  double *most);
-/* Notes the cost of the last full block of `in`. */
+/* Computes and stores the BM25 score bound of the last full block of `in`. */
 void text__rate_block(const struct text *t, struct postings *in);
 /* Reads the documents of a block that have the word in one of the fields. 0 means any field. */
 void text__read(const struct postings *in, uint32_t block, field_bits fields, struct run *out);
 void text__only_live(const struct text *t, struct doc_window *w);
-/* Returns the first document at or after `base` that the leg may have. */
+/* Returns the first document at or after `base` that may have the term. */
 uint32_t text__next(struct leg *leg, uint32_t base);
-uint32_t text__next_window(struct leg *legs, uint32_t count, uint32_t base); /* As part_ops.next. */
-struct leg text__leg(struct counts *counts, struct term *term);              /* It pins the term. */
+/* Returns the first window at or after `base` in which one of the terms may occur, or NO_DOC. */
+uint32_t text__next_window(struct leg *legs, uint32_t count, uint32_t base);
+/* Returns a cursor for the term, and pins the term. */
+struct leg text__leg(struct counts *counts, struct term *term);
 
 /* ---- expansion.c */
 
 struct part *text__expansion(struct text *t, const struct text_term *q, const struct counts *counts,
                              const struct worth *worth);
-/* The posting has been added to the word, and counted. */
+/* Notifies the patterns of running queries of a new posting, which has already been added to the
+ * word and counted. */
 void text__report_expansions(struct text *t, struct term *word, const struct posting *new);
 
 /* ---- phrase.c */
@@ -241,16 +257,16 @@ struct part *text__phrase(struct text *t, const struct text_term *q, const struc
 
 /* ---- saved.c */
 
-/* Computes the signature, while the text has only its stop words. */
+/* Computes the signature. Call it while the index contains only its stop words. */
 void text__sign(struct text *t);
 
 /* ---- text.c */
 
-/* Counts a new document with so many words, and returns its chunk. */
+/* Registers a new document of `words` words, and returns its chunk. */
 struct chunk *text__enter(struct text *t, uint32_t doc, uint32_t words);
-/* The document that is being put becomes visible. */
+/* Writes the postings of the document that is being added, which makes it visible. */
 void text__close(struct text *t);
-/* text_work() will look at it. */
+/* Queues the term for cleaning by text_work(). */
 void text__mark_dirty(struct text *t, struct term *term);
 static inline struct chunk *text__chunk(const struct text *t, uint32_t doc)
 {

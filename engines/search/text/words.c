@@ -1,7 +1,7 @@
-/* Words end at white space and the usual punctuation, but not at `_`. Outside ASCII they end at
- * whatever Unicode calls a space, punctuation or a symbol. A backslash makes the next mark a
- * letter, and is not one itself. Words are folded by NFKC and case folding; for ASCII that is lower
- * case, by one table lookup a byte. */
+/* The tokenizer. Words end at white space and the usual punctuation, but not at `_`. Outside ASCII
+ * they end at whatever Unicode calls a space, punctuation or a symbol. A backslash makes the next
+ * punctuation character part of the word, and is itself dropped. Words are normalized by NFKC and
+ * case folding; for ASCII that is lowercasing, with one table lookup per byte. */
 #include "engines/search/text/words.h"
 
 #include <utf8proc.h>
@@ -18,8 +18,8 @@ const char *const words_usual_stops[] = {
     "if",   "in",    "into",  "it",   "no",   "not", "of",  "on",   "or",   "such", "that", "their",
     "then", "there", "these", "they", "this", "to",  "was", "will", "with", NULL};
 
-/* In this table, 0 is punctuation or white space, and 1 is a byte of a longer character. Any other
- * entry is the folded byte. */
+/* In this table, 0 is punctuation or white space, and 1 is a byte of a multi-byte character. Any
+ * other entry is the folded byte. */
 #define WIDE 1
 #define X16                                                                                        \
     WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE, WIDE
@@ -36,7 +36,12 @@ static const uint8_t fold_of[256] = {
     [128] = X16, X16,         X16,         X16,         X16,         X16,         X16,
     X16};
 
-enum kind { LETTER, MARK, IDEOGRAPH, SYMBOL /* A symbol ends a word, and is one by itself. */ };
+enum kind {
+    LETTER,
+    MARK,
+    IDEOGRAPH,
+    SYMBOL /* A symbol ends the current word, and is a word of its own. */
+};
 
 static bool without_spaces(utf8proc_int32_t c)
 {
@@ -53,7 +58,7 @@ static enum kind wide_kind(struct bytes s, size_t at, uint32_t *len_out)
     utf8proc_int32_t c;
     size_t left = s.len - at;
     utf8proc_ssize_t n = utf8proc_iterate(s.data + at, (utf8proc_ssize_t)(left < 4 ? left : 4), &c);
-    *len_out = n > 0 ? (uint32_t)n : 1; /* An invalid byte stands for itself. */
+    *len_out = n > 0 ? (uint32_t)n : 1; /* An invalid UTF-8 byte counts as one character. */
     if (n <= 0) return LETTER;
     if (without_spaces(c)) return IDEOGRAPH;
     const uint32_t marks = 1u << UTF8PROC_CATEGORY_PD | 1u << UTF8PROC_CATEGORY_PS |
@@ -64,9 +69,9 @@ static enum kind wide_kind(struct bytes s, size_t at, uint32_t *len_out)
     const uint32_t symbols = 1u << UTF8PROC_CATEGORY_SM | 1u << UTF8PROC_CATEGORY_SC |
                              1u << UTF8PROC_CATEGORY_SK | 1u << UTF8PROC_CATEGORY_SO;
     uint32_t category = 1u << utf8proc_category(c);
-    /* The zero width space, and the selectors that make an emoji of the character before them. */
+    /* The zero-width space and the emoji variation selectors also separate words. */
     if ((category & marks) != 0 || c == 0x200b || c == 0xfe0e || c == 0xfe0f) return MARK;
-    /* Emoji that are newer than the library have no category yet. */
+    /* Emoji that are newer than the Unicode library have no category yet. */
     if (c >= 0x1f300 && c <= 0x1faff) return SYMBOL;
     return (category & symbols) != 0 ? SYMBOL : LETTER;
 }
@@ -76,7 +81,8 @@ static bool is_mark(uint8_t c)
     return fold_of[c] == 0;
 }
 
-/* The longest start of at most `max` bytes that ends with a character. */
+/* Returns the length of the longest prefix of at most `max` bytes that ends at a character
+ * boundary. */
 static uint32_t cut(const uint8_t *s, size_t len, uint32_t max)
 {
     if (len <= max) return (uint32_t)len;
@@ -88,7 +94,7 @@ static uint32_t cut(const uint8_t *s, size_t len, uint32_t max)
 
 uint32_t word_fold(struct bytes raw, uint8_t *out)
 {
-    /* One character may become 18. */
+    /* Normalization can expand one character into 18. */
     UNINITIALIZED utf8proc_int32_t wide[WORD_BYTES_MAX * 18 + 1];
     const utf8proc_option_t how =
         UTF8PROC_STABLE | UTF8PROC_COMPOSE | UTF8PROC_COMPAT | UTF8PROC_CASEFOLD | UTF8PROC_IGNORE;
@@ -101,7 +107,7 @@ uint32_t word_fold(struct bytes raw, uint8_t *out)
         memcpy(out, wide, len);
         return len;
     }
-    /* Text that is not UTF-8, or is invisible, stays as it is. */
+    /* The text is not UTF-8, or normalizes to nothing. Fold only its ASCII letters. */
     for (uint32_t i = 0; i < len; i++) {
         uint8_t c = raw.data[i];
         out[i] = fold_of[c] > WIDE ? fold_of[c] : c;
@@ -115,8 +121,8 @@ bool word_is_ideograph(struct bytes word)
     return word.len >= 3 && wide_kind(word, 0, &len) == IDEOGRAPH && len == word.len;
 }
 
-/* Makes a word of the ideograph of `len` bytes at w->at and the next one. Returns false if no word
- * begins here. */
+/* Makes a bigram of the ideograph of `len` bytes at w->at and the next one. Returns false if no
+ * word begins here. */
 static bool next_ideographs(struct words *w, uint32_t len, struct word *out)
 {
     struct bytes s = w->source;
@@ -174,11 +180,13 @@ void text_fold_case(struct bytes raw, struct buf *out)
 {
     size_t from = out->len;
     text_change_case(raw, false, out);
-    for (size_t i = from; i + 1 < out->len; i++) /* A final sigma becomes a plain one. */
+    /* Replace the Greek final sigma by the ordinary one. */
+    for (size_t i = from; i + 1 < out->len; i++)
         if (out->data[i] == 0xcf && out->data[i + 1] == 0x82) out->data[i + 1] = 0x83;
 }
 
-/* The letter without its accents; itself if it has none, or is neither Latin nor Greek. */
+/* Returns the letter without its accents, or unchanged if it has none or is neither Latin nor
+ * Greek. */
 static utf8proc_int32_t bare_letter(utf8proc_int32_t c)
 {
     static const utf8proc_int32_t struck[][2] = {
@@ -211,8 +219,8 @@ struct bytes word_without_accents(struct bytes word, const char *letters, uint8_
     return bytes_view(out, len);
 }
 
-/* Reads a word that has a backslash or a longer character, from its start. Returns false if there
- * was only punctuation. */
+/* The slow path: reads a word with a backslash or a multi-byte character, from its start. Returns
+ * false if there was only punctuation. */
 static bool next_wide(struct words *w, struct word *out)
 {
     UNINITIALIZED uint8_t raw[WORD_BYTES_MAX];
@@ -246,7 +254,7 @@ static bool next_wide(struct words *w, struct word *out)
         len += n;
     }
     w->at = at;
-    if (len == 0) { /* It was a mark of several bytes, or a backslash at the end. */
+    if (len == 0) { /* There was only multi-byte punctuation, or a trailing backslash. */
         if (at == start && at < s.len) w->at += n;
         return false;
     }
@@ -260,7 +268,8 @@ static bool next_wide(struct words *w, struct word *out)
     return len != 0;
 }
 
-/* How many letters, digits and `_` of ASCII come one after the other; the first WORD_BYTES_MAX go to `out`, folded. */
+/* Returns the length of the leading run of ASCII letters, digits and `_`. Writes its first
+ * WORD_BYTES_MAX bytes to `out`, case-folded. */
 static size_t fold_run(const uint8_t *s, size_t n, uint8_t *out)
 {
     size_t len = 0;

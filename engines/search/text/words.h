@@ -8,17 +8,18 @@
 
 #include "shard/base/bytes.h"
 
-#define WORD_BYTES_MAX 128u /* Longer words are cut, both here and in queries. */
+#define WORD_BYTES_MAX 128u /* Longer words are truncated, in documents and in queries. */
 
 struct word {
     struct bytes text; /* The folded word, valid until the next one. */
-    uint32_t at, len;  /* Its position in the source, in bytes. */
+    uint32_t at, len;  /* The word's offset and length in the source, in bytes. */
 };
-/* Chinese and Japanese are written without spaces: each two neighbours are a word, and the last character of such a run is one
- * by itself. In a question it is not, unless it stands alone: then it means all words that begin with it. */
+/* Chinese and Japanese are written without spaces, so each pair of adjacent characters is a word.
+ * In a document, the last character of such a run is also a word of its own. In a query, only an
+ * isolated character is, and it matches all words that begin with it. */
 enum words_of { WORDS_OF_DOCUMENT, WORDS_OF_QUESTION };
 struct words {
-    struct bytes source; /* At most 4 GiB of it are read. */
+    struct bytes source; /* The text to split. At most 4 GiB of it are read. */
     size_t at;
     enum words_of of;
     bool in_run;
@@ -36,24 +37,30 @@ bool words_next(struct words *w, struct word *out);
 /* Returns true if the word is one character of a script without spaces. */
 bool word_is_ideograph(struct bytes word);
 
-/* Folds what is one word by itself, whatever it holds; returns the length in out[WORD_BYTES_MAX]. */
+/* Folds `raw` as a single word, whatever characters it has, into out[WORD_BYTES_MAX]. Returns the
+ * length. */
 uint32_t word_fold(struct bytes raw, uint8_t *out);
 
-/* Appends any text folded, character by character: what begins another text also does so folded. */
+/* Appends any text in folded form. It folds character by character, so a prefix of a text is still
+ * a prefix after folding. */
 struct buf;
 void text_fold(struct bytes raw, struct buf *out);
 
-/* These append the text in upper or lower case, and in the lower case by which tags are found and
- * texts sorted. Bytes that are not UTF-8 stay. */
+/* text_change_case() appends the text in upper or lower case. text_fold_case() appends the
+ * lowercase form that is used to match tags and sort texts. Bytes that are not UTF-8 are copied
+ * unchanged. */
 void text_change_case(struct bytes raw, bool upper, struct buf *out);
 void text_fold_case(struct bytes raw, struct buf *out);
-/* Takes a folded word, and returns it or a text in out[WORD_BYTES_MAX]. `letters` keep their accents. */
+/* Removes the accents from a folded word, except on the letters in `letters`. Returns the word
+ * itself, or a copy in out[WORD_BYTES_MAX]. */
 struct bytes word_without_accents(struct bytes word, const char *letters, uint8_t *out);
 
-/* phonetic.c: how a folded word sounds, in up to PHONETIC_MAX bytes; 0: it is too short, or has no Latin letters. */
+/* Writes a folded word's phonetic code, of up to PHONETIC_MAX bytes, and returns its length
+ * (phonetic.c). Returns 0 if the word is too short or has no Latin letters. */
 #define PHONETIC_MAX 16u
 uint32_t word_sound(struct bytes word, uint8_t *out);
 
-extern const char *const words_usual_stops[]; /* The array ends with NULL. */
+/* The default stop words. The array ends with NULL. */
+extern const char *const words_usual_stops[];
 
 #endif

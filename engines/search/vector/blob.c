@@ -6,7 +6,8 @@
 #include "engines/search/vector/kernels.h"
 #include "shard/base/assert.h"
 
-#define PIECE 64u /* This many numbers are widened at a time, so that they stay in the L1 cache. */
+/* This many numbers are converted to double at a time, so that they stay in the L1 cache. */
+#define PIECE 64u
 
 typedef float loose_float __attribute__((aligned(1), may_alias));
 
@@ -29,13 +30,14 @@ static double from_bits(uint32_t bits)
 static double from_half(uint16_t half)
 {
     uint32_t sign = (uint32_t)(half & 0x8000) << 16, rest = half & 0x7fffu;
-    /* It is infinite or NaN. */
+    /* Infinity or NaN. */
     if (rest >= 0x7c00) return from_bits(sign | 0x7f800000u | rest << 13);
-    /* The exponent's bias differs by 112; so multiplied, numbers below the normal ones come out right, too. */
+    /* The exponent biases of half and single precision differ by 112. Correcting that by a
+     * multiplication also handles subnormal numbers. */
     return from_bits(sign | rest << 13) * 0x1p112;
 }
 
-/* `count` numbers of a blob, which need not be aligned. */
+/* Converts `count` numbers of a blob, which need not be aligned, to double. */
 static void widen(enum vector_type type, const uint8_t *from, uint32_t count, double *out)
 {
     uint16_t half;
@@ -65,7 +67,7 @@ static void widen(enum vector_type type, const uint8_t *from, uint32_t count, do
     }
 }
 
-/* The sum has eight parts, so that no addition waits for the one before it. */
+/* Uses eight partial sums, so that no addition waits for the previous one. */
 static double length_of(const double *x, uint32_t dim)
 {
     double parts[8] = {0}, square = 0;
@@ -153,9 +155,9 @@ float blob_distance(const struct kernels *kernels, enum vector_metric metric, en
     if (apart) return (float)s.first;
     if (metric == VECTOR_IP) return (float)(1 - s.first);
     double lengths = norm * sqrt(s.square);
-    /* A vector of zeros has no direction: as far from all as what is at right angles. */
+    /* A zero vector has no direction, so it counts as orthogonal to all others. */
     double distance = lengths > 0 ? 1 - s.first / lengths : 1;
-    /* Less than this is the rounding of the sums, and equal vectors must have the distance 0. */
+    /* Anything smaller is rounding error, and equal vectors must have the distance 0. */
     return distance < (dim + 8) * DBL_EPSILON ? 0.0f : (float)distance;
 }
 
@@ -167,7 +169,7 @@ static uint32_t to_bits(double x)
     return bits;
 }
 
-/* The bits of the nearest number of that type. */
+/* Returns the bits of the value of that type that is nearest to x. */
 static uint64_t narrow(enum vector_type type, double x)
 {
     uint64_t bits;

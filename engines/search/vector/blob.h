@@ -6,8 +6,8 @@
 
 struct kernels;
 
-/* Runs a statement for each index below `count`, in a way that becomes SIMD at -O2. The arrays that
- * it reads and writes must be the same or apart. */
+/* Runs a statement for each index below `count`, in a form that the compiler vectorizes at -O2. The
+ * arrays that it reads and writes must be identical or not overlap. */
 #define EACH_LANE(i, count, statement)                                                             \
     do {                                                                                           \
         size_t whole_ = (size_t)(count) & ~(size_t)7;                                              \
@@ -27,11 +27,12 @@ uint32_t blob_item_bytes(enum vector_type type);
  * wrong, a number is NaN or infinite, or the length exceeds a float. */
 MUST_CHECK enum rc blob_read(enum vector_type type, uint32_t dim, struct bytes blob, double *out,
                              double *norm_out);
-/* For cosines, gives `x` the length 1. Returns its length. */
+/* For the cosine metric, normalizes `x` to length 1. Returns the resulting length of `x`. */
 double blob_prepare(enum vector_metric metric, uint32_t dim, double *x, double norm);
-/* Returns the length of what is left. */
+/* Subtracts `centre` from `x`, and returns the length of the result. */
 double blob_subtract(uint32_t dim, double *x, const float *centre);
-/* As vector_hit.distance. `blob` has the right size; `norm` is that of `query`. */
+/* Returns the exact distance, as defined at vector_hit.distance. `blob` must have the right size;
+ * `norm` is that of `query`. */
 float blob_distance(const struct kernels *kernels, enum vector_metric metric, enum vector_type type,
                     uint32_t dim, const double *query, double norm, const uint8_t *blob);
 /* The reverse of blob_read(): each number becomes the nearest one that the type has. */

@@ -11,17 +11,19 @@
 
 /* ---- codebooks */
 
-/* Where the mean squared error of a normal variable is least (Lloyd, Max): the positive half. */
+/* Lloyd-Max quantization levels, which minimize the mean squared error for a normal variable. Only
+ * the positive half is listed. */
 static const float lloyd[5][8] = {
     [1] = {0.7979f},
     [2] = {0.4528f, 1.5104f},
     [3] = {0.2451f, 0.7560f, 1.3439f, 2.1519f},
     [4] = {0.1284f, 0.3880f, 0.6568f, 0.9423f, 1.2562f, 1.6180f, 2.0690f, 2.7326f},
 };
-/* Above 4 bits levels are even steps, which need no table: their best width, and the error. */
+/* Above 4 bits, the quantization levels are evenly spaced and need no table. `step` is the best
+ * spacing. */
 static const struct {
     float step;
-    uint8_t units; /* The width of a step in whole units. */
+    uint8_t units; /* The spacing in the codebook's integer units. */
 } even[9] = {[5] = {0.1881f, 4}, [6] = {0.1041f, 2}, [8] = {0.0308f, 1}};
 static const float errors[9] = {0,        0.3634f,  0.1175f,  0.03455f, 0.00950f,
                                 0.00349f, 0.00104f, 0.00030f, 0.00009f};
@@ -29,7 +31,7 @@ static const float errors[9] = {0,        0.3634f,  0.1175f,  0.03455f, 0.00950f
 static void make_levels(struct codec *c)
 {
     uint32_t count = 1u << c->bits, half = count / 2;
-    float sigma; /* It is in units of levels. */
+    float sigma; /* The standard deviation, in the codebook's integer units. */
     c->offset = c->bits == 8 ? 128 : 64;
     if (c->bits <= 4) {
         sigma = 63.0f / lloyd[c->bits][half - 1];
@@ -55,8 +57,9 @@ static void make_levels(struct codec *c)
     c->error = errors[c->bits] / ((1 - errors[c->bits]) * (float)(c->width - 1));
 }
 
-/* ---- rotation: rounds of random signs and a fast Walsh–Hadamard transform. That takes powers of two only; where the width
- * is none, rounds take the first and the last part of it in turn, and mix the halves. */
+/* ---- The random rotation: rounds of random sign flips and a fast Walsh–Hadamard transform. The
+ * transform needs a power of two. For other widths, the rounds alternate between the first and the
+ * last part of the vector, and mix the halves. */
 
 static void make_signs(struct codec *c, uint64_t seed)
 {
@@ -91,7 +94,7 @@ static void turn(const struct codec *c, const double *x, double norm, float *out
     c->kernels->rotate(c, out);
 }
 
-/* Finds the nearest level for each coordinate of a group, and its index. */
+/* Finds the nearest quantization level, and its index, for each coordinate of a group. */
 static void choose_levels(const struct codec *c, const float *restrict y, uint8_t *restrict index,
                           int32_t *restrict levels)
 {
@@ -109,7 +112,8 @@ static void choose_levels(const struct codec *c, const float *restrict y, uint8_
     }
 }
 
-/* Adds a group's product with whole numbers to *product, and their squares to *square. */
+/* For one group of coordinates, adds the dot product of `y` and `numbers` to *product, and the
+ * squares of `numbers` to *square. */
 static void add_group(const float *y, const int32_t *numbers, double *product, int32_t *square)
 {
     float parts[8] = {0};
@@ -130,7 +134,7 @@ static void pack(uint32_t bits, const uint8_t index[CODEC_GROUP], uint8_t *out)
         memcpy(out, index, CODEC_GROUP);
         return;
     }
-    if (bits == 4) { /* The usual width. */
+    if (bits == 4) { /* A fast path for the usual 4 bits. */
         EACH_LANE (i, CODEC_GROUP / 2,
                    out[i] = (uint8_t)(index[i] | index[i + CODEC_GROUP / 2] << 4))
             ;
@@ -150,8 +154,9 @@ static void pack(uint32_t bits, const uint8_t index[CODEC_GROUP], uint8_t *out)
     }
 }
 
-/* The variance of a cosine that is estimated by levels whose squares add up to `square` and whose product with the unit vector
- * is `product`. What they have beside the vector points anywhere. */
+/* Returns the variance of a cosine that is estimated from a code. `square` is the code's squared
+ * length, and `product` its dot product with the original unit vector. The code's component
+ * orthogonal to that vector is assumed to point in a random direction. */
 static float error_of(const struct codec *c, double product, double square)
 {
     double beside = product > 0 ? square / (product * product) - 1 : 0;
@@ -177,7 +182,7 @@ float codec_encode(const struct codec *c, const double *x, double norm, float *s
     return norm > 0 && product > 0 ? (float)(1 / product) : 0;
 }
 
-/* Returns the largest absolute value. Such floats compare as their bits do. */
+/* Returns the largest absolute value. Non-negative floats can be compared as integers. */
 static float largest_of(const float *x, uint32_t count)
 {
     int32_t most = 0, bits[CODEC_GROUP];
@@ -197,7 +202,7 @@ void codec_probe(const struct codec *c, const double *x, double norm, void *data
     float *turned = data;
     turn(c, x, norm, turned);
     float most = largest_of(turned, c->width), times = most > 0 ? PROBE_MAX / most : 0;
-    int8_t *to = data; /* The output stays before what is still to be read. */
+    int8_t *to = data; /* In place: the int8 output never overtakes the floats still to be read. */
     int32_t sum = 0, square = 0;
     double product = 0;
     for (const float *y = turned; y < turned + c->width; y += CODEC_GROUP, to += CODEC_GROUP) {

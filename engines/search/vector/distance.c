@@ -1,12 +1,14 @@
-/* engines/search/vector/distance.c: distances estimated from codes, and how wrong they may be. Any member computes them, for
- * the nodes of all.
+/* engines/search/vector/distance.c: distances estimated from quantized codes, and their error
+ * bounds. Any member of the graph can compute them for all members' nodes.
  *
- * Codes give the cosine between two vectors less the centre. With the two lengths that is the square of their distance, from
- * which every metric follows; only a query for inner products is not centred, so that its length does not matter.
+ * Codes give the cosine between two vectors after the centre is subtracted. Together with the two
+ * lengths that gives their squared distance, from which every metric follows. Only an inner-product
+ * query is not centred, so that its length does not matter.
  *
- * Between near vectors the error of the codes is as large as what tells them apart: they are *blurred*. A node with many blurred
- * neighbours gets its floats (insert.c), and so does each node that is found to be blurred with one that has them. Whenever both
- * sides have floats, those are compared. */
+ * For very close vectors, the quantization error is as large as their difference: they are
+ * *blurred*. A node with many blurred neighbours also stores its floats (insert.c), and so does
+ * each node that is found to be blurred with such a node. Whenever both sides have floats, those
+ * are compared. */
 #include <math.h>
 
 #include "engines/search/vector/blob.h"
@@ -14,7 +16,7 @@
 
 #define FLOAT_STEP 1.2e-7f
 #define BATCH_AHEAD 4u
-#define ALIKE_FACTOR 64.0f /* As a factor of squares, this means eight times as near. */
+#define ALIKE_FACTOR 64.0f /* Applied to squared distances, so it means eight times as close. */
 
 static bool is_product(const struct vectors *v, const struct probe *p)
 {
@@ -36,12 +38,13 @@ void graph_query(const struct vectors *v, double *x, double norm, float *room, s
     out->shift = shift;
 }
 
-/* ---- products, or squares of distances */
+/* ---- Dot products and squared distances */
 
 static void by_codes(const struct vectors *v, const struct probe *p,
                      const struct node *const *nodes, uint32_t count, float *out)
 {
-    double norm = (double)p->norm; /* The squares of floats may not fit a float. */
+    /* Use doubles, since the square of a float may overflow a float. */
+    double norm = (double)p->norm;
     v->codec.kernels->cosines[v->codec.bits](&v->codec, p, nodes, count, out);
     for (uint32_t i = 0; i < count; i++) {
         double other = (double)nodes[i]->norm, product = norm * other * (double)out[i];
@@ -64,8 +67,9 @@ bool graph_is_blurred(struct vectors *v, const struct probe *p, const struct nod
     return is_blurred(v, p, n, square);
 }
 
-/* `n` is blurred with a node that has floats. Until another member has read them, the two count as lying at the edge of the blur,
- * because an estimate that is too small would make `n` displace true neighbours. Its owner then links it again. */
+/* Gets the floats of `n`, which is blurred with a node that has floats. If another member owns `n`,
+ * it is asked to load them and relink `n`. Until then the pair gets the distance `edge`, the blur
+ * threshold, because too small an estimate would make `n` displace true neighbours. */
 static float sharpen_node(struct vectors *v, const struct node *n, float square, float edge)
 {
     uint32_t id = store_rest(&v->store, n)->id;
@@ -77,7 +81,7 @@ static float sharpen_node(struct vectors *v, const struct node *n, float square,
     return edge;
 }
 
-/* Replaces estimates where both sides have floats. */
+/* Replaces estimated distances by exact ones where both sides have floats. */
 static void sharpen(struct vectors *v, const struct probe *p, const struct node *const *nodes,
                     uint32_t count, float *out)
 {
@@ -107,8 +111,9 @@ static void by_floats(const struct vectors *v, const struct probe *p,
 
 /* ---- The distance metrics. */
 
-/* Inner products are no metric: long vectors would be everybody's neighbours, and short ones nobody's. The graph is linked by the
- * distances between the vectors inverted in the unit sphere, x / |x|², where the long ones lie together in the middle. */
+/* The inner product is not a metric: long vectors would be neighbours of all nodes, and short ones
+ * of none. So the graph is linked by the distances between the vectors inverted in the unit sphere,
+ * x / |x|², which puts the long ones close together near the origin. */
 static float inverted(float square, float length, float other)
 {
     double both = (double)length * (double)other;
@@ -127,8 +132,8 @@ bool graph_are_alike(struct vectors *v, const struct probe *p, const struct node
     return between * ALIKE_FACTOR < distance;
 }
 
-/* Handles the usual case in one pass. Returns false if one of the nodes has floats, or is a vector
- * of zeros. */
+/* The fast path for the cosine metric. Returns false if one of the nodes has floats, or is a zero
+ * vector. */
 static bool by_cosines(const struct vectors *v, const struct probe *p,
                        const struct node *const *nodes, uint32_t count, float *out)
 {
@@ -155,7 +160,7 @@ static __attribute__((noinline)) void by_any_metric(struct vectors *v, const str
         if (v->with_floats > 0 || v->graph->has_floats) sharpen(v, p, nodes, count, out);
     }
     if (v->opts.metric == VECTOR_COSINE) {
-        /* A vector of zeros is at right angles to all others. */
+        /* A zero vector counts as orthogonal to all others. */
         for (uint32_t i = 0; i < count; i++)
             out[i] = p->length * nodes[i]->length > 0 ? out[i] / 2 : 1;
     } else if (v->opts.metric == VECTOR_IP) {
@@ -173,7 +178,8 @@ void graph_distances(struct vectors *v, const struct probe *p, const struct node
         by_any_metric(v, p, nodes, count, out);
 }
 
-/* About 15 ns for each line of a code, from far memory, and 30 for the rest of it. No clock: a slice is the same each time. */
+/* A comparison costs about 30 ns, plus 15 ns per cache line of the code. Counting comparisons
+ * instead of reading a clock makes slices deterministic. */
 uint64_t graph_us(const struct vectors *v, uint64_t before)
 {
     uint32_t ns = 30 + 15 * (v->codec.bytes / 64 + 1);
@@ -182,7 +188,8 @@ uint64_t graph_us(const struct vectors *v, uint64_t before)
 
 /* ---- Bounds on rounding errors. */
 
-/* What floats lose: in their sums, and where the numbers were rounded to become floats. */
+/* Bounds the floating-point error of a distance: from summing, and from rounding the inputs to
+ * floats. */
 static double rounding_slack(const struct vectors *v, const struct probe *p, const struct node *n,
                              double distance)
 {
@@ -201,7 +208,8 @@ float graph_slack(const struct vectors *v, const struct probe *p, const struct n
     double a = (double)p->norm, b = (double)n->norm, times = v->opts.metric == VECTOR_L2 ? 2 : 1;
     double product = is_product(v, p) ? 1 - (double)distance - p->shift
                                       : (a * a + b * b) / 2 - (double)distance / times;
-    /* The error shrinks with the sine between the two, which is itself only estimated. */
+    /* The quantization error is proportional to the sine of the angle between the two vectors,
+     * which is itself only an estimate. */
     double most = (double)(deviations * deviations * (node_error(n) + p->error));
     double across = a * b > fabs(product) ? a * a * b * b - product * product : 0;
     slack += times * (sqrt(most * across) + 2 * most * a * b);

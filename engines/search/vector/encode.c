@@ -1,8 +1,10 @@
-/* engines/search/vector/encode.c: what a node keeps of its vector. Runs on the thread of the node's owner.
+/* engines/search/vector/encode.c: how a graph node stores its vector. Runs on the thread of the
+ * node's owner.
  *
- * The error of a code grows with the length of what is encoded. So a code is made of the vector less a centre, which is the mean
- * of the first vectors if they lie to one side of the origin. Where vectors lie too close together even for that, their nodes
- * also keep the floats, which are read from the documents when linking finds the need (distance.c). */
+ * The quantization error grows with the length of the encoded vector. So a centre is subtracted
+ * first: the mean of the first vectors, if that is far from the origin. Where vectors are too close
+ * together even then, their nodes also keep the floats. Those are read from the documents when
+ * linking finds the need (distance.c). */
 #include <math.h>
 
 #include "engines/search/vector/blob.h"
@@ -105,7 +107,8 @@ void node_encode(struct vectors *v, struct node *n, double *x, double norm, floa
     floats_make(v, x, floats);
     store_rest(&v->store, n)->likeness = (uint32_t)crc64(0, floats, floats_bytes(v));
     if (v->codec.bits == 0) return;
-    /* Until there is a centre: it will be encoded again. */
+    /* Until the centre is chosen, keep the floats, because the vector must then be encoded
+     * again. */
     if (!v->is_centred) floats_keep(v, n, x, mem_alloc(MEM_ENGINE, floats_bytes(v)));
     make_code(v, n, x, norm, scratch);
 }

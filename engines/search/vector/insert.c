@@ -1,6 +1,7 @@
-/* engines/search/vector/insert.c: each member links the nodes of its own tail, one at a time, in steps of some µs. Until the last
- * step the node stays in the tail, where searches find it. It gets its own links on all levels before any node links to it, so a
- * walk that comes to it can go on. */
+/* engines/search/vector/insert.c: inserts nodes into the graph. Each member links the nodes of its
+ * own tail, one at a time, in steps of a few µs. Until the last step the node stays in the tail,
+ * where searches find it. It gets its own links on all levels before any node links to it, so a
+ * traversal that reaches it can continue. */
 #include <math.h>
 
 #include "engines/search/vector/graph.h"
@@ -10,11 +11,14 @@
 #include "shard/base/rng.h"
 
 #define STEP_WALKED 4u
-#define CROWD 8u /* Rescoring orders up to this many blurred neighbours. More need floats. */
+/* Exact rescoring can order up to this many neighbours whose codes are indistinguishable. A node
+ * with more needs its floats. */
+#define CROWD 8u
 
 /* ---- links of one level */
 
-/* The links of `id` at a level, from what a walk there found. */
+/* Selects the links of node `id` on one level, from the nodes that the search of that level
+ * found. */
 static void choose_links(struct vectors *v, uint32_t id, uint32_t level)
 {
     const struct beam *b = &v->build.beam;
@@ -28,7 +32,8 @@ static void choose_links(struct vectors *v, uint32_t id, uint32_t level)
     struct node *n = store_node(&v->store, id);
     uint32_t count = graph_choose(v, v->keys, keys_count, v->links, 0, v->opts.m);
     node_lock(n);
-    /* A node that is linked again keeps what fits of its old links, which may be the only way out of its crowd. */
+    /* A relinked node keeps as many old links as fit. They may be the only way out of its cluster
+     * of near-duplicates. */
     uint32_t old = v->insert.id == id && v->insert.again ? links_read(v, n, level, v->gone) : 0;
     links_write(v, n, level, v->links, count);
     for (uint32_t i = 0; i < old; i++)
@@ -48,7 +53,8 @@ void graph_relink(struct vectors *v, uint32_t id)
     uint32_t entry = v->graph->entry;
     if (id == entry || entry == NO_NODE) return;
     v->build.probe = graph_probe(v, id, 2u * v->opts.m + 1);
-    /* Starting from the entry is the longer way, but everything found from there is reachable. */
+    /* Searching from the entry point is slower, but guarantees that every node found is
+     * reachable. */
     begin_level(v, id, entry);
     while (walk_on(&v->build, 0)) {
     }
@@ -58,8 +64,8 @@ void graph_relink(struct vectors *v, uint32_t id)
 
 /* ---- levels */
 
-/* The level is random, but the same for the same vector, so twins meet on the first one's highest
- * level. */
+/* Picks a node's level pseudo-randomly, seeded by its vector. Equal vectors so get the same level,
+ * and find each other on it. */
 static uint8_t level_of(const struct vectors *v, const struct node *n)
 {
     struct rng r;
@@ -103,7 +109,7 @@ void heir_offer(struct vectors *v, uint32_t id)
         g->heir = id;
 }
 
-/* The caller holds the graph's lock. */
+/* Moves a fully linked node from the tail into the graph. The caller holds the graph's lock. */
 static void admit(struct vectors *v, uint32_t id)
 {
     struct graph *g = v->graph;
@@ -117,7 +123,8 @@ static void admit(struct vectors *v, uint32_t id)
     tail_depart(v, id);
 }
 
-/* The node becomes the entry, unless another member's has just become that. */
+/* Makes the node the graph's first node and entry point, unless another member has just added
+ * one. */
 static void found_graph(struct vectors *v, uint32_t id)
 {
     struct graph *g = v->graph;
@@ -126,7 +133,8 @@ static void found_graph(struct vectors *v, uint32_t id)
     if (g->entry == NO_NODE && g->restore_stage == RESTORE_NONE) {
         graph_raise(v, n, level_of(v, n));
         admit(v, id);
-        graph_wake_all(g); /* Short tails are linked from now on, too. */
+        /* Once a graph exists, members with short tails must link their nodes too. */
+        graph_wake_all(g);
     }
     pthread_mutex_unlock(&g->lock);
 }
@@ -167,7 +175,7 @@ static void end(struct vectors *v)
     uint32_t id = v->insert.id;
     struct node *n = store_node(&v->store, id);
     v->graph->unproven++;
-    if (n->state == NODE_TAIL) { /* It may have been removed meanwhile. */
+    if (n->state == NODE_TAIL) { /* The node may have been removed meanwhile. */
         if (n->known == 0) graph_tie_in(v, id);
         pthread_mutex_lock(&v->graph->lock);
         admit(v, id);
@@ -184,7 +192,7 @@ static bool is_crowded(struct vectors *v, const struct node *n)
            graph_is_blurred(v, &v->build.probe, store_node(&v->store, beam_node(b->items[CROWD])));
 }
 
-/* Chooses a level's links once its walk has ended. */
+/* Selects the node's links on a level, once the search of that level has ended. */
 static void choose(struct vectors *v)
 {
     struct insert *i = &v->insert;
@@ -208,7 +216,8 @@ static void choose(struct vectors *v)
     begin_level(v, i->id, beam_node(v->build.beam.items[0]));
 }
 
-/* Makes one neighbour link back. After the last one, it moves to the level above. */
+/* Adds the reverse link from one neighbour. After a level's last neighbour, it moves to the level
+ * above. */
 static void back(struct vectors *v)
 {
     struct insert *i = &v->insert;

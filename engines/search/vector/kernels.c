@@ -34,7 +34,7 @@ static void cosines_codes(const struct codec *c, const struct probe *p,
                           const struct node *const *nodes, uint32_t count, float *out)
 {
     int8_t steps[CODEC_GROUP];
-    struct codec one = *c; /* It works on one group at a time. */
+    struct codec one = *c; /* A copy of the codec, set to unpack one group at a time. */
     one.groups = 1;
     for (uint32_t i = 0; i < count; i++) {
         const int8_t *probe = p->data;

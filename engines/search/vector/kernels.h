@@ -1,5 +1,5 @@
-/* engines/search/vector/kernels.h: codes compared, by the widest instructions that the processor has. All levels give the
- * same numbers, bit for bit. */
+/* engines/search/vector/kernels.h: SIMD kernels that compare quantized vectors, with the widest
+ * instructions that the processor has. All variants give bit-identical results. */
 #ifndef MOON_SEARCH_VECTOR_KERNELS_H
 #define MOON_SEARCH_VECTOR_KERNELS_H
 
@@ -8,27 +8,29 @@
 
 /* Sums over the components of two vectors. */
 struct sums {
-    double first;  /* The products, or the squares of the differences. */
-    double square; /* With products: the square of the second vector. */
+    double first;  /* The sum of the products, or of the squared differences. */
+    double square; /* With products: the squared length of the second vector. */
 };
 
 struct kernels {
     const char *name;
-    /* The cosine of the probe with the code of each node. By bits of a code. */
+    /* Computes the cosine between the probe and each node's code. Indexed by bits per dimension. */
     void (*cosines[9])(const struct codec *c, const struct probe *p,
                        const struct node *const *nodes, uint32_t count, float *out);
-    /* The product of two vectors of `count` floats, a multiple of 8, or (apart) the square of their distance. */
+    /* Returns the dot product of two vectors of `count` floats, a multiple of 8. With `apart`,
+     * returns their squared distance. */
     float (*floats)(const float *a, const float *b, uint32_t count, bool apart);
-    /* The steps of a code, c->width of them. Returns their sum. */
+    /* Unpacks a code into c->width signed levels, and returns their sum. */
     int32_t (*unpack)(const struct codec *c, const uint8_t *code, int8_t *out);
-    /* Turns c->width floats; lengths and angles stay. */
+    /* Rotates c->width floats in place, preserving lengths and angles. */
     void (*rotate)(const struct codec *c, float *x);
-    /* Products with floats that need not be aligned, or (apart) the squares of what lies between. */
+    /* Sums the products of `a` and `b`, or with `apart` their squared differences. `b` need not be
+     * aligned. */
     void (*sums)(const double *a, const float *b, uint32_t count, bool apart, struct sums *out);
 };
 
 extern const struct kernels kernels_plain, kernels_neon;
-/* These portable kernels serve the CPU levels that have no faster ones. */
+/* Portable kernels, for instruction sets that have no faster version. */
 float plain_floats(const float *a, const float *b, uint32_t count, bool apart);
 void plain_rotate(const struct codec *c, float *x);
 void plain_sums(const double *a, const float *b, uint32_t count, bool apart, struct sums *out);

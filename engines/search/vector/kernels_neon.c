@@ -1,11 +1,12 @@
-/* engines/search/vector/kernels_neon.c: 64-bit ARM. Levels are looked up as signed bytes, so products need no correction. */
+/* engines/search/vector/kernels_neon.c: kernels for 64-bit ARM. Quantization levels are looked up
+ * as signed bytes, so dot products need no bias correction. */
 #if defined(__aarch64__)
 
 #include "engines/search/vector/kernels.h"
 
 #include <arm_neon.h>
 
-/* Levels of 16 coordinates of a group, the `part`-th. */
+/* Unpacks the levels of 16 coordinates: the `part`-th quarter of a group. */
 HOT_INLINE int8x16_t levels(const uint8_t *group, uint32_t bits, uint32_t part, int8x16_t table)
 {
     uint8x16_t index = vdupq_n_u8(0);
@@ -27,7 +28,7 @@ HOT_INLINE int8x16_t levels(const uint8_t *group, uint32_t bits, uint32_t part, 
         uint8x16_t one = vshlq_u8(vcombine_u8(vld1_u8(group), vld1_u8(group)), shifts);
         index = vorrq_u8(vshlq_n_u8(index, 1), vandq_u8(one, vdupq_n_u8(1)));
     }
-    /* Even steps, from codec.c. */
+    /* With 5 or 6 bits the levels are evenly spaced (codec.c), so no table is needed. */
     if (bits == 5) return vsubq_s8(vreinterpretq_s8_u8(vshlq_n_u8(index, 2)), vdupq_n_s8(62));
     if (bits == 6) return vsubq_s8(vreinterpretq_s8_u8(vshlq_n_u8(index, 1)), vdupq_n_s8(63));
     return vqtbl1q_s8(table, index);

@@ -1,7 +1,7 @@
-/* engines/search/vector/kernels_x86.c: kernels for AVX2, and for AVX-512 with VNNI. Levels are
- * looked up as unsigned bytes that include the offset, because the multiplying instruction takes
- * one side unsigned. The probe's bias is subtracted at the end. PROBE_MAX keeps the 16-bit sums
- * from overflowing. */
+/* engines/search/vector/kernels_x86.c: kernels for AVX2, and for AVX-512 with VNNI. Quantization
+ * levels are looked up as unsigned bytes that include the offset, because the multiply instruction
+ * needs one unsigned operand. The probe's bias is subtracted at the end. PROBE_MAX keeps the 16-bit
+ * sums from overflowing. */
 #if defined(__x86_64__)
 
 #include "engines/search/vector/kernels_x86.h"
@@ -13,7 +13,7 @@
 #define AVX2 __attribute__((target("avx2")))
 #define AVX2_INLINE static inline __attribute__((always_inline, target("avx2")))
 
-/* Levels of 32 coordinates of a group, the first or the second half. */
+/* Unpacks the levels of 32 coordinates: the first or second half of a group. */
 AVX2_INLINE __m256i levels(const uint8_t *group, uint32_t bits, uint32_t half, __m256i table)
 {
     __m256i index = _mm256_setzero_si256();
@@ -39,7 +39,7 @@ AVX2_INLINE __m256i levels(const uint8_t *group, uint32_t bits, uint32_t half, _
         one = _mm256_and_si256(one, _mm256_set1_epi8(1));
         index = _mm256_or_si256(_mm256_slli_epi16(index, 1), one);
     }
-    /* Even steps, from codec.c. */
+    /* With 5 or 6 bits the levels are evenly spaced (codec.c), so no table is needed. */
     if (bits == 5) return _mm256_or_si256(_mm256_slli_epi16(index, 2), _mm256_set1_epi8(2));
     if (bits == 6) return _mm256_or_si256(_mm256_slli_epi16(index, 1), _mm256_set1_epi8(1));
     return _mm256_shuffle_epi8(table, index);
@@ -57,8 +57,9 @@ AVX2_INLINE __m256i levels_table(const struct codec *c)
     return _mm256_broadcastsi128_si256(_mm_loadu_si128((const void *)c->levels));
 }
 
-/* Products with 32 levels of 8 bits. Steps of another code reach ±127, and two such products with unsigned levels would not fit
- * 16 bits: so the levels lose their offset and take the signs of the steps. */
+/* Multiplies 32 8-bit levels with the probe. A probe made from another code reaches ±127, and the
+ * sum of two such products with unsigned levels would overflow 16 bits. So the levels' offset is
+ * removed, and the probe's signs are moved onto them. */
 AVX2_INLINE __m256i products_8(const uint8_t *code, const __m256i *probe)
 {
     __m256i steps = _mm256_loadu_si256(probe), some = _mm256_loadu_si256((const void *)code);
@@ -168,7 +169,8 @@ const struct kernels kernels_avx2 = {
     .sums = sums,
 };
 
-/* ---- AVX-512: a group in one register, and products added up in 32 bits by one instruction */
+/* ---- AVX-512: a whole group fits one register, and one instruction multiplies and accumulates in
+ * 32 bits */
 
 #define AVX512 __attribute__((target("avx512f,avx512bw,avx512vl,avx512vnni")))
 #define AVX512_INLINE                                                                              \

@@ -1,4 +1,4 @@
-/* engines/search/vector/kernels_x86.h: what the kernels of this processor share. */
+/* engines/search/vector/kernels_x86.h: the declarations that the x86 kernels share. */
 #ifndef MOON_SEARCH_VECTOR_KERNELS_X86_H
 #define MOON_SEARCH_VECTOR_KERNELS_X86_H
 

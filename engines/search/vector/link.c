@@ -1,16 +1,16 @@
 /* engines/search/vector/link.c: chooses and maintains the links between nodes.
  *
- * Neighbours are chosen by distances between codes, on both sides of each comparison. A vector and
- * a code differ from two codes by the rounding error, which alone would decide among near-equal
- * vectors. An equal distance does not count as nearer. Otherwise thousands of equal vectors would
- * link only to each other, and no walk would get out of them. */
+ * Neighbour selection compares quantized codes on both sides of each test. Mixing in an exact
+ * vector would add a rounding difference, which alone would decide among near-equal vectors. An
+ * equal distance does not count as nearer. Otherwise thousands of equal vectors would link only to
+ * each other, and no search would get out of them. */
 #include "engines/search/vector/graph.h"
 
 #define LOCKS 1021u
 
 /* ---- lists of links */
 
-/* All graphs share them. */
+/* Striped node locks, shared by all graphs. */
 static struct {
     _Alignas(64) pthread_mutex_t mutex;
 } locks[LOCKS];
@@ -39,7 +39,8 @@ static void set_count(const struct vectors *v, struct node *n, uint32_t level, u
         n->upper[(size_t)(level - 1) * (v->opts.m + 1u)] = count;
 }
 
-/* Counts the links to a node. The count saturates, and then no link counts as its last. */
+/* Adjusts a node's count of incoming links. A count that reaches UINT16_MAX stays there, so it
+ * never looks as if the last link were lost. */
 static void know(struct vectors *v, uint32_t id, int32_t more)
 {
     struct node *n = store_node(&v->store, id);
@@ -139,7 +140,8 @@ static void sort(uint64_t *keys, uint32_t count)
     }
 }
 
-/* Keeps the strays that are still linked and little known. The caller holds the graph's lock. */
+/* Keeps only those of graph.strays that are still linked and have at most one incoming link. The
+ * caller holds the graph's lock. */
 static void sift(struct vectors *v)
 {
     struct graph *g = v->graph;
@@ -183,14 +185,16 @@ void node_bury(struct vectors *v, uint32_t id)
     if (links_have(g->strays, g->strays_count, id)) sift(v);
 }
 
-/* How many would link to `id` if this list did. All but `to` are in it now. */
+/* Returns the number of incoming links that `id` would have if it stayed in the list being rebuilt.
+ * All candidates except `to` are in that list now. */
 static uint32_t known_with(const struct vectors *v, uint32_t id, uint32_t to)
 {
     return store_node(&v->store, id)->known + (uint32_t)(id == to);
 }
 
-/* Keeps the nodes in keys that would lose their last incoming link, in place of the farthest if there is no room. `to` is new,
- * and others will link to it. */
+/* Keeps the links to nodes in `keys` that would otherwise lose their last incoming link. If the
+ * list is full, they replace the farthest links. `to` is exempt: it is new, and other nodes will
+ * link to it. */
 static uint32_t keep_unknown(struct vectors *v, const uint64_t *keys, uint32_t keys_count,
                              uint32_t to, uint32_t *links, uint32_t count)
 {
@@ -241,8 +245,8 @@ void graph_link_back(struct vectors *v, uint32_t from, uint32_t to, uint32_t lev
     node_unlock(n);
 }
 
-/* If the neighbour's list is full, the node is inserted between it and one that it links to, so all
- * that was reachable that way still is. */
+/* If the neighbour's list is full, the node takes over one of its links and links to that link's
+ * old target, so that everything stays reachable. */
 void graph_tie_in(struct vectors *v, uint32_t id)
 {
     struct node *n = store_node(&v->store, id);

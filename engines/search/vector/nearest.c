@@ -7,7 +7,7 @@
 
 /* ---- The list of the nearest hits. */
 
-/* Puts `key` where `at` is free, and moves greater ones up. */
+/* Heap sift-down: places `key` in the hole at `at`, moving greater children up. */
 static void sink(uint64_t *items, uint32_t count, uint32_t at, uint64_t key)
 {
     for (uint32_t child; (child = 2 * at + 1) < count; at = child) {
@@ -77,7 +77,8 @@ static void drop_last(struct beam *b)
     b->found -= (b->items[--b->count] & BEAM_HIDDEN) == 0;
 }
 
-/* Hidden nodes after the last wanted one lead to nothing nearer. */
+/* Trims the beam to `want` results. Hidden (filtered or removed) nodes beyond the last result are
+ * dropped too. */
 static void cut(struct beam *b)
 {
     while (b->found > b->want)

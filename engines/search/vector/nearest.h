@@ -1,9 +1,9 @@
-/* engines/search/vector/nearest.h: two collections of near items. An item is a 64-bit number with
- * the distance in its upper half and an id in the lower, so that one comparison orders both.
+/* engines/search/vector/nearest.h: two collections of nearest items. An item is a 64-bit number
+ * with the distance in its upper half and an id in the lower, so that one comparison orders both.
  *
- * `nearest` keeps the `want` least, as a heap. `beam` keeps nodes in order during a walk: all that
- * are no farther than the want-th of those that may be found, so that the walk passes through
- * removed or filtered nodes. */
+ * `nearest` keeps the `want` smallest items, in a heap. `beam` is the sorted candidate list of a
+ * graph traversal. It keeps the `want` nearest results and also all filtered or removed nodes that
+ * are no farther, so that the traversal can pass through those. */
 #ifndef MOON_SEARCH_VECTOR_NEAREST_H
 #define MOON_SEARCH_VECTOR_NEAREST_H
 
@@ -33,13 +33,15 @@ HOT_INLINE float near_distance(uint64_t key)
 
 #define NEAREST_ALL UINT32_MAX
 struct nearest {
-    /* A heap with the greatest first or, if all are wanted, the order of arrival. */
+    /* A max-heap or, if all items are wanted, the items in order of arrival. */
     uint64_t *items;
     uint32_t count, cap, want;
 };
 void nearest_push(struct nearest *n, uint64_t key);
-void nearest_sort(struct nearest *n); /* Sorts the least first. Nothing can be pushed afterwards. */
-/* The same in so many steps at a time. *done is 0 at first. Returns true if it must be called again. */
+/* Sorts in ascending order. Nothing can be pushed afterwards. */
+void nearest_sort(struct nearest *n);
+/* Like nearest_sort(), but does at most `steps` steps per call. *done is 0 at first. Returns true
+ * if it must be called again. */
 bool nearest_sort_some(struct nearest *n, uint64_t *done, uint64_t steps);
 void nearest_free(struct nearest *n);
 /* Returns true if the key would be kept. */
@@ -48,22 +50,23 @@ HOT_INLINE bool nearest_takes(const struct nearest *n, uint64_t key)
     return n->count < n->want || key < n->items[0];
 }
 
-#define BEAM_HIDDEN 1u /* The node may be walked through, but not found. */
+#define BEAM_HIDDEN 1u /* The node may be traversed, but not returned as a result. */
 #define BEAM_WALKED 2u
 struct beam {
     uint64_t *items; /* Each item's id is node << 2 | BEAM_…. */
     uint32_t count, cap;
     uint32_t want, found; /* `found` counts the items that are not hidden. */
-    uint32_t next;        /* All items before this one have been walked. */
+    uint32_t next;        /* All items before this index have been expanded. */
 };
 void beam_begin(struct beam *b, uint32_t want); /* Empties the beam, and keeps its memory. */
 void beam_push(struct beam *b, float distance, uint32_t node, bool hidden);
-/* False if beam_push() would surely drop it, as it does most. */
+/* A quick test: false if beam_push() would certainly drop a node at this distance, as it does
+ * most. */
 HOT_INLINE bool beam_may_take(const struct beam *b, float distance)
 {
     return b->found < b->want || near_key(distance, 0) <= b->items[b->count - 1];
 }
-/* How many of its items are below `key`. */
+/* Returns the number of the beam's items below `key`. */
 HOT_INLINE uint32_t beam_place(const struct beam *b, uint64_t key)
 {
     uint32_t at = 0;
@@ -75,7 +78,8 @@ HOT_INLINE uint32_t beam_place(const struct beam *b, uint64_t key)
     }
     return at;
 }
-/* Returns the nearest node that was not walked yet and marks it, or UINT32_MAX. */
+/* Returns the nearest node that is not expanded yet and marks it as expanded, or returns
+ * UINT32_MAX. */
 uint32_t beam_next(struct beam *b);
 void beam_free(struct beam *b);
 static inline uint32_t beam_node(uint64_t item)

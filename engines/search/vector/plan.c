@@ -1,11 +1,14 @@
-/* engines/search/vector/plan.c: the part of a search that is done once for all members: reading the query, and walking the graph.
- * It runs on the thread of any one member, and reads only codes and links.
+/* engines/search/vector/plan.c: the part of a search that is done once for all members: parsing the
+ * query vector, and traversing the graph. It runs on the thread of any one member, and reads only
+ * codes and links.
  *
- * The strategy depends on how many vectors pass the filter (measured with 50,000 vectors of 384 numbers, 4 bits):
- *   few                    all of them, one by one: exact, and no slower
- *   under a sixth of all   the graph, hopping over the others
- *   more                   the graph, walking through the others
- * A filter may have taken all that lies around the query: a walk that has cost as much as looking at all is given up. */
+ * The strategy depends on how many vectors pass the filter (measured with 50,000 vectors of 384
+ * dimensions, 4 bits):
+ *   few                    scan them all: exact, and no slower
+ *   under a sixth of all   search the graph, skipping rejected nodes for their neighbours
+ *   more                   search the graph, passing through rejected nodes
+ * A filter may exclude everything near the query, so a graph search that has cost as much as a scan
+ * is abandoned. */
 #include <math.h>
 
 #include "engines/search/vector/blob.h"
@@ -14,7 +17,8 @@
 
 #define STEP_WALKED 8u
 #define PREFETCHED 256u
-#define GUESS_SLACKS 0.5f /* The guess is this many slacks above the k-th estimate. */
+/* The guess for the k-th nearest distance is its estimate plus this share of its error bound. */
+#define GUESS_SLACKS 0.5f
 
 /* ---- the query */
 
@@ -40,7 +44,7 @@ static size_t plan_bytes(uint32_t seats)
     return sizeof(struct vector_plan) + seats * sizeof *((struct vector_plan *)NULL)->of;
 }
 
-/* The room holds a copy of the vector, then the probe's floats and steps. */
+/* `room` holds a copy of the vector, then the probe's floats and its quantized coordinates. */
 void plan_probe(const struct vectors *v, const struct vector_plan *plan, float *room,
                 struct probe *out)
 {
@@ -95,7 +99,7 @@ void vector_plan_free(struct vector_plan *p)
     mem_free(MEM_ENGINE, p, plan_bytes(p->seats));
 }
 
-/* ---- walking or scanning */
+/* ---- Choosing between a graph search and a scan */
 
 static bool is_worth_walking(const struct vectors *v, const struct vector_query *q,
                              uint64_t passing, bool *hops_out)
@@ -105,8 +109,10 @@ static bool is_worth_walking(const struct vectors *v, const struct vector_query 
     if (q->exact || g->is_closed || g->entry == NO_NODE || ef > EF_GRAPH_MAX || passing <= v->few)
         return false;
     double share = fmin(1, (double)passing / fmax(1, g->count));
-    if (share < 0.05) return false; /* Below this share, hops would miss one in ten. */
-    /* What either way costs, in codes compared in order. */
+    /* If fewer documents pass the filter, a graph search would miss one neighbour in ten. */
+    if (share < 0.05) return false;
+    /* The costs of skipping over rejected nodes and of passing through them, in sequential code
+     * comparisons. */
     double over = 200.0 * ef, through = 31.0 * ef / share;
     *hops_out = over < through && !is_ranged(q);
     return (double)passing > (*hops_out ? over : through);
@@ -178,7 +184,8 @@ static void add_candidate(struct vector_plan *p, uint32_t id, float least)
     p->found++;
 }
 
-/* Adds the node if it may be found, and as many of its twins as are wanted. */
+/* Adds the node as a candidate if it passes the filter, and then as many of its equal vectors as
+ * are needed. */
 static void add_node(struct vector_plan *p, uint32_t id, float least)
 {
     struct vectors *v = p->walk.v;
@@ -196,8 +203,9 @@ static void add_node(struct vector_plan *p, uint32_t id, float least)
     pthread_mutex_unlock(&v->graph->lock);
 }
 
-/* Too few: the filter's documents lie where no way led, or have not been linked. A walk within a radius that has run out of
- * links, before it filled its beam or reached the radius, was in a part that removals have cut off. */
+/* True if the traversal found too few candidates, so that a scan is needed. The filter's documents
+ * may be unreachable or not linked yet. A radius search that ran out of links before it filled its
+ * beam or left the radius was in a region that removals have cut off. */
 static bool has_found_too_few(const struct vector_plan *p)
 {
     const struct beam *b = &p->walk.beam;
@@ -216,7 +224,8 @@ static void end_walk(struct vectors *v, struct vector_plan *p)
         uint32_t id = beam_node(b->items[i]);
         const struct node *n = store_node(&v->store, id);
         float distance = near_distance(b->items[i]);
-        /* It may have got its floats since, and the slack would be too small for the estimate. */
+        /* The node may have got its floats since it was estimated. Its error bound is then too
+         * small for that estimate, so recompute the distance. */
         if (node_has_floats(n)) graph_distances(v, &p->walk.probe, &n, 1, &distance);
         float slack = graph_slack(v, &p->walk.probe, n, distance, SLACK_LIKELY);
         if (p->found < p->k) guess = fmaxf(guess, distance + GUESS_SLACKS * slack);
@@ -230,7 +239,8 @@ static void end_walk(struct vectors *v, struct vector_plan *p)
     if (p->guesses) p->bar = p->guess = guess;
 }
 
-/* Follows the links of one node. All that are within a radius lie together: from those found on, the neighbours of each. */
+/* Expands one node. For a radius search, the beam search is followed by a flood fill over the nodes
+ * found within the radius, since those are close together. */
 static bool walk_once(struct vector_plan *p)
 {
     if (p->stage == PLAN_WALKS && walk_on(&p->walk, 0)) return true;
@@ -290,7 +300,7 @@ void vector_plan_stop_detached(struct vector_plan *p)
     p->guest = NULL;
 }
 
-/* ---- What the members of a team share. */
+/* ---- Results that the members of a graph share */
 
 bool vector_plan_failed(const struct vector_plan *p)
 {
@@ -301,7 +311,7 @@ bool vector_plan_failed(const struct vector_plan *p)
 
 void plan_share(struct vector_plan *p, const struct vector_hit *hits, uint32_t count)
 {
-    /* No walk finds so many, and merging them would hold up the shard. */
+    /* A graph search never has a k this large, and merging that many hits would block the shard. */
     if (count == 0 || hits[0].distance > p->bar || p->k > EF_GRAPH_MAX) return;
     pthread_mutex_lock(&p->lock);
     for (uint32_t i = 0; i < count; i++)

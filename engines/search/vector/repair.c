@@ -1,15 +1,15 @@
-/* engines/search/vector/repair.c: repairs the graph. Removed nodes are walked through until they
- * are an eighth of the graph. One pass then removes all links to them, and frees them. Other links
- * stay as they are; only the gaps are filled, from the neighbours of the removed nodes, because
- * choosing all links again gave lower recall.
+/* engines/search/vector/repair.c: repairs the graph. Searches pass through removed nodes until
+ * those are an eighth of the graph. One sweep then removes all links to them, and frees them. Other
+ * links stay as they are. Only the gaps are filled, from the neighbours of the removed nodes,
+ * because selecting all links again gave lower recall.
  *
- * Choosing links for their directions can leave a node without an incoming link. So from time to
- * time all nodes are visited from the entry, and those that were not reached are linked to those
- * that were.
+ * HNSW's neighbour selection can leave a node without an incoming link. So from time to time all
+ * nodes are visited from the entry point, and those that were not reached are linked to those that
+ * were.
  *
- * One member at a time does a step, for the nodes of all, while the others search and link. So a
- * repair waits twice for work that began earlier: after marking, since it may still link to a
- * marked node, and before freeing, since it may still visit one. */
+ * One member at a time does a step, for all members' nodes, while the others search and link. So a
+ * repair waits twice for operations that began earlier: after marking, since they may still link to
+ * a marked node, and before freeing, since they may still visit one. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
@@ -37,7 +37,8 @@ static bool stays(const struct vectors *v, uint32_t id)
     return store_node(&v->store, id)->state != NODE_LEFT;
 }
 
-/* Neighbours of the nodes that go, by distance to `id`, into v->keys. */
+/* Collects replacements for the links of `id` to the removed nodes in `gone`: those nodes'
+ * neighbours, sorted by distance to `id`, in v->keys. Returns their number. */
 static uint32_t heirs(struct vectors *v, uint32_t id, uint32_t level, const uint32_t *gone,
                       uint32_t gone_count)
 {
@@ -98,7 +99,8 @@ static void repair_node(struct vectors *v, uint32_t id)
     pthread_mutex_unlock(&v->graph->lock);
 }
 
-/* Before any of them is used again: their links count no more. */
+/* Clears a removed node's links, which lowers its targets' counts of incoming links. This must be
+ * done for all removed nodes before any is reused. */
 static void part_node(struct vectors *v, uint32_t id)
 {
     struct node *n = store_node(&v->store, id);
@@ -129,7 +131,7 @@ static void forget_heir(struct graph *g)
     pthread_mutex_unlock(&g->lock);
 }
 
-/* If the entry is removed too, walks begin at the highest node that stays. */
+/* If the entry point is among the removed nodes, the highest remaining node replaces it. */
 static void move_entry(struct vectors *v)
 {
     struct graph *g = v->graph;
@@ -195,7 +197,7 @@ static void tie_node(struct vectors *v, uint32_t id)
 
 /* ---- The stages of a repair. */
 
-/* Continues a pass over all nodes. Returns false when it has ended. */
+/* Continues a sweep over all nodes. Returns false when it has ended. */
 static bool pass(struct vectors *v, void (*each)(struct vectors *v, uint32_t id))
 {
     uint64_t until = v->compared + STEP_NODES;
@@ -279,8 +281,8 @@ void upkeep_release(struct graph *g)
     g->upkeep_is_held = false;
 }
 
-/* The holder of the upkeep calls this again after releasing it, so the others need not wait for
- * it. */
+/* True if a repair or a recall sample has work to do. The member that holds the upkeep calls this
+ * again after releasing it, so other members need not wait. */
 static bool has_upkeep(const struct vectors *v)
 {
     const struct graph *g = v->graph;

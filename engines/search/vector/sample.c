@@ -1,7 +1,8 @@
-/* engines/search/vector/sample.c: how good the graph is. When a quarter of the vectors has changed and nothing waits to be linked,
- * the graph is walked for some stored vectors. The sample counts how many of the nearest codes, found by comparing all, the walk
- * has met. If that is too few and the user has set no ef, the sample is repeated with twice the ef, and the one that was
- * enough becomes the default. It is part of the upkeep, so any member may take the next step. */
+/* engines/search/vector/sample.c: measures the graph's recall. When a quarter of the vectors has
+ * changed and none waits to be linked, the graph is searched for some stored vectors. The sample
+ * counts how many of the nearest codes, as found by a full scan, the graph search has found too. If
+ * that is too few and the user has set no ef, the sample is repeated with twice the ef, and the
+ * first sufficient ef becomes the default. Any member may take the next step, as with repairs. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/rng.h"
 
@@ -9,7 +10,8 @@
 #define NEAREST 10u
 #define STEP_US 10u
 #define BATCH 64u
-#define RECALL_ENOUGH 0.93 /* It leaves room for the chance of so few queries. */
+/* The required recall. It allows for the sampling error of so few queries. */
+#define RECALL_ENOUGH 0.93
 
 bool sample_wanted(const struct vectors *v)
 {
@@ -94,7 +96,8 @@ static bool compare_some(struct vectors *v, struct sample *s)
     return s->at != NO_NODE;
 }
 
-/* What is as near as the last of the nearest counts. A search that does not walk is exact. */
+/* Counts a sample query's correct results: any that are no farther than the farthest true
+ * neighbour. A search that scans instead of using the graph counts as fully correct. */
 static void count_found(struct sample *s)
 {
     const struct beam *b = &s->plan->walk.beam;

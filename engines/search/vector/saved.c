@@ -1,19 +1,22 @@
-/* engines/search/vector/saved.c: writes the records of nodes, and makes a graph of them in the owner's background slices
- * (docs/internals/formats/vector-graphs.md).
+/* engines/search/vector/saved.c: saves the graph's nodes as records, and rebuilds a graph from them
+ * in background slices (docs/internals/formats/vector-graphs.md).
  *
- * The vectors wait in the tail meanwhile. A first pass checks the records and counts those whose vector is there, a second takes
- * these out of the tail, a third gives them their links, and a fourth looks for those that few link to. Until the end the graph
- * has no entry, so searches look at all vectors. Every member makes each pass over all records, for its own vectors, and the
- * last one to finish a pass wakes the others for the next. */
+ * During a rebuild the vectors wait in the members' tails. It makes four passes over the records.
+ * The first validates them and counts those whose vector is present. The second takes those vectors
+ * out of the tails. The third gives them their links. The fourth looks for nodes with few incoming
+ * links. Until the end the graph has no entry point, so searches scan all vectors. Every member
+ * makes each pass over all records, for its own vectors, and the last one to finish a pass wakes
+ * the others for the next. */
 #include "engines/search/vector/saved.h"
 
 #include "engines/search/vector/graph.h"
 #include "shard/base/mem.h"
 
 #define STEP_RECORDS 16u
-/* With a smaller share of the saved nodes, the remaining links make a poor graph. */
+/* If a smaller share of the saved nodes is still present, their links make a poor graph and are not
+ * used. */
 #define KEPT_SHARE_MIN 0.6
-#define NO_NAME UINT32_MAX /* This marks a removed node that others still link to. */
+#define NO_NAME UINT32_MAX /* This name length marks a removed node that others still link to. */
 
 struct __attribute__((packed))
 head { /* A record's head. The name follows, and for each level a 16-bit count and that many ids. */
@@ -68,18 +71,18 @@ struct saved_node {
 };
 
 struct saved_id {
-    _Atomic uint64_t at;   /* The offset of its first record plus 1, or 0. */
-    _Atomic uint32_t node; /* Its node plus 1, or 0 if no member has its vector. */
+    _Atomic uint64_t at;   /* The offset + 1 of the first record with this id, or 0. */
+    _Atomic uint32_t node; /* The restored node's number + 1, or 0 if no member has its vector. */
 };
 
 struct restore {
     struct buf records;
     vector_doc_of *doc_of;
     uint32_t linked;
-    uint64_t count; /* The first member finds these two. */
+    uint64_t count; /* The first member to read the records sets `count` and `ids_count`. */
     uint32_t ids_count;
     struct saved_id *ids;
-    uint64_t kept; /* These are changed under the graph's lock. */
+    uint64_t kept; /* `kept` and `finished` are changed under the graph's lock. */
     uint32_t finished;
     bool is_damaged;
 };
@@ -111,7 +114,7 @@ static bool read_record(const struct restore *r, size_t *at, struct saved_node *
     return true;
 }
 
-/* Returns the waiting node that has this very vector, or NO_NODE. */
+/* Returns the unlinked node whose document and vector match the saved record, or NO_NODE. */
 static uint32_t node_for(const struct vectors *v, const struct saved_node *s)
 {
     uint32_t doc =
@@ -125,13 +128,17 @@ static uint32_t node_for(const struct vectors *v, const struct saved_node *s)
 static void claim(struct vectors *v, const struct saved_node *s, size_t at)
 {
     struct saved_id *saved = &v->graph->restore->ids[s->head.id];
-    if (saved->at == 0) saved->at = at + 1; /* All members come to the same record first. */
+    /* If an id is repeated, its first record counts. All members read in the same order, so they
+     * agree. */
+    if (saved->at == 0) saved->at = at + 1;
     uint32_t id = saved->at == at + 1 ? node_for(v, s) : NO_NODE;
     if (id == NO_NODE) return;
     struct node *n = store_node(&v->store, id);
     saved->node = id + 1;
     tail_remove(v, id);
-    v->departures += RECENT_MAX + 1; /* A search that walked before this has to scan. */
+    /* Overflow the ring of recent nodes, so that searches whose traversal began earlier fall back
+     * to a scan. */
+    v->departures += RECENT_MAX + 1;
     v->restored++;
     graph_raise(v, n, s->head.level);
     if (s->head.has_floats) (void)floats_fetch(v, n);
@@ -157,7 +164,8 @@ static bool add_link(struct vectors *v, uint32_t id, uint32_t level, const struc
            links_add(v, store_node(&v->store, id), level, other);
 }
 
-/* In the place of a node that is gone comes the first of its neighbours that is not linked yet. */
+/* Restores a node's links on one level. A link to a node that no longer exists is replaced by the
+ * first of that node's neighbours that is not in the list yet. */
 static void restore_links(struct vectors *v, uint32_t id, uint32_t level, struct bytes links)
 {
     const struct restore *r = v->graph->restore;
@@ -194,13 +202,14 @@ static void restore_one(struct vectors *v, const struct saved_node *s, size_t at
     if (stage == RESTORE_STRAYS && store_node(&v->store, id)->known <= 1) stray_add(v, id);
 }
 
-/* All members have finished a pass. Returns the next. */
+/* Called when all members have finished a stage of the restore. Returns the next stage. */
 static enum restore_stage next_stage(struct graph *g)
 {
     struct restore *r = g->restore;
     if (g->restore_stage == RESTORE_STRAYS) {
         g->entry = g->heir;
-        g->unproven = g->linked; /* The repair makes sure that all nodes are reachable. */
+        /* Trigger a repair, which makes sure that all nodes are reachable. */
+        g->unproven = g->linked;
         return RESTORE_NONE;
     }
     if (g->restore_stage != RESTORE_COUNTS) return g->restore_stage + 1;
@@ -234,7 +243,8 @@ static void finish_pass(struct vectors *v, bool is_damaged)
     pthread_mutex_unlock(&g->lock);
 }
 
-/* A stage ends only when this member has finished it, so a true answer stays true. */
+/* A true result stays true after the lock is released, because a stage ends only when this member
+ * has finished it. */
 bool restore_wanted(const struct vectors *v)
 {
     if (v->graph->restore_stage == RESTORE_NONE) return false;

@@ -1,12 +1,12 @@
-/* engines/search/vector/search.c: one search among the vectors of one member. Codes select the
- * candidates, and exact distances decide among them.
+/* engines/search/vector/search.c: one search among the vectors of one member. Quantized codes
+ * select the candidates, and exact distances decide among them.
  *
- * If the plan has walked the graph, the search takes its candidates, the tail, and whatever has
- * left the tail since the walk began. So it misses no vector for being new. Otherwise it scans all
- * codes.
+ * If the plan has traversed the graph, the search takes the plan's candidates, the unlinked nodes
+ * of the tail, and the nodes linked since the traversal began. So it misses no new vector.
+ * Otherwise it scans all codes.
  *
- * Each estimate has a slack (distance.c). Every vector whose least possible distance could put it
- * among the nearest is measured, however many these are, so a scan is exact. */
+ * Each estimate has an error bound (distance.c). Every vector whose lowest possible distance could
+ * put it among the nearest gets its exact distance, however many these are, so a scan is exact. */
 #include <math.h>
 
 #include "engines/search/vector/blob.h"
@@ -16,30 +16,32 @@
 
 #define BATCH 64u
 #define MEASURED_AT_ONCE VECTOR_PREFETCH_MAX
-#define PENDING_MAX 1024u /* The most candidates of a scan that wait to be measured. */
+#define PENDING_MAX 1024u /* The most candidates of a scan that wait for their exact distances. */
 #define SORTED_AT_ONCE 1024u
 #define LISTED_AT_ONCE 16384u
-#define SPARE 16u /* This many of the nearest by estimate may be removed while a scan pauses. */
+/* Extra candidates beyond k, in case some of the nearest are removed while a scan pauses. */
+#define SPARE 16u
 
 enum stage { PLAN, BEGIN, SCAN, SCAN_ONLY, MEASURE, SORT, LIST, DONE };
 
 struct vector_search {
     struct vectors *v;
     struct vector_query q;
-    struct vector_plan *plan; /* The query's, or its own. */
+    struct vector_plan *plan; /* The query's shared plan, or one that this search owns. */
     struct vector_filter filter;
     struct probe probe;
     float *room;             /* The probe's memory, or NULL if the plan's probe is used. */
-    bool is_centred;         /* The state of the vectors when the probe was made. */
+    bool is_centred;         /* The value of v->is_centred when the probe was made. */
     enum stage stage, after; /* `after` is the stage that follows MEASURE. */
     bool ranged;
     uint32_t at;
-    uint64_t changes;        /* The value of v->changes at the start. */
-    struct nearest near;     /* The documents to measure, by their least possible distance. */
+    uint64_t changes; /* The value of v->changes at the start. */
+    /* The documents that need an exact distance, by their lowest possible distance. */
+    struct nearest near;
     struct nearest sure;     /* Nodes by their greatest possible distance. */
-    float bar;               /* A node that is surely farther than this is not wanted. */
+    float bar;               /* The distance cutoff: a node that is certainly farther is skipped. */
     struct nearest best;     /* The documents by exact distance. */
-    struct vector_hit *hits; /* It has room for all of `best`. */
+    struct vector_hit *hits; /* Sized for all entries of `best`. */
     uint32_t hits_count, listed, measured;
     uint64_t sorted; /* The steps that the sorting of `best` has taken. */
 };
@@ -51,7 +53,8 @@ enum rc vector_search_new(struct vectors *v, const struct vector_query *q,
 {
     struct vector_plan *plan = q->plan;
     if (plan != NULL && plan->graph_id != v->graph->id) {
-        /* The walk may have met the vectors that this shard had in another graph. */
+        /* The plan is for another graph, in which this shard had a different set of nodes. Count
+         * its candidates for this shard as lost. */
         plan->lost += (uint32_t)(plan->of[v->store.seat].candidates.len / sizeof(struct candidate));
         plan = NULL;
     }
@@ -137,7 +140,8 @@ static void begin_measure(struct vector_search *s, enum stage after)
     s->after = after;
 }
 
-/* Continues after one step of a scan. */
+/* After one step of a scan: computes exact distances if the scan has ended or many candidates are
+ * pending. */
 static void scan_on(struct vector_search *s, bool ends)
 {
     if (ends || s->near.count >= PENDING_MAX) begin_measure(s, ends ? SORT : s->stage);
@@ -155,7 +159,7 @@ static void scan(struct vector_search *s)
     scan_on(s, s->at == end);
 }
 
-/* The documents of the filter: s->at is a word of its bits. */
+/* Scans only the documents that pass the filter. s->at is a word index into its bitmap. */
 static void scan_only(struct vector_search *s)
 {
     uint32_t ids[BATCH], count = 0, words = (s->q.docs_max + 63) / 64;
@@ -185,9 +189,9 @@ static void begin_scan(struct vector_search *s)
     s->stage = s->q.only != NULL ? SCAN_ONLY : SCAN;
 }
 
-/* ---- Taking the candidates of a walk. */
+/* ---- Taking the candidates of a graph traversal */
 
-/* Those that wait to be linked, and the last `departed` that did. */
+/* Checks the nodes that wait to be linked, and the last `departed` nodes that were linked. */
 static void look_at_tail(struct vector_search *s, uint32_t departed)
 {
     const struct vectors *v = s->v;
@@ -221,7 +225,8 @@ static void drop_repeats(struct nearest *near)
     near->count = kept;
 }
 
-/* A candidate is lost if its document is gone, has another vector now, or fails a filter that the walk did not know. */
+/* Takes this member's candidates from the plan. A candidate is counted as lost if its document was
+ * deleted, has a new vector, or fails a filter that the traversal did not apply. */
 static void take_candidates(struct vector_search *s)
 {
     const struct buf *all = &s->plan->of[s->v->store.seat].candidates;
@@ -263,13 +268,13 @@ static void begin(struct vector_search *s)
 
 /* ---- exact distances */
 
-/* A document whose vector is on its way from memory. */
+/* A document whose vector is being prefetched. */
 struct fetched {
     uint32_t doc, node;
     struct bytes blob;
 };
 
-/* Returns false if the document is gone. */
+/* Looks up and prefetches a document's vector. Returns false if the document was deleted. */
 static bool fetch(struct vector_search *s, uint32_t doc, struct fetched *out)
 {
     *out = (struct fetched){.doc = doc, .node = store_find(&s->v->store, doc)};
@@ -280,7 +285,8 @@ static bool fetch(struct vector_search *s, uint32_t doc, struct fetched *out)
     return true;
 }
 
-/* A document that was changed meanwhile may be found twice. */
+/* True if the document is among the results already. One that changed during the search can be
+ * found twice. */
 static bool is_among_best(const struct vector_search *s, uint32_t doc)
 {
     if (s->ranged || s->changes == s->v->changes || s->q.k > PENDING_MAX) return false;
@@ -335,7 +341,8 @@ static bool list_some(struct vector_search *s)
     return false;
 }
 
-/* Asks for all documents of the next batch, so that their reads overlap. */
+/* True if all documents of the next batch are in memory. It asks for all of them, so that their
+ * disk reads overlap. */
 static bool batch_is_at_hand(const struct vector_search *s)
 {
     bool all = true;
@@ -346,11 +353,12 @@ static bool batch_is_at_hand(const struct vector_search *s)
     return all;
 }
 
-/* Returns how many of the next candidates will most likely be measured, and prefetches those. */
+/* Prefetches the next candidates that will most likely need an exact distance, and returns their
+ * number. */
 static uint32_t prefetch_batch(const struct vector_search *s)
 {
     uint32_t docs[MEASURED_AT_ONCE], count = 0;
-    /* The bar is known only after the first k. */
+    /* There is no distance cutoff until k candidates are measured, so start with only k. */
     uint32_t most = isinf(s->bar) && s->plan->k < MEASURED_AT_ONCE ? s->plan->k : MEASURED_AT_ONCE;
     for (uint32_t i = s->measured; i < s->near.count && count < most; i++) {
         if (!s->ranged && near_distance(s->near.items[i]) > s->bar) break;
@@ -385,7 +393,7 @@ bool vector_search_step(struct vector_search *s, uint32_t budget_us)
     struct vectors *v = s->v;
     uint64_t before = v->compared;
     if (s->stage == PLAN && vector_plan_step(v, s->plan, budget_us)) return true;
-    /* All codes have been made again. */
+    /* The centre was chosen during a pause and all codes were recomputed, so start again. */
     if (s->stage < SORT && s->is_centred != v->is_centred) s->stage = BEGIN;
     while (s->stage != DONE && (s->stage >= SORT || graph_us(v, before) <= budget_us)) {
         switch (s->stage) {

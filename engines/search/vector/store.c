@@ -6,7 +6,8 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-#define EXTENT_BYTES (2u << 20) /* This is a huge page, so that walks miss the TLB less. */
+/* The size of a huge page, which reduces TLB misses during graph traversal. */
+#define EXTENT_BYTES (2u << 20)
 #define PAGE_BYTES 16384u
 #define SHIFT_MAX 5u
 #define FIRST_ENTRIES 8u
@@ -91,7 +92,8 @@ static size_t extent_align(size_t bytes)
     return bytes == EXTENT_BYTES ? EXTENT_BYTES : LINE;
 }
 
-/* Each extent is as large as all before it, up to a huge page. */
+/* Allocates memory for a page from the current extent. Each new extent is as large as all earlier
+ * ones together, up to a huge page. */
 static uint8_t *room_for_page(struct store *s)
 {
     struct extent last = {0};
@@ -120,7 +122,8 @@ static bool add_page(struct store *s)
     if (page == NO_NODE) return false;
     s->extent_used += page_bytes(s);
     buf_add(&s->own, &page, sizeof page);
-    s->bytes += sizeof page + 3 * sizeof(uintptr_t); /* About its share of the directory. */
+    /* Also count the page's approximate share of the directory. */
+    s->bytes += sizeof page + 3 * sizeof(uintptr_t);
     for (uint32_t id = (page + 1) << s->shift; id-- > page << s->shift;) {
         atomic_init(store_links(s, store_node(s, id)), s->free);
         s->free = id;
@@ -191,8 +194,8 @@ uint32_t store_take(struct store *s, uint32_t doc, uint32_t *was_out)
 {
     struct doc_page *p = page_for(s, doc);
     if (p == NULL) return NO_NODE;
-    if (s->free == NO_NODE && !add_page(s))
-        return NO_NODE; /* An empty page may stay, since the next document will use it. */
+    /* The empty page of the document map can stay, since the next document will use it. */
+    if (s->free == NO_NODE && !add_page(s)) return NO_NODE;
     uint32_t id = s->free;
     struct node *n = store_node(s, id);
     s->free = *store_links(s, n);

@@ -1,5 +1,6 @@
-/* engines/search/vector/team.c: how members join and leave a graph, and what they need of each other: epochs, wakes and chores.
- * Each function runs on the thread of the member that it is called for. */
+/* engines/search/vector/team.c: how members (shards) join and leave a shared graph, and how they
+ * coordinate: epochs, wake-ups and queued work ("chores"). Each function runs on the thread of the
+ * member that it is called for. */
 #include "engines/search/vector/team.h"
 
 #include <sys/random.h>
@@ -8,16 +9,18 @@
 #include "engines/search/vector/inspect.h"
 #include "shard/base/mem.h"
 
-#define LINKS_MAX 1024u /* A larger m finds no more. */
-/* Comparing this many one by one takes as long as a walk through the graph. */
+#define LINKS_MAX 1024u /* The limit for m, the links per node. More would not improve recall. */
+/* Scanning this many vectors takes as long as one graph search. */
 #define FEW 2000u
-/* Two vectors are blurred if 1 - cosine is below so many times what a code loses. Codes of less than 4 bits are chosen to save
- * memory, so they get floats no sooner. */
+/* Two vectors are too close for their codes ("blurred") if 1 - cosine is below BLUR_LOSSES times
+ * the quantization loss. That loss is capped at LOSS_MAX, because codes of less than 4 bits are
+ * chosen to save memory and should not get floats more often. */
 #define BLUR_LOSSES 4.0f
 #define LOSS_MAX 0.01f
 #define QUERY_LOSS 0.0003f
 
-/* The graphs that have vacant seats and have lost no member, the oldest first. This lock is taken before a graph's. */
+/* `waiting` lists the graphs that still lack members and have lost none, oldest first. Lock order:
+ * this lock is taken before a graph's. */
 static pthread_mutex_t waiting_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct graph *waiting;
 
@@ -175,7 +178,8 @@ static void graph_free(struct vectors *last)
     mem_free(MEM_ENGINE, g, graph_bytes(g->seats));
 }
 
-/* Returns true if this was the last member. Otherwise `v` may be freed at any moment. */
+/* Releases the member's reference to the graph. Returns true if it was the last. Otherwise another
+ * thread may free `v` at any moment. */
 static bool give_up_share(struct vectors *v)
 {
     struct graph *g = v->graph;
@@ -187,7 +191,8 @@ static bool give_up_share(struct vectors *v)
     return true;
 }
 
-/* Returns true when all its nodes are stripped. */
+/* Frees the upper links and floats of up to `max` of the member's nodes. Returns true when all are
+ * done. */
 static bool strip_some(struct vectors *v, uint32_t *cursor, uint32_t max)
 {
     for (; *cursor < store_own_count(&v->store); ++*cursor) {
@@ -243,7 +248,7 @@ void graph_leave(struct graph *g, uint32_t epoch)
     pthread_mutex_unlock(&g->lock);
 }
 
-/* ---- wakes and chores */
+/* ---- Waking members and queueing work for them */
 
 void graph_wake(struct graph *g, uint32_t seat)
 {

@@ -1,5 +1,6 @@
-/* engines/search/vector/trace.c: walks the HNSW graph as a search does, and records the way. It runs on the shard's thread.
- * On an upper layer a beam of one node is the greedy descent of graph_descend(); on layer 0 the beam is as wide as ef. */
+/* engines/search/vector/trace.c: traverses the HNSW graph as a search does, and records the path.
+ * It runs on the shard's thread. On upper layers it uses a beam of one node, which equals the
+ * greedy descent of graph_descend(). On layer 0 the beam's width is ef. */
 #include "engines/search/vector/blob.h"
 #include "engines/search/vector/graph.h"
 #include "engines/search/vector/inspect.h"
@@ -12,7 +13,8 @@ struct tracer {
     uint32_t layer, first;           /* The layer being walked, and its first step. */
 };
 
-/* Returns the step of this layer that has the node, and adds it if there is none. Returns NULL if the trace is full. */
+/* Returns the node's step on the current layer, and adds one if there is none. Returns NULL if the
+ * trace is full. */
 static struct vector_step *step_of(struct tracer *t, uint32_t id, int32_t from)
 {
     struct vectors *v = t->walk.v;
@@ -44,7 +46,8 @@ static int32_t finder_of(const struct tracer *t, uint32_t id)
     return -1;
 }
 
-/* Walks one layer from the node `start`, which step `from` of the layer above has. Returns its nearest followed step. */
+/* Searches one layer from the node `start`, which is step `from` of the layer above. Returns the
+ * nearest step that it expanded. */
 static int32_t walk_layer(struct tracer *t, uint32_t start, int32_t from, uint32_t width)
 {
     struct vectors *v = t->walk.v;
@@ -60,7 +63,8 @@ static int32_t walk_layer(struct tracer *t, uint32_t start, int32_t from, uint32
         const node_link *links = links_of(v, store_node(&v->store, id), t->layer, &count);
         s->followed = true;
         if (best == NULL || s->distance < best->distance) best = s;
-        /* Layer 0 compares thousands of nodes, so only the upper layers list those that were passed over. */
+        /* Layer 0 compares thousands of nodes, so only the upper layers list the neighbours that
+         * were compared but not expanded. */
         for (uint32_t k = 0; k < count && t->layer > 0 && t->out->count < TRACE_STEPS_MAX / 2; k++)
             (void)step_of(t, links[k], (int32_t)(s - steps));
         walk_neighbours(&t->walk, id, t->layer);

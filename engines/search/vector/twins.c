@@ -1,10 +1,11 @@
-/* engines/search/vector/twins.c: equal vectors. The first is a node of the graph, the others hang on it in a chain: else
- * a thousand equal nodes would fill every walk that comes near, and nobody would get past them. A chain may have nodes of several
+/* engines/search/vector/twins.c: equal vectors ("twins"). Only the first is linked into the graph,
+ * and the others are chained to it. Otherwise a thousand equal nodes would fill the beam of every
+ * search that comes near them, and the search would get stuck. A chain may have nodes of several
  * members, so it is read and changed under the graph's lock. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
 
-/* Equal codes do not make equal vectors: the hashes of the floats decide. */
+/* Different vectors can have equal codes, so the hashes of the floats must match too. */
 static bool is_equal(const struct vectors *v, const struct node *a, const struct node *b)
 {
     return a->scale == b->scale && a->norm == b->norm &&
@@ -52,7 +53,8 @@ void twin_remove(struct vectors *v, uint32_t id)
     uint32_t head = id;
     pthread_mutex_lock(&v->graph->lock);
     if (is_twin) {
-        head = *before_of(v, id); /* It is the head if the chain is empty now. */
+        /* If the chain is empty afterwards, this predecessor is the chain's head. */
+        head = *before_of(v, id);
         store_node(&v->store, head)->next = n->next;
         if (n->next != NO_NODE) *before_of(v, n->next) = head;
     } else {

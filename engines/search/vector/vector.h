@@ -16,25 +16,29 @@ enum vector_type {
     VECTOR_INT8,
     VECTOR_UINT8,
 };
-/* The blob that is in a document now, borrowed until the next call into this folder returns. Nothing, or another size: it cannot be
- * read, and the estimate from its code stays. */
+/* Returns a document's current vector blob, which stays valid until the next call into this folder
+ * returns. An empty or wrongly sized blob means that it cannot be read; the estimate from its code
+ * is then used. */
 typedef struct bytes vector_source(void *ctx, uint32_t doc);
 
 struct vector_opts {
     uint32_t dim;
     enum vector_metric metric;
     enum vector_type type; /* The type of the blobs. */
-    uint8_t bits;          /* The bits of a code, from 1 to 8. With 0, floats are kept. */
+    uint8_t bits;          /* Bits per dimension, from 1 to 8. With 0, floats are kept. */
     bool flat;             /* There is no graph, so every search compares all vectors. */
     uint16_t m, ef_construction;
     uint64_t seed; /* Seeds the rotation and the levels. It is the same in all shards. */
-    /* For linking vectors that their codes cannot tell apart; also called inside vectors_put(), for other documents. May be NULL. */
+    /* Supplies exact vectors for linking those that their codes cannot tell apart. It is also
+     * called inside vectors_put(), for other documents. May be NULL. */
     vector_source *blob_of;
     void *ctx;
-    bool samples_recall; /* vectors_work() measures the recall from time to time, with this ef. */
+    /* If set, vectors_work() measures the recall from time to time, with `ef`. */
+    bool samples_recall;
     uint32_t ef;
-    /* Says that vectors_work() has something to do that no put or removal of the owner caused. Any thread calls it, while it holds
-     * a lock. It may be NULL for a graph with one member, whose work then waits for the next call. */
+    /* Notifies the owner that vectors_work() has work that the owner's own changes did not cause.
+     * Any thread may call it, while holding a lock. It may be NULL for a graph with one member,
+     * whose work then waits for the next vectors_work(). */
     void (*wake)(void *ctx);
 };
 
@@ -45,22 +49,23 @@ void vectors_free(struct vectors *v);
  * later. Returns RC_INVALID if the blob has another length or holds a NaN or infinity, or RC_NOMEM.
  * Nothing has changed then. */
 MUST_CHECK enum rc vectors_put(struct vectors *v, uint32_t doc, struct bytes blob);
-/* The same, but it never waits for links, however many vectors lack them. Searches look at all vectors until few do. */
+/* Like vectors_put(), but never waits for linking to catch up. Searches scan all vectors while many
+ * are unlinked. */
 MUST_CHECK enum rc vectors_put_later(struct vectors *v, uint32_t doc, struct bytes blob);
-/* How many lack their links, if that makes searches slow; else 0. */
+/* Returns the number of unlinked vectors if they are enough to slow searches down, and otherwise
+ * 0. */
 uint64_t vectors_backlog(const struct vectors *v);
 void vectors_remove(struct vectors *v, uint32_t doc);
-/* Builds and repairs the graph for about that long. Returns true if there is more to do. */
+/* Builds and repairs the graph for about `budget_us`. Returns true if there is more to do. */
 bool vectors_work(struct vectors *v, uint32_t budget_us);
 uint64_t vectors_count(const struct vectors *v);
 uint64_t vectors_bytes(const struct vectors *v);
-/* The share of the ten nearest codes that walks found in the last sample; 1 while all searches are exact. */
+/* Returns the recall@10 of graph searches in the last sample, or 1 while all searches are exact. */
 double vectors_recall(const struct vectors *v);
 
 struct vector_hit {
     uint32_t doc;
-    /* It is 1 - cos for COSINE, the squared distance for L2, and 1 - product for IP. Less is
-     * nearer. */
+    /* 1 - cos for COSINE, the squared distance for L2, and 1 - product for IP. Less is nearer. */
     float distance;
 };
 /* Returns the exact distance between two blobs, or NaN if one is no vector of this kind. */
@@ -68,24 +73,26 @@ float vectors_distance(const struct vectors *v, struct bytes query, struct bytes
 #define VECTOR_PREFETCH_MAX 32u
 struct vector_plan;
 struct vector_query {
-    struct bytes blob; /* It is borrowed for the call. */
+    struct bytes blob; /* The query vector. It must stay valid only during the call. */
     uint32_t k;        /* 0 means all within the radius. */
-    uint32_t ef;       /* If it is 0, it follows from k. */
-    float radius;      /* If it is positive, all vectors within it are found, whatever k is. */
-    /* A bit for each of docs_max documents that may be found, or NULL for all. It is borrowed until
-     * the end. */
+    uint32_t ef;       /* The HNSW beam width. If 0, it is derived from k. */
+    float radius;      /* If positive, all vectors within this distance are found, whatever k is. */
+    /* The filter: a bit for each of docs_max documents, or NULL for all. It must stay valid until
+     * the search ends. */
     const uint64_t *only;
     uint32_t docs_max;
     uint64_t only_count;
     bool exact;             /* All vectors are compared, whether or not there is a graph. */
-    vector_source *blob_of; /* It is used for exact distances, and may be NULL. */
+    vector_source *blob_of; /* Supplies vectors for exact distances. May be NULL. */
     /* May be NULL. It returns false if blob_of would wait for the disk, and the search then pauses
      * and asks again. */
     bool (*is_at_hand)(void *ctx, uint32_t doc);
-    /* May be NULL. It is told of up to VECTOR_PREFETCH_MAX documents that blob_of will be asked for. */
+    /* May be NULL. It is called with up to VECTOR_PREFETCH_MAX documents that blob_of will be asked
+     * for next. */
     void (*prefetch)(void *ctx, const uint32_t *docs, uint32_t count);
     void *ctx;
-    struct vector_plan *plan; /* team.h; may be NULL. Borrowed until the end. */
+    /* A shared plan (team.h), or NULL. It must stay valid until the search ends. */
+    struct vector_plan *plan;
 };
 /* One search, in slices. Vectors may be put and removed between them, but the struct vectors must
  * not be freed. Creating one returns RC_INVALID for a blob that vectors_put() would refuse. */

@@ -39,7 +39,7 @@ void tail_depart(struct vectors *v, uint32_t id)
     v->departures++;
 }
 
-/* No document has this node any more. */
+/* Removes a node that its document no longer uses. */
 static void drop(struct vectors *v, uint32_t id)
 {
     struct node *n = store_node(&v->store, id);
@@ -52,7 +52,8 @@ static void drop(struct vectors *v, uint32_t id)
         return;
     }
     tail_remove(v, id);
-    if (id == v->insert.id) { /* Other nodes may link to it already. */
+    /* The node is being inserted, so other nodes may link to it already. */
+    if (id == v->insert.id) {
         v->graph->dead++;
         n->state = NODE_DEAD;
         return;
@@ -72,15 +73,16 @@ static bool may_link(const struct vectors *v)
            !v->graph->is_closed;
 }
 
-/* Returns true if there are enough vectors for a graph. Below that, a search compares all
- * anyway. */
+/* Returns true if the tail has nodes to link. With too few vectors no graph is built, since a
+ * search scans them all anyway. */
 static bool wants_link(const struct vectors *v)
 {
     return v->tail_count > 0 && may_link(v) &&
            (v->graph->entry != NO_NODE || v->count > member_few(v));
 }
 
-/* A chore may be out of date, and name a node that has been freed or used again since. */
+/* Does one task queued by another member: freeing a node, or loading its floats. The task may be
+ * stale, and name a node that has been freed or reused since. */
 static void do_chore(struct vectors *v)
 {
     uint32_t id = chore_take(v);
@@ -138,7 +140,8 @@ static enum rc put(struct vectors *v, uint32_t doc, struct bytes blob, bool wait
     v->putting.doc = doc;
     v->putting.blob = blob;
     if (rc == RC_OK) rc = put_numbers(v, doc, x, norm, (float *)(x + dim));
-    /* A writer that outpaces linking waits for it, so that the tail does not grow. */
+    /* A writer that outpaces linking does the linking itself, so that the list of unlinked nodes
+     * does not grow. */
     while (waits && v->tail_count > waiting && may_link(v))
         (void)work_once(v);
     v->putting.blob = (struct bytes){0};
@@ -162,14 +165,15 @@ uint64_t vectors_backlog(const struct vectors *v)
     return v->tail_count > 2 * member_few(v) ? v->tail_count : 0;
 }
 
-/* Frees the memory once all vectors are removed, unless a step of the upkeep may be reading a
- * page. */
+/* Frees the store's memory once all vectors are removed, unless a repair or a recall sample may be
+ * reading a page. */
 static bool give_memory_back(struct vectors *v)
 {
     if (v->store.taken > 0 || v->store.bytes == 0 || v->searches > 0) return true;
     if (!upkeep_try_hold(v->graph)) return false;
     if (!v->has_chores) store_clear(&v->store);
-    v->departures += RECENT_MAX + 1; /* The recent nodes have no pages any more. */
+    /* Invalidate the ring of recent nodes, whose pages are freed. */
+    v->departures += RECENT_MAX + 1;
     upkeep_release(v->graph);
     return !v->has_chores;
 }

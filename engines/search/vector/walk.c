@@ -1,4 +1,4 @@
-/* engines/search/vector/walk.c: walks through the graph. */
+/* engines/search/vector/walk.c: beam search through the HNSW graph. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
@@ -70,9 +70,11 @@ uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t entry,
     return at;
 }
 
-/* A crowd of near copies would fill the beam of a walk that only passes it. The walk would end there: a search would miss, and a
- * new node would be linked far from its true neighbours. So a crowd takes only one place of the beam's width, until the beam has
- * grown by CROWD_WIDENS. Its nodes have nearly the same distance, so they lie side by side in the beam. */
+/* True if the node is a near-duplicate of one in the beam. A cluster of near-duplicates would fill
+ * the beam of a traversal that only passes by, and end it there: a search would miss its results,
+ * and a new node would be linked far from its true neighbours. So such a cluster counts only once
+ * toward the beam's width, until the beam has grown CROWD_WIDENS-fold. Near-duplicates have almost
+ * the same distance, so only adjacent beam entries are checked. */
 static bool is_one_of_many(struct walk *w, const struct node *n, float distance)
 {
     const struct beam *b = &w->beam;
@@ -129,8 +131,8 @@ HOT_INLINE void batch_add(struct walk *w, struct batch *b, uint32_t id, bool wan
     b->count = 0;
 }
 
-/* Replaces a node that does not pass by those of its neighbours that do. The node itself is kept if
- * it has a twin, which may pass. */
+/* Skips a node that fails the filter, and adds those of its neighbours that pass instead. The node
+ * itself is kept if an equal vector is chained to it, which may pass. */
 static void hop_over(struct walk *w, uint32_t node, struct batch *b)
 {
     uint32_t count;
@@ -172,7 +174,7 @@ void walk_strays(struct walk *w)
     if (b.count > 0) look_at(w, b.ids, b.count);
 }
 
-/* The next node of the beam is most likely the next to be walked. */
+/* Prefetches the links of the beam's next node, which will most likely be expanded next. */
 static void prefetch_next_links(const struct walk *w)
 {
     const struct beam *b = &w->beam;

@@ -1,5 +1,5 @@
-/* engines/search/vector/wide.h: loops over floats that every level of kernels compiles for itself. All order their additions the
- * same way, so they give the same numbers. */
+/* engines/search/vector/wide.h: loops over floats that are compiled once for each instruction set.
+ * All versions add in the same order, so they give identical results. */
 #ifndef MOON_SEARCH_VECTOR_WIDE_H
 #define MOON_SEARCH_VECTOR_WIDE_H
 
@@ -13,7 +13,8 @@ typedef double wide_double __attribute__((vector_size(32), aligned(8), may_alias
 
 /* ---- The rotation, which codec.c explains. */
 
-/* The last three steps, between the lanes of each vector. */
+/* The last three butterfly stages of the Hadamard transform, which mix the lanes within each SIMD
+ * vector. */
 HOT_INLINE void mix_lanes(wide *x, uint32_t count)
 {
     const wide one = {1, -1, 1, -1, 1, -1, 1, -1}, two = {1, 1, -1, -1, 1, 1, -1, -1},
@@ -35,7 +36,8 @@ HOT_INLINE void mix_halves(wide *x, uint32_t half)
     }
 }
 
-/* A fast Walsh–Hadamard transform of count vectors, a power of two; two steps at a time, as long as there are two. */
+/* A fast Walsh–Hadamard transform over `count` SIMD vectors, a power of two. It does two butterfly
+ * stages at a time where it can. */
 HOT_INLINE void hadamard(wide *x, uint32_t count)
 {
     uint32_t size = count;
@@ -67,7 +69,7 @@ HOT_INLINE void wide_rotate(const struct codec *c, float *numbers)
     }
 }
 
-/* ---- floats that are kept */
+/* ---- Distances between stored floats */
 
 HOT_INLINE float wide_floats(const float *a, const float *b, uint32_t count, bool apart)
 {
