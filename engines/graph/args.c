@@ -50,7 +50,8 @@ double gargs_float(struct gargs *a, const char *what)
     return 0;
 }
 
-/* A name wins over an id that is spelled the same. A number is looked up in indexes only, so that an id never costs a scan. */
+/* Reads a node's name or an id. A name takes precedence over an id with the same spelling. A
+ * numeric name is looked up only in indexes, so that passing an id never costs a scan. */
 struct gvalue gargs_entity(struct gargs *a, bool edge)
 {
     if (!edge && gargs_more(a)) {

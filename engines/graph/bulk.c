@@ -20,7 +20,7 @@ struct blob {
     struct gctx *c;
     struct bytes rest;
     bool has_edges;
-    uint32_t labels[LABELS_MAX], label_count; /* For edges, the one label is their type. */
+    uint32_t labels[LABELS_MAX], label_count; /* An edge blob has a single label: the edge type. */
     uint32_t *keys, key_count;
     struct graph_property *properties;
 };
@@ -90,7 +90,7 @@ static bool add_name(struct blob *b, enum graph_names kind, struct bytes name, u
     return true;
 }
 
-/* Colons separate the labels of nodes. */
+/* Reads a blob's edge type, or its node labels, which are separated by colons. */
 static bool read_labels(struct blob *b)
 {
     struct bytes names = {0};
@@ -143,7 +143,8 @@ static bool add_entity(struct blob *b)
                 : graph_create_node(b->c, b->labels, b->label_count, b->properties, count, &id));
 }
 
-/* Nodes without properties would take no bytes, so a blob cannot say how many it has. */
+/* A node blob needs at least one property. Nodes without any would take no bytes, so their number
+ * could not be known. */
 bool graph__add_bulk_blob(struct gctx *c, struct bytes bytes, bool has_edges)
 {
     struct blob b = {.c = c, .rest = bytes, .has_edges = has_edges};
@@ -187,7 +188,8 @@ static bool add_batch(struct gargs *a, struct greply *out)
     return true;
 }
 
-/* The blobs name nodes by their position in the import, so its first batch needs a new graph. */
+/* Edge blobs refer to nodes by their position in the import, so the first batch (BEGIN) must create
+ * a new graph. */
 void graph__run_bulk(struct exec *x)
 {
     bool begins = bytes_is(x->argv[2], "BEGIN");

@@ -84,7 +84,8 @@ static const struct cmd_spec rows[] = {
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* GRAPH.LIST's request to the shards is one byte: the database. */
+/* Dispatches a request to the shards. That of GRAPH.LIST is a single byte, the database; any other
+ * is a search for linked documents. */
 static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     return (a->question.len == 1 ? graph__answer_list : graph__answer_linked)(e, a, budget_us);

@@ -1,4 +1,4 @@
-/* engines/graph/commands.h: what the files of the commands share. */
+/* engines/graph/commands.h: declarations that the files of the graph commands share. */
 #ifndef MOON_GRAPH_COMMANDS_H
 #define MOON_GRAPH_COMMANDS_H
 
@@ -11,14 +11,17 @@
 #define ERR_COPY_EXISTS "ERR destination key already exists"
 
 struct graph_value {
-    struct engine_value value; /* It must be the first field. */
+    struct engine_value value; /* Must be the first field. */
     struct graph *graph;
-    struct graph_txn *frozen;    /* The version that a checkpoint or dump is saving. */
-    struct gslowlog *slowlog;    /* It is NULL while empty. */
-    const struct gsaving *saved; /* While a copy is logged: its content, saved already. */
-    uint64_t identity;           /* Unique in the process, from its first copy in slices; else 0. */
+    struct graph_txn *frozen; /* The version that a checkpoint or dump is saving. */
+    struct gslowlog *slowlog; /* NULL while there are no slow queries. */
+    /* While a copy of a graph is written to the WAL: its content, which is already serialized. */
+    const struct gsaving *saved;
+    /* An id unique in the process, assigned when the graph is first copied or dumped in slices.
+     * Otherwise 0. */
+    uint64_t identity;
     uint64_t commits;
-    bool is_large; /* It counts in exec_job_large_values. */
+    bool is_large; /* The graph is counted in exec_job_large_values. */
 };
 /* Returns the graph of the command's first key, or NULL after replying an error. */
 struct graph_value *graph__require(struct exec *x);
@@ -35,13 +38,14 @@ cmd_run_conn graph__run_list, graph__run_config;
 bool graph__answer_linked(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool graph__answer_list(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
-/* transfer.c. The first two are hooks of the key type. */
+/* DUMP and COPY of large graphs (transfer.c). The next two functions are hooks of the key type. */
 bool gtransfer_begin_dump(struct exec *x, const struct record *source);
 bool gtransfer_begin_copy(struct exec *x, const struct record *source, bool replaces);
-/* These work on the first of the shard's `savings`. */
+/* These work on the first entry in the shard's `savings` list. */
 void gtransfer_save_some(struct engine_state *e, uint32_t budget_us);
 void gtransfer_end_saving(struct engine_state *e);
-/* The cursor begins at 0, and is 0 again after the last piece. */
+/* Returns the next piece of a serialized graph. The cursor begins at 0, and is 0 again after the
+ * last piece. */
 struct bytes gtransfer_piece(const struct gsaving *s, uint64_t *cursor);
 size_t gtransfer_bytes(const struct gsaving *s);
 

@@ -1,4 +1,5 @@
-/* engines/graph/graph.h: the graph engine, for the node and for others who read graph keys. */
+/* engines/graph/graph.h: the graph engine's interface, for the node and for other code that reads
+ * graph keys. */
 #ifndef MOON_GRAPH_H
 #define MOON_GRAPH_H
 
@@ -7,7 +8,7 @@
 extern const struct engine graph_engine;
 extern const struct engine_type graph_type;
 struct graph *graph_of(const struct engine_value *v); /* See store/graph.h. */
-/* Makes an empty graph a fork of `from`: graph_fork(). */
+/* Makes the empty graph `to` a copy-on-write fork of `from` (see graph_fork()). */
 void graph_value_fork(struct engine_value *to, const struct engine_value *from);
 
 #define GRAPH_LINKED_MAX 4096u /* The most documents that a search reaches through one graph. */
@@ -17,7 +18,8 @@ struct graph_settings {
     _Atomic int64_t timeout_ms, timeout_max_ms, query_bytes; /* 0 means no limit. */
     _Atomic int64_t result_rows;                             /* -1 means no limit. */
     _Atomic int64_t udf_timeout_ms, udf_bytes;
-    char import_folder[1024]; /* It is set at startup. If it is empty, LOAD CSV is off. */
+    /* The folder for LOAD CSV, set at startup. If empty, LOAD CSV is disabled. */
+    char import_folder[1024];
 };
 extern struct graph_settings graph_settings;
 

@@ -1,11 +1,12 @@
 /* Runs a graph command as a job. The first slice runs inside the command, and most jobs end there.
  * A longer one is deferred (shard/exec/job.h) and gets more slices between event-loop iterations.
- * The key is touched only inside runs of the command: to begin the transaction, and to commit it.
+ * The key is accessed only while the command itself runs: to begin the transaction, and to commit
+ * it.
  *
- * The writers of a graph form a queue. One that cannot wait (in EXEC or a script) goes first, and
- * the overtaken one starts again; so does one whose key was deleted or replaced. A reader keeps its
- * version whatever happens to the key, so its slices can run on any shard's thread
- * (engines/paced/shared_job.h). */
+ * The writers of a graph form a queue. A writer that cannot wait (in EXEC or a script) goes first,
+ * and the writer that it overtakes restarts. A writer also restarts if its key was deleted or
+ * replaced. A reader keeps its version whatever happens to the key, so its slices can run on any
+ * shard's thread (engines/paced/shared_job.h). */
 #include "engines/graph/job.h"
 
 #include "engines/graph/store/valid.h"
@@ -14,10 +15,11 @@
 #include "shard/base/clock.h"
 
 #define FIRST_SLICE_US 250u
-#define COSTLY_US 40u /* A read that takes longer is worth handing to another thread. */
+#define COSTLY_US 40u /* A read that takes longer than this is worth handing to another thread. */
 #define FREES_PER_SLICE 256u
 
-/* A reference to a graph that has to be tidied or freed before it is dropped. */
+/* A reference to a graph that needs background cleanup or freeing before the reference is
+ * dropped. */
 struct gchore {
     struct gchore *next;
     struct graph *graph;
@@ -110,7 +112,8 @@ static uint64_t lower_limit(uint64_t a_ms, uint64_t b_ms)
     return a_ms == 0 || (b_ms != 0 && b_ms < a_ms) ? b_ms : a_ms;
 }
 
-/* A workspace cannot raise the limit of a query that holds its shard. */
+/* Returns the query's time limit. A workspace client cannot raise it for a query that blocks its
+ * shard, as in EXEC or a script. */
 static uint64_t time_limit_ms(const struct exec *x, uint64_t asked_ms)
 {
     uint64_t usual_ms = (uint64_t)graph_settings.timeout_ms;
@@ -147,7 +150,8 @@ static void end_transaction(struct gjob *j, bool is_large)
     struct engine_state *e = j->engine;
     graph_end(j->txn);
     j->txn = NULL;
-    /* If its garbage were freed in slices, keys would be evicted for it meanwhile. */
+    /* Above maxmemory, free a large transaction's garbage at once. If that took slices, keys would
+     * be evicted meanwhile. */
     if (is_large && exec_job_above_maxmemory(&j->deferred)) graph_free_garbage(j->graph);
     gjob_drop_graph(e, j->graph);
     if (!j->writes || e->queued.next == &e->queued) return;
@@ -159,7 +163,8 @@ static void end_attempt(struct gjob *j)
 {
     struct gctx *c = gquery_context(j->query);
     int64_t counted = (int64_t)c->fresh_counted;
-    c->fresh_counted = 0; /* These bytes count as work until the uncommitted data is freed. */
+    /* Keep these bytes on the work budget until the uncommitted data is freed, below. */
+    c->fresh_counted = 0;
     move_to(j, NULL);
     gquery_free(j->query);
     buf_free(&j->out.wire);
@@ -201,7 +206,7 @@ static struct gjob *job_try_new(struct exec *x, const struct gjob_request *reque
     return j;
 }
 
-/* ---- runs of the command. `v` is what the key holds now, NULL if nothing. */
+/* ---- The steps that run inside the command. `v` is the key's current value, or NULL. */
 
 static void fail(struct gjob *j, const char *error)
 {
@@ -243,8 +248,9 @@ static bool was_overtaken(const struct gjob *j, const struct graph_value *v)
     return j->is_new ? v != NULL : v == NULL || v->graph != j->graph || !graph_can_commit(j->txn);
 }
 
-/* Checks the quota, since a short statement can create much data. A small change always passes, so
- * that a full workspace can delete. Returns false after an error reply. */
+/* Checks the workspace's quota, since a short statement can create much data. Deletions and small
+ * changes always pass, so that a full workspace can free space. Returns false after an error
+ * reply. */
 static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
 {
     size_t bytes = gquery_context(j->query)->fresh_bytes, effect = graph_effect(j->txn).len;
@@ -252,7 +258,8 @@ static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
                        graph_counter(j->txn, GRAPH_EDGES_CREATED) +
                        graph_counter(j->txn, GRAPH_PROPERTIES_SET) ==
                    0;
-    /* Fresh pages are in part copies of old ones, which the commit frees. The effect says how much is new. */
+    /* New pages are partly copies of old ones, which the commit frees. So cap the estimate by the
+     * size of the WAL effect. */
     if (bytes > 8 * effect) bytes = 8 * effect;
     return deletes || bytes < WORK_STEP_BYTES || !(x->access & ACCESS_SCOPED) ||
            workspace_has_room(x->shard, scope_of(key), 0, (int64_t)bytes, x->reply);
@@ -400,7 +407,8 @@ static void work_on_chore(struct engine_state *e, uint32_t budget_us)
     if (graph_release(g, FREES_PER_SLICE)) end_chore(e);
 }
 
-/* Queued writers need no timer: slices go on as long as the writer ahead of them runs. */
+/* Wakes the queued writers that may proceed, were killed or have timed out. They need no timer,
+ * because this runs in each slice of the writer ahead of them. */
 static void wake_queued(struct engine_state *e)
 {
     uint64_t now = clock_ticks();

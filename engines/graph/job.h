@@ -13,38 +13,41 @@
 struct engine_state {
     struct engine_host *host;
     struct gquery_cache *cache;
-    struct engine_link running,
-        queued; /* Rings of jobs: those that want slices, and writers that wait for another. */
+    /* Circular lists of jobs: those that want slices, and writers that wait for another writer. */
+    struct engine_link running, queued;
     struct gchore *chores;
-    struct gsaving *savings; /* See transfer.c. */
+    struct gsaving *savings; /* The graphs being serialized for DUMP or COPY (transfer.c). */
     bool writer_ended;       /* The queued writers have yet to be woken. */
 };
 struct engine_state *gjob_open(struct engine_host *host);
 void gjob_close(struct engine_state *e);
 bool gjob_work(struct engine_state *e, uint32_t budget_us);
-/* Drops a reference; what is left to tidy or free is done in slices. */
+/* Drops a reference to the graph. Any remaining cleanup or freeing is done in slices. */
 void gjob_drop_graph(struct engine_state *e, struct graph *g);
 
 struct gjob;
-/* A native command runs on the query's stack, with the arguments after the key. */
+/* The body of a non-Cypher ("native") command. It runs on the query's stack, with the arguments
+ * after the key. */
 typedef bool gjob_native(struct gargs *args, struct greply *out);
 struct gjob_request {
-    gjob_native *native; /* If it is NULL, argv[2] is a statement. */
-    /* Builds the reply around j->out. If it is NULL, j->out is the reply. */
+    gjob_native *native; /* If NULL, argv[2] is a Cypher statement. */
+    /* Builds the reply around j->out. If NULL, j->out is the whole reply. */
     void (*answer)(const struct gjob *j, struct reply *r);
-    /* The mode, the flags, `row` (which is given the job) and the timeout (0 for the default). */
+    /* The caller sets the mode, the flags, the `row` callback (whose argument is the job) and the
+     * timeout (0 for the default). */
     struct gquery_options options;
-    bool creates;     /* A missing graph is created. Otherwise that is an error. */
-    bool must_create; /* A graph that exists already is an error. */
+    /* Create the graph if it is missing. Otherwise a missing graph is an error. */
+    bool creates;
+    bool must_create; /* Fail if the graph already exists. */
     bool compact, iso_times;
     bool has_valid_at, has_as_of;
     int64_t valid_at_ms, as_of_ms;
 };
 struct gjob {
-    struct exec_job deferred; /* It must be the first field. */
+    struct exec_job deferred; /* Must be the first field. */
     struct engine_link link, *ring;
     struct shared_job
-        shared; /* While it runs, the query, `state`, `out` and `rows` are another thread's. */
+        shared; /* While this runs, another thread owns the query, `state`, `out` and `rows`. */
     struct engine_state *engine;
     struct gjob_request request;
     struct gquery *query;
@@ -53,9 +56,11 @@ struct gjob {
     /* For AS_OF: a reference to the version that is read instead of the key. */
     struct graph *past;
     struct graph_txn *txn;
-    bool writes, is_new;          /* A new graph gets its key at the commit. */
-    struct running_query running; /* The query is listed once it has run for long. */
-    const struct exec *command;   /* It is set only while a run of the command advances the job. */
+    /* `is_new`: the graph does not exist yet, and gets its key at the commit. */
+    bool writes, is_new;
+    /* The entry in the list of running queries, which is made once the query has run for long. */
+    struct running_query running;
+    const struct exec *command; /* Set only while the command itself is advancing the job. */
     struct greply out;
     uint64_t rows, began_ticks;
     size_t bytes;
@@ -64,7 +69,7 @@ struct gjob {
     struct bytes argv[]; /* A copy of a native command's arguments. */
 };
 
-/* Begins or continues the command's job. Call it in every run of the command. */
+/* Begins or continues the command's job. Call it each time the command is run or resumed. */
 void gjob_run(struct exec *x, const struct gjob_request *request);
 uint64_t gjob_elapsed_ns(const struct gjob *j);
 /* Returns false after an error reply. */

@@ -1,5 +1,7 @@
-/* The graph's side of FT.SEARCH … EXPAND GRAPH, FT.EXPAND and FT.NAVIGATE (engines/search/query/navigate.c): which documents are near
- * these, by edges of any type in either direction? A node stands for the document that its property `_key` names. */
+/* The graph engine's side of FT.SEARCH … EXPAND GRAPH, FT.EXPAND and FT.NAVIGATE
+ * (engines/search/query/navigate.c). It finds the documents within a few hops of given ones, by
+ * edges of any type in either direction. A graph node represents the document that its property
+ * `_key` names. */
 #include <stdlib.h>
 
 #include "engines/graph/job.h"
@@ -9,7 +11,7 @@
 
 struct linked {
     struct engine_state *engine;
-    struct gquery *query; /* It provides the stack, slices and limits. */
+    struct gquery *query; /* A query without a statement, used for its stack, slices and limits. */
     struct arena arena;
     struct bytes *keys; /* The sorted keys to start from. */
     uint32_t key_count;
@@ -34,7 +36,7 @@ static bool document_of(struct gctx *c, uint32_t node, uint32_t key, struct byte
     return v.type == GV_STRING;
 }
 
-/* Adds those of the nodes that stand for a start key, and tells whether there was one. */
+/* Adds the nodes whose `_key` is one of the start keys to `seen`. Returns true if there was one. */
 static bool add_starts(struct gctx *c, const struct linked *l, uint32_t key, const uint32_t *nodes,
                        uint32_t count, struct gidset *seen)
 {

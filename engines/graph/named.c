@@ -5,7 +5,8 @@
 #include "engines/json/text.h"
 
 #define NAME_KEY BYTES_LIT("_name")
-#define PROPERTIES_BYTES_MAX (1u << 20) /* The text is parsed without a pause. */
+/* The limit for JSON properties, since parsing them cannot pause. */
+#define PROPERTIES_BYTES_MAX (1u << 20)
 
 /* ---- names */
 

@@ -9,7 +9,8 @@
 
 /* Tells whether any node of the graph has ever had a name. */
 bool gnamed_in_use(const struct gctx *c);
-/* Finds the node with this name. Without `scans`, only nodes in an index on the name are found. Fails if several have it. */
+/* Finds the node with this name. Without `scans`, only nodes in an index on the name are found.
+ * Fails if several nodes have the name. */
 bool gnamed_find(struct gctx *c, struct bytes name, bool scans, uint32_t *node_out);
 /* Gives a new node its name. Fails if the name is taken. */
 bool gnamed_assign(struct gctx *c, uint32_t node, struct bytes label, struct bytes name);

@@ -6,7 +6,8 @@
 #include "engines/graph/named.h"
 #include "engines/graph/store/valid.h"
 
-/* A float needs its point, so that "007" and "12e4" stay the strings they are. */
+/* Infers an argument's type: integer, float or string. A float must have a decimal point, so that
+ * "007" and "12e4" stay strings. */
 static struct gvalue guess_value(struct bytes text)
 {
     int64_t i;
@@ -85,8 +86,9 @@ static bool is_label_and_property(const struct gargs *a, struct bytes first, str
            graph_name_find(a->c->txn, GRAPH_LABELS, second) == GRAPH_NONE;
 }
 
-/* `name Label {json}` has the same shape as `Label property {json}`, which stores the JSON as a string. Spelling decides, as
- * docs/guides/graph.md tells: a label begins with a capital or a colon, and has no digits if it begins in lower case. */
+/* True if the arguments begin with a node name. `name Label {json}` has the same shape as `Label
+ * property {json}`, which stores the JSON as a string. The spelling decides (docs/guides/graph.md):
+ * a label begins with a capital or a colon, and has no digits if it begins in lower case. */
 static bool begins_with_name(const struct gargs *a)
 {
     if (a->at + 2 > a->argc || begins_json(a->argv[a->at + 1])) return false;
@@ -191,7 +193,7 @@ static bool change_constraint(struct gargs *a, struct greply *out)
         (uint32_t)gargs_integer(a, "the number of properties", 1, GRAPH_CONSTRAINT_KEYS_MAX);
     for (uint32_t i = 0; i < constraint.key_count; i++)
         if (!take_name(a, GRAPH_KEYS, &constraint.keys[i])) return false;
-    /* FalkorDB answers PENDING, although here the constraint already holds. */
+    /* Reply PENDING as FalkorDB does, although in Moon the constraint is already enforced. */
     reply_status(&out->r, create ? "PENDING" : "OK");
     return gargs_end(a) &&
            (create ? graph_create_constraint : graph_drop_constraint)(a->c, &constraint);

@@ -1,7 +1,7 @@
 #include "engines/graph/reply.h"
 
 #define FIRST_BYTES 1024u
-/* In a compact reply, a time of day is on 1900-01-01. */
+/* A compact reply encodes a time of day as that time on 1900-01-01. */
 #define SECONDS_1900_TO_1970 INT64_C(2208988800)
 
 /* FalkorDB's numbers for the types. Times with a zone have none, and are sent as strings. */
@@ -185,7 +185,7 @@ static bool put_temporal(struct greply *out, struct gvalue v)
     return true;
 }
 
-/* In a compact reply it writes two elements: type and value. */
+/* Writes a value. In a compact reply that is two elements: type and value. */
 static bool put_value(struct greply *out, struct gvalue v)
 {
     if (!charge(out)) return false;

@@ -1,4 +1,5 @@
-/* engines/graph/reply.h: values in replies. A job writes into a buffer of its own, which counts as memory of the query. */
+/* engines/graph/reply.h: writes Cypher values into replies. A job writes into its own buffer, which
+ * counts as memory of the query. */
 #ifndef MOON_GRAPH_REPLY_H
 #define MOON_GRAPH_REPLY_H
 
@@ -6,7 +7,7 @@
 #include "shard/resp/reply.h"
 
 struct greply {
-    struct reply r; /* It writes to `wire`. */
+    struct reply r; /* Writes to `wire`. */
     struct buf wire;
     struct gctx *c;
     size_t charged;
@@ -15,9 +16,9 @@ struct greply {
     bool iso_times; /* All temporal values are sent as text, even in a compact reply. */
 };
 void greply_init(struct greply *out, struct gctx *c, uint8_t proto, bool compact);
-/* These may suspend. */
+/* These functions may suspend the query. */
 MUST_CHECK bool greply_cell(struct greply *out, struct gvalue v);
-/* Replies with an entity as the native commands show it: a plain map. */
+/* Writes an entity as a plain map, the format of the non-Cypher commands. */
 MUST_CHECK bool greply_native(struct greply *out, struct gvalue entity);
 
 #endif

@@ -17,7 +17,8 @@ struct gslowlog {
     struct entry entries[ENTRIES];
 };
 
-/* Returns the entry of the same statement, an empty one, or else the fastest. */
+/* Returns the slow log entry to use: that of the same statement, an empty one, or else the
+ * fastest. */
 static struct entry *entry_for(struct gslowlog *log, struct bytes text)
 {
     struct entry *fastest = log->entries;
@@ -32,7 +33,7 @@ void gslowlog_note(struct graph_value *v, const struct exec *x, uint64_t took_ns
 {
     struct bytes text = x->argv[2];
     if (took_ns < SLOW_NS) return;
-    if (text.len > TEXT_BYTES) /* Cut between characters. */
+    if (text.len > TEXT_BYTES) /* Truncate at a character boundary. */
         for (text.len = TEXT_BYTES; text.len > 0 && (text.data[text.len] & 0xC0) == 0x80;)
             text.len--;
     if (v->slowlog == NULL) v->slowlog = mem_zalloc(MEM_ENGINE, sizeof *v->slowlog);

@@ -1,8 +1,9 @@
-/* GRAPH.QUERY, RO_QUERY, EXPLAIN and PROFILE: their options and the frame of their replies. */
+/* GRAPH.QUERY, RO_QUERY, EXPLAIN and PROFILE: their options and the outer structure of their
+ * replies. */
 #include "engines/graph/job.h"
 #include "engines/temporal/temporal.h"
 
-#define COLUMN_SCALAR 1 /* This is the only kind of column in a compact header. */
+#define COLUMN_SCALAR 1 /* The only column type in the header of a compact reply. */
 
 static const char *const counter_names[GRAPH_COUNTER_COUNT] = {
     [GRAPH_LABELS_ADDED] = "Labels added: ",
@@ -68,8 +69,8 @@ static bool take_row(void *arg, struct gctx *c, const struct gvalue *values, uin
 {
     struct gjob *j = arg;
     (void)c;
-    if (j->rows >= (uint64_t)graph_settings.result_rows)
-        return j->writes; /* A statement that writes runs to its end. */
+    /* At the row limit, a read stops. A statement that writes must still run to its end. */
+    if (j->rows >= (uint64_t)graph_settings.result_rows) return j->writes;
     j->rows++;
     reply_array(&j->out.r, count);
     for (uint32_t i = 0; i < count; i++)
@@ -85,7 +86,8 @@ static bool take_line(void *arg, struct gctx *c, const struct gvalue *values, ui
     return gctx_work(c, count);
 }
 
-/* A client that caches the ids of names says under which version it did. */
+/* A client that caches the ids of labels, types and keys sends the version of its cache. If that is
+ * outdated, the reply is "version mismatch". */
 static bool check_version(struct exec *x, uint32_t i)
 {
     struct engine_value *v;

@@ -1,9 +1,10 @@
 /* engines/graph/transfer.c: DUMP, COPY and GRAPH.COPY of a large graph, as jobs (shard/exec/job.h).
  *
- * The source's shard pins the version that the command has met, and saves it in slices into a list of pieces. The job reads that
- * list, on the destination's shard if it copies. The two sides share nothing else, and whichever ends last frees the list. A copy
- * gets its key in one step, in which the WAL takes the same pieces. That step has both shards. If it finds that the source has changed,
- * the command drops the copy and does its work at once. */
+ * The source's shard pins the graph's current version, and serializes it in slices into a list of
+ * pieces. The job reads that list; for a copy it runs on the destination's shard. The two sides
+ * share nothing else, and whichever ends last frees the list. A copy gets its key in one final step
+ * that holds both shards and writes the same pieces to the WAL. If that step finds that the source
+ * has changed, the command discards the copy and redoes its work without slices. */
 #include "engines/graph/job.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/clock.h"
@@ -11,7 +12,7 @@
 #include "shard/rdb/module.h"
 #include "shard/rdb/rdb.h"
 
-#define PIECE_BYTES 4096u /* Applying one takes a fraction of a millisecond. */
+#define PIECE_BYTES 4096u /* The size of a piece. Applying one takes a fraction of a millisecond. */
 
 struct gpiece {
     struct gpiece *_Atomic next;
@@ -22,25 +23,25 @@ struct gsaving {
     struct gpiece *_Atomic first;
     _Atomic uint32_t references;
     _Atomic enum { SAVING_RUNS, SAVING_IS_DONE, SAVING_FAILED } state;
-    size_t bytes; /* The job reads this only when all is saved. */
+    size_t bytes; /* The total size. The job reads it only after everything is serialized. */
     /* The remaining fields belong to the source's shard. */
     struct gsaving *next;
     struct gpiece *_Atomic *tail;
     struct graph *graph;
     struct graph_txn *txn;
     uint64_t cursor;
-    bool is_dump; /* The pieces are framed as in a payload. */
+    bool is_dump; /* The pieces are framed as in a DUMP payload. */
 };
 
 struct transfer {
-    struct exec_job deferred; /* It must be the first field. */
+    struct exec_job deferred; /* Must be the first field. */
     struct shared_job shared;
     struct gsaving *saving;
     struct gpiece *_Atomic *link; /* The link to the next piece to read. */
     bool failed;
     struct buf wire; /* The reply of DUMP. */
     uint64_t crc;
-    struct engine_state *engine; /* These are for a copy. */
+    struct engine_state *engine; /* The following fields are used only for a copy. */
     struct graph *copy;
     uint64_t identity, commits; /* These describe the source when the job began. */
     bool replaces;
@@ -150,7 +151,8 @@ size_t gtransfer_bytes(const struct gsaving *s)
 
 /* ---- The job that copies or dumps a graph. */
 
-/* A reply begins with its length, so it is put together only when all is saved. */
+/* Appends a piece to DUMP's reply. The reply begins with its length, so this starts only after the
+ * whole graph is serialized. */
 static bool try_add_to_reply(struct transfer *t, struct bytes piece)
 {
     if (t->wire.len == 0) {
@@ -202,9 +204,9 @@ static void reply_dump(struct exec *x, struct transfer *t)
     struct buf empty = *x->reply->out;
     rdb_add_seal(&t->wire, t->crc);
     buf_add(&t->wire, "\r\n", 2);
-    assert(
-        empty.len ==
-        0); /* A later run of a job has a buffer of its own, so the payload need not be copied. */
+    /* A resumed job has an empty reply buffer of its own, so the payload can be moved in instead of
+     * copied. */
+    assert(empty.len == 0);
     *x->reply->out = t->wire;
     t->wire = empty;
 }
@@ -228,7 +230,8 @@ static bool is_generic_copy(const struct exec *x)
     return (x->spec->traits & TRAIT_DB_OPTION) != 0;
 }
 
-/* COPY takes effect now, so it needs the graph as it is now. GRAPH.COPY may miss writes, but must not bring back a graph that is gone. */
+/* True if the prepared copy is still valid. COPY takes effect now, so the source must be unchanged.
+ * GRAPH.COPY may miss later writes, but must not bring back a deleted graph. */
 static bool is_copy_of(const struct exec *x, const struct transfer *t, const struct record *source)
 {
     if (source == NULL || !record_is_engine(source) || engine_value_of(source)->type != &graph_type)
@@ -303,7 +306,8 @@ static bool resume(struct exec *x)
     return true;
 }
 
-/* Returns NULL if the command should do its work at once. The job waits on the key at argv[place]. */
+/* Returns NULL if the command should run without slices. The job waits on the key at
+ * argv[place]. */
 static struct transfer *begin_job(struct exec *x, const struct record *source, uint32_t place)
 {
     if (!exec_may_defer(x) || exec_deferred(x) != NULL ||

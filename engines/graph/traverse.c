@@ -13,13 +13,14 @@ struct visit {
 struct walk {
     struct gctx *c;
     uint32_t start, depth, type;
-    /* The property with the vectors. With GRAPH_ANY, the first of the right length. */
+    /* The property with the vectors. GRAPH_ANY selects the first vector of the right length. */
     uint32_t field;
-    bool follows[2]; /* It follows outgoing and incoming edges. */
+    bool follows[2]; /* Whether to follow outgoing edges, and incoming edges. */
     uint64_t degree; /* The number of edges seen. */
-    /* The visits in order, from the start. If it is NULL, edges are only counted. */
+    /* The visited nodes in order, beginning with the start. If NULL, edges are only counted. */
     struct visit *visits;
-    uint32_t *places; /* A hash table of 2 * room places, each 1 + an index in `visits`. */
+    /* A hash table with 2 * room slots, each holding 1 + an index into `visits`. */
+    uint32_t *places;
     size_t count, room;
 };
 
@@ -56,8 +57,9 @@ static bool take_options(struct gargs *a, struct walk *w, enum options of)
             take_direction(a, w);
         else if (of == OF_NEIGHBORS && gargs_take(a, "DEPTH"))
             w->depth = take_depth(a);
+        /* Skip the value: the timeout was parsed before the job began. */
         else if (of == OF_NEIGHBORS && gargs_take(a, "TIMEOUT"))
-            gargs_text(a, "the timeout"); /* The timeout was read before the job began. */
+            gargs_text(a, "the timeout");
         else if (of == OF_VECTORS && gargs_take(a, "FIELD"))
             w->field = graph_name_find(a->c->txn, GRAPH_KEYS, gargs_text(a, "the field"));
         else
@@ -155,7 +157,7 @@ struct ranking {
     struct gvalue query;
     struct hit *hits; /* The best hit comes first, and equal ones keep their order. */
     uint32_t count, room;
-    uint32_t other_length; /* The length of a vector that did not fit the query. */
+    uint32_t other_length; /* The length of some vector whose dimension differs from the query's. */
     bool compared;
 };
 
@@ -188,7 +190,7 @@ static double similarity(const struct walk *w, struct ranking *r, uint32_t node)
     return score;
 }
 
-/* Ranks a hit among those from `first` on. */
+/* Inserts a hit into the ranking, considering only the hits from index `first` on. */
 static bool offer(struct gctx *c, struct ranking *r, uint32_t first, struct hit hit)
 {
     uint32_t at = r->count;
@@ -243,7 +245,7 @@ static bool search_near(struct gargs *a, struct greply *out)
            reply_hits(out, &r);
 }
 
-/* A beam search: each step goes on from the most similar nodes of the step before. */
+/* A beam search: each step continues from the most similar nodes of the previous step. */
 static bool search_beam(struct gargs *a, struct greply *out)
 {
     struct walk w = take_start(a);

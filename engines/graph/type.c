@@ -3,7 +3,7 @@
 #include "shard/base/xxh3.h"
 #include "shard/exec/job.h"
 
-#define LARGE_BYTES (512u << 10) /* Copying so much takes a few milliseconds. */
+#define LARGE_BYTES (512u << 10) /* A graph of this size takes a few milliseconds to copy. */
 
 struct graph *graph_of(const struct engine_value *v)
 {
@@ -92,7 +92,8 @@ static size_t bytes(const struct engine_value *v)
     return sizeof(struct graph_value) + graph_own_bytes(graph_of(v));
 }
 
-/* Every element is larger in memory than when it is saved. */
+/* Returns an upper bound of the serialized size. The memory size is one, because every element is
+ * larger in memory. */
 static size_t saved_bytes(const struct engine_value *v)
 {
     const struct gsaving *saved = ((const struct graph_value *)v)->saved;

@@ -1,19 +1,22 @@
-/* engines/graph/cypher/ast.h: a statement as a tree. The parser builds it, the checker gives every variable a slot of the
- * row; after that it never changes and belongs to no particular graph. */
+/* engines/graph/cypher/ast.h: the syntax tree of a statement. The parser builds it, and the checker
+ * gives every variable a slot in the row. After that it never changes, and does not depend on any
+ * graph. */
 #ifndef MOON_GRAPH_AST_H
 #define MOON_GRAPH_AST_H
 
 #include "engines/graph/cypher/compiler.h"
 #include "engines/graph/store/store.h"
 
-/* A name of the statement; the same text is the same symbol. */
+/* An interned identifier: within a statement, equal texts are the same symbol. */
 struct symbol {
     struct bytes text;
     struct symbol *same_bucket;
-    struct variable *variable; /* Its latest declaration, during checking. */
-    struct name *names[3];     /* They are indexed by enum graph_names. */
-    uint32_t parameter;        /* 1 + its index in statement.parameters, or 0 */
-    uint32_t position;         /* While a list is deduplicated: 1 + its position there. */
+    struct variable *variable; /* During checking: the latest variable declared with this name. */
+    /* The symbol as a label, edge type or property key, indexed by enum graph_names. */
+    struct name *names[3];
+    uint32_t parameter; /* 1 + the symbol's index in statement.parameters, or 0. */
+    /* While a list is deduplicated: 1 + the symbol's position in that list. */
+    uint32_t position;
 };
 struct symbols {
     struct symbol **buckets;
@@ -22,7 +25,8 @@ struct symbols {
 struct symbol *symbol_find(const struct symbols *table, struct bytes text);
 struct symbol *symbol_intern(struct compiler *cc, struct symbols *table, struct bytes text);
 
-/* A label, type or property key. Plans look its id up once, by `index`. */
+/* A label, edge type or property key. A plan looks up its id in the graph once, and stores it under
+ * `index`. */
 struct name {
     struct symbol *symbol;
     enum graph_names kind;
@@ -34,17 +38,21 @@ struct names {
 };
 
 struct variable {
-    struct symbol *symbol; /* It is NULL for an anonymous variable. */
+    struct symbol *symbol; /* NULL for an anonymous variable. */
     uint32_t slot;         /* Slots rise in the order of declaration. */
-    uint32_t origin;       /* The slot of the variable that it only renames, or else its own. */
+    /* If this variable is only an alias, the slot of the original variable. Otherwise its own
+     * slot. */
+    uint32_t origin;
     uint32_t types;
-    uint32_t last_use;             /* The `step` of the last clause that reads it, or 0. */
-    bool local;                    /* It belongs to a comprehension. */
-    bool inspected;                /* Some property of it is read. */
-    const struct element *element; /* The part of a pattern that declares it, or NULL. */
+    /* The `step` number of the last clause that reads the variable, or 0. */
+    uint32_t last_use;
+    bool local;                    /* The variable belongs to a comprehension. */
+    bool inspected;                /* The query reads some property of the variable. */
+    const struct element *element; /* The pattern element that declares the variable, or NULL. */
     struct variable *previous, *shadowed;
 };
-/* The variables from `last` backwards, as long as their slots are at least `floor`. */
+/* The variables in scope: the list from `last` backwards, as long as their slots are at least
+ * `floor`. */
 struct scope {
     struct variable *last;
     uint32_t floor;
@@ -57,8 +65,9 @@ enum expr_kind {
     EXPR_PROPERTY,  /* args[0].name */
     EXPR_HAS_LABEL, /* args[0]:name */
     EXPR_LIST,
-    EXPR_MAP,            /* Has `keys`, and an argument for each. */
-    EXPR_MAP_PROJECTION, /* The same, with the subject last; `op` is set for .* */
+    EXPR_MAP, /* Has `keys`, and an argument for each. */
+    /* Like EXPR_MAP, with the subject as the last argument. `op` is set for .* */
+    EXPR_MAP_PROJECTION,
     EXPR_OR,
     EXPR_XOR,
     EXPR_AND,
@@ -89,7 +98,7 @@ enum aggregate {
     AGG_PERCENTILE_CONT,
     AGG_PERCENTILE_DISC
 };
-extern const char *const aggregate_names[]; /* A NULL ends them. */
+extern const char *const aggregate_names[]; /* The array ends with NULL. */
 enum iteration { EACH_ALL, EACH_ANY, EACH_NONE, EACH_SINGLE, EACH_REDUCE, EACH_COLLECT };
 enum { ITERATE_ITEM, ITERATE_LIST, ITERATE_WHERE, ITERATE_RESULT, ITERATE_TOTAL, ITERATE_INITIAL };
 enum subquery {
@@ -108,9 +117,10 @@ struct expr {
     enum expr_kind kind;
     uint8_t op;
     bool distinct;
-    bool aggregates, random; /* These hold for the expression itself or for any part of it. */
+    /* Set if the expression or any subexpression is an aggregate, or is nondeterministic. */
+    bool aggregates, random;
     uint32_t at, height;
-    uint32_t types; /* The types that it may have; 0 until it is checked. */
+    uint32_t types; /* The set of types that the expression may have; 0 until it is checked. */
     struct exprs args;
     union {
         struct gvalue value;
@@ -123,16 +133,18 @@ struct expr {
         const struct gfunction *function;
         struct {
             struct query *query;
-            uint32_t index; /* Its index in statement.subqueries, or among the calls of prev(). */
+            /* The expression's index in statement.subqueries, or among the calls of prev(). */
+            uint32_t index;
         };
     };
 };
-/* `first` and `second` are its first arguments, or NULL. */
+/* Creates an expression. `first` and `second` are its first arguments, or NULL. */
 struct expr *expr_new(struct compiler *cc, enum expr_kind kind, uint32_t at, struct expr *first,
                       struct expr *second);
 void expr_add(struct compiler *cc, struct expr *e, struct expr *arg);
 struct expr *expr_of_variable(struct compiler *cc, struct variable *v);
-/* Ends the one MATCH of a subquery with a RETURN of `result`, or with NULL of the path that it matches. */
+/* Appends a RETURN to a subquery that consists of one MATCH. It returns `result`, or the matched
+ * path if `result` is NULL. */
 void subquery_return(struct compiler *cc, struct expr *subquery, struct expr *result);
 /* Fails unless the call has that many arguments. A `max` of 255 means any number. */
 void expr_need_arguments(struct compiler *cc, const struct expr *e, const char *name, uint32_t min,
@@ -148,16 +160,17 @@ struct element {
     uint32_t at;
     struct symbol *symbol;
     struct variable *variable;
-    bool declares;       /* Its variable is new here. */
-    struct names labels; /* For a relationship, these are its types. */
+    bool declares;       /* The element declares a new variable. */
+    struct names labels; /* A node's labels, or a relationship's types. */
     bool any_label;      /* The labels are alternatives, as in A|B. */
     struct expr *properties, *where;
     enum direction direction;
     bool variable_length;
     uint32_t hops_min, hops_max;
-    /* For variable length: each relationship in turn, while it is tested. */
+    /* For variable length: the variable that holds each relationship in turn while it is tested. */
     struct variable *hop;
-    struct variable *given; /* For variable length: the list, if it was bound before. */
+    /* For variable length: the variable with the list of relationships, if it was already bound. */
+    struct variable *given;
 };
 enum shortest { SHORTEST_NO, SHORTEST_ONE, SHORTEST_ALL };
 struct path {
@@ -173,7 +186,7 @@ struct item {
     uint32_t at;
     struct expr *expr;
     struct symbol *symbol;
-    bool named; /* It has a name, by AS or by being a variable. */
+    bool named; /* The column has a name, from AS or because it is a plain variable. */
     struct variable *variable;
     uint32_t column; /* For YIELD: the procedure's column. */
 };
@@ -213,7 +226,7 @@ enum clause_kind {
     CLAUSE_RETURN,
     CLAUSE_PROCEDURE,
     CLAUSE_SUBQUERY,
-    /* These always write. */
+    /* The clauses from here on always write. */
     CLAUSE_CREATE,
     CLAUSE_MERGE,
     CLAUSE_SET,
@@ -228,12 +241,12 @@ struct clause {
     uint32_t at;
     struct clause *next;
     bool optional, distinct, star, writes;
-    bool scoped; /* It has the form CALL (a, b) { … }. */
+    bool scoped; /* The clause has the form CALL (a, b) { … }. */
     ARRAY(struct path *) paths;
     ARRAY(struct item) items; /* UNWIND and FOREACH have one item: the list and its variable. */
     ARRAY(struct sort_key) order;
     struct expr *where, *skip, *limit;
-    /* What DELETE deletes, the arguments of CALL, or the options of an index. */
+    /* The targets of DELETE, the arguments of CALL, or the options of an index. */
     struct exprs exprs;
     struct updates updates, on_create; /* In MERGE, `updates` is ON MATCH. */
     struct query *query;
@@ -246,10 +259,12 @@ struct clause {
     } csv;
 
     /* The checker sets the following fields. */
-    struct scope scope;            /* The scope before the clause. */
-    uint32_t step, where_step;     /* These numbers rise through the statement. */
-    uint32_t first_slot, end_slot; /* The slots of the variables that it declares. */
-    struct variable *declared;     /* The last variable in scope after it. */
+    struct scope scope; /* The scope before the clause. */
+    /* Sequence numbers of the clause and of its WHERE, rising through the statement. */
+    uint32_t step, where_step;
+    /* The range of slots of the variables that the clause declares. */
+    uint32_t first_slot, end_slot;
+    struct variable *declared; /* The last variable in scope after the clause. */
     struct exprs aggregates;
 };
 
@@ -260,7 +275,8 @@ struct branch {
 struct query {
     ARRAY(struct branch) branches;
     bool distinct, writes;
-    bool is_pattern;             /* It was written as a bare pattern, which declares no variable. */
+    /* The subquery was written as a bare pattern, which may not declare variables. */
+    bool is_pattern;
     const struct clause *result; /* The first branch's RETURN, or NULL if there are no columns. */
 };
 
@@ -272,7 +288,9 @@ struct statement {
     struct exprs subqueries;
     uint32_t slot_count, previous_count;
     bool calls_procedure;
-    const char *extension; /* If it uses what openCypher forbids, the error for --strict. */
+    /* If the statement uses an extension that openCypher forbids: the error to give under
+     * --strict. */
+    const char *extension;
 };
 
 /* The parameters of `CYPHER a=1 b='x'` before a statement. */

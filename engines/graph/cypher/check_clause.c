@@ -3,7 +3,7 @@
 #include "engines/graph/cypher/checker_priv.h"
 #include "engines/graph/procedures/procedures.h"
 
-/* Gives the element the variable of its name, or a new one. */
+/* Binds a pattern element to the existing variable with its name, or declares a new one. */
 static void bind_element(struct checker *k, const struct clause *c, struct element *e, bool is_edge)
 {
     enum gv_type type = !is_edge ? GV_NODE : e->variable_length ? GV_LIST : GV_EDGE;
@@ -58,7 +58,8 @@ static void check_properties(struct checker *k, const struct clause *c, const st
     check__expr(k, e->properties, GV_ANY);
 }
 
-/* Finds the chain of relationships, as in -[e*]->, of which `e` reads a property. */
+/* If `e` reads a property of a variable-length relationship, as in -[r*]->, returns that variable's
+ * name. */
 static struct symbol *chain_with_property(struct checker *k, const struct expr *e)
 {
     compiler_work(k->cc, 1);
@@ -66,7 +67,7 @@ static struct symbol *chain_with_property(struct checker *k, const struct expr *
         const struct variable *v = check__use(k, e->args.at[0]->symbol);
         return v != NULL && v->element != NULL && v->element->variable_length ? v->symbol : NULL;
     }
-    /* An iteration may give the name another meaning. */
+    /* Do not look inside a comprehension or quantifier, which may rebind the name. */
     for (uint32_t i = 0; e->kind != EXPR_ITERATE && i < e->args.count; i++) {
         struct symbol *chain = chain_with_property(k, e->args.at[i]);
         if (chain != NULL) return chain;
@@ -74,8 +75,8 @@ static struct symbol *chain_with_property(struct checker *k, const struct expr *
     return NULL;
 }
 
-/* As in FalkorDB, a condition on a property of a chain is one on all its relationships: e.x > 0 becomes
- * all(e IN e WHERE e.x > 0). In openCypher it could only fail. */
+/* As in FalkorDB, a condition on a property of a variable-length relationship applies to all its
+ * relationships: e.x > 0 becomes all(e IN e WHERE e.x > 0). In openCypher it would be an error. */
 static void quantify_chains(struct checker *k, struct expr **place)
 {
     struct expr *condition = *place;
@@ -114,7 +115,7 @@ static void check_match(struct checker *k, struct clause *c)
     check__expr(k, c->where, GV_BIT(GV_BOOL));
 }
 
-/* Tells whether the node only repeats labels that its variable was declared with. */
+/* True if the node pattern has only labels that its variable was declared with. */
 static bool repeats_labels(struct checker *k, const struct variable *v, const struct element *e)
 {
     if (e->labels.count == 0) return true;
@@ -130,7 +131,8 @@ static bool repeats_labels(struct checker *k, const struct variable *v, const st
     return true;
 }
 
-/* A bound variable may only stand for an end of a new relationship. */
+/* In CREATE and MERGE, an already bound variable is allowed only as an end of a new
+ * relationship. */
 static void check_not_redeclared(struct checker *k, const struct clause *c, const struct element *e,
                                  bool is_end)
 {
@@ -294,7 +296,8 @@ static void check_branch(struct checker *k, struct query *q, struct branch b)
 {
     struct frame *f = k->frame;
     for (struct clause *c = b.first; c != NULL; c = c->next) {
-        /* CALL { … } imports by its first WITH, CALL (a, b) { … } by its list. */
+        /* CALL { … } imports outer variables through its first WITH, and CALL (a, b) { … } through
+         * its list. */
         bool called = f->owner != NULL && f->owner->kind == CLAUSE_SUBQUERY;
         f->sees_outer =
             !called || (f->owner->scoped ? f->owner->star : c == b.first && c->kind == CLAUSE_WITH);

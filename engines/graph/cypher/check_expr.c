@@ -1,5 +1,6 @@
-/* engines/graph/cypher/check_expr.c: resolves the variables of an expression and works out the set of types that it may
- * have. Only what can never be right is refused here; the rest is tested when it runs. */
+/* engines/graph/cypher/check_expr.c: resolves the variables of an expression and infers the set of
+ * types that it may have. Only expressions that can never be valid are rejected here; the rest is
+ * checked at run time. */
 #include "engines/graph/cypher/checker_priv.h"
 
 #define BOOL GV_BIT(GV_BOOL)
@@ -51,7 +52,8 @@ static uint32_t check_variable(struct checker *k, struct expr *e)
     return e->variable->types;
 }
 
-/* openCypher classes the property of a path as a SyntaxError, that of a plain value as a TypeError. */
+/* Checks a property access. openCypher makes it a SyntaxError on a path, and a TypeError on a plain
+ * value. */
 static uint32_t check_property(struct checker *k, struct expr *e)
 {
     struct expr *subject = e->args.at[0];
@@ -100,7 +102,8 @@ static uint32_t check_case(struct checker *k, struct expr *e)
     return GV_ANY;
 }
 
-/* The planner neither moves nor reuses such an expression. */
+/* Marks an expression, and the subqueries around it, as nondeterministic. The planner then neither
+ * moves nor reuses them. */
 static void mark_random(struct checker *k, struct expr *e)
 {
     e->random = true;
@@ -116,7 +119,8 @@ static uint32_t check_previous(struct checker *k, struct expr *e)
     return e->args.at[0]->types;
 }
 
-/* In FalkorDB the e of -[e*]-> is a path, so its users write relationships(e) and length(e). Here it is a list already. */
+/* In FalkorDB the e of -[e*]-> is a path, so its users write relationships(e) and length(e). In
+ * Moon e is already a list, so those calls are rewritten. */
 static void take_chain_as_path(struct checker *k, struct expr *e)
 {
     struct expr *arg = e->args.at[0];
@@ -135,7 +139,8 @@ static bool fail_late(struct gctx *c, const struct gvalue *args, uint32_t count,
                      gv_type_names((uint32_t)args[1].i, names), gv_type_name(args[0].type));
 }
 
-/* As in FalkorDB, a node, edge or path that a function cannot take is an error only if a row gets there. */
+/* As in FalkorDB, passing a node, edge or path to a function that cannot take it is a run-time
+ * error, raised only if a row reaches the call. */
 static void check_argument(struct checker *k, struct expr **place, uint32_t types)
 {
     static const struct gfunction mismatch = {"mismatch", 2, 2, .run = fail_late};
@@ -244,7 +249,8 @@ static bool is_pattern(const struct expr *e)
     return e->kind == EXPR_SUBQUERY && e->query->is_pattern;
 }
 
-/* A pattern is a list here, so `(a)-->() = true` and `(a)-->() IS NULL` would hold for no row, whatever the graph has. */
+/* Checks a comparison or IS NULL. A pattern operand is a list of paths, so `(a)-->() = true` and
+ * `(a)-->() IS NULL` could never be true, and are rejected. */
 static uint32_t check_test(struct checker *k, struct expr *e)
 {
     check_args(k, e, GV_ANY);
@@ -298,7 +304,9 @@ void check__expr_because(struct checker *k, struct expr *e, uint32_t types, cons
         k->statement->extension = "A pattern can only be a condition: write EXISTS { … }, COUNT { "
                                   "… } or [pattern | value]";
     }
-    if (e->types == 0) { /* The b of a < b < c is visited twice. */
+    /* Skip an expression that is checked already, such as the b of a < b < c, which occurs twice in
+     * the tree. */
+    if (e->types == 0) {
         const struct rule *rule = &rules[e->kind];
         if (rule->check == NULL) check_args(k, e, rule->takes);
         e->types = rule->check != NULL ? rule->check(k, e) : rule->gives;

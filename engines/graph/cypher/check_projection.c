@@ -1,6 +1,6 @@
-/* engines/graph/cypher/check_projection.c: checks WITH and RETURN. ORDER BY and WHERE see the
- * earlier variables as well as the new columns. After grouping or DISTINCT the earlier ones are
- * gone, so expressions that repeat a column are rewritten to read it. */
+/* engines/graph/cypher/check_projection.c: checks WITH and RETURN. Their ORDER BY and WHERE see the
+ * earlier variables as well as the new columns. After grouping or DISTINCT the earlier variables
+ * are gone, so expressions that repeat a column are rewritten to read that column. */
 #include <stdlib.h>
 
 #include "engines/graph/cypher/checker_priv.h"
@@ -34,8 +34,8 @@ static bool same_expr(struct checker *k, const struct expr *a, const struct expr
     return true;
 }
 
-/* Returns the grouping key or aggregate that `e` repeats. Next to an aggregate, only variables and
- * properties count as keys. */
+/* Returns the variable of the grouping key or aggregate that `e` repeats, or NULL. In an expression
+ * that also has an aggregate, only variables and properties count as keys. */
 static struct variable *find_computed(struct checker *k, const struct clause *c,
                                       const struct expr *e, bool beside_aggregate)
 {
@@ -74,7 +74,8 @@ static void read_columns(struct checker *k, const struct clause *c, struct expr 
         read_columns(k, c, &e->args.at[i], beside_aggregate);
 }
 
-/* Tells whether it reads a variable of this query from before the clause, or else one of the clause's columns. */
+/* With `old`, true if `e` reads a variable that this query declared before the clause. Otherwise,
+ * true if it reads one of the clause's columns. */
 static bool reads_variable(struct checker *k, const struct clause *c, const struct expr *e,
                            bool old)
 {
@@ -88,8 +89,8 @@ static bool reads_variable(struct checker *k, const struct clause *c, const stru
     return false;
 }
 
-/* FalkorDB lets DISTINCT sort by an expression that is not a column. Many rows become one, so the
- * key is the first of their values in that order. */
+/* FalkorDB lets DISTINCT sort by an expression that is not a column. DISTINCT merges many rows into
+ * one, so the sort key becomes the min (or, descending, the max) of their values. */
 static bool aggregate_key(struct checker *k, struct clause *c, struct sort_key *key)
 {
     if (key->expr->random || !reads_variable(k, c, key->expr, true) ||
@@ -111,7 +112,7 @@ static int by_name(const void *a, const void *b)
                          ((const struct item *)b)->symbol->text);
 }
 
-/* Puts the variables in scope before the written columns, in the order of their names. */
+/* Expands `*`: inserts the variables in scope, sorted by name, before the explicit columns. */
 static void expand_star(struct checker *k, struct clause *c)
 {
     typeof(c->items) written = c->items;
@@ -137,7 +138,7 @@ static void expand_star(struct checker *k, struct clause *c)
         compiler_fail(k->cc, c->at, "RETURN * is not allowed when there are no variables in scope");
 }
 
-/* The columns get neighbouring slots. */
+/* Declares the columns' variables, in consecutive slots. */
 static void declare_columns(struct checker *k, struct clause *c)
 {
     uint32_t first = k->statement->slot_count;
@@ -157,7 +158,7 @@ static void declare_columns(struct checker *k, struct clause *c)
     }
 }
 
-/* SKIP and LIMIT are worked out before the first row, so they see no variable of this query. */
+/* SKIP and LIMIT are evaluated before the first row, so they cannot use this query's variables. */
 static void check_count(struct checker *k, struct expr *e)
 {
     k->frame->floor = k->statement->slot_count;
@@ -170,7 +171,7 @@ void check__projection(struct checker *k, struct clause *c)
 {
     if (c->star) expand_star(k, c);
     for (uint32_t i = 0; i < c->items.count; i++) {
-        /* The value of a pattern comprehension has no name, and cannot aggregate. */
+        /* The unnamed result of a pattern comprehension may not contain aggregates. */
         k->aggregates = c->items.at[i].symbol != NULL ? &c->aggregates : NULL;
         check__expr(k, c->items.at[i].expr, GV_ANY);
     }

@@ -26,24 +26,26 @@ struct checker {
     uint32_t step;
     /* The list that collects aggregates, or NULL where none are allowed. */
     struct exprs *aggregates;
-    const char *no_aggregates;     /* Says why none are allowed, if there is a special reason. */
-    const struct symbol *creating; /* The name of the new element whose properties are checked. */
-    bool merges_node;              /* That element is a node of a MERGE. */
+    /* The reason why aggregates are not allowed here, if there is a special one. */
+    const char *no_aggregates;
+    /* The name of the element being created, while its properties are checked. */
+    const struct symbol *creating;
+    bool merges_node; /* The element being created is a node of a MERGE. */
 };
 
 /* scope.c */
 struct variable *check__declare(struct checker *k, struct symbol *symbol, uint32_t types);
 /* Puts a variable of a finished subquery back in scope. */
 void check__export(struct checker *k, struct variable *v);
-/* Ends the scope of all that were declared after `last`. */
+/* Takes all variables declared after `last` out of scope. */
 void check__forget(struct checker *k, const struct variable *last);
 /* Returns the variable of that name and marks it as used, or NULL if none is in scope. */
 struct variable *check__use(struct checker *k, const struct symbol *symbol);
 void check__is_new(struct checker *k, const struct symbol *symbol, uint32_t at);
 
-/* check_expr.c. `e` may be NULL; it must be able to have one of the types. */
+/* Checks that `e`, which may be NULL, can have one of the types (check_expr.c). */
 void check__expr(struct checker *k, struct expr *e, uint32_t types);
-/* The same with a sentence that the error adds to the mismatch. */
+/* Like check__expr(), and adds the sentence `why` to a type mismatch error. */
 void check__expr_because(struct checker *k, struct expr *e, uint32_t types, const char *why);
 
 /* check_projection.c */

@@ -8,7 +8,7 @@
 #include "shard/base/utf8.h"
 
 #define QUOTED_BYTES_MAX 48
-/* This much is copied or cleared between two chances to suspend. */
+/* This many bytes are copied or cleared between two points where the query may be suspended. */
 #define PIECE_BYTES ((size_t)16 << 10)
 #define ARRAY_ITEMS_MIN 2
 
@@ -78,8 +78,8 @@ void *gpool_room(struct gctx *c, struct gpool *pool, void *items, size_t count, 
 {
     if (count == 0) return gpool_alloc(c, pool, ARRAY_ITEMS_MIN * item_bytes);
     if (count < ARRAY_ITEMS_MIN || (count & (count - 1)) != 0) return items;
-    size_t bytes =
-        count <= INT32_MAX ? 2 * count * item_bytes : SIZE_MAX / 2; /* Counts have 32 bits. */
+    /* Counts have 32 bits. Beyond that, ask for an impossible size so that the allocation fails. */
+    size_t bytes = count <= INT32_MAX ? 2 * count * item_bytes : SIZE_MAX / 2;
     return fill(c, gpool_alloc(c, pool, bytes), items, count * item_bytes);
 }
 

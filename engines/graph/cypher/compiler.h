@@ -1,6 +1,6 @@
 /* engines/graph/cypher/compiler.h: the memory and error handling that lexer, parser, checker and
- * planner share. All that they build is in pools, so the first error simply jumps back to
- * compiler_run(). */
+ * planner share. Everything that they build is in pools, so the first error can simply longjmp()
+ * back to compiler_run(). */
 #ifndef MOON_GRAPH_COMPILER_H
 #define MOON_GRAPH_COMPILER_H
 
@@ -55,9 +55,9 @@ void *compiler_room(struct compiler *cc, void *items, size_t count, size_t item_
 int quoted_length(struct bytes text);
 #define QUOTED(text) quoted_length(text), (const char *)(text).data
 
-/* Makes space for one more item in an array that only this call has grown; it doubles when `count`
- * is a power of two. Returns the array, or NULL. Like gpool_zeroed() it counts its work, so the
- * query may be suspended. */
+/* Makes space for one more item in an array that only this function has grown. The array doubles
+ * when `count` is a power of two. Returns the array, or NULL. Like gpool_zeroed() it counts its
+ * work, so the query may be suspended. */
 void *gpool_room(struct gctx *c, struct gpool *pool, void *items, size_t count, size_t item_bytes);
 void *gpool_zeroed(struct gctx *c, struct gpool *pool, size_t bytes);
 

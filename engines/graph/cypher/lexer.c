@@ -8,7 +8,8 @@
 
 #define FLOAT_TEXT_MAX 1100 /* The smallest double is this long when written out in full. */
 
-/* Returns -1 past the end. Every loop reads through here, so a huge token cannot hold the shard. */
+/* Returns a byte of the query, or -1 past the end. It also counts work, and every loop of the lexer
+ * uses it, so a huge token cannot block the shard. */
 static inline int byte_at(struct compiler *cc, uint32_t at)
 {
     if (unlikely(at % 1024 == 1023)) compiler_work(cc, 256);
@@ -151,7 +152,7 @@ static size_t read_unicode_escape(struct compiler *cc, uint32_t *at, uint8_t *ou
     return len;
 }
 
-/* An unknown escape keeps its backslash, which is what the writer of a regular expression means. */
+/* Decodes an escape sequence. An unknown one keeps its backslash, as regular expressions need. */
 static size_t read_escape(struct compiler *cc, uint32_t *at, uint8_t *out)
 {
     static const char written[] = "btnfr\\'\"`", meant[] = "\b\t\n\f\r\\'\"`";

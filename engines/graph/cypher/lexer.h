@@ -1,10 +1,11 @@
-/* engines/graph/cypher/lexer.h: the tokens of Cypher. Keywords are words like any other: the parser knows where one counts. */
+/* engines/graph/cypher/lexer.h: the tokens of Cypher. Keywords are lexed as ordinary words; the
+ * parser recognizes them by context. */
 #ifndef MOON_GRAPH_LEXER_H
 #define MOON_GRAPH_LEXER_H
 
 #include "engines/graph/cypher/compiler.h"
 
-/* The kind of a token of one character is that character. */
+/* A single-character token uses that character as its kind. */
 enum {
     TOKEN_END = 256,
     TOKEN_WORD,

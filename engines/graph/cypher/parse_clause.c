@@ -223,7 +223,7 @@ static void parse_call(struct parser *p, struct clause *c)
     expect(p, '}');
 }
 
-/* FOR (n:Label) ON, or FOR ()-[r:TYPE]-() ON; returns the variable. */
+/* Parses `FOR (n:Label) ON` or `FOR ()-[r:TYPE]-() ON`, and returns the variable. */
 static const struct symbol *parse_index_subject(struct parser *p, struct graph_index_spec *spec)
 {
     expect_word(p, "FOR");
@@ -248,7 +248,8 @@ static struct bytes parse_index_key(struct parser *p, const struct symbol *subje
     const struct symbol *name = parse__symbol(p);
     if (subject == NULL) return name->text;
     if (p->t->kind == TOKEN_FLOAT && p->cc->text.data[p->t->start] == '.') {
-        struct token digits = *p->t; /* The lexer has read n.1 as n and .1. */
+        /* The lexer reads n.1 as `n` and the number `.1`. Point the error at the digits. */
+        struct token digits = *p->t;
         digits.start++;
         token_unexpected(p->cc, &digits, "a property name");
     }
@@ -274,7 +275,7 @@ static void parse_index(struct parser *p, struct clause *c)
         take_word(p, "RANGE");
     expect_word(p, "INDEX");
     if (token_is_name(p->t) && (token_is(p->t + 1, "FOR") || token_is(p->t + 1, "IF")))
-        p->t++; /* The name is skipped: indexes are known by label and property. */
+        p->t++; /* Skip the index's name: indexes are identified by label and property. */
     spec.lenient = take_word(p, "IF");
     if (spec.lenient && c->kind == CLAUSE_CREATE_INDEX) expect_word(p, "NOT");
     if (spec.lenient) expect_word(p, "EXISTS");
@@ -371,8 +372,8 @@ struct query *parse__query(struct parser *p)
     return q;
 }
 
-/* Reads all tokens into the scratch pool. Brackets are paired whatever their shape; the parser
- * finds mismatches. */
+/* Reads all tokens into the scratch pool. Brackets are paired regardless of their type; the parser
+ * reports mismatches. */
 static const struct token *read_tokens(struct compiler *cc)
 {
     uint32_t open[CYPHER_NESTING_MAX], depth = 0;

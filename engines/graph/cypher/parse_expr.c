@@ -53,7 +53,7 @@ const char *const aggregate_names[] = {
 static const char *const iteration_words[] = {"ALL", "ANY", "NONE", "SINGLE", "REDUCE", NULL};
 static const char *const subquery_words[] = {"EXISTS", "COUNT", "COLLECT", NULL};
 
-/* Takes one of the words and the bracket after it. */
+/* Consumes one of `words` and the opening bracket after it, if they come next. */
 static bool take_opening(struct parser *p, const char *const *words, int bracket,
                          uint8_t *index_out)
 {
@@ -142,7 +142,7 @@ static void parse_entry(struct parser *p, struct expr *map, struct expr *subject
     expr_add(p->cc, map, value);
 }
 
-/* With a subject it is a projection: n {.name, age: 3}. */
+/* Parses a map literal or, with a `subject`, a map projection such as n {.name, age: 3}. */
 static struct expr *parse_map(struct parser *p, struct expr *subject)
 {
     struct expr *e = make(p, subject != NULL ? EXPR_MAP_PROJECTION : EXPR_MAP, 0, NULL);
@@ -219,7 +219,7 @@ static struct expr *parse_iteration(struct parser *p, uint8_t op)
     return e;
 }
 
-/* A subquery of one MATCH, which the caller fills. */
+/* Creates a subquery with one empty MATCH, which the caller fills in. */
 static struct expr *match_subquery(struct parser *p, uint8_t op, struct clause **match_out)
 {
     struct expr *e = make(p, EXPR_SUBQUERY, op, NULL);
@@ -371,7 +371,8 @@ static struct expr *parse_bare_atom(struct parser *p)
     struct gvalue constant;
     if (token_constant(p->t, &constant) && take(p, TOKEN_WORD)) return literal(p, constant);
     if (token_is_name(p->t)) return parse_named(p);
-    bool negative = take(p, '-'); /* parse_prefix() leaves a minus only before a number. */
+    /* parse_prefix() leaves a minus sign unconsumed only before a number. */
+    bool negative = take(p, '-');
     if (token_is_number(p->t)) return literal(p, token_number(p->cc, p->t++, negative));
     if (negative) token_unexpected(p->cc, p->t, "a number");
     if (take(p, TOKEN_STRING)) return literal(p, gv_string(p->t[-1].text));

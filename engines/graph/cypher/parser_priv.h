@@ -1,6 +1,6 @@
 /* engines/graph/cypher/parser_priv.h: a recursive-descent parser over an array of tokens. It never
- * backtracks: where a pattern and an expression begin alike, it looks past the closing bracket,
- * whose position every opening one records. */
+ * backtracks. Where a pattern and an expression begin alike, it looks ahead past the closing
+ * bracket, whose position each opening bracket records. */
 #ifndef MOON_GRAPH_PARSER_PRIV_H
 #define MOON_GRAPH_PARSER_PRIV_H
 
@@ -35,7 +35,8 @@ static inline void expect_word(struct parser *p, const char *keyword)
 {
     if (!take_word(p, keyword)) token_unexpected(p->cc, p->t, keyword);
 }
-/* The caller counts `nesting` down again. */
+/* Enters one level of nesting, and fails if there are too many. The caller decrements `nesting`
+ * afterwards. */
 static inline void descend(struct parser *p)
 {
     if (++p->nesting > CYPHER_NESTING_MAX)
@@ -51,7 +52,7 @@ static inline struct bytes text_since(const struct parser *p, const struct token
 /* parse_pattern.c */
 struct symbol *parse__symbol(struct parser *p);
 struct name *parse__name(struct parser *p, enum graph_names kind);
-/* Keeps each name once, with the last of its values if there are any. */
+/* Removes repeated names. If there are values, each name keeps its last one. */
 void parse__drop_duplicates(struct names *names, struct exprs *values);
 struct path *parse__path(struct parser *p);
 /* Returns true if a node followed by a relationship begins at `t`. */
@@ -68,6 +69,7 @@ struct bytes parse__dotted_name(struct parser *p);
 
 /* parse_clause.c */
 struct query *parse__query(struct parser *p);
-void parse__match(struct parser *p, struct clause *c); /* The keyword has been consumed. */
+/* Parses a MATCH whose keyword has already been consumed. */
+void parse__match(struct parser *p, struct clause *c);
 
 #endif

@@ -1,5 +1,6 @@
-/* engines/graph/plan/access.c: the ways to find an entity, and what they are guessed to cost. Counts of labels and types are
- * the graph's; the shares that pass a condition are the customary guesses. */
+/* engines/graph/plan/access.c: the access paths for finding a node or relationship, and their
+ * estimated costs. The counts of labels and types come from the graph. The selectivities of
+ * conditions are the customary fixed guesses. */
 #include <math.h>
 
 #include "engines/graph/plan/planner_priv.h"
@@ -12,7 +13,7 @@
 double plan__count(const struct planner *p, bool edges, const struct name *name)
 {
     uint32_t id = name != NULL ? p->plan->name_ids[name->index] : GRAPH_ANY;
-    /* Never 0: the statement may add some, and ratios must stay finite. */
+    /* Add 1, because the statement may create entities, and ratios of counts must stay finite. */
     return 1 + (double)(edges ? graph_edge_count : graph_node_count)(p->cc->c->txn, id);
 }
 
@@ -46,7 +47,7 @@ double plan__selectivity(const struct planner *p, const struct variable *v)
     return share;
 }
 
-/* Reads a condition that compares v.key, or id(v), with a known value into the key and one bound of
+/* If `e` compares v.key or id(v) with an already computable value, stores the key and that bound in
  * `s`. */
 static bool read_bound(const struct planner *p, const struct expr *e, struct seek *s)
 {
@@ -95,9 +96,9 @@ static bool has_index(const struct planner *p, const struct seek *s)
            (points && graph_has_unique(p->cc->c->txn, index_of(p, s)));
 }
 
-/* Turns the scan `a` into a seek by the condition `e`. The result has no type if that is
- * impossible. A seek is always rated below the scan, however few entities there are now, since the
- * statement may be about to add millions. */
+/* Turns the scan `a` into a seek by the condition `e`. The result's `type` is NULL if that is
+ * impossible. A seek always gets a lower cost than the scan, however few entities there are now,
+ * since the statement may be about to add millions. */
 static struct access seek_by(const struct planner *p, struct access a, const struct expr *e)
 {
     struct seek *s = &a.seek;
@@ -151,7 +152,8 @@ static bool can_be_drawn(const struct planner *p, const struct expr *e)
     return true;
 }
 
-/* `id(v) = toInteger(rand() * n)` picks an entity at random, so the number is drawn once rather than for each entity. */
+/* `id(v) = toInteger(rand() * n)` is meant to pick one entity at random, so it becomes an id seek
+ * that evaluates rand() once, not for each entity. */
 static struct access seek_drawn(const struct planner *p, const struct seek *scan,
                                 struct condition *condition)
 {
@@ -169,7 +171,7 @@ static struct access seek_drawn(const struct planner *p, const struct seek *scan
     return (struct access){0};
 }
 
-/* Narrows a scan by the condition. The result has no type if the condition does not help. */
+/* Narrows a scan by the condition. The result's `type` is NULL if the condition does not help. */
 static struct access narrow(const struct builder *b, struct access scan,
                             struct condition *condition)
 {
@@ -188,7 +190,7 @@ static struct access narrow(const struct builder *b, struct access scan,
     return a;
 }
 
-/* Returns how many of the label's first nodes repeat an earlier one's value of the key. */
+/* Samples the label's first nodes, and returns how many have a duplicate value of the key. */
 static uint32_t sample_repeats(const struct planner *p, const struct seek *s)
 {
     struct gctx *c = p->cc->c;
@@ -213,7 +215,8 @@ static uint32_t sample_repeats(const struct planner *p, const struct seek *s)
 void plan__keep_cheaper(const struct planner *p, struct access *best, struct access a)
 {
     if (a.type == NULL) return;
-    /* The guesses cannot tell an index of ids from one of countries. */
+    /* The fixed estimates cannot tell a selective index (ids) from an unselective one (countries),
+     * so break ties by sampling. */
     bool tied = a.type == &op_index_scan && best->type == a.type && a.cost == best->cost &&
                 (a.seek.key != best->seek.key || a.seek.label != best->seek.label);
     if (tied ? sample_repeats(p, &a.seek) < sample_repeats(p, &best->seek)
@@ -232,7 +235,7 @@ static void try_label(const struct builder *b, struct seek seek, struct conditio
     for (uint32_t i = 0; i < uses.count; i++) {
         compiler_work(b->p->cc, 2);
         if (i > 0 && uses.at[i] == uses.at[i - 1])
-            continue; /* The condition reads the variable several times. */
+            continue; /* A condition is listed once per use of the variable; try it only once. */
         plan__keep_cheaper(b->p, best, narrow(b, scan, uses.at[i]));
     }
 }
@@ -252,7 +255,8 @@ struct access plan__access(const struct builder *b, const struct element *e, boo
     return best;
 }
 
-/* What the clause sorts by first, itself or as a column, if that is a property or the id of `v`. Otherwise NULL. */
+/* Returns the clause's first sort key, resolving a column alias, if it is a property or the id of
+ * `v`. Otherwise returns NULL. */
 static const struct expr *first_sort_key(const struct clause *c, const struct variable *v)
 {
     const struct expr *key = c->order.at[0].expr;
@@ -272,7 +276,7 @@ bool plan__order(const struct planner *p, const struct clause *next, struct acce
     const struct expr *key = first_sort_key(next, s.variable);
     if (key == NULL) return false;
     s.descending = next->order.at[0].descending;
-    if (key->kind != EXPR_PROPERTY) /* These scans go by rising ids. */
+    if (key->kind != EXPR_PROPERTY) /* Sorting by id: these scans already return ascending ids. */
         return !s.descending &&
                (a->type == &op_all_scan || a->type == &op_label_scan || a->type == &op_id_range);
     s.key = key->name;

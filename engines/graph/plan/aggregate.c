@@ -1,4 +1,5 @@
-/* engines/graph/plan/aggregate.c: grouping, and the aggregating functions. Groups leave in the order of their first rows. */
+/* engines/graph/plan/aggregate.c: grouping, and the aggregate functions. Groups are emitted in the
+ * order of their first rows. */
 #include <math.h>
 
 #include "engines/graph/plan/rows.h"
@@ -14,7 +15,7 @@ struct accumulator {
         };
         struct {
             double mean, squares;
-        }; /* These are for Welford's method. */
+        }; /* The running state of Welford's variance algorithm. */
         struct {
             struct collection values;
             double percentile;
@@ -201,7 +202,8 @@ static bool emit_group(struct run *r, const struct op *op, const struct grouping
         const struct expr *e = c->items.at[i].expr;
         if (e->aggregates) continue;
         columns[i] = group->key[k++];
-        /* Patterns beside an aggregate still read a key by its old variable. */
+        /* Also restore the grouping key's original variable, which patterns next to an aggregate
+         * still read. */
         if (e->kind == EXPR_VARIABLE) r->row[e->variable->slot] = columns[i];
     }
     for (uint32_t i = 0; i < c->items.count; i++)
@@ -223,7 +225,7 @@ static bool aggregate(struct run *r, const struct op *op)
     g.seen = (struct row_table){.pool = &pool, .width = one_accumulator ? 1 : 2};
     g.key = gpool_alloc(r->c, &pool, g.groups.width * sizeof *g.key);
     uint64_t kept = r->kept;
-    /* Without keys there is one group, even of no rows. */
+    /* Without grouping keys there is always one group, even if there are no rows. */
     bool ok = g.key != NULL && (g.groups.width > 0 || group_of_row(r, c, &g) != NULL) &&
               run_input(r, op, 0, &g);
     r->kept = kept;

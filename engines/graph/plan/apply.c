@@ -35,7 +35,7 @@ static bool take_branch(struct run *r, const struct op *op, void *last_clause)
 }
 const struct op_type op_union = {"Union", .run = unite, .take = take_branch};
 
-/* A subquery without RETURN leaves the rows as they are. */
+/* CALL { … }. A subquery without RETURN passes each input row on unchanged. */
 static bool call(struct run *r, const struct op *op)
 {
     struct run_mark mark = run_mark(r);
@@ -66,7 +66,8 @@ static bool for_each(struct run *r, const struct op *op)
 }
 const struct op_type op_foreach = {"Foreach", .run = for_each, .take = take_called};
 
-/* A procedure has a scratch pool of its own, so that it may rewind it while later operators keep its rows. */
+/* A procedure has its own scratch pool, so that it can free its memory even if later operators keep
+ * the rows that it yields. */
 struct procedure_call {
     struct gprocedure_call call;
     struct run *r;

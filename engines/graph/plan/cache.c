@@ -1,15 +1,16 @@
-/* engines/graph/plan/cache.c: a plan is used again until a name or an index of its graph changes, or the graph has
- * doubled or halved. */
+/* engines/graph/plan/cache.c: the plan cache. A plan is reused until a label, type, property key or
+ * index of its graph changes, or the graph has doubled or halved in size. */
 #include "engines/graph/plan/cache.h"
 
 #include "shard/base/mem.h"
 #include "shard/base/xxh3.h"
 
-/* A larger statement carries its data in its text, and will not come again. */
+/* Larger statements are not cached: they carry their data in their text, and will not repeat. */
 #define CACHED_BYTES_MAX ((size_t)128 << 10)
 #define SMALL_GRAPH_ENTITIES 16
 
-/* The query that was charged for the pool may be long gone. */
+/* Frees a pool through a dummy context, because the query that allocated it may have ended long
+ * ago. */
 static void free_pool(struct gpool pool)
 {
     struct gctx owner = {.scratch = pool, .bytes = SIZE_MAX};

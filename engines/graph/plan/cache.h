@@ -1,6 +1,6 @@
 /* engines/graph/plan/cache.h: caches statements by their text, each with its plans for the graphs
- * that it last ran on. Both are reference-counted, so a suspended query keeps what the cache has
- * dropped. */
+ * that it last ran on. Statements and plans are reference-counted, so a suspended query keeps them
+ * after eviction. */
 #ifndef MOON_GRAPH_CACHE_H
 #define MOON_GRAPH_CACHE_H
 
@@ -32,7 +32,8 @@ struct statement_cache {
 };
 
 void cache_clear(struct statement_cache *cache);
-/* These find or compile; NULL after an error. The caller releases the plan, then the statement. */
+/* These find a statement or a plan in the cache, or compile it. They return NULL after an error.
+ * The caller releases the plan, then the statement. */
 struct cached_statement *cache_statement(struct gctx *c, struct statement_cache *cache,
                                          struct bytes text, bool *found_out);
 struct cached_plan *cache_plan(struct gctx *c, struct cached_statement *s,

@@ -1,9 +1,10 @@
 /* engines/graph/plan/csv.c: the operator of LOAD CSV, which makes a row of each record of a file
  * (RFC 4180). It runs on the query's stack.
  *
- * The file is streamed, so its size does not matter. It must lie beneath `graph-import-folder`,
- * which the kernel checks, also through links. Reads take only what is in the page cache. For
- * the rest the query asks the kernel to read ahead and ends its slice, so the shard goes on. */
+ * The file is streamed, so its size does not matter. It must be inside `graph-import-folder`, which
+ * the kernel enforces, also for symbolic links. Reads return only what is in the page cache. For
+ * the rest, the query asks the kernel to read ahead and ends its slice, so the shard is not
+ * blocked. */
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/openat2.h>
@@ -38,7 +39,7 @@ struct csv {
     size_t text_len, text_cap;
     struct gvalue *fields;
     uint32_t count;
-    struct gvalue header; /* A list of names, or null. */
+    struct gvalue header; /* The list of column names, or null. */
 };
 
 static bool refuse(struct csv *f, const char *what)
@@ -49,10 +50,10 @@ static bool refuse(struct csv *f, const char *what)
 
 /* ---- Reading the file. */
 
-/* This is not inlined, for the same reason as read_cached() below. */
+/* Not inlined: the query may move to another thread, so the address of errno must not be cached. */
 __attribute__((noinline)) static int open_beneath(const char *folder, const char *name)
 {
-    /* O_NONBLOCK keeps a FIFO from blocking the shard before it is refused. */
+    /* With O_NONBLOCK, opening a FIFO cannot block the shard. It is rejected afterwards. */
     struct open_how how = {.flags = O_RDONLY | O_CLOEXEC | O_NONBLOCK, .resolve = RESOLVE_BENEATH};
     int parent = open(folder, O_PATH | O_DIRECTORY | O_CLOEXEC);
     if (parent < 0) return -errno;
@@ -143,7 +144,8 @@ static bool skip_byte_order_mark(struct csv *f)
 
 /* ---- Splitting records into fields. */
 
-/* Copies the next byte into the record. Earlier fields keep pointing into the old text. */
+/* Copies the next byte into the record. If the buffer grows, earlier fields keep pointing into the
+ * old one, which stays allocated. */
 static bool keep_byte(struct csv *f)
 {
     if (f->text_len == f->text_cap) {
@@ -250,7 +252,8 @@ static bool emit_rows(struct run *r, const struct op *op, struct csv *f)
     while (read_record(f)) {
         struct run_mark mark = run_mark(r);
         struct gvalue *row = run_columns(r, op->clause);
-        /* Later operators may keep the row, which only the scratch pool allows (run.h). */
+        /* Copy the row into the scratch pool, because later operators may keep it and can keep only
+         * values there (run.h). */
         if (!make_row(f, entries, row) || !gv_copy(f->c, &f->c->scratch, row) || !run_next(r, op))
             return false;
         run_rewind(r, mark);

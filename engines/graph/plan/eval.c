@@ -256,7 +256,8 @@ static bool compact(struct run *r, struct run_mark mark, struct gvalue *v)
     return ok;
 }
 
-/* A total that is a growing list or string leaves its earlier forms behind: they are freed from time to time. */
+/* Evaluates reduce(). If the accumulator is a growing list or string, its old copies are freed from
+ * time to time. */
 static bool reduce(struct run *r, const struct expr *e, struct gvalue list, struct gvalue *out)
 {
     if (!eval(r, e->args.at[ITERATE_INITIAL], out)) return false;
@@ -314,6 +315,8 @@ bool eval_compound(struct run *r, const struct expr *e, struct gvalue *out)
     if (!gctx_work(r->c, 1 + (size_t)e->args.count) || !evaluators[e->kind](r, e, out))
         return false;
     if (!value_borrows(*out)) run_discard(r, mark);
-    r->kept = mark.kept; /* The operators of a subquery have ended by now. */
+    /* The operators of any subquery have ended, so the values that they kept are no longer
+     * needed. */
+    r->kept = mark.kept;
     return true;
 }

@@ -19,7 +19,8 @@ bool run_profiled(struct run *r, const struct op *op)
 {
     uint32_t caller = r->profiled_op;
     if (op->previous != NULL) r->profile[op->previous->index].rows++;
-    /* These two have no next operator to count for them. */
+    /* A row is normally counted by the next operator. These two have none, so they count their
+     * own. */
     if (op->type == &op_results || (op->type == &op_sink && op->owner->type == &op_subquery))
         r->profile[op->index].rows++;
     run_charge(r);
@@ -48,9 +49,9 @@ static void describe_traversal(struct buf *line, const struct traversal *t)
     const struct element *e = t->edge;
     add_symbol(line, " | (", t->from->symbol);
     add_symbol(line, t->direction == DIRECTION_IN ? ")<-[" : ")-[", e->symbol);
+    /* Separate types by commas, because clients split the line at `|`. */
     for (uint32_t i = 0; i < e->labels.count; i++)
-        add_symbol(line, i == 0 ? ":" : ",",
-                   e->labels.at[i]->symbol); /* Clients split the line at bars. */
+        add_symbol(line, i == 0 ? ":" : ",", e->labels.at[i]->symbol);
     if (e->variable_length) buf_addf(line, "*%u..", e->hops_min);
     if (e->variable_length && e->hops_max != HOPS_UNBOUNDED) buf_addf(line, "%u", e->hops_max);
     add_symbol(line, t->direction == DIRECTION_OUT ? "]->(" : "]-(", t->to->symbol);

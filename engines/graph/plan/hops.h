@@ -13,7 +13,9 @@ struct hops {
     uint32_t list;
     uint32_t next, count;
     uint64_t cursor;
-    bool skips_loops; /* A loop is both outgoing and incoming, but must count once. */
+    /* Skip self-loops in one direction: they are both outgoing and incoming, but must count
+     * once. */
+    bool skips_loops;
     struct graph_hop batch[HOPS_BATCH];
 };
 

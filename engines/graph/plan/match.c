@@ -1,14 +1,17 @@
-/* engines/graph/plan/match.c: plans the patterns of a MATCH or MERGE, greedily: follow the relationship from what is bound
- * that is guessed to give the fewest rows; if there is none, start at the cheapest node or indexed relationship. Each
- * condition is tested as soon as its variables are bound. Without the optimizer: in the order written, conditions last. */
+/* engines/graph/plan/match.c: plans the patterns of a MATCH or MERGE, greedily. From the bound
+ * variables it follows the relationship that is estimated to give the fewest rows. If there is
+ * none, it starts at the cheapest node or indexed relationship. Each condition is tested as soon as
+ * its variables are bound. Without the optimizer, patterns run in the order written, and conditions
+ * are tested last. */
 #include <math.h>
 
 #include "engines/graph/plan/hops.h"
 #include "engines/graph/plan/planner_priv.h"
 
-#define PATTERN_NODES_MAX 2000 /* The limit is needed because planning is quadratic. */
+#define PATTERN_NODES_MAX 2000 /* The most nodes in a pattern. Planning takes quadratic time. */
 #define HOPS_GUESSED 4         /* The assumed length of a path without an upper bound. */
-#define FEW_NODES_SHARE 0.06 /* A scan that keeps a smaller share of the nodes is a narrow start. */
+/* A scan whose conditions keep a smaller share of the nodes counts as selective. */
+#define FEW_NODES_SHARE 0.06
 /* The cost of a row that is passed on, relative to an entity that is only examined. */
 #define ROW_COST 8
 
@@ -28,7 +31,8 @@ struct matcher {
     ARRAY(struct segment) segments;
     ARRAY(const struct element *) nodes;
     struct slots taken;
-    bool is_first; /* Only one row reaches this clause, and its rows go straight to the next. */
+    /* Only one row reaches this clause, and its output goes straight to the next clause. */
+    bool is_first;
 };
 
 static bool is_pending(const struct matcher *m, const struct variable *v)
@@ -173,7 +177,8 @@ static void place_conditions(struct matcher *m, bool last)
 
 /* ---- traversals */
 
-/* all(…) and none(…) over the path are tested at every step: that prunes, and a shortest path is the shortest that passes. */
+/* Moves all(…) and none(…) conditions on a path into the traversal, which tests them at every hop.
+ * That prunes the search, and makes a shortest path the shortest one that satisfies them. */
 static void add_hop_tests(struct matcher *m, const struct segment *s, struct traversal *t)
 {
     if (m->p->plan->no_optimizer && s->path->shortest == SHORTEST_NO) return;
@@ -192,7 +197,7 @@ static void add_hop_tests(struct matcher *m, const struct segment *s, struct tra
     }
 }
 
-/* Returns true if it makes no difference how often a row leaves this clause. */
+/* Returns true if duplicate rows from this clause cannot change the query's result. */
 static bool ignores_duplicates(const struct matcher *m)
 {
     const struct clause *next = m->clause->next;
@@ -267,7 +272,7 @@ static void plan_segment(struct matcher *m, struct segment *s)
     s->planned = true;
 }
 
-/* Estimates the rows that come out for each that goes in. */
+/* Estimates the number of output rows per input row. */
 static double guess_rows(const struct matcher *m, const struct segment *s)
 {
     const struct element *e = s->edge;
@@ -317,8 +322,9 @@ static void consider_start(const struct matcher *m, const struct element *e, boo
     plan__keep_cheaper(m->p, best, a);
 }
 
-/* Makes the start one that gives rows in the order that the next clause wants. The index of a relationship replaces only a
- * scan of nodes, because anything narrower is likely to be cheaper. */
+/* Tries to start the match with a scan that already gives the next clause's sort order. A
+ * relationship index is used for that only instead of a plain node scan, because a more selective
+ * start is likely to be cheaper. */
 static bool start_in_order(const struct matcher *m, struct access *best)
 {
     if (plan__order(m->p, m->clause->next, best)) return true;
@@ -380,7 +386,8 @@ static void add_path(struct matcher *m, const struct path *path)
     }
 }
 
-/* In `x IN list`, a list from an earlier clause is the same for all rows that this clause makes of one. */
+/* In `x IN list`, a list from an earlier clause is constant while this clause processes one input
+ * row. This adds an operator that lets such a list be hashed. */
 static void fix_lists(struct matcher *m, const struct expr *e)
 {
     compiler_work(m->cc, 1);

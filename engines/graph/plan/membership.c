@@ -9,8 +9,9 @@
 #include "engines/graph/plan/run.h"
 
 #define HASHED_ITEMS_MIN 16
-#define WALKS_BEFORE_HASHING 2 /* Building a table costs as much as a few walks through the list. */
-/* A statement's lists are searched one by one, so their number is limited. */
+/* Building a hash table costs as much as a few linear searches of the list. */
+#define WALKS_BEFORE_HASHING 2
+/* The most constant lists that one statement hashes. They are looked up by a linear search. */
 #define CONSTANT_LISTS_MAX 64
 
 struct membership {
@@ -18,8 +19,8 @@ struct membership {
     const struct expr *expr;
     bool varies, has_null;
     uint32_t walks;
-    struct gvalue list;     /* It is set once the list is hashed. */
-    struct row_table items; /* It is empty until then. */
+    struct gvalue list;     /* Set once the list is hashed. */
+    struct row_table items; /* The hashed items. Empty until the list is hashed. */
 };
 
 static bool fixed_list(struct run *r, const struct op *op)
@@ -43,7 +44,7 @@ static bool is_constant(const struct expr *e)
     return e->kind != EXPR_VARIABLE && e->kind != EXPR_SUBQUERY && !e->random;
 }
 
-/* Returns NULL if the expression's list is to be walked instead. */
+/* Returns the hashing state for an IN expression, or NULL if its list must be searched linearly. */
 static struct membership *membership_of(struct run *r, const struct expr *e)
 {
     bool is_variable = e->args.at[1]->kind == EXPR_VARIABLE;
@@ -75,7 +76,7 @@ static bool hash_list(struct run *r, struct membership *m, struct gvalue list)
     return true;
 }
 
-/* For these values, Cypher's equality is the same as equality in a table. */
+/* True for values whose Cypher equality is the same as the hash table's equality. */
 static bool is_plain(struct gvalue v)
 {
     return v.type == GV_FLOAT

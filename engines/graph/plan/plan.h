@@ -1,13 +1,13 @@
-/* engines/graph/plan/plan.h: how a statement is run on one graph: chains of operators. A plan never changes once it is made.
+/* engines/graph/plan/plan.h: the execution plan of a statement on one graph: chains of operators. A
+ * plan never changes once it is made.
  *
- * There is one row, an array with a slot for each variable. An operator's `run` finds the row as those before it left
- * it, and calls the next operator once for each row that it makes of it. An operator that must see many rows (Sort), or
- * what comes of a part of the query (Optional), owns those chains as `inputs`: its `run` starts them, and a sink at their
- * end calls its `take`.
+ * There is a single row, an array with a slot for each variable. An operator's `run` reads the row
+ * as the earlier operators left it, and calls the next operator once for each output row. An
+ * operator that must see many rows (Sort), or the result of a part of the query (Optional), owns
+ * those chains as `inputs`. Its `run` starts them, and a sink at their end calls its `take`.
  *
- *     Limit ─ Results                       MATCH (a:A)-->(b) RETURN b.x LIMIT 3
- *       └ Scan ─ Traverse ─ Project ─ sink
- */
+ *       Limit ─ Results                       MATCH (a:A)-->(b) RETURN b.x LIMIT 3
+ *         └ Scan ─ Traverse ─ Project ─ sink */
 #ifndef MOON_GRAPH_PLAN_H
 #define MOON_GRAPH_PLAN_H
 
@@ -19,10 +19,11 @@ struct run;
 struct op;
 
 struct op_type {
-    const char *name; /* If it is NULL, EXPLAIN leaves the operator out. */
+    const char *name; /* If NULL, EXPLAIN leaves the operator out. */
     bool (*run)(struct run *r, const struct op *op);
     bool (*take)(struct run *r, const struct op *op, void *state);
-    enum { SHOWS_NAME, SHOWS_SEEK, SHOWS_TRAVERSAL } shows; /* What EXPLAIN shows of it. */
+    /* The details that EXPLAIN shows for the operator. */
+    enum { SHOWS_NAME, SHOWS_SEEK, SHOWS_TRAVERSAL } shows;
 };
 
 struct chain {
@@ -33,13 +34,15 @@ struct slots {
     uint32_t count;
 };
 
-/* How a pattern's first node or relationship is found. It may find too much: a Filter follows. */
+/* How a pattern's first node or relationship is found. A seek may return false positives, so a
+ * Filter follows. */
 struct seek {
     const struct variable *variable;
     bool edges;
     const struct name *label, *key;
-    const struct expr *equal, *among, *prefix, *low, *high; /* Without a key, these bound the id. */
-    /* The seek finds whatever any of these finds. */
+    /* Conditions on the property `key`, or on the id if `key` is NULL. */
+    const struct expr *equal, *among, *prefix, *low, *high;
+    /* For an OR: the seek returns the union of these seeks. */
     ARRAY(struct seek) choices;
     bool descending; /* The direction of an ordered scan. */
 };
@@ -54,15 +57,15 @@ struct traversal {
     const struct element *edge;
     const struct variable *from, *to;
     enum direction direction; /* The direction as seen from `from`. */
-    bool backwards;           /* It goes from the right of the pattern to its left. */
+    bool backwards;           /* The traversal goes from the right of the pattern to its left. */
     bool from_bound, to_bound;
     bool needs_list; /* For variable length: the query reads the list of relationships. */
     bool all_shortest;
-    bool prefetches; /* The nodes that it reaches will be read. */
+    bool prefetches; /* Prefetch the nodes reached, because the query will read them. */
     /* The relationships, and lists of them, that this MATCH has already used. */
     struct slots taken;
     ARRAY(struct hop_test) tests;
-    const struct seek *target; /* Another way to find `to`, by `equal`, or NULL. */
+    const struct seek *target; /* An equality seek that can also find the node `to`, or NULL. */
 };
 
 struct op {
@@ -77,7 +80,7 @@ struct op {
         struct seek seek;
         struct traversal traversal;
         struct exprs conditions;
-        struct slots slots; /* What Eager, Sort and Merge keep of a row. */
+        struct slots slots; /* The slots of each row that Eager, Sort and Merge store. */
         const struct path *path;
         const struct query *query;
         const struct expr *subquery, *membership;
@@ -104,8 +107,9 @@ struct plan {
     const struct statement *statement;
     bool no_indexes, no_optimizer;
     struct chain main;
-    const struct op **subqueries; /* They are indexed by expr.index. */
-    /* They are indexed by name.index. GRAPH_NONE means that the graph had no such name. */
+    const struct op **subqueries; /* Indexed by expr.index. */
+    /* The graph's ids of labels, types and keys, indexed by name.index. GRAPH_NONE means that the
+     * graph had no such name. */
     uint32_t *name_ids;
     uint32_t op_count;
 };

@@ -1,6 +1,7 @@
-/* engines/graph/plan/planner.c: turns clauses into operators. In Cypher a clause sees all that
- * earlier clauses wrote and nothing of later ones, but rows travel one at a time. So where several
- * rows may pass, an Eager separates a clause that writes from its neighbours. */
+/* engines/graph/plan/planner.c: turns clauses into operators. In Cypher a clause sees all writes of
+ * earlier clauses and none of later ones, but rows flow through the operators one at a time. So
+ * where several rows may pass, an Eager operator, which buffers all rows, separates a writing
+ * clause from its neighbours. */
 #include "engines/graph/plan/planner_priv.h"
 
 static void plan_query(struct builder *b, const struct query *q);
@@ -30,7 +31,7 @@ static void add_input(struct op *owner, struct builder *input)
     APPEND(input->p->cc, owner->inputs, input->chain);
 }
 
-/* The chain so far becomes the input of an operator, with which a new chain begins. */
+/* Makes the chain built so far the input of a new operator, which begins a new chain. */
 static struct op *wrap(struct builder *b, const struct op_type *type, const struct clause *c)
 {
     struct builder input = *b;
@@ -71,7 +72,8 @@ static void separate_writes(struct builder *b, const struct clause *c)
         add_live_slots(b, &wrap(b, &op_eager, c)->slots, c->scope, c->step);
         b->read = false;
     }
-    /* An UNWIND of one row has read all that it reads before the first row leaves. */
+    /* An UNWIND with a single input row does all its reading before it emits the first row, so it
+     * needs no Eager. */
     b->read = c->kind != CLAUSE_UNWIND ||
               (b->many && (b->read || has_subquery_or_variable(b, c->items.at[0].expr)));
     b->wrote = c->writes;
@@ -84,7 +86,8 @@ static void plan_where(struct builder *b, const struct clause *c)
     APPEND(b->p->cc, op->conditions, c->where);
 }
 
-/* Plans a MATCH (n:Label) or ()-[r:TYPE]->() that is only counted, from the graph's own counts. */
+/* If the rows of a MATCH (n:Label) or ()-[r:TYPE]->() are only counted, plans it as a lookup of the
+ * graph's stored counts. */
 static bool plan_count(struct builder *b, const struct clause *c)
 {
     const struct clause *next = c->next;

@@ -1,5 +1,5 @@
-/* engines/graph/plan/query.c: the life of a query on its fiber: slices, the timeout, parameters. A finished query is kept,
- * with its stack and some blocks of memory, to be the next one. */
+/* engines/graph/plan/query.c: runs a query on its own fiber: slices, the timeout, and parameters. A
+ * finished query's struct is kept for reuse, with its stack and some blocks of memory. */
 #include "engines/graph/plan/query.h"
 
 #include <inttypes.h>
@@ -13,7 +13,8 @@
 #define WORK_BETWEEN_CLOCKS 512
 #define IDLE_QUERIES_MAX 16
 #define TEXT_BYTES_MAX ((size_t)1 << 30) /* Offsets in the text have 32 bits. */
-#define SHALLOW_OPERATORS_MAX 500        /* The stack of a larger plan is returned to the system. */
+/* After a plan with more operators, the stack's memory is returned to the system. */
+#define SHALLOW_OPERATORS_MAX 500
 
 struct gquery_cache {
     struct statement_cache statements;
@@ -33,7 +34,7 @@ struct gquery {
     struct run run;
     enum gquery_state state;
     bool was_cached;
-    bool running;                    /* It has frames on its stack. */
+    bool running;                    /* The query has frames on its fiber's stack. */
     uint64_t started, slice_started; /* These are values of clock_ticks(). */
     uint32_t budget_us;
 };
@@ -61,7 +62,9 @@ bool gquery_check_timeout(struct gquery *q, uint64_t now_ticks)
                      limit_ms);
 }
 
-/* A query that has failed is still suspended from time to time, while it frees its memory. */
+/* Called when the query has used up its work allowance: checks the timeout and QUERY KILL, and
+ * suspends at the end of a slice. A failed query is still suspended too, while it frees its
+ * memory. */
 static bool refuel(struct gctx *c)
 {
     struct gquery *q = container_of(c, struct gquery, c);
@@ -154,7 +157,7 @@ static void fiber_main(void *arg)
         q->running = true;
         run_to_end(q);
         q->run.profile = NULL;
-        q->options.timeout_ms = 0; /* The work is done, so it can no longer time out. */
+        q->options.timeout_ms = 0; /* The work is done, so the query must not time out any more. */
         q->options.is_killed = NULL;
         pool_release(&q->c, &q->run.pool);
         pool_release(&q->c, &q->c.scratch);

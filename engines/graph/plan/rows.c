@@ -1,5 +1,5 @@
-/* engines/graph/plan/rows.c: lists and tables of rows. Sorting and growing count their work like everything else, which is
- * why neither qsort() nor the shard's tables serve here. */
+/* engines/graph/plan/rows.c: lists and hash tables of rows. Sorting and growing must count their
+ * work so that the query can be suspended, which rules out qsort() and the shard's hash tables. */
 #include "engines/graph/plan/rows.h"
 
 struct gvalue *row_list_reserve(struct run *r, struct row_list *list)
@@ -146,5 +146,5 @@ struct row_entry *row_table_add(struct run *r, struct row_table *t, const struct
 void pool_release(struct gctx *c, struct gpool *pool)
 {
     while (gpool_drop_block(c, pool))
-        (void)gctx_work(c, 16); /* It goes on even after a timeout. */
+        (void)gctx_work(c, 16); /* Ignore the result: freeing must continue even after a timeout. */
 }

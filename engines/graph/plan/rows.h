@@ -11,13 +11,14 @@ struct row_list {
     const struct sort_key *keys;
     uint32_t key_count;
     struct gvalue **rows;
-    size_t count, allocated; /* The rows between these two counts are reused. */
+    /* The rows from `count` up to `allocated` are spare, and are reused. */
+    size_t count, allocated;
 };
 /* Returns the next row, for the caller to fill in its keys. row_list_commit() then adds it, with
  * the slots of the current row. */
 struct gvalue *row_list_reserve(struct run *r, struct row_list *list);
 void row_list_commit(struct run *r, struct row_list *list);
-/* The `take` of an operator whose state is a list without keys. */
+/* A `take` callback that appends the row to a list without sort keys. */
 bool row_list_take(struct run *r, const struct op *op, void *list);
 void row_list_restore(struct run *r, const struct row_list *list, size_t index);
 int row_list_order(struct run *r, const struct row_list *list, const struct gvalue *a,
@@ -37,7 +38,7 @@ struct row_table {
     size_t payload_bytes;
     struct row_entry **buckets, *first, *last;
     size_t count, capacity;
-    bool added; /* The last row_table_add() has added a row. */
+    bool added; /* The last row_table_add() added a new row, instead of finding one. */
 };
 struct row_entry *row_table_find(struct run *r, const struct row_table *t,
                                  const struct gvalue *key);

@@ -1,8 +1,9 @@
 /* engines/graph/plan/run.h: one execution of a plan, as operators see it.
  *
- * Values that are made for a row live in the scratch pool, which is rewound when the row has passed. An operator that
- * holds a value longer does not copy it: it calls run_keep(), and the rewinds around that row are left out.
- * An operator returns false to end the chain: after an error, or because `stopped_by` has had enough rows. */
+ * Values that are made for a row live in the scratch pool, which is rewound after the row has been
+ * processed. An operator that needs a value for longer does not copy it. It calls run_keep(), which
+ * makes the rewinds around that row do nothing. An operator returns false to end the chain: after
+ * an error, or because `stopped_by` has had enough rows. */
 #ifndef MOON_GRAPH_RUN_H
 #define MOON_GRAPH_RUN_H
 
@@ -12,7 +13,7 @@
 struct op_profile {
     uint64_t rows, ticks;
 };
-/* What one call of prev() got last. */
+/* The last argument value of one call of prev(). */
 struct previous {
     struct gvalue value;
     struct gpool pool;
@@ -22,13 +23,14 @@ struct run {
     const struct plan *plan;
     const struct gquery_options *options;
     struct gvalue *row, *parameters;
-    void **states;             /* They are indexed by op.index. */
-    struct gpool pool;         /* It lasts until the statement ends. */
+    void **states;             /* Each operator's state, indexed by op.index. */
+    struct gpool pool;         /* Memory that lasts until the statement ends. */
     uint64_t kept;             /* The number of calls of run_keep(). */
-    struct previous *previous; /* They are indexed by expr.index. */
+    struct previous *previous; /* Indexed by expr.index. */
     const struct op *stopped_by;
-    struct membership *fixed_lists, *constant_lists; /* membership.c */
-    /* They are indexed by op.index. It is NULL without PROFILE. */
+    /* The hashed lists of IN expressions (membership.c). */
+    struct membership *fixed_lists, *constant_lists;
+    /* Indexed by op.index. NULL without PROFILE. */
     struct op_profile *profile;
     uint32_t profiled_op;
     uint64_t profiled_since;
@@ -42,7 +44,7 @@ static inline struct run_mark run_mark(const struct run *r)
 {
     return (struct run_mark){r->c->scratch, r->kept};
 }
-/* Frees what was made since the mark, kept or not. */
+/* Frees everything allocated since the mark, even values passed to run_keep(). */
 static inline void run_discard(struct run *r, struct run_mark mark)
 {
     if (r->c->scratch.next != mark.scratch.next) gpool_rewind(r->c, &r->c->scratch, mark.scratch);
@@ -64,7 +66,7 @@ static inline struct gvalue run_keep(struct run *r, struct gvalue v)
 
 /* explain.c */
 bool run_profiled(struct run *r, const struct op *op);
-/* Charges the time since the last call to the operator that is at work. */
+/* Adds the time since the last call to the profile of the running operator. */
 void run_charge(struct run *r);
 /* Sends the plan, a line for each operator, with the profile if there is one. */
 bool run_explain(struct run *r);
@@ -78,7 +80,7 @@ static inline bool run_next(struct run *r, const struct op *op)
 {
     return gctx_work(r->c, 1) && run_op(r, op->next);
 }
-/* Does the same from within a loop, and frees what the row has allocated. */
+/* Like run_next(), for use in a loop: afterwards it frees what the row has allocated. */
 static inline bool run_emit(struct run *r, const struct op *op)
 {
     struct run_mark mark = run_mark(r);
@@ -86,7 +88,8 @@ static inline bool run_emit(struct run *r, const struct op *op)
     run_rewind(r, mark);
     return ok;
 }
-/* Runs one of its inputs, whose rows go to its `take` with this state. */
+/* Runs one of the operator's input chains. Each resulting row goes to the operator's `take`, with
+ * `state`. */
 bool run_input(struct run *r, const struct op *op, uint32_t input, void *state);
 /* `take` returns this to ask for no more rows, without an error. */
 static inline bool run_stop(struct run *r, const struct op *op)
@@ -103,7 +106,7 @@ static inline struct gvalue *run_columns(const struct run *r, const struct claus
 static inline uint32_t run_name(const struct run *r, const struct name *name)
 {
     uint32_t id = r->plan->name_ids[name->index];
-    /* The statement itself may have added it. */
+    /* A name that was unknown at planning may have been added by the statement itself. */
     return likely(id != GRAPH_NONE) ? id
                                     : graph_name_find(r->c->txn, name->kind, name->symbol->text);
 }
@@ -141,7 +144,7 @@ struct collection {
 bool collection_add(struct run *r, struct collection *list, struct gvalue v);
 bool collection_value(struct run *r, struct collection list, struct gvalue *out);
 
-/* Gives the nodes that a seek by `equal` finds (scan.c). Returns false if there are more than
+/* Gives the nodes that an equality seek finds (scan.c). Returns false if there are more than
  * *count, or the query has failed. */
 bool run_seek_few(struct run *r, const struct seek *s, uint32_t *ids, uint32_t *count);
 

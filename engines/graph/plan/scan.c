@@ -37,7 +37,7 @@ static bool scan(struct run *r, const struct op *op)
 const struct op_type op_all_scan = {"All Node Scan", .run = scan, .shows = SHOWS_SEEK};
 const struct op_type op_label_scan = {"Node By Label Scan", .run = scan, .shows = SHOWS_SEEK};
 
-/* `seen` is NULL where no id can come twice. */
+/* Emits the id unless it is in `seen`. `seen` is NULL if ids cannot repeat. */
 static bool emit_once(struct run *r, const struct op *op, uint32_t id, struct row_table *seen)
 {
     if (seen == NULL) return emit_id(r, op, id);
@@ -47,7 +47,7 @@ static bool emit_once(struct run *r, const struct op *op, uint32_t id, struct ro
 
 /* One seek of an operator, which may have several. */
 struct seeking {
-    struct graph_walk walk; /* It must be the first field. */
+    struct graph_walk walk; /* Must be the first field. */
     struct run *r;
     const struct op *op;
     const struct seek *seek;
@@ -67,7 +67,8 @@ static bool seek_range(const struct seeking *k, struct gvalue low, struct gvalue
     uint32_t count;
     if (!graph_index_seek(r->c, index, low, high, &ids, &count)) return false;
     for (uint32_t i = 0; i < count; i++) {
-        /* No Filter follows, since that would walk the list for every row. */
+        /* For IN, recheck the value here. The plan has no Filter for it, which would search the
+         * list for every row. */
         if (k->seek->among != NULL) {
             struct gvalue v;
             if (!graph_property(r->c, index.edges ? gv_edge(ids[i]) : gv_node(ids[i]), index.key,
@@ -81,7 +82,7 @@ static bool seek_range(const struct seeking *k, struct gvalue low, struct gvalue
     return true;
 }
 
-/* Returns the id that a value names, or GRAPH_NONE if no entity has it. */
+/* Converts a value to an entity id. Returns GRAPH_NONE if no entity has that id. */
 static uint32_t id_named(const struct run *r, bool edges, struct gvalue v)
 {
     double number = gv_is_number(v) ? gv_double(v) : -1;
@@ -212,7 +213,8 @@ static bool emit_all_without_key(struct run *r, const struct op *op)
     return true;
 }
 
-/* Without a range, the entities that lack the key are included: null sorts after all values. */
+/* Scans in index order. Without a range, entities that lack the property are included too, as
+ * nulls, which sort after all values. */
 static bool ordered_scan(struct run *r, const struct op *op)
 {
     const struct seek *s = &op->seek;
@@ -228,7 +230,7 @@ static bool ordered_scan(struct run *r, const struct op *op)
 }
 
 struct few {
-    struct graph_walk walk; /* It must be the first field. */
+    struct graph_walk walk; /* Must be the first field. */
     uint32_t *ids, count, room;
 };
 
@@ -293,8 +295,8 @@ static bool add_to_join(struct run *r, const struct op *op, uint32_t node)
     return true;
 }
 
-/* The first row uses a scan, since it may be the only one. All rows do if the table would take much
- * of the query's memory. */
+/* The first input row uses a scan, since it may be the only one. Later rows use a hash table,
+ * unless that would take much of the query's memory. */
 static bool hash_join(struct run *r, const struct op *op)
 {
     const uint64_t bytes_per_node = 128;
@@ -322,7 +324,7 @@ static bool hash_join(struct run *r, const struct op *op)
 }
 const struct op_type op_hash_join = {"Value Hash Join", .run = hash_join, .shows = SHOWS_SEEK};
 
-/* A node of an earlier clause may be null, deleted, or no node at all. */
+/* Checks a node variable from an earlier clause, which may be null, deleted, or not a node. */
 static bool bound_node(struct run *r, const struct op *op)
 {
     struct gvalue v = r->row[op->seek.variable->slot];

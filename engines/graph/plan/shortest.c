@@ -4,7 +4,7 @@
 
 struct visit {
     uint32_t depth;
-    const struct link *links; /* The ways to this node from the previous level. */
+    const struct link *links; /* The edges that lead to this node from the previous level. */
 };
 struct link {
     uint32_t edge;
@@ -18,7 +18,7 @@ struct search {
     size_t level_count;
     uint32_t depth;
     enum direction direction;
-    bool came_back; /* The search has reached its start again. */
+    bool came_back; /* The search has returned to its start node. */
 };
 
 static bool search_open(struct run *r, struct search *s, struct gpool *pool, struct gvalue start,
@@ -97,8 +97,8 @@ static uint32_t cycle_length(struct run *r, const struct traversal *t, bool any)
     return found;
 }
 
-/* Emits each end of a trail once, for queries that do not care how many trails lead there. hops_min
- * is 0 or 1. */
+/* Emits each reachable end node once, for queries that do not care how many trails lead there.
+ * hops_min is 0 or 1. */
 static bool reachable(struct run *r, const struct op *op)
 {
     const struct traversal *t = &op->traversal;
@@ -121,8 +121,9 @@ static bool reachable(struct run *r, const struct op *op)
 const struct op_type op_reachable = {"Breadth First Traverse", .run = reachable,
                                      .shows = SHOWS_TRAVERSAL};
 
-/* The paths through a node that both searches have reached. `chosen` holds the links from there to the start, then
- * those from there to the end, and is counted through like an odometer. */
+/* Emits all shortest paths through a node that both searches have reached. `chosen` holds the links
+ * from that node to the start, then those from it to the end. All combinations are enumerated like
+ * the digits of an odometer. */
 static bool emit_paths(struct run *r, const struct op *op, const struct visit *near,
                        const struct visit *far)
 {
@@ -170,7 +171,8 @@ static bool meet(struct run *r, const struct op *op, struct search ends[2])
     }
 }
 
-/* All shortest paths from a node to itself are its trails of that length. */
+/* Finds all shortest paths from a node to itself, by listing its trails of the shortest cycle
+ * length. */
 static bool shortest_cycles(struct run *r, const struct op *op)
 {
     struct op trails = *op;

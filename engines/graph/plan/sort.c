@@ -1,6 +1,7 @@
-/* engines/graph/plan/sort.c: operators that hold all rows before they pass the first one on. Eager does only that: it keeps
- * reads and writes apart. Sort under a LIMIT holds about twice the rows that are wanted. If they come in the order of its first
- * key, it stops their scan when that key has passed the last one wanted. */
+/* engines/graph/plan/sort.c: operators that buffer all rows before they emit the first. Eager does
+ * only that, to separate reads from writes. Sort under a LIMIT holds about twice the rows that are
+ * wanted. If its input is already ordered by the first sort key, it stops the scan once that key is
+ * past the last wanted row. */
 #include "engines/graph/plan/rows.h"
 
 #define TOP_ROWS_EXTRA 32
@@ -8,14 +9,16 @@
 struct sorter {
     struct row_list list;
     uint64_t wanted;
-    const struct gvalue *cutoff; /* Enough rows are known that sort no later than this one. */
+    const struct gvalue *cutoff; /* Rows that sort after this one cannot be within the LIMIT. */
 };
 
 static bool hold_and_emit(struct run *r, const struct op *op, struct row_list *list)
 {
     uint64_t kept = r->kept;
     bool ok = run_input(r, op, 0, list) && (list->key_count == 0 || row_list_sort(r, list));
-    r->kept = kept; /* The caller may free the rows, unless a later operator keeps them. */
+    /* Undo the run_keep() calls for the buffered rows, so the caller can free them unless a later
+     * operator keeps them. */
+    r->kept = kept;
     for (size_t i = 0; ok && i < list->count; i++) {
         row_list_restore(r, list, i);
         ok = run_emit(r, op);

@@ -1,4 +1,5 @@
-/* engines/graph/plan/stream.c: operators that pass rows on as they come, without a look at the graph. */
+/* engines/graph/plan/stream.c: streaming operators, which pass rows on one at a time and do not
+ * read the graph. */
 #include "engines/graph/plan/rows.h"
 
 bool run_input(struct run *r, const struct op *op, uint32_t input, void *state)
@@ -109,7 +110,7 @@ static bool take_skip(struct run *r, const struct op *op, void *state)
 }
 const struct op_type op_skip = {"Skip", .run = count_down, .take = take_skip};
 
-/* LIMIT 0 still waits for a first row: by then the writes before it are done. */
+/* Even LIMIT 0 waits for a first row, so that the writes of earlier clauses are done. */
 static bool take_limit(struct run *r, const struct op *op, void *state)
 {
     uint64_t *left = state;

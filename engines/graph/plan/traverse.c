@@ -61,8 +61,8 @@ bool hops_next(struct run *r, const struct traversal *t, struct hops *h, struct 
 
 static bool expand_into(struct run *r, const struct op *op);
 
-/* From a node with many relationships, it is faster to start at the few nodes that an index finds
- * at the other end. */
+/* Follows one relationship. From a node with many relationships, it instead starts at the few nodes
+ * that an index finds for the other end, which is faster. */
 static bool traverse(struct run *r, const struct op *op)
 {
     const struct traversal *t = &op->traversal;
@@ -88,7 +88,7 @@ static bool traverse(struct run *r, const struct op *op)
 const struct op_type op_traverse = {"Conditional Traverse", .run = traverse,
                                     .shows = SHOWS_TRAVERSAL};
 
-/* Reads the relationships of both ends in turns, until one has no more. */
+/* True if `to` has fewer relationships than `from`. Reads both lists alternately until one ends. */
 static bool target_has_fewer(struct run *r, const struct traversal *t, uint32_t from, uint32_t to)
 {
     struct hops a UNINITIALIZED, b UNINITIALIZED;
@@ -99,7 +99,8 @@ static bool target_has_fewer(struct run *r, const struct traversal *t, uint32_t 
     return false;
 }
 
-/* Both ends are known. It searches from the one with fewer relationships, so that a MERGE onto a hub stays cheap. */
+/* Finds the relationships between two bound nodes. It searches from the node with fewer, so that a
+ * MERGE onto a hub stays cheap. */
 static bool expand_into(struct run *r, const struct op *op)
 {
     const struct traversal *t = &op->traversal;
@@ -116,7 +117,7 @@ static bool expand_into(struct run *r, const struct op *op)
 }
 const struct op_type op_expand_into = {"Expand Into", .run = expand_into, .shows = SHOWS_TRAVERSAL};
 
-/* Sets the variable, or if it is bound tells whether it is this node. */
+/* Binds the variable to the node. If it is already bound, returns whether it is this node. */
 static bool arrive(struct run *r, const struct variable *v, bool bound, uint32_t node)
 {
     if (!bound) r->row[v->slot] = gv_node(node);
@@ -130,7 +131,7 @@ static bool emit_ends(struct run *r, const struct op *op, uint32_t from, uint32_
            run_emit(r, op);
 }
 
-/* The relationship is known, from an earlier clause or an index. */
+/* Binds the end nodes of a relationship that an earlier clause or an index has found. */
 static bool edge_ends(struct run *r, const struct op *op)
 {
     const struct traversal *t = &op->traversal;
@@ -148,8 +149,9 @@ static bool edge_ends(struct run *r, const struct op *op)
 }
 const struct op_type op_edge_ends = {"Edge Ends", .run = edge_ends, .shows = SHOWS_TRAVERSAL};
 
-/* A depth-first search. Its steps also form a hash table of their relationships, whose chains run from later steps to
- * earlier ones: a step that is taken back is always first in its chain. */
+/* One step of a depth-first search. The steps also form a hash table of the relationships in use.
+ * Its chains run from later steps to earlier ones, so the step removed by backtracking is always
+ * first in its chain. */
 struct step {
     struct step *back, *ahead, *same_bucket;
     uint32_t edge; /* The relationship that led here. */

@@ -9,8 +9,9 @@ static bool add_name(struct run *r, const struct name *name, uint32_t *id_out)
     return *id_out != GRAPH_NONE || graph_name_add(r->c, name->kind, name->symbol->text, id_out);
 }
 
-/* Evaluates the properties of a new element, leaving out nulls. `merging` is what MERGE makes, or NULL in CREATE.
- * Returns NULL after an error. */
+/* Evaluates the properties of a new element, leaving out nulls. For MERGE a null is an error, and
+ * `merging` names the kind of element for it; for CREATE it is NULL. Returns NULL after an
+ * error. */
 static struct graph_property *eval_properties(struct run *r, const struct expr *e,
                                               const char *merging, uint32_t *count_out)
 {
@@ -83,7 +84,8 @@ static bool create_paths(struct run *r, const struct clause *c)
     return true;
 }
 
-/* One operator runs consecutive CREATE clauses, of which scripts have thousands. */
+/* One operator runs all consecutive CREATE clauses, because import scripts have thousands of
+ * them. */
 static bool create(struct run *r, const struct op *op)
 {
     for (const struct clause *c = op->clause; c != NULL && c->kind == CLAUSE_CREATE; c = c->next)
@@ -92,7 +94,8 @@ static bool create(struct run *r, const struct op *op)
 }
 const struct op_type op_create = {"Create", .run = create};
 
-/* `key` is GRAPH_NONE if it is not known. Removing a property adds no name to the graph. */
+/* Sets or removes a property. `key` is GRAPH_NONE if the id of `name` is not known yet. Removing a
+ * property never adds its name to the graph. */
 static bool set_property(struct run *r, struct gvalue entity, uint32_t key, struct bytes name,
                          struct gvalue v)
 {
@@ -179,7 +182,7 @@ static bool update(struct run *r, const struct op *op)
 }
 const struct op_type op_update = {"Update", .run = update};
 
-/* All matches are found before the first is changed. */
+/* MERGE collects all matches before it changes the first one. */
 static bool merge(struct run *r, const struct op *op)
 {
     const struct clause *c = op->clause;

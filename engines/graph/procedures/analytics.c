@@ -9,9 +9,11 @@
 
 #define DAMPING 0.85
 #define PAGERANK_ROUNDS_MAX 100
-#define PAGERANK_TOLERANCE 1e-7 /* It applies to the sum of all changes in a round. */
+/* PageRank has converged when the sum of all changes in a round is below this. */
+#define PAGERANK_TOLERANCE 1e-7
 
-/* Nodes are numbered from 0 in the order of their ids. Node v leads to targets[starts[v]] … targets[starts[v + 1] - 1]. */
+/* A graph as compressed sparse rows. Nodes are numbered from 0 in the order of their ids. Node v
+ * leads to targets[starts[v]] … targets[starts[v + 1] - 1]. */
 struct csr {
     uint32_t count;
     uint32_t *ids, *starts, *targets;
@@ -88,13 +90,14 @@ static bool csr_by_options(struct gctx *c, struct gprocedure_call *call,
            csr_build(c, labels, types, direction, g);
 }
 
-/* The condition of a loop over the edges of v. It counts work, since one node may have most of them. */
+/* The loop condition for the edges of v. It also counts work, since one node may have most of the
+ * edges. */
 static inline bool within(struct gctx *c, const struct csr *g, uint32_t v, uint32_t edge)
 {
     return edge < g->starts[v + 1] && (edge % 16 != 0 || gctx_work(c, 8));
 }
 
-/* Does the same for a loop over nodes. */
+/* The loop condition for nodes. It also counts work. */
 static inline bool below(struct gctx *c, uint32_t v, uint32_t count)
 {
     return v < count && !c->failed && gctx_work(c, 1);
@@ -109,7 +112,7 @@ static bool yield_scores(struct gctx *c, struct gprocedure_call *call, const str
     return !c->failed;
 }
 
-/* A group is named by the id of a node. */
+/* Yields each node with its group, which is identified by the id of one of its nodes. */
 static bool yield_groups(struct gctx *c, struct gprocedure_call *call, const struct csr *g,
                          const uint32_t *groups)
 {
@@ -127,7 +130,8 @@ static uint32_t *own_groups(struct gctx *c, const struct csr *g)
     return groups;
 }
 
-/* ---- PageRank: power iteration. A node without outgoing edges gives its rank to all. */
+/* ---- PageRank by power iteration. A node without outgoing edges spreads its rank over all
+ * nodes. */
 
 static double pagerank_round(struct gctx *c, const struct csr *g, double *ranks, double *received)
 {
@@ -161,7 +165,7 @@ bool gproc__pagerank(struct gctx *c, struct gprocedure_call *call)
     return yield_scores(c, call, &g, ranks);
 }
 
-/* ---- weakly connected components: union-find in which the least node is the root */
+/* ---- Weakly connected components, by union-find with the lowest node as the root */
 
 static uint32_t root_of(struct gctx *c, uint32_t *parents, uint32_t v)
 {
@@ -187,15 +191,17 @@ bool gproc__components(struct gctx *c, struct gprocedure_call *call)
     return yield_groups(c, call, &g, parents);
 }
 
-/* ---- minimum spanning forest (Prim), whatever the direction of edges. It reads the store, since parallel edges differ. */
+/* ---- Minimum spanning forest (Prim), ignoring edge direction. It reads the store, not the compact
+ * copy, since parallel edges may have different weights. */
 
 struct forest {
     struct gidset types;
-    uint32_t *unreached; /* By id: nonzero for a chosen node that is in no tree yet. */
-    uint32_t key;        /* The property that holds the weight. */
+    /* Indexed by node id: nonzero for a selected node that is in no tree yet. */
+    uint32_t *unreached;
+    uint32_t key; /* The property that holds the weight. */
     double sign;
-    /* The edges that leave the tree, ordered by whether they lack a weight, the weight and the
-     * id. */
+    /* The edges that leave the tree, ordered by weight and then id. Edges without a weight come
+     * last. */
     struct gqueue queue;
 };
 
@@ -216,7 +222,7 @@ static bool reach(struct gctx *c, struct forest *f, uint32_t node)
     return !c->failed;
 }
 
-/* Returns how many nodes the tree of `root` has. It has one edge less. */
+/* Grows the spanning tree of `root`, and returns its number of nodes. It has one edge fewer. */
 static uint32_t grow_tree(struct gctx *c, struct forest *f, uint32_t root, struct gvalue *nodes,
                           struct gvalue *edges)
 {
@@ -270,7 +276,8 @@ bool gproc__forest(struct gctx *c, struct gprocedure_call *call)
     if (f.unreached == NULL || !choose_nodes(c, &labels, f.unreached, &g)) return false;
     struct gvalue *nodes = garray_zeroed(c, NULL, g.count, 2 * sizeof *nodes);
     if (nodes == NULL) return false;
-    /* All trees are made before the first row goes out, since the rest of the query may change the graph. */
+    /* Compute all trees before yielding the first row, since the rest of the query may change the
+     * graph. */
     uint32_t *sizes = garray_zeroed(c, NULL, g.count, sizeof *sizes), trees = 0;
     if (sizes == NULL) return false;
     for (uint32_t v = 0, used = 0; below(c, v, g.count); v++) {
@@ -288,10 +295,10 @@ bool gproc__forest(struct gctx *c, struct gprocedure_call *call)
 /* ---- betweenness (Brandes 2001), along the direction of edges */
 
 struct reached {
-    /* The number of shortest paths from the source, which in a large grid exceeds a double. */
+    /* The number of shortest paths from the source. In a large grid it overflows a double. */
     long double paths;
     double dependency;
-    uint32_t level; /* It is 0 until the node is reached. */
+    uint32_t level; /* 0 until the node is reached. */
 } __attribute__((packed, aligned(8)));
 
 /* `nodes` is all zero before and after. */
@@ -349,8 +356,9 @@ bool gproc__betweenness(struct gctx *c, struct gprocedure_call *call)
     return yield_scores(c, call, &g, scores);
 }
 
-/* ---- label propagation: in each round all nodes at once take the commonest label around them, of equals the least. A
- * node's own label has a vote, else two neighbours would swap theirs for ever. */
+/* ---- Label propagation. In each round, all nodes simultaneously take the most common label around
+ * them; the lowest wins a tie. A node's own label also has a vote, or two neighbours would swap
+ * labels forever. */
 
 /* `votes` is all zero before and after. */
 static uint32_t commonest(struct gctx *c, const struct csr *g, uint32_t v, const uint32_t *labels,

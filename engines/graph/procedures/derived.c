@@ -1,11 +1,13 @@
-/* engines/graph/procedures/derived.c: keeps full-text and vector indexes in step with the graph.
+/* engines/graph/procedures/derived.c: keeps full-text and vector indexes up to date with the graph.
  *
- * A write only marks an id as pending. Background work indexes the committed value and clears the mark. A query first
- * indexes pending ids as it sees them, and leaves the marks, since its view may be old or be rolled back. It checks each
- * hit against its own snapshot.
+ * A write only marks an entity's id as pending. Background work indexes the committed value and
+ * clears the mark. A query first indexes the pending ids as its own snapshot has them. It leaves
+ * the marks set, since that snapshot may be old or be rolled back. It also checks each hit against
+ * its snapshot.
  *
- * Background work and other queries can move an entry away from that snapshot, before the search
- * or while it pauses. They log the id, and the search judges the logged ids by their values. */
+ * Background work and other queries can change an index entry so that it differs from that
+ * snapshot, before the search or while it pauses. They log the id, and the search evaluates the
+ * logged ids from their property values instead. */
 #include "engines/graph/procedures/derived_priv.h"
 
 #include <stdio.h>
@@ -29,9 +31,9 @@ struct entry {
 };
 
 struct logged {
-    uint64_t txn; /* The newest transaction at that time. */
+    uint64_t txn; /* The newest transaction when the item was logged. */
     uint32_t id;
-    bool is_changed; /* Otherwise the entry has only lost its mark. */
+    bool is_changed; /* The index entry was changed. Otherwise only its pending mark was cleared. */
 };
 
 static uint32_t id_at(const struct buf *ids, size_t i)
@@ -168,7 +170,7 @@ size_t gderived_bytes(const struct gderived *d)
            (d->text != NULL ? text_bytes(d->text) : vectors_bytes(d->vectors));
 }
 
-/* ---- The log of entries that open transactions must check */
+/* ---- The log of index entries that open transactions must recheck */
 
 static uint64_t log_end(const struct gderived *d)
 {
@@ -210,7 +212,8 @@ void gderived_txns_ended(struct gderived *d, uint64_t below)
 {
     uint64_t unused = log_since(d, below) - d->log_start;
     size_t bytes = unused * sizeof(struct logged);
-    if (bytes == 0 || bytes < d->log.len / 2) return; /* That keeps the cost of moving linear. */
+    /* Trim only when half the log is unused, so that the total cost of moving stays linear. */
+    if (bytes == 0 || bytes < d->log.len / 2) return;
     buf_consume(&d->log, bytes);
     buf_shrink(&d->log, 4096);
     d->log_start += unused;
@@ -296,7 +299,8 @@ static bool refresh(struct gctx *c, struct gderived *d, uint32_t id)
     struct gvalue v = gderived__value(c, d, id);
     if (c->failed) return false;
     if (d->viewer != c->random) d->viewer = 0;
-    /* If reading paused the query, background work may have cleared the mark. */
+    /* Mark the id again: if reading its value suspended the query, background work may have cleared
+     * the mark. */
     mark_pending(d, id);
     if (!has_value(d, id, v)) {
         (d->text != NULL ? put_text : put_vector)(d, id, bytes_of_value(d, v));
@@ -355,8 +359,8 @@ bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, stru
         for (size_t i = 0; i < d->pending.len / sizeof(uint32_t); i++)
             if (!refresh(c, d, id_at(&d->pending, i))) return false;
     }
-    if (out->count > 0 || kind == GRAPH_INDEX_FULLTEXT)
-        return !c->failed; /* As in FalkorDB, this gives no rows and no error. */
+    /* As in FalkorDB, a missing full-text index gives no rows and no error. */
+    if (out->count > 0 || kind == GRAPH_INDEX_FULLTEXT) return !c->failed;
     return gctx_fail(
         c,
         "ArgumentError: there is no such VECTOR index on :%.*s: see CALL db.indexes(), or "
@@ -364,7 +368,7 @@ bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, stru
         (int)label.len, (const char *)label.text);
 }
 
-/* ---- Entries that have drifted from a query's snapshot */
+/* ---- Index entries that differ ("have drifted") from a query's snapshot */
 
 static bool add_drifted(struct gctx *c, struct gderived *d, uint64_t end, struct gidset *ids)
 {

@@ -10,31 +10,34 @@
 
 struct gderived {
     struct graph_index_key on;
-    struct buf pages;   /* Pointers to the entries of PAGE_IDS ids each, or NULL. */
+    struct buf pages;   /* Pointers to pages of PAGE_IDS entries each. A page may be NULL. */
     struct buf pending; /* The ids whose entry may differ from the newest committed version. */
-    /* The query that the pending entries agree with, identified by its random state, or 0. A query
-     * that searches once for each of its rows then catches up only once. */
+    /* The query whose snapshot the pending entries currently reflect, identified by its random
+     * state, or 0. A query that searches once per row then needs to refresh them only once. */
     uint64_t viewer;
-    /* The entries that were changed, or lost their marks, since the oldest open transaction began.
-     * Positions in it count from the first item ever, and `log_start` is that of its front. */
+    /* The ids whose entries were changed, or stopped being pending, since the oldest open
+     * transaction began. Log positions count from the first item ever logged; `log_start` is the
+     * position of the oldest one kept. */
     struct buf log;
     uint64_t log_start, newest_txn;
-    /* The query that last found no entry of the log to differ from its view, up to that position. */
+    /* A cache: query `checker` has found that no log item before position `checked` differs from
+     * its snapshot. */
     uint64_t checker, checked;
     size_t entry_bytes;
 
-    struct text *text; /* It is NULL in a vector index. */
-    struct buf owners; /* The id for each document number of `text`. */
+    struct text *text; /* NULL in a vector index. */
+    struct buf owners; /* The entity id for each document number of `text`. */
     double weight;
 
-    struct vectors *vectors; /* Its document numbers are the ids themselves. */
+    struct vectors *vectors; /* The vector index, which uses entity ids as document numbers. */
     uint32_t dimension, ef_runtime;
     bool cosine;
     struct { /* Saved links that wait for their vectors (links.c). */
         struct buf records;
-        uint64_t awaited; /* The entities that the graph has yet to reach, or 0. */
+        /* The links wait until the graph has this many entities. 0 once it has. */
+        uint64_t awaited;
         uint32_t linked;
-        uint32_t name; /* Room for the id that names a vector. */
+        uint32_t name; /* A buffer for the entity id that serves as a vector's name. */
     } links;
 };
 
@@ -46,27 +49,30 @@ static inline struct gvalue gderived__entity(const struct gderived *d, uint32_t 
 {
     return d->on.edges ? gv_edge(id) : gv_node(id);
 }
-/* The indexes of that kind on a label, by the id of their property, each caught up with what the query sees. `key` is a
- * property's name, or null for all. Fails if there is none. */
+/* Collects the indexes of that kind on a label into `out`, keyed by property id, and brings each up
+ * to date with the query's snapshot. `key` is a property's name, or null for all. Fails if there is
+ * no such vector index. */
 bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, struct gvalue label,
                     struct gvalue key, struct gidset *out);
-/* The ids for which a search cannot trust the indexes, because other work has moved their entries
- * away from the query's snapshot. The search must judge these by their values. */
+/* The ids for which a search cannot trust the indexes, because other work has changed their entries
+ * to differ from the query's snapshot. The search must evaluate these from their property
+ * values. */
 struct gdrift {
     struct gidset ids;
     uint64_t *from; /* For each index, the position in its log up to which `ids` is complete. */
 };
-/* Call the first after gderived__open(), and the second after reading the indexes. */
+/* Call gderived__begin_drift() after gderived__open(), and gderived__end_drift() after reading the
+ * indexes. */
 bool gderived__begin_drift(struct gctx *c, const struct gidset *indexes, struct gdrift *out);
 bool gderived__end_drift(struct gctx *c, const struct gidset *indexes, struct gdrift *drift);
-/* Adds to `out` a private index like each of `indexes`, which has only those ids, as the query sees
- * them. The caller frees them with gderived_free(), also after a failure. */
+/* For each of `indexes`, adds to `out` a private index with only the entities in `ids`, as the
+ * query sees them. The caller frees them with gderived_free(), also after a failure. */
 bool gderived__copy(struct gctx *c, const struct gidset *indexes, const struct gidset *ids,
                     struct gidset *out);
-/* Returns what belongs in the index for this id as the query sees it, or null. */
+/* Returns the value that the index should hold for this id in the query's snapshot, or null. */
 struct gvalue gderived__value(struct gctx *c, const struct gderived *d, uint32_t id);
-/* Returns the id of a document of the text index, or GRAPH_NONE unless the query sees that very
- * text there. */
+/* Returns the entity id of a document of the text index, or GRAPH_NONE if the entity has a
+ * different text in the query's snapshot. */
 uint32_t gderived__owner(struct gctx *c, const struct gderived *d, uint32_t doc);
 
 #endif

@@ -1,4 +1,5 @@
-/* engines/graph/procedures/follow.c: one scan of the store for each type and direction. */
+/* engines/graph/procedures/follow.c: iterates over a node's edges, with one scan of the store for
+ * each edge type and direction. */
 #include "engines/graph/procedures/follow.h"
 #include "engines/graph/store/valid.h"
 

@@ -7,7 +7,7 @@
 
 enum gdirection { GDIRECTION_OUT, GDIRECTION_IN, GDIRECTION_BOTH };
 struct gfollow {
-    const struct gidset *types; /* It may hold GRAPH_ANY. */
+    const struct gidset *types; /* The edge types to follow, which may include GRAPH_ANY. */
     enum gdirection direction;
     uint32_t node;
     /* The remaining fields must start zeroed. */
@@ -18,11 +18,12 @@ struct gfollow {
 /* Returns false at the end, or if c->failed is set. With GDIRECTION_BOTH a self-loop comes
  * twice. */
 bool gfollow_next(struct gctx *c, struct gfollow *f, struct graph_hop *out);
-/* One level of a breadth-first search: adds the neighbours of the nodes from *at on, each with the edge that led to it
- * first. *at is then the first of the new level. */
+/* Does one level of a breadth-first search. Adds to `seen` the neighbours of its nodes from index
+ * *at on, each with the edge that first led to it. *at then indexes the first node of the new
+ * level. */
 bool gfollow_level(struct gctx *c, const struct gidset *types, enum gdirection direction,
                    struct gidset *seen, uint32_t *at);
-/* Adds the ids of a name or a list of names; GRAPH_ANY for null or an empty list. */
+/* Adds the ids of a name or a list of names to `out`. Null or an empty list adds GRAPH_ANY. */
 bool gfollow_names(struct gctx *c, enum graph_names kind, struct gvalue names, struct gidset *out);
 
 #endif

@@ -1,5 +1,6 @@
-/* engines/graph/procedures/fulltext.c: db.idx.fulltext.*. A query is written as for FT.SEARCH. Each property has an index of
- * its own, so each part of the query becomes a set of ids with scores, and the sets are combined. */
+/* engines/graph/procedures/fulltext.c: db.idx.fulltext.*. Queries use the syntax of FT.SEARCH. Each
+ * property has its own index, so each node of the query is evaluated to a set of ids with scores,
+ * and the sets are combined. */
 #include "engines/graph/procedures/derived_priv.h"
 
 #include "engines/graph/store/valid.h"
@@ -7,12 +8,13 @@
 #include "shard/base/assert.h"
 
 #define QUERY_BYTES_MAX 65536
-#define STEP_WORK 1000 /* The work that one step of the text index counts as. */
+#define STEP_WORK 1000 /* One step of the text index counts as this many units of query work. */
 
 struct fulltext {
     struct gctx *c;
     struct gidset indexes;
-    /* If `indexes` are private copies, these are the graph's, whose statistics also count. */
+    /* If `indexes` are private copies, these are the graph's own indexes, whose statistics are
+     * included in scoring. */
     struct gidset shared;
     double *scores; /* The scores of one window. */
 };
@@ -123,7 +125,7 @@ static bool is_modifier(const struct node *n)
 
 static bool find(struct fulltext *f, const struct node *n, struct gidset *out);
 
-/* Keeps those of the set that also fit n. */
+/* Keeps the ids in `set` that also match the query node `n`. */
 static bool narrow(struct fulltext *f, const struct node *n, struct gidset *set)
 {
     struct gidset matching = {0}, kept = {0};
@@ -139,7 +141,7 @@ static bool narrow(struct fulltext *f, const struct node *n, struct gidset *set)
     return !f->c->failed;
 }
 
-/* Intersects the parts from `first` up to `end`. */
+/* Intersects the query nodes from `first` up to `end`. */
 static bool find_intersection(struct fulltext *f, const struct node *first, const struct node *end,
                               struct gidset *out)
 {
@@ -189,8 +191,8 @@ static bool find_text(struct fulltext *f, struct bytes text, struct gidset *out)
     return !f->c->failed;
 }
 
-/* Searches private indexes that hold only the ids which have drifted, and puts their hits in the
- * place of those that the graph's indexes gave for these ids. */
+/* Corrects the hits for the ids whose index entries differ from the query's snapshot. It searches
+ * private indexes of just those ids, and replaces their hits. */
 static bool correct_hits(const struct fulltext *f, struct bytes text, const struct gidset *drifted,
                          struct gidset *hits)
 {
@@ -249,7 +251,8 @@ bool gproc__fulltext_edges(struct gctx *c, struct gprocedure_call *call)
     return search(c, call, true);
 }
 
-/* An argument is a name, or a map with the name under `key` and options, which are added to *options. */
+/* Reads an argument that is a name, or a map with the name under `key`. The map's other entries are
+ * added to *options. */
 static bool read_name(struct gctx *c, struct gvalue arg, const char *key, struct bytes *name_out,
                       struct gvalue *options)
 {

@@ -1,5 +1,6 @@
-/* engines/graph/procedures/links.c: saves the links of a vector index and takes them back, on the graph's shard. They come
- * before the entities, so an index that loads knows in time that it must not link. A vector is named by its entity's id. */
+/* engines/graph/procedures/links.c: saves and restores the HNSW links of a vector index, on the
+ * graph's shard. The links are saved before the entities, so a loading index knows early that it
+ * need not compute them. A vector is identified by its entity's id. */
 #include "engines/graph/procedures/derived_priv.h"
 
 #include "engines/search/vector/saved.h"

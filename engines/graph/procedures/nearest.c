@@ -6,14 +6,14 @@
 #define STEP_WORK 1000
 
 struct nearest_query {
-    const struct gidset *indexes; /* It has only `d`. */
+    const struct gidset *indexes; /* A set that contains only `d`. */
     const struct gderived *d;
     struct gvalue vector;
     struct gdrift drift;
     struct gqueue ranked;
 };
 
-/* Distances are measured again, on the vectors that the query's snapshot has. */
+/* Ranks one hit, recomputing its distance from the vector in the query's snapshot. */
 static bool rank(struct gctx *c, struct nearest_query *q, uint32_t id)
 {
     struct gpool mark = c->scratch;
@@ -25,7 +25,7 @@ static bool rank(struct gctx *c, struct nearest_query *q, uint32_t id)
     return gqueue_push(c, &q->ranked, (struct gqueued){.first = distance.f, .third = id});
 }
 
-/* Ranks the hits whose entries have not drifted. */
+/* Ranks the hits whose index entries agree with the query's snapshot. */
 static bool rank_hits(struct gctx *c, struct nearest_query *q, struct vector_search *search)
 {
     for (bool more = true; more;) {
@@ -41,11 +41,13 @@ static bool rank_hits(struct gctx *c, struct nearest_query *q, struct vector_sea
     return true;
 }
 
-/* VALID_AT and drift take hits away, so the search is widened until k are left. */
+/* VALID_AT and outdated index entries remove hits, so the search is repeated with a larger k until
+ * k remain. */
 static bool find_shown(struct gctx *c, struct nearest_query *q, uint64_t k)
 {
     for (uint64_t wanted = k;; wanted *= 4) {
-        /* Vectors that are added during the search must not displace any. */
+        /* Allow for vectors that are added during the search, so that they displace no other
+         * hits. */
         uint64_t all = vectors_count(q->d->vectors), most = all + q->drift.ids.count;
         struct vector_query query = {
             .blob = bytes_view(q->vector.floats, q->vector.len * sizeof(float)),

@@ -1,4 +1,5 @@
-/* engines/graph/procedures/paths.c: searches from one node. They read the store itself, so they cost what they reach. */
+/* engines/graph/procedures/paths.c: path searches from one node. They read the store directly, so
+ * their cost depends only on the part of the graph that they reach. */
 #include "engines/graph/procedures/procedures_priv.h"
 
 #include <math.h>
@@ -29,9 +30,9 @@ bool gproc__bfs(struct gctx *c, struct gprocedure_call *call)
                                                              gv_list(items + count, count)});
 }
 
-/* ---- the best paths that visit no node twice: by weight, then cost, then length */
+/* ---- The best simple paths, ordered by weight, then cost, then length */
 
-/* A path, as its last step. */
+/* A path, represented by its last step, which links to the previous ones. */
 struct step {
     const struct step *previous;
     uint32_t node, edge, length;
@@ -51,10 +52,11 @@ struct search {
     /* If `wanted` is 0, all paths of the least weight are wanted. */
     int64_t length_max, wanted, yielded;
     double cost_max, least_weight;
-    /* The nodes within `radius` of the target, each with its best path from there; empty until that pays (add_branch()). */
+    /* The nodes within `radius` of the target, each with its best path to the target. Empty until
+     * computing it pays off (add_branch()). */
     struct gidset near_target;
     double radius;
-    /* The nodes settled by the first search from both ends, and by all of them. */
+    /* The number of nodes settled by the first bidirectional search, and by all of them. */
     uint64_t first_settled, all_settled;
 };
 
@@ -103,7 +105,7 @@ static bool read_search(struct gctx *c, struct gprocedure_call *call, bool has_t
     return gfollow_names(c, GRAPH_TYPES, types, &s->types);
 }
 
-/* An edge without a number there counts 1. */
+/* Returns an edge's weight or cost from the property `key`, or 1 if that is not a number. */
 static double amount(struct gctx *c, uint32_t edge, uint32_t key)
 {
     struct gvalue v = gv_null();
@@ -126,14 +128,14 @@ static struct step step_along(const struct search *s, const struct step *from, s
                          from->cost + amount(s->c, hop.edge, s->cost_key)};
 }
 
-/* No path from this node to the target is lighter. */
+/* Returns a lower bound on the weight of any path from this node to the target. */
 static double weight_left(const struct search *s, uint32_t node)
 {
     const struct gid *near = gidset_find(&s->near_target, node);
     return near != NULL ? ((const struct step_list *)near->item)->step->weight : s->radius;
 }
 
-/* Queues a copy, unless it is over a limit. */
+/* Queues a copy of the step, unless it exceeds the length or cost limit. */
 static bool offer(const struct search *s, struct gqueue *queue, struct step step)
 {
     if (step.length > s->length_max || step.cost > s->cost_max) return true;
@@ -191,7 +193,7 @@ bool gproc__source_paths(struct gctx *c, struct gprocedure_call *call)
     return !c->failed;
 }
 
-/* Returns true if a better path has reached this node with at least as much left under the
+/* Returns true if a better path has reached this node without using more of the length and cost
  * limits. */
 static bool is_dominated(const struct search *s, const struct gidset *settled,
                          const struct step *path)
@@ -215,7 +217,8 @@ static bool settle(struct gctx *c, struct gidset *settled, const struct step *pa
     return true;
 }
 
-/* The paths that begin with `prefix` and do not go on by one of the steps in `taken`; and the best of them. */
+/* A subset of paths in Yen's algorithm: those that begin with `prefix` and do not continue with a
+ * step in `taken`. `best` is the best of them. */
 struct branch {
     const struct step *prefix, *best;
     const struct step_list *taken;
@@ -228,7 +231,8 @@ static bool is_taken(struct gctx *c, const struct step_list *l, uint32_t edge)
     return l != NULL;
 }
 
-/* A*, in the pool of `settled`. Under a limit a node may be settled several times. It gives up after `most` nodes. */
+/* Finds a branch's best path by A*, allocating from the pool of `settled`. With a length or cost
+ * limit, a node may be settled several times. It gives up after `most` nodes. */
 static const struct step *best_of(const struct search *s, struct branch b, struct gidset *settled,
                                   uint64_t most)
 {
@@ -256,7 +260,7 @@ static enum gdirection reversed(enum gdirection d)
     return d == GDIRECTION_BOTH ? d : d == GDIRECTION_OUT ? GDIRECTION_IN : GDIRECTION_OUT;
 }
 
-/* ---- the best path of a branch: Dijkstra's search from both ends, without the limits */
+/* ---- The best path of a branch, by bidirectional Dijkstra, ignoring the length and cost limits */
 
 struct side {
     struct search search;
@@ -265,7 +269,7 @@ struct side {
     struct step reach; /* The last step that was settled. */
 };
 
-/* Returns true if a and b together are better than `best`. */
+/* Returns true if the two half paths a and b together are better than `best`. */
 static bool is_better(const struct step *a, const struct step *b, const struct step *best)
 {
     if (a->weight + b->weight != best->weight) return a->weight + b->weight < best->weight;
@@ -275,7 +279,7 @@ static bool is_better(const struct step *a, const struct step *b, const struct s
 
 struct meeting {
     struct branch branch;
-    struct gidset passed; /* The nodes of the prefix before its last. */
+    struct gidset passed; /* The nodes of the branch's prefix, except its last. */
     struct step sum;      /* The total weight, cost and length. */
     /* The two halves that meet at one node: from the start, and from the target. */
     struct step ends[2];
@@ -329,7 +333,8 @@ static const struct step *join_ends(const struct search *s, const struct meeting
     return steps;
 }
 
-/* A path that is still unknown leaves what both sides have settled, so it is no better than their reaches together. */
+/* Bidirectional Dijkstra. It stops when the two sides' last settled steps together are no better
+ * than the best path found, since any undiscovered path is at least that long. */
 static const struct step *best_between(struct search *s, struct branch b, struct gpool *pool)
 {
     struct side sides[2];
@@ -374,7 +379,8 @@ static const struct step *keep(struct gctx *c, const struct step *path, const st
     return steps;
 }
 
-/* One search backward from the target, after which each branch is searched almost straight toward it. */
+/* Runs one search backward from the target. Its distances guide A*, so that each later branch is
+ * searched almost straight toward the target. */
 static bool measure_from_target(struct search *s)
 {
     struct search back = *s;
@@ -389,8 +395,9 @@ static bool measure_from_target(struct search *s)
     return !s->c->failed;
 }
 
-/* A search from both ends sees little of a well-connected graph, and ends at once if the branch is cut off near either end. Long
- * paths have many branches, so once such searches have cost as much as measure_from_target(), A* gets the first try. */
+/* Finds a branch's best path. Bidirectional search visits little of a well-connected graph, and
+ * ends at once if the branch is cut off near either end. But long paths have many branches, so once
+ * those searches have cost as much as measure_from_target(), A* is tried first. */
 static const struct step *search_branch(struct search *s, struct branch b, struct gpool *pool)
 {
     if (s->near_target.count == 0 && s->all_settled > graph_node_count(s->c->txn, GRAPH_ANY) &&
@@ -424,7 +431,8 @@ static bool add_branch(struct search *s, struct gqueue *branches, struct branch 
                        (struct gqueued){b.best->weight, b.best->cost, b.best->length, copy});
 }
 
-/* Yen's algorithm in Lawler's form: once the best path of a branch is out, the rest is split by where it leaves that path. */
+/* Yen's k-shortest-paths algorithm in Lawler's form. After a branch's best path is yielded, its
+ * other paths are partitioned by where they deviate from that one. */
 bool gproc__pair_paths(struct gctx *c, struct gprocedure_call *call)
 {
     struct search s;

@@ -1,4 +1,5 @@
-/* engines/graph/procedures/procedures.h: what CALL can call. */
+/* engines/graph/procedures/procedures.h: the interface of the procedures that Cypher's CALL
+ * invokes. */
 #ifndef MOON_GRAPH_PROCEDURES_H
 #define MOON_GRAPH_PROCEDURES_H
 

@@ -18,17 +18,18 @@ static inline struct gvalue gproc__arg(const struct gprocedure_call *call, uint3
 {
     return i < call->count ? call->args[i] : gv_null();
 }
-/* GV_FLOAT lets integers in too. */
+/* Checks an argument's type. GV_FLOAT accepts integers too. */
 bool gproc__expect(struct gctx *c, const char *what, struct gvalue v, enum gv_type type);
 bool gproc__expect_range(struct gctx *c, const char *what, struct gvalue v, int64_t min,
                          int64_t max);
 
 struct goption {
-    const char *name; /* It matches in any case. NULL ends a table. */
+    const char *name; /* Matched case-insensitively. NULL ends a table of options. */
     enum gv_type type;
-    struct gvalue *value; /* It keeps its default if the option is missing or null. */
+    /* The target, which keeps its default if the option is missing or null. */
+    struct gvalue *value;
 };
-/* Reads a map or null. An unknown key is an error. */
+/* Reads options from a map, or none from null. An unknown key is an error. */
 bool gproc__options(struct gctx *c, struct gvalue map, const struct goption *options);
 
 #endif

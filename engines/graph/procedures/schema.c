@@ -95,7 +95,7 @@ struct listed {
     uint32_t count;
 };
 
-/* Keeps the list in FalkorDB's order, which is RANGE, VECTOR, FULLTEXT. */
+/* Adds an index's kind to the list, in FalkorDB's order: RANGE, VECTOR, FULLTEXT. */
 static bool add_kind(struct gctx *c, struct gvalue *list, const struct graph_index *index)
 {
     struct gvalue *kinds = gctx_alloc(c, (list->len + 1) * sizeof *kinds);

@@ -110,7 +110,7 @@ static void take_members(struct gctx *c, struct gcodec_reader *r, struct gvalue 
     }
 }
 
-/* The bytes are copied, so that they are aligned. */
+/* Decodes a blob value. The bytes are copied, so that they are aligned. */
 static void take_blob(struct gctx *c, struct gcodec_reader *r, struct gvalue *v)
 {
     struct bytes bytes = gcodec_bytes(r);

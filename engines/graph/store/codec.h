@@ -1,19 +1,21 @@
-/* engines/graph/store/codec.h: values as bytes, the same in memory and in the log (docs/internals/formats/graph.md). */
+/* engines/graph/store/codec.h: the encoding of values, which is the same in memory and in the WAL
+ * (docs/internals/formats/graph.md). */
 #ifndef MOON_GRAPH_CODEC_H
 #define MOON_GRAPH_CODEC_H
 
 #include "engines/graph/value/value.h"
 #include "shard/base/buf.h"
 
-/* The limit applies to all properties of an entity together. */
+/* The most encoded bytes of all properties of one entity. */
 #define GCODEC_BYTES_MAX (512u << 20)
 
 void gcodec_put_number(struct buf *out, uint64_t n);
 void gcodec_put_bytes(struct buf *out, struct bytes text);
-/* Refuses what a property cannot hold. Options of an index may be maps and null as well. */
+/* Encodes a value, and rejects types that a property cannot hold. With `is_options`, for an index's
+ * options, maps and null are allowed too. */
 MUST_CHECK bool gcodec_put_value(struct gctx *c, struct buf *out, struct gvalue v, bool is_options);
 
-/* The bytes may be a client's. After a failure `bad` stays set, and all reads give zero. */
+/* A decoder of untrusted bytes. After a failure `bad` stays set, and all reads give zero. */
 struct gcodec_reader {
     const uint8_t *at, *end;
     bool bad;

@@ -5,7 +5,7 @@
 #include "engines/graph/store/store_priv.h"
 #include "shard/resp/to_json.h"
 
-#define SAVED_INDEXES 3 /* The place of indexes among the tables of graph_save(). */
+#define SAVED_INDEXES 3 /* The position of the indexes in graph_save()'s list of tables. */
 
 enum effect {
     EFFECT_NAME = 1,
@@ -105,7 +105,8 @@ void graph__log_index(struct graph_txn *t, const struct gdefinition *d, bool pre
     if (!t->replays) put_index(&t->effect, d, present);
 }
 
-/* Indexes come before entities, so that a load fills them piece by piece. The cursor is a table and an id. */
+/* Indexes are saved before entities, so that a load fills them incrementally. The cursor holds a
+ * table's position and an id. */
 bool graph_save(const struct graph_txn *t, uint64_t *cursor, struct buf *out)
 {
     const struct gversion *v = &t->now;
@@ -126,8 +127,9 @@ bool graph_save(const struct graph_txn *t, uint64_t *cursor, struct buf *out)
     return false;
 }
 
-/* A piece of links is written as a drop of its index, with the piece for options, and the index's creation. A version that
- * knows no links performs both, which costs little because there are no entities yet. */
+/* Writes a piece of a vector index's links. It is encoded as a drop of the index, with the piece as
+ * its options, followed by the index's creation. An older version that knows no links performs
+ * both, which is cheap because there are no entities yet. */
 static bool put_links(const struct graph_txn *t, uint32_t index, uint64_t *cursor, struct buf *out)
 {
     const struct gdefinition *d = graph__slot(&t->now.indexes, index)->index.definition;
@@ -167,7 +169,8 @@ static bool apply_name(struct gctx *c, struct gcodec_reader *r, enum graph_names
     return !r->bad && graph_name_add(c, kind, name, &given) && given == id;
 }
 
-/* Labels and fields of a draft both begin with their name. */
+/* True if the record being built already has this label or property. Both kinds of item begin with
+ * their 16-bit name id. */
 static bool is_drafted(const struct buf *items, size_t stride, uint32_t name)
 {
     uint16_t narrow = (uint16_t)name;
@@ -214,11 +217,11 @@ static bool apply_label(struct gctx *c, struct gcodec_reader *r, uint32_t node, 
     return !r->bad && graph_set_label(c, node, label, present);
 }
 
-/* Passes over the creation that follows a piece of links. */
+/* Skips the index creation that follows a piece of links. */
 static void skip_index(struct gctx *c, struct gcodec_reader *r)
 {
     r->bad |= gcodec_below(r, EFFECT_INDEX + 1) != EFFECT_INDEX;
-    for (int i = 0; i < 5; i++) /* Its variant, label, kind, count of keys and only key. */
+    for (int i = 0; i < 5; i++) /* Skip its variant, label, kind, number of keys, and single key. */
         (void)gcodec_below(r, GRAPH_ANY);
     (void)gcodec_value(c, r);
     r->bad |= gcodec_below(r, 2) != 1;
@@ -286,12 +289,14 @@ enum rc graph_apply(struct graph *g, struct bytes effect)
     }
     if (ok) graph_commit(c.txn);
     graph_end(c.txn);
-    graph_collect(g); /* No upkeep runs while a node loads. */
+    /* Free old versions now, because no background cleanup runs while a node loads. */
+    graph_collect(g);
     gctx_free(&c);
     return ok ? RC_OK : strncmp(c.error, "OOM", 3) == 0 ? RC_NOMEM : RC_CORRUPT;
 }
 
-/* ---- for consumers of changes. Labels, types and keys stay numbers, as in compact replies. */
+/* ---- Effects as JSON, for change data capture. Labels, types and keys stay numeric ids, as in
+ * compact replies. */
 
 static void add_json_value(struct gctx *c, struct buf *out, struct gvalue v)
 {
@@ -347,7 +352,7 @@ static void add_json_created(struct gctx *c, struct buf *out, struct gcodec_read
     cdc_json_field(out, "type", take_number(r));
 }
 
-/* Returns false for a piece of links, which is not a change. */
+/* Returns false for a piece of saved vector links, which is not a change. */
 static bool add_json_index(struct gctx *c, struct buf *out, struct gcodec_reader *r)
 {
     static const char *const kinds[] = {"range", "fulltext", "vector", "unique", "mandatory"};
@@ -367,7 +372,8 @@ static bool add_json_index(struct gctx *c, struct buf *out, struct gcodec_reader
 
 static void add_json(struct gctx *c, struct buf *out, struct gcodec_reader *r)
 {
-    /* The verb, and what the id is of, by variant. */
+    /* For each effect and variant: the operation's name, and the kind of thing that its id refers
+     * to. */
     static const char *const heads[][3][2] = {
         [EFFECT_NAME] = {{"name", "label"}, {"name", "type"}, {"name", "key"}},
         [EFFECT_CREATE] = {{"create", "node"}, {"create", "edge"}},

@@ -1,18 +1,21 @@
-/* Transactions, and freeing of old versions. A retired block is kept by the newest transaction that can see it, and passed
- * on when that ends. So a long reader holds the blocks of its own version, not of all those that came after. */
+/* Transactions, and freeing of old versions. A replaced ("retired") block is kept by the newest
+ * transaction that can see it, and passed on when that one ends. So a long reader retains only the
+ * blocks of its own version, not those of all later versions. */
 #include "engines/graph/store/graph.h"
 
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 
-#define FREES_AT_END 256 /* Any more are left to upkeep. */
+/* The most blocks freed when a transaction ends. Background cleanup frees the rest. */
+#define FREES_AT_END 256
 #define FREES_PER_US 8
 #define WORK_PER_WRITE 40
 
 struct garbage {
     struct garbage *next;
     struct buf refs;
-    uint64_t unseen_from; /* Versions from this serial on hold none of these blocks. */
+    /* Versions with this serial number or a higher one use none of these blocks. */
+    uint64_t unseen_from;
 };
 struct derived {
     struct derived *next;
@@ -24,18 +27,18 @@ struct derived_change {
     uint32_t id;
 };
 struct fork {
-    uint64_t first_serial; /* Older blocks belong to the origin. */
-    struct buf blocks;     /* References to its own blocks, by serial. */
+    uint64_t first_serial; /* Blocks with lower serial numbers belong to the original graph. */
+    struct buf blocks;     /* References to the fork's own blocks, by serial number. */
     struct buf changes;    /* An array of struct derived_change. */
     size_t bytes;
 };
 struct graph {
-    struct fork *fork; /* It is NULL if the graph owns all its blocks. */
+    struct fork *fork; /* NULL unless the graph is a fork that shares another graph's blocks. */
     struct gversion version;
     struct graph_txn *newest;
     struct garbage *garbage;
     struct derived *derived;
-    uint64_t begun; /* The number of its latest transaction. */
+    uint64_t begun; /* The number of the graph's latest transaction. */
     uint32_t references, writers;
     bool derived_due;
 };
@@ -126,10 +129,12 @@ size_t graph_own_bytes(const struct graph *g)
     return g->fork != NULL ? g->fork->bytes : g->version.bytes;
 }
 
-/* After a commit: the fork owns the fresh blocks, and of the retired ones only its own are garbage. */
+/* After a commit in a fork: the fork takes over the newly allocated blocks. Of the replaced blocks
+ * only its own become garbage, since the others belong to the original graph. */
 static void adopt_blocks(struct fork *f, struct gheap *h)
 {
-    const struct gblock_ref gap = {.block = NULL}; /* A commit skips one serial. */
+    /* A commit skips one serial number, so add a placeholder. */
+    const struct gblock_ref gap = {.block = NULL};
     buf_add_bytes(&f->blocks, buf_bytes(&h->fresh));
     buf_add(&f->blocks, &gap, sizeof gap);
     f->bytes += h->fresh_bytes;
@@ -145,7 +150,8 @@ static void adopt_blocks(struct fork *f, struct gheap *h)
     }
 }
 
-/* Leaves an empty graph with garbage, and reads none of the origin's blocks. */
+/* Turns a fork into an empty graph whose own blocks are garbage. It reads none of the original
+ * graph's blocks. */
 static void end_fork(struct graph *g)
 {
     discard(g, &g->fork->blocks, 0);
@@ -231,7 +237,7 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us)
     return g->derived_due;
 }
 
-/* ---- the end of a graph */
+/* ---- Freeing a graph */
 
 static bool free_node(union gslot *slot, int64_t *budget)
 {
@@ -337,7 +343,7 @@ bool graph__charge(struct gctx *c)
     c->bytes += bytes - t->charged;
     t->charged = bytes;
     c->fresh_bytes = t->heap.fresh_bytes;
-    /* They count as work, so that no key is evicted for them. */
+    /* Uncommitted pages count against the work budget, so that no key is evicted for them. */
     if (c->fresh_bytes > c->fresh_counted + WORK_STEP_BYTES / 4) {
         budget_count_as_work((int64_t)(c->fresh_bytes - c->fresh_counted));
         c->fresh_counted = c->fresh_bytes;

@@ -1,5 +1,6 @@
-/* engines/graph/store/graph.h: a graph and its transactions, for commands. Any number may be open, writers too; a writer
- * can commit only if no other has since it began. */
+/* engines/graph/store/graph.h: a graph and its transactions, for commands. Any number of
+ * transactions may be open, writers too. A writer can commit only if no other has committed since
+ * it began. */
 #ifndef MOON_GRAPH_STORE_GRAPH_H
 #define MOON_GRAPH_STORE_GRAPH_H
 
@@ -9,12 +10,15 @@
 
 struct graph;
 struct graph *graph_new(void); /* The caller gets one reference. */
-/* Makes a new graph a private copy of `origin` in O(1): it shares all blocks that it does not change, and the derived indexes.
- * It has one transaction at a time. Once `origin` has changed or is gone, the fork may only be released. */
+/* Makes the new graph `g` a private copy of `origin` in O(1). It shares all blocks that it does not
+ * change, and the full-text and vector indexes. A fork has one transaction at a time. Once `origin`
+ * has changed or is freed, the fork may only be released. */
 void graph_fork(struct graph *g, const struct graph *origin);
-size_t graph_own_bytes(const struct graph *g); /* Leaves out the blocks that a fork shares. */
+/* Returns the graph's memory, without the blocks that a fork shares. */
+size_t graph_own_bytes(const struct graph *g);
 void graph_retain(struct graph *g);
-bool graph_is_shared(const struct graph *g); /* Returns true if it has more than one reference. */
+/* Returns true if the graph has more than one reference. */
+bool graph_is_shared(const struct graph *g);
 /* Drops a reference. For the last one, each call frees about `max` blocks. Returns false if it must
  * be called again. */
 bool graph_release(struct graph *g, uint32_t max);
@@ -23,26 +27,27 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us);
 /* Frees in one step all blocks that no transaction sees. */
 void graph_free_garbage(struct graph *g);
 bool graph_needs_upkeep(const struct graph *g);
-void graph_collect(struct graph *g); /* Frees at once all that no transaction sees. */
+void graph_collect(struct graph *g); /* Frees all unreachable old blocks at once. */
 bool graph_has_writer(const struct graph *g);
 
 struct graph_summary { /* A summary of the newest version. */
     uint64_t nodes, edges, labels, types, keys, indexes;
     size_t bytes, index_bytes; /* `bytes` includes index_bytes. */
-    uint32_t names_version;    /* Clients cache the ids of names under this version. */
+    /* The version of the label, type and key ids, which clients cache. */
+    uint32_t names_version;
 };
 struct graph_summary graph_summary(const struct graph *g);
 size_t graph_derived_bytes(const struct graph *g);
 
 /* The caller keeps a reference to the graph until graph_end(). */
 struct graph_txn *graph_begin(struct graph *g, bool writes);
-/* Call it after the last write. It may suspend. */
+/* Call this after the last write. It may suspend the query. */
 bool graph_check_constraints(struct gctx *c);
 bool graph_can_commit(const struct graph_txn *t);
 void graph_commit(struct graph_txn *t);
 /* Rolls the transaction back unless it was committed. */
 void graph_end(struct graph_txn *t);
-/* Returns the effect of its writes, which is empty if it changed nothing. */
+/* Returns the WAL effect of the transaction's writes, which is empty if it changed nothing. */
 struct bytes graph_effect(const struct graph_txn *t);
 
 enum graph_counter {
@@ -63,11 +68,11 @@ uint64_t graph_counter(const struct graph_txn *t, enum graph_counter counter);
 /* Applies an effect completely or not at all. The bytes may come from a client. */
 MUST_CHECK enum rc graph_apply(struct graph *g, struct bytes effect);
 bool graph_effect_as_json(struct bytes effect, struct buf *out);
-/* Appends the effect that creates the next element. The cursor begins at 0. Returns false if there
- * was none. */
+/* Appends the effect that recreates the graph's next name, index or entity. The cursor begins at 0.
+ * Returns false at the end. */
 bool graph_save(const struct graph_txn *t, uint64_t *cursor, struct buf *out);
-/* Does the same, and includes the links of vector indexes. They are not content, but save a loader
- * the work of finding them. */
+/* Like graph_save(), but includes the links of vector indexes. They are not content, but save a
+ * loader the work of computing them. */
 bool graph_save_with_links(const struct graph_txn *t, uint64_t cursor[static 3], struct buf *out);
 bool graph_check(struct graph *g);
 

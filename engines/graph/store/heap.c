@@ -1,6 +1,7 @@
 #include "engines/graph/store/heap.h"
 
-#define FIRST_REFS 32u /* This is enough for a small statement. */
+/* The initial capacity for block references, enough for a small statement. */
+#define FIRST_REFS 32u
 
 void gheap_init(struct gheap *h, uint64_t first_serial)
 {

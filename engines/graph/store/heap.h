@@ -1,5 +1,6 @@
-/* engines/graph/store/heap.h: the blocks that one writer allocates and retires. A block's serial number tells its age:
- * a version sees only blocks below its own number, and a writer may change in place those from there on. */
+/* engines/graph/store/heap.h: the blocks that one writer allocates and replaces ("retires"). Serial
+ * numbers give the blocks' age. A version sees only blocks with numbers below its own, and a writer
+ * may change newer blocks in place. */
 #ifndef MOON_GRAPH_HEAP_H
 #define MOON_GRAPH_HEAP_H
 
@@ -11,16 +12,17 @@ struct gblock {
     uint64_t count : 11, inner : 1;
 };
 struct gblock_ref {
-    /* If it is NULL the entry is vacant, and `bytes` links to the next vacancy. */
+    /* NULL for a vacant entry, whose `bytes` then links to the next vacant one. */
     struct gblock *block;
     uint32_t bytes;
-    bool lent; /* The statement may point into the block. */
+    bool lent; /* The running statement may hold pointers into the block. */
 };
 struct gheap {
     uint64_t first_serial;
-    struct buf fresh;   /* References by serial to the blocks that a rollback frees. */
-    struct buf retired; /* References to the blocks that are freed after a commit. */
-    uint32_t vacancy;   /* The index + 1 of a vacancy in `fresh`, or 0. */
+    /* The blocks that this writer allocated, by serial number. A rollback frees them. */
+    struct buf fresh;
+    struct buf retired; /* The blocks that this writer replaced. They are freed after a commit. */
+    uint32_t vacancy;   /* The index + 1 of a vacant entry in `fresh`, or 0. */
     size_t fresh_bytes, retired_bytes;
 };
 
@@ -35,7 +37,7 @@ static inline bool gheap_owns(const struct gheap *h, const struct gblock *b)
     return b->serial >= h->first_serial;
 }
 void gheap_init(struct gheap *h, uint64_t first_serial);
-/* Only the struct gblock is initialised. */
+/* Allocates a block. Only its struct gblock header is initialised. */
 MUST_CHECK void *gheap_try_alloc(struct gheap *h, size_t bytes);
 void *gheap_alloc(struct gheap *h, size_t bytes);
 /* Records that the writer's version no longer holds the block. */

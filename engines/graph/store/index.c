@@ -1,11 +1,13 @@
-/* Indexes and constraints. A range index is a tree whose keys abbreviate the values in their order; where two keys are equal
- * the entities' values decide, so no value is stored twice. A unique constraint is a tree of the hashes of its values. */
+/* Indexes and constraints. A range index is a B+ tree whose keys are order-preserving prefixes of
+ * the values. Ties between keys are broken by reading the entities' values, so no value is stored
+ * twice. A unique constraint is a tree of the hashes of its values. */
 #include <math.h>
 
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 
-#define PREFIX_BITS 43 /* These bits follow the value's type in a key. */
+/* An index key is the value's type, followed by this many bits of its prefix. */
+#define PREFIX_BITS 43
 #define PREFIX_MASK ((UINT64_C(1) << PREFIX_BITS) - 1)
 #define NAME_ARGS(name) (int)(name).len, (const char *)(name).data
 
@@ -40,10 +42,10 @@ static uint64_t abbreviate(struct gvalue v)
 }
 
 struct probe {
-    struct gtree_probe tree; /* It must be the first field. */
+    struct gtree_probe tree; /* Must be the first field. */
     const struct graph_txn *txn;
     const struct graph_index *index;
-    struct gctx *scratch; /* It has no memory cap, because a comparison must not fail. */
+    struct gctx *scratch; /* A context without a memory cap, because a comparison must not fail. */
     struct gvalue value;
 };
 
@@ -350,7 +352,7 @@ bool graph_has_unique(const struct graph_txn *t, struct graph_index_key index)
     return find_by_key(t, GRAPH_UNIQUE, index) != GRAPH_NONE;
 }
 
-/* The entries from one probe to another. */
+/* A range of index entries, between two search keys. */
 struct span {
     const struct gtree *entries;
     struct gctx scratch;
@@ -370,7 +372,7 @@ static bool span_open(struct gctx *c, struct graph_index_key index, struct gvalu
         (struct probe){.txn = c->txn, .index = index_at(c->txn, id), .scratch = &s->scratch};
     aim_at_value(&s->first, low, 0);
     aim_at_value(&s->last, high, UINT32_MAX);
-    /* An open end reaches as far as the type of the other. */
+    /* An open end extends only over the values with the same type as the other bound. */
     if (low.type == GV_NULL)
         s->first.tree = (struct gtree_probe){.key = s->last.tree.key & ~PREFIX_MASK};
     if (high.type == GV_NULL)
@@ -384,7 +386,7 @@ static bool span_open(struct gctx *c, struct graph_index_key index, struct gvalu
     return gctx_work(c, 20);
 }
 
-/* Collects the ids from `at` up to the probe. */
+/* Collects the ids from the cursor `at` up to the search key `last`. */
 static bool gather(struct gctx *c, struct gtree_cursor *at, const struct gtree_probe *last,
                    const uint32_t **ids_out, uint32_t *count_out)
 {

@@ -33,7 +33,8 @@ bool graph_exists(const struct graph_txn *t, struct gvalue entity)
     return gslots_find(&t->now.entities[entity.type == GV_EDGE], entity.id) != NULL;
 }
 
-/* What the statement deleted reads as it was just before. */
+/* Returns an entity's slot. An entity that this statement has deleted reads as it was just
+ * before. */
 static const union gslot *last_seen(const struct graph_txn *t, bool edge, uint32_t id)
 {
     const union gslot *slot = gslots_find(&t->now.entities[edge], id);

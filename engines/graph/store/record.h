@@ -1,16 +1,18 @@
-/* engines/graph/store/record.h: the labels and properties of one entity, in one immutable block. NULL has none.
+/* engines/graph/store/record.h: the labels and properties of one entity, in one immutable block. A
+ * NULL record has none.
  *
- *     head | field count | labels | fields: key, end of its value | encoded values */
+ *       head | field count | labels | fields: key, end of its value | encoded values */
 #ifndef MOON_GRAPH_RECORD_H
 #define MOON_GRAPH_RECORD_H
 
 #include "engines/graph/store/heap.h"
 
 #define GRECORD_LABELS_MAX 2047u
-#define GRECORD_FIELDS_MAX 4096u /* The limit is low because fields are searched one by one. */
+/* The most properties of an entity. The limit is low because they are searched linearly. */
+#define GRECORD_FIELDS_MAX 4096u
 
 struct grecord {
-    struct gblock head; /* Its count is the number of labels. */
+    struct gblock head; /* head.count is the number of labels. */
     uint16_t field_count, labels[];
 };
 struct __attribute__((packed)) gfield {
@@ -36,12 +38,12 @@ static inline struct bytes grecord_value_at(const struct grecord_view *v, uint32
     uint32_t start = index == 0 ? 0 : v->fields[index - 1].end;
     return bytes_view(v->values + start, v->fields[index].end - start);
 }
-/* Returns no bytes if the property is missing. */
+/* Returns a property's encoded value, which is empty if the property is missing. */
 struct bytes grecord_find(const struct grecord *r, uint32_t key);
 bool grecord_has_label(const struct grecord *r, uint32_t label);
 size_t grecord_bytes(const struct grecord *r);
 
-/* The parts of the next record. */
+/* The labels and properties of a record that is being built. */
 struct grecord_draft {
     struct buf labels, fields, values;
 };

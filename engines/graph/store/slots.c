@@ -87,7 +87,8 @@ void gslots_remove(struct gheap *h, struct gslots *s, uint32_t id)
     if (--s->count == 0) s->height = 0;
 }
 
-/* `first` is the first id under p, and no greater than `from`. */
+/* Returns the first used (or unused) id at or after `from` under page p. `first` is the first id
+ * under p, and no greater than `from`. */
 static uint32_t next_in(const struct gpage *p, uint32_t height, uint64_t first, uint32_t from,
                         bool used)
 {

@@ -31,7 +31,7 @@ union gslot {
 };
 struct gpage {
     struct gblock head;
-    uint32_t used, full; /* These have a bit for each slot or child. */
+    uint32_t used, full; /* One bit per slot or child page. */
     union {
         union gslot slots[0];
         struct gpage *children[0];
@@ -57,12 +57,13 @@ static inline const union gslot *gslots_find(const struct gslots *s, uint32_t id
  * it. */
 union gslot *gslots_open(struct gheap *h, struct gslots *s, uint32_t id);
 void gslots_remove(struct gheap *h, struct gslots *s, uint32_t id);
-/* These return the first such slot from `from` on, or GSLOTS_END. */
+/* These return the first used, or unused, slot from `from` on, or GSLOTS_END. */
 uint32_t gslots_next_used(const struct gslots *s, uint32_t from);
 uint32_t gslots_next_free(const struct gslots *s, uint32_t from);
 uint32_t gslots_bound(const struct gslots *s); /* Returns the highest id in use, plus 1. */
 
-/* Both free in place while *budget lasts, and return true when everything is gone. */
+/* The callback and gslots_free_slice() both free in place while *budget lasts, and return true when
+ * everything is freed. */
 typedef bool gslot_free(union gslot *slot, int64_t *budget);
 bool gslots_free_slice(struct gslots *s, int64_t *budget, gslot_free *free_slot);
 

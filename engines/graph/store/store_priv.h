@@ -10,7 +10,8 @@
 #include "shard/base/assert.h"
 
 #define GRAPH_TYPES_MAX 0x7FFFu
-#define GRAPH_NAMES_MAX 0xFFFFu /* This limits labels, property keys, and the bytes of a name. */
+/* The most labels, the most property keys, and the most bytes of a name. */
+#define GRAPH_NAMES_MAX 0xFFFFu
 #define GRAPH_INDEXES_MAX 4096u
 
 struct gname {
@@ -20,7 +21,7 @@ struct gname {
 };
 struct gdefinition {
     struct gblock head;
-    struct graph_index index; /* Its options are not set. */
+    struct graph_index index; /* index.options is not set here. */
     size_t options_len;
     uint8_t options[]; /* The options, encoded. */
 };
@@ -30,7 +31,9 @@ struct gversion {
     struct gslots names[3], indexes;
     struct gtree *names_by_hash[3];
     struct gtree *labelled; /* A tree of (label, node). */
-    uint64_t serial;        /* It is above that of all its blocks, and of the previous version. */
+    /* Higher than the serial numbers of all the version's blocks, and than the previous
+     * version's. */
+    uint64_t serial;
     uint64_t schema_stamp;
     size_t bytes, index_bytes;
     uint32_t names_version;
@@ -40,23 +43,28 @@ struct graph_txn {
     struct gversion now, base;
     struct graph *graph;
     struct graph_txn *older, *newer;
-    struct buf kept; /* References to the retired blocks that it is the newest to see. */
+    /* The replaced blocks for which this is the newest transaction that can see them. */
+    struct buf kept;
     uint64_t number; /* A graph numbers its transactions as they begin. */
     bool writes, committed;
-    bool replays; /* It applies an effect, so it logs none and checks no constraint. */
+    /* The transaction replays a WAL effect, so it logs nothing and checks no constraint. */
+    bool replays;
     struct gheap heap;
     struct grecord_draft draft;
     struct buf effect;
-    /* The last slots of deleted nodes and edges, where they differ from those of `base`. Their pages are never committed. */
+    /* The final slots of deleted nodes and edges, if they differ from those in `base`, so that they
+     * stay readable. These pages are never committed. */
     struct gslots deleted[2];
     struct gheap deleted_pages;
     struct buf unchecked; /* The entities that constraints have yet to check. */
-    uint32_t next_id[2];  /* Lower ids were in use at its start, or were given out since. */
-    size_t charged;       /* The bytes that were charged to the query's memory. */
+    /* Lower ids were in use when the transaction began, or have been assigned since. */
+    uint32_t next_id[2];
+    size_t charged; /* The bytes that were charged to the query's memory. */
     uint64_t counters[GRAPH_COUNTER_COUNT];
 };
 
-/* The key of an edge in the hops of one end; the entry's id is the other end. */
+/* Returns an edge's key in the adjacency tree (`hops`) of one of its end nodes. The entry's id is
+ * the other end. */
 static inline uint64_t graph__hop_key(bool incoming, uint32_t type, uint32_t edge)
 {
     return (uint64_t)incoming << 47 | (uint64_t)type << 32 | edge;
@@ -78,7 +86,7 @@ static inline const union gslot *graph__slot(const struct gslots *s, uint32_t id
 
 /* graph.c */
 void graph__schema_changed(struct gversion *v);
-/* Ends each write: counts its work and memory. May suspend. */
+/* Called after each write, to count its work and memory. May suspend the query. */
 bool graph__charge(struct gctx *c);
 void graph__derived_changed(struct graph *g, struct gderived *d, uint32_t id);
 void graph__adopt_derived(struct graph *g, struct gderived *d, uint32_t index);
@@ -86,12 +94,14 @@ void graph__adopt_derived(struct graph *g, struct gderived *d, uint32_t index);
 /* read.c */
 const struct grecord *graph__record(const struct graph_txn *t, struct gvalue entity);
 
-/* write.c: an entity with the given free id and the labels and properties of the draft. */
+/* write.c: graph__draft_property() adds a property to the record being built. The next two create
+ * an entity from that record, under the given unused id. */
 bool graph__draft_property(struct gctx *c, uint32_t key, struct gvalue value);
 bool graph__put_node(struct gctx *c, uint32_t id);
 bool graph__put_edge(struct gctx *c, uint32_t id, struct graph_edge edge);
 
-/* index.c: takes an entity out of the indexes on a label and key (or GRAPH_ANY) before a change, or puts it in after. */
+/* index.c: removes an entity from the indexes on a label and key (or GRAPH_ANY) before a change or,
+ * with `add`, reinserts it afterwards. */
 void graph__reindex(struct graph_txn *t, struct gvalue entity, uint32_t label, uint32_t key,
                     bool add);
 /* Returns GRAPH_NONE if there is none. */

@@ -6,10 +6,11 @@
 
 struct gtree {
     struct gblock head;
-    uint8_t items[]; /* These are entries, or branches in an inner block. */
+    uint8_t items[]; /* Entries in a leaf, or branches in an inner block. */
 };
 struct __attribute__((packed)) branch {
-    /* This is always the child's first entry, since ties are broken by reading entities. */
+    /* The separator. It must be the child's current first entry, since ties are broken by reading
+     * that entity. */
     struct gtree_entry first;
     struct gtree *child;
 };
@@ -52,7 +53,8 @@ static struct gtree *block_new(struct gheap *h, bool inner, uint32_t count)
     return b;
 }
 
-/* A writable block with `added` unset items at `at` in place of `removed` ones; NULL if none is left. */
+/* Returns a writable version of the block, in which `removed` items at `at` are replaced by `added`
+ * uninitialised ones. Returns NULL if no item is left. */
 static struct gtree *splice(struct gheap *h, struct gtree *b, uint32_t at, uint32_t removed,
                             uint32_t added)
 {
@@ -81,8 +83,8 @@ static int compare(const struct gtree_probe *p, const struct gtree_entry *e)
     return order != 0 ? order : (p->id > e->id) - (p->id < e->id);
 }
 
-/* Returns the first entry of a leaf that is not below the probe, or the child of an inner block
- * where the probe belongs. */
+/* In a leaf, returns the position of the first entry that is not below the search key. In an inner
+ * block, returns that of the child to descend into. */
 static uint32_t place_of(const struct gtree *b, const struct gtree_probe *p)
 {
     uint32_t inner = b->head.inner, low = inner, high = b->head.count;
@@ -116,7 +118,8 @@ static struct gtree *insert(struct gheap *h, struct gtree *b, const struct gtree
     }
     if (bytes_in(b) <= BLOCK_BYTES_MAX) return b;
     uint32_t count = b->head.count;
-    uint32_t kept = at == count - 1 ? at : count / 2; /* When appending, the old leaf stays full. */
+    /* When appending, keep the old leaf full instead of splitting it in half. */
+    uint32_t kept = at == count - 1 ? at : count / 2;
     *right_out = block_new(h, b->head.inner, count - kept);
     memcpy((*right_out)->items, entry_at(b, kept), (count - kept) * stride(b->head.inner));
     return splice(h, b, kept, count - kept, 0);
@@ -179,7 +182,7 @@ bool gtree_free_slice(struct gtree **root, int64_t *budget)
     return true;
 }
 
-/* Without a probe, it descends to the first entry. */
+/* Descends to the search key `p`, or to the first entry if `p` is NULL. */
 static void descend(struct gtree_cursor *c, const struct gtree *b, const struct gtree_probe *p)
 {
     for (;;) {

@@ -6,7 +6,7 @@
 #include "engines/graph/store/heap.h"
 
 #define GTREE_KEY_MAX (UINT64_MAX >> 16)
-#define GTREE_HEIGHT_MAX 16 /* Each level takes 14 times as many inserts to reach. */
+#define GTREE_HEIGHT_MAX 16 /* Each additional level needs at least 14 times as many inserts. */
 
 struct __attribute__((packed)) gtree_entry {
     uint32_t id;
@@ -14,17 +14,18 @@ struct __attribute__((packed)) gtree_entry {
 };
 struct gtree;
 
-/* Entries are ordered by key, then by `tie` if there is one, then by id. */
+/* A search key. Entries are ordered by key, then by the `tie` callback if there is one, then by
+ * id. */
 struct gtree_probe {
     uint64_t key;
     uint32_t id;
     int (*tie)(const struct gtree_probe *probe,
-               uint32_t id); /* It is called only with ids that are in the tree. */
+               uint32_t id); /* `tie` is called only with ids that are in the tree. */
 };
 void gtree_insert(struct gheap *h, struct gtree **root, const struct gtree_probe *absent);
 void gtree_remove(struct gheap *h, struct gtree **root, const struct gtree_probe *present);
 void gtree_retire(struct gheap *h, struct gtree *root);
-/* Frees blocks in place while *budget lasts. Returns true when all are gone. */
+/* Frees blocks in place while *budget lasts. Returns true when all are freed. */
 bool gtree_free_slice(struct gtree **root, int64_t *budget);
 
 /* A cursor is valid until its transaction changes the tree. */
@@ -33,7 +34,7 @@ struct gtree_cursor {
     uint32_t depth, index[GTREE_HEIGHT_MAX];
     const struct gtree *path[GTREE_HEIGHT_MAX];
 };
-/* Moves to the first entry that is not below the probe or, with NULL, to the very first. */
+/* Moves to the first entry that is not below `probe` or, with NULL, to the very first. */
 void gtree_seek(const struct gtree *root, const struct gtree_probe *probe,
                 struct gtree_cursor *out);
 bool gtree_next_leaf(struct gtree_cursor *c);

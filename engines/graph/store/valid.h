@@ -9,12 +9,14 @@
 /* Turns on VALID_AT. c->txn must be set. */
 void graph_show_valid_at(struct gctx *c, int64_t at_ms);
 bool graph__is_valid(struct gctx *c, struct gvalue entity);
-/* An edge is shown only with both its ends. */
+/* True if the entity is valid at the query's time. An edge also needs both its end nodes to be
+ * valid. */
 static inline bool graph_shows(struct gctx *c, struct gvalue entity)
 {
     return likely(!c->valid.on) || graph__is_valid(c, entity);
 }
-/* Is like graph_node_count() or graph_edge_count(), but counts only what is shown. */
+/* Like graph_node_count() or graph_edge_count(), but counts only the entities that are valid at the
+ * query's time. */
 uint64_t graph_count_shown(struct gctx *c, bool edges, uint32_t label);
 /* Ends the validity of an entity, unless it ends earlier. */
 bool graph_invalidate(struct gctx *c, struct gvalue entity, int64_t at_ms);

@@ -1,4 +1,5 @@
-/* Changes of names, nodes and edges. One that fails may leave its transaction half done: it is rolled back. */
+/* Changes of names, nodes and edges. A change that fails may be left half done, so its transaction
+ * must be rolled back. */
 #include "engines/graph/store/store_priv.h"
 #include "shard/base/hash.h"
 #include "shard/base/xxh3.h"
@@ -19,7 +20,8 @@ bool graph_name_add(struct gctx *c, enum graph_names kind, struct bytes name, ui
     gslots_open(&t->heap, &t->now.names[kind], id)->name.text = text;
     gtree_insert(&t->heap, &t->now.names_by_hash[kind],
                  &(struct gtree_probe){.key = hash_bytes(name) & GTREE_KEY_MAX, .id = id});
-    /* A sum, so that it is the same after a load, which adds the names in another order. */
+    /* The version is a sum, so that it is the same after a load, which adds the names in another
+     * order. */
     t->now.names_version += (uint32_t)xxh3(name) * (8 * id + 2 * kind + 1);
     graph__schema_changed(&t->now);
     graph__log_name(t, kind, id);
@@ -59,7 +61,7 @@ static void retire_record(struct graph_txn *t, struct grecord *r)
     if (r != NULL) gheap_retire(&t->heap, &r->head, grecord_bytes(r));
 }
 
-/* Gives the entity the labels and properties of the draft. */
+/* Replaces the entity's record by the one being built (the draft). */
 static bool replace_record(struct gctx *c, struct gvalue entity)
 {
     struct graph_txn *t = c->txn;
@@ -123,7 +125,7 @@ bool graph__put_edge(struct gctx *c, uint32_t id, struct graph_edge edge)
     return replace_record(c, gv_edge(id)) && created(c, gv_edge(id));
 }
 
-/* Drafts the properties and chooses the id. */
+/* Prepares a new entity: adds its properties to the record being built, and chooses its id. */
 static bool prepare(struct gctx *c, bool edge, const struct graph_property *properties,
                     uint32_t count, uint32_t *id_out)
 {
@@ -229,7 +231,8 @@ bool graph_set_label(struct gctx *c, uint32_t node, uint32_t label, bool present
 
 /* ---- Deleting nodes and edges. */
 
-/* The statement can still read what it deletes. `base` has that, unless the statement has created or changed it. */
+/* Saves an entity that is being deleted, so that the statement can still read it. That is needed
+ * only if the statement has created or changed it; otherwise `base` has it. */
 static void keep_readable(struct graph_txn *t, bool edge, uint32_t id)
 {
     const union gslot *slot = graph__slot(&t->now.entities[edge], id);

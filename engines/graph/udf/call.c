@@ -8,7 +8,8 @@
 #include "engines/graph/udf/udf_priv.h"
 #include "shard/base/log.h"
 
-#define CALL_WORK 512 /* It makes the query look at its clock after each round trip. */
+/* The work counted for each round trip, which is enough to make the query check its deadline. */
+#define CALL_WORK 512
 #define LOGGED_BYTES_MAX 2000u
 #define TEXT(literal) gv_string(BYTES_LIT(literal))
 #define LIST(...)                                                                                  \
@@ -148,7 +149,7 @@ static bool converse(struct udf_wire *w, struct udf_process *p, struct gvalue re
             return gctx_fail(c, "%.*s", (int)message.items[1].len,
                              (const char *)message.items[1].text);
         if (!answer(c, message, &request)) break;
-        /* The question is no longer needed, but its answer is. */
+        /* Copy the answer aside, so that the memory of the question can be freed. */
         struct gpool aside = {0};
         bool ok = gctx_work(c, CALL_WORK) && gv_copy(c, &aside, &request);
         gpool_rewind(c, c->pool, mark);
@@ -156,7 +157,7 @@ static bool converse(struct udf_wire *w, struct udf_process *p, struct gvalue re
         gpool_free(c, &aside);
         if (!ok) break;
     }
-    p->version = 0; /* It may still be waiting for an answer. */
+    p->version = 0; /* Mark the process to be ended, since it may still be waiting for an answer. */
     return false;
 }
 
@@ -166,7 +167,7 @@ struct gathering {
     uint32_t count, room;
 };
 
-/* It runs under a lock, so it must not count work, which could suspend the query. */
+/* This callback runs under a lock, so it must not count work, which could suspend the query. */
 static void gather(void *arg, const struct gudf_library *l)
 {
     struct gathering *g = arg;
@@ -208,7 +209,8 @@ static bool load(struct udf_wire *w, struct udf_process *p, const struct gudf_li
     return gather_all(w->c, new, &all) && converse(w, p, LIST(TEXT("load"), all, name), out);
 }
 
-/* Loads `new`, or else makes the call. */
+/* Borrows a JavaScript process, and test-loads the library `new` in it or, if that is NULL, makes
+ * the call. */
 static bool with_process(struct gctx *c, const struct gudf_library *new, struct gvalue call,
                          struct gvalue *out)
 {

@@ -1,6 +1,7 @@
-/* engines/graph/udf/engine.c: the main function of a JavaScript process. It loads JavaScriptCore, which is an optional package,
- * and runs runtime.js on the messages of standard input. The language has no input or output of its own, the process can open
- * no file or socket, and a timer ends it if it takes too much memory or outlives the node. */
+/* engines/graph/udf/engine.c: the main function of a JavaScript process. It loads JavaScriptCore,
+ * which is an optional package, and runs runtime.js on the messages from standard input. JavaScript
+ * has no I/O of its own, and the process can open no file or socket. A timer ends the process if it
+ * takes too much memory or outlives the node. */
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -50,8 +51,9 @@ static bool load_engine(void)
     return true;
 }
 
-/* JavaScriptCore sets the scheduling policy of each thread that it starts, and Debian's unit for Redis kills a process for that. This
- * definition takes the place of libc's, which Moon itself never calls. */
+/* A no-op that overrides libc's function, which Moon itself never calls. JavaScriptCore sets the
+ * scheduling policy of each thread that it starts, and Debian's systemd unit for Redis kills a
+ * process for that system call. */
 __attribute__((used, visibility("default"))) int
 pthread_setschedparam(pthread_t thread, int policy, const struct sched_param *parameters)
 {
@@ -67,7 +69,8 @@ static struct {
     uint64_t pages_max;
 } watched;
 
-/* It is safe in a signal handler. The fields are the total, the resident and the file-backed pages. */
+/* Returns the process's private resident pages, and is safe in a signal handler. The fields of
+ * statm are the total, the resident and the file-backed pages. */
 static uint64_t private_pages(void)
 {
     char text[128];
@@ -100,13 +103,15 @@ static bool confine(uint64_t bytes)
            setrlimit(RLIMIT_NOFILE, &(struct rlimit){0}) == 0;
 }
 
-/* Undoes what the process has inherited from a shard's thread, and makes it the kernel's first choice when memory runs out. */
+/* Resets the state that the process has inherited from a shard's thread, and makes it the OOM
+ * killer's first choice. */
 static void leave_node(void)
 {
     sigset_t none;
     watched.node = getppid();
     thread_unpin(watched.node);
-    (void)signal(SIGINT, SIG_IGN); /* Ctrl-C reaches the whole process group. */
+    /* Ignore Ctrl-C, which reaches the node's whole process group. */
+    (void)signal(SIGINT, SIG_IGN);
     (void)sigemptyset(&none);
     (void)sigprocmask(SIG_SETMASK, &none, NULL);
     (void)prctl(PR_SET_NAME, "moon-udf");
@@ -175,11 +180,12 @@ int gudf_engine_main(const char *memory_limit)
     uint64_t bytes;
     if (!num_parse_u64(bytes_of(memory_limit), &bytes)) return 1;
     leave_node();
-    /* The interpreter needs no executable memory. The collector paces itself by what it takes for the machine's memory. */
+    /* Use only the interpreter, which needs no executable memory. The garbage collector paces
+     * itself by the RAM size, so set that to the memory limit. */
     (void)setenv("JSC_useJIT", "false", 1);
     (void)setenv("JSC_useWasm", "false", 1);
     (void)setenv("JSC_useConcurrentGC", "false",
-                 1); /* Its thread could fall behind on a busy machine. */
+                 1); /* A concurrent collector thread could fall behind on a busy machine. */
     (void)setenv("JSC_forceRAMSize", bytes <= UINT32_MAX ? memory_limit : "4294967295", 1);
     if (!load_engine()) _exit(UDF_EXIT_NO_ENGINE);
     js_ref context = js.JSGlobalContextCreate(NULL);

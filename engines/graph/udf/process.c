@@ -22,16 +22,17 @@
 #define STEP_NS 100000
 #define STEP_WORK (STEP_NS / 20)
 #define READ_BYTES 8192u
-#define ENGINE_ADDRESS_BYTES                                                                       \
-    (UINT64_C(256) << 30) /* JavaScriptCore surely starts with this much. */
+/* Enough address space for JavaScriptCore to start. */
+#define ENGINE_ADDRESS_BYTES (UINT64_C(256) << 30)
 /* A query may continue on another thread, so the address of errno must not be kept across a suspension. */
 #define OWN_ERRNO __attribute__((noinline))
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct udf_process *idle;
-static uint32_t process_count; /* It includes those that are borrowed. */
+static uint32_t process_count; /* Includes the processes that queries have borrowed. */
 
-/* Waits for one step at most. `fd` may be -1. Returns false if the query has failed. */
+/* Waits for an event on `fd`, which may be -1, for one short step at most. Returns false if the
+ * query has failed. */
 static bool wait_step(struct gctx *c, int fd, short events)
 {
     struct pollfd ready = {.fd = fd, .events = events};
@@ -41,7 +42,8 @@ static bool wait_step(struct gctx *c, int fd, short events)
 
 /* ---- starting and ending */
 
-/* Returns 0 or an error number. The process gets none of the node's files and variables. */
+/* Starts a process, and returns 0 or an error number. It inherits none of the node's files and
+ * environment variables. */
 static int spawn(struct udf_process *p, int input, int output)
 {
     char limit[24], name[] = "moon", flag[] = GUDF_ENGINE_FLAG, zone[] = "TZ=UTC";
@@ -81,7 +83,8 @@ static OWN_ERRNO bool start(struct gctx *c, struct udf_process *p)
                      strerror(error));
 }
 
-/* Waits until the process has ended, and returns its status. Without a query, it blocks. */
+/* Waits until the process has ended, and returns its status. If `c` is NULL, it blocks the
+ * thread. */
 static int reap(struct gctx *c, struct udf_process *p)
 {
     int status = 0;
@@ -125,7 +128,7 @@ static struct udf_process *take_idle(bool may_add, bool may_exceed)
     return p;
 }
 
-/* An idle process writes nothing, so its pipe is ready only if it was killed. */
+/* An idle process writes nothing, so its pipe becomes readable only if it has died. */
 static bool is_alive(const struct udf_process *p)
 {
     return poll(&(struct pollfd){.fd = p->from, .events = POLLIN}, 1, 0) == 0;
@@ -134,7 +137,8 @@ static bool is_alive(const struct udf_process *p)
 struct udf_process *udf__borrow(struct gctx *c, uint64_t version)
 {
     struct udf_process *p;
-    /* A query that cannot be suspended must not wait, because the borrowers may need its thread. */
+    /* A query that cannot be suspended must not wait for a free process, because the queries that
+     * hold them may need its thread. */
     while ((p = take_idle(true, c->holds_thread)) == NULL)
         if (!wait_step(c, -1, 0)) return NULL;
     if (version == 0 || p->version != version || p->memory_limit != graph_settings.udf_bytes ||

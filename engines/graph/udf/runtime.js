@@ -3,7 +3,7 @@
 // Nodes and edges travel as ids, and ask for their content when a function first reads it.
 (function serve(exchange, evaluate) {
   "use strict";
-  // A library may declare globals with these names.
+  // Capture the built-ins, because a library may declare globals with the same names.
   const { Array, BigInt, Date, Error, Float32Array, JSON, Map, Number, Object, Promise, RegExp, Set, String, TypeError } = globalThis;
   const DEPTH_MAX = 190;
   const functions = new Map(); // by "library.name" in lower case
@@ -11,7 +11,7 @@
   let loading = null; // the library that is being evaluated
   let entities = new Map(); // the nodes and edges of this call, by their token
 
-  // ---- the values of a graph
+  // ---- Nodes, edges and other graph values
 
   function tokenOf(entity) {
     const token = (entity instanceof Node ? "N" : "E") + entity.id;
@@ -175,7 +175,7 @@
     functions.set(key, code);
   }
 
-  // A new library comes last in the list, and replaces one of its name.
+  // A new library comes last in the list, and replaces an existing one with the same name.
   function load(libraries, newName) {
     const inOrder = [...new Map(libraries.map((row) => [row[1], row])).values()].sort((a, b) => a[0] - b[0]);
     let registered = null;
@@ -201,7 +201,7 @@
   }
 
   const log = (value) => void ask("log", typeof value === "object" ? JSON.stringify(value) : String(value));
-  delete globalThis.console; // It would print nothing.
+  delete globalThis.console; // console.log() would print nothing.
   globalThis.falkor = { register, log };
   globalThis.graph = { traverse };
 

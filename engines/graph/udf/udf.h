@@ -1,5 +1,6 @@
-/* engines/graph/udf/udf.h: user-defined functions in JavaScript, which run in child processes of the node. The node stores their
- * libraries with those of Lua, and shows them here through `gudf_source`. */
+/* engines/graph/udf/udf.h: user-defined functions in JavaScript, which run in child processes of
+ * the node. The node stores their libraries together with the Lua ones, and exposes them here
+ * through `gudf_source`. */
 #ifndef MOON_GRAPH_UDF_H
 #define MOON_GRAPH_UDF_H
 
@@ -7,19 +8,22 @@
 
 struct gudf_library {
     struct bytes name, code;
-    struct bytes functions; /* Their names, separated by commas. */
+    struct bytes functions; /* The names of the library's functions, separated by commas. */
     uint64_t order;         /* Libraries share one global scope, and are evaluated in this order. */
 };
 typedef void gudf_visit(void *arg, const struct gudf_library *l);
 
-/* It is set at startup, and any thread may call it. While it is NULL, there are no libraries. */
+/* The node's store of libraries. It is set at startup, and any thread may use it. While it is NULL,
+ * there are no libraries. */
 extern const struct gudf_source {
-    uint64_t (*version)(void); /* It changes with the libraries, and is never 0. */
+    /* Returns a number that changes whenever the libraries do, and is never 0. */
+    uint64_t (*version)(void);
     bool (*has)(struct bytes function);
     void (*each)(gudf_visit *visit, void *arg); /* `visit` runs under a lock. */
 } * gudf_source;
 
-/* The function that a call of `library.name(…)` becomes. Its first argument is that name. */
+/* The built-in function that implements a call of `library.name(…)`. Its first argument is that
+ * name. */
 extern const struct gfunction gudf_call;
 /* Returns the libraries as a list of [order, name, code, functions]. */
 bool gudf_libraries(struct gctx *c, struct gvalue *out);

@@ -13,11 +13,13 @@ enum { UDF_EXIT_NO_ENGINE = 40, UDF_EXIT_MEMORY };
 
 struct udf_wire {
     struct gctx *c;
-    /* The nodes and the edges that were sent although the statement has deleted them. Only these may come back. */
+    /* The deleted nodes and edges that were sent to the process. It may return no other deleted
+     * entities. */
     struct gidset deleted[2];
 };
 bool udf__encode(struct udf_wire *w, struct gvalue v, struct bytes *out);
-/* Takes the message without its zero byte. It trusts nothing, since a library can change runtime.js's behaviour. */
+/* Decodes a message, given without its zero byte. The message is untrusted, since a library can
+ * change runtime.js's behaviour. */
 bool udf__decode(struct udf_wire *w, struct bytes message, struct gvalue *out);
 
 /* ---- process.c */
@@ -25,13 +27,14 @@ bool udf__decode(struct udf_wire *w, struct bytes message, struct gvalue *out);
 struct udf_process {
     struct udf_process *next;
     int pid, to, from; /* The pid is 0 once the process has been reaped. */
-    uint64_t version;  /* The version of the libraries that it has evaluated, or 0. */
+    uint64_t version;  /* The version of the libraries that the process has loaded, or 0. */
     int64_t memory_limit;
-    uint64_t began_ticks; /* The time limit counts from here. */
+    uint64_t began_ticks; /* The start of the time limit. */
 };
-/* Returns an idle process that has this version of the libraries, or a new one that has none. It may wait for one. */
+/* Returns an idle process that has loaded this version of the libraries, or a new one that has
+ * loaded none. It may wait for a process to become free. */
 struct udf_process *udf__borrow(struct gctx *c, uint64_t version);
-/* A process with version 0 is ended. */
+/* Returns a process to the pool, or ends it if its `version` is 0. */
 void udf__give_back(struct gctx *c, struct udf_process *p);
 /* Sends a message and waits for the next one. If that fails, it sets the process's version to 0. */
 bool udf__exchange(struct gctx *c, struct udf_process *p, struct bytes message, struct bytes *out);

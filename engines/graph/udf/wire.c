@@ -157,7 +157,7 @@ static bool take_date(struct reader *r, int64_t ms, struct gvalue *out)
            temporal_value(r->c, t, out);
 }
 
-/* `list` has the keys and the values in turn. */
+/* Builds a map from `list`, in which keys and values alternate. */
 static bool make_map(struct reader *r, struct gvalue list, struct gvalue *out)
 {
     struct gv_entry *entries = gctx_alloc(r->c, list.len / 2 * sizeof *entries);

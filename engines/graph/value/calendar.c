@@ -1,4 +1,4 @@
-/* engines/graph/value/calendar.c: days to dates and back. */
+/* engines/graph/value/calendar.c: converts day numbers to calendar dates and back. */
 #include "engines/graph/value/calendar.h"
 
 int64_t calendar_month_start(int64_t year, int64_t month)
@@ -13,7 +13,8 @@ int64_t calendar_month_start(int64_t year, int64_t month)
 
 struct calendar_date calendar_date(int64_t days)
 {
-    /* 400 years have 4,800 months and 146,097 days; a guess by that mean is off by one month at most. */
+    /* 400 years have 4,800 months and 146,097 days. An estimate from that average is off by at most
+     * one month. */
     int64_t months = floor_div(days * 4800, 146097) + 1;
     while (calendar_month_start(1970, months + 1) > days)
         months--;

@@ -26,7 +26,7 @@ int64_t calendar_month_start(int64_t year, int64_t month);
 int64_t calendar_weekday(int64_t days); /* Monday is 1, and Sunday is 7. */
 int64_t calendar_week_year(int64_t days);
 int64_t calendar_week_year_start(int64_t year); /* Returns the Monday of week 1. */
-/* The same day of another month, or that month's last day. */
+/* Adds months to a date. The day of the month is kept, or clamped to the month's last day. */
 int64_t calendar_add_months(int64_t days, int64_t months);
 
 #endif

@@ -21,7 +21,8 @@ static bool is_nan(struct gvalue v)
     return v.type == GV_FLOAT && isnan(v.f);
 }
 
-/* Exact, also where a double cannot hold the integer: a long double holds both. NaN is the greatest. */
+/* Orders two numbers exactly, even if a double cannot hold the integer, by comparing them as long
+ * double. NaN is the greatest. */
 static int order_numbers(struct gvalue a, struct gvalue b)
 {
     if (is_nan(a) || is_nan(b)) return is_nan(a) - is_nan(b);
@@ -55,8 +56,8 @@ static int compare_members(struct gctx *c, struct gvalue a, struct gvalue b,
     return ORDER_OF(a.len, b.len);
 }
 
-/* Returns what b has under a's i-th key. Both have the same size, and mostly the same order of
- * keys. */
+/* Returns the value in map b for the i-th key of map a. The maps have the same size, and usually
+ * the same key order. */
 static const struct gvalue *counterpart(struct gctx *c, struct gvalue a, uint32_t i,
                                         struct gvalue b)
 {
@@ -107,7 +108,7 @@ int gv_order(struct gctx *c, struct gvalue a, struct gvalue b)
     return compare_members(c, a, b, gv_order);
 }
 
-/* Returns 0 if they are equal, 1 if not, or UNKNOWN. */
+/* Returns 0 if the values are equal, 1 if not, or UNKNOWN. */
 static int differ(struct gctx *c, struct gvalue a, struct gvalue b)
 {
     if (a.type == GV_NULL || b.type == GV_NULL) return UNKNOWN;

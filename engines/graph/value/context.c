@@ -1,5 +1,5 @@
-/* engines/graph/value/context.c: the pools and the error of a query. Under sanitizers every allocation is a block of its
- * own, so that a use after a rewind is seen. */
+/* engines/graph/value/context.c: the memory pools and the error of a query. Under sanitizers every
+ * allocation is a separate block, so that a use after a rewind is detected. */
 #include "engines/graph/value/context.h"
 
 #include <stdarg.h>
@@ -18,7 +18,7 @@
 struct gpool_block {
     struct gpool_block *prev;
     size_t bytes;       /* The size includes this header. */
-    size_t spare_count; /* While it is spare: the number of blocks from here on. */
+    size_t spare_count; /* On the spare list: the number of blocks from this one to the end. */
 };
 
 bool gctx_fail(struct gctx *c, const char *fmt, ...)

@@ -9,8 +9,8 @@
 
 #define GRAPH_ERROR_BYTES 400
 
-/* An arena whose blocks count against the cap of a context. A zeroed pool is empty. A copy of the
- * struct is a mark to rewind to. */
+/* An arena whose blocks count against a context's memory cap. A zeroed pool is empty. A copy of the
+ * struct serves as a mark to rewind to. */
 struct gpool {
     struct gpool_block *head;
     uint8_t *next, *end;
@@ -19,24 +19,27 @@ struct gpool {
 /* A zeroed context has no limits. */
 struct gctx {
     struct gpool *pool;        /* The pool from which gctx_alloc() takes, or NULL for `scratch`. */
-    struct gpool scratch;      /* Operators rewind it after each row. */
+    struct gpool scratch;      /* Per-row memory, which operators rewind after each row. */
     struct gpool_block *spare; /* Blocks that can be reused. */
     size_t bytes, bytes_max;   /* The bytes in pools now, and their cap (0 for none). */
-    int64_t fuel;              /* The work that is left until `refuel` is called. */
+    /* The units of work left before `refuel` is called to check the clock. */
+    int64_t fuel;
     bool (*refuel)(struct gctx *c);
     struct graph_txn *txn;
-    int64_t now_us;            /* The wall clock at the start of the statement. */
-    uint64_t random;           /* The state of rand(). */
-    struct work_memory memory; /* The context's owner releases it. */
-    /* The part of `bytes` in the graph's uncommitted pages, and how much of that the budget counts as work. */
+    int64_t now_us;  /* The wall clock at the start of the statement. */
+    uint64_t random; /* The state of rand(). */
+    /* The query's charge against the work budget. The context's owner releases it. */
+    struct work_memory memory;
+    /* The part of `bytes` that is in the graph's uncommitted pages, and how much of that is charged
+     * to the work budget. */
     size_t fresh_bytes, fresh_counted;
     struct { /* The state of VALID_AT (store/valid.h). */
         int64_t at_ms;
         uint32_t from_key, to_key;
         bool on;
     } valid;
-    bool holds_thread; /* It is never suspended, as in MULTI. */
-    bool strict;       /* What openCypher forbids and FalkorDB allows is an error. */
+    bool holds_thread; /* The query cannot be suspended, as in MULTI. */
+    bool strict;       /* Reject FalkorDB extensions that openCypher forbids. */
     bool failed;
     char error[GRAPH_ERROR_BYTES];
 };
@@ -46,10 +49,12 @@ void gctx_free(struct gctx *c);
 /* Returns true if c->bytes and `more` fit the context's cap and the node's budget. Otherwise
  * `advice` goes into the error. */
 bool gctx_fits(struct gctx *c, size_t more, const char *advice);
-/* Keeps the first error; returns false. The text begins with openCypher's class: "TypeError: …". */
+/* Sets the error unless there is one already, and returns false. The text begins with openCypher's
+ * error class: "TypeError: …". */
 bool gctx_fail(struct gctx *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
 
-/* Inserts `lead` after the class of the context's TypeError or ArgumentError. Returns false. */
+/* If the context's error is a TypeError or ArgumentError, inserts `lead` after that class name.
+ * Returns false. */
 bool gctx_lead_error(struct gctx *c, const char *lead);
 
 /* Counts work, in units of about 20 ns (an item of a list, or 32 bytes of text). Every loop whose

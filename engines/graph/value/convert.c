@@ -1,5 +1,6 @@
-/* engines/graph/value/convert.c: toString(), toInteger() and their kin. Each gives null for what it cannot convert; the
- * plain forms differ from the …OrNull forms only in the types that their table rows let in. */
+/* engines/graph/value/convert.c: toString(), toInteger() and similar functions. Each gives null for
+ * what it cannot convert. The plain forms differ from the …OrNull forms only in the argument types
+ * that they accept. */
 #include "engines/graph/value/value_priv.h"
 
 #include <ctype.h>

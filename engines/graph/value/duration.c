@@ -1,5 +1,6 @@
-/* engines/graph/value/duration.c: durations. Months, days and seconds are kept apart, since neither is a fixed number of the
- * next; only fractions spill over, by the mean month and a day of 24 hours. */
+/* engines/graph/value/duration.c: durations. Months, days and seconds are kept separate, since none
+ * is a fixed multiple of the next. Only fractions carry over, using the average month and a day of
+ * 24 hours. */
 #include "engines/graph/value/temporal.h"
 
 #include <math.h>
@@ -18,7 +19,7 @@ static const struct unit {
     const char *name;
     enum group group;
     int64_t size;
-    int64_t wrap; /* If not 0, the unit is a remainder, which can only be read. */
+    int64_t wrap; /* If not 0, the component is read-only, and is taken modulo this number. */
 } units[] = {
     {"years", MONTHS, 12, 0},
     {"quarters", MONTHS, 3, 0},
@@ -107,7 +108,7 @@ int duration_order(struct duration a, struct duration b)
                            : ORDER_OF(d.days, 0);
 }
 
-/* The value of d plus amounts, by group, that may have fractions. */
+/* Adds `amounts` of months, days and nanoseconds, which may have fractions, to the duration d. */
 static bool with_fractions(struct gctx *c, struct duration d, const long double amounts[3],
                            struct gvalue *out)
 {
@@ -160,7 +161,7 @@ bool duration_field(struct gctx *c, struct duration d, struct bytes name, struct
 {
     const struct unit *unit = unit_named(c, name, true);
     if (unit == NULL) return false;
-    /* -0.1 seconds read as -1 second and 900 milliseconds. */
+    /* A duration of -0.1 seconds has the components -1 second and 900 milliseconds. */
     bool is_fraction = unit->group == NANOS && unit->size < SECOND_NANOS;
     d.nanos -= floor_mod(d.nanos, is_fraction ? unit->size : SECOND_NANOS);
     __int128 v = *part(&d, unit->group) / unit->size;

@@ -134,7 +134,7 @@ static bool add_degree(struct gctx *c, uint32_t node, bool incoming, uint32_t ty
     return !c->failed;
 }
 
-/* The node is followed by edge types, or by one list of them. */
+/* Counts a node's edges. The arguments are the node, and then edge types or one list of them. */
 static bool degree(struct gctx *c, const struct gvalue *args, uint32_t count, bool incoming,
                    struct gvalue *out)
 {

@@ -42,7 +42,8 @@ bool gfunction_call(struct gctx *c, const struct gfunction *f, const struct gval
         else if (takes != 0 && !type_in(args[i].type, takes))
             return gv__mismatch(c, f->name, gfunction_takes(f, i), args[i]);
     }
-    struct gvalue v = gv_null(); /* `out` may be one of the arguments. */
+    /* Use a temporary, because `out` may point to one of the arguments. */
+    struct gvalue v = gv_null();
     if ((!has_null || f->takes_null) && !f->run(c, args, count, &v)) return false;
     return result(out, v);
 }

@@ -1,5 +1,5 @@
-/* engines/graph/value/json.c: toJSON(), which writes any value as JSON text. It runs in its query. After a failure nothing more is
- * written, so only the end looks at c->failed. */
+/* engines/graph/value/json.c: toJSON(), which writes any value as JSON text. It runs on the query's
+ * stack. After a failure nothing more is written, so c->failed is checked only at the end. */
 #include "engines/graph/value/value_priv.h"
 
 #include <math.h>
@@ -31,7 +31,7 @@ static void put_string(struct gtext *t, struct bytes s)
     put(t, "\"");
 }
 
-/* Writes what the function of that name makes of v. */
+/* Writes the result of calling the named Cypher function on v. */
 static void put_call(struct gtext *t, const char *before, const char *function, struct gvalue v)
 {
     put(t, before);

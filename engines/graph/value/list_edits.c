@@ -1,7 +1,8 @@
-/* engines/graph/value/list_edits.c: the functions `list.…`, each of which makes a changed copy of a list. They run in their query. */
+/* engines/graph/value/list_edits.c: the functions `list.…`, each of which returns a modified copy
+ * of a list. They run on the query's stack. */
 #include "engines/graph/value/value_priv.h"
 
-/* These functions take a null list, but no null option. */
+/* The list.… functions accept a null list, but not a null option. */
 static bool check_option(struct gctx *c, const char *name, const struct gvalue *arg, uint32_t type)
 {
     return arg->type != GV_NULL || gv__mismatch(c, name, type, *arg);
@@ -66,7 +67,7 @@ GFUNCTION(fn_remove)
                   gv_list(NULL, 0), out);
 }
 
-/* `repeats` is NULL if it was left out. An index of -1 means after the last item. */
+/* `repeats` is NULL if that argument was omitted. An index of -1 means after the last item. */
 static bool insert(struct gctx *c, const char *name, struct gvalue list, struct gvalue index,
                    struct gvalue added, const struct gvalue *repeats, struct gvalue *out)
 {

@@ -1,4 +1,4 @@
-/* engines/graph/value/lists.c: functions of lists, and those that choose among their arguments. */
+/* engines/graph/value/lists.c: list functions, and functions that choose among their arguments. */
 #include "engines/graph/value/value_priv.h"
 
 GFUNCTION(fn_head)

@@ -39,7 +39,7 @@ GFUNCTION(fn_sign)
     return result(out, gv_int(ORDER_OF(gv_double(args[0]), 0)));
 }
 
-/* Halves go away from zero. */
+/* Halves are rounded away from zero. */
 GFUNCTION(fn_round)
 {
     double x = gv_double(args[0]), scale = count > 1 ? pow(10, (double)args[1].i) : 1;
@@ -80,14 +80,14 @@ GFUNCTION(fn_rand)
     return result(out, gv_float((double)(rng_next(&rng) >> 11) * 0x1p-53));
 }
 
-/* The bytes come from the kernel, because applications use these as keys that must not collide or
- * be guessed. */
+/* The random bytes come from the kernel, because applications use UUIDs as keys that must not
+ * collide or be guessed. */
 GFUNCTION(fn_random_uuid)
 {
     uint8_t text[36];
     rng_secret(text, sizeof text);
-    text[14] = 4;                  /* This is the UUID's version. */
-    text[19] = (text[19] & 3) | 8; /* This is its variant. */
+    text[14] = 4;                  /* The UUID's version. */
+    text[19] = (text[19] & 3) | 8; /* The UUID's variant. */
     for (size_t i = 0; i < sizeof text; i++)
         text[i] = (uint8_t) "0123456789abcdef"[text[i] & 15];
     text[8] = text[13] = text[18] = text[23] = '-';

@@ -1,12 +1,14 @@
-/* engines/graph/value/regex.c: `text =~ pattern` and the functions of regular expressions. PCRE2 calls back before each item of the pattern, so a match that
- * backtracks without end pauses and times out like any other work of the query. */
+/* engines/graph/value/regex.c: `text =~ pattern` and the regular expression functions. PCRE2 calls
+ * back before each item of the pattern, so a match with runaway backtracking is suspended and times
+ * out like any other work of the query. */
 #include "engines/graph/value/value_priv.h"
 
 #define PCRE2_CODE_UNIT_WIDTH 8
 #include <pcre2.h>
 
 #define PATTERN_BYTES_MAX 8192
-#define PARENTHESES_MAX 50 /* PCRE2's compiler recurses on the query's stack. */
+/* Limits the nesting of groups, because PCRE2's compiler recurses on the query's stack. */
+#define PARENTHESES_MAX 50
 
 struct match {
     struct gctx *c;
@@ -29,7 +31,7 @@ static void *allocate(size_t bytes, void *arg)
 
 static void release(void *block, void *arg)
 {
-    (void)block; /* It is freed with the pool. */
+    (void)block; /* Nothing to do: the block is freed with the pool. */
     (void)arg;
 }
 
@@ -106,7 +108,7 @@ bool gv__matches(struct gctx *c, struct bytes text, struct bytes pattern, struct
     return finish(&m);
 }
 
-/* Returns the whole match and then each group, with null for a group that took no part. */
+/* Returns the whole match and then each group, with null for a group that did not match. */
 static struct gvalue groups_of(struct match *m)
 {
     uint32_t count = pcre2_get_ovector_count(m->data);
@@ -133,7 +135,7 @@ GFUNCTION(fn_match)
     return finish(&m) && gv_nest(c, out);
 }
 
-/* The replacement is plain text. */
+/* The replacement is literal text, without group references. */
 GFUNCTION(fn_replace)
 {
     struct match m = {.c = c, .text = gv_bytes(args[0]), .pattern = gv_bytes(args[1])};

@@ -81,7 +81,7 @@ bool gv_vector_distance(struct gctx *c, struct gvalue a, struct gvalue b, bool c
         bb += y * y;
     }
     if (!cosine) return result(out, gv_float(sqrt(squares)));
-    /* A zero vector has no direction: it is as far as can be. */
+    /* A zero vector has no direction, so it gets the maximum distance. */
     return result(out, gv_float(aa * bb > 0 ? fmax(0, 1 - ab / sqrt(aa * bb)) : 2));
 }
 

@@ -27,7 +27,7 @@ static struct gvalue part_of(struct gvalue s, size_t from, size_t to)
     return gv_string(from < to ? bytes_view(s.text + from, to - from) : BYTES_LIT(""));
 }
 
-/* Moves *at by up to `chars` characters and returns by how many. */
+/* Advances *at by up to `chars` characters, and returns how many it skipped. */
 static int64_t skip(struct gctx *c, struct gvalue s, size_t *at, int64_t chars)
 {
     int64_t done = 0;
@@ -216,7 +216,7 @@ GFUNCTION(fn_replace)
 {
     if (!fn_split(c, args, 2, out) || !join(c, *out, gv_bytes(args[2]), out)) return false;
     if (args[1].len > 0) return true;
-    /* The empty string is also found at both ends. */
+    /* An empty search string also matches at both ends of the text. */
     return gv_operate(c, GV_ADD, args[2], *out, out) &&
            (args[0].len == 0 || gv_operate(c, GV_ADD, *out, args[2], out));
 }

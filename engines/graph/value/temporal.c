@@ -1,4 +1,4 @@
-/* engines/graph/value/temporal.c: how dates and times are stored, ordered and moved. */
+/* engines/graph/value/temporal.c: the storage, ordering and arithmetic of dates and times. */
 #include "engines/graph/value/temporal.h"
 
 #include "engines/graph/value/value_priv.h"
@@ -86,7 +86,7 @@ static bool offset_at(struct gctx *c, struct time_zone zone, int64_t unix_second
 bool temporal_set_instant(struct gctx *c, struct temporal *t, __int128 instant)
 {
     if (!in_range(instant / DAY_NANOS / 2))
-        return out_of_range(c); /* This check is rough; temporal_value() is exact. */
+        return out_of_range(c); /* A rough range check; temporal_value() does the exact one. */
     int64_t fraction = floor_mod(instant, SECOND_NANOS),
             seconds = (int64_t)((instant - fraction) / SECOND_NANOS);
     if (!offset_at(c, t->zone, seconds, &t->zone.offset)) return false;
@@ -121,7 +121,8 @@ int temporal_order(struct temporal a, struct temporal b)
     return ORDER_OF(order, 0);
 }
 
-/* Months and days move the local clock, seconds move the instant: a day may have 23 or 25 hours. */
+/* Months and days are added to the local time, and seconds to the instant, because a day may have
+ * 23 or 25 hours. */
 bool temporal_add(struct gctx *c, struct temporal *t, struct duration d)
 {
     if (!type_in(t->type, T_WITH_DATE)) {
@@ -146,7 +147,8 @@ static bool complete(struct gctx *c, struct temporal *t, struct temporal other)
     return temporal_resolve(c, t);
 }
 
-/* The date up to which whole days have passed. */
+/* Returns the date of `to`, moved one day toward `from` if the last day between them is
+ * incomplete. */
 static int64_t last_whole_day(struct temporal from, struct temporal to)
 {
     return to.days - (to.days > from.days && to.nanos < from.nanos) +

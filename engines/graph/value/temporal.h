@@ -11,20 +11,22 @@
 #define DAY_NANOS INT64_C(86400000000000)
 #define YEAR_MAX 999999999
 #define OFFSET_SECONDS_MAX (18 * 3600)
-#define OFFSET_UNKNOWN INT32_MAX /* A named zone has this offset until temporal_resolve(). */
+/* A named zone has this offset until temporal_resolve() is called. */
+#define OFFSET_UNKNOWN INT32_MAX
 
 struct time_zone {
     int32_t offset;    /* The seconds east of UTC. */
-    struct bytes name; /* It is empty if the offset is fixed. */
+    struct bytes name; /* The zone's name, or empty for a fixed offset. */
 };
-/* Any of the five types of dates and times. What the type lacks is zero. */
+/* Any of the five types of dates and times. Components that the type lacks are zero. */
 struct temporal {
     uint8_t type;
     /* The local time: days since 1970-01-01, and nanoseconds since midnight. */
     int64_t days, nanos;
     struct time_zone zone;
 };
-/* Wider than what is stored, so that sums need no checks before duration_value(). */
+/* An unpacked duration. Its fields are wider than the stored ones, so sums need no overflow checks
+ * before duration_value(). */
 struct duration {
     __int128 months, days, nanos;
 };
@@ -32,13 +34,15 @@ struct duration {
 /* ---- temporal.c */
 struct temporal temporal_of(struct gvalue v);
 bool temporal_valid(struct gvalue v);
-/* Drops what t.type lacks; fails if the year is out of range. */
+/* Packs t into a value, dropping the components that t.type lacks. Fails if the year is out of
+ * range. */
 bool temporal_value(struct gctx *c, struct temporal t, struct gvalue *out);
 __int128 temporal_instant(struct temporal t); /* Returns Unix nanoseconds. */
-/* Sets the clock of t to what its zone shows at that instant. */
+/* Sets t to the local time of its zone at that instant. */
 bool temporal_set_instant(struct gctx *c, struct temporal *t, __int128 instant);
-/* Finds the offset of a named zone for the local time. In an hour that occurs twice, the offset that t has is kept if it
- * fits, else the earlier is taken; a skipped hour moves forward. */
+/* Finds the offset of a named zone for the local time. In an hour that occurs twice, t keeps its
+ * offset if that is one of the two, and otherwise gets the earlier. A time in a skipped hour moves
+ * forward. */
 bool temporal_resolve(struct gctx *c, struct temporal *t);
 int temporal_order(struct temporal a, struct temporal b);
 bool temporal_add(struct gctx *c, struct temporal *t, struct duration d);
@@ -65,7 +69,7 @@ enum temporal_field {
     TF_COUNT
 };
 struct temporal_fields {
-    uint32_t given; /* It has a bit for each field. */
+    uint32_t given; /* A bit for each field that was given. */
     int64_t values[TF_COUNT];
 };
 #define TF_DATE_BITS ((1u << TF_HOUR) - 1)
@@ -77,8 +81,9 @@ static inline void temporal_fields_put(struct temporal_fields *f, unsigned field
 }
 /* Returns TF_COUNT if this type has no such field. */
 unsigned temporal_field_named(uint8_t type, struct bytes name);
-/* Sets the fields that are given; fractions of a second are added. The others stay as in t if has_date or has_time says
- * so, else they are the least, and only the smallest units may be left out. */
+/* Sets the given fields; fractions of a second are added together. With has_date or has_time, the
+ * other date or time fields keep their values from t. Otherwise they get their minimum, and only
+ * the smallest units may be omitted. */
 bool temporal_set_fields(struct gctx *c, struct temporal *t, const struct temporal_fields *f,
                          bool has_date, bool has_time);
 bool temporal_field(struct gctx *c, struct temporal t, struct bytes name, struct gvalue *out);

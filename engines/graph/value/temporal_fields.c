@@ -7,7 +7,7 @@
 
 static const struct {
     const char *name;
-    unsigned parent;      /* This field must be given too. */
+    unsigned parent;      /* The field that must be given together with this one. */
     int64_t nanos, count; /* For a time field: its unit, and how many of those its parent has. */
 } fields[TF_COUNT] = {
     {"year", TF_YEAR, 0, 0},
@@ -56,8 +56,8 @@ static bool is_given(const struct temporal_fields *f, unsigned field)
     return (f->given >> field & 1) != 0;
 }
 
-/* Returns the given value, or else `kept` clamped to the range. A given value out of range fails
- * the query. */
+/* Returns the field's given value, or else `kept` clamped to the range. A given value out of range
+ * fails the query. */
 static int64_t choose(struct gctx *c, const struct temporal_fields *f, unsigned field, int64_t kept,
                       int64_t min, int64_t max)
 {
@@ -78,7 +78,7 @@ static int64_t week_date(struct gctx *c, struct temporal t, const struct tempora
     return start + choose(c, f, TF_DAY_OF_WEEK, get(t, TF_DAY_OF_WEEK), 1, 7) - 1;
 }
 
-/* A day within a period of 1, 3 or 12 months. */
+/* Computes a date from its day within a month, quarter or year (a period of 1, 3 or 12 months). */
 static int64_t period_date(struct gctx *c, struct temporal t, const struct temporal_fields *f,
                            unsigned day, int64_t months)
 {
@@ -129,7 +129,8 @@ bool temporal_set_fields(struct gctx *c, struct temporal *t, const struct tempor
                              gv_type_name(t->type), fields[fields[i].parent].name);
     }
     if ((f->given & TF_DATE_BITS) != 0) {
-        /* Start from a Monday whose fields are all 1. */
+        /* Without a base date, start from 2001-01-01: a Monday, on which month, week and day are
+         * all 1. */
         if (!has_date) t->days = calendar_month_start(2001, 1);
         t->days = date_of(c, *t, f);
     }

@@ -1,10 +1,10 @@
-/* engines/graph/value/temporal_functions.c: date(), datetime(), duration() and their kin. The default zone is UTC, and every
- * clock shows the start of the statement. */
+/* engines/graph/value/temporal_functions.c: date(), datetime(), duration() and related functions.
+ * The default zone is UTC, and the current time is always the start of the statement. */
 #include "engines/graph/value/temporal.h"
 
 #include "engines/graph/value/value_priv.h"
 
-/* What a map like {date: d, hour: 12, timezone: 'Z'} asks for. */
+/* The parsed form of a constructor's map, such as {date: d, hour: 12, timezone: 'Z'}. */
 struct recipe {
     struct temporal base;
     bool has_date, has_time, has_zone; /* These say which parts `base` has. */
@@ -29,7 +29,7 @@ static bool copy_parts(struct gctx *c, struct recipe *r, struct gvalue v, bool d
     return true;
 }
 
-/* Copies as much of v as the result can hold. */
+/* Copies those components of v that the result's type has. */
 static bool copy_all(struct gctx *c, struct recipe *r, struct gvalue v)
 {
     bool date = type_in(r->base.type, T_WITH_DATE);
@@ -72,7 +72,8 @@ static bool read_map(struct gctx *c, struct recipe *r, struct gvalue map)
     return true;
 }
 
-/* A new zone converts a time that had one, and is attached to a time that had none. */
+/* Builds the value. If the time already had a zone, it is converted to the new zone. Otherwise the
+ * zone is just attached. */
 static bool build(struct gctx *c, struct recipe *r, struct gvalue *out)
 {
     struct temporal t = r->base;
@@ -121,7 +122,8 @@ static bool truncated(struct gctx *c, uint8_t type, const struct gvalue *args, u
     struct gvalue from = count > 1 ? args[1] : gv_null();
     if (count == 1 && !now(c, type, NULL, &from)) return false;
     if (!copy_all(c, &r, from) || !temporal_truncate(c, &r.base, gv_bytes(args[0]))) return false;
-    r.has_zone = false; /* A new zone keeps the truncated clock. */
+    /* If the map gives a new zone, attach it to the truncated local time instead of converting. */
+    r.has_zone = false;
     return (count < 3 || read_map(c, &r, args[2])) && build(c, &r, out);
 }
 

@@ -1,5 +1,5 @@
-/* engines/graph/value/temporal_text.c: dates, times and durations from and to ISO 8601. Readers take what they understand
- * off the front of `s`. */
+/* engines/graph/value/temporal_text.c: parses and formats dates, times and durations in ISO 8601.
+ * Each parser consumes what it understands from the front of `s`. */
 #include "engines/graph/value/temporal.h"
 
 #include <ctype.h>
@@ -98,7 +98,7 @@ static bool take_time(struct bytes *s, struct temporal_fields *f)
     return f->values[TF_NANOSECOND] >= 0;
 }
 
-/* Takes nothing unless it is a valid offset. */
+/* Consumes a UTC offset, or nothing if there is no valid one. */
 static bool take_offset(struct bytes *s, int32_t *out)
 {
     struct bytes rest = *s;
@@ -198,7 +198,7 @@ bool duration_parse(struct gctx *c, struct bytes text, struct gvalue *out)
     bool ok = take(&s, 'P');
     for (size_t i = 0; i < COUNT_OF(date_units); i++)
         take_amount(&s, date_units[i], &a);
-    /* It is written like a date: P0001-02-03T04:05:06. */
+    /* The alternative format that looks like a date: P0001-02-03T04:05:06. */
     if (a.count == 0 && digits_ahead(&s) > 0) {
         ok = ok && take_date(&s, &f) && (f.given & 1u << TF_DAY) != 0 &&
              (!take(&s, 'T') || take_time(&s, &f));

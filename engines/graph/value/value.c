@@ -22,7 +22,7 @@ const char *gv_type_names(uint32_t types, char out[static GV_TYPE_NAMES_BYTES])
         GV_MAP,   GV_NODE, GV_EDGE,       GV_LIST,     GV_PATH,   GV_DATETIME, GV_LOCAL_DATETIME,
         GV_DATE,  GV_TIME, GV_LOCAL_TIME, GV_DURATION, GV_STRING, GV_BOOL,     GV_INT,
         GV_FLOAT, GV_NULL, GV_POINT,      GV_VECTOR};
-    /* Where both fit, one word stands for the type with a zone and the one without. */
+    /* If the set has a type both with and without a zone, one name covers both. */
     bool any_datetime = type_in(GV_DATETIME, types) && type_in(GV_LOCAL_DATETIME, types);
     if (any_datetime) types &= ~GV_BIT(GV_LOCAL_DATETIME);
     if (type_in(GV_TIME, types)) types &= ~GV_BIT(GV_LOCAL_TIME);

@@ -1,11 +1,13 @@
-/* engines/graph/value/value.h: the values of Cypher. 16 bytes, immutable, passed by value. What they point to is borrowed:
- * from a pool of the query, from its plan, or from the store until the transaction ends. */
+/* engines/graph/value/value.h: the values of Cypher. They have 16 bytes, are immutable, and are
+ * passed by value. They do not own what they point to, which is in a pool of the query, in its
+ * plan, or in the store until the transaction ends. */
 #ifndef MOON_GRAPH_VALUE_H
 #define MOON_GRAPH_VALUE_H
 
 #include "engines/graph/value/context.h"
 
-#define GV_DEPTH_MAX 200 /* Walks of values recurse, so the nesting of lists and maps is limited. */
+/* The deepest nesting of lists and maps, since functions on values recurse. */
+#define GV_DEPTH_MAX 200
 
 enum gv_type {
     GV_NULL,
@@ -88,7 +90,8 @@ static inline struct bytes gv_bytes(struct gvalue string)
 {
     return bytes_view(string.text, string.len);
 }
-/* These two leave `depth` at 0. If users' values are put inside, call gv_nest() next. */
+/* gv_list() and gv_map() leave `depth` at 0. If the members come from users, call gv_nest()
+ * next. */
 static inline struct gvalue gv_list(const struct gvalue *items, uint32_t count)
 {
     return (struct gvalue){.type = GV_LIST, .len = count, .items = items};
@@ -117,7 +120,8 @@ void gtext_add(struct gtext *t, struct bytes more);
 
 /* toString() of a boolean, number, string, point or temporal value. */
 bool gv_to_string(struct gctx *c, struct gvalue v, struct gvalue *out);
-/* vecf32() of a vector or a list of numbers; the Euclidean or cosine distance of two such. */
+/* gv_to_vector() is vecf32() of a vector or a list of numbers. gv_vector_distance() gives the
+ * Euclidean or cosine distance of two such values. */
 bool gv_to_vector(struct gctx *c, struct gvalue v, struct gvalue *out);
 bool gv_vector_distance(struct gctx *c, struct gvalue a, struct gvalue b, bool cosine,
                         struct gvalue *out);
@@ -132,19 +136,19 @@ static inline double gv_double(struct gvalue number)
     return number.type == GV_INT ? (double)number.i : number.f;
 }
 
-/* Blobs are logged and saved byte for byte, and may have any alignment. */
+/* The blob of a point. Blobs are logged and saved byte for byte, and may have any alignment. */
 struct gv_point {
     double latitude, longitude;
 };
 /* Returns true if the untrusted blob of a point or temporal value is well formed. */
 bool gv_blob_valid(struct gvalue v);
-/* Gives the Unix seconds of a date or local datetime, the seconds since midnight of a local time,
- * or the Unix seconds of 1970-01-01 plus a duration. Returns false for other types, and if the
- * value could not be rebuilt from that number. */
+/* Converts a temporal value to whole seconds: the Unix time of a date or local datetime, the
+ * seconds since midnight of a local time, or the Unix time of 1970-01-01 plus a duration. Returns
+ * false for other types, and if the conversion would lose information. */
 bool gv_whole_seconds(struct gvalue temporal, int64_t *out);
 
-/* The next three functions count their work in lists and maps (c may be NULL). If that fails they
- * return at once, with any result. */
+/* The next three functions count their work on lists and maps (c may be NULL). If the query fails
+ * meanwhile, they return at once with an arbitrary result. */
 enum gv_comparison { GV_EQ, GV_NE, GV_LT, GV_LE, GV_GT, GV_GE };
 /* Returns true, false or null. */
 struct gvalue gv_compare(struct gctx *c, enum gv_comparison op, struct gvalue a, struct gvalue b);
@@ -171,7 +175,7 @@ enum gv_operator {
 bool gv_operate(struct gctx *c, enum gv_operator op, struct gvalue a, struct gvalue b,
                 struct gvalue *out);
 bool gv_negate(struct gctx *c, struct gvalue a, struct gvalue *out);
-/* list[from..to]; for an end left out the caller passes 0 or INT64_MAX. */
+/* Computes list[from..to]. For an omitted end, the caller passes 0 or INT64_MAX. */
 bool gv_slice(struct gctx *c, struct gvalue list, struct gvalue from, struct gvalue to,
               struct gvalue *out);
 /* v.key of null, a map, node, edge, point or temporal value; fails for other types. */
@@ -183,21 +187,22 @@ bool gv_properties(struct gctx *c, struct gvalue v, struct gvalue *out);
 struct gfunction {
     const char *name;
     uint8_t args_min, args_max; /* A maximum of 255 means any number. */
-    /* The types of the arguments, where the third stands for all later ones too, and 0 for any.
-     * Null always fits. */
+    /* The allowed types of each argument; 0 means any. The third entry also applies to all later
+     * arguments. Null is always allowed. */
     uint32_t takes[3];
     uint32_t returns; /* 0 means any type. */
-    bool random;      /* Its result differs from call to call. */
-    bool takes_null;  /* Without this, a null argument gives null without a call. */
+    bool random;      /* The function is nondeterministic. */
+    bool takes_null;  /* If false, a null argument gives null without calling the function. */
     bool (*run)(struct gctx *c, const struct gvalue *args, uint32_t count, struct gvalue *out);
 };
-/* The types that an error names for that argument. As in FalkorDB, it leaves out Null for a count, a position or labels. */
+/* Returns the types that a type error lists for that argument. As in FalkorDB, Null is left out for
+ * a count, a position or labels. */
 uint32_t gfunction_takes(const struct gfunction *f, uint32_t index);
 /* The functions in a fixed order, and NULL after the last. */
 const struct gfunction *gfunction_at(uint32_t index);
 /* The name may be in any case, and includes its namespace: "date.truncate". */
 const struct gfunction *gfunction_find(struct bytes name);
-/* Checks the types of the arguments, then runs it. */
+/* Checks the types of the arguments, then runs the function. */
 bool gfunction_call(struct gctx *c, const struct gfunction *f, const struct gvalue *args,
                     uint32_t count, struct gvalue *out);
 

@@ -6,7 +6,7 @@
 
 #define GV_LENGTH_MAX ((size_t)512 << 20) /* The most bytes of a string, or items of a list. */
 #define ORDER_OF(a, b) (((a) > (b)) - ((a) < (b)))
-/* For "%.*s": the beginning of a user's text. */
+/* Expands to the "%.*s" arguments for the first 60 bytes of a user's text. */
 #define QUOTED(bytes)                                                                              \
     (int)((bytes).len < 60 ? (bytes).len : 60), (bytes).len > 0 ? (const char *)(bytes).data : ""
 
@@ -38,26 +38,26 @@ static inline bool result(struct gvalue *out, struct gvalue v)
     return true;
 }
 
-/* The head of a `run` of struct gfunction. */
+/* Declares a function with the signature of gfunction.run. */
 #define GFUNCTION(name)                                                                            \
     static bool name(struct gctx *c __attribute__((unused)),                                       \
                      const struct gvalue *args __attribute__((unused)),                            \
                      uint32_t count __attribute__((unused)), struct gvalue *out)
 
-/* Each ends with a row without a name. */
+/* Each table ends with an entry without a name. */
 extern const struct gfunction gv__number_functions[], gv__string_functions[], gv__list_functions[],
     gv__entity_functions[], gv__convert_functions[], gv__spatial_functions[],
     gv__temporal_functions[], gv__list_edit_functions[], gv__regex_functions[],
     gv__json_functions[];
 
-/* Fails: `where` expected one of these types. */
+/* Fails the query with a type mismatch: `where` expected one of these types. */
 bool gv__mismatch(struct gctx *c, const char *where, uint32_t expected, struct gvalue got);
 bool gv__overflow(struct gctx *c);
 /* Allocates a new string or list. It fails beyond GV_LENGTH_MAX. */
 void *gv__alloc(struct gctx *c, size_t count, size_t size);
 /* memcpy() that counts its work. */
 bool gv__fill(struct gctx *c, void *target, const void *source, size_t bytes);
-/* A string or blob with a copy of these bytes. */
+/* Makes a string or blob value from a copy of these bytes. */
 bool gv__make(struct gctx *c, uint8_t type, struct bytes content, struct gvalue *out);
 /* Returns the offset of the next `part` from `from` on, or SIZE_MAX if there is none or the query
  * has failed. */

@@ -1,5 +1,6 @@
-/* engines/graph/value/zone.c: reads TZif files (RFC 8536): a table of changes, then a yearly rule for all later times.
- * The C library cannot do this for us: it knows one zone for the whole process. */
+/* engines/graph/value/zone.c: reads TZif files (RFC 8536): a table of offset changes, then a yearly
+ * rule for all later times. The C library cannot be used, because it has only one time zone for the
+ * whole process. */
 #include "engines/graph/value/zone.h"
 
 #include <ctype.h>
@@ -12,7 +13,7 @@
 #include "engines/graph/value/calendar.h"
 #include "shard/base/mem.h"
 
-#define FILE_BYTES_MAX 8000 /* The largest zone file has half of this. */
+#define FILE_BYTES_MAX 8000 /* About twice the size of the largest zone file. */
 #define HEADER_BYTES 44
 #define TYPE_BYTES 6
 
@@ -99,7 +100,8 @@ static bool load(struct zone *z)
     ssize_t len = read(fd, z->file, FILE_BYTES_MAX);
     close(fd);
     if (len < HEADER_BYTES || memcmp(z->file, "TZif", 4) != 0) return false;
-    size_t second = block_bytes(z->file, 4); /* The first block has 32-bit times. */
+    /* Skip the first data block, which has 32-bit times. */
+    size_t second = block_bytes(z->file, 4);
     if (second + HEADER_BYTES > (size_t)len) return false;
     const uint8_t *header = z->file + second;
     size_t footer = second + block_bytes(header, 8), type_count = big_endian(header + 36, 4);
@@ -114,7 +116,8 @@ static bool load(struct zone *z)
     return true;
 }
 
-/* The name becomes a path: no dots, and each part begins with a capital. */
+/* Validates a zone's name, which becomes a file path: no dots, and each component begins with a
+ * capital. */
 static bool is_zone_name(struct bytes name)
 {
     if (name.len == 0 || name.len > ZONE_NAME_MAX) return false;
