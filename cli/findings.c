@@ -65,8 +65,10 @@ static void find_in_backups(struct bytes info, struct buf *notes)
            gap_s = fields_number(info, "backup_archive_gap_age_seconds");
     if (fields_text(info, "backup_proof_failed").len == 0) return;
     if (is(info, "backup_proof_failed", "1"))
-        buf_addf(notes, "the last trial restore of its backup has failed: see the output of "
-                        "`moonctl backup run`\n");
+        buf_addf(
+            notes,
+            "the last trial restore of its backup has failed or could not run: see the output of "
+            "`moonctl backup run`\n");
     else if (proven_s >= 0)
         buf_addf(notes, "its backup was last proven by a trial restore %.1f hours ago\n",
                  proven_s / 3600);

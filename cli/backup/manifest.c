@@ -86,6 +86,7 @@ void manifest_format(const struct manifest *m, struct buf *out)
         buf_addf(out, "part %s %s %" PRIu64 " %" PRId64 " %" PRId64 " %s\n", or_dash(p->node),
                  p->from_replica ? "replica" : "primary", p->keys, p->from_us, p->until_us,
                  p->address);
+        if (p->async_until_us != 0) buf_addf(out, "async %" PRId64 "\n", p->async_until_us);
         add_lines(out, "clock", &p->clock);
         add_lines(out, "slots", &p->slots);
         add_lines(out, "wal", &p->log);
@@ -181,7 +182,11 @@ static bool take_line(struct manifest *m, struct bytes line)
         w.ok = w.ok && num_parse_i64(w.rest, &m->step_by_us) && m->step_by_us > -TIME_MAX &&
                m->step_by_us < TIME_MAX;
     } else if (bytes_is(word, "part") && count < BACKUP_PARTS_MAX) {
-        take_part(&w, manifest_add_part(m));
+        take_part(&w, p = manifest_add_part(m));
+        /* Format 1 has no sequence number, and does not tell the mode of a replica. */
+        if (m->sequence == 0 && p->from_replica) p->async_until_us = INT64_MAX;
+    } else if (bytes_is(word, "async") && p != NULL) {
+        p->async_until_us = (int64_t)take_number(&w, INT64_MAX);
     } else if (bytes_is(word, "segment") && p != NULL) {
         take_segment(&w, p);
     } else {

@@ -9,6 +9,7 @@
 
 #define BACKUP_NAME_BYTES 64u
 #define BACKUP_PARTS_MAX 4096u
+#define ASYNC_LAG_US 300000 /* A replica offers no moment at which it lagged more than this. */
 
 struct segment {
     uint32_t generation, log;
@@ -23,6 +24,9 @@ struct part {
     bool from_replica;
     uint64_t keys;
     int64_t from_us, until_us; /* Stamps; any moment between them can be restored. */
+    /* Until this stamp the node was an async replica, which logs a change up to ASYNC_LAG_US after
+     * its primary has acknowledged it. */
+    int64_t async_until_us;
     struct buf
         clock; /* lines "stamp ahead": from that stamp on, stamps are so far ahead of the time */
     struct buf log;      /* the text of the WAL's manifest */

@@ -14,28 +14,27 @@
 #include "cli/backup/stage.h"
 #include "cli/copy/sink.h"
 #include "cli/moon.h"
-#include "cli/output.h"
-#include "shard/base/num.h"
 
 #define FIRST_S 60.0   /* A run that has just started waits so long. */
 #define RETRY_S 3600.0 /* A proof that could not be made is tried again after so long. */
-#define TRIES 5u
+#define OVERDUE_S_MIN 3600.0
 
-struct sample {
+struct sample { /* The digest of one part, as its primary computes it. */
     size_t part;
-    int64_t stamp_us;
-    uint64_t keys, memory_bytes;
-    struct buf digests; /* Each struct digest is followed by its key. */
+    int64_t stamp_us; /* 0 until the node has begun. */
+    bool is_done;
+    uint64_t keys, sum, memory_bytes;
+    struct buf large; /* Each struct large_value is followed by its key. */
 };
-struct digest {
-    int64_t db, sum;
+struct large_value { /* The sum lacks this value's checksum, multiplied by the weight. */
+    int64_t db, weight;
     size_t key_bytes;
 };
 
 static void forget_samples(struct proof *p)
 {
     EACH_IN (struct sample, s, &p->samples) {
-        buf_free(&s->digests);
+        buf_free(&s->large);
     }
     p->samples.len = 0;
 }
@@ -59,46 +58,36 @@ void proof_free(struct proof *p)
 
 /* ---- the source's side */
 
-static bool have_same_ends(const struct resp_value *a, const struct resp_value *b)
+/* Takes the next step of a node's digest. Returns the node's error, if it is one that waiting does not cure. */
+static const struct resp_value *advance(struct peer *node, struct sample *s, const char *how)
 {
-    const struct resp_value *ours = fields_get(a, "ends"), *theirs = fields_get(b, "ends");
-    bool same = ours->count > 0 && ours->count == theirs->count &&
-                fields_get(a, "keys")->integer == fields_get(b, "keys")->integer;
-    for (uint32_t i = 0; same && i < ours->count; i++)
-        same = ours->items[i].integer == theirs->items[i].integer;
-    return same;
+    char stamp[24];
+    snprintf(stamp, sizeof stamp, "%lld", (long long)s->stamp_us);
+    const struct resp_value *reply = s->stamp_us == 0
+                                         ? PEER_TRY(node, "BACKUP.DIGEST", "START", how)
+                                         : PEER_TRY(node, "BACKUP.DIGEST", "GET", stamp);
+    struct bytes error = reply->text;
+    if (reply->type == RESP_ERROR) return fields_skip(&error, "TRYAGAIN") ? NULL : reply;
+    if (reply->type == RESP_INTEGER) s->stamp_us = reply->integer;
+    if (reply->type != RESP_ARRAY || reply->count < 2) return NULL;
+    s->is_done = true;
+    s->keys = (uint64_t)reply->items[0].integer;
+    s->sum = (uint64_t)reply->items[1].integer;
+    for (const struct resp_value *k = reply->items + 2; k + 3 <= reply->items + reply->count;
+         k += 3) {
+        buf_add(&s->large, &(struct large_value){k[0].integer, k[2].integer, k[1].text.len},
+                sizeof(struct large_value));
+        buf_add_bytes(&s->large, k[1].text);
+    }
+    return NULL;
 }
 
-/* The commands leave together, so writes wait only for a few milliseconds. Returns false if something was written all the same. */
-static bool take_sample(struct peer *node, struct sample *s)
+/* A backup that cannot be tried is as unproven as one that fails its trial, so both raise the alert. */
+static void report_untried(struct proof *p, struct sources *sources)
 {
-    const struct bytes state[] = {BYTES_LIT("BACKUP.STATE"), BYTES_LIT(SINCE_NOW)};
-    peer_forget(node);
-    s->memory_bytes =
-        (uint64_t)fields_number(PEER_TRY(node, "INFO", "memory")->text, "used_memory");
-    link_add(&node->link, state, 2);
-    bool pauses = fields_get(peer_read(node), "paused")->integer ==
-                  0; /* Somebody else's pause is not ended. */
-    if (pauses)
-        PEER_SEND(node, BYTES_LIT("CLIENT"), BYTES_LIT("PAUSE"), BYTES_LIT("1000"),
-                  BYTES_LIT("WRITE"));
-    link_add(&node->link, state, 2);
-    PEER_SEND(node, BYTES_LIT("BACKUP.DIGEST"));
-    link_add(&node->link, state, 2);
-    if (pauses) PEER_SEND(node, BYTES_LIT("CLIENT"), BYTES_LIT("UNPAUSE"));
-    if (pauses) (void)peer_read(node);
-    const struct resp_value *before = peer_read(node), *keys = peer_read(node),
-                            *after = peer_read(node);
-    if (pauses) (void)peer_read(node);
-    if (keys->count == 0 || !have_same_ends(before, after)) return false;
-    s->stamp_us = keys->items[0].integer;
-    s->keys = (uint64_t)fields_get(after, "keys")->integer;
-    for (const struct resp_value *k = keys->items + 1; k + 3 <= keys->items + keys->count; k += 3) {
-        buf_add(&s->digests, &(struct digest){k[0].integer, k[2].integer, k[1].text.len},
-                sizeof(struct digest));
-        buf_add_bytes(&s->digests, k[1].text);
-    }
-    return true;
+    fprintf(stderr, "THE BACKUP IS UNPROVEN: its trial restore could not be made\n");
+    sources_note_event(sources, "DISPROVEN");
+    p->owed_s = 0;
 }
 
 /* A run that is started again and again keeps to the schedule of those before it. */
@@ -113,56 +102,97 @@ static bool is_due(struct proof *p, struct peer *node)
     return cli_now_s() >= p->due_s;
 }
 
-bool proof_sample(struct proof *p, struct sources *sources, const struct manifest *tips)
+static struct member *primary_of(struct sources *sources, const struct part *part)
 {
+    EACH_MEMBER (m, &sources->members) {
+        if (m->slots > 0 && m->primary_id[0] == 0 && strcmp(m->id, part->node) == 0) return m;
+    }
+    return NULL;
+}
+
+static void begin_samples(struct proof *p, struct sources *sources, const struct archive *a)
+{
+    snprintf(p->backup, sizeof p->backup, "%s", a->name);
+    if (p->owed_s == 0) p->owed_s = cli_now_s();
+    for (size_t i = 0; i < COUNT_IN(struct part, &a->tips.parts); i++) {
+        struct member *m = primary_of(sources, manifest_part(&a->tips, i));
+        if (m == NULL) continue;
+        struct bytes info = PEER_TRY(member_peer(m), "INFO", "memory")->text;
+        const struct sample s = {.part = i,
+                                 .memory_bytes = (uint64_t)fields_number(info, "used_memory"),
+                                 .large.tag = MEM_CONN};
+        buf_add(&p->samples, &s, sizeof s);
+    }
+}
+
+/* Returns false if the sample must be taken anew. */
+static bool follow_sample(struct proof *p, struct sources *sources, struct member *m,
+                          struct sample *s)
+{
+    const struct resp_value *error = advance(member_peer(m), s, NULL);
+    if (error == NULL) return true;
+    fprintf(stderr, "trial restore: %s gives no digest: %.*s\n", m->address,
+            BYTES_ARG(error->text));
+    put_off(p, s->stamp_us == 0 ? RETRY_S : FIRST_S);
+    if (s->stamp_us == 0) report_untried(p, sources);
+    return false;
+}
+
+bool proof_sample(struct proof *p, struct sources *sources, const struct archive *a)
+{
+    bool are_done = true, are_valid = strcmp(p->backup, a->name) == 0;
     if (!is_due(p, sources->node)) return false;
-    forget_samples(p);
-    put_off(p, FIRST_S);
-    for (size_t i = 0; i < COUNT_IN(struct part, &tips->parts); i++)
-        EACH_MEMBER (m, &sources->members) {
-            if (m->slots == 0 || m->primary_id[0] != 0 ||
-                strcmp(m->id, manifest_part(tips, i)->node) != 0)
-                continue;
-            struct sample s = {.part = i, .digests.tag = MEM_CONN};
-            uint32_t tries = 0;
-            while (tries < TRIES && !take_sample(member_peer(m), &s))
-                tries++;
-            if (tries == TRIES) {
-                fprintf(stderr, "the trial restore is put off: %s gives no digest\n", m->address);
-                return false;
-            }
-            buf_add(&p->samples, &s, sizeof s);
-        }
-    return p->samples.len > 0;
+    if (!are_valid) forget_samples(p);
+    if (p->samples.len == 0) begin_samples(p, sources, a);
+    are_valid = p->samples.len > 0;
+    EACH_IN (struct sample, s, &p->samples) {
+        struct member *m = primary_of(sources, manifest_part(&a->tips, s->part));
+        are_valid = are_valid && (s->is_done || (m != NULL && follow_sample(p, sources, m, s)));
+        are_done &= s->is_done;
+    }
+    if (!are_valid) forget_samples(p);
+    return are_valid && are_done;
 }
 
 /* ---- The child process of a trial restore. */
 
+/* Takes the values that were too large for the source out of the scratch node's sum. */
+static uint64_t sum_without_large(struct peer *scratch, uint64_t sum, const struct buf *large)
+{
+    struct large_value v;
+    (void)PEER_CALL(scratch, "CLIENT", "IMPORT-SOURCE", "ON"); /* This shows expired keys, too. */
+    for (size_t at = 0; at < large->len && scratch->failure == CLI_OK;
+         at += sizeof v + v.key_bytes) {
+        memcpy(&v, large->data + at, sizeof v);
+        peer_forget(scratch);
+        PEER_SEND(scratch, BYTES_LIT("SELECT"), NUMBER(v.db));
+        PEER_SEND(scratch, BYTES_LIT("SITE"), BYTES_LIT("DIGEST"),
+                  bytes_view(large->data + at + sizeof v, v.key_bytes));
+        (void)peer_expect(scratch, peer_read(scratch));
+        sum -= (uint64_t)v.weight * (uint64_t)peer_expect(scratch, peer_read(scratch))->integer;
+    }
+    return sum;
+}
+
 static enum cli_exit compare(struct peer *scratch, const struct sample *s)
 {
-    uint64_t keys = (uint64_t)fields_keys(PEER_CALL(scratch, "INFO", "keyspace")->text);
-    struct digest d;
-    (void)PEER_CALL(scratch, "CLIENT", "IMPORT-SOURCE",
-                    "ON"); /* Keys may have expired since the sample. */
-    if (scratch->failure == CLI_OK && keys != s->keys)
+    struct sample restored = {.large.tag = MEM_CONN};
+    for (; !restored.is_done && scratch->failure == CLI_OK; cli_sleep(0.005)) {
+        if (cli_interrupted) return CLI_FAILED;
+        peer_forget(scratch);
+        const struct resp_value *error = advance(scratch, &restored, "WHOLE");
+        if (error != NULL) (void)peer_expect(scratch, error);
+    }
+    uint64_t sum = sum_without_large(scratch, restored.sum, &s->large);
+    if (scratch->failure != CLI_OK) return peer_check(scratch);
+    if (restored.keys != s->keys)
         return cli_fail(CLI_UNHEALTHY, NULL,
                         "trial restore: part %zu has %s, and its node had %llu", s->part,
-                        keys_text(keys).text, (unsigned long long)s->keys);
-    for (size_t at = 0; at < s->digests.len && scratch->failure == CLI_OK;
-         at += sizeof d + d.key_bytes) {
-        memcpy(&d, s->digests.data + at, sizeof d);
-        struct bytes key = bytes_view(s->digests.data + at + sizeof d, d.key_bytes);
-        peer_forget(scratch);
-        PEER_SEND(scratch, BYTES_LIT("SELECT"), NUMBER(d.db));
-        PEER_SEND(scratch, BYTES_LIT("SITE"), BYTES_LIT("DIGEST"), key);
-        (void)peer_expect(scratch, peer_read(scratch));
-        if (peer_expect(scratch, peer_read(scratch))->integer != d.sum &&
-            scratch->failure == CLI_OK)
-            return cli_fail(CLI_UNHEALTHY, NULL,
-                            "trial restore: the key %s differs from what its node had",
-                            output_name(key).text);
-    }
-    return peer_check(scratch);
+                        keys_text(restored.keys).text, (unsigned long long)s->keys);
+    return sum == s->sum
+               ? CLI_OK
+               : cli_fail(CLI_UNHEALTHY, NULL,
+                          "trial restore: the data of part %zu differs from its node's", s->part);
 }
 
 static enum cli_exit prove_part(struct repository *r, const struct backup *b, struct store *work,
@@ -243,21 +273,25 @@ static void give_way(void)
     (void)prctl(PR_SET_PDEATHSIG, SIGTERM);
 }
 
-void proof_start(struct proof *p, const char *url, const char *backup)
+void proof_start(struct proof *p, const char *url)
 {
-    snprintf(p->backup, sizeof p->backup, "%s", backup);
     (void)fflush(stdout);
     pid_t child = fork();
     if (child < 0) fprintf(stderr, "the trial restore cannot start: %s\n", strerror(errno));
     if (child > 0) p->child = child;
-    if (child != 0) return;
-    give_way();
-    _exit((int)prove(p, url)); /* The connections are the parent's, so nothing is closed. */
+    if (child == 0) {
+        give_way();
+        _exit((int)prove(p, url)); /* The connections are the parent's, so nothing is closed. */
+    }
+    forget_samples(p);
+    put_off(p, FIRST_S);
 }
 
 bool proof_collect(struct proof *p, struct sources *sources, struct store *store)
 {
     int status = 0;
+    double patience_s = p->every_s > OVERDUE_S_MIN ? p->every_s : OVERDUE_S_MIN;
+    if (p->owed_s != 0 && cli_now_s() > p->owed_s + patience_s) report_untried(p, sources);
     if (p->child == 0 || waitpid(p->child, &status, WNOHANG) == 0) return false;
     int code = WIFEXITED(status) ? WEXITSTATUS(status) : CLI_FAILED;
     p->child = 0;
@@ -265,7 +299,11 @@ bool proof_collect(struct proof *p, struct sources *sources, struct store *store
     p->has_failed = code == CLI_UNHEALTHY;
     if (code == CLI_OK) printf("proven: a trial restore of %s is equal to its source\n", p->backup);
     (void)fflush(stdout);
-    if (code != CLI_OK && code != CLI_UNHEALTHY) return false;
+    if (code != CLI_OK && code != CLI_UNHEALTHY) {
+        report_untried(p, sources);
+        return false;
+    }
+    p->owed_s = 0;
     sources_note_event(sources, code == CLI_OK ? "PROVEN" : "DISPROVEN");
     if (code == CLI_OK) return false;
     fprintf(stderr, "THE TRIAL RESTORE OF %s HAS FAILED: a full backup follows\n", p->backup);

@@ -39,7 +39,7 @@ static const char epilogue[] = "URL is one backup, or the folder or s3://bucket/
 struct restore {
     struct peer node;
     const char *urls[URLS_MAX], *at, *prefix, *workspace, *work_dir;
-    bool replaces, merges, data_only, dry_run, yes;
+    bool replaces, merges, approximates, data_only, dry_run, yes;
     size_t count; /* of URLs */
     struct repository *repositories;
     struct choice choice;  /* in the first one */
@@ -212,7 +212,7 @@ static enum cli_exit begin(struct restore *r, struct peer *scratch)
 
 /* ---- Showing the plan. */
 
-static void show_plan(const struct restore *r)
+static void show_plan(struct restore *r)
 {
     const struct backup *b = r->backup;
     const struct sink *s = r->load.sink;
@@ -233,6 +233,8 @@ static void show_plan(const struct restore *r)
     if (b->manifest.is_partial)
         fprintf(to, "       It is PARTIAL: a primary was down, so it lacks its slots or perhaps "
                     "its last writes.\n");
+    if (store_has(&r->repositories->store, b->name, DISPROVEN_FILE) == CLI_OK)
+        fprintf(to, "       Its trial restore has FAILED, so it may differ from its source.\n");
     fprintf(to, "as of  %s\n", us != 0 ? time_text_of(us).text : "its end");
     fprintf(to, "into   %s, %s %zu primar%s\n", s->entry.address,
             s->members.cluster ? "a cluster of" : "alone:", s->count, s->count == 1 ? "y" : "ies");
@@ -304,6 +306,25 @@ static enum cli_exit assign_slots(struct restore *r, struct buf *claimants)
                     time_text_of(r->at_us).text, missing);
 }
 
+static enum cli_exit check_exact(struct restore *r, const struct part *p, const struct staged *s)
+{
+    bool may_lack = false;
+    enum cli_exit code =
+        stage_may_lack(&r->work, store_path("%zu", s->folder).text, p, s->until_us, &may_lack);
+    if (code != CLI_OK || !may_lack) return code;
+    struct store_path why = store_path(
+        "%u slots have that moment only from the async replica %s, and may lack the writes of the "
+        "%d ms before it",
+        slot_set_count(&s->slots), p->address, ASYNC_LAG_US / 1000);
+    if (!r->approximates)
+        return cli_fail(CLI_REFUSED,
+                        "--approximate restores what had reached the replica by then. The archive "
+                        "of `moonctl backup run` has the primary's times.",
+                        "restore: %s", why.text);
+    fprintf(stderr, "%s\n", why.text);
+    return CLI_OK;
+}
+
 static enum cli_exit download_part(struct restore *r, const struct backup *b, size_t index,
                                    const struct claimant *c, size_t folder)
 {
@@ -315,7 +336,9 @@ static enum cli_exit download_part(struct restore *r, const struct backup *b, si
     }
     buf_add(&r->parts, &s, sizeof s);
     if (r->load.prefix.len == 0) r->load.expected += c->part->keys;
-    return stage_part(r->repositories, b, index, &r->work, store_path("%zu", folder).text);
+    enum cli_exit code =
+        stage_part(r->repositories, b, index, &r->work, store_path("%zu", folder).text);
+    return code == CLI_OK && r->at != NULL ? check_exact(r, c->part, &s) : code;
 }
 
 static enum cli_exit download(struct restore *r)
@@ -608,6 +631,7 @@ enum cli_exit cli_restore(int argc, char **argv)
     // clang-format off
     const struct args_option options[] = {
         {.name = "at", .kind = ARGS_TEXT, .target = &r.at, .value = "TIME", .help = "the moment, such as 2026-12-24T21:45:10Z"},
+        {.name = "approximate", .kind = ARGS_FLAG, .target = &r.approximates, .help = "accept a moment that only an async replica has; it may lack its last 300 ms"},
         {.name = "prefix", .kind = ARGS_TEXT, .target = &r.prefix, .help = "only keys that begin so"},
         {.name = "workspace", .kind = ARGS_TEXT, .target = &r.workspace, .value = "ID", .help = "only this workspace, by id or name"},
         {.name = "replace", .kind = ARGS_FLAG, .target = &r.replaces, .help = "first delete the target's keys, indexes and functions, or the keys of the prefix"},

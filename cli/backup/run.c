@@ -171,14 +171,14 @@ static enum round archive(struct runner *r, bool is_last)
     bool is_due =
         has_stepped || others != ROUND_WHOLE ||
         (double)(clocks_now_us(&r->sources.clocks) - a->backup_us) >= r->schedule->every_s * 1e6;
-    bool proves = !is_last && !is_due && proof_sample(&r->proof, &r->sources, &a->tips);
+    bool proves = !is_last && !is_due && proof_sample(&r->proof, &r->sources, a);
     enum round result =
         archive_round(a, &r->sources, &r->held[!r->good], is_last || is_due || proves);
     say_wait(r, result);
     if (result != ROUND_WHOLE) return result;
     r->good = !r->good;
     sources_note(&r->sources, a->backup_us, a->tips.until_us);
-    if (proves) proof_start(&r->proof, a->repository->store.root, a->name);
+    if (proves) proof_start(&r->proof, a->repository->store.root);
     bool is_disproven = proof_collect(&r->proof, &r->sources, &a->repository->store);
     return !is_last && (is_due || is_disproven) ? ROUND_ENDS : ROUND_WHOLE;
 }

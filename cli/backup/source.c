@@ -197,6 +197,10 @@ void source_ask(const struct sources *list, struct source *s, int64_t since_us, 
     part->keys = (uint64_t)fields_get(state, "keys")->integer;
     part->from_us = fields_get(state, "from")->integer;
     part->until_us = fields_get(state, "until")->integer;
+    const struct resp_value *async = fields_get(state, "async"); /* A node of 0.1.0 has none. */
+    part->async_until_us = async->type == RESP_INTEGER ? async->integer
+                           : part->from_replica        ? INT64_MAX
+                                                       : 0;
     replace(&part->log, fields_get(state, "manifest")->text);
     replace(&part->slots, fields_get(state, "slots")->text);
     take_clock(list, s, state, asked_us, part);

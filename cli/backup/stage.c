@@ -236,6 +236,26 @@ enum cli_exit stage_part(struct repository *r, const struct backup *b, size_t pa
         &d, b->kind == BACKUP_WHOLE ? download_part(&d, part) : download_directory(&d), r->verb);
 }
 
+enum cli_exit stage_may_lack(struct store *work, const char *folder, const struct part *part,
+                             int64_t stamp_us, bool *out)
+{
+    struct buf names = {.tag = MEM_CONN}, file = {.tag = MEM_CONN};
+    *out = false;
+    if (stamp_us >= part->async_until_us) return CLI_OK;
+    int64_t until_us = part->async_until_us - stamp_us > ASYNC_LAG_US ? stamp_us + ASYNC_LAG_US
+                                                                      : part->async_until_us;
+    enum cli_exit code = store_list(work, store_path("%s/log", folder).text, &names);
+    EACH_IN (const struct store_name, n, &names) {
+        if (code != CLI_OK || *out || strncmp(n->text, "log-", 4) != 0) continue;
+        code = store_get(work, store_path("%s/log/%s", folder, n->text).text, &file);
+        *out = code == CLI_OK && journal_segment_has_frame(buf_bytes(&part->log), buf_bytes(&file),
+                                                           stamp_us, until_us);
+    }
+    buf_free(&names);
+    buf_free(&file);
+    return code == CLI_OK ? CLI_OK : store_fail(work, code, "restore");
+}
+
 enum cli_exit stage_open(struct store *work, const char *parent, const char *verb)
 {
     char folder[sizeof work->root];

@@ -17,6 +17,10 @@ enum cli_exit stage_archive(struct repository *r, struct backup *b, int64_t at_u
 /* Downloads and checks a part, after its archive if that is wanted, and so makes the folder a data directory. */
 enum cli_exit stage_part(struct repository *r, const struct backup *b, size_t part,
                          struct store *to, const char *folder);
+/* Sets *out if the staged part may lack changes that its primary made before the stamp: the part was an async replica then, and logged
+ * something just afterwards. */
+enum cli_exit stage_may_lack(struct store *work, const char *folder, const struct part *part,
+                             int64_t stamp_us, bool *out);
 /* Returns the memory that a scratch node may take on this machine. */
 uint64_t stage_free_bytes(void);
 

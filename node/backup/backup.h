@@ -19,6 +19,8 @@ void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us);
 int64_t timeline_whole_since_us(void);
 /* Returns when this node last held a primary's lease, or INT64_MAX if it does now. */
 int64_t timeline_led_until_us(void);
+/* Returns when this node last was an async replica: 0 for never, INT64_MAX if it is one now. */
+int64_t timeline_async_until_us(void);
 
 /* ---- Reading the WAL for a backup (read.c). Any worker may call these. */
 void backup_read(struct call *c, const struct log_range *range, int64_t until_us);
@@ -31,6 +33,7 @@ void backup_leave_log(void);
 
 /* ---- BACKUP.DIGEST (digest.c). */
 void backup_run_digest(struct call *c);
+part_asks backup_digest_runs;
 
 /* Returns VITALS_RESTORING while moonctl restores into this node. Any thread may call it (commands.c). */
 agent_flags_of backup_vitals_flags;

@@ -85,6 +85,7 @@ static void reply_times(struct reply *r, const struct question *q, int64_t until
     reply_number(r, "copied", note_get(NOTE_COPIED));
     reply_number(r, "until", until_us);
     reply_number(r, "led", timeline_led_until_us());
+    reply_number(r, "async", timeline_async_until_us());
     reply_number(r, "step", clock.step_us);
     reply_number(r, "step-by", clock.step_by_us);
     reply_text(r, "clock", &lines);
@@ -101,7 +102,7 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
     journal_outline(set, &manifest, &history);
     for (size_t i = 0; w->map != NULL && i < sizeof w->map->cluster_id.bytes; i++)
         buf_addf(&origin, "%02x", w->map->cluster_id.bytes[i]);
-    reply_map(r, 16);
+    reply_map(r, 17);
     reply_bulk_text(r, "ends");
     reply_array(r, count);
     for (uint32_t i = 0; i < count; i++) {
@@ -290,8 +291,8 @@ static const struct cmd_spec rows[] = {
      .summary = "Returns frames of the WAL as they are on disk.", .syntax = "generation shard from to until-microseconds"},
     {.name = "BACKUP.NOTE", .run_conn = run_note, .arity = -3, ASKS, .complexity = "O(1)",
      .summary = "Records the times of the last backup and of the archive, for INFO and the metrics.", .syntax = "backup-microseconds archive-microseconds [PROVEN | DISPROVEN | GAP | RESTORING number]"},
-    {.name = "BACKUP.DIGEST", .run_conn = backup_run_digest, .arity = 1, ASKS, .complexity = "O(1), about a millisecond on each shard", .tips = "nondeterministic_output",
-     .summary = "Returns checksums of a sample of keys, for a trial restore.", .syntax = ""},
+    {.name = "BACKUP.DIGEST", .run_conn = backup_run_digest, .arity = -2, ASKS, .complexity = "O(N), N the size of the data, in the background", .tips = "nondeterministic_output",
+     .summary = "Computes a checksum of all keys as of one moment, for a trial restore.", .syntax = "<START [WHOLE] | GET stamp>"},
     {.name = "BACKUP.SEAL", .run_conn = run_seal, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_STALE | CMD_SKIP_SLOWLOG, .spread = SPREAD_CONN, .rights = NEEDS_CAPTURE,
      OF_BACKUP, .complexity = "O(N), N the bytes", .tips = "nondeterministic_output", .summary = "Encrypts the users or settings of a backup with the key of encryption at rest.", .syntax = "text"},
     {.name = "BACKUP.APPLY", .run = backup_run_apply, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,

@@ -282,5 +282,6 @@ const struct worker_part backup_part = {.on_demand = true,
                                         .init = init,
                                         .go_on = go_on,
                                         .pending = has_work,
+                                        .has_pending_work = backup_digest_runs,
                                         .release_log = release_log};
 const struct worker_part timeline_part = {.cluster_only = true, .iteration_begin = timeline_follow};

@@ -28,6 +28,8 @@ static struct {
     struct topo_cluster_id cluster;
     /* Since when the WAL is a complete history, and when this node last held a primary's lease. */
     _Atomic int64_t whole_since_us, led_us;
+    /* When the node last was an async replica, or INT64_MAX while it is one. */
+    _Atomic int64_t async_until_us;
     bool leads;
     atomic_bool has_lease;
 } timeline = {.lock = PTHREAD_MUTEX_INITIALIZER};
@@ -123,12 +125,28 @@ static void note_map(const struct worker *w)
     timeline.count++;
 }
 
-/* Tracks when this node does a full sync or falls behind. A replica's WAL has the times at which
- * changes arrived, so its history is valid only from when it last caught up. If it is promoted
- * instead, it has everything that survived the failover. */
-static void follow_role(struct worker *w)
+/* The WAL of a replica has the times at which changes arrived. So its history counts only from when it last caught up, or from the
+ * last change that arrived while it was behind, if it is promoted without catching up. */
+static void follow_lag(uint64_t now_ms, bool is_replica, bool is_behind)
 {
     static bool was_behind;
+    static uint64_t arrivals_seen, seen_ms;
+    if (is_behind || was_behind || (is_replica && now_ms != seen_ms)) {
+        uint64_t arrivals = flow_arrivals();
+        bool has_caught_up = is_replica && was_behind && !is_behind;
+        if (has_caught_up || ((is_behind || was_behind) && arrivals != arrivals_seen))
+            raise_whole_since(steady_stamp_now());
+        arrivals_seen = arrivals;
+        seen_ms = now_ms;
+    }
+    was_behind = is_behind;
+    if (flow_is_async_replica() != (timeline.async_until_us == INT64_MAX))
+        timeline.async_until_us = flow_is_async_replica() ? INT64_MAX : steady_stamp_now();
+}
+
+/* Tracks when this node copies data, falls behind or holds the lease. */
+static void follow_role(struct worker *w)
+{
     static uint64_t copies_seen, lease_ms, read_ms;
     uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
     if (now_ms >= read_ms + SETTING_MS) {
@@ -137,16 +155,14 @@ static void follow_role(struct worker *w)
     }
     bool copying, replica = role_is_replica(), is_current = flow_is_current(now_ms, lease_ms);
     uint64_t copies = flow_copies(&copying);
-    bool behind = copying || (replica && !is_current);
     if (copying)
         note_set(NOTE_COPIED, INT64_MAX);
     else if (copies != copies_seen || note_get(NOTE_COPIED) == INT64_MAX)
         note_set(NOTE_COPIED, steady_stamp_now());
-    if (was_behind && !behind && replica) raise_whole_since(steady_stamp_now());
+    follow_lag(now_ms, replica, copying || (replica && !is_current));
     if (!replica && is_current && w->map != NULL && w->map->nodes_count > 1)
         timeline.led_us = steady_stamp(w->shard.reactor.wall_us);
     timeline.has_lease = !replica && is_current;
-    was_behind = behind;
     copies_seen = copies;
 }
 
@@ -197,6 +213,11 @@ void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us)
 int64_t timeline_led_until_us(void)
 {
     return !config.cluster_enabled || timeline.has_lease ? INT64_MAX : timeline.led_us;
+}
+
+int64_t timeline_async_until_us(void)
+{
+    return timeline.async_until_us;
 }
 
 int64_t timeline_whole_since_us(void)

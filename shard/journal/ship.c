@@ -264,6 +264,26 @@ bool journal_make_segment(struct bytes manifest, struct bytes frames, struct buf
     return ok;
 }
 
+bool journal_segment_has_frame(struct bytes manifest, struct bytes file, int64_t after_us,
+                               int64_t until_us)
+{
+    struct buf frames = {.tag = MEM_JOURNAL}, ranges = {.tag = MEM_JOURNAL};
+    struct journal_frame_head head;
+    struct log_facts facts;
+    bool found = false;
+    for (size_t at = BLOCK_BYTES; at + BLOCK_BYTES <= file.len; at += BLOCK_BYTES)
+        buf_add(&frames, file.data + at, BLOCK_LOG_BYTES);
+    for (struct bytes rest = buf_bytes(&frames); !found && take_frame(&rest, &head);)
+        found = head.hlc_us > after_us && head.hlc_us <= until_us;
+    if (found && journal_ranges(manifest, &ranges, &facts)) {
+        const struct log_range *first = (const void *)ranges.data;
+        found = !first->is_checkpoint || first->generation != head.generation;
+    }
+    buf_free(&frames);
+    buf_free(&ranges);
+    return found;
+}
+
 void journal_segment_name(char out[static JOURNAL_SEGMENT_NAME_BYTES], uint32_t generation,
                           uint16_t log, uint64_t lsn)
 {

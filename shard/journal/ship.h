@@ -64,6 +64,10 @@ MUST_CHECK bool journal_first_checksum(struct bytes frames, uint32_t *out);
 /* Appends to `out` a segment file that holds these frames. Returns false if they do not belong
  * to a log of the manifest. */
 MUST_CHECK bool journal_make_segment(struct bytes manifest, struct bytes frames, struct buf *out);
+/* Returns true if a file from journal_make_segment() has a frame with a stamp in (after_us,
+ * until_us]. The frames of a checkpoint do not count. */
+bool journal_segment_has_frame(struct bytes manifest, struct bytes file, int64_t after_us,
+                               int64_t until_us);
 #define JOURNAL_SEGMENT_NAME_BYTES 48u
 void journal_segment_name(char out[static JOURNAL_SEGMENT_NAME_BYTES], uint32_t generation,
                           uint16_t log, uint64_t lsn);

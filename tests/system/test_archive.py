@@ -130,6 +130,44 @@ def test_history_outlasts_a_wrong_clock(seconds, new_clock):
         assert [c.call("TEMPORAL.GET", "k", "AS_OF", moment) for moment in moments] == [b"0", b"1", b"2", b"3"]
 
 
+@pytest.mark.parametrize("seconds", [-HOUR, 30 * DAY])
+def test_history_and_pitr_after_a_restart_with_the_clock_set(seconds, new_clock, tmp_path):
+    """Each moment is named as the node's clock showed it. It gives its own value, or is refused if the clock has shown it twice."""
+    def set_and_tell(value, offset):
+        call(node, "SET", "k", value)
+        time.sleep(0.003)
+        moments.append(shifted(now(), offset))
+        time.sleep(0.003)
+
+    def rewound(moment):
+        target = tmp_path / f"at{moments.index(moment)}"
+        code, _, err = ctl("pitr", "restore", moment, target, "--dir", data, env=clock.env)
+        if code != 0:
+            return "refused" if not target.exists() and ("ambiguous" in err or "has not come yet" in err) else err
+        with start_moon(folder=str(target), appendonly="yes") as copy:
+            return call(copy, "GET", "k")
+
+    def remembered(moment):
+        try:
+            return call(node, "TEMPORAL.GET", "k", "AS_OF", int(datetime.datetime.fromisoformat(moment).timestamp() * 1000))
+        except ReplyError:
+            return "refused"
+
+    clock, data, moments = new_clock(), tmp_path / "data", []
+    data.mkdir()
+    with start_moon(prefix=clock.prefix, folder=str(data), **OPTIONS) as node:
+        call(node, "TEMPORAL.RETAIN", "k", 90 * DAY * 1000)
+        set_and_tell(0, 0)
+        clock.set(seconds)
+        set_and_tell(1, seconds)
+    with start_moon(prefix=clock.prefix, folder=str(data), **OPTIONS) as node:
+        set_and_tell(2, seconds)
+        call(node, "SET", "k", "last")
+        history = [remembered(moment) for moment in moments]
+    assert all(found in (b"%d" % i, "refused") for i, found in enumerate(history)) and history != ["refused"] * 3, history
+    assert [rewound(moment) for moment in moments] == [b"0" if seconds > 0 else "refused", b"1", b"2"]
+
+
 # ---- no gaps
 
 
@@ -174,6 +212,46 @@ def test_a_replica_that_was_left_behind_briefly_gives_no_moment_of_that_time(tmp
         for backup in glob.glob(f"{tmp_path}/b/2*"):
             code = ctl("restore", backup, "--at", moment, "--replace", "--yes", "-p", target.port)[0]
             assert code == 5 or (code, call(target, "GET", "b")) == (0, b"1")
+
+
+def test_a_moment_that_only_an_async_replica_has_is_exact_or_refused(tmp_path):
+    """The replica stalls too briefly to count as behind, so an acknowledged write arrives there after the moment."""
+    with start_cluster(1, 1, **OPTIONS) as cluster, start_moon() as target:
+        primary, replica = in_sync(cluster.nodes)
+        primary.call("SET", "k", "early")
+        primary.call("WAIT", 1, 0)
+        replica.signal(signal.SIGSTOP)
+        primary.call("SET", "k", "acknowledged")
+        moment = now()
+        time.sleep(0.01)
+        replica.signal(signal.SIGCONT)
+        primary.call("WAIT", 1, 0)
+        time.sleep(0.002)
+        quiet = now()
+        soon(lambda: "1 of them read from a replica" in (out := done("backup", "create", tmp_path, "-p", primary.port)) and out)
+        backup = f"{tmp_path}/{listed(tmp_path)[-1]['name']}"
+        code, _, err = ctl("restore", backup, "--at", moment, "-p", target.port)
+        assert code == 5 and call(target, "DBSIZE") == 0, err
+        if "no backup reaches" not in err:  # On a busy machine the replica does fall behind, and offers none of that time.
+            assert "--approximate" in err and value_at(backup, target, "--at", moment, "--approximate") == b"early"
+            assert value_at(backup, target, "--at", quiet) == b"acknowledged"
+
+
+@pytest.mark.full
+def test_a_replica_that_is_promoted_before_it_catches_up_gives_no_moment_of_its_stall(tmp_path):
+    with start_cluster(2, 1, **OPTIONS) as cluster, start_moon() as target:
+        primary, replica = in_sync(groups_of(cluster)[0])
+        replica.signal(signal.SIGSTOP)
+        primary.call("SET", "b", "acknowledged")
+        moment = now()
+        time.sleep(0.5)
+        primary.kill()
+        replica.signal(signal.SIGCONT)
+        soon(lambda: ctl("backup", "create", tmp_path, "-p", replica.port)[0] == 0)
+        backup = tmp_path / listed(tmp_path)[-1]["name"]
+        assert ctl("restore", backup, "--at", moment, "-p", target.port)[0] == 5
+        restore(backup, target)
+        assert call(target, "GET", "b") == b"acknowledged"
 
 
 @pytest.mark.full
@@ -310,6 +388,7 @@ def test_a_backup_proves_itself(tmp_path):
         for node in cluster.nodes:
             node.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
         c.call("SET", "expired", 1, "PX", 1)
+        c.call("SETRANGE", "large", 2 * 10**6, "x")
         c.call("HSET", "fields", "lasting", 1)
         c.call("HSETEX", "fields", "PX", 1, "FIELDS", 1, "expired", 1)
         with running(tmp_path, cluster.nodes[0], "--prove-every", "200ms", "--work-dir", tmp_path) as run:
@@ -327,7 +406,29 @@ def test_a_backup_that_fails_its_trial_is_marked_and_replaced(tmp_path):
         with running(tmp_path, node, "--prove-every", "200ms") as run:
             soon(lambda: "proven:" in run.said() and age(node, "backup_proof_failed") == 0)
             assert run.stop() == 0 and "FAILED" in run.said() and os.path.exists(f"{bad}/DISPROVEN")
-        assert value_at(tmp_path / "b", target) == b"precious"
+        assert value_at(tmp_path / "b", target) == b"precious" and "FAILED" in done("restore", bad, "--replace", "--dry-run", "-p", target.port)
+
+
+def test_a_trial_that_cannot_run_raises_the_alert(tmp_path):
+    with start_moon(**OPTIONS) as node, running(tmp_path, node, "--prove-every", "100ms", "--work-dir", tmp_path / "missing") as run:
+        soon(lambda: age(node, "backup_proof_failed") == 1)
+        assert "UNPROVEN" in run.said() and "could not run" in ctl("health", "-p", node.port)[1]
+        (tmp_path / "missing").mkdir()
+        soon(lambda: age(node, "backup_proof_failed") == 0)
+        assert run.stop() == 0 and len(listed(tmp_path / "b")) == 1 and not glob.glob(f"{tmp_path}/b/*/DISPROVEN")
+
+
+def test_the_digest_is_of_all_keys_at_its_start():
+    def digest(*meanwhile):
+        stamp = c.pipeline([("BACKUP.DIGEST", "START"), *meanwhile])[0]
+        return soon(lambda: not isinstance(reply := c.pipeline([("BACKUP.DIGEST", "GET", stamp)])[0], ReplyError) and reply)
+
+    with start_moon(shards=2) as node, node.client() as c:
+        c.call("MSET", *(word for i in range(20000) for word in (f"k{i}", i)))
+        first = digest()
+        assert first[0] == 20000 and digest(("SET", "k7", "other")) == first
+        changed = digest(("SET", "k7", 7), ("EXPIRE", "k8", 1000))
+        assert len({first[1], changed[1], digest(("PERSIST", "k8"))[1]}) == 3 and digest(("FLUSHALL", "ASYNC")) == first
 
 
 @pytest.mark.full

@@ -1,5 +1,6 @@
 """Faults and changes of shape at random, under checked writes and a clock that jumps: every moment restores exactly, and a consumer's
-copy stays equal. MOON_ARCHIVE_FAULTS and MOON_ARCHIVE_SEED choose the run."""
+copy stays equal. In mode async a moment that only a replica has is refused, and is at most 300 ms short with --approximate.
+MOON_ARCHIVE_FAULTS and MOON_ARCHIVE_SEED choose the run."""
 import bisect
 import datetime
 import os
@@ -38,17 +39,17 @@ class Ledger(threading.Thread):
                 self.acknowledged.append(time.time())
                 time.sleep(0.015)
 
-    def allows(self, moment, values):
+    def allows(self, moment, values, lag_s=0):
         found = sorted(int(value) for value in values if value is not None)
         count = found[-1] + 1 if found else 0
-        return (bisect.bisect(self.acknowledged, moment - SLACK_S) <= count <= bisect.bisect(self.sent, moment + SLACK_S) and
+        return (bisect.bisect(self.acknowledged, moment - SLACK_S - lag_s) <= count <= bisect.bisect(self.sent, moment + SLACK_S) and
                 found == list(range(max(0, count - len(KEYS)), count)))
 
 
 class World:
-    def __init__(self, cluster, folder, new_clock, rng):
+    def __init__(self, cluster, folder, new_clock, rng, mode):
         self.cluster, self.folder, self.rng, self.clocks = cluster, folder, rng, [new_clock() for _ in range(7)]
-        self.primaries, self.archiver = 2, None
+        self.primaries, self.archiver, self.mode = 2, None, mode
         for clock in self.clocks[:6]:
             cluster.add(prefix=clock.prefix)
         self.reshape(2)
@@ -63,7 +64,7 @@ class World:
 
     def reshape(self, primaries=None):
         self.primaries = primaries or self.rng.choice([n for n in (1, 2, 3) if n != self.primaries])
-        code, out, err = ctl("cluster", "set", "--primaries", self.primaries, "--replicas", 1, "--mode", "sync", "--yes", "--wait", "100s", "-p", self.cluster.nodes[0].port)
+        code, out, err = ctl("cluster", "set", "--primaries", self.primaries, "--replicas", 1, "--mode", self.mode, "--yes", "--wait", "100s", "-p", self.cluster.nodes[0].port)
         assert code == 0, out + err
 
     def pick(self, role):
@@ -113,12 +114,13 @@ FAULTS = [*((name, role) for name in ("restart", "stall", "new_disk") for role i
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
-def test_every_moment_restores_and_the_stream_goes_on(new_clock, tmp_path):
+@pytest.mark.parametrize("mode", ["sync", "async"])
+def test_every_moment_restores_and_the_stream_goes_on(mode, new_clock, tmp_path):
     seed, count = int(os.environ.get("MOON_ARCHIVE_SEED", random.randrange(10**6))), int(os.environ.get("MOON_ARCHIVE_FAULTS", "30"))
     print("seed", seed)
     rng, url, moments = random.Random(seed), tmp_path / "b", []
     with Cluster(**OPTIONS) as cluster, start_moon() as target:
-        world, ledger = World(cluster, tmp_path, new_clock, rng), Ledger(cluster.nodes)
+        world, ledger = World(cluster, tmp_path, new_clock, rng, mode), Ledger(cluster.nodes)
         world.await_health()
         with Consumer(cluster.nodes) as consumer:
             cluster.nodes[0].call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
@@ -147,12 +149,16 @@ def test_every_moment_restores_and_the_stream_goes_on(new_clock, tmp_path):
             finally:
                 world.archiver.__exit__(None)
             consumer.is_equal_to(cluster)
-        wrong = []
+        wrong, approximate = [], 0
         for moment, why in sorted(moments):
             text = datetime.datetime.fromtimestamp(moment, datetime.timezone.utc).isoformat()
             code, _, err = ctl("restore", url, "--at", text, "--replace", "--yes", "-p", target.port)
-            if code != 0 or not ledger.allows(moment, call(target, "MGET", *KEYS)):
+            lags = mode == "async" and "--approximate" in err
+            if lags:
+                approximate += 1
+                code, _, err = ctl("restore", url, "--at", text, "--approximate", "--replace", "--yes", "-p", target.port)
+            if code != 0 or not ledger.allows(moment, call(target, "MGET", *KEYS), 0.3 * lags):
                 wrong.append(f"{text} {why}: {err.splitlines()[0] if code != 0 else 'WRONG DATA'}")
         said = world.archiver.said()
-        print(f"{len(moments) - len(wrong)} of {len(moments)} moments; {len(listed(url))} backups; {said.count('proven:')} proofs")
-        assert not wrong and "GAP" not in said and "FAILED" not in said, "\n".join([*wrong, said])
+        print(f"{len(moments) - len(wrong)} of {len(moments)} moments, {approximate} of them approximate; {len(listed(url))} backups; {said.count('proven:')} proofs")
+        assert not wrong and "GAP" not in said and "FAILED" not in said and "UNPROVEN" not in said, "\n".join([*wrong, said])

@@ -153,7 +153,7 @@ groups:
         expr: moon_backup_proof_failed == 1 or moon_backup_proven_age_seconds > 3 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The trial restore of {{ $labels.instance }} has failed or is overdue. See the output of `moonctl backup run`."
+          summary: "The trial restore of {{ $labels.instance }} has failed, cannot run or is overdue. See the output of `moonctl backup run`."
       - alert: MoonChangeSlotBroken
         expr: moon_cdc_slots_broken > 0
         labels: {severity: warning}

@@ -156,6 +156,19 @@ bool flow_is_current(uint64_t now_ms, uint64_t lease_ms)
     return is_fresh(is_async ? UINT64_C(3) * FLOW_TICK_MS : lease_ms * 4 / 10, now_ms);
 }
 
+bool flow_is_async_replica(void)
+{
+    return flows.orders.role == GROUP_REPLICA && flows.orders.mode == TOPO_ASYNC;
+}
+
+uint64_t flow_arrivals(void)
+{
+    uint64_t sum = 0;
+    for (uint32_t i = 0; i < node.shards; i++)
+        sum += stat_get(&flow__worker(i)->groups);
+    return sum;
+}
+
 bool flow_has_all_until(uint64_t mono_ms)
 {
     return is_fresh(0, mono_ms);

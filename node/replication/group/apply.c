@@ -225,6 +225,7 @@ static void pass_group(struct flow_worker *fw, uint32_t flow, const struct flow_
     if (r->block->type != FLOW_RECORDS || unlikely(damaged)) return;
     assert(fw->applied[flow] + g->bytes == r->block->offset + r->at);
     stat_set(&fw->applied[flow], r->block->offset + r->at);
+    stat_bump(&fw->groups, 1);
     fw->moved = true;
 }
 

@@ -65,6 +65,10 @@ bool flow_has_all_until(uint64_t mono_ms);
 /* Returns true if this node's data is up to date with its group: it holds the primary's lease, or
  * has everything that its primary had written a moment ago. Call it on worker 0. */
 bool flow_is_current(uint64_t now_ms, uint64_t lease_ms);
+/* Returns true if this node is a replica for which its primary does not wait. Call it on worker 0. */
+bool flow_is_async_replica(void);
+/* Returns a counter that rises whenever this node applies changes of a primary. */
+uint64_t flow_arrivals(void);
 
 /* ---- Functions for change data capture, which logs position markers (node/cdc/ticker.h). */
 

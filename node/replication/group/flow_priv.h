@@ -66,6 +66,7 @@ struct flow_worker {
     uint64_t wide[SHARDS_MAX];
     uint64_t durable[SHARDS_MAX]; /* The offsets that are applied and synced to this node's disk. */
     bool moved;                   /* `applied` has advanced since the position was last logged. */
+    uint64_t groups; /* The record groups ever applied as a replica. Others use stat_get(). */
     /* Counts of cross-shard transaction records that are logged, and that are synced. */
     uint64_t tx_records, tx_synced;
     /* A pending sync: `durable` advances to these offsets once the WAL is synced up to `lsn`. */
