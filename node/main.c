@@ -9,8 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "engines/graph/udf/udf.h"
-#include "engines/search/settings.h"
+#include "engines/child.h"
 #include "node/background.h"
 #include "node/commands.h"
 #include "node/config/config.h"
@@ -271,7 +270,6 @@ static void init_node(cpu_set_t *usable)
     atomic_store(&node.next_client_id, 1);
     if (config.cluster_enabled) conn_choose_cluster_ids();
     atomic_store(&node.shared.active_expire, true);
-    search_settings.in_cluster = config.cluster_enabled;
     node.cpus = cpu_usable(usable);
     node.shards = config.shards == 0 ? node.cpus : config.shards;
     if (node.shards > SHARDS_MAX) node.shards = SHARDS_MAX;
@@ -338,7 +336,8 @@ static bool serve(struct io *io, const sigset_t *signals)
 
 int main(int argc, char **argv)
 {
-    if (argc == 3 && strcmp(argv[1], GUDF_ENGINE_FLAG) == 0) return gudf_engine_main(argv[2]);
+    int child_status = engines_run_child(argc, argv);
+    if (child_status >= 0) return child_status;
     main_thread = pthread_self();
     sandbox_probe();
     link_stopping = &node.stopping;

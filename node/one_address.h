@@ -48,4 +48,17 @@ void proxy_announce(struct call *c, size_t start);
 /* Returns true if a proxy-mode client has subscribed on another node. Any thread may call it. */
 bool proxy_has_listeners(void);
 
+/* ---- Requests of the node itself to any member, also to this one (caller.c). */
+
+struct proxy_caller;
+struct topo_id;
+/* Gets the member's reply in RESP 2, or nothing if it was not reached in time. It must not use the
+ * caller before it has returned. */
+typedef void proxy_hear(void *arg, struct bytes reply);
+struct proxy_caller *proxy_caller_new(struct worker *w);
+void proxy_caller_free(struct proxy_caller *k); /* No call may be in progress. */
+/* Sends one command, which is never repeated. `hear` is called in a later loop iteration. */
+void proxy_call(struct proxy_caller *k, struct topo_id member, const struct bytes *argv,
+                uint32_t argc, uint32_t wait_ms, proxy_hear *hear, void *arg);
+
 #endif

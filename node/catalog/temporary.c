@@ -142,7 +142,14 @@ static void close_files(struct worker *w)
     if (w->index == 0) end_round();
 }
 
+static bool init(void)
+{
+    search_settings.in_cluster = config.cluster_enabled;
+    return true;
+}
+
 const struct worker_part temporary_part = {.on_demand = true,
+                                           .init = init,
                                            .go_on = go_on,
                                            .pending = pending,
                                            .cron = cron,

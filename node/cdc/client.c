@@ -352,11 +352,11 @@ void cdc_settings_changed(void)
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
+    cdc_free_idle_coordinators(w);
     if (w->index != 0 || node_loading()) return;
     if (w->shard.journal != NULL &&
         (journal_awaits_holds(node.journal_set) || (w->map != NULL && cdc_group.any_count > 0)))
         (void)cdc_reader_start(w);
-    if (w->map != NULL) cdc_close_idle_links();
 }
 
 static bool has_pending_work(const struct worker *w)
@@ -381,6 +381,7 @@ const struct worker_part cdc_part = {.init = init,
                                      .cron = cron,
                                      .conn_closed = conn_closed,
                                      .has_pending_work = has_pending_work,
+                                     .close = cdc_free_idle_coordinators,
                                      .conn_reset = cdc_unsubscribe,
                                      .conn_describe = describe,
                                      .conn_unblock = cdc_unblock,

@@ -1,32 +1,28 @@
-/* node/cdc/coordinator.c: serves one request for a group's or cluster's change stream, on its own
- * thread. It passes the cursor from group to group; each adds its events and updates its own
- * position.
+/* node/cdc/coordinator.c: serves one request for a group's or cluster's change stream, on a fiber
+ * of the client's worker. It passes the cursor from group to group; each adds its events and
+ * updates its own position.
  *
  * Groups do not wait for each other, except where a hash slot has moved. Reading from the move's
  * target group then pauses until the cursor has passed the move in the source group. */
 #include "node/cdc/coordinator.h"
 
 #include <stdio.h>
-#include <time.h>
 #include <unistd.h>
 
+#include "engines/paced/fiber.h"
 #include "node/cdc/cdc.h"
 #include "node/cdc/member.h"
 #include "node/cdc/ticker.h"
 #include "node/cluster/cluster.h"
-#include "node/cluster/links.h"
+#include "node/one_address.h"
 #include "node/push.h"
-#include "shard/base/thread.h"
+#include "shard/link/link.h"
 #include "shard/resp/fields.h"
-#include "shard/rt/sock.h"
 
 /* How long to wait for a group without a primary. A failover takes less. */
 #define PATIENCE_MS 10000u
-#define REPLY_MS 8000
-#define DIAL_MS 500u
+#define REPLY_MS 8000u
 #define POLL_MS 10u
-#define IDLE_LINKS 64u
-#define IDLE_LINK_MS 10000u
 #define BATCH_BYTES (4u << 20)
 #define ERR_UNREACHED "TRYAGAIN a member that has some of the changes cannot be reached"
 
@@ -35,83 +31,42 @@ static uint64_t mono_ms(void)
     return clock_mono_ns(&clock_real) / 1000000;
 }
 
-static void nap(uint32_t ms)
+/* A coordinator serves one request after another, because its stack and channels cost more than a
+ * request does. */
+struct coordinator {
+    struct worker *worker;
+    struct fiber *fiber;
+    struct proxy_caller *caller;
+    struct timer nap;
+    struct run *run;
+    struct cdc_job *job;
+    bool has_succeeded; /* The last member asked has given its part. */
+    struct coordinator *next_idle;
+};
+static struct coordinator *idle[SHARDS_MAX]; /* Each list belongs to its worker. */
+
+static void resume(struct worker *w, struct bytes body)
 {
-    (void)nanosleep(&(struct timespec){.tv_nsec = (long)ms * 1000000}, NULL);
+    struct coordinator *k;
+    (void)w;
+    memcpy(&k, body.data, sizeof(struct coordinator *));
+    fiber_resume(k->fiber);
 }
 
-/* ---- a pool of connections, reused between requests */
-
-static struct {
-    pthread_mutex_t lock;
-    struct idle_link {
-        struct link *link;
-        struct topo_id node;
-        uint64_t since_ms;
-    } all[IDLE_LINKS];
-} idle = {.lock = PTHREAD_MUTEX_INITIALIZER};
-
-static void free_link(struct link *l)
+static void resume_soon(struct coordinator *k)
 {
-    if (l == NULL) return;
-    link_close(l);
-    mem_free(MEM_CLUSTER, l, sizeof *l);
+    worker_post(k->worker->index, resume, bytes_view(&k, sizeof(struct coordinator *)));
 }
 
-void cdc_close_idle_links(void)
+static void on_nap_over(struct timer *t)
 {
-    (void)pthread_mutex_lock(&idle.lock);
-    for (struct idle_link *i = idle.all; i < idle.all + IDLE_LINKS; i++) {
-        if (i->link == NULL || mono_ms() - i->since_ms < IDLE_LINK_MS) continue;
-        free_link(i->link);
-        i->link = NULL;
-    }
-    (void)pthread_mutex_unlock(&idle.lock);
-}
-
-/* Puts `l` into the pool or, if `l` is NULL, takes a connection to that node out of it. Returns
- * the connection that the caller now owns, if any. */
-static struct link *swap_idle(struct topo_id node_id, struct link *l)
-{
-    (void)pthread_mutex_lock(&idle.lock);
-    struct idle_link *i = idle.all;
-    while (i < idle.all + IDLE_LINKS &&
-           (l != NULL ? i->link != NULL : i->link == NULL || !topo_id_equal(i->node, node_id)))
-        i++;
-    struct link *other = i < idle.all + IDLE_LINKS ? i->link : l;
-    if (i < idle.all + IDLE_LINKS) *i = (struct idle_link){l, node_id, mono_ms()};
-    (void)pthread_mutex_unlock(&idle.lock);
-    return other;
-}
-
-static void adopt_own_end(struct worker *w, struct bytes body)
-{
-    int fd;
-    memcpy(&fd, body.data, sizeof fd);
-    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
-    struct conn *c = conn__open(w, fd, CONN_UNIX);
-    if (c == NULL) return;
-    c->session.user = ACL_NODE;
-    c->session.authenticated = true;
-}
-
-static struct link *open_link(struct topo_id node_id, bool is_self, uint32_t worker)
-{
-    struct link *l = mem_alloc(MEM_CLUSTER, sizeof *l);
-    int ends[2];
-    link_init(l, REPLY_MS);
-    if (is_self && sock_pair(ends) == 0) {
-        l->fd = ends[1];
-        worker_post(worker, adopt_own_end, bytes_view(ends, sizeof *ends));
-    }
-    if (is_self ? l->fd >= 0 : cluster_dial(l, node_id, DIAL_MS)) return l;
-    free_link(l);
-    return NULL;
+    resume_soon(container_of(t, struct coordinator, nap));
 }
 
 /* ---- querying one member */
 
 struct run {
+    struct coordinator *coordinator;
     struct cdc_job *job;
     struct slotmap *map;
     uint16_t me;
@@ -122,23 +77,6 @@ struct run {
     bool is_held_up;  /* Some group could not be read in this round. */
     uint32_t turn;
 };
-
-static void add_request(struct run *r, struct link *l, const char *verb, uint64_t number)
-{
-    const struct cdc_request *rq = &r->job->rq;
-    const int64_t numbers[] = {(int64_t)number, rq->limit - (int64_t)r->job->events,
-                               rq->view.proto,  rq->view.as_resp,
-                               rq->view.shard,  rq->view.db};
-    char texts[COUNT_OF(numbers)][NUM_I64_TEXT_MAX];
-    struct bytes words[4 + COUNT_OF(numbers)] = {BYTES_LIT("CDC.PART"), bytes_of(verb)};
-    r->text.len = 0;
-    stream_cursor_format(rq->slot, &rq->stream, &rq->cursor, &r->text);
-    words[2] = buf_bytes(&r->text);
-    for (size_t i = 0; i < COUNT_OF(numbers); i++)
-        words[3 + i] = bytes_view(texts[i], num_format_i64(texts[i], numbers[i]));
-    words[COUNT_OF(words) - 1] = bytes_view(rq->view.prefix, rq->view.prefix_len);
-    link_add(l, words, strcmp(verb, "READ") == 0 ? COUNT_OF(words) : 4);
-}
 
 static bool take_reply(struct run *r, const struct resp_value *reply)
 {
@@ -162,28 +100,40 @@ static bool says(const struct run *r, const char *word, uint64_t *number_out)
            (number_out == NULL || num_parse_u64(text, number_out));
 }
 
-/* Sends CDC.PART to a member. Returns false with the reason in r->error. A pooled connection may be
- * dead, or may refuse all requests because the member refused an earlier one (node/proxy/peer.c).
- * The request is then retried on another connection. */
+static void hear(void *coordinator, struct bytes wire)
+{
+    struct coordinator *k = coordinator;
+    struct resp_value reply;
+    struct arena items;
+    arena_init(&items);
+    k->has_succeeded = resp_value_parse(&items, wire.data, wire.len, &reply, &(size_t){0}) == 1 &&
+                       take_reply(k->run, &reply);
+    arena_free(&items);
+    resume_soon(k);
+}
+
+/* Sends CDC.PART to a member and waits for the reply. Returns false with the reason in r->error. */
 static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t number)
 {
-    struct topo_id id = r->map->nodes[member].info.id;
-    struct resp_value reply;
+    const struct cdc_request *rq = &r->job->rq;
+    const int64_t numbers[] = {(int64_t)number, rq->limit - (int64_t)r->job->events,
+                               rq->view.proto,  rq->view.as_resp,
+                               rq->view.shard,  rq->view.db};
+    char texts[COUNT_OF(numbers)][NUM_I64_TEXT_MAX];
+    struct bytes words[4 + COUNT_OF(numbers)] = {BYTES_LIT("CDC.PART"), bytes_of(verb)};
+    struct coordinator *k = r->coordinator;
+    r->text.len = 0;
+    stream_cursor_format(rq->slot, &rq->stream, &rq->cursor, &r->text);
+    words[2] = buf_bytes(&r->text);
+    for (size_t i = 0; i < COUNT_OF(numbers); i++)
+        words[3 + i] = bytes_view(texts[i], num_format_i64(texts[i], numbers[i]));
+    words[COUNT_OF(words) - 1] = bytes_view(rq->view.prefix, rq->view.prefix_len);
     (void)snprintf(r->error, sizeof r->error, ERR_UNREACHED);
-    for (bool was_idle = true; was_idle && !r->map->nodes[member].down;) {
-        struct link *l = swap_idle(id, NULL);
-        was_idle = l != NULL;
-        if (l == NULL && (l = open_link(id, member == r->me, r->job->home)) == NULL) break;
-        add_request(r, l, verb, number);
-        bool answered = link_send(l) && link_read(l, &reply),
-             ok = answered && take_reply(r, &reply);
-        bool is_fenced = answered && !ok && says(r, "RESEND", NULL);
-        was_idle &= is_fenced || l->failure == LINK_CLOSED;
-        free_link(answered && !is_fenced ? swap_idle(id, l) : l);
-        if (answered && !is_fenced) return ok;
-        (void)snprintf(r->error, sizeof r->error, ERR_UNREACHED);
-    }
-    return false;
+    if (node.stopping) return false;
+    proxy_call(k->caller, r->map->nodes[member].info.id, words,
+               strcmp(verb, "READ") == 0 ? COUNT_OF(words) : 4, REPLY_MS, hear, k);
+    fiber_suspend(k->fiber);
+    return k->has_succeeded;
 }
 
 static bool may_pass(const struct run *r)
@@ -404,14 +354,15 @@ static void create_round(struct run *r)
     buf_free(&made);
 }
 
-/* ---- The thread that serves one request. */
+/* ---- Serving one request. */
 
 static void run_round(struct run *r, uint32_t *dropped)
 {
     struct cdc_request *rq = &r->job->rq;
     r->has_more = false;
-    r->map = cluster_hold_map(&r->me);
-    r->is_held_up = r->map == NULL || r->map->unconfirmed;
+    r->map = slotmap_hold(r->coordinator->worker->map);
+    r->me = r->coordinator->worker->map_me;
+    r->is_held_up = r->map->unconfirmed;
     if (!r->is_held_up && rq->start == CDC_FROM_SLOT) find_slot(r);
     if (!r->is_held_up && r->job->error == NULL) {
         if (rq->verb == CDC_READ) read_round(r);
@@ -422,14 +373,19 @@ static void run_round(struct run *r, uint32_t *dropped)
     slotmap_release(r->map);
 }
 
-static void *coordinate(void *job_)
+static void coordinate(struct coordinator *k)
 {
     static _Atomic uint32_t turns;
-    struct cdc_job *job = job_;
-    struct run r = {.job = job, .text.tag = MEM_CLUSTER, .owned.tag = MEM_CLUSTER, .turn = turns++};
+    struct cdc_job *job = k->job;
+    struct run r = {.coordinator = k,
+                    .job = job,
+                    .text.tag = MEM_CLUSTER,
+                    .owned.tag = MEM_CLUSTER,
+                    .turn = turns++};
     uint64_t begin_ms = mono_ms(), calm_ms = begin_ms;
     uint32_t dropped = 0;
     int64_t block_ms = job->rq.block_ms;
+    k->run = &r;
     for (;;) {
         run_round(&r, &dropped);
         uint64_t now_ms = mono_ms();
@@ -440,20 +396,62 @@ static void *coordinate(void *job_)
         if (r.is_held_up && (stops || (is_over && now_ms - calm_ms > PATIENCE_MS)))
             fail(&r, ERR_UNREACHED);
         if (job->error != NULL || stops || (is_over && !r.is_held_up && !r.has_more)) break;
-        if (!r.has_more) nap(POLL_MS);
+        if (r.has_more) continue;
+        reactor_arm(&k->worker->shard.reactor, &k->nap, POLL_MS);
+        fiber_suspend(k->fiber);
     }
     buf_free(&r.text);
     buf_free(&r.owned);
-    cdc_job_return(job);
-    return NULL;
+    k->run = NULL;
+}
+
+static void fiber_main(void *coordinator)
+{
+    for (struct coordinator *k = coordinator;; fiber_suspend(k->fiber)) {
+        coordinate(k);
+        cdc_job_return(k->job);
+        k->next_idle = idle[k->worker->index];
+        idle[k->worker->index] = k;
+    }
+}
+
+static struct coordinator *coordinator_new(struct worker *w)
+{
+    struct coordinator *k = mem_alloc(MEM_CLUSTER, sizeof *k);
+    *k = (struct coordinator){
+        .worker = w, .fiber = fiber_new(fiber_main, k), .nap.fire = on_nap_over};
+    if (k->fiber == NULL) {
+        mem_free(MEM_CLUSTER, k, sizeof *k);
+        return NULL;
+    }
+    k->caller = proxy_caller_new(w);
+    return k;
 }
 
 void cdc_coordinate(struct cdc_job *job)
 {
-    if (thread_start("cdc-cluster", coordinate, job, NULL) == 0) return;
-    job->error =
-        "ERR cannot start a thread for this request: try again, or raise the limit of processes";
-    cdc_job_return(job);
+    struct coordinator *k = idle[job->home];
+    if (k != NULL)
+        idle[job->home] = k->next_idle;
+    else
+        k = coordinator_new(node.workers[job->home]);
+    if (k == NULL) {
+        job->error = "OOM there is no memory for the stack of this request: try again";
+        cdc_job_return(job);
+        return;
+    }
+    k->job = job;
+    resume_soon(k);
+}
+
+void cdc_free_idle_coordinators(struct worker *w)
+{
+    for (struct coordinator *k; (k = idle[w->index]) != NULL;) {
+        idle[w->index] = k->next_idle;
+        proxy_caller_free(k->caller);
+        fiber_free(k->fiber);
+        mem_free(MEM_CLUSTER, k, sizeof *k);
+    }
 }
 
 /* ---- Handing the change stream over during a slot migration. */
@@ -462,7 +460,7 @@ static bool await_tick(uint64_t ticket, uint64_t *time_out)
 {
     enum ticket state = TICKET_WAITS;
     for (uint64_t until_ms = mono_ms() + REPLY_MS / 2;
-         state == TICKET_WAITS && mono_ms() < until_ms && !node.stopping; nap(1)) {
+         state == TICKET_WAITS && mono_ms() < until_ms && !node.stopping; (void)usleep(1000)) {
         cdc_group_lock();
         state = ticker_look(ticket);
         *time_out = ticker_confirmed();

@@ -60,15 +60,6 @@ void cluster__drop_map(void)
     (void)pthread_mutex_unlock(&newest.lock);
 }
 
-struct slotmap *cluster_hold_map(uint16_t *me_out)
-{
-    (void)pthread_mutex_lock(&newest.lock);
-    struct slotmap *map = newest.map != NULL ? slotmap_hold(newest.map) : NULL;
-    *me_out = newest.me;
-    (void)pthread_mutex_unlock(&newest.lock);
-    return map;
-}
-
 void cluster__notify_worker0(void)
 {
     atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);

@@ -18,8 +18,4 @@ MUST_CHECK bool cluster_dial(struct link *l, struct topo_id node_id, uint32_t wa
 struct bus_bulk;
 bool cluster_take_link(const struct bus_bulk *bulk);
 
-/* Returns the newest slot map with a reference for the caller, or NULL. *me_out gets this node's
- * index in it. Any thread may call it. */
-struct slotmap *cluster_hold_map(uint16_t *me_out);
-
 #endif

@@ -63,7 +63,7 @@ struct proxy_client *proxy__client(struct conn *c)
     return p;
 }
 
-static void conn_closed(struct conn *c)
+void proxy__forget(struct conn *c)
 {
     struct proxy_client *p = proxy__of(c);
     if (p == NULL) return;
@@ -160,7 +160,7 @@ const struct worker_part proxy_part = {.state_bytes = sizeof(struct proxy_worker
                                        .conn_unblock = upstreams__unblock,
                                        .pending = pending,
                                        .cron = cron,
-                                       .conn_closed = conn_closed,
+                                       .conn_closed = proxy__forget,
                                        .close = close_part,
                                        .init = init,
                                        .admit[ADMIT_UNKNOWN] = proxy_peer_command,

@@ -374,8 +374,9 @@ void job__submit(struct proxy_job *j)
     assert(j->client->unsent >= j->count - j->done &&
            (j->client->jobs == NULL) == (j->client->jobs_count == 0));
     struct proxy_client *p = j->client;
-    if (j->ask == NULL) j->pend = conn_pend(p->conn);
-    if (j->ask == NULL && !(j->flags & JOB_BLOCKS) && (p->jobs != NULL || p->conn->out.len > 0))
+    bool has_place = j->ask == NULL && j->deliver == NULL;
+    if (has_place) j->pend = conn_pend(p->conn);
+    if (has_place && !(j->flags & JOB_BLOCKS) && (p->jobs != NULL || p->conn->out.len > 0))
         proxy__linger(p);
     *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
     p->last_job = j;
@@ -449,6 +450,8 @@ void jobs__advance(struct proxy_client *p)
         if (--p->jobs_count == 0) p->waited_ms = 0;
         if (j->ask != NULL)
             worker_answer(p->worker, j->ask);
+        else if (unlikely(j->deliver != NULL))
+            j->deliver(j);
         else if (p->conn != NULL)
             answer(p->conn, j);
         job__free(j);

@@ -114,6 +114,8 @@ struct proxy_job {
     /* If set, the result goes to this engine request to all primaries (scatter.c), and `merge` and
      * `pend` are not used. */
     struct everywhere *ask;
+    void (*deliver)(
+        struct proxy_job *j); /* The same for a request of the node itself (caller.c). */
 };
 
 /* The options with which another node runs a client's forwarded requests. */
@@ -231,6 +233,7 @@ static inline bool proxy__begins(struct bytes text, const char *start)
 /* ---- The proxy state of a connection (client.c). */
 /* Returns the connection's proxy state, creating it on first use. */
 struct proxy_client *proxy__client(struct conn *c);
+void proxy__forget(struct conn *c); /* Ends that state, when the connection closes. */
 /* Schedules the client for the next event-loop iteration. */
 void proxy__wake(struct proxy_client *p);
 /* Lets the client's earlier replies wait a moment for the replies of its forwarded requests, to

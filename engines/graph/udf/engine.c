@@ -11,6 +11,7 @@
 #include <sys/time.h>
 #include <unistd.h>
 
+#include "engines/child.h"
 #include "engines/graph/udf/udf_priv.h"
 #include "shard/base/buf.h"
 #include "shard/base/num.h"
@@ -175,7 +176,7 @@ static js_ref evaluate(js_ref context, js_ref function, js_ref self, size_t coun
     return function;
 }
 
-int gudf_engine_main(const char *memory_limit)
+static int engine_main(const char *memory_limit)
 {
     uint64_t bytes;
     if (!num_parse_u64(bytes_of(memory_limit), &bytes)) return 1;
@@ -196,4 +197,9 @@ int gudf_engine_main(const char *memory_limit)
     if (serve != NULL && confine(bytes))
         (void)js.JSObjectCallAsFunction(context, serve, NULL, COUNT_OF(natives), natives, NULL);
     _exit(1);
+}
+
+int engines_run_child(int argc, char **argv)
+{
+    return argc == 3 && strcmp(argv[1], GUDF_ENGINE_FLAG) == 0 ? engine_main(argv[2]) : -1;
 }

@@ -34,6 +34,5 @@ void gudf_stop_idle(void);
 
 /* The node starts its own program with this argument, followed by the memory limit in bytes. */
 #define GUDF_ENGINE_FLAG "--graph-udf-engine"
-int gudf_engine_main(const char *memory_limit);
 
 #endif
