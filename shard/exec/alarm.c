@@ -15,7 +15,7 @@ static void ring(struct timer *t)
     struct alarm *a = container_of(t, struct alarm, timer);
     a->rang = true;
     exec_job_wake(&a->job);
-    /* Waiters are served in a loop iteration, so make sure that one comes soon. */
+    /* Blocked clients are served during an event-loop iteration, so wake the loop. */
     io_wake(a->job.shard->io);
 }
 

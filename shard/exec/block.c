@@ -124,7 +124,7 @@ const char *exec_refuses_wait_ms(const struct exec *x, struct bytes text)
 
 uint32_t block_read_place(const struct request *rq)
 {
-    /* If the key has a fixed position, as in MQ POP, the options follow it. */
+    /* If the key has a fixed position, as in MQ POP, the options follow the key. */
     for (uint32_t i = (uint32_t)rq->spec->keys.first + 1; i + 1 < rq->argc; i++) {
         if (bytes_is(rq->argv[i], "STREAMS")) break;
         if (bytes_is(rq->argv[i], "BLOCK")) return i + 1;
@@ -162,8 +162,8 @@ uint64_t block_move_needs(const struct request *rq)
 
 /* ---- Running a blocking command once, and registering its keys */
 
-/* A command that replied an error or a null did not call exec_claim(), but its reply needs the
- * claim too. */
+/* Ends one run of a blocking command. A command that replied with an error or a null has not called
+ * exec_claim(), but may answer the client only after claiming the waiter too. */
 void exec__close_run(struct exec *x, struct block_run *run)
 {
     if (!run->waits) run->lost = !exec_claim(x);
@@ -192,7 +192,8 @@ void cross_run_waiter(struct cross *s, const struct request *rq, struct block_ru
     (void)slab_use(slab);
 }
 
-/* All timers fire in the same iteration, so the waiters of a key run once for each period. */
+/* Aligns the timer to a multiple of POLL_MS. All polling timers then fire in the same event-loop
+ * iteration, so a key's waiters run only once per period. */
 static void poll_later(struct waiter_part *p)
 {
     struct reactor *r = &p->shard->reactor;
@@ -227,7 +228,8 @@ bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq
         return false;
     }
     if (!run->polls) return true;
-    p->end = run->first + run->count; /* A part may register its keys one by one. */
+    /* This function may be called once for each key, so extend the polled range. */
+    p->end = run->first + run->count;
     if (timer_armed(&p->timer)) return true;
     p->timer.fire = poll_keys;
     p->shard = s;
@@ -246,6 +248,6 @@ void shard_unwait(struct shard *s, struct waiter_part *p)
     }
     if (timer_armed(&p->timer)) timer_cancel(s->reactor.timers, &p->timer);
     waiters_drop(&s->waiters, &p->in);
-    /* A locked key may have been waiting to serve this client. */
+    /* A key may be locked until this client is served, so retry the locked keys. */
     if (unlikely(s->serving.keys != NULL)) s->serving.due = true;
 }

@@ -27,7 +27,7 @@ struct waiter {
 struct waiter_part {
     struct waiting in;
     struct waiter *waiter;
-    /* A command that polls has a timer and its keys here. */
+    /* Only for a command that polls: its timer and the range of its keys in argv. */
     struct timer timer;
     struct shard *shard;
     uint32_t first, end;
@@ -46,15 +46,17 @@ static inline bool waiter_take(struct waiter *w)
 /* One run of a command that may block. exec.wait points to it during the run. If exec.wait is
  * NULL, as inside EXEC, the command must not block. */
 struct block_run {
-    struct waiter *waiter; /* NULL in a first run that no other thread knows of yet. */
+    /* NULL in the command's first run, when no other thread can answer it yet. */
+    struct waiter *waiter;
     /* Only the keys in argv[from, until) are tried. If `until` is 0, all are. */
     uint32_t from, until;
     bool claimed; /* This run has claimed the waiter and answers it. */
     bool lost;    /* Another thread answers the waiter, so this run's reply is discarded. */
-    /* Nothing was there: wait until one of `count` keys from argv[first] holds `type`. */
+    /* The command found no data, and waits until one of `count` keys from argv[first] holds
+     * `type`. */
     bool waits;
-    bool waits_any; /* Also run again when such a key is deleted or changes its type. */
-    bool drained;   /* There is nothing for the key's other waiters of this type either. */
+    bool waits_any; /* Also run again when a waited-for key is deleted or changes its type. */
+    bool drained;   /* The key has no data left for its other waiters of this type either. */
     bool polls;     /* Also run again every few milliseconds. */
     enum value_type type;
     uint32_t first, count;
@@ -72,8 +74,8 @@ void shard_run_waiter(struct shard *s, const struct request *rq, struct block_ru
 struct cross;
 void cross_run_waiter(struct cross *s, const struct request *rq, struct block_run *run,
                       struct reply *reply);
-/* Registers the keys that a run waits for. If memory runs out, it registers none and returns
- * false. */
+/* Registers the keys that the blocked command waits for. If memory runs out, it registers none and
+ * returns false. */
 MUST_CHECK bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq,
                            const struct block_run *run);
 void shard_unwait(struct shard *s, struct waiter_part *p);

@@ -1,16 +1,17 @@
-/* Commit waits, and the transactions that cause them. This runs on the thread that holds the
- * shard. A reply waits in two cases:
+/* Commit waits (holding a reply back until the data it shows is durable), and the transactions that
+ * cause them. This runs on the thread that holds the shard. A reply waits in two cases:
  *
- * - The shard is `awaits_commit`, as under `appendfsync always`. The reply waits until the last write to
- *   the slots that it accessed is durable. After a change to another policy, `awaits_commit` stays set
- *   until the kernel has what was then in flight.
- * - The shard has an unfinished part of a multi-shard transaction. The reply waits until the cut
- *   has passed the shard's latest WAL position, because it may show that part's effects or
- *   something derived from them.
+ * 1. The shard has `awaits_commit` set, as under `appendfsync always`. The reply waits until the
+ * last write to the slots that it accessed is durable. After a change to another policy,
+ * `awaits_commit` stays set until the writes then in flight have reached the kernel.
+ *
+ * 2. The shard has logged records of a multi-shard transaction that is not yet complete in all
+ * WALs. The reply waits until the cut has passed the shard's latest WAL position, because it may
+ * show that transaction's effects or something derived from them.
  *
  * While any WAL refuses writes (`wal_failed`), a transaction may never become complete. Then no
- * reply waits for the cut, the node turns waiting replies into errors, and no write is admitted.
- * So nothing is acknowledged that recovery might drop. */
+ * reply waits for the cut, the node turns waiting replies into errors, and no write is admitted. So
+ * nothing is acknowledged that recovery might drop. */
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/replay.h"
 #include "shard/exec/shard.h"
@@ -19,7 +20,8 @@
 
 #define TX_MARK_BYTES 64u
 
-/* Returns a position that advances with every WAL record, even on a shard with only taps. */
+/* Returns a position that advances with every WAL record, even on a shard that has taps
+ * (subscribers to its effects) but no WAL. */
 static uint64_t position(const struct shard *s)
 {
     return s->journal != NULL ? journal_lsn(s->journal) : s->taps.records;
@@ -40,7 +42,8 @@ void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask)
     s->tx.admitted = true;
     if (!shard_has_effects(s)) return;
     reserve_mark(s);
-    shard__group_begin(s); /* Open the group first, because that may advance the position. */
+    /* Open the atomic group first, because that may advance the WAL position. */
+    shard__group_begin(s);
     s->tx = (struct shard_tx){.txid = txid,
                               .shards_mask = shards_mask,
                               .begin_lsn = position(s),
@@ -66,7 +69,8 @@ static bool lacks_part(const struct shard *s)
     return s->tx.txid != 0 && position(s) == s->tx.since_lsn;
 }
 
-/* Logs a marker with a fresh reservation, in addition to the one from shard_tx_begin(). */
+/* Logs a transaction marker, reserving WAL space for it in addition to what shard_tx_begin()
+ * reserved. */
 static void mark_more(struct shard *s)
 {
     reserve_mark(s);
@@ -169,7 +173,8 @@ uint64_t shard_log_moved(struct shard *s)
     struct journal *j = s->journal;
     if (unlikely(s->listeners != NULL)) shard_notify_listeners(s);
     if (s->tail.track == NULL || j == NULL) return 0;
-    /* Another shard may answer a client as soon as the tail has moved, and that client's INFO must count the write as durable. */
+    /* Publish the WAL statistics first. Once the new position is announced, another shard may
+     * answer a client, whose INFO must then count the write as durable. */
     if (s->awaits_commit) shard_show_log(s);
     uint64_t wake = journal_tail_moved(&s->tail, journal_safe_lsn(j), journal_durable_lsn(j));
     journal_cut_known(j, s->tail.known);

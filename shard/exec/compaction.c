@@ -1,23 +1,23 @@
-/* Memory compaction. A cycle first picks the slab runs to empty. A sweep then moves the records
- * out of them, which frees each run at once; a record contains its key, so its table entry can
- * be found. A scan reads the other runs for records whose values lie badly. Next, a lap over all
- * keys moves tables and the nodes of large values. Finally the free pages go back to the kernel.
- * The cycle runs on the shard's thread in short slices, and rests between them to stay within
- * its share of the time.
+/* Memory compaction. A cycle has five phases. It picks the slab runs (ranges of equal-sized blocks)
+ * to empty. The sweep then moves the records out of them, which frees each run at once; a record
+ * contains its key, so its table entry can be found. The scan reads the other runs for records
+ * whose separately allocated values should move. The lap, a walk over all keys, moves tables and
+ * the nodes of large values. Finally the free pages go back to the kernel. The cycle runs on the
+ * shard's thread in short slices, and rests between them to stay within its share of the time.
  *
- * A cycle starts when too much of the node's resident memory is unused. At maxmemory the aim is
- * to keep the process within 1.25 times that limit. If writes still outrun compaction, it gets
- * longer slices and no rest.
+ * A cycle starts when too much of the node's resident memory is unused. At maxmemory the aim is to
+ * keep the process within 1.25 times that limit. If writes still outrun compaction, it gets longer
+ * slices and no rest.
  *
- * In a cache at its limit, new holes never stop coming. So its cycles are thrifty: they leave
- * well-filled size classes alone, and leave the lap as soon as it finds little to move. The next cycle
- * goes on from that place, once the waste has grown again.
+ * A cache at its limit fragments continuously, so its cycles do less work: they skip well-filled
+ * size classes, and suspend the lap as soon as it finds little to move. The next cycle resumes the
+ * lap, once the waste has grown again.
  *
- * Some waste is out of reach, such as that of search indexes. So after cycles that moved little,
- * the shard backs off exponentially until the waste grows.
+ * Some waste cannot be compacted, such as that of search indexes. So after cycles that moved
+ * little, the shard backs off exponentially until the waste grows.
  *
  * The sweep comes before the lap because keys are walked in hash order, which empties no run before
- * the lap ends. A heavily written cache makes holes faster than that. */
+ * the lap ends. A heavily written cache fragments faster than that. */
 #include "shard/exec/compaction.h"
 
 #include "shard/base/budget.h"
@@ -30,21 +30,23 @@
 #define MS_NS UINT64_C(1000000)
 #define SLICE_NS 150000u
 #define HURRIED_SLICE_NS 300000u
-#define STEPS_AT_ONCE 4u /* Steps between two readings of the clock. */
+#define STEPS_AT_ONCE 4u /* Compaction steps between two readings of the clock. */
 #define LOOK_NS (10 * MS_NS)
-/* When compaction is far behind, it interrupts the lap this often to plan again. */
+/* When compaction is far behind, it interrupts its walk over all keys this often to pick new slab
+ * runs to empty. */
 #define LAP_TURN_NS (5 * MS_NS)
 #define WAIT_MAX_MS 300000u
 #define CACHE_WAIT_MS 2000u
 #define PAID_NS_PER_BYTE 16u
 #define PAID_BYTES_MAX (UINT64_C(1) << 20)
-#define POOR_NS_PER_BYTE 4u /* A lap that takes longer to move a byte is mostly searching. */
+/* If the walk over all keys takes longer than this per byte moved, it is finding little to move. */
+#define POOR_NS_PER_BYTE 4u
 #define PROGRAM_BYTES (11u << 20)
-/* This leaves room for what is written before a cycle takes effect. */
+/* Headroom for the data written before a compaction cycle takes effect. */
 #define MARGIN_BYTES (4u << 20)
 #define LITTLE_BYTES (128u << 10)
 #define STEP_BYTES (32u << 10)
-#define PROBES 8u /* Blocks of a run that tell whether it is worth scanning. */
+#define PROBES 8u /* Blocks sampled in a slab run to decide whether it is worth scanning. */
 #define MOVES_AT_ONCE 8u
 /* Thresholds of waste_share(). */
 #define SHARE_TO_RELEASE 0.6
@@ -62,16 +64,19 @@ struct compaction {
     struct timer timer;
     enum phase phase;
     int64_t grown_bytes;  /* db_grown_bytes() at the last slice. */
-    uint64_t cycle_bytes; /* Moved in this cycle. */
+    uint64_t cycle_bytes; /* Bytes moved in this cycle. */
     bool has_rested;
-    bool is_cache;              /* The cycle began while the node was at its limit. */
-    uint64_t lap_ns, lap_bytes; /* Time spent on the lap since the last scan, and what it moved. */
-    uint64_t other_ns;          /* Time spent on the other phases of this cycle. */
-    bool is_in_lap;             /* The last cycle left its lap unfinished. */
+    bool is_cache; /* The cycle began while the node was at maxmemory. */
+    /* Time spent on the lap (the walk over all keys) since the scan phase, and the bytes it
+     * moved. */
+    uint64_t lap_ns, lap_bytes;
+    uint64_t other_ns; /* Time spent on the other phases of this cycle. */
+    bool is_in_lap;    /* The last cycle did not finish its walk over all keys. */
     struct db_lap lap;
-    struct buf found; /* Candidates from the run that the scan has just read. */
+    struct buf found; /* Keys to move, found in the slab run that was just scanned. */
     uint64_t look_ns, wait_ms, wait_until_ns, debt_ns;
-    /* Bytes moved since the lap began, and the waste that remained after the last cycle. */
+    /* Bytes moved since the walk over all keys began, and the wasted bytes that remained after the
+     * last cycle. */
     uint64_t moved_bytes, waste_left;
     struct compaction_stats stats;
 };
@@ -92,8 +97,9 @@ static uint32_t percent_between(double value, double low, double high)
                : c->cycle_min + (uint32_t)(part * (c->cycle_max - c->cycle_min));
 }
 
-/* Returns the waste as a share of what a full node can afford: a quarter of maxmemory, less the
- * program and the work budget, which queries overstep a little. It is 0 below the limit. */
+/* Returns the wasted memory as a fraction of the waste that a full node can afford. That allowance
+ * is a quarter of maxmemory, minus the program's size and the work budget, which queries may
+ * slightly exceed. Returns 0 below maxmemory. */
 static double waste_share(const struct shard *s, struct resident r)
 {
     uint64_t max = s->shared->maxmemory;
@@ -138,7 +144,8 @@ static uint32_t urgency(const struct shard *s, struct resident r)
     double waste_percent = 100 * wasted / ((double)r.bytes - wasted + 1);
     uint32_t percent = 0, near_limit = 0;
     if (!c->enabled) return 0;
-    /* A full cache has thresholds of its own. Fewer cycles that each find more cost it less. */
+    /* A cache at maxmemory ignores the configured thresholds and uses waste_share(). Fewer cycles
+     * that each reclaim more are cheaper for it. */
     if (!is_full_cache(s, r) && r.wasted >= c->ignore_bytes && waste_percent >= c->threshold_lower)
         percent = percent_between(waste_percent, c->threshold_lower, c->threshold_upper);
     if (share > SHARE_TO_START) near_limit = percent_between(share, 0, SHARE_TO_HURRY);
@@ -202,9 +209,9 @@ void compaction_move(struct shard *s, const struct candidate *keys, uint32_t cou
     count_slice(s->compaction, before, start_cpu_ns);
 }
 
-/* ---- Scanning the records in the order of memory, which is several times as fast as a lap */
+/* ---- Scan of the records in address order, several times faster than a walk over all keys */
 
-/* Returns the block if it looks like a record whose value lies elsewhere, or NULL. */
+/* Returns the block if it looks like a record with a separately allocated value, or else NULL. */
 static struct record *record_with_parts(struct slab_run run, size_t index)
 {
     struct record *r = (struct record *)(void *)(run.first + index * run.bytes);
@@ -228,7 +235,8 @@ static void scan_run(struct compaction *c, struct slab_run run)
     }
 }
 
-/* Reads one run, or moves a few of the keys found there. Returns false at the end. */
+/* Scans one slab run, or moves a few of the keys found in it. Returns false when all runs are
+ * done. */
 static bool scan_step(struct compaction *c)
 {
     struct slab_run run;
@@ -261,7 +269,7 @@ static void end_cycle(struct compaction *c)
     c->wait_until_ns = c->shard->reactor.mono_ns + c->wait_ms * MS_NS;
     c->look_ns = c->shard->reactor.mono_ns + LOOK_NS;
     c->waste_left = mem_resident().wasted;
-    /* A shard that is far behind rests only if the cycle did not help. */
+    /* If compaction is far behind and this cycle helped, start the next cycle without a pause. */
     double share = waste_share(c->shard, resident_now(c->shard));
     if (share > SHARE_TO_HURRY && c->cycle_bytes >= LITTLE_BYTES) c->wait_until_ns = 0;
     c->phase = RESTS;
@@ -300,8 +308,9 @@ static void step(struct compaction *c)
     }
 }
 
-/* In a cache the lap gets at least an eighth of the time that the other phases took, so that it
- * ends on a large shard too. */
+/* Suspends the lap (the walk over all keys) in a full cache when it finds little to move. The lap
+ * first gets at least an eighth of the other phases' time, so that it eventually completes even on
+ * a large shard. */
 static void note_lap_step(struct compaction *c, uint64_t ns, uint64_t bytes)
 {
     c->lap_ns += ns;
@@ -335,8 +344,9 @@ static uint64_t run_slice(struct compaction *c, uint64_t slice_ns)
     return spent_ns;
 }
 
-/* As a last resort, when holes alone are about to take the process beyond 1.25 times maxmemory,
- * writes pay for compaction: a slice then grows with the bytes written since the last one. */
+/* Returns extra time for a slice, in proportion to the bytes written since the last slice. This
+ * slows writes down, and is a last resort for when fragmentation alone is about to take the process
+ * beyond 1.25 times maxmemory. */
 static uint64_t paid_ns(const struct compaction *c, struct resident r)
 {
     uint64_t max = c->shard->shared->maxmemory;

@@ -27,7 +27,8 @@ const struct compaction_stats *compaction_stats(const struct shard *s);
 /* Starts a cycle if one is due. The thread that holds the shard calls it once a second, and in
  * every loop iteration if maxmemory is set. */
 void compaction_poll(struct shard *s);
-/* Moves some keys off sparse pages, outside of any cycle. Those that have gone are skipped. */
+/* Moves the given keys off sparsely used pages, outside of any compaction cycle. Keys that were
+ * deleted meanwhile are skipped. */
 void compaction_move(struct shard *s, const struct candidate *keys, uint32_t count);
 
 #endif

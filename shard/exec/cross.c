@@ -53,8 +53,9 @@ enum rc exec__reserve_cross(struct exec *x, size_t bytes)
     return RC_OK;
 }
 
-/* Advances a shard's clock. A paused thread resumes an iteration that may have begun earlier.
- * Its later commands and transactions must not see a time before that of this command. */
+/* Advances a shard's clock to now_ms. The shard's paused thread will resume an event-loop iteration
+ * that may have begun earlier, and its later commands must not see a time before that of this
+ * cross-shard command. */
 static void raise_time(struct shard *s, int64_t now_ms)
 {
     if (reactor_now_ms(&s->reactor) < now_ms) s->reactor.wall_us = now_ms * 1000;
@@ -71,7 +72,7 @@ void cross_begin(struct cross *s)
     EACH_OF (sh, s, s->held & ~bit_of(s->home)) {
         raise_time(sh, sh->run.now_ms);
         shard_begin_iteration(sh);
-        /* Take the latest time of all, so that no shard's time goes backwards. */
+        /* Use the latest clock of all the shards, so that no shard's time goes backwards. */
         if (sh->run.now_ms > s->others_ms) s->others_ms = sh->run.now_ms;
     }
     if (!s->inside) s->home_ms = s->others_ms;
@@ -218,8 +219,9 @@ void cross_run(struct cross *s, const struct request *rq, struct reply *reply)
     go_home(s);
 }
 
-/* In a script each shard has its own time. A change of all shards needs one time on all of them,
- * because what it defines can record that time, as a retention rule does. */
+/* Returns the current time for a command on shard `sh`. In a script each shard has its own time. A
+ * command that changes all shards needs one common time, because a definition such as a retention
+ * rule can store it. */
 static int64_t time_for(const struct cross *s, const struct shard *sh, const struct cmd_spec *spec)
 {
     int64_t ms = time_on(s, sh);

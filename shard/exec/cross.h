@@ -13,16 +13,17 @@ struct cross {
     struct shard *home;
     struct shard *shard[SHARDS_MAX]; /* All shards of the node, by index. */
     uint32_t count;
-    /* The shards of the command's keys. Each gets a part of the transaction in its WAL. */
+    /* The shards of the command's keys. Each logs its share of the transaction in its own WAL. */
     uint64_t mask;
     /* The shards that the command may access: `mask`, the home shard, and any that were in
      * `mask` earlier. */
     uint64_t held;
-    /* The shards that a script has taken since it began. Each keeps the time at which it was
-     * taken. */
+    /* The shards that a script has acquired since it began. Each keeps, as its clock, the time at
+     * which it was acquired. */
     uint64_t added;
     bool in_tx;
-    /* The hold began in the middle of a script on the home shard. cross_end() clears it. */
+    /* The other shards were acquired in the middle of a script on the home shard. cross_end()
+     * clears this flag. */
     bool inside;
     /* A reply or message that leaves through the home shard must wait for the whole transaction. */
     bool binds_home;
@@ -46,15 +47,16 @@ MUST_CHECK bool cross_admit(struct cross *s, uint32_t flags, size_t log_bytes, s
 void cross_tx_begin(struct cross *s, uint64_t txid);
 void cross_tx_end(struct cross *s);
 /* Like cross_tx_begin(), for scripts, whose shards are not known in advance. At the end, a shard
- * gets a part only if it logged something, or if its data may have been read before it was
- * durable. An atomic group that is open on the home shard joins the transaction. */
+ * counts as a participant only if it logged something, or if its data may have been read before it
+ * was durable. An atomic group that is open on the home shard joins the transaction. */
 void cross_tx_begin_open(struct cross *s, uint64_t txid);
 /* Adds shards to a running script. The thread must already hold them. */
 void cross_add(struct cross *s, uint64_t shards);
-/* Runs and counts a command without splitting it by shard, whatever its spread. */
+/* Runs a command once and counts it in the statistics, without splitting it by shard, whatever its
+ * spec's `spread`. */
 void cross_run(struct cross *s, const struct request *rq, struct reply *reply);
-/* Like cross_run(), but on one shard's data, for commands about all keys. With `part`, the call
- * is counted on another shard. */
+/* Like cross_run(), but on one shard's data, for commands about all keys. If `part` is set, the
+ * call is not counted in the statistics, because another shard counts it. */
 void cross_run_on(struct cross *s, uint32_t shard, const struct request *rq, struct reply *reply,
                   bool part);
 

@@ -14,7 +14,7 @@
 #include "shard/exec/shard.h"
 #include "shard/types/cold.h"
 
-#define ANSWER_SLICE_US 50u /* The first slice of a query, which runs at once. */
+#define ANSWER_SLICE_US 50u /* Duration of a query's first slice, which runs immediately. */
 
 struct engine_host {
     struct shard *shard;
@@ -27,11 +27,12 @@ struct engine_host {
 
 struct answering;
 struct engines {
-    struct task answers; /* One task for all queries in flight, which take turns at slices. */
+    struct task answers; /* One task runs all queries in flight, a slice of each in turn. */
     struct answering *asked, **asked_tail;
     struct task upkeep;       /* The task that gives each value in `queue` a slice in turn. */
     struct engine_link queue; /* Head of a circular list of values with pending work. */
-    bool is_held;             /* engine_answer_held() is running, so the event loop is not. */
+    /* engine_answer_held() is running, so this shard's event loop is paused. */
+    bool is_held;
     uint32_t count;
     struct engine_host host[];
 };
@@ -153,7 +154,7 @@ struct shard *engine_shard(const struct engine_host *h)
     return h->shard;
 }
 
-/* ---- notifying the engines that listen */
+/* ---- Notification of the listening engines */
 
 bool engine_needs_no_value(const struct engine_state *e, const struct db_key *key)
 {
@@ -233,8 +234,8 @@ void engine__changed(struct exec *x, struct change *c, enum engine_why why,
     before->expire_ms = change.record != NULL ? record_expire_ms(change.record) : -1;
 }
 
-/* Returns a bitmap of the slots that a replayed record about all slots covers here, or NULL if
- * it covers all. */
+/* During replay of a record about all slots: returns a bitmap of the slots that it covers on this
+ * shard, or NULL if it covers all of them. */
 static const uint64_t *slots_meant(const struct exec *x)
 {
     if (!x->replay || exec__means_all(x)) return NULL;
@@ -247,7 +248,8 @@ static const uint64_t *slots_meant(const struct exec *x)
 
 void engine__flushed(struct exec *x, uint8_t db, int32_t with)
 {
-    if (with >= 0 && with < db) return; /* A swap is reported once, for its lower database. */
+    /* A database swap is reported once, for the lower database number. */
+    if (with >= 0 && with < db) return;
     const uint64_t *slots = slots_meant(x);
     for (uint32_t i = 0; i < x->shard->engines->count; i++) {
         const struct engine_host *h = &x->shard->engines->host[i];

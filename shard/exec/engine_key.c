@@ -23,7 +23,7 @@ bool engine_key_open(struct exec *x, struct bytes key, const struct engine_type 
     return true;
 }
 
-/* The previous release knows the key types below this one. */
+/* Key types with a number below this one are known to the previous release. */
 #define FIRST_NEW_TYPE 9u
 
 static atomic_bool new_types_withheld;
@@ -124,7 +124,7 @@ void engine_key_upkeep(struct shard *s, const struct db_key *key, cmd_run *chang
     arena_rewind(x.scratch, mark);
 }
 
-/* ---- replaying and logging */
+/* ---- Replay and logging of effects */
 
 static void run_effect(struct exec *x)
 {

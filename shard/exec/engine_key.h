@@ -37,8 +37,8 @@ MUST_CHECK bool engine_key_apply(struct exec *x, struct engine_key *k, struct by
                                  const char *event);
 /* Gives the key an empty value if it has none. */
 MUST_CHECK bool engine_key_create(struct exec *x, struct engine_key *k);
-/* Logs the effect of a change that has been made, and notifies watchers. Keyspace subscribers
- * get `event`, unless it is NULL. */
+/* Logs the effect of a change that the caller has already made, and notifies watchers. Keyspace
+ * subscribers get `event`, unless it is NULL. */
 MUST_CHECK bool engine_key_commit(struct exec *x, struct engine_key *k, struct bytes effect,
                                   const char *event);
 /* Closes the key with its content unchanged. A key that was just created is dropped. */
@@ -57,8 +57,8 @@ void engine__log_value(struct exec *x, const struct change *c);
 /* Calls the type's `committed` and schedules its `work`. Defined in engine.c. */
 COLD void engine__committed(const struct exec *x, const struct change *c);
 
-/* While this restriction is on, commands cannot create keys of the types that the previous
- * release lacks. Any thread may switch it. */
+/* Switches a restriction on or off: while it is on, commands cannot create keys of types that the
+ * previous release does not know. Any thread may call it. */
 void engine_withhold_new_types(bool on);
 /* Returns the error for a new key of that type, or NULL if it may be created. Replies nothing. */
 const char *engine_type_refusal(const struct exec *x, uint8_t type);

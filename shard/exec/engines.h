@@ -9,13 +9,13 @@
 struct journal_record;
 struct shard;
 
-/* During an engine's `before` hook: the command that opens the key, if it uses exec_open_as().
- * Otherwise NULL. */
+/* During an engine's `before` hook, this is the command that opens the key, if it uses
+ * exec_open_as(). Otherwise it is NULL. */
 extern _Thread_local const struct exec *engine_opener;
 
 struct shard *engine_shard(const struct engine_host *host);
-/* For work in slices. Returns false if the key's value is on disk, and starts reading it.
- * engine_find() would block until then, so try again in a later slice. */
+/* Returns false if the key's value is on disk, and starts loading it. engine_find() would block on
+ * that read, so sliced work should try again in a later slice. */
 bool engine_prefetch(const struct engine_host *host, const struct db_key *key);
 void engines_resized(const struct shard *s, const struct db_key *key, int64_t bytes);
 /* True if some engine needs that key's value when the key changes. */
@@ -54,12 +54,13 @@ typedef void engine_answered(struct shard *s, void *ctx, uint64_t ticks, bool la
 void engine_answer_begin(struct shard *s, const struct engine *engine, struct engine_answer answer,
                          const _Atomic bool *cancelled, engine_answered *done, void *ctx);
 
-/* Runs one slice for a caller that holds the shard until the answer is complete. Offloaded values
- * are then read at once. Returns true if there is more to do. */
+/* Runs one slice of an engine query, for a caller that keeps the shard paused until the answer is
+ * complete. Offloaded values are then read synchronously. Returns true if there is more to do. */
 bool engine_answer_held(struct shard *s, const struct engine *engine, struct engine_answer *a,
                         uint32_t budget_us);
 
-/* The shard's thread calls it when s->has_woken_engine is set, and must not sleep before. */
+/* Schedules the engines woken by engine_wake_remote(). The shard's thread must call it before
+ * sleeping whenever s->has_woken_engine is set. */
 void engines_run_remote_wakes(struct shard *s);
 
 /* The function by which engine_ask() reaches all shards. It is set once, before any shard runs. */
@@ -67,14 +68,15 @@ typedef void engine_ask_all(struct call *c, const struct engine *engine, struct 
                             engine_join *join, void *arg);
 void engine_set_ask(engine_ask_all *ask);
 
-/* During a join: the buffers in which this node's shards have answered, if the join may keep them. */
+/* During an engine_join callback: the buffers holding the partial results of this node's shards, if
+ * the callback may take them over. */
 struct engine_joined {
     struct buf *parts;
     uint32_t count;
 };
 extern _Thread_local struct engine_joined engine_joined;
-/* Moves the buffer in which `part` lies to the caller, who then need not copy a large one. Returns
- * false if it cannot be moved. */
+/* Transfers the buffer that contains `part` to the caller, which saves copying a large result.
+ * Returns false if the buffer cannot be transferred. */
 bool engine_take_part(struct bytes part, struct buf *out);
 
 /* Checks the invariants of all engines of a shard, for tests. */

@@ -1,28 +1,27 @@
-/* Eviction: above maxmemory, the keys that the policy values least make room for new ones. It
- * runs on the thread that holds the shard.
+/* Eviction: above maxmemory, the keys that the policy values least make room for new ones. It runs
+ * on the thread that holds the shard.
  *
- * When. All shards share one limit. At the start of a loop iteration each shard checks how far
- * the node is above it, and frees its share: some before each write that needs memory, and the
- * rest in a task. Both are bounded by slice_us. But bytes written above the limit become a debt,
- * which later writes pay even beyond that bound. Otherwise evicting small keys could not keep up
- * with writing large ones.
+ * When. All shards share one limit. At the start of a loop iteration each shard checks how far the
+ * node is above it, and frees its share: some before each write that needs memory, and the rest in
+ * a task. Both are bounded by slice_us. But bytes written above the limit become a debt, which
+ * later writes pay even beyond that bound. Otherwise evicting small keys could not keep up with
+ * writing large ones.
  *
  * Which key. Keys are sampled (db_sample()), and the least useful ones are kept in a pool, as in
- * Redis. That is nearly as good as a list of all keys, which would cost 16 bytes per key. A
- * pooled key may since have been used, moved or deleted, so it is checked again before it is
- * evicted.
+ * Redis. That is nearly as good as a list of all keys, which would cost 16 bytes per key. A pooled
+ * key may since have been used, moved or deleted, so it is checked again before it is evicted.
  *
- * The keys that lie beside a victim in memory go next, if they are about as useless
+ * The keys next to a victim in memory are evicted next, if they are about as useless
  * (neighbours.c). So eviction frees whole pages and leaves little to compact.
  *
  * Which shard. Each shard publishes its level: how useless the keys are that it would evict. A
  * shard whose level is clearly below another's spares its own keys and wakes that shard, so the
- * node's least useful keys go first. A sparing shard pays for its own writes only if the node
- * gets far above its limit.
+ * node's least useful keys are evicted first. A sparing shard evicts for its own writes only if the
+ * node gets far above its limit.
  *
  * What counts. The limit applies to lasting memory (shard/base/budget.h) plus a little working
- * memory, since idle connections and scratch buffers always exist. That allowance rises only on
- * a write, so a read never evicts a key.
+ * memory, since idle connections and scratch buffers always exist. That allowance rises only on a
+ * write, so a read never evicts a key.
  *
  * An evicted key is deleted like any other: a DEL is logged, and watchers and subscribers are
  * notified. */
@@ -45,9 +44,10 @@
 #define POOL_MAX 16u
 /* Keys evicted between two readings of the clock. */
 #define KEYS_PER_STEP 8u
-/* The time that one write spends on eviction at most, whatever the debt. */
+/* The longest that one write may spend on eviction, however much remains to be freed. */
 #define PAY_NS_MAX 10000000u
-/* Each step counts as at most this much of that time, because a longer one has usually waited for a CPU. */
+/* One eviction step counts as at most this long against PAY_NS_MAX, because a longer step has
+ * usually been preempted. */
 #define STEP_NS_MAX 1000000u
 /* Give up for now after this many failed samplings, when keys are locked or hard to find. */
 #define TRIES_MAX 8u
@@ -55,11 +55,11 @@
 
 #define LEVEL_FRESH_NS (100 * UINT64_C(1000000))
 #define LEVEL_SAMPLES 24u
-/* Reads allocate too, for statistics and the slow log. An excess of up to this size waits for
- * the next write. */
+/* Reads allocate too, for statistics and the slow log. Exceeding maxmemory by up to this much
+ * causes no eviction until the next write. */
 #define FORGIVEN_BYTES (256 << 10)
 #define CEILING_LOOK_NS UINT64_C(1000000)
-/* Most keys sampled to find those of a workspace that is spread over all slots. */
+/* The maximum number of keys sampled to find keys of a workspace that is spread over all slots. */
 #define SCOPE_SAMPLES_MAX 2048u
 
 struct evict {
@@ -67,16 +67,18 @@ struct evict {
     bool started;
     int64_t over;          /* Bytes that this shard had to free when weighed_bytes was taken. */
     int64_t weighed_bytes; /* mem_thread_data_bytes() when `over` was computed. */
-    int64_t deferred;      /* Bytes evicted since then that will be freed in slices later. */
-    uint64_t slice_ns;     /* Eviction time left for writes in this loop iteration. */
-    int64_t grown_bytes;   /* db_grown_bytes() at the last check. */
-    int64_t debt_bytes;    /* The debt: bytes written above the limit and not yet evicted. */
-    uint32_t databases;    /* Databases from this number on have no evictable keys. */
-    bool drew_kept;        /* A sample included a key that is never evicted. */
+    /* Bytes evicted since `over` was computed that are still to be freed in the background. */
+    int64_t deferred;
+    uint64_t slice_ns;   /* Eviction time left for writes in this loop iteration. */
+    int64_t grown_bytes; /* db_grown_bytes() at the last check. */
+    int64_t debt_bytes;  /* The debt: bytes written above the limit and not yet evicted. */
+    uint32_t databases;  /* Databases from this number on have no evictable keys. */
+    bool drew_kept;      /* A sample included a key that is never evicted. */
     /* The last samples found only keys that are never evicted. Other shards read it. */
     atomic_bool starved;
-    bool spares;          /* Another shard has less useful keys. */
-    _Atomic double level; /* -INFINITY if the shard has nothing to evict. */
+    bool spares; /* Another shard has less useful keys, so this shard spares its own. */
+    /* How useless this shard's eviction candidates are (level_of()). -INFINITY if it has none. */
+    _Atomic double level;
     _Atomic uint64_t level_ns;
     uint64_t weighed_max; /* maxmemory at the last check. */
     uint64_t ceiling_ns;  /* When the container's memory limit is checked next. */
@@ -90,7 +92,7 @@ struct evict {
     struct candidate pool[POOL_MAX]; /* Sorted with the least useful key last. */
 };
 
-/* A write took the node above its limit, and it is still there. */
+/* A write took the node above maxmemory, and the node is still above it. */
 static atomic_bool write_is_unpaid;
 
 static const struct evict_policy *policy_of(const struct shard *s)
@@ -159,8 +161,8 @@ static bool is_at_ceiling(struct shard *s)
 
 static void take_share(struct shard *s, int64_t over);
 
-/* Adds the bytes written since the last call to the debt, plus a quarter so that the excess
- * shrinks. */
+/* Adds the bytes written since the last call to the eviction debt, plus 25% so that the excess over
+ * maxmemory shrinks. */
 static void take_debt(struct shard *s)
 {
     struct evict *e = s->evict;
@@ -182,7 +184,8 @@ static void weigh(struct shard *s)
     e->over = 0;
     if (over <= 0 && e->started && memory_budget.ceiling != 0 && is_at_ceiling(s))
         s->pressure = PRESSURE_FULL;
-    /* Existing data is loaded in full, whatever the limit is now. */
+    /* Nothing is evicted or refused during startup: existing data is loaded in full, whatever the
+     * limit. */
     if (over <= 0 || !e->started) return;
     s->pressure = PRESSURE_FULL;
     if (policy_of(s)->order == EVICT_NOTHING) return;
@@ -273,12 +276,14 @@ static uint8_t draw_database(struct shard *s)
     return (uint8_t)db;
 }
 
-/* True if a key that was noted earlier is still there, and has not become more useful. */
+/* True if a key sampled earlier as an eviction candidate still exists, and has not become more
+ * useful. */
 static bool is_still_victim(const struct shard *s, const struct candidate *c, int64_t now_ms)
 {
     const struct record *r = c->record;
     if (!db_holds(s->ks, c->db, c->slot, c->hash, r)) return false;
-    /* Another key may have reused the address of the noted one. */
+    /* Check again that the key is evictable: another key may have reused the candidate's
+     * address. */
     if (is_kept(s, c->db, r) || (policy_of(s)->expiring && !(r->flags & RECORD_EXPIRES)))
         return false;
     return policy_of(s)->order == EVICT_RANDOM || disuse_of(s, r, now_ms) >= c->disuse;
@@ -298,7 +303,8 @@ static bool is_alike(void *ctx, const struct record *r, uint64_t *disuse_out)
     return *disuse_out >= l->least_disuse;
 }
 
-/* A neighbour may be a sixteenth younger than the victim, or expire a sixty-fourth later. */
+/* Queues for eviction the keys next to the victim in memory that are nearly as useless. A
+ * neighbour's idle time may be 1/16 shorter than the victim's, or its TTL 1/64 longer. */
 static void note_neighbours(struct shard *s, const struct candidate *victim, int64_t now_ms)
 {
     struct likeness l = {s, now_ms, victim->disuse};
@@ -323,7 +329,7 @@ static bool choose(struct shard *s, int64_t now_ms, struct candidate *out)
     struct draw d = {.s = s, .now_ms = now_ms, .db = draw_database(s)};
     bool gathers = neighbours_are_due(&e->neighbours, evictable(s->ks, d.db, policy->expiring));
     if (policy->order == EVICT_RANDOM) e->pooled = 0;
-    /* A victim that many keys will follow is chosen with more care. */
+    /* Take more samples if the victim's neighbours in memory will be evicted with it. */
     for (uint32_t i = gathers && policy->order != EVICT_RANDOM ? LEADER_SAMPLINGS : 1; i > 0; i--)
         db_sample(s->ks, d.db, policy->expiring,
                   policy->order == EVICT_RANDOM ? 1 : policy->samples, &s->rng, offer, &d);
@@ -361,8 +367,9 @@ static bool has_overdrawn(struct shard *s)
     return e->overdrawn.len > 0;
 }
 
-/* Estimates the level by sampling, for a shard that has not evicted lately. Victims are roughly
- * the worst fifth of the keys. An evicting shard learns its level from its victims instead. */
+/* Estimates the level (how useless this shard's eviction candidates are) by sampling, for a shard
+ * that has not evicted lately. Victims are roughly the worst fifth of the keys. An evicting shard
+ * computes its level from its victims instead. */
 static void measure_level(struct shard *s)
 {
     struct evict *e = s->evict;
@@ -376,8 +383,8 @@ static void measure_level(struct shard *s)
     e->level_ns = s->reactor.mono_ns;
 }
 
-/* Returns this shard's share under a random policy, so that every key of the node has the same
- * chance. */
+/* Returns how many of the `over` excess bytes this shard frees under a random policy. The share
+ * follows its key count, so that every key of the node is equally likely to be evicted. */
 static int64_t share_by_keys(const struct shard *s, int64_t over)
 {
     uint64_t own = 0, all = 0;
@@ -392,8 +399,8 @@ static int64_t share_by_keys(const struct shard *s, int64_t over)
     return (int64_t)((double)over * (double)own / (double)(all + 1)) + 1;
 }
 
-/* Sets e->over to this shard's share. A shard with a stale level may have the least useful keys,
- * so it is woken to update it. */
+/* Sets e->over to this shard's share of the bytes to free. Another shard whose published level
+ * (level_of()) is stale may have the least useful keys, so it is woken to update it. */
 static void take_share(struct shard *s, int64_t over)
 {
     struct evict *e = s->evict;
@@ -461,7 +468,8 @@ static void offer_scoped(void *ctx, uint16_t slot, struct record *r)
     for (uint32_t i = 0; i < sd->spared_count; i++)
         if (bytes_equal(sd->spared[i], record_key(r))) return;
     if (sd->found++ == 0 || c.disuse > sd->best.disuse) sd->ties = 0;
-    /* Break ties at random. Always taking the first would widen the gaps in the table. */
+    /* Break ties at random. Always evicting the first key found would widen the empty stretches of
+     * the hash table. */
     if (sd->ties == 0 ||
         (c.disuse == sd->best.disuse && rng_below(&sd->d.s->rng, sd->ties + 1) == 0))
         sd->best = c;
@@ -532,7 +540,7 @@ static bool evict_key(struct exec *x, const struct candidate *victim)
     return true;
 }
 
-/* A locked key must stay. */
+/* True if the key is locked, and so must not be evicted. */
 static bool is_held(const struct shard *s, const struct candidate *c)
 {
     return key_locks_has(&s->locks, c->hash);
@@ -572,8 +580,8 @@ static bool evict_some(struct exec *x, uint32_t keys)
     return left_over(s->evict) > 0;
 }
 
-/* Evicts until this shard's share is freed or budget_ns is spent. While there is debt it goes on
- * for up to debt_ns. */
+/* Evicts until this shard's share is freed or budget_ns is spent. While bytes written above the
+ * limit remain unpaid (debt_bytes), it continues for up to debt_ns. */
 static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t debt_ns)
 {
     struct buf none;
@@ -674,7 +682,8 @@ bool shard_node_must_evict(const struct shard *s)
 
 void shard_evict_everywhere(const struct shard *any)
 {
-    /* Only the shard that was written to knows that the excess is owed, so all weigh first. */
+    /* Only the shard that took the write knows that a write caused the excess. So every shard
+     * measures the excess before any shard evicts. */
     for (uint32_t i = 0; i < any->count; i++)
         weigh(any->shared->shards[i]);
     for (uint32_t i = 0; i < any->count; i++) {
@@ -692,8 +701,8 @@ static bool evict_run(struct task *t, uint32_t budget_us)
      * may have measured last. */
     weigh(s);
     if (s->pressure != PRESSURE_EVICTS || !may_evict(s) || s->evict->over <= 0) return false;
-    /* After freeing its share the task runs again, because a shard that it counted on may be
-     * asleep. */
+    /* Run again even after this shard's share is freed, because another shard that should free the
+     * rest may be asleep. */
     return evict_for(s, (uint64_t)budget_us * 1000, 0) ||
            (s->count > 1 && left_over(s->evict) <= 0);
 }

@@ -19,8 +19,8 @@ bool shard_can_evict_from(struct shard *s, struct bytes scope, const struct byte
 typedef bool shard_overdrawn(const struct shard *s, struct bytes scope);
 void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *still);
 
-/* Marks the start and end of a write by a workspace that has a quota. The write may exceed the
- * quota, so other shards do not evict their keys to make room for it yet. */
+/* Marks the start and end of a write by a workspace that has a quota. The workspace may have to pay
+ * for the write by evicting its own keys, so other shards do not evict theirs for it yet. */
 void shard_note_tenant_write(struct shard *s, bool runs);
 
 /* True if the node is above maxmemory and its policy may evict. */

@@ -19,7 +19,8 @@
 #define FREE_AT_ONCE_MAX 64
 /* A command deletes at most this many expired fields, unless it needs them all gone. */
 #define FIELDS_AT_ONCE_MAX 256u
-/* With so much waiting for that task, a client that makes copies frees them itself. */
+/* When this many bytes already wait to be freed in the background, exec_free_copy() frees its
+ * record immediately instead. */
 #define FREEING_BYTES_MAX (8 << 20)
 
 /* True if `name` is the key by which the request was routed, so that its hash is known. */
@@ -61,8 +62,7 @@ static inline struct shard *shard_of_slot(const struct exec *x, uint16_t slot)
     return likely(x->cross == NULL) ? x->shard : exec__core_of(x, slot);
 }
 
-/* ---- keyspace events. They are collected with copies of the names, which may be freed with
- * their records. */
+/* ---- Keyspace events. Each keeps a copy of the key name, which may be freed with its record. */
 
 void exec_name_fields(struct exec *x, const struct bytes *first, uint32_t count, uint32_t step)
 {
@@ -143,14 +143,15 @@ bool exec_try_reserve(struct exec *x, size_t bytes)
     return shard__reserve(x->shard, x->shard, bytes) == RC_OK;
 }
 
-/* True if an expired key must not be deleted now, and only reads as absent. A locked key stays for
- * the holder of its lock. All keys stay while clients are paused, and on a replica. */
+/* True if an expired key must not be deleted now, and only reads as absent. That applies to a
+ * locked key, and to all keys on a replica or while clients are paused. */
 static inline bool must_stay(const struct exec *x, uint64_t hash)
 {
     return key_locks_has(&x->shard->locks, hash) || shard_keeps_keys(x->shard->shared);
 }
 
-/* True if the command's result is the same while expired fields that it does not name are left to the background task. */
+/* True if the command may leave a hash's expired fields for the background task to delete, because
+ * they cannot change its result. */
 static bool may_leave_fields(const struct exec *x, const struct record *r)
 {
     if (hash_times(r) <= FIELDS_AT_ONCE_MAX) return false;
@@ -162,7 +163,8 @@ static bool may_leave_fields(const struct exec *x, const struct record *r)
     return true;
 }
 
-/* Deletes the expired fields that a write names, which it must not find. */
+/* Deletes the expired hash fields that a write command names, so that the command sees them as
+ * absent. */
 static void expire_named_fields(struct exec *x, struct change *c)
 {
     struct bytes *args = arena_alloc(x->scratch, x->argc * sizeof *args);
@@ -263,7 +265,7 @@ static bool must_load(const struct exec *x, const struct record *r)
            (x->spec == NULL || spec_reads_values(x->spec, x->argv, x->argc));
 }
 
-/* The common record, in memory and without a TTL, passes with a single flag test. */
+/* Most records are in memory and have no TTL, so a single flag test rules them out. */
 static inline bool is_due_or_cold(const struct record *r, int64_t now_ms)
 {
     return r != NULL && unlikely(r->flags & (RECORD_TIMES | RECORD_COLD)) &&
@@ -564,7 +566,7 @@ void exec_put_back(struct exec *x, struct change *c)
     if (c->e.was != NULL) {
         assert(r != NULL);
         bool ok = db_commit(x->ks, &c->key, &c->e);
-        assert(ok); /* Only inserts allocate. */
+        assert(ok); /* Only an insert allocates memory, so this commit cannot fail. */
         if (!(x->access & ACCESS_NO_TOUCH) && !x->replay) db_touch_read(r, x->now_ms, x->rng);
     } else if (r != NULL) {
         record_free(r);
@@ -596,7 +598,7 @@ void exec_delete(struct exec *x, struct change *c, enum notify_class cls, const 
         db_move_bytes(x->ks, &c->key, -(int64_t)value_bytes(r));
         c->e.record = NULL;
         bool ok = db_commit(x->ks, &c->key, &c->e);
-        assert(ok); /* Only inserts allocate. */
+        assert(ok); /* Only an insert allocates memory, so this commit cannot fail. */
     }
     c->e.record = NULL;
     exec_free_record(x, r);

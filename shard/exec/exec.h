@@ -46,7 +46,9 @@ enum notify_class { /* Classes of keyspace events, one per letter of notify-keys
                     NOTIFY_OVERWRITTEN = 1 << 15,
                     NOTIFY_TYPE_CHANGED = 1 << 16,
                     NOTIFY_ARRAY = 1 << 12,
-                    NOTIFY_FIELDS = 1 << 17, /* Not a class: hash events also name their fields. */
+                    /* Not an event class but an option: hash events also list the affected
+                     * fields. */
+                    NOTIFY_FIELDS = 1 << 17,
 };
 
 /* A borrowed list of hash fields: `count` names, `step` apart, starting at `first`. */
@@ -55,9 +57,9 @@ struct exec_fields {
     uint32_t count, step;
 };
 
-/* A keyspace event. It is reported after its command has run and logged all its effects. Clients
- * may see it only when that command's reply could leave: not before the end of the loop
- * iteration, and not while shard_released() is below lsn. */
+/* A keyspace event. It is reported after its command has run and logged all its effects. It may be
+ * sent to clients only when that command's reply could be sent: after the end of the loop
+ * iteration, and once shard_released() has reached lsn. */
 struct exec_event {
     struct exec_event *next;
     struct shard *shard; /* The shard that owns the key. */
@@ -87,7 +89,7 @@ enum exec_access {
  * flags. A serving replica (shard_apply()) has its own WAL, tasks and clock, and sets only
  * REPLAY_RECORD. */
 enum exec_replay {
-    /* Times were decided when the record was logged: now_ms is 0, no key is expired, and no
+    /* Expiry was already decided when the record was logged: now_ms is 0, no key is expired, and no
      * deadline is in the past. A record about all slots means the slots of the WAL that it came
      * from. */
     REPLAY_RECORD = 1 << 0,
@@ -124,7 +126,8 @@ struct exec {
     /* During replay, the record came from WAL number replay_log of replay_logs. A record about
      * all slots means that WAL's slots. */
     uint16_t replay_log, replay_logs;
-    /* Narrows a record about all slots to those slots that are also in each of these WALs. */
+    /* During replay, restricts a record about all slots to the slots that also belong to every WAL
+     * in this list. */
     const struct exec_part *parts;
     uint32_t parts_count;
     bool in_script;         /* A script called the command through redis.call. */
@@ -138,7 +141,8 @@ struct exec {
     const struct exec_move *move; /* Set while a value moves to another key; otherwise NULL. */
 };
 
-/* Returns the time up to which expiry times count as passed for this command's client. */
+/* Returns the time against which expiry is checked: now, or 0 for a client that may see expired
+ * keys. */
 static inline int64_t exec_passed_ms(const struct exec *x)
 {
     return unlikely(x->access & ACCESS_EXPIRED) ? 0 : x->now_ms;
@@ -208,8 +212,9 @@ void exec_open(struct exec *x, struct bytes key, struct change *c);
 void exec_open_at(struct exec *x, struct db_key key, struct change *c);
 MUST_CHECK bool exec_open_as(struct exec *x, struct bytes key, enum value_type type,
                              struct change *c);
-/* For the hash in argv[1], if the command is only about fields that it names. Other expired fields may be left in it. A write finds
- * none that it names, and a read has to ask hash_is_expired(). */
+/* Reads or opens the hash in argv[1], for a command that accesses only the fields that it names.
+ * Expired fields may remain in the hash. A write never sees an expired field that it names, but a
+ * read must check hash_is_expired(). */
 MUST_CHECK bool exec_read_fields(struct exec *x, struct record **record_out);
 MUST_CHECK bool exec_open_fields(struct exec *x, struct change *c);
 /* Stores c->e.record in the keyspace and notifies watchers. Subscribers get `event`, such as
@@ -260,29 +265,31 @@ void exec_touch_removed(struct exec *x, struct change *c);
 void exec_touch_db(struct exec *x, uint8_t db, int32_t with);
 /* Frees a record that is in no table. A large one is freed in slices, so the shard never stalls. */
 void exec_free_record(struct exec *x, struct record *r);
-/* Like exec_free_record(), if the client has just paid for building a value of that size. While the background task is behind,
- * it is freed at once, so that no pipeline makes copies faster than they go. */
+/* Like exec_free_record(), for a command that has just built a value of similar size. If the
+ * background task is behind, the record is freed at once, so that a pipeline cannot create copies
+ * faster than they are freed. */
 void exec_free_copy(struct exec *x, struct record *r);
 /* Like exec_free_record(), for the record that c's key had before a commit replaced it. */
 void exec_free_replaced(struct exec *x, const struct change *c, struct record *r);
-/* The same if the command has built the whole new value. See exec_free_copy(). */
+/* Like exec_free_replaced(), for a command that has built the whole new value. It may free at once,
+ * as exec_free_copy() does. */
 void exec_free_rebuilt(struct exec *x, const struct change *c, struct record *r);
 
-/* ---- blocking commands (block.h)
+/* ---- Blocking commands (block.h)
  *
- * Parse the arguments and look at the keys. If there is nothing, call exec_wait(). Otherwise
- * call exec_claim() and make the change. */
+ * A blocking command parses its arguments and reads its keys. If they have no data for it, it calls
+ * exec_wait(). Otherwise it calls exec_claim() and makes the change. */
 
 /* Blocks until one of the `count` keys from argv[first] holds a value of this type. Returns
  * false if the command must not block, as in EXEC or a script; it then replies as after a
  * timeout. */
 MUST_CHECK bool exec_wait(struct exec *x, enum value_type type, uint32_t first, uint32_t count);
-/* Narrows the range of keys to those that this run should try. */
+/* Narrows the range of keys in argv to those that this run of a blocking command should try. */
 void exec_wait_keys(const struct exec *x, uint32_t *first, uint32_t *count);
 /* Like exec_wait(), but the command also runs again when a key is deleted or changes its type. */
 MUST_CHECK bool exec_wait_any(struct exec *x, enum value_type type, uint32_t first, uint32_t count);
-/* Like exec_wait_any(), for one key whose waiters all compete for the same items. If there is
- * nothing for this waiter, the others are not run. */
+/* Like exec_wait_any(), for one key whose waiters all compete for the same items. If the key has no
+ * item for this waiter, its other waiters are not tried. */
 MUST_CHECK bool exec_wait_in_line(struct exec *x, enum value_type type, uint32_t place);
 /* Saves a copy of `data` for the later runs of a blocking command, which read it with
  * exec_kept(). Call it before exec_wait(). Returns false after replying that memory ran out. In
@@ -298,13 +305,14 @@ MUST_CHECK bool exec_arg_timeout(struct exec *x, uint32_t i);
 /* Validates `text` as a timeout in milliseconds. Returns NULL, or the error text. */
 const char *exec_refuses_wait_ms(const struct exec *x, struct bytes text);
 
-/* ---- the WAL. The effects of one command on one shard are replayed atomically. */
+/* ---- WAL logging. The effects of one command on one shard are replayed atomically. */
 void exec_log(struct exec *x, const struct change *c, enum opcode op, const struct bytes *args,
               uint32_t argc);
 /* Logs the command's own arguments, from argv[1] on, under spec->opcode. */
 void exec_log_same(struct exec *x, const struct change *c);
-/* True if a command about all slots covers this slot here. It covers the slots of this shard;
- * during replay, only those that also belonged to the WAL that the record came from. */
+/* True if a command about all slots, such as FLUSHDB, applies to `slot` on this shard. It applies
+ * to the shard's own slots; during replay, only to those that also belonged to the WAL that the
+ * record came from. */
 bool exec_owns_slot(const struct exec *x, uint16_t slot);
 /* Logs WAL records that rebuild the whole value of c->e.record, for RENAME, COPY and the like.
  * They are ordinary effects in chunks, with the expiry last. The key must be absent or already
@@ -331,7 +339,8 @@ MUST_CHECK bool exec_try_reserve(struct exec *x, size_t bytes);
 /* Replies an OOM error after an allocation failed. It replaces any partial reply. */
 void exec_reply_nomem(struct exec *x);
 
-/* ---- arguments. On bad input, each exec_arg_* function replies an error and returns false. */
+/* ---- Argument parsing. On bad input, each exec_arg_* function replies an error and returns
+ * false. */
 /* Parses argument i as an integer. The error is ERR_NOT_INT. */
 MUST_CHECK bool exec_arg_i64(struct exec *x, uint32_t i, int64_t *out);
 MUST_CHECK bool exec_arg_range(struct exec *x, uint32_t i, int64_t min, int64_t max,

@@ -1,5 +1,5 @@
-/* shard/exec/exec_priv.h: what the files of this folder share. All of it runs on the thread that
- * holds the shard's run token. */
+/* shard/exec/exec_priv.h: internal declarations of shard/exec. All of this code runs on the thread
+ * that holds the shard's run token. */
 #ifndef MOON_EXEC_EXEC_PRIV_H
 #define MOON_EXEC_EXEC_PRIV_H
 
@@ -13,8 +13,8 @@
  * expired key that the command comes across. That key's name is part of the request, so twice
  * the request's size is reserved. */
 #define EXEC_RESERVE_SLACK 256
-/* An extra bit for enum exec_replay: the record belongs to a TXN that is committing now, so
- * history records it at the shard's current time. */
+/* An extra bit for enum exec_replay: the record belongs to a TXN that is committing now, so key
+ * history stores it with the shard's current time. */
 #define REPLAY_COMMIT 0x80u
 
 /* Deletes up to `max` expired fields of the open hash, earliest first, and the key if no field
@@ -25,7 +25,7 @@ void exec__expire_open(struct exec *x, struct change *c);
 void exec__reply_refused(struct reply *reply, enum rc rc);
 /* Copies the command's name in lower case. */
 void exec__name(const struct exec *x, char out[static 64]);
-/* These two implement exec_log_piece() and exec_value_log_bytes_as() for streams. */
+/* The next two functions implement exec_log_piece() and exec_value_log_bytes_as() for streams. */
 struct stream_pieces;
 bool exec__log_stream(struct exec *x, const struct change *c, struct stream_pieces *p, bool begun);
 size_t exec__stream_log_bytes(const struct record *r, struct bytes key);
@@ -34,9 +34,9 @@ COLD void exec__publish_events(struct exec *x);
 /* Like exec_peek(), outside any command. It may expire the key. The record may be cold, that is,
  * its value may be on disk. */
 struct record *exec__peek_outside(struct exec *x, const struct db_key *key);
-/* Reserves memory in the WAL of s for a command that runs on `home`. Once its transaction has
- * begun, a disk error does not stop it: the effects wait in memory, like everything already
- * appended. */
+/* Reserves memory in the WAL of s for a command that runs on shard `home`. Once the command's
+ * transaction has begun, a disk error does not stop it: its effects wait in memory, like everything
+ * already appended. */
 static inline enum rc shard__reserve(const struct shard *home, struct shard *s, size_t bytes)
 {
     if (planted(CUT_LARGE) && s->journal != NULL &&
@@ -54,9 +54,9 @@ COLD void engine__flushed(struct exec *x, uint8_t db, int32_t with);
 COLD bool engine__admits(struct shard *s, const struct engine_write *w);
 void engine__open_all(struct shard *s, const struct engine *const *table);
 void engine__close_all(struct shard *s);
-/* For replaying a WAL record about all slots (replay.c). The first function tells whether it
- * covers this slot, the second whether it covers all of this shard's. If not, a replica logs it
- * with exec__log_some(), which records the slots. */
+/* Helpers for replaying a WAL record about all slots (replay.c). exec__is_meant() tells whether the
+ * record covers this slot, and exec__means_all() whether it covers all slots of this shard. If it
+ * covers only some, a replica logs it with exec__log_some(), which stores those slots. */
 bool exec__is_meant(const struct exec *x, uint16_t slot);
 bool exec__means_all(const struct exec *x);
 void exec__log_some(struct exec *x, uint8_t db, enum opcode op, const struct bytes *args,
@@ -71,12 +71,12 @@ void shard__group_end(struct shard *s);
  * shard.waits is set. */
 void shard__note_commit_wait(struct shard *s, const struct cmd_spec *spec);
 /* For cross-shard commands (cross.c): find a slot's shard, switch x to that shard, and reserve
- * space in all their WALs. */
+ * space in the WALs of all the command's shards. */
 COLD struct shard *exec__core_of(const struct exec *x, uint16_t slot);
 COLD void exec__switch_shard(struct exec *x, uint16_t slot);
 COLD enum rc exec__reserve_cross(struct exec *x, size_t bytes);
-/* Ends a run of a blocking command. Unless it waits, it either claims the waiter or its reply is
- * discarded. */
+/* Ends a run of a blocking command. Unless the command blocks, this claims the right to answer the
+ * client, or discards the reply if another thread has answered. */
 void exec__close_run(struct exec *x, struct block_run *run);
 void shard__serve_fini(struct shard *s);
 /* evict.c: at the start of a loop iteration, works out how much memory to free and whether

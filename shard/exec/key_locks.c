@@ -19,7 +19,7 @@ static uint32_t kinds_of(const struct key_lock *k)
     return kinds;
 }
 
-/* Returns the key's slot, or the free slot that it would take. */
+/* Returns the key's entry in the table, or the free entry that it would take. */
 static struct key_lock *find(const struct key_locks *l, uint64_t hash)
 {
     uint32_t at = (uint32_t)hash & (l->cap - 1);
@@ -54,7 +54,8 @@ void key_locks_remove(struct key_locks *l, uint64_t hash, enum key_lock_kind kin
     k->holders[kind]--;
     if (kinds_of(k) != 0) return;
     l->count--;
-    /* The keys after the freed slot are inserted again, so that no probe ends early. */
+    /* Reinsert the entries after the freed one, so that the gap does not end a later probe
+     * early. */
     for (uint32_t at = (uint32_t)(k - l->slots); kinds_of(&l->slots[++at & (l->cap - 1)]) != 0;) {
         struct key_lock moved = l->slots[at & (l->cap - 1)];
         l->slots[at & (l->cap - 1)] = (struct key_lock){.hash = 0};

@@ -2,11 +2,11 @@
  * use them.
  *
  * A request that names a locked key waits and holds nothing meanwhile (node/dispatch/locks.c).
- * Expiry, eviction and compaction skip the key. A lock hinders no other key, and the shard can
- * be borrowed and held as usual.
+ * Expiry, eviction and compaction skip the key. A lock affects no other key, and other threads can
+ * still borrow or pause the shard.
  *
- * A key is identified by its 64-bit hash, so a collision only causes an unneeded wait. The
- * database number is ignored, because MOVE and COPY use one name in two databases. */
+ * A key is identified by its 64-bit hash, so a collision only causes an unneeded wait. The database
+ * number is ignored, because MOVE and COPY use one name in two databases. */
 #ifndef MOON_EXEC_KEY_LOCKS_H
 #define MOON_EXEC_KEY_LOCKS_H
 
@@ -16,8 +16,9 @@
 #include "shard/base/attr.h"
 
 enum key_lock_kind {
-    LOCK_CLAIM, /* Only the holder may use the key. */
-    LOCK_KEPT,  /* The key is kept for its blocked clients, which may be served (serve.c). */
+    LOCK_CLAIM, /* Only the lock's owner may use the key. */
+    /* The key is reserved for the clients blocked on it, and only they may use it (serve.c). */
+    LOCK_KEPT,
     LOCK_KINDS
 };
 

@@ -1,5 +1,5 @@
-/* Linked keys (links.h). One atomic shard mask per slot, shared by all threads, records where
- * its keys have pointed. Bits are never cleared. */
+/* Linked keys (links.h). For each slot, an atomic mask shared by all threads records the shards
+ * whose keys have been named in that slot's values. Bits are never cleared. */
 #include "shard/exec/links.h"
 
 #include "shard/base/scope.h"

@@ -12,22 +12,25 @@
 
 #include "shard/exec/exec.h"
 
-extern atomic_bool links_cross_shards; /* False until some key has named a key on another shard. */
+/* False until the value of some key has named a key on another shard. */
+extern atomic_bool links_cross_shards;
 /* Points to a flag that is true in cluster mode, where another slot may be on another node. NULL
  * counts as false. */
 extern const bool *links_need_one_slot;
 
-/* Set while new keys are made with companions, such as the destinations that a setting gives
- * every new series. Returns the number of keys that the command may make beside its first, and
- * their names. It changes only while all workers are paused. */
+/* A hook that is set while creating a key also creates companion keys, such as the compaction
+ * destinations that a setting gives every new time series. It returns the number and the names of
+ * the companions that the command may create. The hook changes only while all workers are
+ * paused. */
 typedef uint32_t links_namer(const struct cmd_spec *spec, struct bytes key, struct arena *arena,
                              struct bytes **names_out);
 extern links_namer *links_companions;
-extern _Atomic uint32_t links_shard_count; /* Whoever sets links_companions sets this too. */
+/* The node's shard count. Set it together with links_companions. */
+extern _Atomic uint32_t links_shard_count;
 /* Tells whether the TXN that runs the command has a copy of the key. engines/txn sets it. */
 extern bool (*_Atomic links_txn_has)(const struct exec *x, struct bytes key);
 
-/* True if this call may use keys that its keys name. */
+/* True if this call may access further keys that are named in the values of its keys. */
 static inline bool links_are_followed(const struct cmd_spec *spec, const struct bytes *argv,
                                       uint32_t argc)
 {
@@ -35,12 +38,13 @@ static inline bool links_are_followed(const struct cmd_spec *spec, const struct 
            (spec->follows_links == NULL || spec->follows_links(argv, argc));
 }
 
-/* Records that a key in that slot names `other`. */
+/* Records that the value of a key in `slot` names the key `other`. */
 void links_note(const struct exec *x, uint16_t slot, struct bytes other);
-/* Returns the shards that the keys of a call, or their companions, link to. */
+/* Returns the mask of shards that may hold the keys linked from a call's keys, or their companion
+ * keys. */
 uint64_t links_of_keys(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
                        struct arena *arena);
-/* Returns the shards that a call needs beyond those of its keys. */
+/* Returns the mask of additional shards that a call needs for linked keys. */
 static inline uint64_t links_shards(const struct cmd_spec *spec, const struct bytes *argv,
                                     uint32_t argc, struct arena *arena)
 {
@@ -52,24 +56,30 @@ static inline uint64_t links_shards(const struct cmd_spec *spec, const struct by
 
 enum link_reach {
     LINK_REACHED,
-    LINK_IN_TXN, /* The TXN has no copy of the key: a script has just made the link. */
+    /* The TXN has no private copy of the linked key, because a script has only just created the
+     * link. */
+    LINK_IN_TXN,
     LINK_CROSSES_SLOTS,
-    LINK_NOT_HELD, /* The request was routed before the link was made. */
+    /* The linked key's shard is not held, because the request was routed before the link was
+     * created. */
+    LINK_NOT_HELD,
 };
-/* Tells whether the command, which names `key`, may read and change `other`. */
+/* Tells whether a command on `key` may read and change the linked key `other`. */
 enum link_reach links_reach(const struct exec *x, struct bytes key, struct bytes other);
 /* Tells whether the user of the running command may read and write the key. node/acl sets it. */
 extern bool (*links_user_may_use)(struct bytes key);
 bool links_user_has(const struct exec *x,
-                    struct bytes key); /* It is true for a command from a log. */
-/* Tells whether a slot is being moved key by key, so that its keys lie on two nodes. node/persistence sets it. */
+                    struct bytes key); /* Always true for a replayed or imported command. */
+/* Tells whether a slot is being migrated key by key, so that its keys are split between two nodes.
+ * node/persistence sets it. */
 extern bool (*links_moving_slot)(uint16_t slot);
 static inline bool links_slot_is_moving(const struct exec *x, uint16_t slot)
 {
     return links_moving_slot != NULL && !x->replay && links_moving_slot(slot);
 }
-/* A value that names other keys would get at them again if it came back under `key`, as a copy or from a dump. Returns false after
- * replying that the user lacks the rights to one of them. */
+/* Checks that the user has the rights to all keys that the value `r` links to. Copying or restoring
+ * the value under `key` would otherwise give access to them. Returns false after replying
+ * NOPERM. */
 MUST_CHECK bool links_are_allowed(struct exec *x, const struct record *r, struct bytes key);
 bool exec_in_txn(const struct exec *x);
 

@@ -32,7 +32,7 @@ struct bytes log_id(struct exec *x, struct stream_id id)
     return id_in(arena_alloc(x->scratch, ID_TEXT_MAX), id);
 }
 
-/* ---- pending entries */
+/* ---- Pending entries */
 
 size_t log_pending_bytes(uint64_t entries, size_t names_len)
 {
@@ -87,7 +87,7 @@ void log_acks(struct exec *x, const struct change *c, const struct stream_group 
     }
 }
 
-/* ---- the stages of a stream. Each function logs a few records and returns their approximate
+/* ---- Stages of logging a stream. Each function logs a few records and returns their approximate
  * size. */
 
 struct dump {
@@ -103,7 +103,8 @@ static void go_to(const struct dump *d, enum stream_part part)
     d->p->index = 0;
 }
 
-/* Logs a block in its packed form, which neither this function nor replay unpacks. */
+/* Logs a block of stream entries in its packed form, which neither this function nor replay
+ * unpacks. */
 static uint32_t log_block(const struct dump *d)
 {
     struct stream_node n;
@@ -158,8 +159,8 @@ static uint32_t log_group(const struct dump *d)
     return RECORD_BYTES;
 }
 
-/* Sets a group's position again after the entries. At CREATE the stream was empty, and servers
- * cap a group's entries-read at the number of entries added so far. */
+/* Logs a consumer group's position again, after the entries. At XGROUP CREATE the stream was still
+ * empty, and servers cap a group's entries-read at the number of entries added so far. */
 static uint32_t log_place_again(const struct dump *d)
 {
     if (d->p->group == d->s->groups.count) {
@@ -190,16 +191,16 @@ static uint32_t log_consumer(const struct dump *d)
     return RECORD_BYTES;
 }
 
-/* True if a pending entry's message was deleted. Once a claim has noticed that, the entry is
- * missing from the group's tree by time. */
+/* True if a pending entry's message was deleted. Once a claim command has noticed that, the entry
+ * is missing from the group's index by delivery time. */
 static bool is_gone(const struct dump *d, const struct stream_group *g, const struct stream_nack *n)
 {
     return !stream_has(d->s, n->id) ||
            (g->times.count < g->pending.count && !stream_nack_is_timed(g, n));
 }
 
-/* Continues through a tree of pending entries. Logs those whose messages were deleted if `gone`
- * is set, and otherwise the others. */
+/* Logs the next batch of a group's pending entries: those whose messages were deleted if `gone` is
+ * set, and otherwise the others. */
 static uint32_t log_claims_of(const struct dump *d, bool gone)
 {
     struct log_claims k;
@@ -287,7 +288,7 @@ bool exec__log_stream(struct exec *x, const struct change *c, struct stream_piec
     return p->part != STREAM_PART_END;
 }
 
-/* ---- estimating the WAL space */
+/* ---- WAL space estimate */
 
 size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
 {
@@ -299,7 +300,7 @@ size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
         bytes += 2 * (record + g->name_len);
         for (uint64_t k = 0; k < g->consumers.count; k++) {
             const struct stream_consumer *c = stream_names_at(&g->consumers, k);
-            /* In the worst case, each claim needs its own WAL record. */
+            /* In the worst case, each pending entry needs its own WAL record. */
             bytes += (1 + c->pending.count) * (record + g->name_len + c->name_len + RECORD_BYTES);
         }
     }
@@ -311,7 +312,7 @@ size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
     return bytes + EXEC_RESERVE_SLACK;
 }
 
-/* ---- unpacking a block into single entries, for readers that need ordinary commands */
+/* ---- Unpacking a block into single entries, for readers that need ordinary commands */
 
 static void visit_entry(struct bytes key, struct stream_iter *it, log_entry_visitor *each,
                         void *ctx)

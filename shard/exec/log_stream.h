@@ -16,8 +16,8 @@ size_t log_pending_bytes(uint64_t entries, size_t names_len);
  * whole stream is logged, such effects precede its entries. */
 #define LOG_SEEN_GONE (-2)
 
-/* True if the claim at args[at] of an XCLAIM effect is what XNACK leaves: an entry that no
- * consumer holds. */
+/* True if the entry at args[at] of an XCLAIM effect was released by XNACK: it is pending, but owned
+ * by no consumer. */
 static inline bool log_claim_is_release(const struct bytes *args, uint32_t at)
 {
     return args[2].len == 0 && bytes_is(args[at + 1], "0") && args[3].len > 0 &&
@@ -76,7 +76,7 @@ struct stream_pieces {
 };
 
 /* log_unpack_block() calls `each` for every entry of the effect `XCFGSET key NODE …`, with the
- * words `key id field value …`. It may fail with RC_CORRUPT or RC_NOMEM. */
+ * arguments `key id field value …`. It may fail with RC_CORRUPT or RC_NOMEM. */
 typedef void log_entry_visitor(void *ctx, const struct bytes *words, uint32_t count);
 MUST_CHECK enum rc log_unpack_block(const struct bytes *args, log_entry_visitor *each, void *ctx);
 

@@ -172,7 +172,8 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
 {
     const struct record *r = c->e.record;
     bool more = false;
-    struct chunk k UNINITIALIZED; /* Zeroing would cost 2 KiB for each key of a checkpoint. */
+    /* Left uninitialized, because zeroing would write 2 KiB for each key of a checkpoint. */
+    struct chunk k UNINITIALIZED;
     k.x = x;
     k.c = c;
     k.args[0] = c->key.name;
@@ -241,7 +242,8 @@ bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_
     struct exec x;
     shard__exec_init(s, &x, &reply);
     struct change c = {.key = {.name = record_key(r), .slot = slot, .db = db}};
-    c.e.record = (struct record *)(uintptr_t)r; /* The record is only read. */
+    /* Casting away const is safe: the record is only read. */
+    c.e.record = (struct record *)(uintptr_t)r;
     /* Divert the records to `to`. They cause no commit wait and belong to no transaction. */
     s->journal = NULL;
     s->tx = (struct shard_tx){.txid = 0};

@@ -24,7 +24,8 @@ struct value_times {
 struct value_pieces {
     bool begun, in_times; /* Both must start as false. */
     union {
-        size_t string; /* This many bytes at the start of the string are still to be logged. */
+        /* For a string: the number of bytes at its start that are still to be logged. */
+        size_t string;
         struct list_iter list;
         struct set_iter set;
         struct hash_iter hash;

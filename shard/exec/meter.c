@@ -1,4 +1,5 @@
-/* The meter of the command that runs on this thread. It is the thread's, because a command may change shards and is copied. */
+/* Meters the steps and memory of the command running on this thread. The meter is thread-local,
+ * because a command may switch shards and its struct exec may be copied. */
 #include "shard/exec/meter.h"
 
 #include <stdlib.h>

@@ -1,12 +1,13 @@
 /* Eviction by pages, on the thread that holds the shard.
  *
- * Sampled victims lie all over memory, so each leaves a hole that only a value of the same size
- * can fill. When sizes change, compaction would have to copy about ten bytes for each that it
- * frees. But keys that were written together lie together, and so do their values. Most of a
- * victim's neighbours are therefore as useless as it is, and evicting them next frees whole pages.
+ * Sampled victims are scattered over memory, so each leaves a hole that only a value of the same
+ * size can fill. When sizes change, compaction would have to copy about ten bytes for each that it
+ * frees. But keys that were written together are adjacent in memory, and so are their values. Most
+ * of a victim's neighbours are therefore as useless as it is, and evicting them next frees whole
+ * pages.
  *
- * If nearly all of a slab run goes, the run takes no new records meanwhile, and the few keys that
- * stay are then moved out with their values.
+ * If nearly all records of a slab run are evicted, the run takes no new records meanwhile, and the
+ * few remaining keys are then moved out with their values.
  *
  * Victims are therefore correlated, under the random policies too. A back pointer in each value
  * would spare compaction its scan, but would push values of 4 KiB into the next size class. */
@@ -17,11 +18,11 @@
 #include "shard/exec/compaction.h"
 #include "shard/exec/shard.h"
 
-/* With fewer keys than this, there are too few pages for their order to matter. */
+/* With fewer evictable keys than this, there are too few pages for eviction by pages to help. */
 #define KEYS_MIN 2048u
 #define PREFETCH_AHEAD 4u
 #define MOVES_AT_ONCE 16u
-/* A look at so many blocks costs about as much as one sampling. */
+/* Examining this many memory blocks costs about as much as sampling for one victim. */
 #define BLOCKS_PER_VICTIM 32u
 
 static struct candidate *noted(const struct neighbours *n)

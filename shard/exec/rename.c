@@ -1,5 +1,5 @@
-/* RENAME logged by names (rename.h). During recovery, shard threads hand values to each other
- * through a list under a mutex. */
+/* Logs a RENAME as its two key names, without the value (rename.h). During recovery, shard threads
+ * hand values to each other through a list under a mutex. */
 #include "shard/exec/rename.h"
 
 #include <pthread.h>
@@ -10,8 +10,8 @@
 #include "shard/exec/tap.h"
 #include "shard/journal/record.h"
 
-/* A smaller value is logged whole. That costs about as much as the command, and every reader of
- * the WAL can follow it. */
+/* RENAME of a smaller value logs the whole value. That costs about as much as the command, and
+ * every reader of the WAL understands it. */
 #define BY_NAMES_BYTES_MIN 4096u
 
 struct rename_host rename_host;
@@ -45,7 +45,8 @@ struct parcel {
     struct buf records;
     uint32_t from, to;
 };
-/* Oldest first, because both shards reach their renames in the same order. */
+/* Values in transit between shards, oldest first, because both shards replay their renames in the
+ * same order. */
 static struct parcel *parcels;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static atomic_bool handed_over;

@@ -13,8 +13,8 @@
 #include "shard/journal/journal.h"
 
 struct rename_host {
-    /* True if every reader of this shard's effects can follow a RENAME by names. If the pointer
-     * is NULL, the value is always logged. */
+    /* True if every reader of this shard's effects can handle a RENAME that is logged without its
+     * value. If this hook is NULL, the value is always logged. */
     bool (*may_log_names)(const struct shard *s, const struct db_key *from,
                           const struct db_key *to);
     /* Waits briefly while other shards replay. Returns false if they have stopped. */
@@ -26,8 +26,8 @@ bool rename_logs_names(const struct exec *x, const struct record *r, const struc
                        const struct db_key *to);
 void rename_log_names(struct exec *x, const struct change *from, const struct change *to);
 
-/* Handles OP_RENAME and OP_RENAMED during recovery. Returns false if the record should be
- * replayed like any other. Otherwise it is done, or *bad_out says why it failed. */
+/* Handles OP_RENAME and OP_RENAMED during recovery. Returns false if the record should be replayed
+ * like any other. Otherwise it has been applied, or *bad_out says why it failed. */
 bool rename__replay(struct shard *s, const struct journal_record *u, const char **bad_out);
 /* True if this process has replayed a RENAME whose keys are now on two shards. */
 bool rename_was_handed_over(void);

@@ -16,7 +16,8 @@
 #include "shard/journal/record.h"
 #include "shard/types/str.h"
 
-#define PARTS_MAX 8u /* Longest chain of replicas that each have a different number of shards. */
+/* The maximum length of a replica chain in which each node has a different number of shards. */
+#define PARTS_MAX 8u
 
 /* ---- Deciding which slots a record about all slots covers */
 
@@ -58,7 +59,7 @@ void exec__log_some(struct exec *x, uint8_t db, enum opcode op, const struct byt
     exec_log_all(x, db, OP_SOME, all, argc + 1);
 }
 
-/* ---- turning a WAL record into a command */
+/* ---- Turning a WAL record into a command */
 
 struct run {
     struct exec x;
@@ -143,7 +144,7 @@ bool shard_run_record(struct shard *s, struct journal_record u)
     return run_record(s, u, REPLAY_AT_START);
 }
 
-/* ---- applying to a serving shard */
+/* ---- Applying records to a running shard */
 
 /* Checks WAL space and key locks. Inside shard_tx_begin(), admission is already done and no
  * other command can intervene. */
@@ -363,7 +364,7 @@ void shard_notify_listeners(const struct shard *s)
         l->moved(l->ctx);
 }
 
-/* ---- recovery at startup */
+/* ---- Recovery at startup */
 
 struct shard_replay {
     struct shard *shard;

@@ -15,12 +15,12 @@ struct shard_replay;
 
 /* Applies a WAL record as if it were a command. It is logged here and counted, and watchers and
  * subscribers are notified. Call shard_serve_waiters() afterwards, as after shard_run(). Its
- * acknowledgement must wait for s->commit_lsn. The source decided all times, so a replica expires
- * nothing by itself. maxmemory does not refuse a record.
+ * acknowledgement must wait for s->commit_lsn. The source decided all times, so a replica never
+ * expires keys on its own. maxmemory does not refuse a record.
  *
  * Pass a record about all slots (JOURNAL_SLOT_ALL) to every shard, and each applies its share.
  * Apply the records of an atomic group between shard_tx_begin() and shard_tx_end(). Call
- * shard_may_run() for the whole group first, because inside it no record is told to wait.
+ * shard_may_run() for the whole group first, because records inside it never return RC_AGAIN.
  *
  *   RC_AGAIN           Its key is locked. Try again later.
  *   RC_NOSPACE, RC_IO  The WAL refuses writes.
@@ -29,7 +29,7 @@ struct shard_replay;
  *   RC_UNSUPPORTED     A newer version wrote it.
  *   RC_CORRUPT         Its command fails here, so this shard has diverged from the source.
  *
- * The last two explain themselves in `why`, and nothing was changed. */
+ * With the last two, `why` has the details, and nothing was changed. */
 MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_record *u, struct buf *why);
 
 /* Returns false if applying the record would block on an offloaded value of this shard, and starts
@@ -44,7 +44,8 @@ MUST_CHECK bool shard_run_record(struct shard *s, struct journal_record u);
  * fails. */
 MUST_CHECK bool shard_apply_admitted(struct shard *s, struct journal_record u);
 
-/* Offers each record of a recovery to `takes` first. A record that it takes is not replayed. */
+/* Installs a filter for recovery: `takes` sees each record first, and a record for which it returns
+ * true is not replayed. */
 void shard_replay_divert(struct shard_replay *p,
                          bool (*takes)(void *ctx, const struct journal_record *u), void *ctx);
 
@@ -57,9 +58,9 @@ size_t shard_load_strings(struct shard *s, struct bytes records, uint32_t max);
  * of r, unless the WAL refuses the write (RC_NOSPACE, RC_IO). */
 MUST_CHECK enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r);
 
-/* `moved` is called when more of the WAL is safe, by the thread that holds the shard and in the
- * middle of other work. It should only call task_wake(), and leave the reading to a later
- * iteration. */
+/* `moved` is called when more of the WAL is safe to read. It runs on the thread that holds the
+ * shard, in the middle of other work, so it should only call task_wake() and leave the reading to a
+ * later iteration. */
 struct log_listener {
     struct log_listener *next;
     void (*moved)(void *ctx);

@@ -9,7 +9,8 @@
 
 #define MS_NS UINT64_C(1000000)
 #define LISTEN_NS (10 * MS_NS)
-/* Time granted after a workspace's budget is spent, so that a short command still finishes. */
+/* Extra time granted after a workspace's time budget is spent, so that a short command still
+ * finishes. */
 #define TENANT_MIN_MS 20u
 
 struct running_host running_host;

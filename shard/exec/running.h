@@ -12,7 +12,7 @@
 struct shard;
 
 struct query_facts {
-    uint64_t client, start_ns; /* start_ns is by the monotonic clock. */
+    uint64_t client, start_ns; /* start_ns is a monotonic clock time. */
     const struct cmd_spec *spec;
     struct scope scope;
     uint8_t name_len, text_len;
@@ -30,15 +30,15 @@ struct running_query {
     bool holds_thread;
     uint64_t listened_ns;
 };
-/* Lists the query. `facts` must be filled in, and the rest zero. */
+/* Adds the query to the list. `facts` must be filled in, and the other fields zero. */
 void running_begin(struct running_query *q);
-void running_end(struct running_query *q); /* Unlists the query, if it is listed. */
+void running_end(struct running_query *q); /* Removes the query from the list, if it is there. */
 /* A query inside EXEC or a script cannot pause, so it calls this function periodically. After
  * busy-reply-threshold the node answers BUSY, and this call serves QUERY LIST and QUERY KILL. */
 void running_hold(struct running_query *q, const struct shard *s);
 
-/* These two see only the queries of that workspace; an empty scope sees all. `each` runs under a
- * lock. */
+/* running_each() and running_kill() see only the queries of the workspace `scope`; an empty scope
+ * sees all. `each` runs under a lock. */
 void running_each(struct bytes scope, void (*each)(void *ctx, const struct running_query *q),
                   void *ctx);
 /* Returns false if that client has no query. */

@@ -2,14 +2,14 @@
  * the thread that holds the shard, so that no other command comes between. Three things postpone
  * it:
  *
- * - A key that would change is claimed (key_locks.h).
- * - The blocked command also changes a key on another shard (BLMOVE), or ends a copy from one,
- *   so both shards must be held.
- * - The WAL refuses writes.
+ *   - A key that would change is locked by another request (LOCK_CLAIM in key_locks.h).
+ *   - The blocked command also changes a key on another shard (BLMOVE), or completes a copy
+ *     from one, so both shards must be held.
+ *   - The WAL refuses writes.
  *
- * In the first two cases the key is locked until it has been served. The lock belongs to the key,
- * not to a client: if one gives up, the next takes its turn. While the WAL refuses writes no key
- * is locked, since that may last long and reads must go on. */
+ * In the first two cases the key is locked until its waiters have been served. The lock belongs to
+ * the key, not to a client: if one client gives up, the next takes its turn. While the WAL refuses
+ * writes no key is locked, since that may last long and reads must go on. */
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
@@ -51,7 +51,8 @@ static void stop_keeping(struct shard *sh, const struct wait_key *key)
     mem_free(MEM_EXEC, s, sizeof *s);
 }
 
-/* True if that key of shard `at` is claimed. Shard sh then tries again after an unlock. */
+/* True if the key with this hash on shard `at` has a LOCK_CLAIM lock. Shard sh then tries again
+ * after an unlock. */
 static bool is_claimed(struct shard *sh, struct shard *at, uint64_t hash)
 {
     if (likely(!(key_locks_kinds(&at->locks, hash) >> LOCK_CLAIM & 1))) return false;
@@ -59,7 +60,7 @@ static bool is_claimed(struct shard *sh, struct shard *at, uint64_t hash)
     return true;
 }
 
-/* ---- serving one waiter */
+/* ---- Serving one waiter */
 
 /* Reserves WAL space for the command. Returns false if the WAL refuses writes; serving is then
  * retried later. */
@@ -115,7 +116,8 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
 
 enum served { SERVED, DRAINED, KEPT, NOT_NOW };
 
-/* Serves a command that uses the keys argv[1] and argv[2]. It has waited on argv[place]. */
+/* Serves a blocked command that uses two keys, argv[1] and argv[2], and was waiting on
+ * argv[place]. */
 static enum served serve_with_both(struct shard *s, const struct db_key *key, struct waiter_part *p,
                                    uint32_t place)
 {
@@ -173,7 +175,7 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
     return SERVED;
 }
 
-/* ---- serving one key */
+/* ---- Serving one key */
 
 static enum served serve_key(struct shard *sh, struct wait_key *k)
 {
@@ -219,16 +221,18 @@ void shard_serve_kept(struct shard *sh)
     struct serving *s = sh->serving.keys;
     while (s != NULL) {
         struct wait_key *k = s->key;
-        s = s->next; /* Advance first, because serving may free this entry, though no other. */
+        /* Advance first, because serving may free the current list entry. It frees no other
+         * entry. */
+        s = s->next;
         (void)serve_taken(sh, k);
     }
-    /* A move may have made another key ready, or a key may be ready again. */
+    /* A served BLMOVE may have made another key ready, or a key may be ready again. */
     shard_serve_waiters(sh);
 }
 
 void shard__serve_fini(struct shard *sh)
 {
-    while (sh->serving.keys != NULL) { /* Entries remain only if shutdown was cut short. */
+    while (sh->serving.keys != NULL) { /* Entries remain only if shutdown was interrupted. */
         struct serving *s = sh->serving.keys;
         sh->serving.keys = s->next;
         mem_free(MEM_EXEC, s, sizeof *s);

@@ -11,7 +11,7 @@
 #include "shard/exec/meter.h"
 #include "shard/resp/value.h"
 
-/* ---- running a request */
+/* ---- Running a request */
 
 static void init_exec(struct shard *s, struct exec *x, struct reply *reply)
 {
@@ -136,8 +136,8 @@ HOT_INLINE void account(struct shard *sh, const struct request *rq, uint64_t spe
 }
 
 #ifdef MOON_TEST
-/* True if the command wrote at most one reply; a blocked one writes none. A reply nested too
- * deeply to parse passes. */
+/* True if the command wrote at most one reply; a blocked command writes none. Also true for a reply
+ * that is nested too deeply to parse. */
 static bool is_one_at_most(const struct reply *r)
 {
     size_t len = r->out->len - r->start;
@@ -166,10 +166,11 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
     x->argc = rq->argc;
     x->key = rq->key;
     x->access = rq->access;
-    /* The previous command may have changed the setting within this iteration. */
+    /* Reload the setting: the previous command may have changed it within this iteration. */
     x->string_bytes_max = atomic_load_explicit(&s->shared->string_bytes_max, memory_order_relaxed);
     reply->may_refuse = spec->flags & CMD_READONLY;
-    if (unlikely(rq->access & ACCESS_SCOPED)) (void)exec_meter(x); /* It charges the reply too. */
+    /* Open the meter, so that the reply's memory is charged to the workspace too. */
+    if (unlikely(rq->access & ACCESS_SCOPED)) (void)exec_meter(x);
     spec->run(x);
     exec_meter_end();
     reply->may_refuse = false;
@@ -303,7 +304,7 @@ void shard_begin_iteration(struct shard *s)
     init_exec(s, &s->run, NULL);
 }
 
-/* ---- errors by first word, for INFO errorstats */
+/* ---- Error counts by error prefix, for INFO errorstats */
 
 __attribute__((noinline)) void shard_count_error(struct shard *s, const uint8_t *wire, size_t len)
 {
@@ -334,7 +335,8 @@ void shard_reset_stats(struct shard *sh)
     for (size_t i = 0; i < sizeof kept / sizeof *to; i++)
         stat_set(&to[i], from[i]);
     for (uint32_t i = 0; i < CORE_ERRORS_MAX; i++)
-        /* The prefixes stay, because another thread may be reading them. */
+        /* Reset only the counts and keep the error prefixes, which another thread may be
+         * reading. */
         stat_set(&sh->errors[i].count, 0);
     for (uint32_t i = 0; i < sh->cmd_count; i++) {
         struct shard_cmd_stats *s = &sh->cmd_stats[i];
@@ -364,7 +366,8 @@ void shard_init(struct shard *s, const struct shard_opts *opts, struct io *io,
     s->slab = slab_new();
     (void)slab_use(s->slab);
     reactor_init(&s->reactor, opts->index, io, clock, handler);
-    /* `databases` limits only clients. The WAL may hold keys in more. */
+    /* The `databases` setting limits only clients. The WAL may hold keys in higher-numbered
+     * databases. */
     s->ks = keyspace_new(DATABASES_MAX);
     arena_init(&s->scratch);
     waiters_init(&s->waiters);

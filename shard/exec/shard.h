@@ -36,8 +36,8 @@ enum shard_pressure {
     PRESSURE_FULL,
 };
 
-/* State shared by all shards of a node. CONFIG SET or any shard writes it, and reads are
- * relaxed. */
+/* State shared by all shards of a node. CONFIG SET or any shard writes it, and it is read with
+ * relaxed atomics. */
 struct shard_shared {
     _Atomic uint64_t maxmemory; /* 0 means no limit. */
     struct evict_policy evict;  /* Changes only while the workers are paused. */
@@ -47,7 +47,7 @@ struct shard_shared {
     _Atomic uint64_t hll_sparse_max;   /* The hll-sparse-max-bytes setting. */
     /* Number of WALs that refuse writes. Above 0, writes get MISCONF on every shard. */
     _Atomic uint32_t refusing;
-    _Atomic uint32_t refuse_rc;   /* The enum rc of the last refusal. */
+    _Atomic uint32_t refuse_rc;   /* The enum rc with which a WAL last refused writes. */
     atomic_bool active_expire;    /* Set by DEBUG SET-ACTIVE-EXPIRE. */
     atomic_bool scripts_call_all; /* Set by DEBUG SET-DISABLE-DENY-SCRIPTS. */
     /* CLIENT PAUSE is in force: no key expires or is evicted, but expired keys read as absent. */
@@ -60,14 +60,16 @@ struct shard_shared {
         uint64_t ns, request_bytes, reply_bytes;
     } notable;
     _Atomic uint64_t script_ms_max; /* The busy-reply-threshold setting; 0 means no limit. */
-    _Atomic uint64_t unlocks;       /* Counts released key locks that somebody waited for. */
+    /* Counts the releases of key locks for which a request was waiting. */
+    _Atomic uint64_t unlocks;
 };
 
-/* A wait for the release of key locks. It ends at any release, after which the waiter looks
+/* A wait for the release of key locks. Any release ends it, and the waiter then checks its keys
  * again. */
 struct unlock_wait {
     bool on;
-    uint64_t unlocks; /* shard_shared.unlocks when the first of those locks was met. */
+    /* The value of shard_shared.unlocks when the waiter found the first locked key. */
+    uint64_t unlocks;
 };
 static inline void unlock_wait_add(struct unlock_wait *u, uint64_t unlocks)
 {
@@ -87,10 +89,11 @@ static inline bool shard_keeps_keys(const struct shard_shared *s)
 
 struct shard_cmd_stats {
     uint64_t calls, ticks, rejected, failed;
-    /* In nanoseconds, allocated at the first call. Other threads use shard_latency(). */
+    /* Latencies in nanoseconds, allocated at the command's first call. Other threads use
+     * shard_latency(). */
     struct stat_histogram *latency;
 };
-/* All fields must be uint64_t, because shard_reset_stats() treats it as an array. */
+/* All fields must be uint64_t, because shard_reset_stats() treats the struct as an array. */
 struct shard_stats {
     uint64_t commands, hits, misses, expired, expired_fields, evicted, dirty, error_replies;
     uint64_t expire_cycle_us, lazy_freed, lazy_pending;
@@ -118,7 +121,8 @@ struct request {
     uint8_t access;      /* Bits of enum exec_access. */
 };
 
-/* True if the request, which has a command, is long enough to have that command's first key. */
+/* True if the request has enough arguments to contain its command's first key. rq->spec must be
+ * set. */
 static inline bool request_has_key(const struct request *rq)
 {
     return (uint32_t)rq->spec->keys.first - 1 < rq->argc - 1;
@@ -164,10 +168,11 @@ struct shard {
     struct io *io;
     struct keyspace *ks;
     struct journal *journal; /* The WAL. NULL under `appendonly no`. */
-    struct shard_taps {      /* See tap.h. */
+    struct shard_taps {      /* The subscribers to this shard's effects (tap.h). */
         struct shard_tap *first;
-        uint64_t records;     /* WAL records passed to the taps so far. */
-        bool in_group, joins; /* An atomic group is open; the open group already has a record. */
+        uint64_t records; /* WAL records passed to the taps so far. */
+        /* in_group: an atomic group is open. joins: that group already has a record. */
+        bool in_group, joins;
     } taps;
     struct shard_shared *shared;
     struct slab *slab;
@@ -186,8 +191,8 @@ struct shard {
      * iteration. */
     bool wal_failed;
     /* The running transaction or script was admitted as a whole. Until it ends, none of its
-     * commands evicts, or is refused because of maxmemory or the disk. On several shards, the
-     * home shard has the flag (cross.h). */
+     * commands evicts, or is refused because of maxmemory or the disk. In a cross-shard run, this
+     * flag is set on the home shard (cross.h). */
     bool runs_to_end;
     uint64_t
         commit_lsn; /* The highest WAL position that the running command has read or written. */
@@ -211,7 +216,8 @@ struct shard {
     struct shard_serving {
         /* Ready keys that are locked until their waiters can be served (serve.c). */
         struct serving *keys;
-        bool due; /* One of their waiters has left, so the next may be served. */
+        /* A client blocked on one of these keys has left, so the next one may be served. */
+        bool due;
         struct unlock_wait claims;
     } serving;
     /* Called when a waiter can be served only while shard `other` is held too. The calling thread
@@ -240,7 +246,7 @@ struct shard {
     struct task free_task;
     struct task expire_task;
     struct timer expire_timer;
-    bool expiry_rests; /* No key expires soon, so the expiry timer is slow or off. */
+    bool expiry_rests; /* No key expires soon, so the expiry timer fires rarely or is off. */
     int64_t expire_now_ms;
     /* Keyspace events go to on_event() after they are logged; exec.h says when clients may see
      * them. These three fields are the same on all shards. */
@@ -290,7 +296,8 @@ uint64_t shard_replay_records(const struct shard_replay *p);
 void shard_replay_end(struct shard_replay *p);
 /* Gives the shard its WAL. With `awaits_commit`, replies wait for it. */
 void shard_set_journal(struct shard *s, struct journal *j, bool awaits_commit);
-/* Gives the shard the tracker of the cut over all WALs. Call it after shard_set_journal(). */
+/* Gives the shard the object that tracks the cut across all WALs. Call it after
+ * shard_set_journal(). */
 void shard_set_track(struct shard *s, struct journal_track *track);
 void shard_set_awaits_commit(struct shard *s, bool awaits_commit);
 /* Starts expiry and the other background tasks. */
@@ -299,21 +306,21 @@ void shard_start_upkeep(struct shard *s);
 /* Runs and counts one data command, which writes its reply. Sets s->commit_lsn to the WAL position
  * that must be safe before the reply may leave, or to 0. */
 void shard_run(struct shard *s, const struct request *rq, struct reply *reply);
-/* Like shard_run(), for one part of a call that another shard counts. Only its time is added
- * here. */
+/* Like shard_run(), for this shard's share of a multi-shard command. Another shard counts the call
+ * in the statistics, so only its time is added here. */
 void shard_run_part(struct shard *s, const struct request *rq, struct reply *reply);
-/* Everything logged here between these two calls is one atomic group, and exec_log_group_begin()
- * does nothing. Each WAL record carries txid and the mask of participating shards, so recovery
- * replays all parts or none. Every shard in the mask must begin and end the transaction once. A
- * shard that changed nothing logs a marker as its part. With txid and mask 0, the group is on
- * this shard alone, as for EXEC.
+/* Everything logged on this shard between shard_tx_begin() and shard_tx_end() is one atomic group,
+ * and exec_log_group_begin() does nothing. Each WAL record carries txid and the mask of
+ * participating shards, so recovery replays the transaction on all of them or on none. Every shard
+ * in the mask must begin and end the transaction once. A shard that changed nothing logs a marker.
+ * With txid and mask 0, the group is on this shard alone, as for EXEC.
  *
- * Use them only for transactions that may write, and within one loop iteration. They do nothing
- * without a WAL or a tap.
+ * Use these calls only for transactions that may write, and within one loop iteration. They do
+ * nothing without a WAL or a tap.
  *
- * After shard_tx_end(), s->commit_lsn is what this part's reply waits for. The part is unfinished
- * until all parts are inside the cut. While a shard has an unfinished part, all its replies
- * wait, including those to reads. */
+ * After shard_tx_end(), s->commit_lsn is the position that this shard's reply waits for. The
+ * transaction is unfinished until its records on all shards are inside the cut. While a shard has
+ * an unfinished transaction, all its replies wait, including those to reads. */
 void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask);
 void shard_tx_end(struct shard *s);
 /* Turns the open transaction into one over more shards. What it has logged so far stays in the
@@ -353,8 +360,8 @@ bool shard_has_key(struct shard *s, const struct db_key *key);
  * reused. Returns false if memory runs out; the keys before the failing one stay watched. */
 MUST_CHECK bool shard_watch(struct shard *s, uint64_t watcher, uint8_t db, const struct bytes *keys,
                             uint32_t count);
-/* Both functions forget the watcher's keys. The second is for EXEC, and returns true if one of
- * them has changed or expired. */
+/* Both functions forget the watcher's keys. shard_unwatch_changed() is for EXEC, and returns true
+ * if one of the keys has changed or expired. */
 void shard_unwatch(struct shard *s, uint64_t watcher);
 bool shard_unwatch_changed(struct shard *s, uint64_t watcher, int64_t now_ms);
 /* Returns the WAL position that a reply must wait for if it may show anything in the shard's
@@ -365,11 +372,11 @@ uint64_t shard_released(const struct shard *s);
 /* Publishes this WAL's progress to the other shards, after on_durable or on_written. Returns the
  * mask of shards to wake. */
 MUST_CHECK uint64_t shard_log_moved(struct shard *s);
-/* Reads the progress that other shards have published. True means that shard_released() may have
- * risen. */
+/* Reads the WAL progress that other shards have published. True means that shard_released() may
+ * have risen. */
 bool shard_look_at_cut(struct shard *s);
-/* True if the cut, or the health of some WAL, has changed since this shard last looked. Check it
- * before sleeping, too. */
+/* True if the cut, or the health of some WAL, has changed since this shard last checked. Also call
+ * it before the event loop sleeps. */
 static inline bool shard_cut_moved(const struct shard *s)
 {
     const struct journal_tail *t = &s->tail;

@@ -48,7 +48,7 @@ static int64_t find_begin(const struct cmd_key_spec *k, const struct bytes *argv
     return -1;
 }
 
-/* Appends the key positions of one specification. Returns false if its key count is not a
+/* Appends the key positions of one key specification. Returns false if its key count is not a
  * positive number or exceeds the arguments. */
 static bool add_spec(const struct cmd_key_spec *k, const struct bytes *argv, uint32_t argc,
                      uint32_t *out, uint32_t *n)
@@ -85,7 +85,7 @@ uint32_t spec_key_positions(const struct cmd_spec *spec, const struct bytes *arg
     return add_range(spec->keys.first, last, spec->keys.step, argc, positions_out, 0);
 }
 
-/* ---- single key specifications */
+/* ---- Single key specifications */
 
 uint32_t spec_key_specs(const struct cmd_spec *spec)
 {
@@ -102,7 +102,7 @@ struct cmd_key_spec spec_key_spec_at(const struct cmd_spec *spec, uint32_t i)
                                  .step = spec->keys.step};
 }
 
-/* ---- options that decide what happens to a key */
+/* ---- Key flags that depend on a call's options */
 
 uint32_t spec_call_key_flags(const struct cmd_spec *spec, uint32_t flags, const struct bytes *argv,
                              uint32_t argc)

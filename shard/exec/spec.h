@@ -49,7 +49,7 @@ enum cmd_flag {
     CMD_NO_ASYNC_LOADING = 1u << 19,
     CMD_NO_MULTI = 1u << 20,
     CMD_ALLOW_BUSY = 1u << 21,
-    /* The command gets a new id before it goes to all shards: WS CREATE. */
+    /* The command is given a new id before it is sent to all shards: WS CREATE. */
     CMD_NEEDS_ID = 1u << 22,
     /* The command needs at most a key's type and TTL, so a value on disk is not loaded. */
     CMD_NO_VALUE = 1u << 23,
@@ -63,7 +63,8 @@ enum cmd_flag {
     CMD_LINKED = 1u << 28,
     /* The command gets its field names from the connection: HIMPORT SET. */
     CMD_NEEDS_FIELDS = 1u << 29,
-    /* A SPREAD_JOB that runs like SPREAD_KEY unless the node has values that need a job (job.h): DUMP. */
+    /* A SPREAD_JOB command that runs like SPREAD_KEY unless the node has values too large for one
+     * run (job.h): DUMP. */
     CMD_SELDOM_JOB = 1u << 30,
 };
 /* ACL categories, beyond those that follow from the flags (@read, @write, @fast, @slow, @admin,
@@ -104,7 +105,8 @@ enum cmd_spread {
     SPREAD_ALL_OK, /* Split by key, each key with its value; replies +OK when all are done: MSET. */
     /* Like SPREAD_ALL_OK and replies 1, but only if no key exists; else replies 0: MSETNX. */
     SPREAD_ALL_NEW,
-    SPREAD_SCRIPT,       /* Like SPREAD_KEY, but it may turn out to need more shards: EVAL. */
+    /* Like SPREAD_KEY, but the command may need more shards while it runs: EVAL. */
+    SPREAD_SCRIPT,
     SPREAD_EVERY_SUM,    /* Runs on every shard; the integers are added: DBSIZE. */
     SPREAD_EVERY_CONCAT, /* Runs on every shard; the arrays are concatenated: KEYS. */
     SPREAD_EVERY_OK,     /* Runs on every shard and replies +OK: FLUSHALL, FLUSHDB, SWAPDB. */
@@ -139,13 +141,13 @@ struct cmd_key_spec {
      * step. With a limit of n, only the first 1/n of the range holds keys. */
     int16_t last_key, step, limit;
     const char *notes;
-    /* An option followed by two names, which may be any word and are skipped in the search for
-     * the keyword: GROUP of XREADGROUP. */
+    /* An option that is followed by two arbitrary names, such as GROUP of XREADGROUP. The search
+     * for begin_keyword skips those names. */
     const char *names_keyword;
 };
 
-/* ---- Six rules that every spec must decide, itself or through its preset. Zero means
- * undecided, which fails tests/unit/node/test_commands.c. */
+/* ---- Six rules that every spec must set, directly or through its preset. Zero means unset, which
+ * fails tests/unit/node/test_commands.c. */
 
 enum cmd_preset {
     PRESET_DATA = 1, /* The command uses only the keys that it names, and is allowed everywhere. */
@@ -156,42 +158,47 @@ enum cmd_preset {
 };
 enum cmd_txn {
     IN_TXN_REFUSED = 1, /* Refused, and the transaction can no longer commit. */
-    IN_TXN_NESTED,      /* Refused without harm to the transaction. */
+    IN_TXN_NESTED,      /* Refused, but the transaction can still commit. */
     IN_TXN_PLAIN,       /* Runs as usual, because it uses no data. */
     IN_TXN_KEYS,        /* Runs on the draft: the transaction's private copies of its keys. */
     IN_TXN_INDEX, /* Reads committed data, and conflicts with changes to the index that it names. */
     IN_TXN_DATABASE, /* Reads committed data, and conflicts with any write to the database. */
     IN_TXN_NAMES,    /* Reads committed data, and conflicts with keys being created or deleted. */
-    IN_TXN_LISTING,  /* Like IN_TXN_NAMES, with the draft's keys included in its reply. */
-    IN_TXN_PUSH,     /* The commit adds the message to its queue. */
-    IN_TXN_MESSAGE,  /* The message is published after the commit. */
+    /* Like IN_TXN_NAMES, but the reply also reflects the transaction's uncommitted keys. */
+    IN_TXN_LISTING,
+    IN_TXN_PUSH,    /* The message is added to its queue when the transaction commits. */
+    IN_TXN_MESSAGE, /* The message is published after the commit. */
 };
 // clang-format off
 enum cmd_workspace {
     IN_WS_REFUSED = 1,
     IN_WS_AS_SENT, /* The command uses no data, or handles the connection's workspace itself. */
-    /* The arguments named here get the workspace's prefix. */
+    /* The workspace's prefix is added to the arguments that each value names: the keys, the first
+     * argument, and so on. */
     IN_WS_KEYS, IN_WS_FIRST, IN_WS_SECOND, IN_WS_FROM_SECOND, IN_WS_ALL,
     IN_WS_SCOPED, /* The workspace's prefix is appended as the last argument. */
-    /* Each of these has its own rewrite in node/workspace/rules.c. */
+    /* Each of the following values has its own argument rewrite in node/workspace/rules.c. */
     IN_WS_SCRIPT, IN_WS_SORT, IN_WS_SCAN, IN_WS_INFO,
-    /* engines/workspace runs these over the workspace's keys. */
+    /* engines/workspace runs commands of the following kinds over the workspace's keys. */
     IN_WS_LIST, IN_WS_COUNT, IN_WS_PICK, IN_WS_FLUSH,
     IN_WS_KINDS
 };
 enum cmd_proxy {
-    VIA_SLOT = 1, /* Goes to the primary of its keys' slot. */
+    VIA_SLOT = 1, /* Forwarded to the primary of its keys' slot. */
     VIA_LOCAL, /* Runs on this node. */
     VIA_ANY_NODE, /* Like VIA_SLOT, and allowed inside a forwarded MULTI. */
-    /* These go to all primaries. The reply is the first one, the sum, all elements, or any one. */
+    /* Forwarded to all primaries. The reply is, respectively, the first reply, the sum, all
+     * elements, or any one element. */
     VIA_ALL, VIA_ALL_SUM, VIA_ALL_JOIN, VIA_ALL_PICK,
-    /* These also go to primaries without slots, and the script cache commands to this node too. */
+    /* Forwarded to all primaries, including those without slots. The script cache commands also run
+     * on this node. */
     VIA_FUNCTIONS, VIA_SCRIPTS, VIA_SCRIPTS_EXIST,
-    /* These change definitions that all primaries hold, in any cluster-mode. */
+    /* These commands change definitions that all primaries hold, in any cluster-mode. */
     VIA_CATALOG, VIA_CATALOG_SUM,
-    /* Each of these has its own handling in node/proxy/route.c. */
+    /* Each of the following values has its own handling in node/proxy/route.c. */
     VIA_SCAN, VIA_WATCH, VIA_UNWATCH, VIA_EXEC, VIA_DISCARD, VIA_RESET, VIA_WAIT, VIA_TRACKING,
-    /* The answer is of all data, and cannot be merged. It is refused among several groups. */
+    /* The reply covers all data and cannot be merged across nodes, so the command is refused if the
+     * cluster has several groups. */
     VIA_ONE_GROUP,
     VIA_KINDS
 };
@@ -199,7 +206,7 @@ enum cmd_script { /* Whether a script may call the command. CMD_NOSCRIPT refuses
     IN_SCRIPT_REFUSED = 1,
     /* The command runs through `run`, or through a `run_conn` that uses no connection. */
     IN_SCRIPT_RUNS,
-    /* Scripts have their own versions of these commands. */
+    /* Scripts use their own implementations of the following commands. */
     IN_SCRIPT_PUBLISH, IN_SCRIPT_PING, IN_SCRIPT_ECHO, IN_SCRIPT_TIME, IN_SCRIPT_SELECT,
     IN_SCRIPT_KINDS
 };
@@ -207,12 +214,14 @@ enum cmd_script { /* Whether a script may call the command. CMD_NOSCRIPT refuses
  * CMD_DENYOOM. */
 enum cmd_temporal {
     HISTORY_NONE = 1, /* The command changes no key itself. */
-    HISTORY_RECORDED, /* The command's first change of a retained key copies the value. */
+    /* History copies the old value when the command first changes a key whose history is
+     * retained. */
+    HISTORY_RECORDED,
     /* Like HISTORY_RECORDED, but the command frees nothing and lacks CMD_DENYOOM, so history
      * refuses it when memory is full. */
     HISTORY_GROWS,
-    /* For these, history does not copy a large value. It records how to restore the elements
-     * that the arguments name. */
+    /* For the following kinds, history does not copy a large value. It records how to restore the
+     * elements that the arguments name. */
     HISTORY_FIELDS, HISTORY_FIELD_PAIRS, HISTORY_MEMBERS, HISTORY_SCORES, HISTORY_SCORE_PAIRS,
     HISTORY_PUSH_HEAD, HISTORY_PUSH_TAIL, HISTORY_POP_HEAD, HISTORY_POP_TAIL, HISTORY_KINDS
 };
@@ -239,19 +248,23 @@ enum cmd_rights { /* The rights that ACL requires beyond the command and the key
     /* Channel rights: for argument 1, for all arguments, or for all arguments as patterns. */
     NEEDS_CHANNEL = 1, NEEDS_CHANNELS, NEEDS_PATTERNS,
     NEEDS_SEARCH, NEEDS_SEARCH_DD, /* Rights to the keys of the index (engines/search/rights.h). */
-    /* The right to read all keys. SORT needs it only with a pattern after BY or GET. */
+    /* Requires the right to read all keys. SORT needs it only with a pattern after BY or GET. */
     NEEDS_CAPTURE, NEEDS_SORT,
-    NEEDS_SERIES, /* The right to read all keys, because it finds time series by their labels. */
+    /* Requires the right to read all keys, because the command finds time series by their
+     * labels. */
+    NEEDS_SERIES,
     NEEDS_RETAIN, /* The right to change all keys. */
-    NEEDS_GRAPH_WRITE, /* If an option follows the key, the right to change that graph. */
+    NEEDS_GRAPH_WRITE, /* Requires the right to change the graph, if an option follows the key. */
 };
 // clang-format on
 enum cmd_trait {
     TRAIT_BEGINS_MULTI = 1u << 0,
     TRAIT_RUNS_MULTI = 1u << 1,
     TRAIT_ENDS_MULTI = 1u << 2,
-    TRAIT_KEEPS_CACHING = 1u << 3, /* CLIENT CACHING still applies to the next command. */
-    /* The command may wait for other shards, so a busy script's thread cannot serve it. */
+    /* A preceding CLIENT CACHING stays in effect for the command after this one. */
+    TRAIT_KEEPS_CACHING = 1u << 3,
+    /* The command may wait for other shards, so it cannot be served by a thread that is busy with a
+     * script. */
     TRAIT_ASKS_SHARDS = 1u << 4,
     TRAIT_STOPS_NODE = 1u << 5,
     TRAIT_SELECTS_DB = 1u << 6, /* Argument 1 becomes the connection's database. */
@@ -259,9 +272,10 @@ enum cmd_trait {
     TRAIT_DB_ARGUMENT = 1u << 7,
     /* The DB option names the database of the key that the command creates. */
     TRAIT_DB_OPTION = 1u << 8,
-    TRAIT_SENDS_KEYS = 1u << 9,      /* The command sends its keys to another node. */
-    TRAIT_RESTORES = 1u << 10,       /* The command creates a key from a DUMP payload. */
-    TRAIT_COUNTS_SLOT = 1u << 11,    /* Tools conclude from the reply that a slot is empty. */
+    TRAIT_SENDS_KEYS = 1u << 9, /* The command sends its keys to another node. */
+    TRAIT_RESTORES = 1u << 10,  /* The command creates a key from a DUMP payload. */
+    /* Cluster tools use the command's reply to decide that a slot is empty. */
+    TRAIT_COUNTS_SLOT = 1u << 11,
     TRAIT_SCANS_SLOT = 1u << 12,     /* The command lists the keys of the slot in argument 1. */
     TRAIT_SHOWS_PROGRESS = 1u << 13, /* A replica answers the command even during a full sync. */
     TRAIT_CALLS_FUNCTION = 1u << 14, /* Argument 1 names a function, not a script. */
@@ -270,20 +284,21 @@ enum cmd_trait {
     /* After this command, a request no longer has exactly one reply. */
     TRAIT_BREAKS_REPLIES = 1u << 17,
     TRAIT_MONITORS = 1u << 18,
-    TRAIT_BIT_OFFSET = 1u << 19, /* The command pads the string up to the bit in argument 2. */
-    TRAIT_ADDS_KEY = 1u << 20,   /* The command may create a key, although it lacks CMD_DENYOOM. */
+    /* The command pads the string up to the bit offset in argument 2. */
+    TRAIT_BIT_OFFSET = 1u << 19,
+    TRAIT_ADDS_KEY = 1u << 20, /* The command may create a key, although it lacks CMD_DENYOOM. */
     /* The TTLs that the command sets count from the time at which it runs. */
     TRAIT_FROM_NOW = 1u << 21,
     TRAIT_TTL_OPTIONS = 1u << 22, /* The TTL is relative with EX or PX, and absolute with ABSTTL. */
     TRAIT_TIME_OPTION = 1u << 23, /* The TIME option gives the time at which the command ran. */
-    TRAIT_REPLIES_LINES = 1u << 24, /* The command replies its text as an array of lines. */
+    TRAIT_REPLIES_LINES = 1u << 24, /* The command's text reply is an array of lines. */
     TRAIT_FLUSHES_SLOTS = 1u << 25, /* The command deletes all keys of some slots: SFLUSH. */
     /* The command replies one element per key, so a proxy may split it like MGET. */
     TRAIT_REPLIES_BY_KEY = 1u << 30,
 };
 
 struct cmd_spec {
-    const char *name;       /* "GET". A subcommand has only its own word: "GETKEYS". */
+    const char *name;       /* For example "GET". A subcommand has only its own name: "GETKEYS". */
     cmd_run *run;           /* Set for a data command. */
     cmd_run_conn *run_conn; /* Set for a connection command. */
     int16_t arity;          /* Argument count including the name. A negative value is a minimum. */
@@ -308,8 +323,8 @@ struct cmd_spec {
     /* Full key specifications, or NULL if `keys` and key_flags suffice. */
     const struct cmd_key_spec *key_specs;
     uint8_t key_specs_count;
-    /* Finds the keys as spec_key_positions() does, for commands that key_specs cannot describe.
-     * The first key then has the flags of the first specification, and the others those of the
+    /* Finds the keys as spec_key_positions() does, for commands that key_specs cannot describe. The
+     * first key found has the flags of the first key specification, and the other keys those of the
      * last. */
     uint32_t (*find_keys)(const struct bytes *argv, uint32_t argc, uint32_t *positions_out);
     /* True if this call reads keys that its arguments do not name; it then holds all shards. If
@@ -321,13 +336,13 @@ struct cmd_spec {
     const struct cmd_spec *subs;
     const struct cmd_spec *container; /* A subcommand's container. The registry sets it. */
     uint16_t subs_count;
-    /* Each field holds a value of the enum with its name: cmd_preset, cmd_txn, and so on. */
+    /* Each field holds a value of the corresponding enum: cmd_preset, cmd_txn, and so on. */
     uint8_t preset, txn, workspace, proxy, script, temporal, copy, rights;
     uint32_t traits; /* Bits of enum cmd_trait. */
     struct cmd_secrets secrets;
     /* With KEY_VARIABLE: returns the key flags that apply to this call. */
     uint32_t (*call_key_flags)(const struct bytes *argv, uint32_t argc);
-    /* Before EXEC runs: changes `s` as the call will change the session, for the commands queued
+    /* Simulates this call's change of the session in `s` before EXEC runs, for the commands queued
      * after it. */
     void (*follow)(struct call *c, struct session *s);
     const char *group; /* The documentation group: "string", "generic", "connection", … */
@@ -337,7 +352,8 @@ struct cmd_spec {
     const char *history; /* Lines such as "6.2.0:Added the `GET` option.", or NULL. */
 };
 
-/* Fills in the rules that a spec leaves to its preset. The registry calls it on its copy. */
+/* Fills in the rules that a spec leaves to its preset. The command registry calls it on its own
+ * copy of the spec. */
 void spec_apply_preset(struct cmd_spec *spec);
 
 static inline bool spec_fits_arity(const struct cmd_spec *spec, uint32_t argc)
@@ -345,8 +361,8 @@ static inline bool spec_fits_arity(const struct cmd_spec *spec, uint32_t argc)
     return spec->arity >= 0 ? argc == (uint32_t)spec->arity : argc >= (uint32_t)-spec->arity;
 }
 
-/* True for a well-formed call of a data command that has exactly one key, and that needs no
- * special admission or routing. */
+/* True for a well-formed call of a data command that has exactly one key, and that needs no special
+ * admission or routing. */
 static inline bool spec_is_simple(const struct cmd_spec *spec, uint32_t argc)
 {
     return argc - spec->simple_argc.first < spec->simple_argc.count;
@@ -364,7 +380,7 @@ static inline bool spec_works_in_slices(const struct cmd_spec *spec)
 uint32_t spec_key_positions(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
                             uint32_t *positions_out);
 
-/* Returns the number of key specifications, where `keys` counts as one. */
+/* Returns the number of key specifications. A spec that has only the `keys` range counts as one. */
 uint32_t spec_key_specs(const struct cmd_spec *spec);
 struct cmd_key_spec spec_key_spec_at(const struct cmd_spec *spec, uint32_t i);
 /* Returns the specification for the i-th key that find_keys found: the first for key 0, and

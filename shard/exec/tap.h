@@ -18,26 +18,27 @@ struct shard_tap {
     void (*record)(struct shard_tap *t, const struct journal_head *head, bool joined,
                    const struct bytes *args, uint32_t argc);
     /* The remaining callbacks may be NULL. They serve taps that translate effects into other
-     * commands. This one is called before and after each atomic group. */
+     * commands. `group` is called before and after each atomic group. */
     void (*group)(bool begins);
     /* Called before and after the records that build a whole value. */
     void (*value)(const struct db_key *key, const struct record *r, bool begins);
-    /* Names the expired hash fields before their WAL record, which only counts them. */
+    /* Passes the names of expired hash fields before their WAL record, which holds only their
+     * count. */
     void (*fields_expire)(const struct db_key *key, const struct bytes *fields, uint32_t count);
     /* Called after a record that trims a stream with DELREF or ACKED while it has consumer
      * groups. `ids` holds the removed entries as struct stream_id. */
     void (*trimmed)(const struct db_key *key, const struct record *r, struct bytes ids,
                     bool delref);
-    /* One tap per shard may set this instead of `record`, and may be added at any time. It is
-     * called before an effect on keys is logged, with the command's time or 0. It may log an
+    /* One tap per shard may set this instead of `record`, and that tap may be added at any time. It
+     * is called before an effect on keys is logged, with the command's time or 0. It may log an
      * engine's records, which form an atomic group with the effect if it calls shard_tap_group()
      * first. */
     void (*precede)(struct shard_tap *t, const struct journal_head *head, int64_t now_ms,
                     const struct bytes *args, uint32_t argc);
     bool has_group;
 };
-/* Call these two between commands. To see only whole transactions, tap all shards while none is
- * in flight (multishard_when_alone()). */
+/* Add and remove taps only between commands. To see only whole transactions, add the taps to all
+ * shards while no transaction is in flight (multishard_when_alone()). */
 void shard_tap_add(struct shard *s, struct shard_tap *t);
 void shard_tap_remove(struct shard *s, struct shard_tap *t);
 /* Opens an atomic group unless one is open. Outside `precede`, the tap must end it itself. */
@@ -46,8 +47,8 @@ void shard_tap_group_end(struct shard *s, struct shard_tap *t);
 
 struct change;
 struct exec;
-/* Deletes at most `max` fields of the open hash that expire by due_ms, after naming them to the
- * taps. Returns their number. The caller logs and commits the change. */
+/* Deletes at most `max` fields of the open hash that expire by due_ms, after reporting their names
+ * to the taps. Returns their number. The caller logs and commits the change. */
 uint64_t exec_drop_due_fields(struct exec *x, struct change *c, int64_t due_ms, uint64_t max);
 
 #endif

@@ -29,7 +29,7 @@ struct expire_step {
     struct exec x;
     struct reply reply;
     bool stop; /* The WAL has no space. */
-    bool left; /* A hash has more expired fields. */
+    bool left; /* A hash still has expired fields to delete. */
 };
 
 static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
@@ -87,7 +87,7 @@ static void expire_tick(struct timer *t)
     s->expiry_rests = !db_may_expire(s->ks);
     /* Leave the timer off, so that an idle thread does not wake ten times a second. */
     if (s->expiry_rests) return;
-    /* If nothing expires soon, look again on the next whole second, when the WAL's timer wakes the
+    /* If nothing expires soon, check again on the next whole second, when the WAL's timer wakes the
      * thread anyway. */
     s->expiry_rests = db_postpone_expiry(s->ks, reactor_now_ms(&s->reactor) + 1000);
     if (s->expiry_rests) {
@@ -99,8 +99,8 @@ static void expire_tick(struct timer *t)
     timer_arm(s->reactor.timers, t, s->reactor.mono_ns / 1000000 + EXPIRE_PERIOD_MS);
 }
 
-/* Restarts the expiry timer. Waking the task makes a borrower wake the shard's own thread, which
- * then sees the new timer. */
+/* Restarts the expiry timer. If another thread is running this shard, waking the task makes it wake
+ * the shard's own thread, which then sees the new timer. */
 void shard__resume_expiry(struct shard *s)
 {
     if (!db_may_expire(s->ks)) return;

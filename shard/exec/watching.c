@@ -20,7 +20,7 @@ bool shard_watch(struct shard *s, uint64_t watcher, uint8_t db, const struct byt
 struct judge {
     const struct keyspace *ks;
     int64_t now_ms;
-    int32_t with; /* The database that it is swapped with, or -1 for a flush. */
+    int32_t with; /* The other database of a SWAPDB, or -1 for a flush. */
 };
 
 static enum watch_verdict check_time(void *ctx, const struct db_key *key, bool expired)

@@ -109,7 +109,8 @@ static void chunk_next(struct journal *j)
         j->spare = c->next;
         j->spare_count--;
     } else {
-        c = mem_alloc(MEM_JOURNAL, sizeof *c); /* The append was not fully reserved. */
+        /* No spare chunk is left, because the caller reserved too little. */
+        c = mem_alloc(MEM_JOURNAL, sizeof *c);
     }
     full->used = (uint32_t)(j->next - full->data);
     full->next = c;
@@ -168,7 +169,8 @@ static void frame_close(struct journal *j, uint8_t flags)
         j->next = j->frame + FRAME_HEAD_BYTES;
     } else if (unlikely(j->cipher != NULL)) {
         flags |= FRAME_ENCRYPTED;
-        j->next += CIPHER_TAG_BYTES; /* `limit` left space for the tag. */
+        /* `limit` was set to leave space for the authentication tag. */
+        j->next += CIPHER_TAG_BYTES;
         if (j->next > j->limit) j->limit = j->next;
     }
     assert(j->frame >= j->chunk->data && j->next <= j->chunk->data + sizeof j->chunk->data);
@@ -290,10 +292,12 @@ static COLD void append_slow(struct journal *j, const struct journal_head *head,
     size_t whole = size + varint_len(size);
     size_t room = (size_t)(j->limit - j->next);
     if (!j->group_has_records) {
-        /* The record is not joined to the previous one, so move it to a new frame if it fits in
-         * one. */
+        /* The record is not in a group with the previous one, so move it to a new frame if it fits
+         * in one. */
         bool fits_alone = whole + FRAME_HEAD_BYTES + CIPHER_BYTES <= FRAME_BYTES_MAX;
-        bool pinned = j->in_group && j->cipher != NULL; /* See journal_group_begin(). */
+        /* An encrypted frame must not be closed inside a group; journal_group_begin() explains
+         * why. */
+        bool pinned = j->in_group && j->cipher != NULL;
         if (room <= GROUP_ROOM_MIN || (fits_alone && !pinned)) {
             if (j->frame != NULL) frame_close(j, FRAME_LAST);
             chunk_next(j);
@@ -334,10 +338,10 @@ void journal_append(struct journal *j, const struct journal_head *head, const st
     if (unlikely(head->txid != 0)) note_tx(j, journal__lsn(j) - varint_len(size) - size);
 }
 
-/* No chain of frames may end between the LSN that the caller reads now and the group's last
- * record, or the group would count as written too early. Closing an encrypted frame advances the
- * LSN by the size of its tag, so a nearly full frame is closed here rather than inside the
- * group. */
+/* Begins an atomic group. No chain of frames may end between the LSN that the caller reads now and
+ * the group's last record, or the group would count as written too early. Closing an encrypted
+ * frame advances the LSN by the size of its authentication tag, so a nearly full frame is closed
+ * here rather than inside the group. */
 void journal_group_begin(struct journal *j)
 {
     assert(!j->in_group);

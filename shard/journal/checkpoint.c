@@ -72,7 +72,8 @@ struct journal *journal_checkpoint_log(struct journal_checkpoint *cp, const stru
     struct journal *k = journal__new(cp->set, cp->keys, j->log, io, timers, &none);
     k->background = true;
     k->fsync = JOURNAL_NO;
-    k->dir_fd = j->dir_fd; /* Borrowed: `j` outlives the checkpoint. */
+    /* Not a copy of the descriptor: `j` owns it and outlives the checkpoint. */
+    k->dir_fd = j->dir_fd;
     return k;
 }
 
@@ -223,7 +224,8 @@ static enum rc cut_last(struct journal_checkpoint *cp, struct io *io, uint32_t l
     return RC_OK;
 }
 
-/* Allocates in advance what take_over() needs, because that must not fail. */
+/* Allocates in advance the manifest space that take_over() needs, because take_over() must not
+ * fail. */
 static enum rc make_room(struct journal_set *set)
 {
     journal__lock(set);

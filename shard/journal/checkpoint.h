@@ -63,7 +63,7 @@ void journal_set_prune(struct journal_set *set, struct io *io);
  * first checkpoint, which is taken at the position where the WAL begins. Until then a restart
  * finds the directory's previous contents. */
 
-/* Replaces journal_set_start() when the WAL is switched on at run time. */
+/* Used instead of journal_set_start() when the WAL is switched on at run time. */
 MUST_CHECK enum rc journal_set_start_beside(struct journal_set *set, struct buf *why);
 /* journal_open_beside() is like journal_open(), but it neither waits nor fails: records stay in
  * memory until a segment is ready. It takes ownership of `dir_fd`, which comes from
@@ -88,7 +88,8 @@ uint64_t journal_checkpoint_bytes(const struct journal_set *set);
 /* Returns true if the WAL begins with a checkpoint, even one without keys. Call it between
  * journal_set_open() and journal_set_start(). */
 bool journal_has_checkpoint(const struct journal_set *set);
-/* Returns the tag rules under which the WAL was written. A checkpoint takes those in force at its start. */
+/* Returns the hash tag rules under which the WAL was written. A checkpoint records the rules in
+ * force at its start. */
 struct tag_rules journal_tag_rules(struct journal_set *set);
 
 #endif

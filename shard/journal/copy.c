@@ -1,13 +1,13 @@
-/* shard/journal/copy.c: copies a WAL without the help of the node that writes it (see copy.h).
- * It blocks, and runs outside the serving shards.
+/* shard/journal/copy.c: copies a WAL without the help of the node that writes it (see copy.h). It
+ * blocks, and runs outside the serving shards.
  *
- * At any moment the source files look as they would after a kill of the node, and recovery can
- * read that. Copying adds two rules. Frames later than `until_us` are ignored, so that all logs
- * end at the same moment. And a file that is being written may look damaged, so it is copied
- * again before damage is reported.
+ * At any moment the source files look as they would after a kill of the node, and recovery can read
+ * that. Copying adds two rules. Frames later than `until_us` are ignored, so that all logs end at
+ * the same moment. And a file that is being written may look damaged, so it is copied again before
+ * damage is reported.
  *
- * A copy stores the source's manifest under the name SOURCE, which records its position in the
- * history of that WAL. */
+ * A copy stores the source's manifest under the name SOURCE, which records the copy's position in
+ * the history of that WAL. */
 #include "shard/journal/copy.h"
 
 #include <errno.h>
@@ -24,7 +24,7 @@
 
 #define PIECE_BYTES (1u << 20)
 #define BLANK_BYTES (64u << 10)
-/* Attempts when a checkpoint commit or a concurrent write disturbs the copy. */
+/* The number of attempts, since a checkpoint commit or a concurrent write can disturb the copy. */
 #define TRIES_MAX 8u
 
 struct file {
@@ -80,8 +80,8 @@ static void add_file(void *ctx, const char *text)
     buf_add(&l->k->files, &f, sizeof f);
 }
 
-/* Sorts files by generation, log and LSN. At equal positions the source's file comes before the
- * base's. */
+/* Sorts files by generation, log and LSN. At equal positions the source's file comes before that of
+ * the base (the earlier copy). */
 static int by_place(const void *a, const void *b)
 {
     const struct file *x = a, *y = b;
@@ -97,8 +97,8 @@ static bool same_log(const struct file *a, const struct file *b)
     return a->name.generation == b->name.generation && a->name.log == b->name.log;
 }
 
-/* Drops the base's files from the source's first segment on. A backup splits a log at its own
- * segment boundaries, so the two sets cannot be mixed. */
+/* Drops the files of the base (the earlier copy) from the point where the source's segments begin.
+ * A backup splits a log at its own segment boundaries, so the two sets cannot be mixed. */
 static void prefer_source(struct copying *k)
 {
     size_t kept = 0;
@@ -169,7 +169,7 @@ static enum rc read_manifests(struct copying *k)
     enum rc rc = journal__manifest_read(k->io, k->source, "MANIFEST", &k->m, k->why);
     if (rc == RC_NOTFOUND) buf_addf(k->why, "there is no WAL in %s", k->c->source);
     if (rc != RC_OK || k->c->base == NULL) return rc;
-    /* Extend the base's manifest with the source's history. */
+    /* Extend the manifest of the base (the earlier copy) with the source's HISTORY file. */
     struct journal__manifest base = {0}, past = {0};
     rc = journal__manifest_read(k->io, k->source, "HISTORY", &past, k->why);
     if (rc == RC_NOTFOUND) rc = RC_OK;
@@ -244,7 +244,8 @@ static bool unchanged(struct copying *k)
 {
     struct journal__manifest now = {0};
     struct buf a, b, why;
-    if (k->c->base != NULL) return true; /* check_gaps() covers this case. */
+    /* When an earlier copy is rolled forward, check_gaps() detects missing files instead. */
+    if (k->c->base != NULL) return true;
     buf_init(&a, MEM_JOURNAL);
     buf_init(&b, MEM_JOURNAL);
     buf_init(&why, MEM_JOURNAL);
@@ -357,8 +358,9 @@ static bool is_same(struct copying *k, const struct file *f, const char *path)
     return same;
 }
 
-/* Returns true if neither the source nor a recovery of the copy will change the file again. A
- * recovery cuts a log at a torn frame, which may begin one file before the last that has data. */
+/* Returns true if neither the source nor a recovery of the copy will change the file again.
+ * Recovery truncates a log at a torn frame, which may begin in the file before the last one with
+ * data. */
 static bool is_finished(struct copying *k, const struct file *f, size_t i)
 {
     if (journal__find_log(&k->m, &f->name)->end != JOURNAL_LSN_OPEN) return true;

@@ -18,12 +18,13 @@ struct journal_copy {
     /* An earlier copy of the same WAL, or NULL. It is rolled forward to `until_us` with the
      * source's WAL, which the source must have retained (journal_set_keep()). */
     const char *base;
-    /* Another copy, or NULL. Files that cannot have changed since are hard-linked to it. */
+    /* Another earlier copy, or NULL. Files that cannot have changed since it was made are
+     * hard-linked from it. */
     const char *previous;
     /* Records logged after this time are left out. INT64_MAX copies everything. */
     int64_t until_us;
-    /* Hard-links the source's own finished files and verifies nothing, which takes next to no time
-     * or space. The copy is the WAL as a kill would leave it; `until_us` must be INT64_MAX. */
+    /* Hard-link the source's finished files and verify nothing, which takes almost no time or
+     * space. The copy is the WAL as a kill would leave it; `until_us` must be INT64_MAX. */
     bool links;
     /* Optional progress callback, in bytes copied. */
     void (*watch)(void *ctx, uint64_t done, uint64_t total);

@@ -13,7 +13,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-struct member { /* Links a transaction to one of its parts. */
+struct member { /* Links a transaction to one of its parts (its records in one log). */
     uint64_t txid;
     uint32_t part;
 };
@@ -27,7 +27,8 @@ struct work {
     struct member *members; /* Sorted by txid. */
     struct tx *txs;
     uint32_t *tx_of; /* For each part, the index of its transaction. */
-    uint32_t *queue; /* Dropped transactions, whose logs must be cut before their parts. */
+    /* Dropped transactions. Each of their logs must be truncated before their records. */
+    uint32_t *queue;
     uint32_t tx_count, queued;
     /* The parts of each log that are still inside the cut: [low, high). */
     uint32_t low[SHARDS_MAX], high[SHARDS_MAX];
@@ -65,7 +66,8 @@ static void find_ranges(struct work *w, uint32_t logs, uint32_t count)
         bool same = i > 0 && w->parts[i - 1].log == p->log;
         if (same) assert(w->parts[i - 1].lsn <= p->lsn);
         if (!same) {
-            assert(w->high[p->log] == 0); /* The parts of each log must be contiguous. */
+            /* The input must list the parts of each log contiguously. */
+            assert(w->high[p->log] == 0);
             w->low[p->log] = i;
         }
         w->high[p->log] = i + 1;

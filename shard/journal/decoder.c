@@ -11,19 +11,20 @@
 #include "shard/rt/cipher.h"
 
 struct log_decoder {
-    struct log_pos at;    /* Position of the next frame. */
-    struct log_pos whole; /* All records before this position were returned or are in `records`. */
+    struct log_pos at; /* Position of the next frame. */
+    /* All records before this position have been returned or are buffered in `records`. */
+    struct log_pos whole;
     uint64_t end;
     struct bytes frames; /* Frames supplied but not yet decoded. */
     struct buf chain;    /* Bodies of a chain of frames whose last frame has not arrived. */
     bool chained;
     struct bytes records; /* Records of complete groups, not yet returned. */
-    uint64_t
-        records_lsn; /* LSN of records.data[0], valid while that is in the chain's first frame. */
+    /* LSN of records.data[0], valid while that byte is in the first frame of its chain. */
+    uint64_t records_lsn;
     uint64_t frame_lsn; /* LSN of the chain's first frame. */
     int64_t hlc_us;
     struct journal__args args;
-    uint64_t first_lsn; /* LSN of the first record in that frame. */
+    uint64_t first_lsn; /* LSN of the first record in the chain's first frame. */
     struct cipher *cipher;
     struct buf plain;
     const char *what; /* Set to the reason once the decoder has failed permanently. */

@@ -10,7 +10,8 @@
 /* A position between two frames of a log. Only positions that Moon handed out are valid. */
 struct log_pos {
     uint64_t generation, lsn;
-    /* Checksum of the preceding frame, which proves that the history is the same. 0 if unknown. */
+    /* Checksum of the preceding frame, which proves that the position is in the same WAL history. 0
+     * if unknown. */
     uint32_t chain;
     uint16_t log, logs; /* The log's index, and the number of logs in the generation. */
 };

@@ -198,8 +198,8 @@ static int clear_one(struct journal_set *set, const char *text)
     if (!temporary && is_needed(set, &name)) return 0;
     journal__path(path, set->dir, text);
     if (temporary || !set->given_up) return io->ops->file_unlink(io, path);
-    /* After a repair, rename the file instead: the operator may want to inspect the dropped
-     * data. */
+    /* After a repair, rename the file instead of deleting it: the operator may want to inspect the
+     * dropped data. */
     char aside_name[64];
     char aside[JOURNAL_PATH_MAX];
     (void)snprintf(aside_name, sizeof aside_name, "dropped-%.48s", text);
@@ -292,7 +292,8 @@ static int by_place(const void *a, const void *b)
     return (x->lsn > y->lsn) - (x->lsn < y->lsn);
 }
 
-/* Returns the LSN below which the manifest no longer needs the log that this file belongs to. */
+/* Returns the LSN below which the data of this file's log is not needed according to the
+ * manifest. */
 static uint64_t unneeded_below(struct journal_set *set, const struct journal__name *name)
 {
     const struct journal__log *log = journal__find_log(&set->manifest, name);

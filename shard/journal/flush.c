@@ -156,7 +156,7 @@ static void on_synced(struct io_op *op, int32_t result)
     journal__flush(j);
 }
 
-/* ---- building a write */
+/* ---- Building a write */
 
 /* Returns the LSN of the frame that holds the byte before `lsn`. That byte is in chunk `c`. */
 static uint64_t frame_of(struct journal *j, const struct journal__chunk *c, uint64_t lsn)
@@ -250,7 +250,7 @@ static bool build(struct journal *j)
     return true;
 }
 
-/* ---- completing a write */
+/* ---- Completing a write */
 
 /* Removes the written bytes from the front of the iovecs. Returns true if nothing is left. */
 static bool advance(struct journal *j, size_t bytes)

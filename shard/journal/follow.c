@@ -1,5 +1,5 @@
 /* shard/journal/follow.c: reads frames from the WAL files of a running node, and decides which
- * files the holds keep (see follow.h). It blocks, so it runs on background threads. */
+ * files must be kept for readers (see follow.h). It blocks, so it runs on background threads. */
 #include "shard/journal/follow.h"
 
 #include <errno.h>
@@ -76,7 +76,7 @@ struct log_follower {
     struct buf window;
     size_t used;
     uint64_t loaded;
-    void (*between_steps)(void); /* It may be NULL. */
+    void (*between_steps)(void); /* Called before each read step. May be NULL. */
 };
 
 struct log_follower *log_follower_open(struct journal_set *set, struct io *io,
@@ -96,7 +96,8 @@ struct log_follower *log_follower_open(struct journal_set *set, struct io *io,
 void log_follower_in_steps(struct log_follower *f, void (*between_steps)(void))
 {
     f->between_steps = between_steps;
-    /* Growing the window would copy most of a frame in one step. */
+    /* Allocate the full window now, because growing it later would copy most of a frame in one
+     * step. */
     (void)buf_room(&f->window, FRAME_BYTES_MAX + 2 * LOG_STEP_BYTES);
 }
 
@@ -142,7 +143,7 @@ static enum rc next_file(struct log_follower *f)
     int err = f->io->ops->file_list(f->io, f->set->dir, narrow_to_file, f);
     f->fd = err < 0 ? err : open_segment(f);
     int64_t size = f->fd < 0 ? f->fd : f->io->ops->file_size(f->io, f->fd);
-    if (size < 0) f->file_end = 0; /* The next call opens it again. */
+    if (size < 0) f->file_end = 0; /* Make the next call open the file again. */
     if (size < 0) return size == -ENOENT ? RC_NOTFOUND : RC_IO;
     uint64_t end = f->file.lsn + journal_file_capacity((uint64_t)size);
     if (end < f->file_end) f->file_end = end;
@@ -199,7 +200,7 @@ enum rc log_follower_next(struct log_follower *f, uint64_t until, struct bytes *
     return RC_OK;
 }
 
-/* ---- Holds, which keep WAL files from being deleted. */
+/* ---- Holds, which keep WAL files from being deleted while a reader needs them. */
 
 void journal_hold(struct journal_set *set, const struct log_hold *holds, size_t count)
 {

@@ -28,7 +28,7 @@ void journal_generation_from(struct journal_set *set, uint32_t number, struct lo
 struct log_follower;
 struct log_follower *log_follower_open(struct journal_set *set, struct io *io,
                                        const struct log_pos *from);
-/* Makes it read LOG_STEP_BYTES at a time, and call the function before each step. */
+/* Makes the follower read LOG_STEP_BYTES at a time, and call `between_steps` before each read. */
 #define LOG_STEP_BYTES (32u << 10)
 void log_follower_in_steps(struct log_follower *f, void (*between_steps)(void));
 /* Returns the next frame, borrowed until the next call. RC_AGAIN: the frame does not end at or
@@ -55,7 +55,8 @@ MUST_CHECK enum rc journal_slots_read(struct journal_set *set, struct io *io, st
 /* Replaces the SLOTS file atomically and durably. An empty text removes the file. */
 MUST_CHECK enum rc journal_slots_write(struct journal_set *set, struct io *io,
                                        const struct buf *text, struct buf *why);
-/* Returns true while deletion waits for the first journal_hold(). Does not block. */
+/* Returns true if WAL files may not be deleted yet, because journal_hold() has not been called
+ * since startup. Does not block. */
 bool journal_awaits_holds(const struct journal_set *set);
 
 #endif

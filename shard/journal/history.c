@@ -80,7 +80,7 @@ static void extend(struct journal_set *set)
     memcpy(h->cluster_id, set->manifest.cluster_id, sizeof h->cluster_id);
     memcpy(h->node_id, set->manifest.node_id, sizeof h->node_id);
     if (journal__manifest_extend(h, &set->manifest) == RC_OK) return;
-    /* The history has a gap because retention was off for a while, so start it afresh. */
+    /* The history has a gap because retention was off for a while, so start a new history. */
     journal__manifest_free(h);
     if (journal__manifest_extend(h, &set->manifest) != RC_OK) journal__manifest_free(h);
 }
@@ -96,7 +96,8 @@ void journal__history_note(struct journal_set *set)
     journal__unlock(set);
 }
 
-/* Drops the oldest generations from the history if they have no files left and are not held. */
+/* Drops the oldest generations from the history if they have no files left and no reader needs
+ * them. */
 static void drop_gone(struct journal_set *set, struct io *io)
 {
     struct journal__manifest *h = &set->history;

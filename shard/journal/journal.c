@@ -141,7 +141,7 @@ struct journal *journal_open_beside(struct journal_set *set, uint32_t log, struc
     return j;
 }
 
-/* ---- the end of an event-loop iteration */
+/* ---- The end of an event-loop iteration */
 
 void journal_end_iteration(struct journal *j, int64_t wall_us)
 {

@@ -28,12 +28,14 @@ struct journal_opts {
     uint32_t logs;   /* Number of shards in this run. */
     enum journal_fsync fsync;
     uint32_t segment_bytes;
-    /* Optional. Called on a log's thread before it prepares a segment of `bytes`, and returns the
-     * size to use: that one, or one that is smaller by a power of two. */
+    /* Optional. Called on a log's thread before it prepares a segment of `bytes`. Returns the size
+     * to use: `bytes`, or `bytes` divided by a power of two. */
     uint32_t (*fit_segment)(uint32_t bytes, bool of_checkpoint);
-    /* Cut the WAL at damage instead of failing. journal_set_start() makes the cut final. */
+    /* Truncate the WAL at damage instead of failing. journal_set_start() makes the truncation
+     * final. */
     bool repair;
-    /* A tool opens the WAL, so the sign of a repair is left for the node's next start. */
+    /* A tool opens the WAL, not the node. The REPAIRED marker file is then left for the node's next
+     * start. */
     bool by_tool;
     /* Open only for reading, without the directory lock, which this process may hold already. */
     bool beside;
@@ -45,7 +47,8 @@ struct journal_opts {
      * journal_set_start() discards them. Used for copies. */
     int64_t until_us;
     uint32_t keep_s; /* Retention in seconds; see journal_set_keep(). */
-    /* All zeros means use the directory's IDs; a new directory picks random ones. */
+    /* If these IDs are all zeros, the directory's IDs are used; a new directory picks random
+     * ones. */
     uint8_t cluster_id[16], node_id[20];
     /* Optional progress callback during validation, with bytes done and total. If it returns
      * false, journal_set_open() returns RC_CLOSED without having changed anything. */
@@ -115,7 +118,7 @@ uint64_t journal_set_bytes(const struct journal_set *set);
 /* Returns the largest txid in the WAL, or 0. New txids must be larger: after a clean restart the
  * same generation continues, and txids must be unique within a generation. */
 uint64_t journal_set_txid(const struct journal_set *set);
-/* Returns true if a repair has cut the WAL since a node last ran on it. */
+/* Returns true if a repair has truncated the WAL since a node last ran on it. */
 bool journal_set_was_cut(const struct journal_set *set);
 /* Discards everything that was found in the directory; journal_set_start() then deletes the
  * files. Call it before replay. */
@@ -126,7 +129,8 @@ void journal_set_forget(struct journal_set *set);
 MUST_CHECK enum rc journal_set_start(struct journal_set *set, struct buf *why);
 
 /* ---- One log. Everything below runs on the log's shard thread. */
-struct journal; /* A log that is opened on a full disk refuses writes until space is available. */
+/* One shard's log. If it is opened on a full disk, it refuses writes until space is available. */
+struct journal;
 struct journal_events {
     void *ctx;
     /* Called when everything below `lsn` is on disk. */

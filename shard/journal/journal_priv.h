@@ -25,7 +25,7 @@ struct journal__file {
     bool head_ok;
 };
 struct journal__log {
-    /* These fields come from the manifest. */
+    /* The next fields come from the manifest. */
     uint64_t start, end; /* `end` is JOURNAL_LSN_OPEN in the last generation. */
     uint32_t start_crc;  /* Value of the checksum chain before the frame at `start`. */
     /* The log's segment files, from the directory listing, sorted by LSN. */
@@ -49,13 +49,14 @@ struct journal__generation {
     bool checkpoint;
     bool encrypted; /* All frames except clean-shutdown frames are encrypted. */
     bool ended;     /* The manifest records the ends of its logs. */
-    bool repaired;  /* Repair cut this generation, so later ones are discarded. */
-    bool stopped;   /* opts.until_us cut this generation, so later ones are discarded. */
+    bool repaired;  /* Repair truncated this generation, so later ones are discarded. */
+    bool stopped;   /* opts.until_us truncated this generation, so later ones are discarded. */
     struct journal__log *log;
 };
 struct journal__manifest {
     uint8_t cluster_id[16], node_id[20];
-    struct tag_rules tags; /* The rules by which the records' keys have their slots. */
+    /* The hash tag rules that were used to compute the slots of the logged keys. */
+    struct tag_rules tags;
     struct journal__generation *generations; /* In replay order. */
     uint32_t count, cap;
 };
@@ -67,9 +68,10 @@ struct journal_set {
     struct io *io;
     int lock_fd;
     struct journal__manifest manifest;
-    bool fresh;           /* No manifest existed at startup. */
-    bool started;         /* journal_set_start() has finished, so logs may be opened. */
-    bool given_up;        /* Repair cut the WAL: unneeded files are renamed, not deleted. */
+    bool fresh;   /* No manifest existed at startup. */
+    bool started; /* journal_set_start() has finished, so logs may be opened. */
+    /* Repair truncated the WAL, so unneeded files are renamed, not deleted. */
+    bool given_up;
     bool was_cut;         /* See journal_set_was_cut(). */
     uint32_t newest;      /* The highest generation number ever used in this directory. */
     int64_t hlc_us;       /* The latest timestamp in any frame. */
@@ -81,11 +83,12 @@ struct journal_set {
     pthread_mutex_t mutex;
     /* The generations retained before the checkpoint (history.c). May be empty. */
     struct journal__manifest history;
-    /* The mutex also guards these fields and changes of `history`. */
+    /* The mutex also guards the following fields, and changes of `history`. */
     /* Arrays of the holds (follow.h) and leases (ship.h) that keep WAL files from being deleted. */
     struct buf holds, leases;
     atomic_bool awaits_holds;
-    /* Data changed while the WAL was off just before the generation with this number. */
+    /* The number of the generation that began after a period in which data changed while the WAL
+     * was off. */
     uint32_t resumed_at;
 };
 void journal__lock(struct journal_set *set);
@@ -140,13 +143,13 @@ uint32_t journal__files_remove(struct journal_set *set, struct io *io, uint32_t 
 bool journal__has_files(struct journal_set *set, struct io *io, uint32_t generation);
 
 /* ---- WAL retention for point-in-time recovery (history.c). */
-/* Appends the generations of `m` that follow the last one in `past`, and updates that one's
- * ends. Returns RC_INVALID if `m` does not continue `past`. */
+/* Appends to `past` the generations of `m` that follow its last generation, and updates the ends of
+ * that last generation. Returns RC_INVALID if `m` does not continue `past`. */
 MUST_CHECK enum rc journal__manifest_extend(struct journal__manifest *past,
                                             const struct journal__manifest *m);
 void journal__history_load(struct journal_set *set);
-/* Call these before generations are dropped from the manifest: the first copies them into the
- * history, the second writes the HISTORY file. */
+/* Call these two functions before generations are dropped from the manifest: the first copies them
+ * into the history, the second writes the HISTORY file. */
 void journal__history_note(struct journal_set *set);
 MUST_CHECK enum rc journal__history_store(struct journal_set *set, struct io *io, struct buf *why);
 /* Returns the next unexpired lease from index *at on, or NULL. The caller holds the mutex. */
@@ -227,8 +230,9 @@ struct journal__walk {
     const uint8_t *body;
     /* The bytes so far of a record group that spans several frames. */
     struct buf chain;
-    uint64_t chain_lsn; /* LSN of the frame in which that group begins. */
-    uint64_t chain_at;  /* LSN at which that group begins, or JOURNAL_LSN_OPEN if none is open. */
+    uint64_t chain_lsn; /* LSN of the frame in which the group buffered in `chain` begins. */
+    /* LSN at which the group buffered in `chain` begins, or JOURNAL_LSN_OPEN if there is none. */
+    uint64_t chain_at;
     int64_t chain_hlc_us;
     struct journal__args args;
     struct cipher *cipher;

@@ -117,7 +117,7 @@ void journal__manifest_format(const struct journal__manifest *m, struct buf *out
     if (m->tags.len > 0) buf_addf(out, "tags %.*s\n", (int)m->tags.len, m->tags.text);
     for (uint32_t i = 0; i < m->count; i++) {
         const struct journal__generation *g = &m->generations[i];
-        assert(g->ended == (i + 1 < m->count)); /* The last generation is open, and no other one. */
+        assert(g->ended == (i + 1 < m->count)); /* Only the last generation is still open. */
         buf_addf(out, "generation %" PRIu32 " epoch %" PRIu64 " logs %u%s%s\n", g->number, g->epoch,
                  g->logs, g->checkpoint ? " checkpoint" : "", g->encrypted ? " encrypted" : "");
         for (uint32_t l = 0; l < g->logs; l++) {

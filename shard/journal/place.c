@@ -13,8 +13,9 @@ struct search { /* The state of a search in one log. */
     bool found;
 };
 
-/* Looks for the change, and then for the next record group, where the log is to end. A
- * cross-shard transaction cannot be cut off in one log alone, so the end moves past it. */
+/* Record callback that finds the target change, and then the next record group, where the log will
+ * be truncated. A cross-shard transaction cannot be dropped from one log alone, so the end moves
+ * past such a transaction. */
 static bool see_record(void *search, const struct journal_record_raw *raw,
                        const struct journal_record *record, uint64_t group_at)
 {

@@ -9,12 +9,15 @@
 
 #define JOURNAL_ANY UINT32_MAX
 struct journal_place {
-    uint32_t generation, log; /* JOURNAL_ANY searches all of them; the match must then be unique. */
+    /* The generation and log to search. JOURNAL_ANY searches all of them; the match must then be
+     * unique. */
+    uint32_t generation, log;
     uint64_t lsn;
     uint32_t (*changes_of)(const struct journal_record *u);
     /* journal_place_find() sets the fields below, and also `generation` and `log`. */
     int64_t until_us;
-    /* Where the log must be cut if later changes have the same timestamp, otherwise UINT64_MAX. */
+    /* Where the log must be truncated if later changes have the same timestamp, otherwise
+     * UINT64_MAX. */
     uint64_t end;
 };
 /* Finds the change. Returns RC_NOTFOUND if no change has this LSN and RC_INVALID if several do;

@@ -17,8 +17,8 @@
 #define JOURNAL_FORMAT_ENCRYPTED 3u  /* Format of a manifest with encrypted generations. */
 #define JOURNAL_FORMAT_TAGS 4u       /* Format of a manifest with tag rules. */
 #define FRAME_BODY_MAX (FRAME_BYTES_MAX - FRAME_HEAD_BYTES)
-/* The leading bytes of the frame header, through the epoch, that encryption authenticates along
- * with the body. */
+/* The number of leading frame header bytes, up to and including the epoch, that encryption
+ * authenticates along with the body. */
 #define FRAME_ABOUT_BYTES 32u
 /* Each block of a file holds this many log bytes, followed by a 4-byte stamp. */
 #define BLOCK_LOG_BYTES (BLOCK_BYTES - 4u)
@@ -43,8 +43,8 @@ void journal_file_head_encode(uint8_t out[static BLOCK_BYTES], const struct jour
 MUST_CHECK enum rc journal_file_head_decode(const uint8_t in[static BLOCK_BYTES],
                                             struct journal_file_head *out);
 
-/* These return how many log bytes fit in a file of file_bytes, and the file offset of the i-th
- * log byte. */
+/* These two functions return how many log bytes fit in a file of file_bytes, and the file offset of
+ * the i-th log byte. */
 static inline uint64_t journal_file_capacity(uint64_t file_bytes)
 {
     uint64_t body = file_bytes < BLOCK_BYTES ? 0 : file_bytes - BLOCK_BYTES;
@@ -71,8 +71,9 @@ bool journal_stamp_says_written(uint32_t stamp, uint32_t seed, uint64_t from, ui
 
 /* ---- Frames. A record group too large for one frame is stored in a chain of frames. */
 enum journal_frame_flag {
-    FRAME_FIRST = 1,     /* Begins a chain. A frame that stands alone is both first and last. */
-    FRAME_LAST = 2,      /* Ends a chain. */
+    /* The frame begins a chain of frames. A single frame is both first and last. */
+    FRAME_FIRST = 1,
+    FRAME_LAST = 2,      /* The frame ends a chain of frames. */
     FRAME_CLOSED = 4,    /* Marks a clean shutdown: all earlier data is on disk. It has no body. */
     FRAME_ENCRYPTED = 8, /* The body is cipher header, ciphertext and tag (shard/rt/cipher.h). */
 };

@@ -76,7 +76,8 @@ static enum rc check_head(struct journal_set *set, const struct journal__generat
         buf_addf(why, "%s was written by a newer version", path);
         return rc;
     }
-    if (rc != RC_OK) return RC_OK; /* head_ok stays false. */
+    /* A bad file header is not an error here; head_ok just stays false. */
+    if (rc != RC_OK) return RC_OK;
     bool ours = memcmp(h.cluster_id, set->manifest.cluster_id, sizeof h.cluster_id) == 0 &&
                 memcmp(h.node_id, set->manifest.node_id, sizeof h.node_id) == 0;
     if (!ours) {
@@ -193,8 +194,8 @@ static bool report(struct journal_set *set, uint64_t bytes)
     return set->opts.watch(set->opts.watch_ctx, set->checked_bytes, set->files_bytes);
 }
 
-/* Returns true if the current frame is later than opts.until_us. Checkpoint frames never are:
- * they describe the moment the checkpoint began, however long writing it took. */
+/* Returns true if the current frame is later than opts.until_us. That is never true of checkpoint
+ * frames: they describe the moment the checkpoint began, however long writing it took. */
 static bool is_too_late(const struct journal_set *set, const struct journal__walk *w,
                         const struct journal__generation *g)
 {
@@ -338,8 +339,8 @@ static enum rc find_cut(struct journal__generation *g, struct tally *t)
 static enum rc recover_generation(struct journal_set *set, struct journal__generation *g,
                                   struct buf *why)
 {
-    /* The recorded ends of an ended generation already form a cut, so its parts are needed only
-     * if it may be cut further. */
+    /* The recorded ends of a finished generation already form a cut. Its transactions need to be
+     * collected only if repair or until_us may truncate it further. */
     struct tally t = {.keeps = !g->ended || set->opts.repair || set->opts.until_us != 0};
     enum rc rc = set->opts.watch == NULL ||
                          set->opts.watch(set->opts.watch_ctx, set->checked_bytes, set->files_bytes)

@@ -6,8 +6,8 @@
 #include "shard/base/slot.h"
 #include "shard/journal/journal_priv.h"
 
-/* The clock is read once per this many bytes. With small frames, reading it for each would take
- * a tenth of the replay time. */
+/* The clock is read once per this many bytes. With small frames, reading it for each frame would
+ * take a tenth of the replay time. */
 #define BYTES_PER_LOOK (16u << 10)
 
 struct journal_replay {

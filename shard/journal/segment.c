@@ -28,7 +28,8 @@ static uint32_t wanted(const struct journal *j)
     /* Prepare extra segments if more data is buffered than the usual number can hold. */
     uint64_t capacity = journal_file_capacity(j->set->opts.segment_bytes);
     uint64_t gathered = (journal__lsn(j) - j->written) / capacity;
-    /* A checkpoint prepares nothing ahead, so that a small one uses little disk space. */
+    /* A checkpoint prepares no segments ahead, so that a small checkpoint uses little disk
+     * space. */
     uint32_t ahead = j->background ? 0 : JOURNAL_SEGMENTS_AHEAD;
     return ahead + (uint32_t)gathered + (j->current == NULL ? 1 : 0);
 }
@@ -112,10 +113,10 @@ static void start_step(struct journal *j)
     assert(false); /* There is no step to start. */
 }
 
-/* Returns the size of the next segment. At first a node's logs share the space of one full
- * segment, and the segments of each log grow with the amount written to it. Checkpoint segments
- * always have the full size. Startup waits for the first segment and zeroing is slow, so a first
- * O_DIRECT segment is smaller still. */
+/* Returns the size of the next segment. Initially all logs of a node together use the space of one
+ * full-size segment, and each log's segments grow with the amount written to it. Checkpoint
+ * segments always have the full size. Startup waits for the first segment and zeroing is slow, so a
+ * first O_DIRECT segment is smaller still. */
 static uint32_t file_bytes(const struct journal *j, uint64_t lsn, bool direct)
 {
     uint32_t full = j->set->opts.segment_bytes, bytes = full;
@@ -247,8 +248,9 @@ static void step_failed(struct journal *j, int32_t result)
     /* Write the file again after a failed sync: the kernel marks the lost pages clean, so a
      * second sync would falsely succeed. */
     if (lack && j->step == STEP_SYNC) j->step = STEP_ALLOCATE;
-    /* After a lack of resources, the log accepts writes as long as a spare segment is ready. It
-     * refuses them while the current segment still has space for those already accepted. */
+    /* If preparation failed for lack of resources, keep accepting writes while a spare segment is
+     * ready. Otherwise refuse them now, while the current segment still has space for the writes
+     * already accepted. */
     if (!lack)
         journal__refuse(j, RC_IO);
     else if (j->ready == NULL)

@@ -288,7 +288,7 @@ static enum rc next_generation(struct journal_set *set, struct buf *why)
                        : rc;
 }
 
-/* Passes the sign of a repair from the tool that made it to the node, in the file REPAIRED. */
+/* Uses the marker file REPAIRED to tell the node's next start that a tool has repaired the WAL. */
 static void note_repair(struct journal_set *set)
 {
     char path[JOURNAL_PATH_MAX];

@@ -1,6 +1,6 @@
-/* shard/journal/ship.c: leases, reading frames for a backup, and building segments from them.
- * ship.h says which threads run them. Leases are kept only in memory, so a reader takes its
- * lease again after a restart. */
+/* shard/journal/ship.c: backup leases on WAL files, reading frames for a backup, and building
+ * segments from them. ship.h says which threads run each part. Leases are kept only in memory, so a
+ * reader takes its lease again after a restart. */
 #include "shard/journal/ship.h"
 
 #include <stdio.h>

@@ -22,7 +22,7 @@ struct log_range { /* The frames of one log that begin in [from, to). */
  * restart would read. Returns false if there are too many leases. */
 MUST_CHECK bool journal_lease(struct journal_set *set, uint64_t token, uint32_t seconds,
                               const struct log_hold *from);
-/* Formats the manifest, and a second manifest that omits the checkpoint but includes the
+/* Formats two manifests: the current one, and a history that omits the checkpoint but includes the
  * retained generations before it. */
 void journal_outline(struct journal_set *set, struct buf *manifest_out, struct buf *history_out);
 /* Appends frames of the range to `out` until it holds bytes_max or a frame is later than
@@ -43,7 +43,7 @@ struct log_facts {
     uint32_t identity; /* The value of journal_identity() on the node. */
     bool encrypted;
 };
-/* Appends a struct log_range for each log in a manifest. Those of the open generation end at
+/* Appends a struct log_range for each log in a manifest. The ranges of the open generation end at
  * UINT64_MAX. Returns false if the manifest is invalid. */
 MUST_CHECK bool journal_ranges(struct bytes manifest, struct buf *ranges_out,
                                struct log_facts *out);

@@ -1,20 +1,19 @@
-/* shard/journal/track.c: maintains the cut of a running node (see track.h). Shard threads run
- * it, under the track's mutex. It stores the parts that the cut has not passed, per log, and
- * their transactions, by txid.
+/* shard/journal/track.c: maintains the cut of a running node (see track.h). Shard threads run it,
+ * under the track's mutex. A part is one log's share of a cross-shard transaction. The track stores
+ * the parts that the cut has not passed, per log, and their transactions, by txid.
  *
  * The cut (cut.c) is recomputed only when a report completes a transaction. Otherwise only the
  * reporting log can advance, and only up to its first stored part. When no transaction lacks a
  * part, the cut is simply the ends of the logs. A thread that writes several logs in a row defers
  * the computation until the last, when it has usually become that simple case.
  *
- * The greatest cut only grows as the logs do, so parts that it has passed are forgotten. Waiting
- * is transitive: a complete transaction that follows an incomplete one in any of its logs is
- * outside the cut too, and so is everything after it.
+ * The greatest cut only grows as the logs do, so parts that it has passed are forgotten. Waiting is
+ * transitive: a complete transaction that follows an incomplete one in any of its logs is outside
+ * the cut too, and so is everything after it.
  *
- * The cut that frame headers record must be on disk in all logs, whereas `safe` may only mean
- * the page cache. A past cut remains a valid cut, so one is saved as `goal`. When every log has
- * synced up to it, it becomes the durable cut `known`, and the current cut becomes the next
- * goal. */
+ * The cut that frame headers record must be on disk in all logs, whereas `safe` may only mean the
+ * page cache. A past cut remains a valid cut, so one is saved as `goal`. When every log has synced
+ * up to it, it becomes the durable cut `known`, and the current cut becomes the next goal. */
 #include "shard/journal/track.h"
 
 #include <pthread.h>
@@ -28,7 +27,7 @@ struct tx {
     uint64_t txid; /* 0 marks a free table entry. */
     uint64_t needed, present;
 };
-struct parts { /* The parts in one log, sorted by LSN. */
+struct parts { /* One log's parts of cross-shard transactions, sorted by LSN. */
     struct journal_part *part;
     uint32_t count, cap;
 };
@@ -42,13 +41,14 @@ struct journal_track {
     struct parts parts[SHARDS_MAX];
     struct tx *tx; /* Open-addressing hash table by txid, at most half full. */
     uint32_t tx_cap, tx_count;
-    uint32_t incomplete; /* Number of transactions that lack a part. */
-    bool is_stale;       /* A computation was deferred, so `cut` may not be the greatest. */
+    /* Number of transactions that some participating log has not reported yet. */
+    uint32_t incomplete;
+    bool is_stale; /* A computation was deferred, so `cut` may not be the greatest. */
     struct journal_part *all;
     uint32_t all_cap;
 };
 
-/* ---- creation and locking */
+/* ---- Creation and locking */
 
 struct journal_track *journal_track_new(uint32_t logs)
 {
@@ -171,7 +171,8 @@ static void parts_room(struct journal_part **part, uint32_t *cap, uint32_t count
     *cap = grown;
 }
 
-/* Adds a part. Returns true if that completes its transaction. */
+/* Records one log's part of a transaction. Returns true if all parts of that transaction are now
+ * present. */
 static bool add_part(struct journal_track *t, const struct journal_part *p)
 {
     assert(p->txid != 0 && p->log < t->logs);
@@ -214,8 +215,8 @@ static void forget_passed(struct journal_track *t, uint32_t log)
         struct tx *x = tx_find(t, p->part[passed].txid);
         assert(x->txid != 0);
         x->present &= ~(UINT64_C(1) << log);
-        /* By the definition of a cut, the transaction's other parts are passed in the same
-         * round. */
+        /* A cut includes a transaction entirely or not at all, so its parts in the other logs are
+         * dropped in this same call. */
         if (x->present == 0) tx_remove(t, x);
     }
     p->count -= passed;
@@ -280,7 +281,8 @@ static uint64_t report(struct journal_track *t, uint32_t log, uint64_t end,
     for (uint32_t i = 0; i < count; i++)
         whole |= add_part(t, &part[i]);
     /* Never move below the published cut. A change of fsync policy can lower the safe LSN for a
-     * while, and a log without parts publishes its cut without reporting here. */
+     * while, and a log without cross-shard transactions publishes its cut without reporting
+     * here. */
     uint64_t published = atomic_load_explicit(&t->shared.log[log].cut, memory_order_relaxed);
     if (end < published) end = published;
     if (end > t->end[log]) t->end[log] = end;
@@ -356,7 +358,8 @@ bool journal_tail_look(struct journal_tail *t)
     return rose;
 }
 
-/* Moves the parts that begin below `safe` to the track. Returns the shards to wake. */
+/* Reports the transaction parts that begin below `safe` to the shared tracker. Returns the shards
+ * to wake. */
 static uint64_t report_parts(struct journal_tail *t, uint64_t safe)
 {
     uint32_t n = 0;
@@ -377,8 +380,9 @@ static COLD uint64_t moved_slow(struct journal_tail *t, uint64_t safe, uint64_t 
     if (synced > t->synced) track->synced[t->log] = t->synced = synced;
     take_known(track);
     t->known = track->known[t->log];
-    /* Keep reporting until our component of the cut is synced. A later goal may include it, and
-     * could never be reached if we stopped reporting before that. */
+    /* Keep reporting until this log is synced up to its component of the cut. A later `goal` (the
+     * next durable cut) may include that position, and would never be reached if reports stopped
+     * earlier. */
     if (t->known >= t->newest && track->synced[t->log] >= track->cut[t->log]) t->unsettled = false;
     unlock(track);
     return wake;

@@ -23,7 +23,8 @@ void journal_track_free(struct journal_track *t);
 /* The published state of one log. Any thread may read it without the mutex. */
 struct journal_track_log {
     /* This log's component of the cut; it never decreases. The owning shard advances it while it
-     * has no unfinished part. Otherwise any shard that reports to the track may do so. */
+     * has no unfinished cross-shard transaction. Otherwise any shard that reports to the track may
+     * do so. */
     _Alignas(64) _Atomic uint64_t cut;
     _Atomic uint64_t watchers; /* Bit mask of the shards to wake, once, when `cut` advances. */
 };
@@ -57,15 +58,19 @@ struct journal_tail {
     uint32_t log;
     bool unfinished; /* The cut has not passed `newest`. */
     bool unsettled;  /* The durable cut, which frames record, has not passed `newest`. */
-    bool defers;     /* More logs will report at once, and then journal_track_settle() is called. */
-    uint64_t newest; /* End of the newest part. */
+    /* Defer computing the cut: more logs are about to report, and journal_track_settle() is called
+     * after the last. */
+    bool defers;
+    uint64_t newest; /* End LSN of the newest cross-shard transaction in this log. */
     uint64_t seen;   /* The published cut when the owner last read it. */
     uint64_t known;  /* The durable cut, to be passed to journal_cut_known(). */
     uint64_t synced; /* The synced position last reported to the track. */
-    struct journal_part *parts; /* Parts that are appended but not yet reported. */
+    /* This log's transaction parts that are appended but not yet reported to the shared tracker. */
+    struct journal_part *parts;
     uint32_t count, cap;
 };
-/* Starts tracking a log that begins at `lsn`. Call it before any log of the track has a part. */
+/* Starts tracking a log that begins at `lsn`. Call it before any log of the track has logged a
+ * cross-shard transaction. */
 void journal_tail_open(struct journal_tail *t, struct journal_track *track, uint32_t log,
                        uint64_t lsn);
 void journal_tail_close(struct journal_tail *t);

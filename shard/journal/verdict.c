@@ -60,7 +60,7 @@ static bool is_ours(const struct search *s, const struct journal_frame_head *h, 
     return h->lsn == lsn && h->generation == s->w->generation && h->log == s->w->log;
 }
 
-/* Takes the stored and the recomputed checksum from the bad frame, as far as it is readable. */
+/* Takes the stored and the recomputed checksum from the bad frame, if it is readable. */
 static void look_at_bad(struct search *s)
 {
     const uint8_t *p = NULL;
@@ -152,8 +152,8 @@ static void search_all(struct search *s)
 
 /* Returns true if the block was provably written in full from byte `at` on. The stamp shows only
  * that the last sector was written: a disk may write sectors in any order, and a crash may leave
- * some with their old contents, which are zeros after the end of the previous write. A sector
- * that ends in a zero therefore proves nothing. */
+ * some with their old contents, which are zeros after the end of the previous write. A sector that
+ * ends in a zero therefore proves nothing. */
 static bool written_whole(const uint8_t block[static BLOCK_BYTES], size_t at)
 {
     for (size_t sector = at / SECTOR_BYTES; sector < BLOCK_BYTES / SECTOR_BYTES - 1; sector++)

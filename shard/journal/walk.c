@@ -104,7 +104,7 @@ enum rc journal__walk_frame(struct journal__walk *w)
     return RC_OK;
 }
 
-/* ---- records */
+/* ---- Records */
 
 void journal__args_free(struct journal__args *a)
 {
@@ -137,7 +137,8 @@ struct group_run {                   /* The context shared by a sequence of reco
     uint64_t frame_lsn, records_lsn; /* LSN of the frame, and of its first record. */
     int64_t hlc_us;
     uint16_t logs;
-    bool one_group; /* The records come from a chain, so all but the first must be joined. */
+    /* The records come from a chain of frames, so all but the first must have RECORD_JOINED set. */
+    bool one_group;
     journal__on_record *each;
     void *ctx;
 };
@@ -205,9 +206,9 @@ static enum rc last_group(struct journal__walk *w, size_t *out)
         if (rc == RC_CORRUPT) return nonsense(w, "a malformed record");
         uint64_t size = 0;
         if (rc == RC_AGAIN) {
-            /* This record continues in the next frame. Its flags, after the length, say whether
-             * it begins a group. If the flags are in the next frame too, it is joined, because a
-             * group never begins that close to the end of a frame. */
+            /* This record continues in the next frame. Its flags, after the length, say whether it
+             * begins a group. If the flags are in the next frame too, the record continues a group,
+             * because a group never begins that close to the end of a frame. */
             const uint8_t *flags = varint_get(p, p + n, &size);
             if (flags != NULL && flags < p + n && (*flags & RECORD_JOINED) == 0) group = at;
             break;

@@ -12,7 +12,7 @@
 #include "shard/journal/journal_priv.h"
 #include "shard/rt/cipher.h"
 
-#define WRITE_BLOCKS_MAX 256u /* Most blocks in one write. */
+#define WRITE_BLOCKS_MAX 256u /* The maximum number of blocks in one write. */
 #define WRITE_LOG_BYTES_MAX (WRITE_BLOCKS_MAX * BLOCK_LOG_BYTES)
 /* Each block takes two iovecs, one for its data and one for the 4-byte stamp that ends it, and
  * more where a chunk boundary splits the data. */
@@ -56,11 +56,12 @@ struct journal {
     uint32_t frame_records;
     bool in_group, group_has_records;
     bool chained;          /* The open frame continues a chain of frames. */
-    uint64_t chain_lsn;    /* LSN at which that chain begins. */
+    uint64_t chain_lsn;    /* LSN at which the open frame's chain begins. */
     struct cipher *cipher; /* NULL if frames are not encrypted. */
     uint8_t cipher_head[CIPHER_HEAD_BYTES];
     struct journal__chunk *chunk; /* The newest chunk. */
-    /* LSN of the frame with the oldest transaction record above the known cut, or UINT64_MAX. */
+    /* LSN of the frame that holds the oldest transaction record not yet inside the known cut, or
+     * UINT64_MAX. */
     uint64_t tx_first;
     uint64_t tx_last; /* LSN of the newest transaction record. */
 
@@ -102,7 +103,7 @@ struct journal {
     uint64_t written, written_frames;
     /* Bounds of the frame that holds the last byte handed to a write. */
     uint64_t frame_lsn, frame_end;
-    uint64_t frame_chain_lsn; /* LSN at which that frame's chain begins. */
+    uint64_t frame_chain_lsn; /* LSN at which the chain of the frame at frame_lsn begins. */
     bool frame_is_last;
     /* A write stalls when the disk is full, and is retried each second. */
     bool writing, write_stalled;
@@ -162,7 +163,8 @@ static inline uint32_t journal__chunk_used(const struct journal *j, const struct
 {
     return c == j->chunk ? (uint32_t)(j->next - c->data) : c->used;
 }
-/* Returns true if the log has grown into a chunk that may not fit the prepared segments. */
+/* Returns true if the data in memory has grown into a chunk that may not fit the prepared
+ * segments. */
 bool journal__overflows(const struct journal *j);
 /* Closes the open frame, and fills in the timestamp and checksum of all unsealed frames. */
 void journal__seal(struct journal *j, int64_t wall_us);

@@ -1,13 +1,17 @@
-/*   encoding u32 | length of the blob, or whether a list is a quicklist u32 | the blob, or elements
- *   an element:  length of the name u32 | length of the value u32 | name | value (of a field, or a score)
- * The name of an element of an engine's value is a run of effects. */
+/* Serializes a value for the offload file, and rebuilds it. The format is:
+ *
+ *   value:    encoding u32 | blob length, or whether a list is a quicklist u32 | blob or elements
+ *   element:  name length u32 | value length u32 | name | value (of a field, or a score)
+ *
+ * For an engine's value, each element's name holds a sequence of effects. */
 #include "shard/offload/codec.h"
 
 #include "shard/base/assert.h"
 #include "shard/types/value.h"
 
 #define HEAD_BYTES (2 * sizeof(uint32_t))
-#define CHUNK_ELEMENTS 512u /* Decoding this many takes about 50 µs. */
+/* The maximum number of elements in a chunk. Decoding that many takes about 50 µs. */
+#define CHUNK_ELEMENTS 512u
 
 /* ---- Encoding a value. */
 
@@ -75,7 +79,8 @@ static bool next_element(struct encoder *e, struct bytes *name, struct bytes *va
     }
 }
 
-/* Returns false if not all of it fitted. */
+/* Moves bytes from `part` to `out`, until `out` has `max` bytes. Returns false if some remain in
+ * `part`. */
 static bool put_part(struct bytes *part, struct buf *out, size_t max)
 {
     size_t n = part->len < max - out->len ? part->len : max - out->len;
@@ -114,7 +119,8 @@ static struct record *new_blob(const struct record *like, enum value_encoding e,
     return r;
 }
 
-/* Empty, and in the full encoding. */
+/* Creates an empty collection with the key and type of `like`, in the full (not the compact)
+ * encoding. */
 static struct record *new_collection(const struct record *like, bool quick)
 {
     struct bytes key = record_key(like);

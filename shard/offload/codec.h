@@ -1,5 +1,6 @@
-/* shard/offload/codec.h: a value as a stream of bytes, made and taken a chunk at a time. The value comes back in the encoding
- * that it had. Only the process that wrote the bytes reads them, so the format has no version. */
+/* shard/offload/codec.h: serializes a value to a byte stream and back, one chunk at a time. The
+ * value comes back in the encoding that it had. Only the process that wrote the bytes reads them,
+ * so the format has no version. */
 #ifndef MOON_OFFLOAD_CODEC_H
 #define MOON_OFFLOAD_CODEC_H
 
@@ -11,10 +12,12 @@
 #include "shard/types/set.h"
 #include "shard/types/zset.h"
 
-/* A value of an engine may be saved and built in one step, which must stay short. */
+/* Larger engine values are not offloaded: such a value may be serialized or rebuilt in a single
+ * step, which must stay short. */
 #define CODEC_ENGINE_BYTES_MAX (4 << 20)
 
-/* Strings, lists, sets, sorted sets, streams, hashes none of whose fields expires, and the types of engines that allow it. */
+/* True if the value can be offloaded: a string, list, set, sorted set or stream, a hash without
+ * expiring fields, or an engine type that allows it. */
 static inline bool codec_takes(const struct record *r)
 {
     if (r->flags & (RECORD_COLD | RECORD_TIMED)) return false;
@@ -23,10 +26,11 @@ static inline bool codec_takes(const struct record *r)
     return v->type->may_be_offloaded && v->counted <= CODEC_ENGINE_BYTES_MAX;
 }
 
-/* Zeroed at first. Good as long as the value does not change; it must not move. */
+/* The state of serializing one value. It starts zeroed, must not be moved in memory, and is valid
+ * only while the value does not change. */
 struct encoder {
     const struct record *record;
-    uint64_t left;        /* The number of elements that are not begun. */
+    uint64_t left;        /* The number of elements not yet started. */
     struct bytes part[3]; /* The rest of the current element: its lengths, name and value. */
     uint32_t head[2];
     double score;
@@ -45,17 +49,19 @@ void encoder_begin(struct encoder *e, const struct record *r);
 /* Appends until `out` has `max` bytes (at least 8), or enough elements for one slice. Returns true
  * if there is more. */
 bool encoder_next(struct encoder *e, struct buf *out, size_t max);
-void encoder_end(struct encoder *e); /* Call it even if the encoding is given up. */
+void encoder_end(struct encoder *e); /* Call it even if the encoding is abandoned. */
 
-/* Zeroed at first. It ends the process when there is no memory, as mem_alloc() does. */
+/* The state of rebuilding one value. It starts zeroed. If memory runs out, the process exits, as
+ * with mem_alloc(). */
 struct decoder {
     struct record *record;
-    uint32_t filled;  /* The bytes of a blob that are filled. */
+    uint32_t filled;  /* The number of bytes of the blob filled so far. */
     struct buf carry; /* The start of an element that continues in the next chunk. */
     struct stream_decoder stream;
 };
-/* The record gets the key, type, expiry and stamp of `like`. */
+/* Decodes the next chunk. The new record gets the key, type, expiry and LRU/LFU stamp of `like`. */
 void decoder_feed(struct decoder *d, const struct record *like, struct bytes chunk);
-struct record *decoder_end(struct decoder *d); /* The record always has RECORD_OUT. */
+/* Returns the finished record. Its value is always allocated separately (RECORD_OUT). */
+struct record *decoder_end(struct decoder *d);
 
 #endif

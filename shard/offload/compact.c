@@ -1,10 +1,12 @@
-/* Compaction: when free blocks run short or the file is mostly garbage, the emptiest block that is at least half dead is read, and its live entries are
- * appended again. An entry is live if its key still names it. Snapshots and fetches may name others: the block is free when
- * they have let go. */
+/* Compaction of the offload file. When free blocks run short or the file is mostly garbage, the
+ * emptiest block that is at least half dead is read, and its live entries are appended again. An
+ * entry is live if its key still points to it. Snapshots and fetches may still reference dead
+ * entries, and the block becomes free only when they have released those. */
 #include "shard/offload/tier_priv.h"
 
 #define FREE_BLOCKS_WANTED 8u
-#define SMALL_FILE_BLOCKS 32u /* Up to this size the file just grows. */
+/* A file of up to this many blocks just grows instead of being compacted. */
+#define SMALL_FILE_BLOCKS 32u
 
 static bool is_sparse(const struct store *s)
 {
@@ -13,7 +15,8 @@ static bool is_sparse(const struct store *s)
            used_blocks * STORE_BLOCK_BYTES > 3 * stat_get(&s->stats->live_bytes);
 }
 
-/* When the file cannot grow, a quarter of a block is worth the work too. */
+/* Picks the block to compact, or NULL. It must be at least half garbage, or only a quarter if the
+ * file cannot grow. */
 static struct block *next_block(struct store *s)
 {
     if (s->blocks == 0 || (s->free_count >= FREE_BLOCKS_WANTED && !is_sparse(s))) return NULL;
@@ -41,7 +44,8 @@ bool compact__can_step(struct tier *t)
     return read->at.block != NULL ? read->data != NULL : compact__is_due(t);
 }
 
-/* Entries name no database, because SWAPDB would outdate it. */
+/* Returns the key's record that still points to this entry, or NULL. All databases are searched:
+ * entries store no database number, because SWAPDB would invalidate it. */
 static struct record *owner_of(const struct tier *t, const struct entry *e, struct extent at)
 {
     struct db_key key = db_key(0, e->key);
@@ -72,7 +76,8 @@ static void begin(struct tier *t)
         store_read(&c->read, whole, NULL, NULL);
 }
 
-/* The live data of one block needs at most one free block, and spilling always leaves one. */
+/* Runs one compaction step. It cannot run out of space: one block's live data fits in one free
+ * block, and offloading always leaves one free. */
 void compact__step(struct tier *t)
 {
     struct compaction *c = &t->compaction;

@@ -5,7 +5,8 @@
 #include "shard/base/crc.h"
 
 #define PACK_BYTES_MIN 96u
-/* After so many chunks in a row that did not compress, only one in so many is tried, until one does. */
+/* After PACK_FAILURES_MAX incompressible chunks in a row, compression is tried only on one chunk in
+ * PACK_RETRY_EVERY, until it succeeds again. */
 #define PACK_FAILURES_MAX 64u
 #define PACK_RETRY_EVERY 7u
 

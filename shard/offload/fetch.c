@@ -1,9 +1,12 @@
-/* Cold values that requests wait for. All who want a key share one fetch, which reads from a stub of its own: the key may be
- * overwritten, deleted or moved on disk meanwhile, and what was read is used only if the key still names the same bytes. */
+/* Loads the cold values that requests wait for. All requests for a key share one fetch, which reads
+ * from its own copy of the key's stub (the reference to the bytes on disk). The key may be
+ * overwritten, deleted or moved on disk meanwhile, so the result is used only if the key still
+ * points to the same bytes. */
 #include "shard/offload/tier_priv.h"
 
-#define READING_MAX 128u /* The most fetches of a shard that have reads in flight. */
-/* This limits the values of several chunks among them. One more may be of any size. */
+#define READING_MAX 128u /* The maximum number of fetches per shard with reads in flight. */
+/* No fetch of a multi-chunk value starts while such fetches in flight total this many chunks. The
+ * last one started may be of any size. */
 #define LARGE_CHUNKS_MAX 96u
 #define CHAINS_MIN 256u
 #define POLL_NS 200000u
@@ -12,15 +15,17 @@
 struct tier_fetch {
     struct tier_fetch *next, *queue_next;
     struct tier *tier;
-    struct db_key key; /* Its name points into the stub. */
+    struct db_key key; /* The key's name points into `stub`. */
     struct record *stub;
     struct loader *loader;
-    struct record *unchanged; /* The key's record, from the load until the key is opened. */
-    struct tier_pin *waiting; /* It is NULL once the read is over. */
+    /* The key's record after the value was loaded. NULL once the key has been opened for a
+     * change. */
+    struct record *unchanged;
+    struct tier_pin *waiting; /* The pins that wait for this read. NULL once it has finished. */
     int64_t transient_bytes;
     uint32_t pins;
     bool queued;
-    bool is_wanted; /* Background work has asked for it since the last sweep. */
+    bool is_wanted; /* Background work has asked for this value since the last fetch__sweep(). */
 };
 
 static void push(struct fetch_queue *q, struct tier_fetch *f)
@@ -163,7 +168,7 @@ void fetch__poll(struct tier *t)
     start_reads(&t->fetches);
 }
 
-/* ---- pins */
+/* ---- Pins, which keep a loaded value in memory */
 
 static struct tier_fetch *find(const struct fetches *all, const struct db_key *key)
 {
@@ -186,7 +191,8 @@ static struct tier_fetch *fetch_of(struct tier *t, const struct db_key *key)
     return f;
 }
 
-/* The caller may be in the middle of a script that has last used another shard's allocator. */
+/* Switches to this shard's allocator, because the caller may be in the middle of a script that last
+ * used another shard's. */
 void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
 {
     struct slab *own = slab_use(t->shard->slab);
@@ -199,8 +205,9 @@ void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
     (void)slab_use(own);
 }
 
-/* With no memory to spare, a value that was only read is dropped again: its bytes are still on disk. So reads cannot push
- * the node over its limit, even when the disk is full. */
+/* True if a value that was loaded and only read should be dropped from memory again, because memory
+ * is short. Its bytes are still on disk. So reads cannot push the node over its limit, even when
+ * the disk is full. */
 static bool is_to_be_dropped(const struct tier *t, const struct tier_fetch *f)
 {
     const struct keyspace *ks = t->shard->ks;
@@ -229,7 +236,8 @@ void tier_unpin(struct tier *t, struct tier_pin *p)
     tier__may_find(t);
 }
 
-/* ---- Background work asks again in each slice, and its pins last until it stops asking. */
+/* ---- Fetches for background work. The work asks again in each slice, and the value stays pinned
+ * until it stops asking. */
 
 static void linger(struct tier_pin *p)
 {
@@ -241,7 +249,8 @@ static void linger(struct tier_pin *p)
         reactor_arm(&t->shard->reactor, &t->fetches.sweep, LINGER_MS);
 }
 
-/* The caller may be another shard's thread. */
+/* Returns false if the key's value is on disk, and starts loading it. The caller may be another
+ * shard's thread. */
 bool fetch__in_background(struct db_tier *plug, const struct db_key *key)
 {
     struct tier *t = tier__of(plug);

@@ -1,11 +1,12 @@
-/* A key's value leaves memory, or comes back. Neither is a change of the key: the log and watchers hear nothing. */
+/* Switches a key's value between memory and disk. Neither direction counts as a change of the key:
+ * nothing is written to the WAL, and watchers are not notified. */
 #include "shard/exec/engines.h"
 #include "shard/offload/tier_priv.h"
 #include "shard/types/value.h"
 
 #define FREE_AT_ONCE_MAX 64u /* A value of up to this many elements is freed at once. */
 
-/* ---- hints for other threads */
+/* ---- Hints that tell other threads which keys are in memory */
 
 static uint32_t hint_of(const struct db_key *key)
 {
@@ -34,7 +35,7 @@ const struct record *tier_find_cold(struct tier *t, const struct db_key *key)
     return NULL;
 }
 
-/* ---- there and back */
+/* ---- Making a value cold or resident */
 
 void tier__free_value(struct tier *t, struct record *r)
 {
@@ -42,12 +43,13 @@ void tier__free_value(struct tier *t, struct record *r)
         shard_free_record(t->shard, r);
         return;
     }
-    /* A snapshot that is walking the value gets the rest first. */
+    /* If a snapshot is still reading this value, it is given the remaining elements before they are
+     * freed. */
     while (!value_free_slice(r, UINT32_MAX))
         continue;
 }
 
-/* Both records have RECORD_OUT, and one of them is cold. */
+/* Swaps the values of two records. Both must have RECORD_OUT, and exactly one must be cold. */
 static void swap_values(struct record *a, struct record *b)
 {
     struct record_out out = *record_out(a);
@@ -106,7 +108,8 @@ struct record *tier__load_step(struct loader *l, int64_t *bytes)
     return value;
 }
 
-/* Perhaps on another shard's thread, and while keys are open. */
+/* Loads a cold value with a blocking read. It may run on another shard's thread, and while keys are
+ * open for a change. */
 void tier__load_now(struct db_tier *plug, const struct db_key *key, struct record *r)
 {
     struct tier *t = tier__of(plug);

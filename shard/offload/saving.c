@@ -1,6 +1,7 @@
-/* Cold values for a snapshot. The walk leaves a stub here for each cold key that it passes, which keeps the value of that
- * moment on disk whatever happens to the key. Stubs are gathered by block, so that one read serves many. Each value is in
- * memory only while it is being saved. */
+/* Reads cold values for a snapshot. For each cold key, the snapshot's key walk queues a stub here
+ * (a reference to the bytes on disk), which preserves the value of that moment whatever happens to
+ * the key. Stubs are grouped by block, so that one read serves many. Each value is in memory only
+ * while it is being saved. */
 #include "shard/offload/tier_priv.h"
 
 #define STEP_VALUES 16u
@@ -24,7 +25,8 @@ static struct unsaved **list_for(struct saving *s, const struct record *stub)
     return &b->unsaved;
 }
 
-/* Perhaps on another shard's thread, and while keys are open. */
+/* Queues a cold key for the snapshot. It may run on another shard's thread, and while keys are open
+ * for a change. */
 void saving__add(struct db_tier *plug, uint8_t db, uint16_t slot, const struct record *r)
 {
     struct tier *t = tier__of(plug);
@@ -34,12 +36,14 @@ void saving__add(struct db_tier *plug, uint8_t db, uint16_t slot, const struct r
     *u = (struct unsaved){.next = *list, .stub = stub, .slot = slot, .db = db};
     *list = u;
     plug->unsaved++;
-    /* A buffer of the snapshot, not data: it must not push values out. */
+    /* Account for the stub as a snapshot buffer rather than as data, so that it does not cause
+     * values to be offloaded. */
     mem_retag(MEM_DATA, MEM_JOURNAL, (int64_t)record_block_bytes(u->stub));
     (void)slab_use(own);
 }
 
-/* Saves the first key of the list with this value, which is NULL if it is no longer wanted. */
+/* Passes the first key of the list to the snapshot with `value`, and removes it from the list.
+ * `value` is NULL if the snapshot was abandoned. */
 static void save_first(struct tier *t, struct unsaved **list, struct record *value)
 {
     struct unsaved *u = *list;
@@ -53,7 +57,8 @@ static void save_first(struct tier *t, struct unsaved **list, struct record *val
     t->plug.unsaved--;
 }
 
-/* Returns false while the walk is still reading the last value. */
+/* Frees the value that was last passed to the snapshot. Returns false if the snapshot is still
+ * reading it. */
 static bool free_shown(struct tier *t)
 {
     struct saving *s = &t->saving;

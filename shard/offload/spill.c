@@ -1,6 +1,6 @@
-/* Chooses the values that go to disk. A clock hand passes over all keys, and of every 64 resident
- * values it takes the half that was used least. Unlike random samples, a lap can tell that nothing
- * is left, and it writes values in the order in which a snapshot will ask for them. */
+/* Chooses the values to offload. A clock hand sweeps over all keys, and of every 64 values in
+ * memory it takes the less used half. Unlike random sampling, a full sweep (a lap) can tell that
+ * nothing is left, and it writes values in the order in which a snapshot will read them. */
 #include <stdlib.h>
 
 #include "shard/offload/tier_priv.h"
@@ -8,13 +8,16 @@
 
 #define POOL_CANDIDATES 64u
 #define VICTIM_SHARE 2u
-/* If the node stays over maxmemory, this lap takes all that it meets; after it the memory policy applies. */
+/* If the node is still over maxmemory in this sweep over all keys, the sweep offloads every
+ * eligible value. After that, maxmemory-policy applies. */
 #define LAST_LAP 4u
-/* A lap that finds less than one value in so many keys is followed by a rest, of a millisecond for as many keys. */
+/* If a sweep finds less than one offloadable value per this many keys, the next is delayed by one
+ * millisecond per this many keys. */
 #define POOR_LAP_KEYS 2000u
 
 struct candidate {
-    struct record *record; /* It may have been freed since, so check it with db_holds(). */
+    /* The record may have been freed since it was found, so check it with db_holds(). */
+    struct record *record;
     uint64_t hash;
     uint32_t disuse;
     uint16_t slot;
@@ -28,7 +31,7 @@ void spill__init(struct spill *s)
     buf_init(&s->extents, MEM_EXEC);
 }
 
-/* ---- writing one value */
+/* ---- Writing one value */
 
 static const struct extent *extents_of(const struct spill *s, uint32_t *count_out)
 {
@@ -68,7 +71,8 @@ static void write_chunk(struct tier *t)
     s->record = NULL;
 }
 
-/* A change of the key abandons the value at once; a flush or swap of its database shows only here. */
+/* Writes the next chunk of the value being offloaded, if its key still exists. A change of the key
+ * abandons the value at once, but a flush or swap of its database is noticed only here. */
 static void go_on_writing(struct tier *t)
 {
     struct spill *s = &t->spill;
@@ -89,7 +93,8 @@ static bool may_go(const struct record *r)
            tier_settings.min_value_bytes;
 }
 
-/* A load builds a large value by many WAL records in a row: the key of the last one stays. */
+/* True if the value must stay in memory for now. That includes the key opened last while data is
+ * being loaded, because many consecutive WAL records may be building its value. */
 static bool is_in_use(const struct tier *t, const struct candidate *c)
 {
     const struct shard *s = t->shard;
@@ -116,9 +121,10 @@ static void take_victim(struct tier *t)
     memcpy(&c, s->pool.data + s->pool.len, sizeof c);
     if (--s->victims == 0) s->pool.len = 0;
     if (!db_holds(t->shard->ks, c.db, c.slot, c.hash, c.record) || !may_go(c.record)) return;
-    if (!takes_all(s) && disuse_of(t, c.record) < c.disuse) return; /* It has been used since. */
+    /* Skip a key that was used after it was selected. */
+    if (!takes_all(s) && disuse_of(t, c.record) < c.disuse) return;
     struct bytes name = record_key(c.record);
-    c.hash = hash_bytes(name); /* Another key may have that address by now. */
+    c.hash = hash_bytes(name); /* Hash again: another key may have reused the record's address. */
     if (is_in_use(t, &c)) {
         s->lap.met_busy = true;
         if (!fetch__is_pinned(t, c.hash)) tier__add_missed(t, (int64_t)value_bytes(c.record));

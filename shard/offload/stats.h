@@ -6,15 +6,17 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* There is one set for the process, which changes only between event-loop iterations. */
+/* The process-wide offload settings. They change only between event-loop iterations. */
 extern struct tier_settings {
-    bool enabled; /* Values may go to disk. */
-    bool in_use;  /* It was enabled at some time, so the shards have tiers. */
+    bool enabled; /* Values may be offloaded to disk. */
+    /* Offloading was enabled at some time, so the shards have offload state (struct tier). */
+    bool in_use;
     char dir[PATH_MAX];
-    /* The percentage of maxmemory above which values are offloaded. With 0, all always are. */
+    /* The percentage of maxmemory above which values are offloaded. With 0, all values are always
+     * offloaded. */
     uint32_t threshold;
     uint64_t min_value_bytes;
-    uint64_t max_disk_bytes; /* The limit for all shards together, or 0 for none. */
+    uint64_t max_disk_bytes; /* The disk space limit for all shards together, or 0 for none. */
 } tier_settings;
 
 /* One shard's statistics, all uint64_t. Other threads read them with stat_get(). */

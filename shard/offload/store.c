@@ -16,12 +16,13 @@
 
 #define PAGE_BYTES 4096u
 #define WRITES_MAX 8u
-#define SPARE_BLOCKS 12u /* So many free blocks keep their space on disk. */
-/* At most this many blocks stay in memory because the disk refused them. */
+/* This many free blocks keep their disk space; further ones become holes in the file. */
+#define SPARE_BLOCKS 12u
+/* At most this many blocks stay in memory because writing them failed. */
 #define FAILED_MAX 16u
-/* Left free for the log, which may share the file system: a twentieth of it, at most this. */
+/* Offloading leaves 5% of the file system free for the WAL, but no more than this. */
 #define SPARE_BYTES_MAX (UINT64_C(1) << 30)
-/* Buffers have a bound of their own and, like those of the log, do not count against maxmemory. */
+/* I/O buffers have their own bound and, like the WAL's buffers, do not count against maxmemory. */
 #define BUFFER_TAG MEM_JOURNAL
 
 struct block_write {
@@ -42,7 +43,7 @@ static uint32_t round_up(uint32_t n, uint32_t step)
     return (n + step - 1) / step * step;
 }
 
-/* ---- lists of blocks */
+/* ---- Lists of blocks */
 
 static void unlist(struct block *b)
 {
@@ -114,7 +115,7 @@ void store_set_aside(struct block *b)
     move_to(&b->store->set_aside, b);
 }
 
-/* ---- the file */
+/* ---- The offload file */
 
 /* Returns the alignment that direct I/O needs. */
 static uint32_t alignment_of(int fd)
@@ -160,7 +161,8 @@ bool store_has_file(struct store *s)
 static bool file_system_has_room(const struct store *s)
 {
     struct statvfs fs;
-    if (fstatvfs(s->fd, &fs) != 0) return true; /* If this is unknown, the write will show. */
+    /* If the free space is unknown, let the write find out. */
+    if (fstatvfs(s->fd, &fs) != 0) return true;
     return fs.f_bavail >= fs.f_blocks / 20 || fs.f_bavail * fs.f_frsize >= SPARE_BYTES_MAX;
 }
 
@@ -203,8 +205,9 @@ static void on_punched(struct io_op *op, int32_t result)
     shrink(s);
 }
 
-/* Punches one hole at a time, so that reads and the WAL get their turns on the disk. A file above
- * its size limit keeps only the two free blocks that spilling needs. */
+/* Gives one free block back to the file system. Punching one hole at a time lets reads and the WAL
+ * use the disk in between. A file above its size limit keeps only the two free blocks that
+ * offloading needs. */
 static void shrink(struct store *s)
 {
     uint32_t spare = s->blocks > blocks_max(s) ? 2 : SPARE_BLOCKS;
@@ -304,7 +307,8 @@ void store_tend(struct store *s)
     shrink(s);
     while (s->set_aside != NULL)
         list_by_use(s->set_aside);
-    if (s->writing > 0) return; /* One of the writes in flight may be the last retry. */
+    /* Do not retry failed blocks yet: the previous retry may still be in flight. */
+    if (s->writing > 0) return;
     for (struct block *b = s->failed; b != NULL && !store_is_busy(s); b = b->next)
         start_write(s, b);
 }
@@ -322,7 +326,7 @@ void store_lost(struct extent at, const char *why)
     _exit(1);
 }
 
-/* Bytes of the buffer before those that were asked for. */
+/* Returns the number of alignment bytes in the buffer before the requested data. */
 static uint32_t lead_of(const struct store_read *r)
 {
     return r->at.offset % r->at.block->store->align;
@@ -366,7 +370,7 @@ static void on_read(struct io_op *op, int32_t result)
     if (result == (int32_t)r->buffer_bytes)
         r->data = r->buffer + lead_of(r);
     else
-        read_blocking(r); /* This is a second attempt. */
+        read_blocking(r); /* The asynchronous read failed or was short, so retry synchronously. */
     if (r->done != NULL) r->done(r->ctx);
 }
 

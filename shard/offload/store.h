@@ -1,7 +1,8 @@
-/* shard/offload/store.h: one shard's file, an array of blocks. Entries are appended to a block in memory, which is written once,
- * when it is full, and used again when none of its entries is referenced any more. The file has no name, so it goes with
- * the process however that ends, and it is never synced. Spare blocks become holes, so the file takes less space when
- * values go. */
+/* shard/offload/store.h: one shard's offload file, an array of blocks. Entries are appended to a
+ * block in memory, which is written once, when it is full, and reused when none of its entries is
+ * referenced any more. The file has no name, so it disappears however the process ends, and it is
+ * never synced. Spare blocks become holes, so the file takes less space after values are
+ * deleted. */
 #ifndef MOON_OFFLOAD_STORE_H
 #define MOON_OFFLOAD_STORE_H
 
@@ -12,17 +13,19 @@
 #include "shard/types/cold.h"
 
 #define STORE_BLOCK_BYTES (256u << 10)
-#define STORE_GRADES 8u /* Written blocks are listed by how many eighths of them are live. */
+/* Written blocks are kept in lists by their share of live data, in eighths. */
+#define STORE_GRADES 8u
 
 struct block {
     struct cold_owner owner; /* It must be the first field. */
     struct store *store;
-    /* These link one of the store's lists. `link` is NULL if it is in none. */
+    /* Links in one of the store's block lists. `link` is NULL if the block is in no list. */
     struct block *next, **link;
-    struct block_write *write; /* Its bytes, until they are on disk. */
-    struct unsaved *unsaved;   /* The values in it that a snapshot wants (saving.c). */
+    struct block_write *write; /* The block's contents, until they are on disk. */
+    /* The values in this block that a snapshot has yet to save (saving.c). */
+    struct unsaved *unsaved;
     struct block *unsaved_next;
-    uint64_t serial; /* It changes each time the block is filled. */
+    uint64_t serial; /* Changes each time the block is refilled. */
     uint32_t index, used;
     uint32_t live; /* The live bytes, counted once for each reference. */
     bool graded;
@@ -39,14 +42,15 @@ struct store {
     uint32_t shards; /* Each shard gets an equal share of the size limit. */
     int fd;          /* -1 until the file is created. */
     uint32_t align;  /* The alignment of reads and writes. */
-    uint32_t blocks; /* Holes do not count. */
+    uint32_t blocks; /* The number of blocks in the file, not counting holes. */
     uint32_t free_count, writing, failed_count;
     uint64_t serials;
     struct block *open, *free, *holes, *failed, *set_aside, *graded[STORE_GRADES];
-    struct block *punched; /* The block that is becoming a hole, or NULL. */
+    /* The block whose disk space is being released by punching a hole, or NULL. */
+    struct block *punched;
     struct io_op punch;
     bool lacks_holes; /* The file system cannot punch holes. */
-    /* entry.c */
+    /* The encryption state, used by entry.c. */
     struct cipher *encrypts, *decrypts;
     uint8_t cipher_head[CIPHER_HEAD_BYTES];
     struct buf packed, plain, unpacked;
@@ -57,15 +61,16 @@ struct store {
 MUST_CHECK int store_open_file(const char *dir);
 /* Creates the store's file unless it exists. Returns false if that fails. */
 bool store_has_file(struct store *s);
-/* Call it once a second. It retries failed writes, lets blocks that were set aside be compacted
- * again, and gives spare blocks back to the file system. */
+/* Call it once a second. It retries failed writes, undoes store_set_aside(), and gives spare blocks
+ * back to the file system. */
 void store_tend(struct store *s);
 
-/* Are so many blocks free? Grows the file if it may. */
+/* True if at least `blocks` blocks are free. Grows the file for that if the limits allow. */
 bool store_has_free(struct store *s, uint32_t blocks);
-/* Enough writes are under way: one more would block. */
+/* True if the maximum number of writes is in flight, so that one more would block. */
 bool store_is_busy(const struct store *s);
-/* Room for an entry, to be filled at once. The caller has seen a free block, and owns a reference to *at_out. */
+/* Returns space for an entry, which the caller must fill at once. The caller must have checked that
+ * a block is free, and gets a reference to *at_out. */
 uint8_t *store_append(struct store *s, uint32_t bytes, struct extent *at_out);
 void store_flush(struct store *s); /* Writes the open block even though it is not full. */
 
@@ -81,16 +86,20 @@ static inline struct record_out extent_place(struct extent e)
     return (struct record_out){.ptr = e.block, .len = e.offset, .cap = e.bytes};
 }
 
-/* The emptiest written block with fewer than so many eighths live, or NULL. */
+/* Returns the emptiest written block whose live data is below `eighths` eighths of its size, or
+ * NULL. */
 struct block *store_emptiest(const struct store *s, uint32_t eighths);
-void store_set_aside(struct block *b); /* store_emptiest() then skips the block for a while. */
+/* Makes store_emptiest() skip the block until the next store_tend(). */
+void store_set_aside(struct block *b);
 
-/* A read keeps its block from being used again until store_read_end(). If it fails the process ends. */
+/* A read from the offload file. It keeps its block from being reused until store_read_end(). If the
+ * read fails, the process exits. */
 struct store_read {
     struct io_op op;
     struct extent at;
-    const uint8_t *data;     /* It is NULL until the data has arrived. */
-    void (*done)(void *ctx); /* It may be NULL, and is not called if the data was there at once. */
+    const uint8_t *data; /* NULL until the data has arrived. */
+    /* Optional completion callback. It is not called if the data was available immediately. */
+    void (*done)(void *ctx);
     void *ctx;
     uint8_t *buffer;
     uint32_t buffer_bytes;

@@ -1,12 +1,13 @@
-/* Takes a stream apart into elements and builds it again (stream_codec.h). A stage and the kind of
- * the elements that it produces have the same name. */
+/* Splits a stream into elements and rebuilds it (stream_codec.h). Each encoding stage has the same
+ * name as the kind of element that it produces. */
 #include "shard/offload/stream_codec.h"
 
 #include "shard/base/assert.h"
 
 enum stage { BLOCK, GROUP, CONSUMER, TIMED_PENDING, OTHER_PENDING, PRODUCER, IID, COUNTERS };
 
-/* ---- Encoding. Each function returns false if it only moved on to another stage. */
+/* ---- Encoding. Each function returns false if it produced no element and only advanced to another
+ * stage. */
 
 struct element {
     struct bytes head, text;
@@ -69,8 +70,9 @@ static bool next_consumer(struct stream_encoder *e, struct element *out)
     return EMIT(e, out, stream_consumer_name(c), (uint64_t)c->seen_ms, (uint64_t)c->active_ms);
 }
 
-/* Pending entries go in the order of their delivery, which decides ties when they are claimed.
- * Those whose messages were found to be deleted have no place in that order, and follow. */
+/* Pending entries are encoded in the order of their delivery, which decides ties when they are
+ * claimed. Entries whose messages are known to be deleted have no place in that order, and come
+ * last. */
 static bool next_pending(struct stream_encoder *e, struct element *out)
 {
     const struct stream_group *g = group_of(e);
@@ -145,7 +147,8 @@ static struct stream_id id_at(const uint64_t *n)
     return (struct stream_id){n[0], n[1]};
 }
 
-/* Until the counters bring the real limits, no ID is forgotten. */
+/* Enables the stream's idempotency state without limits, so that no producer ID is dropped before
+ * the real limits are decoded with the counters. */
 static bool begin_producers(struct stream *s)
 {
     return s->idmp != NULL || stream_idmp_try_set(s, UINT32_MAX, UINT32_MAX);
@@ -196,7 +199,8 @@ bool stream_decoder_add(struct stream_decoder *d, struct stream *s, struct bytes
                                                             (uint32_t)h.n[3], text}) == RC_OK;
     case GROUP:
         d->group = stream_group_try_new(s, text, id_at(h.n), 0);
-        /* The constructor would cap this at the entries added, which come with the counters. */
+        /* Set entries-read directly. The constructor would cap it at the stream's entries-added
+         * counter, which is decoded last. */
         if (d->group != NULL) d->group->read = (int64_t)h.n[2];
         return d->group != NULL;
     case CONSUMER:

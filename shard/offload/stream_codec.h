@@ -7,7 +7,7 @@
 
 #include "shard/types/stream.h"
 
-/* Only as many numbers are stored as the kind of element has. */
+/* The fixed head of an element. Only as many of `n` are stored as its kind needs. */
 struct stream_head {
     uint64_t kind, n[13];
 };
@@ -15,16 +15,19 @@ struct stream_head {
 struct stream_encoder {
     const struct stream *stream;
     uint32_t stage;
-    uint64_t outer, inner; /* The ranks of the group or producer, and of the consumer. */
+    /* The index of the current group or producer, and of the current consumer. */
+    uint64_t outer, inner;
     struct idtree_cursor at;
     const struct stream_iid *iid;
     struct stream_head head;
 };
 void stream_encoder_begin(struct stream_encoder *e, const struct stream *s);
-/* Sets the next element, which is valid until the next call. Returns false if it is the last. */
+/* Produces the next element, which is valid until the next call. Returns false if that element is
+ * the last. */
 bool stream_encoder_next(struct stream_encoder *e, struct bytes *head, struct bytes *text);
 
-/* It starts zeroed, and owns nothing after the last element. */
+/* The state of rebuilding a stream. It starts zeroed, and needs no cleanup after the last
+ * element. */
 struct stream_decoder {
     struct stream_group *group;
     struct buf producer;

@@ -26,7 +26,8 @@ static void release_list(const struct record_out *place)
     mem_free(MEM_EXEC, list, list_bytes(list->count));
 }
 
-/* Returns NULL if the value is one chunk, and has no stand-in. */
+/* Returns the stub's list of chunks, or NULL if the value has a single chunk and no stand-in (an
+ * engine's in-memory placeholder). */
 static struct chunk_list *list_of(const struct record *stub)
 {
     const struct cold_owner *owner = record_out(stub)->ptr;
@@ -86,7 +87,8 @@ struct record *stub_clone(const struct record *stub)
 
 void stub_free(struct record *stub)
 {
-    /* record_free() counts one cold key less, and this was no key. */
+    /* record_free() decrements the count of cold keys, but this stub was not a key, so
+     * compensate. */
     stat_bump(&stub_chunk(stub, 0).block->store->stats->cold_keys, 1);
     record_free(stub);
 }
@@ -119,7 +121,7 @@ bool stub_is_same(const struct record *stub, const struct record *r)
            record_out(r)->len == record_out(stub)->len;
 }
 
-/* ---- reading the value */
+/* ---- Reading the value */
 
 static void feed(struct decoder *d, const struct record *stub, struct store_read *read)
 {

@@ -1,10 +1,12 @@
-/* When a shard offloads, and when the memory policy takes over.
+/* Decides when a shard offloads values, and when maxmemory-policy takes over.
  *
- * Above the threshold every shard spills in the background. Above maxmemory clients' writes wait for that. Only when no
- * shard can spill any more, because its disk is full or it is drained, does the policy evict or refuse.
+ * Above the threshold every shard offloads in the background. Above maxmemory, clients' writes wait
+ * for that. The policy evicts or refuses only when no shard can offload any more, because its disk
+ * is full or it has nothing left to offload.
  *
- * Only lasting memory counts for the last two. Evicting a cold key frees so little that one large reply, or the values that a
- * few readers have pinned, would otherwise cost all keys. */
+ * Only lasting memory counts toward making writes wait and toward the policy. Evicting a cold key
+ * frees so little that one large reply, or the values that a few readers have pinned, would
+ * otherwise evict all keys. */
 #include "shard/offload/tier.h"
 
 #include <unistd.h>
@@ -16,16 +18,18 @@
 #define TICK_MS 100u
 #define RETRY_TICKS 10u
 #define STEPS_PER_CLOCK 4u
-/* A slice is this many times longer when memory is at its limit. */
+/* An offloading slice is this many times longer when memory is at its limit. */
 #define HURRY_FACTOR 10u
-#define KEEP_UP_BYTES (128 << 10) /* While loading, memory is checked after this much growth. */
-/* The warning is repeated after this long without a full disk. */
+/* While data is being loaded, memory is checked after this much growth. */
+#define KEEP_UP_BYTES (128 << 10)
+/* The disk-full warning is logged again only after this long without a full disk. */
 #define WARN_AGAIN_MS (600 * 1000)
 
-/* Bits of shards. */
+/* Bit masks of the shards whose disk is full, and of those with nothing left to offload. */
 static _Atomic uint64_t full_shards, drained_shards;
 static _Atomic int64_t last_full_ms;
-static _Atomic int64_t transient_bytes, missed_bytes; /* These are totals of all shards. */
+/* Totals over all shards; see tier__add_transient() and tier__add_missed(). */
+static _Atomic int64_t transient_bytes, missed_bytes;
 
 static uint64_t bit_of(const struct tier *t)
 {
@@ -37,7 +41,7 @@ const struct tier_stats *tier_stats(const struct tier *t)
     return &t->stats;
 }
 
-/* ---- can it make room? */
+/* ---- Deciding whether offloading can free memory */
 
 bool tier_disk_is_full(void)
 {
@@ -51,7 +55,7 @@ static void set_full(struct tier *t, bool full)
     if (!full) return;
     tier__add_missed(t, -t->missed_bytes);
     t->spill.lap.missed_before = 0;
-    /* A value that is larger than the room left is not tried again at once. */
+    /* The value being written did not fit in the remaining disk space, so do not retry at once. */
     if (t->spill.record != NULL)
         t->spill.rest_until_ms =
             reactor_mono_ms(&t->shard->reactor) + (uint64_t)TICK_MS * RETRY_TICKS;
@@ -96,7 +100,8 @@ bool tier_is_behind(const struct tier *t)
     return t->over_limit > 0 && last_excess(t) <= 0;
 }
 
-/* Without buffers of clients, replies, scripts, snapshots and replicas. */
+/* Returns the node's memory use without the buffers of clients, replies, scripts, snapshots and
+ * replicas. */
 static int64_t lasting_bytes(const struct shard_shared *shared)
 {
     static const enum mem_tag tags[] = {MEM_DATA, MEM_TABLE, MEM_ENGINE, MEM_RT};
@@ -116,7 +121,8 @@ static void weigh(struct tier *t)
     t->over_limit = (t->is_tight ? lasting_bytes(shared) : used) - max;
     t->over_threshold = used - max / 100 * tier_settings.threshold;
     if (t->over_limit <= 0) t->spill.laps_over = 0;
-    /* Not just under the limit: eviction gets there all the time. The highest threshold lies below this. */
+    /* Clear the "nothing left to offload" marks only 2% below maxmemory, because eviction dips just
+     * below the limit all the time. The highest allowed offload threshold is lower still. */
     if (t->over_limit <= -max / 50 && atomic_load(&drained_shards) != 0)
         atomic_store(&drained_shards, 0);
 }
@@ -146,7 +152,8 @@ static bool wants_to_spill(const struct tier *t)
            (s->may_find && reactor_mono_ms(&t->shard->reactor) >= s->rest_until_ms);
 }
 
-/* One block is left for compaction. */
+/* True if a value should and can be offloaded now. That needs two free blocks, since one is kept
+ * for compaction. */
 static bool can_spill(struct tier *t)
 {
     if (!wants_to_spill(t)) return false;
@@ -155,7 +162,8 @@ static bool can_spill(struct tier *t)
     return room;
 }
 
-/* Returns false if there is nothing to do, or it waits for the disk. */
+/* Runs one step of compaction and offloading. Returns false if there is nothing to do, or the disk
+ * is busy. */
 static bool step(struct tier *t)
 {
     if (store_is_busy(&t->store)) return false;
@@ -189,7 +197,8 @@ static bool run(struct task *task, uint32_t budget_us)
     return true;
 }
 
-/* Frees twice what the load has added, and blocks on the disk if that is slower. */
+/* Offloads synchronously while data is being loaded. It frees twice the memory that loading has
+ * added, and blocks on the disk if necessary. */
 static void keep_up(struct db_tier *plug, size_t built_bytes)
 {
     struct tier *t = tier__of(plug);
@@ -213,7 +222,8 @@ static void keep_up(struct db_tier *plug, size_t built_bytes)
     (void)slab_use(own);
 }
 
-/* They may hold the values that should go, and sleep. */
+/* Wakes the other shards, which may be asleep while they hold the values that should be
+ * offloaded. */
 static void wake_others(struct tier *t)
 {
     const struct shard *s = t->shard;
@@ -230,7 +240,8 @@ static void wake_others(struct tier *t)
 void tier_poll(struct tier *t)
 {
     fetch__poll(t);
-    /* A query that reads cold values by itself brings them back faster than the task sends them away. */
+    /* A query that loads cold values with blocking reads brings them back faster than the
+     * background task offloads them, so offload synchronously. */
     if (t->loaded_now)
         keep_up(&t->plug, 0);
     else if (t->over_limit <= 0)
@@ -268,7 +279,7 @@ static bool reads(struct db_tier *plug, const struct record *r)
     return t->spill.record == r || fetch__is_pinned(t, hash_bytes(record_key(r)));
 }
 
-/* Its turn brings a tier_poll() too. */
+/* Periodic upkeep. The timer also wakes the event loop, which then calls tier_poll(). */
 static void on_tick(struct timer *timer)
 {
     struct tier *t = container_of(timer, struct tier, tick);

@@ -196,7 +196,7 @@ enum rc cipher_decrypt(struct cipher **c, const uint8_t head[static CIPHER_HEAD_
     return ok == 1 && EVP_CipherFinal_ex((*c)->ctx, out + n, &n) == 1 ? RC_OK : RC_CORRUPT;
 }
 
-/* No file uses this associated data, so a text that was sealed for a client cannot pass for part of
+/* No file uses this associated data, so a ciphertext made for a client is never accepted as part of
  * a file. */
 #define ABOUT_SEALED BYTES_LIT("moon sealed text")
 

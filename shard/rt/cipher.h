@@ -1,10 +1,14 @@
-/* shard/rt/cipher.h: what is written to the disk, encrypted by AES-256-GCM. The keys stand in a file, 64 hex digits a line: the
- * first one writes, all of them read, so a new key is put before the old one and that goes when nothing needs it any more.
+/* shard/rt/cipher.h: encryption at rest with AES-256-GCM. The key file has one key of 64 hex digits
+ * per line. The first key encrypts, and all of them decrypt. To rotate, put the new key first, and
+ * remove the old one when no data needs it.
  *
- *     16 bytes: which key, and a salt      each writer draws its own and derives its own key from it, so no text is ever
- *     the text, a tag of 16 bytes          encrypted under a key and number that another one had
+ *   header (16 bytes: key id and salt) | ciphertext | authentication tag (16 bytes)
  *
- * cipher_load() before any thread uses the rest; a struct cipher on one thread at a time. */
+ * Each writer picks a random salt and derives its own key from it, so no two texts are ever
+ * encrypted with the same key and nonce.
+ *
+ * Call cipher_load() before any thread uses the other functions. Only one thread at a time may use
+ * a struct cipher. */
 #ifndef MOON_RT_CIPHER_H
 #define MOON_RT_CIPHER_H
 
@@ -15,20 +19,22 @@
 #define CIPHER_TAG_BYTES 16u
 #define CIPHER_BYTES (CIPHER_HEAD_BYTES + CIPHER_TAG_BYTES)
 
-/* RC_NOTFOUND, RC_INVALID: *why says what is wrong. `writes`: what is written from now on is encrypted. */
+/* Loads the key file. If `writes` is set, data written from now on is encrypted. On RC_NOTFOUND or
+ * RC_INVALID, *why says what is wrong. */
 MUST_CHECK enum rc cipher_load(const char *path, bool writes, struct buf *why);
 bool cipher_writes(void);
 /* Returns whether the text with this header was encrypted with the key that is used for writing. */
 bool cipher_has_first_key(const uint8_t head[static CIPHER_HEAD_BYTES]);
 
 struct cipher;
-/* For a writer: head_out stands before each of its texts. */
+/* Creates a cipher for a writer, which must store head_out before each of its ciphertexts. */
 struct cipher *cipher_new(uint8_t head_out[static CIPHER_HEAD_BYTES]);
-/* In place. `number` is another one each time. `about` is not encrypted, but cannot be changed either. */
+/* Encrypts `text` in place. `number` is the nonce, and must differ in each call. `about` is
+ * associated data: authenticated but not encrypted. */
 void cipher_encrypt(struct cipher *c, uint64_t number, struct bytes about, uint8_t *text,
                     size_t len, uint8_t tag_out[static CIPHER_TAG_BYTES]);
-/* *c: NULL at first, made and changed as heads ask for it. RC_NOTFOUND: the key is not there. RC_CORRUPT: not what was
- * written. */
+/* Decrypts `text` into `out`. *c starts as NULL, and is created or rekeyed to match `head`. Returns
+ * RC_NOTFOUND if the key is not loaded, or RC_CORRUPT if authentication fails. */
 MUST_CHECK enum rc cipher_decrypt(struct cipher **c, const uint8_t head[static CIPHER_HEAD_BYTES],
                                   uint64_t number, struct bytes about, struct bytes text,
                                   const uint8_t tag[static CIPHER_TAG_BYTES], uint8_t *out);

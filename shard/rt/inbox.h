@@ -15,7 +15,8 @@ struct inbox {
     _Atomic(struct inbox_link *) newest;
 };
 
-/* Adds several, which are taken together. Each is linked to the one before it, from `last` back to `first`. */
+/* Adds several items atomically. Each must already link to the one before it, from `last` back to
+ * `first`. */
 static inline void inbox_add_all(struct inbox *in, struct inbox_link *first,
                                  struct inbox_link *last)
 {
@@ -26,13 +27,15 @@ static inline void inbox_add_all(struct inbox *in, struct inbox_link *first,
                                                   memory_order_relaxed));
 }
 
-/* Ordered before the wake that follows (seq_cst, as mailbox_publish). */
+/* Adds one item. The store is sequentially consistent, as in mailbox_publish(), so it is ordered
+ * before the wake-up that follows. */
 static inline void inbox_add(struct inbox *in, struct inbox_link *link)
 {
     inbox_add_all(in, link, link);
 }
 
-/* Safe before sleeping. */
+/* True if the inbox has items. The load is sequentially consistent, so it is safe as the last check
+ * before sleeping. */
 static inline bool inbox_pending(const struct inbox *in)
 {
     return atomic_load_explicit(&in->newest, memory_order_seq_cst) != NULL;

@@ -1,4 +1,4 @@
-/* shard/rt/io.c: which implementation a thread gets. */
+/* shard/rt/io.c: chooses a thread's I/O backend. */
 #include "shard/rt/io.h"
 
 #include <stdlib.h>
@@ -19,7 +19,7 @@ static bool power_of_two(uint32_t n)
 
 enum rc io_open(const struct io_opts *opts, struct io **out, const char **why_out)
 {
-    assert(opts->kind != IO_SIM); /* Only tests/sim creates that kind. */
+    assert(opts->kind != IO_SIM); /* Only tests/sim creates the simulated backend. */
     assert(power_of_two(opts->entries));
     assert(power_of_two(opts->buffers));
     assert(opts->buffers <= 32768); /* This is the kernel's limit for a buffer ring. */

@@ -1,7 +1,7 @@
-/* shard/rt/io.h: everything a thread asks of the kernel, as one table with three implementations:
- * io_uring.c and io_epoll.c here, io_sim.c in tests/sim. One struct io belongs to one thread; every
- * call but io_wake() comes from it. Callbacks run inside io_turn(), never inside the call that
- * started the operation. */
+/* shard/rt/io.h: a thread's socket and file I/O, as one function table with three implementations:
+ * io_uring.c and io_epoll.c here, and io_sim.c in tests/sim. One struct io belongs to one thread,
+ * which makes every call except io_wake(). Callbacks run inside io_turn(), never inside the call
+ * that started the operation. */
 #ifndef MOON_RT_IO_H
 #define MOON_RT_IO_H
 
@@ -15,7 +15,8 @@ struct io;
 
 enum io_kind { IO_AUTO, IO_URING, IO_EPOLL, IO_SIM };
 
-/* One asynchronous file operation; embedded in what waits for it and kept until `done` was called. */
+/* One asynchronous file operation. The caller embeds it in its own struct, and keeps it alive until
+ * `done` is called. */
 struct io_op {
     void (*done)(struct io_op *op, int32_t result); /* The result is a byte count, 0, or -errno. */
     uint64_t backend[6];
@@ -24,12 +25,13 @@ struct io_op {
 /* A connected stream socket. Embedded in a connection. */
 struct io_stream;
 struct io_stream_events {
-    /* `data` stays valid until the next io_turn(): parse it in place after the turn. */
+    /* `data` stays valid until the next io_turn(), so it can be parsed in place after this one
+     * returns. */
     void (*on_data)(struct io_stream *s, const uint8_t *data, size_t len);
-    /* Peer closed (0) or the link failed (-errno). Once; no on_data follows. The owner still calls
-     * io_stream_close(). */
+    /* The peer closed the connection (0), or it failed (-errno). Called once, and no on_data
+     * follows. The owner must still call io_stream_close(). */
     void (*on_close)(struct io_stream *s, int32_t err);
-    /* The send in flight is over: all bytes went out (0), or -errno. */
+    /* The send in flight has finished: 0 if all bytes were sent, or -errno. */
     void (*on_sent)(struct io_stream *s, int32_t err);
     /* io_stream_close() has completed. Nothing refers to the stream or its buffers any more, so the
      * owner may free it. */
@@ -55,32 +57,36 @@ struct io_listener {
 struct io_ops {
     enum io_kind kind;
     void (*free)(struct io *io);
-    /* Submits what was queued, waits up to timeout_us for the first completion (0: no wait, -1: no
-     * bound), dispatches all that is there. Returns the number dispatched; a signal may end the wait
-     * early with 0. */
+    /* Submits the queued operations, waits up to timeout_us for the first completion (0: no wait,
+     * -1: forever), and dispatches all available completions. Returns their number; a signal may
+     * end the wait early with 0. */
     uint32_t (*turn)(struct io *io, int64_t timeout_us);
     /* Any thread may call this. It ends the current or the next wait. */
     void (*wake)(struct io *io);
 
-    /* Takes fd if RC_OK (a socket that is still connecting may be given too: the first on_sent or
-     * on_close tells how it went); receives at once. The owner set s->events, the rest is ours. */
+    /* Starts receiving on fd, and takes ownership of it on RC_OK. The caller sets only s->events.
+     * The socket may still be connecting; the first on_sent or on_close then reports the
+     * outcome. */
     enum rc (*stream_open)(struct io *io, struct io_stream *s, int fd);
-    /* One send in flight per stream; `data` borrowed until on_sent. */
+    /* Starts a send. A stream may have only one in flight, and `data` must stay valid until
+     * on_sent. */
     void (*stream_send)(struct io *io, struct io_stream *s, const uint8_t *data, size_t len);
     /* Stops receiving. Data that is already in flight may still arrive. */
     void (*stream_pause)(struct io *io, struct io_stream *s);
     void (*stream_resume)(struct io *io, struct io_stream *s);
-    /* Aborts a send in flight (its bytes stay borrowed until on_gone). After this call no callback of
-     * the stream comes but on_gone, in a later turn. */
+    /* Closes the stream and aborts a send in flight, whose bytes must stay valid until on_gone. The
+     * only callback after this call is on_gone, in a later io_turn(). */
     void (*stream_close)(struct io *io, struct io_stream *s);
-    /* The stream is paused, and nothing of it is queued or with the kernel. */
+    /* True if the stream is paused, and none of its operations is queued or in the kernel. */
     bool (*stream_is_still)(struct io *io, const struct io_stream *s);
-    /* Forgets a still stream and leaves its descriptor open, for stream_open() of another io. That call may come from any thread
-     * that has the run token of that io's reactor. */
+    /* Detaches a stream for which stream_is_still() is true, leaving its descriptor open for
+     * stream_open() on another io. Any thread that has the run token of that other io's reactor may
+     * make that call. */
     void (*stream_detach)(struct io *io, struct io_stream *s);
-    /* While no turn can be made: copies bytes that have arrived and were not passed to on_data; returns how many, or -errno.
-     * stream_take() removes the first `len` of them, with `into` as scratch space. Any thread may call these that has the run token,
-     * while the io's own thread is not in the kernel. */
+    /* For use while io_turn() cannot be called. stream_peek() copies received bytes that were not
+     * yet passed to on_data, and returns their number or -errno. stream_take() discards the first
+     * `len` of them, with `into` as scratch space. Any thread that has the run token may call
+     * these, while the io's own thread is not in the kernel. */
     int64_t (*stream_peek)(struct io *io, struct io_stream *s, void *into, size_t len);
     void (*stream_take)(struct io *io, struct io_stream *s, void *into, size_t len);
     enum rc (*listen)(struct io *io, struct io_listener *l,
@@ -88,27 +94,30 @@ struct io_ops {
     /* Cancels and closes the listener. No callback runs after this returns. */
     void (*unlisten)(struct io *io, struct io_listener *l);
 
-    /* Files, asynchronous. The iovec array and its bytes are borrowed until done. dsync: RWF_DSYNC. */
+    /* The asynchronous file operations begin here. For `write`, the iovec array and its bytes must
+     * stay valid until `done`, and `dsync` means RWF_DSYNC. */
     void (*write)(struct io *io, struct io_op *op, int fd, const struct iovec *iov, uint32_t count,
                   uint64_t offset, bool dsync);
     void (*read)(struct io *io, struct io_op *op, int fd, void *into, size_t len, uint64_t offset);
     void (*fdatasync)(struct io *io, struct io_op *op, int fd);
     void (*fallocate)(struct io *io, struct io_op *op, int fd, uint64_t offset, uint64_t len);
-    /* As open(2), O_CLOEXEC added; the result is the descriptor. `path` is borrowed until done. */
+    /* Like open(2) with O_CLOEXEC; the result is the descriptor. `path` must stay valid until
+     * `done`. */
     void (*open)(struct io *io, struct io_op *op, const char *path, int flags, int mode);
     void (*close)(struct io *io, struct io_op *op, int fd);
-    /* Data and all metadata; on a directory its names: a file created in it is found after a crash. */
+    /* Syncs data and all metadata. Syncing a directory makes the files created in it survive a
+     * crash. */
     void (*fsync)(struct io *io, struct io_op *op, int fd);
 
-    /* Files, blocking: for start, stop and helper threads, never on a serving shard. As the system
-     * calls, but -errno is returned. */
+    /* The blocking file operations begin here. They are for startup, shutdown and helper threads,
+     * never for a serving shard. They behave like the system calls, but return -errno. */
     int (*file_open)(struct io *io, const char *path, int flags, int mode);
     int (*file_close)(struct io *io, int fd);
     int64_t (*file_pread)(struct io *io, int fd, void *into, size_t len, uint64_t offset);
     int64_t (*file_pwrite)(struct io *io, int fd, const void *from, size_t len, uint64_t offset);
-    /* The one of these that a serving shard calls, on buffered log segments only: when it returns the
-     * bytes are with the kernel, so killing the process loses nothing that is answered after it. It
-     * blocks only while the kernel throttles writers for dirty pages (docs/adr). */
+    /* The only blocking call that a serving shard makes, and only on buffered WAL segments. On
+     * return the kernel has the bytes, so killing the process loses no write acknowledged
+     * afterwards. It blocks only while the kernel throttles writers for dirty pages (docs/adr). */
     int64_t (*file_pwritev)(struct io *io, int fd, const struct iovec *iov, uint32_t count,
                             uint64_t offset);
     int (*file_sync)(struct io *io, int fd); /* Calls fdatasync, or fsync on a directory. */
@@ -118,23 +127,24 @@ struct io_ops {
     int (*file_unlink)(struct io *io, const char *path);
     /* Returns 0 if the directory already exists. */
     int (*file_mkdir)(struct io *io, const char *path);
-    /* Calls back with each name of the directory, "." and ".." left out. */
+    /* Calls `each` for every name in the directory except "." and "..". */
     int (*file_list)(struct io *io, const char *path, void (*each)(void *ctx, const char *name),
                      void *ctx);
     /* Takes an exclusive advisory lock. Returns -EWOULDBLOCK if another process holds it. */
     int (*file_lock)(struct io *io, int fd);
 };
-/* Told around the one moment of a turn in which the thread waits and touches nothing of its own: between the
- * two calls somebody else may work on what belongs to it (reactor.h: the run token). */
+/* Callbacks around the wait in io_turn(), during which the thread touches none of its own data.
+ * Between the two calls, another thread may work on that data (see the run token in reactor.h). */
 struct io_rest {
-    /* This is called once the turn has prepared its operations for the kernel. */
+    /* Called before the wait, once the operations are prepared for the kernel. */
     void (*leave)(struct io_rest *rest);
     void (*back)(struct io_rest *rest); /* This is called before any completion is dispatched. */
 };
 struct io {
     const struct io_ops *ops;
-    struct io_rest *rest; /* NULL if nobody needs these callbacks */
-    bool asked;           /* Some file operations are waiting for the next turn to start them. */
+    struct io_rest *rest; /* NULL if these callbacks are not needed. */
+    /* Some file operations are waiting for the next io_turn() to start them. */
+    bool asked;
 };
 
 struct io_opts {
@@ -143,13 +153,13 @@ struct io_opts {
     uint32_t buffers;      /* the number of receive buffers, a power of two up to 32,768 */
     uint32_t buffer_bytes; /* the most that one on_data call delivers, at least 512 */
 };
-/* IO_AUTO: io_uring if the kernel grants what we need, else epoll and *why_out says what was refused
- * and the remedy (static text; NULL if io_uring was taken). IO_URING: RC_UNSUPPORTED and *why_out
- * instead. Must be called on the owning thread. io_free(): when no stream, listener or operation is
- * left. */
+/* Opens an I/O backend, on the thread that will own it. IO_AUTO picks io_uring if the kernel allows
+ * all that we need, and otherwise epoll. *why_out is then static text that says what was refused
+ * and how to fix it; it is NULL with io_uring. IO_URING returns RC_UNSUPPORTED instead of falling
+ * back. Call io_free() only when no stream, listener or operation is left. */
 MUST_CHECK enum rc io_open(const struct io_opts *opts, struct io **out, const char **why_out);
 
-/* For implementations, around their wait. */
+/* Backends call io_leave() before they wait in the kernel, and io_back() afterwards. */
 static inline void io_leave(const struct io *io)
 {
     if (unlikely(io->rest != NULL)) io->rest->leave(io->rest);

@@ -1,15 +1,15 @@
-/* shard/rt/io_epoll.c: the io table over epoll, for kernels and containers that refuse io_uring. Same
- * batches, same promises:
+/* shard/rt/io_epoll.c: the epoll backend, for kernels and containers that refuse io_uring. It has
+ * the same batching and guarantees as the io_uring backend. One io_turn() is:
  *
- *   turn: sends, closes → epoll_wait → receive into this turn's pool → callbacks
+ *   sends, closes → epoll_wait → receive into the buffer pool → callbacks
  *
- * Streams are registered once, edge-triggered, for both directions: pausing and waiting for room to
- * send cost no system call. What was readable and not read to its end stays on the `ready` list.
- * Received bytes are packed into one pool that starts anew with each turn; when it is full, the rest
- * of the ready streams are first in the next turn.
+ * Streams are registered once, edge-triggered, for both directions, so pausing and waiting to send
+ * cost no system call. A stream that still has unread data stays on the `ready` list. Received
+ * bytes are packed into one pool that is reset in each turn. When it is full, the remaining ready
+ * streams come first in the next turn.
  *
- * Files have no readiness, so helper threads run their operations and ring the same
- * eventfd that io_wake() rings. Only `inbox`, `outbox` and `quit` are shared, under `lock`. */
+ * epoll does not work for files, so helper threads run file operations and signal the same eventfd
+ * as io_wake(). Only `inbox`, `outbox` and `quit` are shared, under `lock`. */
 #include "shard/rt/io_priv.h"
 
 #include <errno.h>
@@ -87,7 +87,7 @@ static void *tagged(const void *p, enum tag tag)
     return (void *)((uintptr_t)p | (uintptr_t)tag);
 }
 
-/* ---- the helper threads */
+/* ---- The helper threads */
 
 static void *helper_main(void *arg)
 {
@@ -152,7 +152,8 @@ static void helper_close(struct epoll_io *e)
     lane_close(&e->others);
 }
 
-/* Readers are started as they are needed. If none can be, reads run with the other operations. */
+/* Returns the queue for an operation. Reader threads are started on demand; if none can be started,
+ * reads share the queue of the other operations. */
 static struct lane *lane_for(struct epoll_io *e, struct io_op *op)
 {
     struct lane *l = &e->reads;
@@ -230,7 +231,8 @@ static void send_some(struct epoll_io *e, struct io_stream *s)
 
 static void stream_finish(struct epoll_io *e, struct io_stream *s)
 {
-    /* Not left to close(): a copy of the descriptor in a forked child would keep events coming. */
+    /* Unregister explicitly. After close() alone, a copy of the descriptor in a forked child would
+     * keep producing events. */
     (void)epoll_ctl(e->epoll_fd, EPOLL_CTL_DEL, s->fd, NULL);
     (void)close(s->fd);
     s->fd = -1;
@@ -240,14 +242,17 @@ static void stream_finish(struct epoll_io *e, struct io_stream *s)
 static uint32_t streams_start(struct epoll_io *e)
 {
     uint32_t count = 0;
-    struct io__todo todo = e->todo; /* Streams that the callbacks queue wait for the next turn. */
+    /* Streams that the callbacks queue are handled in the next io_turn(). */
+    struct io__todo todo = e->todo;
     e->todo = (struct io__todo){0};
     for (struct io_stream *s = io__todo_pop(&todo); s != NULL; s = io__todo_pop(&todo), count++) {
         s->state &= ~(uint32_t)QUEUED;
         if (!(s->state & CLOSING)) {
             if ((s->state & SENDING) && !(s->state & BLOCKED)) send_some(e, s);
         } else if (s->state & READY) {
-            stream_queue(e, s); /* It is still on that list, and this turn removes it. */
+            /* The stream is still on the ready list, which drops it during this io_turn(). Finish
+             * closing it in the next. */
+            stream_queue(e, s);
         } else {
             stream_finish(e, s);
         }
@@ -285,7 +290,7 @@ static void stream_ended(struct io_stream *s, int32_t err)
     s->events->on_close(s, err);
 }
 
-/* One share of what the socket holds. */
+/* Receives from one socket, up to a connection's byte limit for one event-loop iteration. */
 static void recv_some(struct epoll_io *e, struct io_stream *s)
 {
     size_t share =
@@ -312,7 +317,8 @@ static void recv_some(struct epoll_io *e, struct io_stream *s)
     }
 }
 
-/* Visits each stream that is ready now once; who could not be served stays in front. */
+/* Serves each currently ready stream once. Streams that could not be served stay at the front of
+ * the list. */
 static uint32_t ready_run(struct epoll_io *e)
 {
     uint32_t count = 0;
@@ -493,7 +499,7 @@ static void epoll_wake(struct io *io)
     assert(n == sizeof one);
 }
 
-/* ---- open and free */
+/* ---- Opening and freeing the backend */
 
 static void epoll_release(struct epoll_io *e)
 {

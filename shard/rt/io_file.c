@@ -1,6 +1,6 @@
-/* shard/rt/io_file.c: the file calls, the same under io_uring and epoll. The blocking ones are plain
- * system calls, repeated on EINTR; -errno is returned. The asynchronous ones queue a request: the
- * backend's next turn gives it to the kernel or to the helper thread. */
+/* shard/rt/io_file.c: file operations, shared by the io_uring and epoll backends. The blocking ones
+ * are plain system calls that are retried on EINTR and return -errno. The asynchronous ones queue a
+ * request, which the next io_turn() gives to the kernel or to a helper thread. */
 #include "shard/rt/io_priv.h"
 
 #include <dirent.h>
@@ -14,7 +14,8 @@
 #include "shard/base/assert.h"
 #include "shard/rt/io_hole.h"
 
-/* The kernel moves at most this much per call (MAX_RW_COUNT); more only makes a short count. */
+/* The kernel transfers at most this much per call (MAX_RW_COUNT). Asking for more only gives a
+ * short count. */
 #define FILE_BYTES_MAX 0x7ffff000u
 
 static size_t bounded(uint64_t len)
@@ -35,7 +36,7 @@ int io__file_open(struct io *io, const char *path, int flags, int mode)
 int io__file_close(struct io *io, int fd)
 {
     (void)io;
-    /* Never repeated: Linux has freed the descriptor even when it says EINTR. */
+    /* Never retry close(): Linux has freed the descriptor even when it returns EINTR. */
     return close(fd) == 0 || errno == EINTR ? 0 : -errno;
 }
 
@@ -71,7 +72,7 @@ int io__file_sync(struct io *io, int fd)
     (void)io;
     struct stat st;
     if (fstat(fd, &st) != 0) return -errno;
-    /* Never repeated after an error: the kernel reports a lost page once and then forgets it. */
+    /* Never retry a failed sync: the kernel reports a lost page once and then forgets it. */
     int rc = S_ISDIR(st.st_mode) ? fsync(fd) : fdatasync(fd);
     return rc == 0 ? 0 : -errno;
 }
@@ -219,7 +220,7 @@ static int32_t run_write(const struct io__request *r)
 {
     int32_t written = write_with(r, r->dsync ? RWF_DSYNC : 0);
     if (written != -EOPNOTSUPP || !r->dsync) return written;
-    /* An emulator such as qemu-user takes no flags with a write, so the sync is a second call. */
+    /* An emulator such as qemu-user does not support write flags, so sync with a second call. */
     written = write_with(r, 0);
     return written < 0 || fdatasync(r->fd) == 0 ? written : -errno;
 }

@@ -1,10 +1,10 @@
 /* shard/rt/io_listen.c: the listeners of both backends. They have their own epoll instance, on
  * which the backend waits as on any other descriptor, and they use accept4().
  *
- * io_uring could accept by itself, but its request holds the socket until the ring is torn down,
- * some time after the process has exited. A killed process would then keep listening beside its
- * successor, and reset the clients that reached it. An epoll instance holds no reference, so the
- * port is free as soon as the process exits. */
+ * io_uring could accept connections too, but its request holds the socket until the ring is torn
+ * down, some time after the process has exited. A killed process would then keep listening
+ * alongside its successor, and reset the clients that reached it. An epoll instance holds no
+ * reference, so the port is free as soon as the process exits. */
 #include "shard/rt/io_priv.h"
 
 #include <errno.h>
@@ -17,13 +17,15 @@
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
 
-#define ACCEPTS_MAX 128 /* the most connections that one listener accepts in a turn */
+/* The maximum number of connections that one listener accepts per io_turn(). */
+#define ACCEPTS_MAX 128
 #define EVENTS_MAX 32
 
 struct io__listener {
-    struct io_listener *owner; /* NULL once the listener is closed; the next turn frees it */
+    struct io_listener *owner; /* NULL once the listener is closed. The next io_turn() frees it. */
     struct io__listener *next;
-    uint64_t retry_ns; /* when to register it again, or 0 if it is registered */
+    /* When to register the listener with epoll again after a failure, or 0 if it is registered. */
+    uint64_t retry_ns;
     int fd;
 };
 
@@ -136,7 +138,8 @@ void io__unlisten(struct io__listeners *ls, struct io_listener *owner)
     assert(l->owner == owner);
     (void)watch(ls, l, EPOLL_CTL_DEL, 0);
     (void)close(l->fd);
-    l->owner = NULL; /* An event of this turn may still point to the listener. */
+    /* Do not free the listener yet: an event of the current io_turn() may still point to it. */
+    l->owner = NULL;
     ls->dirty = true;
     owner->fd = -1;
 }

@@ -1,17 +1,18 @@
-/* shard/rt/io_priv.h: what the implementations of io.h share: openers, the blocking file calls, and
- * how a file operation waits in its io_op until the next turn starts it. */
+/* shard/rt/io_priv.h: what the backends of io.h share: their constructors, the blocking file calls,
+ * and the queue in which a file operation waits until the next io_turn() starts it. */
 #ifndef MOON_RT_IO_PRIV_H
 #define MOON_RT_IO_PRIV_H
 
 #include "shard/base/assert.h"
 #include "shard/rt/io.h"
 
-/* Both take checked options. *why_out: static text, what was refused and the remedy. */
+/* The constructors of the two backends. The options must already be validated. *why_out is static
+ * text that says what was refused and how to fix it. */
 MUST_CHECK enum rc io__uring_open(const struct io_opts *opts, struct io **out,
                                   const char **why_out);
 MUST_CHECK enum rc io__epoll_open(const struct io_opts *opts, struct io **out);
 
-/* ---- file operations: kept in io_op.backend from the call until `done` */
+/* ---- File requests, stored in io_op.backend from the call until `done` */
 
 #define IO__HOLE_MODE (FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE)
 enum io__file_kind {
@@ -70,15 +71,15 @@ static inline struct io_op *io__ops_pop(struct io__ops *q)
 }
 
 /* Every backend's struct begins with this. It holds the file operations that were requested since
- * the last turn. */
+ * the last io_turn(). */
 struct io__base {
     struct io io;
     struct io__ops ops;
 };
-/* Runs it here and now; the result as `done` wants it. */
+/* Runs the request synchronously, and returns the result in the form that `done` expects. */
 int32_t io__request_run(const struct io__request *r);
 
-/* ---- file calls (io_file.c): the asynchronous ones queue in io__base.ops, the others block */
+/* ---- File calls (io_file.c). The asynchronous ones queue in io__base.ops; the others block. */
 
 void io__write(struct io *io, struct io_op *op, int fd, const struct iovec *iov, uint32_t count,
                uint64_t offset, bool dsync);
@@ -114,7 +115,7 @@ int io__file_lock(struct io *io, int fd);
     .file_rename = io__file_rename, .file_unlink = io__file_unlink, .file_mkdir = io__file_mkdir,  \
     .file_list = io__file_list, .file_lock = io__file_lock
 
-/* ---- streams with something to start at the beginning of the next turn, first in, first out */
+/* ---- A FIFO queue of streams with operations to start in the next io_turn() */
 
 struct io__todo {
     struct io_stream *head, *tail;
@@ -141,28 +142,30 @@ static inline void io__todo_push_front(struct io__todo *q, struct io_stream *s)
     q->head = s;
 }
 
-/* ---- listeners (io_listen.c) */
+/* ---- Listeners (io_listen.c) */
 
 struct io__listener;
 struct io__listeners {
     struct io__listener *first;
     int epoll_fd; /* Call io__accept() when this is readable. */
-    bool dirty;   /* If this is set, call io__listeners_start() before the turn waits. */
+    bool dirty;   /* If this is set, call io__listeners_start() before io_turn() waits. */
 };
 /* Returns 0 or -errno. Close the listeners in both cases. */
 MUST_CHECK int io__listeners_open(struct io__listeners *ls);
 void io__listeners_close(struct io__listeners *ls);
 MUST_CHECK enum rc io__listen(struct io__listeners *ls, struct io_listener *owner, int fd);
 void io__unlisten(struct io__listeners *ls, struct io_listener *owner);
-/* Calls on_accept for who has come; returns how many. */
+/* Accepts the waiting connections and calls on_accept for each. Returns their number. */
 uint32_t io__accept(struct io__listeners *ls);
-/* Returns ns until one that backs off may try again, UINT64_MAX if none does. */
+/* Returns the nanoseconds until a listener that is backing off may try again, or UINT64_MAX if none
+ * is. */
 uint64_t io__listeners_start(struct io__listeners *ls);
 
 /* A listener that ran out of descriptors or memory tries again after this long: the kernel would
  * report the same waiting connection over and over. */
 #define IO__ACCEPT_RETRY_NS 50000000ull
-/* One send system call takes at most this much, so that one fast reader cannot hold a turn. */
+/* One send system call takes at most this many bytes, so that one fast client cannot monopolize an
+ * event-loop iteration. */
 #define IO__SEND_BYTES_MAX (1u << 20)
 
 #endif

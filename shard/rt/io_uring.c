@@ -1,15 +1,18 @@
-/* shard/rt/io_uring.c: the io table over io_uring. One ring per thread, one io_uring_enter per turn:
+/* shard/rt/io_uring.c: the io_uring backend. It has one ring per thread, and calls io_uring_enter
+ * once per io_turn():
  *
- *   turn: give last turn's receive buffers back → start what waits → enter (submit + wait) → reap
+ *   return the last turn's receive buffers → start queued work → enter (submit + wait) → reap
  *
- * Calls of the owner only mark the stream and put it on `todo`; the next turn compares what the stream
- * wants with what is under way (stream_start) and queues the difference. So no call can fail for want
- * of a submission entry, and cancel, resume and close need no protocol of their own.
+ * The owner's calls only mark the stream and put it on `todo`. The next turn compares the stream's
+ * wanted state with its operations in flight (stream_start) and submits the difference. So no call
+ * can fail for lack of a submission entry, and cancel, resume and close need no protocol of their
+ * own.
  *
- * Completions carry the address of their stream or op with a tag in the low three bits. A
- * stream is given back (on_gone) only when neither its receive nor its send is in the kernel.
+ * Completions carry the address of their stream or op with a tag in the low three bits. A stream is
+ * released (on_gone) only when neither its receive nor its send is in the kernel.
  *
- * Sockets must be blocking here: on O_NONBLOCK ones the kernel answers EAGAIN instead of waiting. */
+ * Sockets must be blocking here: on O_NONBLOCK ones the kernel answers EAGAIN instead of
+ * waiting. */
 #include "shard/rt/io_priv.h"
 
 #include <errno.h>
@@ -29,7 +32,8 @@
 #include "shard/rt/io_uring_compat.h"
 #include "shard/rt/sock.h"
 
-/* Kernel memory, 8-16 B each; connections beyond use their plain descriptor. */
+/* The maximum size of the fixed-file table, whose entries take 8-16 bytes of kernel memory. Further
+ * connections use their plain descriptors. */
 #define URING_FIXED_MAX 16384u
 #define URING_CQ_MIN 8192u
 #define URING_GROUP 0 /* the ID of the only buffer group */
@@ -48,7 +52,7 @@ enum stream_state {
     QUEUED = 1 << 6, /* The stream is on the todo list. */
     RECV_CANCELLED = 1 << 7,
     SEND_CANCELLED = 1 << 8,
-    NEW = 1 << 9, /* The stream has no slot yet. */
+    NEW = 1 << 9, /* The stream has no entry in the fixed-file table yet. */
 };
 
 struct uring {
@@ -57,13 +61,14 @@ struct uring {
     unsigned enter_flags;
     struct io__todo todo;
     struct io__listeners listeners;
-    /* whether a listener was ever added, and whether its poll is in the kernel */
+    /* Whether a listener was ever added, and whether the poll for new connections is in the
+     * kernel. */
     bool accepts, accept_armed;
 
     struct io_uring_buf_ring *buf_ring;
     uint8_t *buffers;
     uint32_t buffer_count, buffer_bytes;
-    uint16_t *used; /* the IDs of the buffers that were handed out in this turn */
+    uint16_t *used; /* The IDs of the receive buffers passed to on_data in the current io_turn(). */
     uint32_t used_count;
 
     uint32_t *free_slots; /* a stack of the free entries of the fixed-file table */
@@ -83,8 +88,8 @@ static uint64_t tagged(const void *p, enum tag tag)
     return (uint64_t)(uintptr_t)p | (uint64_t)tag;
 }
 
-/* Returns NULL if the ring is full and the kernel accepts no more now. The caller tries again in
- * the next turn. */
+/* Returns a submission entry, or NULL if the ring is full and the kernel accepts no more now. The
+ * caller tries again in the next io_turn(). */
 static struct io_uring_sqe *take_sqe(struct uring *u, uint64_t user_data)
 {
     struct io_uring_sqe *sqe = io_uring_get_sqe(&u->ring);
@@ -93,11 +98,11 @@ static struct io_uring_sqe *take_sqe(struct uring *u, uint64_t user_data)
         sqe = io_uring_get_sqe(&u->ring);
         if (sqe == NULL) return NULL;
     }
-    sqe->user_data = user_data; /* The io_uring_prep functions do not overwrite it. */
+    sqe->user_data = user_data; /* The io_uring_prep functions do not overwrite user_data. */
     return sqe;
 }
 
-/* ---- streams */
+/* ---- Streams */
 
 static void stream_queue(struct uring *u, struct io_stream *s)
 {
@@ -130,7 +135,7 @@ static bool start_send(struct uring *u, struct io_stream *s)
     struct io_uring_sqe *sqe = take_sqe(u, tagged(s, TAG_SEND));
     if (sqe == NULL) return false;
     size_t len = s->send_left < IO__SEND_BYTES_MAX ? s->send_left : IO__SEND_BYTES_MAX;
-    /* WAITALL: the kernel goes on with a partial send itself. */
+    /* With MSG_WAITALL, the kernel continues a partial send on its own. */
     io_uring_prep_send(sqe, s->fd, s->send_data, len, MSG_NOSIGNAL | MSG_WAITALL);
     sqe_target(sqe, s);
     s->state = (s->state | SEND_FLYING) & ~(uint32_t)SEND_CANCELLED;
@@ -147,7 +152,8 @@ static bool start_cancel(struct uring *u, struct io_stream *s, enum tag tag, uin
     return true;
 }
 
-/* Only the ring's own thread may register files, so this waits for the stream's first turn. */
+/* Registers the socket in the fixed-file table. Only the ring's own thread may do that, so it is
+ * deferred to the stream's first io_turn(). */
 static void slot_take(struct uring *u, struct io_stream *s)
 {
     s->state &= ~(uint32_t)NEW;
@@ -163,7 +169,7 @@ static void slot_give(struct uring *u, struct io_stream *s)
     int none = -1;
     if (s->slot == SLOT_NONE) return;
     int rc = io_uring_register_files_update(&u->ring, s->slot, &none, 1);
-    /* A slot that cannot be cleared is never reused. */
+    /* A fixed-file entry that cannot be cleared is never reused. */
     if (rc == 1) u->free_slots[u->free_count++] = s->slot;
     s->slot = SLOT_NONE;
 }
@@ -195,11 +201,13 @@ static bool stream_start(struct uring *u, struct io_stream *s)
     return true;
 }
 
-/* Returns how many streams were given back. */
+/* Starts the operations of all queued streams. Returns the number of streams that finished
+ * closing. */
 static uint32_t streams_start(struct uring *u)
 {
     uint32_t gone = 0;
-    struct io__todo todo = u->todo; /* Streams that the callbacks queue wait for the next turn. */
+    /* Streams that the callbacks queue are handled in the next io_turn(). */
+    struct io__todo todo = u->todo;
     u->todo = (struct io__todo){0};
     for (struct io_stream *s = io__todo_pop(&todo); s != NULL; s = io__todo_pop(&todo)) {
         s->state &= ~(uint32_t)QUEUED;
@@ -224,7 +232,8 @@ static void on_recv(struct uring *u, struct io_stream *s, int32_t res, uint32_t 
 {
     if (!(flags & IORING_CQE_F_MORE)) {
         s->state &= ~(uint32_t)RECEIVING;
-        stream_queue(u, s); /* The next turn rearms or finishes the stream. */
+        /* The next io_turn() restarts the receive or finishes closing the stream. */
+        stream_queue(u, s);
     }
     const uint8_t *data = NULL;
     if (flags & IORING_CQE_F_BUFFER) {
@@ -239,7 +248,8 @@ static void on_recv(struct uring *u, struct io_stream *s, int32_t res, uint32_t 
         if (!(s->state & (CLOSING | ENDED))) s->events->on_data(s, data, (size_t)res);
         return;
     }
-    /* Dry ring, our own cancel, or a signal: the receive is armed again if it is wanted. */
+    /* The buffer ring was empty, we cancelled, or a signal arrived. None of these is an error, and
+     * the receive is restarted if it is still wanted. */
     bool again = res == -ENOBUFS || res == -ECANCELED || res == -EAGAIN || res == -EINTR;
     if (!again) stream_ended(s, res);
 }
@@ -322,7 +332,7 @@ static void uring_stream_detach(struct io *io, struct io_stream *s)
     slot_give(uring_of(io), s);
 }
 
-/* The first completion that has brought bytes of s and was not reaped yet, or NULL. */
+/* Returns the first unreaped completion that carries received bytes for stream s, or NULL. */
 static struct io_uring_cqe *unreaped(struct uring *u, const struct io_stream *s)
 {
     struct io_uring_cq *cq = &u->ring.cq;
@@ -347,7 +357,8 @@ static int64_t uring_stream_peek(struct io *io, struct io_stream *s, void *into,
     return (int64_t)len;
 }
 
-/* A completion of which nothing is left reads like a receive that found nothing. */
+/* Discards `len` received bytes. A completion whose bytes are all taken is changed to -EAGAIN, as
+ * if the receive had found nothing. */
 static void uring_stream_take(struct io *io, struct io_stream *s, void *into, size_t len)
 {
     struct io_uring_cqe *cqe = unreaped(uring_of(io), s);
@@ -362,7 +373,7 @@ static void uring_stream_take(struct io *io, struct io_stream *s, void *into, si
     cqe->res = left > 0 ? (int32_t)left : -EAGAIN;
 }
 
-/* ---- listeners */
+/* ---- Listeners */
 
 static enum rc uring_listen(struct io *io, struct io_listener *owner, int fd)
 {
@@ -376,7 +387,8 @@ static void uring_unlisten(struct io *io, struct io_listener *owner)
     io__unlisten(&uring_of(io)->listeners, owner);
 }
 
-/* One poll at a time: started anew, it sees who came meanwhile. */
+/* Submits a one-shot poll for new connections. Each new poll also reports the connections that
+ * arrived in between. */
 static void accept_start(struct uring *u)
 {
     struct io_uring_sqe *sqe = take_sqe(u, tagged(NULL, TAG_ACCEPT));
@@ -391,7 +403,7 @@ static void on_accept(struct uring *u)
     (void)io__accept(&u->listeners);
 }
 
-/* ---- files */
+/* ---- Files */
 
 static void prepare_request(struct io_uring_sqe *sqe, const struct io__request *r)
 {
@@ -437,12 +449,14 @@ static void ops_start(struct uring *u)
     }
 }
 
-/* The kernel hands reads to the disk only when a submission ends. Submitted by themselves, they run during the turn's sends. */
+/* Submits file reads separately, before the sends. The kernel passes reads to the disk only at the
+ * end of a submission, so this lets them overlap with the sends. */
 static void reads_start(struct uring *u)
 {
     if (u->todo.head == NULL || io__request(u->base.ops.head)->kind != IO__READ) return;
     ops_start(u);
-    (void)io_uring_submit(&u->ring); /* Whatever this leaves is submitted with the sends. */
+    /* Any entries that this call does not submit are submitted with the sends. */
+    (void)io_uring_submit(&u->ring);
 }
 
 /* ---- One turn of the event loop. */
@@ -459,7 +473,8 @@ static void buffers_recycle(struct uring *u)
     u->used_count = 0;
 }
 
-/* Multishot poll on the eventfd: every write to it makes a completion, so it is never read. */
+/* Starts a multishot poll on the eventfd. Every write to the eventfd produces a completion, so it
+ * never needs to be read. */
 static void wake_start(struct uring *u)
 {
     struct io_uring_sqe *sqe = take_sqe(u, tagged(NULL, TAG_WAKE));
@@ -493,7 +508,8 @@ static void dispatch(struct uring *u, const struct io_uring_cqe *cqe)
     assert(false && "completion of an operation that nobody started");
 }
 
-/* Exactly what is there now: what callbacks cause belongs to the next turn. */
+/* Dispatches only the completions that are ready now. Those that the callbacks cause are left for
+ * the next io_turn(). */
 static uint32_t reap(struct uring *u)
 {
     uint32_t count = io_uring_cq_ready(&u->ring);
@@ -509,7 +525,8 @@ static uint32_t reap(struct uring *u)
     return count;
 }
 
-/* As in liburing: what was prepared becomes visible to the kernel. Returns how many it has not taken yet. */
+/* Makes the prepared submission entries visible to the kernel, as liburing does. Returns how many
+ * the kernel has not consumed yet. */
 static unsigned publish_sqes(struct io_uring_sq *sq)
 {
     sq->sqe_head = sq->sqe_tail;
@@ -517,8 +534,8 @@ static unsigned publish_sqes(struct io_uring_sq *sq)
     return sq->sqe_tail - __atomic_load_n(sq->khead, __ATOMIC_ACQUIRE);
 }
 
-/* Submits, and waits for the first completion: liburing's calls know no flag that keeps a sleeping shard from being
- * counted as a CPU that waits for a disk. */
+/* Submits, and waits for the first completion. It makes the system call directly, because liburing
+ * cannot pass the flag that keeps a sleeping shard from being counted as iowait. */
 static void enter(struct uring *u, int64_t timeout_us)
 {
     struct __kernel_timespec ts = {.tv_sec = timeout_us / 1000000,
@@ -526,7 +543,8 @@ static void enter(struct uring *u, int64_t timeout_us)
     struct io_uring_getevents_arg arg = {.ts = timeout_us > 0 ? (uint64_t)(uintptr_t)&ts : 0};
     int rc = io_uring_enter2((unsigned)u->ring.enter_ring_fd, publish_sqes(&u->ring.sq),
                              timeout_us != 0, u->enter_flags, (void *)&arg, sizeof arg);
-    /* Time, signals and a momentary lack of kernel memory leave entries for the next turn. */
+    /* A timeout, a signal or a temporary lack of kernel memory is harmless: unsubmitted entries
+     * stay for the next io_turn(). */
     assert(rc >= 0 || rc == -ETIME || rc == -EINTR || rc == -EAGAIN || rc == -EBUSY ||
            rc == -ENOMEM);
 }
@@ -562,7 +580,7 @@ static void uring_wake(struct io *io)
     assert(n == sizeof one);
 }
 
-/* ---- open and free */
+/* ---- Opening and freeing the backend */
 
 static const char *refusal(int rc)
 {
@@ -612,7 +630,7 @@ static int ring_open(struct uring *u, uint32_t entries)
     }
     u->enter_flags = IORING_ENTER_GETEVENTS | IORING_ENTER_EXT_ARG;
     if (params.features & COMPAT_FEAT_NO_IOWAIT) u->enter_flags |= COMPAT_ENTER_NO_IOWAIT;
-    /* Saves a descriptor look-up per enter, no more. */
+    /* This is optional: it only saves a descriptor lookup in each io_uring_enter. */
     if (io_uring_register_ring_fd(&u->ring) == 1) u->enter_flags |= IORING_ENTER_REGISTERED_RING;
     return 0;
 }
@@ -640,7 +658,8 @@ static void buffers_close(struct uring *u)
     mem_free(MEM_RT, u->used, u->buffer_count * sizeof *u->used);
 }
 
-/* By hand: the packaged liburing has no io_uring_setup_buf_ring(). */
+/* Sets up the receive buffer ring manually, because the packaged liburing has no
+ * io_uring_setup_buf_ring(). */
 static int buffers_open(struct uring *u, const struct io_opts *opts)
 {
     u->buffer_count = opts->buffers;
@@ -661,9 +680,10 @@ static int buffers_open(struct uring *u, const struct io_opts *opts)
     return 0;
 }
 
-/* Direct descriptors save 8-13 % of CPU; without them all works the same. Before Linux 6.14 an emptied
- * slot kept its socket until every older request on any slot had ended: with receives that wait for
- * hours, closed connections would pile up. */
+/* Sets up direct descriptors (the fixed-file table). They save 8-13% of CPU time, but are optional.
+ * They are not used before Linux 6.14, where a cleared entry kept its socket open until every older
+ * request on any entry had ended. With receives that wait for hours, closed connections would pile
+ * up. */
 static void fixed_open(struct uring *u)
 {
     if (!(u->ring.features & COMPAT_FEAT_RW_ATTR)) return;
@@ -675,7 +695,8 @@ static void fixed_open(struct uring *u)
     u->fixed_count = count;
     u->free_slots = mem_alloc(MEM_RT, count * sizeof *u->free_slots);
     while (u->free_count < count) {
-        u->free_slots[u->free_count] = count - 1 - u->free_count; /* The lowest slot is on top. */
+        /* Fill the stack so that the lowest entry is taken first. */
+        u->free_slots[u->free_count] = count - 1 - u->free_count;
         u->free_count++;
     }
 }

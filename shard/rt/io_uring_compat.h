@@ -1,5 +1,5 @@
-/* shard/rt/io_uring_compat.h: names of the kernel's interface that the packaged liburing (2.3) lacks.
- * Each is used only after the running kernel has shown that it knows it. */
+/* shard/rt/io_uring_compat.h: io_uring kernel constants that the packaged liburing (2.3) lacks.
+ * Each is used only if the running kernel reports support for it. */
 #ifndef MOON_RT_IO_URING_COMPAT_H
 #define MOON_RT_IO_URING_COMPAT_H
 
@@ -11,7 +11,8 @@
  * disk. */
 #define COMPAT_FEAT_NO_IOWAIT (1u << 17)
 #define COMPAT_ENTER_NO_IOWAIT (1u << 7)
-/* The type of the sizes of io_uring_prep_fallocate(). The liburing that states no version is 2.3. */
+/* The type of the size arguments of io_uring_prep_fallocate(). A liburing without version macros is
+ * 2.3. */
 #ifdef IO_URING_VERSION_MAJOR
 #define COMPAT_FALLOCATE_SIZE uint64_t
 #else

@@ -1,19 +1,22 @@
-/* shard/rt/mailbox.c: the ring between two cores.
+/* shard/rt/mailbox.c: the ring buffer between two threads.
  *
- *   | head 8 B | message … pad to 8 | head | message |  skip  |     a message never wraps: when it does
- *   ^ taken                         ^ published      ^ tail         not fit before the end, a head with
- *                                                                   SKIP sends the consumer to the start
+ *   | head 8 B | message … pad to 8 | head | message |  skip  |
+ *   ^ taken                         ^ published      ^ tail
  *
- * Positions only grow; the offset is position mod size. Each side owns its cache line and keeps a copy
- * of the other's position, which it refreshes only when the copy says full (or empty): two cores that
- * keep up with each other exchange one line per batch.
+ * A message never wraps. If it does not fit before the end, a head marked SKIP sends the consumer
+ * to the start.
  *
- * `published` and what precedes reactor.sleeping are sequentially consistent: a producer stores
- * published, then loads sleeping; a consumer stores sleeping, then loads published. At least one of the
- * two sees the other, so no message is slept over.
+ * Positions only grow; the offset is position mod size. Each side owns its cache line and keeps a
+ * copy of the other's position, which it refreshes only when the copy says full (or empty). So two
+ * threads that keep up with each other exchange one cache line per batch.
  *
- * Rings are mapped, not allocated: there are two for each pair of shards and direction, most are hardly touched, and
- * what no message has reached is no memory in use. What a burst has touched goes back when it is over. */
+ * Accesses to `published` and reactor.sleeping are sequentially consistent: a producer stores
+ * published, then loads sleeping; a consumer stores sleeping, then loads published. At least one of
+ * the two sees the other's store, so the consumer never sleeps while a message waits.
+ *
+ * Rings come from mmap, not the allocator. There are two for each pair of shards and direction,
+ * most are hardly used, and untouched pages take no memory. The pages that a burst has touched are
+ * released after it. */
 #include "shard/rt/mailbox.h"
 
 #include <stdatomic.h>
@@ -40,7 +43,8 @@ struct mailbox {
     uint64_t reserved_at;         /* the position of the reserved message, after any skip */
     uint64_t reserved_bytes;
     uint64_t taken_seen;
-    /* `tail` when the pages were last released, and at the last check */
+    /* The value of `tail` when the ring's pages were last released, and at the last
+     * mailbox_rest(). */
     uint64_t rested_at, looked_at;
 
     _Alignas(LINE) uint64_t head; /* the end of what the consumer has read, released or not */
@@ -88,7 +92,8 @@ void mailbox_free(struct mailbox *m)
     mem_free_aligned(MEM_RT, m, LINE, sizeof *m);
 }
 
-/* Ring bytes from `tail` on for a message of `need`, the skip included. */
+/* Returns the ring space that a message of `need` bytes takes at `tail`, including any skip to the
+ * ring's start. */
 static uint64_t with_skip(const struct mailbox *m, uint64_t need)
 {
     uint64_t to_end = m->size - (m->tail & (m->size - 1));
@@ -98,7 +103,7 @@ static uint64_t with_skip(const struct mailbox *m, uint64_t need)
 static uint64_t room_fresh(struct mailbox *m)
 {
     m->taken_seen = atomic_load_explicit(&m->taken, memory_order_acquire);
-    /* Otherwise the consumer would have overtaken the producer. */
+    /* More than the ring's size in use would mean that the consumer has overtaken the producer. */
     assert(m->tail - m->taken_seen <= m->size);
     return m->size - (m->tail - m->taken_seen);
 }
@@ -125,7 +130,8 @@ void mailbox_push(struct mailbox *m, size_t bytes)
     uint32_t used = (uint32_t)ring_bytes(bytes);
     *head_at(m, m->reserved_at) = (struct head){.bytes = (uint32_t)bytes, .used = used};
     m->tail = m->reserved_at + used;
-    /* The consumer has had these lines: we fetch those of the next message before it is written. */
+    /* The consumer last had these cache lines, so prefetch those that the next message will be
+     * written to. */
     for (uint64_t ahead = 0; ahead < used && ahead < AHEAD_BYTES; ahead += 64)
         __builtin_prefetch((uint8_t *)head_at(m, m->tail + ahead), 1);
     m->reserved_at = 0; /* This lets the assertion above catch a second push without a reserve. */
@@ -145,7 +151,7 @@ void mailbox_rest(struct mailbox *m)
     m->looked_at = m->tail;
     if (moved || m->tail - m->rested_at < REST_BYTES) return;
     if (atomic_load_explicit(&m->taken, memory_order_acquire) != m->tail) return;
-    /* The ring is empty, and only this thread writes to it. */
+    /* Dropping the pages is safe: the ring is empty, and only this thread writes to it. */
     (void)madvise(m->ring, m->size, MADV_DONTNEED);
     m->rested_at = m->tail;
 }
@@ -163,7 +169,8 @@ static size_t room_from(const struct mailbox *m, uint64_t taken)
 
 size_t mailbox_room(const struct mailbox *m)
 {
-    /* This runs for every message, so it avoids the other core's cache line. */
+    /* This runs for every message, so first try the cached consumer position, which avoids reading
+     * the other core's cache line. */
     size_t room = room_from(m, m->taken_seen);
     if (room == m->size / 4) return room;
     return room_from(m, atomic_load_explicit(&m->taken, memory_order_seq_cst));
@@ -192,9 +199,11 @@ bool mailbox_next(struct mailbox *m, void **message_out, size_t *bytes_out)
     }
 }
 
-/* A producer waits when at least 7/8 are taken up. If we saw no more than a quarter of that, another half
- * becomes visible to us before the ring is empty, and the release after it rings. That one is sequentially
- * consistent, as published above: the producer, about to sleep, sees it, or we see it asleep. */
+/* Frees the consumed messages' space. A producer waits only when at least 7/8 of the ring is in
+ * use. If the consumer has seen at most a quarter in use, it has yet to see more than half a ring
+ * of messages, and the release after those asks for the wake-up. That release is sequentially
+ * consistent, like `published`: either the producer sees it before sleeping, or the consumer sees
+ * that the producer sleeps. */
 bool mailbox_release(struct mailbox *m)
 {
     uint64_t before = atomic_load_explicit(&m->taken, memory_order_relaxed);

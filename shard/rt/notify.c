@@ -1,4 +1,5 @@
-/* shard/rt/notify.c: one datagram per message. Few come in the life of a node, so no socket is kept. */
+/* shard/rt/notify.c: sends each notification to the service manager as one datagram. A node sends
+ * so few that no socket is kept open. */
 #include "shard/rt/notify.h"
 
 #include <stdarg.h>
@@ -13,7 +14,8 @@
 
 #define MESSAGE_BYTES_MAX 512
 
-/* Two forms: a path, or a name without a file, written "@name". Returns the length of the address, 0: neither. */
+/* Parses a Unix socket address: a path, or an abstract name written "@name". Returns the address
+ * length, or 0 if the text is neither. */
 static socklen_t address_of(const char *text, struct sockaddr_un *out)
 {
     size_t len = strlen(text);

@@ -1,4 +1,5 @@
-/* shard/rt/notify.h: what a node tells the service manager that started it (systemd, Type=notify). */
+/* shard/rt/notify.h: a node's status notifications to the service manager that started it (systemd,
+ * Type=notify). */
 #ifndef MOON_RT_NOTIFY_H
 #define MOON_RT_NOTIFY_H
 

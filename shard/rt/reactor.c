@@ -1,19 +1,19 @@
-/* shard/rt/reactor.c: the event loop of a core. One turn is:
+/* shard/rt/reactor.c: a thread's event loop. One iteration (a turn) is:
  *
- *   io_turn (send what the last turn left, sleep if there is nothing to do, dispatch completions)
- *   → pass → timers → tasks
+ *   io_turn (submit queued sends, sleep if there is nothing to do, dispatch completions)
+ *   → the `pass` callback → timers → tasks
  *
- * A core publishes `sleeping` before it checks for messages for the last time, and a peer publishes
- * its message before it reads `sleeping`. All four accesses are sequentially consistent, so one of
- * the two threads sees the other's write, and no core sleeps on a waiting message. The first peer
- * that clears the flag wakes the core. Every other sender pays only one load.
+ * A thread publishes `sleeping` before it checks for messages for the last time, and a peer
+ * publishes its message before it reads `sleeping`. All four accesses are sequentially consistent,
+ * so one of the two threads sees the other's write, and no thread sleeps while a message waits. The
+ * first peer that clears the flag wakes the thread. Every other sender pays only one load.
  *
  * The run token is free while the thread is in its system call. The thread takes the token back
  * before it handles any completion. A borrower returns the token within about 50 µs, which is what
  * waking the thread would have cost it.
  *
- * A core that expects answers from its peers spins for spin_us before it sleeps, because waking it
- * would cost them more (45 µs). */
+ * A thread that expects answers from its peers spins for spin_us before it sleeps, because waking
+ * it would cost them more (45 µs). */
 #include "shard/rt/reactor.h"
 
 #include <sched.h>
@@ -25,11 +25,14 @@
 
 #define ITERATION_CPU_EVERY 64
 #define LONG_TURN_NS 1000000u
-/* The CPU clock is read after this long. A tick is a nanosecond or less. */
+/* The thread's CPU clock is read once this many ticks have passed. A tick is a nanosecond or
+ * less. */
 #define CPU_READ_TICKS LONG_TURN_NS
-/* Tasks get at most this much time in a turn, so that waiting requests are served soon. */
+/* Tasks get at most this much time per event-loop iteration, so that waiting requests are served
+ * soon. */
 #define TASKS_TOTAL_US (4 * TASK_SLICE_US)
-/* No sleep is longer: a clock or a wake that fails shows as a late timer, not as a dead core. */
+/* The longest sleep. A clock fault or a lost wake-up then causes only a delay, not a hung
+ * thread. */
 #define SLEEP_US_MAX 1000000
 
 static _Thread_local struct reactor *current;
@@ -43,9 +46,11 @@ static inline void cpu_relax(void)
 #endif
 }
 
-#define PAUSES 2000u /* This is about 50 µs. After that, the awaited thread may need this CPU. */
+/* Spins before yielding the CPU: about 50 µs. After that, the awaited thread may need this CPU. */
+#define PAUSES 2000u
 
-/* The other thread is in a long command or waits for its disk. Each nap is longer, so waking late adds little to the wait. */
+/* Sleeps while the awaited thread is in a long command or waits for its disk. Each sleep is longer
+ * than the last, so oversleeping adds little to the total wait. */
 static void nap(uint32_t naps)
 {
     struct timespec time = {.tv_nsec = naps < 100 ? (long)naps * 10000 : 1000000};
@@ -62,7 +67,7 @@ void reactor_pause(uint32_t *spins)
         cpu_relax();
 }
 
-/* ---- the run token, around a sleep */
+/* ---- Releasing the run token during a sleep, and taking it back */
 
 static void leave(struct io_rest *rest)
 {
@@ -77,10 +82,11 @@ void reactor_reclaim(struct reactor *r, enum reactor_token from)
 }
 
 #define PATIENT_NAPS 4u
-#define PATIENT_NAP 25u /* This makes 250 µs. */
+#define PATIENT_NAP 25u /* The argument for nap() that sleeps 250 µs. */
 
-/* A thread that has no clients and was not woken has nothing urgent to do. So it lets a borrower
- * finish its iteration, instead of spinning and interrupting it. */
+/* Tries to take the run token back without spinning. A thread that has no clients and was not woken
+ * has nothing urgent to do, so it lets a borrower finish its iteration instead of interrupting
+ * it. */
 static bool reclaim_patiently(struct reactor *r)
 {
     for (uint32_t i = 0; i < PATIENT_NAPS && atomic_load(&r->sleeping); i++) {
@@ -105,7 +111,8 @@ void reactor_yield(struct reactor *r)
     reactor_reclaim(r, TOKEN_PAUSED);
 }
 
-/* A pass must follow this call, to find the work that a borrower left for this thread. */
+/* Calls io_turn(), and lets other threads borrow the run token during its wait. The `pass` callback
+ * must run afterwards, to find the work that a borrower left for this thread. */
 static uint32_t turn_lending(struct reactor *r, int64_t timeout_us)
 {
     r->io->rest = r->lendable ? &r->rest : NULL;
@@ -160,11 +167,11 @@ static bool answers_expected(const struct reactor *r)
     return r->handler.expecting != NULL && r->handler.expecting(r->handler.ctx);
 }
 
-/* How long a sleep may last, 0 if there is something to do now. */
+/* Returns how long the thread may sleep, or 0 if there is something to do now. */
 static int64_t sleep_bound_us(const struct reactor *r)
 {
     if (r->tasks.count > 0 || r->tasks_ran) return 0;
-    /* The pass has taken time since the clock was last read. */
+    /* Read the clock again, because this iteration's work has taken time. */
     uint64_t mono_ns = clock_mono_ns(r->clock);
     uint64_t wait_ms = timer_wait_ms(r->timers, mono_ns / 1000000);
     if (wait_ms >= SLEEP_US_MAX / 1000) return SLEEP_US_MAX;
@@ -172,7 +179,8 @@ static int64_t sleep_bound_us(const struct reactor *r)
     return (int64_t)(wait_ms * 1000 - mono_ns / 1000 % 1000);
 }
 
-/* Returns what was dispatched. Spinning keeps sends and completions going. */
+/* Busy-waits for work, calling io_turn() so that sends and completions continue. Returns the number
+ * of completions dispatched. */
 static uint32_t spin(struct reactor *r, int64_t bound_us)
 {
     uint64_t start = clock_mono_ns(r->clock), now = start;
@@ -227,9 +235,11 @@ static void measured_work(struct reactor *r)
     stat_add(&r->iteration_cpu, clock_thread_cpu_ns() - before);
 }
 
-/* Sampling would miss a rare stall, and reading the CPU clock in every turn is too expensive. So it is read once in a while, and
- * always after a turn that took long. The turns between the last reading and this one are taken to have used the CPU all the
- * time, which is less than a millisecond. Completions of the io are covered too. */
+/* Detects an event-loop iteration that used a millisecond or more of CPU, including its I/O
+ * completions. Sampling would miss a rare stall, and reading the CPU clock in every iteration is
+ * too expensive. So it is read periodically, and always after a long iteration. The earlier
+ * iterations since the last reading, less than a millisecond in all, are assumed to have used the
+ * CPU throughout. */
 static void look_for_stall(struct reactor *r, uint64_t now_ticks)
 {
     uint64_t now_ns = clock_thread_cpu_ns();
@@ -265,7 +275,8 @@ void reactor_run(struct reactor *r)
 {
     while (!atomic_load_explicit(&r->stop, memory_order_acquire))
         reactor_turn(r, true);
-    atomic_store_explicit(&r->stop, false, memory_order_relaxed); /* Later turns may sleep again. */
+    /* Clear the flag, so that later iterations may sleep again. */
+    atomic_store_explicit(&r->stop, false, memory_order_relaxed);
 }
 
 void reactor_stop(struct reactor *r)
@@ -278,7 +289,7 @@ void reactor_wake(struct reactor *r)
 {
     if (likely(!atomic_load_explicit(&r->sleeping, memory_order_seq_cst))) return;
     if (!atomic_exchange_explicit(&r->sleeping, false, memory_order_seq_cst))
-        return; /* Another thread has woken it. */
+        return; /* Another thread has already woken the sleeper. */
     if (current != NULL) stat_bump(&current->wakes_sent, 1);
     io_wake(r->io);
 }

@@ -1,5 +1,5 @@
-/* shard/rt/sock.c: making sockets. Addresses are those of the bind directive; names resolve by the
- * system's resolver, so only start-up and CONFIG SET bind should give any. */
+/* shard/rt/sock.c: creating sockets. Addresses have the syntax of the `bind` directive. Host names
+ * go to the system's blocking resolver, so only startup and CONFIG SET bind should pass them. */
 #include "shard/rt/sock.h"
 
 #include <arpa/inet.h>
@@ -29,14 +29,14 @@ static void set_int(int fd, int level, int name, int value)
     (void)setsockopt(fd, level, name, &value, sizeof value);
 }
 
-/* ---- listen and connect */
+/* ---- Listening and connecting */
 
 static int bind_and_listen(const struct addrinfo *a, int backlog)
 {
     int fd = socket(a->ai_family, a->ai_socktype | SOCK_CLOEXEC | SOCK_NONBLOCK, a->ai_protocol);
     if (fd < 0) return -errno;
     set_int(fd, SOL_SOCKET, SO_REUSEADDR, 1);
-    /* IPv4 gets its own socket: "* -::*" must not collide with itself. */
+    /* Make IPv6 sockets IPv6-only, so that the two listeners of `bind * -::*` do not collide. */
     if (a->ai_family == AF_INET6) set_int(fd, IPPROTO_IPV6, IPV6_V6ONLY, 1);
     if (bind(fd, a->ai_addr, a->ai_addrlen) == 0 && listen(fd, backlog) == 0) return fd;
     int err = -errno;
@@ -68,7 +68,7 @@ static int resolve(const char *address, uint16_t port, bool passive, struct addr
     return rc == 0 ? 0 : resolve_errno(rc);
 }
 
-/* Returns the family that is preferred if the list has it, or else AF_UNSPEC. */
+/* Returns the preferred address family if the list has an address of it, or else AF_UNSPEC. */
 static int family_among(const struct addrinfo *list, enum sock_family preferred)
 {
     int family = preferred == SOCK_IPV6 ? AF_INET6 : AF_INET;
@@ -144,7 +144,7 @@ int sock_pair(int ends_out[2])
     return rc == 0 ? 0 : -errno;
 }
 
-/* True if somebody listens there: then the file is not stale. */
+/* True if a process listens on the Unix socket, which means that its file is not stale. */
 static bool unix_answers(const struct sockaddr_un *name)
 {
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
@@ -183,8 +183,8 @@ int sock_listen_unix(const char *path, uint32_t mode, uint32_t group, int backlo
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0) return -errno;
     if (bind(fd, (const void *)&name, sizeof name) != 0) goto out_close;
-    /* The group and the mode are set before listen(), so that nobody connects under the umask's
-     * mode. */
+    /* Set the group and the mode before listen(), so that no client can connect while the socket
+     * has the umask's permissions. */
     if (group != SOCK_GROUP_SAME && !give_to_group(path, group)) goto out_unlink;
     if (mode != 0 && chmod(path, (mode_t)mode) != 0) goto out_unlink;
     if (listen(fd, backlog) != 0) goto out_unlink;
@@ -200,7 +200,7 @@ out_close:
     return err;
 }
 
-/* ---- options */
+/* ---- Socket options */
 
 void sock_set_nodelay(int fd)
 {
@@ -277,7 +277,7 @@ void sock_peer_name(int fd, char *out, size_t cap)
 {
     union name n;
     (void)name_get(fd, true, &n);
-    /* The client's end of a Unix connection has no name: show the one it connected to. */
+    /* The client's end of a Unix connection has no name, so show the path that it connected to. */
     if (n.any.sa_family == AF_UNIX && n.local.sun_path[0] == '\0') (void)name_get(fd, false, &n);
     name_print(&n, out, cap);
 }
@@ -296,7 +296,8 @@ int64_t sock_peek(int fd, void *into, size_t len)
 void sock_take(int fd, void *into, size_t len)
 {
     ssize_t n = recv(fd, into, len, MSG_DONTWAIT);
-    assert(n == (ssize_t)len); /* No other thread reads this socket. */
+    /* The bytes that were peeked must still be there, because no other thread reads this socket. */
+    assert(n == (ssize_t)len);
 }
 
 int64_t sock_try_send(int fd, const void *data, size_t len)

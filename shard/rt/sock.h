@@ -1,4 +1,5 @@
-/* shard/rt/sock.h: sockets before they are streams: bind, listen, options, names. Blocking-free. */
+/* shard/rt/sock.h: raw socket helpers, used before a socket becomes an io_stream: binding,
+ * listening, options and names. They do not block unless noted. */
 #ifndef MOON_RT_SOCK_H
 #define MOON_RT_SOCK_H
 
@@ -11,16 +12,20 @@
 
 #define SOCK_GROUP_SAME UINT32_MAX
 
-/* Listening socket on a numeric or named address ("*" any IPv4, "::*" any IPv6), or -errno. */
+/* Returns a socket that listens on a numeric or named address ("*" is any IPv4, "::*" any IPv6), or
+ * -errno. */
 int sock_listen_tcp(const char *address, uint16_t port, int backlog);
-/* The same, but waits up to wait_ms for a port in use, blocking: for starts only. A process that was killed
- * leaves its listener to the kernel, which ends an io_uring some time after the process is reaped. */
+/* Like sock_listen_tcp(), but blocks for up to wait_ms while the port is in use, so it is only for
+ * startup. A killed process may keep its port for a while, because the kernel tears down its
+ * io_uring only after the process is reaped. */
 int sock_listen_tcp_wait(const char *address, uint16_t port, int backlog, uint32_t wait_ms);
-/* Removes a stale socket file. mode 0, group SOCK_GROUP_SAME: as files get it. */
+/* Listens on a Unix socket, replacing a stale socket file. Mode 0 and SOCK_GROUP_SAME keep the
+ * defaults for new files. */
 int sock_listen_unix(const char *path, uint32_t mode, uint32_t group, int backlog);
-/* Begins to connect to a numeric address, and returns the socket or -errno. link_connect() takes names. */
+/* Starts connecting to a numeric address, and returns the socket or -errno. For host names use
+ * link_connect(). */
 int sock_connect_tcp(const char *ip, uint16_t port);
-/* Once that socket is writable, returns 0 if it is connected, or an errno. */
+/* Call it once a connecting socket is writable. Returns 0 if it is connected, or an errno. */
 int sock_connect_error(int fd);
 /* Lists the numeric addresses of a name, and blocks on DNS. If the name has any of the preferred family, only those are listed, so
  * that each host appears once. */
@@ -30,27 +35,33 @@ void sock_resolve(const char *name, enum sock_family preferred,
 /* Creates two connected, non-blocking sockets. Returns 0 or -errno. */
 int sock_pair(int ends_out[2]);
 void sock_set_nodelay(int fd);
-/* 0 turns keepalive off. The interval and the count are Redis's. */
+/* 0 seconds turns keepalive off. The probe interval and count are the same as in Redis. */
 void sock_set_keepalive(int fd, uint32_t seconds);
-/* "127.0.0.1:6379", "[::1]:6379", "/path:0" for Unix; always terminated. */
+/* Formats the peer's address: "127.0.0.1:6379", "[::1]:6379", or "/path:0" for Unix. The result is
+ * always NUL-terminated. */
 void sock_peer_name(int fd, char *out, size_t cap);
 void sock_local_name(int fd, char *out, size_t cap);
-/* The peer reads the end after what was written; it may still be read from. */
+/* Shuts down the sending side. The peer sees EOF after the data written so far, and the socket can
+ * still be read. */
 void sock_end_output(int fd);
-/* Whoever waits to read or write it, on any thread, finds it ended. */
+/* Shuts down both directions. Any thread that is blocked reading or writing the socket sees it
+ * closed. */
 void sock_end_both(int fd);
-/* Bytes that were written and that the peer's machine does not have yet. 0 also if that is not known. */
+/* Returns the number of written bytes that the peer's machine has not acknowledged, or 0 if that is
+ * unknown. */
 size_t sock_unreceived_bytes(int fd);
 /* Accepts without blocking. Returns -1 if no connection is waiting. */
 int sock_take_connection(int listening_fd);
-/* Without waiting. What is there, which stays there; or -errno. Takes so many bytes that were seen. Sends what fits. */
+/* Three non-blocking calls. sock_peek() copies received bytes without consuming them, and returns
+ * their number or -errno. sock_take() consumes `len` bytes that were peeked. sock_try_send() sends
+ * as much as fits. */
 int64_t sock_peek(int fd, void *into, size_t len);
 void sock_take(int fd, void *into, size_t len);
 int64_t sock_try_send(int fd, const void *data, size_t len); /* Returns the result of send(). */
 bool sock_peer_is_loopback(int fd);                          /* Unix sockets count as loopback. */
 uint16_t sock_local_port(int fd);
 
-/* How far an address reaches. */
+/* From where an address can be reached. */
 enum sock_scope {
     SOCK_NO_ADDRESS, /* The text is not a numeric address, "*" or "::*". */
     SOCK_LOOPBACK,

@@ -1,5 +1,5 @@
-/* shard/rt/task.c: background work in slices. A task that wants more goes to the end of the queue, so
- * none can starve the others; the time of each run is measured, because a slice is only a request. */
+/* shard/rt/task.c: background work in slices. A task with more work goes to the end of the queue,
+ * so none can starve the others. Each run is timed, because a task may overrun its slice. */
 #include "shard/rt/task.h"
 
 #include <stddef.h>

@@ -1,5 +1,5 @@
-/* shard/rt/task.h: the background work of a core. In each pass, the tasks that have work run one
- * slice each, round robin and within a time budget. */
+/* shard/rt/task.h: a thread's background work. In each event-loop iteration, the tasks that have
+ * work run one slice each, round robin and within a time budget. */
 #ifndef MOON_RT_TASK_H
 #define MOON_RT_TASK_H
 
@@ -7,7 +7,7 @@
 #include <stdint.h>
 
 struct task {
-    /* Returns true if work remains. It is then called again in the next pass. */
+    /* Returns true if work remains. It is then called again in the next event-loop iteration. */
     bool (*run)(struct task *t, uint32_t budget_us);
     struct task *next;
     bool queued;
@@ -23,8 +23,8 @@ struct task_queue {
 };
 void task_queue_init(struct task_queue *q, const struct clock *clock);
 void task_wake(struct task_queue *q, struct task *t); /* Waking a task twice is harmless. */
-/* Runs each queued task once, one slice each, at most total_us in all; who was not reached is first
- * next time. Returns true if any has more to do. */
+/* Runs one slice of each queued task, for at most total_us in all. Tasks that were not reached run
+ * first next time. Returns true if any has more to do. */
 bool task_run(struct task_queue *q, uint32_t total_us);
 
 #endif

@@ -116,7 +116,8 @@ void timer_cancel(struct timer_wheel *w, struct timer *t)
 {
     if (!timer_armed(t)) return;
     if (t->at_ms <= w->now_ms) {
-        /* The list matters only if the timer is its last entry, which the tail pointer shows. */
+        /* Naming the right list matters only if the timer is its last entry, and then the list's
+         * tail pointer identifies it. */
         list_remove(w->due.tail == &t->next ? &w->due : &w->firing, t);
         return;
     }
@@ -127,7 +128,8 @@ void timer_cancel(struct timer_wheel *w, struct timer *t)
     if (l->head == NULL) w->used[level] &= ~(1ull << i);
 }
 
-/* First used slot of the lowest used level and the time it begins at; false if the wheel is empty. */
+/* Finds the first used slot of the lowest used level, and the time at which it begins. Returns
+ * false if the wheel is empty. */
 static bool first_slot(const struct timer_wheel *w, uint32_t *level_out, uint32_t *slot_out,
                        uint64_t *at_out)
 {
@@ -145,7 +147,8 @@ static bool first_slot(const struct timer_wheel *w, uint32_t *level_out, uint32_
     return true;
 }
 
-/* Moves the wheel to the slot's beginning: what is due then goes to `firing`, the rest sinks. */
+/* Advances the wheel to the start of a slot. Its timers that are due move to `firing`, and the
+ * others to lower levels. */
 static void take_slot(struct timer_wheel *w, uint32_t level, uint32_t i, uint64_t at_ms)
 {
     struct list taken;

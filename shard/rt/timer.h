@@ -14,8 +14,8 @@ struct timer_wheel;
 
 struct timer_wheel *timer_wheel_new(uint64_t now_ms);
 void timer_wheel_free(struct timer_wheel *w); /* Armed timers are dropped without firing. */
-/* Re-arms if armed. A time that has passed fires at the next timer_advance(), also when armed from a
- * callback: one advance never fires the same timer twice. */
+/* Arms the timer, or re-arms it. A time in the past fires at the next timer_advance(), even if
+ * armed from a callback, so one advance never fires the same timer twice. */
 void timer_arm(struct timer_wheel *w, struct timer *t, uint64_t at_ms);
 void timer_cancel(struct timer_wheel *w, struct timer *t);
 static inline bool timer_armed(const struct timer *t)

@@ -1,6 +1,6 @@
 /* shard/rt/tls.c: OpenSSL between two memory BIOs. Links between nodes use no session tickets and
  * no resumption: they are few and long-lived, and this way no bytes of one connection are valid in
- * another. Clients connect often and may resume. Early data is never accepted, because anybody
+ * another. Clients connect often and may resume. Early data is never accepted, because an attacker
  * could replay it.
  *
  * SSL_get_error() also consults the thread's error queue. So the queue is cleared before each call
@@ -38,11 +38,11 @@ static pthread_rwlock_t replacing = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZ
 struct tls {
     SSL *ssl;
     X509 *known;
-    BIO *in, *out; /* `ssl` owns both. */
+    BIO *in, *out; /* `ssl` owns both BIOs. */
     char why[160];
 };
 
-/* ---- contexts */
+/* ---- Contexts */
 
 static const char *last_error(void)
 {
@@ -62,7 +62,7 @@ static enum rc fail_file(const char *what, const char *path, char *why_out, size
     return RC_INVALID;
 }
 
-/* Without one, OpenSSL would ask on the terminal. */
+/* Supplies the key's password. Without this callback, OpenSSL would prompt on the terminal. */
 static int give_pass(char *into, int size, int writing, void *pass)
 {
     (void)writing;
@@ -77,7 +77,8 @@ static int give_pass(char *into, int size, int writing, void *pass)
  * cause. */
 typedef bool pem_user(SSL_CTX *ctx, BIO *pem, const char *pass);
 
-/* OpenSSL's own readers of files know no UTF-16, which PowerShell's > writes. */
+/* Reads a PEM file and passes it to `use`. OpenSSL's own file readers do not accept UTF-16, which
+ * PowerShell's `>` writes. */
 static enum rc load_pem(SSL_CTX *ctx, pem_user *use, const char *what, const char *path,
                         const char *pass, char *why_out, size_t why_bytes)
 {
@@ -96,7 +97,7 @@ static enum rc load_pem(SSL_CTX *ctx, pem_user *use, const char *what, const cha
 }
 
 /* OpenSSL decodes a certificate's extensions when it first needs them. This makes it do so before
- * threads share the certificate. What is wrong with an extension is reported by the handshake. */
+ * threads share the certificate. An invalid extension is reported later, by the handshake. */
 static void decode_extensions(X509 *cert)
 {
     if (cert == NULL) return;
@@ -118,14 +119,15 @@ static bool use_chain(SSL_CTX *ctx, BIO *pem, const char *pass)
         X509_free(cert);
     }
     if (!ok || ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) return false;
-    ERR_clear_error(); /* That error only marks the end of the file. */
+    ERR_clear_error(); /* The queued error only marks the end of the file. */
     return true;
 }
 
 static bool use_key(SSL_CTX *ctx, BIO *pem, const char *pass)
 {
     void *pass_copy = NULL;
-    memcpy(&pass_copy, &pass, sizeof pass); /* OpenSSL only reads the password. */
+    /* Dropping const is safe: OpenSSL only reads the password. */
+    memcpy(&pass_copy, &pass, sizeof pass);
     EVP_PKEY *key = PEM_read_bio_PrivateKey(pem, NULL, give_pass, pass_copy);
     bool ok = key != NULL && SSL_CTX_use_PrivateKey(ctx, key) == 1;
     EVP_PKEY_free(key);
@@ -161,7 +163,8 @@ static enum rc load_pair(SSL_CTX *ctx, const char *cert, const char *key, const 
     return rc;
 }
 
-/* OpenSSL looks into it only when a peer comes, and then says no more than that it knows no such authority. */
+/* Checks that the CA directory is readable. OpenSSL would open it only when a peer connects, and
+ * would then report just "unknown CA". */
 static enum rc check_dir(const char *path, char *why_out, size_t why_bytes)
 {
     DIR *d = opendir(path);
@@ -193,8 +196,9 @@ static bool shows_known(const struct tls *t, const X509 *shown)
     return t->known != NULL && shown != NULL && X509_cmp(shown, t->known) == 0;
 }
 
-/* OpenSSL demands a current revocation list of every authority. Here an authority needs none, and an outdated list still counts:
- * a list that was not renewed in time must neither lock all peers out nor let the revoked ones in. */
+/* OpenSSL requires a current revocation list from every CA. This callback accepts a missing list,
+ * and still applies an expired one: a list that was not renewed in time must neither lock all peers
+ * out nor let revoked ones in. */
 static int on_verify(int ok, X509_STORE_CTX *chain)
 {
     if (ok) return 1;
@@ -269,7 +273,7 @@ out_free:
     return rc;
 }
 
-/* ---- contexts for clients */
+/* ---- Contexts for clients */
 
 static const struct {
     const char *name;
@@ -280,7 +284,8 @@ static const struct {
                  {"TLSv1.2", TLS1_2_VERSION, SSL_OP_NO_TLSv1_2},
                  {"TLSv1.3", TLS1_3_VERSION, SSL_OP_NO_TLSv1_3}};
 
-/* Each word is one of them, in any case. 0: one is not, or there is none. */
+/* Parses a space-separated list of TLS protocol names, ignoring case, into a bit mask. Returns 0 if
+ * a name is unknown or the list is empty. */
 static uint32_t read_protocols(const char *text)
 {
     uint32_t wanted = 0;
@@ -333,7 +338,8 @@ static void set_sessions(SSL_CTX *ctx, const struct tls_clients *rules)
     (void)SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_SERVER);
     (void)SSL_CTX_sess_set_cache_size(ctx, (long)rules->sessions_max);
     (void)SSL_CTX_set_timeout(ctx, (long)rules->session_s);
-    /* Without one, clients who showed a certificate could not come back. */
+    /* Without a session id context, clients that presented a certificate could not resume their
+     * sessions. */
     (void)SSL_CTX_set_session_id_context(ctx, (const unsigned char *)"moon", 4);
 }
 
@@ -486,7 +492,7 @@ static int64_t seconds_left(const X509 *certificate)
     return (int64_t)days * 86400 + seconds;
 }
 
-/* The store may hold the old and the new certificate of a CA, and then the later one counts. */
+/* If the store holds both the old and the new certificate of a CA, the later expiry counts. */
 bool tls_ca_seconds_left(const struct tls_context *c, int64_t *out)
 {
     X509 *own = SSL_CTX_get0_certificate(c->server);
@@ -519,7 +525,7 @@ void tls_context_free(struct tls_context *c)
     mem_free(MEM_RT, c, sizeof *c);
 }
 
-/* ---- sessions */
+/* ---- Sessions */
 
 struct tls *tls_new(struct tls_context *c, bool server)
 {
@@ -552,7 +558,7 @@ out_free:
 
 bool tls_expect_name(struct tls *t, const char *name)
 {
-    char copy[256]; /* OpenSSL's macro casts const away. */
+    char copy[256]; /* Copy the name, because OpenSSL's macro casts const away. */
     (void)snprintf(copy, sizeof copy, "%s", name);
     if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(t->ssl), name) == 1) return true;
     return SSL_set1_host(t->ssl, name) == 1 && SSL_set_tlsext_host_name(t->ssl, copy) == 1;
@@ -639,7 +645,7 @@ enum rc tls_send(struct tls *t, struct bytes text, struct buf *out, const char *
         assert(tls_ready(t));
         ERR_clear_error();
         int n = SSL_write(t->ssl, text.data, (int)text.len);
-        /* A memory BIO takes all. */
+        /* A write to a memory BIO is never partial, so a short count is an error. */
         if (n != (int)text.len) rc = session_over(t, SSL_get_error(t->ssl, n), why_out);
     }
     return drain(t, out) ? rc : RC_NOMEM;

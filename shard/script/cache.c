@@ -1,18 +1,19 @@
-/* The scripts of the node, by their SHA-1. A shard looks here only for what it has not compiled yet, so the mutex is
- * met once per script and shard.
+/* The node's script cache, keyed by SHA-1. A shard looks here only for scripts that it has not
+ * compiled yet, so it takes the mutex once per script.
  *
- * Scripts are counted in holdings: one for those that a workspace has loaded, one for those that it
- * sent by EVAL, and the same two for clients outside workspaces. Of EVAL the last EVAL_SCRIPTS_MAX
- * stay (as in Redis since 7.4), because some clients write values into their scripts. When the
- * cache is full, the largest holding loses its oldest script, so a tenant cannot push out the
- * scripts of a smaller one. What was loaded outside workspaces stays until SCRIPT FLUSH. */
+ * Scripts are accounted in holdings (groups with one owner). Each workspace has one for SCRIPT LOAD
+ * and one for EVAL, and so do the clients outside workspaces. Only the last EVAL_SCRIPTS_MAX
+ * scripts from EVAL are kept (as in Redis since 7.4), because some clients embed values in their
+ * scripts. When the cache is full, the largest holding loses its oldest script, so a tenant cannot
+ * push out the scripts of a smaller one. Scripts loaded outside workspaces stay until SCRIPT
+ * FLUSH. */
 #include <pthread.h>
 
 #include "shard/base/limits.h"
 #include "shard/script/script_priv.h"
 
 #define BUCKETS 4096u
-#define SEVERAL_TENANTS 1u /* The holder of scripts that more than one has added. */
+#define SEVERAL_TENANTS 1u /* The owner id of scripts that several tenants have added. */
 
 struct holding {
     struct holding *next;
@@ -23,9 +24,9 @@ struct holding {
 };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-/* Under the lock. */
+/* The mutex guards the following variables. */
 static struct source *buckets[BUCKETS];
-static struct holding *holdings; /* None is empty. */
+static struct holding *holdings; /* The list of per-owner script groups. Empty ones are removed. */
 static uint32_t count;
 static size_t bytes;
 static _Atomic uint64_t generation;
@@ -58,7 +59,7 @@ static struct source **link_of(const char sha[static SHA1_TEXT])
     return link;
 }
 
-/* ---- The share of the cache that each holder has. */
+/* ---- Each owner's share of the cache */
 
 static bool is_permanent(struct holder by)
 {
@@ -109,8 +110,8 @@ static void forget(struct source *s)
     script__source_drop(s);
 }
 
-/* Returns the holding that makes room for a new script, or NULL. A tenant takes room only from
- * holdings that are larger than its own would be. */
+/* Returns the holding (one owner's scripts) that must give up a script to make space for a new one,
+ * or NULL. A tenant takes space only from holdings that are larger than its own would be. */
 static struct holding *who_yields(struct holder by, size_t size)
 {
     struct holding *own = *holding_link(by), *largest = NULL;
@@ -130,7 +131,8 @@ static bool make_room(struct holder by, size_t size)
     return true;
 }
 
-/* A script that two hold must not go with the scripts of one of them. */
+/* Records another owner of a script. A shared script must not be dropped along with one owner's
+ * scripts. */
 static void add_holder(struct source *s, struct holder by)
 {
     struct holder was = s->holding->by;

@@ -11,9 +11,10 @@
 
 #define NUMBER_TEXT_MAX 40u
 
-/* ---- arguments */
+/* ---- Arguments */
 
-/* As Redis: %.17g, which writes whole numbers without a point. */
+/* Formats a Lua number as Redis does, with %.17g, which writes whole numbers without a decimal
+ * point. */
 static struct bytes number_text(lua_State *l, int at, struct arena *arena)
 {
     char *text = arena_alloc(arena, NUMBER_TEXT_MAX);
@@ -44,7 +45,7 @@ static const struct bytes *read_args(lua_State *l, uint32_t argc, struct arena *
     return argv;
 }
 
-/* ---- commands that a connection would answer, as far as they make sense here */
+/* ---- Script versions of connection commands */
 
 static void call_ping(struct script *s, const struct request *rq, struct reply *reply)
 {
@@ -63,7 +64,7 @@ static void call_echo(struct script *s, const struct request *rq, struct reply *
     reply_bulk(reply, rq->argv[1]);
 }
 
-/* The script's one time. */
+/* TIME in a script. The time does not advance while the script runs. */
 static void call_time(struct script *s, const struct request *rq, struct reply *reply)
 {
     (void)rq;
@@ -73,7 +74,7 @@ static void call_time(struct script *s, const struct request *rq, struct reply *
     reply_bulk_i64(reply, us % 1000000);
 }
 
-/* For the rest of the script only. */
+/* SELECT in a script. It applies only until the script ends. */
 static void call_select(struct script *s, const struct request *rq, struct reply *reply)
 {
     int64_t db;
@@ -131,14 +132,14 @@ static const char *find(const struct shard *s, struct request *rq)
     return NULL;
 }
 
-/* The shards a script may work on now. */
+/* Returns the mask of the shards that the script currently holds. */
 static uint64_t shards_of(const struct shard *s)
 {
     return s->run.cross == NULL ? UINT64_C(1) << s->index : s->run.cross->mask;
 }
 
-/* Adds these shards to the script's. Its earlier writes stay, and become part of a transaction over
- * all its shards. */
+/* Acquires more shards for the script. Its earlier writes stay, and become part of a transaction
+ * over all its shards. */
 static bool widen(struct script *s, uint64_t shards)
 {
     if (!script__host()->widen(s->shard, shards, !s->run->committed)) return false;
@@ -167,7 +168,8 @@ static bool place(struct script *s, struct request *rq, struct arena *arena)
         if (n > 0) wanted = UINT64_C(1) << slot_shard(rq->key.slot, count);
         for (uint32_t i = 1; i < n && count > 1; i++)
             wanted |= UINT64_C(1) << slot_shard(slot_of_key(rq->argv[at[i]]), count);
-        /* A TXN has taken the shards that the script's keys link to, and cannot take more. */
+        /* Inside a TXN, the shards of linked keys were acquired in advance, and no more can be
+         * added. */
         if (s->shard->origin == NULL) wanted |= links_shards(spec, rq->argv, rq->argc, arena);
         if (spec->any_key != NULL && spec->any_key(rq->argv, rq->argc))
             wanted = UINT64_MAX >> (64 - count);
@@ -175,7 +177,8 @@ static bool place(struct script *s, struct request *rq, struct arena *arena)
     return likely((wanted & ~mine) == 0) || widen(s, wanted & ~mine);
 }
 
-/* Returns false if the script must be run again. */
+/* Asks the node whether the script may make its first change that cannot be repeated. Returns false
+ * if the script must be run again. */
 static bool may_commit(struct script *s, const struct request *rq)
 {
     const struct script_host *host = script__host();
@@ -193,7 +196,7 @@ static bool waits_for_disk(const struct script *s, const struct request *rq)
 
 static const char *run_again(struct run *r)
 {
-    /* It can only come to this if the proof of confined.c is wrong. */
+    /* A script that has already written gets here only if the analysis in confined.c was wrong. */
     if (r->committed) return "this key is not in KEYS, and another script holds its shard";
     r->again = true;
     return NULL;
@@ -209,9 +212,9 @@ static const char *measure(struct request *rq)
     return NULL;
 }
 
-/* Admits the first write on behalf of all later ones. From here on the script is not stopped
- * halfway, and its effects form one group in the log. Returns false after replying with the
- * refusal. */
+/* Admits the script's first write on behalf of all later ones. From here on the script is not
+ * stopped halfway, and its effects form one atomic group in the WAL. Returns false after replying
+ * with the refusal. */
 static bool begin_writing(struct script *s, const struct request *rq, struct reply *reply)
 {
     struct run *r = s->run;
@@ -286,7 +289,7 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
     return NULL;
 }
 
-/* ---- */
+/* ---- The Lua functions */
 
 static int call(lua_State *l, bool raise)
 {
@@ -308,7 +311,8 @@ static int call(lua_State *l, bool raise)
                            : run_command(s, argv, argc);
         arena_rewind(arena, mark);
     }
-    /* From here on errors of Lua may leave this function: it holds nothing. */
+    /* From here on a Lua error may longjmp out of this function, which no longer owns any
+     * resources. */
     luaL_checkstack(l, 8, "too many arguments");
     if (why == NULL && unlikely(s->run->again)) return script__end_now(l);
     if (why != NULL) {

@@ -1,26 +1,30 @@
-/* Proves from its text that a script uses no keys but those it declares. Such a script never needs another shard, so it writes
- * without the node's right to roam (node/dispatch/script.c). It runs once for each script, after the compiler has accepted the text.
+/* Proves from a script's source that it uses only its declared keys. Such a script never needs
+ * another shard, so it may write without first getting the node's permission to take further shards
+ * (node/dispatch/script.c). The check runs once for each script, after the compiler has accepted
+ * the source.
  *
- * The proof looks at tokens only, and fails whenever it is in doubt:
+ * The proof looks at tokens only, and fails whenever it is in doubt. It requires that:
  *
- *   - `redis.call` and `redis.pcall` are always called directly, with a literal name of a command;
- *   - each argument that this command takes as a key is `KEYS[…]`, or a variable that is never bound to anything else;
- *   - KEYS is only read, and nothing reaches the globals or compiles more text. */
+ *   - `redis.call` and `redis.pcall` are always called directly, with a literal command name;
+ *   - each argument that this command takes as a key is `KEYS[…]`, or a variable that is never
+ *     bound to anything else;
+ *   - KEYS is only read, and nothing accesses the table of globals or compiles more source. */
 #include <ctype.h>
 
 #include "shard/script/script_priv.h"
 
 #define TOKENS_MAX 2048u
-/* Tokens of the kind END before and after the others, so that a look at the neighbours of one is always valid. */
+/* The number of END tokens that pad both ends of the token array, so that looking at a token's
+ * neighbours is always valid. */
 #define MARGIN 8u
 
 enum kind { END, NAME, FIELD, KEYWORD, STRING, NUMBER, SIGN };
 struct token {
     struct bytes text;
     enum kind kind;
-    /* For an opening bracket: how many tokens further on it closes. */
+    /* For an opening bracket: the distance in tokens to its closing bracket. */
     uint32_t span;
-    /* A name in the parameters of a function, or the name of a function. */
+    /* The token is a function's parameter or name. */
     bool is_bound;
 };
 
@@ -29,7 +33,8 @@ static bool is(const struct token *t, const char *text)
     return t->kind != STRING && t->kind != FIELD && bytes_equal(t->text, bytes_of(text));
 }
 
-/* `words` has a space before and after each. */
+/* True if the token is one of `words`, a string in which each word has a space before and after
+ * it. */
 static bool is_among(const struct token *t, const char *words)
 {
     if (t->kind == STRING || t->kind == END) return false;
@@ -38,7 +43,7 @@ static bool is_among(const struct token *t, const char *words)
     return false;
 }
 
-/* ---- tokens */
+/* ---- Tokens */
 
 static bool is_word(uint8_t c)
 {
@@ -101,7 +106,8 @@ static bool read_tokens(struct bytes text, struct token *all)
             struct token *t = &all[count];
             *t = next_token(text, t - 1);
             len = t->text.len;
-            /* An attribute would hide that a name is bound. */
+            /* Give up on `<close>`: the attribute would hide from the analysis that the variable is
+             * assigned. */
             if (is_among(t, " const close ") && is(t - 1, "<")) return false;
             if (t->kind == SIGN && is_among(t, " ( [ { ")) open[depth++] = count;
             if (t->kind == SIGN && is_among(t, " ) ] } ")) {
@@ -124,15 +130,15 @@ static void mark_functions(struct token *all)
     }
 }
 
-/* ---- variables */
+/* ---- Variables */
 
 static const struct token *after(const struct token *t)
 {
     return t + t->span + 1;
 }
 
-/* Returns whether the expression before t is assigned to, or is a loop variable. That is so if its
- * list ends in `=` or `in`. */
+/* True if the expression before t is assigned to, or is a loop variable: its comma-separated list
+ * ends in `=` or `in`. */
 static bool is_target(const struct token *t)
 {
     if (!is(t, ",")) return is(t, "=") || is(t, "in");
@@ -146,7 +152,7 @@ static bool is_target(const struct token *t)
     return false;
 }
 
-/* Returns the token after `KEYS[…]`, or NULL if that is not at t. */
+/* Returns the token after `KEYS[…]`, or NULL if no such expression begins at t. */
 static const struct token *after_declared(const struct token *t)
 {
     return is(t, "KEYS") && is(t + 1, "[") ? after(t + 1) : NULL;
@@ -158,7 +164,8 @@ static bool ends_value(const struct token *t)
     return t->kind == NAME || t->kind == END || is(t, ";") || is(t, ",");
 }
 
-/* `local a, b = KEYS[1], KEYS[2]`, up to the variable at t. */
+/* True if the variable at t is declared as in `local a, b = KEYS[1], KEYS[2]`, with plain keys for
+ * it and all variables before it. */
 static bool is_local_key(const struct token *t)
 {
     const struct token *first = t, *value = t + 1;
@@ -174,7 +181,7 @@ static bool is_local_key(const struct token *t)
     return true;
 }
 
-/* `for _, key in ipairs(KEYS) do`, with the variable at t. */
+/* True if the variable at t is the `key` of `for _, key in ipairs(KEYS) do`. */
 static bool is_loop_key(const struct token *t)
 {
     return is(t - 3, "for") && is(t - 1, ",") && is(t + 1, "in") &&
@@ -182,7 +189,9 @@ static bool is_loop_key(const struct token *t)
            is(t + 5, ")") && is(t + 6, "do");
 }
 
-/* Where it is not in scope the name is that of a global, and of those only _VERSION is a string. */
+/* True if every binding of the variable `name` is a declared key. Outside those scopes the name
+ * would be a global, and the only global that is a string is _VERSION, so names that begin with `_`
+ * are rejected. */
 static bool is_key_variable(const struct token *all, const struct token *name)
 {
     if (name->kind != NAME || name->text.data[0] == '_') return false;
@@ -193,7 +202,7 @@ static bool is_key_variable(const struct token *all, const struct token *name)
     return !is(name, "self") && !is(name, "arg");
 }
 
-/* ---- calls */
+/* ---- Calls */
 
 /* Returns the `,` or `)` after the argument at t if it is a declared key, else NULL. */
 static const struct token *after_key(const struct token *all, const struct token *t)
@@ -209,7 +218,7 @@ static bool unpacks_keys(const struct token *t)
            is(t + 4, ")");
 }
 
-/* t must point to the opening parenthesis of a call. */
+/* True if the redis.call whose opening parenthesis is at t uses only declared keys. */
 static bool calls_declared(const struct token *all, const struct token *t)
 {
     if (!is(t, "(") || t[1].kind != STRING || t[1].text.data[0] == '[' || t[1].text.len < 2)

@@ -1,7 +1,8 @@
-/* Replies to values of Lua and back, by the tables of Redis's manual ("Data type conversion").
+/* Converts replies to Lua values and back, following "Data type conversion" in Redis's manual.
  *
- * Towards Lua the replies are our own, so they are well formed; that is looked at all the same. Towards the client a
- * table may be anything a script can build: of itself, a million times the same. Depth and size are bounded. */
+ * Replies going to Lua come from our own commands and are well formed, but they are checked anyway.
+ * A table going to the client may be anything that a script can build: it may contain itself, or
+ * the same table a million times. So depth and size are bounded. */
 #include <math.h>
 #include <stdlib.h>
 
@@ -36,7 +37,7 @@ static bool read_bulk(struct wire *w, int64_t len, struct bytes *out)
     return w->at[-2] == '\r';
 }
 
-/* Pushes {[name]=…} with the value at the top. */
+/* Replaces the value on top of the stack with the table {[name]=value}. */
 static void wrap(lua_State *l, const char *name)
 {
     lua_createtable(l, 0, 1);
@@ -50,7 +51,8 @@ static void push_text(lua_State *l, struct bytes text, const char *name)
     if (name != NULL) wrap(l, name);
 }
 
-/* By the word by which scripts see it in Redis, too. */
+/* The field that marks an error table as already counted in the statistics. Redis uses the same
+ * name. */
 #define COUNTED "ignore_error_stats_update"
 
 void script__mark_counted(lua_State *l)
@@ -101,7 +103,8 @@ static bool push_array(struct wire *w, int64_t count, uint32_t depth)
     return true;
 }
 
-/* Pairs, or members with true. */
+/* Pushes a map reply as a table of its pairs, or a set reply as a table whose members map to
+ * true. */
 static bool push_keyed(struct wire *w, int64_t count, bool is_map, uint32_t depth)
 {
     lua_newtable(w->l);
@@ -207,7 +210,7 @@ size_t script__push_reply(lua_State *l, struct bytes wire)
     return 0;
 }
 
-/* ---- to the client */
+/* ---- Converting Lua values to replies. */
 
 struct writer {
     lua_State *l;
@@ -218,7 +221,8 @@ struct writer {
     bool over;
 };
 
-/* An error inside of an array is an element; the reply as a whole is none. */
+/* Writes an error. One nested in an array is just an element, and does not mark the whole reply as
+ * an error. */
 static void write_error(struct writer *w, const char *text, uint32_t depth)
 {
     bool before = w->reply->errored;
@@ -226,7 +230,7 @@ static void write_error(struct writer *w, const char *text, uint32_t depth)
     if (depth > 0) w->reply->errored = before;
 }
 
-/* Pushes the field and returns its type. */
+/* Pushes field `name` of the table on top of the stack, and returns its Lua type. */
 static int field(lua_State *l, const char *name)
 {
     lua_pushstring(l, name);
@@ -278,7 +282,8 @@ static void write_array(struct writer *w, uint32_t depth)
     }
 }
 
-/* The text under `string` in the table at the top, with its format. */
+/* Writes a verbatim string from the `format` and `string` fields of the table on top of the
+ * stack. */
 static bool write_verbatim(struct writer *w)
 {
     lua_State *l = w->l;
@@ -311,8 +316,8 @@ static void write_big_number(struct writer *w)
     r->out->len += len + 2;
 }
 
-/* Takes back the count of an error from redis.pcall, because it is counted again when the reply is
- * sent. */
+/* Undoes the counting of an error from redis.pcall in the statistics, because it is counted again
+ * when the reply is sent. */
 static void count_off(struct writer *w, const char *text)
 {
     struct shard *s = script__of(w->l)->shard;
@@ -385,7 +390,8 @@ static bool write_named(struct writer *w, uint32_t depth)
 static void write_value(struct writer *w, uint32_t depth)
 {
     lua_State *l = w->l;
-    /* A table is asked for seven names. */
+    /* A table costs more than other values, because seven special field names are looked up in
+     * it. */
     w->elements += lua_istable(l, -1) ? TABLE_COSTS : 1;
     if (w->over || w->elements > SCRIPT_REPLY_ELEMENTS_MAX ||
         w->reply->out->len - w->start > SCRIPT_REPLY_BYTES_MAX ||

@@ -1,5 +1,6 @@
-/* EVAL, EVALSHA, their _RO forms, and SCRIPT. A script runs to its end on the shard of its keys, inside of shard_run(); the
- * commands it calls run by shard_run() too, so what this one needs of struct exec is taken out before. */
+/* EVAL, EVALSHA, their _RO forms, and SCRIPT. A script runs to completion on the shard of its keys,
+ * inside shard_run(). The commands that it calls also go through shard_run() and overwrite struct
+ * exec, so EVAL first copies out what it needs. */
 #include "shard/base/clock.h"
 #include "shard/base/limits.h"
 #include "shard/base/scope.h"
@@ -10,7 +11,7 @@
 
 #define NO_SUCH_SCRIPT "NOSCRIPT No matching script. Please use EVAL."
 #define HOOK_INSTRUCTIONS 100000
-/* This is Lua 5.1's limit. It is checked every HOOK_INSTRUCTIONS instructions. */
+/* The maximum call depth, as in Lua 5.1. It is checked every HOOK_INSTRUCTIONS instructions. */
 #define CALLS_DEEP_MAX 20000
 #define SCRIPT_GARBAGE_BYTES (256u << 10)
 
@@ -19,9 +20,10 @@ static uint64_t now_ns(void)
     return clock_ticks_to_ns(clock_ticks());
 }
 
-/* ---- inside of Lua */
+/* ---- Code that runs inside Lua calls */
 
-/* Lua 5.4 itself would let a million values pile up, which takes a third of a second. */
+/* The instruction-count hook, which checks the time limit and the call depth. Lua 5.4 would detect
+ * runaway recursion only at a million stack values, after a third of a second. */
 static void on_count(lua_State *l, lua_Debug *unused)
 {
     (void)unused;
@@ -51,13 +53,15 @@ static bool may_go_on(const struct script *s, struct run *r)
 {
     uint64_t took_ns = now_ns() - r->start_ns;
     if (s->loading != NULL) return took_ns < r->limit_ns;
-    if (took_ns >= r->limit_ns && r->scope.len > 0)
-        return false; /* It must not make the node BUSY. */
+    /* End a workspace's script at its limit, because a tenant must not make the node answer
+     * BUSY. */
+    if (took_ns >= r->limit_ns && r->scope.len > 0) return false;
     if (took_ns >= r->limit_ns) return !script__is_killed(r);
     return took_ns < STOPPED_NS || !script__is_stopped(r);
 }
 
-/* Every so many instructions, or after as much work. */
+/* Checks the time limit. It is called every HOOK_INSTRUCTIONS instructions, or after a similar
+ * amount of work in C. */
 void script__look_at_clock(lua_State *l)
 {
     struct script *s = script__of(l);
@@ -72,7 +76,8 @@ void script__look_at_clock(lua_State *l)
     (void)script__end_now(l);
 }
 
-/* A script that catches the error meets it again at once, in this coroutine and in the first one. */
+/* Ends the script with an error. If the script catches it, it is raised again at the next
+ * instruction, in this coroutine and in the main one. */
 int script__end_now(lua_State *l)
 {
     struct script *s = script__of(l);
@@ -89,7 +94,8 @@ void script__start_clock(struct script *s)
     lua_sethook(s->lua, on_count, LUA_MASKCOUNT, HOOK_INSTRUCTIONS);
 }
 
-/* The allocator cannot raise an error: the next instruction looks at the clock. */
+/* Counts a large allocation as work. The allocator cannot raise an error, so the time limit is
+ * checked at the next instruction. */
 void script__count_large(struct script *s, size_t bytes)
 {
     s->work += bytes / 8;
@@ -129,7 +135,8 @@ static void push_array(lua_State *l, const struct bytes *items, uint32_t count, 
     }
 }
 
-/* Without calling metamethods: the table is the script's. */
+/* Returns a string field of the error table at index 2. It avoids metamethods, because the script
+ * built the table. */
 static const char *raw_text(lua_State *l, const char *name)
 {
     lua_pushstring(l, name);
@@ -137,7 +144,7 @@ static const char *raw_text(lua_State *l, const char *name)
     return lua_isstring(l, -1) ? lua_tostring(l, -1) : NULL;
 }
 
-/* The error is at index 2, alone. */
+/* Replies with the script's error, which is at stack index 2 with nothing above it. */
 static void reply_failure(lua_State *l, const struct run *r)
 {
     if (!lua_istable(l, 2)) {
@@ -156,7 +163,7 @@ static void reply_failure(lua_State *l, const struct run *r)
         reply_error(r->reply, text);
 }
 
-/* Leaves the function of a script at the top; KEYS and ARGV are globals. */
+/* Sets the globals KEYS and ARGV, and pushes the script's compiled function. */
 static void push_script(lua_State *l, const struct run *r)
 {
     script__push_globals(l);
@@ -167,7 +174,7 @@ static void push_script(lua_State *l, const struct run *r)
     lua_pop(l, 1);
     script__of(l)->has_given = true;
     lua_rawgeti(l, LUA_REGISTRYINDEX, r->ref);
-    /* A script may have given its last run another table of globals. */
+    /* Reset the function's environment, which the script may have replaced in its last run. */
     lua_rawgeti(l, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
     lua_setupvalue(l, -2, 1);
 }
@@ -184,7 +191,8 @@ static void forget_given(lua_State *l)
     script__of(l)->has_given = false;
 }
 
-/* Leaves the function and its two arguments at the top. What the last script was given is not for it. */
+/* Pushes a library function and its two arguments. The last script's KEYS and ARGV are cleared
+ * first, so that it cannot see them. */
 static void push_function(lua_State *l, const struct run *r)
 {
     if (script__of(l)->has_given) forget_given(l);
@@ -213,7 +221,7 @@ static int run_protected(lua_State *l)
     return 0;
 }
 
-/* ---- The commands around a script. */
+/* ---- Running a script for a command. */
 
 /* Collects a script's garbage, which counts as used memory and could make other clients' writes
  * fail. Lua's incremental steps suffice for small scripts. Each collection halves Lua's string
@@ -256,8 +264,10 @@ static void run(struct script *s, struct run *r)
     uint64_t limit_ms = atomic_load_explicit(&sh->shared->script_ms_max, memory_order_relaxed);
     if (r->scope.len > 0) limit_ms = running_tenant_limit_ms(sh, r->scope);
     s->bytes_before = s->bytes;
+    /* Do not charge the script for its arguments, which the node has already accepted into
+     * memory. */
     for (uint32_t i = 0; i < r->argc; i++)
-        s->bytes_before += r->argv[i].len; /* The node has taken its arguments already. */
+        s->bytes_before += r->argv[i].len;
     s->memory = work_memory_for(r->scope);
     r->limit_ns = limit_ms > 0 ? limit_ms * 1000000 : UINT64_MAX;
     script__start_clock(s);
@@ -285,7 +295,7 @@ static void run(struct script *s, struct run *r)
     sh->runs_to_end = outer_runs_to_end;
 }
 
-/* Returns false if the flags in the script's first line do not let it run now. */
+/* Returns false if the flags in the script's shebang line do not let it run now. */
 static bool may_run(struct shard *s, uint32_t flags, bool read_only, struct reply *reply)
 {
     if (!(flags & SCRIPT_HAS_FLAGS)) return true;
@@ -389,7 +399,8 @@ void script__execute(struct exec *x, struct script *s, struct run *r, uint32_t f
     r->slot = r->one_slot && r->keys_count > 0 ? slot_of_key(r->keys[0]) : SCRIPT_NO_SLOT;
     uint64_t ticks = sh->ticks;
     run(s, r);
-    /* The inner commands advanced this, but the script is charged for the whole time. */
+    /* Restore the start time. The script's commands advanced it, but the script is charged for the
+     * whole duration. */
     sh->ticks = ticks;
 }
 

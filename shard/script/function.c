@@ -1,6 +1,6 @@
-/* FUNCTION, FCALL, FCALL_RO. Libraries belong to the node, whatever shard its connections are on. FUNCTION runs on shard 0,
- * so that its effects stand in one log in their order; FCALL runs where its keys are, as EVAL does.
- * Libraries of JavaScript belong to GRAPH.UDF, so LIST, DUMP and FLUSH leave them out. */
+/* FUNCTION, FCALL and FCALL_RO. Libraries belong to the whole node, not to a shard. FUNCTION runs
+ * on shard 0, so that its effects are ordered in one WAL. FCALL runs on the shard of its keys, as
+ * EVAL does. JavaScript libraries belong to GRAPH.UDF, so LIST, DUMP and FLUSH leave them out. */
 #include "shard/base/glob.h"
 #include "shard/exec/engine_key.h"
 #include "shard/rdb/rdb.h"
@@ -8,7 +8,8 @@
 #include "shard/resp/fields.h"
 #include "shard/script/script_priv.h"
 
-/* In replay a subcommand stands alone, without the word FUNCTION. */
+/* Returns the index of the subcommand's first argument. A replayed subcommand lacks the leading
+ * FUNCTION. */
 static uint32_t first_arg(const struct exec *x)
 {
     return x->replay != 0 ? 1 : 2;
@@ -81,8 +82,9 @@ static void say_exists(struct bytes name, struct buf *why)
 static struct library *make_javascript_library(const struct exec *x, struct bytes text,
                                                bool replace, struct buf *why)
 {
-    if (engine_type_refusal(x, UINT8_MAX) !=
-        NULL) { /* It waits as long as the newest type of key. */
+    /* During a rolling upgrade, JavaScript libraries are refused for as long as the newest key type
+     * is. */
+    if (engine_type_refusal(x, UINT8_MAX) != NULL) {
         buf_addf(why, "ERR JavaScript cannot be loaded while a member of the cluster runs the "
                       "previous release, which could not hold it. Upgrade the nodes that `moonctl "
                       "cluster upgrade status` names");
@@ -95,7 +97,7 @@ static struct library *make_javascript_library(const struct exec *x, struct byte
     return NULL;
 }
 
-/* Returns NULL with the error in *why. */
+/* Builds a library from its source. Returns NULL with the error in *why. */
 static struct library *make_library(struct exec *x, struct bytes text, bool replace,
                                     struct buf *why)
 {
@@ -178,7 +180,7 @@ static void cmd_load(struct exec *x)
     struct library *l = make_library(x, text, policy == LIBRARY_REPLACE, &why);
     if (l != NULL && libraries_put(&l, 1, policy, &why)) {
         log_effect(x, OP_FUNCTION_LOAD, &text);
-        /* Any command that could remove the library runs after this one. */
+        /* `l` is still valid: any command that could remove the library runs after this one. */
         reply_bulk(x->reply, buf_bytes(&l->name));
     } else {
         if (l != NULL) library_drop(l);
@@ -190,7 +192,7 @@ static void cmd_load(struct exec *x)
 static void cmd_delete(struct exec *x)
 {
     struct bytes name = x->argv[first_arg(x)];
-    /* It is logged first, because the translation for Redis's replicas looks at the library. */
+    /* Log before removing, because translating the effect for Redis replicas needs the library. */
     if (libraries_have(name)) log_effect(x, OP_FUNCTION_DELETE, &name);
     if (libraries_remove(name))
         reply_ok(x->reply);
@@ -198,7 +200,8 @@ static void cmd_delete(struct exec *x)
         reply_error(x->reply, "ERR Library not found");
 }
 
-/* Logs that the libraries of Lua with these names are gone. The record of a flush would delete those of JavaScript too. */
+/* Logs the deletion of all Lua libraries, whose names are given. They are logged one by one if
+ * JavaScript libraries exist, because a flush record would delete those too. */
 static void log_flush(struct exec *x, struct bytes names, bool has_javascript)
 {
     if (!has_javascript) log_effect(x, OP_FUNCTION_FLUSH, NULL);
@@ -208,7 +211,7 @@ static void log_flush(struct exec *x, struct bytes names, bool has_javascript)
     }
 }
 
-/* Stores and logs the libraries, as libraries_put() takes them. */
+/* Stores the libraries with libraries_put(), and logs them. */
 static bool put_and_log(struct exec *x, struct library *const *new, uint32_t count,
                         enum library_policy policy, struct buf *why)
 {
@@ -239,8 +242,8 @@ static void cmd_flush(struct exec *x)
         libraries_flush();
         log_effect(x, OP_FUNCTION_FLUSH, NULL);
     } else {
-        (void)put_and_log(x, NULL, 0, LIBRARY_FLUSH,
-                          NULL); /* Without new libraries it cannot fail. */
+        /* A flush adds no libraries, so it cannot fail. */
+        (void)put_and_log(x, NULL, 0, LIBRARY_FLUSH, NULL);
     }
     buf_free(&javascript);
     reply_ok(x->reply);
@@ -340,7 +343,8 @@ static void cmd_kill(struct exec *x)
     script__kill(x->reply, true);
 }
 
-/* ---- DUMP, RESTORE: a byte and the text of each library, then what payloads of DUMP end with */
+/* ---- DUMP and RESTORE. A payload has a type byte and the source of each library, then the usual
+ * DUMP trailer. */
 
 static void dump_one(void *ctx, const struct library *l)
 {
@@ -461,7 +465,7 @@ void script_count(struct script_counts *out)
     libraries_counts(&out->libraries, &out->functions);
 }
 
-/* ---- for who saves all that there is */
+/* ---- Access to all libraries, for snapshots */
 
 struct visit {
     void (*each)(void *ctx, struct bytes text);

@@ -1,11 +1,14 @@
-/* A script that takes longer than busy-reply-threshold goes on. From then on other threads may look at it and end it, unless it
- * has written: half a script would be worse. Each thread may run one, so they are kept in a list, the oldest first. */
+/* Long-running scripts. A script that exceeds busy-reply-threshold keeps running, but other threads
+ * may then inspect it and kill it. It cannot be killed once it has written, because that would
+ * leave half of its writes. Each thread may run one such script, so they are kept in a list, oldest
+ * first. */
 #include <pthread.h>
 
 #include "shard/base/clock.h"
 #include "shard/script/script_priv.h"
 
-#define LISTEN_NS (10u * UINT64_C(1000000)) /* how often the waiting connections are served */
+/* How often waiting connections are served while a script runs long. */
+#define LISTEN_NS (10u * UINT64_C(1000000))
 #define COMMAND_ARGS_MAX 32u
 
 struct late {
@@ -16,7 +19,7 @@ struct late {
     uint32_t args_count;
 };
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-/* Under the lock, as all that they hold. */
+/* The list of long-running scripts. The mutex guards it and all its entries. */
 static struct late *oldest;
 
 static uint64_t now_ns(void)
@@ -24,7 +27,7 @@ static uint64_t now_ns(void)
     return clock_ticks_to_ns(clock_ticks());
 }
 
-/* ---- the script's own thread */
+/* ---- Functions for the script's own thread. */
 
 static void copy(struct buf *to, struct bytes text)
 {
@@ -118,7 +121,8 @@ static const char *busy_text(const struct late *l)
     return l != NULL && l->is_function ? SCRIPT_BUSY_FUNCTION : SCRIPT_BUSY_EVAL;
 }
 
-/* The oldest one of that kind, or NULL. Under the lock. */
+/* Returns the oldest long-running function or script, as `is_function` selects, or NULL. The caller
+ * holds the mutex. */
 static struct late *of_kind(bool is_function)
 {
     struct late *l = oldest;
@@ -127,7 +131,8 @@ static struct late *of_kind(bool is_function)
     return l;
 }
 
-/* Kills all of that kind that have not written. Returns the error if there is none. Under the lock. */
+/* Kills all long-running functions or scripts, as `is_function` selects, that have not written.
+ * Returns the error text if there is none to kill. The caller holds the mutex. */
 static const char *kill_all(bool is_function)
 {
     bool any = false;

@@ -5,7 +5,7 @@
 
 #include "shard/script/script_priv.h"
 
-/* ---- texts and numbers */
+/* ---- Strings and numbers */
 
 void script__push_text(lua_State *l, int at)
 {
@@ -58,9 +58,10 @@ static int to_number(lua_State *l)
     return 1;
 }
 
-/* ---- errors */
+/* ---- Errors */
 
-/* A number is text here, too: it gets the place in front. */
+/* Implements error(). As in Lua 5.1, a number is treated like a string and gets the source position
+ * as a prefix. */
 static int raise_error(lua_State *l)
 {
     lua_Integer level = luaL_optinteger(l, 2, 1);
@@ -73,7 +74,7 @@ static int raise_error(lua_State *l)
     return lua_error(l);
 }
 
-/* An error that redis.call raised is caught as its text. */
+/* Implements pcall(). An error table raised by redis.call is returned as its message string. */
 static int protected_call(lua_State *l)
 {
     luaL_checkany(l, 1);
@@ -92,7 +93,7 @@ static int protected_call(lua_State *l)
     return 2;
 }
 
-/* ---- tables */
+/* ---- Tables */
 
 static int next_pair(lua_State *l)
 {
@@ -101,7 +102,9 @@ static int next_pair(lua_State *l)
     script__real_table(l, 1);
     if (lua_type(l, 2) == LUA_TNUMBER) script__normalize_key(l, 2);
     if (!lua_next(l, 1)) return lua_pushnil(l), 1;
-    if (lua_isinteger(l, -2)) { /* This is the only place where a table yields an integer. */
+    /* Convert an integer key to a float. Iteration is the only place where a script could get a Lua
+     * 5.4 integer from a table. */
+    if (lua_isinteger(l, -2)) {
         lua_pushnumber(l, lua_tonumber(l, -2));
         lua_replace(l, -3);
     }
@@ -171,8 +174,9 @@ static int unpack(lua_State *l)
     return (int)n + 1;
 }
 
-/* Tables have no finalizers in 5.1, and here they would run inside of some other script: a metatable's __gc is out
- * of sight for the moment in which Lua looks for it. */
+/* Implements setmetatable(). Tables have no finalizers in Lua 5.1, and here a finalizer would run
+ * inside some other script. So __gc is removed from the metatable while Lua looks for it, and then
+ * put back. */
 static int set_metatable(lua_State *l)
 {
     int type = lua_type(l, 2);
@@ -185,7 +189,7 @@ static int set_metatable(lua_State *l)
     bool has_gc = false;
     if (type == LUA_TTABLE) {
         lua_pushliteral(l, "__gc");
-        has_gc = lua_rawget(l, 2) != LUA_TNIL; /* The result stays at index 3. */
+        has_gc = lua_rawget(l, 2) != LUA_TNIL; /* The value of __gc stays at stack index 3. */
     }
     if (has_gc) {
         lua_pushliteral(l, "__gc");
@@ -220,7 +224,7 @@ static int load_string(lua_State *l)
     return load_text(l, bytes_view(text, len), luaL_optstring(l, 2, text));
 }
 
-/* The pieces that a function gives until there are no more. */
+/* Implements load(), which compiles the pieces of source that a reader function returns. */
 static int load_pieces(lua_State *l)
 {
     luaL_checktype(l, 1, LUA_TFUNCTION);
@@ -248,7 +252,8 @@ static int load_pieces(lua_State *l)
     return load_text(l, bytes_view(text, len), name);
 }
 
-/* ---- memory: what a script may ask. When it is collected is our affair. */
+/* ---- Garbage collection. A script may query memory use, but does not control when collection
+ * runs. */
 
 static int count_memory(lua_State *l)
 {
@@ -277,11 +282,11 @@ static int collect(lua_State *l)
     }
 }
 
-/* ---- coroutines */
+/* ---- Coroutines */
 
 static int running(lua_State *l)
 {
-    return lua_pushthread(l) ? 0 : 1; /* In Lua 5.1 the main thread is no coroutine. */
+    return lua_pushthread(l) ? 0 : 1; /* In Lua 5.1 the main thread is not a coroutine. */
 }
 
 static const luaL_Reg functions[] = {{"tostring", to_string},

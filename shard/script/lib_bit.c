@@ -44,7 +44,7 @@ OVER_ALL(band, &=)
 OVER_ALL(bor, |=)
 OVER_ALL(bxor, ^=)
 
-/* The second argument counts modulo 32. */
+/* Defines a shift or rotate function. The shift count is taken modulo 32. */
 #define SHIFT(name, result)                                                                        \
     static int name(lua_State *l)                                                                  \
     {                                                                                              \
@@ -57,7 +57,7 @@ SHIFT(arshift, (uint32_t)((int32_t)n >> by))
 SHIFT(rol, n << by | n >> (-by & 31))
 SHIFT(ror, n >> by | n << (-by & 31))
 
-/* So many digits, 8 at most; capitals if it is below 0. */
+/* Implements bit.tohex(x, n), which gives up to 8 hex digits, in upper case if n is negative. */
 static int tohex(lua_State *l)
 {
     uint32_t n = bits(l, 1);

@@ -1,17 +1,19 @@
-/* The table `cjson`: JSON to values of Lua and back, by the rules that scripts of Redis count on:
+/* The table `cjson`, which converts between JSON and Lua values by the rules that Redis scripts
+ * rely on:
  *
- *     {} is an object; keys 1 to n make an array, with null for what is missing, unless most of it is missing
- *     numbers have 14 digits; "/" is written "\/"; null is cjson.null, which is not nil
- *     inf, nan and hexadecimal numbers are read, not written
+ *   - {} is an object. Keys 1 to n make an array, with null for gaps, unless most are missing.
+ *   - Numbers have 14 digits. "/" is written "\/". null is cjson.null, which is not nil.
+ *   - inf, nan and hexadecimal numbers are read, but not written.
  *
- * What a script sets (cjson.encode_sparse_array …) holds until it ends. */
+ * Settings that a script changes (cjson.encode_sparse_array …) last until it ends. */
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "shard/script/script_priv.h"
 
-/* Scripts cannot raise this limit. Each level takes 200 bytes of the C stack. */
+/* The maximum nesting depth, which scripts cannot raise. Each level takes 200 bytes of the C
+ * stack. */
 #define DEPTH_MAX 2600
 
 static const struct json_config at_first = {.sparse_ratio = 2,
@@ -32,7 +34,7 @@ static struct json_config *config_of(lua_State *l)
     return lua_touserdata(l, lua_upvalueindex(1));
 }
 
-/* ---- encode */
+/* ---- Encoding */
 
 struct encoder {
     lua_State *l;
@@ -105,7 +107,8 @@ static void put_number(struct encoder *e, int at)
     put(e, text, len);
 }
 
-/* How long the array at the top is; -1: it is an object. */
+/* Returns the array length of the table on top of the stack, or -1 if it must be encoded as an
+ * object. */
 static lua_Integer array_length(struct encoder *e)
 {
     lua_State *l = e->l;
@@ -175,7 +178,7 @@ static void put_table(struct encoder *e, int depth)
         put_object(e, depth);
 }
 
-/* The one at the top; it stays. */
+/* Encodes the value on top of the stack, without popping it. */
 static void put_value(struct encoder *e, int depth)
 {
     script__work(e->l, 16);
@@ -213,21 +216,21 @@ static int encode(lua_State *l)
     return 1;
 }
 
-/* ---- decode */
+/* ---- Decoding */
 
 enum token {
     OBJECT_BEGIN,
     OBJECT_END,
     ARRAY_BEGIN,
     ARRAY_END,
-    STRING, /* Its value is on the stack, like that of a NUMBER. */
+    STRING, /* The string's value is on the Lua stack, as for NUMBER. */
     NUMBER,
     BOOLEAN,
     NONE,
     COLON,
     COMMA,
     END,
-    WRONG, /* `wrong` has the error. */
+    WRONG, /* An invalid token. The decoder's `wrong` field has the error. */
 };
 static const char *const token_names[] = {"T_OBJ_BEGIN", "T_OBJ_END", "T_ARR_BEGIN", "T_ARR_END",
                                           "T_STRING",    "T_NUMBER",  "T_BOOLEAN",   "T_NULL",
@@ -247,7 +250,7 @@ static enum token fail(struct decoder *d, const char *at, const char *why)
     return WRONG;
 }
 
-/* The four digits at p; -1: they are none. */
+/* Parses the four hex digits at p. Returns -1 if they are invalid. */
 static int32_t hex4(const char *p)
 {
     int32_t n = 0;
@@ -262,8 +265,8 @@ static int32_t hex4(const char *p)
     return n;
 }
 
-/* Decodes the escape \uXXXX at d->at, or a surrogate pair of them. Returns false if it is no valid
- * character. */
+/* Decodes the escape \uXXXX at d->at, or a surrogate pair of them. Returns false if it is not a
+ * valid character. */
 static bool unescape_unicode(struct decoder *d, struct buf *out)
 {
     int32_t c = hex4(d->at + 2);
@@ -366,7 +369,7 @@ static enum token read_word(struct decoder *d)
     return fail(d, d->at, "invalid token");
 }
 
-/* Values but tables are pushed. */
+/* Reads the next token. If it is a scalar, its value is pushed on the Lua stack. */
 static enum token next_token(struct decoder *d)
 {
     static const char marks[] = "{}[]", others[] = ":,";
@@ -459,7 +462,8 @@ static int decode(lua_State *l)
     return 1;
 }
 
-/* ---- settings: each function sets what it is given, and returns what holds */
+/* ---- Settings. Each function applies the arguments that it is given, and returns the current
+ * values. */
 
 static void allow_arguments(lua_State *l, int max)
 {
@@ -479,7 +483,8 @@ static int integer_option(lua_State *l, int at, int *setting, int min, int max)
     return 1;
 }
 
-/* The first two may be given as false and true, and are returned so. */
+/* Gets or sets an option with named choices. The first two choices may also be given as false and
+ * true, and are returned as booleans. */
 static int choice_option(lua_State *l, int at, int *setting, const char *const *names)
 {
     if (lua_isboolean(l, at))
@@ -558,7 +563,7 @@ static const luaL_Reg functions[] = {{"encode", encode},
                                      {"new", new_table},
                                      {NULL, NULL}};
 
-/* Its settings are at the top, and are replaced by it. */
+/* Replaces the settings on top of the stack with a cjson table that uses them. */
 static void push_table(lua_State *l)
 {
     luaL_newlibtable(l, functions);

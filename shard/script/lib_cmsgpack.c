@@ -1,18 +1,18 @@
-/* The table `cmsgpack`: MessagePack without its binary and extended types, as Redis's scripts have it. Numbers without a
- * fraction are packed as integers, tables with the keys 1 to n as arrays. */
+/* The table `cmsgpack`: MessagePack without its binary and extension types, as in Redis. Numbers
+ * without a fraction are packed as integers, and tables with the keys 1 to n as arrays. */
 #include "shard/script/script_priv.h"
 
 #define PACK_DEPTH_MAX 16 /* Deeper tables are packed as nil. */
 #define UNPACK_DEPTH_MAX 2000u
 
-/* ---- pack */
+/* ---- Packing */
 
 struct packer {
     lua_State *l;
     struct buf *out;
 };
 
-/* A type byte, and n in so many bytes, the highest first. */
+/* Writes a type byte, then n as a big-endian integer of `bytes` bytes. */
 static void put(struct packer *p, uint8_t type, uint64_t n, size_t bytes)
 {
     uint8_t *to = script__room(p->l, p->out, bytes + 1);
@@ -22,7 +22,8 @@ static void put(struct packer *p, uint8_t type, uint64_t n, size_t bytes)
     p->out->len += bytes + 1;
 }
 
-/* Which of the sizes of 1, 2, 4, 8 bytes holds n: the types of a family follow each other. */
+/* Returns 0 to 3 for the smallest of 1, 2, 4 or 8 bytes that holds n. MessagePack numbers the sizes
+ * of a type consecutively. */
 static uint8_t size_class(uint64_t n)
 {
     return n <= UINT8_MAX ? 0 : n <= UINT16_MAX ? 1 : n <= UINT32_MAX ? 2 : 3;
@@ -34,7 +35,7 @@ static void put_int(struct packer *p, int64_t n)
         put(p, (uint8_t)n, 0, 0);
         return;
     }
-    /* A negative one needs its sign's bit, too. */
+    /* A negative number also needs a sign bit. */
     uint8_t size = size_class(n < 0 ? (uint64_t)~n << 1 : (uint64_t)n);
     put(p, (uint8_t)((n < 0 ? 0xD0 : 0xCC) + size), (uint64_t)n, (size_t)1 << size);
 }
@@ -117,7 +118,7 @@ static void put_table(struct packer *p, int depth)
     }
 }
 
-/* Pops it. */
+/* Packs the value on top of the stack, and pops it. */
 static void put_value(struct packer *p, int depth)
 {
     script__work(p->l, 32);
@@ -149,7 +150,7 @@ static int pack(lua_State *l)
     return 1;
 }
 
-/* ---- unpack */
+/* ---- Unpacking */
 
 struct unpacker {
     lua_State *l;
@@ -211,7 +212,7 @@ static void push_float(struct unpacker *u, uint8_t type)
     lua_pushnumber(u->l, type == 0xCA ? (double)narrow : wide);
 }
 
-/* 0xCC … 0xD3: 1, 2, 4, 8 bytes, without and with a sign. */
+/* Pushes an integer of type 0xCC to 0xD3: unsigned and then signed, each of 1, 2, 4 or 8 bytes. */
 static void push_int(struct unpacker *u, uint8_t type)
 {
     size_t bytes = (size_t)1 << (type & 3);

@@ -1,4 +1,4 @@
-/* The table `math` as Lua 5.1 has it, with random numbers as Redis draws them. */
+/* The table `math` of Lua 5.1, with the same random numbers as in Redis. */
 #include <math.h>
 
 #include "shard/script/script_priv.h"
@@ -66,7 +66,7 @@ static int math_frexp(lua_State *l)
     return 2;
 }
 
-/* ---- random numbers: 48 bits by drand48's rule */
+/* ---- Random numbers, from the 48-bit generator of drand48() */
 
 void script__seed_random(struct script *s, int32_t seed)
 {

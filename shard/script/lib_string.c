@@ -1,4 +1,4 @@
-/* The table `string` as Lua 5.1 has it. What walks over patterns is in pattern.c. */
+/* The table `string` of Lua 5.1. The pattern-matching functions are in pattern.c. */
 #include <ctype.h>
 #include <stdio.h>
 
@@ -7,9 +7,10 @@
 #define FLAGS "-+ #0"
 #define ITEM_MAX 512 /* This holds any formatted number, even the largest with "%99.99f". */
 
-/* ---- format */
+/* ---- string.format */
 
-/* The script wrote the format; read_item() let through what the types below fit. */
+/* The format strings come from the script. That is safe because read_item() accepts only
+ * conversions that match the argument types below. */
 #pragma GCC diagnostic ignored "-Wformat-nonliteral"
 
 struct item { /* An item is one conversion, from its '%' to its letter. */
@@ -53,7 +54,7 @@ static void add_quoted(lua_State *l, luaL_Buffer *b, int at)
     luaL_addchar(b, '"');
 }
 
-/* Short text is written as C does: up to its first NUL. */
+/* Formats a %s item. A short string ends at its first NUL, as in C. */
 static void add_string(lua_State *l, luaL_Buffer *b, int at, const struct item *item)
 {
     size_t len;
@@ -160,7 +161,8 @@ static int add_piece(lua_State *l, const void *piece, size_t bytes, void *to)
     return 0;
 }
 
-/* Good for nothing: loadstring takes text only. */
+/* Implements string.dump. Its result cannot be loaded, because loadstring accepts only source
+ * text. */
 static int dump(lua_State *l)
 {
     luaL_Buffer b;
@@ -174,7 +176,7 @@ static int dump(lua_State *l)
     return 1;
 }
 
-/* The table `arg` of a function: source51.c. */
+/* Builds the Lua 5.1 table `arg` of a vararg function. source51.c inserts the calls. */
 static int pack_arguments(lua_State *l)
 {
     int n = lua_gettop(l);
@@ -206,7 +208,8 @@ void script__open_string(lua_State *l)
         lua_getfield(l, -2, kept[i]);
         lua_setfield(l, -2, kept[i]);
     }
-    /* Methods of strings come from a table of their own: no script reaches it, nor their metatable. */
+    /* String methods come from a separate table. No script can reach that table or the strings'
+     * metatable. */
     lua_pushliteral(l, "");
     lua_getmetatable(l, -1);
     lua_newtable(l);

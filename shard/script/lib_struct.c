@@ -71,7 +71,8 @@ static int size_of(struct format *f, char letter)
     }
 }
 
-/* Handles a letter that stands for no value, but changes how the following values are read. */
+/* Handles a format letter that has no value of its own, but changes how the following values are
+ * read. */
 static void control(struct format *f, char letter)
 {
     switch (letter) {
@@ -111,7 +112,7 @@ static bool next_option(struct format *f, size_t at, struct option *out)
     return false;
 }
 
-/* ---- pack */
+/* ---- Packing */
 
 static void put_int(struct format *f, struct buf *out, uint64_t n, size_t size)
 {
@@ -163,7 +164,7 @@ static int pack(lua_State *l)
     return 1;
 }
 
-/* ---- unpack */
+/* ---- Unpacking */
 
 static uint64_t get_int(const struct format *f, const uint8_t *from, size_t size)
 {

@@ -1,5 +1,6 @@
-/* The table `table` as Lua 5.1 has it. It looks at what a table holds, not at __index or __len: a script cannot make these
- * loops longer than its tables are. sort() compares and swaps in the order of 5.1, so equal elements end up as there. */
+/* The table `table` of Lua 5.1. Its functions use raw access and ignore __index and __len, so a
+ * script cannot make their loops longer than its tables. sort() compares and swaps in the same
+ * order as 5.1, so equal elements end up in the same places. */
 #include <math.h>
 
 #include "shard/script/script_priv.h"
@@ -69,7 +70,8 @@ static int concat(lua_State *l)
                               luaL_typename(l, -1), (int)i);
         luaL_addvalue(&b);
         script__work(l, 16);
-        if (i == last) break; /* `last` may be the largest integer. */
+        /* Test before incrementing, because `last` may be the largest integer. */
+        if (i == last) break;
         luaL_addlstring(&b, between, between_len);
     }
     luaL_pushresult(&b);
@@ -97,7 +99,7 @@ static bool is_less(lua_State *l, int a, int b)
     return less;
 }
 
-/* Puts the first, the middle and the last one in order. */
+/* Sorts the first, middle and last elements of the range, to choose the pivot. */
 static void order_three(lua_State *l, lua_Integer low, lua_Integer high)
 {
     lua_rawgeti(l, 1, low);
@@ -122,7 +124,7 @@ static void order_three(lua_State *l, lua_Integer low, lua_Integer high)
         lua_pop(l, 2);
 }
 
-/* The middle one parts the others; returns where it ends up. */
+/* Partitions the range around the pivot, and returns the pivot's final index. */
 static lua_Integer part(lua_State *l, lua_Integer low, lua_Integer high)
 {
     lua_Integer i = low, j = high - 1;
@@ -176,7 +178,7 @@ static int sort(lua_State *l)
     return 0;
 }
 
-/* ---- Functions that Lua 5.1 still had. */
+/* ---- Lua 5.1 functions that 5.4 lacks. */
 
 static int getn(lua_State *l)
 {
@@ -236,10 +238,11 @@ static int foreachi(lua_State *l)
     return 0;
 }
 
-/* ---- the order of pairs() */
+/* ---- Lua 5.1's iteration order for pairs() */
 
-/* Room for twice as many. Both versions hash alike, but when a table grows, 5.1 takes its pairs over from the last one on,
- * 5.4 from the first. */
+/* Replaces the table with one of twice the capacity, filled in Lua 5.1's order. Both versions hash
+ * alike, but when a table grows, 5.1 reinserts its pairs from last to first, and 5.4 from first to
+ * last. */
 static void grow_as_51(lua_State *l, int table, size_t count)
 {
     luaL_checkstack(l, (int)count + 4, "too many keys");
@@ -265,7 +268,7 @@ void script__add_pair(lua_State *l, size_t *count)
     lua_pushvalue(l, -2);
     bool is_new = lua_type(l, -1) == LUA_TNIL || lua_rawget(l, table) == LUA_TNIL;
     lua_pop(l, 1);
-    /* Part of the table may be an array. */
+    /* A non-string key may go into the table's array part, so stop imitating Lua 5.1's order. */
     if (lua_type(l, -2) != LUA_TSTRING) *count = ORDERED_MAX;
     if (is_new && *count < ORDERED_MAX) {
         if (*count >= 2 && (*count & (*count - 1)) == 0) grow_as_51(l, table, *count);

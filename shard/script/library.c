@@ -13,7 +13,7 @@
 #define FUNCTIONS_MAX 4096u /* the most functions in one library */
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-/* Under the lock. */
+/* The mutex guards the following variables. */
 static struct library **all; /* sorted by name */
 static uint32_t all_count, all_cap;
 static size_t text_bytes;
@@ -142,9 +142,9 @@ struct library *library_of_javascript(struct bytes text, struct buf *why)
     return NULL;
 }
 
-/* ---- under the lock */
+/* ---- Helpers that need the mutex held */
 
-/* Where name is, or would be. */
+/* Returns the index at which `name` is, or would be inserted, in the sorted array of libraries. */
 static uint32_t place_of(struct bytes name, bool *found_out)
 {
     uint32_t low = 0, high = all_count;
@@ -169,7 +169,7 @@ static struct library_function *find(uint64_t hash, struct bytes name)
     return f;
 }
 
-/* The caller has the register's reference now. */
+/* Removes a library from the registry, and passes the registry's reference to the caller. */
 static struct library *take_out(uint32_t at)
 {
     struct library *l = all[at];
@@ -225,7 +225,8 @@ static bool fits(const struct library *l, struct buf *why)
     return false;
 }
 
-/* Takes out what the new libraries replace: those of the same names, or every Lua library. */
+/* Removes the libraries that the new ones replace: those with the same names, or every Lua
+ * library. */
 static uint32_t take_out_old(struct library *const *new, uint32_t count, enum library_policy policy,
                              struct library **old)
 {
@@ -240,7 +241,7 @@ static uint32_t take_out_old(struct library *const *new, uint32_t count, enum li
     return n;
 }
 
-/* ---- */
+/* ---- The interface of the registry */
 
 static void changed(void)
 {

@@ -1,5 +1,5 @@
-/* shard/script/library.h: libraries of functions: what FUNCTION LOAD has made known to the whole node. Immutable once
- * there, with counted references. Any thread. */
+/* shard/script/library.h: the node's function libraries, which FUNCTION LOAD creates. A registered
+ * library is immutable and reference-counted. Any thread may call these functions. */
 #ifndef MOON_SCRIPT_LIBRARY_H
 #define MOON_SCRIPT_LIBRARY_H
 
@@ -22,17 +22,19 @@ struct library {
     struct library_function **functions;
     struct buf name, text;
     size_t skip; /* the length of the first line, which is not Lua */
-    /* A library of JavaScript is only stored here. Cypher calls its functions, which are named "library.function". */
+    /* A JavaScript library is only stored here. Cypher queries call its functions, which are named
+     * "library.function". */
     bool is_javascript;
-    uint64_t order;        /* Its place among the libraries of JavaScript. */
-    struct bytes declared; /* The functions that its first line names, separated by commas. */
+    uint64_t order; /* Its position among the JavaScript libraries. */
+    /* The function names in the library's first line, separated by commas. */
+    struct bytes declared;
 };
 
-/* ---- one, while it is made */
+/* ---- Building a library */
 struct library *library_new(struct bytes name, struct bytes text, size_t skip);
 void library_drop(struct library *l);
 uint64_t library_hash(struct bytes function);
-/* Returns NULL on success, and otherwise the error. */
+/* Adds a function to the library. Returns NULL on success, and otherwise the error. */
 const char *library_add(struct library *l, struct bytes name, const struct bytes *description,
                         uint32_t flags);
 
@@ -42,10 +44,11 @@ bool library_is_name(struct bytes text);
  * the error in *why. */
 struct library *library_of_javascript(struct bytes text, struct buf *why);
 
-/* ---- those that are known */
+/* ---- The registry of libraries */
 
 enum library_policy { LIBRARY_APPEND, LIBRARY_REPLACE, LIBRARY_FLUSH };
-/* Takes them all, and the references to them, or none: *why holds the error. LIBRARY_FLUSH: all others of Lua go. */
+/* Registers all the new libraries and takes over their references, or registers none and puts the
+ * error in *why. With LIBRARY_FLUSH, all other Lua libraries are removed. */
 MUST_CHECK bool libraries_put(struct library *const *new, uint32_t count,
                               enum library_policy policy, struct buf *why);
 struct call;
@@ -63,7 +66,8 @@ void libraries_flush(void);
 /* Returns a new reference to the library that has a function of this name, ignoring case, or NULL
  * if there is none. */
 struct library *libraries_find(struct bytes function);
-/* In the order of their names, under a lock: `each` asks nothing of this file. */
+/* Calls `each` for every library, in name order. It runs under the registry's mutex, so it must not
+ * call the functions of this file. */
 void libraries_each(void (*each)(void *ctx, const struct library *l), void *ctx);
 /* Adds the names of the libraries of one language, each followed by a space. */
 void libraries_names(bool of_javascript, struct buf *out);

@@ -1,13 +1,16 @@
-/* Libraries of functions in the Lua state of a shard. FUNCTION LOAD runs the text of a library once, to learn what functions
- * it has; other shards run it when one of these is called there first. While it runs it sees little more than
- * redis.register_function; its functions, which share its upvalue of globals, see what scripts see. */
+/* Function libraries in a shard's Lua state. FUNCTION LOAD runs a library's source once, to learn
+ * which functions it has. Each other shard runs the source when one of those functions is first
+ * called there. While it loads, the source sees little more than redis.register_function.
+ * Afterwards its functions, which share its upvalue of globals, see the same globals as scripts. */
 #include "shard/script/script_priv.h"
 
 #define CHUNK_NAME "@user_function"
-#define LOAD_NS_MAX (500u * UINT64_C(1000000)) /* Redis has the same limit. */
+/* The time limit for loading a library, as in Redis. */
+#define LOAD_NS_MAX (500u * UINT64_C(1000000))
 
 struct loading {
-    struct library *library; /* The functions are added to it, unless it already has them. */
+    /* The library that registered functions are added to, unless it already has them. */
+    struct library *library;
     /* the callbacks' registry references (int), in the order of the functions */
     struct buf refs;
     struct buf *why;
@@ -19,7 +22,7 @@ struct registration {
     struct bytes name, description;
     bool described;
     uint32_t flags;
-    int callback; /* its index on the stack, or 0 if none was given yet */
+    int callback; /* The callback's index on the Lua stack, or 0 if none was given yet. */
 };
 
 static int raise(lua_State *l, const char *error)
@@ -54,7 +57,8 @@ static uint32_t read_flags(lua_State *l, int at)
     return flags;
 }
 
-/* A name and its value are at the top, and stay there. */
+/* Reads one named argument of register_function. Its name and value are on top of the stack, and
+ * stay there. */
 static void read_named(lua_State *l, struct registration *r)
 {
     const char *name = lua_type(l, -2) == LUA_TSTRING ? lua_tostring(l, -2) : "";
@@ -79,7 +83,8 @@ static void read_named(lua_State *l, struct registration *r)
     }
 }
 
-/* The values stay on the stack. There are at most four pairs, because keys are unique. */
+/* Reads the table form of register_function's arguments. The values stay on the stack; there are at
+ * most four, because keys are unique. */
 static void read_table(lua_State *l, struct registration *r)
 {
     luaL_checkstack(l, 16, NULL);
@@ -120,7 +125,8 @@ int script__register_function(lua_State *l)
     if (!library_is_name(r.name)) return raise(l, BAD_LIBRARY_NAME);
     (void)buf_room(&loading->refs, sizeof(int));
     lua_pushvalue(l, r.callback);
-    int ref = luaL_ref(l, LUA_REGISTRYINDEX); /* An error before this line leaks nothing. */
+    /* Take the reference last, so that an earlier Lua error leaks nothing. */
+    int ref = luaL_ref(l, LUA_REGISTRYINDEX);
     buf_add(&loading->refs, &ref, sizeof ref);
     if (loading->library == NULL) return 0;
     const char *error = library_add(loading->library, r.name, r.described ? &r.description : NULL,
@@ -128,7 +134,7 @@ int script__register_function(lua_State *l)
     return error != NULL ? raise(l, error) : 0;
 }
 
-/* ---- the text of a library */
+/* ---- Running a library's source */
 
 static void add_error(lua_State *l, struct buf *why)
 {
@@ -163,7 +169,7 @@ static int load_protected(lua_State *l)
     return 0;
 }
 
-/* The refs are the caller's, also if it fails. */
+/* Runs a library's source. The caller owns loading->refs afterwards, even if this fails. */
 static bool load(struct script *s, struct loading *loading, struct bytes text, uint64_t limit_ns)
 {
     struct run r = {.limit_ns = limit_ns};
@@ -218,7 +224,7 @@ bool script__load_library(struct script *s, struct library *l, bool timed, struc
     return why->len == 0;
 }
 
-/* ---- functions that this shard has compiled */
+/* ---- Functions that this shard has compiled */
 
 void script__forget_callables(struct script *s)
 {

@@ -1,18 +1,22 @@
-/* Scripts are written for Lua 5.1, the library is 5.4. The library is linked statically, so the linker can put functions of
- * ours in front of some of its own (--wrap in the Makefile): every call from one of its files to another meets them first.
+/* Makes the Lua 5.4 library behave like Lua 5.1, for which scripts are written. The library is
+ * linked statically, so the linker can wrap some of its functions with ours (lua51.wrap). Every
+ * call from one of its files to another then goes through the wrapper.
  *
- *     luaO_str2num, lua_pushinteger   literals, tonumber() and all that C functions return are floats: one type of number,
- *                                     no arithmetic that wraps. source51.c sees to #t
- *     luaO_tostring                   a number becomes text as %.14g, without ".0"
- *     luaL_checkinteger, -opt-        a float argument is cut, not refused
- *     fmod                            a % b is a - floor(a/b)*b: 1 % 0.1 is 0. The Makefile renames it in a copy of the archive
- *     luaS_hash                       the seed of a state is 0: pairs() walks a table in the same order on every shard
- *                                     and after every start, as scripts that use cjson.encode() for keys count on
- *     luaK_indexed                    t[1] keeps its fast form
- *     luaO_push(v)fstring             errors in the words of 5.1
- *     lua_resume                      tells which coroutine runs
+ *   luaO_str2num,      Literals, tonumber() and all results of C functions are floats. So there
+ *   lua_pushinteger    is one number type, and no integer wraparound. source51.c handles #t.
+ *   luaO_tostring      A number is formatted with %.14g, without ".0".
+ *   luaL_checkinteger, A float argument is truncated, not refused.
+ *   luaL_optinteger
+ *   fmod               a % b is a - floor(a/b)*b, so 1 % 0.1 is 0. The Makefile renames fmod
+ *                      in a copy of the archive.
+ *   luaS_hash          A state's hash seed is 0, so pairs() has the same order on every shard
+ *                      and after every start. Scripts that build keys with cjson.encode()
+ *                      rely on that.
+ *   luaK_indexed       t[1] keeps its fast instruction.
+ *   luaO_push(v)fstring  Errors have the wording of 5.1.
+ *   lua_resume         Records which coroutine is running.
  *
- * All C code of the program meets these functions, too: only this room calls them. */
+ * The wrappers apply to all C code of the program, but only this folder calls those functions. */
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -20,7 +24,8 @@
 #include "shard/base/num.h"
 #include "shard/script/script_priv.h"
 
-/* As the library lays them out, all through 5.4. test_lua51 fails if that is not so. */
+/* The following definitions mirror Lua's internal layouts, which are the same in all 5.4 releases.
+ * test_lua51 fails if they differ. */
 static_assert(LUA_VERSION_NUM == 504, "another Lua: look at each of these again");
 struct tvalue {
     union {
@@ -41,7 +46,8 @@ struct expression {
 };
 enum { EXPRESSION_FLOAT = 5, EXPRESSION_INT = 6 };
 #define STRING_HEAD 24 /* the size of a Lua string's header */
-/* the offset in that header of the reserved word's number, which is 0 for a name */
+/* The offset in a Lua string's header of its reserved-word number, which is 0 for an ordinary
+ * name. */
 #define STRING_WORD 10
 
 void *luaS_newlstr(lua_State *l, const char *text, size_t len);
@@ -64,14 +70,15 @@ void __wrap_luaK_indexed(void *function, struct expression *table, struct expres
 const char *__wrap_luaO_pushvfstring(lua_State *l, const char *format, va_list args);
 const char *__wrap_luaO_pushfstring(lua_State *l, const char *format, ...);
 
-/* ---- numbers */
+/* ---- Numbers */
 
 static bool is_space(char c)
 {
     return c == ' ' || (c >= '\t' && c <= '\r');
 }
 
-/* Returns the length with the NUL, 0 if that is no number. 5.1 takes what strtod() takes: "inf" and "nan", too. */
+/* Parses a number. Returns the length including the NUL, or 0 if the text is not a number. Lua 5.1
+ * accepts what strtod() accepts, including "inf" and "nan". */
 size_t __wrap_luaO_str2num(const char *text, struct tvalue *out)
 {
     const char *end = text;
@@ -113,7 +120,8 @@ size_t script__number_text(char out[static SCRIPT_NUMBER_TEXT], double n)
 
 void __wrap_luaO_tostring(lua_State *l, struct tvalue *o)
 {
-    char text[SCRIPT_NUMBER_TEXT]; /* With at most 40 bytes, this is always a short string. */
+    /* At 40 bytes or less, the result is always what Lua calls a short string. */
+    char text[SCRIPT_NUMBER_TEXT];
     size_t len = script__number_text(text, o->tag == TAG_INT ? (double)o->v.i : o->v.n);
     *o = (struct tvalue){.v.gc = luaS_newlstr(l, text, len), .tag = TAG_SHORT_STRING};
 }
@@ -145,7 +153,8 @@ double script__modulo(double a, double b)
     return a - floor(a / b) * b;
 }
 
-/* Called from outside of the library's strings for the seed only. */
+/* Makes the state's hash seed 0. Outside its string code, Lua calls luaS_hash only to compute that
+ * seed. */
 unsigned __wrap_luaS_hash(const char *text, size_t len, unsigned seed)
 {
     (void)text;
@@ -164,9 +173,10 @@ void __wrap_luaK_indexed(void *function, struct expression *table, struct expres
     __real_luaK_indexed(function, table, key);
 }
 
-/* ---- Error messages in the words of Lua 5.1. */
+/* ---- Error messages with the wording of Lua 5.1. */
 
-/* " (local 'x')" of 5.4 stands in front in 5.1. */
+/* Rewords a type error. Lua 5.4 appends " (local 'x')", whereas 5.1 names the variable before the
+ * type. */
 static const char *type_error(lua_State *l, va_list args)
 {
     const char *what = va_arg(args, const char *);
@@ -180,7 +190,8 @@ static const char *type_error(lua_State *l, va_list args)
     return __real_luaO_pushfstring(l, "attempt to %s %s (a %s value)", what, name, type);
 }
 
-/* Text that is no number, in arithmetic: 5.1 names the type of the operand that is wrong. */
+/* Rewords the error for arithmetic on a non-numeric string. Lua 5.1 names the type of the bad
+ * operand. */
 static const char *string_error(lua_State *l, va_list args)
 {
     va_arg(args, const char *); /* Skip the name of the operation. */
@@ -271,7 +282,7 @@ const char *__wrap_luaO_pushfstring(lua_State *l, const char *format, ...)
     return text;
 }
 
-/* ---- which coroutine runs: the clock's hook is set there */
+/* ---- Tracking the running coroutine, on which the time-limit hook must be set */
 
 int __wrap_lua_resume(lua_State *l, lua_State *from, int given, int *results)
 {

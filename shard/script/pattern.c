@@ -28,7 +28,7 @@ static const char *match(struct matching *m, const char *s, const char *p);
 
 /* ---- Matching one character. */
 
-/* Behind the class that begins at p. */
+/* Returns the end of the character class that begins at p. */
 static const char *class_end(struct matching *m, const char *p)
 {
     char c = *p++;
@@ -122,7 +122,7 @@ static bool matches_one(const struct matching *m, const char *s, const char *p, 
     }
 }
 
-/* ---- repetitions */
+/* ---- Repetitions */
 
 static const char *most(struct matching *m, const char *s, const char *p, const char *behind)
 {
@@ -147,7 +147,7 @@ static const char *least(struct matching *m, const char *s, const char *p, const
     }
 }
 
-/* ---- captures */
+/* ---- Captures */
 
 static const char *open_capture(struct matching *m, const char *s, const char *p, ptrdiff_t what)
 {
@@ -177,12 +177,13 @@ static const char *repeated(struct matching *m, const char *s, int digit)
     int i = digit - '1';
     if (i < 0 || i >= (int)m->count || m->captures[i].len == OPEN)
         luaL_error(m->l, "invalid capture index");
-    size_t len = (size_t)m->captures[i].len; /* A position capture becomes longer than any text. */
+    /* A position capture has a negative length, which the cast makes too long to match any text. */
+    size_t len = (size_t)m->captures[i].len;
     if ((size_t)(m->end - s) < len || memcmp(m->captures[i].at, s, len) != 0) return NULL;
     return s + len;
 }
 
-/* %b(): to the end of what is balanced. */
+/* Matches %b(), a balanced pair of delimiters, and returns the end of the match. */
 static const char *balanced(struct matching *m, const char *s, const char *p)
 {
     if (p >= m->pattern_end || p + 1 >= m->pattern_end) luaL_error(m->l, "unbalanced pattern");
@@ -356,7 +357,8 @@ int script__match(lua_State *l)
     return find_or_match(l, false);
 }
 
-/* Upvalues: text, pattern, where to go on. */
+/* The iterator of gmatch. Its upvalues are the text, the pattern and the position at which to
+ * continue. */
 static int next_match(lua_State *l)
 {
     struct matching m = matching(l, lua_upvalueindex(1), lua_upvalueindex(2));
@@ -383,7 +385,7 @@ int script__gmatch(lua_State *l)
     return 1;
 }
 
-/* %0 to %9 in a text that replaces. */
+/* Appends a gsub replacement string, expanding %0 to %9. */
 static void add_text(struct matching *m, luaL_Buffer *b, const char *s, const char *e)
 {
     size_t len;

@@ -1,4 +1,5 @@
-/* The table `redis`, but for call and pcall: call.c. Texts are Redis's. */
+/* The table `redis`, except call and pcall, which are in call.c. Error messages are the same as in
+ * Redis. */
 #include "shard/base/log.h"
 #include "shard/script/script_priv.h"
 

@@ -6,11 +6,13 @@
 
 #define READ_ONLY "Attempt to modify a readonly table"
 
-static const char
-    marker; /* Its address is the key of the real table in the metatable of a read-only view. */
-static const char globals; /* Its address is the key of the real globals in the registry. */
+/* The address of this variable is the key under which a read-only view's metatable stores the real
+ * table. */
+static const char marker;
+/* The address of this variable is the registry key of the real table of globals. */
+static const char globals;
 
-/* ---- tables that are only read */
+/* ---- Read-only tables */
 
 void script__real_table(lua_State *l, int at)
 {
@@ -23,7 +25,8 @@ void script__real_table(lua_State *l, int at)
     }
 }
 
-/* Without a line number, as in Redis, where Lua itself refuses. */
+/* Raises an error if the table is read-only. The message has no line number, as in Redis, where Lua
+ * itself refuses the write. */
 void script__check_writable(lua_State *l, int at)
 {
     if (!lua_getmetatable(l, at)) return;
@@ -77,7 +80,7 @@ static void forbid_unknown(lua_State *l)
     lua_setmetatable(l, -2);
 }
 
-/* While a library is loaded its text sees no more than it needs to register functions. */
+/* Pushes the globals for loading a library: only what its source needs to register functions. */
 void script__push_load_globals(lua_State *l)
 {
     static const char key;
@@ -98,7 +101,8 @@ void script__push_load_globals(lua_State *l)
 
 /* ---- Building the sandbox. */
 
-/* Seconds, to measure by, for TIME stands still. */
+/* Implements os.clock(), in seconds. Scripts need it to measure durations, because TIME does not
+ * advance in a script. */
 static int clock_now(lua_State *l)
 {
     lua_pushnumber(l, (lua_Number)clock_ticks_to_ns(clock_ticks()) / 1e9);
@@ -112,7 +116,7 @@ static void open_os(lua_State *l)
     lua_setfield(l, -2, "clock");
 }
 
-/* Each pushes its table. */
+/* The libraries that scripts see. Each `open` function pushes the library's table. */
 static const struct {
     const char *name;
     void (*open)(lua_State *l);
@@ -167,6 +171,6 @@ void script__sandbox(lua_State *l)
         lua_setglobal(l, libraries[i].name);
     }
     lua_getglobal(l, "redis");
-    lua_setglobal(l, "server"); /* Valkey's name for it. */
+    lua_setglobal(l, "server"); /* `server` is Valkey's name for the table `redis`. */
     protect_globals(l);
 }

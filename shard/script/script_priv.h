@@ -1,4 +1,4 @@
-/* shard/script/script_priv.h: what the files of this room share. */
+/* shard/script/script_priv.h: internal declarations of shard/script. */
 #ifndef MOON_SCRIPT_SCRIPT_PRIV_H
 #define MOON_SCRIPT_SCRIPT_PRIV_H
 
@@ -14,7 +14,8 @@
 #include "shard/script/library.h"
 #include "shard/script/script.h"
 
-#define SCRIPT_KEEP_BYTES (64u << 10) /* The buffer for inner replies keeps this much memory. */
+/* The buffer for the replies of a script's commands keeps this much memory allocated. */
+#define SCRIPT_KEEP_BYTES (64u << 10)
 #define NOT_ENOUGH_MEMORY "OOM not enough memory for this script"
 
 /* ---- shebang.c: "#!lua flags=no-writes,allow-oom" in a script's first line */
@@ -44,41 +45,46 @@ MUST_CHECK bool script__shebang(struct bytes text, uint32_t *flags_out, size_t *
 MUST_CHECK bool script__library_line(struct bytes text, struct buf *name_out, size_t *skip_out,
                                      struct buf *why);
 
-/* ---- cache.c: the scripts of the node. Immutable once there; counted references. Any thread. */
+/* ---- The node's script cache (cache.c). Entries are immutable and reference-counted. Any thread
+ * may use it. */
 struct source {
     _Atomic uint32_t refs;
-    uint32_t flags;          /* bits of enum script_flag */
-    struct holding *holding; /* Under the lock: whose it is. */
+    uint32_t flags; /* bits of enum script_flag */
+    /* The owner's group of scripts that this one counts toward. Guarded by the cache's mutex. */
+    struct holding *holding;
     char sha[SHA1_TEXT];
-    struct source *next;          /* the next source in the same bucket */
-    struct source *older, *newer; /* the sources of the same holder, in the order of arrival */
+    struct source *next; /* the next source in the same bucket */
+    /* Links the scripts of the same owner, in the order in which they were added. */
+    struct source *older, *newer;
     size_t skip, len;
     uint8_t text[];
 };
 /* Returns NULL if the script is unknown. The caller releases its reference with
  * script__source_drop(). */
 struct source *script__cache_find(const char sha[static SHA1_TEXT]);
-/* A holder identifies who adds a script. */
+/* Identifies the owner that adds a script to the cache. */
 struct holder {
-    uint64_t tenant; /* The hash of its workspace's prefix, or 0. */
-    bool loads;      /* It uses SCRIPT LOAD, not EVAL. */
+    uint64_t tenant; /* The hash of the owner's workspace prefix, or 0. */
+    bool loads;      /* The script came from SCRIPT LOAD, not EVAL. */
 };
 /* Adds the script unless it is already cached, and returns a reference for the caller. Returns NULL
  * if the cache has no room. */
 struct source *script__cache_add(const struct source *like, struct bytes text, struct holder by);
 void script__source_drop(struct source *s);
-/* Counts the flushes: what a shard compiled before one is void. */
+/* Returns the number of cache flushes. A shard must discard the scripts that it compiled before a
+ * flush. */
 uint64_t script__cache_generation(void);
 void script__cache_flush(void);
 uint32_t script__cache_count(void);
 
 /* ---- state.c: the Lua state of a shard */
-extern size_t script__bytes_max;       /* the memory limit of one script, which tests lower */
-struct function {                      /* A function is a script that this shard has compiled. */
-    struct function *by_sha, *by_text; /* the next functions in the same buckets */
+extern size_t script__bytes_max; /* the memory limit of one script, which tests lower */
+struct function {                /* A function is a script that this shard has compiled. */
+    /* The next entries in the hash chains by digest and by source text. */
+    struct function *by_sha, *by_text;
     struct source *source;
     uint64_t text_hash;
-    int ref; /* its reference in the Lua registry */
+    int ref; /* The compiled function's reference in the Lua registry. */
 };
 #define FUNCTION_BUCKETS 1024u
 struct callable { /* A callable is a library function that this shard has compiled. */
@@ -95,7 +101,7 @@ struct json_config {
     int encode_depth, decode_depth, precision;
     /* Invalid numbers are refused (0), passed through (1) or turned into null (2). */
     int encode_invalid, decode_invalid;
-    int keep_buffer; /* This is accepted and has no effect. */
+    int keep_buffer; /* This setting is accepted and has no effect. */
 };
 
 struct late;
@@ -106,16 +112,17 @@ struct script {
     struct shard *shard;
     struct run *run;   /* NULL unless a script is running */
     size_t bytes;      /* the memory that Lua holds */
-    size_t bytes_kept; /* what Lua held after the last collection */
-    /* These are the memory that Lua held when the running script began, and what the script has
-     * allocated since. */
+    size_t bytes_kept; /* The memory that Lua held after the last garbage collection. */
+    /* The memory that Lua held when the running script began, and what the script has allocated
+     * since. */
     size_t bytes_before;
     struct work_memory memory;
-    size_t work; /* the work since the clock was last read; see script__work() */
+    size_t work; /* Steps of work in C since the clock was last read; see script__work(). */
     uint64_t generation;
     uint32_t functions;
     struct function *by_sha[FUNCTION_BUCKETS], *by_text[FUNCTION_BUCKETS];
-    uint64_t libraries; /* libraries_version() when the callables were compiled */
+    /* The value of libraries_version() when this shard compiled its library functions. */
+    uint64_t libraries;
     struct callable *callables[CALLABLE_BUCKETS];
     bool has_given;          /* The globals KEYS and ARGV still hold the last script's values. */
     struct loading *loading; /* NULL unless a library is being loaded; see load.c */
@@ -129,15 +136,16 @@ struct run {
     const struct bytes *argv; /* the command that started the script */
     uint32_t argc;
     struct bytes name; /* the digest of the script, or the name of the function */
-    int ref;           /* its reference in the Lua registry */
-    bool is_function;  /* A function gets its keys and arguments as parameters. */
+    int ref;           /* The compiled function's reference in the Lua registry. */
+    /* This is an FCALL function, which gets its keys and arguments as parameters. */
+    bool is_function;
     struct reply *reply;
     const struct bytes *keys, *args;
     uint32_t keys_count, args_count;
     struct bytes
         scope; /* the prefix of the caller's workspace, passed as a last argument, or empty */
     uint8_t db;
-    bool one_slot; /* In cluster mode, all its keys must be in `slot`. */
+    bool one_slot; /* In cluster mode, all keys of the script must be in `slot`. */
     uint16_t slot;
     uint8_t proto;  /* the RESP version of replies inside the script, set by redis.setresp */
     uint8_t access; /* an enum exec_access */
@@ -149,9 +157,9 @@ struct run {
     bool committed;   /* The script has done something that cannot be repeated. */
     /* The script ends without a reply, and its caller runs it again. */
     bool again;
-    bool own_group;              /* This run began the current group in the log. */
+    bool own_group;              /* This run opened the current atomic group in the WAL. */
     uint64_t start_ns, limit_ns; /* A limit of 0 means no limit. */
-    struct late *late;           /* set once the script exceeds its limit; see late.c */
+    struct late *late;           /* Set once the script exceeds busy-reply-threshold; see late.c. */
     uint64_t listened_ns;
 };
 
@@ -168,21 +176,24 @@ static inline struct script *script__of(lua_State *l)
  * an error. */
 const struct function *script__function_of_text(struct script *s, struct bytes text,
                                                 struct holder by, struct reply *reply);
-/* Converts a digest from a client to lower case. Returns false if the text is no digest. */
+/* Converts a digest from a client to lower case. Returns false if the text is not a SHA-1
+ * digest. */
 MUST_CHECK bool script__sha_of(struct bytes text, char out[static SHA1_TEXT]);
 /* Returns NULL without a reply if the script is unknown. */
 const struct function *script__function_of_sha(struct script *s, struct bytes sha,
                                                struct reply *reply);
 
-/* Text that a C function builds, empty at first. It belongs to the state, so an error of Lua loses nothing; one at a
- * time. script__room() raises an error if it would grow over the memory of a script. */
+/* Returns an empty buffer in which a C function builds a string. It belongs to the Lua state, so a
+ * Lua error leaks nothing, but only one user may have it at a time. script__room() raises an error
+ * if it would exceed the script's memory limit. */
 struct buf *script__text(lua_State *l);
 void *script__grow(lua_State *l, struct buf *b, size_t more);
 static inline void *script__room(lua_State *l, struct buf *b, size_t more)
 {
     return likely(b->cap - b->len >= more) ? b->data + b->len : script__grow(l, b, more);
 }
-/* Compiles text of Lua 5.1 and pushes its function, or the error. Returns Lua's code. Does not raise. */
+/* Compiles Lua 5.1 source and pushes its function, or the error message. Returns Lua's status code,
+ * and never raises an error. */
 int script__load(lua_State *l, struct bytes text, const char *name);
 
 /* ---- load.c: libraries of functions */
@@ -191,7 +202,7 @@ int script__load(lua_State *l, struct bytes text, const char *name);
  * error in *why. */
 MUST_CHECK bool script__load_library(struct script *s, struct library *l, bool timed,
                                      struct buf *why);
-/* Returns NULL with the error in *why. */
+/* Returns the compiled library function of that name, or NULL with the error in *why. */
 const struct callable *script__callable(struct script *s, struct bytes name, struct buf *why);
 void script__forget_callables(struct script *s);
 int script__register_function(lua_State *l);
@@ -199,14 +210,16 @@ int script__register_function(lua_State *l);
     "Library names can only contain letters, numbers, or underscores(_) and must be at least one " \
     "character long"
 
-/* ---- eval.c: one execution */
+/* ---- Running a script (eval.c) */
 
-/* These describe the keys of "numkeys key …". */
+/* The command flags of EVAL and FCALL, followed by the key specifications for their arguments
+ * "numkeys key …". */
 #define EVAL_FLAGS                                                                                 \
     (CMD_NOSCRIPT | CMD_STALE | CMD_SKIP_MONITOR | CMD_NO_MANDATORY_KEYS | CMD_MOVABLE_KEYS)
 extern const struct cmd_key_spec script__keys_rw[1], script__keys_ro[1];
 
-/* The flags are those of the script or function. x is the command: its time is what the script took. */
+/* Runs a script or function, whose script flags are `flags`. The whole duration is charged to the
+ * command x. */
 void script__execute(struct exec *x, struct script *s, struct run *r, uint32_t flags);
 /* Parses "numkeys key … arg …" from argument 2 on. Returns false after replying with an error. */
 MUST_CHECK bool script__take_args(const struct exec *x, struct run *r, const char *not_a_number);
@@ -217,10 +230,11 @@ int script__on_error(lua_State *l); /* Turns an error into a table that says whe
     "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
 #define SCRIPT_BUSY_FUNCTION                                                                       \
     "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
-/* The script does; asked again and again from then on. */
-void script__mark_counted(lua_State *l); /* Marks the error on top of the stack. */
+/* Marks the error on top of the stack as already counted in the statistics. */
+void script__mark_counted(lua_State *l);
 /* Returns whether the running script may hold this many bytes in addition to Lua's. */
 bool script__fits_budget(struct script *s, size_t more);
+/* True if the script was killed. It is called repeatedly once the script has exceeded its limit. */
 bool script__is_killed(struct run *r);
 /* Call this before the first write. It returns false if the script was killed. Otherwise the script
  * can no longer be killed. */
@@ -236,12 +250,14 @@ MUST_CHECK bool script__reply_running(struct reply *reply);
 
 /* ---- eval.c: the time limit */
 #define SCRIPT_WORK_MAX (1u << 20)
-void script__start_clock(struct script *s); /* s->run must have a time limit. */
-/* Raises an error that ends the script whatever it catches. */
+/* Starts enforcing the time limit, which s->run must have. */
+void script__start_clock(struct script *s);
+/* Raises an error that ends the script even if the script catches it. */
 int script__end_now(lua_State *l);
 /* Reads the clock, and raises an error if the script has no time left. */
 void script__look_at_clock(lua_State *l);
-/* For C functions with long loops: Lua counts its own instructions only. A step is about a nanosecond. */
+/* Counts work toward the time limit, for C functions with long loops, since Lua counts only its own
+ * instructions. A step is about a nanosecond. */
 static inline void script__work(lua_State *l, size_t steps)
 {
     struct script *s = script__of(l);
@@ -249,10 +265,10 @@ static inline void script__work(lua_State *l, size_t steps)
     if (unlikely(s->work > SCRIPT_WORK_MAX)) script__look_at_clock(l);
 }
 
-/* From inside of the allocator: a step of Lua makes something large. */
+/* Counts a large allocation as work. The allocator calls it. */
 void script__count_large(struct script *s, size_t bytes);
 
-/* ---- lua51.c: numbers and words of Lua 5.1 */
+/* ---- The numbers and keywords of Lua 5.1 (lua51.c) */
 #define SCRIPT_NUMBER_TEXT 40u
 /* Formats n with %.14g, without a NUL. */
 size_t script__number_text(char out[static SCRIPT_NUMBER_TEXT], double n);
@@ -262,27 +278,30 @@ uint64_t script__to_u64(double n);
 void script__normalize_key(lua_State *l, int at);
 void script__free_goto(lua_State *l); /* Makes `goto` an ordinary name, as it is in Lua 5.1. */
 
-/* ---- source51.c: the text that means for 5.4 what `text` means for 5.1; in `room`, if it is another. */
+/* ---- Source translation (source51.c). Returns Lua 5.4 source that means what `text` means in 5.1.
+ * If it differs from `text`, it is stored in `room`. */
 struct bytes script__translate(struct bytes text, struct buf *room);
-/* The length of the [[…]] or [=[…]=] that the text begins with, or 0. */
+/* Returns the length of the long string [[…]] or [=[…]=] that the text begins with, or 0. */
 size_t script__long_bracket(struct bytes text);
 
-/* ---- confined.c: true: this code, which compiles, can use no keys but those in KEYS. */
+/* ---- Key analysis (confined.c). Returns true if the source, which must compile, can use only the
+ * keys in KEYS. */
 bool script__is_confined(struct bytes code);
 
-/* ---- sandbox.c: what a script sees. On a fresh state, protected. */
+/* ---- The environment of scripts (sandbox.c). Build it on a new state, inside a protected call. */
 void script__sandbox(lua_State *l);
-/* Pushes the table of globals that scripts only read. */
+/* Pushes the scripts' read-only table of globals. */
 void script__push_globals(lua_State *l);
 /* Pushes the globals that a library sees while it loads. */
 void script__push_load_globals(lua_State *l);
 /* Replaces the table on top of the stack with a read-only view of it. */
 void script__protect(lua_State *l);
-/* Replaces a view at that index with its real table. It may raise an error. */
+/* Replaces the read-only view at that stack index with its real table. It may raise an error. */
 void script__real_table(lua_State *l, int at);
 void script__check_writable(lua_State *l, int at);
 
-/* ---- lib_*.c: each pushes its table, but for base, which makes the globals */
+/* ---- The libraries (lib_*.c). Each opener pushes its table, except that of base, which sets
+ * globals. */
 void script__open_base(lua_State *l);
 void script__open_coroutine(lua_State *l);
 void script__open_string(lua_State *l);
@@ -292,15 +311,16 @@ void script__open_cjson(lua_State *l);
 void script__open_cmsgpack(lua_State *l);
 void script__open_struct(lua_State *l);
 void script__open_bit(lua_State *l);
-/* Puts the key and the value at the top into the table below them. *count, 0 at first, is of this table's keys: pairs() and
- * cjson.encode() then have them in the order of Redis. */
+/* Stores the key and value on top of the stack in the table below them, such that pairs() and
+ * cjson.encode() give the same order as in Redis. *count tracks the table's keys, and starts at
+ * 0. */
 void script__add_pair(lua_State *l, size_t *count);
 void script__reset_cjson(struct script *s);
 /* Pushes what tostring() gives without a metatable. */
 void script__push_text(lua_State *l, int at);
 void script__seed_random(struct script *s, int32_t seed);
 
-/* ---- pattern.c */
+/* ---- Pattern matching (pattern.c) */
 int script__find(lua_State *l);
 int script__match(lua_State *l);
 int script__gmatch(lua_State *l);
@@ -310,7 +330,7 @@ int script__gsub(lua_State *l);
 void script__open_redis(lua_State *l); /* Pushes the table `redis`. */
 void script__open_load_redis(lua_State *l);
 const struct script_host *script__host(void);
-/* Pushes {err=…}: "msg" gets ERR in front, "-CODE msg" stays. */
+/* Pushes the table {err=…}. A plain "msg" gets the prefix ERR; "-CODE msg" keeps its code. */
 void script__push_error(lua_State *l, const char *error);
 
 /* ---- call.c: redis.call and redis.pcall */
@@ -318,8 +338,9 @@ int script__call(lua_State *l);
 int script__pcall(lua_State *l);
 int script__acl_check_cmd(lua_State *l);
 
-/* ---- convert.c */
-/* Pushes what one complete reply of ours means in Lua; returns the bytes it took, 0 if it is none. */
+/* ---- Conversion between replies and Lua values (convert.c) */
+/* Converts one complete RESP reply to a Lua value and pushes it. Returns the bytes consumed, or 0
+ * if the reply is malformed. */
 size_t script__push_reply(lua_State *l, struct bytes wire);
 /* Pops the value on top of the stack and writes it as a reply. Returns false if it exceeds the
  * limits, and the caller must then replace the reply. */

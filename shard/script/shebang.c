@@ -1,5 +1,5 @@
-/* The first line of a script may say what it asks for: "#!lua flags=no-writes,allow-oom"; that of a library has its name.
- * Texts of errors are Redis's. */
+/* Parses the shebang line. A script's may declare flags, as in "#!lua flags=no-writes,allow-oom",
+ * and a library's gives its name. Error messages are the same as in Redis. */
 #include "shard/script/script_priv.h"
 
 const struct script_flag_name script__flags[SCRIPT_FLAGS_COUNT] = {
@@ -64,7 +64,7 @@ bool script__shebang(struct bytes text, uint32_t *flags_out, size_t *skip_out, s
         buf_addf(why, "ERR Invalid script shebang");
         return false;
     }
-    /* The line feed stays: lines keep their numbers. */
+    /* Do not skip the line feed, so that line numbers stay the same. */
     *skip_out = (size_t)(end - text.data);
     *flags_out = SCRIPT_HAS_FLAGS;
     struct bytes line = bytes_view(text.data, *skip_out), word;
@@ -84,14 +84,15 @@ bool script__shebang(struct bytes text, uint32_t *flags_out, size_t *skip_out, s
     return true;
 }
 
-/* ---- "#!lua name=mylib" */
+/* ---- A library's first line: "#!lua name=mylib" */
 
 static bool is_space(uint8_t c)
 {
     return c == ' ' || (c >= '\t' && c <= '\r');
 }
 
-/* One character of a quoted word, which may stand for another; returns how many bytes it took. */
+/* Decodes one character or escape sequence of a quoted word. Returns the number of bytes
+ * consumed. */
 static size_t unquote(struct bytes in, char quote, uint8_t *out)
 {
     static const char letters[] = "nrtba", meant[] = "\n\r\t\b\a";
@@ -127,7 +128,7 @@ static bool quoted_word(struct bytes *line, struct buf *word, bool *some_out)
             at += unquote(bytes_view(line->data + at, line->len - at), quote, &c);
             buf_add_byte(word, c);
         }
-        /* Something must end it, and nothing follow. */
+        /* There must be a closing quote, followed by a space or the end of the line. */
         if (at >= line->len || (at + 1 < line->len && !is_space(line->data[at + 1]))) return false;
         at++;
     }

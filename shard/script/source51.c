@@ -1,18 +1,22 @@
-/* What Lua 5.1 reads otherwise than 5.4, written so that 5.4 means the same. Lines stay where they are.
+/* Rewrites the constructs that Lua 5.1 and 5.4 read differently, so that 5.4 gives them the 5.1
+ * meaning. Line numbers do not change.
  *
- *     "\d"                    an escape that 5.1 does not know stands for its letter: "d"
- *     #t                      is a float like every other number, so that products of lengths do not wrap: (#t+0)
- *     function (...) … arg    has a table `arg` of its arguments, unless it says `...` itself: then arg is nil
+ *   "\d"                  An escape that 5.1 does not know means its letter: "d".
+ *   #t                    Becomes (#t+0), a float like every other number, so that products of
+ *                         lengths do not wrap around.
+ *   function (...) … arg  A vararg function gets a table `arg` of its arguments. If its body
+ *                         uses `...`, then `arg` is nil.
  *
- * The table is made by a nameless method of strings (lib_string.c): no script can have put another in its place. */
+ * The table is built by a string method that is named "..." (lib_string.c), which no script can
+ * replace. */
 #include "shard/script/script_priv.h"
 
 #define DEPTH_MAX 200u /* the deepest nesting of functions, which is also the compiler's limit */
 
-struct frame {       /* A frame is a function, or the script itself. */
+struct frame {       /* The state of one function being translated, or of the script's top level. */
     uint32_t opened; /* how many blocks still lack their `end` */
     bool vararg, says_dots, says_arg;
-    size_t insert; /* its index among the inserts */
+    size_t insert; /* The index of this function's entry in `inserts`. */
 };
 /* An insert is the text to add after the parameters of a function, or NULL if nothing is added. */
 struct insert {
@@ -24,9 +28,11 @@ struct translation {
     struct buf out, inserts;
     uint32_t depth;
     struct frame frames[DEPTH_MAX];
-    const uint8_t *length_ends[DEPTH_MAX]; /* of the operands of # that are being copied */
+    /* A stack with the end positions of the operands of # that are being copied. */
+    const uint8_t *length_ends[DEPTH_MAX];
     uint32_t lengths;
-    bool is_unbalanced; /* Then it will not compile, and nothing looks ahead any more. */
+    /* The brackets are unbalanced, so the source will not compile and lookahead stops. */
+    bool is_unbalanced;
 };
 
 static bool is_name(int c)
@@ -45,7 +51,8 @@ static int peek(const struct translation *t, size_t ahead)
     return (size_t)(t->end - t->at) > ahead ? t->at[ahead] : -1;
 }
 
-/* [[…]], [=[…]=]: its length, 0 if here is none. To the end of the text if it is not closed. */
+/* Returns the length of the long string [[…]] or [=[…]=] at `from`, or 0 if there is none. An
+ * unclosed one extends to the end of the text. */
 static size_t long_bracket(const struct translation *t, size_t from)
 {
     size_t level = 0, at = from + 1;
@@ -85,7 +92,7 @@ static void comment(struct translation *t)
     copy(t, behind_comment(t, 0));
 }
 
-/* ---- looking ahead for the end of the operand of # */
+/* ---- Lookahead to find the end of the operand of # */
 
 static bool is_one_of(int c, const char *marks)
 {
@@ -111,7 +118,7 @@ static size_t behind_name(const struct translation *t, size_t at)
     return at;
 }
 
-/* A string, or brackets of any kind with all that they hold, begin at `at`. */
+/* Returns the end of the string, or of the bracketed group of any kind, that begins at `at`. */
 static size_t behind_group(struct translation *t, size_t at)
 {
     size_t open = 0;
@@ -133,7 +140,8 @@ static size_t behind_group(struct translation *t, size_t at)
     return at;
 }
 
-/* Returns 0 if the operand is not a string, a table or a chain of names, indexes and calls. No other has a length. */
+/* Returns the end of the operand of #, or 0 if it is not a string, a table or a chain of names,
+ * indexes and calls. No other expression has a length. */
 static size_t behind_operand(struct translation *t)
 {
     size_t at = behind_space(t, 1), end = behind_name(t, at);
@@ -170,7 +178,7 @@ static void end_lengths(struct translation *t)
         buf_add_bytes(&t->out, BYTES_LIT("+0)"));
 }
 
-/* ---- copying */
+/* ---- Copying the source */
 
 static void quoted(struct translation *t)
 {
@@ -234,7 +242,7 @@ static void says_arg(struct translation *t)
         }
 }
 
-/* Returns false if the rest of the source is to stay unchanged. */
+/* Handles one name or keyword. Returns false if the rest of the source must be copied unchanged. */
 static bool word(struct translation *t, bool is_field)
 {
     size_t len = 1;

@@ -1,20 +1,22 @@
-/* The Lua state of a shard: its memory, counted and bounded, and the functions it has compiled. Whatever may raise an error
- * of Lua, want of memory included, runs inside lua_pcall: a state is never left in the middle. */
+/* A shard's Lua state: its memory, which is counted and limited, and its compiled functions.
+ * Anything that may raise a Lua error, including lack of memory, runs inside lua_pcall, so the
+ * state is never left inconsistent. */
 #include "shard/base/hash.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/script/script_priv.h"
 
 #define CHUNK_NAME "@user_script"
-/* Filling this many bytes takes longer than one Lua instruction should. */
+/* An allocation of this size counts toward the time limit, because filling it takes longer than one
+ * Lua instruction should. */
 #define LARGE_BYTES 4096u
 
 size_t script__bytes_max = SCRIPT_STATE_BYTES_MAX;
 
-/* ---- memory */
+/* ---- Memory */
 
-/* Ending a script that has written would lose the data that it has removed. So it may exceed the
- * budget, as long as its size is in proportion to the data. */
+/* Aborting a script that has written would lose the data that it has removed. So such a script may
+ * exceed the work budget, as long as its size is in proportion to the data set. */
 bool script__fits_budget(struct script *s, size_t more)
 {
     size_t bytes = s->bytes + more;
@@ -148,7 +150,7 @@ static struct script *state_of(struct shard *sh)
     return state_new(sh);
 }
 
-/* A sandbox uses the Lua state of its origin. */
+/* A TXN's sandbox shard uses the Lua state of its real shard. */
 struct script *script__state(struct shard *sh)
 {
     struct script *s = state_of(sh->origin != NULL ? sh->origin : sh);
@@ -156,14 +158,14 @@ struct script *script__state(struct shard *sh)
     return s;
 }
 
-/* ---- functions */
+/* ---- Compiled functions */
 
 int script__load(lua_State *l, struct bytes text, const char *name)
 {
     struct buf room;
     buf_init(&room, MEM_SCRIPT);
     text = script__translate(text, &room);
-    /* As text only: bytecode can do anything. */
+    /* Accept only source text, because bytecode could escape the sandbox. */
     int rc = luaL_loadbufferx(l, (const char *)text.data, text.len, name, "t");
     buf_free(&room);
     return rc;
@@ -177,7 +179,8 @@ static uint32_t sha_bucket(const char sha[static SHA1_TEXT])
     return h % FUNCTION_BUCKETS;
 }
 
-/* A piece of text to its function's place in the registry. */
+/* The input and output of compile_protected(): source text, and the registry reference of its
+ * function. */
 struct compile {
     struct bytes text;
     int ref;
@@ -207,7 +210,8 @@ static bool compile(struct script *s, struct bytes text, int *ref_out, struct re
     return rc == LUA_OK;
 }
 
-/* Takes over the reference to the source and the place in the registry. */
+/* Creates a compiled script's entry, which takes over the reference to `source` and the registry
+ * reference `ref`. */
 static const struct function *function_new(struct script *s, struct source *source, int ref)
 {
     if (s->functions >= SCRIPT_FUNCTIONS_MAX) forget_functions(s);
