@@ -1,6 +1,6 @@
 /* raftlog/apply.c: applies committed entries to the sessions (session.c) and then to the caller's
- * state machine. libraft only says what is committed and when a snapshot is due. The bytes of a
- * snapshot never pass through it. */
+ * state machine. libraft only reports what is committed and when a snapshot is due. The bytes of a
+ * snapshot never pass through libraft. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
@@ -19,7 +19,8 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     struct rl_result r;
     uint64_t index = raft_last_applied(&rl->raft) + 1;
     *result = NULL;
-    if (index <= rl->applied) return 0; /* A restarted libraft applies entries again. */
+    /* After a restart of libraft, it offers entries that are already applied. */
+    if (index <= rl->applied) return 0;
     rl->bytes_since_snapshot += buf->len;
     if (rl->bytes_since_snapshot >= rl->opts.snapshot_bytes)
         raft_set_snapshot_threshold(&rl->raft, 1);
@@ -31,7 +32,8 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     return 0;
 }
 
-/* If this agrees, libraft asks the disk for the snapshot in the same call, and rl__machine_save() makes it. */
+/* Allows or refuses a snapshot, and returns no data. If it is allowed, libraft asks for it to be
+ * stored within the same call, and rl__machine_save() then produces the data. */
 static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n_bufs)
 {
     struct rl *rl = fsm->data;

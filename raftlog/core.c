@@ -13,7 +13,8 @@
 #define SNAPSHOT_ENTRIES 4096u
 #define SNAPSHOT_BYTES (8u << 20)
 #define TRAILING_ENTRIES 4096u
-/* The time without a write after which the last records are marked as synced. */
+/* After this long without a write, a mark record is written to show that the last records are
+ * synced. */
 #define MARK_AFTER_MS 1000u
 
 /* ---- Results of calls. */
@@ -36,7 +37,7 @@ static struct rl_call *pop_call(struct rl_call **first, struct rl_call **last)
     return call;
 }
 
-/* Queues a call whose result is set. The pump runs its `done` callback later. */
+/* Queues a call whose result is set. rl__pump() runs its `done` callback later. */
 static void call_done(struct rl *rl, struct rl_call *call)
 {
     if (call->entry != NULL) raft_free(call->entry);
@@ -53,7 +54,8 @@ static void call_end(struct rl *rl, struct rl_call *call, enum rl_outcome outcom
 void rl__proposal_applied(struct rl *rl, const struct rl_result *result)
 {
     struct rl_call *call = rl->flight_first;
-    /* The call that ends a leadership may apply the next leader's entries. */
+    /* Check the term too: the libraft call that ends our leadership may already apply the next
+     * leader's entries. */
     if (call == NULL || call->result.index != rl->applied ||
         rl__term_of(rl, rl->applied) != rl->lead_term)
         return;
@@ -78,7 +80,7 @@ static void hand_out(struct rl *rl)
     }
 }
 
-/* ---- Leading. */
+/* ---- The leader's work. */
 
 static void change_end(struct rl *rl, enum rl_outcome outcome)
 {
@@ -106,7 +108,8 @@ static void leading_end(struct rl *rl)
     memset(rl->followers, 0, sizeof rl->followers);
 }
 
-/* Takes the proposals for one call of libraft from the queue. `bytes` counts those of the whole batch. */
+/* Takes from the queue the proposals for one libraft call. *bytes is the running size of the whole
+ * batch. */
 static uint32_t take_proposals(struct rl *rl, struct raft_buffer *bufs, uint64_t *bytes)
 {
     uint32_t n = 0;
@@ -130,7 +133,8 @@ static void start_batch(struct rl *rl)
     for (uint32_t i = 0, n; i < COUNT_OF(rl->batch) && (n = take_proposals(rl, bufs, &bytes)) > 0;
          i++) {
         int rv = raft_apply(&rl->raft, &rl->batch[i], bufs, n, NULL);
-        /* This member leads and is not transferring, and Moon's io never refuses. */
+        /* The call cannot fail: this member leads and is not transferring leadership, and Moon's io
+         * never refuses. */
         assert(rv == 0);
     }
 }
@@ -154,8 +158,9 @@ static bool start_next(struct rl *rl)
     return true;
 }
 
-/* libraft has not appended the change, so it lets the future voter catch up, or has given up. Assigning the role that the member
- * has already changes nothing, and is refused with another error in each case. */
+/* For a membership change that libraft has not appended yet: true if it is waiting for the future
+ * voter to catch up, false if it has given up. The probe assigns the member its current role, which
+ * changes nothing and is refused with a different error in the two cases. */
 static bool is_catching_up(struct rl *rl)
 {
     const struct rl_member *m = rl__member(rl, rl->change_of);
@@ -175,7 +180,7 @@ static void look_at_calls(struct rl *rl)
     if (rl->now_ms >= rl->transfer_until_ms) transfer_end(rl, RL_UNKNOWN);
 }
 
-/* Reacts to what has changed in libraft since the last call. */
+/* Reacts to the changes in libraft's state since the last call. */
 static void look(struct rl *rl)
 {
     uint64_t lead_term = rl->state == RAFT_LEADER ? rl->term : 0, leader = rl_leader(rl);
@@ -190,7 +195,7 @@ static void look(struct rl *rl)
     rl->seen_pending = pending;
 }
 
-/* ---- stopping */
+/* ---- Stopping */
 
 void rl__stop(struct rl *rl, const char *why)
 {
@@ -539,7 +544,9 @@ enum rc rl_open(const struct rl_opts *opts, struct rl **out, char *why_out, size
     rl__io_init(rl);
     rl__fsm_init(rl);
     rl__reset_timer(rl);
-    rl->in_pump = true; /* A disk that fails at once must not start the pump before libraft. */
+    /* Keep rl__pump() from running before libraft has started, which an immediate disk failure
+     * would otherwise cause. */
+    rl->in_pump = true;
     rl__raft_start(rl);
     rl->in_pump = false;
     rl__pump(rl);

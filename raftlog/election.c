@@ -22,9 +22,9 @@ void rl__heard_leader(struct rl *rl, uint64_t id)
     rl__reset_timer(rl);
 }
 
-/* The leader counts as silent from now on, so this member votes, and starts an election after a
- * random delay. If the leader is alive, the others refuse the pre-vote, and its next heartbeat
- * resets the timer. */
+/* Treats the leader as silent from now on, so this member may vote, and starts an election after a
+ * random delay. If the leader is alive, the other members refuse the pre-vote, and its next
+ * heartbeat resets the timer. */
 void rl_link_lost(struct rl *rl, uint64_t id)
 {
     if (rl->state != RAFT_FOLLOWER || id != rl->leader || rl->now_ms >= rl->leader_until_ms) return;
@@ -42,8 +42,9 @@ static bool is_lone_voter(const struct rl *rl)
     return rl__member(rl, rl->opts.id) != NULL;
 }
 
-/* A lone voter elects itself without a new term, and it sends entries before they are on its own disk. After a crash it would
- * write others under the same index and term. */
+/* Starts a new term if this member is the only voter. libraft would elect it without one, and it
+ * sends entries before they are on its own disk. After a crash it could then write different
+ * entries with the same index and term. */
 void rl__lone_term(struct rl *rl)
 {
     if (guard_on(GUARD_LONE_TERM) && is_lone_voter(rl)) rl__set_vote(rl, rl->term + 1, rl->opts.id);
@@ -79,11 +80,12 @@ void rl__election_tick(struct rl *rl)
         return;
     }
     if (rl->now_ms < rl->stand_ms || rl->installing) return;
-    /* An election while entries are on their way to the disk would compare a log that is not there. */
+    /* Do not start an election while entries are being written, because it would advertise a log
+     * that is not on disk yet. */
     if (!guard_on(GUARD_BUSY) || !rl__disk_appends(rl)) stand(rl);
 }
 
-/* ---- voting */
+/* ---- Voting */
 
 static bool may_vote_for(const struct rl *rl, const struct raft_request_vote *v)
 {
@@ -103,9 +105,9 @@ void rl__receive_vote(struct rl *rl, struct raft_message *m)
     rl->ballot = NULL;
 }
 
-/* Applies Raft's voting rule, with the term as it is after libraft has seen the request. It does
- * not check that this member is a voter: a new voter may not have that entry yet, and without its
- * vote no leader could be elected to send it. */
+/* Applies Raft's voting rule, using the term after libraft has seen the request. It does not check
+ * that this member is a voter: a new voter may not yet have the entry that promotes it, and without
+ * its vote no leader could be elected to send that entry. */
 static bool vote_due(const struct rl *rl, const struct raft_request_vote *v)
 {
     uint64_t last = rl__last_index(rl), last_term = rl__term_of(rl, last);

@@ -1,6 +1,6 @@
 /* raftlog/guards.c: works around defects in libraft's replication. Each guard has a number, a
  * reason in README.md, and a schedule in tests/sim/sim_raft_guards.c that fails without it. The
- * guards change only the messages that go in and come out. Those for votes are in election.c. */
+ * guards change only incoming and outgoing messages. The guards for votes are in election.c. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
@@ -9,7 +9,7 @@
 uint32_t rl_guards_off;
 #endif
 
-/* ---- a follower receives entries */
+/* ---- Entries that a follower receives */
 
 static void skip_entries(struct wire_append *a, uint32_t count)
 {
@@ -20,7 +20,8 @@ static void skip_entries(struct wire_append *a, uint32_t count)
     a->count -= count;
 }
 
-/* Applied entries are the leader's too, and libraft may no longer have them. Only what follows them matters. */
+/* Strips already applied entries from an APPEND. They are known to match the leader's, and libraft
+ * may have compacted them away. */
 static void skip_applied(struct rl *rl, struct wire_append *a)
 {
     uint64_t applied = raft_last_applied(&rl->raft);
@@ -43,7 +44,8 @@ static uint64_t first_conflict(const struct rl *rl, const struct wire_append *a)
     return UINT64_MAX;
 }
 
-/* Returns how many entries libraft gets in one call. It takes the index of the first for that of any configuration among them. */
+/* Returns how many entries to give libraft in one call, stopping before the next configuration
+ * entry. libraft would record a configuration under the index of the call's first entry. */
 static uint32_t run_of(const struct wire_append *a)
 {
     uint32_t count = a->count > 0;
@@ -91,7 +93,8 @@ bool rl__receive_append(struct rl *rl, struct wire_append a)
     return true;
 }
 
-/* A rejection skips all entries of the conflicting term: the leader lacks them, or finds them again from below. */
+/* Returns the index to report in a rejection. It skips back over all entries of the conflicting
+ * term: the leader either lacks them, or matches them again from an earlier index. */
 static uint64_t back_track(const struct rl *rl, uint64_t rejected, uint64_t last)
 {
     uint64_t term = rl__term_of(rl, rejected), index = rejected;
@@ -109,7 +112,7 @@ void rl__amend_result(struct rl *rl, struct raft_append_entries_result *result)
         result->last_log_index = rl->cap;
 }
 
-/* ---- a leader sends entries, and receives results */
+/* ---- Entries that a leader sends, and their results */
 
 /* Shortens an oversized message. libraft believes that it has sent all entries, so its next message
  * is rejected, and it continues from the follower's position. */
@@ -140,7 +143,8 @@ bool rl__receive_result(struct rl *rl, struct raft_message *m)
 {
     struct raft_append_entries_result *r = &m->append_entries_result;
     if (rl->state == RAFT_LEADER && r->term == rl->term && rl__member(rl, m->server_id) != NULL) {
-        /* libraft commits entries of old terms by counting their copies, unless its last stored entry is of its own term. */
+        /* Hold results back until the last stored entry is of the current term. Otherwise libraft
+         * would commit entries of older terms by counting their copies. */
         if (guard_on(GUARD_OLD_TERM) && rl__term_of(rl, rl->stored) != rl->term) return false;
         struct follower *f = rl__follower(rl, m->server_id);
         if (r->rejected == 0 && r->last_log_index > f->stored)
@@ -156,13 +160,14 @@ bool rl__receive_result(struct rl *rl, struct raft_message *m)
     return true;
 }
 
-/* A majority of the new members must overlap one of the old. So the last change must be surely committed, and should be known to
- * every voter. */
+/* True if a membership change may start. A majority of the new members must overlap a majority of
+ * the old. So the previous change must be committed, and should be known to every voter. */
 bool rl__may_change(struct rl *rl, const struct rl_change *change)
 {
     if (!guard_on(GUARD_CHANGE)) return true;
     if (rl->lead_from == 0 || rl->applied < rl__last_index(rl)) return false;
-    /* A failed voter that returns with an old list votes all the same: GUARD_NEW_VOTER. */
+    /* With some_failed, skip this check. A failed voter that returns with an old member list still
+     * votes, because of GUARD_NEW_VOTER. */
     for (uint32_t i = 0; i < rl->members.list.count && !change->some_failed; i++) {
         const struct rl_member *m = &rl->members.list.at[i];
         if (m->role == RL_VOTER && m->id != rl->opts.id &&

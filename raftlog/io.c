@@ -1,7 +1,7 @@
-/* raftlog/io.c: implements struct raft_io. libraft's requests are copied at once and queued: files
- * go through the store, and messages leave from the pump. Nothing fails here, since a disk error
- * stops the member (core.c) and a message that cannot be sent is dropped. No callback runs inside
- * the call that asked for it. */
+/* raftlog/io.c: implements struct raft_io. libraft's requests are copied at once and queued: file
+ * operations go through the store, and rl__pump() sends the messages. Nothing fails here, since a
+ * disk error stops the member (core.c) and a message that cannot be sent is dropped. No callback
+ * runs inside the call that asked for it. */
 #include "raftlog/raftlog_priv.h"
 
 #include <stdio.h>
@@ -13,7 +13,7 @@ static struct rl *rl_of(struct raft_io *io)
     return io->impl;
 }
 
-/* ---- disk */
+/* ---- Disk operations */
 
 static struct disk_op *disk_new(struct rl *rl, enum disk_kind kind, uint32_t entries)
 {
@@ -58,7 +58,8 @@ bool rl__disk_calls_back(const struct rl *rl)
     return false;
 }
 
-/* After a change of term, libraft would send its result to a leader that never asked. */
+/* Reports a finished disk operation to libraft. If the term has changed meanwhile, libraft's reply
+ * is dropped, because it would go to a leader that never sent those entries. */
 static void call_back(struct rl *rl, const struct disk_op *d, int status)
 {
     if (d->kind == DISK_APPEND) {
@@ -86,7 +87,7 @@ static void disk_done(struct store_op *op)
 {
     struct rl *rl = container_of(op, struct disk_op, op)->rl;
     struct disk_op *d = disk_take(rl);
-    assert(op == &d->op); /* The store keeps the order. */
+    assert(op == &d->op); /* The store completes operations in order. */
     if (d->kind == DISK_META) rl->meta_done = d->number;
     if (d->kind == DISK_APPEND) rl->stored = d->last;
     if (d->kind == DISK_SNAPSHOT) {
@@ -100,7 +101,7 @@ static void disk_done(struct store_op *op)
     disk_free(d);
 }
 
-/* libraft is closed, so the callbacks only free memory. */
+/* Cancels the queued disk operations. libraft is closed, so their callbacks only free memory. */
 void rl__io_cancel(struct rl *rl)
 {
     while (rl->disk_first != NULL) {
@@ -173,7 +174,7 @@ void rl__disk_truncate(struct rl *rl, uint64_t index)
 
 static int io_truncate(struct raft_io *io, raft_index index)
 {
-    /* libraft 0.22 asks before each append. */
+    /* libraft 0.22 requests a truncation before each append, even if there is nothing to drop. */
     if (index <= rl__last_index(rl_of(io))) rl__disk_truncate(rl_of(io), index);
     return 0;
 }
@@ -232,7 +233,7 @@ static int io_snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *requ
     return 0;
 }
 
-/* ---- messages */
+/* ---- Messages */
 
 void rl__queue_message(struct rl *rl, uint64_t to, struct bytes message)
 {
@@ -321,7 +322,7 @@ bool rl__io_finish(struct rl *rl)
     return any;
 }
 
-/* ---- start and stop */
+/* ---- Starting and stopping */
 
 static int io_init(struct raft_io *io, raft_id id, const char *address)
 {

@@ -13,7 +13,8 @@
 struct raft_entry *rl__entries_for_raft(const struct store_entry *entries, uint32_t count)
 {
     if (count == 0) return NULL;
-    size_t total = 1; /* libraft frees the entries by this block, so it is never empty. */
+    /* libraft frees the entries through this shared block, so it must never be empty. */
+    size_t total = 1;
     for (uint32_t i = 0; i < count; i++)
         total += entries[i].payload.len;
     uint8_t *batch = raft_malloc(total), *at = batch;
@@ -79,7 +80,8 @@ void rl__raft_start(struct rl *rl)
     int rv = raft_init(r, &rl->io, &rl->fsm, rl->opts.id, "self");
     assert(rv == 0);
     raft_set_election_timeout(r, rl->opts.election_ms);
-    /* A leader is ticked once for each heartbeat (election.c). In between, it may send whenever it has something new. */
+    /* Make every tick send a heartbeat; election.c ticks a leader once per heartbeat interval. In
+     * between, the leader may send whenever it has something new. */
     raft_set_heartbeat_timeout(r, 1);
     raft_set_install_snapshot_timeout(r, INSTALL_TIMEOUT_MS);
     raft_set_snapshot_threshold(r, rl->opts.snapshot_entries);
@@ -87,7 +89,8 @@ void rl__raft_start(struct rl *rl)
     raft_set_pre_vote(r, true);
     libraft_ignore_capacity(r);
     rv = raft_start(r);
-    assert(rv == 0); /* libraft reads only what Moon has checked. */
+    /* This cannot fail, because libraft loads only data that Moon has validated. */
+    assert(rv == 0);
     rl__after_call(rl);
 }
 

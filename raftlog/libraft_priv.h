@@ -16,7 +16,8 @@
 #define LIBRAFT_CANCELLED RAFT_CANCELED
 #define LIBRAFT_PRE_VOTE true
 #define LIBRAFT_REAL_VOTE false
-/* Without this version, the library ignores what kind of vote a result is for. */
+/* Without this struct version, libraft ignores whether a result is for a pre-vote or a real
+ * vote. */
 #define LIBRAFT_VOTE_RESULT .version = 2,
 /* A full disk stops a member like any other disk error, so libraft need not watch the free space. */
 #define libraft_ignore_capacity(r) raft_set_capacity_threshold(r, 0)

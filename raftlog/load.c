@@ -159,7 +159,9 @@ static enum rc metas_read(struct store *s, const struct names *names, bool *pris
     bool empty = names->seg_count == 0 && names->snap_count == 0;
     *pristine_out = false;
     if (why[0] != NULL && why[1] != NULL) {
-        *pristine_out = empty && short_or_gone; /* Power was lost during the first start. */
+        /* Empty or incomplete meta files in an otherwise empty directory mean that power was lost
+         * during the first start. */
+        *pristine_out = empty && short_or_gone;
         if (*pristine_out) return RC_OK;
         (void)refuse(s, RC_CORRUPT, s->path[TARGET_META0], at[0], why[0]);
         size_t n = strlen(s->why);
@@ -189,7 +191,7 @@ static enum rc metas_open(struct store *s)
     return s->fd[TARGET_DIR] < 0 ? refuse_io(s, s->dir, "open", s->fd[TARGET_DIR]) : RC_OK;
 }
 
-/* ---- snapshots */
+/* ---- Snapshots */
 
 /* Loads the newest intact snapshot and logs the damaged ones. The caller checks whether the Raft
  * log can do without those. */
@@ -236,7 +238,7 @@ static enum rc snapshots_read(struct store *s, const struct names *names, struct
     return rc;
 }
 
-/* ---- segments */
+/* ---- Segments */
 
 static void entry_push(struct store_load *load, struct store_entry e)
 {
@@ -365,7 +367,8 @@ static enum rc segments_read(struct store *s, const struct names *names, struct 
         store__segment_path(s, name.sequence, name.first_index, path);
         bool used = count > 0 && name.sequence >= s->meta.first_segment &&
                     name.sequence <= s->meta.last_segment;
-        /* A crash came before the segment was named in meta, or before it was unlinked. */
+        /* Delete a segment that the meta file does not list. A crash came before it was listed, or
+         * before it was unlinked. */
         if (!used) {
             int err = s->io->ops->file_unlink(s->io, path);
             if (err < 0) return refuse_io(s, path, "unlink", err);
@@ -388,7 +391,7 @@ static enum rc segments_read(struct store *s, const struct names *names, struct 
     return RC_OK;
 }
 
-/* ---- snapshot and log together */
+/* ---- Combining the snapshot and the log */
 
 /* Returns true if the log has the snapshot's last entry at the same index and term. */
 static bool log_agrees(const struct store_load *load)
@@ -422,7 +425,8 @@ static enum rc join(struct store *s, const struct names *names, struct store_loa
         return refuse(s, RC_CORRUPT, s->path[TARGET_SEGMENT], 56, "the snapshot is missing");
     }
     if (!log_agrees(load)) {
-        if (!newest) return RC_CORRUPT; /* The damaged snapshot is needed. */
+        /* A newer snapshot is damaged, and the log cannot do without it. */
+        if (!newest) return RC_CORRUPT;
         if (load->snapshot.index >= load->base_index) return finish_install(s, load);
         return refuse(s, RC_CORRUPT, s->path[TARGET_SEGMENT], 56,
                       "entries between snapshot and log are missing");
@@ -515,7 +519,7 @@ enum rc store_open(struct store *s, struct io *io, const char *dir, const struct
 {
     enum rc rc = open_once(s, io, dir, ids, segment_bytes, load);
     if (rc != RC_OK) return rc;
-    /* A former member's log must stay encrypted when a single node opens it. */
+    /* A former cluster member's log must stay encrypted when a standalone node opens it. */
     const bool seals = s->ids.seals |= cipher_writes() && (load->forms & ~FORM_PLAIN) != 0;
     struct store_ids now = s->ids;
     if ((load->forms & ~(seals ? FORM_SEALED : FORM_PLAIN)) == 0) return RC_OK;

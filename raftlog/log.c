@@ -1,5 +1,6 @@
-/* raftlog/log.c: Moon's copy of the entries that libraft has in memory. libraft does not show its log, so the copy is kept from what
- * it asks the disk to do (io.c). The guards read terms and members from it, and libraft is started from it. */
+/* raftlog/log.c: Moon's copy of the entries that libraft has in memory. libraft does not expose its
+ * log, so the copy is built from its disk requests (io.c). The guards read terms and members from
+ * it, and libraft is started from it. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
@@ -22,7 +23,7 @@ uint64_t rl__term_of(const struct rl *rl, uint64_t index)
     return index == rl->log.snapshot_index ? rl->log.snapshot_term : 0;
 }
 
-/* ---- members */
+/* ---- Members */
 
 void rl__members_at(const struct rl *rl, uint64_t index, struct members_at *out)
 {
@@ -53,11 +54,11 @@ const struct rl_member *rl__member(const struct rl *rl, uint64_t id)
 const char *rl__address_of(const struct rl *rl, uint64_t id)
 {
     const struct rl_member *member = rl__member(rl, id);
-    /* A node that joins knows no member yet. The bus finds the way by the id. */
+    /* A joining node knows no members yet. An empty address works, because the bus routes by id. */
     return member != NULL ? member->address : "";
 }
 
-/* ---- changes */
+/* ---- Changing the log */
 
 void rl__log_add(struct rl *rl, struct store_entry entry)
 {

@@ -1,5 +1,5 @@
 /* raftlog/members.c: encodes and decodes Raft configurations. libraft validates them only with
- * assertions that are compiled out, so whatever comes from a disk or a peer is decoded here
+ * assertions that are compiled out, so any configuration from a disk or a peer is decoded here
  * first. */
 #include "raftlog/raftlog_priv.h"
 

@@ -46,7 +46,7 @@ struct rl_link {
     /* Sends a message of at most RAFT_MESSAGE_BYTES_MAX, which is borrowed for the call. Messages
      * may be lost, repeated or reordered. */
     void (*send)(void *ctx, uint64_t to, const char *address, struct bytes message);
-    /* Is called when the leader, the members or the health change. May be NULL. */
+    /* Called when the leader, the members or the health change. May be NULL. */
     void (*changed)(void *ctx);
     void *ctx;
 };
@@ -63,12 +63,13 @@ struct rl_opts {
     struct rl_link link;
     /* For the following fields, 0 selects the default. */
     uint32_t heartbeat_ms; /* The default is 100. */
-    /* The default is 600. A timeout is random, between this and twice this. */
+    /* The election timeout; by default 600. Each timeout is random, between this and twice this. */
     uint32_t election_ms;
     uint32_t snapshot_entries; /* A snapshot is due after this many entries; by default 4,096. */
-    uint32_t snapshot_bytes;   /* It is also due after this many bytes; by default 8 MiB. */
-    uint32_t trailing_entries; /* The entries that are kept before a snapshot; by default 4,096. */
-    uint32_t segment_bytes;    /* The default is 4 MiB. */
+    uint32_t snapshot_bytes;   /* A snapshot is also due after this many bytes; by default 8 MiB. */
+    /* The number of entries kept from before a snapshot; by default 4,096. */
+    uint32_t trailing_entries;
+    uint32_t segment_bytes; /* The default is 4 MiB. */
 };
 
 /* Creates the directory (an absolute path) if needed, and keeps other processes out of it until
@@ -81,8 +82,8 @@ void rl_unlock(struct io *io, int fd); /* Does nothing if fd is -1. */
  * or -errno. */
 bool rl_identity(struct io *io, const char *dir, uint8_t cluster_out[16],
                  uint8_t node_out[20]); /* Returns false if there is no log. */
-/* Erases the log, and its identity last, so that after a crash rl_identity() still shows that the
- * rest is to be erased. */
+/* Erases the log. Its identity is erased last, so that after a crash rl_identity() still finds the
+ * log and the caller erases it again. */
 int rl_erase(struct io *io, const char *dir);
 int rl_sync_dir(struct io *io, const char *dir);
 int rl_read_file(struct io *io, const char *path, struct buf *out);
@@ -92,7 +93,7 @@ int rl_read_file(struct io *io, const char *path, struct buf *out);
  * the file and offset. */
 MUST_CHECK enum rc rl_open(const struct rl_opts *opts, struct rl **out, char *why_out,
                            size_t why_bytes);
-/* The state with which a log begins: what rl_machine.save() would give at that index. */
+/* The initial state of a new log: what rl_machine.save() would produce at that index. */
 struct rl_origin {
     uint64_t index;
     struct bytes saved;
@@ -102,7 +103,7 @@ struct rl_origin {
  * Returns RC_EXISTS if the directory is not empty. If `origin` is NULL, the state is empty. */
 MUST_CHECK enum rc rl_bootstrap(const struct rl_opts *opts, const struct rl_members *members,
                                 const struct rl_origin *origin, char *why_out, size_t why_bytes);
-/* Waits for the disk operation in flight and marks the log as closed. Open calls end with
+/* Waits for the disk operation in flight and marks the log as closed. Unfinished calls end with
  * RL_UNKNOWN. */
 void rl_close(struct rl *rl);
 /* Frees the member without touching io, for use after a simulated power loss. */
@@ -116,16 +117,18 @@ void rl_run(struct rl *rl);
 void rl_announce_commit(struct rl *rl);
 /* Must be called about every 25 ms, which is the resolution of all timers. */
 void rl_tick(struct rl *rl, uint64_t now_ms);
-/* The connection to that member broke. If it is the leader, an election begins soon unless it is heard again. */
+/* Reports that the connection to member `id` broke. If that is the leader, an election begins soon
+ * unless a message from it arrives. */
 void rl_link_lost(struct rl *rl, uint64_t id);
 
 /* ---- Calls. The caller keeps a struct rl_call alive until its `done` runs, exactly once. */
 
 enum rl_outcome {
-    RL_APPLIED,    /* It was applied at result.index, with result.code. */
+    RL_APPLIED,    /* The proposal was applied at result.index, with result.code. */
     RL_NOT_LEADER, /* Nothing happened. result.leader names the leader, or is 0. */
-    RL_UNKNOWN,    /* It may or may not be applied. Propose the same request again. */
-    /* Nothing happened: the proposer has a newer incarnation, or has declared it done. */
+    RL_UNKNOWN,    /* The proposal may or may not be applied. Propose the same request again. */
+    /* Nothing happened: the proposer has a newer incarnation, or its done_below has already passed
+     * this request. */
     RL_STALE,
     RL_REFUSED, /* Nothing happened: this proposer has too many unresolved requests. */
 };
@@ -161,12 +164,13 @@ struct rl_change {
     uint64_t id;
     const char *address; /* For RL_ADD, which adds a spare. RL_ASSIGN then gives it a role. */
     enum rl_role role;   /* For RL_ASSIGN. */
-    /* If set, it is enough that a majority of the voters has the previous change. */
+    /* Some voter has failed, so it is enough that a majority of the voters has the previous
+     * change. */
     bool some_failed;
 };
-/* Starts one change of the members. Returns RC_AGAIN if the previous change has not reached all
- * voters, or this leader is new. Returns RC_INVALID if the member is unknown, unchanged or the
- * leader itself (transfer first), or if no voter would remain. */
+/* Starts one membership change. Returns RC_AGAIN if the previous change has not reached all voters,
+ * or this leader is new. Returns RC_INVALID if the member is unknown, unchanged or the leader
+ * itself (transfer first), or if no voter would remain. */
 MUST_CHECK enum rc rl_change(struct rl *rl, struct rl_call *call, const struct rl_change *change);
 /* Transfers the leadership to a voter, or to any if `id` is 0. The call ends with RL_APPLIED when
  * that voter leads. Returns RC_AGAIN during another transfer, and RC_INVALID if there is no such
@@ -180,7 +184,7 @@ struct rl_status {
     uint64_t id, leader, term;
     uint64_t last_index, stored_index, commit_index, applied_index, snapshot_index;
     uint64_t members_index; /* The index of the entry that set these members. */
-    bool members_pending;   /* That entry is not yet known to be committed. */
+    bool members_pending;   /* The entry at members_index is not yet known to be committed. */
     bool ready;             /* This member leads, and has applied an entry of its term. */
     struct rl_members members;
     uint32_t queued; /* The number of proposals that are waiting or in flight. */
@@ -198,7 +202,7 @@ uint64_t rl_leader(const struct rl *rl);
 /* Returns the Raft id of a message's claimed sender, or 0 if the message is malformed. */
 uint64_t rl_message_from(struct bytes message);
 
-/* ---- for tests: guards around libraft, numbered as in README.md, that can be switched off */
+/* ---- Test switches for the guards around libraft, which are numbered as in README.md */
 #ifdef MOON_TEST
 extern uint32_t rl_guards_off; /* Bit n switches guard n off. */
 #endif

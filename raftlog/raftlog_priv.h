@@ -13,7 +13,7 @@
 #include "raftlog/store_priv.h"
 #include "shard/base/rng.h"
 
-/* README.md gives the reason for each. */
+/* The workarounds for defects in libraft. README.md gives the reason for each. */
 enum rl_guard {
     GUARD_OLD_TERM = 1,
     GUARD_STALE_RESULT = 2,
@@ -54,7 +54,7 @@ struct log_copy {
 /* What a leader knows of another member in its present term. */
 struct follower {
     uint64_t id, stored;
-    uint64_t announced; /* The commit index that was last sent to it. */
+    uint64_t announced; /* The commit index that was last sent to this follower. */
 };
 
 /* The fields that every message begins with. */
@@ -73,7 +73,7 @@ enum message_type {
 };
 struct wire_append {
     uint64_t from, term, prev_index, prev_term, commit;
-    const struct store_entry *entries; /* Their payloads are views into the message. */
+    const struct store_entry *entries; /* The entries' payloads point into the message. */
     uint32_t count;
 };
 struct wire_piece {
@@ -91,7 +91,7 @@ struct held {
 };
 struct out_message {
     struct out_message *next;
-    /* The message waits for the meta operation with the number needs_meta. */
+    /* The message is sent only after the write of term and vote numbered needs_meta is on disk. */
     uint64_t to, needs_meta;
     uint32_t bytes;
     char address[RAFT_ADDRESS_BYTES_MAX];
@@ -128,7 +128,7 @@ struct snapshot_wanted {
 /* A snapshot on its way to a member; one per member. */
 struct piece_out {
     uint64_t to;
-    struct store_snapshot snapshot; /* Its members and data point into `body`. */
+    struct store_snapshot snapshot; /* The snapshot's members and data point into `body`. */
     struct buf body;
     uint64_t offset, sent_ms, moved_ms, term;
     bool active;
@@ -136,7 +136,8 @@ struct piece_out {
 /* A snapshot that is arriving from the leader. */
 struct piece_in {
     uint64_t from, index, term, total;
-    bool whole; /* It is complete, and is kept only to answer repeated pieces. */
+    /* The snapshot is complete, and this state is kept only to answer repeated pieces. */
+    bool whole;
     struct buf body;
 };
 
@@ -155,21 +156,24 @@ struct rl {
     raft_io_recv_cb recv;
     raft_io_close_cb close_cb;
 
-    /* The state of Raft, as libraft's calls have shown it. */
+    /* The Raft state, as observed through libraft's calls. */
     int state;
     uint64_t term, vote;
     struct log_copy log;
     struct members_at members; /* The last configuration in the log, committed or not. */
     uint64_t stored, applied;
 
-    /* The state of election.c. */
-    uint64_t leader;          /* The one that this member follows, or 0. */
-    uint64_t leader_until_ms; /* Until then, other candidates get no vote. */
+    /* The following fields belong to election.c. */
+    uint64_t leader; /* The leader that this member follows, or 0. */
+    /* Until this time the leader counts as alive, and candidates get no vote. */
+    uint64_t leader_until_ms;
     uint64_t stand_ms, ticked_ms;
-    uint64_t skew_ms;                       /* libraft's clock is this far ahead. */
-    const struct raft_request_vote *ballot; /* The request that libraft is answering. */
+    /* How far libraft's clock has been put ahead of the real one. */
+    uint64_t skew_ms;
+    /* The vote request that libraft is currently answering. */
+    const struct raft_request_vote *ballot;
 
-    /* The state of io.c. */
+    /* The following fields belong to io.c. */
     /* When the disk was last seen to be idle or making progress. */
     uint64_t disk_ops_seen, disk_moved_ms;
     uint64_t meta_number, meta_done, last_mark_ms;
@@ -179,15 +183,16 @@ struct rl {
     struct out_message *out_first, *out_last;
     struct held *held;
     uint32_t held_count;
-    uint64_t cap;    /* The highest index that a result may name now. */
-    bool silent;     /* Results that libraft sends now are dropped. */
-    bool installing; /* A leader's snapshot is on its way to the disk. */
+    uint64_t cap;    /* The highest index that an APPEND result sent now may report. */
+    bool silent;     /* While this is set, the APPEND results that libraft sends are dropped. */
+    bool installing; /* A snapshot from the leader is being written to disk. */
     struct piece_out piece_out[RAFT_MEMBERS_MAX];
     struct piece_in piece_in;
 
-    /* The state of a leader. */
+    /* The following fields are used while this member leads. */
     uint64_t lead_term; /* The term that this member leads, or 0. */
-    uint64_t lead_from; /* The index of that term's barrier; 0: it is still to be sent. */
+    /* The index of the barrier entry that starts the led term, or 0 if it is not appended yet. */
+    uint64_t lead_from;
     uint64_t flight_last;
     struct follower followers[RAFT_MEMBERS_MAX];
     struct rl_call *queue_first, *queue_last; /* Proposals that have not been sent. */
@@ -195,8 +200,8 @@ struct rl {
     struct rl_call *flight_first, *flight_last_call;
     struct rl_call *done_first, *done_last;
     struct rl_call *change_call, *transfer_call;
-    uint64_t change_after; /* The entry of the change will have a higher index. */
-    uint64_t change_of;    /* The member that it concerns. */
+    uint64_t change_after; /* The pending membership change will get a log index above this one. */
+    uint64_t change_of;    /* The member that the pending change concerns. */
     uint64_t transfer_to, transfer_until_ms;
     /* libraft's requests have no callbacks, because 0.22 runs those only from its own event loop. */
     struct raft_barrier barrier;
@@ -209,7 +214,7 @@ struct rl {
     uint64_t seen_leader;
     bool seen_pending;
 
-    /* The state of apply.c. */
+    /* The following fields belong to apply.c. */
     struct sessions sessions;
     uint64_t bytes_since_snapshot;
     uint64_t snapshots_taken, snapshots_installed, held_total, dropped;
@@ -218,7 +223,7 @@ struct rl {
 /* ---- core.c */
 void rl__pump(struct rl *rl);
 void rl__stop(struct rl *rl, const char *why);
-/* The proposal at rl->applied is done. */
+/* Completes the call whose proposal was just applied at rl->applied. */
 void rl__proposal_applied(struct rl *rl, const struct rl_result *result);
 
 /* ---- receive.c */
@@ -226,7 +231,7 @@ bool rl__deliver_held(struct rl *rl); /* Returns false if no held message could 
 
 /* ---- log.c */
 uint64_t rl__last_index(const struct rl *rl);
-/* Returns NULL if the log lacks it. */
+/* Returns the entry at `index`, or NULL if the log does not have it. */
 const struct store_entry *rl__entry(const struct rl *rl, uint64_t index);
 /* Returns 0 if the term is unknown. */
 uint64_t rl__term_of(const struct rl *rl, uint64_t index);
@@ -236,7 +241,7 @@ const struct rl_member *rl__member(const struct rl *rl, uint64_t id);
 const char *rl__address_of(const struct rl *rl, uint64_t id);
 void rl__log_add(struct rl *rl, struct store_entry entry); /* Copies the entry. */
 void rl__log_truncate(struct rl *rl, uint64_t index);
-/* These two return false if the snapshot's members cannot be read. */
+/* These two functions return false if the snapshot's members cannot be decoded. */
 bool rl__log_note_snapshot(struct rl *rl, const struct store_snapshot *s, uint64_t keep_from);
 bool rl__log_reset(struct rl *rl, const struct store_snapshot *s, uint64_t first);
 void rl__log_free(struct rl *rl);
@@ -244,12 +249,14 @@ void rl__log_free(struct rl *rl);
 /* ---- libraft.c */
 void rl__raft_start(struct rl *rl);
 void rl__raft_close(struct rl *rl);
-void rl__raft_restart(struct rl *rl); /* No disk operation of libraft's may be in flight. */
-void rl__after_call(struct rl *rl);   /* Must follow each call that may change libraft's state. */
+/* Restarts libraft. None of its disk operations may be in flight. */
+void rl__raft_restart(struct rl *rl);
+void rl__after_call(struct rl *rl); /* Must follow each call that may change libraft's state. */
 void rl__give_message(struct rl *rl, struct raft_message *m);
 bool rl__is_transferring(struct rl *rl);
 struct raft_entry *rl__entries_for_raft(const struct store_entry *entries, uint32_t count);
-struct raft_snapshot *rl__snapshot_for_raft(const struct rl *rl); /* The snapshot has no data. */
+/* Builds a snapshot for libraft that has only metadata and no data. */
+struct raft_snapshot *rl__snapshot_for_raft(const struct rl *rl);
 
 /* ---- io.c */
 void rl__io_init(struct rl *rl);
@@ -276,7 +283,7 @@ void rl__lone_term(struct rl *rl);
 void rl__receive_vote(struct rl *rl, struct raft_message *m);
 void rl__amend_vote(struct rl *rl, struct raft_request_vote_result *result);
 
-/* ---- guards.c. The first two return false if the message must wait for the disk. */
+/* ---- guards.c. The two receive functions return false if the message must wait for the disk. */
 bool rl__receive_append(struct rl *rl, struct wire_append a);
 bool rl__receive_result(struct rl *rl, struct raft_message *m);
 void rl__amend_append(struct raft_append_entries *a);
@@ -284,7 +291,7 @@ void rl__amend_result(struct rl *rl, struct raft_append_entries_result *result);
 struct follower *rl__follower(struct rl *rl, uint64_t id); /* `id` must be a member. */
 bool rl__may_change(struct rl *rl, const struct rl_change *change);
 
-/* ---- members.c: libraft's coding of configurations, decoded with care */
+/* ---- members.c: libraft's encoding of configurations, validated when decoded */
 bool members_decode(struct bytes in, struct rl_members *out);
 void members_encode(const struct rl_members *m, struct buf *out); /* Appends to `out`. */
 void members_from_raft(const struct raft_configuration *c, struct rl_members *out);
@@ -298,7 +305,7 @@ void wire_put_piece(struct buf *out, const struct rl *rl, uint64_t to, uint64_t 
 void wire_put_ack(struct buf *out, const struct rl *rl, uint64_t to, uint64_t index,
                   uint64_t offset);
 MUST_CHECK bool wire_head_get(const struct rl *rl, struct bytes message, struct wire_head *out);
-/* `room` holds RAFT_BATCH_ENTRIES_MAX entries. */
+/* Decodes an APPEND. `room` must have space for RAFT_BATCH_ENTRIES_MAX entries. */
 MUST_CHECK bool wire_get_append(struct bytes message, struct store_entry *room,
                                 struct wire_append *out);
 /* Reads the results, requests for votes, and TIMEOUT_NOW. */

@@ -1,10 +1,11 @@
-/* raftlog/receive.c: messages from other members. One that must wait for this member's disk is held, and tried again by the pump. */
+/* raftlog/receive.c: handles messages from other members. A message that must wait for this
+ * member's disk is queued, and rl__pump() retries it. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
 
-/* Keeps messages from libraft while a snapshot replaces its log. The leader gets only a sign of
- * life. */
+/* Withholds messages from libraft while a snapshot replaces its log. The leader gets only a reply
+ * that shows this member is alive. */
 static void receive_while_installing(struct rl *rl, const struct wire_head *head)
 {
     if (head->type != WIRE_APPEND || head->term != rl->term) return;

@@ -1,6 +1,6 @@
-/* raftlog/sealing.c: encryption at rest, because entries hold the cluster's secret and password hashes. A start rewrites the files
- * that are not in the form that it writes itself, since an entry can stay for years: none is left in plain text or under a former key.
- * All of that blocks. */
+/* raftlog/sealing.c: encryption at rest, because entries hold the cluster's secret and password
+ * hashes. An entry can stay for years, so startup rewrites every file that is not encrypted the way
+ * new files are. Nothing is then left in plain text or under an old key. These functions block. */
 #include "raftlog/store_priv.h"
 
 #include <errno.h>
@@ -39,7 +39,7 @@ uint8_t rl_form_of(bool is_sealed, struct bytes text)
                                                                       : FORM_FORMER_KEY;
 }
 
-/* ---- rewriting. A segment was loaded before, so its torn tail is gone. */
+/* ---- Rewriting files. Each segment was loaded before, so it has no torn tail. */
 
 /* Converts a segment into `out`. Returns false if the file is to stay as it is. */
 static bool convert_segment(const struct store *s, struct bytes file, struct buf *out)
@@ -111,8 +111,8 @@ static bool rewrite(struct store *s, const char *path,
     return err == 0;
 }
 
-/* Rewrites the older snapshot first. No start reads it, so none would notice that a crash has left
- * it as it was. */
+/* Rewrites all files, the older snapshot first. Startup does not read that snapshot, so it would
+ * not notice if a crash had left it unconverted. */
 bool store__rewrite_files(struct store *s)
 {
     char path[STORE_PATH_MAX];

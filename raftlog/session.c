@@ -67,8 +67,9 @@ static uint64_t last_index(const struct session *s)
     return last;
 }
 
-/* Drops the session that has been idle longest, the same on every member. A proposal is repeated for seconds only; to be
- * applied twice, more nodes than a cluster can hold would have to propose within that time. */
+/* Drops the session that has been idle longest, which is the same one on every member. A proposal
+ * is retried for only seconds. For it to be applied twice, more nodes than a cluster can hold would
+ * have to propose within that time. */
 static void evict_oldest(struct sessions *ss)
 {
     static_assert(RAFT_SESSIONS_MAX >= TOPOLOGY_NODES_MAX, "every node can have a session");
@@ -177,7 +178,7 @@ uint64_t sessions_incarnation(const struct sessions *ss, uint64_t node)
     return at < ss->count && ss->at[at].node == node ? ss->at[at].incarnation : 0;
 }
 
-/* ---- snapshots */
+/* ---- Snapshots */
 
 void sessions_save(const struct sessions *ss, struct buf *out)
 {

@@ -1,5 +1,5 @@
-/* raftlog/session_priv.h: the envelopes of entries, and the sessions of their proposers
- * (session.c). */
+/* raftlog/session_priv.h: the envelope (header) of each entry, and the per-proposer sessions that
+ * detect repeated proposals (session.c). */
 #ifndef MOON_RAFTLOG_SESSION_PRIV_H
 #define MOON_RAFTLOG_SESSION_PRIV_H
 

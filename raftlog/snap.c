@@ -32,7 +32,8 @@ static uint32_t chunk_crc(uint32_t seed, uint64_t number, const void *data, size
     return crc32c(crc32c(seed, &number, sizeof number), data, len);
 }
 
-/* The body is members, then data. */
+/* Copies `len` bytes at offset `from` of the snapshot's body, which is the members followed by the
+ * data. */
 static void body_copy(uint8_t *out, const struct store_snapshot *s, uint64_t from, size_t len)
 {
     for (size_t done = 0; done < len;) {
@@ -92,7 +93,8 @@ void snapshot_put(struct buf *out, const struct store_ids *ids, const struct sto
     buf_free(&room);
 }
 
-/* The plain state takes the place of the sealed one, at the end of the body. */
+/* Decrypts the state machine's data, which is at the end of the body, and replaces the ciphertext
+ * with it. */
 static const char *decrypt_state(struct buf *body, struct bytes *data)
 {
     struct buf room = {.tag = MEM_RAFT};

@@ -208,7 +208,7 @@ enum rc solo_open(const struct solo_opts *opts, struct solo **out, char *why_out
     return RC_OK;
 }
 
-/* ---- snapshots */
+/* ---- Snapshots */
 
 static void saved(struct store_op *op)
 {
@@ -241,7 +241,7 @@ static void save(struct solo *s)
     store_submit(&s->store, &v->op);
 }
 
-/* ---- proposals */
+/* ---- Proposals */
 
 static struct proposal *pop(struct solo *s)
 {
@@ -276,7 +276,8 @@ static void written(struct store_op *op)
     finish(p, &result);
 }
 
-/* Runs after an operation has completed. A failed store completes none, so their calls end here. */
+/* Runs after a disk operation has completed or failed. A failed store completes no more operations,
+ * so the pending calls are ended here. */
 static void disk_changed(struct store *store)
 {
     struct solo *s = store->owner;

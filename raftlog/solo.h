@@ -15,15 +15,17 @@ struct solo_opts {
     struct io *io;
     /* An absolute path, which is created and locked. The string must outlive the log. */
     const char *dir;
-    /* The caller has locked it with rl_lock(), and it stays locked after the log is closed. */
+    /* The caller has already locked the directory with rl_lock(), and it stays locked after the log
+     * is closed. */
     bool locked;
     /* The identity of a new log. An existing log keeps its own. */
     uint8_t new_cluster_id[16], new_node_id[20];
     struct rl_machine machine;
     /* For the following fields, 0 selects the default. */
     uint32_t snapshot_entries; /* A snapshot is due after this many entries; by default 4,096. */
-    uint32_t trailing_entries; /* The entries that are kept before a snapshot; by default 4,096. */
-    uint32_t segment_bytes;    /* The default is 256 KiB. */
+    /* The number of entries kept from before a snapshot; by default 4,096. */
+    uint32_t trailing_entries;
+    uint32_t segment_bytes; /* The default is 256 KiB. */
 };
 
 /* Reads the files and feeds the state machine, which blocks. Returns RC_CORRUPT, RC_IO, RC_INVALID

@@ -1,4 +1,5 @@
-/* raftlog/steps.c: runs the steps of a plan in order: asynchronously, or blocking at startup. */
+/* raftlog/steps.c: runs the file operations (steps) that store.c has planned, in order:
+ * asynchronously, or blocking at startup. */
 #include "raftlog/store_priv.h"
 
 #include <errno.h>
@@ -81,14 +82,15 @@ static void step_issue(struct store *s, struct step *step)
     assert(false && "calls are not issued");
 }
 
-/* Takes the result of a step. Returns false if the step must be issued again after a short write,
+/* Handles the result of a step. Returns false if the step must be issued again after a short write,
  * or has failed. */
 static bool step_take(struct store *s, struct step *step, int64_t result)
 {
     bool writes = step->kind == STEP_WRITE || step->kind == STEP_ZERO;
     if (step->kind == STEP_ALLOCATE &&
         (result == -EOPNOTSUPP || result == -ENOSYS || result == -EINVAL)) {
-        /* ramfs, NFS and some FUSE cannot allocate. Zeros are slower, but as good. */
+        /* ramfs, NFS and some FUSE file systems lack fallocate. Writing zeros is slower, but has
+         * the same effect. */
         step->kind = STEP_ZERO;
         return false;
     }

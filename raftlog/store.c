@@ -2,11 +2,11 @@
  *
  *   append     [new segment: open, fallocate, head, sync, dir sync, meta] records, sync
  *   truncate   is a record; it shares the write with its neighbours
- *   meta       meta.0, sync, meta.1, sync: whichever is torn, the other one is whole
+ *   meta       meta.0, sync, meta.1, sync: if one is torn, the other is intact
  *   snapshot   .tmp, sync, rename, dir sync; [install: new segment;] meta; unlink old files
  *
- * The meta file names a new segment, and the first one that is still needed, before anything builds
- * on them. So a start knows exactly which files must exist; all others are leftovers. */
+ * The meta file lists a new segment, and the first one that is still needed, before anything
+ * depends on them. So startup knows exactly which files must exist; all others are leftovers. */
 #include "raftlog/store_priv.h"
 
 #include <errno.h>
@@ -47,8 +47,8 @@ void store__plan_meta(struct store *s)
     s->meta.sequence++;
     meta_put(s->meta_bytes, &s->ids, &s->meta);
     for (int i = 0; i < 2; i++) {
-        /* If one copy was damaged or outdated at startup, it is written first, so that the good one
-         * is never at risk. */
+        /* If one copy of the meta file was damaged or outdated at startup, it is written first, so
+         * that the good copy is never at risk. */
         enum target t = (i == 0) == s->meta_one_first ? TARGET_META1 : TARGET_META0;
         store__step(s,
                     (struct step){
@@ -85,8 +85,8 @@ void store__plan_segment(struct store *s, uint64_t first_index, uint64_t prev_te
                                     .prev_term = prev_term};
     segment_head_put(s->head_bytes, &s->ids, &s->head);
     if (s->fd[TARGET_SEGMENT] >= 0) {
-        /* Sync the mark at the segment's end, because a torn mark in a segment that is not the
-         * newest would count as damage. */
+        /* Sync the mark record at the segment's end, because a torn record in a segment that is not
+         * the newest would count as damage. */
         if (s->synced != s->offset)
             store__step(s, (struct step){.kind = STEP_SYNC, .target = TARGET_SEGMENT});
         store__step(s, (struct step){.kind = STEP_CLOSE, .target = TARGET_SEGMENT});
@@ -190,12 +190,13 @@ static void plan_records(struct store *s)
                                  .len = s->out.len,
                                  .offset = at});
     store__step(s, (struct step){.kind = STEP_SYNC, .target = TARGET_SEGMENT});
-    s->synced = s->offset; /* This will be true by the time that the next plan runs. */
+    /* The sync is only planned here, but it completes before the next operation is planned. */
+    s->synced = s->offset;
     s->marked = false;
 }
 
-/* Plans a mark. It is not urgent, so it is not synced, and the next batch counts as beginning
- * before it. */
+/* Plans a mark record, which shows that all earlier records are on disk. It is not urgent, so it is
+ * not synced, and the next batch counts as beginning before it. */
 static void plan_mark(struct store *s)
 {
     s->running = pop(s);

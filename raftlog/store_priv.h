@@ -27,7 +27,7 @@ enum record_type {
     RECORD_COMMAND = 1,
     RECORD_BARRIER = 2,
     RECORD_CHANGE = 3,
-    /* Drops the entries from `index` on. Its term is that of the entry before. */
+    /* Drops the entries from `index` on. The record's term is that of the preceding entry. */
     RECORD_TRUNCATE = 4,
     RECORD_MARK = 5, /* Proves that all earlier records are on disk. */
 };
@@ -35,8 +35,8 @@ enum record_type {
 struct store_ids {
     uint8_t cluster[16], node[20];
     uint64_t raft_id;
-    bool
-        seals; /* What is written is encrypted. A single node's log has no secrets, and is plain. */
+    /* New data is encrypted. A standalone node's log has no secrets, and is not encrypted. */
+    bool seals;
 };
 struct store_meta {
     uint64_t sequence, term, vote;
@@ -50,16 +50,16 @@ struct store_entry {
 struct store_snapshot {
     uint64_t index, term, members_index;
     struct bytes members, data;
-    uint8_t form; /* snapshot_get(): the enum sealing of its file. */
+    uint8_t form; /* Set by snapshot_get(): how the snapshot's file is encrypted (enum sealing). */
 };
 
-/* ---- codecs, pure (segment.c, meta.c, snap.c) */
+/* ---- Pure encoding and decoding functions (segment.c, meta.c, snap.c) */
 
 struct segment_head {
     uint32_t sequence, file_bytes;
     uint64_t first_index, prev_term;
     uint32_t crc;   /* Seeds the checksums of the records. */
-    bool is_sealed; /* Its payloads are encrypted. segment_head_put() sets it. */
+    bool is_sealed; /* The segment's payloads are encrypted. segment_head_put() sets this. */
 };
 void segment_head_put(uint8_t out[SEGMENT_HEAD_BYTES], const struct store_ids *ids,
                       struct segment_head *head);
@@ -68,7 +68,9 @@ const char *segment_head_get(struct bytes file, const struct store_ids *ids,
                              struct segment_head *out, uint64_t *offset_out);
 struct record {
     uint64_t index, term;
-    uint32_t batch; /* The file offset at which its batch began. Everything before it is synced. */
+    /* The file offset at which this record's batch began. Everything before that offset was already
+     * synced. */
+    uint32_t batch;
     uint8_t type;
     struct bytes payload;
 };
@@ -78,7 +80,8 @@ static inline uint64_t record_bytes(uint64_t payload)
 }
 /* Appends the encoding of a record that will be stored at `offset` of the file. */
 void record_put(struct buf *out, uint32_t seed, uint64_t offset, const struct record *r);
-/* Reads a view of the record at `offset`. Returns false if there is no intact one. */
+/* Decodes the record at `offset`, whose payload then points into `file`. Returns false if there is
+ * no intact record. */
 bool record_get(struct bytes file, uint32_t seed, uint64_t offset, struct record *out);
 /* Returns true if a later record proves that the unreadable one at `at` had been synced. */
 bool segment_is_damaged(struct bytes file, uint32_t seed, uint64_t at);
@@ -91,25 +94,27 @@ const char *meta_get(struct bytes file, const struct store_ids *ids, struct stor
                      uint64_t *offset_out);
 
 void snapshot_put(struct buf *out, const struct store_ids *ids, const struct store_snapshot *s);
-/* Unpacks into `body`, which the views of *out point into. */
+/* Decodes a snapshot file into `body`, which *out then points into. */
 const char *snapshot_get(struct bytes file, const struct store_ids *ids, struct buf *body,
                          struct store_snapshot *out, uint64_t *offset_out);
 
-/* ---- encryption at rest (sealing.c). Without `seals`, and for an empty text, the first two change nothing. */
+/* ---- Encryption at rest (sealing.c). Unless ids->seals is set and the text is not empty,
+ * rl_sealed_bytes() and rl_seal() return their input. */
 
 size_t rl_sealed_bytes(const struct store_ids *ids, size_t plain_bytes);
 struct bytes rl_seal(const struct store_ids *ids, struct bytes plain, struct buf *room);
-/* Makes *text a view of `room`. Returns NULL, or why it cannot. */
+/* Decrypts *text into `room` and points *text at the result. Returns NULL, or the reason for a
+ * failure. */
 const char *rl_unseal(struct bytes *text, struct buf *room);
 enum sealing { FORM_PLAIN = 1, FORM_SEALED = 2, FORM_FORMER_KEY = 4 };
 uint8_t rl_form_of(bool is_sealed, struct bytes text);
 
-/* ---- the queue (store.c, steps.c) */
+/* ---- The queue of disk operations (store.c, steps.c) */
 
 enum op_kind { OP_META, OP_APPEND, OP_TRUNCATE, OP_SNAPSHOT, OP_MARK };
 /* The caller owns an operation, and what it points to, and must keep both until `done`. */
 struct store_op {
-    void (*done)(struct store_op *op); /* Is called when the operation is on disk. May be NULL. */
+    void (*done)(struct store_op *op); /* Called when the operation is on disk. May be NULL. */
     enum op_kind kind;
     uint64_t term, vote; /* For OP_META. */
     uint64_t index;      /* The first entry that OP_APPEND adds or OP_TRUNCATE drops. */
@@ -126,7 +131,7 @@ struct store_op {
 struct segment {
     uint32_t sequence;
     uint64_t first_index; /* The index in the file's name. */
-    uint64_t last_index;  /* The highest index that it holds so far. */
+    uint64_t last_index;  /* The highest index that the segment holds so far. */
 };
 enum target {
     TARGET_META0,
@@ -153,7 +158,8 @@ struct step {
     int flags;
     const uint8_t *data;
     uint64_t len, offset, done;
-    bool (*call)(struct store *s); /* Returns false after it has recorded the failure. */
+    /* For STEP_CALL. The function returns false after recording a failure. */
+    bool (*call)(struct store *s);
 };
 
 struct store {
@@ -173,8 +179,10 @@ struct store {
     /* At startup: everything before this offset is known to have been synced. */
     uint64_t proven;
     uint64_t last_index, last_term;
-    bool marked;                                  /* Nothing was written since the last mark. */
-    uint64_t snapshot_index[2], snapshot_term[2]; /* The newest snapshot comes first; 0 for none. */
+    /* Nothing was written since the last RECORD_MARK. */
+    bool marked;
+    /* The two retained snapshots, newest first; 0 for none. */
+    uint64_t snapshot_index[2], snapshot_term[2];
     int fd[TARGET_COUNT];
     char path[TARGET_COUNT][STORE_PATH_MAX];
     char path_to[STORE_PATH_MAX];
@@ -193,7 +201,7 @@ struct store {
     uint64_t ops;
     bool failed;
     char why[STORE_WHY_MAX];
-    /* Is called after completions and after a failure. It may submit operations. */
+    /* Called after completions and after a failure. It may submit operations. */
     void (*on_done)(struct store *s);
     void *owner;
 };
@@ -206,12 +214,15 @@ struct store_load {
     uint64_t start_index; /* The index of entries[0]. */
     struct store_entry *entries;
     uint32_t count, cap;
-    struct buf *file; /* The files into which the payloads point. */
+    /* The contents of the segment files, into which the entries' payloads point. */
+    struct buf *file;
     uint32_t file_count;
-    size_t file_bytes;              /* The size of the array `file`. */
-    uint64_t base_index, base_term; /* The entry before the first one in the files. */
-    struct arena decrypted;         /* Holds the payloads of encrypted segments. */
-    uint8_t forms;                  /* The bits of enum sealing that its files have. */
+    size_t file_bytes; /* The size of the array `file`. */
+    /* The index and term of the entry that precedes the first one in the files. */
+    uint64_t base_index, base_term;
+    struct arena decrypted; /* Holds the payloads of encrypted segments. */
+    /* The forms of encryption found among the files, as bits of enum sealing. */
+    uint8_t forms;
 };
 /* Opens the store, which blocks. It zeroes torn tails, removes leftovers, and finishes an
  * interrupted installation of a snapshot. */
@@ -219,8 +230,8 @@ MUST_CHECK enum rc store_open(struct store *s, struct io *io, const char *dir,
                               const struct store_ids *ids, uint32_t segment_bytes,
                               struct store_load *load);
 void store_load_free(struct store_load *load);
-/* Writes the snapshot `first` into an empty directory, which blocks. If its index is 0, writes one
- * entry with its members at index 1, term 1 instead. */
+/* Writes the snapshot `first` into an empty directory. Blocks. If the snapshot's index is 0, it
+ * instead writes one entry with its members at index 1, term 1. */
 MUST_CHECK enum rc store_bootstrap(struct io *io, const char *dir, const struct store_ids *ids,
                                    uint32_t segment_bytes, const struct store_snapshot *first,
                                    char *why, size_t why_bytes);
@@ -232,12 +243,12 @@ static inline bool store_is_idle(const struct store *s)
 {
     return !s->busy && s->head_op == NULL;
 }
-/* Writes a mark, which proves that the last batch is synced. Call it when idle. */
+/* Writes a RECORD_MARK, which proves that the last batch is synced. Call it when idle. */
 void store_mark(struct store *s);
 void store_close(struct store *s);
 void store_abandon(struct store *s);
 
-/* ---- between store.c, steps.c and load.c */
+/* ---- Shared by store.c, steps.c and load.c */
 void store__fail(struct store *s, const char *path, const char *what, int err);
 void store__step(struct store *s, struct step step);
 void store__plan_meta(struct store *s);
@@ -252,8 +263,8 @@ bool store__rewrite_files(struct store *s); /* See sealing.c. */
 void store__segment_path(const struct store *s, uint32_t sequence, uint64_t first_index, char *out);
 void store__snapshot_path(const struct store *s, uint64_t index, uint64_t term, char *out);
 void store__segment_add(struct store *s, struct segment segment);
-bool store__read_ids(struct io *io, const char *dir,
-                     struct store_ids *out); /* Either copy of meta will do. */
-bool store__unlink(struct store *s);         /* Removes the segments that are not needed. */
+/* Reads the identity from either copy of the meta file. */
+bool store__read_ids(struct io *io, const char *dir, struct store_ids *out);
+bool store__unlink(struct store *s); /* Removes the segments that are not needed. */
 
 #endif

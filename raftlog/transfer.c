@@ -1,12 +1,14 @@
-/* raftlog/transfer.c: sends snapshots between members; libraft only says which member needs one. A
- * snapshot is sent in pieces that fit a control frame, one at a time, and each is repeated until it
- * is acknowledged. The receiver installs it itself, and restarts libraft on the new log. */
+/* raftlog/transfer.c: sends snapshots between members; libraft only reports which member needs one.
+ * A snapshot is sent in pieces that fit a bus frame, one at a time, and each is repeated until it
+ * is acknowledged. Moon's code on the receiver installs it, and restarts libraft on the new log. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
 
 #define REPEAT_MS 200u
-#define STALLED_MS 1000u /* The receiver may have restarted, so a transfer may begin anew. */
+/* A snapshot transfer without progress for this long may start over, since the receiver may have
+ * restarted. */
+#define STALLED_MS 1000u
 
 static struct piece_out *find_out(struct rl *rl, uint64_t to)
 {
@@ -48,7 +50,7 @@ void rl__pieces_send(struct rl *rl, uint64_t to)
     if (p != NULL && p->term == rl->term && rl->now_ms - p->moved_ms < STALLED_MS) return;
     for (uint32_t i = 0; i < RAFT_MEMBERS_MAX && p == NULL; i++)
         if (!rl->piece_out[i].active) p = &rl->piece_out[i];
-    assert(p != NULL); /* There is one place for each member. */
+    assert(p != NULL); /* There is one transfer entry for each member, so a free one must exist. */
     stop_out(p);
     struct buf file = {.tag = MEM_RAFT};
     struct store_snapshot s;
@@ -96,7 +98,8 @@ void rl__pieces_ack(struct rl *rl, const struct wire_head *head, struct bytes me
         send_piece(rl, p);
 }
 
-/* libraft gets a heartbeat that follows the snapshot's last entry. It takes the leader's term, and confirms the entry if it has it. */
+/* Gives libraft a synthetic heartbeat that follows the snapshot's last entry. libraft then adopts
+ * the leader's term, and acknowledges that entry if it has it. */
 static bool give_heartbeat(struct rl *rl, uint64_t leader, uint64_t term,
                            const struct store_snapshot *s)
 {
@@ -118,7 +121,8 @@ void rl__installed(struct rl *rl, const struct disk_op *d)
     (void)give_heartbeat(rl, d->leader, d->term, s);
 }
 
-/* If nothing is installed and nothing is confirmed, the leader sends the snapshot again. */
+/* Installs a fully received snapshot if it is new. If it is neither installed nor acknowledged, the
+ * leader sends it again. */
 static void deliver(struct rl *rl, const struct wire_head *head, const struct wire_piece *p)
 {
     const struct buf *body = &rl->piece_in.body;
