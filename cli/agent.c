@@ -1,5 +1,6 @@
-/* moonctl cluster set, plan, jobs, pause, resume, vitals and events. The agent runs in the nodes, so these verbs only
- * declare and watch: ending moonctl stops nothing. */
+/* moonctl cluster set, plan, jobs, pause, resume, vitals and events. The agent runs in the nodes,
+ * so these verbs only declare the wanted state and watch progress. Ending moonctl does not stop the
+ * agent. */
 #include "cli/agent.h"
 
 #include <stdio.h>
@@ -191,8 +192,8 @@ enum cli_exit cli_cluster_agent(int argc, char **argv)
 
 /* ---- Waiting for the agent. */
 
-/* Returns what the agent is doing or why it cannot go on, or nothing. A slow node does not count,
- * since it does not concern the shape. */
+/* Returns the agent's next step or the reason why it is stuck, or empty text if the cluster has its
+ * declared shape. Problems that do not concern the shape, such as a slow node, are ignored. */
 static struct bytes what_is_left(struct peer *node)
 {
     const struct resp_value *steps = PEER_CALL(node, "CLUSTER", "AGENT", "PLAN"), *row;
@@ -222,7 +223,8 @@ static bool any_is_still_to_leave(struct peer *node, const struct members *list)
     return any;
 }
 
-/* For the leaving members of the list, or for the whole shape if that is NULL. The node may restart meanwhile. */
+/* Waits until the members marked as leaving in `list` have left or, if `list` is NULL, until the
+ * cluster has its declared shape. The node may restart meanwhile. */
 static enum cli_exit await(struct peer *node, const struct members *list, double wait_s)
 {
     for (double deadline_s = cli_now_s() + wait_s;; cli_sleep(POLL_S)) {
@@ -297,7 +299,8 @@ static const struct resp_value *send_shape(struct declaration *d, const char *su
     return peer_expect(&d->node, peer_try(&d->node, words));
 }
 
-/* The pods of a StatefulSet are named NAME-0, NAME-1 and so on. */
+/* True if the address names a StatefulSet pod (NAME-0, NAME-1, …) whose ordinal is at least
+ * `ordinals`. */
 static bool is_beyond(struct bytes address, uint32_t ordinals)
 {
     struct bytes host = fields_cut(&address, ':'), label = fields_cut(&host, '.');
@@ -309,7 +312,7 @@ static bool is_beyond(struct bytes address, uint32_t ordinals)
            ordinal >= ordinals;
 }
 
-/* Returns how many leave. */
+/* Marks the members whose pod ordinal is beyond the new count as leaving. Returns their number. */
 static uint32_t mark_by_ordinal(struct declaration *d, struct members *list)
 {
     const struct resp_value *vitals = PEER_CALL(&d->node, "CLUSTER", "VITALS"), *row;
@@ -336,7 +339,8 @@ static enum cli_exit apply(struct declaration *d, struct members *list, uint32_t
     }
     if (d->node.failure != CLI_OK) return check(&d->node);
     if (leaving > 0) return agent_retire(list, d->wait_s);
-    /* The pods that a larger shape needs are started only after this has ended. */
+    /* Do not wait in a StatefulSet: the pods that a larger shape needs are started only after this
+     * command has ended. */
     enum cli_exit code =
         d->wait_s > 0 && d->ordinals == NOT_GIVEN ? await(&d->node, NULL, d->wait_s) : CLI_OK;
     return code == CLI_OK ? show_plan(&d->node) : code;

@@ -1,4 +1,5 @@
-/* Options of a verb. A value is checked where it is read, so that the message can name the option. */
+/* Parses the options of a verb. Each value is validated as it is parsed, so that an error can name
+ * the option. */
 #include "cli/args.h"
 
 #include "cli/cli.h"
@@ -11,7 +12,8 @@
 
 #define OPTIONS_MAX 64u
 #define ACTIONS_MAX 16u
-/* This limits options without a limit of their own. In milliseconds it still fits an int. */
+/* The maximum for duration options that have no limit of their own. In milliseconds it still fits
+ * an int. */
 #define SECONDS_MAX 2e6
 #define NAME_BYTES_MAX 64u
 
@@ -59,7 +61,8 @@ static void print_help(const struct args *a)
     print_options(a, true, "\ncommon options:\n");
 }
 
-/* Finds the lower-case words of the usage line, after the verb and outside brackets. */
+/* Finds a verb's actions: the lower-case words of its usage line, after the verb and outside
+ * brackets. */
 static size_t find_actions(const struct args *a, const char *actions[ACTIONS_MAX])
 {
     char *rest = cli_keep(bytes_of(a->usage)), *word;
@@ -74,7 +77,7 @@ static size_t find_actions(const struct args *a, const char *actions[ACTIONS_MAX
     return count;
 }
 
-/* For completion.c. */
+/* Prints the verb's actions and options for shell completion (completion.c). */
 static void print_words(const struct args *a)
 {
     const char *actions[ACTIONS_MAX];
@@ -221,12 +224,13 @@ static const struct args_option *find_short(const struct args *a, char letter)
     return NULL;
 }
 
-/* One option at argv[*at]; moves *at past its value. */
+/* Parses the option at argv[*at], and advances *at past its value. */
 static enum args_result parse_one(const struct args *a, int argc, char **argv, int *at)
 {
     const char *word = argv[*at];
     const struct args_option *o = NULL;
-    const char *value = NULL; /* The value, if it is given in the same word. */
+    /* The option's value, if it is in the same argument, as in --name=value. */
+    const char *value = NULL;
     if (word[1] == '-') {
         size_t len = strcspn(word + 2, "=");
         if (word[2 + len] == '=') value = word + 2 + len + 1;
@@ -292,7 +296,9 @@ enum args_result args_parse_words(struct args *a, int argc, char **argv, const c
         if (a->rest_count == 0) break;
         if (count < max) words[count] = a->rest[0];
         count++;
-        argc = (int)a->rest_count; /* The word takes the verb's place. */
+        /* Continue parsing after this positional argument, which takes the place of the verb in
+         * argv[0]. */
+        argc = (int)a->rest_count;
         argv = a->rest;
     }
     *count_out = count;

@@ -1,5 +1,6 @@
-/* cli/args.h: options of a verb as a table: parsing, ranges, --help and the "did you mean" of a
- * misspelt one all read it. Long forms "--name value" and "--name=value", short ones "-p 1", "-p1". */
+/* cli/args.h: a verb's options as a table, which drives parsing, range checks, --help and the "did
+ * you mean" for a misspelt option. The long forms are "--name value" and "--name=value", the short
+ * ones "-p 1" and "-p1". */
 #ifndef MOON_CLI_ARGS_H
 #define MOON_CLI_ARGS_H
 
@@ -15,25 +16,26 @@ enum args_kind {
     ARGS_CHOICE   /* A uint32_t, which is an index into `choices`. */
 };
 struct args_option {
-    char letter;      /* It is 0 if the option has only a long form. */
+    char letter;      /* The short form's letter, or 0 if the option has only a long form. */
     const char *name; /* The long name, without dashes. */
     enum args_kind kind;
-    /* It has the type that `kind` names, and keeps its value if the option is absent. */
+    /* Where the value is stored, with the type that `kind` names. It is unchanged if the option is
+     * absent. */
     void *target;
     /* The inclusive bounds of a number or of seconds. If both are 0, any value is allowed. */
     double min, max;
     const char *const *choices; /* The array ends with NULL. */
-    /* The value's name in the help. If it is NULL, it follows from the kind. */
+    /* The value's name in the help. If NULL, it is derived from `kind`. */
     const char *value;
     const char *help;
-    bool shared; /* Other verbs have the option too, so the help lists it apart. */
+    bool shared; /* Other verbs have the option too, so the help lists it separately. */
 };
 struct args {
     const char *usage;    /* The usage line, such as "moonctl bench [OPTION…]". */
     const char *epilogue; /* Examples to print below the options, or NULL. */
     const struct args_option *options;
     size_t options_count;
-    char **rest; /* Parsing sets this to the first word that is not an option, and all after it. */
+    char **rest; /* Set by parsing: the first argument that is not an option, and all after it. */
     uint32_t rest_count;
 };
 // clang-format off
@@ -48,18 +50,21 @@ enum args_result {
     ARGS_BAD     /* The error was printed on stderr. */
 };
 
-/* argv[0] is the verb. Stops at the first word that does not begin with '-', or after "--". */
+/* Parses the options; argv[0] is the verb. Stops at the first argument that does not begin with
+ * '-', or after "--". */
 MUST_CHECK enum args_result args_parse(struct args *a, int argc, char **argv);
-/* The same for a verb that has words of its own; options may stand anywhere among them. The first `max` go to `words`, the
- * others are NULL; *count_out: how many there are in all. */
+/* Like args_parse(), for a verb with positional arguments, which may be mixed with options. The
+ * first `max` of them go to `words`, whose unused entries are NULL. *count_out is their total
+ * number. */
 MUST_CHECK enum args_result args_parse_words(struct args *a, int argc, char **argv,
                                              const char *words[], uint32_t max,
                                              uint32_t *count_out);
-/* Does the same, and refuses more than `max` words. If it returns false, the verb ends with
- * *code_out. */
+/* Like args_parse_words(), but refuses more than `max` positional arguments. If it returns false,
+ * the verb must end with *code_out. */
 MUST_CHECK bool args_read(struct args *a, int argc, char **argv, const char *words[], uint32_t max,
                           enum cli_exit *code_out);
-/* Which of the actions in the usage line ("moonctl node list|drain") the word is, from 0. -1: none, which was said. */
+/* Returns the index of `word` among the actions in the usage line ("moonctl node list|drain"), or
+ * -1 after printing an error. */
 int args_action(const struct args *a, const char *word);
 
 #endif

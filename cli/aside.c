@@ -1,5 +1,6 @@
-/* moonctl data list, restore and delete. Each copy is a data directory under DIR/aside, so it is
- * restored as any backup of a directory is. The node may be running. */
+/* moonctl data list, restore and delete, for the copies of its data that a node has set aside. Each
+ * copy is a data directory under DIR/aside, so it is restored like any directory backup. The node
+ * may be running. */
 #include "cli/aside.h"
 
 #include <errno.h>

@@ -1,4 +1,5 @@
-/* moonctl bench: options → plan and requests → one run per test → table or JSON. */
+/* moonctl bench turns the options into a plan and requests, runs each test, and prints a table or
+ * JSON. */
 #include "cli/bench_report.h"
 
 #include "cli/args.h"
@@ -102,11 +103,12 @@ static enum args_result parse(struct bench *b, struct args *args, int argc, char
                           .options = options,
                           .options_count = COUNT_OF(options)};
     enum args_result r = args_parse(args, argc, argv);
-    args->options = NULL; /* The options end with this function. */
+    /* The options array is local to this function, so do not leave a dangling pointer. */
+    args->options = NULL;
     return r;
 }
 
-/* Checks and completes what depends on several options. */
+/* Validates and fills in the settings that depend on several options. */
 static enum cli_exit settle_plan(struct bench *b)
 {
     struct bench_plan *p = &b->plan;
@@ -170,7 +172,7 @@ static void report(struct bench *b, const char *name)
             (unsigned long long)r->errors, r->first_error);
 }
 
-/* One run, into b->result. */
+/* Benchmarks one command, and stores the result in b->result. */
 static enum cli_exit run_words(struct bench *b, const struct bench_plan *plan,
                                const char *const *words, uint32_t count)
 {
@@ -231,7 +233,8 @@ static enum cli_exit run_raw(struct bench *b, char **words, uint32_t count)
     return CLI_OK;
 }
 
-/* Splits "get,set" into rows of the table. Returns false after naming an unknown test. */
+/* Looks up a comma-separated list of tests, such as "get,set". Returns false after reporting an
+ * unknown test. */
 static bool find_tests(const char *list, const struct bench_test **out, uint32_t *count_out)
 {
     const char *names[TESTS_MAX];
@@ -303,7 +306,8 @@ enum cli_exit cli_bench(int argc, char **argv)
     if (args.rest_count > 0) code = run_raw(&b, args.rest, args.rest_count);
     for (uint32_t i = 0; i < tests_count && code == CLI_OK; i++)
         code = run_test(&b, tests[i]);
-    end_report(&b); /* This also follows a failure, so that the output stays one JSON object. */
+    /* End the report even after a failure, so that the output is still one valid JSON object. */
+    end_report(&b);
     if (code != CLI_OK || b.allow_errors || !b.any_errors) return code;
     return b.any_auth_error ? CLI_AUTH : CLI_FAILED;
 }

@@ -1,10 +1,11 @@
-/* Connections of the generator: batches go out, replies are skipped and counted.
+/* The load generator's connections. Requests are sent in batches; replies are counted and skipped.
  *
- *   ready list → load__start_batches: draw digits, one send
- *   on_data → take_replies: skip, count, one clock reading per turn
- *   last reply in and send done → back to the ready list
+ *   ready list → load__start_batches: fill in random digits, one send
+ *   on_data → take_replies: skip, count, one clock reading per io_turn()
+ *   last reply received and send done → back to the ready list
  *
- * A reply cut by the end of a receive buffer waits in `carry`; the next bytes are appended to it. */
+ * A reply that is split at the end of a receive buffer waits in `carry`, and the next bytes are
+ * appended to it. */
 #include "cli/bench_load_priv.h"
 
 #include "cli/connect.h"
@@ -55,7 +56,8 @@ static void fill_wire(struct load_conn *c)
         memcpy(c->wire + i * one->len, one->data, one->len);
 }
 
-/* Called after every event of a busy connection: free again once both directions are done. */
+/* Called after every event of a busy connection. It becomes ready again once its send is done and
+ * all replies have arrived. */
 static void settle(struct load_conn *c)
 {
     if (c->outstanding > 0 || c->sending) return;
@@ -70,7 +72,8 @@ static void settle(struct load_conn *c)
 static void copy_line(char *out, size_t cap, const uint8_t *reply, size_t len)
 {
     size_t n = 0;
-    /* Past the '-', up to the line's end; what is not printable would garble a terminal. */
+    /* Copy from after the '-' to the end of the line, replacing unprintable bytes that would garble
+     * a terminal. */
     for (size_t i = 1; i < len && reply[i] != '\r' && n + 1 < cap; i++) {
         out[n++] = (char)(reply[i] >= 32 && reply[i] < 127 ? reply[i] : '?');
     }
@@ -132,7 +135,8 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     struct load_worker *w = c->worker;
     bool was_busy = c->outstanding > 0;
     if (w->failed != CLI_OK) return;
-    /* All completions of a turn were there when it woke: the first reading is the truest. */
+    /* Read the clock once per io_turn(). All its completions were already there on waking, so the
+     * first reading is the most accurate. */
     if (w->turn_ns == 0) w->turn_ns = clock_mono_ns(&clock_real);
     if (c->carry.len == 0) {
         size_t used = take_replies(c, data, len);
@@ -215,7 +219,7 @@ void load__turn(struct load_worker *w, int64_t wait_us)
     (void)io_turn(w->io, wait_us);
 }
 
-/* "user:password" or "password" as AUTH with two words or one. */
+/* Builds the AUTH command from "user:password" or "password". */
 static void build_auth(const char *auth, struct buf *out)
 {
     const char *colon = strchr(auth, ':');
@@ -293,7 +297,7 @@ static void free_conns(struct load_worker *w)
 {
     for (uint32_t i = 0; i < w->conns_count; i++) {
         struct load_conn *c = &w->conns[i];
-        if (c->wire == NULL) break; /* Opening stopped at this connection. */
+        if (c->wire == NULL) break; /* This connection and the later ones were never opened. */
         buf_free(&c->carry);
         mem_free(MEM_CONN, c->wire, w->wire_bytes);
     }

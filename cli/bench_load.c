@@ -1,11 +1,11 @@
-/* Threads, the measured window and the totals.
+/* The load generator's threads, the measured window and the totals.
  *
  *   open all ─ barrier ─ start ──── warm-up ────┬──── measured ────┬─ drain ─ close
  *                                  window_start ┘                  └ window_end
  *
- * Thread 0 is the caller's. It alone looks at the server's process, at both ends of its own window,
- * together with the count of answers over all threads at that moment: their quotient is the CPU
- * time of one command. With a number of requests instead of a duration each thread ends by itself. */
+ * Thread 0 is the caller's. Only it samples the server's CPU time, at both ends of its own window,
+ * together with the count of replies over all threads. Their quotient is the CPU time of one
+ * command. With a request count instead of a duration, each thread ends on its own. */
 #include "cli/bench_load.h"
 
 #include "cli/bench_load_priv.h"

@@ -1,4 +1,4 @@
-/* Table and JSON of what was measured. Times are microseconds in both. */
+/* Formats benchmark results as a table or as JSON. Times are microseconds in both. */
 #include "cli/bench_report.h"
 
 #include <inttypes.h>

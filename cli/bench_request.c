@@ -1,4 +1,4 @@
-/* Requests as images with holes for digits. */
+/* Builds pre-encoded requests whose key digits are overwritten before each send. */
 #include "cli/bench_request.h"
 
 #include "shard/base/assert.h"
@@ -58,7 +58,8 @@ static bool add_number(struct bench_request *r, uint32_t zeros, struct buf *word
     }
     for (uint32_t i = 0; i < zeros; i++)
         buf_add_byte(word, '0');
-    /* Relative to the word until its place in the request is known: end_word() shifts it. */
+    /* The offset is relative to the current argument. end_word() adjusts it once the argument's
+     * position in the request is known. */
     r->spots[r->spots_count++] = (uint32_t)(word->len - r->digits);
     return true;
 }
@@ -76,7 +77,7 @@ static bool add_key(struct bench_request *r, const struct bench_shape *shape, st
     return add_number(r, shape->key_bytes - (uint32_t)prefix.len, word, why_out);
 }
 
-/* Letters only: a value that looks like a number would be stored as one. */
+/* The value has only letters, because one that looks like a number would be stored as a number. */
 static void add_data(const struct bench_shape *shape, struct buf *word)
 {
     struct rng rng;
@@ -166,7 +167,8 @@ void bench_request_number(const struct bench_request *r, uint8_t *wire, uint64_t
 void bench_request_draw(const struct bench_request *r, uint8_t *wire, struct rng *rng)
 {
     for (uint32_t i = 0; i < r->spots_count; i++) {
-        /* High half of a product: no division; its bias of range / 2^64 is nothing here. */
+        /* Take the high half of a product, which avoids a division. Its bias of range / 2^64 is
+         * negligible. */
         uint64_t v = (uint64_t)(((unsigned __int128)rng_next(rng) * r->range) >> 64);
         put_digits(wire + r->spots[i], r->digits, v);
     }

@@ -1,14 +1,14 @@
-/* cli/bench_request.h: the requests that bench sends. A command with placeholders becomes one wire
- * image of fixed length; before each send only the digits of its keys are overwritten in place, so
- * the cost per request is some nanoseconds. Pure.
+/* cli/bench_request.h: the requests that bench sends. A command with placeholders is encoded once,
+ * with a fixed length. Before each send only the digits of its keys are overwritten in place, so a
+ * request costs a few nanoseconds. These are pure functions.
  *
  *   __key__   "key:000000123456": key_bytes long, a number below `range`, padded with zeros;
  *             key_prefix instead of "key:" if given
  *   __rand__  the number alone, 12 digits
  *   __data__  value_bytes letters, the same in every request
  *
- * They may stand inside a word ("member:__rand__"). Each one draws its own number; in sequential
- * runs all of one request share the request's index. */
+ * A placeholder may be part of an argument ("member:__rand__"). Each gets its own random number; in
+ * sequential runs, all placeholders of a request use the request's index. */
 #ifndef MOON_CLI_BENCH_REQUEST_H
 #define MOON_CLI_BENCH_REQUEST_H
 
@@ -19,12 +19,12 @@
 #define BENCH_SPOTS_MAX 64u
 #define BENCH_KEY_BYTES_MAX 1024u
 #define BENCH_RAND_DIGITS 12u
-/* BENCH_RAND_DIGITS digits can tell this many numbers apart. */
+/* The count of distinct numbers that fit in BENCH_RAND_DIGITS digits. */
 #define BENCH_RANGE_MAX 1000000000000u
 
 struct bench_shape {
     uint64_t range;
-    /* It is borrowed. NULL means "key:", which is left out if key_bytes has no room for it. */
+    /* Not copied. NULL means "key:", which is left out if it does not fit in key_bytes. */
     const char *key_prefix;
     uint32_t key_bytes;
     uint32_t value_bytes;
@@ -34,7 +34,7 @@ struct bench_request {
     struct buf wire;                 /* One request, with its numbers zeroed. */
     uint32_t spots[BENCH_SPOTS_MAX]; /* The offsets of the digits that change. */
     uint32_t spots_count;
-    uint32_t digits; /* The number of digits at each spot. */
+    uint32_t digits; /* The number of digits at each of those offsets. */
     uint64_t range;
 };
 
@@ -55,8 +55,10 @@ struct bench_test {
     const char *words[BENCH_WORDS_MAX];
     /* The command that --fill runs sequentially before the test, if the test needs one. */
     const char *fill[5];
-    bool fill_requests; /* Fill as many as will be popped, not one for each number of the range. */
-    bool sequential;    /* Use each number of the range once, in order, as "load" does. */
+    /* --fill adds as many elements as the test will pop, instead of one for each number of the
+     * range. */
+    bool fill_requests;
+    bool sequential; /* Use each number of the range once, in order, as "load" does. */
 };
 extern const struct bench_test bench_tests[];
 extern const uint32_t bench_tests_count;

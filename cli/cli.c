@@ -1,4 +1,4 @@
-/* How a failure is said, which word was probably meant, and small helpers of all verbs. */
+/* Error messages, suggestions for misspelt words, and small helpers for all verbs. */
 #include "cli/cli.h"
 
 #include <stdarg.h>
@@ -15,7 +15,9 @@
 enum cli_exit cli_fail(enum cli_exit code, const char *next, const char *fmt, ...)
 {
     va_list args;
-    fflush(stdout); /* Earlier output comes first, even when both streams go to one file. */
+    /* Flush stdout first, so that earlier output precedes the error even when both streams go to
+     * one file. */
+    fflush(stdout);
     cli_progress_end();
     fputs("moonctl: ", stderr);
     va_start(args, fmt);
@@ -32,7 +34,8 @@ static size_t least(size_t a, size_t b, size_t c)
     return ab < c ? ab : c;
 }
 
-/* Levenshtein's distance by one row; words longer than the row are never near. */
+/* Computes the Levenshtein distance with a single row. Words longer than the row count as far
+ * apart. */
 static size_t edit_distance(const char *a, const char *b)
 {
     size_t a_len = strlen(a);
@@ -56,7 +59,8 @@ static size_t edit_distance(const char *a, const char *b)
 const char *cli_nearest(const char *word, const char *const *candidates, size_t count)
 {
     const char *best = NULL;
-    /* A third of the letters may be wrong, at least one, so that "x" does not suggest anything. */
+    /* Allow a third of the letters to be wrong, plus one. A single letter such as "x" gets no
+     * suggestion. */
     size_t limit = strlen(word) / 3 + (strlen(word) > 1);
     for (size_t i = 0; i < count; i++) {
         size_t distance = edit_distance(word, candidates[i]);

@@ -1,5 +1,5 @@
-/* cli/cli.h: what every verb of moonctl shares: exit codes, the row of a verb, and how a failure is
- * said. Single-threaded unless a verb starts threads of its own. */
+/* cli/cli.h: what every verb of moonctl shares: exit codes, the table entry of a verb, and error
+ * messages. It is single-threaded unless a verb starts threads of its own. */
 #ifndef MOON_CLI_CLI_H
 #define MOON_CLI_CLI_H
 
@@ -8,14 +8,14 @@
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
 
-/* Scripts rely on these numbers: never renumbered. */
+/* Scripts rely on these numbers, so never renumber them. */
 enum cli_exit {
     CLI_OK = 0,
     CLI_FAILED = 1,
     CLI_USAGE = 2,
     CLI_NOT_FOUND = 3,
     CLI_AUTH = 4,
-    CLI_REFUSED = 5, /* It was refused for safety, or a precondition does not hold. */
+    CLI_REFUSED = 5, /* The action was refused for safety, or a precondition does not hold. */
     CLI_TIMEOUT = 6,
     CLI_NO_QUORUM = 7,
     CLI_UNHEALTHY = 10
@@ -57,38 +57,39 @@ enum cli_exit cli_cluster_set(int argc, char **argv);
 enum cli_exit cli_cluster_tag_rules(int argc, char **argv);
 enum cli_exit cli_cluster_upgrade(int argc, char **argv);
 
-/* Prints to stderr "moonctl: what: why" and, if not NULL, the next step on a line of its own;
- * returns code so that a verb can end with it. */
+/* Prints "moonctl: what: why" to stderr, and then `next` (the suggested next step) on its own line
+ * unless it is NULL. Returns `code`, so that a verb can return the result. */
 COLD enum cli_exit cli_fail(enum cli_exit code, const char *next, const char *fmt, ...)
     PRINTF_LIKE(3, 4);
 
-/* The candidate nearest to `word` by edit distance, or NULL if none is near enough to be meant.
- * candidates: an array of count names. */
+/* Returns the one of `count` candidates that is nearest to `word` by edit distance, or NULL if none
+ * is close enough. */
 const char *cli_nearest(const char *word, const char *const *candidates, size_t count);
 
 #define BYTES_ARG(b) (int)(b).len, (const char *)(b).data /* Expands to the arguments for "%.*s". */
 
-/* A copy with a NUL, for the life of the process. */
+/* Returns a NUL-terminated copy that is never freed. */
 char *cli_keep(struct bytes text);
-/* Returns a small file's text without its byte order mark, kept in the same way, or NULL with errno
- * set. */
+/* Returns a small file's text without its byte order mark, or NULL with errno set. The text is
+ * never freed. */
 char *cli_read_file(const char *path);
 
 double cli_now_s(void); /* Reads the monotonic clock. */
 void cli_sleep(double seconds);
 
-/* ---- terminal.c */
+/* ---- Progress, prompts and signals (terminal.c) */
 
-/* On stderr, once the work has lasted a second: a line that is redrawn on a terminal, else one every ten seconds. */
+/* Shows progress on stderr, once the work has lasted a second. On a terminal the line is redrawn;
+ * otherwise one is printed every ten seconds. */
 void cli_progress(const char *fmt, ...) PRINTF_LIKE(1, 2);
 void cli_progress_end(void);
-/* These return true if there is a terminal to ask at, and if the answer is yes. Otherwise they
- * print why not. */
+/* cli_can_confirm() is true if there is a terminal to prompt on, and cli_confirm() if the user
+ * answers yes. Otherwise they print the reason. */
 bool cli_can_confirm(void);
 bool cli_confirm(const char *question);
-/* From now on Ctrl-C sets the flag and ends a wait, not the process. */
+/* Makes Ctrl-C set cli_interrupted and end any wait, instead of ending the process. */
 void cli_catch_interrupt(void);
-void cli_catch_stop(void); /* It catches SIGTERM too. */
+void cli_catch_stop(void); /* Like cli_catch_interrupt(), but also for SIGTERM. */
 extern atomic_bool cli_interrupted;
 
 #endif

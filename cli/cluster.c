@@ -1,4 +1,5 @@
-/* moonctl cluster: what concerns the cluster as a whole. Each action has options of its own and a row below. */
+/* moonctl cluster: actions on the cluster as a whole. Each action has its own options, and an entry
+ * in the table below. */
 #include <stdio.h>
 
 #include "cli/cli.h"

@@ -1,4 +1,5 @@
-/* moonctl completion. The scripts ask `moonctl --words` and `moonctl VERB --words`, so they never grow stale. */
+/* moonctl completion. The completion scripts call `moonctl --words` and `moonctl VERB --words`, so
+ * they never become outdated. */
 #include <stdio.h>
 
 #include "cli/args.h"

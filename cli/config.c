@@ -1,4 +1,5 @@
-/* moonctl config: settings of one node or of all, and the check of a file. */
+/* moonctl config: reads and changes the settings of one node or of all, and checks a configuration
+ * file. */
 #include <stdio.h>
 
 #include "cli/members.h"
@@ -88,7 +89,8 @@ static enum cli_exit show(struct config_args *c, struct members *members, bool o
     return code;
 }
 
-/* The values of the settings that are about to change. Returns the name of one that the node does not know, or NULL. */
+/* Reads the current values of the settings that are about to change. Returns the name of a setting
+ * that the node does not know, or NULL. */
 static const char *read_before(const struct config_args *c, struct member *m, struct bytes *before)
 {
     for (size_t i = 1; i < c->count; i += 2) {
@@ -100,8 +102,8 @@ static const char *read_before(const struct config_args *c, struct member *m, st
     return NULL;
 }
 
-/* Sets all pairs or none. `scope` is CLUSTER, LOCAL or NULL. Returns false if the node does not
- * take that scope for them, because it is older or they have none. */
+/* Sets all name-value pairs or none. `scope` is CLUSTER, LOCAL or NULL. Returns false if the node
+ * refuses that scope, because it is an older version or the settings have no scope. */
 static bool send_pairs(const struct config_args *c, struct peer *node, const char *scope)
 {
     const char *command[WORDS_MAX + 3] = {"CONFIG", "SET"};
@@ -136,7 +138,7 @@ static enum cli_exit set(struct config_args *c, struct members *members)
             return cli_fail(CLI_NOT_FOUND, "`moonctl config get` lists them.",
                             "config: no setting \"%s\"", unknown);
     }
-    /* In the cluster's log it also holds for nodes that restart or join. */
+    /* A setting stored in the Raft log also applies to nodes that restart or join. */
     bool for_cluster = c->all && members->cluster;
     bool is_set = c->dry_run || (for_cluster && send_pairs(c, &c->node, "CLUSTER"));
     if (c->node.failure != CLI_OK) return peer_check(&c->node);

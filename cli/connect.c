@@ -20,7 +20,7 @@ static int open_one(int family, const struct sockaddr *to, socklen_t to_len, dou
     int on = 1;
     int64_t us = (int64_t)(timeout_s * 1e6);
     const struct timeval limit = {us / 1000000, us % 1000000};
-    /* This bounds connect(). */
+    /* The send timeout also limits connect(). */
     (void)setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &limit, sizeof limit);
     if (family != AF_UNIX) (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     if (connect(fd, to, to_len) == 0 && fcntl(fd, F_SETFL, O_NONBLOCK) == 0) return fd;

@@ -1,4 +1,5 @@
-/* cli/connect.h: a connection to a node. Blocking until it stands, non-blocking afterwards. */
+/* cli/connect.h: opens a connection to a node. Connecting blocks; the resulting socket is
+ * non-blocking. */
 #ifndef MOON_CLI_CONNECT_H
 #define MOON_CLI_CONNECT_H
 

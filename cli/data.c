@@ -1,5 +1,6 @@
-/* moonctl data: a node's files. For check and repair the program `moon` beside this one does the work
- * (moon --check-log), and its lines and exit status pass through. The other actions are in aside.c. */
+/* moonctl data: operations on a node's files. For check and repair, the `moon` program in the same
+ * folder does the work (moon --check-log), and its output and exit status are passed through. The
+ * other actions are in aside.c. */
 #include "cli/args.h"
 #include "cli/aside.h"
 #include "cli/moon.h"
@@ -29,7 +30,7 @@ static const char epilogue[] =
     "  moonctl data list /var/lib/moon\n"
     "  moonctl data restore /var/lib/moon 20261224T214510.250Z-ahead --merge -h 10.0.0.5\n";
 
-/* Options may stand before and after DIR. */
+/* Options may come before or after DIR. */
 static enum cli_exit parse(struct data *d, int argc, char **argv, bool *helped)
 {
     const struct args_option options[] = {
@@ -45,7 +46,7 @@ static enum cli_exit parse(struct data *d, int argc, char **argv, bool *helped)
         OUTPUT_OPTIONS,
     };
     struct args args = ARGS(USAGE, options, epilogue);
-    /* There is room for one word too many, so that an error can name it. */
+    /* One extra entry lets an error message name a surplus argument. */
     const char *words[4] = {NULL};
     uint32_t count = 0;
     enum args_result result = args_parse_words(&args, argc, argv, words, COUNT_OF(words), &count);

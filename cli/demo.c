@@ -9,7 +9,7 @@
 struct loader {
     struct sample sample;
     struct sink *sink; /* Supplies the connections and the slot map. */
-    struct buf order;  /* The peer of each command of this step. */
+    struct buf order;  /* The connection of each command sent in this step, in order. */
     size_t answered;   /* Bytes of `order` whose replies were read. */
     struct peer *last; /* The peer that was read last, and holds the failure if there is one. */
 };

@@ -1,4 +1,5 @@
-/* moonctl doctor: what will hurt later. This half asks the nodes; doctor_host.c looks at the machine. */
+/* moonctl doctor finds problems before they cause harm. This file checks the nodes; doctor_host.c
+ * checks the machine. */
 #include "cli/doctor.h"
 
 #include <math.h>
@@ -60,7 +61,8 @@ static void check_node(struct bytes info)
                       "the last took %.1f ms", fsync_ms);
 }
 
-/* Another member is named, and only if it needs attention. */
+/* Reports certificate expiry. Other members are reported, with their address, only if they need
+ * attention. */
 static void check_certificates(const struct member *m, struct bytes info, bool is_self)
 {
     for (size_t i = 0; i < COUNT_OF(certificate_kinds); i++) {
@@ -123,7 +125,7 @@ static void check_cluster(struct bytes info, const struct resp_value *s)
     bool is_exposed = binds_beyond_loopback(s, has_own_bind ? "cluster-bus-bind" : "bind");
     bool is_open = bytes_is(admission, "anybody"),
          is_old = fields_number(info, "cluster_feature_level") == 1;
-    if (admission.len == 0) return; /* This is not a cluster, or it runs an older program. */
+    if (admission.len == 0) return; /* The node is not in a cluster, or runs an older version. */
     if (is_open)
         doctor_report("joining", is_exposed ? VERDICT_PROBLEM : VERDICT_OK,
                       is_old ? "A node that joins can read all data: set masterauth on all nodes, "
@@ -163,7 +165,7 @@ static void check_settings(const struct resp_value *settings, struct bytes info)
                   "%.*s, %.*s in use", BYTES_ARG(limit), BYTES_ARG(used));
 }
 
-/* The node's clock was read between two readings of ours. */
+/* Estimates the node's clock skew, by reading its clock between two readings of ours. */
 static double clock_skew_s(struct peer *node)
 {
     double before = (double)clock_wall_us(&clock_real);

@@ -1,11 +1,12 @@
-/* cli/doctor.h: between the two halves of moonctl doctor. */
+/* cli/doctor.h: declarations shared by doctor.c and doctor_host.c. */
 #ifndef MOON_CLI_DOCTOR_H
 #define MOON_CLI_DOCTOR_H
 
 #include "cli/cli.h"
 
 enum verdict { VERDICT_OK, VERDICT_SKIPPED, VERDICT_WARNING, VERDICT_PROBLEM };
-/* Prints one finding. `advice`, why it matters and what to do, is shown unless all is well. */
+/* Prints one finding. `advice` says why it matters and what to do, and is shown unless the check
+ * passed. */
 void doctor_report(const char *check, enum verdict verdict, const char *advice, const char *fmt,
                    ...) PRINTF_LIKE(4, 5);
 
@@ -14,7 +15,8 @@ static inline enum verdict warn_if(bool bad)
     return bad ? VERDICT_WARNING : VERDICT_OK;
 }
 
-/* doctor_host.c. Kernel, limits and disk, if the node with this INFO and data directory runs on this machine. */
+/* Checks the kernel, limits and disk, if the node with this INFO and data directory runs on this
+ * machine (doctor_host.c). */
 void doctor_check_host(struct bytes info, const char *dir);
 
 #endif

@@ -1,4 +1,5 @@
-/* moonctl doctor: the machine of the node, from /proc and /sys. What cannot be read is not reported. */
+/* The machine checks of moonctl doctor, from /proc and /sys. Values that cannot be read are not
+ * reported. */
 #include "cli/doctor.h"
 
 #include <limits.h>
@@ -15,7 +16,7 @@
 #define MEMORY_SHARE_MAX 0.8
 #define FILES_MIN 10000
 
-/* "" if it cannot be read. */
+/* Returns a file's contents, or "" if it cannot be read. */
 static const char *text_of(const char *folder, const char *name)
 {
     char path[PATH_MAX + 64];
@@ -33,7 +34,8 @@ static double number_behind(const char *text, const char *label)
     return end != at ? number : (double)NAN;
 }
 
-/* The least of the machine's memory and the limits of the process's control group and those above, version 1 or 2. */
+/* Returns the smallest of the machine's memory and the limits of the process's cgroup (v1 or v2)
+ * and its ancestors. */
 static double memory_limit(const char *process)
 {
     double limit = number_behind(text_of("/proc", "meminfo"), "MemTotal:") * 1024;
@@ -118,7 +120,8 @@ static void check_disk(const char *dir, struct bytes info)
                   "%.1f GiB free in %s", free_bytes / GIB, dir);
 }
 
-/* A node works in its data directory. On another machine its process id means another process, or none. */
+/* The node is local if the process with its pid has the data directory as its working directory. On
+ * another machine that pid is some other process, or none. */
 void doctor_check_host(struct bytes info, const char *dir)
 {
     char process[32], cwd[40];

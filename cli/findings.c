@@ -43,7 +43,7 @@ static void find_in_disk(struct bytes info, struct buf *problems, struct buf *no
                  fields_number(info, "aside_copies"));
 }
 
-/* A node whose certificate has ended keeps its links, but cannot come back from a restart. */
+/* A node whose certificate has expired keeps its links, but cannot rejoin after a restart. */
 static void find_in_certificates(struct bytes info, struct buf *problems, struct buf *notes)
 {
     for (size_t i = 0; i < COUNT_OF(certificate_kinds); i++) {
@@ -58,7 +58,7 @@ static void find_in_certificates(struct bytes info, struct buf *problems, struct
     }
 }
 
-/* None of these makes it unsafe to take a node down. */
+/* Backup findings are only notes, because none of them makes it unsafe to take a node down. */
 static void find_in_backups(struct bytes info, struct buf *notes)
 {
     double proven_s = fields_number(info, "backup_proven_age_seconds"),

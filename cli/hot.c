@@ -3,7 +3,7 @@
 #include <math.h>
 #include <stdio.h>
 
-#define KEYS_MAX 64u /* This is the limit of HOTKEYS. */
+#define KEYS_MAX 64u /* The most keys that HOTKEYS can report. */
 
 const struct resp_value *hot_start(struct peer *p, double seconds, uint32_t count)
 {

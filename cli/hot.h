@@ -4,9 +4,10 @@
 
 #include "cli/peer.h"
 
-/* The node ends it by itself soon after so many seconds, also if moonctl is killed. Returns its reply. */
+/* Starts a hot-key measurement and returns the node's reply. The node ends it shortly after
+ * `seconds`, even if moonctl is killed. */
 const struct resp_value *hot_start(struct peer *p, double seconds, uint32_t count);
-/* Returns the keys, each followed by its microseconds. */
+/* Ends the measurement. Returns the keys, each followed by its time in microseconds. */
 const struct resp_value *hot_stop(struct peer *p);
 
 #endif

@@ -35,13 +35,13 @@ struct keys {
     uint32_t limit, rate;
     double measure_s;
     bool yes, dry_run;
-    bool enough; /* Setting it ends the scan. */
+    bool enough; /* Setting this ends the scan. */
     uint64_t found, by_lifetime[COUNT_OF(lifetimes)];
     struct ranked *ranking; /* Up to RANKED_MAX keys, the heaviest first. */
     uint32_t ranked;
 };
 
-/* ---- scanning */
+/* ---- Scanning */
 
 typedef void page_visitor(struct keys *k, struct member *m, const struct resp_value *page);
 struct scan {
@@ -130,7 +130,7 @@ static void count_lifetimes(struct keys *k, struct member *m, const struct resp_
         size_t at = 0;
         while (at + 1 < COUNT_OF(lifetimes) && ms >= lifetimes[at].below_ms)
             at++;
-        k->by_lifetime[at] += ms != -2; /* A key with -2 was deleted meanwhile. */
+        k->by_lifetime[at] += ms != -2; /* A TTL of -2 means that the key was deleted meanwhile. */
     }
 }
 
@@ -223,7 +223,7 @@ static void count_page(struct keys *k, struct member *m, const struct resp_value
     k->found += page->count;
 }
 
-/* One key a command: in a cluster they are of many slots. */
+/* Deletes each key with its own command, because in a cluster the keys are in different slots. */
 static void delete_page(struct keys *k, struct member *m, const struct resp_value *page)
 {
     for (uint32_t i = 0; i < page->count; i++)

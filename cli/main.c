@@ -1,4 +1,5 @@
-/* moonctl: the administration program. One verb per file; the table below is all that main knows. */
+/* moonctl, the administration program. Each verb has its own file, and main() only dispatches
+ * through the table below. */
 #include "cli/args.h"
 #include "cli/cli.h"
 
@@ -130,7 +131,8 @@ int main(int argc, char **argv)
         print_usage(stderr);
         return CLI_USAGE;
     }
-    /* This is for the widths of characters. Numbers stay as in C. */
+    /* Set only LC_CTYPE, for the display widths of characters. Numbers keep the C locale's
+     * format. */
     (void)setlocale(LC_CTYPE, "C.UTF-8");
     const char *word = argv[1];
     if (strcmp(word, "--words") == 0) { /* completion.c asks for this list. */

@@ -72,7 +72,8 @@ struct member *members_find(const struct members *list, const char *id_or_addres
     return NULL;
 }
 
-/* A node in proxy mode then speaks for itself alone. Earlier releases do so after READONLY. */
+/* Makes a node in proxy mode answer for itself only, without forwarding. Earlier releases do so
+ * after READONLY. */
 void peer_ask_node_only(struct peer *p)
 {
     (void)PEER_TRY(p, "CLIENT", "CAPA", "node");

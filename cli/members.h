@@ -1,20 +1,20 @@
-/* cli/members.h: the nodes of a cluster as one of them lists them, each with a connection on demand. A node without
- * cluster mode is a list of one. */
+/* cli/members.h: the nodes of a cluster as one of them lists them, each with a connection that is
+ * opened on demand. A standalone node gives a list of one. */
 #ifndef MOON_CLI_MEMBERS_H
 #define MOON_CLI_MEMBERS_H
 
 #include "cli/peer.h"
 
 struct member {
-    /* `id` is empty outside a cluster, and primary_id for a primary. */
+    /* `id` is empty outside a cluster. primary_id is empty for a primary. */
     char id[41], primary_id[41];
     char address[300], bus_port[8];
     bool failed;
-    bool joins, leaves; /* These are planned changes (membership.h). */
+    bool joins, leaves; /* The member is planned to join or to leave (membership.h). */
     uint32_t slots;
     /* Its slots as in CLUSTER NODES, valid until peer_forget() of the node that was asked. */
     struct bytes ranges;
-    struct peer *peer; /* It is NULL until member_peer(). */
+    struct peer *peer; /* NULL until member_peer() connects. */
     struct peer own;
 };
 struct members {
@@ -25,17 +25,20 @@ struct members {
 #define EACH_MEMBER(m, list)                                                                       \
     for (struct member *m = (list)->all; m < (list)->all + (list)->count; m++)
 
-/* `node` is borrowed, as the connection of `self`. `alone`: leave the others out. A failure sticks to `node`. */
+/* Lists the members. `node` is not copied, and serves as the connection of `self`. With `alone`,
+ * only that node is listed. A failure is stored in `node`. */
 struct members members_read(struct peer *node, bool alone);
-void peer_ask_node_only(struct peer *p); /* members_read() and member_peer() call it. */
+/* Keeps a node in proxy mode from forwarding commands. members_read() and member_peer() call it. */
+void peer_ask_node_only(struct peer *p);
 void members_free(struct members *list);
-/* Call it before any member_peer(). */
+/* Adds a member to the list. Call it before any member_peer(). */
 void members_add(struct members *list, const struct member *m);
 /* Returns NULL if there is no such member. */
 struct member *members_find(const struct members *list, const char *id_or_address);
-/* Connects at the first call; a failure sticks to the result. */
+/* Returns the member's connection, opening it at the first call. A failure is stored in the
+ * connection. */
 struct peer *member_peer(struct member *m);
-const struct member *members_primary_of(const struct members *list,
-                                        const struct member *m); /* Returns NULL if it has none. */
+/* Returns NULL if the member has no primary. */
+const struct member *members_primary_of(const struct members *list, const struct member *m);
 
 #endif

@@ -10,8 +10,8 @@
 #define AGAIN "Run the command again."
 #define SEE_LIST "`moonctl node list` shows addresses and ids."
 
-/* Asks the node at that address who it is. *fresh_out: it is in cluster mode, alone and without slots. The caller closes
- * m->own, to which a failure sticks. */
+/* Asks the node at that address for its identity. *fresh_out is set if it is in cluster mode, alone
+ * and without slots. The caller closes m->own, which also stores any failure. */
 static void identify(const struct members *list, const char *address, struct member *m,
                      bool *fresh_out)
 {
@@ -64,7 +64,8 @@ enum cli_exit membership_plan_leave(struct members *list, const char *name)
     return CLI_OK;
 }
 
-/* In the view of `asked`. -1: it does not know that member. */
+/* Returns the number of slots of member `who` according to node `asked`, or -1 if that node does
+ * not know the member. */
 static int64_t slots_of(struct peer *asked, const struct member *who)
 {
     struct members view = members_read(asked, false);
@@ -74,7 +75,8 @@ static int64_t slots_of(struct peer *asked, const struct member *who)
     return slots;
 }
 
-/* CLUSTER MEET takes no host name, and a node that is alone does not know its IP address. */
+/* Finds the seed's IP address. CLUSTER MEET takes no host name, and a node that is alone does not
+ * know its own IP address. */
 static const char *ip_of(const struct member *seed)
 {
     struct target t = seed->own.target;
@@ -112,7 +114,8 @@ enum cli_exit membership_join(struct members *list, double wait_s)
     return code;
 }
 
-/* The node that was asked may have left by now. */
+/* Returns a connection to a member that stays in the cluster, since the node that the user named
+ * may be leaving. */
 static struct peer *staying_peer(const struct members *list)
 {
     if (!list->self->leaves) return list->self->peer;
@@ -122,8 +125,9 @@ static struct peer *staying_peer(const struct members *list)
     return list->self->peer;
 }
 
-/* CLUSTER RESET would give up slots, and is refused until the keys of those that have left are purged. A failed node cannot
- * be asked, so the cluster forgets it. */
+/* Removes one member with CLUSTER RESET, which would give up any slots, and is refused until the
+ * keys of its former slots are purged. A failed node cannot be asked, so the cluster is told to
+ * forget it. */
 static enum cli_exit leave(const struct members *list, struct member *m, double wait_s)
 {
     struct peer *node = m->failed ? staying_peer(list) : member_peer(m);

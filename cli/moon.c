@@ -19,7 +19,8 @@ static bool path_of_moon(char *path, size_t cap)
     ssize_t n = readlink("/proc/self/exe", path, cap - 1);
     if (n <= 0) return false;
     path[n] = 0;
-    char *name = strrchr(path, '/') + 1; /* The kernel's paths are absolute. */
+    /* The path from the kernel is absolute, so it contains a slash. */
+    char *name = strrchr(path, '/') + 1;
     size_t room = cap - (size_t)(name - path);
     return snprintf(name, room, "moon") < (int)room;
 }
@@ -34,10 +35,11 @@ static enum cli_exit exit_of(int status, const char *path)
     return (enum cli_exit)WEXITSTATUS(status);
 }
 
-/* In the child. */
+/* Executes `moon` in the forked child. */
 static void become(const char *path, const char *const *options, int out_fd)
 {
-    /* Settings that the environment may hold must not turn the report away. */
+    /* Override any log settings from the environment, which could redirect or suppress the
+     * report. */
     const char *words[WORDS_MAX] = {path, "--logfile", "", "--loglevel", "warning"};
     uint32_t n = 5;
     if (moon_key_file != NULL && moon_key_file[0] != 0) {
@@ -106,7 +108,7 @@ pid_t moon_start(const char *const *options)
     if (pid < 0) (void)cli_fail(CLI_FAILED, NULL, "cannot start moon: %s", strerror(errno));
     if (pid != 0) return pid;
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
-    (void)setpgid(0, 0); /* Ctrl-C is for moonctl. */
+    (void)setpgid(0, 0); /* Use a separate process group, so that Ctrl-C reaches only moonctl. */
     (void)clearenv();
     become(path, options, -1);
     return -1;

@@ -1,4 +1,5 @@
-/* moonctl node, failover and slots: who is in the cluster, and planned changes of who serves what. */
+/* moonctl node, failover and slots: the cluster's members, and planned changes of roles and slot
+ * owners. */
 #include <stdio.h>
 
 #include "cli/agent.h"
@@ -13,8 +14,8 @@ struct change {
     struct peer node;
     bool yes, dry_run;
     double wait_s;
-    const char *ranges, *to; /* These are for `slots move`. */
-    const char **names;      /* The nodes of `node add` and `node remove`, up to a NULL. */
+    const char *ranges, *to; /* The arguments of `slots move`. */
+    const char **names;      /* The nodes of `node add` and `node remove`, terminated by NULL. */
     bool moves_slots;
 };
 
@@ -43,7 +44,7 @@ static enum cli_exit show_result(const char *result, const struct member *primar
     return CLI_OK;
 }
 
-/* Returns the replica with the most data among those of this node that answer, or NULL. */
+/* Returns this node's reachable replica with the most data, or NULL. */
 static struct member *best_replica(struct members *members)
 {
     struct member *best = NULL;
@@ -61,7 +62,7 @@ static struct member *best_replica(struct members *members)
     return best;
 }
 
-/* In the view of `asked`. */
+/* True if member `who` is a primary according to node `asked`. */
 static bool is_primary(struct peer *asked, const struct member *who)
 {
     struct members now = members_read(asked, false);
@@ -73,7 +74,8 @@ static bool is_primary(struct peer *asked, const struct member *who)
     return is;
 }
 
-/* A replica refuses until it has caught up. Done only when the node that was named knows it, for it may be stopped next. */
+/* Fails over to a replica, retrying until it has caught up. It returns only when the node that the
+ * user named knows the new primary, because that node may be stopped next. */
 static enum cli_exit promote(const struct change *c, struct members *members,
                              const struct member *from, struct member *to)
 {
@@ -110,7 +112,7 @@ static enum cli_exit fail_over(const struct change *c, struct members *members)
                     "%s has no replica that could take over", members->self->address);
 }
 
-/* The replica may be restarting, or still getting its copy. */
+/* Waits for a usable replica, which may be restarting or still in its full sync. */
 static void await_replica(const struct change *c, struct members *members)
 {
     for (double deadline_s = cli_now_s() + c->wait_s; !c->dry_run && cli_now_s() < deadline_s;
@@ -144,7 +146,7 @@ static enum cli_exit apply_plan(const struct change *c, struct reshard *plan)
     return code == CLI_OK ? membership_leave(plan->members, c->wait_s) : code;
 }
 
-/* Frees the plan. */
+/* Shows and runs a resharding plan, then frees it. */
 static enum cli_exit carry_out(const struct change *c, struct reshard *plan)
 {
     enum cli_exit code = CLI_OK;

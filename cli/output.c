@@ -14,8 +14,8 @@
 #include "shard/resp/to_json.h"
 
 #define COLUMNS_MAX 12u
-#define WIDTH_MAX 60 /* A longer cell shifts only its own row. */
-/* This many bytes of rows are kept to be aligned with each other. */
+#define WIDTH_MAX 60 /* The maximum column width. A longer cell misaligns only its own row. */
+/* Rows are buffered up to this many bytes, so that their columns can be aligned. */
 #define ALIGNED_BYTES (256u << 10)
 
 enum { COLOR_AUTO, COLOR_ALWAYS };
@@ -29,10 +29,10 @@ static struct {
         int width;
         bool right;
     } columns[COLUMNS_MAX];
-    uint32_t column_count; /* It is 0 while no table is open. */
+    uint32_t column_count; /* 0 while no table is open. */
     uint64_t tables, rows;
     bool printed;
-    /* What is not printed yet. In a table for people, each cell is its style, its text and a
+    /* Output that is not printed yet. In the table format, each cell is its style, its text and a
      * NUL. */
     struct buf text;
 } out;
@@ -127,7 +127,7 @@ static void print_text(void)
     out.text.len = 0;
 }
 
-/* ---- tables for people */
+/* ---- The human-readable table format */
 
 int output_width(const char *text)
 {

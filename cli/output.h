@@ -1,7 +1,8 @@
-/* cli/output.h: what a verb prints, said once for all formats: named facts and tables.
+/* cli/output.h: a verb's output, described once for all formats as named values and tables.
  *
  *   table        for people: aligned, with units
- *   json         one object: "schema", the facts, and an array of objects for each table; sizes in bytes, times in seconds
+ *   json         one object: "schema", the values, and an array of objects for each table;
+ *                sizes in bytes, times in seconds
  *   jsonl, tsv   a line for each row of the first table */
 #ifndef MOON_CLI_OUTPUT_H
 #define MOON_CLI_OUTPUT_H
@@ -41,20 +42,25 @@ struct cell {
 
 void output_begin(const char *schema); /* The schema "status" is printed as "moonctl.status/1". */
 void output_fact(const char *name, struct cell value);
-/* Columns: names between blanks. People see them without a last "_bytes" or "_seconds", and no table without rows. */
+/* Begins a table. `columns` has the names, separated by spaces. The human-readable format drops a
+ * trailing "_bytes" or "_seconds" from them, and omits empty tables. */
 void output_table(const char *name, const char *columns);
 void output_row(const struct cell *cells);
 #define OUTPUT_ROW(...) output_row((const struct cell[]){__VA_ARGS__})
 void output_end(void);
 
-void output_clear_screen(void); /* It does something only if tables go to a terminal. */
-/* How many columns of a terminal the text takes. Only its first 60 characters count, so a longer cell shifts its own row only. */
+/* Does nothing unless the table format is being written to a terminal. */
+void output_clear_screen(void);
+/* Returns the text's width in terminal columns. Only its first 60 characters count, so a longer
+ * cell misaligns only its own row. */
 int output_width(const char *text);
 /* Sets the style of what is printed next, if colours are on. */
 void output_style(enum style style);
-/* Appends bytes so that they cannot steer a terminal: UTF-8 stays, the rest becomes \n, \xff. `quoted`: as the shell reads it. */
+/* Appends bytes so that they cannot act as terminal control codes. UTF-8 is kept, and the rest is
+ * escaped as in \n or \xff. With `quoted`, the result is valid input for moonctl shell. */
 void output_escape(struct buf *out, struct bytes text, bool quoted);
-/* The same for a name in a message, as in printf("%s", output_name(key).text). A long one is cut. */
+/* Like output_escape(), for a name in a message, as in printf("%s", output_name(key).text). A long
+ * name is truncated. */
 struct output_name {
     char text[256];
 };

@@ -33,7 +33,7 @@ enum cli_exit peer_check(const struct peer *p)
                                 : cli_fail(p->failure, p->next_step, "%s: %s", p->verb, p->why);
 }
 
-/* Turns the failure of the link into that of the peer. Always false. */
+/* Records the link's error as the connection's failure. Always returns false. */
 static bool fail_link(struct peer *p)
 {
     switch (p->link.failure) {
@@ -60,11 +60,12 @@ static bool fail_link(struct peer *p)
                      "%s closed the connection", p->address);
 }
 
-/* ---- commands */
+/* ---- Commands */
 
 bool peer_flush(struct peer *p)
 {
-    p->link.idle_ms_max = (int64_t)ceil(p->target.timeout_s * 1000); /* Verbs change it. */
+    /* Apply the timeout on every flush, because verbs may change it. */
+    p->link.idle_ms_max = (int64_t)ceil(p->target.timeout_s * 1000);
     return p->failure == CLI_OK && (link_send(&p->link) || fail_link(p));
 }
 
@@ -101,7 +102,8 @@ enum cli_exit peer_exit_of(struct bytes error)
     return bytes_is(code, "NOQUORUM") ? CLI_NO_QUORUM : CLI_REFUSED;
 }
 
-/* A blank may belong to a password, so it is sent. But cmd.exe's echo and copying from a page add ones that do not. */
+/* Returns advice after a failed login. Whitespace in a password file is sent as part of the
+ * password, but cmd.exe's echo and copying from a web page add unwanted blanks. */
 static const char *login_advice(const struct target *t)
 {
     struct bytes password = bytes_of(t->password != NULL ? t->password : "");
@@ -155,7 +157,7 @@ enum cli_exit peer_setting(struct peer *p, const char *name, char *out, size_t s
     return peer_check(p);
 }
 
-/* ---- the connection */
+/* ---- Connecting */
 
 static bool shake_hands(struct peer *p)
 {
@@ -195,7 +197,8 @@ static void log_in(struct peer *p)
             : PEER_TRY(p, "HELLO", "3", "AUTH", t->user != NULL ? t->user : "default",
                        t->password != NULL ? t->password : "");
     struct bytes error = hello->text;
-    if (fields_skip(&error, "NOAUTH")) /* HELLO's own error text is about its syntax. */
+    /* Replace HELLO's NOAUTH message, which only explains HELLO's syntax. */
+    if (fields_skip(&error, "NOAUTH"))
         peer_expect(p, &(struct resp_value){.type = RESP_ERROR,
                                             .text = BYTES_LIT("NOAUTH the node wants a password")});
     peer_expect(p, hello);

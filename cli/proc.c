@@ -1,4 +1,5 @@
-/* Usage of another process. schedstat counts in nanoseconds, where stat counts in ticks of 10 ms. */
+/* The resource usage of another process. It reads schedstat, which counts in nanoseconds, whereas
+ * stat counts in ticks of 10 ms. */
 #include "cli/proc.h"
 
 #include "shard/base/bytes.h"
@@ -9,7 +10,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-/* The first two blank-separated numbers of a one-line file. */
+/* Reads the first two numbers of a one-line file. */
 static bool read_pair(const char *path, uint64_t *first_out, uint64_t *second_out)
 {
     char line[256];

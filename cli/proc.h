@@ -8,13 +8,14 @@
 #include <stdint.h>
 
 struct proc_usage {
-    /* The user and system time of all its live threads. A running one lags by up to a tick. */
+    /* The user and system time of all its live threads. A running thread's time lags by up to a
+     * tick. */
     uint64_t cpu_ns;
-    /* The time for which they were ready to run while another process had the CPU. */
+    /* The time for which its threads were runnable while another process had the CPU. */
     uint64_t wait_ns;
     uint64_t rss_bytes;
 };
-/* False if the process is not there or may not be looked at. */
+/* Returns false if the process does not exist or may not be inspected. */
 MUST_CHECK bool proc_usage_read(int64_t pid, struct proc_usage *out);
 
 #endif

@@ -1,4 +1,4 @@
-/* moonctl raft status: how the Raft log of a node does, as the node's CLUSTER INFO has it. */
+/* moonctl raft status shows the state of a node's Raft log, from its CLUSTER INFO. */
 #include <stdio.h>
 
 #include "cli/peer.h"
@@ -55,7 +55,7 @@ static enum cli_exit parse(struct raft_args *r, int argc, char **argv, bool *hel
                         .epilogue = epilogue,
                         .options = options,
                         .options_count = COUNT_OF(options)};
-    const char *words[2]; /* There is room for one word too many, so that an error can name it. */
+    const char *words[2]; /* One extra entry lets an error message name a surplus argument. */
     uint32_t count = 0;
     enum args_result result = args_parse_words(&args, argc, argv, words, COUNT_OF(words), &count);
     *helped = result == ARGS_HELPED;

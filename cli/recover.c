@@ -1,5 +1,6 @@
-/* moonctl cluster recover: asks every node what it knows, lets the one with the newest topology found a new Raft log, and has
- * the others follow. Run again, it takes in the nodes that it has missed. */
+/* moonctl cluster recover asks every node for its topology, lets the one with the newest start a
+ * new Raft log, and makes the others follow. A second run adds the nodes that the first one
+ * missed. */
 #include <stdio.h>
 
 #include "cli/members.h"
@@ -20,13 +21,14 @@ static const struct resp_value *status_of(struct member *m)
     return PEER_CALL(member_peer(m), "CLUSTER", "RECOVER", "STATUS");
 }
 
-/* Another node may have the address of a lost one by now. */
+/* True if the member answers with its own id. Another node may have taken a lost member's
+ * address. */
 static bool survives(struct member *m)
 {
     return bytes_is(PEER_CALL(member_peer(m), "CLUSTER", "MYID")->text, m->id);
 }
 
-/* Returns NULL if no survivor knows a leader. */
+/* Returns a surviving member that knows a Raft leader, or NULL. */
 static struct member *find_led(struct members *list)
 {
     EACH_MEMBER (m, list) {
@@ -94,7 +96,8 @@ static enum cli_exit follow(struct members *list, struct member *founder)
     return code;
 }
 
-/* A log with a leader was never lost, or an earlier run has founded it. */
+/* Handles a Raft log that has a leader: it was either never lost, or an earlier run has recovered
+ * it. Nodes that the earlier run missed are made to follow. */
 static enum cli_exit complete(const struct recovery *r, struct members *list, struct member *led)
 {
     struct bytes cluster = fields_get(status_of(led), "cluster")->text;
@@ -152,7 +155,8 @@ static enum cli_exit recover(struct recovery *r, struct members *list)
     if (led != NULL) return complete(r, list, led);
     struct member *newest = find_newest(list);
     if (newest == NULL) return peer_check(&r->node);
-    /* It may know members that the node which was asked does not. */
+    /* List the members again from the node with the newest topology, which may know more than the
+     * one that the user named. */
     struct members known = members_read(newest->peer, false);
     code = check_refusals(&known);
     if (code == CLI_OK) code = found(r, &known, find_newest(&known));

@@ -5,9 +5,10 @@
 #include "cli/output.h"
 #include "shard/base/num.h"
 
-/* The most slots in one migration. It bounds what a failure repeats, and what is held twice. */
+/* The maximum number of slots in one migration. It limits the work repeated after a failure, and
+ * the data held on both nodes. */
 #define BATCH_SLOTS 1024u
-/* The pauses between these attempts add up to 13 s, which outlasts a failover. */
+/* Attempts per migration. The pauses between them add up to 13 s, which outlasts a failover. */
 #define ATTEMPTS 8u
 #define POLL_S 0.02
 #define GO_ON "Every slot has one owner with all its keys. Run the command again to go on."
@@ -42,7 +43,9 @@ struct reshard *reshard_new(struct members *members)
     struct reshard *r = mem_zalloc(MEM_CONN, sizeof *r);
     r->members = members;
     EACH_MEMBER (m, members) {
-        (void)reshard_set(r->from, m->ranges, ' ', m); /* Marks of migrations follow the ranges. */
+        /* The result is ignored: parsing stops at the migration markers that follow the slot
+         * ranges. */
+        (void)reshard_set(r->from, m->ranges, ' ', m);
     }
     return r;
 }
@@ -59,7 +62,8 @@ static bool takes_slots(const struct member *m)
     return !m->leaves && m->primary_id[0] == 0 && (!m->failed || m->slots > 0);
 }
 
-/* Slots that do not divide evenly stay with those who have most. */
+/* Returns a primary's share of the slots. The remainder of the division stays with the primaries
+ * that have the most. */
 static uint32_t share_of(const struct members *all, const struct member *m)
 {
     uint32_t slots = 0, takers = 0, rank = 0;
@@ -133,11 +137,11 @@ uint32_t reshard_show(const struct reshard *r)
     return count_moved(r);
 }
 
-/* ---- carrying it out */
+/* ---- Running the migrations */
 
 enum outcome { MOVED, CANCELLED, FAILED };
 
-/* *why_out is good until the next call. */
+/* Runs one migration. *why_out is valid until the next call. */
 static enum outcome migrate(const struct move *m, struct peer *target, const char *progress,
                             struct bytes *why_out)
 {
@@ -172,7 +176,7 @@ static struct peer *reconnected(struct member *m)
     return p;
 }
 
-/* The planned target, or the replica that has taken over from it. */
+/* Returns the planned target, or the replica that has taken over from it. */
 static struct peer *primary_now(const struct members *all, struct member *planned)
 {
     EACH_MEMBER (m, all) {
@@ -183,7 +187,8 @@ static struct peer *primary_now(const struct members *all, struct member *planne
     return reconnected(planned);
 }
 
-/* A target can be lost after the commit, before it has reported that. */
+/* True if the target owns all slots of the move. It may have failed after committing the migration,
+ * but before reporting that. */
 static bool has_arrived(const struct move *m, struct peer *target)
 {
     struct members view = members_read(target, false);

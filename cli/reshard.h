@@ -7,12 +7,13 @@
 
 struct reshard {
     struct members *members;
-    /* A slot without an owner has NULL, and stays. */
+    /* A slot without an owner has NULL, and is not moved. */
     struct member *from[SLOT_COUNT], *to[SLOT_COUNT];
 };
-/* Until no migration runs in the cluster: one that a killed moonctl has left would outdate the plan. */
+/* Waits until no migration runs in the cluster. One left by a killed moonctl would make the plan
+ * outdated. */
 void reshard_await_idle(struct peer *node);
-/* With the owners of now, and no moves. */
+/* Creates a plan with the current slot owners and no moves. */
 struct reshard *reshard_new(struct members *members);
 void reshard_free(struct reshard *r);
 /* Sets owners[slot] for a list like "0-99,200". Returns false if the text is not such a list. */
@@ -20,7 +21,8 @@ bool reshard_set(struct member **owners, struct bytes ranges, char separator, st
 /* Plans the fewest moves that give all remaining primaries an equal share. Returns false if no
  * primary remains. */
 MUST_CHECK bool reshard_balance(struct reshard *r);
-uint32_t reshard_show(const struct reshard *r); /* Returns how many slots move. */
+/* Prints the plan, and returns the number of slots that move. */
+uint32_t reshard_show(const struct reshard *r);
 enum cli_exit reshard_run(struct reshard *r);
 
 #endif

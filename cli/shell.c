@@ -60,7 +60,7 @@ static bool reconnect(struct shell *sh)
     return sh->node.failure == CLI_OK;
 }
 
-/* ---- replies */
+/* ---- Replies */
 
 static void add_raw(struct buf *out, const struct resp_value *v)
 {
@@ -101,7 +101,8 @@ static const struct resp_value *read_within(struct peer *node, double timeout_s)
     return reply;
 }
 
-/* Pushes that come before the reply are printed. Of (UN)SUBSCRIBE the first confirmation counts as the reply. */
+/* Sends a command and returns its reply, printing any push messages that come first. For
+ * (UN)SUBSCRIBE, the first confirmation counts as the reply. */
 static const struct resp_value *ask(struct shell *sh, const struct resp_request *command)
 {
     link_add(&sh->node.link, command->argv, (uint32_t)command->argc);
@@ -114,7 +115,8 @@ static const struct resp_value *ask(struct shell *sh, const struct resp_request 
     }
 }
 
-/* Not within MULTI or TXN: the earlier commands would stay behind, and the others run at once. */
+/* Follows a MOVED or ASK redirect, except inside MULTI or TXN. There the earlier commands would
+ * stay on the old node, and the later ones would run outside the transaction. */
 static bool follow_redirect(struct shell *sh, const struct resp_value *reply)
 {
     struct bytes text = reply->text;
@@ -129,7 +131,7 @@ static bool follow_redirect(struct shell *sh, const struct resp_value *reply)
     return true;
 }
 
-/* Notes what the prompt shows, and what a new connection must repeat. */
+/* Tracks the session state that the prompt shows, and that must be restored after a reconnect. */
 static void note_state(struct shell *sh, const struct resp_request *command, bool succeeded)
 {
     struct bytes name = command->argv[0], last = command->argv[command->argc - 1];
@@ -148,7 +150,7 @@ static void note_state(struct shell *sh, const struct resp_request *command, boo
         sh->node.target.db = (uint32_t)strtoul(cli_keep(last), NULL, 10);
     if (shell_is_one_of(name, "REPLICAOF SLAVEOF CLUSTER")) learn_role(sh);
     if (shell_is_one_of(name, "AUTH HELLO") && !sh->in_txn)
-        sh->docs = NULL; /* The new user may see more commands. */
+        sh->docs = NULL; /* Reload the command docs, since the new user may see more commands. */
     if (!bytes_is(name, "AUTH")) return;
     sh->node.target.user = command->argc == 3 ? cli_keep(command->argv[1]) : NULL;
     sh->node.target.password = cli_keep(last);
@@ -162,7 +164,7 @@ static void print_until_interrupted(struct shell *sh)
         print_reply(sh, BYTES_LIT(""), v);
 }
 
-/* ---- commands */
+/* ---- Commands */
 
 static enum cli_exit send_command(struct shell *sh, const struct resp_request *command)
 {
@@ -181,7 +183,7 @@ static enum cli_exit send_command(struct shell *sh, const struct resp_request *c
             shell_is_one_of(command->argv[0], "SUBSCRIBE PSUBSCRIBE SSUBSCRIBE MONITOR"))
             print_until_interrupted(sh);
     }
-    if (cli_interrupted) { /* Only a new connection can end a wait. */
+    if (cli_interrupted) { /* Reconnect after Ctrl-C, the only way to end a blocked command. */
         cli_interrupted = false;
         putchar('\n');
         (void)reconnect(sh);
@@ -207,7 +209,7 @@ static enum cli_exit run_command(struct shell *sh, const struct resp_request *co
     return send_command(sh, command);
 }
 
-/* Runs what has been gathered, and makes room for the next command. */
+/* Runs the command that the input lines have built, and clears the buffer for the next one. */
 static enum cli_exit run_gathered(struct shell *sh)
 {
     struct arena arena;
@@ -241,7 +243,7 @@ static enum cli_exit take_line(struct shell *sh, struct bytes line)
     return is_whole || sh->typed.text.len >= INLINE_BYTES_MAX ? run_gathered(sh) : CLI_OK;
 }
 
-/* ---- completion of keys */
+/* ---- Tab completion of keys */
 
 static void offer_key(struct bytes key, bool is_quoted, struct buf *out)
 {
@@ -256,7 +258,8 @@ static void offer_key(struct bytes key, bool is_quoted, struct buf *out)
     buf_add_byte(out, '\n');
 }
 
-/* Somebody waits for this, so it ends early on a large database. */
+/* Scans for keys that begin with `start`. The user is waiting, so it stops early on a large
+ * database. */
 static void scan_keys(struct peer *node, struct bytes start, struct buf *out)
 {
     bool is_quoted = fields_skip(&start, "\"");
@@ -279,7 +282,9 @@ static void scan_keys(struct peer *node, struct bytes start, struct buf *out)
     buf_free(&pattern);
 }
 
-/* A connection of its own covers a whole cluster, and stays out of MULTI and TXN. Only the user's own knows the workspace. */
+/* Completes key names over a separate connection, which covers the whole cluster and stays out of
+ * MULTI and TXN. In a workspace it uses the user's connection, the only one that is in that
+ * workspace. */
 static void find_keys(void *arg, struct bytes start, struct buf *out)
 {
     struct shell *sh = arg;
@@ -297,7 +302,7 @@ static void find_keys(void *arg, struct bytes start, struct buf *out)
     peer_close(&other);
 }
 
-/* ---- the three ways in */
+/* ---- Input from the terminal, the command line or a pipe */
 
 static enum cli_exit run_terminal(struct shell *sh)
 {
@@ -324,7 +329,8 @@ static enum cli_exit run_terminal(struct shell *sh)
     return CLI_OK;
 }
 
-/* UTF-16 cannot be read line by line: the rest is added to its start, and the lines come from the decoded whole. */
+/* UTF-16 input cannot be read line by line. This reads the rest of stdin into `text`, decodes it
+ * all, and returns a stream over the result. */
 static FILE *decoded_input(struct buf *text)
 {
     for (size_t n; (n = fread(buf_room(text, BUFSIZ), 1, BUFSIZ, stdin)) > 0;)
@@ -336,7 +342,7 @@ static FILE *decoded_input(struct buf *text)
 
 static enum cli_exit run_pipe(struct shell *sh)
 {
-    static char *line; /* getline() owns it until the process ends. */
+    static char *line; /* getline() manages this buffer, which is never freed. */
     static size_t room;
     static struct buf whole = {.tag = MEM_BASE};
     static FILE *input;

@@ -1,4 +1,5 @@
-/* cli/shell.h: between the files of moonctl shell. `docs` is the reply of COMMAND DOCS. */
+/* cli/shell.h: declarations shared by the files of moonctl shell. `docs` is the reply of COMMAND
+ * DOCS. */
 #ifndef MOON_CLI_SHELL_H
 #define MOON_CLI_SHELL_H
 
@@ -9,7 +10,7 @@
 /* Returns true if the word, in any case, is one of the names, which are separated by blanks. */
 bool shell_is_one_of(struct bytes word, const char *names);
 
-/* ---- shell_input.c */
+/* ---- Input lines (shell_input.c) */
 /* The lines of one command, joined into one. */
 struct shell_command {
     struct buf text;
@@ -22,34 +23,39 @@ bool shell_add_line(struct shell_command *command, struct bytes line);
  * or the line is too long. */
 bool shell_split(struct arena *arena, struct bytes line, struct resp_request *out);
 
-/* ---- shell_text.c, shell_table.c, shell_values.c */
-/* People see only the first VECTOR_SHOWN numbers of a vector that has at least VECTOR_LONG. */
+/* ---- Formatting replies (shell_text.c, shell_table.c, shell_values.c) */
+/* A vector of at least VECTOR_LONG numbers is shown as only its first VECTOR_SHOWN. */
 #define VECTOR_LONG 16u
 #define VECTOR_SHOWN 3u
 #define ON_ONE_LINE (-1)
-/* A reply as redis-cli shows it, with a line end. With `decodes`, its strings go through shell_add_decoded(). */
+/* Formats a reply as redis-cli does, with a trailing newline. With `decodes`, its strings go
+ * through shell_add_decoded(). */
 void shell_format(struct buf *out, const struct resp_value *reply, bool decodes);
-/* These two append nothing and return false for what they cannot show. `indent` may be ON_ONE_LINE. */
+/* These two functions append nothing and return false for input that they cannot format. `indent`
+ * may be ON_ONE_LINE. */
 bool shell_add_table(struct buf *out, struct bytes command, const struct resp_value *reply);
 bool shell_add_decoded(struct buf *out, struct bytes text, int indent);
 
-/* ---- shell_docs.c */
-/* Appends what may follow the words so far. */
+/* ---- Hints, completion and help (shell_docs.c) */
+/* Appends a syntax hint for the arguments that may follow those typed so far. */
 void shell_hint(const struct resp_value *docs, const struct resp_request *typed, struct buf *out);
-/* Appends, a line each, the commands, subcommands or options that begin with `start`. */
+/* Appends the commands, subcommands or options that begin with `start`, one per line. */
 void shell_candidates(const struct resp_value *docs, const struct resp_request *before,
                       struct bytes start, struct buf *out);
 /* Returns true if the next argument may be a key. */
 bool shell_expects_key(const struct resp_value *docs, const struct resp_request *before);
-/* False unless the node has said that no argument of this line is a secret. */
+/* True if the line may be saved in the history: the node's command docs show that none of its
+ * arguments is a secret. */
 bool shell_may_remember(const struct resp_value *docs, const struct resp_request *command);
 /* Prints `help COMMAND`, `help @GROUP` or `help @all`. */
 enum cli_exit shell_help(const struct resp_value *docs, const struct resp_request *topic);
 
-/* ---- shell_editor.c: the terminal */
-/* `find_keys` appends, a line each and as they are typed, some keys that begin with `start`. */
+/* ---- Line editing (shell_editor.c) */
+/* `find_keys` appends some keys that begin with `start`, one per line and quoted as the user would
+ * type them. */
 void editor_open(void (*find_keys)(void *arg, struct bytes start, struct buf *out), void *arg);
-/* The line lasts until the next call. It is NULL at the end, and editor_cancelled after Ctrl-C. */
+/* editor_read() returns a line that is valid until its next call, NULL at the end of input, or
+ * editor_cancelled after Ctrl-C. */
 extern const char editor_cancelled[];
 const char *editor_read(const struct resp_value *docs, const char *prompt);
 void editor_remember(const char *line);

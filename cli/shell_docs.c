@@ -55,7 +55,8 @@ static void add_arguments(struct buf *out, const struct resp_value *list, uint32
     }
 }
 
-/* The entry of the command that the words begin with, and how many of them name it. */
+/* Returns the COMMAND DOCS entry of the typed command. *used_out is the number of words in its
+ * name. */
 static const struct resp_value *find(const struct resp_value *docs,
                                      const struct resp_request *words, uint32_t *used_out)
 {
@@ -75,7 +76,8 @@ bool shell_may_remember(const struct resp_value *docs, const struct resp_request
     const struct resp_value *doc = find(docs, command, &used), *list = fields_get(doc, "arguments");
     const struct resp_value *from = fields_get(doc, "secrets_from");
     if (doc->null) return false;
-    /* Redis and older nodes do not say. None of their commands that start with a key takes a password. */
+    /* Redis and older Moon nodes do not mark secret arguments. None of their commands whose first
+     * argument is a key takes a password. */
     if (from->null)
         return command->argc == used ||
                (list->count > 0 && bytes_is(fields_get(list->items, "type")->text, "key"));
@@ -98,7 +100,8 @@ static uint32_t plain_arguments_typed(const struct resp_value *list, uint32_t ty
     return done;
 }
 
-/* Plain arguments that were typed are left out; from the first optional or repeated one on, all is shown. */
+/* The hint omits the required arguments that were already typed. From the first optional or
+ * repeated argument on, it shows everything. */
 void shell_hint(const struct resp_value *docs, const struct resp_request *typed, struct buf *out)
 {
     uint32_t used;
@@ -115,7 +118,8 @@ static bool has_key(const struct resp_value *argument)
     return found;
 }
 
-/* After the first optional or repeated argument the place is unknown, so any later key counts. */
+/* After the first optional or repeated argument the position in the syntax is unknown, so any later
+ * key argument counts. */
 bool shell_expects_key(const struct resp_value *docs, const struct resp_request *before)
 {
     uint32_t used;
@@ -127,7 +131,7 @@ bool shell_expects_key(const struct resp_value *docs, const struct resp_request 
     return next < list->count;
 }
 
-/* "config|get" as "CONFIG GET". */
+/* Appends a name such as "config|get" as "CONFIG GET". */
 static void add_upper(struct buf *out, struct bytes name)
 {
     for (size_t i = 0; i < name.len; i++)
@@ -187,7 +191,8 @@ static void show_entry(struct bytes name, const struct resp_value *doc)
     buf_free(&syntax);
 }
 
-/* Those that are `wanted` or of the group, with their subcommands. Returns how many. */
+/* Prints help for the command `wanted`, or for all commands of `group`, with their subcommands.
+ * Returns how many it printed. */
 static uint32_t show_entries(const struct resp_value *entries, const struct resp_value *wanted,
                              struct bytes group)
 {

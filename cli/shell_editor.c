@@ -1,5 +1,5 @@
-/* Line editing by libedit. It has no hints, so they are drawn after the cursor whenever it asks for
- * a key. */
+/* Line editing with libedit. It does not support hints, so they are drawn after the cursor whenever
+ * it asks for a key. */
 #include "cli/shell.h"
 
 #include <histedit.h>
@@ -59,7 +59,7 @@ static bool draw_hint(EditLine *line)
     return len > 1;
 }
 
-/* 1: a character; 0: the end; -1: Ctrl-C. */
+/* Reads one key press. Returns 1 for a character, 0 at the end of input, or -1 after Ctrl-C. */
 static int read_key(EditLine *line, wchar_t *key_out)
 {
     bool drawn = draw_hint(line);
@@ -82,7 +82,7 @@ static int characters_of(struct bytes text)
     return count;
 }
 
-/* Types what all candidates begin with; if that is nothing new, lists them. */
+/* Inserts the common prefix of all completion candidates. If that adds nothing, it lists them. */
 static void apply_candidates(EditLine *line, struct bytes candidates, struct bytes typed)
 {
     struct bytes rest = candidates, common = fields_cut(&rest, '\n');
@@ -169,11 +169,12 @@ const char *editor_read(const struct resp_value *docs, const char *prompt)
     const char *line = el_gets(editor.line, &count);
     if (line == NULL) putchar('\n');
     if (line == NULL && cli_interrupted) line = editor_cancelled;
-    cli_interrupted = false; /* The interrupt was meant for the line, not for its command. */
+    /* Clear the flag: a Ctrl-C during editing must not interrupt the next command. */
+    cli_interrupted = false;
     return line;
 }
 
-/* libedit makes the file readable for its owner only. */
+/* Adds a line to the history file, which libedit makes readable only by its owner. */
 void editor_remember(const char *line)
 {
     HistEvent event;

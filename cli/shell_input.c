@@ -1,9 +1,10 @@
-/* Lines to commands. */
+/* Turns the shell's input lines into commands. */
 #include "cli/shell.h"
 
 #include "cli/output.h"
 
-/* By the parser of inline commands; the blank in front keeps it from taking '*' for RESP. */
+/* Uses the parser of inline commands. A leading space keeps it from taking '*' as the start of a
+ * RESP array. */
 bool shell_split(struct arena *arena, struct bytes line, struct resp_request *out)
 {
     static const struct resp_limits limits = {
@@ -16,7 +17,8 @@ bool shell_split(struct arena *arena, struct bytes line, struct resp_request *ou
     return resp_parse(&parser, &limits, arena, text, line.len + 2, out) == RESP_DONE;
 }
 
-/* Single quotes have no way to write a line end, so an argument that has one gets double quotes. */
+/* Single quotes cannot express a newline, so an argument that spans lines is rewritten with double
+ * quotes. */
 static void requote(struct shell_command *c)
 {
     struct buf plain = {.tag = MEM_BASE};
@@ -49,7 +51,8 @@ bool shell_add_line(struct shell_command *c, struct bytes line)
         (void)fields_skip(&line, "\xef\xbb\xbf");
         while (fields_skip(&line, " ") || fields_skip(&line, "\t"))
             continue;
-        (void)fields_skip(&line, "> "); /* The examples of the manual begin so. */
+        /* Skip a leading "> ", so that examples from the manual can be pasted. */
+        (void)fields_skip(&line, "> ");
         if (line.len > 0 && line.data[0] == '#') line.len = 0;
     }
     c->lines++;

@@ -203,7 +203,7 @@ static void add_table(struct buf *out, struct table *t)
     buf_addf(out, "(%u row%s", t->row_count, t->row_count == 1 ? "" : "s");
 }
 
-/* ---- The replies */
+/* ---- Recognizing the replies */
 
 static void add_notes(struct buf *out, const char *prefix, const struct resp_value *notes)
 {
@@ -220,7 +220,8 @@ static bool add_cypher(struct buf *out, struct table *t, const struct resp_value
     if (reply->count == 3) {
         const struct resp_value *titles = &reply->items[0], *rows = &reply->items[1];
         for (size_t i = 0; i < titles->count; i++) {
-            if (titles->items[i].type != RESP_BULK) return false; /* It has --compact. */
+            /* A reply with --compact has another header, and is not shown as a table. */
+            if (titles->items[i].type != RESP_BULK) return false;
             (void)new_column(t, titles->items[i].text);
         }
         for (; t->row_count < rows->count; t->row_count++)
@@ -233,7 +234,8 @@ static bool add_cypher(struct buf *out, struct table *t, const struct resp_value
     return true;
 }
 
-/* `fields` is a map, or a list of names and values. A row of FT.SEARCH keeps those of its document one level down. */
+/* Fills a row from `fields`, a map or a list of names and values. In a row of FT.SEARCH, the
+ * document's fields are nested one level deeper. */
 static void put_fields(struct table *t, const struct resp_value *fields)
 {
     for (size_t i = 0; i < (fields->type == RESP_MAP ? fields->count : fields->count / 2); i++) {
@@ -248,7 +250,8 @@ static void put_fields(struct table *t, const struct resp_value *fields)
     }
 }
 
-/* The commands that always answer in the form of RESP2: a total, and then each key with its fields, if any. */
+/* Handles the search commands that always reply in the RESP2 form: a total, and then each key with
+ * its fields, if any. */
 static bool add_listed_hits(struct buf *out, struct table *t, const struct resp_value *reply)
 {
     for (size_t i = 1; i < reply->count; i++, t->row_count++) {

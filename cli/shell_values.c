@@ -1,4 +1,4 @@
-/* Shows people what is in a string: JSON with indentation, and a long vector as its first numbers. */
+/* Pretty-prints string values: JSON with indentation, and a long vector as its first numbers. */
 #include "cli/shell.h"
 
 #include <math.h>
@@ -17,7 +17,8 @@ static bool is_in(uint8_t c, const char *set)
     return c != 0 && strchr(set, c) != NULL;
 }
 
-/* Takes a mark, a string or a word off JSON text. It is empty at the end, and at anything that could steer a terminal. */
+/* Takes the next punctuation mark, string or literal from JSON text. The result is empty at the
+ * end, and at any terminal control character. */
 static struct bytes take_token(struct bytes *rest)
 {
     const uint8_t *at = rest->data, *end = at + rest->len;
@@ -41,7 +42,8 @@ static struct bytes take_token(struct bytes *rest)
     return bytes_view(start, (size_t)(at - start));
 }
 
-/* If an array of numbers follows its bracket, this takes the array and appends it on one line. */
+/* Called after an opening bracket. If an array of numbers follows, it is consumed and appended on
+ * one line. */
 static bool add_numbers(struct buf *out, struct bytes *rest)
 {
     struct bytes ahead = *rest, mark;
@@ -72,7 +74,8 @@ static void break_line(struct buf *out, int indent, int depth)
     if (indent != ON_ONE_LINE) buf_addf(out, "\n%*s", indent + 2 * depth, "");
 }
 
-/* Only the space between tokens changes, so text that merely looks like JSON loses nothing else. */
+/* Reindents JSON. Only the space between tokens changes, so text that merely looks like JSON loses
+ * nothing else. */
 static bool add_tokens(struct buf *out, struct bytes rest, int indent)
 {
     int depth = 0;
@@ -110,7 +113,8 @@ static double float_at(struct bytes blob, size_t i)
     return (double)number;
 }
 
-/* Other bytes, read as FLOAT32, give absurdly large or small numbers. */
+/* Shows the blob as a FLOAT32 vector if it looks like one. Other data read as floats gives absurdly
+ * large or small numbers. */
 static bool add_vector(struct buf *out, struct bytes blob)
 {
     size_t count = blob.len / sizeof(float), tiny = 0, zeros = 0;

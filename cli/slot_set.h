@@ -1,4 +1,4 @@
-/* cli/slot_set.h: a set of hash slots. Pure. */
+/* cli/slot_set.h: a set of hash slots. These are pure functions. */
 #ifndef MOON_CLI_SLOT_SET_H
 #define MOON_CLI_SLOT_SET_H
 
@@ -23,7 +23,7 @@ uint32_t slot_set_count(const struct slot_set *s);
 struct slot_set_text {
     char text[64];
 };
-/* Returns a text for people, which is cut if it is long. */
+/* Formats the set as readable ranges, truncated if the text is long. */
 struct slot_set_text slot_set_text(const struct slot_set *s);
 
 #endif

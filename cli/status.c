@@ -1,4 +1,4 @@
-/* moonctl status, health and ping: how the nodes are, for people and for scripts. */
+/* moonctl status, health and ping: the state of the nodes, for people and for scripts. */
 #include <math.h>
 #include <stdio.h>
 
@@ -89,7 +89,7 @@ static void show_problems(const struct survey *s)
     if (s->notes.len > 0) show_lines("notes", "node note", &s->notes);
 }
 
-/* ---- status */
+/* ---- moonctl status */
 
 static double number_if_known(struct bytes info, const char *name)
 {
@@ -116,7 +116,8 @@ static void show_nodes(const struct survey *s)
     }
 }
 
-/* As each primary sees them: both offsets are then of one moment. */
+/* Lists the replicas as their primaries report them, so that the lag compares two offsets of the
+ * same moment. */
 static void show_replicas(const struct survey *s)
 {
     output_table("replicas", "replica primary link lag_bytes");
@@ -182,7 +183,7 @@ enum cli_exit cli_status(int argc, char **argv)
     return code;
 }
 
-/* ---- health and ping */
+/* ---- moonctl health and ping */
 
 static enum cli_exit wait_for_health(struct peer *node, bool local, double wait_s)
 {

@@ -131,7 +131,8 @@ enum cli_exit cli_cluster_tag_rules(int argc, char **argv)
                         "cluster tag-rules: add and remove take one rule, list none");
     code = peer_open(&node);
     if (code == CLI_OK && action > 0) {
-        node.target.timeout_s = 0; /* A large WAL takes its time. */
+        /* Disable the timeout, because the command takes long on a large WAL. */
+        node.target.timeout_s = 0;
         cli_progress("the nodes look for such keys, and rewrite their WALs");
         (void)PEER_CALL(&node, "CLUSTER", "TAGRULES", action == 1 ? "ADD" : "DEL", words[1]);
         cli_progress_end();

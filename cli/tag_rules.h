@@ -1,5 +1,6 @@
-/* cli/tag_rules.h: a cluster's tag rules, which decide the slots of its keys. slot_of_key() follows those of the cluster that moonctl
- * writes to, and source_slot() those of the one that it reads from. Any thread. */
+/* cli/tag_rules.h: a cluster's hash tag rules, which decide the slots of its keys. slot_of_key()
+ * uses the rules of the cluster that moonctl writes to, and source_slot() those of the one that it
+ * reads from. Any thread may call these functions. */
 #ifndef MOON_CLI_TAG_RULES_H
 #define MOON_CLI_TAG_RULES_H
 
@@ -11,7 +12,8 @@ struct tag_rules tag_rules_of(struct peer *node);
 void tag_rules_use_for_target(struct peer *node);
 void tag_rules_use_for_source(const struct tag_rules *rules);
 uint16_t source_slot(struct bytes key);
-/* Gives a cluster those rules, as far as its keys allow, so that keys which were together stay so. */
+/* Copies the rules to the target cluster, as far as its existing keys allow, so that keys that
+ * shared a slot still do. */
 void tag_rules_bring(struct peer *target, const struct tag_rules *rules);
 void tag_rules_examine(struct members *members); /* `moonctl doctor` runs this check. */
 

@@ -53,7 +53,8 @@ static const char *percent_decoded(struct bytes text)
     return plain;
 }
 
-/* Options win over the URL's parts. No message repeats it: it may hold a password. */
+/* Parses a connection URL. Explicit options override its parts. Error messages never quote the URL,
+ * which may hold a password. */
 static enum cli_exit read_url(struct target *t, struct bytes url)
 {
     struct target parts = {.host = NULL};

@@ -1,15 +1,16 @@
-/* cli/target.h: which node a verb talks to, and as whom: options, a URL, a named context, the environment. */
+/* cli/target.h: which node a verb connects to, and as which user, from the options, a URL, a named
+ * context or the environment. */
 #ifndef MOON_CLI_TARGET_H
 #define MOON_CLI_TARGET_H
 
 #include "cli/args.h"
 #include "cli/cli.h"
 
-struct target { /* Its texts are NULL unless given, and live as long as the process. */
+struct target { /* The strings in this struct are NULL unless given, and are never freed. */
     const char *host, *socket, *url, *context;
     uint32_t port, db;
     const char *user, *password, *password_file;
-    const char *auth_variable; /* The variable to read instead of MOONCTL_AUTH. */
+    const char *auth_variable; /* The environment variable to read instead of MOONCTL_AUTH. */
     bool ask_password, tls;
     const char *ca_file, *cert_file, *key_file, *server_name;
     const char *ca_dir, *known_cert, *name_pattern;
@@ -43,7 +44,7 @@ struct target { /* Its texts are NULL unless given, and live as long as the proc
     {.name = "timeout", .kind = ARGS_SECONDS, .target = &(t)->timeout_s, .help = "to connect and for each reply (10s; 0: none)", .shared = true}
 // clang-format on
 
-/* Fills in what the options left open. Says what is wrong. */
+/* Fills in whatever the options did not set. Prints any error. */
 enum cli_exit target_resolve(struct target *t);
 /* Parses "host", "host:port", "[::1]:port" or "::1:port". An empty host changes nothing. Returns
  * false if the port is invalid. */

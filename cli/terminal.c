@@ -12,7 +12,8 @@
 atomic_bool cli_interrupted;
 static bool progress_shown;
 
-/* The console runs moonctl with MOONCTL_PROGRESS set. It gets the lines that a terminal gets, without the escape sequence. */
+/* Returns the escape sequence that erases the rest of a terminal line. The web console runs moonctl
+ * with MOONCTL_PROGRESS set, and gets the same progress lines without it. */
 static const char *erase_rest(void)
 {
     return isatty(STDERR_FILENO) ? "\033[K" : "";

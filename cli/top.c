@@ -12,12 +12,12 @@
 
 #define ROWS 10u
 #define HOT_KEYS 5u
-#define BUCKETS 40u       /* LATENCY HISTOGRAM has one for each power of two microseconds. */
+#define BUCKETS 40u       /* LATENCY HISTOGRAM has one bucket for each power of two microseconds. */
 #define MEMBER_WAIT_S 2.0 /* A node that hangs delays a screen by this much. */
 
 struct reading {
     struct bytes info;
-    const struct resp_value *histograms; /* LATENCY HISTOGRAM */
+    const struct resp_value *histograms; /* The reply of LATENCY HISTOGRAM. */
 };
 struct command {
     char name[64];
@@ -31,7 +31,7 @@ struct interval {
     double seconds;
     bool measures_keys;
     const struct resp_value *hot;
-    struct command all; /* The sum of its commands. */
+    struct command all; /* The statistics summed over all of the node's commands. */
 };
 struct screen {
     struct members members;
@@ -52,7 +52,7 @@ static struct reading read_node(struct peer *node)
     return (struct reading){info, PEER_TRY(node, "LATENCY", "HISTOGRAM")};
 }
 
-/* The next three return 0 for a node that does not answer. */
+/* The next three functions return 0 for a node that does not answer. */
 static double level(const struct interval *t, const char *field)
 {
     return answers(t) ? fields_number(t->after.info, field) : 0;
@@ -78,9 +78,10 @@ static double sum(const struct screen *s, double (*of)(const struct interval *, 
     return total;
 }
 
-/* ---- commands */
+/* ---- Command statistics */
 
-/* The reply has pairs of an edge in microseconds and the calls up to it. Edges that add nothing are left out. */
+/* Returns a command's number of calls that took at most edge_us. The reply has pairs of a bucket
+ * limit in microseconds and a cumulative count, and omits empty buckets. */
 static double calls_up_to(const struct reading *r, const char *command, int64_t edge_us)
 {
     const struct resp_value *pairs =
@@ -91,7 +92,7 @@ static double calls_up_to(const struct reading *r, const char *command, int64_t 
     return (double)calls;
 }
 
-/* Buckets count all calls up to their edge, so those of several nodes or commands can be added. */
+/* The buckets are cumulative, so those of several nodes or commands can be added. */
 static double percentile_s(const struct command *c, double share)
 {
     double wanted = share * c->buckets[BUCKETS - 1];
@@ -160,7 +161,7 @@ static void show_commands(struct screen *s)
                    AS_SECONDS(percentile_s(&all[i], 0.99)));
 }
 
-/* ---- nodes and hot keys */
+/* ---- Nodes and hot keys */
 
 static void show_nodes(const struct screen *s)
 {
@@ -213,7 +214,8 @@ static void show_hot_keys(const struct screen *s)
                    AS_WORDS(k->node, STYLE_PLAIN));
 }
 
-/* The formats jsonl and tsv print only the first table, which for them must stay the commands. */
+/* The formats jsonl and tsv print only the first table, so for them the table of commands must come
+ * first. */
 static void show(const struct peer *node, struct screen *s)
 {
     double hits = sum(s, growth, "keyspace_hits");
@@ -234,7 +236,7 @@ static void show(const struct peer *node, struct screen *s)
     output_end();
 }
 
-/* ---- measuring */
+/* ---- Measuring */
 
 /* All connections are made first, so that a node that is down does not stretch the intervals of the others. A node's hot keys
  * are left out while another client measures them. */

@@ -39,7 +39,7 @@ struct held {
     const struct member *by;
 };
 
-/* The longest fingerprint of a definition comes first. */
+/* Sorts definitions by kind and name, with the longest fingerprint first. */
 static int compare_held(const void *one, const void *other)
 {
     const struct held *a = one, *b = other;
@@ -50,7 +50,8 @@ static int compare_held(const void *one, const void *other)
                             (a->fingerprint.len > b->fingerprint.len);
 }
 
-/* A replica has users of its own, and the rest from its primary. */
+/* Reads a member's definitions. A replica has its own users, but gets the other definitions from
+ * its primary. */
 static void read_held(struct member *m, struct buf *all)
 {
     const struct resp_value *list = PEER_CALL(member_peer(m), "CLUSTER", "DEFINITIONS", "LOCAL");
@@ -62,7 +63,8 @@ static void read_held(struct member *m, struct buf *all)
     }
 }
 
-/* An index that FT.ALTER has extended begins like the one before, and takes its place. */
+/* Prints the definitions that differ between nodes. A fingerprint that is a prefix of another is no
+ * conflict: FT.ALTER has extended that index, and the longer one wins. */
 static uint32_t name_conflicts(struct buf *all)
 {
     struct held *first = (void *)all->data, *end = first + all->len / sizeof *first;

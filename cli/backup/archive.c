@@ -1,6 +1,7 @@
-/* The new frames of all parts go into one file, a piece, beside the backup that they continue. A part follows its node for as long as
- * that is a primary, and each part has its own end, so one group's trouble does not hold up the others. A piece is named by the
- * moment up to which the parts have all slots. */
+/* Archives the WAL after a backup. The new frames of all parts (one part per group) go into one
+ * file, a piece, stored with the backup that they continue. A part follows its node for as long as
+ * that is a primary, and each part has its own end, so one group's trouble does not hold up the
+ * others. A piece is named by the moment up to which the parts cover all slots. */
 #include "cli/backup/archive.h"
 
 #include <stdio.h>
@@ -11,7 +12,8 @@
 #include "shard/base/xxh3.h"
 
 #define PIECE_FRAME_BYTES (32u << 20)
-/* An idle archive writes a piece in each of its first rounds, then at doubling distances, and at last in one round of so many. */
+/* While the cluster is idle, a piece is written in each of the first IDLE_ROUNDS_WRITTEN rounds,
+ * then at doubling intervals, and finally once per IDLE_ROUNDS_MAX rounds. */
 #define IDLE_ROUNDS_WRITTEN 8u
 #define IDLE_ROUNDS_MAX 1024u
 
@@ -89,15 +91,17 @@ enum cli_exit archive_resume(struct archive *a)
     return CLI_OK;
 }
 
-/* ---- Finding how far each part can be read. */
+/* ---- Finding how far each group's WAL can be read. */
 
-struct follower { /* A follower reads one part during one round. */
+struct follower { /* The state of reading one group's WAL during one round of archiving. */
     struct source source;
     struct part *known, now;
-    int64_t had_us,
-        until_us; /* The part's end before this round, and how far its node can take it. */
-    bool reads, is_current,
-        is_broken; /* It has frames to read; up to now; its WAL cannot continue the part. */
+    /* The archived end of this group's WAL before this round, and the time up to which its node can
+     * extend it. */
+    int64_t had_us, until_us;
+    /* reads: there are frames to read. is_current: they reach the present. is_broken: the node's
+     * WAL cannot continue the archive. */
+    bool reads, is_current, is_broken;
 };
 
 static void swap(struct buf *a, struct buf *b)
@@ -107,7 +111,8 @@ static void swap(struct buf *a, struct buf *b)
     *b = old;
 }
 
-/* Returns the stamp at which the node stopped being a primary, or INT64_MAX; and drops the lines after that. */
+/* Returns the WAL timestamp at which the node stopped being a primary, or INT64_MAX. Drops the
+ * later lines of its slot history. */
 static int64_t cut_tenure(struct part *now, bool in_cluster)
 {
     for (struct bytes rest = buf_bytes(&now->slots); in_cluster && rest.len > 0;) {
@@ -120,8 +125,9 @@ static int64_t cut_tenure(struct part *now, bool in_cluster)
     return INT64_MAX;
 }
 
-/* A node that has restarted knows its slots only from then on. If it is a primary, they must be those that the archive knows. If it
- * is not, its time as one ended with the last frame of its last run. */
+/* Works out up to which time the node's WAL can extend the archive. A restarted node knows its
+ * slots only since the restart. If it is a primary, they must match those in the archive. If not,
+ * its time as primary ended with the last frame of its previous run. */
 static void find_reach(struct follower *f, bool in_cluster)
 {
     struct part *known = f->known, *now = &f->now;
@@ -177,8 +183,8 @@ static void ask(struct follower *f, struct sources *sources)
 
 /* ---- Writing one piece of the archive. */
 
-/* Reads a part's new frames, in the order of the segments, and returns whether the piece is full. A
- * part whose node fails stays as it was. */
+/* Reads a group's new frames, in the order of the segments, and returns whether the archive piece
+ * is full. If the node fails, the group's archived state is unchanged. */
 static bool read_part(struct archive *a, struct sources *sources, struct follower *f)
 {
     struct part *p = f->known;
@@ -217,7 +223,8 @@ static bool has_one_line(const struct buf *lines)
     return rest.len == 0;
 }
 
-/* Returns true if there is news of its slots or its clock. */
+/* Records the group's new archived end. Returns true if its slots or its clock offset have
+ * changed. */
 static bool take_end(struct follower *f)
 {
     struct part *known = f->known, *now = &f->now;
@@ -231,7 +238,8 @@ static bool take_end(struct follower *f)
     return has_news;
 }
 
-/* A piece has the users and settings only if they have changed, because there may be thousands. */
+/* An archive piece includes the users and settings only if they have changed, because there may be
+ * thousands. */
 static bool read_definitions(struct archive *a, struct sources *sources)
 {
     sources_read_definitions(sources, &a->tips);
@@ -274,7 +282,8 @@ static bool serves(const struct member *m, const struct manifest *states)
            (p != NULL && !p->from_replica && claims_serve(claims_line(&p->slots, INT64_MAX)));
 }
 
-/* Sets *until_us to the earliest end of the parts that are current. */
+/* Decides the outcome of the round, and sets *until_us to the earliest end among the groups that
+ * are up to date. */
 static enum round judge(struct sources *sources, const struct manifest *states,
                         const struct buf *followers, int64_t *until_us)
 {
@@ -314,7 +323,8 @@ static bool is_idle_piece_due(uint64_t rounds)
            rounds % IDLE_ROUNDS_MAX == 0;
 }
 
-/* A piece that is full does not reach further than the one before it; the next one follows at once. */
+/* Reads the new frames of all groups. A piece that fills up is written with the same end time as
+ * the previous one, and the next follows at once. */
 static bool read_frames(struct archive *a, struct sources *sources, struct buf *followers,
                         bool *has_news_out)
 {
@@ -383,7 +393,8 @@ enum round archive_tails(struct archive *a, struct sources *sources,
         if (manifest_part_of(successor, p->node) != NULL || member_of(sources, p->node) == NULL)
             continue;
         ask(&f, sources);
-        f.reads &= f.is_broken; /* A node that is a primary again belongs to a later archive. */
+        /* Skip a node that is a primary again; its WAL belongs to a later archive. */
+        f.reads &= f.is_broken;
         buf_add(&followers, &f, sizeof f);
     }
     bool ok = read_frames(a, sources, &followers, &has_news);

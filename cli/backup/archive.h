@@ -1,4 +1,5 @@
-/* cli/backup/archive.h: the archive of one backup, which a round continues by one piece. What fails says why. */
+/* cli/backup/archive.h: the WAL archive that follows one backup. Each round of archiving adds one
+ * file, called a piece. Functions print the reason for a failure. */
 #ifndef MOON_CLI_BACKUP_ARCHIVE_H
 #define MOON_CLI_BACKUP_ARCHIVE_H
 
@@ -10,7 +11,8 @@ struct archive {
     char name[256]; /* the name of the backup, or empty if there is none */
     int64_t backup_us;
     uint64_t pieces;
-    struct manifest tips;    /* Each part has one segment for each log: the last one. */
+    /* The archive's current end. For each group it lists only the last segment of each log. */
+    struct manifest tips;
     struct manifest defined; /* the users and settings that this run archived last */
     uint64_t idle_rounds;
     bool was_whole;
@@ -22,16 +24,18 @@ void archive_free(struct archive *a);
 enum cli_exit archive_resume(struct archive *a);
 
 enum round {
-    ROUND_WHOLE, /* The archive has the whole cluster up to now. */
+    ROUND_WHOLE, /* The archive covers the whole cluster up to now. */
     ROUND_WAITS, /* A primary cannot be read. The other groups were archived. */
-    ROUND_ENDS, /* A primary is another one, or its WAL does not go on: only a new backup can continue. */
-    ROUND_FAILED, /* The store has failed, so archive_resume() must follow. */
+    /* A group has another primary, or its WAL has a gap, so only a new backup can continue. */
+    ROUND_ENDS,
+    ROUND_FAILED, /* Writing to the backup store failed, so archive_resume() must follow. */
 };
-/* `states` has a part for each member that answers, as source_ask() has just given it. An idle round may write nothing, unless it
- * `must_write`. */
+/* Runs one round of archiving. `states` has an entry for each member that answers, fresh from
+ * source_ask(). An idle round may write nothing, unless `must_write` is set. */
 enum round archive_round(struct archive *a, struct sources *sources, const struct manifest *states,
                          bool must_write);
-/* For an archive that a new backup has succeeded: adds what former primaries still have. ROUND_WAITS: one cannot be read yet. */
+/* Completes an archive that a newer backup has replaced, by adding the WAL that former primaries
+ * still have. ROUND_WAITS means that one of them cannot be read yet. */
 enum round archive_tails(struct archive *a, struct sources *sources,
                          const struct manifest *successor);
 /* Returns the first moment after the end of `before` that neither it nor the backup `after` can

@@ -1,5 +1,5 @@
-/* Time rises within an era of the repository, so a moment is looked for in each era by itself. If several have it, the operator must
- * choose. */
+/* Chooses the backups for a point in time. Time increases only within an era of the repository, so
+ * each era is searched separately. If several eras contain the moment, the operator must choose. */
 #include "cli/backup/choice.h"
 
 #include <stdio.h>
@@ -7,12 +7,17 @@
 #include "cli/backup/claims.h"
 #include "shard/base/time_text.h"
 
-#define ARCHIVES_MAX 8u /* So many backups before the moment are searched for an archive. */
+/* At most this many backups before the wanted moment are searched for an archive. */
+#define ARCHIVES_MAX 8u
 
 enum fit {
     FITS_NOT,
-    FITS_PERHAPS, /* An archive ends before it, and its parts may reach further or a later backup may reach back. */
-    FITS_BY_REACH, /* A later backup reaches back to it, by the clock of that later time. */
+    /* An archive ends before the wanted moment, but some groups' WALs may reach further, or a later
+     * backup may reach back. */
+    FITS_PERHAPS,
+    /* A later backup's WAL reaches back to the wanted moment, judged by the clock at the time of
+     * that backup. */
+    FITS_BY_REACH,
     FITS_EXACTLY,
 };
 struct finding {

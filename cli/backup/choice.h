@@ -7,12 +7,15 @@
 #define NEXT_LIST "`moonctl backup list` shows the moments that can be restored."
 
 struct choice {
-    int64_t at_us; /* 0 is the backup's own moment, and AT_THE_END is the end of its archive. */
-    /* This backup has the users and settings. Its archive is read if at_us is later than the
-     * backup. */
+    /* The time to restore. 0 means the backup's own moment, and AT_THE_END the end of its
+     * archive. */
+    int64_t at_us;
+    /* The backup that supplies the users and settings. Its archive is read if at_us is later than
+     * the backup. */
     struct backup *backup;
-    /* Where one backup ends and the next begins, each group comes from the one that has it. These are all that may give a part, as
-     * struct backup *. If the archive of one is needed, it is the first. */
+    /* All backups that may supply a group's data, as an array of struct backup *. Between the end
+     * of one backup and the start of the next, each group comes from whichever covers it. A backup
+     * whose archive is needed comes first. */
     struct buf all;
 };
 /* Chooses what to restore. An at_us of 0 means the newest moment, or that of a named backup. If no

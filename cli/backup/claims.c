@@ -1,6 +1,8 @@
-/* The two sides of a move learn of its end at different times. While both claim a slot, the newer map is right. While neither
- * does, the target has all its keys already: it was staging them, and the source was frozen. That
- * counts only if the source is seen to have given the slot up. A replica's claims have version 0, so they yield to any primary's. */
+/* Decides which part of a backup (one group's data) owns each slot. The two sides of a slot
+ * migration learn of its end at different times. While both claim a slot, the newer slot map wins.
+ * While neither does, the target already has all the keys, because it was staging them and the
+ * source was frozen. That counts only if the source is seen to have given the slot up. A replica's
+ * claims have version 0, so any primary's claim beats them. */
 #include "cli/backup/claims.h"
 
 #include "shard/base/num.h"
@@ -56,10 +58,13 @@ struct verdict {
         struct claimant *owner, *stager;
         uint64_t version;
     } of[SLOT_COUNT];
-    struct slot_set
-        ever; /* A slot that no part has ever owned had no owner in the cluster, and so no keys. */
-    struct slot_set given_up; /* A part that reaches this moment has owned them as a primary. */
-    /* the slots that any part imports, and those imported by a part that reaches this moment */
+    /* The slots that any group has ever owned. The others had no owner in the cluster, and so no
+     * keys. */
+    struct slot_set ever;
+    /* The slots that a group whose WAL reaches this moment has owned as a primary. */
+    struct slot_set given_up;
+    /* The slots that any group imports, and those imported by a group whose WAL reaches this
+     * moment. */
     struct slot_set importing, imported;
 };
 

@@ -1,29 +1,32 @@
-/* cli/backup/claims.h: which part of a backup has which slots at a moment. Pure. */
+/* cli/backup/claims.h: which part of a backup (one group's data) has which slots at a given moment.
+ * These are pure functions. */
 #ifndef MOON_CLI_BACKUP_CLAIMS_H
 #define MOON_CLI_BACKUP_CLAIMS_H
 
 #include "cli/backup/manifest.h"
 #include "cli/slot_set.h"
 
-#define AT_THE_END INT64_MAX /* This moment restores each part as far as it reaches. */
+/* A special time that restores each group's data to the end of its WAL. */
+#define AT_THE_END INT64_MAX
 
-/* The line of a part's `slots` that is in force at that stamp, without the stamp; empty if there is none. */
+/* Returns the line of a slot history that is in force at that WAL timestamp, without the timestamp.
+ * It is empty if there is none. */
 struct bytes claims_line(const struct buf *slots, int64_t stamp_us);
-/* Do two such lines name the same slots? */
+/* True if two lines of a slot history name the same slots. */
 bool claims_equal(struct bytes a, struct bytes b);
-/* Returns true if the line belongs to a primary that owns or imports slots. */
+/* True if a line of a slot history belongs to a primary that owns or imports slots. */
 bool claims_serve(struct bytes line);
 
-/* One part among those of one or more backups. */
+/* One candidate part (a group's data), from one of the backups being restored. */
 struct claimant {
     const struct part *part;
-    struct slot_set slots; /* claims_resolve() sets them. */
+    struct slot_set slots; /* The slots to restore from this part, set by claims_resolve(). */
 };
 void claims_add(struct buf *claimants, const struct manifest *m);
-/* Gives each slot to the part that had it at that time; one that was moving key by key goes to two. Returns a slot that no part can
- * give, or -1. */
+/* Assigns each slot to the part that owned it at that time. A slot that was migrating key by key
+ * goes to both parts. Returns a slot that no part can supply, or -1. */
 int32_t claims_resolve(struct buf *claimants, int64_t time_us);
-/* The number of slots that the parts have together at their ends. */
+/* Returns the number of slots that a backup's parts own together at their ends. */
 uint32_t claims_count(const struct manifest *m);
 
 #endif

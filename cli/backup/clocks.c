@@ -5,8 +5,10 @@
 #include "cli/backup/store.h"
 #include "shard/base/clock.h"
 
-#define PROBES 8u /* A clock that disagrees is read so often, to find the shortest round trip. */
-/* A member outvotes this machine, but not this machine together with the time so far. */
+/* A clock that disagrees is read this many times, to find the shortest round trip. */
+#define PROBES 8u
+/* Vote weights of the clocks. One member outvotes this machine's clock, unless that agrees with the
+ * previously agreed time. */
 enum { WEIGHT_MEMBER = 4, WEIGHT_OWN = 3, WEIGHT_KNOWN = 2 };
 
 struct reading {

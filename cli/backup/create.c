@@ -1,6 +1,7 @@
-/* moonctl backup create. All primaries hold writes for a moment while each part notes where its logs end; so the parts fit together
- * whatever their clocks say. Then the logs are read up to there while the cluster works. Segments that the last backup has are
- * shared with it. The manifest is written last: without it there is no backup. */
+/* moonctl backup create. A backup has one part for each group. All primaries pause writes briefly
+ * while the end of each WAL is noted, so the parts are consistent whatever their clocks say. The
+ * WALs are then read up to those ends while the cluster works. Segments that the last backup has
+ * are shared with it. The manifest is written last: without it there is no backup. */
 #include "cli/backup/create.h"
 
 #include <stdio.h>
@@ -13,7 +14,7 @@
 #include "shard/base/xxh3.h"
 
 #define SEGMENT_FRAME_BYTES (16u << 20)
-#define PAUSE_MS "1000" /* ends the pause if moonctl dies */
+#define PAUSE_MS "1000" /* The timeout of CLIENT PAUSE, which ends the pause if moonctl dies. */
 #define REPLICA_WAIT_MS "20"
 #define TRIES 5u
 
@@ -39,7 +40,7 @@ static void ask_all(struct creating *c)
         source_ask(&c->sources, &c->sources.all[i], 0, manifest_part(&c->manifest, i));
 }
 
-/* The commands leave together, so that the pause is short. */
+/* Sends a command to all primaries before reading any reply, so that the write pause is short. */
 static void send_all(struct creating *c, const struct bytes *words, uint32_t count, bool to_paused)
 {
     for (size_t i = 0; i < c->sources.count; i++) {
@@ -47,7 +48,7 @@ static void send_all(struct creating *c, const struct bytes *words, uint32_t cou
         if (p->failure != CLI_OK || (c->sources.all[i].paused && !to_paused)) continue;
         link_add(&p->link, words, count);
         bool sent = link_send(&p->link);
-        (void)sent; /* The read that follows reports it. */
+        (void)sent; /* A failed send is reported by the read that follows. */
     }
     for (size_t i = 0; i < c->sources.count; i++) {
         struct peer *p = c->sources.all[i].member->peer;
@@ -55,7 +56,8 @@ static void send_all(struct creating *c, const struct bytes *words, uint32_t cou
     }
 }
 
-/* A replica that is up and has a log, with a lease; or a source without a member. *count_out is the number of all replicas. */
+/* Returns a replica of `primary` that is up and has a WAL, and takes a lease on that WAL. If there
+ * is none, the result's `member` is NULL. *count_out counts all replicas. */
 static struct source find_replica(struct creating *c, const struct member *primary,
                                   uint32_t *count_out)
 {
@@ -80,7 +82,9 @@ struct stand_in {
     bool has_all;
 };
 
-/* WAIT does not tell which replicas have everything, so all must. It also counts followers by PSYNC, which have a backlog. */
+/* Checks which chosen replicas have all of their primary's writes. WAIT does not say which replicas
+ * confirmed, so all must. It also counts PSYNC followers, so a primary with a PSYNC backlog is
+ * skipped. */
 static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct manifest *theirs)
 {
     char count[16];
@@ -126,7 +130,8 @@ static uint64_t sum_of_slots(const struct manifest *m)
     return sum;
 }
 
-/* False: slots have moved meanwhile, or the pause did not last. */
+/* Pauses writes and notes the ends of the WALs. Returns false if slots moved meanwhile, or the
+ * pause expired. */
 static bool mark_in_pause(struct creating *c, struct stand_in *stand_ins, struct manifest *theirs)
 {
     const struct bytes pause[] = {BYTES_LIT("CLIENT"), BYTES_LIT("PAUSE"), BYTES_LIT(PAUSE_MS),
@@ -141,7 +146,8 @@ static bool mark_in_pause(struct creating *c, struct stand_in *stand_ins, struct
     ask_all(c);
     for (size_t i = 0; i < c->sources.count; i++) {
         held &= c->sources.all[i].paused;
-        c->sources.all[i].paused = were_paused[i]; /* Somebody else's pause is not ended. */
+        /* Remember pauses that another client began, so that they are not ended here. */
+        c->sources.all[i].paused = were_paused[i];
     }
     send_all(c, go_on, COUNT_OF(go_on), false);
     mem_free(MEM_CONN, were_paused, c->sources.count);
@@ -153,7 +159,8 @@ static const struct part *held_part(const struct creating *c, const struct membe
     return c->options->held != NULL ? manifest_part_of(c->options->held, m->id) : NULL;
 }
 
-/* A checkpoint that was written since the archive's last piece would leave a gap, so the backup begins with the one before it. */
+/* Starts the backup at the older checkpoint that the archiver's lease has kept. Starting at a
+ * checkpoint written after the archive's last piece would leave a gap. */
 static void reach_back(struct creating *c, size_t index)
 {
     const struct source *s = &c->sources.all[index];
@@ -177,8 +184,8 @@ static void describe_moment(struct creating *c)
     m->step_us = first->step_us;
     for (size_t i = 0; i < c->sources.count; i++) {
         reach_back(c, i);
-        if (c->sources.all[i].step_us == 0)
-            m->step_us = 0; /* That clock has shown the same time all along. */
+        /* This node's clock was never stepped, so record no step for the backup. */
+        if (c->sources.all[i].step_us == 0) m->step_us = 0;
     }
     m->step_by_us = m->step_us != 0 ? first->step_by_us : 0;
 }
@@ -192,9 +199,9 @@ static bool mark_moment(struct creating *c)
     manifest_init(&theirs);
     for (size_t i = 0; i < count; i++) {
         (void)manifest_add_part(&c->manifest);
+        /* End any old lease first, because it would keep a different checkpoint. */
         if (c->options->token != 0 && held_part(c, c->sources.all[i].member) == NULL)
-            source_hold(&c->sources, &c->sources.all[i], 0,
-                        NULL); /* An old lease would keep another checkpoint. */
+            source_hold(&c->sources, &c->sources.all[i], 0, NULL);
         source_hold(&c->sources, &c->sources.all[i], SOURCE_LEASE_S, NULL);
         if (!c->options->from_primaries)
             stand_ins[i].source = find_replica(c, c->sources.all[i].member, &stand_ins[i].replicas);
@@ -210,7 +217,7 @@ static bool mark_moment(struct creating *c)
     return fits;
 }
 
-/* Every slot that has an owner must be in one part. */
+/* True if every slot that has an owner is in one of the backup's parts. */
 static bool covers_cluster(const struct creating *c)
 {
     uint32_t assigned = 0;
@@ -220,7 +227,8 @@ static bool covers_cluster(const struct creating *c)
     return claims_count(&c->manifest) + c->lost_slots == assigned;
 }
 
-/* A node that was a primary when the members were listed may have been replaced since. */
+/* Checks that the roles are unchanged: a node that was a primary when the members were listed may
+ * have been replaced since. */
 static bool roles_hold(const struct creating *c)
 {
     for (size_t i = 0; i < c->sources.count && c->sources.members.cluster; i++) {
@@ -252,7 +260,8 @@ static void report_progress(const struct creating *c)
                  (double)c->sources.read_bytes / 1e6 / seconds);
 }
 
-/* The file is checked. In a folder it is linked, so each backup stands alone. In a bucket the manifest names the earlier one. */
+/* Reuses a segment file of an earlier backup, after checking it. In a folder it is hard-linked, so
+ * each backup is self-contained. In a bucket the manifest refers to the earlier backup's file. */
 static bool share_file(struct creating *c, const char *from_folder, const char *to_folder,
                        struct segment *s)
 {
@@ -268,7 +277,8 @@ static bool share_file(struct creating *c, const char *from_folder, const char *
     return store_link(store, from.text, segment_path(to_folder, s).text) == CLI_OK;
 }
 
-/* The part of the previous backup that was read from the same WAL; its number in *index_out. */
+/* Returns the part of the previous backup that was read from the same WAL, and its index in
+ * *index_out. */
 static const struct part *earlier_part(const struct creating *c, const struct part *part,
                                        size_t *index_out)
 {
@@ -344,7 +354,9 @@ static enum cli_exit copy_range(struct creating *c, size_t index, const struct l
     return CLI_OK;
 }
 
-/* The first frames of a checkpoint are a little younger than its moment. A log without one begins with its first frame. */
+/* Sets the earliest time that this part can restore. With a checkpoint that is the time of its
+ * first frames, which is slightly after the checkpoint's moment. Otherwise it is the time of the
+ * WAL's first frame. */
 static void find_reach(struct part *part, const struct log_range *first)
 {
     int64_t us = 0;
@@ -371,8 +383,8 @@ static enum cli_exit copy_part(struct creating *c, size_t index)
         find_reach(part, (const void *)ranges.data);
     }
     buf_free(&ranges);
-    static const char *const names[] = {"MANIFEST", "SOURCE",
-                                        "RESTORED"}; /* for a data directory */
+    /* These files make the folder usable as a data directory. */
+    static const char *const names[] = {"MANIFEST", "SOURCE", "RESTORED"};
     for (size_t i = 0; i < COUNT_OF(names) && code == CLI_OK && store->s3 == NULL; i++)
         code = store_put(store,
                          store_path("%s/log/%s", part_folder(c->folder, index).text, names[i]).text,
@@ -396,8 +408,9 @@ static void count_total(struct creating *c)
     buf_free(&ranges);
 }
 
-/* In a bucket the shared files belong to the earlier backup. A prune removes that backup's manifest
- * first and then looks for new ones, so either it sees ours, or we see that the other is gone. */
+/* In a bucket the shared files belong to the earlier backup, which a concurrent prune may remove. A
+ * prune deletes that manifest first and then looks for new ones, so either it sees our manifest, or
+ * we see that the earlier one is gone. */
 static enum cli_exit check_shared_files(struct creating *c)
 {
     struct store *store = &c->repository->store;
@@ -415,7 +428,8 @@ static enum cli_exit check_shared_files(struct creating *c)
     return code == CLI_OK ? CLI_OK : store_fail(store, code, "backup: not made");
 }
 
-/* A manifest may have arrived although its request failed. It goes first, and if it cannot, its files stay. */
+/* Removes a failed backup. Its manifest may exist although the upload reported failure, so that is
+ * deleted first. If it cannot be, the backup's files are kept. */
 static void withdraw(struct creating *c)
 {
     struct store *store = &c->repository->store;
@@ -472,7 +486,8 @@ static void report(struct creating *c)
                      c->options->token != 0 ? c->manifest.until_us : 0);
 }
 
-/* The repository was read before this backup's moment, so an earlier time than it knows means that time has gone back. */
+/* Sets the backup's sequence number and era. The repository was read before this backup's moment,
+ * so if it already has a later time, the clock has gone back and a new era begins. */
 static enum cli_exit take_place(struct creating *c)
 {
     struct manifest *m = &c->manifest;
@@ -490,7 +505,8 @@ static enum cli_exit take_place(struct creating *c)
     return repository_admit(c->repository, m, c->options->adopted);
 }
 
-/* *again_out: nothing was said or written, since the cluster changed at that very moment. */
+/* Makes one attempt at a backup. If the cluster changed at that very moment, it sets *again_out,
+ * and nothing was printed or written. */
 static enum cli_exit attempt(struct creating *c, bool *again_out)
 {
     bool fits = sources_failed(&c->sources) == NULL && mark_moment(c);

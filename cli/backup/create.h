@@ -1,4 +1,5 @@
-/* cli/backup/create.h: making backups of a running node or cluster, and archiving its WAL. What fails says why. */
+/* cli/backup/create.h: making backups of a running node or cluster, and archiving its WAL.
+ * Functions print the reason for a failure. */
 #ifndef MOON_CLI_BACKUP_CREATE_H
 #define MOON_CLI_BACKUP_CREATE_H
 
@@ -8,14 +9,15 @@
 struct create_options {
     bool full; /* No file is shared with an earlier backup. */
     bool from_primaries;
-    const char *
-        adopted; /* NULL, or the newest backup of another installation, whose place is taken over */
+    /* NULL, or the name of the repository's newest backup if that is of another installation, which
+     * this one takes over from. */
+    const char *adopted;
     uint64_t max_rate; /* bytes a second; 0: no limit */
-    /* The archiver sets the rest. */
-    uint64_t token; /* 0, or of leases that outlast the backup */
-    const struct manifest *
-        held; /* The WALs as these leases keep them: the backup reaches back to their checkpoints. */
-    int64_t epoch_us; /* as in struct clocks, or 0 */
+    /* Only `backup run` sets the remaining fields. */
+    uint64_t token; /* The token of WAL leases that outlast the backup, or 0. */
+    const struct manifest
+        *held;        /* The WALs that those leases keep. The backup starts at their checkpoints. */
+    int64_t epoch_us; /* The agreed time base (struct clocks), or 0. */
 };
 /* Prints a summary and then the backup's URL. */
 enum cli_exit backup_create(struct repository *r, struct peer *node,
@@ -27,7 +29,7 @@ struct schedule {
     struct retention keep;
     struct create_options create;
 };
-/* Returns when it is interrupted, or cannot begin. */
+/* Runs scheduled backups and archiving. Returns when it is interrupted, or cannot start. */
 enum cli_exit backup_run(struct repository *r, struct peer *node, const struct schedule *s);
 
 #endif

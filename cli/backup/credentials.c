@@ -20,7 +20,7 @@
 
 struct s3_options s3_options = {.patience_s = 180};
 
-/* The first source of a value wins. */
+/* Copies the value unless `to` is already set, so the first source of a value wins. */
 static void take_into(char *to, size_t size, struct bytes value)
 {
     value = fields_cut(&value, '\n');
@@ -35,7 +35,8 @@ static struct bytes given(const char *text)
 
 /* ---- Reading AWS's credential files. */
 
-/* `keys`: the key is to be taken from here, as a whole. */
+/* Applies one name=value line of an AWS file. Access keys are taken only if `keys` is set, so that
+ * they all come from one source. */
 static void take_line(struct credentials *c, struct bytes line, bool keys)
 {
     struct bytes name = fields_cut(&line, '=');
@@ -73,7 +74,7 @@ static void take_profile(struct credentials *c, const char *variable, const char
 
 /* ---- credential_process */
 
-/* Returns true if the command has ended well and in time. */
+/* Runs the credential_process command. Returns true if it succeeded in time. */
 static bool run_process(const char *command, struct buf *out)
 {
     int fds[2], status = 0;
@@ -99,7 +100,8 @@ static bool run_process(const char *command, struct buf *out)
     return n == 0 && status == 0;
 }
 
-/* Decodes, in place, the JSON string that begins at *at, and moves *at behind it. Credentials are ASCII. */
+/* Decodes, in place, the JSON string that begins at *at, and advances *at past it. Credentials are
+ * ASCII. */
 static struct bytes take_string(char **at)
 {
     char *start = ++*at, *to = start;
@@ -117,7 +119,7 @@ static struct bytes take_string(char **at)
     return bytes_view(start, (size_t)(to - start));
 }
 
-/* The process prints one flat JSON object. */
+/* Parses the output of credential_process, which is one flat JSON object. */
 static void take_object(struct credentials *c, char *at)
 {
     char expiration[64] = "";

@@ -13,7 +13,8 @@
 
 #define TURN_KEYS 2048u
 #define TURN_BYTES (256u << 10)
-#define SOON_MS (INT64_C(86400) * 1000) /* A key that expires later outlasts the restore. */
+/* A key that expires later than this is assumed to outlast the restore. */
+#define SOON_MS (INT64_C(86400) * 1000)
 
 static int64_t now_ms(void)
 {
@@ -50,9 +51,10 @@ void load_free(struct load *l)
     mem_free(MEM_CONN, l->slot_horizon_ms, SLOT_COUNT * sizeof *l->slot_horizon_ms);
 }
 
-/* ---- a part */
+/* ---- Loading one part of a backup */
 
-/* A destination names the source of its rule after its own name and eight numbers. */
+/* Warns if a time series is the destination of a compaction rule from another slot. In its RDB
+ * value, the source's name follows its own name and eight numbers. */
 static void report_of_crossing_rule(struct load *l, const struct snapshot *s)
 {
     struct rdb_in in;
@@ -80,8 +82,9 @@ static void take_key(struct load *l, const struct snapshot *s, const struct slot
     if (!begins_with(s->file.key, l->prefix) || !slot_set_has(slots, source_slot(s->file.key)))
         return;
     int64_t expire_ms = s->file.expire_ms;
-    if (s->type >= RDB_HASH_TIMES_1 && s->type <= RDB_HASH_LISTPACK_TIMES)
-        expire_ms = 0; /* It goes with its last field. */
+    /* A hash with expiring fields vanishes with its last field, so count it as a key that may
+     * expire. */
+    if (s->type >= RDB_HASH_TIMES_1 && s->type <= RDB_HASH_LISTPACK_TIMES) expire_ms = 0;
     if (expire_ms >= 0 && expire_ms < begun_ms + SOON_MS)
         buf_add(&l->expiries, &expire_ms, sizeof expire_ms);
     if (l->sink->members.cluster && !l->has_crossing_rule && strcmp(s->module, "TSDB-TYPE") == 0 &&
@@ -109,7 +112,8 @@ static void take_history(struct load *l, const struct wal_record *u, struct byte
     int64_t ms;
     if (u->kind == HISTORY_SLOT && u->argc == 1 && num_parse_i64(u->args[0], &ms)) {
         if (ms == INT64_MAX) ms = now_ms();
-        /* A slot that moves key by key is in two parts. */
+        /* Keep the latest horizon: a slot that was migrating key by key is in two parts of the
+         * backup. */
         if (ms > l->slot_horizon_ms[u->slot]) l->slot_horizon_ms[u->slot] = ms;
     }
     if (u->kind != HISTORY_ENTRY || u->argc != 2 || !begins_with(u->args[0], l->prefix)) return;
@@ -117,7 +121,9 @@ static void take_history(struct load *l, const struct wal_record *u, struct byte
     (void)fwrite(field.data, 1, field.len, l->spool);
 }
 
-/* Every part has the same definitions, so they are taken from the first one. The horizons of rules may differ. */
+/* Handles an engine's record from the snapshot. Every part of the backup has the same definitions,
+ * so they are taken from the first. The horizons (earliest retained times) of retention rules may
+ * differ between parts. */
 static void take_record(struct load *l, struct bytes field, const struct slot_set *slots,
                         bool first)
 {
@@ -156,7 +162,8 @@ static void take_library(struct load *l, struct bytes code)
     l->definitions++;
 }
 
-/* Returns false at the end of the part. Definitions come before the keys, so the first turn has them all. */
+/* Sends the next batch of keys from one part. Returns false at the part's end. Definitions precede
+ * the keys, so the first call sees them all. */
 static bool take_turn(struct load *l, struct load_part *p, int64_t begun_ms)
 {
     struct snapshot *s = &p->snapshot;
@@ -205,7 +212,8 @@ void load_parts(struct load *l, struct load_part *parts, size_t count)
         p->is_first = !l->has_part;
         l->has_part = true;
         p->is_open = snapshot_open(&p->snapshot, p->scratch, NULL);
-        /* The bytes come through a Unix socket, and the WAL they were made from was checked. */
+        /* Skip the checksum: the bytes come through a Unix socket, from a WAL that was already
+         * verified. */
         p->snapshot.in.sums = false;
     }
     for (bool goes_on = true; goes_on; l->tick(l->tick_ctx)) {
@@ -218,7 +226,7 @@ void load_parts(struct load *l, struct load_part *parts, size_t count)
     if (!sink_drain(l->sink)) go_back(l, &then, spooled);
 }
 
-/* ---- behind the keys */
+/* ---- Definitions and history, which follow the keys */
 
 static bool next_record(struct load *l, size_t *at, struct wal_record *out)
 {
@@ -229,8 +237,9 @@ static bool next_record(struct load *l, size_t *at, struct wal_record *out)
     return record_of_field(bytes_view(l->fields.data + *at - len, len), &l->args, out);
 }
 
-/* A slot's horizon applies to all its keys. Beside live data it would hide the history of other
- * prefixes, so there the restored rules get the latest horizon of the slots instead. */
+/* A slot's horizon (the start of its usable history) applies to all its keys. When only a prefix is
+ * restored, it would hide the history of other prefixes, so the restored rules get the latest slot
+ * horizon instead. */
 static bool restores_slot_horizons(const struct load *l)
 {
     return l->prefix.len == 0;
@@ -244,7 +253,8 @@ static int64_t latest_slot_horizon(const struct load *l)
     return latest_ms;
 }
 
-/* A command reaches a slot only by a key, so numbers are tried as keys until each slot has had one. */
+/* Sends each slot's history horizon. A command is routed to a slot only by a key, so numbers are
+ * tried as key names until every slot has been hit. */
 static void send_slot_horizons(struct load *l)
 {
     uint32_t left = 0;
@@ -263,7 +273,7 @@ static void send_slot_horizons(struct load *l)
     }
 }
 
-/* A rule reaches back as far as it did in all parts. */
+/* Returns the start of a retention rule's history: the latest one among all parts of the backup. */
 static int64_t horizon_of(const struct load *l, const struct wal_record *rule)
 {
     struct load other = {.fields = l->fields, .args.tag = MEM_CONN};
@@ -288,7 +298,8 @@ static void set_horizon(struct load *l, const struct wal_record *u)
     }
 }
 
-/* With `forgets`, it takes back what an earlier attempt has sent, because an entry cannot be applied twice. */
+/* Sends the spooled history entries. With `forgets`, it instead deletes what an earlier attempt
+ * sent, because an entry cannot be applied twice. */
 static void send_history(struct load *l, bool forgets)
 {
     struct buf field = {.tag = MEM_CONN};
@@ -325,7 +336,8 @@ static void await_index(struct load *l, const struct wal_record *u)
     }
 }
 
-/* Returns whether a merge has dealt with the WAL record, which would otherwise change a definition that the target has. */
+/* For --merge: handles a WAL record that would otherwise change a definition that the target has.
+ * Returns true if it did. */
 static bool merge_definition(struct load *l, const struct wal_record *u)
 {
     if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_ALIAS && u->argc == 3) {
@@ -337,7 +349,7 @@ static bool merge_definition(struct load *l, const struct wal_record *u)
     return u->engine == ENGINE_HISTORY && l->kept_history;
 }
 
-/* Sends a command with each word that another one lists. */
+/* Runs the listing command `lister`, then sends `command` once for each name that it returned. */
 static void drop_each(struct sink *s, uint32_t db, const struct bytes *lister, uint32_t count,
                       const char *command)
 {
@@ -405,9 +417,9 @@ uint64_t load_count_volatile(const struct load *l)
     return count;
 }
 
-/* ---- users and settings */
+/* ---- Users and settings */
 
-/* A selector stands in parentheses, and is one argument. */
+/* Splits a line of ACL rules into arguments. A selector in parentheses is one argument. */
 static void add_rules(struct buf *words, struct bytes line)
 {
     while (line.len > 0) {

@@ -1,6 +1,7 @@
-/* cli/backup/load.h: the snapshots of a backup's parts, written into a target. Keys come first. Indexes, quotas and retention rules
- * follow, so that the restore itself is neither refused nor recorded; the history of the keys comes last. Failures stick to the sink
- * or to the connection of the snapshot. */
+/* cli/backup/load.h: writes the snapshots of a backup's parts into a target. Keys come first.
+ * Indexes, quotas and retention rules follow, so that the restore's own writes are neither refused
+ * nor recorded as history. The keys' history comes last. Failures are stored in the sink or in the
+ * snapshot's connection. */
 #ifndef MOON_CLI_BACKUP_LOAD_H
 #define MOON_CLI_BACKUP_LOAD_H
 
@@ -9,25 +10,26 @@
 #include "cli/copy/sink.h"
 
 struct load {
-    /* Set by the caller. */
+    /* The caller sets the following fields. */
     struct sink *sink;
-    struct bytes prefix;     /* of the keys that are wanted */
-    bool of_workspace;       /* The prefix is one, whose definitions are wanted too. */
-    bool merges;             /* Keys of the target stay. */
-    bool replaces;           /* Definitions of the target go. */
-    bool repeats;            /* An earlier attempt has written some of this. */
-    bool owns_rules;         /* That attempt has made the target's retention rules. */
-    void (*tick)(void *ctx); /* It is called now and then. */
+    struct bytes prefix;     /* Only keys with this prefix are restored. */
+    bool of_workspace;       /* The prefix is a workspace's, whose definitions are restored too. */
+    bool merges;             /* The target's existing keys are kept. */
+    bool replaces;           /* The target's definitions are deleted. */
+    bool repeats;            /* An earlier attempt has already written some of the data. */
+    bool owns_rules;         /* An earlier attempt created the target's retention rules. */
+    void (*tick)(void *ctx); /* Called periodically during the load. */
     void *tick_ctx;
-    FILE *spool;       /* an empty file, for history */
-    uint64_t expected; /* keys, for the progress; 0: not known */
-    /* The result. */
+    FILE *spool;       /* An empty temporary file that buffers the history entries. */
+    uint64_t expected; /* The expected number of keys, for progress reports; 0 if unknown. */
+    /* The following fields are results. */
     uint64_t sent, definitions, entries;
-    bool
-        kept_history; /* The target records history of these keys itself, so that of the backup was left out. */
+    /* The target already records history for these keys, so the backup's history was left out. */
+    bool kept_history;
 
     struct buf fields, args, expiries;
-    int64_t *slot_horizon_ms; /* For each slot; 0 unless a migration has cut its history short. */
+    /* The start of each slot's usable history; 0 unless a migration has shortened it. */
+    int64_t *slot_horizon_ms;
     bool has_part, has_crossing_rule;
     double begun_s;
 };
@@ -41,15 +43,16 @@ struct load_part {
     struct snapshot snapshot;
     bool is_first, is_open;
 };
-/* Takes turns between the parts, so that their scratch nodes and the target's groups all work at once. If the sink fails, the load is
- * as it was before, and the same parts can be given again. */
+/* Loads the parts in alternating batches, so that their scratch nodes and the target's groups all
+ * work at once. If the sink fails, `l` is reset, and the same parts can be loaded again. */
 void load_parts(struct load *l, struct load_part *parts, size_t count);
 void load_start_over(struct load *l);
 void load_finish(struct load *l);
-uint64_t
-load_count_volatile(const struct load *l); /* keys that were sent and may have expired by now */
+/* Returns the number of keys that were sent and may have expired by now. */
+uint64_t load_count_volatile(const struct load *l);
 void load_free(struct load *l);
-/* Users that the target lacks, except `default`; with a workspace's id only those of that workspace. Returns how many. */
+/* Creates the users that the target lacks, except `default`. Given a workspace's id, it creates
+ * only that workspace's users. Returns their number. */
 uint32_t load_users(struct sink *s, struct bytes lines, const char *workspace);
 uint32_t load_settings(struct sink *s, struct bytes lines);
 

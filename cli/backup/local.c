@@ -58,7 +58,9 @@ enum cli_exit log_source_find(struct log_source *s)
     return code;
 }
 
-/* Beside whole backups a directory is partial, and so displaces none. A WAL that cannot be read is reported by the copy. */
+/* Checks that the directory belongs to this repository's installation. No check is needed if there
+ * are full backups, since a directory copy then counts as partial and displaces none. An unreadable
+ * WAL is reported later, by the copy. */
 static enum cli_exit admit(struct repository *r, const struct log_source *s, const char *adopted)
 {
     char path[sizeof s->path + 16];
@@ -88,7 +90,7 @@ enum cli_exit local_create(struct repository *r, struct log_source *s, const cha
     int64_t name_us = clock_wall_us(&clock_real);
     EACH_IN (const struct backup, b, &r->backups) {
         snprintf(last, sizeof last, "%s/%s", folder, b->name);
-        /* A directory has no sequence number, so its name must sort last. */
+        /* A directory backup has no sequence number, so its name must sort after all others. */
         if (backup_name_time(b->name) + 1000 > name_us) name_us = backup_name_time(b->name) + 1000;
     }
     backup_name_of(name_us, name);

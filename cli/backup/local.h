@@ -1,5 +1,6 @@
-/* cli/backup/local.h: copies of one node's directory, made on its machine by `moon --copy-log`: for a node that is stopped or too
- * old to send its log, and for `pitr`. Also the names of backups. */
+/* cli/backup/local.h: copies of one node's directory, made on its machine by `moon --copy-log`.
+ * They serve `pitr`, and nodes that are stopped or too old to send their WAL. This file also names
+ * backups. */
 #ifndef MOON_CLI_BACKUP_LOCAL_H
 #define MOON_CLI_BACKUP_LOCAL_H
 
@@ -8,15 +9,16 @@
 
 #define BACKUP_UNFINISHED ".part"
 
-/* By time, and unlike any other of that moment. */
+/* Builds a backup's name from its time, with a random suffix that makes it unique. */
 void backup_name_of(int64_t us, char out[static BACKUP_NAME_BYTES]);
-int64_t backup_name_time(const char *name); /* 0: moonctl has not given that name */
+/* Returns the time in a backup's name, or 0 if moonctl did not generate that name. */
+int64_t backup_name_time(const char *name);
 
-/* Where a log is: `dir`, or that of the node. */
+/* Where to find a WAL: in `dir`, or else in the node's data directory. */
 struct log_source {
     struct peer node;
-    const char *dir; /* --dir */
-    char path[4096]; /* found */
+    const char *dir; /* The value of --dir. */
+    char path[4096]; /* The data directory that was found. */
     char key_file[4096];
 };
 enum cli_exit log_source_find(struct log_source *s);

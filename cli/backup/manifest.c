@@ -8,7 +8,8 @@
 #include "shard/resp/fields.h"
 
 #define FORMAT 2u
-#define TIME_MAX (INT64_C(1) << 60) /* Sums of such times do not overflow. */
+/* The largest accepted time, chosen so that sums of times do not overflow. */
+#define TIME_MAX (INT64_C(1) << 60)
 #define DAMAGED "it is damaged"
 
 void manifest_init(struct manifest *m)
@@ -331,7 +332,9 @@ static void take_lines(struct buf *to, struct buf *from)
 
 void manifest_take_definitions(struct manifest *to, struct manifest *from)
 {
-    if (from->users.len == 0) return; /* A node always has the user "default". */
+    /* An empty user list means that `from` has no definitions, since a node always has the user
+     * "default". */
+    if (from->users.len == 0) return;
     take_lines(&to->users, &from->users);
     take_lines(&to->settings, &from->settings);
 }

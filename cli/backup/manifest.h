@@ -1,6 +1,8 @@
-/* cli/backup/manifest.h: what a backup holds, and the text that says it (docs/internals/formats/backup.md). A backup has one part for
- * each group: the checkpoint and WAL of one member, in segments. A piece of the archive has the same form.
- * A stamp is a time in a member's WAL, which never goes back (shard/base/steady.h). All other times are what people name. Pure. */
+/* cli/backup/manifest.h: a backup's manifest, and its text format
+ * (docs/internals/formats/backup.md). A backup has one part for each group: the checkpoint and WAL
+ * of one member, in segments. A piece of the archive has the same form. A stamp is a time in a
+ * member's WAL, which never goes back (shard/base/steady.h). All other times are wall-clock times,
+ * as users give them. These are pure functions. */
 #ifndef MOON_CLI_BACKUP_MANIFEST_H
 #define MOON_CLI_BACKUP_MANIFEST_H
 
@@ -15,7 +17,8 @@ struct segment {
     uint32_t generation, log;
     uint64_t from;
     struct log_frames frames;
-    uint64_t bytes, sum; /* of its file; in a piece of the archive, of its frames */
+    /* The size and checksum of the segment's file or, in an archive piece, of its frames. */
+    uint64_t bytes, sum;
     char home[BACKUP_NAME_BYTES +
               32]; /* empty, or the folder of an earlier backup that has the file */
 };
@@ -23,31 +26,35 @@ struct part {
     char node[48], address[300];
     bool from_replica;
     uint64_t keys;
-    int64_t from_us, until_us; /* Stamps; any moment between them can be restored. */
+    int64_t from_us, until_us; /* WAL timestamps. Any moment between them can be restored. */
     /* Until this stamp the node was an async replica, which logs a change up to ASYNC_LAG_US after
      * its primary has acknowledged it. */
     int64_t async_until_us;
-    struct buf
-        clock; /* lines "stamp ahead": from that stamp on, stamps are so far ahead of the time */
+    /* Lines "stamp ahead": from WAL timestamp `stamp` on, timestamps are `ahead` µs ahead of real
+     * time. */
+    struct buf clock;
     struct buf log;      /* the text of the WAL's manifest */
-    struct buf slots;    /* lines "stamp version owned staged importing" */
-    struct buf segments; /* struct segment */
+    struct buf slots;    /* The slot history, as lines "stamp version owned staged importing". */
+    struct buf segments; /* Array of struct segment. */
 };
 struct manifest {
     bool of_cluster;
     bool is_partial; /* A primary could not be reached. */
     int64_t until_us;
-    /* Backups are ordered by `sequence`, which is 0 in format 1. The era rises when time goes back. */
+    /* Backups are ordered by `sequence`, which is 0 in format 1. The era is incremented when the
+     * clock goes back. */
     uint64_t sequence, era;
-    char origin[48];             /* the id of the cluster, or empty */
-    int64_t step_us, step_by_us; /* when the clock was last set for good, or 0; and by how much */
-    struct buf parts;            /* struct part */
-    struct buf users, settings, topology; /* lines */
+    char origin[48]; /* the id of the cluster, or empty */
+    /* When the clock was last stepped permanently, or 0, and by how much. */
+    int64_t step_us, step_by_us;
+    struct buf parts;                     /* Array of struct part. */
+    struct buf users, settings, topology; /* Each of these is text with one entry per line. */
 };
 
 void manifest_init(struct manifest *m);
 void manifest_free(struct manifest *m);
-struct part *manifest_add_part(struct manifest *m); /* Pointers to earlier ones become invalid. */
+/* Adds an empty part. Pointers to the earlier parts become invalid. */
+struct part *manifest_add_part(struct manifest *m);
 static inline struct part *manifest_part(const struct manifest *m, size_t i)
 {
     return (struct part *)(void *)m->parts.data + i;
@@ -55,7 +62,7 @@ static inline struct part *manifest_part(const struct manifest *m, size_t i)
 /* Returns NULL if the node has no part. */
 const struct part *manifest_part_of(const struct manifest *m, const char *node);
 void manifest_format(const struct manifest *m, struct buf *out);
-/* Takes a manifest off the start of *text. Returns NULL, or what is wrong. */
+/* Parses a manifest from the start of *text, and advances *text. Returns NULL, or what is wrong. */
 const char *manifest_parse(struct bytes *text, struct manifest *out);
 
 /* Moves the users and settings of `from`, if it has any, into `to`. */
@@ -64,7 +71,7 @@ void manifest_take_definitions(struct manifest *to, struct manifest *from);
 int64_t part_stamp_of(const struct part *p, int64_t time_us);
 int64_t part_time_of(const struct part *p, int64_t stamp_us);
 bool part_covers(const struct part *p, int64_t time_us);
-/* Returns the line of a WAL's manifest that names its node, or nothing. */
+/* Returns the line of a WAL's manifest that names its node, or empty text. */
 struct bytes wal_identity(struct bytes log);
 
 int64_t manifest_from_us(const struct manifest *m);
@@ -72,7 +79,8 @@ uint64_t manifest_keys(const struct manifest *m);
 uint64_t manifest_bytes(const struct manifest *m);
 bool manifest_is_encrypted(const struct manifest *m);
 
-/* Relative to the store. The first part lies at the top, so that the backup of a single node is a data directory. */
+/* Returns a part's folder, relative to the store. The first part is in the backup's top folder, so
+ * that the backup of a single node is a valid data directory. */
 struct store_path part_folder(const char *backup, size_t part);
 struct store_path segment_path(const char *part_folder, const struct segment *s);
 

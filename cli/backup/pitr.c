@@ -1,5 +1,6 @@
-/* moonctl pitr: the data of a node as it was at a moment, into a new directory: the node's last checkpoint or a backup, and
- * the log from there on, as far as the node has kept it (log-retention). */
+/* moonctl pitr writes a node's data as of a given moment into a new directory. It starts from the
+ * node's last checkpoint or from a backup, and replays the WAL that the node has retained since
+ * (log-retention). */
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
@@ -26,7 +27,8 @@ struct pitr_args {
     struct log_source source;
 };
 
-/* The candidates, the best one first: none (the node's own checkpoint), then backups, newest first. */
+/* The possible starting points, best first: the node's own checkpoint, then the backups, newest
+ * first. */
 struct bases {
     struct repository there;
     size_t count;
@@ -41,7 +43,8 @@ static const char *base_at(struct bases *b, size_t i)
     return b->path;
 }
 
-/* From which moment on that base reaches any other, µs; -1: it does not. */
+/* Returns the earliest time in µs that can be restored from that starting point, or -1 if it is
+ * unusable. */
 static int64_t reach_of(const struct pitr_args *a, const char *base)
 {
     char text[64];
@@ -87,7 +90,8 @@ static enum cli_exit restore(const struct pitr_args *a, struct bases *b)
         if (from >= 0 && from <= us) break;
         i++;
     }
-    if (i > b->count) i = 0; /* says why not */
+    /* No starting point fits. Run with the first anyway, so that `moon` prints the reason. */
+    if (i > b->count) i = 0;
     const char *base = base_at(b, i);
     enum cli_exit code = moon_run(
         (const char *const[]){"--copy-log", a->source.path, a->target, until, base, "", NULL});

@@ -15,8 +15,8 @@
 #include "cli/copy/sink.h"
 #include "cli/moon.h"
 
-#define FIRST_S 60.0   /* A run that has just started waits so long. */
-#define RETRY_S 3600.0 /* A proof that could not be made is tried again after so long. */
+#define FIRST_S 60.0   /* The delay before the first trial restore after startup. */
+#define RETRY_S 3600.0 /* A trial restore that could not be run is retried after this long. */
 #define OVERDUE_S_MIN 3600.0
 
 struct sample { /* The digest of one part, as its primary computes it. */
@@ -56,9 +56,10 @@ void proof_free(struct proof *p)
     buf_free(&p->samples);
 }
 
-/* ---- the source's side */
+/* ---- Sampling the source */
 
-/* Takes the next step of a node's digest. Returns the node's error, if it is one that waiting does not cure. */
+/* Starts or polls a node's digest. Returns the node's error reply unless it is TRYAGAIN, and
+ * otherwise NULL. */
 static const struct resp_value *advance(struct peer *node, struct sample *s, const char *how)
 {
     char stamp[24];
@@ -82,7 +83,8 @@ static const struct resp_value *advance(struct peer *node, struct sample *s, con
     return NULL;
 }
 
-/* A backup that cannot be tried is as unproven as one that fails its trial, so both raise the alert. */
+/* A backup whose trial restore cannot run is as unproven as one whose trial fails, so both raise
+ * the alert. */
 static void report_untried(struct proof *p, struct sources *sources)
 {
     fprintf(stderr, "THE BACKUP IS UNPROVEN: its trial restore could not be made\n");
@@ -90,7 +92,8 @@ static void report_untried(struct proof *p, struct sources *sources)
     p->owed_s = 0;
 }
 
-/* A run that is started again and again keeps to the schedule of those before it. */
+/* True if a trial restore is due. The node remembers the last one, so restarting `backup run` does
+ * not reset the schedule. */
 static bool is_due(struct proof *p, struct peer *node)
 {
     if (p->every_s <= 0 || p->child != 0 || cli_now_s() < p->due_s) return false;
@@ -212,7 +215,8 @@ static enum cli_exit prove_part(struct repository *r, const struct backup *b, st
     return code;
 }
 
-/* A trial must not take the last memory or disk of a machine on which a node may run. */
+/* Checks for enough free memory and disk. A trial restore must not exhaust a machine on which a
+ * node may run. */
 static enum cli_exit check_means(const struct proof *p, const struct backup *b,
                                  const struct store *work)
 {
@@ -263,7 +267,7 @@ static enum cli_exit prove(const struct proof *p, const char *url)
     return code;
 }
 
-/* If memory runs out, the kernel is to end the scratch node and not a node beside it. */
+/* Makes the OOM killer pick the trial's scratch node rather than a real node on this machine. */
 static void give_way(void)
 {
     FILE *f = fopen("/proc/self/oom_score_adj", "we");
@@ -281,7 +285,8 @@ void proof_start(struct proof *p, const char *url)
     if (child > 0) p->child = child;
     if (child == 0) {
         give_way();
-        _exit((int)prove(p, url)); /* The connections are the parent's, so nothing is closed. */
+        /* Exit without cleanup, because the connections belong to the parent process. */
+        _exit((int)prove(p, url));
     }
     forget_samples(p);
     put_off(p, FIRST_S);

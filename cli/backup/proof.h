@@ -1,5 +1,6 @@
-/* cli/backup/proof.h: trial restores. Each primary computes a digest of all its keys as of one stamp. A child process then restores
- * each part from the store up to that stamp and compares, while the archive goes on. */
+/* cli/backup/proof.h: trial restores, which the code calls proofs. Each primary computes a digest
+ * of all its keys as of one WAL timestamp. A child process then restores each group from the store
+ * up to that timestamp and compares, while archiving continues. */
 #ifndef MOON_CLI_BACKUP_PROOF_H
 #define MOON_CLI_BACKUP_PROOF_H
 
@@ -14,18 +15,19 @@ struct proof {
     struct buf samples;
     pid_t child; /* 0 if no trial is running */
     char backup[256];
-    bool
-        has_failed; /* Its last trial has. If the next one does too, another backup does not help. */
-    bool has_asked; /* It has looked when the last proof was. */
+    /* The last trial restore failed. If the next fails too, a new backup would not help. */
+    bool has_failed;
+    bool has_asked; /* The node has been asked when the last trial restore ran. */
 };
 void proof_init(struct proof *p, double every_s, const char *work_dir);
 void proof_free(struct proof *p);
-/* Starts or polls the digests of a proof that is due. Returns true once all are there. proof_start() follows when the archive has
- * passed them. */
+/* Starts or polls the primaries' digests if a trial restore is due. Returns true once all are
+ * complete. Call proof_start() when the archive has passed their timestamps. */
 bool proof_sample(struct proof *p, struct sources *sources, const struct archive *a);
 void proof_start(struct proof *p, const char *url);
-/* Reports a proof that has ended to the members. Returns true if it has failed; the backup is then marked. */
+/* Reports the result of a finished trial restore to the members. Returns true if it failed; the
+ * backup is then marked as DISPROVEN. */
 bool proof_collect(struct proof *p, struct sources *sources, struct store *store);
-void proof_stop(struct proof *p); /* The proof is then due again. */
+void proof_stop(struct proof *p); /* Stops a running trial restore, which is then due again. */
 
 #endif

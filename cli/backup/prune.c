@@ -1,4 +1,5 @@
-/* moonctl backup prune. A backup goes only if a later one is shown to restore, and a file only if no manifest names it. */
+/* moonctl backup prune. A backup is deleted only if a later one is shown to be restorable, and a
+ * file only if no manifest names it. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -6,13 +7,14 @@
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 
-#define UNFINISHED_US                                                                              \
-    (INT64_C(86400) * 1000000) /* Older folders without a manifest are left-overs. */
+/* A folder without a manifest that is older than this is a leftover. */
+#define UNFINISHED_US (INT64_C(86400) * 1000000)
 
-/* ---- which backups go */
+/* ---- Choosing the backups to delete */
 
-/* No single clock can make backups old: both this machine's and the newest backup's must say so, and a leap forward counts only
- * once it has lasted as long as backups are kept. */
+/* Returns the time against which backups' ages are measured. One wrong clock must not make backups
+ * look old, so it is the earlier of this machine's time and the newest backup's. A forward clock
+ * jump counts only once it has lasted for the retention period. */
 static int64_t present_us(const struct repository *r, double kept_s)
 {
     const struct backup *newest = repository_newest(r);
@@ -24,7 +26,7 @@ static int64_t present_us(const struct repository *r, double kept_s)
     return theirs_us < us ? theirs_us : us;
 }
 
-/* CLI_UNHEALTHY: it would not restore. */
+/* Checks a backup's files. Returns CLI_UNHEALTHY if it could not be restored. */
 static enum cli_exit check_backup(struct repository *r, const struct backup *b)
 {
     if (b->kind != BACKUP_WHOLE) return CLI_OK;
@@ -33,8 +35,9 @@ static enum cli_exit check_backup(struct repository *r, const struct backup *b)
     return code == CLI_NOT_FOUND ? backup_check_files(&r->store, b->name, &b->manifest) : code;
 }
 
-/* Finds how many of the first backups may go. To reach the oldest moment that is to be kept, the last backup before it stays.
- * Damaged and partial ones do not count. */
+/* Counts how many of the oldest backups may be deleted. The last backup before the retention period
+ * is kept, since the oldest retained moment needs it. Damaged and partial backups do not count as
+ * kept. */
 static enum cli_exit count_surplus(struct repository *r, const struct retention *keep,
                                    size_t *count_out)
 {
@@ -56,8 +59,8 @@ static enum cli_exit count_surplus(struct repository *r, const struct retention 
     return CLI_OK;
 }
 
-/* Removes what makes the folder a backup; its other files may still be shared. The archive goes from its end, so that what an
- * interruption leaves is whole. */
+/* Deletes a backup's manifest and archive; its other files may still be shared. The archive is
+ * deleted newest piece first, so that an interruption leaves no gap. */
 static enum cli_exit unlist(struct store *s, const struct backup *b)
 {
     struct buf names = {.tag = MEM_CONN};
@@ -73,7 +76,7 @@ static enum cli_exit unlist(struct store *s, const struct backup *b)
     return code == CLI_OK ? store_remove(s, store_path("%s/" MANIFEST_FILE, b->name).text) : code;
 }
 
-/* ---- which files go */
+/* ---- Choosing the files to delete */
 
 struct shared_file {
     char path[256];
@@ -91,7 +94,8 @@ static bool is_shared(void *files, const char *path)
                                    sizeof(struct shared_file), by_path) != NULL;
 }
 
-/* Returns a backup in a bucket whose manifest cannot be read, so that any file may be one of its own; or NULL. */
+/* Lists the files that the remaining backups share. Returns a backup in a bucket whose manifest is
+ * unreadable, since it might use any file, or else NULL. */
 static const struct backup *list_shared(const struct repository *r, struct buf *out)
 {
     EACH_IN (const struct backup, b, &r->backups) {
@@ -130,7 +134,8 @@ static bool keeps_file(void *sweep, const char *path)
     return keeps;
 }
 
-/* Only folders with the names that moonctl gives are touched, and only after one more look for a manifest. */
+/* Deletes a folder's unused files. Only folders that moonctl has named are touched, and only after
+ * checking once more that there is no manifest. */
 static enum cli_exit sweep_folder(struct repository *r, struct sweep *s, const char *name,
                                   bool was_backup)
 {

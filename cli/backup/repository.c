@@ -18,7 +18,8 @@ enum cli_exit backup_damaged(struct store *s, const char *path, const char *how)
     return CLI_UNHEALTHY;
 }
 
-/* A data directory. With part-1 or an archive it is a backup that has lost its manifest. `names` lists its folder. */
+/* Reads a folder without a manifest as a data directory; `names` lists its contents. If it has
+ * part-1 or an archive, it is a backup that has lost its manifest. */
 static enum cli_exit read_directory(struct store *s, struct backup *b, const char *mark,
                                     struct buf *names)
 {
@@ -47,8 +48,9 @@ static enum cli_exit read_manifest(struct store *s, struct backup *b)
     return fault != NULL ? backup_damaged(s, path.text, fault) : code;
 }
 
-/* CLI_NOT_FOUND: that is no backup. `mark` is the file by which a data directory counts as one. One answer of the store is not enough
- * to call a manifest missing or damaged, because a prune would act on that. */
+/* Adds the folder to the list of backups, or returns CLI_NOT_FOUND if it is not one. A data
+ * directory counts only if it has the file `mark`. A manifest that seems missing or damaged is read
+ * again, because a prune would act on that. */
 static enum cli_exit add_backup(struct repository *r, const char *name, const char *mark)
 {
     struct backup b = {.kind = BACKUP_WHOLE, .pieces.tag = MEM_CONN};
@@ -79,7 +81,8 @@ static int by_sequence(const void *one, const void *other)
                                       : strcmp(a->name, b->name);
 }
 
-/* A backup without a sequence number stays behind the one whose name precedes its own. */
+/* Sorts the backups by sequence number. One without a number stays right after the backup whose
+ * name precedes its own. */
 static void put_in_order(struct repository *r)
 {
     uint64_t sequence = 0;
@@ -175,7 +178,8 @@ static bool has_wal(const struct manifest *m, struct bytes log)
     return false;
 }
 
-/* Format 1 does not name the cluster, and a node alone has none. A member or a WAL in common then shows the descent. */
+/* True if two manifests are of the same cluster or node. Format 1 has no cluster id, nor has a
+ * standalone node, so a shared member or WAL also counts. */
 static bool is_same_installation(const struct manifest *a, const struct manifest *b)
 {
     bool same = (a->origin[0] != 0 && strcmp(a->origin, b->origin) == 0) || shares_member(a, b);

@@ -1,6 +1,7 @@
-/* moonctl restore: chooses the backup, shows the plan, and downloads and checks all of it before the target is touched. Then the parts are
- * replayed by scratch nodes (stage.h), some at a time, and written into the target (load.h). A key that is there already is kept, so
- * whatever a failover or a kill has interrupted is simply sent again. */
+/* moonctl restore: chooses the backup, shows the plan, and downloads and checks all of it before
+ * the target is touched. Then temporary scratch nodes (stage.h) replay the parts, a few at a time,
+ * and the data is written into the target (load.h). An existing key is kept, so after a failover or
+ * a kill the data is simply sent again. */
 #include <errno.h>
 #include <stdlib.h>
 
@@ -20,7 +21,8 @@
 #define USAGE "moonctl restore URL… [OPTION…]"
 #define NEXT_USAGE "`moonctl restore --help` shows the form."
 #define JOBS_MAX 16u
-#define MEMORY_PER_WAL_BYTE 4u /* A scratch node is taken to need at most so much. */
+/* The assumed upper bound on a scratch node's memory, per byte of WAL that it replays. */
+#define MEMORY_PER_WAL_BYTE 4u
 #define URLS_MAX 256u
 
 static const char epilogue[] = "URL is one backup, or the folder or s3://bucket/prefix that holds "
@@ -40,12 +42,12 @@ struct restore {
     struct peer node;
     const char *urls[URLS_MAX], *at, *prefix, *workspace, *work_dir;
     bool replaces, merges, approximates, data_only, dry_run, yes;
-    size_t count; /* of URLs */
+    size_t count; /* The number of URLs. */
     struct repository *repositories;
-    struct choice choice;  /* in the first one */
-    struct backup *backup; /* Both are those of the choice. */
+    struct choice choice;  /* The chosen backups in the first repository. */
+    struct backup *backup; /* `backup` and at_us are copied from `choice`. */
     int64_t at_us;
-    struct buf parts; /* struct staged */
+    struct buf parts; /* Array of struct staged. */
     uint32_t jobs;
     uint64_t archive_bytes;
     struct restore_target target;
@@ -53,12 +55,12 @@ struct restore {
     struct scope scope;
     char workspace_id[SCOPE_ID_TEXT + 1];
     struct load load;
-    uint64_t live; /* keys of the target that are in the way */
+    uint64_t live; /* The number of existing keys in the target that conflict with the restore. */
     bool has_begun, resumes, drops_definitions;
 };
 struct staged {
     size_t folder;
-    int64_t until_us; /* the last stamp to restore, or 0 */
+    int64_t until_us; /* The last WAL timestamp to restore, or 0 for all. */
     uint64_t bytes;
     struct slot_set slots;
 };
@@ -167,7 +169,7 @@ static bool note_database(void *other_out, uint32_t db, struct bytes key)
     return false;
 }
 
-/* The keys of the prefix in a part. */
+/* Counts the keys with the wanted prefix on a scratch node. */
 static uint64_t count_wanted(struct restore *r, struct peer *scratch, bool *other_databases_out)
 {
     struct sink *part = sink_open(scratch);
@@ -176,7 +178,8 @@ static uint64_t count_wanted(struct restore *r, struct peer *scratch, bool *othe
     return count;
 }
 
-/* The keys of a prefix go only once the backup has shown that it has some. */
+/* Deletes the target's keys for --replace. Keys under a prefix are deleted only if the backup has
+ * some with that prefix. */
 static void clear_target(struct restore *r, struct peer *scratch)
 {
     if (!r->replaces || r->live == 0 ||
@@ -186,7 +189,7 @@ static void clear_target(struct restore *r, struct peer *scratch)
     if (sink_is_ok(r->load.sink)) r->live = 0;
 }
 
-/* The last checks, with the first part loaded; then the target changes. */
+/* Runs the last checks, once the first part is replayed. After this the target is changed. */
 static enum cli_exit begin(struct restore *r, struct peer *scratch)
 {
     struct sink *s = r->load.sink;
@@ -270,7 +273,8 @@ static struct work_path folder_of(const struct restore *r, size_t number)
     return p;
 }
 
-/* A data directory does not say how far back it reaches; moon finds that out. */
+/* Downloads a backup that is a plain data directory. It does not record its earliest restorable
+ * time; `moon` works that out. */
 static enum cli_exit download_directory(struct restore *r, size_t i)
 {
     const struct backup *b = i == 0 ? r->backup : newest_of(&r->repositories[i]);
@@ -295,7 +299,8 @@ static enum cli_exit download_directory(struct restore *r, size_t i)
     return CLI_OK;
 }
 
-/* The ends of an archive's parts may not fit together, if slots have moved to a group that it lacks. */
+/* Assigns each slot to a part of the backup. That can fail at the end of an archive, if slots have
+ * moved to a group that the archive lacks. */
 static enum cli_exit assign_slots(struct restore *r, struct buf *claimants)
 {
     int32_t missing = claims_resolve(claimants, r->at_us != 0 ? r->at_us : AT_THE_END);
@@ -363,9 +368,10 @@ static enum cli_exit download(struct restore *r)
     EACH_IN (struct backup *const, b, &r->choice.all) {
         for (size_t i = 0; i < COUNT_IN(struct part, &(*b)->manifest.parts) && code == CLI_OK;
              i++, folder++) {
+            /* Download at least one part, even without slots, because the definitions come from
+             * it. */
             bool is_last_chance =
-                r->parts.len == 0 &&
-                folder + 1 == COUNT_IN(struct claimant, &claimants); /* for the definitions */
+                r->parts.len == 0 && folder + 1 == COUNT_IN(struct claimant, &claimants);
             if (slot_set_count(&all[folder].slots) > 0 || is_last_chance)
                 code = download_part(r, *b, i, &all[folder], folder);
         }
@@ -374,7 +380,8 @@ static enum cli_exit download(struct restore *r)
     return code;
 }
 
-/* Returns how many parts from `first` on are replayed side by side: one for each CPU, as far as memory is sure to last. */
+/* Returns how many parts from `first` on are replayed in parallel: one per CPU, as long as they
+ * surely fit in memory. */
 static size_t batch_size(const struct restore *r, size_t first)
 {
     const struct staged *parts = (const struct staged *)(const void *)r->parts.data + first;
@@ -398,13 +405,15 @@ static enum cli_exit prepare_target(struct restore *r, struct scratch *scratches
     return code;
 }
 
-/* A failure of the target is left in the sink. */
+/* Replays `count` parts and writes them to the target. A failure of the target is stored in the
+ * sink. */
 static enum cli_exit load_batch(struct restore *r, size_t first, size_t count)
 {
-    static struct scratch scratches[JOBS_MAX]; /* too much for a stack */
+    static struct scratch scratches[JOBS_MAX]; /* Static because it is too large for the stack. */
     static struct load_part parts[JOBS_MAX];
     const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
-    bool is_scanned = r->replaces && r->prefix != NULL; /* by clear_target() */
+    /* clear_target() scans the scratch node's keys in this case. */
+    bool is_scanned = r->replaces && r->prefix != NULL;
     enum cli_exit code = CLI_OK;
     size_t started = 0;
     for (; started < count && code == CLI_OK; started++) {
@@ -464,7 +473,8 @@ struct outcome {
     uint32_t users, settings;
 };
 
-/* A failure of the target is left in the sink. */
+/* Restores what follows the keys: definitions, history and users. A failure of the target is stored
+ * in the sink. */
 static void load_rest(struct restore *r, struct outcome *o)
 {
     const struct manifest *m = &r->backup->manifest;
@@ -474,8 +484,10 @@ static void load_rest(struct restore *r, struct outcome *o)
     if (makes_rules) restore_target_mark(&r->target);
     load_finish(l);
     l->owns_rules = makes_rules;
+    /* A repeated attempt finds the keys of the earlier one, which must not be counted as the
+     * target's own. */
     if (l->repeats && (!r->merges || l->sink->kept > l->sent))
-        l->sink->kept = r->merges ? l->sent : 0; /* It has met its own keys. */
+        l->sink->kept = r->merges ? l->sent : 0;
     o->restored = l->sent - l->sink->kept;
     o->found = count_target(r);
     o->may_lack = load_count_volatile(l);
@@ -486,7 +498,8 @@ static void load_rest(struct restore *r, struct outcome *o)
         o->settings = load_settings(l->sink, buf_bytes(&m->settings));
 }
 
-/* A failover in mode async, or a restart, may lose keys that were acknowledged. Then all are sent again. */
+/* Loads everything, and starts over if the target failed over in async mode or restarted, since
+ * that may lose acknowledged keys. */
 static enum cli_exit load_all(struct restore *r, struct outcome *o)
 {
     for (;;) {
@@ -551,7 +564,8 @@ static enum cli_exit work(struct restore *r)
     if (r->load.spool == NULL)
         code = cli_fail(CLI_FAILED, NULL, "restore: cannot create %s: %s", spool, strerror(errno));
     if (code == CLI_OK) code = download(r);
-    if (code == CLI_OK) code = unseal(r); /* A piece of the archive may have brought newer users. */
+    /* Decrypt again: an archive piece may have brought a newer list of users. */
+    if (code == CLI_OK) code = unseal(r);
     if (code == CLI_OK) code = load_all(r, &outcome);
     if (code == CLI_OK) code = report(&r->load, &outcome);
     if (r->target.marked_s != 0 && (code == CLI_OK || !r->has_begun))
@@ -625,7 +639,7 @@ static const char *fault_of(struct restore *r)
 
 enum cli_exit cli_restore(int argc, char **argv)
 {
-    static struct restore r; /* too much for a stack */
+    static struct restore r; /* Static because it is too large for the stack. */
     r.node = PEER("restore");
     r.parts.tag = MEM_CONN;
     // clang-format off

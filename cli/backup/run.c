@@ -1,6 +1,7 @@
-/* moonctl backup run: makes backups on a schedule, archives the WAL between them (archive.h), and has them proven (proof.h). When a
- * group has another primary, a new backup is made at once. Every member keeps its WAL from before the last piece, so that backup
- * reaches back to where the archive ends. A failure is said, and tried again. */
+/* moonctl backup run: makes backups on a schedule, archives the WAL between them (archive.h), and
+ * runs trial restores (proof.h). When a group gets another primary, a new backup is made at once.
+ * Every member keeps its WAL from before the last archive piece, so that backup reaches back to
+ * where the archive ends. A failure is printed and retried. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -12,10 +13,14 @@
 
 #define RETRY_S_MAX 30.0
 #define WATCH_S 0.1
-#define GAP_PATIENCE_S 10.0 /* A node that only restarts is back by then, and closes the gap. */
-#define LOOK_S 3600.0       /* The store is searched for other backups at least so often. */
+/* Wait this long before reporting a gap in the archive. A node that only restarts is back by then,
+ * and closes the gap. */
+#define GAP_PATIENCE_S 10.0
+/* The store is searched for backups made by others at least this often. */
+#define LOOK_S 3600.0
 
-/* An archive that ends before its successor begins, while a former primary that has the WAL between may still come back. */
+/* An archive that ends before the next backup begins. It is kept open because a former primary that
+ * has the missing WAL may still come back. */
 struct former {
     struct archive archive;
     struct manifest successor;
@@ -28,11 +33,14 @@ struct runner {
     struct archive archive;
     struct sources sources;
     struct buf seeds, formers;
-    uint64_t token; /* The archive's leases have it, and those of `held` the next two. */
-    /* The members' WALs as they were in two rounds. `good` is that of the last whole round. */
+    /* The token of the archive's WAL leases. The leases of `held` use the next two numbers. */
+    uint64_t token;
+    /* The members' leased WALs as of two rounds. `good` indexes the last round that covered the
+     * whole cluster. */
     struct manifest held[2];
     uint32_t good;
-    int64_t epoch_us, next_epoch_us; /* of the archive's time, and of the agreed one */
+    /* The time base (struct clocks) that the current archive uses, and the latest agreed one. */
+    int64_t epoch_us, next_epoch_us;
     int64_t backups;
     double looked_s, version;
     bool must_resume, has_said_wait;
@@ -81,7 +89,8 @@ static void close_gaps(struct runner *r, bool is_last)
     r->formers.len = (size_t)((uint8_t *)kept - r->formers.data);
 }
 
-/* Takes over `before`, and keeps it if the new backup does not reach back to its end. */
+/* Takes ownership of the previous archive `before`, and keeps it open if the new backup does not
+ * reach back to its end. */
 static void note_succession(struct runner *r, struct archive *before)
 {
     struct former f = {.archive = *before, .since_s = cli_now_s()};
@@ -103,8 +112,8 @@ static void note_succession(struct runner *r, struct archive *before)
 
 /* ---- One round of archiving. */
 
-/* Returns the number of backups that have been reported to the members. A member that is copying is
- * left out. */
+/* Takes a fresh WAL lease on every member, except those in a full sync. Returns the highest count
+ * of backups that any member has been told about. */
 static int64_t hold_members(struct runner *r, uint32_t which)
 {
     struct sources leasing = {.token = r->token + 1 + which, .clocks = r->sources.clocks};
@@ -113,8 +122,8 @@ static int64_t hold_members(struct runner *r, uint32_t which)
     EACH_MEMBER (m, &r->sources.members) {
         struct source s = {.member = m};
         if (m->failed || member_peer(m)->failure != CLI_OK) continue;
-        bool has_slots =
-            m->primary_id[0] == 0 && m->slots > 0; /* Only then is it a failure to keep no WAL. */
+        /* Only for a primary with slots is a missing WAL a failure. */
+        bool has_slots = m->primary_id[0] == 0 && m->slots > 0;
         if (has_slots ? source_is_loading(m->peer)
                       : PEER_TRY(m->peer, "BACKUP.STATE", SINCE_NOW)->type == RESP_ERROR)
             continue;
@@ -128,8 +137,9 @@ static int64_t hold_members(struct runner *r, uint32_t which)
     return backups;
 }
 
-/* The archive must continue the last backup, because that is the one which a restore takes and a prune keeps. Returns ROUND_WHOLE
- * if it does, ROUND_WAITS if another has come, and ROUND_ENDS if its own is gone. */
+/* Checks that the archive still continues the newest backup, which a restore uses and a prune
+ * keeps. Returns ROUND_WHOLE if so, ROUND_WAITS if a newer backup has appeared, and ROUND_ENDS if
+ * its own backup is gone. */
 static enum round look_for_others(struct runner *r, int64_t backups)
 {
     struct repository *repository = r->archive.repository;
@@ -142,7 +152,8 @@ static enum round look_for_others(struct runner *r, int64_t backups)
     return ROUND_WHOLE;
 }
 
-/* When the agreed time steps, the archive ends by the time that it had, and the next backup begins with the new one. */
+/* True if the agreed time has jumped. The current archive then ends on the old time base, and the
+ * next backup begins with the new one. */
 static bool time_has_stepped(struct runner *r)
 {
     int64_t known_us = r->epoch_us;
@@ -183,7 +194,7 @@ static enum round archive(struct runner *r, bool is_last)
     return !is_last && (is_due || is_disproven) ? ROUND_ENDS : ROUND_WHOLE;
 }
 
-/* ---- the next backup */
+/* ---- Making the next backup */
 
 static enum cli_exit begin_backup(struct runner *r)
 {
@@ -197,7 +208,7 @@ static enum cli_exit begin_backup(struct runner *r)
     enum cli_exit code = repository_read(repository);
     if (code == CLI_OK) code = backup_create(repository, r->node, &options);
     (void)fflush(stdout);
-    /* The backup that this manifest names is gone. */
+    /* The WAL that the leases described is gone, so forget them. */
     if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]);
     if (code != CLI_OK) return code;
     struct archive before = r->archive;
@@ -206,7 +217,8 @@ static enum cli_exit begin_backup(struct runner *r)
     code = archive_resume(&r->archive);
     r->must_resume = code != CLI_OK;
     note_succession(r, &before);
-    /* A failure has been reported. A trial restore may be reading the backup before this one. */
+    /* Stop any trial restore, which may be reading an older backup. A prune prints its own errors,
+     * so its result is ignored. */
     if (code == CLI_OK && (s->keep.seconds > 0 || s->keep.count > 0)) {
         proof_stop(&r->proof);
         (void)repository_prune(repository, &s->keep);
@@ -214,9 +226,9 @@ static enum cli_exit begin_backup(struct runner *r)
     return code;
 }
 
-/* ---- the schedule */
+/* ---- The schedule */
 
-/* It rises with every change of a group's primary, slots or in-sync set. */
+/* Returns a number that rises with every change of a group's primary, slots or in-sync set. */
 static double version_of(struct peer *node)
 {
     peer_forget(node);
@@ -249,8 +261,9 @@ static enum cli_exit turn(struct runner *r, bool is_last)
     return code;
 }
 
-/* A change of the cluster ends the wait. A replica that has just caught up cannot stand in for the time before, and a primary that
- * has just handed over may be stopped next. */
+/* Sleeps between rounds, but wakes early when the cluster changes. The WAL must then be read soon:
+ * a replica that has just caught up lacks the earlier WAL, and a primary that has just handed over
+ * may be stopped next. */
 static void wait_for(struct runner *r, double seconds)
 {
     bool watches = r->seeds.len > 0 && r->node->failure == CLI_OK;
@@ -262,7 +275,8 @@ static void wait_for(struct runner *r, double seconds)
 
 enum cli_exit backup_run(struct repository *repository, struct peer *node, const struct schedule *s)
 {
-    /* The next run takes the leases over. */
+    /* The lease token derives from the repository's URL, so the next run takes over the same
+     * leases. */
     struct runner r = {.schedule = s,
                        .node = node,
                        .seeds.tag = MEM_CONN,
@@ -279,12 +293,14 @@ enum cli_exit backup_run(struct repository *repository, struct peer *node, const
     cli_catch_stop();
     enum cli_exit code = turn(&r, false);
     for (bool stops = code != CLI_OK && !r.has_said_wait; !stops;) {
-        /* After a failure the pause begins short, because the next fault of a node may take what was not read. */
+        /* After a failure, retry with a short and growing delay, because a further node failure
+         * could lose the WAL that is not yet read. */
         bool is_calm = code == CLI_OK && r.formers.len == 0;
         double longest_s = r.has_said_wait || code == CLI_OK ? s->interval_s : RETRY_S_MAX;
         retry_s = is_calm ? WATCH_S : retry_s * 1.25 < longest_s ? retry_s * 1.25 : longest_s;
         wait_for(&r, is_calm ? s->interval_s : retry_s);
-        stops = atomic_exchange(&cli_interrupted, false); /* One more piece is written then. */
+        /* After an interrupt, one last round still writes a piece. */
+        stops = atomic_exchange(&cli_interrupted, false);
         code = seeds_connect(&r.seeds, node, &given) ? turn(&r, stops) : peer_check(node);
     }
     proof_stop(&r.proof);

@@ -1,5 +1,6 @@
-/* A store in an S3 bucket, by libcurl, which signs the requests. No answer is believed for its status alone, because S3 can send an
- * error or half a document with a 200. A request that fails for a passing reason is repeated for minutes. */
+/* A store in an S3 bucket, through libcurl, which signs the requests. No response is trusted for
+ * its status alone, because S3 can send an error or half a document with a 200. A request that
+ * fails for a transient reason is retried for minutes. */
 #include <ctype.h>
 #include <endian.h>
 #include <stdio.h>
@@ -19,11 +20,12 @@
 #define SILENT_S 60L
 #define PAUSE_S_MIN 0.05
 #define PAUSE_S_MAX 20.0
-/* A server that has never been reached is more likely misspelt than down, so the patience with it is short. */
+/* Retry only this long if the server has never been reached, since its name is more likely misspelt
+ * than down. */
 #define FIRST_CONTACT_S 1.0
-#define RENEW_AHEAD_US                                                                             \
-    (INT64_C(300) * 1000000) /* Credentials are renewed this long before they end, */
-#define RENEW_EVERY_S 10.0   /* but no more often than this. */
+/* Credentials are renewed this long before they expire. */
+#define RENEW_AHEAD_US (INT64_C(300) * 1000000)
+#define RENEW_EVERY_S 10.0 /* Credentials are renewed at most this often. */
 #define REPLY_BYTES_MAX (1u << 30)
 
 #define SET(s3, option, value) (void)libcurl.easy_setopt((s3)->curl, option, value)
@@ -54,7 +56,7 @@ static bool is_name(struct bytes text)
 
 enum cli_exit s3_open(struct store *s)
 {
-    static struct credentials c; /* too much for a stack */
+    static struct credentials c; /* Static because it is too large for the stack. */
     struct bytes prefix;
     if (strlen(s->root) < 5 || !is_name(bucket_of(s, &prefix)))
         return cli_fail(CLI_USAGE, "The form is s3://bucket/prefix.", "%s names no bucket",
@@ -112,7 +114,8 @@ static void add_key(struct store *s, const char *path)
     add_encoded(&s->s3->url, bytes_of(path), true);
 }
 
-/* Amazon's certificate does not cover the name of a bucket with dots. */
+/* Starts a request's URL. A bucket name with dots goes in the path, because Amazon's certificate
+ * does not cover it as a host name. */
 static void begin_url(struct store *s)
 {
     const struct credentials *c = &s->s3->credentials;
@@ -148,7 +151,8 @@ static size_t on_upload(char *to, size_t size, size_t count, void *unsent)
     return n;
 }
 
-/* The body is not hashed for the signature; the server checks it by its CRC. */
+/* Builds the request headers. The body is not hashed for the signature; the server checks it by its
+ * CRC. */
 static struct curl_slist *headers_of(const struct s3 *s3, bool puts, struct bytes body)
 {
     struct buf line = {.tag = MEM_CONN};
@@ -221,16 +225,16 @@ static CURLcode perform(struct s3 *s3, const char *method, struct bytes body, st
     return result;
 }
 
-/* ---- judging the answer */
+/* ---- Checking the response */
 
 struct request {
     const char *method, *path;
     struct bytes body;
     struct buf *reply;
-    /* These are set for a page of a listing. */
+    /* The next fields are set only when requesting a page of a listing. */
     struct bytes prefix;
     struct buf *names, *token;
-    bool may_pass; /* It has failed, and the next try may succeed. */
+    bool may_pass; /* The request failed, but a retry may succeed. */
 };
 
 static bool is_one_of(const char *code, const char *list)
@@ -240,10 +244,11 @@ static bool is_one_of(const char *code, const char *list)
     return false;
 }
 
-/* Reads the keys again, and returns true if they have changed. The old ones stay if there are none, as while their file is written. */
+/* Reads the credentials again, and returns true if they have changed. The old ones are kept if none
+ * are found, as happens while their file is being rewritten. */
 static bool renew_credentials(struct s3 *s3)
 {
-    static struct credentials fresh; /* too much for a stack */
+    static struct credentials fresh; /* Static because it is too large for the stack. */
     struct credentials *c = &s3->credentials;
     s3->renewed_s = cli_now_s();
     if (!c->may_change || credentials_read(&fresh) != NULL) return false;
@@ -285,7 +290,8 @@ static enum cli_exit judge_error(struct store *s, struct request *r, long status
     return CLI_FAILED;
 }
 
-/* No file of a backup is an XML document, and PUT and DELETE answer without a body. */
+/* Checks a response. No backup file is an XML document, so an XML error body is an error whatever
+ * the status. PUT and DELETE must answer without a body. */
 static enum cli_exit judge_answer(struct store *s, struct request *r, long status)
 {
     struct s3_error error;
@@ -327,7 +333,8 @@ static enum cli_exit try_once(struct store *s, struct request *r)
     return result == CURLE_OPERATION_TIMEDOUT ? CLI_TIMEOUT : CLI_FAILED;
 }
 
-/* The pause doubles, and is drawn from its upper half so that many clients do not return together. */
+/* Sends a request, with retries. The delay doubles each time, and is picked at random from its
+ * upper half so that many clients do not retry together. */
 static enum cli_exit send_request(struct store *s, struct request *r)
 {
     double begun_s = cli_now_s(), pause_s = PAUSE_S_MIN;

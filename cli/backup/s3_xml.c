@@ -46,7 +46,8 @@ static void on_doctype(void *walk, const XML_Char *name, const XML_Char *system_
     (void)XML_StopParser(((struct walk *)walk)->parser, XML_FALSE);
 }
 
-/* Returns true if the document is well formed. Blanks may precede it: S3 sends them while it works. */
+/* Parses the document, and returns true if it is well formed. Whitespace may precede it, which S3
+ * sends to keep a slow request alive. */
 static bool walk_through(struct walk *w, struct bytes xml)
 {
     while (xml.len > 0 && xml.data[0] <= ' ')

@@ -1,4 +1,4 @@
-/* cli/backup/s3_xml.h: the XML documents of S3, read by expat. Pure. */
+/* cli/backup/s3_xml.h: parses the XML documents of S3 with expat. These are pure functions. */
 #ifndef MOON_CLI_BACKUP_S3_XML_H
 #define MOON_CLI_BACKUP_S3_XML_H
 

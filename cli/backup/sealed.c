@@ -13,8 +13,9 @@ static void set_lines(struct buf *to, struct bytes text)
     buf_add_bytes(to, text);
 }
 
-/* A node of 0.1.0 lacks the command, and a user that was made for it may lack the right. A user who may not even read the setting
- * cannot tell that the node writes plain files. */
+/* Called when the node would not encrypt the definitions. That is fine if it stores plain files,
+ * and otherwise a failure. A 0.1.0 node lacks the command, and a user created for that version may
+ * lack the permission. A user who cannot even read encryption-at-rest fails too. */
 static void fail_unless_plain(struct peer *node)
 {
     const char *name = "encryption-at-rest";

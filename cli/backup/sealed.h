@@ -5,14 +5,17 @@
 
 #include "cli/peer.h"
 
-/* The last lines and what became of them. The same lines give the same result, so that an archive sees that nothing has changed. */
+/* Caches the last plain lines and their ciphertext. The same lines then give the same result, so an
+ * archive sees that nothing has changed. */
 struct sealing {
     struct buf plain, sealed;
 };
-/* Replaces the lines if the node encrypts what it writes. If it then refuses, that is the peer's failure. */
+/* Replaces the lines by their ciphertext if the node uses encryption at rest. A refusal is stored
+ * as the connection's failure. */
 void sealed_make(struct peer *node, struct sealing *last, struct buf *lines);
 void sealed_forget(struct sealing *last);
-/* Replaces sealed lines by the plain ones. False: the file, which may be NULL, lacks their key. */
+/* Replaces encrypted lines by the plain ones. Returns false if key_file is NULL or lacks their
+ * key. */
 MUST_CHECK bool sealed_open(struct buf *lines, const char *key_file);
 bool sealed_is(const struct buf *lines);
 

@@ -26,7 +26,8 @@ void sources_open(struct sources *list, struct peer *node, uint64_t token, int64
     clocks_survey(&list->clocks, &list->members, known_epoch_us);
 }
 
-/* Returns a source without a member if no replica has a whole copy. */
+/* Returns the replica of `primary` with the most data. The result's `member` is NULL if no replica
+ * has a complete copy. */
 static struct source fullest_replica(struct sources *list, const struct member *primary)
 {
     struct source best = {.member = NULL};
@@ -151,7 +152,8 @@ bool source_is_loading(struct peer *node)
     return state->type == RESP_ERROR && fields_skip(&error, "LOADING");
 }
 
-/* Restates the node's lines by the agreed time. A node of 0.1.0 has none. */
+/* Copies the node's clock offsets into the part, adjusted to the agreed time. A 0.1.0 node reports
+ * none. */
 static void take_clock(const struct sources *list, struct source *s, const struct resp_value *state,
                        int64_t asked_us, struct part *part)
 {
@@ -229,7 +231,7 @@ static const struct resp_value *ask_frames(struct peer *p, uint32_t generation, 
     return peer_read(p);
 }
 
-/* Renews the leases of all parts while one is read, and keeps to --max-rate. */
+/* Renews the WAL leases on all members while one is being read, and throttles to --max-rate. */
 static void pace(struct sources *list)
 {
     double now_s = cli_now_s();
@@ -272,7 +274,7 @@ bool source_has(struct source *s, const struct segment *segment)
            crc == segment->frames.chain;
 }
 
-/* Each member gets the times as its own clock would show them. */
+/* The times are converted to each member's own clock. */
 void sources_note(struct sources *list, int64_t backup_us, int64_t archived_us)
 {
     EACH_MEMBER (m, &list->members) {
@@ -314,7 +316,8 @@ static bool knows_its_cluster(struct peer *p)
            !source_is_loading(p);
 }
 
-/* The address that was given comes first: it may be a name that follows the cluster. It may also be a node that has left. */
+/* Try the given address first, since it may be a DNS name that follows the cluster. But it may also
+ * be a node that has left the cluster. */
 bool seeds_connect(const struct buf *seeds, struct peer *p, const struct target *given)
 {
     static struct seed chosen;

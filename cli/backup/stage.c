@@ -23,8 +23,8 @@ struct pending { /* archived frames of one log that are not in a segment yet */
 struct download {
     struct store *from, *to, *failed;
     const struct backup *backup;
-    size_t first;       /* for the archive */
-    const char *folder; /* for one part */
+    size_t first;       /* The number of the first part's folder, when an archive is downloaded. */
+    const char *folder; /* The target folder, when a single part is downloaded. */
     struct buf file, segment, pending;
     uint64_t bytes;
 };
@@ -87,7 +87,8 @@ static struct pending *pending_of(struct download *d, size_t part, const struct 
     return (struct pending *)(void *)(d->pending.data + d->pending.len) - 1;
 }
 
-/* A piece's clock readings apply only after those that are already known. */
+/* Appends an archive piece's clock offsets. They apply only after the time that `whole` already
+ * covers. */
 static void add_clock(struct part *whole, const struct part *added)
 {
     if (whole->clock.len == 0) buf_addf(&whole->clock, "0 0\n");
@@ -111,7 +112,7 @@ static int64_t latest_of(const struct manifest *piece)
     return us;
 }
 
-/* Pieces overlap if two archivers have run at once. */
+/* Adds one archive piece. Pieces may overlap, if two archivers have run at once. */
 static enum cli_exit add_piece(struct download *d, struct manifest *piece, struct bytes frames)
 {
     enum cli_exit code = CLI_OK;
@@ -164,7 +165,8 @@ static enum cli_exit add_archive(struct download *d, struct manifest *whole, int
     return code;
 }
 
-/* ---- the parts. MANIFEST comes last, so that an unfinished directory is none. */
+/* ---- Downloading the parts. MANIFEST is written last, so that an unfinished download is not a
+ * valid data directory. */
 
 static enum cli_exit download_part(struct download *d, size_t index)
 {
@@ -282,7 +284,7 @@ static uint64_t number_in(const char *path, const char *word)
     return end > at + strlen(word) ? number : UINT64_MAX;
 }
 
-/* In a container the root of the cgroups has its limit. */
+/* In a container, the root cgroup shows the container's memory limit. */
 uint64_t stage_free_bytes(void)
 {
     uint64_t kb = number_in("/proc/meminfo", "MemAvailable:"),
@@ -290,7 +292,7 @@ uint64_t stage_free_bytes(void)
     return kb < limit / 1024 ? kb * 1024 : limit;
 }
 
-/* ---- the scratch node */
+/* ---- The scratch node */
 
 static enum cli_exit report_failure(struct scratch *s, int status)
 {
@@ -311,7 +313,8 @@ static enum cli_exit report_failure(struct scratch *s, int status)
                         : "the scratch node ended without a word; is there enough memory?");
 }
 
-/* Each shard decodes every log that has some of its slots, so more shards than logs only repeat work. */
+/* Picks the scratch node's shard count. Each shard decodes every log that has some of its slots, so
+ * more shards than logs would only repeat work. */
 static uint32_t shards_for(const char *folder)
 {
     char path[STORE_PATH_BYTES + 32];
@@ -336,8 +339,8 @@ enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until
     *s = (struct scratch){.peer = PEER("restore"),
                           .folder_fd = open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC)};
     snprintf(s->log, sizeof s->log, "%s/server.log", folder);
-    snprintf(s->socket, sizeof s->socket, "/proc/self/fd/%d/socket",
-             s->folder_fd); /* A socket's path must be short. */
+    /* Go through the folder's descriptor, because a Unix socket's path must be short. */
+    snprintf(s->socket, sizeof s->socket, "/proc/self/fd/%d/socket", s->folder_fd);
     snprintf(until, sizeof until, "%lld", (long long)until_us);
     snprintf(shards, sizeof shards, "%u", shards_for(folder));
     s->peer.target = (struct target){.socket = s->socket, .host = "", .timeout_s = 0};

@@ -87,7 +87,8 @@ static bool sync_folder_of(struct file_path file)
     return ok;
 }
 
-/* A folder that cannot be made is reported when the file in it cannot be. */
+/* Creates a file's parent folders. Errors are ignored here, and reported when creating the file
+ * fails. */
 static void make_folders_of(struct file_path file)
 {
     for (char *slash = file.text; (slash = strchr(slash + 1, '/')) != NULL; *slash = '/') {
@@ -214,7 +215,7 @@ enum cli_exit store_rename(struct store *s, const char *from, const char *to)
     return ok ? CLI_OK : fail(s, "name", target.text);
 }
 
-/* Backups are three folders deep, so the recursion is as well. */
+/* The recursion is bounded, because backups are only three folders deep. */
 // NOLINTNEXTLINE(misc-no-recursion)
 enum cli_exit store_remove_all(struct store *s, const char *folder, store_keeps *keeps, void *ctx)
 {

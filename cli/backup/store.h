@@ -1,5 +1,6 @@
-/* cli/backup/store.h: where backups lie: a folder, or a prefix in an S3 bucket. Files are written whole, and are durable when that
- * returns. A failure leaves its reason in `why`; store_fail() says it. */
+/* cli/backup/store.h: where backups are stored: a folder, or a prefix in an S3 bucket. A file is
+ * written whole, and is durable when the call returns. A failure leaves its reason in `why`, which
+ * store_fail() prints. */
 #ifndef MOON_CLI_BACKUP_STORE_H
 #define MOON_CLI_BACKUP_STORE_H
 
@@ -26,31 +27,36 @@ extern struct s3_options s3_options;
 // clang-format on
 
 struct store {
-    char root[STORE_PATH_BYTES / 2]; /* as it was given, without a slash at its end */
-    struct s3 *s3;                   /* NULL: a folder */
-    bool is_temporary;               /* Files are not synced to disk. */
+    /* The URL or path as it was given, without a trailing slash. */
+    char root[STORE_PATH_BYTES / 2];
+    struct s3 *s3;     /* NULL if the store is a local folder. */
+    bool is_temporary; /* Files are not synced to disk. */
     char why[1536];
     const char *next_step;
 };
-enum cli_exit store_open(struct store *s, const char *url); /* says what is wrong */
+enum cli_exit store_open(struct store *s, const char *url); /* Prints the reason if it fails. */
 void store_close(struct store *s);
 enum cli_exit store_fail(const struct store *s, enum cli_exit code, const char *verb);
-/* Makes the folder above the root the root, and returns the name that the old one has in it. */
+/* Moves the store's root up to its parent folder, and returns the old root's name within it. */
 struct store_path store_step_up(struct store *s);
 
-/* Paths are relative to the root. CLI_NOT_FOUND: there is no such file. */
+/* In the following functions, paths are relative to the root, and CLI_NOT_FOUND means that there is
+ * no such file. */
 enum cli_exit store_put(struct store *s, const char *path, struct bytes data);
-enum cli_exit store_get(struct store *s, const char *path, struct buf *out); /* replaces *out */
-enum cli_exit store_remove(struct store *s, const char *path); /* It need not exist. */
-/* Replaces *out by the sorted names in a folder, each a struct store_name; those of folders end in a slash. */
+/* Reads the file, replacing the contents of *out. */
+enum cli_exit store_get(struct store *s, const char *path, struct buf *out);
+enum cli_exit store_remove(struct store *s, const char *path); /* The file need not exist. */
+/* An entry of a folder listing. store_list() replaces *out by a sorted array of these. The names of
+ * folders end in a slash. */
 struct store_name {
     char text[256];
     uint64_t bytes;
 };
 enum cli_exit store_list(struct store *s, const char *folder, struct buf *out);
-const struct store_name *store_find(const struct buf *names, const char *name); /* or NULL */
+/* Returns the listing's entry with that name, or NULL. */
+const struct store_name *store_find(const struct buf *names, const char *name);
 enum cli_exit store_has(struct store *s, const char *folder, const char *name);
-/* Only in a folder. */
+/* Hard-links a file. It works only in a local folder, not in a bucket. */
 enum cli_exit store_link(struct store *s, const char *from, const char *to);
 enum cli_exit store_rename(struct store *s, const char *from, const char *to);
 /* Removes a folder with all in it, except the files for which `keeps`, which may be NULL, is true. */
@@ -63,7 +69,7 @@ enum cli_exit store_remove_all(struct store *s, const char *folder, store_keeps 
          name != NULL && (const uint8_t *)name < (b)->data + (b)->len; name++)
 #define COUNT_IN(type, b) ((b)->len / sizeof(type))
 
-/* ---- s3.c, for store.c */
+/* ---- The functions of s3.c that store.c calls */
 enum cli_exit s3_open(struct store *s);
 void s3_close(struct store *s);
 enum cli_exit s3_request(struct store *s, const char *method, const char *path, struct bytes body,

@@ -6,7 +6,8 @@
 
 #define RENEW_S 20.0
 #define PATIENCE_S 120.0
-#define FAILURES_MIN 5u /* One attempt may take longer than that. */
+/* Make at least this many attempts, since a single one may outlast PATIENCE_S. */
+#define FAILURES_MIN 5u
 #define REOPENED_MAX 200u
 #define MARK_MASK ((UINT64_C(1) << 48) - 2)
 
@@ -35,7 +36,8 @@ void restore_target_close(struct restore_target *t)
     buf_free(&t->seeds);
 }
 
-/* A node of 0.1.0 refuses the mark, and then only the agent is not held back. */
+/* Sets the "restore in progress" mark on the target. A 0.1.0 node refuses it, which only means that
+ * its agent is not paused. */
 static void set_mark(struct restore_target *t, uint64_t mark)
 {
     const struct bytes words[] = {BYTES_LIT("BACKUP.NOTE"), BYTES_LIT("0"), BYTES_LIT("0"),

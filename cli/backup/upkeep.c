@@ -54,7 +54,7 @@ struct check {
     struct store *store;
     struct buf file;
     uint64_t bytes, faults;
-    enum cli_exit failure; /* other than damage */
+    enum cli_exit failure; /* A failure other than damaged files. */
 };
 
 static void count_result(struct check *k, enum cli_exit code)
@@ -83,7 +83,8 @@ static void check_whole(struct check *k, const struct backup *b)
     manifest_free(&piece);
 }
 
-/* Checksums need no key. With one, the parts in a folder are decrypted as well. */
+/* If a key file is given, also checks that the parts in a local folder can be decrypted. Checksums
+ * alone need no key. */
 static enum cli_exit check_key(const struct store *s, const struct backup *b)
 {
     enum cli_exit code = CLI_OK;

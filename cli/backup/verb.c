@@ -38,7 +38,7 @@ struct backup_args {
 
 /* ---- moonctl backup create */
 
-/* NULL, or why the nodes cannot send their logs. */
+/* Returns NULL, or the reason why the nodes cannot send their WALs. */
 static const char *obstacle(struct peer *node, bool *in_cluster_out)
 {
     struct members members = members_read(node, false);
@@ -75,7 +75,7 @@ static enum cli_exit create(struct backup_args *a, struct repository *r)
     return local_create(r, &a->source, a->schedule.create.adopted);
 }
 
-/* ---- restore into a directory */
+/* ---- Restoring into a directory */
 
 static void report_part(const struct manifest *m, uint32_t part)
 {
@@ -153,7 +153,7 @@ static enum cli_exit run(struct backup_args *a, enum action action, struct repos
     return code == CLI_OK && prunes ? repository_prune(r, keep) : code;
 }
 
-/* -1: the verb ends with *code_out. */
+/* Returns the action's index, or -1 if the verb must end with *code_out. */
 static int parse(struct backup_args *a, int argc, char **argv, enum cli_exit *code_out)
 {
     struct schedule *s = &a->schedule;
@@ -193,7 +193,7 @@ static int parse(struct backup_args *a, int argc, char **argv, enum cli_exit *co
 
 enum cli_exit cli_backup(int argc, char **argv)
 {
-    static struct backup_args a; /* too much for a stack */
+    static struct backup_args a; /* Static because it is too large for the stack. */
     struct repository r;
     enum cli_exit code;
     a = (struct backup_args){

@@ -6,7 +6,8 @@
 #include "shard/base/xxh3.h"
 
 #define SAMPLE_KEYS_MAX 1000u
-#define SUGGESTIONS_TYPE "trietype0" /* Moon keeps these keys of Redis as sorted sets. */
+/* Redis's type name for suggestion dictionaries, which Moon stores as sorted sets. */
+#define SUGGESTIONS_TYPE "trietype0"
 #define SAMPLE_BYTES_MAX (256 << 10)
 
 struct reading {
@@ -30,7 +31,7 @@ static const struct reading readings[] = {
     {"vectorset", "VCARD", "", true},
 };
 
-/* Replies nest four deep at most. */
+/* The recursion is bounded, because replies nest at most four deep. */
 // NOLINTNEXTLINE(misc-no-recursion)
 static uint64_t digest_of(const struct resp_value *v, bool is_ordered)
 {
@@ -64,7 +65,8 @@ static const struct resp_value *ask_source(struct pair *p, const struct bytes *w
     return peer_read(p->source);
 }
 
-/* A reading that the source does not support, such as PEXPIRETIME in Redis 6, is not compared. */
+/* True if both servers give the same reply to one read command. A command that the source lacks,
+ * such as PEXPIRETIME in Redis 6, is not compared. */
 static bool agree(struct pair *p, const struct reading *r, const struct resp_value **theirs_out)
 {
     struct bytes words[5] = {bytes_of(r->command), buf_bytes(&p->key)};
@@ -98,7 +100,8 @@ static bool is_equal(struct pair *p)
     return contents == NULL || agree(p, contents, &theirs);
 }
 
-/* A key may expire between the two readings, so a difference has to show twice. */
+/* A key may expire between reading the source and the target, so a difference counts only if it
+ * shows twice. */
 static void compare_key(struct pair *p, struct bytes key, struct comparison *c)
 {
     p->key.len = 0;
@@ -111,7 +114,8 @@ static void compare_key(struct pair *p, struct bytes key, struct comparison *c)
                  output_name(buf_bytes(&p->key)).text);
 }
 
-/* ---- Batches. Each step is one pipeline to the source and one to each primary of the target. */
+/* ---- Comparing in batches. Each step is one pipeline to the source and one to each primary of the
+ * target. */
 
 struct item {
     struct bytes key;
@@ -137,7 +141,8 @@ static uint32_t words_of(enum step step, const struct item *item, struct bytes *
 static void run_step(struct pair *p, enum step step, struct item *items, uint32_t count)
 {
     struct bytes words[5];
-    EACH_LANE (l, p->target) { /* This selects the database, and leaves no reply unread. */
+    /* Send a PING on each connection, to select the database and drain any unread replies. */
+    EACH_LANE (l, p->target) {
         (void)SINK_CALL(p->target, l, p->db, BYTES_LIT("PING"));
     }
     for (uint32_t i = 0, n; i < count; i++) {
@@ -192,7 +197,7 @@ static void compare_batch(struct pair *p, const struct resp_value *keys, uint32_
     mem_free(MEM_CONN, items, count * sizeof *items);
 }
 
-/* ---- All keys, or a sample. */
+/* ---- Comparing all keys, or a sample. */
 
 static bool works(const struct pair *p)
 {
@@ -204,7 +209,9 @@ static void compare_all(struct pair *p, struct comparison *c)
     char cursor[24] = "0";
     do {
         const struct resp_value *page = PEER_CALL(p->source, "SCAN", cursor, "COUNT", "1000");
-        struct arena kept = p->source->arena; /* The page outlasts the next replies. */
+        /* Take over the arena, so that this page of keys stays valid while further replies are
+         * read. */
+        struct arena kept = p->source->arena;
         arena_init(&p->source->arena);
         if (page->count == 2)
             snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARG(page->items[0].text));

@@ -1,14 +1,15 @@
-/* The end of an import. The source holds its writes until the target has all of them and the two were compared. Then the source refuses
- * writes for good, so that none goes to the old place unnoticed, and the target expires and evicts by itself again. */
+/* The cutover, which ends an import. The source pauses writes until the target has all of them and
+ * the two were compared. Then the source refuses writes permanently, so that none goes to the old
+ * server unnoticed, and the target resumes expiring and evicting keys. */
 #include "cli/copy/compare.h"
 #include "cli/copy/import.h"
 #include "cli/copy/replay.h"
 
-#define NEAR_BYTES (1u << 20) /* Writes are held only once the lag is below this. */
+#define NEAR_BYTES (1u << 20) /* Writes are paused only once the replication lag is below this. */
 #define APPROACH_S 30.0
 #define CATCH_UP_S 5.0
 #define SAMPLE_S 0.1
-#define PAUSE_MS "30000" /* This ends the pause if moonctl dies. */
+#define PAUSE_MS "30000" /* The timeout of CLIENT PAUSE, which ends the pause if moonctl dies. */
 #define LONG_PAUSE_MS "86400000"
 #define TOO_MANY_REPLICAS "9999"
 
@@ -32,7 +33,8 @@ static bool report_all(struct import *im, const char *const *words)
 }
 #define REPORT_ALL(im, ...) report_all(im, (const char *const[]){__VA_ARGS__, NULL})
 
-/* Each primary must still own its slots by its own account, and have none that is moving key by key. */
+/* True if each source primary reports that it still owns its slots, and none of them is migrating
+ * key by key. */
 static bool is_settled(struct import *im)
 {
     bool settled = true;
@@ -59,8 +61,8 @@ static struct peer *any_source(struct import *im)
     return &im->source;
 }
 
-/* A key whose time has passed counts until it is deleted, and a snapshot may have left it out. So
- * if the numbers differ, the names of all keys decide. */
+/* Compares source and target. An expired key is counted until it is deleted, but a snapshot may
+ * have left it out. So if the key counts differ, all key names are compared. */
 static enum cli_exit verify(struct import *im, bool compares_all, struct buf *said)
 {
     struct sink *target = sink_open(&im->target);
@@ -102,7 +104,7 @@ static enum cli_exit verify(struct import *im, bool compares_all, struct buf *sa
     return trouble != NULL ? CLI_FAILED : fits ? CLI_OK : CLI_UNHEALTHY;
 }
 
-/* Replicas get the setting too, should one be promoted. */
+/* Makes the source refuse writes. Replicas get the setting too, in case one is promoted. */
 static bool refuse_writes(struct import *im)
 {
     struct members list = members_read(any_source(im), false);
@@ -159,7 +161,8 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
     bool is_closed = code == CLI_OK && im->from.is_kept &&
                      SITE_CHANGE(any_source(im), said, "CLOSE", im->to.name);
     bool refuses = is_closed || (code == CLI_OK && refuse_writes(im));
-    /* A primary that was promoted meanwhile has not been paused. */
+    /* Check the topology again, because a primary that was promoted meanwhile has not been
+     * paused. */
     if (is_closed && im->from_cluster) (void)feeds_follow_topology(im);
     if (is_closed && !await_lag(im, 0, APPROACH_S)) {
         (void)SITE_CHANGE(&im->source, said, "OPEN");

@@ -50,7 +50,8 @@ struct bytes definition_try(struct sink *s, uint32_t db, const struct bytes *arg
     return BYTES_LIT("");
 }
 
-/* An index that was created to skip existing keys still has to find the restored ones. */
+/* Sends a definition's command. SKIPINITIALSCAN is removed from an index, because it must still
+ * index the keys that were just restored. */
 static bool call(struct sink *s, const struct wal_record *u, const char *command,
                  const struct bytes *args, uint32_t argc)
 {
@@ -90,8 +91,9 @@ bool definition_apply(struct sink *s, const struct wal_record *u, bool with_quot
     if (definition_name(u, (char[40]){0}).data == NULL) return true;
     if (u->engine == ENGINE_WORKSPACE) return apply_workspace(s, u, with_quotas);
     if (u->engine == ENGINE_SEARCH) return call(s, u, commands[u->kind], u->args + 1, u->argc - 1);
-    return u->argc > 3 || call(s, u, "TEMPORAL.RETAIN", u->args,
-                               2); /* A fourth word names the index that makes the rule. */
+    /* Skip a retention rule with a fourth argument: that names the index that creates the rule
+     * itself. */
+    return u->argc > 3 || call(s, u, "TEMPORAL.RETAIN", u->args, 2);
 }
 
 void definition_extend(struct sink *s, const struct wal_record *u, uint32_t known)

@@ -1,5 +1,6 @@
-/* moonctl export rdb: the keys of a node, or of all primaries of its cluster, in one file that Redis loads. Each node sends a
- * snapshot as to a replica, and its values are written as they come. Types that only Moon has are left out and named. */
+/* moonctl export rdb writes the keys of a node, or of all primaries of its cluster, into one file
+ * that Redis loads. Each node sends a snapshot as it would to a replica, and its values are written
+ * as they arrive. Types that only Moon has are left out and reported. */
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -38,7 +39,8 @@ struct export
     const char *words[2];
     struct peer node;
     uint32_t reader; /* An enum reader. */
-    bool keeps; /* Definitions for Redis 8 are being kept. They are written before the first key. */
+    /* Definitions for Redis 8 are being collected. They are written before the first key. */
+    bool keeps;
     struct kept_definitions kept;
     const char *suggestions; /* A glob for the keys that hold suggestions, or NULL. */
     bool alone;
@@ -104,11 +106,12 @@ static void add_key(struct export *e, struct snapshot *s)
     e->keys++;
 }
 
-/* Linking a large vector set takes longer than a node waits for its reader, so the sets are rewritten after the snapshot. */
+/* A key that is written after the snapshot. Building the graph of a large vector set takes longer
+ * than a node waits for a snapshot's reader. */
 struct later_key {
     uint32_t db;
     int64_t expire_ms;
-    size_t key_bytes, value_bytes; /* Both follow. */
+    size_t key_bytes, value_bytes; /* The key and the value follow this struct. */
 };
 
 static void add_key_now_or_later(struct export *e, struct snapshot *s)
@@ -142,7 +145,7 @@ static void add_later_keys(struct export *e, bool wanted)
     buf_free(&e->later);
 }
 
-/* All groups have the same definitions: the first speaks for them. */
+/* All groups have the same definitions, so only those of the first group are used. */
 static void add_record(struct export *e, struct bytes field, const struct slot_set *slots,
                        bool first)
 {
@@ -171,7 +174,9 @@ static void add_snapshot(struct export *e, struct peer *p, const struct slot_set
     snapshot_close(&s);
 }
 
-/* Keys of a slot that moves meanwhile could be missed. Marks of a move key by key stand in a node's own line only. */
+/* Checks that the node's slots have not changed and are not migrating, since keys of a moving slot
+ * could be missed. Each node must be asked, because CLUSTER NODES marks a key-by-key migration only
+ * in the node's own line. */
 static bool keeps_slots(struct peer *p, const struct slot_set *slots)
 {
     struct members now = members_read(p, false);

@@ -1,6 +1,7 @@
-/* One follower for each primary of the source. When a primary is replaced its follower is redirected. The followers of a Moon cluster
- * pass moving slots on to each other. With other sources, a follower whose slots change is replaced and copies them again: their streams
- * do not say in which order a key left one primary and reached the other. */
+/* Runs one follower thread for each primary of the source. When a primary is replaced, its follower
+ * is redirected. The followers of a Moon cluster hand moving slots over to each other. With other
+ * sources, a follower whose slots change is replaced and copies them again, because their streams
+ * do not show in which order a key left one primary and reached the other. */
 #include <stdio.h>
 
 #include "cli/copy/import.h"
@@ -68,7 +69,7 @@ static bool connect_feed(struct feed *f)
     return (!f->follower->from_cluster || PEER_CALL(&f->peer, "READONLY")->type != RESP_NULL);
 }
 
-/* The address that was given, or else any primary that is known. */
+/* Connects to the given source address, or else to any known primary. */
 struct peer *feeds_reach_source(struct import *im)
 {
     peer_forget(&im->source);
@@ -99,7 +100,8 @@ static struct member *primary_with(const struct members *list, const struct slot
     return NULL;
 }
 
-/* Finds the primary of each feed's group. Nodes that are still primaries are matched first. */
+/* Finds the current primary of each followed group. Nodes that are still primaries are matched
+ * first. */
 static void match_groups(const struct members *list, struct feed **feeds, size_t count,
                          struct member **out)
 {
@@ -123,7 +125,8 @@ static void match_groups(const struct members *list, struct feed **feeds, size_t
 static bool follow_members(struct import *im, const struct members *list, const struct peer *asked)
 {
     struct buf before = im->feeds;
-    struct peer copy = {.target = asked->target}; /* The feed that was asked may end. */
+    /* Copy the address, because the feed that owns `asked` may be freed below. */
+    struct peer copy = {.target = asked->target};
     bool same = true;
     snprintf(copy.address, sizeof copy.address, "%s", asked->target.host);
     copy.target.host = copy.address;
@@ -150,7 +153,8 @@ static bool follow_members(struct import *im, const struct members *list, const 
         feeds[i]->has_slots = owners[i]->slots > 0;
     }
     EACH_MEMBER (m, list) {
-        /* A primary without slots may get some at any time. */
+        /* With slot tracking, also follow a primary without slots, which may get some at any
+         * time. */
         bool needs_feed = m->slots > 0 || (im->is_tracked && m->primary_id[0] == 0 && !m->failed);
         for (size_t i = 0; i < count; i++)
             needs_feed &= owners[i] != m;
@@ -175,7 +179,8 @@ bool feeds_follow_topology(struct import *im)
     return same;
 }
 
-/* Notes the time at which the ends of the streams were read, once all of them have been reached. */
+/* Once the target has reached the ends that all streams had at an earlier poll, records that poll's
+ * time as the time up to which the target is complete. */
 static void track_lag(struct import *im, double asked_s, uint64_t lag)
 {
     bool is_reached = lag != UINT64_MAX;
@@ -190,7 +195,8 @@ static void track_lag(struct import *im, double asked_s, uint64_t lag)
     }
 }
 
-/* In a cluster of Moon master_repl_offset may be that of the group's own replication, so the end of the backlog is taken. */
+/* Uses the end of the backlog as the stream's end, because in a Moon cluster master_repl_offset may
+ * refer to the group's internal replication. */
 uint64_t feeds_lag(struct import *im)
 {
     uint64_t lag = im->feeds.len > 0 ? 0 : UINT64_MAX;

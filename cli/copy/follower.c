@@ -15,29 +15,38 @@
 #define RETRY_S 0.2
 #define POLL_MS 20
 #define ACK_S 0.1
-#define PASS_S 5.0    /* How long a slot that has moved is awaited from another follower. */
-#define SILENT_S 70.0 /* A primary pings every ten seconds. */
+/* How long to wait for another follower to hand over a slot that has moved. */
+#define PASS_S 5.0
+/* The source counts as lost after this long without data. A primary pings every ten seconds. */
+#define SILENT_S 70.0
 
 struct session {
     struct follower *f;
     struct peer source;
     char host[256];
     struct snapshot snapshot;
-    struct stream_place place; /* The position in the stream just after what the target has. */
+    /* The position in the source's stream up to which the target has everything. */
+    struct stream_place place;
     struct replay replay;
-    struct buf copied; /* The hashes of the snapshot's keys, if the target may have others. */
+    /* The hashes of the snapshot's keys, collected if the target may have other keys that must be
+     * deleted. */
+    struct buf copied;
     /* How far the unread input was scanned, and where its last whole transaction ends. */
     struct resp_parser parser;
     struct arena args;
     size_t scanned, whole;
     bool in_multi;
-    struct tracker *tracker; /* NULL unless the follower is tracked. */
+    struct tracker *tracker; /* NULL unless the source's stream reports slot moves (tracker.h). */
     struct slot_set copying; /* The slots of the snapshot that is being read. */
-    struct slot_set gaps;    /* The slots that it has reported to the target as incomplete. */
-    uint64_t seen, stale;    /* Keys of the snapshot, and keys that only the target has. */
+    /* The slots that this follower has reported to the target as incomplete. */
+    struct slot_set gaps;
+    /* The number of keys in the snapshot, and of keys that only the target has. */
+    uint64_t seen, stale;
     double reported_s;
-    uint64_t forked_at; /* The offset at which the stream of a promoted primary was entered. */
-    bool is_exact;      /* The sink has failed, but the target has exactly what precedes `place`. */
+    /* The offset at which this follower joined the stream of a newly promoted primary. */
+    uint64_t forked_at;
+    /* The sink has failed, but the target has exactly the stream up to `place`. */
+    bool is_exact;
 };
 
 static const struct resp_limits limits = {
@@ -129,7 +138,8 @@ static void take(struct session *s, enum rdb_what what, struct buf *args)
     }
     if (what == RDB_ABOUT && bytes_is(file->key, RECORD_FIELD) &&
         record_of_field(file->value, args, &u)) {
-        /* The source may have made the index anew since the last copy, with other fields. */
+        /* Drop the target's index first: the source may have recreated it with other fields since
+         * the last copy. */
         if (s->f->overwrites && u.engine == ENGINE_SEARCH && u.kind == SEARCH_INDEX && u.argc >= 2)
             (void)definition_call(s->replay.sink, u.db,
                                   (const struct bytes[]){BYTES_LIT("FT.DROPINDEX"), u.args[1]}, 2);
@@ -137,8 +147,9 @@ static void take(struct session *s, enum rdb_what what, struct buf *args)
     }
 }
 
-/* Keys that the source no longer has go last, so the target is never emptied. If they are the
- * greater part of a full copy, the source may have lost them, so the target keeps its files. */
+/* Finishes a copy by deleting the keys that the source no longer has. They are deleted last, so the
+ * target is never emptied. If they outnumber the keys of a full copy, the source may have lost
+ * data, so the target first sets its files aside. */
 static bool end_copy(struct session *s, bool is_whole, bool is_full)
 {
     struct sink *sink = s->replay.sink;
@@ -208,7 +219,8 @@ static void copy_slots(struct session *s, const struct slot_set *slots)
     peer_close(&p);
 }
 
-/* Publishes the tracker's state, and copies the slots that it wants. */
+/* Publishes the tracker's state, and copies again the slots for which the target has missed
+ * writes. */
 static void catch_up_slots(struct session *s)
 {
     struct tracker *t = s->tracker;
@@ -289,7 +301,7 @@ static void report_lag(struct session *s)
                                             NUMBER((cli_now_s() - equal_s) * 1000)},
                      3);
     }
-    /* Nothing of the stream is in doubt, so a failure here needs no full copy. */
+    /* No command of the stream is in flight, so a failure here needs no full copy. */
     s->is_exact = !sink_drain(s->replay.sink);
 }
 
@@ -308,7 +320,8 @@ static void stream(struct session *s)
         if (in.len > s->scanned) heard_s = cli_now_s();
         if (scan(s, in) && s->whole > 0) apply_whole(s, in);
         arena_rewind(&s->args, empty);
-        /* After a fork, the owners come first. */
+        /* Right after a failover, wait for the new primary's slot owners before copying any
+         * slots. */
         if (s->tracker != NULL && s->place.offset != s->forked_at && sink_is_ok(s->replay.sink))
             catch_up_slots(s);
         s->f->applied = s->place.offset;
@@ -324,7 +337,7 @@ static void stream(struct session *s)
     } while (goes_on(s) && peer_receive(&s->source, POLL_MS));
 }
 
-/* ---- one connection after the other */
+/* ---- Connecting and reconnecting */
 
 static void open_links(struct session *s)
 {
@@ -338,7 +351,8 @@ static void open_links(struct session *s)
     sink->tick_ctx = &s->snapshot;
     s->snapshot = (struct snapshot){.peer = &s->source};
     site_attach(sink, f->epoch);
-    EACH_LANE (l, sink) { /* A node that has restarted has forgotten the mode. */
+    /* Set import-mode on every connect, because a restarted node has forgotten it. */
+    EACH_LANE (l, sink) {
         sink_expect(sink,
                     SINK_CALL(sink, l, 0, BYTES_LIT("CONFIG"), BYTES_LIT("SET"),
                               BYTES_LIT("import-mode"), BYTES_LIT("yes")),
@@ -364,7 +378,7 @@ static void report(struct follower *f, enum cli_exit failure, const char *why)
     (void)pthread_mutex_unlock(&f->lock);
 }
 
-/* Returns false if another site has taken the source's address, or it has lost its WAL. */
+/* Returns false if another site has taken the source's address, or the source has lost its WAL. */
 static bool is_same_source(struct session *s)
 {
     if (strcmp(s->f->source_name, SITE_UNNAMED) == 0) return true;
@@ -377,7 +391,8 @@ static bool is_same_source(struct session *s)
                s->source.address);
 }
 
-/* Moves the place into the stream of a primary that was promoted in the followed group. */
+/* After a failover in the source, translates the stream position to the newly promoted primary's
+ * stream. */
 static void cross_fork(struct session *s)
 {
     const struct resp_value *reply = PEER_TRY(&s->source, "SITE", "FORK");
@@ -403,7 +418,8 @@ static bool has_old_json(struct peer *source)
     return false;
 }
 
-/* Returns whether another try can help. What the target has of a batch that failed is unknown, so a full copy follows that. */
+/* Follows the source over one connection. Returns whether a retry can help. After a failed batch it
+ * is unknown how much of it the target has, so a full copy follows. */
 static bool run_session(struct session *s)
 {
     open_links(s);

@@ -1,5 +1,6 @@
-/* cli/copy/follower.h: a thread that is a replica of one primary of the source, and writes what it gets into the target. After a broken
- * link it goes on where it was, if the source can; else it copies the slots again, over the old copy. */
+/* cli/copy/follower.h: a follower is a thread that acts as a replica of one primary of the source,
+ * and writes what it receives into the target. After a broken link it resumes where it was, if the
+ * source can. Otherwise it copies the slots again, over the old copy. */
 #ifndef MOON_CLI_COPY_FOLLOWER_H
 #define MOON_CLI_COPY_FOLLOWER_H
 
@@ -9,31 +10,34 @@
 
 enum follower_state { FOLLOWER_CONNECTS, FOLLOWER_COPIES, FOLLOWER_STREAMS, FOLLOWER_FAILED };
 struct follower {
-    /* Fixed when it starts. */
-    bool is_tracked; /* The stream says which slots it has (tracker.h). */
-    uint64_t epoch;  /* The standby's epoch, or 0 if it keeps no roles. */
+    /* The following fields do not change after the follower starts. */
+    bool is_tracked; /* The source's stream reports which slots it owns (tracker.h). */
+    /* The target's epoch as a standby site, or 0 if the target does not support site roles. */
+    uint64_t epoch;
     const char *source_name;
-    const _Atomic double *equal_s; /* The target has all that the source had at this time. */
+    /* The latest time as of which the target has all of the source's data. */
+    const _Atomic double *equal_s;
     bool from_cluster, from_moon, skips_refused;
-    bool overwrites; /* The target may have keys of these slots. */
+    bool overwrites; /* The target may already have keys in this follower's slots. */
 
-    pthread_mutex_t lock; /* It guards the next six fields. */
+    pthread_mutex_t lock; /* Guards the next six fields. */
     struct slot_set slots;
     struct target from, to;
-    char host[256], why[600]; /* `why` is empty while all is well. */
+    char host[256], why[600]; /* `why` is the current error, or empty. */
     enum cli_exit failure;
 
     _Atomic uint32_t state; /* An enum follower_state. */
     _Atomic uint64_t keys, refused;
-    _Atomic uint64_t
-        applied; /* The offset in the source's stream up to which the target has answered. */
+    /* The offset in the source's stream up to which the target has acknowledged all commands. */
+    _Atomic uint64_t applied;
     atomic_bool stops;
     pthread_t thread;
 };
 MUST_CHECK bool follower_start(struct follower *f, const struct target *from);
-/* Call it when its source has another primary. */
+/* Points the follower at the new primary of its source group. */
 void follower_redirect(struct follower *f, const struct target *from);
 struct slot_set follower_slots(struct follower *f);
-void follower_stop(struct follower *f); /* It first sends what it has received. */
+/* Stops the follower, after it has sent what it already received. */
+void follower_stop(struct follower *f);
 
 #endif

@@ -5,30 +5,31 @@
 
 #include "cli/copy/snapshot.h"
 
-/* ---- redis8_indexes.c */
+/* ---- Index definitions (redis8_indexes.c) */
 
 struct kept_definitions {
     struct arena arena;
     struct buf records; /* An array of struct wal_record. */
 };
 void kept_definitions_init(struct kept_definitions *k);
-/* Keeps a WAL record of the search engine. Returns false if Redis has no place for it. */
+/* Collects a WAL record of the search engine. Returns false if Redis cannot represent it. */
 bool kept_definitions_add(struct kept_definitions *k, const struct wal_record *u);
-/* Appends all that was kept, which must come before the keys, and frees it. An index that Redis cannot have is named on stderr.
- * Returns the number of indexes and dictionaries that were written. */
+/* Appends all collected definitions, which must come before the keys, and frees them. An index that
+ * Redis cannot represent is reported on stderr. Returns the number of indexes and dictionaries that
+ * were written. */
 uint64_t kept_definitions_write(struct kept_definitions *k, struct buf *out);
 
-/* ---- redis8_values.c */
+/* ---- Suggestions and vector sets (redis8_values.c) */
 
 #define VECTOR_SET "moon-vset" /* This is a vector set's module type in a snapshot. */
 
-/* Rewrites the current key of the snapshot into `out`, if it holds suggestions or a vector set, and then changes the snapshot's
- * type, module and value. Anything else stays as it is. Suggestions cannot be told from an application's own sorted set, so
- * their keys must match the glob `suggestions`, which may be NULL. */
+/* Rewrites the current key of the snapshot into `out`, if it holds suggestions or a vector set, and
+ * then changes the snapshot's type, module and value. Other keys are unchanged. Suggestions look
+ * like any other sorted set, so their keys must match the glob `suggestions`, which may be NULL. */
 void rewrite_for_redis8(struct snapshot *s, const char *suggestions, struct buf *out);
 
-/* ---- redis8_graph.c: Redis stores a vector set with its HNSW graph, and insists that every link has one in the other direction.
- * Moon's graphs have no such rule, so the export builds one that has. */
+/* ---- HNSW graphs (redis8_graph.c). Redis stores a vector set with its graph, and requires every
+ * link to be bidirectional. Moon's graphs are not, so the export builds one that is. */
 
 struct mutual_links {
     uint32_t count;

@@ -1,6 +1,7 @@
-/* moonctl import: follows a live Redis, Valkey or Moon into the target until the cutover. The moonctl that follows listens on a channel of
- * the target, so `status` and `cutover` reach it from any machine. A request is "number action"; an answer is "number code text", where
- * the code -1 only confirms the request. */
+/* moonctl import replicates a live Redis, Valkey or Moon into the target until the cutover. The
+ * following moonctl process subscribes to a channel of the target, so `status` and `cutover` reach
+ * it from any machine. A request is "number action". An answer is "number code text", where the
+ * code -1 only acknowledges the request. */
 #include "cli/copy/import.h"
 
 #include <math.h>
@@ -48,7 +49,7 @@ static void publish(struct peer *target, const char *channel, struct bytes text)
     peer_close(&p);
 }
 
-/* The text of the next message on a subscribed connection; NULL data if none came in time. */
+/* Returns the next message on a subscribed connection. Its data is NULL if none arrived in time. */
 static struct bytes next_message(struct peer *p, int wait_ms)
 {
     peer_forget(p);
@@ -84,7 +85,7 @@ static void answer(struct import *im, struct bytes number, int code, struct byte
     buf_free(&message);
 }
 
-/* Returns whether the import is over. */
+/* Handles a `status` or `cutover` request. Returns whether the import is over. */
 static bool serve(struct import *im, struct bytes request, enum cli_exit *code_out)
 {
     struct bytes number = fields_cut(&request, ' ');
@@ -105,7 +106,7 @@ static bool serve(struct import *im, struct bytes request, enum cli_exit *code_o
     return im->feeds.len == 0 && !bytes_is(request, "status");
 }
 
-/* Connects again, to any member that answers, and tells the followers which that is. */
+/* Reconnects to any member of the target that answers, and gives its address to the followers. */
 static void listen_on_target(struct following *w)
 {
     struct peer *p = &w->im->target;
@@ -132,7 +133,8 @@ static void listen_on_target(struct following *w)
     }
 }
 
-/* Says each new trouble once. Returns the failure of a follower that has given up. */
+/* Prints each new error of a follower once. Returns the exit code of a follower that has given
+ * up. */
 static enum cli_exit report_troubles(struct import *im, uint64_t *keys_out)
 {
     enum cli_exit code = CLI_OK;
@@ -166,7 +168,7 @@ static void copy_users(struct following *w)
     buf_free(&said);
 }
 
-/* Returns whether the import is over. */
+/* Runs the periodic check of the followers. Returns whether the import is over. */
 static bool look(struct following *w, bool compares_all, enum cli_exit *code_out)
 {
     struct import *im = w->im;
@@ -193,7 +195,8 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
     return im->cuts_over;
 }
 
-/* Makes the target the source's standby, unless its role has changed since the survey. */
+/* Makes the target a standby of the source, unless its role has changed since the initial checks
+ * (survey.c). */
 static enum cli_exit make_standby(struct import *im)
 {
     struct buf said = {.tag = MEM_CONN};
@@ -253,9 +256,9 @@ static enum cli_exit follow(struct import *im, bool compares_all)
         "import: ended without a cutover; the target stays in import-mode, and expires nothing");
 }
 
-/* ---- status and cutover */
+/* ---- moonctl import status and cutover */
 
-/* Returns CLI_NOT_FOUND if no import is following. */
+/* Sends a request to the running import. Returns CLI_NOT_FOUND if there is none. */
 static enum cli_exit request(struct peer *p, const char *action, double confirm_s, struct buf *said)
 {
     char text[64];
@@ -327,7 +330,7 @@ static enum cli_exit ask_follower(struct import_args *a, enum action action)
         &a->im.target, word,
         a->im.target.target.timeout_s > 0 ? a->im.target.target.timeout_s / 2 : CONFIRM_S, &said);
     bool is_silent = code == CLI_NOT_FOUND && has_listener(&a->im.target);
-    /* The subscription has made this connection unfit for other commands. */
+    /* Reconnect, because the subscription has made this connection unusable for other commands. */
     if (code == CLI_NOT_FOUND && a->forces && peer_connect(&a->im.target))
         a->im.to = site_of(&a->im.target);
     if (is_silent && a->im.to.is_standby)
@@ -392,7 +395,7 @@ static enum cli_exit run(struct import_args *a, enum action action)
 
 enum cli_exit cli_import(int argc, char **argv)
 {
-    static struct import_args a; /* It is too large for the stack. */
+    static struct import_args a; /* Static because it is too large for the stack. */
     a.im = (struct import){.source = PEER("import"),
                            .target = PEER("import"),
                            .feeds.tag = MEM_CONN,

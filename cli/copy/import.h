@@ -1,4 +1,4 @@
-/* cli/copy/import.h: what the files of `moonctl import` share. All of it is the main thread's. */
+/* cli/copy/import.h: what the files of `moonctl import` share. Only the main thread uses it. */
 #ifndef MOON_CLI_COPY_IMPORT_H
 #define MOON_CLI_COPY_IMPORT_H
 
@@ -6,35 +6,39 @@
 #include "cli/copy/site.h"
 #include "cli/tag_rules.h"
 
-/* This channel of the target carries requests to the moonctl that follows. */
+/* This pub/sub channel on the target carries requests to the running `moonctl import follow`. */
 #define IMPORT_CHANNEL "moonctl:import"
 #define IMPORT_ANSWERS "moonctl:import:answers"
 
-struct feed { /* A primary of the source that has slots. */
+struct feed { /* One primary of the source that is being followed. */
     struct follower *follower;
     struct peer peer; /* A connection for queries. */
     char host[256], id[41];
     bool has_slots;
-    uint64_t goal;          /* The end of its stream at the time import.goal_s. */
-    uint64_t end;           /* The end of its stream, when it was last asked. */
+    uint64_t goal;          /* The end offset of the primary's stream at the time import.goal_s. */
+    uint64_t end;           /* The end offset of the primary's stream at the last poll. */
     char last_trouble[600]; /* The follower's last error that was printed. */
 };
 struct import {
-    struct tag_rules tag_rules; /* The source's. */
+    struct tag_rules tag_rules; /* The source's hash tag rules. */
     struct peer source, target;
     bool replaces, replaces_live, skips_refused, cuts_over;
     bool from_cluster, from_moon;
-    bool is_tracked;  /* The source's streams say how its slots move (tracker.h). */
-    bool is_way_back; /* The source was promoted as the standby of the target. */
-    bool sets_aside;  /* The target's keys are not a copy of the source's. */
+    bool is_tracked; /* The source's streams report how its slots move (tracker.h). */
+    /* This is a failback: the source was the target's standby, and was promoted. */
+    bool is_way_back;
+    /* The target's keys are not a copy of the source's, so it sets its files aside first. */
+    bool sets_aside;
     struct site from, to;
-    uint64_t epoch; /* The target's epoch while this import follows, or 0 if it keeps no roles. */
-    _Atomic double equal_s; /* The target has all that the source had at this time. */
+    /* The target's site epoch during this import, or 0 if it does not support site roles. */
+    uint64_t epoch;
+    /* The latest time as of which the target has all of the source's data. */
+    _Atomic double equal_s;
     double goal_s;
-    struct buf users;       /* The names of those that were copied. */
+    struct buf users;       /* The names of the users that were copied. */
     struct buf feeds;       /* An array of pointers to struct feed. */
     struct slot_set copied; /* The slots of which the target may have keys. */
-    /* The commands that were refused, counted by followers that have ended. */
+    /* The number of commands that the target refused, summed over the followers that have ended. */
     uint64_t refused;
 };
 #define EACH_FEED(f, im)                                                                           \
@@ -42,23 +46,28 @@ struct import {
          at_ != NULL && (uint8_t *)at_ < (im)->feeds.data + (im)->feeds.len && (f = *at_) != NULL; \
          at_++)
 
-/* ---- survey.c: prints what will not come along. Refuses a source or a target that cannot work. */
+/* ---- Initial checks (survey.c). Prints what cannot be imported, and refuses a source or target
+ * that cannot work. */
 enum cli_exit import_survey(struct import *im);
 
-/* ---- feeds.c */
-/* Reads the source's topology, and starts, redirects and ends followers. Returns whether none had to be started or ended. */
+/* ---- Following the source's primaries (feeds.c) */
+/* Reads the source's topology, and starts, redirects and ends followers. Returns true if none had
+ * to be started or ended. */
 bool feeds_follow_topology(struct import *im);
-struct peer *feeds_reach_source(struct import *im); /* Returns any node of it, or NULL. */
+/* Returns a connection to any node of the source, or NULL. */
+struct peer *feeds_reach_source(struct import *im);
 void feeds_stop(struct import *im);
-/* Bytes of the source's streams that the target lacks. UINT64_MAX: a primary is not being followed at the moment. */
+/* Returns the bytes of the source's streams that the target lacks, or UINT64_MAX if some primary is
+ * not being followed now. */
 uint64_t feeds_lag(struct import *im);
-/* Appends a line for each feed, as of the last feeds_lag(). */
+/* Appends a status line for each followed primary, as of the last feeds_lag(). */
 void feeds_describe(struct import *im, struct buf *out);
 /* Sets import-mode on all members of the target that can be reached. Returns false if some could
  * not. */
 bool import_set_mode(const struct peer *target, const char *value);
 
-/* ---- cutover.c. Both append their report to `said`. After a failure of the first the source takes writes again. */
+/* ---- Ending an import (cutover.c). Both functions append their report to `said`. If
+ * import_cut_over() fails, the source takes writes again. */
 enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *said);
 enum cli_exit import_break_off(struct import *im, struct buf *said);
 

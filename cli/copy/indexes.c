@@ -1,5 +1,5 @@
-/* See indexes.h. Redis logs the commands of its search engine under names of their own, such as FT._CREATEIFNX, which mean that the
- * command does nothing if it was run already. A table gives the ordinary command for each. */
+/* See indexes.h. Redis replicates its search commands under internal names, such as FT._CREATEIFNX,
+ * which do nothing if the command was already run. A table gives the ordinary command for each. */
 #include "cli/copy/indexes.h"
 
 #include <stdio.h>
@@ -28,7 +28,7 @@ static const struct {
 
 static const char *ordinary_name(struct bytes name)
 {
-    (void)fields_skip(&name, "_"); /* Redis 8.10 may write this in front. */
+    (void)fields_skip(&name, "_"); /* Redis 8.10 may prefix the command name with an underscore. */
     for (size_t i = 0; i < COUNT_OF(names); i++)
         if (bytes_is(name, names[i].ordinary) ||
             (names[i].logged != NULL && bytes_is(name, names[i].logged)))
@@ -36,7 +36,8 @@ static const char *ordinary_name(struct bytes name)
     return NULL;
 }
 
-/* A temporary index becomes permanent, as it does in a snapshot. Returns the new number of words. */
+/* Removes the TEMPORARY option, so the index becomes permanent, as it does in a snapshot. Returns
+ * the new argument count. */
 static uint32_t drop_temporary(struct bytes *argv, uint32_t argc)
 {
     uint64_t count;
@@ -52,14 +53,16 @@ static uint32_t drop_temporary(struct bytes *argv, uint32_t argc)
     return argc;
 }
 
-/* Returns the error with which the target has refused the command for good, or no bytes. Other errors fail the sink. */
+/* Sends the command. Returns the error if the target refused it permanently, or else empty text.
+ * Other errors fail the sink. */
 static struct bytes run(struct sink *s, uint32_t db, const char *name, const struct bytes *argv,
                         uint32_t argc)
 {
     struct buf words = {.tag = MEM_CONN};
     buf_add(&words, argv, argc * sizeof *argv);
     *(struct bytes *)(void *)words.data = bytes_of(name);
-    /* Redis logs the deletion of the documents, too, so the options of a drop are left out. */
+    /* Leave out the options of FT.DROPINDEX, because Redis replicates the deletion of the documents
+     * separately. */
     if (strcmp(name, "FT.DROPINDEX") == 0) argc = 2;
     if (strcmp(name, "FT.CREATE") == 0) argc = drop_temporary((void *)words.data, argc);
     struct bytes error =

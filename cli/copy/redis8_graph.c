@@ -1,6 +1,7 @@
-/* Builds an HNSW graph (Malkov and Yashunin, 2016) in which every link is mutual (for_redis8.h). When a full node takes a nearer
- * neighbour, it gives up its farthest one, and that one gives it up too. The first link of each node is never cut, so the
- * graph stays in one piece. Distances are cosines of vectors rounded to 8 bits, which is exact enough to choose links. */
+/* Builds an HNSW graph (Malkov and Yashunin, 2016) in which every link is bidirectional
+ * (for_redis8.h). When a full node gains a nearer neighbour, it drops the link to its farthest one,
+ * on both sides. The first link of each node is never dropped, so the graph stays connected.
+ * Distances are cosines of vectors rounded to 8 bits, which is exact enough to choose links. */
 #include <math.h>
 
 #include "cli/cli.h"
@@ -12,7 +13,7 @@
 #define LEVEL_MAX 15u
 
 struct node {
-    uint8_t *links; /* It has a struct mutual_links for each level. */
+    uint8_t *links; /* One struct mutual_links for each level of the node. */
     float inverse_length;
     uint32_t top_level, visit;
 };
@@ -23,7 +24,7 @@ struct mutual_graph {
     uint32_t dim, m, entry, visit;
     struct arena arena;
     uint32_t found_count;
-    struct found { /* The nearest comes first. */
+    struct found { /* The search results, nearest first. */
         struct mutual_link link;
         bool is_expanded, is_linked;
     } found[CANDIDATES];
@@ -55,7 +56,7 @@ static float dot(const struct mutual_graph *g, uint32_t a, uint32_t b)
     const int8_t *x = g->vectors + (size_t)a * g->dim, *y = g->vectors + (size_t)b * g->dim;
     int32_t sum = 0;
     size_t i = 0;
-    for (; i + 32 <= g->dim; i += 32) /* A loop of fixed length becomes vector instructions. */
+    for (; i + 32 <= g->dim; i += 32) /* The compiler vectorizes an inner loop of fixed length. */
         for (size_t lane = 0; lane < 32; lane++)
             sum += x[i + lane] * y[i + lane];
     for (; i < g->dim; i++)
@@ -68,7 +69,7 @@ static float distance(const struct mutual_graph *g, uint32_t a, uint32_t b)
     return 1 - dot(g, a, b) * g->nodes[a].inverse_length * g->nodes[b].inverse_length;
 }
 
-/* ---- searching */
+/* ---- Searching the graph */
 
 static void offer(struct mutual_graph *g, uint32_t node, uint32_t other, uint32_t wanted)
 {
@@ -98,7 +99,7 @@ static void search(struct mutual_graph *g, uint32_t node, uint32_t entry, uint32
     }
 }
 
-/* ---- linking */
+/* ---- Linking a node */
 
 static void forget(struct mutual_links *links, uint32_t other)
 {
@@ -108,8 +109,8 @@ static void forget(struct mutual_links *links, uint32_t other)
     links->link[i] = links->link[--links->count];
 }
 
-/* Makes room at `node` by cutting its longest link that is longer than `least`. Returns false if it
- * is full and has none to spare. */
+/* Frees a link slot at `node` by dropping its longest link that is longer than `least`. Returns
+ * false if the node is full and no link can be dropped. */
 static bool make_room(struct mutual_graph *g, uint32_t node, uint32_t level, float least)
 {
     struct mutual_links *links = mutual_graph_links(g, node, level);
@@ -133,7 +134,8 @@ static void add_link(struct mutual_graph *g, uint32_t node, uint32_t level, stru
     other->link[other->count++] = link;
 }
 
-/* A candidate that is nearer to a neighbour than to the node can be reached through that neighbour. */
+/* True if the candidate is nearer to an existing neighbour than to the node, and so can be reached
+ * through that neighbour. */
 static bool is_covered(const struct mutual_graph *g, const struct mutual_links *links,
                        struct mutual_link candidate)
 {
@@ -142,7 +144,8 @@ static bool is_covered(const struct mutual_graph *g, const struct mutual_links *
     return false;
 }
 
-/* The first round takes candidates in new directions, the second any, and the third also those that have nearer links. */
+/* Links a node to the search results, in three rounds: first candidates in new directions, then any
+ * candidates, and last those that must drop a shorter link to accept this one. */
 static void connect_node(struct mutual_graph *g, uint32_t node, uint32_t level)
 {
     struct mutual_links *own = mutual_graph_links(g, node, level);
@@ -157,7 +160,8 @@ static void connect_node(struct mutual_graph *g, uint32_t node, uint32_t level)
             f->is_linked = true;
         }
     }
-    /* The node before this one has only one link that stays, so it can always make room. */
+    /* If no link was made, link to the previously inserted node. That has only one permanent link,
+     * so it can always free a slot. */
     if (level == 0 && own->count == 0 && make_room(g, node - 1, 0, -1))
         add_link(g, node, 0,
                  (struct mutual_link){.to = node - 1, .distance = distance(g, node, node - 1)});

@@ -1,5 +1,5 @@
-/* Collects the definitions of a snapshot, and writes them as the data that RediSearch keeps beside its keys (for_redis8.h). Redis
- * has indexes in database 0 only, and knows no workspaces. */
+/* Collects the definitions of a snapshot, and writes them as the auxiliary RDB data of RediSearch
+ * (for_redis8.h). Redis has indexes in database 0 only, and has no workspaces. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -72,7 +72,8 @@ static bool add_index(const struct kept_definitions *k, const struct wal_record 
     return refusal == NULL;
 }
 
-/* A dictionary may come in several WAL records. The first of them writes the words of all. */
+/* A dictionary may be split over several WAL records. The call for the first one writes the words
+ * of all. */
 static bool add_dictionary(const struct kept_definitions *k, const struct wal_record *first,
                            struct buf *out)
 {

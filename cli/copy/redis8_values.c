@@ -11,7 +11,7 @@
 #include "shard/rdb/module.h"
 #include "shard/rdb/types.h"
 
-/* ---- suggestions */
+/* ---- Suggestions */
 
 static bool cut_at_zero(struct bytes *member, struct bytes *out)
 {
@@ -22,7 +22,8 @@ static bool cut_at_zero(struct bytes *member, struct bytes *out)
     return true;
 }
 
-/* This rules out most other sorted sets that the pattern matches. */
+/* True if `folded` looks like the case-folded form of `text`. This rules out most ordinary sorted
+ * sets that the pattern matches. */
 static bool is_folded(struct bytes folded, struct bytes text)
 {
     size_t same = 0;
@@ -55,7 +56,7 @@ static bool rewrite_suggestions(struct rdb_in *in, struct buf *out)
     return true;
 }
 
-/* ---- vector sets */
+/* ---- Vector sets */
 
 enum { EFFECT_SHAPE = 1, EFFECT_PUT, EFFECT_ATTRIBUTES };
 enum { QUANT_F32, QUANT_INT8, QUANT_BIN };
@@ -65,7 +66,7 @@ enum { HAS_PROJECTION = 1, HAS_ATTRIBUTES = 2 };
 
 struct element {
     struct bytes name, attributes, vector;
-    uint64_t length_and_range; /* It holds two floats. */
+    uint64_t length_and_range; /* Two floats, packed into one integer. */
 };
 struct vector_set {
     struct {
@@ -98,7 +99,8 @@ static bool take_element(struct rdb_in *in, struct vector_set *s)
     return true;
 }
 
-/* The only attributes that a snapshot has apart from their element are the links of Moon's graph. */
+/* Skips an attributes effect. In a snapshot, separate attribute effects hold only the links of
+ * Moon's own graph. */
 static bool skip_links(struct rdb_in *in)
 {
     struct bytes text;
@@ -107,8 +109,8 @@ static bool skip_links(struct rdb_in *in)
            rdb_take(in, len, &text);
 }
 
-/* A snapshot puts each element once. Returns false if it holds an effect that this moonctl does not
- * know. */
+/* Decodes a vector set's effects, in which each element appears once. Returns false on an effect
+ * that this moonctl does not know. */
 static bool take_effects(struct vector_set *s)
 {
     struct rdb_in in;
@@ -144,7 +146,7 @@ static void add_rounded(struct vector_set *s, struct bytes vector)
     s->rounded.len += s->shape.dim;
 }
 
-/* The matrix of REDUCE, whose signs are those of Hadamard's. */
+/* Writes the projection matrix for REDUCE, whose signs are those of a Hadamard matrix. */
 static void add_projection(const struct vector_set *s, struct buf *out)
 {
     struct buf matrix = {.tag = MEM_CONN};
@@ -158,7 +160,8 @@ static void add_projection(const struct vector_set *s, struct buf *out)
     buf_free(&matrix);
 }
 
-/* id | top level | for each level: count, room, the ids of the links | length and range. Ids begin at 1. */
+/* Writes one element and its graph node. The node is its id (from 1), its top level, then for each
+ * level the link count, capacity and linked ids, and last the vector's length and range. */
 static void add_node(const struct vector_set *s, const struct mutual_graph *g, uint32_t node,
                      struct buf *out)
 {

@@ -9,7 +9,8 @@
 #include "shard/base/num.h"
 #include "shard/base/xxh3.h"
 
-/* The wrappers of node/replication/psync/translate.h. */
+/* The wrapper commands that a Moon source puts in its stream
+ * (node/replication/psync/translate.h). */
 #define TRY_SCRIPT "redis.pcall(unpack(ARGV))"
 #define NOT_MOON_SCRIPT "redis.call(unpack(ARGV))"
 #define RECORD_PREFIX "moon-unit:"
@@ -17,7 +18,7 @@
 
 #define BORROWED_KEY "{moonctl-import}:%zu"
 
-struct shape { /* Where a command has its keys, according to the target. */
+struct shape { /* A command's key positions, as the target's COMMAND INFO gives them. */
     char name[32];
     size_t len;
     int64_t first, last, step;
@@ -49,7 +50,8 @@ static bool is_wanted(const struct replay *r, struct bytes key)
     return slot_set_has(&r->tracker->live, slot);
 }
 
-/* Notes a change that no copy of single slots could undo. */
+/* Records a change that affects more than one slot, so that recopying single slots cannot undo it
+ * after a failover. */
 static void note_wide(const struct replay *r)
 {
     if (r->tracker != NULL) r->tracker->wide_flows = UINT64_MAX;
@@ -57,7 +59,8 @@ static void note_wide(const struct replay *r)
 
 /* ---- WAL records */
 
-/* The WAL record of an index that FT.ALTER has extended repeats all its words. */
+/* Creates or extends an index. After FT.ALTER, the WAL record repeats the index's whole
+ * definition. */
 static void define_index(struct replay *r, const struct wal_record *u)
 {
     struct known_index fresh = {.hash = xxh3(u->args[1]) + u->db, .words = u->argc}, *known = NULL;
@@ -72,13 +75,14 @@ static void define_index(struct replay *r, const struct wal_record *u)
         buf_add(&r->indexes, &fresh, sizeof fresh);
 }
 
-/* Quotas could refuse what the source has taken, so they are set at the end. All followers share the list. */
+/* Workspace quotas are set only at the end, because they could refuse writes that the source
+ * accepted. All followers share this list. */
 static struct {
     pthread_mutex_t lock;
     struct buf all; /* An array of struct quotas. */
 } deferred = {.lock = PTHREAD_MUTEX_INITIALIZER, .all.tag = MEM_CONN};
 struct quotas {
-    char words[4][40]; /* The id, and the quotas of keys, bytes and operations. */
+    char words[4][40]; /* The workspace id, and its quotas of keys, bytes and operations. */
 };
 
 static void keep_quotas(const struct wal_record *u)
@@ -139,8 +143,9 @@ static const struct shape *shape_of(struct replay *r, struct bytes name)
     const struct resp_value *info = SINK_CALL(r->sink, r->sink->lanes, r->sink->lanes->db,
                                               BYTES_LIT("COMMAND"), BYTES_LIT("INFO"), name);
     memcpy(s.name, name.data, s.len);
-    if (info->count == 1 &&
-        info->items[0].count >= 6) { /* An unknown command goes where its error comes from. */
+    /* An unknown command keeps the default key position, and the node that gets it returns the
+     * error. */
+    if (info->count == 1 && info->items[0].count >= 6) {
         const struct resp_value *row = info->items[0].items;
         s.first = row[3].integer;
         s.last = row[4].integer;
@@ -149,7 +154,9 @@ static const struct shape *shape_of(struct replay *r, struct bytes name)
         for (uint32_t i = 0; i < row[2].count; i++)
             s.must_ask |= bytes_is(row[2].items[i].text, "movablekeys");
     }
-    if (bytes_is(name, "XGROUP")) { /* It is frequent, and only its subcommands tell their keys. */
+    /* XGROUP is special-cased because it is frequent, and only its subcommands declare key
+     * positions. */
+    if (bytes_is(name, "XGROUP")) {
         s.first = s.last = 2;
         s.step = 1;
         s.must_ask = false;
@@ -158,7 +165,8 @@ static const struct shape *shape_of(struct replay *r, struct bytes name)
     return (struct shape *)(void *)(r->shapes.data + r->shapes.len) - 1;
 }
 
-/* The server names the keys but not their places: each is the first such argument that is still free. */
+/* Finds the key positions with COMMAND GETKEYS. That returns names, so each is matched to the first
+ * equal argument not yet taken. */
 static void ask_keys(struct replay *r, const struct bytes *argv, uint32_t argc)
 {
     const struct bytes head[] = {BYTES_LIT("COMMAND"), BYTES_LIT("GETKEYS")};
@@ -179,7 +187,7 @@ static void ask_keys(struct replay *r, const struct bytes *argv, uint32_t argc)
         }
 }
 
-/* Fills r->keys with the numbers of the arguments that are keys. */
+/* Fills r->keys with the indexes of the arguments that are keys. */
 static size_t find_keys(struct replay *r, const struct bytes *argv, uint32_t argc)
 {
     const struct shape *s = shape_of(r, argv[0]);
@@ -191,7 +199,7 @@ static size_t find_keys(struct replay *r, const struct bytes *argv, uint32_t arg
     return COUNT_IN(uint32_t, &r->keys);
 }
 
-/* ---- keys of several slots, which only a single server can have in one command */
+/* ---- Commands with keys in several slots, which only a standalone source can send */
 
 static void copy_key(struct replay *r, uint32_t db, struct bytes from, struct bytes to)
 {
@@ -228,7 +236,8 @@ static uint32_t database_of(const struct replay *r, const struct bytes *argv, ui
     return (uint32_t)db;
 }
 
-/* The command runs on copies of its keys in one slot, and those are copied back. */
+/* Runs a cross-slot command on temporary copies of its keys in one slot, then copies the results
+ * back. */
 static void run_on_copies(struct replay *r, const struct bytes *argv, uint32_t argc)
 {
     const uint32_t *at = (const void *)r->keys.data;
@@ -258,9 +267,8 @@ static void run_on_copies(struct replay *r, const struct bytes *argv, uint32_t a
 
 static void send_across(struct replay *r, const struct bytes *argv, uint32_t argc)
 {
-    bool sets =
-        bytes_is(argv[0], "MSET") ||
-        bytes_is(argv[0], "MSETNX"); /* The latter is in the stream only if it has set them. */
+    /* MSETNX is replicated only if it succeeded, so it is treated as MSET. */
+    bool sets = bytes_is(argv[0], "MSET") || bytes_is(argv[0], "MSETNX");
     if (!sets && !bytes_is(argv[0], "DEL") && !bytes_is(argv[0], "UNLINK")) {
         run_on_copies(r, argv, argc);
         return;
@@ -294,7 +302,7 @@ static void send_with_keys(struct replay *r, const struct bytes *argv, uint32_t 
         sink_send(s, r->db, argv[at[0]], argv, argc);
 }
 
-/* ---- commands without keys */
+/* ---- Commands without keys */
 
 static bool is_of_source(void *replay, uint32_t db, struct bytes key)
 {
@@ -316,7 +324,7 @@ static void flush(struct replay *r, const struct bytes *argv, uint32_t argc)
         return;
     }
     if (r->db != 0 && !r->sink->has_databases && bytes_is(argv[0], "FLUSHDB"))
-        return; /* Nothing was taken from there. */
+        return; /* The target has only database 0, so nothing was imported from this database. */
     EACH_LANE (l, r->sink) {
         sink_send_to(r->sink, l, r->sink->has_databases ? r->db : 0, argv, argc);
     }
@@ -328,7 +336,8 @@ static bool is_dropped(const struct replay *r, struct bytes name)
                                         "SPUBLISH", "SCRIPT",   "CLUSTER", "TRIMSLOTS"};
     for (size_t i = 0; i < COUNT_OF(names); i++)
         if (bytes_is(name, names[i])) return true;
-    return r->from_moon && fields_skip(&name, "FT."); /* Moon sends its indexes as WAL records. */
+    /* Drop FT.* commands from a Moon source, which also sends its indexes as WAL records. */
+    return r->from_moon && fields_skip(&name, "FT.");
 }
 
 static void take_record(struct replay *r, struct bytes record)

@@ -1,5 +1,5 @@
 /* cli/copy/replay.h: sends the commands of a replication stream to a target whose slots are
- * distributed differently. One thread uses a replay, and its sink remembers failures. */
+ * distributed differently. One thread uses a replay, and failures are stored in its sink. */
 #ifndef MOON_CLI_COPY_REPLAY_H
 #define MOON_CLI_COPY_REPLAY_H
 
@@ -7,14 +7,14 @@
 #include "cli/copy/tracker.h"
 
 struct replay {
-    /* Set by the caller. */
+    /* The caller sets the following fields. */
     struct sink *sink;
-    struct slot_set
-        slots; /* The source's slots. Commands about others belong to a move, and are dropped. */
+    /* The source's slots. Commands on other slots belong to a migration, and are dropped. */
+    struct slot_set slots;
     bool from_cluster, from_moon;
     bool keeps_empty_json; /* The source has a RedisJSON before version 8. */
     uint32_t db;
-    struct tracker *tracker; /* If set, its live slots count instead of `slots`. */
+    struct tracker *tracker; /* If set, the tracker's live slots are used instead of `slots`. */
 
     struct buf shapes, indexes, keys, args;
 };
@@ -22,7 +22,8 @@ void replay_init(struct replay *r);
 void replay_free(struct replay *r);
 void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc);
 void replay_record(struct replay *r, const struct wal_record *u);
-/* When all replays have ended: gives the workspaces the quotas that they have on the source. */
+/* Gives the target's workspaces the quotas that they have on the source. Call it when all replays
+ * have ended. */
 MUST_CHECK bool replay_set_quotas(const struct peer *target);
 
 #endif

@@ -8,10 +8,13 @@
 
 #define SEND_BYTES (64u << 10)
 #define UNANSWERED_MAX 8192u
-#define BATCH_BYTES (32u << 10) /* The target serves no other client while it loads a batch. */
-#define KEY_OVERHEAD_BYTES 128u /* In a batch: three headers, the expiry and the type. */
+/* Batches are small because the target serves no other client while it loads one. */
+#define BATCH_BYTES (32u << 10)
+/* The overhead of one key in a batch: three RESP headers, the expiry and the type. */
+#define KEY_OVERHEAD_BYTES 128u
 #define KEY_BYTES_SHOWN 64u
-#define REPLY_S_MIN 120.0 /* A large value, or a disk that is behind, takes its time. */
+/* The minimum reply timeout. A large value or a slow disk can delay a reply for long. */
+#define REPLY_S_MIN 120.0
 
 struct bytes number_text(char text[static 24], int64_t n)
 {
@@ -38,10 +41,12 @@ static void add_lane(struct sink *s, struct member *m)
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
         if (slot_set_has(&slots, slot)) s->lane_of[slot] = (uint16_t)s->count;
     if (m->peer == &s->entry) m->own.target = s->entry.target;
-    m->peer = NULL; /* A lane has a connection of its own. */
+    /* Do not reuse the entry connection: each lane (the pipeline to one primary) opens its own. */
+    m->peer = NULL;
     m->own.verb = s->entry.verb;
     struct peer *p = member_peer(m);
-    if (s->members.cluster) (void)PEER_CALL(p, "READONLY"); /* See peer_ask_node_only(). */
+    /* Keeps a node in proxy mode from forwarding; see peer_ask_node_only(). */
+    if (s->members.cluster) (void)PEER_CALL(p, "READONLY");
     if (p->target.timeout_s > 0 && p->target.timeout_s < REPLY_S_MIN)
         p->target.timeout_s = REPLY_S_MIN;
     s->lanes[s->count++] = (struct lane){.peer = p, .keys.tag = MEM_CONN};
@@ -89,7 +94,7 @@ void sink_close(struct sink *s)
     mem_free(MEM_CONN, s, sizeof *s);
 }
 
-/* ---- replies */
+/* ---- Reading replies */
 
 static bool is_one_of(struct bytes word, const char *list)
 {
@@ -155,7 +160,7 @@ static void read_replies(struct sink *s, struct lane *l, uint32_t left)
     l->keys_read = 0;
 }
 
-/* ---- commands */
+/* ---- Sending commands */
 
 static void expect_reply(struct lane *l, struct bytes what, bool is_batch)
 {
@@ -313,14 +318,15 @@ const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
     read_replies(s, l, 0);
     select_db(s, l, db);
     if (!sink_is_ok(s)) return &none;
-    link_add(&l->peer->link, argv, argc); /* The arguments may point into the last reply. */
+    /* Queue the command before freeing the last reply, into which the arguments may point. */
+    link_add(&l->peer->link, argv, argc);
     peer_forget(l->peer);
     const struct resp_value *reply = peer_read(l->peer);
     take_failure(s, l->peer);
     return reply;
 }
 
-/* ---- the keys that are there */
+/* ---- Scanning the target's keys */
 
 void databases_of(struct bytes info, uint64_t out[static 4])
 {

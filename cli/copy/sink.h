@@ -1,5 +1,6 @@
-/* cli/copy/sink.h: a running node or cluster that data is written into: a pipeline to each primary, and commands routed by slot.
- * The first failure sticks, and nothing is sent twice. One thread uses a sink. */
+/* cli/copy/sink.h: a sink is a running node or cluster that data is written into. It has one
+ * pipeline (a lane) to each primary, and routes commands by slot. The first failure is kept, and
+ * nothing is sent twice. One thread uses a sink. */
 #ifndef MOON_CLI_COPY_SINK_H
 #define MOON_CLI_COPY_SINK_H
 
@@ -10,7 +11,8 @@
 struct lane {
     struct peer *peer;
     uint32_t db, unanswered;
-    /* For each unanswered command: whether it is a batch, a length, and the start of its key, for errors. */
+    /* For error messages, each unanswered command has an entry here: whether it is a batch, a
+     * length, and the start of its key. */
     struct buf keys;
     size_t keys_read;
 };
@@ -20,7 +22,7 @@ struct batch {       /* The keys of one slot and database that sink_load() has n
     uint32_t db, slot, keys;
 };
 struct sink {
-    struct peer entry; /* The failures of all lanes stick to this one. */
+    struct peer entry; /* The initial connection. The failures of all lanes are also stored here. */
     struct members members;
     bool has_databases; /* False for a cluster that has only database 0. */
     struct lane *lanes;
@@ -28,15 +30,17 @@ struct sink {
     uint16_t lane_of[SLOT_COUNT];
     struct buf payload;
     struct batch batch;
-    bool skips_refused; /* A command that the target does not take is counted instead. */
-    bool
-        may_pass; /* The failure may be over at the next try: a lost connection, a failover, a slot that has moved. */
-    /* The keys of sink_load() that existed already, and the commands that were skipped. */
+    /* A command that the target refuses is counted in `refused`, instead of failing the sink. */
+    bool skips_refused;
+    /* The failure may be transient: a lost connection, a failover, or a slot that has moved. */
+    bool may_pass;
+    /* The number of keys that sink_load() found already existing, and of commands that were
+     * skipped. */
     uint64_t kept, refused;
     void (*tick)(void *ctx); /* If not NULL, it is called from time to time during long work. */
     void *tick_ctx;
 };
-/* Connects to the target of `like`, which was resolved. Never NULL. */
+/* Connects to the same, already resolved, address as `like`. Never returns NULL. */
 struct sink *sink_open(const struct peer *like);
 void sink_close(struct sink *s);
 static inline bool sink_is_ok(const struct sink *s)
@@ -45,18 +49,22 @@ static inline bool sink_is_ok(const struct sink *s)
 }
 #define EACH_LANE(l, s) for (struct lane *l = (s)->lanes; l < (s)->lanes + (s)->count; l++)
 
-/* Queues a command for the primary of the key's slot, or for a lane. */
+/* Queues a command for the primary of the key's slot. sink_send_to() queues it for a given
+ * connection. */
 void sink_send(struct sink *s, uint32_t db, struct bytes key, const struct bytes *argv,
                uint32_t argc);
 void sink_send_to(struct sink *s, struct lane *l, uint32_t db, const struct bytes *argv,
                   uint32_t argc);
-/* Both queue the last key of a snapshot. The first replaces a key that exists. The second keeps it, and sends runs of one slot as
- * one command, which is much faster; only sink_drain() makes sure that they are sent. */
+/* Both functions queue the snapshot's current key. sink_replace() overwrites an existing key.
+ * sink_load() keeps it, and batches consecutive keys of one slot into one command, which is much
+ * faster; only sink_drain() makes sure that they are sent. */
 void sink_replace(struct sink *s, const struct snapshot *from);
 void sink_load(struct sink *s, const struct snapshot *from, uint32_t slot);
-void sink_apply(struct sink *s, const struct wal_record *u); /* The record must concern a key. */
-bool sink_drain(struct sink *s);                             /* Waits for all replies. */
-/* Drains the lane, sends one command and returns its reply, which may be an error. It lasts until the lane's next call. */
+/* Queues a WAL record, which must concern a key. */
+void sink_apply(struct sink *s, const struct wal_record *u);
+bool sink_drain(struct sink *s); /* Waits for all replies. */
+/* Waits for the connection's outstanding replies, sends one command and returns its reply, which
+ * may be an error. The reply is valid until the next call on that connection. */
 const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
                                    const struct bytes *argv, uint32_t argc);
 #define SINK_CALL(s, l, db, ...)                                                                   \
@@ -65,14 +73,14 @@ const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
 struct lane *sink_lane(struct sink *s, struct bytes key);
 /* Tells whether an error is about the command itself, and not about the state of the target or the rights of the user. */
 bool sink_error_is_final(struct bytes error);
-/* Makes an error reply the sink's failure. `what` names the key or the definition. */
+/* If the reply is an error, makes it the sink's failure. `what` names the key or the definition. */
 void sink_expect(struct sink *s, const struct resp_value *reply, struct bytes what);
 
 uint64_t sink_count_keys(struct sink *s);
 /* Counts the keys with this prefix, and deletes those for which `deletes`, which may be NULL, is true. */
 typedef bool sink_deletes(void *ctx, uint32_t db, struct bytes key);
 uint64_t sink_scan(struct sink *s, struct bytes prefix, sink_deletes *deletes, void *ctx);
-/* The databases that have keys, by INFO, as bits. */
+/* Sets a bit for each database that has keys according to the INFO text. */
 void databases_of(struct bytes info, uint64_t out[static 4]);
 
 struct keys_text {

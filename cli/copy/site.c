@@ -24,7 +24,8 @@ struct site site_of(struct peer *p)
     return s;
 }
 
-/* A single node that becomes a cluster loses the end of its name. */
+/* True if two site names mean the same site. A standalone node that becomes a cluster loses the
+ * part of its name from the "-" on. */
 bool site_names_match(const char *a, const char *b)
 {
     size_t len = strcspn(a, "-");
@@ -83,7 +84,7 @@ void site_report_missing(const struct peer *like, struct buf *said)
     sink_close(s);
 }
 
-/* ---- The commands of an attached connection. */
+/* ---- Commands on a connection that site_attach() has prepared. */
 
 void site_attach(struct sink *s, uint64_t epoch)
 {
@@ -185,7 +186,8 @@ void site_copy_users(struct peer *source, const struct peer *target, uint64_t ep
         if (!bytes_equal(line_of(ours, name), line)) changed |= set_user(&to, line, said);
         buf_addf(copied, "%.*s ", BYTES_ARG(name));
     }
-    if (changed) (void)PEER_TRY(&to, "ACL", "SAVE"); /* A single node may have a file of users. */
+    /* A standalone node may keep its users in an ACL file. */
+    if (changed) (void)PEER_TRY(&to, "ACL", "SAVE");
     ours = PEER_CALL(&to, "ACL", "LIST");
     for (uint32_t i = 0; i < ours->count; i++) {
         struct bytes name = name_in(ours->items[i].text);

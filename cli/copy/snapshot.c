@@ -11,9 +11,10 @@
 
 #define UNKNOWN_SIZE (UINT64_MAX / 2)
 #define LINE_BYTES 256u
-#define SILENT_S_MIN 60.0 /* A server that is saving already lets a replica wait. */
+/* The minimum read timeout. A server that is already saving makes a new replica wait. */
+#define SILENT_S_MIN 60.0
 
-/* ---- input. link.used is where the value that is being read begins. */
+/* ---- Reading the input. link.used is the offset at which the current value begins. */
 
 static struct bytes unread(const struct snapshot *s)
 {
@@ -52,7 +53,8 @@ static bool read_more(struct rdb_in *in, size_t need)
     rdb_sum(in);
     bool ok = receive(s, kept + need);
     uint64_t have = unread(s).len - kept;
-    if (have > in->size - offset) have = in->size - offset; /* Commands follow. */
+    /* Stop at the end of the RDB file, which replication commands follow. */
+    if (have > in->size - offset) have = in->size - offset;
     in->summed = in->at = unread(s).data + kept;
     in->end = in->at + have;
     in->end_offset = offset + have;
@@ -64,7 +66,7 @@ static void drop_read(struct snapshot *s)
     s->peer->link.used = (size_t)(s->in.at - s->peer->link.in.data);
 }
 
-/* The next line that is not empty. */
+/* Reads the next line that is not empty. */
 static bool take_line(struct snapshot *s, char out[static LINE_BYTES])
 {
     for (size_t len = 0; len + 1 < LINE_BYTES && receive(s, 1);) {
@@ -77,16 +79,18 @@ static bool take_line(struct snapshot *s, char out[static LINE_BYTES])
                      s->peer->address);
 }
 
-/* ---- the handshake */
+/* ---- The replication handshake */
 
 static bool ask(struct snapshot *s, const struct stream_place *from)
 {
     struct peer *p = s->peer;
     char line[LINE_BYTES], next[NUM_I64_TEXT_MAX];
     bool known = from != NULL && from->id[0] != 0;
+    /* Errors are ignored, because a server need not know these options. */
     (void)PEER_TRY(p, "REPLCONF", "capa", "eof", "capa", "psync2", "capa", "moon", "capa",
-                   "moon-landmarks");                  /* A server need not know an option. */
-    (void)PEER_TRY(p, "REPLCONF", "version", "9.0.0"); /* Valkey chooses its format by it. */
+                   "moon-landmarks");
+    /* Valkey chooses its RDB format by the replica's version. */
+    (void)PEER_TRY(p, "REPLCONF", "version", "9.0.0");
     if (from == NULL) (void)PEER_CALL(p, "REPLCONF", "rdb-only", "1");
     snprintf(next, sizeof next, "%lld", known ? (long long)from->offset + 1 : -1LL);
     PEER_SEND(p, BYTES_LIT("PSYNC"), bytes_of(known ? from->id : "?"), bytes_of(next));
@@ -210,7 +214,7 @@ static bool take_bytes(struct bytes *rest, size_t len, void *out)
     return true;
 }
 
-/* The form is that of node/persistence/dump_record.h. */
+/* The encoding is defined in node/persistence/dump_record.h. */
 bool record_of_field(struct bytes field, struct buf *args, struct wal_record *out)
 {
     uint16_t slot = UINT16_MAX;

@@ -1,5 +1,6 @@
-/* Before an import begins: what of the source will not come along, and whether the target can take the rest. Nothing is changed, except
- * that each library, each index and a value of each type of a module is tried on the target, and removed again. */
+/* The checks before an import: which of the source's data cannot be imported, and whether the
+ * target can take the rest. Nothing is changed, except that each library, each index and one value
+ * of each module type is tried on the target, and removed again. */
 #include <stdio.h>
 
 #include "cli/backup/store.h"
@@ -55,7 +56,7 @@ static void count_type(struct survey *s, struct peer *p, struct bytes type, stru
     buf_add(&s->types, &t, sizeof t);
 }
 
-/* A cluster cannot follow a compaction rule into another slot. */
+/* Checks a time series for compaction rules into another slot, which a cluster cannot follow. */
 static void check_rules(struct survey *s, struct peer *p, struct bytes key)
 {
     PEER_SEND(p, BYTES_LIT("TS.INFO"), key);
@@ -122,7 +123,8 @@ static void print_names(const char *what, const struct resp_value *names, const 
     if (count > 0) putchar('\n');
 }
 
-/* An earlier import has loaded the library, and this one replaces it. */
+/* True if the error says that the library already exists. An earlier import has loaded it, and this
+ * one will replace it. */
 static bool is_loaded(struct bytes error)
 {
     return fields_skip(&error, "ERR Library '") &&
@@ -151,7 +153,8 @@ static uint64_t print_refused_libraries(struct survey *s)
     return refused;
 }
 
-/* Only a snapshot has the whole definitions of Redis's indexes. They stand before its keys, so the rest of it is not read. */
+/* Reads Redis's index definitions from a snapshot, the only place that has them in full. They
+ * precede the keys, so the rest is not read. */
 static void read_indexes(const struct peer *source, struct buf *commands_out)
 {
     struct peer p = {.verb = source->verb, .target = source->target, .link.fd = -1};
@@ -195,7 +198,8 @@ static void print_refused_indexes(struct survey *s)
     buf_free(&words);
 }
 
-/* The source has counted the commands that its clients use. */
+/* Prints the commands that the source's clients use, according to INFO commandstats, and that the
+ * target lacks. */
 static void print_missing_commands(struct survey *s)
 {
     struct bytes rest = PEER_TRY(&s->im->source, "INFO", "commandstats")->text, name, figures;
@@ -245,7 +249,8 @@ static uint64_t print_left_behind(struct survey *s)
     return keys;
 }
 
-/* A cutover ends import-mode, so the keys of a target that is not in it are nobody's copy. */
+/* True if all primaries of the target are in import-mode. A cutover ends that mode, so otherwise
+ * the target's keys are not a mere copy. */
 static bool is_a_copy(struct sink *target)
 {
     bool all = true;
@@ -257,7 +262,8 @@ static bool is_a_copy(struct sink *target)
     return all;
 }
 
-/* Returns why the target may not give way to the source without --replace-live, or NULL. */
+/* Returns the reason why the target's data may not be overwritten without --replace-live, or
+ * NULL. */
 static const char *objection(struct survey *s, uint64_t live)
 {
     const struct site *from = &s->im->from, *to = &s->im->to;

@@ -1,4 +1,5 @@
-/* cli/copy/tracker.c: the ledger of slots, and each follower's part in it (see tracker.h). */
+/* cli/copy/tracker.c: the shared table of which follower holds each slot, and each follower's own
+ * slot state (see tracker.h). */
 #include "cli/copy/tracker.h"
 
 #include <pthread.h>
@@ -6,9 +7,10 @@
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct entry {
     const struct tracker *holder;
-    /* The move for which the last holder passed the slot on. `to` is 0 if it was not whole. */
+    /* The migration for which the last holder handed the slot over: groups and slot map version.
+     * `to` is 0 if its copy of the slot was incomplete. */
     uint64_t from, to, version;
-    bool is_spoilt; /* It has moved on before its holder passed it on. */
+    bool is_spoilt; /* The slot moved again before its holder had handed it over. */
 } ledger[SLOT_COUNT];
 
 #define EACH_SLOT_NUMBER(slot) for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
@@ -19,7 +21,8 @@ static void put(struct slot_set *s, uint32_t slot, bool on)
     if (on) slot_set_add(s, slot);
 }
 
-/* Reads the runs of a landmark while the slots are asked for in rising order. */
+/* An iterator over the slot ranges of an owners landmark (shard/rdb/landmark.h). Slots must be
+ * looked up in increasing order. */
 struct owners {
     struct landmark_owners head;
     struct landmark_run run;
@@ -97,7 +100,8 @@ static void lose(struct tracker *t, uint32_t slot, uint64_t to, uint64_t version
     put(&t->pending, slot, false);
 }
 
-/* Returns false if it is worth waiting for the slot. */
+/* Takes over a slot that the followed group has gained. Returns false if the caller should wait for
+ * another follower to hand it over. */
 static bool gain(struct tracker *t, uint32_t slot, bool gives_up)
 {
     const struct entry *e = &ledger[slot];
@@ -188,7 +192,8 @@ void tracker_take_position(struct tracker *t, struct bytes position)
     memcpy(&p, position.data, sizeof p);
     if (p.flows > LANDMARK_FLOWS_MAX || p.flow >= p.flows) return;
     if (p.stream != t->stream) {
-        /* Only after a fork is it known what the new stream begins with. */
+        /* The stream changed without SITE FORK, so its starting point is unknown. Assume that any
+         * slot may differ. */
         if (t->stream != 0) t->wide_flows = UINT64_MAX;
         memset(t->at, 0, sizeof t->at);
         memset(t->wide, 0, sizeof t->wide);

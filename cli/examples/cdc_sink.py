@@ -23,7 +23,7 @@ def call(server: Any, *words: Any) -> Any:
 
 
 def keys_in(target: Any, written: set[bytes], ranges: list[list[int]]) -> list[bytes]:
-    """A flush in a cluster is about the hash slots of one group."""
+    """Returns the target's keys in these slot ranges. In a cluster, a flush affects only the hash slots of one group."""
     keys, at = set(written), None
     while at != b"0":
         at, found = call(target, "SCAN", at or 0, "COUNT", 10000)
@@ -37,7 +37,7 @@ def word(arg: Any) -> bytes:
 
 def apply_batch(target: Any, cursor: bytes, events: list[Any]) -> None:
     batch = target.pipeline()
-    call(batch, "DEL", CURSOR_KEY)  # or a SWAPDB would carry it away
+    call(batch, "DEL", CURSOR_KEY)  # Otherwise a SWAPDB in this batch would move the cursor to another database.
     db = 0
     written: set[bytes] = set()
     for event in events:
@@ -71,7 +71,7 @@ def first_cursor(source: Any, target: Any, slot: str) -> Any:
 
 def follow(source: Any, target: Any, slot: str, once: bool) -> None:
     cursor = first_cursor(source, target, slot)
-    # Only the source decides when a key has expired: a change that prolongs it may still be on its way.
+    # Only the source may expire keys, because a change that extends a TTL may still be in flight.
     call(target, "CONFIG", "SET", "import-mode", "yes")
     call(target, "CLIENT", "IMPORT-SOURCE", "ON")
     wait = [] if once else ["BLOCK", 1000]
@@ -91,7 +91,7 @@ def follow(source: Any, target: Any, slot: str, once: bool) -> None:
 
 
 def connect(url: str) -> Any:
-    # A retry after a lost reply could apply a batch twice.
+    # Disable retries: after a lost reply, one could apply a batch twice.
     server = redis.Redis.from_url(url, protocol=2, retry=None, socket_timeout=None)
     server.response_callbacks.clear()
     return server

@@ -36,7 +36,7 @@ _AVOID_SECONDS_MAX = 300.0
 _SCRIPTS = {"eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"}
 _WHOLE_CLUSTER = {"scan", "keys", "dbsize", "randomkey", "flushdb", "flushall", "graph.list"}
 _STATEFUL = {"auth", "multi", "watch", "readonly", "txn.begin", "txn begin", "ws auth"}
-# Running these twice does no harm, although they are not marked read-only.
+# These commands are safe to run twice, although they are not marked read-only.
 _REPEATABLE = {"ping", "info", "cdc.read", "cdc.slot|advance", "cdc.slot|list", "mq|pop", "mq|extend", "temporal.snapshot_at"}
 
 
@@ -81,8 +81,8 @@ def is_async(pool: Any) -> bool:
 
 
 def pool_like(pool: Any, greeting: Talk | None = None, **changes: Any) -> Any:
-    """A new pool with the settings of `pool`. Each of its connections runs `greeting` after it has logged in."""
-    # redis-py adds its maintenance state, which belongs to one pool, to these arguments.
+    """Returns a new pool with the settings of `pool`. Each of its connections runs `greeting` after it has logged in."""
+    # Leave out the maintenance state that redis-py adds to these arguments, because it belongs to the old pool.
     options = {name: value for name, value in pool.connection_kwargs.items() if not name.startswith(("maint_", "orig_"))}
     log_in = options.get("redis_connect_func") or (lambda connection: connection.on_connect())
 
@@ -135,11 +135,11 @@ def _spec_of(row: Any) -> _Spec:
 
 
 class Router:
-    """The cluster behind one connection pool. `guide` is the router of the client that a workspace's client was made from."""
+    """Routes the commands of one connection pool across a cluster. For a workspace client, `guide` is its parent client's router."""
 
     def __init__(self, pool: Any, *, follows: bool, seeds: Sequence[Address], timeout: float, guide: "Router | None" = None) -> None:
         module: Any = redis.asyncio if is_async(pool) else redis
-        # Other pools, such as Sentinel's, choose the node themselves. A client-side cache is tied to one node.
+        # Route only ordinary pools. Others, such as Sentinel's, choose the node themselves, and a client-side cache is tied to one node.
         ordinary = type(pool) in (module.ConnectionPool, module.BlockingConnectionPool) and getattr(pool, "cache", None) is None
         self.pool, self.timeout, self._guide = pool, timeout, guide
         self.clustered: bool | None = None if follows and ordinary else False  # None until a node has answered.
@@ -150,14 +150,15 @@ class Router:
         self._nodes = self._seeds
         self._owners: list[Address | None] = []
         self._groups = 0
-        self._proxies = True  # False if the user may not send CLIENT CAPA. Redirects are then followed here.
-        self._learned: dict[int, Address] = {}  # From redirects, for a user who may not read the slot map.
+        self._proxies = True  # False if the user may not send CLIENT CAPA. The client then follows redirects itself.
+        self._learned: dict[int, Address] = {}  # Slot owners learned from redirects, for a user who may not read the slot map.
         self._denied_until = 0.0
         self._map_expires = 0.0
         self._pools: dict[Address, Any] = {}
-        self._avoided: dict[Address, tuple[float, float]] = {}  # Until when, and for how long.
+        # For each failed node: until when it is avoided, and the length of that backoff.
+        self._avoided: dict[Address, tuple[float, float]] = {}
         self._specs: dict[str, _Spec] = {}
-        self.schemas: dict[str, tuple[float, Any]] = {}  # What searches have learned about indexes, and until when it holds.
+        self.schemas: dict[str, tuple[float, Any]] = {}  # Index schemas cached by searches, each with its expiry time.
 
     def for_pool(self, pool: Any) -> "Router":
         return Router(pool, follows=self._follows, seeds=self._seeds[1:], timeout=self.timeout, guide=self._guide or self)
@@ -172,7 +173,7 @@ class Router:
     # ---- The topology
 
     def detect(self) -> Flow[bool]:
-        """Tells whether this is a cluster. Only the first call asks."""
+        """Tells whether the server is a cluster. Only the first call queries it."""
         if self.clustered is None and self._guide:
             yield from self._guide.detect()
             self.clustered = self._guide.clustered
@@ -185,13 +186,13 @@ class Router:
             except redis.ResponseError:
                 self.clustered = False
             except LOST:
-                pass  # The caller's own command will meet the reason, or may be the AUTH that is missing.
+                pass  # Ignore it: the caller's own command will hit the same error, or may be the missing AUTH.
             finally:
                 yield from self.release(connection)
         return bool(self.clustered)
 
     def detect_again(self) -> bool:
-        """Call it after a redirect from what seemed a single node. Returns whether the redirect can be followed."""
+        """Call it after a redirect from a server that seemed standalone. Returns whether the redirect can be followed."""
         self.clustered = self._follows
         if self._guide:
             self._guide.detect_again()
@@ -204,11 +205,11 @@ class Router:
         return self._groups != 1
 
     def refresh(self, source: Address | None = None) -> Flow[None]:
-        """Reads the slot map if it is old, or from `source` in any case. After a failure the old map stays."""
+        """Reloads the slot map if it is old, or always if `source` names a node to ask. After a failure the old map stays."""
         if time.monotonic() < max(self._denied_until, self._map_expires if source is None else 0):
             return
         self._map_expires = time.monotonic() + _MAP_SECONDS
-        if guide := self._guide:  # A connection in a workspace may not ask.
+        if guide := self._guide:  # A connection in a workspace may not read the slot map, so use the parent client's.
             yield from guide.refresh(source or self._home)
             self._owners, self._nodes, self._groups = guide._owners, guide._nodes, guide._groups
             return
@@ -238,11 +239,11 @@ class Router:
         return self._owners[slot] if self._owners else self._learned.get(slot)
 
     def slot_of(self, key: Any) -> int | None:
-        """None in a workspace, where the server adds a prefix to each key."""
+        """Returns the key's slot, or None in a workspace, where the server adds a prefix to each key."""
         return None if self._guide else key_slot(bytes(self.pool.get_encoder().encode(key)))
 
     def describe(self, args: Sequence[Any]) -> Flow[tuple[int | None, bool]]:
-        """The slot of a command's first key, and whether the command may run twice."""
+        """Returns the slot of a command's first key, and whether the command is safe to run twice."""
         words = [*_text(args[0]).split(), *args[1:6]]
         name = words[0].lower()
         if name not in self._specs:
@@ -272,7 +273,7 @@ class Router:
         return cast(Address, connection._moon_origin[1])
 
     def avoid(self, address: Address) -> None:
-        """Prefers other nodes for a while, which doubles with each failure in a row."""
+        """Prefers other nodes over this one for a backoff period, which doubles with each consecutive failure."""
         seconds = min(2 * self._avoided.get(address, (0, 0.5))[1], _AVOID_SECONDS_MAX)
         self._avoided[address] = time.monotonic() + seconds, seconds
         self._map_expires = 0.0
@@ -283,7 +284,7 @@ class Router:
             yield from ask(connection, "CLIENT", "CAPA", "proxy")
             self._proxies = True
         except exceptions.NoPermissionError:
-            self._proxies = self._guide is not None  # A workspace is always served that way.
+            self._proxies = self._guide is not None  # Nodes always forward a workspace's commands, even without CLIENT CAPA.
         except redis.ResponseError:
             pass
 
@@ -307,7 +308,8 @@ class Router:
         return connection
 
     def _connect_any(self, preferred: Address | None) -> Flow[Any]:
-        """Tries the preferred node, the home node, the others, and last those that have failed lately."""
+        """Connects to the first node that answers: the preferred one, the default for keyless commands, the others, and last those that
+        failed recently."""
         now = time.monotonic()
         candidates = dict.fromkeys([preferred or self._home, self._home, *self._nodes])
         *others, last = sorted(candidates, key=lambda address: self._avoided.get(address, (0, 0))[0] > now)
@@ -324,7 +326,8 @@ class Router:
         return connection
 
     def connect(self, args: Sequence[Any] | None = None) -> Flow[Any]:
-        """A connection for the caller to use and release. In a cluster it leads to the node of the command `args`, if possible."""
+        """Returns a connection for the caller to use and release. In a cluster it goes to the node that serves the command `args`, if
+        possible."""
         if not (yield from self.detect()):
             return (yield from self._take(self.pool))
         slot = (yield from self.describe(args))[0] if args else None
@@ -338,7 +341,7 @@ class Router:
         return (yield from self.run(talk, slot, repeatable=repeatable))
 
     def run(self, talk: Talk, slot: int | None = None, *, repeatable: bool = False, pins: bool = False) -> Flow[Any]:
-        """Lets `talk` use a connection, and tries again until the timeout for as long as that is safe.
+        """Runs `talk` on a connection, and retries until the timeout for as long as retrying is safe.
 
         With `pins` the connection must lead to the slot's owner, and after success the caller has to release it.
         """
@@ -388,7 +391,7 @@ def _may_retry(error: Exception, sent: bool, repeatable: bool) -> bool:
         return False
     if isinstance(error, LOST):
         return repeatable or not sent
-    return repeatable and str(error).startswith("IOERR")  # The node has lost the node that it forwarded to.
+    return repeatable and str(error).startswith("IOERR")  # IOERR means that the node lost its link to the node that it forwarded to.
 
 
 class RoutedPool:

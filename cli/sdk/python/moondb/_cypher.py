@@ -1,4 +1,5 @@
-"""Writes Cypher parameters, and reads compact replies: each value comes with its type, and names come as numbers."""
+"""Encodes Cypher parameters, and decodes compact replies, in which each value has a type code, and labels and property names are
+numbers."""
 
 import datetime
 import math
@@ -63,10 +64,11 @@ def with_params(query: str, params: Params) -> str:
 
 
 class _Reader:
-    """Asks for names when it first meets one. They are not kept between queries: a graph can be deleted and built again."""
+    """Decodes a compact reply, fetching the graph's names on first use. They are not cached between queries, because a graph can be deleted
+    and rebuilt."""
 
     def __init__(self, graph: str, past: list[Any]) -> None:
-        self._past = past  # a graph of an earlier time may number its names differently
+        self._past = past  # A past version of the graph may number its names differently.
         self._graph = graph
         self._names: dict[str, list[str]] = {}
 

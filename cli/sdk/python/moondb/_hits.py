@@ -19,10 +19,10 @@ _LAST_NAME = re.compile(r"""(?:\.([^.\[\]]+)|\[\s*"((?:\\.|[^"\\])*)"\s*\]|\[\s*
 
 
 class Vectors(NamedTuple):
-    """Where the documents of an index keep vectors: in these fields of a hash, or in JSON members of these names."""
+    """The names of an index's vector fields: hash fields, or JSON members."""
 
     names: frozenset[str]
-    on_json: bool | None  # None if the user may not ask.
+    on_json: bool | None  # None if the user may not read the index's schema.
 
 
 _UNKNOWN = Vectors(frozenset(), None)
@@ -46,7 +46,7 @@ def forget_schemas() -> Steps[None]:
 
 
 def _vectors_of(index: str) -> Steps[Vectors]:
-    """A reply does not tell which fields are vectors, so the index is asked, at most once in a few seconds."""
+    """Returns the index's vector fields, which a search reply does not identify. The answer is cached for a few seconds."""
     known: dict[str, tuple[float, Vectors]] = yield _schemas
     expires, vectors = known.get(index, (0.0, _UNKNOWN))
     if time.monotonic() < expires:
@@ -76,7 +76,7 @@ def _parse(fields: dict[str, Any], vectors: frozenset[str]) -> dict[str, Any]:
 
 
 def contents(index: str, rows: list[dict[str, Any]], *searched: str) -> Steps[list[dict[str, Any]]]:
-    """Of the fields of whole documents. `searched` names vector fields, for a user who may not read the schema."""
+    """Returns each document's fields without its vectors. `searched` names the vector fields, for a user who may not read the schema."""
     if not rows:
         return []
     vectors = yield from _vectors_of(index)
@@ -88,7 +88,7 @@ def contents(index: str, rows: list[dict[str, Any]], *searched: str) -> Steps[li
 
 
 def documents(reply: Any, *, scores: bool = False, content: bool = True) -> Hits[tuple[str, float, dict[str, Any]]]:
-    """Key, score and fields of each hit. A key that expired during the search is left out."""
+    """Returns the key, score and fields of each hit. A key that expired during the search is left out."""
     if isinstance(reply, dict):
         total, rows = (
             reply[b"total_results"],
@@ -101,7 +101,7 @@ def documents(reply: Any, *, scores: bool = False, content: bool = True) -> Hits
 
 
 def nearest(index: str, reply: Any, field: str, return_fields: Sequence[str] | None = None) -> Steps[Hits[SearchResult]]:
-    """The hits of a vector search. A vector of a hash that was asked for is always bytes."""
+    """Returns the hits of a vector search. A hash's vector field, if the caller asked for it, is always bytes."""
     found, facts = documents(reply), []
     for key, _, fields in found:
         score = float(fields.pop("__final_score", fields.pop("__vec_score", "nan")))

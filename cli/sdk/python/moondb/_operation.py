@@ -20,14 +20,14 @@ P = ParamSpec("P")
 T = TypeVar("T")
 Steps = Generator[list[Any] | Callable[[Router], Flow[Any]], Any, T]
 
-# Replies hold vectors, which decode_responses=True would fail on.
+# Skips decoding: replies hold binary vectors, on which decode_responses=True would fail.
 RAW = {NEVER_DECODE: True}
 
 _BLOCK_STEP_MS = 500
 
 
 class Lookup(list[Any]):
-    """A command that only helps to read an earlier reply. It is the one kind that may follow after a pipeline has run."""
+    """A command that only helps to decode an earlier reply. It is the only kind that an operation may send after its pipeline has run."""
 
 
 def several_commands(_: Router) -> Flow[None]:
@@ -36,7 +36,7 @@ def several_commands(_: Router) -> Flow[None]:
 
 
 def block_steps(block_ms: int | None) -> Iterator[list[Any]]:
-    """BLOCK options that add up to `block_ms` (0: for ever). One long wait would run into the client's socket_timeout."""
+    """Yields short BLOCK options that add up to `block_ms` (0: forever). One long wait would hit the client's socket_timeout."""
     if block_ms is None:
         yield []
         return
@@ -54,7 +54,7 @@ class _Runner:
         self._execute, self.router = execute, router
 
     def flow(self, steps: Steps[T], reply: Any = None) -> Flow[T]:
-        """`reply` answers the command that a pipeline has already taken from `steps`."""
+        """Runs an operation. If a pipeline has already sent its first command, `reply` is that command's reply."""
         try:
             step = steps.send(reply)
             while True:
@@ -95,7 +95,7 @@ class Namespace(Generic[Runner]):
 
 
 class operation(Generic[P, T]):
-    """Makes a generator a method that returns T on the blocking client and a coroutine of T on the asyncio one."""
+    """Turns a generator into a method that returns T on the blocking client, and a coroutine of T on the asyncio one."""
 
     def __init__(self, steps: Callable[Concatenate[Any, P], Steps[T]]) -> None:
         @functools.wraps(steps)

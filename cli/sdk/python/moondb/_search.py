@@ -8,7 +8,7 @@ from typing import Any, cast
 from ._operation import T
 from .encoding import escape
 
-# {"title": "TEXT WEIGHT 2"}, [("title", "TEXT WEIGHT 2")], or the words of FT.CREATE: ["title", "TEXT", "WEIGHT", 2]
+# A schema is {"title": "TEXT WEIGHT 2"}, [("title", "TEXT WEIGHT 2")], or the arguments of FT.CREATE: ["title", "TEXT", "WEIGHT", 2].
 Schema = Mapping[str, str] | Sequence[Sequence[str | float] | str | float]
 _FIELD_TYPES = {"TEXT", "TAG", "NUMERIC", "GEO", "GEOSHAPE", "VECTOR", "SPARSE"}
 
@@ -82,12 +82,12 @@ def decode(value: Any) -> Any:
 
 
 def as_map(reply: Any) -> dict[str, Any]:
-    """Of a map, or of a list in which names and values alternate."""
+    """Converts a map reply, or a list in which names and values alternate, to a dict."""
     pairs = reply.items() if isinstance(reply, dict) else zip(reply[::2], reply[1::2], strict=False)
     return {decode(name): decode(value) for name, value in pairs}
 
 
 def as_dataclass(kind: type[T], reply: Any) -> T:
-    """Of a map whose names are those of the fields. Names that a newer server adds are ignored."""
+    """Builds a dataclass from a map reply with the same field names. Names that a newer server adds are ignored."""
     values = {name.replace("-", "_"): value for name, value in as_map(reply).items()}
     return kind(**{field.name: values.get(field.name) for field in dataclasses.fields(cast(Any, kind))})

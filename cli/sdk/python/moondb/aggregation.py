@@ -11,7 +11,7 @@ def _reference(field: str) -> str:
 
 
 class Reducer:
-    """A value for each group. Its name is `alias`, or one like "avg_price"."""
+    """Computes one value for each group. The result is named `alias`, or by default something like "avg_price"."""
 
     function: str
 

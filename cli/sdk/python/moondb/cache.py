@@ -9,7 +9,7 @@ from ._search import decode, knn_query
 from .encoding import Vector, encode_vector
 from .types import CacheSearchResult
 
-# One step, so that no entry is ever seen without its TTL or with fields of the entry before it.
+# Stores an entry atomically, so that it is never seen without its TTL or with fields of the entry that it replaces.
 _STORE = """#!lua
 redis.call('UNLINK', KEYS[1])
 redis.call('HSET', KEYS[1], unpack(ARGV, 2))
@@ -66,7 +66,7 @@ class CacheCommands(Namespace[Runner]):
 
     @operation
     def invalidate(self, key: str) -> Steps[bool]:
-        """False if there was no such entry."""
+        """Deletes an entry. Returns False if there was none."""
         return bool((yield ["UNLINK", key]))
 
     @operation

@@ -1,4 +1,4 @@
-"""client.cdc"""
+"""client.cdc: the stream of all changes (change data capture)."""
 
 import base64
 import json
@@ -14,7 +14,7 @@ from ._cluster import LOST, Flow, Router, ask, did_not_run, is_async, pool_like,
 from ._operation import Async, Blocking, Namespace, Runner, Steps, block_steps, operation
 from ._search import as_dataclass, decode, option
 
-_QUIET_SECONDS = 2.0  # A subscription pings its node after so long, and leaves it after three pings without an answer.
+_QUIET_SECONDS = 2.0  # A subscription pings its node after this long without data, and drops the node after three unanswered pings.
 _NEEDS_SLOT = (
     "in a cluster, reading from {!r} would show the changes of one node only: call cdc.create_slot(name, cursor), then read from '@name'"
 )
@@ -22,7 +22,8 @@ _NEEDS_SLOT = (
 
 @dataclass(frozen=True)
 class ChangeEvent:
-    """`op` is r (snapshot), c, u or d. `command` with `args` repeats the change. `envelope` is the whole JSON event."""
+    """One change. `op` is r (snapshot), c (create), u (update) or d (delete). `command` with `args` replays it. `envelope` is the whole
+    JSON event."""
 
     op: str
     time_ms: int
@@ -35,7 +36,7 @@ class ChangeEvent:
 
 @dataclass(frozen=True)
 class ChangeBatch:
-    """The next read starts at `cursor`, also if there are no events."""
+    """A batch of changes. The next read starts at `cursor`, even if there are no events."""
 
     cursor: str
     events: list[ChangeEvent]
@@ -43,7 +44,7 @@ class ChangeBatch:
 
 @dataclass(frozen=True)
 class SlotInfo:
-    """`state` is snapshot, active or broken."""
+    """A CDC slot, which is a cursor stored on the server. `state` is snapshot, active or broken."""
 
     name: str
     state: str
@@ -72,7 +73,7 @@ class _Feed:
 
     def __init__(self, router: Router, shard: Any, cursor: str, filters: list[Any], credit: int | None) -> None:
         self._router, self._shard, self._filters, self._credit = router, shard, filters, credit
-        self._resume_at = cursor  # A slot stays the cursor, because only then do acknowledgements advance it.
+        self._resume_at = cursor  # An "@slot" cursor is kept across reconnects, because only then do acknowledgements advance the slot.
         self._unacknowledged: str | None = None
         self._connection: Any = None
         self._address: Any = None
@@ -88,7 +89,7 @@ class _Feed:
         lent = yield from self._router.connect()
         pool, self._address = lent._moon_origin
         try:
-            if self._resume_at == "$":  # It must mean the same moment after a reconnection.
+            if self._resume_at == "$":  # Resolve "$" (now) to a fixed cursor, so that a reconnect resumes from the same moment.
                 self._resume_at = decode((yield from ask(lent, "CDC.READ", self._shard, "$", "LIMIT", 1))[0])
         finally:
             yield from self._router.release(lent)
@@ -111,7 +112,7 @@ class _Feed:
             yield connection.disconnect()
 
     def _read(self, seconds: float) -> Flow[Any]:
-        """The next push or reply, or None if none comes in time."""
+        """Returns the next push message or reply, or None if none arrives in time."""
         if is_async(self._router.pool):
             return (yield self._connection.read_response(True, seconds, push_request=True, disconnect_on_error=False))
         return self._connection.read_response(True, push_request=True) if self._connection.can_read(seconds) else None
@@ -178,7 +179,7 @@ class _Feed:
                 while (yield from self._read(_QUIET_SECONDS)) not in (b"closed", None):
                     pass
         except redis.RedisError:
-            pass  # The last batch may then be delivered again, as after any failure.
+            pass  # Without the acknowledgement the last batch may be delivered again, as after any failure.
         finally:
             yield from self._disconnect()
 
@@ -255,7 +256,7 @@ class CdcCommands(Namespace[Runner]):
     def subscribe(
         self, cursor: str = "$", *, prefix: str | None = None, db: int | None = None, shard: int | None = None, credit: int | None = None
     ) -> Any:
-        """Has the changes after `cursor` pushed, and reconnects when a node fails. With "@slot" it also advances that slot.
+        """Subscribes to the changes after `cursor`, and reconnects when a node fails. With "@slot" it also advances that slot.
 
         The server pauses while `credit` events are unacknowledged.
         """
@@ -279,7 +280,7 @@ class CdcCommands(Namespace[Runner]):
         db: int | None = None,
         shard: int | None = None,
     ) -> Steps[ChangeBatch]:
-        """Changes after `cursor`: that of a batch, "0" (all data), "$" (now) or "@slot". `block_ms` 0 waits for ever."""
+        """Reads the changes after `cursor`, which is a batch's cursor, "0" (all data), "$" (now) or "@slot". `block_ms` 0 waits forever."""
         options = [*option("LIMIT", limit), *option("MATCH", prefix), *option("DB", db)]
         yield lambda router: _check_cursor(router, cursor)
         for block in block_steps(block_ms):
@@ -296,7 +297,7 @@ class CdcCommands(Namespace[Runner]):
 
     @operation
     def advance_slot(self, name: str, cursor: str) -> Steps[None]:
-        """Call it with the cursor of a batch once you have handled its events."""
+        """Moves the CDC slot forward. Call it with a batch's cursor once you have handled its events."""
         yield ["CDC.SLOT", "ADVANCE", name, cursor]
 
     @operation

@@ -22,7 +22,7 @@ def _take_cluster_options(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _router_for(pool: Any, follow_cluster: bool = True, seeds: Sequence[str] = (), failover_timeout: float = _FAILOVER_TIMEOUT) -> Router:
-    """Clients that share a pool and these options share the router, and so its connections."""
+    """Returns the router for a pool. Clients with the same pool and options share one router, and so its connections."""
     routers: dict[Any, Router] = vars(pool).setdefault("_moon_routers", {})
     addresses = tuple(map(parse_address, [seeds] if isinstance(seeds, str) else seeds))
     options = follow_cluster, addresses, failover_timeout
@@ -33,13 +33,14 @@ def _router_for(pool: Any, follow_cluster: bool = True, seeds: Sequence[str] = (
 
 def _execute(client: Any, plain: Callable[..., Any], args: tuple[Any, ...], options: dict[str, Any]) -> Flow[Any]:
     if client._router.clustered is not False and sets_connection_state(args):
-        # The program counts on the pool handing out this connection again, which routing would break without a sign.
+        # Stop routing. After a command that sets connection state, the program expects the same connection again, which routing would
+        # silently break.
         client._router = _router_for(client.connection_pool, follow_cluster=False)
     router: Router = client._router
     if not (yield from router.detect()):
         try:
             return (yield plain(*args, **options))
-        except MovedError:  # The node has joined a cluster since it was asked.
+        except MovedError:  # The node has joined a cluster since it was detected as standalone.
             if not router.detect_again():
                 raise
 
@@ -63,7 +64,7 @@ def _route_subscriber(router: Router, subscriber: Any) -> Any:
 
 
 def _in_workspace(client: Any, workspace_id: str, token: str | None) -> Any:
-    """WS AUTH is part of each connection's handshake. Sent as a command, it would bind just one connection of the pool."""
+    """Makes WS AUTH part of each connection's handshake. Sent as a command, it would bind only one connection of the pool."""
     pool = pool_like(client.connection_pool, lambda connection: ask(connection, "WS", "AUTH", workspace_id, *([token] if token else [])))
     bound = client.from_pool(pool)
     bound._router = client._router.for_pool(pool)

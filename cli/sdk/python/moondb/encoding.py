@@ -1,4 +1,4 @@
-"""Vectors as bytes, and users' text as part of a query."""
+"""Encodes vectors as bytes, and escapes users' text for queries."""
 
 import re
 import struct
@@ -16,7 +16,7 @@ def _format_of(dtype: str) -> str:
 
 
 def encode_vector(vector: Vector, dtype: str = "FLOAT32") -> bytes:
-    """Numbers, or a NumPy array of any precision, as little-endian `dtype`. Bytes count as encoded already."""
+    """Encodes numbers, or a NumPy array of any precision, as little-endian `dtype`. Bytes are taken to be encoded already."""
     if isinstance(vector, bytes | bytearray):
         return bytes(vector)
     values = tuple(vector)
@@ -36,7 +36,7 @@ def decode_vector(blob: bytes, dtype: str = "FLOAT32") -> list[float]:
 
 
 def encode_sparse(weights: Mapping[int, float]) -> bytes:
-    """Weights by dimension, as a SPARSE field holds them."""
+    """Encodes a mapping of dimensions to weights for a SPARSE field."""
     return b"".join(struct.pack("<If", *pair) for pair in sorted(weights.items()))
 
 
@@ -46,6 +46,6 @@ def escape(text: str) -> str:
 
 
 def any_word(text: str) -> str:
-    """A query for documents with any word of a free text; its punctuation is not syntax. Empty if there is no word."""
+    """Builds a query that matches any word of free text, ignoring its punctuation. It is empty if the text has no words."""
     words = re.findall(r"[\w\x80-\U0010ffff]+", text)
     return "|".join(dict.fromkeys(word for word in words if re.search(r"\w", word)))

@@ -1,4 +1,4 @@
-"""client.graph"""
+"""client.graph: property graphs and Cypher."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -26,7 +26,7 @@ class GraphCommands(Namespace[Runner]):
 
     @operation
     def info(self, graph: str) -> Steps[dict[str, Any]]:
-        """Has node_count and edge_count, among others."""
+        """Returns the graph's statistics, including node_count and edge_count."""
         return as_map((yield ["GRAPH.INFO", graph]))
 
     @operation
@@ -38,7 +38,8 @@ class GraphCommands(Namespace[Runner]):
     def ro_query(
         self, graph: str, cypher: str, params: Params = None, *, valid_at: int | None = None, as_of: int | None = None
     ) -> Steps[QueryResult]:
-        """Like query(), but a write is an error. `valid_at` hides what was not valid then; `as_of` reads a retained graph."""
+        """Like query(), but a write is an error. `valid_at` hides nodes and edges that were not valid at that time; `as_of` reads a
+        retained past version."""
         return run("GRAPH.RO_QUERY", graph, cypher, params, valid_at=valid_at, as_of=as_of)
 
     @operation
@@ -66,12 +67,12 @@ class GraphCommands(Namespace[Runner]):
     ) -> Steps[list[GraphHit]]:
         """The k nodes within `hops` edges of `start` whose vectors are most similar. `direction` is IN, OUT or BOTH."""
         options = [*option("FIELD", field_name), *option("TYPE", edge_type), "DIRECTION", direction]
-        # As text, because the server would take bytes that happen to spell a number for text.
+        # Send the vector as text, because the server would mistake raw bytes that happen to spell a number for text.
         numbers = " ".join(map(repr, decode_vector(encode_vector(vector))))
         rows = map(as_map, (yield ["GRAPH.VSEARCH", graph, start, hops, k, numbers, *options]))
         return [GraphHit(row["id"], float(row["score"]), row["graph_distance"]) for row in rows]
 
-    # These use Cypher, where a value keeps its type: GRAPH.ADDNODE would store "007" as the number 7.
+    # The following methods use Cypher, where a value keeps its type: GRAPH.ADDNODE would store "007" as the number 7.
 
     @operation
     def add_node(

@@ -62,18 +62,18 @@ class JsonCommands(Namespace[Runner]):
 
     @operation
     def append(self, key: str, path: str, *values: Any) -> Steps[list[int | None]]:
-        """Appends to each matching array. Returns their new lengths, with None for a match that is no array."""
+        """Appends to each matching array. Returns their new lengths, with None for a match that is not an array."""
         return list((yield [b"JSON.ARRAPPEND", key, _checked(path), *map(_dump, values)]))
 
     @operation
     def increment(self, key: str, path: str, by: float = 1) -> Steps[list[float | None]]:
-        """Adds to each matching number. Returns the new values, with None for a match that is no number."""
+        """Adds to each matching number. Returns the new values, with None for a match that is not a number."""
         reply = yield [b"JSON.NUMINCRBY", key, _checked(path), _dump(by)]
         return list(reply if isinstance(reply, list) else _load(reply))
 
 
 def _checked(path: str) -> str:
-    """The server answers other paths in the older form, without the list of matches."""
+    """Requires a path that begins with `$`. The server answers other paths in the legacy form, without the list of matches."""
     if not path.startswith("$"):
         raise ValueError(f"the path {path!r} must begin with $, as in $.name")
     return path

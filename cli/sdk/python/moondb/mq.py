@@ -1,4 +1,4 @@
-"""client.mq"""
+"""client.mq: message queues with leases and dead letters."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -12,7 +12,8 @@ Fields = Mapping[str, str | bytes | float]
 
 @dataclass(frozen=True)
 class Message:
-    """`id` is the same in all deliveries; `receipt` names this one. Only pop() gives `receipt` and `deliveries`."""
+    """A queued message. `id` is the same in all its deliveries, and `receipt` identifies this delivery. Only pop() sets `receipt` and
+    `deliveries`."""
 
     id: str
     fields: dict[str, Any]
@@ -44,7 +45,7 @@ def _messages(reply: Any) -> list[Message]:
 def _body(fields: Fields, delay_ms: int, dedup: str) -> list[Any]:
     if not fields:
         raise ValueError("a message needs at least one field")
-    # Both options are always sent, so that fields named "delay" or "dedup" stay fields.
+    # Always send both options, so that message fields named "delay" or "dedup" are not mistaken for them.
     return [*(word for pair in fields.items() for word in pair), "DELAY", delay_ms, "DEDUP", dedup]
 
 
@@ -105,7 +106,7 @@ class QueueCommands(Namespace[Runner]):
 
     @operation
     def extend(self, queue: str, *messages: Message | str, lease_ms: int | None = None) -> Steps[int]:
-        """Renews leases from now."""
+        """Extends the messages' leases, counting from now."""
         return _settle("EXTEND", queue, messages, *option("LEASE", lease_ms))
 
     @operation

@@ -25,10 +25,11 @@ def _decoded(reply: Any, encoder: Any) -> Any:
 
 
 class _Operations(Namespaces[Queued]):
-    """Queues the first command of an operation, and gives it the reply after the pipeline has run."""
+    """Queues the first command of an operation (a namespace method), and resumes the operation with its reply after the pipeline has
+    run."""
 
     def __init__(self, client: Any, transaction: bool, shard_hint: Any) -> None:
-        self._waiting: dict[int, Steps[Any]] = {}  # By their place in the pipeline.
+        self._waiting: dict[int, Steps[Any]] = {}  # The waiting operations, by their position in the pipeline.
         self._client: Blocking | Async = client._runner()
         self._is_multi = transaction
         super().__init__(client.connection_pool, client.response_callbacks, transaction, shard_hint)  # type: ignore[call-arg]
@@ -41,7 +42,7 @@ class _Operations(Namespaces[Queued]):
             return type(self._client)(self.execute_command, self._client.router).run(steps)
         try:
             command = next(steps)
-        except StopIteration as end:  # It needs no command, but its result needs a place.
+        except StopIteration as end:  # The operation needs no command, so queue a dummy one to give its result a position.
             command = next(steps := _constant(end.value))
         if not isinstance(command, list):
             raise redis.RedisError(_SEVERAL)
@@ -49,7 +50,7 @@ class _Operations(Namespaces[Queued]):
         return self.execute_command(*command, **({} if self._is_multi or self.explicit_transaction else RAW))
 
     def _read(self, plain: Callable[..., Any], connection: Any, name: Any, options: dict[str, Any]) -> Flow[Any]:
-        """EXEC has one reply for all commands, and only those that are no operations may be decoded."""
+        """EXEC has one reply for all commands, so decode only the elements of plain redis-py commands, not those of namespace methods."""
         if name != "_" or not self._waiting:
             return (yield plain(connection, name, **options))
         reply = yield plain(connection, name, **RAW)

@@ -1,4 +1,4 @@
-"""client.session: a session is a sorted set of the keys that it was given, by time."""
+"""client.session: searches that skip earlier results. A session is a sorted set of the keys returned so far, ordered by time."""
 
 import time
 from collections.abc import Sequence
@@ -48,10 +48,10 @@ class SessionCommands(Namespace[Runner]):
 
     @operation
     def reset(self, session_key: str) -> Steps[bool]:
-        """Forgets what the session has seen. False if that was nothing."""
+        """Forgets what the session has seen. Returns False if it was empty."""
         return bool((yield ["UNLINK", session_key]))
 
     @operation
     def set_ttl(self, session_key: str, seconds: int) -> Steps[bool]:
-        """False if the session has seen nothing yet."""
+        """Sets the session's TTL. Returns False if the session has seen nothing yet."""
         return bool((yield ["EXPIRE", session_key, seconds]))

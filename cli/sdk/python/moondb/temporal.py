@@ -9,7 +9,7 @@ from ._search import as_dataclass, as_map, decode, option
 
 @dataclass(frozen=True)
 class RetentionRule:
-    """`horizon_ms` is the earliest time that can be read. `index` is the search index that owns the rule."""
+    """A rule for keeping history. `horizon_ms` is the earliest time that can be read. `index` is the search index that owns the rule."""
 
     prefix: str
     retain_ms: int
@@ -19,7 +19,7 @@ class RetentionRule:
 
 @dataclass(frozen=True)
 class KeyChange:
-    """`args` leaves out the key."""
+    """One entry of a key's history. `args` are the command's arguments without the key."""
 
     time_ms: int
     command: str
@@ -38,7 +38,7 @@ class TemporalCommands(Namespace[Runner]):
 
     @operation
     def snapshot_at(self) -> Steps[int]:
-        """A time for `as_of` that has all earlier writes and no later ones."""
+        """Returns a time for `as_of` that includes all earlier writes and no later ones."""
         return int((yield ["TEMPORAL.SNAPSHOT_AT"]))
 
     @operation
@@ -64,7 +64,7 @@ class TemporalCommands(Namespace[Runner]):
 
     @operation
     def restore(self, key: str, as_of: int) -> Steps[bool]:
-        """Writes the value of that time back, without expiry. If the key was absent then, changes nothing and returns False."""
+        """Restores the key's value as of that time, without expiry. If the key was absent then, changes nothing and returns False."""
         yield several_commands
         payload = yield ["TEMPORAL.GET", key, "AS_OF", as_of, "DUMP"]
         if payload is not None:

@@ -1,4 +1,4 @@
-"""client.text"""
+"""client.text: full-text search, aggregation and hybrid search."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -10,7 +10,7 @@ from .aggregation import Limit, SortBy, Step
 from .encoding import Vector, encode_sparse, encode_vector
 from .types import Hits, TextSearchHit
 
-_ROWS_MAX = 1_000_000  # the most that LIMIT takes
+_ROWS_MAX = 1_000_000  # The largest count that LIMIT accepts.
 
 
 def _hits(
@@ -59,7 +59,7 @@ class TextCommands(Namespace[Runner]):
         sort_by: str | None = None,
         descending: bool = False,
     ) -> Steps[Hits[TextSearchHit]]:
-        """The matches, by BM25 or in the order of the field `sort_by`. any_word() makes a `query` of free text."""
+        """Returns the matches, ranked by BM25 or by the field `sort_by`. Use any_word() to build a `query` from free text."""
         command = ["FT.SEARCH", index, query, "WITHSCORES", *returning(return_fields), *option("LANGUAGE", lang), "LIMIT", offset, limit]
         if highlight or highlight_fields:
             command += ["HIGHLIGHT", *(counted("FIELDS", highlight_fields) if highlight_fields else [])]
@@ -76,7 +76,7 @@ class TextCommands(Namespace[Runner]):
         for step, following in zip(steps, [*steps[1:], None], strict=False):
             command += step.args
             if isinstance(step, SortBy) and not isinstance(following, Limit):
-                command += Limit(0, _ROWS_MAX).args  # SORTBY alone keeps ten rows
+                command += Limit(0, _ROWS_MAX).args  # Without a LIMIT, SORTBY would keep only ten rows.
         reply = yield command
         rows = [row[b"extra_attributes"] for row in reply[b"results"]] if isinstance(reply, dict) else reply[1:]
         return [as_map(row) for row in rows]
@@ -100,9 +100,9 @@ class TextCommands(Namespace[Runner]):
         sort_by: str | None = None,
         descending: bool = False,
     ) -> Steps[Hits[TextSearchHit]]:
-        """Words, a vector and optionally a sparse one in one ranking: by reciprocal rank, or by scores with a weight for each.
+        """Fuses a text search, a vector search and optionally a sparse one, by reciprocal rank or by weighted scores.
 
-        The ranking has the first `k_per_stream` of each kind. `total` counts it, `sort_by` orders it, and pages end with it.
+        Each search contributes its first `k_per_stream` hits. `total`, `sort_by` and paging apply to that fused list.
         """
         window = max(k_per_stream, limit)
         by_text = ["SEARCH", f"({query}) ({filter_expr})" if filter_expr else query]

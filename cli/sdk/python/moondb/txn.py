@@ -28,16 +28,18 @@ _TWO_NODES = "the keys of a transaction must be on one node, and these are not: 
 
 
 class TransactionConflict(redis.ResponseError):
-    """Somebody changed what the transaction used, or its node failed or gave its keys away. Nothing was committed; run it again."""
+    """Another client changed data that the transaction used, or its node failed or lost its keys to another node. Nothing was committed;
+    run it again."""
 
 
 def _pauses(attempts: int) -> Iterator[float]:
-    """Seconds between attempts. They are random, so that rivals part, and grow to a quarter of a second."""
+    """Yields the seconds to wait between attempts. They are random, so that competing clients spread out, and grow to a quarter of a
+    second."""
     return (random.uniform(0, 2 ** min(attempt, 8) / 1000) for attempt in range(1, attempts))
 
 
 class _Pin:
-    """The connection of one transaction. It is usable until it misses a reply or the transaction ends."""
+    """The dedicated connection of one transaction. It is usable until a reply is lost or the transaction ends."""
 
     def __init__(self, router: Router, read_committed: bool, slot: int | None) -> None:
         self.router, self.slot = router, slot  # `slot` is that of a key which the transaction uses, if one is known.
@@ -53,7 +55,7 @@ class _Pin:
         connection.register_connect_callback(self._refuse)
 
     def _disconnect(self, connection: Any) -> Any:
-        """Aborts, whatever state the connection is in."""
+        """Closes the connection, which aborts the transaction whatever state it is in."""
         return connection.disconnect(nowait=True) if is_async(self.router.pool) else connection.disconnect()
 
     def open(self) -> Flow[None]:
@@ -64,7 +66,7 @@ class _Pin:
             yield from ask(self._connection, *self._begin)
 
     def _place(self, talk: Callable[[Any], Flow[Any]], args: tuple[Any, ...]) -> Flow[Any]:
-        """Runs the first command. Nothing is committed yet, so this can move from node to node until one serves the key."""
+        """Runs the first command. Nothing is committed yet, so it can try one node after another until one serves the key."""
 
         def begin_and_talk(connection: Any) -> Flow[tuple[Any, Any, Exception | None]]:
             try:
@@ -76,7 +78,7 @@ class _Pin:
                 return connection, (yield from talk(connection)), None
             except BaseException as error:
                 if isinstance(error, redis.ResponseError | redis.DataError) and not did_not_run(error):
-                    return connection, None, error  # The command has failed, but the transaction goes on.
+                    return connection, None, error  # The command has failed, but the transaction continues.
                 if isinstance(error, MovedError):
                     self.slot = error.slot_id
                 yield self._disconnect(connection)
@@ -91,7 +93,7 @@ class _Pin:
         return reply
 
     def _explain(self, error: Exception, commits: bool) -> Flow[Exception]:
-        """Turns a failure that another attempt may get past into a TransactionConflict."""
+        """Turns a failure that a retry might overcome into a TransactionConflict."""
         if str(error).startswith("TXNCONFLICT"):
             return TransactionConflict(str(error))
         if not self.router.clustered or self._connection is None:
@@ -150,7 +152,7 @@ class _Pin:
 
 
 class Transaction(Namespaces[Blocking], redis.Redis):
-    """Has the commands and namespaces of a client. They answer at once, and see the transaction's own writes."""
+    """Has the commands and namespaces of a client. Each command replies immediately, and sees the transaction's own writes."""
 
     def __init__(self, pin: _Pin) -> None:
         super().__init__(connection_pool=pin.router.pool)

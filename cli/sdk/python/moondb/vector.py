@@ -1,4 +1,4 @@
-"""client.vector"""
+"""client.vector: vector indexes and nearest-neighbour search."""
 
 import json
 import math
@@ -134,7 +134,7 @@ class VectorCommands(Namespace[Runner]):
     def recommend(
         self, index: str, positive: Sequence[str], negative: Sequence[str] = (), k: int = 10, *, field_name: str = "vec"
     ) -> Steps[Hits[SearchResult]]:
-        """Documents like those with the keys `positive` and unlike `negative`, without these examples."""
+        """Finds documents similar to those with the keys `positive` and dissimilar to `negative`. The examples themselves are left out."""
         unlike = ["NEGATIVE", *_search.names(negative)] if negative else []
         reply = yield ["FT.RECOMMEND", index, "POSITIVE", *_search.names(positive), *unlike, "K", k, "FIELD", field_name]
         return (yield from nearest(index, reply, field_name))

@@ -1,4 +1,4 @@
-"""client.workspace"""
+"""client.workspace: tenants and their quotas."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -9,7 +9,7 @@ from ._search import as_dataclass, decode, option
 
 @dataclass(frozen=True)
 class WorkspaceInfo:
-    """A quota of 0 means none. Unbound connections see the workspace's keys under `prefix`."""
+    """A workspace's usage and quotas; a quota of 0 means none. Connections outside the workspace see its keys under `prefix`."""
 
     id: str
     name: str
@@ -58,7 +58,7 @@ class WorkspaceCommands(Namespace[Runner]):
 
     @operation
     def list_workspaces(self) -> Steps[dict[str, str]]:
-        """Names by id."""
+        """Returns the workspaces' names by id."""
         return {row[0]: row[1] for row in decode((yield ["WS", "LIST"]))}
 
     @operation

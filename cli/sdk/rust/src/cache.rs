@@ -21,7 +21,7 @@ pub enum CacheLookup {
 pub struct CacheCommands(pub(crate) MoonClient, pub(crate) String);
 
 impl CacheCommands {
-    /// Uses another vector field than `vec`.
+    /// Uses this vector field instead of `vec`.
     pub fn field(self, name: &str) -> Self {
         Self(self.0, name.into())
     }
@@ -49,7 +49,7 @@ impl CacheCommands {
         transaction.exec_async(&mut self.0.clone()).await
     }
 
-    /// False if there was no such entry.
+    /// Deletes an entry. Returns false if there was none.
     pub async fn invalidate(&self, key: &str) -> Result<bool> {
         self.0.run(cmd("UNLINK").arg(key)).await
     }

@@ -10,12 +10,12 @@ use crate::router::{Lease, Use, did_not_run};
 use crate::topology::Address;
 use crate::{Error, Fields, MoonClient, Result};
 
-/// A subscription pings its node after so long without a push, and waits three times as long for the answer.
+/// A subscription pings its node after this long without a push, and waits three times as long for the answer.
 const QUIET: Duration = Duration::from_secs(2);
 const NEEDS_SLOT: &str =
     "in a cluster, reading from 0 or $ would show the changes of one node only: call create_slot(), then read from @name";
 
-/// By default: all shards, databases and keys, without waiting.
+/// The options of a read. By default it covers all shards, databases and keys, and does not wait.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReadOptions<'a> {
     pub limit: Option<usize>,
@@ -26,20 +26,20 @@ pub struct ReadOptions<'a> {
     pub shard: Option<u32>,
 }
 
-/// By default: all shards, databases and keys.
+/// The options of a subscription. By default it covers all shards, databases and keys.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SubscribeOptions<'a> {
     pub prefix: Option<&'a str>,
     pub db: Option<u32>,
     pub shard: Option<u32>,
-    /// The server pauses while so many events are unacknowledged.
+    /// The server pauses while this many events are unacknowledged.
     pub credit: Option<usize>,
 }
 
-/// One change. `command` with `args` repeats it.
+/// One change. Running `command` with `args` replays it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChangeEvent {
-    /// `r` (snapshot), `c`, `u` or `d`.
+    /// The operation: `r` (snapshot), `c` (create), `u` (update) or `d` (delete).
     pub op: String,
     pub time_ms: i64,
     pub db: u32,
@@ -47,17 +47,17 @@ pub struct ChangeEvent {
     pub args: Vec<Vec<u8>>,
     /// The old value as JSON, if the server has `cdc-before-images yes`.
     pub before: Option<String>,
-    /// This is event number `seq`, from 1, of the `total` of its transaction.
+    /// The event's number within its transaction, from 1 to `total`.
     pub seq: u64,
     pub total: u64,
-    /// If not empty, a flush or swap is about these ranges of hash slots only.
+    /// If not empty, a flush or swap affects only these ranges of hash slots.
     pub slots: Vec<(u16, u16)>,
 }
 
 /// What one read returns.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChangeBatch {
-    /// The next read starts here, also if there are no events.
+    /// The cursor at which the next read starts, even if there are no events.
     pub cursor: String,
     pub events: Vec<ChangeEvent>,
 }
@@ -99,7 +99,7 @@ struct Feed {
 pub struct Subscription {
     client: MoonClient,
     shard: String,
-    /// A slot stays the cursor, because only then do acknowledgements advance it.
+    /// The cursor for reconnecting. An `@slot` cursor is kept as it is, because only then do acknowledgements advance the slot.
     resume_at: String,
     options: Vec<Vec<u8>>,
     unacknowledged: Option<String>,
@@ -107,7 +107,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Acknowledges the batch before, and waits for the next one that has events. It is safe to cancel, as by a timeout.
+    /// Acknowledges the previous batch, and waits for the next one that has events. It is safe to cancel, for example by a
+    /// timeout.
     pub async fn next_batch(&mut self) -> Result<ChangeBatch> {
         let mut patience = None;
         loop {
@@ -157,7 +158,7 @@ impl Subscription {
         Ok(Feed { address, connection, pushes })
     }
 
-    /// Returns `None` after a sign of life that brought no events.
+    /// Waits for one message from the node. Returns `None` if that brought no events.
     async fn poll(&mut self) -> Result<Option<ChangeBatch>> {
         self.acknowledge().await?;
         let feed = match &mut self.feed {
@@ -208,7 +209,7 @@ impl CdcCommands {
         self.0.run_blocking(cmd("CDC.READ").arg(args), options.block).await
     }
 
-    /// The changes after `cursor`: that of a batch, `0` (all data), `$` (now) or `@slot`.
+    /// Reads the changes after `cursor`, which is a batch's cursor, `0` (all data), `$` (now) or `@slot`.
     pub async fn read(&self, cursor: &str, options: ReadOptions<'_>) -> Result<ChangeBatch> {
         batch(items(&self.read_as("RESP", cursor, options).await?))
     }
@@ -221,12 +222,12 @@ impl CdcCommands {
         Ok((parse(cursor)?, events.iter().map(envelope).collect::<Result<_>>()?))
     }
 
-    /// Has the changes after `cursor` pushed. With `@slot` the subscription also advances that slot.
+    /// Subscribes to the changes after `cursor`. With `@slot` the subscription also advances that slot.
     pub async fn subscribe(&self, cursor: &str, options: SubscribeOptions<'_>) -> Result<Subscription> {
         self.0.check_outside_transaction()?;
         self.check_cursor(cursor).await?;
         let resume_at = match cursor {
-            // It must mean the same moment after a reconnection.
+            // Resolve "$" (now) to a fixed cursor, so that a reconnect resumes from the same moment.
             "$" => self.read("$", ReadOptions { shard: options.shard, limit: Some(1), ..Default::default() }).await?.cursor,
             _ => cursor.into(),
         };
@@ -243,17 +244,17 @@ impl CdcCommands {
         self.0.run(cmd("CDC.SLOT").arg(("CREATE", name, cursor, whole_cluster.then_some("CLUSTER")))).await
     }
 
-    /// Call it with the cursor of a batch once you have handled its events.
+    /// Moves the CDC slot forward. Call it with a batch's cursor once you have handled its events.
     pub async fn advance_slot(&self, name: &str, cursor: &str) -> Result<()> {
         self.0.run(cmd("CDC.SLOT").arg(("ADVANCE", name, cursor))).await
     }
 
-    /// Releases the log that the slot kept.
+    /// Deletes the CDC slot, which releases the WAL that it kept.
     pub async fn drop_slot(&self, name: &str) -> Result<()> {
         self.0.run(cmd("CDC.SLOT").arg(("DROP", name))).await
     }
 
-    /// Each has `name`, `state`, `lag-bytes` and `cursor`.
+    /// Lists the CDC slots. Each has `name`, `state`, `lag-bytes` and `cursor`.
     pub async fn list_slots(&self) -> Result<Vec<Fields>> {
         items(&self.0.run(cmd("CDC.SLOT").arg("LIST")).await?).iter().map(Fields::of).collect()
     }

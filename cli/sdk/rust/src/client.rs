@@ -16,12 +16,12 @@ use crate::{
 
 const NOT_IN_PIPELINE: &str = "a pipeline cannot block or hold a transaction: use the client outside of it";
 
-/// Which connection a command takes.
+/// Which connection a command is sent on.
 #[derive(Clone)]
 pub(crate) enum Route {
     /// The reconnecting connection to a single node.
     Single,
-    /// The router's choice, in a cluster or a workspace.
+    /// The connection that the router picks, in a cluster or a workspace.
     Routed,
     Transaction(Weak<Pinned>),
     Pipeline(Queue),
@@ -36,7 +36,7 @@ pub(crate) fn transaction_ended() -> Error {
 pub struct ConnectOptions<'a> {
     /// Bounds each attempt to connect and each reply. 30 seconds by default.
     pub timeout: Duration,
-    /// On by default. If it is off, the client talks to the given node only.
+    /// Whether to use the whole cluster, as is the default. If it is off, the client talks to the given node only.
     pub follow_cluster: bool,
     /// More nodes, as `host:port`, in case the first is down at the start.
     pub seeds: &'a [&'a str],
@@ -50,7 +50,7 @@ impl Default for ConnectOptions<'_> {
     }
 }
 
-/// A client that reconnects by itself. Given any node of a cluster, it uses the whole cluster. Clones are cheap and share its
+/// A client that reconnects automatically. Given any node of a cluster, it uses the whole cluster. Clones are cheap and share its
 /// connections.
 #[derive(Clone)]
 pub struct MoonClient {
@@ -196,7 +196,7 @@ impl MoonClient {
         Err((ErrorKind::Client, reason).into())
     }
 
-    /// Appends BLOCK, and waits where no other command is held up.
+    /// Appends BLOCK, and runs the command on a connection where its wait delays no other command.
     pub(crate) async fn run_blocking(&self, command: &mut Cmd, block: Option<Duration>) -> Result<Value> {
         let Some(block) = block else { return self.run(command).await };
         self.check_outside_transaction()?;

@@ -1,4 +1,5 @@
-//! Writes Cypher parameters, and reads compact replies: each value comes with its type, and names come as numbers.
+//! Encodes Cypher parameters, and decodes compact replies, in which each value has a type code, and labels and property names are
+//! numbers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -65,8 +66,8 @@ macro_rules! convert {
 }
 convert!(bool => Bool, i32 => Int, i64 => Int, f64 => Float, &str => String, String => String, Vec<GraphValue> => List);
 
-/// A new variant of [`GraphValue`] would break programs that match on it. So a date or a time is a map with one entry, whose name
-/// is this mark and one of these functions of Cypher.
+/// Adding a variant to [`GraphValue`] would break programs that match on it. So a date or a time is a map with one entry, whose
+/// key is this character followed by one of the Cypher function names below.
 const TEMPORAL_MARK: char = '\0';
 const TEMPORAL_FUNCTIONS: [&str; 6] = ["date", "datetime", "localdatetime", "time", "localtime", "duration"];
 
@@ -151,12 +152,12 @@ pub(crate) fn with_params(query: &str, params: &[(&str, GraphValue)]) -> Result<
     Ok(format!("CYPHER {} {query}", join(values, " ")?))
 }
 
-/// Whether a node or an edge is somewhere in these cells.
+/// Whether these cells contain a node or an edge, whose decoding needs the graph's names.
 pub(crate) fn needs_names(cells: &Value) -> bool {
     matches!(items(cells), [Value::Int(EDGE | NODE), _]) || items(cells).iter().any(needs_names)
 }
 
-/// The names of a graph, by their numbers.
+/// A graph's labels, edge types and property names, by their numbers.
 #[derive(Default)]
 pub(crate) struct Names {
     pub labels: Vec<String>,

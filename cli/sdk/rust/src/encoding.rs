@@ -1,6 +1,6 @@
-//! Vectors as bytes, and users' text as part of a query.
+//! Encodes vectors as bytes, and escapes users' text for queries.
 
-/// Little-endian FLOAT32, as a vector field holds it.
+/// Encodes a vector as little-endian FLOAT32, as a vector field holds it.
 pub fn encode_vector(vector: &[f32]) -> Vec<u8> {
     vector.iter().flat_map(|value| value.to_le_bytes()).collect()
 }
@@ -11,7 +11,7 @@ pub fn decode_vector(blob: &[u8]) -> Option<Vec<f32>> {
     rest.is_empty().then(|| values.iter().copied().map(f32::from_le_bytes).collect())
 }
 
-/// Weights by dimension, as a SPARSE field holds them.
+/// Encodes pairs of dimension and weight for a SPARSE field.
 pub fn encode_sparse(weights: &[(u32, f32)]) -> Vec<u8> {
     let mut sorted = weights.to_vec();
     sorted.sort_by_key(|(dimension, _)| *dimension);
@@ -31,17 +31,17 @@ pub fn escape(text: &str) -> String {
     backslash(text, is_syntax)
 }
 
-/// A query for documents with any word of a free text; its punctuation is not syntax. Empty if there is no word.
+/// Builds a query that matches any word of free text, ignoring its punctuation. It is empty if the text has no words.
 pub fn any_word(text: &str) -> String {
     text.split(is_syntax).filter(|word| word.contains(char::is_alphanumeric)).collect::<Vec<_>>().join("|")
 }
 
-/// Rounded up, as 0 often means "for ever" or "remove".
+/// Converts to milliseconds, rounding up, because 0 often means "forever" or "remove".
 pub(crate) fn millis(time: std::time::Duration) -> u64 {
     time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
 }
 
-/// The arguments `word value`, or none.
+/// The arguments `word value` if there is a value, or else no arguments.
 pub(crate) fn option<T>(word: &'static str, value: Option<T>) -> Option<(&'static str, T)> {
     value.map(|value| (word, value))
 }

@@ -19,9 +19,9 @@ pub struct QueryResult {
 /// Times in Unix milliseconds. By default: the present graph, with all its nodes and edges.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GraphTime {
-    /// Hides what was not valid then.
+    /// Hides the nodes and edges that were not valid at this time.
     pub valid_at: Option<i64>,
-    /// Reads a retained graph as it was then.
+    /// Reads a retained graph as it was at this time.
     pub as_of: Option<i64>,
 }
 
@@ -34,7 +34,8 @@ pub enum Direction {
     Both,
 }
 
-/// By default: all edges, and each node's first vector of the query's length.
+/// The options of a graph vector search. By default it follows all edges, and uses each node's first vector of the query's
+/// length.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct VsearchOptions<'a> {
     pub field: Option<&'a str>,
@@ -80,7 +81,7 @@ impl GraphCommands {
         self.0.run(&cmd("GRAPH.LIST")).await
     }
 
-    /// Has `node_count` and `edge_count`, among others.
+    /// The graph's statistics, including `node_count` and `edge_count`.
     pub async fn info(&self, graph: &str) -> Result<Fields> {
         Fields::of(&self.0.run(cmd("GRAPH.INFO").arg(graph)).await?)
     }
@@ -105,7 +106,7 @@ impl GraphCommands {
         self.query_in_time(graph, cypher, params, GraphTime { valid_at: Some(valid_at), as_of: None }).await
     }
 
-    /// Like [`ro_query`](Self::ro_query), in valid time, in the retained past, or both.
+    /// Like [`ro_query`](Self::ro_query), but filtered by valid time, on a retained past version, or both.
     pub async fn query_in_time(&self, graph: &str, cypher: &str, params: Params<'_>, time: GraphTime) -> Result<QueryResult> {
         self.run("GRAPH.RO_QUERY", graph, cypher, params, time).await
     }
@@ -140,7 +141,7 @@ impl GraphCommands {
         vector: &[f32],
         options: VsearchOptions<'_>,
     ) -> Result<Vec<GraphHit>> {
-        // As text, because the server would take bytes that happen to spell a number for text.
+        // Send the vector as text, because the server would mistake raw bytes that happen to spell a number for text.
         let numbers = vector.iter().map(|value| format!("{value:?}")).collect::<Vec<_>>().join(" ");
         let direction = format!("{:?}", options.direction).to_uppercase();
         let filter = (option("FIELD", options.field), option("TYPE", options.edge_type), "DIRECTION", direction);
@@ -194,7 +195,7 @@ impl GraphCommands {
         Ok(if let [GraphValue::Int(id)] = cells[..] { Some(id) } else { None })
     }
 
-    /// Not kept between queries: a graph can be deleted and built again.
+    /// Fetches the graph's names. They are not cached between queries, because a graph can be deleted and rebuilt.
     async fn names(&self, graph: &str, as_of: Option<i64>) -> Result<Names> {
         let mut pipeline = redis::pipe();
         for procedure in ["labels", "relationshipTypes", "propertyKeys"] {

@@ -16,7 +16,7 @@ const SCHEMA_LIFETIME: Duration = Duration::from_secs(5);
 /// One page of a search.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Hits {
-    /// The hits of all pages.
+    /// The number of hits on all pages.
     pub total: u64,
     pub hits: Vec<SearchResult>,
 }
@@ -48,7 +48,7 @@ impl SearchResult {
     }
 }
 
-/// Where the documents of an index keep vectors: in these fields of a hash, or in JSON members of these names.
+/// The names of an index's vector fields: hash fields, or JSON members.
 pub(crate) struct Vectors {
     names: Vec<String>,
     on_json: bool,
@@ -109,7 +109,7 @@ impl Vectors {
 }
 
 impl MoonClient {
-    /// A reply does not tell which fields are vectors, so the index is asked, at most once in a few seconds.
+    /// Returns the index's vector fields, which a search reply does not identify. The answer is cached for a few seconds.
     async fn vectors_of(&self, index: &str) -> Result<Arc<Vectors>> {
         let known = lock(&self.router.schemas).get(index).cloned();
         if let Some((_, vectors)) = known.filter(|(asked, _)| asked.elapsed() < SCHEMA_LIFETIME) {
@@ -123,7 +123,7 @@ impl MoonClient {
         Ok(vectors)
     }
 
-    /// `whole` says that the caller has named no fields.
+    /// Finishes a page of hits. `whole` means that the caller named no fields, so the documents' vectors are removed.
     pub(crate) async fn page_of(&self, index: &str, mut page: Hits, whole: bool) -> Result<Hits> {
         if whole && !page.hits.is_empty() {
             let vectors = self.vectors_of(index).await?;

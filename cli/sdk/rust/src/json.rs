@@ -12,7 +12,7 @@ pub enum SetCondition {
     Always,
     /// Only if there is no such value (NX).
     Missing,
-    /// Only if there is one (XX).
+    /// Only if the value exists (XX).
     Existing,
 }
 
@@ -24,7 +24,7 @@ fn load<T: DeserializeOwned>(text: Option<String>) -> Result<Option<T>> {
     text.map(|text| serde_json::from_str(&text).map_err(|error| ParsingError::from(error.to_string()).into())).transpose()
 }
 
-/// The server answers other paths in the older form, without the list of matches.
+/// Requires a path that begins with `$`. The server answers other paths in the legacy form, without the list of matches.
 fn checked(path: &str) -> Result<&str> {
     if path.starts_with('$') { Ok(path) } else { Err((ErrorKind::Client, "a path must begin with $, as in $.name").into()) }
 }
@@ -76,13 +76,13 @@ impl JsonCommands {
         self.0.run(cmd("JSON.DEL").arg((key, path))).await
     }
 
-    /// Appends to each matching array. Returns their new lengths, with `None` for a match that is no array.
+    /// Appends to each matching array. Returns their new lengths, with `None` for a match that is not an array.
     pub async fn append(&self, key: &str, path: &str, values: &[impl Serialize]) -> Result<Vec<Option<u64>>> {
         let values = values.iter().map(dump).collect::<Result<Vec<_>>>()?;
         self.0.run(cmd("JSON.ARRAPPEND").arg((key, checked(path)?, values))).await
     }
 
-    /// Adds to each matching number. Returns the new values, with `None` for a match that is no number.
+    /// Adds to each matching number. Returns the new values, with `None` for a match that is not a number.
     pub async fn increment(&self, key: &str, path: &str, by: impl Serialize) -> Result<Vec<Option<f64>>> {
         match self.0.run(cmd("JSON.NUMINCRBY").arg((key, checked(path)?, dump(&by)?))).await? {
             list @ Value::Array(_) => items(&list).iter().map(parse).collect(),

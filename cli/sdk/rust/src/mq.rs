@@ -6,7 +6,7 @@ use crate::encoding::{millis, option};
 use crate::reply::{items, parse, unexpected};
 use crate::{Fields, MoonClient, Result};
 
-/// `None` leaves a setting as it is, or at the server's default.
+/// A queue's settings. `None` leaves a setting as it is, or at the server's default.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct QueueOptions {
     pub max_delivery: Option<u32>,
@@ -15,21 +15,21 @@ pub struct QueueOptions {
     pub dedup_window: Option<Duration>,
 }
 
-/// By default a message is ready at once, and never a duplicate.
+/// The options of a push. By default a message is ready at once, and is not deduplicated.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PushOptions<'a> {
     pub delay: Duration,
-    /// If the queue has seen this before, it adds nothing and returns the id of the first message.
+    /// A deduplication key. If the queue has seen it before, the push adds nothing and returns the id of the first message.
     pub dedup: &'a str,
 }
 
 /// A message of a queue, or a dead letter.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Message {
-    /// The same in all deliveries.
+    /// The message's id, which is the same in all its deliveries.
     pub id: String,
     pub fields: Fields,
-    /// Names this delivery. Only a pop gives it, and `deliveries`.
+    /// Identifies this delivery. Only a pop sets it and `deliveries`.
     pub receipt: Option<String>,
     pub deliveries: Option<u32>,
 }
@@ -49,7 +49,7 @@ fn mq(args: impl ToRedisArgs) -> Cmd {
     command
 }
 
-/// Both options are always sent, so that fields named "delay" or "dedup" stay fields.
+/// Always sends both options, so that message fields named "delay" or "dedup" are not mistaken for them.
 fn send(verb: &str, queue: &str, fields: impl ToRedisArgs, options: PushOptions) -> Cmd {
     mq((verb, queue, fields, "DELAY", millis(options.delay), "DEDUP", options.dedup))
 }
@@ -90,7 +90,7 @@ impl QueueCommands {
         messages(self.0.run_blocking(&mut mq(("POP", queue, "COUNT", count, "WITHRECEIPTS")), block).await?)
     }
 
-    /// Like [`pop`](Self::pop), with another lease than the queue's.
+    /// Like [`pop`](Self::pop), with a lease time other than the queue's.
     pub async fn pop_for(&self, queue: &str, count: usize, block: Option<Duration>, lease: Duration) -> Result<Vec<Message>> {
         messages(
             self.0.run_blocking(&mut mq(("POP", queue, "COUNT", count, "LEASE", millis(lease), "WITHRECEIPTS")), block).await?,
@@ -102,12 +102,12 @@ impl QueueCommands {
         self.settle("ACK", queue, messages, None).await
     }
 
-    /// Gives leased messages back, to be ready after `delay`. The delivery counts.
+    /// Gives leased messages back, to be ready after `delay`. The delivery counts toward the queue's delivery limit.
     pub async fn nack(&self, queue: &str, messages: &[Message], delay: Duration) -> Result<u64> {
         self.settle("NACK", queue, messages, Some(("DELAY", millis(delay)))).await
     }
 
-    /// Renews leases from now.
+    /// Extends the messages' leases, counting from now.
     pub async fn extend(&self, queue: &str, messages: &[Message], lease: Duration) -> Result<u64> {
         self.settle("EXTEND", queue, messages, Some(("LEASE", millis(lease)))).await
     }
@@ -117,7 +117,7 @@ impl QueueCommands {
         messages(self.0.run(&mq(("PEEK", queue, "COUNT", count))).await?)
     }
 
-    /// Has `length`, `ready`, `delayed`, `in-flight`, `oldest-age-ms` and the settings.
+    /// The queue's `length`, `ready`, `delayed`, `in-flight` and `oldest-age-ms`, and its settings.
     pub async fn info(&self, queue: &str) -> Result<Fields> {
         Fields::of(&self.0.run(&mq(("INFO", queue))).await?)
     }
@@ -137,7 +137,7 @@ impl QueueCommands {
         self.0.run(&mq(("DLQ", "REPLAY", queue, "COUNT", count))).await
     }
 
-    /// Has `text` published on `mq:trigger:<queue>` when messages become ready. An empty text removes the trigger.
+    /// Makes the server publish `text` on `mq:trigger:<queue>` when messages become ready. An empty text removes the trigger.
     pub async fn trigger(&self, queue: &str, text: &str, debounce: Option<Duration>) -> Result<()> {
         self.0.run(&mq(("TRIGGER", queue, text, option("DEBOUNCE", debounce.map(millis))))).await
     }

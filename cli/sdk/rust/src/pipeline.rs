@@ -1,4 +1,4 @@
-//! Sends together the commands of calls that are awaited together.
+//! Pipelining: the commands of calls that are awaited together are sent together.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -29,7 +29,7 @@ pub(crate) async fn enqueue(queue: &Queue, commands: impl Iterator<Item = &Cmd>)
 }
 
 impl MoonClient {
-    /// Gives `body` a client whose calls leave in one write, and in order, when they are awaited together, as by `try_join!`.
+    /// Gives `body` a client whose calls are sent in one write, and in order, when they are awaited together, as by `try_join!`.
     /// They are not atomic: use [`txn`](Self::txn) for that.
     pub async fn pipeline<T, F: Future<Output = Result<T>>>(&self, body: impl FnOnce(MoonClient) -> F) -> Result<T> {
         let (queue, mut waiting) = mpsc::unbounded_channel();

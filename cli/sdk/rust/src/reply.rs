@@ -32,7 +32,7 @@ impl Fields {
         self.0.get(name).ok_or_else(|| unexpected(name))
     }
 
-    /// Of a map, or of an array in which names and values alternate.
+    /// Builds the fields from a map reply, or from an array in which names and values alternate.
     pub(crate) fn of(reply: &Value) -> Result<Self> {
         let pairs: Vec<_> = match reply {
             Value::Map(pairs) => pairs.iter().map(|(name, value)| (name, value)).collect(),
@@ -56,7 +56,7 @@ pub(crate) fn results(reply: &Value) -> Result<Vec<Fields>> {
     items(Fields::of(reply)?.value("results")?).iter().map(Fields::of).collect()
 }
 
-/// The hits of all pages.
+/// The number of hits on all pages.
 pub(crate) fn total(reply: &Value) -> Result<u64> {
     match items(reply) {
         [Value::Int(total), ..] => Ok(total.unsigned_abs()),
@@ -64,7 +64,7 @@ pub(crate) fn total(reply: &Value) -> Result<u64> {
     }
 }
 
-/// A key that expired during the search is left out.
+/// Parses the hits of a search. A key that expired during the search is left out.
 pub(crate) fn documents(reply: &Value, with_scores: bool) -> Result<Vec<SearchResult>> {
     let mut hits = Vec::new();
     let mut add = |key: &Value, score: Option<&Value>, content: &Value| -> Result<()> {

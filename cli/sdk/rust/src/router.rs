@@ -38,7 +38,7 @@ pub(crate) fn refusal(reply: &Value) -> Option<(&str, &str)> {
     if let Value::ServerError(error) = reply { Some((error.code(), error.details().unwrap_or_default())) } else { None }
 }
 
-/// What all clients that stem from one `connect` know about the nodes.
+/// The cluster's layout, shared by all clients that derive from one `connect`.
 struct Topology {
     seeds: Vec<Address>,
     /// Commands without a key stay on one node for as long as it answers.
@@ -47,14 +47,14 @@ struct Topology {
     map_expires: Option<Instant>,
     /// The user may not read the slot map, which is then learned from redirects.
     map_denied: bool,
-    /// The user may not send CLIENT CAPA. Redirects are then followed here.
+    /// The user may not send CLIENT CAPA, so the client follows redirects itself.
     proxy_denied: bool,
-    /// Nodes that have failed: until when others are preferred, and for how long.
+    /// For each failed node: until when it is avoided, and the length of that backoff.
     avoided: HashMap<Address, (Instant, Duration)>,
     specs: HashMap<String, Arc<Spec>>,
 }
 
-/// Pauses between the attempts of one command.
+/// The backoff between the attempts of one command.
 pub(crate) struct Patience {
     deadline: Instant,
     pause: Duration,
@@ -72,7 +72,7 @@ impl Patience {
     }
 }
 
-/// A connection that one caller has to itself. It never reconnects, and dropping it closes it.
+/// A connection that one caller uses exclusively. It never reconnects, and dropping it closes it.
 pub(crate) struct Lease {
     pub(crate) address: Address,
     pub(crate) connection: MultiplexedConnection,
@@ -85,13 +85,13 @@ pub(crate) struct Router {
     pub(crate) clustered: bool,
     /// WS AUTH, if the connections are bound to a workspace.
     binding: Option<Cmd>,
-    /// The router without that binding, which may ask for the slot map.
+    /// For a workspace's router: the router outside the workspace, which may read the slot map.
     guide: Option<Arc<Router>>,
     topology: Arc<Mutex<Topology>>,
     /// One multiplexed connection for each node, and when it last answered.
     shared: Mutex<HashMap<Address, (MultiplexedConnection, Instant)>>,
     idle: Mutex<Vec<Lease>>,
-    /// What searches have learned about indexes, and when.
+    /// Index schemas cached by searches, each with the time at which it was read.
     pub(crate) schemas: Mutex<HashMap<String, (Instant, Arc<Vectors>)>>,
 }
 
@@ -119,7 +119,7 @@ impl Router {
         Self { info, timeout, failover_timeout: failover, clustered, binding: None, guide: None, topology, shared, idle, schemas }
     }
 
-    /// A router whose connections all begin with `binding`.
+    /// A router whose connections all run the command `binding` first.
     pub(crate) fn bound(self: &Arc<Self>, binding: Cmd) -> Self {
         let (shared, idle, schemas) = Default::default();
         let guide = Some(self.guide.clone().unwrap_or_else(|| self.clone()));
@@ -149,7 +149,7 @@ impl Router {
         lock(&self.topology).map.owner(slot?).cloned()
     }
 
-    /// `None` in a workspace, where the server adds a prefix to each key.
+    /// The key's slot, or `None` in a workspace, where the server adds a prefix to each key.
     pub(crate) fn slot_of(&self, key: &[u8]) -> Option<u16> {
         self.binding.is_none().then(|| key_slot(key))
     }
@@ -160,7 +160,7 @@ impl Router {
         self.clustered && (topology.map_denied || topology.map.groups() != 1)
     }
 
-    /// Prefers other nodes for a while, which doubles with each failure in a row.
+    /// Prefers other nodes over this one for a backoff period, which doubles with each consecutive failure.
     pub(crate) fn avoid(&self, address: &Address) {
         lock(&self.shared).remove(address);
         let mut topology = lock(&self.topology);
@@ -176,7 +176,7 @@ impl Router {
         lock(&self.topology).map_expires = None;
     }
 
-    /// Reads the slot map if it is old, or from `source` in any case. After a failure the old map stays.
+    /// Reloads the slot map if it is old, or always if `source` names a node to ask. After a failure the old map stays.
     pub(crate) async fn refresh(&self, source: Option<&Address>) {
         {
             let mut topology = lock(&self.topology);
@@ -198,7 +198,7 @@ impl Router {
         }
     }
 
-    /// The slot of a command's first key, and whether the command may run twice.
+    /// Returns the slot of a command's first key, and whether the command is safe to run twice.
     pub(crate) async fn describe(&self, command: &Cmd) -> Result<(Option<u16>, bool)> {
         let words = words(command);
         let name = String::from_utf8_lossy(words.first().copied().unwrap_or_default()).to_lowercase();
@@ -225,7 +225,7 @@ impl Router {
 
     // ---- Connections
 
-    /// The settings of the client's URL, for any node.
+    /// The connection settings of the client's URL, applied to another node's address.
     pub(crate) fn info_for(&self, (new_host, new_port): &Address) -> Result<ConnectionInfo> {
         let mut address = self.info.addr().clone();
         match &mut address {
@@ -277,7 +277,8 @@ impl Router {
         Ok(connection)
     }
 
-    /// Tries the preferred node and, unless `exact`, the home node, the others, and last those that have failed lately.
+    /// Connects to the preferred node. Unless `exact` is set, it falls back to the default node for keyless commands, the others,
+    /// and last those that failed recently.
     pub(crate) async fn reach(&self, preferred: Option<Address>, exact: bool, usage: Use) -> Result<Lease> {
         let mut tried = Vec::new();
         let mut failure: Error = (ErrorKind::Io, "no node is known").into();
@@ -332,7 +333,8 @@ impl Router {
 
     // ---- Commands
 
-    /// `block` is how long the command may wait on the server, with zero for ever. It then gets a connection of its own.
+    /// Runs a command. `block` is how long it may wait on the server, with zero meaning forever. A blocking command gets its own
+    /// connection.
     pub(crate) async fn execute(&self, command: &Cmd, block: Option<Duration>) -> Result<Value> {
         if self.clustered && sets_connection_state(command) {
             return Err((ErrorKind::Client, ONE_CONNECTION).into());
@@ -341,7 +343,7 @@ impl Router {
         self.send(command, slot, repeatable, block).await
     }
 
-    /// In a cluster this tries again until the timeout, for as long as that is safe.
+    /// Sends a command. In a cluster it retries until the timeout, for as long as retrying is safe.
     async fn send(&self, command: &Cmd, slot: Option<u16>, repeatable: bool, block: Option<Duration>) -> Result<Value> {
         let (mut patience, mut target, mut asking) = (self.patience(), None, false);
         let usage = block.map_or(if repeatable { Use::Read } else { Use::Write }, |_| Use::Alone);
@@ -357,7 +359,7 @@ impl Router {
                 Ok(None) => false,
                 Ok(Some((code, text))) => {
                     (target, asking) = (self.follow(code, text), code == "ASK");
-                    // IOERR says that the node has lost the node that it forwarded to.
+                    // IOERR means that the node lost its link to the node that it forwarded to.
                     did_not_run(Some(code)) || repeatable && code == "IOERR"
                 }
                 Err(error) => error.is_io_error() && (repeatable || !sent),

@@ -5,7 +5,7 @@ use redis::cmd;
 
 use crate::{MoonClient, Result, SearchOptions, SearchResult};
 
-/// See [`MoonClient::session`]. A session is a sorted set of the keys that it was given, by time.
+/// See [`MoonClient::session`]. A session is a sorted set of the keys that its searches have returned, ordered by time.
 pub struct SessionCommands(pub(crate) MoonClient);
 
 impl SessionCommands {
@@ -40,12 +40,12 @@ impl SessionCommands {
         self.0.run(cmd("ZRANGE").arg((session, 0, -1))).await
     }
 
-    /// Forgets what the session has seen. False if that was nothing.
+    /// Forgets what the session has seen. Returns false if it was empty.
     pub async fn clear(&self, session: &str) -> Result<bool> {
         self.0.run(cmd("UNLINK").arg(session)).await
     }
 
-    /// False if the session has seen nothing yet.
+    /// Sets the session's TTL. Returns false if the session has seen nothing yet.
     pub async fn expire(&self, session: &str, ttl: Duration) -> Result<bool> {
         self.0.run(cmd("PEXPIRE").arg((session, ttl.as_millis().to_string()))).await
     }

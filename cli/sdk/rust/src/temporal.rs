@@ -6,7 +6,7 @@ use crate::encoding::{millis, option};
 use crate::reply::{items, parse, unexpected};
 use crate::{Fields, MoonClient, Result};
 
-/// A part of a graph, by its id.
+/// A node or an edge of a graph, by its id.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Entity {
     Node(i64),
@@ -27,7 +27,7 @@ pub struct HistoryOptions {
 pub struct KeyChange {
     pub time_ms: i64,
     pub command: String,
-    /// Without the key.
+    /// The command's arguments, without the key.
     pub args: Vec<Vec<u8>>,
 }
 
@@ -45,12 +45,12 @@ impl TemporalCommands {
         self.0.run(cmd("TEMPORAL.RETAIN").arg((prefix, millis(retention)))).await
     }
 
-    /// Each has `prefix`, `retain_ms` and `horizon_ms`, the earliest time that can be read.
+    /// Lists the retention rules. Each has `prefix`, `retain_ms` and `horizon_ms`, the earliest time that can be read.
     pub async fn rules(&self) -> Result<Vec<Fields>> {
         items(&self.0.run(&cmd("TEMPORAL.RULES")).await?).iter().map(Fields::of).collect()
     }
 
-    /// A time for `as_of` that has all earlier writes and no later ones.
+    /// Returns a time for `as_of` that includes all earlier writes and no later ones.
     pub async fn snapshot_at(&self) -> Result<i64> {
         self.0.run(&cmd("TEMPORAL.SNAPSHOT_AT")).await
     }
@@ -67,7 +67,7 @@ impl TemporalCommands {
         items(&reply).iter().map(change).collect()
     }
 
-    /// Writes the value of that time back, without expiry. If the key was absent then, changes nothing and returns false.
+    /// Restores the key's value as of that time, without expiry. If the key was absent then, changes nothing and returns false.
     pub async fn restore(&self, key: &str, as_of: i64) -> Result<bool> {
         match self.0.run::<Option<Vec<u8>>>(cmd("TEMPORAL.GET").arg((key, "AS_OF", as_of, "DUMP"))).await? {
             Some(payload) => self.0.run(cmd("RESTORE").arg((key, 0, payload, "REPLACE"))).await,

@@ -7,7 +7,7 @@ use crate::encoding::{millis, option};
 use crate::reply::{documents, items, results, total};
 use crate::{Fields, Hits, MoonClient, Result, SearchOptions, SearchResult, SortBy, encode_sparse, encode_vector};
 
-/// Candidates that a hybrid search takes from each side, at least.
+/// The minimum number of candidates that a hybrid search takes from each of its searches.
 const HYBRID_WINDOW: usize = 60;
 
 /// Which keys an index covers.
@@ -15,7 +15,7 @@ const HYBRID_WINDOW: usize = 60;
 pub enum KeyType {
     #[default]
     Hash,
-    /// Fields are then given with their alias, as `"$.title AS title"`.
+    /// JSON documents. Fields are then given with an alias, as in `"$.title AS title"`.
     Json,
 }
 
@@ -49,7 +49,7 @@ impl Default for TextSearchOptions<'_> {
 #[derive(Debug, Clone, Copy)]
 pub struct HybridOptions<'a> {
     pub search: SearchOptions<'a>,
-    /// Weights by dimension, as a third ranking.
+    /// A sparse vector, as pairs of dimension and weight, which adds a third ranking.
     pub sparse: Option<&'a [(u32, f32)]>,
     pub sparse_field: &'a str,
     /// If not empty, scores are added with these factors for words, vector and sparse vector.
@@ -222,7 +222,7 @@ impl TextCommands {
         self.search_opts(index, query, TextSearchOptions { offset, limit, as_of: Some(as_of), ..Default::default() }).await
     }
 
-    /// Words and a vector in one ranking, by reciprocal rank.
+    /// Fuses a text search and a vector search by reciprocal rank.
     pub async fn hybrid_search(
         &self,
         index: &str,
@@ -246,8 +246,8 @@ impl TextCommands {
         Ok(self.fuse(index, query, vector, hybrid, 0..limit, None).await?.hits)
     }
 
-    /// A page of the ranking of [`hybrid_search_opts`](Self::hybrid_search_opts), in any order, and without vectors unless they are
-    /// named. The ranking has the first `k_per_stream` of each kind, and pages end with it.
+    /// A page of the results of [`hybrid_search_opts`](Self::hybrid_search_opts), in any order, and without vectors unless they
+    /// are named. Each search contributes its first `k_per_stream` hits, and paging ends with that fused list.
     pub async fn hybrid_search_page(
         &self,
         index: &str,

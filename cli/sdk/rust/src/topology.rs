@@ -9,7 +9,7 @@ use crate::reply::{items, parse};
 const SLOTS: u16 = 16384;
 const SCRIPTS: [&str; 6] = ["eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"];
 pub(crate) const WHOLE_CLUSTER: [&str; 7] = ["scan", "keys", "dbsize", "randomkey", "flushdb", "flushall", "graph.list"];
-/// Running these twice does no harm, although they are not marked read-only.
+/// These commands are safe to run twice, although they are not marked read-only.
 const REPEATABLE: [&str; 8] =
     ["ping", "info", "cdc.read", "cdc.slot|advance", "cdc.slot|list", "mq|pop", "mq|extend", "temporal.snapshot_at"];
 
@@ -40,7 +40,7 @@ pub(crate) struct SlotMap {
 }
 
 impl SlotMap {
-    /// Reads CLUSTER SLOTS. A node without a host is on the host that was asked.
+    /// Parses CLUSTER SLOTS. A node listed without a host is on `asked_host`.
     pub(crate) fn parse(reply: &Value, asked_host: &str) -> Self {
         let address = |member: &Value| {
             let [host, port, ..] = items(member) else { return None };
@@ -88,7 +88,7 @@ impl SlotMap {
     }
 }
 
-/// The first words of a command, among which its first key is.
+/// The first few arguments of a command, which include its first key.
 pub(crate) fn words(command: &Cmd) -> Vec<&[u8]> {
     command.args_iter().take(6).map(|arg| if let Arg::Simple(word) = arg { word } else { b"0" }).collect()
 }
@@ -128,7 +128,7 @@ impl Spec {
         Some((name.rsplit('|').next()?.into(), spec))
     }
 
-    /// The first key among `words`, and whether the command may run twice.
+    /// Returns the first key among `words`, and whether the command is safe to run twice.
     pub(crate) fn apply<'a>(&self, name: &str, words: &[&'a [u8]]) -> (Option<&'a [u8]>, bool) {
         let second = words.get(1).filter(|_| !self.subcommands.is_empty());
         let spec = second.and_then(|word| self.subcommands.get(&String::from_utf8_lossy(word).to_lowercase())).unwrap_or(self);

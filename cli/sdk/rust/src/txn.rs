@@ -14,7 +14,8 @@ use crate::{Error, MoonClient, Result};
 
 const TWO_NODES: &str = "the keys of a transaction must be on one node: give them one hash tag, as in {order:7}:items";
 
-/// Whether another client changed what a transaction used, or its node failed or gave its keys away. Nothing was committed; run it again.
+/// Whether another client changed data that a transaction used, or its node failed or lost its keys to another node. Nothing was
+/// committed; run it again.
 pub fn is_conflict(error: &Error) -> bool {
     error.code() == Some("TXNCONFLICT")
 }
@@ -33,7 +34,7 @@ pub(crate) struct Pin {
     ended: bool,
 }
 
-/// The clones of a transaction's client refer to it weakly, so its end takes the connection away from all of them.
+/// A transaction's connection. Clones of its client hold only weak references, so all of them lose it when the transaction ends.
 pub(crate) type Pinned = Mutex<Pin>;
 
 impl Pin {
@@ -43,7 +44,7 @@ impl Pin {
         Ok(lease)
     }
 
-    /// Runs the first command. Nothing is committed yet, so this can move from node to node until one serves the key.
+    /// Runs the first command. Nothing is committed yet, so it can try one node after another until one serves the key.
     async fn place(&mut self, command: &Cmd) -> Result<Value> {
         if self.slot.is_none() {
             self.slot = self.router.describe(command).await?.0;
@@ -73,7 +74,7 @@ impl Pin {
         }
     }
 
-    /// In a cluster this ends the transaction after a failure that another attempt may get past, and calls it a conflict.
+    /// In a cluster, ends the transaction after a failure that a retry might overcome, and reports that as a conflict.
     async fn check<T>(&mut self, outcome: Result<T>, refused: Option<(String, String)>, commits: bool) -> Result<T> {
         let lost = outcome.as_ref().is_err_and(Error::is_io_error);
         let Some(Lease { address, .. }) = self.lease.take_if(|_| self.router.clustered && (lost || refused.is_some())) else {
@@ -134,7 +135,8 @@ fn cluster_refusal(reply: &Value) -> Option<(String, String)> {
     refusal(reply).filter(|(code, _)| did_not_run(Some(code))).map(|(code, text)| (code.into(), text.into()))
 }
 
-/// Has the commands and namespaces of a client. They answer at once and see its own writes. Dropping it aborts.
+/// Has the commands and namespaces of a client. Each command replies immediately, and sees the transaction's own writes. Dropping
+/// it aborts.
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct Transaction {
     client: MoonClient,
@@ -185,7 +187,7 @@ impl TxnCommands {
         Self { attempts, ..self }
     }
 
-    /// Only keys conflict, not searches and scans.
+    /// Detects conflicts only on keys, not on searches and scans.
     pub fn read_committed(self) -> Self {
         Self { read_committed: true, ..self }
     }
@@ -231,7 +233,7 @@ impl TxnCommands {
     }
 }
 
-/// Random, so that rivals part, and growing to a quarter of a second.
+/// The delay before a retry. It is random, so that competing clients spread out, and grows to a quarter of a second.
 fn pause(attempt: u32) -> Duration {
     Duration::from_micros(RandomState::new().hash_one(attempt) % (1000 << attempt.min(8)))
 }

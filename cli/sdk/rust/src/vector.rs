@@ -38,7 +38,7 @@ pub struct VectorIndexOptions<'a> {
 }
 
 impl VectorIndexOptions<'_> {
-    /// For the field `vec` of the hashes under `doc:`.
+    /// The options for indexing the field `vec` of the hashes under `doc:`.
     pub fn new(dim: usize, metric: Metric) -> Self {
         Self { dim, metric, prefix: "doc:", field: DEFAULT_FIELD, m: 16, ef_construction: 200, extra_schema: &[], retain: None }
     }
@@ -63,7 +63,8 @@ impl Default for IndexTuning<'_> {
     }
 }
 
-/// By default: two hops along graphs, each adding 0.1 to the distance, from the field `vec`.
+/// The options of a navigation. By default it searches the field `vec` and follows graph edges for two hops, each adding 0.1 to
+/// the distance.
 #[derive(Debug, Clone, Copy)]
 pub struct NavigateOptions<'a> {
     pub hops: usize,
@@ -107,12 +108,12 @@ impl SearchOptions<'_> {
     }
 }
 
-/// What FT.INFO tells.
+/// The reply of FT.INFO.
 #[derive(Debug, Clone, PartialEq)]
 pub struct IndexInfo {
     pub num_docs: u64,
     pub prefixes: Vec<String>,
-    /// Of the first vector field.
+    /// The dimension of the first vector field.
     pub dimension: Option<usize>,
     pub percent_indexed: f64,
     pub indexing_failures: u64,
@@ -210,7 +211,8 @@ impl VectorCommands {
             .await
     }
 
-    /// Documents like those with the keys `positive` and unlike `negative`, without these examples.
+    /// Finds documents similar to those with the keys `positive` and dissimilar to `negative`. The examples themselves are left
+    /// out.
     pub async fn recommend(&self, index: &str, positive: &[&str], negative: &[&str], k: usize) -> Result<Vec<SearchResult>> {
         self.recommend_by(index, positive, negative, k, None).await
     }

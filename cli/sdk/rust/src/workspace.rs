@@ -4,12 +4,12 @@ use crate::encoding::option;
 use crate::reply::{items, parse};
 use crate::{Fields, MoonClient, Result};
 
-/// `None` leaves a limit as it is, and 0 removes it.
+/// A workspace's limits. `None` leaves a limit as it is, and 0 removes it.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Quota {
     pub keys: Option<u64>,
     pub bytes: Option<u64>,
-    /// Commands a second.
+    /// Commands per second.
     pub ops: Option<u64>,
 }
 
@@ -51,12 +51,12 @@ impl WorkspaceCommands {
         self.0.run(cmd("WS").arg(("QUOTA", id, quota.args()))).await
     }
 
-    /// Has `keys`, `bytes`, `quota_keys`, `quota_bytes`, `quota_ops` and `prefix`, among others.
+    /// The workspace's `keys`, `bytes`, `quota_keys`, `quota_bytes`, `quota_ops` and `prefix`, among others.
     pub async fn info(&self, id: &str) -> Result<Fields> {
         Fields::of(&self.0.run(cmd("WS").arg(("INFO", id))).await?)
     }
 
-    /// A bound client sees only its own.
+    /// Lists the workspaces. A client inside a workspace sees only that one.
     pub async fn list(&self) -> Result<Vec<Workspace>> {
         let reply: Value = self.0.run(cmd("WS").arg("LIST")).await?;
         items(&reply).iter().map(|row| parse(row).map(|(id, name, created_at)| Workspace { id, name, created_at })).collect()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use moondb::redis::{cmd, pipe};
 use moondb::*;
 
-/// One for each primary. MOON_URL names the first.
+/// One hash tag for each primary. MOON_URL is the primary of the first.
 const TAGS: [&str; 3] = ["{b}", "{c}", "{a}"];
 const SLOT_OF_A: u16 = 15495;
 const OPTIONS: ConnectOptions = ConnectOptions {
@@ -36,7 +36,7 @@ async fn keys_and_pipelines(client: &mut MoonClient) -> Result<()> {
     client.run::<()>(cmd("ACL").arg(("SETUSER", "narrow", "on", ">pw", "~*", "+get", "+set", "+dbsize"))).await?;
     let url = variable("MOON_URL").replace("://", "://narrow:pw@");
     for tag in TAGS {
-        // The user reaches the other nodes a moment later.
+        // Retry, because the new ACL user takes a moment to reach the other nodes.
         for attempt in 0.. {
             match async { MoonClient::connect_opts(&*url, OPTIONS).await?.set(tag, tag).await }.await {
                 Ok(()) => break,

@@ -1,6 +1,6 @@
 """What both vector stores keep: texts with metadata and a vector, as hashes under one index.
 
-Each scalar of the metadata is also a tag, a digest of its name and value. So any of them can be filtered by without a schema,
+Each scalar of the metadata is also a tag, a digest of its name and value. So any of them can be a filter without a schema,
 and none of a user's text becomes part of a query.
 """
 
@@ -22,7 +22,7 @@ DEFAULT_URL = "redis://localhost:6379"
 
 _BATCH = 500
 _FIELDS = ["content", "metadata"]
-_NOTHING = "@tags:{none}"  # not a digest
+_NOTHING = "@tags:{none}"  # A query that matches nothing, because real tags are hex digests.
 _RANGES = {"gt": "({} +inf", "gte": "{} +inf", "lt": "-inf ({}", "lte": "-inf {}"}
 
 
@@ -35,7 +35,7 @@ class Record:
 
 
 def _tag(name: str | None, value: Any) -> str:
-    """The name None stands for the record's id."""
+    """Returns the tag for a metadata name and value, which is a digest of both. The name None means the record's id."""
     same = int(value) if isinstance(value, float) and value.is_integer() else value
     return hashlib.blake2b(json.dumps([name, same], default=str).encode(), digest_size=12).hexdigest()
 
@@ -65,7 +65,7 @@ class Collection:
         self._info: IndexInfo | None = None
 
     def _find_index(self) -> IndexInfo | None:
-        """The index comes with the first record, which tells the dimension."""
+        """Returns None before the first record is added: the index is created only then, when the vector dimension is known."""
         if self._info is None and self._index in self.client.vector.list_indexes():
             info = self.client.vector.index_info(self._index)
             if info.prefixes != [self._prefix] or not {"vec", "content", "tags"} <= info.fields.keys():
@@ -78,7 +78,7 @@ class Collection:
         try:
             self.client.vector.create_index(self._index, prefix=self._prefix, dim=dim, metric=self._metric, extra_schema=schema)
         except ResponseError:
-            if self._find_index() is None:  # else another process was first
+            if self._find_index() is None:  # Otherwise another process has created the index first.
                 raise
         return self.client.vector.index_info(self._index)
 
@@ -103,7 +103,8 @@ class Collection:
         for record in records:
             if len(record.vector) != info.dimension:
                 raise ValueError(f"{record.id!r} has {len(record.vector)} dimensions, the index {self._index!r} has {info.dimension}")
-        batch = 1 if self.client.is_cluster() else _BATCH  # In a cluster a transaction stays within one slot.
+        # In a cluster a transaction is limited to one slot, so write each record separately.
+        batch = 1 if self.client.is_cluster() else _BATCH
         for start in range(0, len(records), batch):
             with self.client.pipeline() as transaction:
                 for record in records[start : start + batch]:
@@ -113,7 +114,7 @@ class Collection:
         return [record.id for record in records]
 
     def condition(self, name: str, operator: str, value: Any) -> str:
-        """A list in the metadata equals each of its items."""
+        """Builds the query for one metadata filter. A list in the metadata matches a value if any of its items does."""
         if operator in ("eq", "in"):
             return one_of(name, value)
         if operator in ("ne", "nin"):
@@ -131,7 +132,7 @@ class Collection:
         )
 
     def nearest(self, vector: Sequence[float], k: int, where: str | None, with_vectors: bool = False) -> list[tuple[Record, float]]:
-        """Each with a similarity by the index's own metric: higher is nearer."""
+        """Returns the k nearest records, each with a similarity by the index's own metric: higher is nearer."""
         info = self._find_index()
         if info is None:
             return []
@@ -141,7 +142,7 @@ class Collection:
         return [(self._record(hit.key, hit.fields), 1 / (1 + hit.score) if info.metric == "L2" else 1 - hit.score) for hit in hits]
 
     def by_words(self, text: str, vector: Sequence[float] | None, k: int, where: str | None) -> list[tuple[Record, float]]:
-        """By BM25, fused with the nearest of `vector` if there is one."""
+        """Ranks by BM25, fused with a vector search if `vector` is given."""
         if self._find_index() is None:
             return []
         words = any_word(text) or _NOTHING
@@ -169,7 +170,7 @@ class Collection:
             self.client.unlink(*(self._prefix + id_ for id_ in ids[start : start + _BATCH]))
 
     def clear(self) -> None:
-        """Deletes the records too: a new index would take them in again."""
+        """Drops the index and deletes its records, which a new index would otherwise pick up again."""
         if self._find_index() is not None:
             self.client.vector.drop_index(self._index, delete_docs=True)
         self._info = None

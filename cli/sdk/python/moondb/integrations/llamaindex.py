@@ -101,7 +101,7 @@ class MoonVectorStore(BasePydanticVectorStore):
             [_node(record) for record, _ in found], [score for _, score in found], [record.id for record, _ in found]
         )
 
-    # The inherited versions would block the event loop.
+    # Override the async methods, because the inherited ones would block the event loop.
 
     async def aquery(self, query: VectorStoreQuery, **kwargs: Any) -> VectorStoreQueryResult:
         return await asyncio.to_thread(self.query, query)
