@@ -1,4 +1,4 @@
-"""Shared by all Python tests: this folder is on the path (moonlib), and `--full` asks for the long form."""
+"""Shared by all Python tests. It puts this folder on the import path for moonlib, and adds `--full`, which selects the long form."""
 from moonlib import setups
 
 

@@ -37,7 +37,7 @@ def open_events(admin):
 
 
 def watched(node):
-    """Each console does what the Overview does."""
+    """Simulates open web consoles, each making the requests of the Overview page."""
     admin = node.admin
     for _ in range(CONSOLES):
         threading.Thread(target=open_events(admin).makefile("rb").read, daemon=True).start()

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What a backup costs the clients of a node, and what a restore costs beside a restart.
+"""Measures what a backup costs a node's clients, and what a restore costs compared with a restart.
 
     tests/bench/backup.py [latency replica restore] [--keys 3m] [--rate 10000] [--seconds 70] [--store-in DIR] [--json FILE]
 
@@ -7,13 +7,13 @@ The node has one shard on the first CPU, 16-byte keys and 64-byte values. The cl
 
 latency  Clients send SETs at a fixed rate. Pairs of short windows, in random order, compare their p99 while full backups
          run and while moonctl is stopped. The result is the median of the pairs' ratios, with its 95 % confidence
-         interval. The bound holds only if the whole interval is below it. moonctl gives way to the clients and stores
+         interval. The bound holds only if the whole interval is below it. moonctl has a lower priority and stores
          into /dev/shm, as if it ran on a machine of its own. This needs a quiet machine.
-replica  The same for a primary whose backups are read from its replica. The replica gives way to the clients, too.
+replica  The same for a primary whose backups are read from its replica. The replica has a lower priority, too.
 restore  CPU time of a restart from a checkpoint, and of a restore of the same data into a new node. The target's time is what
          limits a core of the target; moonctl and its scratch node use cores of the machine that runs them.
 
-Exit 1 if a bound in BOUNDS is missed, or lies inside the interval.
+Exit 1 if a bound in BOUNDS is missed, or is inside the confidence interval.
 """
 import argparse
 import json
@@ -67,7 +67,7 @@ def checkpoint(server):
 
 
 class Backups(threading.Thread):
-    """Makes full backups without a break. pause() stops moonctl where it is, which leaves the node idle after at most one reply."""
+    """Makes full backups back to back. pause() suspends moonctl, which leaves the node idle after at most one more reply."""
 
     def __init__(self, ctl, server, store):
         super().__init__(daemon=True)
@@ -107,7 +107,7 @@ def sent_bytes(server):
 
 
 def window(ctl, server, options):
-    """The clients' p99 in microseconds, and the MB that the node sent."""
+    """Measures one time window. Returns the clients' p99 latency in microseconds, and the MB that the node sent."""
     before = sent_bytes(server)
     report = moonctl(ctl, server, "bench", "-t", "set", "-r", options.keys, "-c", 16, "--rate", options.rate, "-d", WINDOW_SECONDS,
                      "--warmup", SETTLE_SECONDS, "-o", "json")
@@ -115,7 +115,8 @@ def window(ctl, server, options):
 
 
 def interval_of_median(values):
-    """At least 95 % confidence, by the sign test, which assumes nothing about the distribution. It needs 6 values."""
+    """Returns a confidence interval of at least 95 % for the median. It uses the sign test, which assumes nothing about the distribution
+    and needs 6 values."""
     values, count = sorted(values), len(values)
     outside = max(k for k in range(count) if sum(math.comb(count, i) for i in range(k + 1)) <= 0.025 * 2**count)
     return values[outside], values[-1 - outside]
@@ -168,7 +169,8 @@ def children_cpu_s():
 
 
 def restore_once(server, ctl, folder, options):
-    """CPU seconds of a restart, of the target of a restore, and of moonctl with its scratch node; and the restore's wall time."""
+    """Returns the CPU seconds of a restart, of the node that receives a restore, and of moonctl with its scratch node, and the restore's
+    wall time."""
     server.kill()
     restart_s = server.resume().cpu_us() / 1e6
     target = new_node(server.binary, os.path.join(folder, "target")).start()

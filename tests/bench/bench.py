@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
-"""Moon beside redis-server in one interleaved, pinned run: server CPU per command, throughput,
-latency, memory per key, and whether the targets are met. Needs nothing but python3.
+"""Compares Moon with redis-server in one interleaved run on pinned CPUs: server CPU per command, throughput, latency, memory per key,
+and whether the targets are met. It needs only python3.
 
     make bench                                  all rows, 9 pairs of 2 s each
     make bench BENCH='--quick --rows get,set'   a first look at rows whose names contain these
     make bench BENCH='--markdown build/bench.md'
 
-Servers: MOON_BIN, MOON_REFERENCE_BIN (default: build/release/moon, redis-server); of several references, with
-colons between, the best counts in each row. Generator: MOONCTL_BIN.
+Servers: MOON_BIN, MOON_REFERENCE_BIN (default: build/release/moon, redis-server). Of several references, separated
+by colons, the best counts in each row. Generator: MOONCTL_BIN.
 Exit 1 if a row could not be measured, with --check also if a target was missed.
 README.md explains the columns. The figures of the manual come from page.py.
 """
@@ -86,7 +86,7 @@ class Bench:
                 for i, binary in enumerate(self.references)]
 
     def start_pair(self, row):
-        """Reuses the running pair when only the data differ."""
+        """Starts the servers for a benchmark row, or reuses the running ones if only the data set differs."""
         key = (row.persistence, row.shards)
         if key != self.key:
             self.stop()
@@ -117,7 +117,7 @@ class Bench:
     # ---- runs
 
     def generate(self, server, load, more):
-        """One `moonctl bench`; returns its only test."""
+        """Runs `moonctl bench` once, and returns the result of its single test."""
         argv = [self.moonctl, "bench", "-p", str(server.port), "-o", "json", "-r", str(self.options.keys),
                 "--cpu", str(self.cores[1]), "--server-pid", str(server.process.pid), *more, *load]
         done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=600)
@@ -130,7 +130,7 @@ class Bench:
         return test
 
     def answered_run(self, server, load, more):
-        """On a busy machine a short run can end before the server has had a CPU."""
+        """Runs the load until the server has answered requests. On a busy machine a short run can end before the server gets a CPU."""
         for _ in range(20):
             run = self.generate(server, load, more)
             if report.cpu(run) > 0:
@@ -138,7 +138,7 @@ class Bench:
         raise Failed(f"{server.side} answered nothing within a run: raise --seconds")
 
     def half_rate(self, row):
-        """Half of what the second server answers when it is asked as fast as it answers."""
+        """Returns half of the second server's maximum throughput."""
         full = self.generate(self.servers[1], row.load, ["-c", str(self.options.conns), "-P", str(row.pipeline), "-d", "1"])
         return int(full["ops_per_s"] / 2)
 
@@ -166,7 +166,8 @@ class Bench:
         rounds = []
         rate = self.half_rate(row) if row.half_rate else 0
         for i in range(self.options.pairs):
-            order = self.servers if i % 2 == 0 else self.servers[::-1]  # The order alternates, so that a drift of the machine affects both alike.
+            # The order alternates, so that a drift in the machine's speed affects both servers alike.
+            order = self.servers if i % 2 == 0 else self.servers[::-1]
             rounds.append({server: self.run_side(server, row, rate) for server in order})
         return rounds
 
@@ -178,7 +179,7 @@ class Bench:
     # ---- memory
 
     def rss_after(self, server, load, count, key_bytes="16"):
-        """RSS of a fresh server that holds `count` items, above that of one that was only warmed."""
+        """Returns how much the RSS of a fresh, warmed-up server grows when it is loaded with `count` items."""
         server.start()
         try:
             self.generate(server, ["-z", "64", "SET", "__key__", "__data__"], ["--sequential", "-n", "1000", "-P", "16"])

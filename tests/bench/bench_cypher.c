@@ -1,5 +1,5 @@
-/* Cypher without the network: CPU time of a statement on 100,000 nodes with 10 relationships each, and the longest slice
- * of queries that run into their limits. */
+/* Measures Cypher without the network: the CPU time of a statement on 100,000 nodes with 10
+ * relationships each, and the longest slice of queries that hit their limits. */
 #include <stdio.h>
 
 #include "engines/graph/plan/query.h"
@@ -22,7 +22,7 @@ static bool count_row(void *arg, struct gctx *c, const struct gvalue *values, ui
     return gctx_work(c, count);
 }
 
-/* With a timeout its slices are measured. */
+/* Runs a statement. If timeout_ms is set, it also measures the duration of each slice. */
 static enum gquery_state run(const char *text, uint64_t timeout_ms)
 {
     struct gquery *q =
@@ -46,7 +46,7 @@ static enum gquery_state run(const char *text, uint64_t timeout_ms)
     return state;
 }
 
-/* A node's number goes between the two parts of the text. */
+/* Times the statement made of `head`, the number of a graph node, and `tail`. */
 static void measure(const char *name, uint32_t times, const char *head, const char *tail)
 {
     uint64_t before = clock_thread_cpu_ns();
@@ -71,7 +71,7 @@ int main(void)
         "WITH range(1, 99999) AS l RETURN any(x IN l WHERE any(y IN l WHERE x + y < 0))",
     };
     const char *with = "CYPHER id=";
-    mem_background(true); /* A node runs with this setting too. */
+    mem_background(true); /* The server runs with this allocator setting too. */
     cache = gquery_cache_new();
     graph = graph_new();
     run("CREATE INDEX FOR (p:P) ON (p.id)", 0);

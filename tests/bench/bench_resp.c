@@ -10,7 +10,7 @@
 #include "shard/resp/parse.h"
 #include "shard/resp/reply.h"
 
-#define PIPELINE 64u /* The buffer holds this many requests, as it does for a pipelining client. */
+#define PIPELINE 64u /* The number of requests in the buffer, as from a pipelining client. */
 #define LAPS 20000u
 #define ROUNDS 7
 

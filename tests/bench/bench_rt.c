@@ -26,10 +26,12 @@ static void pin(uint32_t core)
     (void)sched_setaffinity(0, sizeof set, &set);
 }
 
-/* ---- mailbox: 64-byte messages there, 16-byte answers back, batches of 64, both sides spinning */
+/* ---- Mailbox: 64-byte requests and 16-byte replies in batches of 64, with both threads
+ * spinning */
 
 #define MESSAGES 100000u
-/* The best round counts, because on a busy machine the others measure the scheduler. */
+/* Only the fastest round is reported, because on a busy machine the slower ones measure the
+ * scheduler. */
 #define ROUNDS 20
 struct boxes {
     struct mailbox *there, *back;
@@ -101,7 +103,8 @@ static void bench_mailbox(uint32_t batch)
            (double)best / MESSAGES, 1e3 * MESSAGES / (double)best);
 }
 
-/* Both ends on one thread, by its CPU clock: what the instructions cost, without the lines that travel. */
+/* Runs sender and receiver on one thread and measures its CPU time. This gives the cost of the
+ * instructions without that of moving cache lines between cores. */
 static void bench_mailbox_alone(void)
 {
     struct mailbox *m = mailbox_new(1u << 20);
@@ -127,7 +130,7 @@ static void bench_mailbox_alone(void)
     mailbox_free(m);
 }
 
-/* ---- timers: 100,000 armed, each re-armed again and again as an idle time-out is */
+/* ---- Timers: 100,000 armed timers, each re-armed repeatedly like an idle timeout */
 
 #define TIMERS 100000u
 static uint64_t fires;
@@ -160,7 +163,8 @@ static void bench_timer(void)
     mem_free(MEM_TEST, t, TIMERS * sizeof *t);
 }
 
-/* ---- echo: CPU of the serving thread per request, 50 connections over loopback, a client on another core */
+/* ---- Echo server: its CPU time per request, with 50 loopback connections from a client on another
+ * core */
 
 #define CONNECTIONS 50u
 #define REQUEST_BYTES 40u
@@ -197,8 +201,8 @@ static void mark(struct echo *e)
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 {
     struct echo *e = container_of(s, struct echo, s);
-    if (e->views == COUNT_OF(e->data))
-        return; /* A closed-loop client never has this much in flight. */
+    /* Not reached: the client waits for replies, so it never has this much in flight. */
+    if (e->views == COUNT_OF(e->data)) return;
     e->data[e->views] = data;
     e->len[e->views++] = len;
     mark(e);
@@ -207,7 +211,8 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 static void on_close(struct io_stream *s, int32_t err)
 {
     (void)err;
-    container_of(s, struct echo, s)->busy = true; /* This stops further sends. */
+    /* Marking the connection busy stops further sends. */
+    container_of(s, struct echo, s)->busy = true;
     io_stream_close(server.io, s);
 }
 
@@ -241,7 +246,8 @@ static void on_accept(struct io_listener *l, int fd)
     assert(rc == RC_OK);
 }
 
-/* One send per dirty connection; buffers are swapped, not copied, while one is under way. */
+/* Starts one send for each connection with pending output. While a send is in flight, new output
+ * collects in a second buffer, and the two are swapped instead of copied. */
 static void pass(void)
 {
     while (server.dirty != NULL) {
@@ -271,7 +277,8 @@ struct client {
     _Atomic bool done;
 };
 
-/* Blocking rounds over all connections: write all, then read all. */
+/* The client thread. In each round it writes to all connections, and then blocks until it has read
+ * all replies. */
 static void *client_main(void *arg)
 {
     struct client *c = arg;

@@ -1,11 +1,11 @@
-/* bench_table: what one key costs the keyspace, in time and in memory.
+/* bench_table: measures the time and memory that the keyspace needs for one key.
  *
- *   bench_table            memory, find, insert: 1 M keys
+ *   bench_table            memory, find and insert, with 1 million keys
  *   bench_table find       only the reads
- *   bench_table grow [M]   slowest inserts while M million keys (5) come into one hash tag, and four
- *                          times as many into all slots
- *   bench_table touch [MB] what the machine takes for the first touch of 4 KiB (2,048 MB): passes that
- *                          insert cannot be shorter */
+ *   bench_table grow [M]   the slowest inserts while M million keys (default 5) are added under
+ *                          one hash tag, and four times as many across all slots
+ *   bench_table touch [MB] the machine's time for the first touch of a 4 KiB page, over MB
+ *                          megabytes (default 2,048): a lower bound for iterations that insert */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,7 +25,8 @@ struct name {
     char text[NAME_BYTES];
 };
 
-/* "key:000000000042"; by hand, because snprintf would cost more than what is measured. */
+/* Formats a name like "key:000000000042". snprintf() would cost more than the operation being
+ * measured. */
 static struct bytes name_of(struct name *n, const char *prefix, uint64_t i)
 {
     memcpy(n->text, prefix, 4);
@@ -184,7 +185,7 @@ static void bench_change(void)
     }
 }
 
-/* ---- memory: one process per size, so that RSS starts clean */
+/* ---- Memory use, measured in a new process for each size so that RSS starts clean */
 
 static void memory_child(uint32_t value_bytes, int64_t expire_ms)
 {
@@ -217,9 +218,9 @@ static void memory_run(uint32_t value_bytes, int64_t expire_ms)
 
 /* ---- growth */
 
-/* The machine's hiccups (interrupts, a hypervisor's page faults) are slower than anything measured
- * here, but they hit another insert each lap, while growth happens at the same ones: the fastest of
- * three laps is the insert's own time. */
+/* Inserts `count` keys, and keeps each insert's fastest time over the three laps. Interrupts and a
+ * hypervisor's page faults take longer than any insert, but they hit different inserts in each lap.
+ * The table always grows at the same inserts, so the minimum is the insert's own time. */
 static void grow_lap(const char *prefix, uint64_t count, bool expiries, uint32_t *fastest_ns)
 {
     struct keyspace *ks = keyspace_new(1);

@@ -1,6 +1,7 @@
-/* bench_text: what words cost a search index, in time and in memory.
+/* bench_text: measures the time and memory that a full-text index needs.
  *
- *   bench_text          200,000 made-up documents of 60 words, the n-th word n times rarer than the first
+ *   bench_text          200,000 generated documents of 60 words; the n-th most common word is
+ *                       n times rarer than the first
  *   bench_text FILE     one document a line, for instance
  *                       zcat docs.jsonl.gz | jq -r '.title + " " + .text | gsub("\n"; " ")' */
 #include <inttypes.h>
@@ -79,7 +80,8 @@ static struct text *fill(struct bytes all, uint64_t words)
     return t;
 }
 
-/* As a search does it: all windows, the total, the best ten scores. */
+/* Evaluates the term as a search does: it visits all windows of documents, counts the matches and
+ * keeps the ten best scores. */
 static uint64_t ask(struct text *t, const struct text_term *q)
 {
     static double scores[WINDOW_DOCS];

@@ -1,6 +1,7 @@
-/* tests/bench/bench_types.c: what the benchmarked collection commands cost below the command: ns of
- * CPU per operation on one big collection with members as redis-benchmark makes them (20 bytes, or 16
- * for memory per key), and bytes per element. */
+/* tests/bench/bench_types.c: measures the data structures under the benchmarked collection
+ * commands, without the command layer. It prints ns of CPU per operation on one big collection, and
+ * bytes per element. Members look like those of redis-benchmark: 20 bytes, or 16 when measuring
+ * memory per key. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -27,7 +28,7 @@ static uint32_t any(void)
     return (uint32_t)rng_below(&rng, N);
 }
 
-/* "element:" or "key:" and 12 digits. */
+/* Returns "element:" or "key:" followed by n as 12 digits. */
 static struct bytes name(uint32_t n)
 {
     static char text[32] = "element:";
@@ -58,7 +59,7 @@ static struct bytes key(void)
     return BYTES_LIT("key:000000000001");
 }
 
-/* The same numbers in an order that is none, each once. */
+/* Maps 0 … N-1 to a scrambled permutation of the same numbers. */
 static uint32_t scattered(uint32_t i)
 {
     return (uint32_t)((uint64_t)i * 766649u % N);
@@ -219,7 +220,8 @@ static void bench_list(struct bytes element)
     start();
     for (uint32_t i = 0; i < N; i++) {
         assert(list_try_push(&record, LIST_TAIL, element));
-        if (i % 100 == 0) continue; /* This keeps the queue short, but lets it grow a little. */
+        /* Skipping one pop in 100 keeps the queue short, but lets it grow a little. */
+        if (i % 100 == 0) continue;
         assert(list_peek(record, LIST_HEAD, tmp, &out));
         list_drop(&record, LIST_HEAD, 1);
     }

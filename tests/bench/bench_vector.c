@@ -1,7 +1,8 @@
-/* bench_vector: recall and time of searches by vector, beside what an exhaustive search finds.
+/* bench_vector: measures the time of vector searches, and their recall against an exhaustive
+ * search.
  *
- *   bench_vector                                  20,000 vectors around 1,000 centers, drawn
- *   bench_vector FOLDER [BITS [COUNT [EF …]]]     4 bits, all of them, 32 64 128
+ *   bench_vector                                20,000 random vectors around 1,000 centers
+ *   bench_vector FOLDER [BITS [COUNT [EF …]]]   defaults: 4 bits, all vectors, EF 32 64 128
  *
  * The folder has vectors-384.f16 and queries-384.f16: rows of 384 half floats. */
 #include <fcntl.h>
@@ -54,7 +55,7 @@ static struct rows rows_open(const char *folder, const char *name)
     return r;
 }
 
-/* The sum of twelve even variables is nearly normal. */
+/* Returns a nearly normal random value, from the sum of twelve uniform ones. */
 static float draw(struct rng *r)
 {
     uint64_t sum = 0;
@@ -64,7 +65,7 @@ static float draw(struct rng *r)
     return (float)sum / 65536 - 6;
 }
 
-/* Draws rows around the same centers, whatever the seed. */
+/* Generates random vectors around cluster centers. The centers are the same for every seed. */
 static struct rows rows_draw(uint32_t count, uint64_t seed)
 {
     enum { CENTERS = 1000 };
@@ -138,7 +139,8 @@ int main(int argc, char **argv)
 
     static struct vector_hit exact[QUERIES][K], found[K];
     static double us[QUERIES];
-    /* So many candidates that all are looked at. */
+    /* With 5,000 candidates the search is in effect exhaustive, which gives the exact
+     * neighbours. */
     for (uint32_t i = 0; i < QUERIES; i++)
         (void)search(v, &vectors, row(&queries, i), 5000, exact[i]);
     static const char *const usual[] = {"32", "64", "128"};
@@ -146,12 +148,13 @@ int main(int argc, char **argv)
     for (uint32_t e = 0; e < efs; e++) {
         uint32_t ef = (uint32_t)atoi(argc > 4 ? argv[4 + e] : usual[e]), hits = 0;
         double sum = 0;
-        /* Each query's best time: other programs disturb some rounds of it, not all. */
+        /* Keep each query's best time, because other programs disturb some rounds but not all. */
         for (uint32_t round = 0; round < ROUNDS; round++)
             for (uint32_t i = 0; i < QUERIES; i++) {
                 double now = search(v, &vectors, row(&queries, i), ef, found);
                 us[i] = round == 0 || now < us[i] ? now : us[i];
-                /* By distance: one as near as the last true one is right. */
+                /* Recall is counted by distance: a result is a hit if it is no farther away than
+                 * the K-th exact neighbour. */
                 for (uint32_t k = 0; k < K && round == 0; k++)
                     hits += found[k].distance <= exact[i][K - 1].distance;
             }

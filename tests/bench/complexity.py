@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""How the cost of every data command grows with its value, beside redis-server: CPU time, bytes of WAL and bytes to replicas.
+"""Measures how the cost of every data command grows with its value, compared with redis-server: CPU time, WAL bytes and bytes sent to
+replicas.
 
     MOON_REFERENCE_BIN=… tests/bench/complexity.py [--sizes 1000 1000000] [--only WORD …] [--json FILE]
 
@@ -21,15 +22,15 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 ARGUMENTS = ["--appendonly", "yes", "--appendfsync", "no", "--auto-aof-rewrite-percentage", "0", "--enable-debug-command", "yes",
              "--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "3600"]
 MEASURES = ("cpu_us", "wal_bytes", "replica_bytes")
-# Below these, differences are noise or a longer number.
+# Differences below these limits are only noise, or a number that has more digits.
 FLOORS = {"cpu_us": 10, "wal_bytes": 256, "replica_bytes": 256}
 FASTER = 4  # The cost may grow this many times as fast as the reference's.
-ALONE_GROWTH_MAX = 20  # This limit applies to commands that the reference lacks.
+ALONE_GROWTH_MAX = 20  # The limit on cost growth for commands that the reference server lacks.
 BATCH_US, REPEATS_MAX, FILL_STEP = 20_000, 200, 20_000
 
 
 class Refused(Failed):
-    """An error reply."""
+    """The server replied with an error."""
 
 
 class Connection:
@@ -62,13 +63,14 @@ class Connection:
 
 
 def data_commands(connection):
-    """Those that have keys, or read or write data."""
+    """Returns the names of the commands that have keys, or that read or write data."""
     rows = [sub for row in connection.run([["COMMAND"]])[0] for sub in row[9] or [row]]
     return {row[0].decode().upper().replace("|", " ") for row in rows if row[8] or {b"write", b"readonly"} & set(row[2])}
 
 
 def read_recipes():
-    """Returns the fillers with their recipes, each of which ends with " # " and the name of its section, and the beginnings of names that are measured elsewhere."""
+    """Parses complexity.txt. Returns the fillers with their recipes, and the prefixes of command names that are measured elsewhere. Each
+    recipe ends with " # " and the name of its section."""
     sections, elsewhere, section = [], [], ""
     with open(os.path.join(HERE, "complexity.txt"), encoding="ascii") as f:
         for line in map(str.strip, f):
@@ -88,7 +90,7 @@ def name_of(command, names):
 
 
 def start_feed(server):
-    """A replica that has been there once makes the server count what it would send."""
+    """Connects once as a replica. From then on the server counts the bytes that it would replicate."""
     with socket.create_connection(("127.0.0.1", server.port), timeout=60) as s, s.makefile("rb") as replies:
         s.sendall(encode(["PSYNC", "?", "-1"]))
         while not replies.readline().startswith(b"$"):
@@ -96,7 +98,8 @@ def start_feed(server):
 
 
 def fill(connection, filler, size):
-    """`filler` is Lua for element i of SIZE, or a command that scripts cannot call. A first word "1/50" makes that share of the elements. Returns their number."""
+    """Fills a value and returns its number of elements. `filler` is Lua code for element i of SIZE, or a command that scripts cannot call.
+    A prefix such as "1/50" creates only that share of the elements."""
     share, _, rest = filler.partition(" ")
     if share.startswith("1/"):
         size, filler = max(size // int(share[2:]), 200), rest

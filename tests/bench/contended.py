@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Many connections with transactions on the same two keys, which lie on different shards: each sends MSET a x b y and
-waits for the reply, again and again; half of them begin on the one shard, half on the other. Transactions a second, their
-latency, the server's CPU for one, and how many rounds were refused (INFO shards). The server and the generator share all CPUs.
+"""Measures many connections that run transactions on the same two keys, which are on different shards. Each connection repeatedly sends
+MSET a x b y and waits for the reply; half of them start on each shard. It reports transactions per second, their latency, the server's
+CPU time for one, and how many rounds were refused (INFO shards). The server and the generator share all CPUs.
 
     tests/bench/contended.py [--shards 2,4] [--connections 50,500,2000] [--seconds 5] [--alone]
 
---alone: beside them one connection that does GET of a third key, a hundred times a second: how long those take.
+--alone: also measures the latency of one connection that GETs a third key a hundred times a second.
 MOON_BIN names the server.
 """
 import argparse
@@ -24,7 +24,7 @@ from servers import Failed, Server, binaries, encode
 
 
 def key_on(shard, shards):
-    """Blocks of 32 slots are dealt to the shards in turn (shard/base/slot.h)."""
+    """Returns a key of that shard. Blocks of 32 slots are assigned to the shards in turn (shard/base/slot.h)."""
     return next(k for k in (f"k{i}" for i in range(100_000)) if binascii.crc_hqx(k.encode(), 0) % 16384 // 32 % shards == shard)
 
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""What data that lasts costs: a dump and a checkpoint under full writes, a restart, and the room that overwritten keys take.
+"""Measures the cost of persistence: a dump and a checkpoint under full write load, a restart, and the disk space that overwritten keys
+take.
 
     tests/bench/durable.py [save restart disk] [--keys 5m] [--seconds 600] [--json FILE]
 
-Each part starts a node of its own (16-byte keys, 64-byte values, appendfsync everysec). Exit 1 if a bound is missed; the bounds
-stand in BOUNDS. Passes are measured in CPU time, so they count on a loaded machine, too; latencies and the restart do
-not.
+Each part starts its own node (16-byte keys, 64-byte values, appendfsync everysec). Exit 1 if a bound in BOUNDS is missed. Event-loop
+iterations are measured in CPU time, so they are valid on a loaded machine too. Latencies and the restart time are not.
 """
 import argparse
 import json
@@ -30,7 +30,7 @@ def facts(server):
 
 
 class Writers(threading.Thread):
-    """SETs of random keys as fast as replies come, until `ends`. One run of the generator after the other."""
+    """Sends SETs of random keys as fast as they are answered, by running the load generator repeatedly until `ends`."""
 
     def __init__(self, server, ctl, keys, pipeline):
         super().__init__(daemon=True)

@@ -1,4 +1,4 @@
-"""Tables and charts of measured figures, and their places in the pages of the manual. Nothing here measures."""
+"""Formats measured figures as tables and charts, and inserts them into the pages of the manual. It measures nothing itself."""
 import dataclasses
 import html
 import math
@@ -7,7 +7,7 @@ import sys
 
 
 def number(value):
-    """Three significant digits: more would be noise."""
+    """Formats a number with three significant digits, because more would be noise."""
     digits = 2 - math.floor(math.log10(abs(value))) if value else 0
     return f"{round(value, digits):,.{max(digits, 0)}f}"
 
@@ -29,7 +29,7 @@ class Row:
 
 
 class Comparison:
-    """Rows of costs, each with the ratio of the first to the lowest of the others."""
+    """A table of costs. Each row also shows the ratio of Moon's cost to that of the best peer."""
 
     def __init__(self, what, sides, more=()):
         self.head, self.rows = [what, *sides, "Ratio", *more], []
@@ -71,7 +71,7 @@ class Comparison:
 
 
 def fill(page, places):
-    """Returns the text of a page with what stands between `<!-- figures: NAME -->` and `<!-- end -->` replaced."""
+    """Returns the page's text with the content between each `<!-- figures: NAME -->` and `<!-- end -->` replaced."""
     for name, text in places.items():
         page, count = re.subn(rf"(<!-- figures: {name} -->\n).*?(<!-- end -->)", lambda m, text=text: f"{m[1]}\n{text}\n\n{m[2]}", page, flags=re.S)
         if count != 1:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Graphs beside FalkorDB: server CPU per command, in interleaved rounds on the same random graph.
+"""Compares graph queries with FalkorDB: server CPU per command, in interleaved rounds on the same random graph.
 
     tests/bench/graph.py --peer PORT
 

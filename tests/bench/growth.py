@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
-"""What the growth of the tables adds to a pass: keys are inserted by the million, then the same keys are
-written again, where nothing grows. One shard measures the CPU time of each pass (MOON_PASS_CPU_EVERY=1).
+"""Measures how much the growth of hash tables adds to an event-loop iteration. Millions of keys are inserted, and then overwritten,
+which grows nothing. One shard measures the CPU time of each iteration (MOON_PASS_CPU_EVERY=1).
 
     tests/bench/growth.py [--keys 20m] [--tag-keys 5m] [--connections 4] [--json FILE]
 
-Exit 1 if growth adds more than --limit-us (200) to a pass: to the longest of any step beyond the longest
-without growth, or to the 99.9th percentile of the median step.
+Exit 1 if growth adds more than --limit-us (200) to the longest iteration of any step, or to the 99.9th percentile of the median step.
 """
 import argparse
 import json
@@ -22,7 +21,7 @@ KEY_BYTES, VALUE_BYTES, PIPELINE = 16, 64, 16
 
 
 def number(text):
-    """20m, 300k, 5000."""
+    """Parses a count such as 20m, 300k or 5000."""
     unit = {"k": 10**3, "m": 10**6}.get(text[-1:].lower())
     return int(text[:-1]) * unit if unit else int(text)
 
@@ -34,7 +33,7 @@ def shard_line(server):
 
 
 def write_step(server, ctl, prefix, keys, connections):
-    """Each key of one step, once. What the shard measured meanwhile."""
+    """Writes each key of one step once, and returns the shard's statistics for that time."""
     server.must("CONFIG", "RESETSTAT")
     done = subprocess.run(
         [ctl, "bench", "-p", str(server.port), "-t", "load", "-P", str(PIPELINE), "-c", str(connections), "-r", str(keys),
@@ -46,7 +45,7 @@ def write_step(server, ctl, prefix, keys, connections):
 
 
 def load(server, ctl, name, keys, step, connections, tell):
-    """Inserts, then writes again. Rows of both."""
+    """Inserts all keys step by step, and then overwrites them. Returns the measured rows of both phases."""
     prefixes = [f"{name}{i:03d}:" for i in range(-(-keys // step))]
     rows = {}
     for kind in ("insert", "again"):
@@ -62,7 +61,8 @@ def load(server, ctl, name, keys, step, connections, tell):
 
 
 def summary(rows):
-    """Per field the median and the greatest over the steps, of both kinds; and what growth adds."""
+    """Returns the median and maximum of each field over the steps, for inserts and for overwrites. The difference is the latency that table
+    growth adds."""
     out = {"passes": int(sum(r["passes_measured"] for r in rows["insert"]))}
     for field in FIELDS:
         values = {kind: [r[field] for r in rows[kind]] for kind in rows}
@@ -73,7 +73,7 @@ def summary(rows):
 
 
 def measure(binary, ctl, keys, tag_keys, step, connections, tell=lambda line: None):
-    """{"spread": summary, "one_slot": summary}; one of 0 keys is left out."""
+    """Returns {"spread": summary, "one_slot": summary}. A variant with 0 keys is left out."""
     with tempfile.TemporaryDirectory(prefix="moon-growth-") as folder:
         server = Server("moon", binary, os.path.join(folder, "moon"), os.sched_getaffinity(0),
                         ["--appendonly", "no", "--shards", "1"])

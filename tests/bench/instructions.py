@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""User-mode instructions of the server per command, counted by callgrind: the same figure on a loaded machine.
-Each is the difference of two runs with more and with fewer requests, so that start and end cancel out.
+"""Counts the server's user-mode instructions per command with callgrind, which gives the same figure on a loaded machine. Each figure is
+the difference between a longer and a shorter run, so that startup and shutdown cancel out.
 
     tests/bench/instructions.py [--shards N] [--pipeline 64] [--functions 15] [--workspace "TAGGED KEYS 1000000"] [TEST…]
 
-TEST: get set mset mget2 mget10 … (mgetN: of N random keys), or a row of bench.py by its name, as 'FCALL trivial p16'. MOON_BIN names the server, MOON_REFERENCE_BIN
-another one to compare with. The io is epoll, for what the kernel does for io_uring is not seen.
+TEST is get, set, mset, mget2, mget10 … (mgetN reads N random keys), or the name of a row of bench.py, such as 'FCALL trivial p16'.
+MOON_BIN names the server, and MOON_REFERENCE_BIN another one to compare with. It uses epoll, because callgrind does not see the kernel's
+work for io_uring.
 """
 import argparse
 import os
@@ -30,7 +31,7 @@ class Counted(Server):
         self.out = os.path.join(folder, "callgrind.out")
         super().__init__("moon", "valgrind", os.path.join(folder, "data"), os.sched_getaffinity(0),
                          ["--io", "epoll", "--appendonly", "no", "--shards", str(shards),
-                          "--activedefrag", "no"])  # Valgrind's own memory would count as waste.
+                          "--activedefrag", "no"])  # Valgrind's own memory would count as fragmentation.
         self.tool = ["--tool=callgrind", f"--callgrind-out-file={self.out}", binary]
 
     def argv(self):
@@ -58,7 +59,7 @@ def bind_everybody(server, options):
 
 
 def run(binary, ctl, args, test, requests):
-    """{function: instructions} of a server's life with so many requests."""
+    """Runs a server for that many requests, and returns {function: instructions} for its whole lifetime."""
     with tempfile.TemporaryDirectory(prefix="moon-instructions-") as folder:
         server = Counted(binary, folder, args.shards)
         server.start()

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Server CPU time of queues beside redis-server's streams, and of change capture. One shard, appendfsync everysec.
+"""Measures the server CPU time of queues compared with redis-server's streams, and of change capture. One shard, appendfsync everysec.
 
     tests/bench/messages.py queues|changes
 """
@@ -23,7 +23,7 @@ BATCH = re.compile(rb">(\d+)\r\n\$3\r\ncdc\r\n\$\d+\r\n([\d-]+)\r\n")
 
 
 def cpu_us(server):
-    """Returns the CPU time of the CDC reader, after that of all other threads."""
+    """Returns the server's CPU time in µs as [all other threads, the CDC reader thread]."""
     sums = [0, 0]
     for task in Path(f"/proc/{server.pid}/task").iterdir():
         sums[(task / "comm").read_text() == "cdc\n"] += int((task / "schedstat").read_text().split()[0]) / 1000
@@ -62,7 +62,7 @@ def queues():
 
 
 def subscribe(server, cursor, count, form):
-    """Looks only at the heads of batches, so that Python keeps up."""
+    """Reads the change stream. It parses only the headers of batches, so that Python keeps up."""
     with socket.create_connection(("127.0.0.1", server.port), timeout=60) as s:
         s.sendall(encode(["HELLO", 3]) + encode(["CDC.SUBSCRIBE", "*", cursor, "FORMAT", form]))
         rest = b""

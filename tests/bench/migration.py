@@ -2,8 +2,8 @@
 """A quarter of the slots moves from one primary to another under checked writes: `moonctl slots move` between Moon nodes, then
 `redis-cli --cluster reshard` between redis-servers.
 
-Every 2 ms a client sends one SET … GET into each sixteenth of them, so every freeze holds one of its rounds. It checks the
-old values, and accepts no error but MOVED and ASK. Afterwards all keys are read from the target and compared.
+Every 2 ms a client sends one SET … GET into each sixteenth of those slots, so every freeze of writes delays one of its rounds. It checks
+the old values, and accepts no error but MOVED and ASK. Afterwards all keys are read from the target and compared.
 """
 import argparse
 import contextlib

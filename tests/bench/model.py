@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""A model of what more cores give than this machine has. It measures none of them: README.md says what it assumes.
+"""Estimates the speed-up on more cores than this machine has. It is a model and not a measurement: README.md lists its assumptions.
 
     tests/bench/model.py [--shards 16,64] [--batches 2000]
 
-A load runs on a node of N shards that has one CPU, so that no thread waits for another, and INFO counts for how long it has
-held which tokens. `tokens` is the speed-up that these allow: all the time of a request over the time for which the busiest
-token, or the right of scripts to roam, is held for it. `threads` also charges what it costs when every thread has clients:
-N times the CPU of one shard over that of N threads on the CPUs there are, where they sleep and wake more than on N.
+A load runs on a node of N shards with one CPU, so that no thread waits for another, and INFO reports how long each run token was held.
+`tokens` is the speed-up that those times allow: a request's total time, divided by the time for which it holds the busiest token or the
+scripts' right to take more shards. `threads` also includes the cost of every thread having clients. It is N times the CPU time of one
+shard, divided by that of N threads on the available CPUs, where they sleep and wake more often than on N CPUs.
 """
 import argparse
 import contextlib
@@ -48,7 +48,7 @@ def batch_of(load):
 
 
 class Loaded:
-    """A node, its clients, and the CPU time that it has used for their batches, without spinning."""
+    """A node with its clients, and the CPU time that it has used for their batches, excluding spinning."""
 
     def __init__(self, folder, shards, cpus, *settings):
         self.node = Server("moon", binaries()[0], folder, cpus, ["--shards", str(shards), "--appendonly", "no", *settings]).start()
@@ -73,7 +73,8 @@ class Loaded:
 
 
 def speed_ups(batches, count):
-    """The columns `tokens` and `threads`. The nodes take turns, because the speed of a virtual machine drifts."""
+    """Estimates the speed-ups for the columns `tokens` and `threads`. The nodes are measured alternately, because the speed of a virtual
+    machine drifts."""
     cpus = os.sched_getaffinity(0)
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         nodes = []

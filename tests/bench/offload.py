@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Ten times more data than memory, beside the same data all in memory: values of 1,000 bytes, Zipf reads, 20 % writes.
+"""Compares a node with ten times more data than memory against the same data all in memory: values of 1,000 bytes, Zipf reads, 20 %
+writes.
 
     make all proc-programs && tests/bench/offload.py [--gigabytes 10] [--only offload] [--save]
 
-The node has one shard and no log, and the load runs on another CPU. Files go to TMPDIR. Latencies: p50, p99, p99.9 in ms."""
+The node has one shard and no WAL, and the load runs on another CPU. Files go to TMPDIR. Latencies: p50, p99, p99.9 in ms."""
 import argparse
 import json
 import os

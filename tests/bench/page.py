@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures Moon beside its peers, and writes the figures of docs/reference/benchmarks.md, its charts, and the headline of README.md.
+"""Measures Moon and its peers, and writes the figures of docs/reference/benchmarks.md, its charts, and the headline of README.md.
 
     tests/bench/page.py --redis CMD --valkey CMD --stack CMD --falkordb CMD --corpus FOLDER
 
@@ -55,7 +55,7 @@ MODULE_ROWS = {"JSON.SET of a document": ["JSON.SET", "__key__", "$", RECORD], "
                "BF.ADD": ["BF.ADD", "filter", "__key__"], "TS.ADD": ["TS.ADD", "ts:__rand__", "*", "21.5", "ON_DUPLICATE", "LAST"],
                "TS.RANGE of 100 samples": ["TS.RANGE", "series", "5000000", "5099000"],
                "TS.RANGE of 1,000 samples, as averages of minutes": ["TS.RANGE", "series", "5000000", "5999000", "AGGREGATION", "avg", "60000"]}
-# A reading with one decimal for every second.
+# Fills a time series with one sample per second, each with one decimal place.
 FILL_SERIES = "local v = 200 for i = 1, 10000 do v = v + math.random(-3, 3) redis.call('TS.ADD', KEYS[1], 1000 * i, v / 10) end return 1"
 MODULE_KEYS = "5000"
 
@@ -115,7 +115,8 @@ class Run:
                 server.stop()
 
     def in_turns(self, servers, measure):
-        """Returns the runs of each server. The order alternates, so that a drift of the machine affects all alike."""
+        """Measures each server several times and returns its runs. The order alternates, so that a drift in the machine's speed affects all
+        alike."""
         rounds = [{server: measure(server) for server in servers[::-1 if i % 2 else 1]} for i in range(self.sizes.rounds)]
         return [[runs[server] for runs in rounds] for server in servers]
 
@@ -205,7 +206,8 @@ class Run:
                     yield time.monotonic() - began
 
     def failover(self, name):
-        """Three primaries with a replica each. From the kill of one until its replica takes a write."""
+        """Measures the time from killing a primary until its replica accepts a write, in a cluster of three primaries with one replica
+        each."""
         arguments = [*PERSISTENCE["everysec"], "--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0",
                      *([] if name == "moon" else ["--cluster-node-timeout", "1000"])]
         with self.running(*(self.server(name, arguments, f"-{i}") for i in range(6)), port=free_port) as nodes:

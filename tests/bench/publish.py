@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""One client publishes, many listen: CPU of the server per message that arrives, user and system apart, beside redis-server.
-The runs of both are interleaved; the medians are shown.
+"""One client publishes to many subscribers. Measures the server's user and system CPU time per delivered message, compared with
+redis-server. The runs of both are interleaved, and the medians are shown.
 
     tests/bench/publish.py [--subscribers 100] [--messages 1000] [--pipeline 1,10] [--shards 1] [--pairs 3]
 
@@ -22,7 +22,7 @@ MESSAGE_BYTES = len(encode(["message", "chan", BODY]))
 
 
 class Listeners(threading.Thread):
-    """Read until each has every message."""
+    """Subscribers that read until each of them has received every message."""
 
     def __init__(self, port, count, messages):
         super().__init__()
@@ -43,14 +43,14 @@ class Listeners(threading.Thread):
 
 
 def times_of(server):
-    """User and system, in µs: the kernel's split is coarse, its sum is not."""
+    """Returns the server's total CPU time in µs, and the share of it in user mode. The kernel's split is coarse, but the total is exact."""
     with open(f"/proc/{server.process.pid}/stat", encoding="ascii") as f:
         user, system = (int(ticks) for ticks in f.read().rsplit(")", 1)[1].split()[11:13])
     return server.cpu_us(), user / max(user + system, 1)
 
 
 def measure(side, binary, arguments, args, pipeline):
-    """µs per message, and which part of it is the program's own."""
+    """Returns the CPU time per message in µs, and how much of it is spent in user mode."""
     with tempfile.TemporaryDirectory(prefix="moon-publish-") as folder:
         server = Server(side, binary, os.path.join(folder, side), os.sched_getaffinity(0), ["--appendonly", "no", *arguments]).start()
         try:

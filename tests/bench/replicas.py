@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
-"""What a replica in a cluster costs, beside redis-server. The primary has the first CPU; replica and generator share the last.
+"""Measures the cost of a replica in a cluster, compared with redis-server. The primary has the first CPU; replica and generator share
+the last.
 
     tests/bench/replicas.py full-sync | latency | modes | cut
 
 full-sync  seconds until a new replica has all keys, of an idle primary
 latency    GET at a fixed rate, without and during a full sync: medians of short runs
 modes      SET at pipeline 16: alone, with an async replica, in sync mode, taking turns; the CPU time of each process
-cut        the flows are cut for 10 s under writes: what is copied afterwards
+cut        the replication links are cut for 10 s under writes: how much is copied afterwards
 """
 import argparse
 import collections
@@ -49,7 +50,7 @@ def load(server, keys):
 
 @contextlib.contextmanager
 def moon_pair(args, keys):
-    """A primary with data, and a node that is no replica yet."""
+    """Starts a primary with data, and a second node that is not yet its replica."""
     with start_cluster(primaries=1, appendonly=args.appendonly, args=[*STEADY, "--auto-aof-rewrite-percentage", 0]) as cluster:
         pin(cluster.add().server, LAST)
         load(cluster.nodes[0].server, keys)
@@ -58,7 +59,8 @@ def moon_pair(args, keys):
 
 @contextlib.contextmanager
 def redis_pair(keys):
-    settings = ["--repl-diskless-sync-delay", 0, "--repl-diskless-load", "on-empty-db", "--rdbcompression", "no"]  # These are its fastest settings.
+    # These are Redis's fastest settings for a full sync.
+    settings = ["--repl-diskless-sync-delay", 0, "--repl-diskless-load", "on-empty-db", "--rdbcompression", "no"]
     with start_oracle(settings) as primary, start_oracle(settings) as replica:
         load(primary, keys)
         yield primary, pin(replica, LAST)
@@ -107,7 +109,7 @@ def latency(args):
 
 
 def sets(primary, replica=None):
-    """One run: its rate, and the µs of CPU that each process took for a SET."""
+    """Runs one round of SETs. Returns its rate, and the µs of CPU that each process took per SET."""
     def cpu_us():
         ended = resource.getrusage(resource.RUSAGE_CHILDREN)
         return {"primary": cpu_us_of(primary.pid), "replica": cpu_us_of(replica.pid) if replica else 0,

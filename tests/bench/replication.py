@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""REPLICAOF, Moon to Moon beside redis-server to redis-server: how long a full sync takes, and what one replica costs the primary.
+"""Compares REPLICAOF between Moon nodes and between redis-servers: how long a full sync takes, and what one replica costs the primary.
 
     tests/bench/replication.py [--keys 5000000] [--shards 1] [--seconds 2] [--only moon|reference]
 
@@ -25,7 +25,7 @@ def generate(server, cpus, *words):
 
 
 def sync(primary, replica):
-    """Seconds."""
+    """Makes the replica do a full sync, and returns the seconds that it took."""
     begin = time.monotonic()
     replica.must("REPLICAOF", "127.0.0.1", str(primary.port))
     while b"master_link_status:up" not in replica.bulk("INFO", "replication"):

@@ -1,4 +1,4 @@
-"""Tables: lines for a terminal as rows come in, Markdown at the end."""
+"""Formats the result tables: as terminal lines while the rows are measured, and as Markdown at the end."""
 import os
 import platform
 import subprocess
@@ -28,7 +28,7 @@ def across(runs, pick):
 
 
 class RowResult:
-    """One row: a list of (ours, theirs) runs as moonctl reported them, in pairs."""
+    """The result of one benchmark row: a list of (Moon, reference) pairs of runs, as moonctl reported them."""
 
     def __init__(self, row, pairs):
         self.row, self.pairs = row, pairs
@@ -43,7 +43,7 @@ class RowResult:
 
 
 def wait_share(run):
-    """How much of the window the server was ready to run and could not: another process had its CPU."""
+    """Returns the share of the run in which the server was runnable but another process had its CPU."""
     return run["server"]["cpu_wait_s"] / run["seconds"]
 
 
@@ -57,7 +57,7 @@ def spin(run):
 
 
 def label(result):
-    """Two-shard rows say beside their name what was left out of both figures."""
+    """Returns the row's name. For rows with two shards it adds the spinning time, which the figures exclude."""
     spinning = result.side(0, spin)
     return result.row.name + (f" (+ {spinning:.2f} µs spinning)" if spinning > 0 else "")
 
@@ -69,7 +69,7 @@ def bound(row):
 
 
 def columns(result):
-    """The cells of a row, but for its name."""
+    """Returns the cells of a row, except its name."""
     low, high, _ = median_interval(result.ratios)
     cells = [f"{result.side(i, cpu):.3f}" for i in (0, 1)]
     cells += [f"{median(result.ratios):.3f}", f"{low:.3f}–{high:.3f}", bound(result.row), result.verdict]
@@ -100,7 +100,7 @@ def print_row(result):
 
 
 def group_ratios(results):
-    """Per pair, the geometric mean over the rows of a group."""
+    """Returns, for each pair of runs, the geometric mean of the ratios over the rows of a group."""
     count = min(len(r.ratios) for r in results)
     return [geometric_mean([r.ratios[i] for r in results]) for i in range(count)]
 

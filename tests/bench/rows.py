@@ -1,13 +1,13 @@
-"""What is measured: rows of the table, data sets they need, and their targets.
+"""Defines the benchmarks of bench.py: the rows of its table, the data sets that they need, and their targets.
 
-Targets are ratios of server CPU per command, ours to the reference's, for those who tune the code;
-a row with metric "throughput" compares requests per second instead (at least the target)."""
+A target is a ratio of Moon's server CPU per command to the reference's, as a goal for tuning. A row with the metric "throughput"
+compares requests per second instead, and must reach at least its target."""
 from dataclasses import dataclass
 
 KEYS = 1_000_000
 
-# Data sets: argument lists of `moonctl bench`, run once on each server before the first row that
-# needs them. A row that names another set starts from an empty server.
+# Each data set is a list of `moonctl bench` arguments, run once on each server before the first row that needs it. A row that names a
+# different set starts from an empty server.
 DATASETS = {
     "none": [],
     "keys-64": [["-t", "load", "-P", "64", "-z", "64"]],
@@ -38,7 +38,7 @@ class Row:
     persistence: str = "off"
     metric: str = "cpu"
     before: tuple = ()     # commands that are sent to the server before each run
-    fill: tuple = ()       # loads that run before each run, to provide what it will pop
+    fill: tuple = ()       # loads that run before each run, to provide the elements that it will pop
     requests: bool = False  # Run a fixed number of requests, because the data would run out or grow too large.
     group: str = ""        # The rows of a group share one target for their geometric mean.
     half_rate: bool = False  # Run in an open loop, at half the rate that the second side can reach.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Search beside RediSearch and the vector sets of Redis 8: server CPU per query, in interleaved rounds on the same data.
+"""Compares search with RediSearch and the vector sets of Redis 8: server CPU per query, in interleaved rounds on the same data.
 
     tests/bench/search.py --corpus FOLDER --peer PORT [--rows knn,text]
 
@@ -47,7 +47,8 @@ class Corpus:
         self.count = min(len(self.vectors) // (2 * DIM), vectors_max or math.inf)
 
     def nearest(self, query):
-        """Its K nearest among the rows in use; fewer if the known 100 do not hold so many of those."""
+        """Returns the query's K true nearest neighbours among the loaded documents. There are fewer if too few of its 100 known neighbours
+        are loaded."""
         return [doc for doc in self.truth[100 * query:100 * query + 100] if doc < self.count][:K]
 
     def cosine(self, query, doc):
@@ -55,7 +56,8 @@ class Corpus:
         return sum(map(operator.mul, a, b)) / math.hypot(*a) / math.hypot(*b)
 
     def recall(self, found, truth):
-        """Measures recall by distance: a document as near as the last true one is a hit. Queries with an incomplete truth do not count."""
+        """Measures recall by distance: a document is a hit if it is as near as the last true neighbour. Queries with an incomplete ground
+        truth are left out."""
         known = [(q, docs, true) for q, (docs, true) in enumerate(zip(found, truth)) if len(true) == K or len(true) >= len(docs) > 0]
         hits = sum(doc in true or self.cosine(q, doc) >= self.cosine(q, true[-1]) - 1e-6 for q, docs, true in known for doc in docs)
         return hits / sum(len(true) for _, _, true in known)
@@ -70,7 +72,7 @@ def blob_of(rows, i):
 
 
 class Side:
-    """A server on this machine."""
+    """One of the servers being compared."""
 
     def __init__(self, name, port):
         self.name, self.port, self.client = name, port, Client(port, timeout=600)
@@ -82,7 +84,7 @@ class Side:
         return int(re.search(rf"\n{name}:(\d+)", self.client.call("INFO").decode())[1])
 
     def run(self, commands, depth=16):
-        """CPU µs per command."""
+        """Runs the commands in pipelines, and returns the server's CPU time per command in µs."""
         commands, count, before = iter(commands), 0, cpu_us_of(self.pid)
         while batch := list(itertools.islice(commands, depth)):
             count += len(batch)
@@ -99,7 +101,7 @@ class Side:
             time.sleep(1)
 
     def load(self, name, commands):
-        """CPU µs and bytes in all, of the run that loaded it."""
+        """Loads a data set unless the server already has it. Returns the CPU µs and the bytes of memory that loading it took."""
         if not self.client.call("HEXISTS", COSTS_KEY, name):
             print(f"loading {name} into {self.name} …", file=sys.stderr, flush=True)
             cpu, used = cpu_us_of(self.pid), self.info("used_memory")
@@ -113,7 +115,7 @@ class Side:
         return float(info[info.index(b"vector_index_sz_mb") + 1]) * 2**20
 
     def found(self, commands):
-        """The numbers of the documents of each reply."""
+        """Runs the searches, and returns the document numbers in each reply."""
         return [[int(key[2:]) for key in reply if isinstance(key, bytes)] for reply in self.client.pipeline(commands)]
 
 
@@ -167,7 +169,7 @@ class Bench:
         self.blobs = [blob_of(corpus.queries, q) for q in range(500)]
 
     def in_turns(self, *runs):
-        """The median cost of each (side, commands)."""
+        """Runs each (side, commands) alternately, and returns the median cost of each."""
         costs = [[side.run(commands) for side, commands in runs] for _ in range(self.rounds)]
         return [statistics.median(column) for column in zip(*costs)]
 
@@ -186,7 +188,7 @@ class Bench:
             self.show(name, *self.in_turns((self.moon, commands), (self.peer, commands)), f"{totals[0]:,.0f} and {totals[1]:,.0f} found")
 
     def tuned(self, side, command):
-        """The run with the least ef that has the recall, and what to say of it."""
+        """Finds the smallest ef that reaches the target recall. Returns that run, and a label with its recall and ef."""
         truth = [self.corpus.nearest(q) for q in range(len(self.blobs))]
         for ef in EFS:
             commands = [command(blob, ef) for blob in self.blobs]
@@ -208,13 +210,13 @@ class Bench:
     def vsim(self):
         ours, theirs = self.moon.load("vectors", vector_commands(self.corpus)), self.peer.load("set", set_commands(self.corpus))
         self.show("indexing a vector, beside VADD", ours[0] / self.corpus.count, theirs[0] / self.corpus.count)
-        # NOTHREAD is the cheaper way, and the time of a thread that has ended would not be counted.
+        # Use NOTHREAD: it is cheaper, and the CPU time of a thread that has exited would not be counted.
         vsim = self.tuned(self.peer, lambda blob, ef: ("VSIM", "set", "FP32", blob, "COUNT", K, "EF", ef, "NOTHREAD"))
         runs, notes = zip(self.tuned_knn(self.moon), vsim)
         self.show("KNN 10, beside VSIM", *self.in_turns(*runs), "recall " + " and ".join(notes))
 
     def filtered(self, permilles=(1, 10, 20, 50, 100, 200, 500)):
-        """Each side with its default ef; the truth is the peer's exhaustive search."""
+        """Measures filtered searches, each server with its default ef. The peer's exhaustive search gives the ground truth."""
         self.load_both("vectors", vector_commands)
         blobs = self.blobs[:64]
         for permille in permilles:

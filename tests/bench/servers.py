@@ -1,4 +1,4 @@
-"""Server processes: started pinned on a free port, spoken to in RESP, looked at in /proc."""
+"""Starts server processes on a free port, pinned to CPUs. It sends them RESP commands, and reads their statistics from /proc."""
 import os
 import re
 import shutil
@@ -12,7 +12,7 @@ RELEASE = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(os.path.a
 
 
 def binaries():
-    """The server and the generator: as the environment says, else of the release build."""
+    """Returns the paths of the server and the load generator, from the environment or else from the release build."""
     paths = os.environ.get("MOON_BIN") or os.path.join(RELEASE, "moon"), os.environ.get("MOONCTL_BIN") or os.path.join(RELEASE, "moonctl")
     for path in paths:
         if not os.access(path, os.X_OK):
@@ -45,7 +45,8 @@ def cpu_us_of(pid):
 
 
 class Server:
-    """`side` is its name in messages, `binary` is a program or a command line, and `cpus` is the set of CPUs that it may use."""
+    """A server process. `side` is its name in messages, `binary` is a program or a command line, and `cpus` is the set of CPUs that it may
+    use."""
 
     def __init__(self, side, binary, folder, cpus, arguments):
         self.side, self.binary, self.folder, self.cpus, self.arguments = side, binary, folder, cpus, arguments
@@ -59,7 +60,7 @@ class Server:
         return self.resume()
 
     def kill(self):
-        """Keeps the folder, for resume()."""
+        """Kills the server, but keeps its folder for resume()."""
         self.process.kill()
         self.process.wait()
 
@@ -72,7 +73,7 @@ class Server:
         return self
 
     def argv(self):
-        no_dump = [] if "--save" in self.arguments else ["--save", ""]  # The server must not write a dump at its end either.
+        no_dump = [] if "--save" in self.arguments else ["--save", ""]  # Keep the server from writing a dump when it exits.
         program = self.binary if isinstance(self.binary, list) else [self.binary]
         return [*program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder, *no_dump, *self.arguments]
 
@@ -96,7 +97,7 @@ class Server:
             return " | ".join(line.strip() for line in f.readlines()[-3:])
 
     def command(self, *words):
-        """The first line of the reply is enough for what we send."""
+        """Sends a command and returns the first line of its reply, which is enough for the commands used here."""
         with socket.create_connection(("127.0.0.1", self.port), timeout=120) as s:
             s.sendall(encode(words))
             reply = b""
@@ -108,7 +109,7 @@ class Server:
             return reply
 
     def bulk(self, *words):
-        """The text of one bulk string."""
+        """Sends a command whose reply is one bulk string, and returns its text."""
         with socket.create_connection(("127.0.0.1", self.port), timeout=120) as s, s.makefile("rb") as replies:
             s.sendall(encode(words))
             head = replies.readline()
@@ -150,13 +151,14 @@ class Server:
 
 
 def find_references(root):
-    """MOON_REFERENCE_BIN may name several, with colons between."""
+    """Returns the reference servers. MOON_REFERENCE_BIN may name several, separated by colons."""
     named = os.environ.get("MOON_REFERENCE_BIN")
     return named.split(":") if named else [find_reference(root)]
 
 
 def find_reference(root):
-    """MOON_REFERENCE_BIN, redis-server on the path, or Debian's redis-tools under its other name."""
+    """Returns the reference server: MOON_REFERENCE_BIN, redis-server on the PATH, or the copy that Debian's redis-tools has under another
+    name."""
     named = os.environ.get("MOON_REFERENCE_BIN") or shutil.which("redis-server")
     if named:
         return named.split(":")[0]

@@ -45,7 +45,7 @@ def document(i):
                        "address": {"city": "Oslo", "zip": "64937", "street": "779 Main Street"}, "score": 84.74}, separators=(",", ":"))
 
 
-# The item; how many are made; the command that makes the i-th; commands that run first and do not count.
+# Each entry has the item's name, how many are created, the command that creates the i-th, and setup commands that are not measured.
 ITEMS = [
     ("string of 8 bytes", 200_000, lambda i: ("SET", key(i), value(8)), ()),
     ("string of 64 bytes", 200_000, lambda i: ("SET", key(i), value(64)), ()),
@@ -78,7 +78,7 @@ def info(client):
 
 
 def sizes(client):
-    """Memory and checkpoint, once the node has finished its background work."""
+    """Returns the memory use and the checkpoint size, once the node has finished its background work."""
     def cpu():
         return sum(float(info(client)[name]) for name in ("used_cpu_sys", "used_cpu_user"))
 

@@ -1,4 +1,4 @@
-"""The arithmetic of paired measurements. Pure."""
+"""Statistics for paired measurements, as pure functions."""
 import math
 
 
@@ -15,8 +15,8 @@ def geometric_mean(values):
 
 
 def median_interval(values, confidence=0.95):
-    """Returns (low, high, coverage) for the median, from order statistics. It assumes only that the draws are independent. With fewer than
-    6 values even the extremes cover less than 95 %, and they are returned with their actual coverage."""
+    """Returns (low, high, coverage) for the median, from order statistics. It assumes only that the samples are independent. With fewer
+    than 6 values even the extremes cover less than 95 %, and they are returned with their actual coverage."""
     ordered = sorted(values)
     n = len(ordered)
     best = (ordered[0], ordered[-1], 1 - 2 * 0.5 ** n)
@@ -31,8 +31,8 @@ def median_interval(values, confidence=0.95):
 
 
 def verdict(values, target, at_least=False):
-    """`met` or `missed` when the whole interval of the median is on one side of the target,
-    else `open`: more pairs would tell."""
+    """Returns `met` or `missed` if the median's whole confidence interval is on one side of the target. Otherwise it returns `open`, which
+    means that more pairs are needed."""
     if target is None:
         return "–"
     low, high, _ = median_interval(values)

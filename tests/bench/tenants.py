@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""What a tenant that sends the worst it can costs another one. It takes under a minute and needs a quiet machine.
+"""Measures what one tenant's worst loads cost another tenant. It takes under a minute and needs a quiet machine.
 
     tests/bench/tenants.py [LOAD ...] [--seconds 2] [-- SETTINGS OF THE NODE]
 
-Each load gets a new node with one shard on the first CPU, as a cache of 128 MB with two workspaces. The quiet one sends a GET or a
-SET every half millisecond, first alone and then beside the other one, whose clients give way to it on the other CPUs.
+Each load gets a new node with one shard on the first CPU, as a cache of 128 MB with two workspaces. The quiet tenant sends a GET or a
+SET every half millisecond, first alone and then during the load, whose clients run at a lower priority on the other CPUs.
 
 p99       of the quiet tenant's requests, each from when it was sent. A client that waits sends nothing meanwhile.
 stalled   the share of the time in which one of them had waited for over ten times the p99 alone. Where it is above 1 %, clients

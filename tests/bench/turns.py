@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Why two shards cost more than one at the same rate: what the server did for 1,000 commands. GETs by `moonctl bench`
-at a fixed rate, half of what one shard takes; a turn is one pass of a shard's loop, a sleep one that waits in the kernel.
+"""Shows why two shards cost more than one at the same rate, by counting what the server does per 1,000 commands. `moonctl bench` sends
+GETs at half the maximum rate of one shard. A turn is one iteration of a shard's event loop, and a sleep is one that waits in the kernel.
 
     tests/bench/turns.py [--pipelines 1,64] [--seconds 3]
 """
@@ -26,7 +26,7 @@ def bench(ctl, server, *options):
 
 
 def counters(server):
-    """Sums over the shards, and seconds of the threads in user mode and in the kernel."""
+    """Returns the counters summed over the shards, and the threads' CPU seconds in user mode and in the kernel."""
     sums = dict.fromkeys(COUNTERS, 0)
     for line in server.bulk("INFO", "shards").decode().splitlines():
         if line.startswith("shard"):

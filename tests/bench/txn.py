@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Server CPU of TXN beside MULTI/EXEC, and of a small write to a large value. Starts its own servers, without a log.
+"""Measures the server CPU of TXN compared with MULTI/EXEC, and of a small write to a large value. Starts its own servers, without a WAL.
 
     tests/bench/txn.py [ELEMENTS]
 """

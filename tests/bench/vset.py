@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Vector sets on servers of this machine, side by side: server CPU, memory, and recall against each server's own TRUTH.
+"""Compares the vector sets of servers on this machine: server CPU, memory, and recall against each server's own exact search (TRUTH).
 
     tests/bench/vset.py FOLDER PORT [PORT ...]
 
@@ -36,7 +36,7 @@ class Side:
         return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{self.pid}/task").glob("*/schedstat")) / 1000
 
     def run(self, commands):
-        """The replies, and the CPU time of one."""
+        """Runs the commands, and returns their replies and the CPU time per command."""
         before = self.cpu_us()
         replies = [reply for i in range(0, len(commands), 50) for reply in self.client.pipeline(commands[i:i + 50])]
         return replies, (self.cpu_us() - before) / len(commands)
@@ -46,14 +46,14 @@ class Side:
             return
         cpu, used, last = self.cpu_us(), self.info("used_memory"), 0
         self.run([("VADD", KEY, "FP32", blob, i, "SETATTR", f'{{"n": {i % 1000}}}') for i, blob in enumerate(vectors)])
-        while self.cpu_us() - last > 10_000:  # Links that are built in the background count too.
+        while self.cpu_us() - last > 10_000:  # Wait for the graph links that are built in the background, because their cost counts too.
             last = self.cpu_us()
             time.sleep(1)
         assert self.client.call("VCARD", KEY) == len(vectors)
         print(f"{self.port}: VADD {(last - cpu) / len(vectors):.0f} µs, {(self.info('used_memory') - used) / len(vectors):.0f} B", flush=True)
 
     def recall(self, commands):
-        """Measures recall by score: an element as near as the last true one is a hit."""
+        """Measures recall by score: an element is a hit if it is as near as the last true neighbour."""
         found, truth = ([list(map(float, reply[1::2])) for reply in self.run([(*c, "WITHSCORES", *exact) for c in commands])[0]]
                         for exact in ((), ("TRUTH",)))
         return sum(score >= true[-1] - 1e-6 for scores, true in zip(found, truth) for score in scores) / sum(map(len, truth))

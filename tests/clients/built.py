@@ -1,5 +1,5 @@
-"""The programs of each language, with the packages of its manifest, in build/clients/<language>. They are made anew when a
-file of the language's folder has changed."""
+"""Builds each language's client programs, with the packages of its manifest, in build/clients/<language>. They are rebuilt when a file in
+that language's folder changes."""
 import functools
 import hashlib
 import os
@@ -36,7 +36,7 @@ def stamp(language):
 
 @functools.cache
 def build(language):
-    """Returns the folder; raises with the reason if it cannot be built here."""
+    """Builds the language's programs and returns their folder. It raises an error with the reason if they cannot be built here."""
     tools, steps, _ = LANGUAGES[language]
     where = f"{ROOT}/build/clients/{language}"
     made_from, wanted = f"{where}/.made-from", stamp(language)

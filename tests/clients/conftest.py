@@ -1,4 +1,5 @@
-"""`served`: the servers that a program of checks talks to. In the long form redis-server, too: a check that fails there is wrong."""
+"""The fixture `served` provides the servers that a client program talks to. The long form also uses redis-server, because a check that
+fails there is itself wrong."""
 import pytest
 
 from moonlib.certs import Certificates

@@ -1,4 +1,4 @@
-"""The servers that a client program needs: one by itself, with TLS beside it, and a cluster of one."""
+"""The servers that a client program needs: a standalone one with a plain and a TLS port, and a one-node cluster."""
 import contextlib
 import subprocess
 import threading
@@ -17,10 +17,11 @@ class Served:
         self.port, self.tls_port = None, free_port()
         self.server = self.start()
         self.port = self.server.port
-        # A cluster of one does not know its address; ioredis leaves out nodes without one.
+        # A one-node cluster does not know its own address, and ioredis ignores nodes without one.
         self.cluster = self.start_kind(["--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1"], None, None)
         with self.cluster.client() as c:
-            c.call_raw("CONFIG", "SET", "cluster-allow-cross-slot", "no")  # The same programs run on redis-server.
+            # Refuse cross-slot commands as Redis does, because the same programs also run on redis-server.
+            c.call_raw("CONFIG", "SET", "cluster-allow-cross-slot", "no")
             c.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
             until(lambda: b"cluster_state:ok" in c.call("CLUSTER", "INFO"))  # redis-server takes a few seconds.
 
@@ -43,7 +44,8 @@ class Served:
         self.cluster.stop()
 
     def passes(self, argv, **more):
-        """Runs a program of checks. redis-server 7.0.15 may be too old for one; Moon is not."""
+        """Runs a program of checks, and asserts that it passes. A check may be skipped on redis-server 7.0.15 as too new, but never on
+        Moon."""
         lines, status = self.run(argv, **more)
         print("".join(lines))
         assert status == 0, "see its lines above"
@@ -51,7 +53,8 @@ class Served:
         assert self.kind == "redis" or not any(line.startswith("skip ") for line in lines)
 
     def run(self, argv, word=None, **more):
-        """Returns what it printed and its status. `restart` on a line of its own asks for that, and waits for a line."""
+        """Runs a program, and returns its output and exit status. If it prints the line `restart`, the server is restarted while the
+        program waits for a line of input."""
         argv = [*argv, self.port, self.tls_port, self.cluster.port, self.certs.folder, *([word] if word else [])]
         lines = []
         with subprocess.Popen(dying_with_us(argv), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,

@@ -1,5 +1,6 @@
-"""Cluster clients with their default options while primaries change, on Moon and on a cluster of redis-servers. With -s it
-prints what each went through: the source of the table in docs/start/clients.md. A name with `-tuned` has the options advised there.
+"""Runs cluster clients with their default options while primaries change, on Moon and on a cluster of redis-servers. With -s it prints
+each client's errors and stalls, which is the source of the table in docs/start/clients.md. A name with `-tuned` uses the options advised
+there.
 
 Each program adds 0, 1, 2 … to the sets `<name>:<number % 12>` through one client object, prints `ok <number>` or
 `error <text>`, and tries a number again after an error."""
@@ -64,7 +65,7 @@ def writing(port, names=("redis-py", *BUILT, *TUNED)):
 
 
 def stalled(writers, seconds):
-    """The names of those that do not write to every key within that time."""
+    """Returns the names of the clients that do not write to every key within `seconds`."""
     goals = {writer: len(writer.writes) + KEYS + 1 for writer in writers}
     deadline = time.monotonic() + seconds
     while (behind := {w.name for w in writers if len(w.writes) < goals[w]}) and time.monotonic() < deadline:
@@ -72,7 +73,7 @@ def stalled(writers, seconds):
     return behind
 
 
-# Each event yields while the former primary is away.
+# Each event is a generator that yields while the former primary is unavailable.
 
 def planned(_, replica):
     replica.call("CLUSTER", "FAILOVER")
@@ -105,7 +106,8 @@ def sigstop(primary, _):
 
 
 def go_through_events(writers, groups, wait_in_sync):
-    """Yields each event, the clients that reported errors, and those that stalled while the node was away. Afterwards all must work."""
+    """Yields each event with the clients that reported errors and those that stalled while the node was unavailable. Afterwards all clients
+    must work."""
     for event, group in ((planned, 1), (sigterm, 0), (sigkill_and_restart, 2), (sigkill, 1), (sigstop, 2)):
         members = wait_in_sync(groups[group])  # Group 0 has the only node whose address the clients were given.
         time.sleep(CALM_SECONDS)
@@ -142,7 +144,7 @@ def test_on_moon():
 
 class RedisNode(Node):
     def start(self):
-        """Its node timeout is as short as Moon's lease, not the default of 15 s."""
+        """Starts redis-server with a node timeout as short as Moon's lease, instead of the default 15 s."""
         self.server = start_oracle(["--cluster-enabled", "yes", "--cluster-node-timeout", 1000, "--appendonly", "yes",
                                     "--repl-diskless-sync-delay", 0], self.folder, self.port)
         self.port = self.server.port
@@ -177,7 +179,7 @@ def test_sentinel_clients(mode):
         group = in_sync([cluster.nodes[0], *(cluster.add(cluster.nodes[0]) for _ in range(2))])
         set_mode(group, "sync")
         port = free_port()
-        cluster.add(args=["--cluster-sentinel-port", port])  # This one stays up.
+        cluster.add(args=["--cluster-sentinel-port", port])  # This extra node serves the Sentinel port and stays up.
         with writing(port, [f"{name}-sentinel" for name in ("redis-py", "ioredis", "go-redis", "jedis")]) as writers:
             for event in (planned, sigterm, sigkill):
                 former, heir = in_sync(group)[:2]

@@ -1,4 +1,4 @@
-"""Libraries and frameworks whose languages and packages are installed for `test full` only."""
+"""Tests the libraries and frameworks whose languages and packages are installed only for `test full`."""
 import pytest
 
 from built import command

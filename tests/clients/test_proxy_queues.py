@@ -1,4 +1,5 @@
-"""Job queues and other frameworks that know nothing of clusters use one node of three. Those that keep JSON also run with a cluster client."""
+"""Job queues and other frameworks without cluster support connect to one node of a three-node cluster. Those that store JSON also run with
+a cluster client."""
 import os
 import re
 import subprocess
@@ -42,7 +43,8 @@ def test_queue(certs, language, program, word):
 
 
 class Program:
-    """One side of a job queue. It prints `added N` or `done N` for each job, and is started again if it ends, as a supervisor would."""
+    """A producer or worker of a job queue. It prints `added N` or `done N` for each job. If it exits it is restarted, as a supervisor would
+    do."""
 
     def __init__(self, path, argv, folder):
         self.path, self.argv, self.folder, self.process = path, argv, folder, None
@@ -94,7 +96,8 @@ def test_no_job_is_lost_with_tag_rules(tmp_path, language, program, tag):
             move_slots(in_sync(other)[0], in_sync(home)[0], slot, slot)
             go_on()
             adder.stop()
-            # A job whose worker has lost the reply is in the queue's registers, and runs when its lock has expired.
+            # If a worker lost the reply that gave it a job, the job must still be registered in the queue. It runs again when its lock
+            # expires.
             soon(lambda: all(is_registered(front, tag, number) for number in adder.said("added") - worker.numbers("done")))
             print(len(adder.said("added")), "added,", len(adder.said("added") - worker.said("done")), "await their lock")
         finally:

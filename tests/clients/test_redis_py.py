@@ -1,4 +1,4 @@
-"""The library of the virtual environment of all tests, so it is ready where they run."""
+"""Tests redis-py. It is installed in the virtual environment of all tests, so this file needs no further setup."""
 import sys
 
 from moonlib.server import ROOT

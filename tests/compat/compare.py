@@ -1,9 +1,8 @@
-"""When two replies count as the same. Byte for byte, unless its family says otherwise (families/): RULES of a command,
-or an entry of DIFFERENCES.
+"""Decides when two replies count as the same. They must be equal byte for byte, unless the command's family (families/) has an entry in
+RULES or DIFFERENCES.
 
-The reference is redis-server 7.0.15, the one Debian has; Moon follows 7.4. What changed between the two
-and shows in replies is an entry of DIFFERENCES, with its reason, and is counted: an entry that a
-full run never meets is an error, so the list cannot outlive its reasons.
+The reference is Debian's redis-server 7.0.15, but Moon follows 7.4. Each change between those versions that shows in replies is an entry
+of DIFFERENCES, with its reason. An entry that never occurs in a full run is an error, so the list cannot go stale.
 """
 import collections
 import contextlib
@@ -17,8 +16,8 @@ TIME_SLACK_MS = 2000
 
 
 class Lag:
-    """How much later than the other a server may have run a command since both were emptied: the longest time that it took
-    to ask both. Next to nothing, unless a busy machine held one of them up."""
+    """How much later one server may have run a command than the other: the longest time that asking both has taken since they were emptied.
+    It is negligible unless a busy machine delayed one of them."""
     seconds = 0.0
 
     @classmethod
@@ -48,7 +47,7 @@ def known(fact, oracle, moon):
 # ---- replies
 
 def same_tree(oracle, moon):
-    """Equal nodes, but for what is known."""
+    """Returns whether two parsed replies are equal, apart from the known differences."""
     if oracle == moon:
         return True
     if oracle.kind == moon.kind and oracle.is_aggregate and moon.is_aggregate:
@@ -61,7 +60,7 @@ def in_pairs(node):
 
 
 def same_bag(oracle, moon, elements=lambda node: node.held):
-    """Equal elements in any order."""
+    """Returns whether two replies have equal elements in any order."""
     if oracle.kind != moon.kind or not oracle.is_aggregate or not moon.is_aggregate:
         return oracle == moon
     return collections.Counter(elements(oracle)) == collections.Counter(elements(moon))
@@ -72,8 +71,8 @@ def same_pairs(oracle, moon):
 
 
 def same_time(slack, per_second=1):
-    """Integers at most `slack` apart, and the lag with which they were set and read; negative ones (no key, no expiry) must
-    be equal."""
+    """Returns a comparison for times, which may differ by `slack` plus the lag between the servers when they were set and read. Negative
+    values (no key, no expiry) must be equal."""
     def same(oracle, moon):
         if oracle.kind != ":" or moon.kind != ":" or oracle.held < 0 or moon.held < 0:
             return oracle == moon
@@ -92,7 +91,7 @@ def same_reply(name, oracle_raw, moon_raw):
 
 
 def same_encoding(type_name, oracle, moon):
-    """Names that OBJECT ENCODING gives, as bytes."""
+    """Compares two results of OBJECT ENCODING, given as bytes."""
     return oracle == moon or known(f"{type_name} encoding", oracle, moon)
 
 

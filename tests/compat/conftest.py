@@ -1,4 +1,4 @@
-"""Servers of the differential tests: one reference and one Moon per number of shards, for all tests."""
+"""Fixtures for the differential tests. All tests share one reference server, and one Moon for each number of shards."""
 import os
 
 import pytest
@@ -20,7 +20,7 @@ def oracle():
 
 
 class Moons:
-    """Running nodes by number of shards and I/O, started at first need and again after a death."""
+    """The running Moon nodes, by number of shards and I/O backend. Each starts when first needed, and again if it has died."""
 
     def __init__(self):
         self.servers = {}

@@ -1,8 +1,9 @@
-"""Draws arguments from small pools, seeded. Small, so that commands meet the same keys, fields and
-members again and again; with edges in them, so that every kind of refusal is met, too.
+"""Picks arguments from small, seeded pools. The pools are small so that commands hit the same keys, fields and members repeatedly. They
+include edge cases, so that every kind of error occurs too.
 
-Kinds of keys: s string, i string with a number, b large string, h hash, l list, t set, z sorted set, x stream, y sorted set of equal scores, n nothing. A key bears the letter of the kind it mostly holds. Keys with {t} lie in one slot, the
-others anywhere; commands that need all keys on one shard ask for `tagged` ones.
+A key's name has the letter of the type that it usually holds: s string, i string with a number, b large string, h hash, l list, t set, z
+sorted set, x stream, y sorted set of equal scores, n nothing. Keys with {t} are in one slot, and the others anywhere. Commands that need
+all keys on one shard ask for `tagged` ones.
 """
 import random
 
@@ -34,7 +35,7 @@ class Draw:
         self.rng = random.Random(seed)
         self.unique = 0
 
-    # ---- chance
+    # ---- Random choices
 
     def chance(self, probability):
         return self.rng.random() < probability
@@ -46,17 +47,17 @@ class Draw:
         return self.rng.randrange(bound)
 
     def maybe(self, probability, *words):
-        """The words, or nothing."""
+        """Returns the words with the given probability, and otherwise nothing."""
         return [w() if callable(w) else w for w in words] if self.chance(probability) else []
 
     def some(self, *groups, probability=0.25):
-        """Some of the groups of words, in any order."""
+        """Returns a random subset of the groups of words, in random order."""
         chosen = [g for g in groups if self.chance(probability)]
         self.rng.shuffle(chosen)
         return [w() if callable(w) else w for group in chosen for w in group]
 
     def several(self, draw, least=1, most=4):
-        """`draw()` some times; where it returns lists, they are joined."""
+        """Calls `draw()` a random number of times. Results that are lists are concatenated."""
         items = []
         for _ in range(self.rng.randint(least, most)):
             item = draw()
@@ -74,7 +75,7 @@ class Draw:
         return self.exactly(kind, tagged)
 
     def exactly(self, kind, tagged=False):
-        """A key of that letter and no other."""
+        """Returns a key whose name has exactly the letter `kind`, never that of another type."""
         name = f"{kind}{self.rng.randint(1, KEYS_PER_KIND)}"
         return "{t}" + name if tagged or self.chance(0.4) else name
 
@@ -94,7 +95,7 @@ class Draw:
         return self.key(self.rng.choice(KINDS), tagged=True)
 
     def two_keys(self, kind=None):
-        """Mostly of one kind, so that moving keys about does not mix all types."""
+        """Returns two keys, usually of the same kind, so that renaming and copying keys does not mix up all types."""
         if kind is not None:
             return [self.exactly(kind), self.exactly(kind)]
         kind = self.rng.choice(KINDS)
@@ -109,13 +110,13 @@ class Draw:
         count = len(keys) if self.chance(0.93) else self.one(0, -1, len(keys) + 1, len(keys) - 1, "abc", "")
         return [count, *keys]
 
-    # ---- what keys hold
+    # ---- Values
 
     def value(self):
         return self.rng.choice(VALUES) if self.chance(0.8) else str(self.rng.randint(-1000, 1000))
 
     def large(self):
-        """Over what a record holds inline, or over what is sent or freed in one piece."""
+        """Returns a value too large to be stored inline in a record, or too large to be sent or freed in one piece."""
         return self.one("L", "M", "N") * self.one(500, 1000, 5000, 70000)
 
     def field(self):
@@ -136,18 +137,18 @@ class Draw:
         return self.score()
 
     def many(self, draw, most=300):
-        """Enough elements to cross an encoding's threshold."""
+        """Returns enough elements to cross an encoding's threshold."""
         return self.several(draw, most // 3, most)
 
     def many_different(self, draw, most):
-        """Many, no two of them equal: a command of so many elements that it names its value's encoding
-        before it looks at them does as one that counts those it added."""
+        """Returns many distinct elements. With duplicates, a server that picks the encoding from the number of arguments could differ from
+        one that counts the elements actually added."""
         return list(dict.fromkeys(draw() for _ in range(self.rng.randint(most // 3, most))))
 
     # ---- numbers
 
     def int(self):
-        """An integer argument: small, or one of the edges."""
+        """Returns an integer argument: a small one, or an edge case."""
         return self.rng.choice(INTS_EDGE) if self.chance(0.1) else self.rng.randint(-10, 20)
 
     def index(self):
@@ -173,8 +174,8 @@ class Draw:
     def db(self):
         return self.rng.choice([0, 1, 1, 2, 2, 3]) if self.chance(0.9) else self.rng.choice(["-1", "16", "abc", "", "1.5"])
 
-    # ---- time. Every time to live is drawn once only, so that GT and LT never depend on which of the
-    # servers was asked a millisecond earlier; none is so short that it could pass during a run.
+    # ---- Times. No TTL is used twice, so that GT and LT never depend on which server was asked a millisecond earlier. None is short enough
+    # to expire during a run.
 
     def seconds(self):
         if self.chance(0.08):
@@ -200,14 +201,14 @@ class Draw:
     def pattern(self):
         return self.rng.choice(PATTERNS)
 
-    # ---- words as users write them
+    # ---- Upper and lower case
 
     def case(self, word):
         roll = self.rng.random()
         return word if roll < 0.8 else word.lower() if roll < 0.95 else word.capitalize()
 
     def spoil(self, args, tagged, may_replace):
-        """The arguments, made wrong in one place."""
+        """Returns the arguments with one of them made invalid."""
         junk = self.rng.choice(JUNK_TAGGED if tagged else JUNK)
         roll = self.rng.random()
         args = list(args)
@@ -221,7 +222,7 @@ class Draw:
         return args
 
 
-# ---- arguments that several families have
+# ---- Arguments that several families share
 
 def expiry(d, past=True):
     return d.one(lambda: ["EX", d.seconds()], lambda: ["PX", d.milliseconds()], lambda: ["EXAT", d.at_seconds(past)],

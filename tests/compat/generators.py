@@ -1,4 +1,5 @@
-"""Draws commands of all families (families/), seeded. Pools and chances: draw.py. How replies are compared: compare.py."""
+"""Generates seeded random commands of all families (families/). draw.py has the value pools and probabilities, and compare.py compares the
+replies."""
 import families
 from draw import Draw
 
@@ -12,23 +13,23 @@ def is_blocking(name):
 
 
 def keys_are_tagged(name, args):
-    """True if this command's keys were drawn from one slot, so that junk must be, too."""
+    """Returns whether the command's keys were picked from one slot. A junk argument that replaces one must then be in that slot too."""
     return (is_blocking(name) or name in families.listing("ONE_SLOT")) and sum(str(a).startswith("{t}") for a in args if not isinstance(a, bytes)) > 0
 
 
 def needs_equal_scores(name, args):
-    """Writes a key of lex_key() or reads one by name: junk in place of a score, a source or the key itself would make
-    ranges by name undefined."""
+    """Returns whether the command writes a key of lex_key() or reads one by a lexicographic range. Junk in place of a score, a source or
+    the key would make such ranges undefined."""
     return (name in ("ZADD", "RENAME") and "y" in args[0]) or "LEX" in name or "BYLEX" in args
 
 
 def asks_for_time(name):
-    """Junk may be "*", which is the time where XADD wants an ID."""
+    """Returns whether a junk "*" could be taken as XADD's ID, which would then depend on the time."""
     return name == "XADD"
 
 
 def draw_command(d, name):
-    """[name, argument, …], the arguments as bytes, str or int."""
+    """Returns a random command as [name, argument, …], with arguments of type bytes, str or int."""
     args = d.one(*GENERATORS[name])(d)
     if d.chance(SPOIL_CHANCE):
         may_replace = (not is_blocking(name) and not needs_equal_scores(name, args) and not asks_for_time(name)
@@ -36,14 +37,14 @@ def draw_command(d, name):
         args = d.spoil(args, keys_are_tagged(name, args), may_replace)
     words = [d.case(word) for word in name.split("|")]
     for arg in args:
-        # Options are written in capitals above; users write them as they like.
+        # The generators write options in capitals, but users may write them in any case.
         plain = isinstance(arg, str) and arg.isalpha() and arg.isupper() and len(arg) > 1
         words.append(d.case(arg) if plain and arg != "ABC" else arg)
     return words
 
 
 def draw_sequence(seed, length, names=None, exclude=()):
-    """`length` commands of the given names (all, if not given)."""
+    """Returns `length` random commands with the given names, or with any name if `names` is None."""
     d = Draw(seed)
     chosen = [n for n in (names or GENERATORS) if n not in exclude]
     weights = [families.mapping("WEIGHTS").get(name, 1.0) for name in chosen]

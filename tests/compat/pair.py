@@ -1,8 +1,8 @@
-"""Runs the same commands on the reference and on Moon and finds where they part.
+"""Runs the same commands on the reference and on Moon, and finds where they differ.
 
-Commands go out in batches to both at once. Those whose reply is drawn by chance, comes in portions or
-needs the type of its key to be judged run alone (ALONE of their family): their reply is checked against what the
-reference holds, and where chance changed the data (SPOP) the reference is made to follow Moon.
+Commands go to both servers in batches. A command runs alone (ALONE of its family) if its reply is random, comes in batches, or can only
+be checked with the type of its key. Its reply is then checked against the reference's data. Where a random choice changed the data
+(SPOP), the reference is made to follow Moon.
 """
 import collections
 import time
@@ -20,7 +20,7 @@ Mismatch = collections.namedtuple("Mismatch", "index command oracle moon why")
 
 
 class Died(Exception):
-    """The subject closed the connection or hung."""
+    """The server under test closed the connection or hung."""
 
 
 def name_of(command):
@@ -28,7 +28,8 @@ def name_of(command):
 
 
 class Pair:
-    """`oracle` and `subject` are servers (moonlib.server). `start_subject` replaces one that died."""
+    """Runs commands on two servers (moonlib.server): the reference `oracle`, and the `subject` under test. `start_subject` replaces a
+    subject that died."""
 
     def __init__(self, oracle, subject, resp, start_subject=None, timeout=60.0, batch=64):
         self.oracle, self.subject, self.resp, self.timeout = oracle, subject, resp, timeout
@@ -45,7 +46,7 @@ class Pair:
         self.m.close()
 
     def revive(self):
-        """After a death: what the log said last is kept for the report."""
+        """Restarts a subject that died, and keeps the end of its log for the report."""
         self.close()
         if self.died_soon():
             self.last_words = self.subject.log_tail()
@@ -56,7 +57,7 @@ class Pair:
         self.connect()
 
     def died_soon(self):
-        """A process that ends closes its connections first."""
+        """Returns whether the subject exits shortly. Its connections close a moment before the process is gone."""
         deadline = time.monotonic() + DEATH_SECONDS_MAX
         while self.subject.is_alive() and time.monotonic() < deadline:
             try:
@@ -81,7 +82,7 @@ class Pair:
     # ---- running
 
     def both(self, commands):
-        """Raw replies of both, commands overlapping in time."""
+        """Sends the commands to both servers concurrently, and returns their raw replies."""
         data = b"".join(map(encode, commands))
         with compare.Lag.measured():
             self.o.send(data)
@@ -93,7 +94,7 @@ class Pair:
             return [self.o.read_raw() for _ in commands], moon
 
     def run(self, commands):
-        """The first Mismatch, or None. After one the two hold different data: reset()."""
+        """Runs the commands and returns the first Mismatch, or None. After a mismatch the servers hold different data, so call reset()."""
         batch = []
         for index, command in enumerate(commands):
             alone = families.mapping("ALONE").get(name_of(command))
@@ -132,7 +133,7 @@ class Pair:
             return Mismatch(index, command, b"", b"", f"died, or hung: {died}")
         return Mismatch(index, command, oracle, moon, why) if why else None
 
-    # ---- all that is stored
+    # ---- Comparison of all stored data
 
     def compare_data(self):
         """Describes how the stored data differs, or returns None."""
@@ -152,10 +153,10 @@ class Pair:
         return None
 
 
-# ---- commands that run alone: check(pair, command, oracle_raw, moon_raw) → why not, or None
+# ---- Commands that run alone. check(pair, command, oracle_raw, moon_raw) returns the reason for a mismatch, or None.
 
 def shapes_differ(oracle, moon):
-    """Two drawn replies that cannot both be right, whatever was drawn."""
+    """Returns why two replies of a command with a random result cannot both be right, or None."""
     if oracle.kind != moon.kind:
         return "replies are of different types"
     if oracle.is_error:
@@ -172,7 +173,7 @@ def elements(node):
 
 
 def drawn_from(moon, population, distinct):
-    """`moon` and `population` are lists of values."""
+    """Returns why the list `moon` is not a valid random sample of the list `population`, or None."""
     strange = [item for item in moon if item not in population]
     if strange:
         return f"drew what is not there: {strange[:3]!r}"
@@ -182,12 +183,12 @@ def drawn_from(moon, population, distinct):
 
 
 def is_positive(command, at):
-    """The count of a RANDMEMBER: without sign all drawn are different."""
+    """Returns whether the count of a RANDMEMBER command is positive, in which case all members returned must be distinct."""
     return len(command) <= at or not encode_one(command[at]).startswith(b"-")
 
 
 def pairs_drawn(node):
-    """[(first, second), …] of a flat RESP2 or a nested RESP3 reply."""
+    """Returns [(first, second), …] from a flat RESP2 or a nested RESP3 reply."""
     if node.held and node.held[0].is_aggregate:
         return [tuple(item.held) for item in node.held]
     return in_flat_pairs(node)
@@ -198,7 +199,7 @@ def in_flat_pairs(node):
 
 
 def scan_all(client, command, first, cursor_at):
-    """All elements of a scan that began with reply `first`."""
+    """Continues the scan that began with the reply `first`, and returns all its elements."""
     items, reply = [], first
     for _ in range(SCAN_CALLS_MAX):
         cursor = reply.held[0].held
@@ -227,7 +228,7 @@ def scan_of(kind):
         if why or oracle.is_error:
             return why
         if encode_one(command[cursor_at]) != b"0":
-            return None  # For a cursor that no server returned, any portion is right.
+            return None  # For a cursor that no server returned, any subset of the elements is correct.
         found_o = scan_all(pair.o, command, oracle, cursor_at)
         found_m = scan_all(pair.m, command, moon, cursor_at)
         if kind == "pairs":
@@ -251,7 +252,7 @@ Stored = collections.namedtuple("Stored", "type encoding pttl content")
 
 
 def dump(client):
-    """{(database, key): Stored}, the content as it was on the wire. Leaves database 0 selected."""
+    """Returns all data as {(database, key): Stored}, with each content in its raw reply form. Leaves database 0 selected."""
     found = {}
     listed = client.pipeline([words for db in DATABASES for words in (("SELECT", db), ("KEYS", "*"))])
     for db, keys in zip(DATABASES, listed[1::2]):

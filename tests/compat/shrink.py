@@ -34,7 +34,7 @@ class Failure:
 
 
 def general(raw):
-    """A reply without its numbers and names, to tell one fault from another."""
+    """Returns a reply without its numbers and names, so that failures can be grouped by kind."""
     return re.sub(rb"'[^']*'|\d+", b"#", raw[:60]) if raw[:1] in b"-+" else raw[:1]
 
 
@@ -43,7 +43,7 @@ def show(raw):
 
 
 def attempt(pair, commands, check_data=True):
-    """Runs on empty servers. The first Failure, or None."""
+    """Runs the commands on emptied servers, and returns the first Failure or None."""
     pair.reset()
     found = pair.run(commands)
     if found is not None:
@@ -59,7 +59,7 @@ def attempt(pair, commands, check_data=True):
 
 
 def shrink(pair, commands, failure, seconds=15.0, runs=300):
-    """The shortest sequence found in the time that still ends in the same kind of failure."""
+    """Returns the shortest sequence, found within `seconds`, that still ends in the same kind of failure."""
     deadline = time.monotonic() + seconds
     is_data = failure.kind[0] == "data"
     commands = commands[:failure.index + 1]
@@ -90,8 +90,8 @@ def report(pair, commands, failure, seconds=15.0):
 
 
 def find_failures(pair, commands, failures_max=6, seconds=45.0):
-    """Texts of different failures in one long sequence. After a failure both servers are emptied and
-    the rest goes on; a kind that was seen is not shrunk again."""
+    """Returns reports of the distinct failures in one long sequence. After a failure both servers are emptied and the sequence continues. A
+    kind of failure is shrunk only once."""
     deadline = time.monotonic() + seconds
     seen, texts = set(), []
     while commands and len(texts) < failures_max and time.monotonic() < deadline:

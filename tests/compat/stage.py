@@ -1,9 +1,8 @@
 """Several clients of one server in a scripted order, some of them waiting in blocking commands.
 
-A step sends one command and then waits until nothing moves any more: every client that was sent a command has its
-reply or is one of those that INFO counts as blocked. So who waits, and since when, is the same on every server.
-A client that another shard is serving still counts as blocked, for any number of passes: so a step on Moon is told how many
-replies the reference gave, and waits for as many.
+A step sends one command, and then waits until every client that was sent a command has its reply or is counted as blocked by INFO. So
+the same clients are blocked, in the same order, on every server. On Moon, a client that another shard is serving still counts as blocked
+for a while. A step there is therefore given the number of replies that the reference sent, and waits for as many.
 """
 import select
 import time
@@ -45,7 +44,7 @@ class Stage:
         return self.settle(until_all, least)
 
     def let_go(self, index, *how, least=0):
-        """CLIENT UNBLOCK by the control connection: its reply counts as one of client -1."""
+        """Unblocks a client by CLIENT UNBLOCK on the control connection, whose reply is recorded as that of client -1."""
         done = self.control.call("CLIENT", "UNBLOCK", self.ids[index], *how)
         return [(-1, done), *self.settle(least=least - 1)]
 
@@ -77,7 +76,7 @@ class Stage:
         return len(self.owed) == self.blocked()
 
     def take(self, index):
-        """A reply that is there already, or None."""
+        """Returns the client's next reply if it has already arrived, or None."""
         try:
             return self.clients[index].read_raw(timeout=0.0)
         except Disconnected as error:

@@ -1,5 +1,5 @@
-"""Users and their rights: the same rules, then the same questions, to redis-server and to Moon. Where newer versions of Redis
-say it in other words, Moon uses those: WORDS has both."""
+"""Gives redis-server and Moon the same ACL rules, and compares their answers. Where newer Redis versions word a reply differently, Moon
+follows them, and WORDS has both wordings."""
 import random
 import re
 
@@ -7,7 +7,7 @@ import pytest
 
 from moonlib.server import start_moon, start_oracle
 
-WORDS = [  # These are words of Redis 7.0 and 7.4.
+WORDS = [  # Each pair has the wording of Redis 7.0 and that of 7.4.
     (r"this user has no permissions to run the '([^']*)' command", r"User alice has no permissions to run the '\1' command"),
     (r"this user has no permissions to access one of the (key|channel)s used as arguments", r"No permissions to access a \1"),
     (r"The user executing the script can't access at least one of the keys mentioned in the command arguments",
@@ -178,7 +178,7 @@ def test_the_same_script(shards, resp):
             assert ours == theirs, line
 
 
-# ---- drawn
+# ---- Random rules
 
 CALLS = """GET 1|SET 1 v|SET 1 v GET|SET 1 v EX 10|GETDEL 1|BITFIELD 1 GET u4 0|BITFIELD 1 SET u4 0 1|SORT 1|SORT 1 STORE 2|SORT_RO 1|PFADD 1 a|PFCOUNT 1 2|PFMERGE 1 2|GETBIT 1 0
 BITOP AND 1 2 3|GEORADIUS 1 0 0 1 m|GEORADIUS 1 0 0 1 m STORE 2|GEOSEARCHSTORE 1 2 FROMMEMBER a BYRADIUS 1 m|GEOPOS 1 a|APPEND 1 v|STRLEN 1|MGET 1 2 3|MSET 1 v 2 v|MSETNX 1 v 2 v|DEL 1 2|EXISTS 1 2|TOUCH 1
@@ -189,7 +189,7 @@ ZRANGESTORE 1 2 0 =1|ZUNIONSTORE 1 =2 2 3|ZUNION =2 1 2|ZMPOP =1 1 MIN|ZSCORE 1 
 EVALSHA s =2 1 2|SCRIPT LOAD s|SCRIPT HELP|MULTI|EXEC|DISCARD|WATCH 1 2|UNWATCH|PING|ECHO x|SELECT 0|SELECT =1|AUTH x|HELLO|QUIT|RESET|CLIENT ID
 CLIENT LIST|CLIENT KILL x|CLIENT HELP|CLIENT NO-EVICT on|CONFIG GET x|CONFIG SET x y|CONFIG HELP|CONFIG RESETSTAT|COMMAND|COMMAND COUNT|ACL LIST
 ACL WHOAMI|ACL HELP|INFO|TIME|SLOWLOG GET|SLOWLOG HELP|LATENCY HISTOGRAM|SHUTDOWN|SWAPDB 0 =1""".replace("\n", "|").split("|")
-# 1, 2 and 3 stand for keys, =1 for the number.
+# In the commands, 1, 2 and 3 are placeholders for keys, and =1 is the literal number.
 KEYS = ["a", "b", "ab", "a:1", "b:1", "c"]
 PATTERNS = ["*", "a", "a*", "b*", "a:*", "*1", "[ab]", "?", "c"]
 FIRST_ARGS = ["select|0", "select|1", "echo|x", "select|x", "get|a", "eval|s"]
@@ -219,7 +219,7 @@ def draw_rules(draw, categories):
 
 
 def test_drawn_rights(full):
-    """Compares what drawn rules allow, by ACL DRYRUN. A user's printed rules must also recreate the same user."""
+    """Uses ACL DRYRUN to compare what random rules allow. A user's printed rules must also recreate the same user."""
     draw = random.Random("rights")
     with start_oracle() as oracle, start_moon(shards=2) as moon, oracle.client() as theirs, moon.client() as ours:
         categories = [c.decode() for c in theirs.call("ACL", "CAT")]

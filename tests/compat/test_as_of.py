@@ -1,5 +1,5 @@
-"""After random commands of all families, AS_OF answers equal what was there at that time and what a replay of the log to that
-time holds: on the primary, on a replica, and after kill -9, a checkpoint and a dump with other numbers of shards."""
+"""After random commands of all families, an AS_OF read must equal both the value at that time and a replay of the WAL up to that time. This
+is checked on the primary, on a replica, and after kill -9, a checkpoint and a dump with other numbers of shards."""
 import datetime
 import functools
 import os
@@ -24,8 +24,8 @@ READS = {b"string": ("GET",), b"list": ("LRANGE", 0, -1), b"set": ("SMEMBERS",),
 
 @functools.lru_cache(maxsize=4096)  # Most values are the same at most moments.
 def comparable(reply):
-    """The bytes of a RESP3 reply, without the order of a set or a map, the count that a HyperLogLog caches, and the sign of a
-    zero score, which a small sorted set does not keep."""
+    """Normalizes a RESP3 reply. It ignores the order of a set or a map, the cached count of a HyperLogLog, and the sign of a zero score,
+    which a small sorted set does not keep."""
     if reply[:1] in b"~%":
         return unordered(parse(reply))
     head, mark, rest = reply.replace(b",-0\r", b",0\r").partition(b"\r\nHYLL")
@@ -61,7 +61,7 @@ def assert_history(node, moments):
 
 
 class Witness:
-    """A client for write() that stops now and then, and notes the time and all values."""
+    """A client for write() that pauses now and then to record the time and all values."""
 
     def __init__(self, client, reader, seed):
         self.client, self.reader, self.rng, self.moments = client, reader, random.Random(seed), {}

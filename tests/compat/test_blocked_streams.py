@@ -1,5 +1,5 @@
-"""XREAD and XREADGROUP with BLOCK beside redis-server: several clients in a scripted order (stage.py). What 7.0 does
-otherwise than later versions is tested in tests/system/test_streams.py."""
+"""Compares XREAD and XREADGROUP with BLOCK against redis-server, with several clients in a scripted order (stage.py).
+tests/system/test_streams.py tests the cases in which Redis 7.0 differs from later versions."""
 import pytest
 
 from moonlib.setups import crossing

@@ -12,7 +12,8 @@ T = "{t}"  # This tag puts keys into one slot.
 
 
 def both(oracle, moon, clients, resp, script):
-    """Runs a script [(client, command…) , ("over", client, (command…)…), when all is over, or ("unblock", client, how…)] on both; every step's replies must agree."""
+    """Runs a script on both servers, whose replies must agree at every step. A step is (client, command…), ("unblock", client, how…), or
+    ("over", client, (command…)…), which waits until everything has finished."""
     stages = [Stage(oracle, clients, resp), Stage(moon, clients, resp)]
     try:
         for number, step in enumerate(script):
@@ -167,8 +168,8 @@ def test_scripts(oracle, moons, shards, resp, name):
 
 
 class Play:
-    """Draws steps. It plays them on the oracle as it draws, to know which clients are blocked. It draws no SWAPDB, because Redis serves the
-    keys that become ready at once in any order."""
+    """Generates random steps. It plays each on the reference server at once, to know which clients are blocked. It generates no SWAPDB,
+    because Redis serves keys that become ready together in any order."""
 
     LISTS = [T + "a", T + "b", T + "c", "x", "y", "z"]
     ZSETS = [T + "p", T + "q", "s"]

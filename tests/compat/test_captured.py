@@ -1,4 +1,4 @@
-"""Random commands of every family, captured and applied by the sink example, leave another node equal."""
+"""Random commands of every family are captured by CDC and applied to another node by the example sink. Both nodes must end equal."""
 import subprocess
 import sys
 from pathlib import Path

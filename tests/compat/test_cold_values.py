@@ -1,4 +1,4 @@
-"""The drawn commands of all families on a node that sends every value to disk: replies and data are those of redis-server."""
+"""Runs the random commands of all families on a node that offloads every value to disk. Replies and data must equal redis-server's."""
 import contextlib
 import itertools
 

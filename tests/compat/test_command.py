@@ -1,10 +1,10 @@
-"""COMMAND: what Moon says of its commands beside what redis-server 7.0.15 says of the same ones."""
+"""Compares Moon's replies to COMMAND with those of redis-server 7.0.15 for the same commands."""
 import pytest
 
 import families
 from moonlib.resp import ReplyError
 
-# Accept any arguments, or none, without saying so: their syntax has no words.
+# These commands accept any arguments, or none, although their documented syntax lists no arguments.
 SYNTAX_WITHOUT_ARGUMENTS = {"command", "quit", "temporal.snapshot_at"}
 
 
@@ -14,7 +14,7 @@ def moon(moons):
 
 
 def entries(client):
-    """Name → entry of COMMAND, subcommands included."""
+    """Maps each command name, including subcommands, to its entry in COMMAND."""
     found = {}
 
     def walk(listed):
@@ -27,7 +27,7 @@ def entries(client):
 
 
 def key_specs(entry):
-    """Notes are prose: each has its own."""
+    """Returns the entry's key specs without their notes, which are prose and differ between the servers."""
     specs = [dict(zip(flat[::2], flat[1::2])) for flat in entry[8]]
     for spec in specs:
         spec.pop(b"notes", None)
@@ -35,7 +35,7 @@ def key_specs(entry):
 
 
 def docs(client):
-    """Name → map of COMMAND DOCS, subcommands included. RESP3."""
+    """Maps each command name, including subcommands, to its RESP3 map in COMMAND DOCS."""
     found = {}
 
     def walk(listed):
@@ -101,7 +101,7 @@ def test_every_command_is_documented(moon):
 
 
 def flat(arguments):
-    """One line per tree: name:type=TOKEN with ? optional, + multiple, t multiple_token."""
+    """Formats an argument tree as one line of name:type=TOKEN, where ? means optional, + multiple and t multiple_token."""
     marks = {b"optional": "?", b"multiple": "+", b"multiple_token": "t"}
     words = []
     for argument in arguments:

@@ -1,5 +1,5 @@
-"""DEBUG OBJECT and DEBUG DIGEST-VALUE: their texts hold what is each server's own (addresses, digits), so it
-is compared what they say about each other."""
+"""Tests DEBUG OBJECT and DEBUG DIGEST-VALUE. Their output is specific to each server (addresses, digests), so the tests compare how each
+server's results relate to each other."""
 import pytest
 
 import generators
@@ -10,7 +10,7 @@ KEYS = [f"{{t}}{kind}{n}" for kind in "shltzn" for n in (1, 2, 3)]
 
 
 def filled(*clients):
-    """The same data in all of them, with some values twice."""
+    """Writes the same data to all the servers, with some values under two keys."""
     names = [name for name in generators.GENERATORS if name in {
         "SET", "HSET", "RPUSH", "LPUSH", "SADD", "ZADD", "LPOP", "SREM", "HDEL", "ZREM", "COPY", "RENAME", "APPEND", "INCR"}]
     commands = generators.draw_sequence("debug", DRAWN, names)
@@ -54,7 +54,7 @@ POPULATE = ["3", "5 p 20", "7 p", "2 q 3", "1 a 0", "0 none", "2000 many 9", "ab
 
 @pytest.mark.parametrize("shards", [1, 4])
 def test_populate(oracle, shards):
-    """The same keys; one that is there stays. They are in the log."""
+    """DEBUG POPULATE creates the same keys on both servers and keeps an existing key. The new keys are also in the WAL."""
     with start_moon(shards=shards, appendonly="yes", args=["--enable-debug-command", "yes"]) as moon, oracle.client() as o, moon.client() as m:
         for client in (o, m):
             client.call("FLUSHALL")

@@ -3,7 +3,7 @@ one, two and four shards, over the I/O it chooses (io_uring where the kernel let
 
     build/venv/bin/pytest tests/compat                    short, fixed seeds
     build/venv/bin/pytest tests/compat --full             long
-    MOON_COMPAT_SEED=7 … -k zsets                         another draw of one family
+    MOON_COMPAT_SEED=7 … -k zsets                         another seed, for one family
 """
 import binascii
 import itertools
@@ -24,7 +24,7 @@ FULL_FACTOR = 20
 BATCHES = {1: {2: 64, 3: 7}, 2: {2: 500, 3: 64}, 4: {2: 64, 3: 500}}  # This is the number of commands sent at once, by shards and protocol.
 
 NOT_IN_REFERENCE, TESTED_ELSEWHERE, COMING = map(families.mapping, ("NOT_IN_REFERENCE", "TESTED_ELSEWHERE", "COMING"))
-# Without keys in their arguments, but about data all the same.
+# These commands have no key arguments, but still read or write data.
 KEYLESS_DATA_COMMANDS = {"KEYS", "SCAN", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUSHALL", "SWAPDB"}
 MOVABLE_KEYS = b"movablekeys"
 
@@ -39,7 +39,7 @@ def test_same_replies(oracle, moons, full, shards, io, resp, family):
     seed = f"{SEED} {family} {resp} {shards} {io}"
     length = LENGTH * (2 if family == "all" else 1) * (FULL_FACTOR if full else 1)
     commands = generators.draw_sequence(seed, length, with_data(names), exclude=lacking)
-    # A command that is too rare for this draw is still sent once. It comes early, because it may empty the database.
+    # A command that this random sequence happens to lack is still sent once. It comes early, because it may empty the database.
     drawn = {"|".join(map(str, words[:count])).upper() for words in commands for count in (1, 2)}
     for name in sorted(set(generators.FAMILIES.get(family, ())) - drawn - lacking):
         commands[100:100] = generators.draw_sequence(seed, 1, [name])
@@ -51,12 +51,12 @@ def test_same_replies(oracle, moons, full, shards, io, resp, family):
 
 
 def with_data(names):
-    """A family, with a few commands that give its keys neighbours and times to live."""
+    """Returns a family's commands, plus a few that create other keys and set TTLs."""
     return list(dict.fromkeys([*names, "SET", "DEL", "EXPIRE", "RENAME", "COPY", "OBJECT|ENCODING", "TTL"]))
 
 
 def lacks(server, names):
-    """Those of the names that the server does not know: they would drown all other findings."""
+    """Returns the command names that the server does not know. Their errors would hide all other findings."""
     with server.client() as c:
         replies = c.pipeline_raw([name.split("|") for name in names])
         c.call("SELECT", 0)
@@ -120,7 +120,7 @@ APART = [  # Each pair of keys is on two shards, whatever the number of shards.
     ["LMPOP", "2", "l1", "l2", "LEFT"], ["ZMPOP", "2", "z1", "z2", "MIN"], ["LMPOP", "2", "none", "l1", "RIGHT"],
     ["BITOP", "XOR", "s1", "s1", "s2"], ["SORT", "l1", "BY", "s*", "ALPHA", "GET", "s*", "GET", "#", "STORE", "l2"], ["SORT_RO", "l1", "DESC", "GET", "s*"],
 ]
-# No reply has two members of a set: their order is nobody's promise, and inside EXEC it would be compared.
+# No later reply may contain two members of a set: their order is undefined, but inside EXEC it would be compared.
 FILL = [["SET", "s1", "one"], ["SET", "s2", "two"], ["SADD", "t1", "1", "2"], ["SADD", "t2", "2", "3"], ["SADD", "u1", "7"], ["SADD", "u2", "7"],
         ["RPUSH", "l1", "1", "2"],
         ["RPUSH", "l2", "3"], ["ZADD", "z1", "1", "a", "2", "b"], ["ZADD", "z2", "3", "b", "4", "c"]]
@@ -131,7 +131,7 @@ HOLDS = {"s": ["GET"], "t": ["SMEMBERS"], "l": ["LRANGE", "0", "-1"], "z": ["ZRA
 @pytest.mark.parametrize("command", APART, ids=lambda command: " ".join(command[:3]))
 @pytest.mark.parametrize("shards", [2, 4])
 def test_keys_of_several_shards(oracle, moons, shards, command, in_multi):
-    """Each command that runs over several shards does so at least once, from every core, with what it makes read back."""
+    """Runs each multi-shard command across shards at least once from every worker, and reads back its results."""
     assert all(shard_of(kind + "1", shards) != shard_of(kind + "2", shards) for kind in "stlzu")
     for _ in range(shards):  # Connections are assigned to the workers in turn.
         pair = Pair(oracle, moons.get(shards), 2)
@@ -146,7 +146,8 @@ def test_keys_of_several_shards(oracle, moons, shards, command, in_multi):
 
 
 def test_known_differences_are_met(full):
-    """Runs last. Only the long run is long enough to say that an entry is not needed."""
+    """Checks that every known difference really occurred. It runs last, and only the long run is long enough to show that an entry is
+    unneeded."""
     unused = [difference.name for difference in compare.unused_differences()]
     if not full:
         pytest.skip("only with --full")

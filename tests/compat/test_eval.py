@@ -1,5 +1,5 @@
-"""Scripts on redis-server and on Moon: every reply must be the same, in RESP2 and RESP3, and afterwards all stored data. The
-reference runs Lua 5.1, Moon 5.4: what a script can still see of that stands in DIFFERENT, with its reason."""
+"""Compares scripts on redis-server and on Moon. Every reply must be the same in RESP2 and RESP3, and afterwards all stored data. The
+reference runs Lua 5.1 and Moon runs 5.4. DIFFERENT lists the differences that a script can still see, with their reasons."""
 import hashlib
 import json
 import random
@@ -19,7 +19,7 @@ SETUP = [
     ["SADD", "set", "m"], ["ZADD", "z", "1.5", "a", "2", "b"],
 ]
 
-# Names say nothing a script does not; keys and arguments follow it.
+# Scripts that test the conversion between Lua values and replies. A case has no name, only the script and any keys and arguments after it.
 CONVERSIONS = [
     "return 1", "return -1", "return 3.99", "return -3.99", "return 1e15", "return 0", "return true", "return false", "return nil", "return",
     "return ''", "return 'text'", "return {}", "return {1,2,3}", "return {1,2,nil,4}", "return {1,'a',{2,{3}},true,false}",
@@ -108,7 +108,7 @@ LUA51 = [
     "return cjson == nil", "local n = 0 for k in pairs(_G) do n = n + 1 end return n > 10", "return rawequal('a','a')", "return select('#',1,2,3)",
     "return math.floor(2^31 + 0.5)", "return 1e3", "return 0x10", "return tonumber('1e2')", "return tonumber('  5  ')", "return ('%5d'):format(42)",
 ]
-# One type of number, everywhere: what keys, limits and scores of real scripts are made of.
+# Lua 5.1 has only one number type. Real scripts rely on that when they build keys, limits and scores from numbers.
 NUMBERS = [
     "local now=tonumber('1700000000.5') return 'rl:'..(now - now % 60)", "return 1700000000000000*10000 > 0 and 'allowed' or 'refused'", "return 10/2 .. ''",
     "return tostring(3.0)", "return string.format('%d', 2.5)", "return 9007199254740993", "return string.sub('abcdef', 5/2)", "return ('ab'):rep(5/2)",
@@ -137,7 +137,7 @@ DIFFERENT = {  # This maps a script to the start of Moon's reply.
     "return string.dump(function() end)": b"$",  # loadstring() refuses the result, as in Redis 7.4.
     "return os.time()": b"-ERR user_script:1: attempt to call field 'time' (a nil value) script:",  # Redis 7.4 has os.clock().
     "return redis.set_repl(redis.REPL_NONE)": b"-ERR redis.set_repl() of other than REPL_ALL is not available: all effects are logged script:",
-    # A table without a text: the reference ends at this.
+    # The reference server crashes on an error table without a message.
     "error({})": b"-ERR unknown error script:",
 }
 SCRIPTS = CONVERSIONS + ARGUMENTS + ERRORS + LUA51 + NUMBERS + LIBRARIES
@@ -177,7 +177,7 @@ def test_what_differs(moons, text):
         assert c.call_raw("EVAL", text, 0).startswith(DIFFERENT[text])
 
 
-# ---- drawn commands, each called by a script
+# ---- Random commands, each called by a script
 
 BLOCKS = 3000
 UNFIT = {*families.mapping("ALONE"), *families.mapping("COMING"), *families.listing("NOT_NESTED"),
@@ -188,14 +188,16 @@ CALLERS = ["return redis.call(unpack(ARGV))", "return redis.pcall(unpack(ARGV))"
 
 
 def same_in_script(name, oracle, moon):
-    """Known differences name errors as the command gives them, without the place in the script."""
+    """Compares two replies of a script. The known differences list errors as the plain command returns them, so it also tries without the
+    script position."""
     bare = [re.sub(rb" script: \w+, on @user_script:1\.(?=\r\n$)", b"", raw) if raw[:1] == b"-" else raw for raw in (oracle, moon)]
     return compare.same_reply(name, oracle, moon) or (bare[0] != bare[1] and compare.same_reply(name, *bare))
 
 
 @pytest.mark.parametrize("shards, resp", crossing((1, 4), (2, 3)))
 def test_drawn_commands_in_scripts(oracle, moons, full, shards, resp):
-    """Keys are declared or not: on several shards such a script is run again with all of them."""
+    """Runs random commands inside scripts, with and without declared keys. On several shards, a script that uses undeclared keys is run
+    again with all shards."""
     rng = random.Random(f"{SEED} scripts {shards} {resp}")
     commands = generators.draw_sequence(f"{SEED} scripts {shards} {resp}", BLOCKS * (10 if full else 1), NAMES)
     pair = Pair(oracle, moons.get(shards), resp)
@@ -257,10 +259,10 @@ def test_commands(oracle, moons, resp):
     assert not differing, "\n".join(differing)
 
 
-# ---- scripts that are in use, in the form their authors gave them but for names and comments
+# ---- Real-world scripts, unchanged except for names and comments
 
 RELEASE = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end"
-REAL = {  # Each name has a script and its calls. A call is a count of keys with keys and arguments, or another command.
+REAL = {  # Each name maps to a real-world script and its calls. A call is a key count with keys and arguments, or another command.
     "redlock release": (RELEASE, [["SET", "lock", "me", "NX", "PX", "90000"], [1, "lock", "you"], [1, "lock", "me"], [1, "lock", "me"]]),
     "redlock extend": ("if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('pexpire',KEYS[1],ARGV[2]) else return 0 end",
                        [["SET", "lock", "me"], [1, "lock", "me", 90000], [1, "lock", "you", 1]]),
@@ -409,7 +411,7 @@ WORDS = "id name email age city zip tags type data opts priority delay attempts 
 
 
 def test_objects_keep_their_order(oracle, moons):
-    """Scripts use what cjson.encode() gives as keys and members: it must not depend on the server."""
+    """Scripts use the output of cjson.encode() as keys and members, so its field order must be the same on both servers."""
     rng = random.Random(f"{SEED} objects")
     pair = Pair(oracle, moons.get(1), 2)
     for _ in range(200):
@@ -420,7 +422,7 @@ def test_objects_keep_their_order(oracle, moons):
     pair.close()
 
 
-# ---- drawn expressions: numbers as text, positions, limits and keys of tables
+# ---- Random expressions: numbers as text, positions, limits and keys of tables
 
 VALUES = ["0", "1", "2", "3", "7", "-1", "0.5", "2.5", "0.1", "1e3", "60", "100", "1000", "1700000000.5", "1700000000123", "1700000000123456", "2^31", "2^53", "2^62", "1e15", "1e300",
           "'5'", "'1.5'", "' 7 '", "'0x10'", "#t", "#s", "t[2]", "tonumber(s2)", "(s:find('c'))", "s:len()", "math.pi", "string.byte(s)", "math.huge"]
@@ -430,7 +432,7 @@ USES = ["return (%s)..''", "return tostring(%s)", "return %s", "return {%s}", "r
         "return t[%s]", "return redis.call('echo', %s)", "return table.concat({%s, 1}, ',')", "return #s:rep(math.max(0, math.min(50, %s)))", "local n=0 for i=math.max(0,%s),5 do n=n+1 if n>9 then break end end return n",
         "return cjson.encode({%s})", "return cmsgpack.pack(%s)", "return struct.pack('>ilbd', %s, 1, 2, 3)", "return (%s) < 100", "return (%s) == 1", "return select(math.max(-9,math.min(4,%s)), 'a','b','c')"]
 EXPRESSIONS = 1500
-ARITHMETIC = b"attempt to perform arithmetic on"  # Only Lua 5.1 names the variable if it is a string.
+ARITHMETIC = b"attempt to perform arithmetic on"  # Only Lua 5.1 names the variable in this error if its value is a string.
 
 
 def draw_expression(rng, depth):

@@ -1,5 +1,5 @@
-"""Keyspace events beside redis-server: commands are drawn as for the differential tests, and after each of them a listener must
-have heard the same on both. On several shards the events of one command may come in another order."""
+"""Compares keyspace events with redis-server's. Commands are generated as for the differential tests, and after each one a listener must
+have received the same events from both. On several shards the events of one command may come in another order."""
 import functools
 
 import pytest
@@ -12,12 +12,13 @@ from moonlib.setups import usually
 LENGTH, BATCH = 400, 50
 MARK = b"is that all?"
 CLASSES = "KEAmn"
-# Looks without an event; and what makes consumers since 7.2 also if there is nothing for them.
+# These are left out. PFDEBUG changes a value without an event, and since Redis 7.2 the claim commands create a consumer even if they claim
+# nothing.
 APART = {"PFDEBUG", "XCLAIM", "XAUTOCLAIM"}
 
 
 class Ear:
-    """One client that sends commands, one that hears of all events."""
+    """A pair of clients: one sends commands, and the other subscribes to all keyspace events."""
 
     def __init__(self, server):
         self.speaker, self.listener = server.client(), server.client(resp=3)
@@ -37,8 +38,8 @@ class Ear:
                 yield reply, list(iter(lambda: event_of(parse(self.listener.read_raw())), (b"__key", MARK)))
 
     def run(self, command, expected):
-        """The same on several shards. One answers before it sends its events, and the listener's shard takes those in when its
-        next pass begins: what is late takes more rounds."""
+        """Returns (reply, events) for one command on a server with several shards. A shard replies before it sends its events, and the
+        listener's shard receives them in its next iteration, so late events take more round trips."""
         reply, _ = self.speaker.pipeline_raw([command, ["DBSIZE"]])
         told = self.heard()
         if reply != expected[0] or len(told) < len(expected[1]):
@@ -71,7 +72,7 @@ def event_of(node):
 
 @functools.cache
 def drawn_and_told(oracle, family, names):
-    """Commands, and what the reference makes of them: the same for every number of shards."""
+    """Returns random commands with the reference's replies and events. They are the same for every number of shards."""
     commands = generators.draw_sequence(f"events {family}", LENGTH, [*names, "SET", "EXPIRE"])
     with Ear(oracle) as ear:
         return commands, list(ear.run_all(commands))

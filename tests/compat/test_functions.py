@@ -1,5 +1,5 @@
-"""Libraries of functions on redis-server and on Moon: every reply must be the same. The order of functions in FUNCTION LIST is
-that of a hash table there, of the text here."""
+"""Compares function libraries on redis-server and on Moon: every reply must be the same. FUNCTION LIST orders functions by hash table in
+Redis, and by their position in the source in Moon."""
 import pytest
 
 from moonlib.resp import parse, to_python
@@ -62,7 +62,7 @@ def play(server, resp):
             said.append((words, c.call_raw(*words)))
 
         def listing(*words):
-            """Functions by name."""
+            """Runs FUNCTION LIST, and records the result with its libraries and functions sorted."""
             raw = c.call_raw("FUNCTION", "LIST", *words)
             libraries = []
             for flat in parse(raw).held:
@@ -104,7 +104,7 @@ def named(name, function, value):
 
 
 def test_payloads_of_either_server():
-    """And what RESTORE makes of libraries that are there."""
+    """Each server restores the other's FUNCTION DUMP. It also checks how FUNCTION RESTORE treats libraries that already exist."""
     with start_oracle() as oracle, start_moon(shards=3) as moon, oracle.client() as theirs, moon.client() as ours:
         for c in (theirs, ours):
             for library in (LIBRARY, named("one", "f1", 1), named("two", "f2", 2)):

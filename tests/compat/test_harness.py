@@ -1,5 +1,5 @@
-"""The differential harness itself: two equal servers never differ, a fault in between is found and the
-commands that show it are boiled down to a few."""
+"""Tests the differential harness itself. Two equal servers must never differ, and an injected fault must be found and its commands shrunk
+to a few."""
 import select
 import socket
 import threading
@@ -22,8 +22,8 @@ def second():
 
 
 class Proxy:
-    """Stands before a server as one that is at fault: `corrupt(words, reply)` returns the reply to give,
-    and `swallow(words)` true means that the server never hears of the command (+OK or `:1` is faked)."""
+    """A proxy that makes a server look faulty. `corrupt(words, reply)` returns the reply to give. If `swallow(words)` is true, the command
+    is not forwarded, and +OK or `:1` is faked."""
 
     def __init__(self, server, corrupt=lambda words, reply: reply, swallow=lambda words: None):
         self.server, self.corrupt, self.swallow = server, corrupt, swallow
@@ -101,7 +101,7 @@ def test_equal_servers_agree(oracle, second, resp, family):
 
 
 def no_errors(client, commands):
-    """The share of them that was not refused."""
+    """Returns the share of the commands that did not fail."""
     return sum(raw[:1] != b"-" for raw in client.pipeline_raw(commands)) / len(commands)
 
 
@@ -115,7 +115,8 @@ def test_generators_reach_more_than_errors(second):
 
 
 def reaches(client, name, fill):
-    """Chance may have put wrong types into all keys of a kind: then other data are another try."""
+    """Returns whether the command succeeds at least once. By chance all keys of a kind may hold the wrong type, so `fill` gives it other
+    data to try."""
     if fill is not None:
         client.call("FLUSHALL")
         client.pipeline_raw(draw(fill, 500))
@@ -124,7 +125,7 @@ def reaches(client, name, fill):
 
 
 def plus_one(words, reply):
-    """LLEN of longer lists is one too many."""
+    """A fault: LLEN returns one too many for longer lists."""
     if words[0] == b"LLEN" and reply[:1] == b":" and int(reply[1:]) > 3:
         return b":%d\r\n" % (int(reply[1:]) + 1)
     return reply
@@ -139,7 +140,7 @@ def other_error(words, reply):
 
 
 def raw_elements(reply):
-    """The elements of an array reply, as they stand."""
+    """Returns the raw bytes of each element of an array reply."""
     at, found = reply.index(b"\r\n") + 2, []
     while at < len(reply):
         end = reply_end(reply, at)
@@ -167,11 +168,11 @@ def stranger_drawn(words, reply):
 
 
 def scan_forgets(words, reply):
-    """A portion of HSCAN comes empty."""
+    """A fault: one batch of HSCAN comes back empty."""
     return b"*2\r\n$1\r\n0\r\n*0\r\n" if words[0] == b"HSCAN" and reply[:1] == b"*" else reply
 
 
-# Each fault, and commands among which it shows.
+# Each fault, with the commands among which it shows up.
 FAULTS = {
     plus_one: "LLEN RPUSH LPUSH LPOP", other_null: "GET SET DEL", other_error: "RENAME SET",
     one_member_less: "SMEMBERS SADD SREM", other_order: "LRANGE RPUSH LSET", stranger_drawn: "SRANDMEMBER SADD SPOP",
@@ -199,7 +200,7 @@ def lost_setrange(words):
 
 
 def test_a_lost_write_is_caught_in_the_data(oracle, second):
-    """The reply is right, the data are not: nothing but the comparison of all data sees it."""
+    """The reply is right but the data is not, so only the final comparison of all data can detect the fault."""
     proxy = Proxy(second, swallow=lost_persist)
     pair = Pair(oracle, proxy, 2)
     failure = attempt(pair, [["SET", "k", "v", "EX", 5000], ["PERSIST", "k"]])
@@ -265,7 +266,7 @@ def test_a_dead_server_is_a_failure(oracle):
 
 
 def test_an_answer_that_lies_there_is_taken_however_late(second):
-    """The test itself may be what came late."""
+    """A reply that has already arrived is read even after the timeout, because the test process may be what was late."""
     with second.client() as c:
         c.send(encode(["PING"]))
         assert select.select([c.socket], [], [], 60)[0]

@@ -1,4 +1,5 @@
-"""HyperLogLogs that no PFADD made: what a SET left there is read as redis-server reads it, or refused in its words."""
+"""Tests HyperLogLogs that were written by SET instead of PFADD. Moon must read them as redis-server does, or refuse them with the same
+error."""
 import random
 
 import pytest
@@ -36,7 +37,7 @@ def test_values_from_elsewhere(oracle, moons, shards):
 
 
 def test_random_runs(oracle, moons):
-    """Sparse codes at random, cut or filled up so that half of them are whole."""
+    """Generates random sparse opcodes, truncated or padded so that half of the values are valid."""
     rng = random.Random(1)
     pair = Pair(oracle, moons.get(1), 2)
     try:
@@ -52,7 +53,7 @@ def test_random_runs(oracle, moons):
             pair.reset()
             elements = [str(rng.randrange(10000)) for _ in range(20)]
             commands = [["SET", "k", STALE + codes], ["PFADD", "k", *elements]]
-            if registers == 16384:  # Otherwise a refused PFADD leaves half of its changes in Redis, and none in Moon.
+            if registers == 16384:  # Only valid values get a PFADD, because a refused one leaves half of its changes in Redis and none in Moon.
                 commands += [["GET", "k"], ["PFCOUNT", "k"], ["PFMERGE", "to", "k"], ["GET", "to"]]
             assert pair.run(commands) is None, bytes(codes)
     finally:

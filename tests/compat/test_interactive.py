@@ -1,4 +1,4 @@
-"""Drawn commands of all families answer inside TXN as they do outside, and the commit leaves the same data."""
+"""Random commands of all families must reply the same inside TXN as outside, and the commit must leave the same data."""
 from generators import FAMILIES, draw_sequence
 from moonlib.contents import contents
 from moonlib.psync import assert_same
@@ -8,7 +8,7 @@ from moonlib.setups import FULL
 
 DATA = [name for family, names in FAMILIES.items() for name in names if family not in ("server", "users", "pubsub", "search", "functions")]
 BY_CHANCE = {"SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "RANDOMKEY", "SELECT"}
-# Their replies show clocks, or the order of a table.
+# The replies of these commands depend on the clock or on the order of a hash table.
 NOT_COMPARED = {"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "SCAN", "HSCAN", "SSCAN", "ZSCAN", "XINFO", "XPENDING", "OBJECT", "DUMP", "SORT", "SORT_RO"}
 
 

@@ -15,7 +15,7 @@ from test_differential import SEED
 
 BLOCKS = 125
 SHARDS = [1, 2, 4]
-# Their replies are drawn by chance or depend on the time; the rest is queued.
+# These commands are left out, mostly because their replies are random or depend on the time. All others are queued in MULTI.
 UNFIT = {*families.mapping("ALONE"), *families.mapping("COMING"), *families.listing("NOT_NESTED"), "FLUSHALL", "FLUSHDB"}
 NAMES = [name for name in generators.GENERATORS if name not in UNFIT]
 REFUSED = [["NOSUCH", "x"], ["GET"], ["EXEC", "x"], ["DISCARD", "x"], ["WATCH"], ["SHUTDOWN", "x"], ["CLIENT"], ["CLIENT", "NOSUCH"]]
@@ -24,7 +24,7 @@ ODD = [["MULTI"], ["WATCH", "s1"], ["UNWATCH"], ["PING"], ["ECHO", "x"], ["SELEC
 
 
 def elements(raw):
-    """The replies that an array's reply holds, or None if it is not one."""
+    """Returns the raw elements of an array reply, or None if the reply is not an array."""
     if raw[:1] != b"*" or raw[1:2] == b"-":
         return None
     at, found = raw.index(b"\n") + 1, []
@@ -43,7 +43,7 @@ def same_exec(queued, oracle, moon):
 
 
 class Both:
-    """One client of each server, and what is queued there."""
+    """One client for each server, and the commands that they have queued."""
 
     def __init__(self, pair):
         self.pair, self.queued, self.log = pair, [], []

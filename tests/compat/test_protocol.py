@@ -1,6 +1,6 @@
-"""Raw bytes, right and wrong, on redis-server and on Moon: the same replies, the same protocol errors, and
-the connection closed in the same cases. Commands in the streams are unknown ones: the error that answers
-them quotes the arguments, so that every reading of the bytes shows."""
+"""Sends raw valid and invalid bytes to redis-server and to Moon. They must give the same replies and protocol errors, and close the
+connection in the same cases. The commands are unknown ones, because that error quotes the arguments and so shows how the bytes were
+parsed."""
 import contextlib
 import random
 import socket
@@ -24,7 +24,7 @@ LONG = [
     b"x" * 70000, b"*" + b"1" * 70000, b"*1\r\n$" + b"1" * 70000, b"*1\r\nx" + b"1" * 70000,
     b"\x00" + b"payload" * 10000, b"*\x00" + b"payload" * 10000, b"$\x00" + b"payload" * 10000,
 ]
-# Before AUTH: 10 arguments of 16384 bytes.
+# Before AUTH, a request may have at most 10 arguments of 16384 bytes each.
 STRANGERS = [
     b"*11\r\n$1\r\na\r\n", b"*10\r\n", b"*1\r\n$16385\r\n", b"*1\r\n$536870913\r\n", b"*2147483648\r\n",
     b"*2\r\n$4\r\nECHO\r\n$1\r\na\r\n", b"GET a\r\n", b"*1\r\n$16384\r\n" + b"x" * 16384 + b"\r\n",
@@ -32,7 +32,7 @@ STRANGERS = [
 
 
 def answer(port, data, half_close=True):
-    """All that the server says to `data` until it closes."""
+    """Sends `data`, and returns everything that the server sends until it closes the connection."""
     with socket.create_connection(("127.0.0.1", port), timeout=REPLY_SECONDS_MAX) as s:
         said = b""
         with contextlib.suppress(OSError):  # The server may answer and close before everything is sent.
@@ -52,7 +52,7 @@ def check(oracle, moon, data, **more):
 
 @pytest.fixture(scope="module")
 def locked():
-    """Both with a password."""
+    """Starts both servers with a password."""
     with start_oracle(args=["--requirepass", "secret"]) as oracle, start_moon(args=["--requirepass", "secret"]) as moon:
         yield oracle, moon
 
@@ -66,7 +66,7 @@ def test_random_streams(oracle, moons, full, shards):
 
 @pytest.mark.parametrize("data", LONG, ids=lambda d: repr(d[:8]))
 def test_lines_without_end_are_refused_and_closed(oracle, moons, data):
-    """Written in parts, so that neither side closes with input unread and loses its last words."""
+    """The data is written in parts, so that neither server closes with unread input, which would lose its last reply."""
     def slowly(port):
         with Client(port, timeout=REPLY_SECONDS_MAX) as c:
             for at in range(0, len(data), 16000):

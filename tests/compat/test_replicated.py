@@ -30,7 +30,7 @@ def newer_commands(rng):
 
 
 def write(client, seed, exclude=()):
-    """Blocking commands do not wait inside MULTI."""
+    """Sends random commands. Blocking ones go inside MULTI, where they do not wait."""
     rng = random.Random(seed)
     commands = [("SELECT", rng.choice([0, 0, 3]))]
     drawn = draw_sequence(seed, 500, DATA, exclude) + draw_sequence(seed, 120, FAMILIES["stream"])

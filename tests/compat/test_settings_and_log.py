@@ -1,5 +1,5 @@
-"""A log is read the same under any settings: what was allowed when it was written is data. Commands of all families, drawn as
-for the comparisons with redis-server."""
+"""A WAL must replay the same under any settings, because whatever was allowed when it was written is now data. It uses the random commands
+of the comparisons with redis-server."""
 import pytest
 
 import families
@@ -32,7 +32,7 @@ def fill(client, seed):
 
 
 def values(client, databases):
-    """All that can be seen of them, but for how they are kept."""
+    """Returns the digest, expiry time and type of every key, but not its encoding."""
     found = {}
     for db in databases:
         client.call("SELECT", db)

@@ -1,4 +1,5 @@
-"""The drawn commands of all families, valid or not, inside a workspace: nothing outside changes, and its usage stays true."""
+"""Runs random commands of all families, valid or not, inside a workspace. Nothing outside it may change, and its usage figures must stay
+correct."""
 import pytest
 
 import families

@@ -1,4 +1,5 @@
-"""`ui`: a fresh page on a node with the data of shop_data.py. A test fails if its page logged an error or made a foreign request."""
+"""The fixture `ui` is a fresh console page on a node with the data of shop_data.py. A test fails if its page logs an error or makes a
+request to another host."""
 import os
 import shutil
 

@@ -7,12 +7,12 @@ from playwright.sync_api import expect
 from moonlib.admin import Admin, start_with_admin
 from moonlib.packages import node_modules
 
-WAIT_MS = 100_000  # This only bounds a hang.
+WAIT_MS = 100_000  # This timeout only detects a hang.
 expect.set_options(timeout=WAIT_MS)
 
 
 def attach(node):
-    """Adds `db`, a client, and `admin` and `url` for the admin port."""
+    """Adds attributes to the node: the client `db`, and `admin` and `url` for its admin port."""
     node.db = redis.Redis("127.0.0.1", node.port, client_name="shop", socket_timeout=100)
     node.admin = Admin(node.db.info()["admin_port"])
     node.url = f"http://127.0.0.1:{node.admin.port}"
@@ -24,7 +24,7 @@ def start_node(*args):
 
 
 class Driver:
-    """`problems` collects errors of the page and requests that leave the node."""
+    """Drives one page. `problems` collects the page's errors and its requests to other hosts."""
 
     def __init__(self, page, node):
         self.page, self.node, self.problems = page, node, []
@@ -70,7 +70,8 @@ class Driver:
         self.click("Log in")
 
     def audit(self, name):
-        """No serious finding of axe in either theme. MOON_SCREENSHOTS names a folder for pictures."""
+        """Checks that axe finds no serious accessibility problem in either theme. If MOON_SCREENSHOTS names a folder, it saves screenshots
+        there."""
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate((node_modules() / "axe-core/axe.min.js").read_text())
         for _ in range(2):

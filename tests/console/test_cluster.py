@@ -1,4 +1,4 @@
-"""The console of a replica in a cluster of three groups: it reaches all keys, tells of trouble, and operates the cluster."""
+"""Tests the console of a replica in a cluster of three groups. It must reach all keys, report problems, and operate the cluster."""
 import signal
 
 import pytest
@@ -12,7 +12,7 @@ from moonlib.together import until
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 ARGS = ["--appendonly", "yes", "--cluster-node-timeout", 15000]
-# Notes by the page's own clock when a text first shows, so that a slow test process adds nothing.
+# Records when a text first appears, by the page's own clock, so that a slow test process does not distort the time.
 WATCH = """text => new MutationObserver(() => { if (document.body.textContent.includes(text)) window.shownAt ??= Date.now(); })
     .observe(document.body, {subtree: true, childList: true, characterData: true})"""
 
@@ -117,7 +117,7 @@ def test_trouble_is_named_on_every_page(ui, cluster):
     ui.audit("cluster-outage")
     ui.open("activity")
     ui.sees("Without", card="Slow log")
-    # The page's polls bound the time. A machine that withholds its CPUs would make a test of the clock fail by chance.
+    # Bound the delay by the number of the page's polls. A wall-clock limit would fail at random on a machine that withholds its CPUs.
     assert ui.page.evaluate("""([from, to]) => performance.getEntriesByType('resource')
         .filter(e => e.name.endsWith('/batch') && e.startTime + performance.timeOrigin > from && e.startTime + performance.timeOrigin < to).length""",
                             [killed, shown]) <= 4

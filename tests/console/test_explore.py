@@ -1,4 +1,4 @@
-"""Vectors, graphs, decoded values, the newer key types, and the first ten minutes."""
+"""Tests the console's views of vectors, graphs, decoded values and the newer key types, and a new user's first ten minutes."""
 import gzip
 import math
 import os
@@ -41,7 +41,7 @@ def fixture_node():
 
 
 def embeddings(count):
-    """Rows of 384 half floats. MOON_EMBEDDINGS names a file of real ones; the drawn ones have 6 degrees of freedom."""
+    """Returns rows of 384 half floats: real embeddings from the file in MOON_EMBEDDINGS, or else random ones with 6 degrees of freedom."""
     if path := os.environ.get("MOON_EMBEDDINGS"):
         rows = pathlib.Path(path).read_bytes()
         return [rows[768 * n:768 * (n + 1)] for n in range(count)]

@@ -1,4 +1,4 @@
-"""The view Browser: an edit changes what was meant and nothing else."""
+"""Tests the console's Browser view. An edit must change what was intended and nothing else."""
 import pytest
 from playwright.sync_api import expect
 

@@ -1,4 +1,4 @@
-"""The one browser test of the usual form: the event stream, the WebSocket and the JSON API, each through its view."""
+"""The only browser test of the usual run. It covers the event stream, the WebSocket and the JSON API, each through its view."""
 import pytest
 
 

@@ -200,7 +200,7 @@ def test_login(ui):
 
         ui.click("Log out", ui.page)
         ui.log_in("reader", "pw")
-        ui.sees("reader")  # The page has loaded anew.
+        ui.sees("reader")  # The page has reloaded.
         ui.open("overview")
         ui.sees("may not see the figures")
         ui.open("browser?key=visits")

@@ -97,7 +97,8 @@ def test_each_element_is_given_to_one_or_kept(tmp_path):
 
 
 def at_work(consumers):
-    """A kill before anything was given says nothing; on a busy machine that takes a while."""
+    """Waits until the consumers have received some elements, because an earlier kill would test nothing. On a busy machine that takes a
+    while."""
     until(lambda: sum(len(consumer.got) for consumer in consumers) >= 20, pause=0.01)
 
 

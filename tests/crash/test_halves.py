@@ -19,7 +19,7 @@ SOON = 0.2
 
 
 def until_one_stands(node):
-    """A thread of it is in DEBUG SLEEP, or in a call that the disk stalls."""
+    """Waits until one of the node's threads is blocked in DEBUG SLEEP, or in a call that the faulty disk stalls."""
     until(lambda: any("nanosleep" in where for where, in of_threads(node.pid, "wchan").values()))
 
 
@@ -35,7 +35,7 @@ def started_again(f, shards):
 
 
 def logs_with(f, word):
-    """Numbers of the logs that hold it, all of them at their begin."""
+    """Returns the numbers of the WALs that contain `word` near the start of a file."""
     def holds(path):
         with path.open("rb") as file:
             return word in file.read(1 << 20)
@@ -48,12 +48,12 @@ def until_logs_have(f, word, logs):
 
 
 def leave_half(f, soon=SOON):
-    """Leaves half a transaction in the WAL. For a later write and a read of it, returns whether a reply came within `soon` although it may
-    be dropped."""
+    """Leaves half a transaction in the WAL. It then sends a write and a read of that write, and returns for each whether a reply came
+    within `soon`, although a crash could still drop the write."""
     pair = Pair(f.node)
-    writer, behind, reader = pair.on(1), pair.on(0), pair.on(0)  # A thread writes its own WAL last.
+    writer, behind, reader = pair.on(1), pair.on(0), pair.on(0)  # A thread writes its own shard's WAL last, so connect the writer to shard 1.
     assert writer.call("MSET", pair.a, "old", pair.b, "old") == b"OK"
-    # Under `everysec` writes are handed to the kernel by the shard itself, which stands still with them.
+    # Under `everysec` the shard's own thread makes the write calls, so "stall" blocks that thread too.
     f.tell("hang" if "always" in f.args else "stall", log=1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
     until_logs_have(f, b"new", [0])
@@ -108,7 +108,8 @@ def test_a_planted_mistake_is_found(plant, faulty, mistake, says, soon):
 
 
 def tells_nothing_of_a_half(f, log, soon=SOON):
-    """Reads of a key that has its part, and one of a shard that has none of it; on whichever shard the client lives."""
+    """Checks that no read reveals half a transaction. Each read combines a key whose part is in the WAL with a key of an uninvolved shard,
+    and comes from clients on every shard."""
     a, b, c = (key_on(shard, 3, prefix) for shard, prefix in enumerate("abc"))
     writer = f.node.client()
     assert writer.call("MSET", a, "old", b, "old", c, "quiet") == b"OK"
@@ -139,10 +140,11 @@ def test_a_planted_mistake_is_found_by_reads(plant, faulty):
         tells_nothing_of_a_half(faulty(3, "always", BY_MESSAGE), 1, soon=60)
 
 
-# ---- one thread runs and writes all parts, as the other shards sleep
+# ---- One thread that runs and writes all parts while the other shards sleep
 
 def stands_between(f, pair, writer, log, new):
-    """Whether one thread does both parts and stands with the second. Else the other shard was awake, and did its own."""
+    """Tries to block one thread between writing the two WALs of a transaction. Returns False if the other shard was awake and ran its own
+    part."""
     assert writer.call("MSET", pair.a, "old", pair.b, "old") == b"OK"
     until_at_rest(f.node.pid)
     f.tell("stall", log=log)
@@ -183,7 +185,7 @@ def test_one_of_two_logs_cannot_be_written(faulty, log):
     pair = Pair(f.node)
     writer, reader = pair.on(0), pair.on(1)
     assert writer.call("MSET", pair.a, "old", pair.b, "old") == b"OK"
-    assert writer.call("WAITAOF", 1, 0, 0) == [1, 0]  # Otherwise a late fsync may meet the fault first.
+    assert writer.call("WAITAOF", 1, 0, 0) == [1, 0]  # Wait for the fsync, because a late one could hit the injected fault first.
     until_at_rest(f.node.pid)
     f.tell("fail", log=log)
     with pytest.raises(ReplyError, match="IOERR .* outcome is unknown"):

@@ -1,8 +1,8 @@
-"""kill -9 under load, round after round in one data directory, with another number of shards, another backend
-and another fsync policy each time: no acknowledged write may be missing, no write that was never sent may
-appear, and what one recovery showed the next shows too.
+"""Kills the node under load, round after round in one data directory, each time with another number of shards, I/O backend and fsync
+policy. No acknowledged write may be missing, no write that was never sent may appear, and what one recovery showed the next must show
+too.
 
-MOON_CRASH_ROUNDS says how many rounds (12; `full` runs 100), MOON_SEED replays the draws.
+MOON_CRASH_ROUNDS sets the number of rounds (12; `full` runs 100), and MOON_SEED repeats the random choices.
 """
 import collections
 import os
@@ -38,7 +38,7 @@ class Writer(threading.Thread):
         self.port = port
 
     def command(self):
-        """A command, and the places of `state` that its acknowledgement settles."""
+        """Returns a command, and the entries of `state` that its acknowledgement confirms."""
         state, n = self.state, self.number
         kind = self.rng.randrange(9)
         if kind == 0:
@@ -61,7 +61,7 @@ class Writer(threading.Thread):
             keys = [f"m:{n}:{kind}:{k}" for k in range(2 + kind % 5 * 4)]
             value = state.sent.get(keys[0], 0) + 1
             return ("MSET", *[x for key in keys for x in (key, value)]), [(key, value) for key in keys]
-        if kind == 7:  # A deleted key must stay deleted. State.check finds exactly one of the two.
+        if kind == 7:  # A deleted key must stay deleted. State.check expects exactly one of the two keys.
             key = f"g:{n}"
             value = state.sent.get(key, 0) + 1
             return ("EXEC", ("DEL", f"{key}:{value - 1}"), ("SET", f"{key}:{value}", "x" * self.rng.choice([1, 100, 60000]))), [(key, value)]
@@ -77,7 +77,7 @@ class Writer(threading.Thread):
 
     @staticmethod
     def answers(client, commands):
-        """One reply per command; a transaction is sent as what it is."""
+        """Runs the commands, and returns one reply for each. A transaction is sent as MULTI, its commands and EXEC."""
         sent, last = [], []
         for command in commands:
             sent += [("MULTI",), *command[1:], ("EXEC",)] if command[0] == "EXEC" else [command]
@@ -107,7 +107,7 @@ class Writer(threading.Thread):
 
 
 class Rewriter(threading.Thread):
-    """Checkpoints one after the other: the kill finds them at any step."""
+    """Makes checkpoints back to back, so that the kill can hit one at any step."""
 
     def __init__(self, port, seed):
         super().__init__(daemon=True)
@@ -126,7 +126,7 @@ class Rewriter(threading.Thread):
 class State:
     def __init__(self):
         self.sent, self.acked, self.known = {}, {}, {}
-        self.failures = []  # These are its writer's errors from before the kill.
+        self.failures = []  # The errors that this state's writer got before the kill.
         self.checked = 0  # This counts the acknowledged writes that were verified after a restart.
 
     def check(self, client, where):
@@ -173,7 +173,8 @@ def acknowledged(states):
 
 
 def set_to_work(threads, states):
-    """A kill before anything was done says nothing; on a busy machine that takes a while."""
+    """Starts the threads and waits until they have done some work, because an earlier kill would test nothing. On a busy machine that takes
+    a while."""
     before, rewriters = acknowledged(states), [thread for thread in threads if isinstance(thread, Rewriter)]
     for thread in threads:
         thread.start()
@@ -251,8 +252,7 @@ def test_two_processes_never_open_one_directory(tmp_path):
 
 @pytest.mark.parametrize("io, fsync", crossing(IOS, ("everysec", "no")))
 def test_killed_after_the_policy_was_always(tmp_path, io, fsync):
-    """The segment in use was opened for `always`: what is answered under another policy must be with the kernel all the
-    same."""
+    """The current WAL segment was opened for `always`. A write acknowledged after a change of policy must still be in the kernel."""
     options = {"io": io, "folder": str(tmp_path), "appendonly": "yes", "args": ["--appendfsync", "always"]}
     for last in (7, 8, 9, 40):
         with start_moon(**options) as node:

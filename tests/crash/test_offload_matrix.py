@@ -1,5 +1,5 @@
-"""The crash tests of this folder again, on nodes that send every value to disk. pytest collects the imported tests.
-Left out: test_it_is_told_when_the_write_ends, which expects a GET to be answered while the disk hangs."""
+"""Repeats the crash tests of this folder on nodes that offload every value to disk. pytest collects the imported tests.
+test_it_is_told_when_the_write_ends is left out, because it expects a GET to be answered while the disk hangs."""
 # ruff: noqa: F401
 import pytest
 from test_blocked_kill9 import test_each_element_is_given_to_one_or_kept

@@ -16,7 +16,8 @@ def ask(conn, *command):
 
 
 def change_while_writing(f, policy):
-    """Connections that asked before the change and after it, with what each wrote or read."""
+    """Changes the policy while a write is in flight. Returns the two keys, and the connections that sent requests before and after the
+    change."""
     first, later = key_on(0, f.shards, "first"), key_on(0, f.shards, "later")
     conns = [f.node.client() for _ in range(4)]
     before, operator, behind, reader = conns

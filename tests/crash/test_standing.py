@@ -1,5 +1,5 @@
-"""A thread that stands for another may do so in the middle of its batch, with effects that it has not written yet. Whoever
-tells of them meanwhile, from another thread, does so when the kernel has them: kill -9 loses nothing that was told."""
+"""A thread that pauses for another may do so in the middle of its batch, with effects that it has not written yet. Another thread may
+reveal those effects only once the kernel has them, so that kill -9 loses nothing that a client has seen."""
 import time
 
 import pytest
@@ -42,7 +42,7 @@ def check(f, pair, told):
 
 
 def test_a_move_that_fails_tells_of_its_target(faulty):
-    """BLMOVE waits on shard 0 and is refused for what its target on shard 1 is."""
+    """A BLMOVE blocked on shard 0 fails because of the type of its target on shard 1. That error reveals the write to the target."""
     f = faulty(2, "everysec", DEBUG)
     pair = Pair(f.node)
     waiter, pusher, writer = pair.on(0), pair.on(0), pair.on(1)

@@ -1,8 +1,8 @@
-"""The process ends at any step of what it does with its files: a checkpoint and the removal of the log before it, a dump, a
-start. Whatever the step, nothing that was acknowledged is missing afterwards, and nothing that was deleted is back.
+"""Kills the process at any step of its file operations: during a checkpoint and the deletion of the WAL before it, a dump, or a start.
+Afterwards nothing acknowledged may be missing, and nothing deleted may be back.
 
-Chance rarely meets the short steps (a rename, an unlink), so the disk counts them and kills the node there (moonlib/faulty_disk.c).
-MOON_STEP_ROUNDS says how many rounds (6; `full` runs 200), MOON_SEED replays the draws.
+A random kill rarely hits the short steps (a rename, an unlink), so the faulty disk counts them and kills the node there
+(moonlib/faulty_disk.c). MOON_STEP_ROUNDS sets the number of rounds (6; `full` runs 200), and MOON_SEED repeats the random choices.
 """
 import collections
 import os
@@ -25,14 +25,14 @@ SEED = int(os.environ.get("MOON_SEED", "1"))
 SHARDS = (1, 4, 2)
 POLICIES = ("always", "everysec", "no")
 WRITERS = 3
-RUN_SECONDS = 3  # If the step has not come by then, the node is killed wherever it is.
+RUN_SECONDS = 3  # If the chosen file operation has not occurred after this time, the node is killed anyway.
 # Each pair is a word that selects file calls, and the highest count of them at which to kill.
 AT_WORK = (("rename", 4), ("unlink", 12), ("create", 12), ("MANIFEST", 12), ("rdb", 12), ("/log/", 4000))
 AT_START = (("rename", 2), ("unlink", 8), ("create", 6), ("MANIFEST", 4), ("/log/", 40))
 
 
 class Saver(threading.Thread):
-    """Dumps between the checkpoints."""
+    """Writes dumps between the checkpoints."""
 
     def __init__(self, port):
         super().__init__(daemon=True)
@@ -49,7 +49,7 @@ class Saver(threading.Thread):
 
 
 class Backups(threading.Thread):
-    """One after the other, of a node that may end at any moment."""
+    """Makes backups back to back, of a node that may die at any moment."""
 
     def __init__(self, data, folder):
         super().__init__(daemon=True)
@@ -71,7 +71,7 @@ def check_backups(folder):
 
 
 def starts_that_end(f, rng, drawn):
-    """Each ends at some step, or serves after all."""
+    """Starts the node a few times, each time set to die at a random file operation of its startup. A start that survives is killed."""
     for _ in range(rng.randrange(3)):
         word, most = rng.choice(AT_START)
         f.die(rng.randrange(1, most + 1), word)
@@ -120,7 +120,7 @@ def test_killed_at_any_step(faulty, monkeypatch, library, tmp_path):
             threads.append(copies)
         for thread in threads:
             thread.start()
-        # On a busy machine steps come late: when one more miss would be too many, the step is waited for.
+        # On a busy machine the chosen operation may come late. If too many rounds have already missed it, wait for it.
         until = time.monotonic() + (RUN_SECONDS if drawn["work: not met"] < ROUNDS // 2 else 60)
         while node.is_alive() and time.monotonic() < until:
             time.sleep(0.005)

@@ -12,7 +12,7 @@ LIST_ITEM = re.compile(r" *(?:[-*]|\d+\.) +")
 
 
 class Mistake(Exception):
-    """The page is wrong at this line."""
+    """A page of the manual has an error at this line."""
 
     def __init__(self, line, why):
         super().__init__(f"{line}: {why}")
@@ -58,7 +58,8 @@ def blocks_and_markers(text):
 
 
 def steps_of(text):
-    """Markers that are about the next block become its fields. Blocks that are not run are dropped."""
+    """Parses a page into steps. A marker that applies to the next block becomes a field of that block. Blocks that are not run are
+    dropped."""
     steps, pending = [], {}
     for step, is_block in blocks_and_markers(text):
         if not is_block:
@@ -80,7 +81,8 @@ def steps_of(text):
 
 
 def sessions_of(text, usual):
-    """Lists of steps that share a node; each begins with the marker `node`. `usual` leaves out what is for `test full`."""
+    """Splits a page's steps into sessions that share one node, each beginning with the marker `node`. `usual` leaves out the steps for
+    `test full`."""
     sessions, variables = [[Step(0, "node", "")]], []
     for step in steps_of(text):
         if usual and (step.kind == "full" or (step.kind, step.text) == ("node", "cluster")):

@@ -49,13 +49,13 @@ def in_brackets(node):
 
 
 def forms_of(node):
-    """The ways in which a page may show this reply. redis-cli prints the lines of INFO and its like without quotes."""
+    """Returns the forms in which a page may show this reply. redis-cli prints the lines of INFO and similar commands without quotes."""
     is_text = node.kind == "$" and b"\n" in (node.held or b"")
     return [as_redis_cli(node), *([in_brackets(node)] if node.is_aggregate or is_text else [])]
 
 
 class Variables:
-    """Texts of a page that stand for values which differ in each run."""
+    """The placeholders of a page: texts that stand for values which differ in each run."""
 
     def __init__(self):
         self.values = {}  # This maps a variable's text to its real value, or to None until a reply has shown it.
@@ -67,7 +67,7 @@ class Variables:
         return re.sub(self.names(), lambda m: self.values[m[0]] or m[0], command)
 
     def match(self, shown, actual):
-        """Whether `actual` is what the page shows. If so, the variables in it have their values from now on."""
+        """Returns whether `actual` matches what the page shows. If so, the placeholders in it keep the matched values from now on."""
         pattern, groups = "", {}
         for i, piece in enumerate(re.split(rf"(\s*…[\s…]*|{self.names()})", " ".join(shown.split()))):
             if i % 2 == 0:

@@ -1,4 +1,4 @@
-"""The examples of every page do what the page says; and the runner notices when they do not."""
+"""Checks that the examples of every page do what the page says, and that the runner notices when they do not."""
 import subprocess
 import sys
 

@@ -27,7 +27,7 @@ def test_the_benchmarks_page_is_short():
 
 
 def test_the_index_lists_every_page():
-    """A folder with a README.md of its own is listed by that, which must then list its pages."""
+    """A folder that has its own README.md is listed through that file, which must then list the folder's pages."""
     def linked_from(index):
         return {(index.parent / link).resolve() for link in re.findall(r"\]\(([^)#]+)", index.read_text("utf-8"))}
 

@@ -1,4 +1,4 @@
-"""The version is set in one place, the Makefile, and everything that a release consists of names it."""
+"""The version is set only in the Makefile, and every part of a release must carry that version."""
 import re
 import shutil
 import subprocess

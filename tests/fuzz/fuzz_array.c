@@ -1,4 +1,5 @@
-/* The input is read as effects and as Redis's form of an array. What comes of it must be sound, and the same in every copy. */
+/* Reads the input as effects on an array, and as an array in Redis's serialized form. The resulting
+ * array must be consistent, and equal to every copy of it. */
 #include "engines/array/effects.h"
 #include "shard/types/value.h"
 

@@ -1,12 +1,13 @@
-/* tests/fuzz/fuzz_bus_frame.c: what comes from another node, read by the frame reader. The first byte chooses:
+/* tests/fuzz/fuzz_bus_frame.c: fuzzes the reader of bus frames from another node. The first byte
+ * selects the mode:
  *
- *   bit 0   bytes as they come; else frames { flags, channel, type, length u16, body } with right heads and
- *           checksums
- *   bit 1   the hello is done: frames of full length
- *   rest    where the stream is cut, as a seed
+ *   bit 0   set: the input is read as it is; clear: it is a list of { flags, channel, type,
+ *           length u16, body }, which get valid frame headers and checksums
+ *   bit 1   the handshake is done, so frames may have their full length
+ *   rest    a seed that decides where the stream is split
  *
- * Wherever it is cut, the same messages come of it and the same end; and no more memory is held than the
- * limits say. */
+ * However the stream is split, the reader must yield the same messages and the same final result,
+ * and stay within its memory limits. */
 #include "cluster/bus/frame.h"
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
@@ -37,7 +38,7 @@ static bool on_hold(void *ctx, size_t more)
 {
     struct told *t = ctx;
     t->held += more;
-    /* The limit covers all messages so far, so it is reached now and then. */
+    /* `held` never decreases, so the limit is reached now and then. */
     return t->held <= 600000;
 }
 
@@ -46,7 +47,8 @@ static void on_ignored(void *ctx)
     ((struct told *)ctx)->ignored++;
 }
 
-/* All of `in`, cut by `seed`; 0: at once. */
+/* Feeds all of `in` to a reader, in pieces whose sizes `seed` decides. A seed of 0 feeds it in one
+ * piece. */
 static enum bus_refusal read_all(struct bytes in, bool grown, uint64_t seed, struct told *t)
 {
     struct bus_reader r;

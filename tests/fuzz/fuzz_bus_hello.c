@@ -1,12 +1,13 @@
-/* tests/fuzz/fuzz_bus_hello.c: what another node says when a link begins. The first byte chooses:
+/* tests/fuzz/fuzz_bus_hello.c: fuzzes the handshake of a bus link. The first byte selects the mode:
  *
- *   0 … 3   the rest is a Challenge, Hello, HelloOk or HelloReject: read, and if it is one, written and read
- *           again
- *   4, 5    an acceptor, a dialler is told { type, length, body } as frames of the link's channel; the dialler's
- *           acceptor has sent its challenge already if bit 3 is set
+ *   0 … 3   the rest is a Challenge, Hello, HelloOk or HelloReject; if it parses, it is written
+ *           and parsed again
+ *   4, 5    the rest is a list of { type, length, body }, given to an acceptor (4) or a dialler
+ *           (5) as frames of the link's channel; if bit 3 is set, the dialler has already
+ *           received the acceptor's challenge
  *
- * No link comes up whose hello does not answer our nonce, what is refused stays refused with a reason, and
- * nothing is left behind. */
+ * A link must come up only if its hello answers our nonce. A refusal must be final and have a
+ * reason, and nothing may leak. */
 #include "cluster/bus/hello.h"
 #include "shard/base/assert.h"
 
@@ -51,7 +52,7 @@ static void decode(uint32_t which, struct bytes in)
     buf_free(&second);
 }
 
-/* ---- a talk */
+/* ---- A whole handshake */
 
 struct world {
     uint32_t ups, messages;

@@ -1,5 +1,7 @@
-/* Data commands with any arguments: a line is a request, its words stand between blanks. Checked: no bad access and no undefined
- * arithmetic (sanitizers), one whole reply per request in the protocol it was asked in, and values and keyspace whole at the end. */
+/* Fuzzes the arguments of data commands. Each line is a request, with arguments separated by
+ * spaces. The sanitizers check memory accesses and arithmetic. Each request must get one complete
+ * reply in the client's RESP version, and the values and the keyspace must be consistent at the
+ * end. */
 #include "shard/cmd/cmd.h"
 #include "shard/exec/shard.h"
 #include "shard/resp/value.h"
@@ -48,7 +50,7 @@ static void start(void)
     struct io_opts io_opts = {.kind = IO_EPOLL, .entries = 64, .buffers = 16, .buffer_bytes = 4096};
     enum rc rc = io_open(&io_opts, &io, &why);
     assert(rc == RC_OK);
-    /* Strings stay short: what is tested is how arguments are read, not how long LCS takes. */
+    /* Keep strings short: this tests the parsing of arguments, and LCS on long strings is slow. */
     node.shared.string_bytes_max = 2048;
     node.shared.hll_sparse_max = 3000;
     node.shared.notable = NOTABLE_NOTHING;
@@ -59,7 +61,8 @@ static void start(void)
     buf_init(&node.out, MEM_TEST);
 }
 
-/* Not those that are long by what they are asked: DEBUG SLEEP, and draws of millions. */
+/* Looks up a command. It leaves out those whose arguments can make them run very long: DEBUG SLEEP
+ * and other subcommands, and the RAND commands, whose count may be millions. */
 static const struct cmd_spec *find(struct bytes name)
 {
     for (size_t t = 0; t < COUNT_OF(tables); t++)
@@ -118,7 +121,8 @@ static void run(struct bytes line, uint8_t proto)
 /* Checking all slots takes longer than running an input, so it is done once in this many inputs. */
 #define CHECK_EVERY 64u
 
-/* Key by key: a flush gives back the tables, which costs as much. */
+/* Checks and deletes the keys one by one. A flush would free the hash tables, which is as slow as
+ * checking all slots. */
 static void check_and_empty(void)
 {
     static uint32_t inputs;

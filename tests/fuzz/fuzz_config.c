@@ -1,5 +1,6 @@
-/* tests/fuzz/fuzz_config.c: files of settings. Checked: no bad access (sanitizers), a refusal has a reason, and what is
- * accepted is read the same again after CONFIG REWRITE has written it. */
+/* tests/fuzz/fuzz_config.c: fuzzes configuration files. The sanitizers check memory accesses. A
+ * rejected file must get an error message, and an accepted one must load the same settings again
+ * after CONFIG REWRITE has written it. */
 #include "node/config/config_priv.h" /* lint: allow private-headers, readers are not public */
 #include "node/persistence/log_check.h"
 #include "shard/base/text_file.h"
@@ -7,7 +8,8 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* It would read files of this machine. */
+/* Returns true if the text contains "include". Such input is skipped, because it would read files
+ * of this machine. */
 static bool includes(struct bytes text)
 {
     for (size_t i = 0; i + 7 <= text.len; i++)

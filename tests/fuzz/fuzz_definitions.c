@@ -1,5 +1,6 @@
-/* Definitions as the Raft log may hold them: records { list and kind u8, key u8, length u8, value }. What can be decoded
- * is encoded to the same bytes, and the commands between any two lists are well-formed RESP. */
+/* Fuzzes cluster definitions as the Raft log may hold them. The input is a list of { list and kind
+ * u8, key u8, length u8, value }. A definition that decodes must encode to the same bytes, and the
+ * commands that turn one list into another must be well-formed RESP. */
 #include "node/catalog/catalog_priv.h" /* lint: allow private-headers, tests look inside */
 #include "shard/base/assert.h"
 #include "shard/resp/value.h"

@@ -1,5 +1,6 @@
-/* tests/fuzz/fuzz_gossip.c: messages of gossip from another node, each as a type byte, a length byte and a body. Whatever they
- * say, what the node sends fits a frame, and it never believes that it is suspected itself. */
+/* tests/fuzz/fuzz_gossip.c: fuzzes gossip messages from another node, each given as a type byte, a
+ * length byte and a body. Whatever the node receives, its own messages must fit in a frame, and it
+ * must never regard itself as suspected. */
 #include "cluster/gossip/gossip.h"
 #include "shard/base/assert.h"
 #include "shard/base/limits.h"

@@ -1,4 +1,5 @@
-/* The input as effects, as RESTORE gives them: they are applied whole or not at all, and the result can be copied. */
+/* Applies the input as graph effects, as RESTORE does. They must be applied completely or not at
+ * all, and copying the resulting graph must work. */
 #include "engines/graph/graph.h"
 #include "shard/base/assert.h"
 #include "shard/types/value.h"

@@ -1,4 +1,5 @@
-/* tests/fuzz/fuzz_group_beat.c: beats of other members. Whatever is read can be written, and reads the same again. */
+/* tests/fuzz/fuzz_group_beat.c: fuzzes the heartbeats of other group members. A heartbeat that
+ * parses must survive being written and parsed again. */
 #include "cluster/failover/failover.h"
 #include "shard/base/assert.h"
 

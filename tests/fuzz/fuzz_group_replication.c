@@ -1,5 +1,6 @@
-/* tests/fuzz/fuzz_group_replication.c: what a primary and a replica send each other. The input is read as messages, and once more as a
- * type and a body that get a right checksum. Whatever is accepted is safe to plan with and to apply. */
+/* tests/fuzz/fuzz_group_replication.c: fuzzes the messages between a primary and a replica. The
+ * input is read as messages, and once more as a type and a body that get a valid checksum. An
+ * accepted message must be safe to plan a sync with and to apply. */
 #include "node/replication/group/plan.h"
 #include "shard/base/assert.h"
 

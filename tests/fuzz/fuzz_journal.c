@@ -1,12 +1,14 @@
-/* tests/fuzz/fuzz_journal.c: recovery over arbitrary bytes. The first byte chooses what the rest is:
+/* tests/fuzz/fuzz_journal.c: runs WAL recovery on arbitrary files of a simulated disk. The first
+ * byte selects what the rest is:
  *
- *   0  a manifest's text                       the manifest alone
- *   1  a segment's blocks behind a good head   frames rarely pass their checksum: scanning, judging
- *   2  bodies of frames, wrapped with good     units, groups, chains, cuts
- *      heads and checksums
+ *   0  the text of a manifest
+ *   1  the blocks of a segment, after a valid header; frames rarely pass their checksum, so this
+ *      tests scanning and the classification of damage
+ *   2  frame bodies, which get valid headers and checksums; this tests records, groups, checksum
+ *      chains and cuts
  *
- * Nothing may crash or read beyond; replay may apply only what the check let through. Files lie on a
- * simulated disk. */
+ * Recovery must not crash or read out of bounds, and replay may apply only what the check
+ * accepted. */
 #include <fcntl.h>
 #include <stdlib.h>
 
@@ -45,7 +47,7 @@ static void add_hex(struct buf *out, const uint8_t *id, size_t bytes)
         buf_addf(out, "%02x", id[i]);
 }
 
-/* One open generation of one log. */
+/* Writes a valid manifest with one open generation of one WAL. */
 static void put_good_manifest(struct io *io)
 {
     struct buf text;
@@ -69,7 +71,8 @@ static void put_head(struct buf *out)
     out->len += BLOCK_BYTES;
 }
 
-/* Log bytes into blocks; stamps of one frame, right for a few blocks at least. */
+/* Splits WAL bytes into blocks. Each block ends with the stamp of the first frame, which is valid
+ * for at least the first few blocks. */
 static void put_log(struct buf *out, const uint8_t *log, size_t len)
 {
     uint32_t stamp = journal_stamp(0, journal_seed(cluster, node, 1, 0));
@@ -80,7 +83,8 @@ static void put_log(struct buf *out, const uint8_t *log, size_t len)
     }
 }
 
-/* { flags, length u16, body }: each a frame with a right head and chain. */
+/* Turns each { flags, length u16, body } of the input into a frame with a valid header and chained
+ * checksum. */
 static void wrap_frames(struct buf *log, const uint8_t *p, size_t n)
 {
     uint32_t crc = journal_seed(cluster, node, 1, 0);
@@ -154,7 +158,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (err == 0) err = io->ops->file_mkdir(io, "/data/log");
     assert(err == 0);
     if (mode == 0) {
-        /* With a right checksum: what stands before it gets read. */
+        /* The manifest gets a valid checksum, so that its text is really parsed. */
         buf_add(&log, data + 1, size - 1);
         put_manifest(io, &log);
     } else {

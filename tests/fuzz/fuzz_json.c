@@ -1,5 +1,6 @@
-/* The input is read as a document, a newline and a path; as CBOR; and as effects. A text must survive being printed and read again.
- * Effects must leave a whole document, and a snapshot that began before them must not see them. */
+/* The input is read in three ways: as a document, a newline and a path; as CBOR; and as effects. A
+ * text must survive being printed and read again. Effects must leave a valid document, and a
+ * snapshot that began before them must not see them. */
 #include "engines/json/document.h"
 #include "engines/json/path.h"
 #include "engines/json/text.h"

@@ -1,6 +1,7 @@
-/* Libraries of functions: the line that names one, the text that registers its functions, and what FUNCTION RESTORE takes. The
- * first byte says how the rest is given. Checked: no bad access, one whole reply, and that what was taken comes back by a
- * dump. */
+/* Fuzzes function libraries: the header line with the name, the code that registers the functions,
+ * and the payload of FUNCTION RESTORE. The first byte selects how the rest is passed. There must be
+ * no invalid memory access and exactly one complete reply, and an accepted library must survive a
+ * dump and restore. */
 #include "shard/exec/shard.h"
 #include "shard/rdb/rdb.h"
 #include "shard/resp/value.h"
@@ -70,7 +71,7 @@ static bool run(const char *word, const struct bytes *args, uint32_t argc)
     return node.out.data[0] != '-';
 }
 
-/* A bulk string's. */
+/* Returns the contents of the last reply, which must be a bulk string. */
 static struct bytes text_of_reply(void)
 {
     const uint8_t *line_end = memchr(node.out.data, '\n', node.out.len);

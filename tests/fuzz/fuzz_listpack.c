@@ -1,4 +1,5 @@
-/* Bytes of any origin: what the checks accept must read the same both ways and encode to itself. */
+/* Reads arbitrary bytes as a listpack. If validation accepts it, it must read the same forwards and
+ * backwards, and encode to the same bytes. */
 #include "shard/ds/listpack.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

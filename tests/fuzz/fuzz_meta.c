@@ -1,5 +1,5 @@
-/* tests/fuzz/fuzz_meta.c: the messages of membership. The first byte chooses the type; what is read can be written and
- * read again. */
+/* tests/fuzz/fuzz_meta.c: fuzzes the messages of cluster membership. The first byte selects the
+ * type. A message that parses must survive being written and parsed again. */
 #include "cluster/control/meta.h"
 #include "shard/base/assert.h"
 

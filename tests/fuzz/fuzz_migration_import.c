@@ -1,6 +1,7 @@
-/* The stream that the target of a slot migration applies. An input is tried as it is, and then as text: a line is a unit,
- * "opcode key argument …", which gets the right lengths and slot and so reaches its command. Checked: no bad access, and
- * whole values in staged slots only. */
+/* Fuzzes the stream that the target of a slot migration applies. Each input is tried as it is, and
+ * then as text. There each line, "opcode key argument …", becomes a WAL record with valid lengths
+ * and slot, so that it reaches its command. There must be no invalid memory access, and all values
+ * must be consistent and in the slots being imported. */
 #include "node/commands.h"
 #include "node/migration/export.h"
 #include "shard/resp/fields.h"
@@ -84,7 +85,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (struct record *r; (r = db_random(target.ks, 0, &target.rng)) != NULL;) {
         struct bytes key = record_key(r);
         assert(value_check(r));
-        bool staged = import_record(OP_DEL, &key, 1); /* The import refuses keys of other slots. */
+        /* The import refuses keys outside the slots being imported, so success proves that this key
+         * is inside. */
+        bool staged = import_record(OP_DEL, &key, 1);
         assert(staged);
     }
     return 0;

@@ -1,7 +1,8 @@
-/* Any value, cut into chunks of any size, comes back equal and in the same encoding. The input describes the value: the decoder
- * only ever gets checksummed bytes of its own process.
+/* Encodes a value in chunks of any size. It must decode to an equal value with the same encoding.
+ * The input only describes the value, because the decoder never gets anything but checksummed bytes
+ * from its own process.
  *
- *   type u8 | chunk size u8 | the string, or lines of elements: number of variants u8, then a text */
+ *   type u8 | chunk size u8 | the string, or one element a line: number of variants u8, then a text */
 #include <math.h>
 
 #include "shard/base/assert.h"

@@ -1,5 +1,5 @@
-/* The first byte chooses a sketch or a time series. The rest is read as its effects, and as its form in a dump of Redis. What is
- * accepted must be sound, and equal to its copy. */
+/* The first byte selects a sketch or a time series. The rest is read as effects on that type, and
+ * as its form in a Redis dump. An accepted value must be consistent, and equal to its copy. */
 #include "engines/sketch/sketch.h"
 #include "engines/timeseries/series.h"
 #include "shard/base/assert.h"

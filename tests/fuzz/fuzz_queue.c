@@ -1,4 +1,5 @@
-/* The input is a queue's effects, as RESTORE takes them. The result must be whole and can be copied. */
+/* The input is a queue's effects, as RESTORE takes them. The resulting queue must be consistent,
+ * and copying it must work. */
 #include "engines/queue/queue.h"
 #include "shard/base/assert.h"
 #include "shard/types/value.h"

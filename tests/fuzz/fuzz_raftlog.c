@@ -1,6 +1,7 @@
-/* tests/fuzz/fuzz_raftlog.c: what comes from a peer or a disk: messages, member lists, segments, meta blocks,
- * snapshots. The first byte chooses the reader. Checked: no bad access, no size beyond the input, and
- * that what is accepted makes sense. */
+/* tests/fuzz/fuzz_raftlog.c: fuzzes what the Raft log reads from peers and from disk: messages,
+ * member lists, segments, meta blocks and snapshots. The first byte selects the reader. There must
+ * be no invalid memory access, no size may exceed the input, and accepted data must be
+ * consistent. */
 #include <stdint.h>
 
 #include "raftlog/raftlog_priv.h" /* lint: allow private-headers, readers are not public */
@@ -16,7 +17,8 @@ static void read_message(struct bytes in)
     struct store_entry entries[RAFT_BATCH_ENTRIES_MAX];
     uint64_t index, offset;
     if (!wire_head_get(&rl, in, &head)) {
-        /* The rest of the reader must not build on who it comes from. */
+        /* Parse the body even if the header is rejected: the body's readers must be safe whoever
+         * sent it. */
         if (in.len < 32) return;
     }
     (void)wire_get_ack(in, &index, &offset);

@@ -1,6 +1,7 @@
-/* tests/fuzz/fuzz_resp_parse.c: requests. The first two bytes choose limits and cuts, the rest is the
- * stream. Checked: no bad access (sanitizers), wire_bytes within the input, arguments inside input or
- * arena, and the same requests, errors and ends however the stream is cut. */
+/* tests/fuzz/fuzz_resp_parse.c: fuzzes the request parser. The first two bytes select the limits
+ * and where the stream is split; the rest is the stream. The sanitizers check memory accesses.
+ * wire_bytes must not exceed the input, and arguments must point into the input or the arena. The
+ * requests, errors and end positions must not depend on the splits. */
 #include <stdint.h>
 #include <stdlib.h>
 
@@ -36,15 +37,16 @@ static void check_request(const struct resp_request *request, const uint8_t *in,
     for (uint32_t i = 0; i < request->argc; i++) {
         struct bytes arg = request->argv[i];
         bool inside = arg.data >= in && arg.data + arg.len <= in + request->wire_bytes;
-        /* Multibulk arguments are views always; inline ones may have been unquoted into the arena,
-         * where reading them below is checked by ASan. */
+        /* Multibulk arguments always point into the input. Inline ones may have been unquoted into
+         * the arena; ASan checks those when they are read below. */
         if (in[0] == '*') assert(inside);
         assert(arg.len < len);
         o->digest = mix(mix(o->digest, &arg.len, sizeof arg.len), arg.data, arg.len);
     }
 }
 
-/* Gives the stream in steps of `step` bytes (0: whole), each call with a block of exactly that size. */
+/* Parses the stream in steps of `step` bytes, or all at once if that is 0. Each call gets a block
+ * of exactly the available size. */
 static void run(const struct resp_limits *limits, const uint8_t *data, size_t size, size_t step,
                 struct outcome *o)
 {

@@ -1,6 +1,7 @@
-/* tests/fuzz/fuzz_resp_value.c: replies. Checked: no bad access (sanitizers), parser and skipper
- * agree, every text is a view into the input, every prefix of a whole reply is incomplete, and
- * memory stays within what the header promises. */
+/* tests/fuzz/fuzz_resp_value.c: fuzzes the reply parser. The sanitizers check memory accesses.
+ * Parsing and skipping must agree, every string must point into the input, every prefix of a
+ * complete reply must count as incomplete, and memory use must stay within the bound that the
+ * parser's header file states. */
 #include <stdint.h>
 #include <stdlib.h>
 
@@ -8,7 +9,7 @@
 #include "shard/base/mem.h"
 #include "shard/resp/value.h"
 
-/* Returns how many values there are. */
+/* Checks a value and its elements, and returns the number of values. */
 static size_t check_value(const struct resp_value *v, const uint8_t *in, size_t len, int depth)
 {
     assert(depth <= RESP_VALUE_DEPTH_MAX);

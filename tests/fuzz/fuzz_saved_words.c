@@ -1,6 +1,7 @@
-/* Fuzzes the readers of saved words (docs/internals/formats/words.md). The input is read as a list of
- * documents, and as terms. Whatever terms are accepted can be searched, saved again and removed. An
- * input that begins with an odd byte is not read itself, but flips bytes of terms that are sound. */
+/* Fuzzes the readers of a saved text index (docs/internals/formats/words.md). The input is read as
+ * a list of documents, and as terms. Accepted terms must be searchable, and can be saved again and
+ * removed. If the first byte is odd, the input instead selects bytes to flip in a valid list of
+ * terms. */
 #include "engines/search/index/saved.h"
 #include "shard/base/assert.h"
 

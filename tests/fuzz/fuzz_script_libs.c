@@ -1,5 +1,6 @@
-/* tests/fuzz/fuzz_script_libs.c: what scripts hand to our C functions: cjson, cmsgpack, struct, patterns, format. The checks
- * are those of the unit test test_script_drawn, which runs them with drawn inputs. */
+/* tests/fuzz/fuzz_script_libs.c: fuzzes the C functions that Lua scripts can call: cjson, cmsgpack,
+ * struct, patterns and format. The unit test test_script_drawn runs the same checks on random
+ * inputs. */
 #include "tests/unit/shard/script/libs.c"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -1,5 +1,7 @@
-/* tests/fuzz/fuzz_search.c: what FT.* read: queries, expressions, definitions, options. The first byte chooses which; arguments are
- * lines. Checked: no bad access (sanitizers), an error says why, and what was read can be explained or read again. */
+/* tests/fuzz/fuzz_search.c: fuzzes the parsers of the FT.* commands: queries, expressions, index
+ * definitions and options. The first byte selects the parser, and each line is an argument. The
+ * sanitizers check memory accesses. An error must have a message, and accepted input must be
+ * explainable or parse again. */
 #include "engines/search/aggregate/rows.h"
 #include "shard/base/mem.h"
 

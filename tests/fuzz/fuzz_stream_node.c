@@ -1,4 +1,5 @@
-/* A node of a stream from anywhere: what is accepted is a stream that is in order. First byte: live, second: dead. */
+/* Loads arbitrary bytes as one node of a stream. If it is accepted, the stream must be consistent.
+ * The first two bytes are the counts of live and of deleted entries. */
 #include "shard/types/stream.h"
 #include "shard/types/value.h"
 

@@ -1,4 +1,5 @@
-/* Any bytes as the text and as the stored form of each temporal type: what is accepted prints as text that reads back equal. */
+/* Reads arbitrary bytes as the text and as the stored form of each temporal type. An accepted value
+ * must print as text that parses to an equal value. */
 #include "engines/graph/value/temporal.h"
 #include "shard/base/assert.h"
 

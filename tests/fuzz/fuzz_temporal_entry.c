@@ -1,4 +1,5 @@
-/* Any bytes as an entry of a key's history: what is accepted is made again, byte for byte, from its arguments. */
+/* Reads arbitrary bytes as an entry of a key's history. Rebuilding an accepted entry from its
+ * arguments must give the same bytes. */
 #include "engines/temporal/entry.h"
 #include "shard/base/assert.h"
 #include "shard/base/buf.h"

@@ -1,5 +1,6 @@
-/* Words, patterns and phrases of a search: the first byte says what is asked, then come documents and at last the question, parted
- * by zero bytes. Whatever they are: what matches a wider question matches, and when all documents have gone nothing is left. */
+/* Fuzzes full-text search by words, patterns and phrases. The first byte selects the kind of query.
+ * Then come the documents and last the query, separated by zero bytes. A document that matches must
+ * also match a broader query, and the index must be empty once all documents are removed. */
 #include <stdlib.h>
 
 #include "engines/search/text/highlight.h"
@@ -11,7 +12,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum { DOCS_MAX = 32 };
 
-/* The bits of the documents that match. */
+/* Returns a bit mask of the documents that match the term. */
 static uint32_t ask(struct text *t, const struct text_term *q)
 {
     struct buf counts, sum;
@@ -86,10 +87,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     while (text_work(t, 1000)) {
     }
     assert(ask(t, &q) == 0);
-    /* The index keeps a buffer for collecting one document. */
+    /* The emptied index may be a little larger than a new one, because it keeps its buffer for
+     * indexing one document. */
     assert(text_bytes(t) < empty + 65536);
     text_free(t);
-    struct buf sum; /* These are counts that another node might send. */
+    struct buf sum; /* Also read the input as term counts from another node. */
     buf_init(&sum, MEM_TEST);
     if (text_counts_add(&sum, bytes_view(data, size)) == RC_OK)
         assert(text_counts_add(&sum, BYTES_LIT("")) == RC_OK);

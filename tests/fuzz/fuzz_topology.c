@@ -1,13 +1,13 @@
-/* tests/fuzz/fuzz_topology.c: what comes from a disk or from another node, read by the topology. The first
- * byte chooses what the rest is:
+/* tests/fuzz/fuzz_topology.c: fuzzes what the topology reads from disk or from another node. The
+ * first byte selects what the rest is:
  *
- *   0  entries { length u16, bytes } for a topology that has a little of everything
- *   1  the same, as bodies: { type u8, length u16, body bytes } in right envelopes
- *   2  a snapshot, given its right checksum
- *   3  a snapshot as it comes
+ *   0  entries { length u16, bytes }, applied to a topology that has a little of everything
+ *   1  entry bodies { type u8, length u16, body bytes }, which get valid envelopes
+ *   2  a snapshot, which gets a valid checksum
+ *   3  a snapshot as it is
  *
- * Whatever is read, all relations hold afterwards, a refusal has a text, and a snapshot that is taken is
- * what would be written. */
+ * All invariants must hold afterwards, a refusal must have a message, and an accepted snapshot must
+ * equal the one that the topology would write. */
 #include "cluster/topology/topology.h"
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
@@ -54,7 +54,8 @@ static struct topo_id id_of(uint8_t n)
     return id;
 }
 
-/* Three groups of ids 0x81 0x82 0x83, with nodes 1 2 3, and node 4 as a replica of the first. */
+/* Builds a topology of three groups (ids 0x81, 0x82, 0x83) with nodes 1, 2 and 3. Node 4 is a
+ * replica in the first group. */
 static struct topology *some_state(void)
 {
     struct topology *t = NULL;

@@ -1,4 +1,5 @@
-/* The input is read twice: as a filter, a newline and attributes; and as effects, whose result must be whole and can be copied. */
+/* The input is read twice: as a filter, a newline and attributes; and as effects on a vector set.
+ * The resulting set must be consistent, and copying it must work. */
 #include "engines/vset/effects.h"
 #include "engines/vset/similar.h"
 #include "shard/base/assert.h"

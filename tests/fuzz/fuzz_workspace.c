@@ -1,4 +1,5 @@
-/* tests/fuzz/fuzz_workspace.c: the arguments of WS CREATE, split at blanks. An id that is read can be written and read again. */
+/* tests/fuzz/fuzz_workspace.c: fuzzes the arguments of WS CREATE, which are the input split at
+ * spaces. A workspace id that parses must survive being written and parsed again. */
 #include "engines/workspace/workspace.h"
 #include "shard/resp/fields.h"
 

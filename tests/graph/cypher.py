@@ -1,4 +1,4 @@
-"""Cypher over RESP3, whose replies carry exact types."""
+"""Runs Cypher queries over RESP3, whose replies carry exact types."""
 
 
 def decoded(value):
@@ -22,7 +22,7 @@ class Graph:
         self.client, self.key = client, key
 
     def table(self, query, *options, **parameters):
-        """Columns and rows."""
+        """Runs a query, and returns its columns and rows."""
         if parameters:
             query = "CYPHER " + "".join(f"`{name}`={literal(value)} " for name, value in parameters.items()) + query
         reply = self.client.call("GRAPH.QUERY", self.key, query, *options)

@@ -63,7 +63,7 @@ def distinct(items, key=sort_key):
 
 
 def bind(element, entity, row):
-    """The row with the element's variable, or None if the entity does not fit."""
+    """Returns the row with the element's variable bound to the entity, or None if the entity does not match."""
     names = set(element.names)
     if names and not (entity.names <= names if entity.ends else names <= entity.names):
         return None
@@ -75,7 +75,7 @@ def bind(element, entity, row):
 
 
 def walks(model, element, node, row, used, length=0):
-    """Yields (last node, row, edges used) for each way along one relationship of a pattern."""
+    """Yields (last node, row, edges used) for each way to traverse one relationship of a pattern."""
     model.steps += 1
     if model.steps > 3000:
         raise TooLarge
@@ -99,7 +99,7 @@ def along(model, path, node, row, used):
 
 
 def matches(model, paths, row, used=()):
-    """No edge is used twice in one match."""
+    """Yields the rows that match the paths. No edge is used twice in one match."""
     if not paths:
         yield row
     for node in model.nodes if paths else ():

@@ -36,7 +36,7 @@ def labels_text(names):
 
 
 def random_graph(rng):
-    """A model, with self-loops and parallel edges, and the statement that creates it."""
+    """Returns a random model graph, with self-loops and parallel edges, and the statement that creates it."""
     ids, model = itertools.count(), ev.Model()
 
     def properties():
@@ -63,7 +63,7 @@ def path_text(path):
 
 
 class Query:
-    """The first letter of a variable tells what it holds: n a node, e an edge, v a value."""
+    """A random query with its expected rows. A variable's first letter gives its kind: n a node, e an edge, v a value."""
 
     def __init__(self, rng, model):
         self.rng, self.model, self.numbers = rng, model, itertools.count()
@@ -136,7 +136,7 @@ class Query:
     def where(self, probability):
         return combined(" WHERE {}", bool, self.predicate()) if self.chance(probability) else Expression("", lambda _: True)
 
-    # ---- patterns. `named` collects the variables of a MATCH; None: there may be no new ones.
+    # ---- Patterns. `named` collects the variables of a MATCH. If it is None, no new variables may be introduced.
 
     def element(self, kind, named):
         names = self.rng.sample(LABELS if kind == "n" else TYPES, self.rng.choice([0, 0, 0, 1, 1, 1, 2])) + ["Unknown"] * self.chance(0.01)
@@ -224,7 +224,7 @@ class Query:
         self.rows = list(filter(where, self.rows))
 
     def write(self):
-        """Changes the model too. Clauses that follow must see all of the change."""
+        """Adds a writing clause and applies it to the model. Later clauses must see all of the change."""
         name, key, value, label = self.known("ne"), self.rng.choice(KEYS), self.constant(), self.rng.choice(LABELS)
         if not name:
             return

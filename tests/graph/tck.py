@@ -50,7 +50,7 @@ def scenarios(kit, folder):
                 yield f"{name}#{number}" if examples else name, background + steps, example
 
 
-# ---- values: the kit's notation is read into the shape of a reply, and both are compared as canonical text
+# ---- Values. The kit's notation is parsed into the shape of a reply, and both are compared as canonical text.
 
 class Notation:
     WORDS = {"null": None, "true": True, "false": False}
@@ -157,7 +157,7 @@ def check_result(step, result):
 
 
 def run_scenario(kit, g, steps):
-    """Raises Failed or ReplyError."""
+    """Runs one scenario, and raises Failed or ReplyError if it does not pass."""
     parameters, result, before = {}, None, set()
     for step in steps:
         if step.text in ("an empty graph", "any graph"):

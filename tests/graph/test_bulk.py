@@ -1,4 +1,4 @@
-"""GRAPH.BULK: the batches of falkordb-bulk-loader."""
+"""Tests GRAPH.BULK with the batches that falkordb-bulk-loader sends."""
 import random
 import struct
 

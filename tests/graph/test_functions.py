@@ -1,4 +1,4 @@
-"""Values and functions where the TCK says nothing."""
+"""Tests the values and functions that the TCK does not cover."""
 import json
 import random
 import re
@@ -82,7 +82,7 @@ def test_the_examples_of_the_manual(g):
 
 
 def test_odd_arguments_get_a_result_or_an_error(g):
-    """Every function of the manual, operator and procedure. Most useful on a node under sanitizers."""
+    """Calls every documented function, operator and procedure with odd arguments. This is most useful on a node under sanitizers."""
     rng, listed = random.Random(1), "".join(re.findall(r"^\| [a-z ]+ \|(.*)", MANUAL, re.M))
     functions = [*re.findall(r"([a-z][\w.]*)(?:[,;(]| \|)", listed), "datetime.truncate", "time.truncate", "toFloatList"]
     procedures = [name for name, _ in g.rows("CALL dbms.procedures()")]

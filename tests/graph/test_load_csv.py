@@ -1,4 +1,4 @@
-"""LOAD CSV: files as people save them, and nothing outside the import folder."""
+"""Tests LOAD CSV on files as common tools save them, and that it reads nothing outside the import folder."""
 import csv
 import io
 import os
@@ -43,7 +43,7 @@ def test_lists_and_separators(site):
 
 
 def test_random_records_come_back_as_python_wrote_them(site):
-    """The sort keeps all rows while the reader goes on."""
+    """The query's sort holds all rows while the CSV reader moves on, and they must stay intact."""
     rng, text = random.Random(1), io.StringIO()
     records = [[f"{i:05}", *("".join(rng.choices('a,"\n\r é', k=rng.choice((1, 5, 3000)))) for _ in range(rng.randrange(4)))] for i in range(400)]
     csv.writer(text).writerows(records)

@@ -1,4 +1,4 @@
-"""Ways that spare a scan: each gives what the plain way gives, and touches few rows."""
+"""Tests the query plans that avoid a scan. Each must give the same result as the plain plan, and touch few rows."""
 import random
 import re
 
@@ -65,7 +65,8 @@ def test_an_order_over_edges_that_lack_the_key(people):
 
 
 def test_further_best_paths_are_searched_from_both_ends(g):
-    """The target has one way in, so most branches are empty. A search from the start alone would hold the whole graph to learn that."""
+    """The target has only one incoming path, so most branches lead nowhere. A search from the start alone would have to hold the whole
+    graph in memory to find that out."""
     g.rows("UNWIND range(0, 29999) AS i CREATE ()")
     g.rows("MATCH (a) UNWIND [1, 2, 3] AS j MATCH (b) WHERE id(b) = (id(a) * 3 + j) % 30000 CREATE (a)-[:R {w: 1 + id(a) % 7 + j}]->(b)")
     g.rows("MATCH (a) WHERE id(a) = 17777 CREATE (a)-[:R]->()-[:R]->(:End)")

@@ -1,4 +1,4 @@
-"""Procedures against their definitions, computed the slow way."""
+"""Compares the graph procedures with their definitions, computed the slow way."""
 import math
 import random
 import re
@@ -18,7 +18,8 @@ SEEDS = range(100 if FULL else 6)
 
 
 def random_graph(g, rng):
-    """Labels by node, and edges. There are self-loops, parallel edges, weights of 0 and a gap in the ids."""
+    """Creates a random graph, and returns the labels of each node and the edges. It has self-loops, parallel edges, weights of 0 and a gap
+    in the ids."""
     parts = [f"(n{i}:{rng.choice('AAAB')})" for i in range(10)]
     parts += [f"(n{rng.randrange(10)})-[:{rng.choice('RRS')} {literal({'w': rng.choice([0, 1, 2, 2.5, 7, None]), 'c': rng.randrange(5)})}]->(n{rng.randrange(10)})"
               for _ in range(rng.randint(10, 26))]
@@ -28,7 +29,7 @@ def random_graph(g, rng):
 
 
 def simple_paths(edges, nodes):
-    """All lists of edges that go on from the last of these nodes and meet no node twice."""
+    """Yields every list of edges that continues from the last of `nodes` without visiting a node twice."""
     for edge in edges:
         if edge.source == nodes[-1] and edge.target not in nodes:
             yield [edge]
@@ -55,7 +56,7 @@ def betweenness(out):
 
 
 def spread(out, choose, rounds):
-    """Each node takes a label from among its own and its neighbours'."""
+    """Label propagation: in each round, every node takes one of its own and its neighbours' labels."""
     labels = {v: v for v in out}
     for _ in range(rounds):
         labels = {v: choose([labels[u] for u in out if u == v or u in out[v] or v in out[u]]) for v in out}
@@ -158,7 +159,7 @@ def test_full_text_queries(g):
 
 @pytest.mark.full
 def test_a_search_for_each_new_node_takes_linear_time(g):
-    """Catching up with all new nodes at each search would be 2.5 billion steps."""
+    """If each search had to process all the new nodes again, this would take 2.5 billion steps."""
     g.rows("CREATE FULLTEXT INDEX FOR (d:Doc) ON (d.t)")
     assert g.rows("UNWIND range(1, 50000) AS i CREATE (d:Doc {t: 'w' + i}) WITH d CALL db.idx.fulltext.queryNodes('Doc', d.t) YIELD node "
                   "WITH * WHERE node = d RETURN count(*)", "TIMEOUT", 90_000) == [[50_000]]

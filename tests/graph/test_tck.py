@@ -1,4 +1,4 @@
-"""The openCypher TCK: exactly the scenarios of tck-failures.txt fail."""
+"""Runs the openCypher TCK. Exactly the scenarios listed in tck-failures.txt must fail."""
 import re
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""User-defined functions: their values, their limits, and that their libraries are kept like other data."""
+"""Tests user-defined functions: their values, their limits, and that their libraries are persisted like other data."""
 import math
 import os
 import random
@@ -21,7 +21,7 @@ from moonlib.together import client_of, of_threads, together, until
 from moonlib.workspaces import Workspace, refusal
 
 PATIENT = ["--graph-udf-timeout-ms", "600000", "--graph-timeout-ms", "0"]
-# `t.run(code, …)` evaluates an expression over the further arguments, which are `a`.
+# `t.run(code, …)` evaluates a JavaScript expression, in which the array `a` holds the remaining arguments.
 TOOLS = "falkor.register('echo', x => x); falkor.register('run', (code, ...a) => eval(code));"
 
 
@@ -123,7 +123,8 @@ def test_memory_is_bounded_and_a_killed_process_is_replaced(node, g):
     for code in "{ const all = []; for (;;) all.push({text: 'x' + all.length}) }", "new Uint8Array(2 ** 30).fill(1).length":
         with pytest.raises(ReplyError, match="graph-udf-memory"):
             run(g, code)
-    assert run(g, "{ let n = 0; for (let i = 0; i < 400; i++) n += new Uint8Array(2 ** 20).fill(1)[i]; n }") == 400  # Garbage does not count.
+    # Garbage does not count against the memory limit.
+    assert run(g, "{ let n = 0; for (let i = 0; i < 400; i++) n += new Uint8Array(2 ** 20).fill(1)[i]; n }") == 400
     for pid in children(node):
         os.kill(pid, signal.SIGKILL)
         until(lambda pid=pid: ") Z" in Path(f"/proc/{pid}/stat").read_text(encoding="ascii") and len(os.listdir(f"/proc/{pid}/task")) == 1)
@@ -158,7 +159,7 @@ def test_libraries_are_managed():
         g = Graph(c)
         load(c, "z", "const base = 1; function twice(x) { return 2 * x }")
         load(c, "a", code := "const start = twice(base); falkor.register('text.f', () => start)")
-        load(c, "z", "const base = 5; function twice(x) { return 2 * x }")  # It keeps its place before `a`.
+        load(c, "z", "const base = 5; function twice(x) { return 2 * x }")  # The replaced library still loads before `a`.
         c.call("FUNCTION", "LOAD", library("lua"))
         assert g.value("a.text.f()") == 10
         assert c.call("GRAPH.UDF", "LIST", "a", "WITHCODE") == [[b"library_name", b"a", b"functions", [b"text.f"], b"library_code", code.encode()]]
@@ -182,7 +183,7 @@ def test_libraries_are_managed():
         c.call("GRAPH.UDF", "FLUSH")
         assert "Unknown function" in refusal(c, "GRAPH.QUERY", "g", "RETURN a.text.f()")
         assert (c.call("GRAPH.UDF", "LIST"), c.call("FCALL", "lua", 0)) == ([], 1)
-        c.send(encode(["GRAPH.UDF", "LOAD", "endless", "falkor.log('it began'); for (;;);"]))  # The node stops beside it.
+        c.send(encode(["GRAPH.UDF", "LOAD", "endless", "falkor.log('it began'); for (;;);"]))  # The node must be able to stop while this load runs.
         until(lambda: "it began" in node.log_tail())
 
 
@@ -200,7 +201,7 @@ def test_changing_libraries_needs_the_rights_of_function(node):
 
 
 def redeploy_lua(c):
-    """Redeploys as a program would that knows only Lua, on a node that has the library `t`."""
+    """Redeploys functions as a program that knows only Lua would, on a node that has the JavaScript library `t`."""
     c.call("FUNCTION", "LOAD", library("t1"))
     dump = c.call("FUNCTION", "DUMP")
     assert b"javascript" not in dump and c.call("FUNCTION", "STATS")[3][1] == [b"libraries_count", 1, b"functions_count", 1]
@@ -285,7 +286,7 @@ def test_redis_follows_a_node_with_libraries(node):
 def test_a_cluster_has_the_libraries_on_every_node():
     with start_cluster(primaries=2, args=PATIENT) as cluster:
         first, second = cluster.nodes
-        for member in first, second:  # FalkorDB's clients send it to every primary.
+        for member in first, second:  # FalkorDB's clients send this command to every primary.
             assert member.call("GRAPH.UDF", "LOAD", "t", TOOLS) == b"OK"
         replica = cluster.add(primary=first)
         assert len(all_agree([first, second, replica])["libraries"]) == 1

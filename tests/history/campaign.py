@@ -1,7 +1,7 @@
-"""Laps of load on one data directory, each lap's history judged, with kill -9, clean stops and other settings in between.
+"""Runs laps of load on one data directory and checks each lap's history. Between laps come kill -9, clean stops and changes of settings.
 
-A lap begins with what is stored, and ends with what is stored: behind a crash, what the next start shows. So what one
-recovery dropped must stay dropped: the next lap begins without it.
+A lap's history begins and ends with the stored data, which after a crash is what the next start shows. So what one recovery dropped must
+stay dropped, because the next lap begins without it.
 """
 import collections
 import contextlib
@@ -20,9 +20,9 @@ from workload import BY_GRAPH, draw_kinds, make_groups
 
 CHECKERS = 2  # the number of checking processes
 TOLD_MAX = 3  # At most this many failing groups are reported.
-SETUPS = [(3, 3, 6), (3, 3, 6), (3, 3, 1), (2, 8, 2), (4, 1, 12)]  # Each setup is the processes, the connections of each, and the longest pipeline.
+SETUPS = [(3, 3, 6), (3, 3, 6), (3, 3, 1), (2, 8, 2), (4, 1, 12)]  # Each setup is (number of processes, connections per process, longest pipeline).
 KILLED_AT_ONCE = 0.2  # This share of the starts is killed at once.
-AT_WORK = ("kill", "stop at work")  # Clients notice these endings.
+AT_WORK = ("kill", "stop at work")  # These ways to end a lap interrupt the running clients.
 STARTS_MAX = 25  # A folder is reused this often at most, because each start has more to recover.
 FAILED_FOLDER = os.path.join(ROOT, "build", "history")
 
@@ -35,7 +35,7 @@ class Violation(AssertionError):
 
 
 def judge(task):
-    """Text, or None."""
+    """Checks one group's history, and returns a description of the violation or None."""
     kind, keys, initial, ops, final = task
     if kind in BY_GRAPH:
         return graph.check(kind, keys, initial, ops, final)
@@ -72,8 +72,8 @@ def start_drawn_moon(settings, folder):
 
 
 class Campaign:
-    """`start(settings, folder)` gives a server; `settings(rng)` draws what it is started with; `beside(server)`: a context
-    in which a lap is played."""
+    """Runs laps of random clients against a server. `start(settings, folder)` starts the server, `settings(rng)` picks its settings, and
+    `beside(server)` is a context manager around each lap."""
 
     def __init__(self, seed, folder, places, start=start_drawn_moon, settings=draw_settings, lap_seconds=(0.1, 1.3),
                  endings=("kill", "kill", "kill when quiet", "stop at work", "stop", "stay"), beside=contextlib.nullcontext):
@@ -87,7 +87,7 @@ class Campaign:
         self.judging = 0.0
 
     def run(self, seconds, operations=0):
-        """Until so many seconds have passed and so many operations were done; at least three laps. Raises Violation."""
+        """Runs at least three laps, until `seconds` have passed and `operations` were done. Raises Violation if a check fails."""
         deadline = time.monotonic() + seconds
         before = None
         try:
@@ -114,7 +114,7 @@ class Campaign:
             self.counts.update([f"{self.drawn.shards} shards", str(self.drawn.io), str(self.drawn.fsync)])
 
     def settle(self, before):
-        """Judges the lap before by what is stored now, and returns the stored by key."""
+        """Checks the previous lap against the data that is stored now, and returns that data by key."""
         if before is None:
             return {}
         with self.server.client() as client:

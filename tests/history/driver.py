@@ -1,8 +1,8 @@
-"""Clients against a running server, in several processes, and the history of what they asked and were told.
+"""Runs clients against a server in several processes, and records the history of their requests and replies.
 
-Each process serves its connections with one poll loop and stamps an operation with CLOCK_MONOTONIC before it is
-sent and behind the recv that completed its reply: the true moments lie inside. A connection that the server closes
-leaves its last pipeline without replies.
+Each process serves its connections with one poll loop. It stamps an operation with CLOCK_MONOTONIC before sending it and after the recv
+that completes its reply, so the operation took effect between the two. If the server closes a connection, its last pipeline stays
+without replies.
 """
 import gc
 import multiprocessing
@@ -66,7 +66,7 @@ def parse(raw, at):
 
 
 class Connection:
-    """One of a client's, and those that follow it when it left in the middle of a pipeline."""
+    """One client connection, which is replaced by a new one when it disconnects in the middle of a pipeline."""
 
     def __init__(self, port, session):
         self.port, self.history, self.failure = port, [], None
@@ -79,7 +79,7 @@ class Connection:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def begin(self, answer=None):
-        """Sends the next pipeline. Returns False if the connection has left and another took its place."""
+        """Sends the next pipeline. Returns False if the connection deliberately disconnected and was replaced."""
         self.batch = self.steps_of.send(answer)
         self.replies, self.partly = [], []
         words = []
@@ -105,7 +105,7 @@ class Connection:
         self.open(self.session.next())
 
     def read(self):
-        """True when the pipeline is answered."""
+        """Reads what has arrived, and returns True once the whole pipeline is answered."""
         data = self.socket.recv(RECV_BYTES)
         now = time.monotonic_ns()
         if not data:
@@ -140,7 +140,7 @@ class Connection:
             self.failure = f"{step.command}: {value}"
 
     def end(self):
-        """The server is gone: what was not answered may have happened."""
+        """Call this when the server is gone. Unanswered commands may or may not have taken effect."""
         for step in (self.batch or [])[len(self.replies):]:
             if step.group is not None:
                 self.history.append((step.group, Op(self.conn, self.sent, None, step.command, None)))
@@ -169,7 +169,7 @@ def serve(connections, deadline):
             connection.end()
 
     def come(connection):
-        """Something to read; the descriptor is watched on until the pipeline is answered."""
+        """Handles a readable socket. Its descriptor stays registered until the pipeline is answered."""
         fd = connection.socket.fileno()
         try:
             whole = connection.read()
@@ -214,8 +214,8 @@ def client_process(pipe, port, sessions, seconds):
 
 
 def play(port, groups, kinds, seed, lap, seconds, setup, during=None):
-    """`kinds`: what is asked about; `setup`: (processes, connections of each, depth). `during(seconds)` runs meanwhile, here. Returns (a list of operations
-    per group, whether connections were lost, failures)."""
+    """Runs one lap. `kinds` selects the groups to use, and `setup` is (processes, connections per process, pipeline depth).
+    `during(seconds)` runs in this process meanwhile. Returns (a list of operations per group, whether connections were lost, failures)."""
     processes, each, depth = setup
     clients = processes * each
     children = []
@@ -242,7 +242,7 @@ def play(port, groups, kinds, seed, lap, seconds, setup, during=None):
 
 
 def read_back(client, groups):
-    """All that is stored in these groups: per group a dict."""
+    """Reads all data of these groups, and returns one dict per group."""
     stored = []
     for group in groups:
         readers = [reader_of(type_of(key), key) for key in group.keys]

@@ -1,8 +1,8 @@
-"""A server and its clients in one process and in a time of its own, to see that the checkers have teeth.
+"""Simulates a server and its clients in one process on simulated time, to show that the checkers find bugs.
 
-It runs each command whole, unless a bug is planted that lets others in between or forgets something. One seed, one
-history. A correct one already does all that Moon may do: commands of one connection that share no key run in any order, and what was not
-answered before a crash may be gone.
+It runs each command atomically, unless a planted bug lets others interleave or loses something. A seed determines the history. Even
+without a bug it uses all the freedom that Moon has: commands of one connection that share no key run in any order, and what was not
+answered before a crash may be lost.
 """
 import collections
 import random
@@ -27,7 +27,7 @@ class World:
         return self.clock
 
     def play(self, events):
-        """Runs so many events. Returns a list of operations per group; the last ones may lack replies."""
+        """Simulates `events` events, and returns a list of operations per group. The last operations may lack replies."""
         self.start, self.log, self.gate = dict(self.db), [], 0
         connections = [Connection(self, conn) for conn in range(self.clients)]
         for _ in range(events):
@@ -41,7 +41,7 @@ class World:
         return histories
 
     def steps(self, command):
-        """A generator that yields where others may come in between, and returns the reply."""
+        """Runs a command as a generator. It yields where other clients may interleave, and returns the reply."""
         if self.bug and self.bug.steps:
             return (yield from self.bug.steps(self, command))
         return (yield from self.whole(command))
@@ -108,7 +108,7 @@ class Connection:
             self.answer = (self.sent, self.world.tick(), [self.replies[i] for i in range(len(self.batch))])
 
     def advance(self):
-        """One step of one command that nothing of this connection must precede."""
+        """Runs one step of a command that does not have to wait for an earlier one of this connection."""
         world = self.world
         ready = [i for i in self.waiting if self.is_free(i)]
         if not ready:
@@ -155,7 +155,7 @@ class Connection:
 
 # ---- planted bugs
 
-REFUSED = Exec(((b"", b""),), ())  # It watches a key that never has this value.
+REFUSED = Exec(((b"", b""),), ())  # This EXEC always fails, because it watches a key for a value that the key never has.
 
 
 class Bug:
@@ -165,7 +165,8 @@ class Bug:
 
 
 def in_parts(names, cut):
-    """`cut(command)`: the commands it falls into; replies are joined."""
+    """Returns a bug that runs the named commands non-atomically. `cut(command)` splits one into several commands, whose replies are
+    joined."""
     def steps(world, command):
         if isinstance(command, Exec) or command[0] not in names:
             return (yield from world.whole(command))
@@ -233,7 +234,7 @@ def gap_in_smove(world, command):
 
 
 def store_of_old(*names):
-    """The sources are read, then others come, then the target is written."""
+    """A bug: other clients can run between reading the sources and writing the target."""
     def steps(world, command):
         if command[0] not in names:
             return (yield from world.whole(command))
@@ -273,7 +274,7 @@ def needless_refusal(world, command):
 
 
 def stale_read(world, command):
-    """One GET in ten is answered from what was there a while ago."""
+    """A bug: one GET in ten is answered from an earlier state."""
     if command[0] == "GET" and world.rng.random() < 0.1 and len(world.log) > 30:
         old = dict(world.start)
         for changed in world.log[:-30]:
@@ -283,7 +284,7 @@ def stale_read(world, command):
 
 
 def half_of_last(world, log):
-    """One part of the last transaction of two keys or more is dropped."""
+    """A bug: a crash drops one part of the last transaction that had two or more keys."""
     for i in range(len(log) - 1, -1, -1):
         if len(log[i]) > 1:
             kept = dict(list(log[i].items())[1:])
@@ -308,7 +309,7 @@ def not_isolated_script(world, command):
 
 
 def served_twice(world, command):
-    """Gives a blocked client an element that another client also takes."""
+    """A bug: a blocked client gets an element that another client also takes."""
     if command[0] not in ("BLPOP", "BLMOVE") or command[1] not in world.db:
         return (yield from world.whole(command))
     scratch = dict(world.db)

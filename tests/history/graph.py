@@ -1,12 +1,14 @@
-"""Is a history strictly serializable? By its dependency graph, for kinds of groups whose keys tell the order of their versions.
+"""Checks whether a history is strictly serializable, by its dependency graph. It works for kinds of groups whose values reveal the order
+of their versions.
 
-Adya's edges (Adya, Liskov, O'Neil: Generalized isolation level definitions, ICDE 2000) inferred from values as Elle
-does (Kingsbury, Alvaro: Elle, VLDB 14(3), 2020): ww writer to next writer, wr writer to reader, rw reader to the
-writer of the next version; beside them real time (answered before the other was sent) and, on one connection, the order of what shares
-a key. The history is strictly serializable only if this graph has no cycle. Real time costs two edges per
-operation: a chain of moments, where an operation leads to the moment of its reply and is led to by the last moment before it was sent.
+The edges are Adya's (Adya, Liskov, O'Neil: Generalized isolation level definitions, ICDE 2000), inferred from values as Elle does
+(Kingsbury, Alvaro: Elle, VLDB 14(3), 2020): ww from a writer to the next writer, wr from a writer to its reader, and rw from a reader to
+the writer of the next version. Further edges stand for real time (one operation was answered before the other was sent), and for the
+order of one connection's operations that share a key. The history is strictly serializable only if this graph has no cycle. Real time
+takes only two edges per operation, through a chain of nodes for moments in time: an operation points to the moment of its reply, and the
+last moment before it was sent points to it.
 
-The cost grows with the number of operations, not with how many overlap: these groups may be large.
+The cost grows with the number of operations and not with how many overlap, so these groups may be large.
 """
 import bisect
 import collections
@@ -22,7 +24,7 @@ class Anomaly(Exception):
 
 
 class History:
-    """Operations by index, and per key its versions in order, the first being what was there before all."""
+    """The operations by index, and each key's versions in order, starting with its initial value."""
 
     def __init__(self, keys, initial, ops, final):
         self.keys = frozenset(keys)
@@ -72,7 +74,7 @@ class History:
 
 
 class Registers(History):
-    """Each key has one connection that writes it, in its own order."""
+    """A history in which only one connection writes each key, so that connection's order is the order of the versions."""
 
     @staticmethod
     def reader(key):
@@ -86,7 +88,7 @@ class Registers(History):
 
 
 class Lists(History):
-    """A list names its versions itself: each read must be a beginning of what the list was at the end."""
+    """A history of append-only lists. Each read must be a prefix of the final list, which gives the order of the versions."""
 
     @staticmethod
     def reader(key):
@@ -122,7 +124,7 @@ def parts(op):
     return [(op.command, op.reply)]
 
 
-# ---- the graph: nodes 0 … n-1 are operations, from n on moments
+# ---- The graph. Nodes 0 … n-1 are operations, and the nodes from n on are moments in time.
 
 def build(history):
     ops = history.ops
@@ -214,7 +216,8 @@ STARTS_MAX = 400
 
 
 def smallest_cycle(edges, count):
-    """Returns a cycle with the fewest operations as a list of (node, outgoing Edge), without moments. Returns None if there is no cycle."""
+    """Returns a cycle with the fewest operations as a list of (node, outgoing Edge), without the graph's nodes for moments in time. Returns
+    None if there is no cycle."""
     best = None
     for members in components(edges):
         for start in sorted(node for node in members if node < count)[:STARTS_MAX]:
@@ -225,7 +228,7 @@ def smallest_cycle(edges, count):
 
 
 def cycle_from(start, edges, members, count):
-    """Breadth first, where moments cost nothing."""
+    """Searches breadth first for a cycle through `start`. Nodes for moments in time do not count towards its length."""
     came, queue, cost = {}, collections.deque([start]), {start: 0}
     while queue:
         node = queue.popleft()

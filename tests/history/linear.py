@@ -1,18 +1,18 @@
-"""Is a history of one group of keys linearizable? Groups share no keys and no operation spans two, so the whole
-history is linearizable (and, operations being transactions, strictly serializable) if and only if each group's is:
-Herlihy, Wing: Linearizability, TOPLAS 12(3), 1990, theorem 1.
+"""Checks whether the history of one group of keys is linearizable. Groups share no keys and no operation spans two, so the whole history
+is linearizable if and only if each group's is (Herlihy, Wing: Linearizability, TOPLAS 12(3), 1990, theorem 1). As the operations are
+transactions, it is then strictly serializable too.
 
-The search is Wing and Gong's (Testing and verifying concurrent objects, JPDC 17, 1993) with Lowe's memory of
-configurations seen (Testing for linearizability, CCPE 29(4), 2017): choose an operation that nothing must precede, run it on the
-model, go on, go back when stuck. A configuration is the set of operations done and the state they left. Two things
-keep it small: an operation that fits and whose reply says that it changed nothing is taken at once, which loses no solution, as
-it only comes earlier than elsewhere; and the set is written as (all below `base`, bits from there on, bits of those without a reply).
+The search is Wing and Gong's (Testing and verifying concurrent objects, JPDC 17, 1993), with Lowe's cache of visited configurations
+(Testing for linearizability, CCPE 29(4), 2017). It picks an operation that no other must precede, runs it on the model, continues, and
+backtracks when stuck. A configuration is the set of applied operations and the resulting state. Two things keep the search small. An
+operation that fits, and whose reply shows that it changed nothing, is applied at once, which loses no solution. And the set is stored as
+(all below `base`, bits from there on, bits of the unanswered operations).
 
-What must precede: an operation answered before the other was sent; an earlier one of the same connection that
-shares a key (between others a connection promises no order).
+An operation must precede another if it was answered before the other was sent, or if it is an earlier one of the same connection that
+shares a key. A connection promises no order between other operations.
 
-An operation without a reply (its server was killed) may have happened at any time after it was sent, or never; those
-behind it on its connection that share a key, only if it had.
+An operation without a reply (its server was killed) may have happened at any time after it was sent, or never. Later operations of its
+connection that share a key can have happened only if it did.
 """
 import collections
 
@@ -31,7 +31,7 @@ Verdict = collections.namedtuple("Verdict", "ok decided steps path state stuck")
 
 
 class Search:
-    """Operations by index: first those with a reply, by the time they were sent, then those without."""
+    """The search for a linearization. It indexes the answered operations first, in the order of sending, and then the unanswered ones."""
 
     def __init__(self, keys, initial, ops, final=None):
         """`initial` and `final` are dicts. `final` was read after all operations, and is None if it was not read."""
@@ -39,7 +39,7 @@ class Search:
         self.start = tuple(initial.get(key) for key in keys)
         self.end = None if final is None else tuple(final.get(key) for key in keys)
         told = [op for op in ops if op.done is not None]
-        # Without a reply a read says nothing.
+        # A read without a reply constrains nothing, so it is left out.
         untold = [op for op in ops if op.done is None and not model.is_read(op.command)]
         self.told = len(told)
         self.ops = sorted(told, key=lambda op: op.sent) + sorted(untold, key=lambda op: op.sent)
@@ -51,7 +51,7 @@ class Search:
         self.applied = {}
 
     def find_before(self):
-        """For each operation, finds those of its connection that must precede it although they were in flight together."""
+        """For each operation, finds the earlier ones of its pipeline that must precede it because they share a key."""
         before, under_way = [None] * len(self.ops), collections.defaultdict(list)
         for i in sorted(range(len(self.ops)), key=lambda i: (self.sent[i], i)):
             op = self.ops[i]
@@ -88,8 +88,8 @@ class Search:
         return True
 
     def look(self, base, bits, extra, state, path):
-        """Applies the operations that change nothing. Returns what is done then, the operations that may come next in the order of their
-        replies, and those whose replies do not fit."""
+        """Applies all ready operations that change nothing. Returns the set of applied operations, the candidates for the next one in the
+        order of their replies, and those whose replies do not fit."""
         while True:
             horizon, i, choices, stuck, took = NEVER, base, [], [], False
             while i < self.told and self.sent[i] <= horizon:
@@ -206,13 +206,13 @@ PLAIN_WRITES = {"SET", "MSET", "INCR", "INCRBY", "DECRBY", "GETSET", "RPUSH", "L
 
 
 def must_touch(op, watched):
-    """Whether it wrote one of these keys whatever was there."""
+    """Returns whether the operation wrote one of the watched keys regardless of the state."""
     if isinstance(op.command, model.Exec):
         return op.reply is not None and any(must_touch(op._replace(command=one), watched) for one in op.command.commands)
     return op.command[0] in PLAIN_WRITES and not watched.isdisjoint(op.command[1:])
 
 
-# ---- telling
+# ---- Reports
 
 TOLD_BEFORE = 12
 SHOWN_MAX = 20  # At most this many items of a list are shown.
@@ -262,7 +262,7 @@ def show_state(keys, state):
 
 
 def tell(op, origin):
-    """Times in µs since `origin`."""
+    """Formats an operation for a report, with times in µs since `origin`."""
     sent = (op.sent - origin) // 1000
     if op.done is None:
         return f"[{sent} … no reply] conn {op.conn}: {show_command(op.command)}"

@@ -1,7 +1,7 @@
-"""What each command means: a plain function over one dict of keys, all at once.
+"""Defines what each command means, as a plain atomic function over one dict of keys.
 
 Values never change in place, so that states can be compared and remembered: strings are bytes, lists tuples,
-sets frozensets, sorted sets frozensets of (member, score). A key that is not there is not in the dict. Replies
+sets frozensets, sorted sets frozensets of (member, score). A missing key is not in the dict. Replies
 are int, bytes, None, "OK", Err, list, or frozenset where order means nothing.
 """
 import collections
@@ -23,7 +23,7 @@ class Exec(collections.namedtuple("Exec", "watched commands")):
 
 
 def put(db, key, value):
-    """A container that became empty is no key."""
+    """Stores a value. An empty container deletes the key."""
     if value or isinstance(value, bytes):
         db[key] = value
     else:
@@ -142,7 +142,7 @@ def cmd_lpush(db, key, *items):
 
 
 def take(db, key, side):
-    """Pops one item, which must be there."""
+    """Pops one item from a list, which must not be empty."""
     items = db[key]
     put(db, key, items[1:] if side == b"LEFT" else items[:-1])
     return items[0] if side == b"LEFT" else items[-1]
@@ -178,21 +178,21 @@ def cmd_rpoplpush(db, source, target):
 
 
 def cmd_lmpop(db, _numkeys, *rest):
-    """One item; `rest` is keys and a side."""
+    """Pops one item. `rest` is the keys and a side."""
     for key in rest[:-1]:
         if key in db:
             return [key, [take(db, key, rest[-1])]]
     return None
 
 
-# A blocking command either gets an element at some moment, or there was a moment without any.
+# A blocking command is modelled as its non-blocking form: it gets an element at some moment, or there was a moment without any.
 
 def cmd_blmpop(db, _timeout, *rest):
     return cmd_lmpop(db, *rest)
 
 
 def cmd_blpop(db, *rest):
-    """`rest`: keys and how long."""
+    """`rest` is the keys and the timeout."""
     return next(([key, take(db, key, b"LEFT")] for key in rest[:-1] if key in db), None)
 
 
@@ -304,7 +304,7 @@ def crossed(db, keys):
 
 
 def cmd_zunion(db, _numkeys, *rest):
-    """`rest`: keys and WITHSCORES."""
+    """`rest` is the keys and WITHSCORES."""
     return ranked(united(db, rest[:-1]).items())
 
 
@@ -313,7 +313,7 @@ def cmd_zinter(db, _numkeys, *rest):
 
 
 def cmd_zmpop(db, _numkeys, *rest):
-    """The member of the lowest score; `rest` is keys and MIN."""
+    """Pops the member with the lowest score. `rest` is the keys and MIN."""
     for key in rest[:-1]:
         if key in db:
             member, score = ranked(db[key])[:2]
@@ -345,7 +345,7 @@ SWAP = b"""local a, b = redis.call('GET', KEYS[1]), redis.call('GET', KEYS[2])
 if b then redis.call('SET', KEYS[1], b) else redis.call('DEL', KEYS[1]) end
 if a then redis.call('SET', KEYS[2], a) else redis.call('DEL', KEYS[2]) end
 return {a, b}"""
-# The same, of keys that turn up when it has written, or read.
+# Variants of the scripts above that use an undeclared key only after they have written or read.
 LATE_TRANSFER = b"redis.call('DECRBY', KEYS[1], ARGV[2]) return redis.call('INCRBY', ARGV[1], ARGV[2])"
 LATE_READ_ALL = b"""local out = {redis.call('GET', KEYS[1])}
 for i, k in ipairs(ARGV) do out[i + 1] = redis.call('GET', k) end return out"""
@@ -372,7 +372,7 @@ def cmd_eval(db, script, _numkeys, *rest):
     return SCRIPTS[script](db, *rest)
 
 
-# ---- all of them
+# ---- Functions on any command
 
 TABLE = {name[len("cmd_"):].upper(): function for name, function in list(globals().items()) if name.startswith("cmd_")}
 TABLE.update(UNLINK=cmd_del, TOUCH=cmd_exists, SUNIONSTORE=storing(cmd_sunion), SINTERSTORE=storing(cmd_sinter),
@@ -383,7 +383,7 @@ READS = {"GET", "STRLEN", "MGET", "EXISTS", "TOUCH", "LLEN", "LRANGE", "SMEMBERS
 
 
 def run(db, command):
-    """The reply; what it changes is changed in `db`. Of an Exec whose watched keys changed: None, and nothing is."""
+    """Applies a command to `db` and returns its reply. An Exec whose watched keys have changed returns None and changes nothing."""
     if not isinstance(command, Exec):
         return TABLE[command[0]](db, *command[1:])
     if any(db.get(key) != value for key, value in command.watched):
@@ -398,12 +398,12 @@ def is_read(command):
 
 
 NOTHING_DONE = {"SETNX", "MSETNX", "RENAMENX", "COPY", "DEL", "UNLINK", "SADD", "SREM", "SMOVE", "ZREM", "LPOP", "RPOP", "LMOVE",
-                # These show with a reply of 0 or nil that they changed nothing.
+                # For these commands, a reply of 0 or nil means that nothing changed.
                 "RPOPLPUSH", "LMPOP", "GETDEL", "ZMPOP", "BLPOP", "BRPOP", "BLMPOP", "BLMOVE", "BRPOPLPUSH"}
 
 
 def changed_nothing(command, reply):
-    """True if the reply says so, whatever the state was."""
+    """Returns True if the reply alone proves that the command changed nothing."""
     if isinstance(reply, Err):
         return True
     if isinstance(command, Exec):
@@ -412,7 +412,7 @@ def changed_nothing(command, reply):
 
 
 def shape(command, reply):
-    """A reply as it came, in the form that run() answers."""
+    """Converts a server's reply to the form that run() returns."""
     if isinstance(command, Exec):
         if not isinstance(reply, list):
             return reply
@@ -432,20 +432,20 @@ def value_read(command, reply):
 
 
 def reader_of(kind, key):
-    """The command that reads a key of this type whole."""
+    """Returns the command that reads a whole key of this type."""
     return {"s": ("GET", key), "l": ("LRANGE", key, b"0", b"-1"), "e": ("SMEMBERS", key),
             "z": ("ZRANGE", key, b"0", b"-1", b"WITHSCORES")}[kind]
 
 
 def keys_of(command, known):
-    """The keys among the arguments: `known` holds all keys there are."""
+    """Returns the arguments that are keys. `known` is the set of all keys."""
     if isinstance(command, Exec):
         return {key for one in command.commands for key in keys_of(one, known)} | {key for key, _ in command.watched}
     return {word for word in command[1:] if word in known}
 
 
 def declared_of(command, known):
-    """Those by which a connection's order is kept: a script may use more."""
+    """Returns the declared keys, which determine the order within a connection. A script may use more."""
     if isinstance(command, Exec):
         return {key for one in command.commands for key in declared_of(one, known)} | {key for key, _ in command.watched}
     return keys_of(command[:3 + int(command[2])] if command[0] == "EVAL" else command, known)

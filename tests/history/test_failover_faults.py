@@ -1,7 +1,7 @@
-"""Groups in sync modes, each node in a network namespace and on a small disk of its own, under load and one fault after the
-other: every key's history is linearizable, so no acknowledged write is missing and no read is stale.
+"""Runs groups in the sync modes under load, with one fault after another. Each node has its own network namespace and small disk. Every
+key's history must be linearizable, so no acknowledged write may be missing and no read stale.
 
-Every node has clients of its own that never follow MOVED and are never cut off: a deposed primary is asked all the time.
+Every node has clients of its own that never follow MOVED and are never cut off, so a deposed primary keeps getting requests.
 MOON_FAILOVER_ROUNDS sets the rounds of the long form; `-s` shows how long groups were not served."""
 import collections
 import contextlib
@@ -92,7 +92,7 @@ class Load:
         return True
 
     def served(self, by=None):
-        """Waits for some writes that are sent from now on; returns when the first was answered."""
+        """Waits until some writes sent after this call have succeeded, and returns when the first was answered."""
         since, old = time.monotonic_ns(), len(self.writes)
 
         def answered():
@@ -104,7 +104,7 @@ class Load:
         assert not self.wrong
         seen = {op.reply for op in self.ops} | set(final.values())
         for key in self.keys:
-            # An unanswered write that no read saw explains nothing, and doubles the search.
+            # An unanswered write that no read saw cannot explain any reply, and would double the search, so leave it out.
             ops = [op for op in self.ops if op.command[1] == key and (op.done is not None or op.command[-1] in seen)]
             complaint = linear.check([key], {}, ops, {key: final[key]})
             assert complaint is None, complaint
@@ -123,7 +123,7 @@ def all_equal(members):
         raise
 
 
-# ---- faults: each strikes, yields who is to serve meanwhile, and is undone
+# ---- Faults. Each is a generator that injects the fault, yields the members that must serve meanwhile, and undoes it.
 
 Scene = collections.namedtuple("Scene", "net victim others members key")
 
@@ -169,7 +169,7 @@ def mute(s):
 
 
 def cut_in_group(s):
-    """One way, and both ends still reach the other nodes."""
+    """Cuts the links from the group's other members to the victim, in one direction only. Both ends still reach the other nodes."""
     for other in s.others:
         s.net.drop(other.server.host, s.victim.server.host)
     yield s.members

@@ -1,7 +1,7 @@
-"""Random concurrent clients against real nodes, their histories judged; and against redis-server, which must raise no alarm.
+"""Runs random concurrent clients against real nodes and checks their histories. It also runs them against redis-server, which must pass.
 
-MOON_HISTORY_SECONDS: how long (short; `full` runs 600). MOON_SEED replays the draws: the interleaving is the machine's.
-MOON_HISTORY_PLACES="tuple=many versions=many" tries what workload.PLACES does not allow yet, "all=off tuple=many" nothing else.
+MOON_HISTORY_SECONDS sets the duration (short; `full` runs 600). MOON_SEED repeats the random choices, but not the interleaving.
+MOON_HISTORY_PLACES="tuple=many versions=many" overrides workload.PLACES, and "all=off tuple=many" runs only that kind.
 """
 import os
 import time

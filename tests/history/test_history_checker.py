@@ -1,4 +1,4 @@
-"""The checkers have teeth: each bug planted in a fake server is found, and without one nothing is."""
+"""Tests the checkers: each bug planted in a fake server must be found, and a server without a bug must pass."""
 import itertools
 import random
 
@@ -51,7 +51,7 @@ def test_a_right_server_raises_no_alarm(kind):
         assert not found, f"seed {seed}: " + "\n\n".join(found)
 
 
-# ---- the search beside one that tries every order
+# ---- The search, compared with one that tries every order
 
 def by_all_orders(keys, ops, final):
     search = linear.Search(keys, {}, ops, final)
@@ -77,7 +77,7 @@ def fits(search, order):
 
 
 def small_history(rng, group, seed):
-    """A few operations, some replies of which are made wrong."""
+    """Returns a short history in which some replies are deliberately wrong."""
     world = fake.World(seed, [group], clients=3, depth=2)
     while True:
         world.lap += 1

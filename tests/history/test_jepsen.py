@@ -1,4 +1,4 @@
-"""A short run of jepsen/ (docs/internals/fault-tests.md)."""
+"""A short run of the fault tests in jepsen/ (docs/internals/fault-tests.md)."""
 import pytest
 
 from moonlib.network import network

@@ -1,7 +1,7 @@
-"""Histories over shards while values go to disk and come back.
+"""Checks histories over several shards while values are offloaded to disk and loaded again.
 
-The judged values are too small to fill any memory. So another database holds ballast, of which half fits under maxmemory. A client
-reads it at random, and each value that it loads pushes others to disk, the judged ones among them."""
+The checked values are too small to fill any memory. So another database holds ballast, of which half fits under maxmemory. A client
+reads it at random, and each value that it loads pushes others to disk, including the checked ones."""
 import collections
 import contextlib
 import random
@@ -33,14 +33,15 @@ def start_half_cold(settings, folder):
         on_failure.callback(server.kill)
         c.call("SELECT", 1)
         c.pipeline([["SETRANGE", key, BALLAST_BYTES - 1, "x"] for key in BALLAST])
-        limit_memory(c, -len(BALLAST) * BALLAST_BYTES // 3)  # With the clients' buffers and the offload threshold, this comes to about half.
+        # Allowing for the clients' buffers and the offload threshold, about half of the ballast then fits in memory.
+        limit_memory(c, -len(BALLAST) * BALLAST_BYTES // 3)
         until(lambda: count(c, "cold_keys") > len(BALLAST) // 4)
         on_failure.pop_all()
     return server
 
 
 def read_ballast(server, over, seen):
-    """Counts in `seen` where it finds the keys."""
+    """Keeps reading the ballast keys, and counts in `seen` how often it finds keys in memory and on disk."""
     rng = random.Random(SEED)
     with contextlib.suppress(Disconnected, OSError), server.client() as ballast, server.client() as judged:
         ballast.call("SELECT", 1)

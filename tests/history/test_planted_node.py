@@ -1,5 +1,5 @@
-"""The checkers have teeth on the real thing: a node with one mistake planted (shard/base/planted.h) is found out, and the
-same node without it is not. Those of the log that need a crash at the right moment: crash/test_halves.py."""
+"""Tests the checkers on a real node: one with a planted bug (shard/base/planted.h) must fail, and the same node without it must pass.
+crash/test_halves.py covers the WAL bugs that need a crash at the right moment."""
 import itertools
 import os
 import threading
@@ -17,8 +17,8 @@ from moonlib.slots import key_on
 from moonlib.together import until
 from workload import EVERYTHING
 
-# Each is found among the first 20,000 on two cores that are free, but where twelve threads want them one in 30,000 to 60,000
-# shows it, and they take longer, too: so not seconds are bounded.
+# On two idle cores each bug shows within 20,000 operations. On a busy machine it takes 30,000 to 60,000, and they run slower too, so the
+# limit is a number of operations and not a time.
 OPERATIONS_MAX = int(os.environ.get("MOON_PLANTED_OPERATIONS", "600000"))
 # For each mistake, these are the kinds of operations that would show it, and the numbers of shards.
 MISTAKES = {
@@ -54,10 +54,10 @@ def test_without_one_nothing_is_found(plant, tmp_path):
     print(laps.summary())
 
 
-# ---- writes of one pipeline, which are no transaction for the checkers
+# ---- The order of one pipeline's writes, which the checkers do not treat as a transaction
 
 def seen_ahead(node, duration):
-    """How often a reader saw the second of two writes of one pipeline, on another shard, without the first."""
+    """Returns how often a reader saw the second of two pipelined writes, on another shard, without the first."""
     pairs, seen, stop = [(key_on(a, 2, f"{n}a"), key_on(1 - a, 2, f"{n}b")) for a in (0, 1) for n in range(3)], [], time.monotonic() + duration
 
     def write(pair):
@@ -110,7 +110,7 @@ def test_a_write_waits_for_the_shard_of_the_one_before_it(plant, mistake):
         assert any(overtakes(pair) for _ in range(tries)) == (mistake is not None)
 
 
-# ---- turns of those who wait: no order of operations tells them
+# ---- The order in which blocked clients are served, which a history does not reveal
 
 def served(node):
     """Blocks five clients in turn, pushes five elements, and returns which client got which."""

@@ -1,8 +1,8 @@
-"""All of it at once, judged as ever: transactions, moves, scripts, waiters and EXEC on four shards that lend each other their
-cores, while others read INFO, turn settings, list and kill clients, scan and flush other databases; the node is killed,
-or stopped at work. `full` runs it under TSan (MOON_BIN), for which it was made.
+"""Checks histories with everything at once: transactions, moves, scripts, blocked clients and EXEC on four shards with borrowing.
+Meanwhile other clients read INFO, change settings, list and kill clients, and scan and flush other databases. The node is killed or
+stopped under load. This test is meant for TSan, under which `full` runs it (MOON_BIN).
 
-MOON_TOGETHER_SECONDS: how long, on each backend. MOON_SEED replays the draws.
+MOON_TOGETHER_SECONDS sets the duration on each backend, and MOON_SEED repeats the random choices.
 """
 import contextlib
 import os
@@ -20,7 +20,7 @@ from moonlib.server import start_moon
 SECONDS = float(os.environ.get("MOON_TOGETHER_SECONDS", "3"))
 SEED = int(os.environ.get("MOON_SEED") or "1")
 SHARDS = 4
-PAUSE = 0.002  # Without this pause, the clients of the history get nothing done.
+PAUSE = 0.002  # Without this pause, the clients whose history is checked would be starved.
 BESIDE = {
     "facts": [("INFO", "everything"), ("INFO", "shards"), ("INFO", "commandstats"), ("CLIENT", "LIST"), ("CLIENT", "INFO"),
               ("CLIENT", "LIST", "TYPE", "normal"), ("SLOWLOG", "GET", "20"), ("LATENCY", "HISTOGRAM"), ("COMMAND", "COUNT"), ("DBSIZE",)],
@@ -37,7 +37,7 @@ BESIDE = {
 
 
 class Victim:
-    """Waits for what never comes, or is in the middle of something, until it is killed, let go, or goes."""
+    """A client that blocks for ever or is in the middle of some work, until it is killed, is unblocked or disconnects."""
 
     DOINGS = [[("BLPOP", "never", "nowhere", "0")],
               [("WATCH", "a", "b", "c"), ("MULTI",), ("MSET", "x1", "1", "x2", "2")],

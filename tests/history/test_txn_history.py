@@ -1,5 +1,5 @@
-"""Clients run TXNs over lists and all engines while the node is killed. The lists tell the order of the transactions, which
-must be strictly serializable; each transaction's mark must be in every store or in none, for readers and after the restart."""
+"""Clients run TXNs over lists and all engines while the node is killed. The lists reveal the order of the transactions, which must be
+strictly serializable. Each transaction's marker must be in every engine or in none, both for readers and after the restart."""
 import contextlib
 import random
 import time
@@ -22,13 +22,14 @@ ALL = ("NOCONTENT", "LIMIT", 0, 10000)
 
 
 def marking(who, mark):
-    """Each client has a graph and a vector set of its own: else their conflicts would order all transactions."""
+    """Returns the commands that write a marker to every engine. Each client has its own graph and vector set, because conflicts on shared
+    ones would serialize all transactions."""
     return [("HSET", mark, "t", "word", "v", "abcd"), ("VADD", f"vectors:{who}", "VALUES", 2, 1, 2, mark),
             ("GRAPH.ADDNODE", f"graph:{who}", "N", "mark", mark), ("MQ", "PUBLISH", "queue", "mark", mark)]
 
 
 def marks(client):
-    """The same in every store; None after a conflict."""
+    """Reads the markers in one TXN and checks that all engines have the same ones. Returns None after a conflict."""
     _, messages, keys, text, near, *own, outcome = client.pipeline([
         ("TXN", "BEGIN"), ("MQ", "PEEK", "queue", "COUNT", 10000), ("KEYS", "doc:*"), ("FT.SEARCH", "docs", "word", *ALL),
         ("FT.SEARCH", "docs", "*=>[KNN 10000 @v $v]", "PARAMS", 2, "v", "abcd", *ALL, "DIALECT", 2),
@@ -42,7 +43,7 @@ def marks(client):
 
 
 def search_inside(client, mark):
-    """A search has its place in a MULTI, whatever commits meanwhile, and sees what its own TXN has written."""
+    """A search inside MULTI runs at its position there, whatever commits meanwhile. Inside a TXN it sees that TXN's own writes."""
     write, search = ("HSET", mark, "t", "word", "v", "abcd"), ("FT.SEARCH", "docs", "word", *ALL)
     before, _, keys, during, _ = client.pipeline([("MULTI",), search, write, ("KEYS", "doc:*"), search, ("DEL", mark), ("EXEC",)])[-1]
     assert sorted(keys) == sorted(during[1:]) == sorted([mark, *before[1:]])
@@ -73,7 +74,7 @@ def transact(client, who, rng, ops):
 
 
 def lap(node, number, ops):
-    """Ends by SIGKILL, when enough has been committed."""
+    """Runs one lap, which ends with SIGKILL once enough has been committed."""
     wanted, ended = len(ops) + 50, []
 
     def work(who, client):

@@ -1,7 +1,7 @@
-"""What the clients ask: kinds of groups of keys, and per kind how a command is drawn.
+"""Defines what the clients send: the kinds of key groups, and how each kind's commands are generated.
 
-A group's keys are named `<group>:<type><number>`, type one of s l e z (string, list, set, sorted set). PLACES is the
-one list that says what Moon can do at present; the reference does everything.
+A group's keys are named `<group>:<type><number>`, where the type is s, l, e or z (string, list, set, sorted set). PLACES says which
+kinds run across shards on Moon. The reference server runs all of them.
 """
 import collections
 import itertools
@@ -10,9 +10,8 @@ import random
 from model import LATE_READ_ALL, LATE_TRANSFER, READ_ALL, SWAP, TRANSFER, Err, Exec, reader_of, value_read
 from moonlib.slots import crc16
 
-# Where the keys of one group may lie on Moon: "many" shards; "multi": many, but what falls into parts (SPLIT) goes inside
-# MULTI; "one" shard (a {tag}); None: not at all yet. A kind moves up when the commands it draws have landed. A third of
-# the groups lies on one shard all the same.
+# Where the keys of a group of each kind may be on Moon. "many": on any shards. "multi": on any shards, but the commands in SPLIT are sent
+# inside MULTI. "one": on one shard, by a hash tag. None: the kind is not run. A third of the groups are on one shard regardless.
 PLACES = {
     "register": "many",  # Each operation has one key, so the shard does not matter.
     "queue": "many",
@@ -65,7 +64,7 @@ def type_of(key):
     return key.rpartition(b":")[2][:1].decode()
 
 
-# ---- per kind: the types of its keys, and draw(session, group) → command
+# ---- The kinds. Each has the types of its keys, and a function draw(session, group) that returns a command.
 
 KINDS = {}
 
@@ -177,7 +176,7 @@ def zalgebra(session, group):
 
 
 def waiting(rng):
-    """Seconds a command waits at most: short, as it holds its connection up."""
+    """Returns the timeout of a blocking command in seconds. It is short, because the command holds up its connection."""
     return b"0.0%d" % rng.randint(1, 3)
 
 
@@ -232,7 +231,7 @@ def bank(session, group):
 
 @kind("sss", 3)
 def counter(session, group):
-    """Beside these, most changes of a counter are by WATCH: Session.compare_and_set."""
+    """Commands on counters. Most other changes of a counter use WATCH, in Session.compare_and_set."""
     rng, keys = session.rng, group.keys
     return rng.choice([("INCR", rng.choice(keys)), ("DECRBY", rng.choice(keys), b"1"), ("MGET", *keys), ("MGET", *keys), ("GET", rng.choice(keys))])
 
@@ -282,7 +281,7 @@ def owned(session, group):
 
 @kind("l" * 8, 1)
 def append(session, group):
-    """Lists that only grow: what a read shows tells the whole order before it (Elle's list-append)."""
+    """Commands on append-only lists, where each read reveals the order of all earlier appends (Elle's list-append)."""
     rng = session.rng
     steps = tuple(("RPUSH", key, session.fresh()) if rng.random() < 0.5 else reader_of("l", key)
                   for key in rng.sample(group.keys, rng.randint(1, 4)))
@@ -291,8 +290,8 @@ def append(session, group):
 
 KINDS["tuple"] = KINDS.pop("tuple_")
 def draw_kinds(rng, places):
-    """Few kinds make many operations meet on one group, many kinds try what they do to each other. One of them is
-    for every connection."""
+    """Picks the kinds for a lap. Few kinds make many operations collide on one group, and many kinds test their interactions. "register" is
+    always included, so that every connection has work."""
     able = [name for name in KINDS if places[name] is not None]
     return set(rng.sample(able, min(len(able), rng.choice([2, 4, 8, len(able)])))) | {"register"}
 
@@ -301,7 +300,7 @@ CAN_WATCH = {"counter", "mixed", "bank"}
 
 
 def make_groups(places, copies=3, lap=0):
-    """`copies` of each kind that `places` allows; of a kind by list-append new ones each `lap`."""
+    """Creates `copies` groups of each kind that `places` allows. The list-append groups get new keys in each `lap`."""
     groups, turns = [], itertools.count()
     for name, (types, _, _) in KINDS.items():
         if places[name] is None:
@@ -316,7 +315,7 @@ def make_groups(places, copies=3, lap=0):
 
 # ---- one connection
 
-LEAVES_MAX = 4  # A client leaves at most this often in a lap, because its unanswered commands may take effect at any later time.
+LEAVES_MAX = 4  # A client disconnects at most this often in a lap, because its unanswered commands may take effect at any later time.
 
 
 class Session:
@@ -324,7 +323,7 @@ class Session:
     and the replies."""
 
     def __init__(self, seed, groups, conn, clients, lap, depth, kinds=EVERYTHING, leaves=0.001):
-        """`kinds`: of the groups that it asks about."""
+        """`kinds` selects the groups that this session uses."""
         self.rng = random.Random(f"{seed} {lap} {conn}")
         self.made_of = (seed, groups, conn + clients, clients, lap, depth, kinds, leaves)
         self.groups, self.conn, self.clients, self.depth, self.leaves = groups, conn, clients, depth, leaves

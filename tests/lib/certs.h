@@ -1,4 +1,5 @@
-/* tests/lib/certs.h: certificates for tests, made on the spot: a CA and what it signs, as PEM files. */
+/* tests/lib/certs.h: generates certificates for tests: a CA and certificates that it signs, as PEM
+ * files. */
 #ifndef MOON_TESTS_CERTS_H
 #define MOON_TESTS_CERTS_H
 

@@ -18,7 +18,7 @@ static uint64_t live_bytes(void)
     return mem_live_bytes(MEM_DATA) + mem_live_bytes(MEM_TABLE) + mem_live_bytes(MEM_EXEC);
 }
 
-/* ---- text for people */
+/* ---- Readable output for failure messages */
 
 static void add_escaped(struct buf *b, struct bytes v)
 {
@@ -62,7 +62,7 @@ void fixture_expect(struct fixture *f, const char *wire, const char *const *args
     _fail(file, line);
 }
 
-/* ---- commands by name */
+/* ---- Command lookup by name */
 
 static const struct cmd_spec *find_row(const struct cmd_spec *rows, uint32_t count,
                                        struct bytes name)
@@ -80,7 +80,8 @@ static uint32_t count_rows(const struct cmd_spec *rows, uint32_t count)
     return n;
 }
 
-/* Rows of all tables in front, subcommands behind; each is numbered by its place. */
+/* Copies the command specs of all tables into one array, with top-level commands first and
+ * subcommands after them. Each spec is numbered by its position. */
 static void copy_rows(struct fixture *f, const struct cmd_table *const *tables)
 {
     uint32_t total = 0, top = 0;
@@ -137,7 +138,7 @@ static void index_opcodes(struct fixture *f)
             find_row(f->specs, f->top_count, bytes_of(opcodes[i].name));
 }
 
-/* ---- life */
+/* ---- Creation and destruction */
 
 static int64_t clock_wall(void *ctx)
 {
@@ -363,7 +364,7 @@ void fixture_upkeep(struct fixture *f)
     shard_end_iteration(&f->shard);
 }
 
-/* ---- what was logged and told */
+/* ---- Recorded WAL records and keyspace events */
 
 struct reading {
     struct fixture *f;

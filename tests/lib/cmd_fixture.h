@@ -1,6 +1,7 @@
-/* tests/lib/cmd_fixture.h: one shard in the test's own thread, for tests of data commands: requests in,
- * RESP bytes out, with a clock that the test moves. What the commands logged is kept in memory and can be
- * read as text, or replayed into fresh shards whose contents must then be the same.
+/* tests/lib/cmd_fixture.h: runs one shard in the test's own thread, for tests of data commands. It
+ * takes requests and returns RESP bytes, and the test controls its clock. The WAL is kept in
+ * memory. It can be read as text, or replayed into fresh shards whose contents must then be the
+ * same.
  *
  *     struct fixture *f = fixture_new(&string_cmds, &keys_cmds);   // keys_cmds: DEL, PEXPIREAT for replay
  *     expect(f, "+OK\r\n", "SET", "k", "v", "PX", "100");
@@ -9,10 +10,12 @@
  *     expect_log(f, "SET k v PXAT 1700000000100\nDEL k\n");
  *     fixture_free(f);                                             // checks structure, replay and leaks
  *
- * The engine of probe_engine.h listens on every shard: what it was told must be what is there, here and after replay.
+ * The engine of probe_engine.h runs on every shard. The writes that it was notified of must match
+ * the keyspace, both live and after replay.
  *
- * The log is the one of tests/unit/shard/cmd/journal_memory.c, which also holds every command to what
- * exec.h asks of it: enough room reserved, a unit's key in the unit's slot, several units in a group. */
+ * The WAL is tests/unit/shard/cmd/journal_memory.c. It also checks every command against the rules
+ * of exec.h: enough WAL space is reserved, a record's key is in the record's slot, and several
+ * records form a group. */
 #ifndef MOON_TESTS_CMD_FIXTURE_H
 #define MOON_TESTS_CMD_FIXTURE_H
 
@@ -41,7 +44,7 @@ struct fixture {
     uint64_t records_read;
 };
 
-/* A shard of its own with the commands of these tables. */
+/* Creates a standalone shard with the commands of the given tables. */
 #define fixture_new(...)                                                                           \
     fixture_open((const struct cmd_table *const[]){__VA_ARGS__, NULL}, 0, 1, NULL)
 /* Opens shard `index` of `count`. `first` is the shard of the same node whose WAL directory it
@@ -56,13 +59,15 @@ void fixture_free(struct fixture *f); /* Runs fixture_check() first. */
 #define run(f, ...) fixture_run((f), (const char *const[]){__VA_ARGS__, NULL})
 struct bytes fixture_run(struct fixture *f, const char *const *args);
 struct bytes fixture_run_bytes(struct fixture *f, const struct bytes *argv, uint32_t argc);
-/* Fails the test, showing both, if the reply is not `wire` (a C string). */
+/* Runs a request. If the reply differs from the C string `wire`, it fails the test and prints
+ * both. */
 #define expect(f, wire, ...)                                                                       \
     fixture_expect((f), (wire), (const char *const[]){__VA_ARGS__, NULL}, __FILE__, __LINE__)
 void fixture_expect(struct fixture *f, const char *wire, const char *const *args, const char *file,
                     int line);
 
-/* Units logged since the last call, one per line: "SET k v"; the database in front unless 0: "1:DEL k". */
+/* Checks the WAL records since the last call, given one on each line, such as "SET k v". A database
+ * other than 0 is a prefix: "1:DEL k". */
 #define expect_log(f, lines) fixture_expect_text((lines), fixture_log(f), "log", __FILE__, __LINE__)
 const char *fixture_log(struct fixture *f);
 /* Checks the keyspace events since the last call, given in order with one on each line, such as
@@ -79,14 +84,17 @@ void fixture_advance(struct fixture *f, int64_t ms);
 /* Runs expiry and the freeing of values until nothing is left to do. */
 void fixture_upkeep(struct fixture *f);
 
-/* Structure of keyspace, values and engines; and replays the log into one, two and three shards, whose contents
- * together must be those of this shard. Only for a shard that is alone. */
+/* Checks the structure of the keyspace, the values and the engines. It also replays the WAL into
+ * one, two and three shards, whose combined contents must equal this shard's. Use it only on a
+ * standalone shard. */
 void fixture_check(struct fixture *f);
-/* Contents of all databases, expiries included, in any order of keys. Shards add up (64 bits wrap). */
+/* Returns a digest of all databases, including expiry times, that does not depend on the order of
+ * keys. The digests of several shards can be added, modulo 2^64. */
 uint64_t fixture_digest(const struct fixture *f);
-/* Replays all logs of f's directory into `shards` fresh shards; the sum of their digests. */
+/* Replays all WALs of f's directory into `shards` fresh shards, and returns the sum of their
+ * digests. */
 uint64_t fixture_replay_digest(struct fixture *f, uint32_t shards);
-/* The same of any number that a shard has. */
+/* Like fixture_replay_digest(), but returns the sum of number() over the fresh shards. */
 int64_t fixture_replay_sum(struct fixture *f, uint32_t shards, int64_t (*number)(struct shard *s));
 
 #endif

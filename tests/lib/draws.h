@@ -1,4 +1,4 @@
-/* tests/lib/draws.h: how often a test repeats the same code on other draws. */
+/* tests/lib/draws.h: how many random rounds a test runs, in the usual and in the long form. */
 #ifndef MOON_TESTS_DRAWS_H
 #define MOON_TESTS_DRAWS_H
 
@@ -16,13 +16,13 @@ static inline uint32_t draws_usual_or_full(uint32_t usual, uint32_t full)
     return draws_are_full() ? full : usual;
 }
 
-/* All of them in `test full`; in the ordinary run a fourth, for it must stay short. */
+/* Returns `all` in `test full`, and a quarter of it in the usual run, which must stay short. */
 static inline uint32_t draws_of(uint32_t all)
 {
     return draws_usual_or_full((all + 3) / 4, all);
 }
 
-/* For a walk over cases that are alike: every one in `test full`, else one in so many. */
+/* Returns the step for a loop over similar cases: 1 in `test full`, and `usual` otherwise. */
 static inline uint32_t draws_stride(uint32_t usual)
 {
     return draws_usual_or_full(usual, 1);

@@ -32,7 +32,7 @@ struct engine_state {
     struct buf trace, wrong;
 };
 
-/* ---- what is told, as text */
+/* ---- Text trace of the notifications */
 
 static void trace(struct engine_state *e, const char *what, const struct db_key *key,
                   const char *before, const char *after)
@@ -178,7 +178,7 @@ static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint
     }
 }
 
-/* ---- counters: live and in replay by the same way */
+/* ---- Counters, updated by the same code live and in replay */
 
 static int64_t add(struct engine_state *e, const struct engine_record *u)
 {
@@ -243,7 +243,7 @@ static void run_clear(struct exec *x)
     reply_ok(x->reply);
 }
 
-/* ---- checks, and questions to all shards */
+/* ---- Checks, and commands that query all shards */
 
 static void count_key(void *ctx, struct record *r)
 {
@@ -330,7 +330,7 @@ static void run_check(struct call *c)
     engine_ask(c, &probe_engine, BYTES_LIT("check"), join_check, NULL);
 }
 
-/* ---- life */
+/* ---- Creation and destruction */
 
 static struct engine_state *open(struct engine_host *host)
 {

@@ -1,11 +1,11 @@
-/* tests/lib/probe_engine.h: an engine for tests. It follows all keys: a digest of each, which must be what `before` shows
- * the next time, and what the keyspace holds whenever `check` looks. And it has something of its own, counters, which are
- * in the log only.
+/* tests/lib/probe_engine.h: an engine for tests. It keeps a digest of every key. That digest must
+ * match the value that the next `before` hook sees, and the keyspace whenever `check` runs. The
+ * engine also has its own data: counters, which are stored only in the WAL.
  *
- *   PROBE.ADD key n     adds to the counter of that name, replies what it is now
- *   PROBE.CLEAR         all counters are 0
- *   PROBE.SUM           of all counters of all shards, one counter per slice
- *   PROBE.CHECK         "ok", or what is wrong, for each shard */
+ *   PROBE.ADD key n     adds n to the counter of that name, and returns the new value
+ *   PROBE.CLEAR         resets all counters to 0
+ *   PROBE.SUM           returns the sum of all counters on all shards, one counter per slice
+ *   PROBE.CHECK         returns "ok" or a description of the problem, for each shard */
 #ifndef MOON_TESTS_PROBE_ENGINE_H
 #define MOON_TESTS_PROBE_ENGINE_H
 
@@ -15,10 +15,12 @@ extern const struct engine probe_engine;
 extern const struct cmd_table probe_cmds;
 extern const struct engine *const probe_engines[]; /* a list that contains only this engine */
 
-/* Calls since the last time, one per line: "before k string\nwritten k string>string\n". The first call begins it. */
+/* Returns the hook calls since the previous probe_trace(), one on each line, such as "before k
+ * string" or "written k string>string". The first call turns tracing on. */
 const char *probe_trace(struct engine_state *e);
-int64_t probe_sum(const struct engine_state *e); /* Returns the sum of its counters. */
-/* From now on writes of more bytes than this are refused. 0: none is. */
+/* Returns the sum of the engine's counters on this shard. */
+int64_t probe_sum(const struct engine_state *e);
+/* Makes the engine refuse writes larger than `bytes`. 0 removes the limit. */
 void probe_refuse_over(struct engine_state *e, size_t bytes);
 
 #endif

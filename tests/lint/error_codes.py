@@ -3,7 +3,7 @@ import re
 
 LITERAL = re.compile(r'/\*.*?\*/|//[^\n]*|\'(?:\\.|[^\'\\\n])*\'|("(?:\\.|[^"\\\n])*"(?:\s*"(?:\\.|[^"\\\n])*")*)', re.S)
 CAPITALS = r"[A-Z][A-Z_]{2,}"
-# Texts begin with these words, but they are not error codes.
+# String literals begin with these words, but they are not error codes.
 OTHER_WORDS = {"BUMPED", "EOF", "HTTP", "KNN", "POSIX", "POST", "RDB", "SELECT_LABELS", "SIGHUP", "SKIPPED", "STILL", "TLS", "UPDATE"}
 BETWEEN_NODES = {"RESEND"}
 

@@ -1,4 +1,4 @@
-"""Finds the references in our prose (Markdown, comments, docstrings) and says which of them lead nowhere."""
+"""Finds the references in our prose (Markdown, comments, docstrings) and reports the broken ones."""
 import collections
 import fnmatch
 import os
@@ -19,7 +19,7 @@ def blank(text):
 
 
 def prose_of(path, text):
-    """The text with all but its prose blanked, so that line numbers stay."""
+    """Returns the text with everything but its prose blanked out, so that line numbers stay the same."""
     if path.endswith(".md"):
         return text
     is_python = path.endswith(".py") or "python" in text.partition("\n")[0]

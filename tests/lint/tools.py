@@ -1,4 +1,4 @@
-"""Tools that checks run: where they are, what they say, and which files they need not read again.
+"""Runs the external tools of the checks: it finds them, parses their output, and skips files that they need not read again.
 
 `run` and `finds_in` are all that a check needs for a tool that is quick or keeps a cache of its own:
 
@@ -17,8 +17,8 @@ import shutil
 import subprocess
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-VENV = os.path.join(HERE, "../../build/venv/bin")  # deploy/setup creates this, with the tools of tests/requirements.txt.
-# Beside the compiler's cache, and as that of use to a fresh clone.
+VENV = os.path.join(HERE, "../../build/venv/bin")  # deploy/setup creates this virtual environment, with the tools of tests/requirements.txt.
+# The lint's cache is next to the compiler's, so that a fresh clone can use it too.
 KNOWN = os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "moon-lint")
 KNOWN_MAX = 20000
 BATCH = 16  # Files are checked in batches, because clang's tools take as long to start as to read a small file.
@@ -76,9 +76,9 @@ def state_of(tree, source):
 
 
 def look_at_each(tree, check, sources, look, settings, first=None):
-    """All finds of look(paths), which gets the files in batches. A file of a batch without finds is looked at again when its
-    state, the settings or the lint are others: a file of KNOWN holds those states, for all work trees. `first` runs before the
-    first look."""
+    """Returns all findings of look(paths), which gets the files in batches. A file from a batch without findings is skipped until its
+    state, the settings or the lint change. A file in KNOWN records those states for all work trees. `first` runs before the first call of
+    look()."""
     known_path = os.path.join(KNOWN, check)
     with_all = [*settings, *(read(HERE, name) for name in ("lint", "tools.py"))]
     states = {source: digest_of(repr([state_of(tree, source), *map(digest_of, with_all)])) for source in sources}

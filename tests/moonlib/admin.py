@@ -1,4 +1,4 @@
-"""The admin port of a node, as tests use it."""
+"""A client for a node's admin port."""
 import base64
 import collections
 import http.client
@@ -25,7 +25,7 @@ class Admin:
         return http.client.HTTPConnection(self.host, self.port, timeout=SECONDS_MAX)
 
     def ask(self, path, body=None, headers=(), method=None):
-        """A dict is posted as JSON, and an answer in JSON comes parsed."""
+        """Makes an HTTP request. A dict is posted as JSON, and a JSON response is parsed."""
         connection = self.connect()
         try:
             connection.request(method or ("GET" if body is None else "POST"), path, json.dumps(body) if isinstance(body, dict) else body,

@@ -1,4 +1,4 @@
-"""A bucket on loopback that can fail any one request in any of the ways that S3 and the network have."""
+"""An S3 bucket on loopback that can fail any chosen request, in any of the ways that S3 and the network fail."""
 import http.server
 import threading
 import urllib.parse
@@ -9,7 +9,8 @@ def error(code):
     return f'<?xml version="1.0" encoding="UTF-8"?>\n<Error><Code>{code}</Code><Message>As planned.</Message></Error>'.encode()
 
 
-# Each way maps the right answer to (whether the request takes effect, status, body, announced length). Status 0 closes the connection.
+# Each kind of fault maps the correct response to (whether the request takes effect, status, body, announced length). Status 0 closes the
+# connection.
 WAYS = {
     "500": lambda body: (False, 500, error("InternalError"), None),
     "500 after the effect": lambda body: (True, 500, error("InternalError"), None),
@@ -53,7 +54,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 
 class Bucket(http.server.ThreadingHTTPServer):
-    """`fault` is (the number of a request, a way). `key_id`, if set, is the only one that has not expired."""
+    """`fault` is (the number of a request, a key of WAYS). If `key_id` is set, all other access keys count as expired."""
 
     def __init__(self, page=1000):
         super().__init__(("127.0.0.1", 0), Handler)

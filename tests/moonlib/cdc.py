@@ -1,4 +1,4 @@
-"""Reads change capture as commands."""
+"""Reads the change data capture stream and returns it as commands."""
 from moonlib.together import until
 
 

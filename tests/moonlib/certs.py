@@ -1,4 +1,4 @@
-"""Certificates for tests, by the openssl program."""
+"""Creates certificates for tests with the openssl program."""
 import pathlib
 import ssl
 import subprocess
@@ -10,7 +10,7 @@ def run(*argv):
 
 
 class Certificates:
-    """A CA and what it signs, by the openssl program."""
+    """A CA and the certificates that it signs."""
 
     def __init__(self, folder, issuer=None):
         self.folder, self.ca, self.intermediates = folder, folder / "ca.pem", ""

@@ -1,4 +1,4 @@
-"""Wall clocks that a test can set, each for the processes that it is given to (faulty_clock.c)."""
+"""Lets a test set the wall clock of the processes that it starts (faulty_clock.c)."""
 import os
 import struct
 

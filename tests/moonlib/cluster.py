@@ -44,7 +44,7 @@ class Node:
         return f"<node {self.id} at port {self.port}>"
 
     def start(self, **options):
-        """Options of start_moon() that are to be other ones from now on; `login` is the arguments of AUTH."""
+        """Starts the node. `options` override those of start_moon() from now on, and `login` holds the arguments of AUTH."""
         self.options.update(options)
         args = ["--cluster-enabled", "yes", "--save", "", *self.options.get("args", ())]
         options = {name: value for name, value in self.options.items() if name != "login"}
@@ -79,7 +79,7 @@ class Node:
         return self.call(*words).decode()
 
     def error(self, *words):
-        """The error that the command gets; "": none."""
+        """Runs the command and returns its error, or an empty string if it succeeds."""
         try:
             self.call(*words)
         except ReplyError as error:
@@ -94,7 +94,7 @@ class Node:
         return dict(line.removeprefix("cluster_").split(":", 1) for line in self.text("CLUSTER", "INFO").splitlines())
 
     def view(self):
-        """CLUSTER NODES, by id."""
+        """Returns the lines of CLUSTER NODES by node id."""
         lines = map(str.split, self.text("CLUSTER", "NODES").splitlines())
         return {w[0]: Line(w[1], set(w[2].split(",")) - {"myself"}, w[3], w[7] == "connected", w[8:]) for w in lines}
 
@@ -104,7 +104,7 @@ class Node:
 
 
 class Cluster:
-    """Nodes that end together. `options` are those of start_moon(), for each node."""
+    """A set of nodes that are stopped together. `options` are passed to start_moon() for each node."""
 
     def __init__(self, **options):
         self.options = options
@@ -129,13 +129,13 @@ class Cluster:
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def start_node(self, **options):
-        """One that has met nobody."""
+        """Starts a node that has not joined the cluster."""
         node = Node(os.path.join(self.folder, str(len(self.started))), **{**self.options, **options}).start()
         self.started.append(node)
         return node
 
     def add(self, primary=None, **options):
-        """A new member: a replica of `primary`, or a primary without slots."""
+        """Adds a member: a replica of `primary`, or else a primary without slots."""
         node = self.start_node(**options)
         if self.nodes:
             node.meet(primary or self.alive()[0])
@@ -168,7 +168,7 @@ class Cluster:
                 and len(self.with_role("leader", "follower")) == voters)
 
     def settle(self):
-        """Until all members have links to each other and the same view, and as many vote as should."""
+        """Waits until all members are linked to each other and have the same view, and the right number of them vote."""
         soon(self.is_settled)
 
     def wait_ok(self):
@@ -176,7 +176,7 @@ class Cluster:
 
 
 def start_cluster(primaries=3, replicas=0, **options):
-    """All slots are dealt evenly; each primary has `replicas`, which may still be loading."""
+    """Starts a cluster with the slots spread evenly. Each primary has `replicas` replicas, which may still be loading."""
     cluster = Cluster(**options)
     try:
         for i in range(primaries):

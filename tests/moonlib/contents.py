@@ -1,5 +1,5 @@
-"""All that a server holds, read through the protocol, in the form of the samples' expected.json: DB/KEY → {type, expires,
-value}, and `field-expires` where fields of a hash have times. A byte is one character (Latin-1)."""
+"""Reads all data of a server through the protocol, in the form of the samples' expected.json: DB/KEY → {type, expires, value}, plus
+`field-expires` for hashes with field TTLs. Each byte becomes one Latin-1 character."""
 from moonlib.resp import ReplyError
 
 READS = {
@@ -9,7 +9,7 @@ READS = {
 
 
 def read_of(kind, key):
-    """A value of an engine is known by its digest."""
+    """Returns the command that reads a key of this type. For an engine's type, it reads the value's digest."""
     return (READS[kind][0], key, *READS[kind][1:]) if kind in READS else ("DEBUG", "DIGEST-VALUE", key)
 
 
@@ -32,7 +32,7 @@ def shaped(kind, held):
 
 
 def stream(client, key):
-    """Entries, counters and groups."""
+    """Returns a stream's entries, counters and consumer groups."""
     facts = pairs_of(client.call("XINFO", "STREAM", key, "FULL", "COUNT", 0))
     groups = {}
     for group in map(pairs_of, facts["groups"]):
@@ -50,7 +50,7 @@ def pairs_of(flat):
 
 
 def times_of_fields(client, key, pairs):
-    """{} of a server that knows none."""
+    """Returns the expiry times of a hash's fields, or {} if the server does not support them."""
     fields = [field.encode("latin-1") for field, _ in pairs]
     (times,) = client.pipeline([("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)])
     return {} if isinstance(times, ReplyError) else {field: time for (field, _), time in zip(pairs, times) if time >= 0}
@@ -75,6 +75,6 @@ def contents(client, databases=16):
         facts = dict(zip(library[::2], library[1::2]))
         found[f"functions/{text(facts[b'library_name'])}"] = text(facts[b"library_code"])
     scripts, = client.pipeline([("GRAPH.UDF", "LIST", "WITHCODE")])
-    for library in [] if isinstance(scripts, ReplyError) else scripts:  # Redis and the last release have none.
+    for library in [] if isinstance(scripts, ReplyError) else scripts:  # Redis and the last release have no JavaScript libraries.
         found[f"functions/{text(library[1])}"] = "#!javascript\n" + text(library[5])
     return found

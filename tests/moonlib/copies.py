@@ -19,7 +19,7 @@ LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 
 
 
 def environment(more):
-    """Without what the machine may have set for AWS."""
+    """Returns the environment without this machine's AWS settings."""
     own = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
     return {**own, "AWS_SHARED_CREDENTIALS_FILE": os.devnull, "AWS_CONFIG_FILE": os.devnull, **(more or {})}
 
@@ -42,7 +42,7 @@ def call(server, *words):
 
 
 class Running:
-    """A verb of moonctl that runs until it is stopped."""
+    """A moonctl subcommand that runs until it is stopped."""
 
     def __init__(self, path, *argv, env=None):
         self.path = path
@@ -77,7 +77,7 @@ def now():
 
 
 class Anywhere:
-    """Follows redirects and outlasts failovers. A command whose connection is lost is sent again."""
+    """A client that follows redirects and survives failovers. It resends a command whose connection was lost."""
 
     def __init__(self, servers, not_now=(*NOT_NOW, b"READONLY", b"ASK", b"NOQUORUM", b"UNBLOCKED")):
         self.ports, self.clients, self.routes, self.not_now = [server.port for server in servers], {}, {}, not_now
@@ -114,7 +114,7 @@ class Anywhere:
 
 
 def redis_writes(i):
-    """Commands that Redis 7.0 has. Most of them give another result if they are applied twice."""
+    """Returns writes that Redis 7.0 supports. Most of them give a different result if they are applied twice."""
     n = i % 23
     return [("SET", f"text:{i % 211}", f"v{i}"), ("INCR", f"count:{n}"), ("APPEND", f"long:{n}", "x"), ("RPUSH", f"list:{n}", i, i), ("LPOP", f"list:{n}"),
             ("HINCRBY", f"doc:{n}", "n", 1), ("HSET", f"doc:{n}", "title", f"word{i % 7}"), ("SADD", f"set:{n}", i % 97, i % 89), ("SPOP", f"set:{n}"),
@@ -123,14 +123,14 @@ def redis_writes(i):
 
 
 def released_writes(i):
-    """Those that the last release has."""
+    """Returns writes that the last release of Moon supports."""
     n = i % 5
     return [*redis_writes(i), ("GRAPH.QUERY", f"graph:{n}", f"CREATE (:A {{i: {i}}})-[:R]->(:B)"), ("MQ", "PUSH", f"queue:{n}", "i", i),
             ("VADD", f"vectors:{n}", "VALUES", 2, i % 17 + 1, 1, f"e{i % 31}"), ("HSETEX", f"fields:{n}", "EX", 100000, "FIELDS", 1, f"f{i % 9}", i)]
 
 
 def creations(n):
-    """These do nothing if their keys exist."""
+    """Returns commands that create keys, and do nothing if those exist."""
     series, sums = f"{{series:{n}}}", f"{{series:{n}}}:sums"
     commands = [("CMS.INITBYDIM", f"counts:{n}", 50, 3), ("TOPK.RESERVE", f"top:{n}", 5), ("TDIGEST.CREATE", f"digest:{n}"),
                 ("TS.CREATE", series, "LABELS", "n", n), ("TS.CREATE", sums), ("TS.CREATERULE", series, sums, "AGGREGATION", "sum", 100)]
@@ -147,7 +147,8 @@ def moon_writes(i):
             ("TDIGEST.ADD", f"digest:{n}", i % 101), ("TS.ADD", f"{{series:{n}}}", i * 10 + 1, i, "ON_DUPLICATE", "SUM"),
             ("FT.SUGADD", f"hints:{n}", f"word{i % 7}", 1, "INCR"), ("GEOADD", f"places:{n}", i % 90, i % 80, i % 29), ("SETBIT", f"bits:{n}", i % 999, 1),
             ("XREADGROUP", "GROUP", "g", "me", "COUNT", 1, "STREAMS", f"log:{n}", ">"), ("SADD", f"tags:{n}", f"t{i % 11}"),
-            ("XAUTOCLAIM", f"log:{n}", "g", "you", 0, 0, "COUNT", 1000, "JUSTID")]  # Change events have its times, unlike those of XREADGROUP.
+            # Unlike those of XREADGROUP, XAUTOCLAIM's change events carry the delivery times.
+            ("XAUTOCLAIM", f"log:{n}", "g", "you", 0, 0, "COUNT", 1000, "JUSTID")]
 
 
 def make_engines(client):
@@ -157,7 +158,7 @@ def make_engines(client):
 
 
 class Writer(threading.Thread):
-    """Writes until it is stopped; `at_rest()` holds it between two commands."""
+    """Writes until it is stopped. `at_rest()` pauses it between two commands."""
 
     def __init__(self, servers, writes=moon_writes):
         super().__init__(daemon=True)
@@ -195,7 +196,7 @@ class Writer(threading.Thread):
 
 
 def everything(servers):
-    """The keys and libraries of all primaries among them, as moonlib/contents.py has them."""
+    """Returns the keys and libraries of all primaries among the servers, in the form of moonlib/contents.py."""
     found = {}
     for server in servers:
         if not server.is_alive():

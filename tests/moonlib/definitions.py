@@ -1,4 +1,4 @@
-"""Reads a node's definitions in a form that can be compared, and draws random commands that define things."""
+"""Reads a node's cluster-wide definitions in a comparable form, and generates random commands that change them."""
 import subprocess
 
 from moonlib.cluster import soon
@@ -42,7 +42,7 @@ def defined(client):
 
 
 def all_agree(nodes):
-    """Waits until all are ready and have the same definitions; returns those."""
+    """Waits until all nodes are ready and have the same definitions, and returns those definitions."""
     def agreed():
         if not all(map(is_ready, nodes)):
             return None

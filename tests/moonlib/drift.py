@@ -1,6 +1,6 @@
 """The load of a cache whose value sizes drift, for tests/system/test_compaction.py and tests/bench/drift.py.
 
-Each turn writes up to a megabyte of one size, and deletes and touches older keys. The usual size changes every hundred turns."""
+Each round writes up to a megabyte of one size, and deletes and touches older keys. The usual size changes every hundred rounds."""
 import json
 import random
 import re
@@ -47,7 +47,7 @@ class DriftingCache:
         self.written += count * size
 
     def query(self):
-        """The shards first finish evicting for the writes, so that what goes afterwards goes for the query."""
+        """Runs a query and counts the evictions that it causes. It first waits until the evictions for earlier writes have ended."""
         before = -1
         while before != (before := self.figure("evicted_keys")):
             time.sleep(0.005)

@@ -10,7 +10,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 
 
 class Faulty:
-    """A node on a disk that obeys: tell("hang"), tell("stall", log=1), tell("fail"), heal()."""
+    """A node on a disk that the test controls with tell("hang"), tell("stall", log=1), tell("fail") and heal()."""
 
     def __init__(self, library, folder, monkeypatch, shards, fsync, args=()):
         self.folder, self.shards, self.args = folder / "data", shards, ["--appendfsync", fsync, *args]
@@ -33,8 +33,8 @@ class Faulty:
         os.replace(temp, self.order)
 
     def die(self, call, word):
-        """The next process that starts is killed before that call; word: what its file's name contains, or `unlink`,
-        `rename`, `create`."""
+        """Makes the next process that starts die before its `call`-th matching file call. `word` is part of the file's name, or `unlink`,
+        `rename` or `create`."""
         self.order.write_text(f"die {call} {word}\n")
 
     def heal(self):

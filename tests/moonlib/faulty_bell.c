@@ -1,5 +1,6 @@
-/* Preloaded: the main thread of a node hears late that its shards are through with a step of the start, as on a busy
- * machine. Their bell (LOAD_BELL of node/persistence/load.h) is dropped, so it finds out by its look once a second. */
+/* A preloaded library that makes a node's main thread learn late that the shards have finished a
+ * step of startup, as on a busy machine. It drops their wake-up signal (LOAD_BELL of
+ * node/persistence/load.h), so the main thread notices only when it polls, once a second. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <pthread.h>

@@ -1,15 +1,16 @@
-/* A disk that can be told to hang and to fail, for a node on the epoll backend: loaded before libc, it stands
- * between the node's file calls and the kernel. The file named by MOON_FAULT says what to do with writes and
- * syncs of files whose name contains its second word:
+/* A preloaded library that makes the disk hang or fail, for a node on the epoll backend. It
+ * intercepts the node's file calls. The file named by MOON_FAULT holds an action and a pattern. The
+ * action applies to writes and syncs of files whose name contains the pattern:
  *
- *   (no file)      as ever
- *   hang log       none returns until the file says something else (buffered writes do: they are not
- *                  asynchronous, a disk that hangs shows in syncs)
- *   stall log-1-0- the same, and the thread that makes a buffered write hangs with it
- *   fail log-1-0-  EIO
+ *   (no file)      normal operation
+ *   hang log       calls block until the file changes; buffered writes still return, because
+ *                  they are not asynchronous and a hung disk shows in the syncs
+ *   stall log-1-0- like hang, but buffered writes block their thread too
+ *   fail log-1-0-  calls fail with EIO
  *
- * and with `die 7 log-` the process is killed before its seventh call that changes such a file or its name, with
- * `die 7 unlink` before the seventh file that it removes. What the file says when the process begins counts. */
+ * With `die 7 log-` the process is killed before its seventh call that changes such a file or its
+ * name. With `die 7 unlink` it is killed before it removes its seventh file. `die` must be in the
+ * file when the process starts. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -41,7 +42,7 @@ static int order(char *word)
 static void may_die(const char *call, const char *name)
 {
     static atomic_long calls;
-    static long last = -1; /* The count runs over the whole life of the process. */
+    static long last = -1; /* The calls are counted from the start of the process. */
     static char word[100];
     if (last < 0) {
         const char *path = getenv("MOON_FAULT");

@@ -1,4 +1,4 @@
-"""What a search must find, by looking at every document: a model of an index and of queries, for comparison.
+"""A model of a search index and its queries, which computes the expected results by looking at every document.
 
 A query is a tree: ("word", w), ("prefix", w), ("tag", t), ("range", lo, hi), ("and", a, b …), ("or", a, b …), ("not", a), ("all",).
 `text_of` writes it in the query language."""
@@ -29,13 +29,13 @@ def text_of(q, top=True):
 
 
 class Documents:
-    """Hashes with the fields text, tag and num, as an index over them has them."""
+    """A model of hashes with the fields text, tag and num, as a search index sees them."""
 
     def __init__(self):
         self.fields = {}  # This maps each key to its fields.
 
     def indexed(self):
-        """Without those that have something else than a number in `num`: they are not in the index."""
+        """Returns the documents that are indexed. Those whose `num` is not a number are left out."""
         return {key: f for key, f in self.fields.items() if "num" not in f or re.fullmatch(r"-?[0-9.]+", f["num"])}
 
     def words(self, fields):
@@ -61,7 +61,7 @@ class Documents:
         return {key for key, fields in self.indexed().items() if self.matches(fields, q)}
 
     def score(self, key, words):
-        """BM25 of a document for words that it may have, over all documents."""
+        """Returns a document's BM25 score for the words, which it need not all contain, with the statistics of all documents."""
         docs = {k: self.words(f) for k, f in self.indexed().items() if "text" in f}
         average = sum(map(len, docs.values())) / max(len(docs), 1)
         score = 0

@@ -18,7 +18,7 @@ def replication(node):
 
 
 def copies(node):
-    """Full syncs and repairs since its start."""
+    """Returns the node's counts of full syncs and of repairs since its start."""
     info = replication(node)
     return info["flow_full_syncs"], info["flow_repairs"]
 
@@ -53,7 +53,7 @@ def write(node, commands):
 
 
 class BusProxy:
-    """Stands before the bus port of one node. Control links pass as they are."""
+    """A proxy in front of one node's bus port. It can disturb the replication links, and passes control links unchanged."""
 
     def __init__(self):
         self.target, self.port = free_port(), free_port()
@@ -63,7 +63,7 @@ class BusProxy:
         self.refuses = False
         self.passes = threading.Event()  # While this is clear, the primary's bytes are held back.
         self.passes.set()
-        self.to_primary = self.to_replica = None  # A test may set these to functions that change the bytes of the flows.
+        self.to_primary = self.to_replica = None  # A test may set these to functions that alter the bytes of the replication streams.
         threading.Thread(target=self.accept, daemon=True).start()
 
     def close(self):
@@ -126,7 +126,7 @@ class BusProxy:
 
 
 def add_proxied_primary(cluster, proxy, **options):
-    """The first node of a cluster, with all slots."""
+    """Starts the first node of a cluster, with all slots and with the proxy in front of its bus port."""
     node = cluster.add(args=[*cluster.options.get("args", ()), *proxy.args], **options)
     node.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
     return node

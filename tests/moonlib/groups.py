@@ -22,12 +22,12 @@ def groups_of(cluster):
 
 
 def serving(members):
-    """Waits until one of them serves as primary; returns it."""
+    """Waits until one of the members serves as primary, and returns it."""
     return soon(lambda: [node for node in members if node.is_alive() and group_info(node)["state"] == "serving"])[0]
 
 
 def in_sync(members):
-    """Waits until all of them are in sync and know it; returns them, the primary first."""
+    """Waits until all members are in sync and know it. Returns them with the primary first."""
     def ordered():
         infos = {node: group_info(node) for node in members}
         order = sorted(members, key=lambda node: infos[node]["state"] != "serving")

@@ -20,7 +20,7 @@ def enter(namespace_file):
 
 
 class Network:
-    """Cuts are silent, and between hosts only: the test reaches every host at all times."""
+    """The simulated network. A cut drops packets silently and only between hosts, so the test can always reach every host."""
 
     def __init__(self, count):
         self.hub = f"moon{os.getpid()}"
@@ -47,11 +47,11 @@ class Network:
                 ip("netns", "del", name, check=False)
 
     def prefix(self, host):
-        """Returns the words that make a command run on that host."""
+        """Returns the command prefix that runs a program on that host."""
         return ["ip", "netns", "exec", self.names[host]]
 
     def drop(self, source, *targets):
-        """Packets of that direction are lost."""
+        """Drops the packets from `source` to the targets, in that direction only."""
         lines = "".join(f"neigh replace {target} lladdr {NOBODY} dev eth0 nud permanent\n" for target in targets)
         subprocess.run(["ip", "-n", self.names[source], "-batch", "-"], input=lines, text=True, check=True)
         self.cuts.add(source)

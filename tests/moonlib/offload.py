@@ -1,4 +1,4 @@
-"""Nodes with disk offload."""
+"""Helpers for nodes that offload values to disk."""
 from moonlib.together import until
 
 ON = ["--disk-offload", "yes", "--enable-debug-command", "yes"]
@@ -18,14 +18,14 @@ def until_cold(client, *keys):
 
 
 def chill(client, *keys):
-    """Sends all values to disk once; what is read afterwards stays in memory."""
+    """Offloads all values to disk once. Values that are read afterwards stay in memory."""
     client.call("CONFIG", "SET", "disk-offload-memory-percent", 0)
     until_cold(client, *keys)
     client.call("CONFIG", "SET", "disk-offload-memory-percent", 95)
 
 
 def limit_memory(client, more):
-    """Sets maxmemory to so many bytes above what is in use, and returns it."""
+    """Sets maxmemory to `more` bytes above the current use, and returns the new limit."""
     client.pipeline([["SET", f"first{i}", 1] for i in range(50)])  # A database allocates its tables with its first key.
     limit = number(client, "used_memory") - number(client, "mem_not_counted_for_evict") + more
     client.call("CONFIG", "SET", "maxmemory", limit)

@@ -12,7 +12,7 @@ CONSOLE, PYTHON_SDK, RUST_SDK = ROOT / "node/console", ROOT / "cli/sdk/python", 
 
 
 def run(*argv, cwd=None, **env):
-    """Returns what the program printed; a failure raises with that."""
+    """Runs a program and returns its output. If it fails, the exception contains that output."""
     argv = list(map(str, argv))
     if not shutil.which(argv[0]):
         raise subprocess.SubprocessError(f"{argv[0]} is not installed: `sh deploy/setup deps full` brings it")
@@ -27,7 +27,7 @@ class NoRust(subprocess.SubprocessError):
 
 
 def rust_path():
-    """A PATH with a Rust that is new enough and has clippy: the user's own, or the system's from deploy/setup."""
+    """Returns a PATH with a Rust toolchain that is new enough and has clippy: the user's own, or the one from deploy/setup."""
     for path in (os.environ["PATH"], f"/usr/bin:{os.environ['PATH']}"):
         with contextlib.suppress(subprocess.SubprocessError):
             if int(re.search(r"0\.1\.(\d+)", run("cargo", "clippy", "--version", PATH=path))[1]) >= 88:
@@ -40,7 +40,7 @@ def cargo(*args, **more):
 
 
 def node_modules():
-    """The console's packages, installed anew when its lock file has changed."""
+    """Installs the console's npm packages, and reinstalls them when its lock file changes."""
     stamp, wanted = CONSOLE / "node_modules/.made-from", (CONSOLE / "package-lock.json").read_bytes()
     if not stamp.exists() or stamp.read_bytes() != wanted:
         run("npm", "ci", "--prefer-offline", cwd=CONSOLE)

@@ -1,4 +1,4 @@
-"""A node of two shards, with connections whose shard is known, and keys. Its node has DEBUG."""
+"""Provides keys and connections whose shard is known, on a node of two shards. The node must have DEBUG enabled."""
 import select
 import socket
 import time
@@ -12,8 +12,8 @@ NAP = 0.6  # A paused shard sleeps for this many seconds.
 
 
 def shard_of_conn(sleeper, askers, shards):
-    """The shard that `sleeper` lives on, while the askers, one for each shard, live on others: the one whose keys are not
-    heard of while it sleeps. On a machine that is busy more than one may be late, or the sleep: then it is tried again."""
+    """Returns the shard that serves the connection `sleeper`. It puts that shard to sleep, and sees which shard's key gets no reply. The
+    askers, one for each shard, must be served by other shards. On a busy machine the result may be ambiguous, and it retries."""
     while True:
         sleeper.send(encode(["DEBUG", "SLEEP", "0.2"]))
         time.sleep(0.02)
@@ -34,11 +34,11 @@ class Pair:
         self.a, self.a2 = key_on(0, 2, "a"), key_on(0, 2, "other-a")
         self.b, self.b2 = key_on(1, 2, "b"), key_on(1, 2, "other-b")
         self.conns = [node.client() for _ in range(4)]  # Connections are assigned to the shards in turn.
-        # After two pairs it begins anew with the shard of the first.
+        # After four connections, the next one goes to the same shard as the first.
         self.next_shard = shard_of_conn(self.conns[0], self.conns[1::2], 2)
 
     def on(self, shard):
-        """A new connection that lives on this shard."""
+        """Returns a new connection that this shard's worker serves."""
         while True:
             c, lives_on = self.node.client(), self.next_shard
             self.conns.append(c)
@@ -47,7 +47,8 @@ class Pair:
                 return c
 
     def stop(self, shard):
-        """The shard does nothing for NAP seconds. Until its thread has woken for that it is lent, and asked again."""
+        """Pauses the shard for NAP seconds. Until its thread has woken to run the sleep, other workers can still borrow the shard, so it is
+        probed until it stops answering."""
         c, probe = self.on(shard), self.on(1 - shard)
         c.send(encode(["DEBUG", "SLEEP", str(NAP)]))
         while not has_reply(c):

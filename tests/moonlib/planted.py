@@ -1,5 +1,5 @@
-"""Nodes with one mistake planted (shard/base/planted.h): build/asan/moon, or MOON_PLANTED_BIN. A release knows nothing
-of it."""
+"""Starts nodes with one planted bug (shard/base/planted.h), using build/asan/moon or MOON_PLANTED_BIN. Release builds contain no such
+bugs."""
 import os
 
 import pytest

@@ -1,4 +1,4 @@
-"""Primaries and replicas by REPLICAOF, Moon or redis-server alike. The functions take clients."""
+"""Helpers for replication by REPLICAOF, for Moon and redis-server alike. The functions take clients."""
 import itertools
 
 from moonlib.contents import contents

@@ -1,4 +1,4 @@
-"""Clusters of control-log members, each a process (tests/proc/proc_raft.c), joined by the real bus.
+"""Clusters of Raft members, each a process (tests/proc/proc_raft.c), joined by the real bus.
 
     with RaftCluster(3, folder) as cluster:
         cluster.begin()
@@ -20,7 +20,7 @@ CLUSTER = "c1" * 16 + "0" * 8
 
 
 class Member:
-    """One process; its answers come by tag, from a thread that reads them."""
+    """One proc_raft process. A thread reads its answers and routes them by tag."""
 
     def __init__(self, number, folder, argv):
         self.number, self.folder, self.argv = number, folder, argv
@@ -58,7 +58,7 @@ class Member:
             waiting.put(None)
 
     def ask(self, line):
-        """A queue that gets the answer, or None if the process ends before."""
+        """Sends a line, and returns a queue that receives the answer, or None if the process exits first."""
         waiting = queue.Queue()
         with self.lock:
             self.tags += 1
@@ -139,7 +139,7 @@ class RaftCluster:
                 m.kill()
 
     def leader(self, seconds=HANG_SECONDS, other_than=None):
-        """A member that leads and has applied an entry of its term; and not in a life that has ended since."""
+        """Waits for a leader that has applied an entry of its own term and has not restarted since, and returns it."""
         until = time.monotonic() + seconds
         while time.monotonic() < until:
             found = None
@@ -158,7 +158,7 @@ class RaftCluster:
         assert self.leader().call("init").startswith("applied")
 
     def agreed(self, seconds=HANG_SECONDS):
-        """All members have one state; returns it."""
+        """Waits until all members have the same state, and returns it."""
         until = time.monotonic() + seconds
         while True:
             states = [m.status(2) for m in self.members]
@@ -170,8 +170,8 @@ class RaftCluster:
 
 
 class Writers(threading.Thread):
-    """Puts names that were never used, each at some member, and remembers which were called applied. A change
-    whose member dies with it open is neither."""
+    """Adds settings with new names through random members, and records which were reported as applied. If the member dies before it
+    answers, the outcome is unknown."""
 
     def __init__(self, cluster, rng, names):
         super().__init__(daemon=True)

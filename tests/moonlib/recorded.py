@@ -1,4 +1,4 @@
-"""Replies that a Redis with its modules gave, kept in tests/fixtures: a command, a tab, and the reply in RESP3 as JSON."""
+"""Reads replies recorded from Redis with its modules, in tests/fixtures. Each line is a command, a tab, and the RESP3 reply as JSON."""
 import json
 import shlex
 from pathlib import Path
@@ -8,7 +8,7 @@ from moonlib.server import ROOT
 
 
 def plain(reply):
-    """Numbers are compared to 10 digits, and errors only as such."""
+    """Normalizes a reply for comparison: numbers are rounded to 10 digits, and all errors count as equal."""
     if isinstance(reply, ReplyError):
         return "error"
     if isinstance(reply, dict):

@@ -7,14 +7,14 @@ import socket
 import ssl
 import time
 
-HANG_SECONDS = 60  # Whatever has not happened by then never will, however busy the machine is.
+HANG_SECONDS = 60  # The timeout that detects a hang. Anything that takes longer will never happen, however busy the machine is.
 RECV_BYTES = 1 << 16
 BLOBS, LINES, ATTRIBUTES = frozenset(b"$!="), frozenset(b"+-:,#_("), ord("|")
 VALUES_PER_ITEM = {**dict.fromkeys(b"*~>", 1), **dict.fromkeys(b"%|", 2)}
 
 
 class ReplyError(Exception):
-    """An error reply. `text` without the '-'."""
+    """An error reply. `text` excludes the leading '-'."""
 
     def __init__(self, text):
         super().__init__(text.decode("utf-8", "backslashreplace"))
@@ -26,8 +26,8 @@ class Disconnected(Exception):
 
 
 class Node:
-    """One value as it stood on the wire: its type byte and what it holds (bytes, int, None, or a list
-    of nodes; a map is a flat list of keys and values). Compares by both."""
+    """One RESP value as it was on the wire: its type byte and its content (bytes, int, None, or a list of nodes). A map is a flat list of
+    keys and values. Equality compares both type and content."""
 
     __slots__ = ("kind", "held")
 
@@ -63,7 +63,7 @@ def encode_one(arg):
 
 
 def encode(args):
-    """A request as an array of bulk strings."""
+    """Encodes a request as an array of bulk strings."""
     parts = [b"*%d\r\n" % len(args)]
     for arg in args:
         kind = type(arg)
@@ -73,7 +73,7 @@ def encode(args):
 
 
 def skip(buffer, at, missing):
-    """Passes over up to `missing` values. Returns where it stopped, and how many are missing from there on."""
+    """Skips up to `missing` values. Returns the offset where it stopped, and how many values are still missing."""
     find, length = buffer.find, len(buffer)
     while missing:
         line_end = find(b"\r\n", at)
@@ -96,7 +96,7 @@ def skip(buffer, at, missing):
 
 
 def reply_end(buffer, at):
-    """Where the reply that begins at `at` ends, -1 if it is not all there."""
+    """Returns the end of the reply that begins at `at`, or -1 if it is incomplete."""
     end, missing = skip(buffer, at, 1)
     return -1 if missing else end
 
@@ -127,7 +127,7 @@ def parse_at(raw, at):
 
 
 def parse(raw):
-    """The Node of one whole reply."""
+    """Parses one complete reply into a Node."""
     node, at = parse_at(bytes(raw), 0)
     if at != len(raw):
         raise ValueError(f"more than one reply: {bytes(raw[:80])!r}")
@@ -166,8 +166,8 @@ def value_of(raw):
 
 
 def threads_of(pid):
-    """Name, state and how many seconds it has run and waited for a CPU, of each: is it starved (R), does it wait for a disk (D)
-    or for something else (S)?"""
+    """Describes each thread of a process: its name, its state, and the seconds that it has run and waited for a CPU. The state shows
+    whether it is starved (R), or waits for a disk (D) or for something else (S)."""
     found = []
     try:
         for task in os.listdir(f"/proc/{pid}/task"):
@@ -182,8 +182,8 @@ def threads_of(pid):
 
 
 class Client:
-    """One connection. Every wait is bounded by `timeout` seconds and ends in Disconnected. pid: of the server, if it is here.
-    tls: a context of ssl."""
+    """One connection. A wait longer than `timeout` seconds raises Disconnected. `pid` is the server's process id if it is local, and `tls`
+    is an ssl context."""
 
     def __init__(self, port, host="127.0.0.1", resp=2, timeout=HANG_SECONDS, pid=None, tls=None):
         self.timeout, self.pid = timeout, pid
@@ -234,7 +234,7 @@ class Client:
         self.buffer += data
 
     def read_raw(self, timeout=None):
-        """The bytes of the next reply or push."""
+        """Returns the raw bytes of the next reply or push."""
         end, missing = skip(self.buffer, self.at, 1)
         if missing:
             deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
@@ -267,7 +267,7 @@ class Client:
         return data
 
     def pipeline_raw(self, commands):
-        """Sends all, then reads one reply for each."""
+        """Sends all commands, and then reads one raw reply for each."""
         self.send(b"".join(map(encode, commands)))
         return [self.read_raw() for _ in commands]
 
@@ -279,12 +279,12 @@ class Client:
         return parse(self.call_raw(*args))
 
     def call(self, *args):
-        """The value, as Python sees it; an error reply is raised."""
+        """Runs a command and returns its reply as a Python value. An error reply is raised."""
         value = value_of(self.call_raw(*args))
         if isinstance(value, ReplyError):
             raise value
         return value
 
     def pipeline(self, commands):
-        """The values; error replies are ReplyError objects among them."""
+        """Runs the commands and returns their replies as Python values. Error replies are returned as ReplyError objects."""
         return [value_of(raw) for raw in self.pipeline_raw(commands)]

@@ -12,7 +12,8 @@ KEY_ID, SECRET = "moon-tests", "not/a+real=secret"
 
 
 def weed_binary():
-    """MOON_WEED_BIN, one on the PATH, or conda-forge's build if there is micromamba; else None."""
+    """Returns the SeaweedFS program: MOON_WEED_BIN, one on the PATH, or conda-forge's build if micromamba is installed. Otherwise returns
+    None."""
     folder = os.path.join(ROOT, "build", "seaweedfs")
     own = os.path.join(folder, "bin", "weed")
     if found := os.environ.get("MOON_WEED_BIN") or shutil.which("weed") or shutil.which(own):
@@ -53,7 +54,7 @@ class S3:
         self.process.wait()
 
     def request(self, method, path, body=b""):
-        """The status; 0 if it does not answer."""
+        """Returns the HTTP status, or 0 if the server does not answer."""
         argv = ["curl", "-s", "-m", "20", "--noproxy", "*", "-o", os.devnull, "-w", "%{http_code}", "-X", method, "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{KEY_ID}:{SECRET}",
                 "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "-H", "content-type: application/octet-stream", "--data-binary", "@-", f"{self.endpoint}/{path}"]
         with contextlib.suppress(ValueError):

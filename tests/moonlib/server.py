@@ -28,7 +28,8 @@ PORTS_TAKEN = itertools.count(random.randrange(PORTS_COUNT))
 
 
 def dying_with_us(argv):
-    """A test run that is killed leaves no servers behind. A preexec_fn would make Python copy itself for each start."""
+    """Wraps a command so that it dies with this process, and a killed test run leaves no servers behind. A preexec_fn would make Python
+    copy itself for each start."""
     return ["setpriv", "--pdeathsig", "KILL", *map(str, argv)]
 
 
@@ -82,7 +83,7 @@ def free_port():
 
 
 class Server:
-    """One running process. Its folder goes with it unless it was given."""
+    """One running server process. Its folder is deleted with it, unless the caller supplied the folder."""
 
     def __init__(self, argv, port, folder, own_folder, host="127.0.0.1"):
         self.port, self.folder, self.own_folder = port, folder, own_folder
@@ -109,7 +110,7 @@ class Server:
         return self.process.poll() is None
 
     def client(self, resp=2, timeout=HANG_SECONDS):
-        """A new connection, closed with the server at the latest."""
+        """Returns a new connection, which is closed at the latest when the server stops."""
         client = Client(self.port, self.host, resp=resp, timeout=timeout, pid=self.pid)
         self.clients.append(client)
         return client
@@ -148,11 +149,11 @@ class Server:
 
     def signal(self, number):
         self.process.send_signal(number)
-        if number == signal.SIGSTOP and self.is_alive():  # On a busy machine its threads keep running for a while.
+        if number == signal.SIGSTOP and self.is_alive():  # On a busy machine the server's threads keep running for a while after SIGSTOP.
             os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def stop(self):
-        """SIGTERM, and SIGKILL if that is not enough. Returns the exit status."""
+        """Sends SIGTERM, and then SIGKILL if that is not enough. Returns the exit status."""
         for client in self.clients:
             client.close()
         self.clients.clear()
@@ -170,7 +171,7 @@ class Server:
         return self.process.returncode
 
     def kill(self):
-        """SIGKILL: nothing is flushed. A given folder stays, for the next start on it."""
+        """Sends SIGKILL, so nothing is flushed. A folder that the caller supplied stays for the next start."""
         if self.is_alive():
             self.signal(signal.SIGKILL)
         self.process.wait()
@@ -214,11 +215,11 @@ def threads_setting(args):
 
 def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="no", host="127.0.0.1", prefix=(), binary=None,
                default_admin_port=False):
-    """Moon on 127.0.0.1, or on a host of network.py with its prefix; `io`: epoll, uring or None for what it chooses (or MOON_TEST_IO says).
-    MOON_TEST_ARGS: settings for every node.
-    The admin port is closed unless the test names one or asks for the default, because all lanes would compete for 9100."""
+    """Starts Moon on 127.0.0.1, or on a host of network.py with that host's prefix. `io` is epoll or uring; with None, MOON_TEST_IO or Moon
+    itself chooses. MOON_TEST_ARGS adds settings to every node. The admin port is closed unless the test names one or asks for the default,
+    because all test lanes would compete for 9100."""
     io = io or os.environ.get("MOON_TEST_IO")
-    # Such a node writes no dump when it stops.
+    # A node whose folder is thrown away writes no dump when it stops.
     thrown_away = folder is None and appendonly == "no" and not {"--save", "--config"} & set(map(str, args))
     has_admin_port = default_admin_port or {"--admin-port", "--config"} & set(map(str, args))
 

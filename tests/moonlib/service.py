@@ -6,7 +6,7 @@ import socket
 import struct
 import sys
 
-# @resources and @chown of systemd, as Debian's redis-server.service forbids them.
+# The system calls in systemd's sets @resources and @chown, which Debian's redis-server.service forbids.
 FORBIDDEN = {
     "x86_64": {"sched_setaffinity": 203, "sched_setscheduler": 144, "sched_setparam": 142, "sched_setattr": 314,
                "setpriority": 141, "setrlimit": 160, "ioprio_set": 251, "mbind": 237, "set_mempolicy": 238,
@@ -21,7 +21,7 @@ KILL_PROCESS, ALLOW = 0x80000000, 0x7FFF0000
 
 
 def forbid():
-    """From now on this process, whatever it becomes, is killed for any of these calls."""
+    """Installs a filter that kills this process for any call in FORBIDDEN, also after an exec."""
     numbers = FORBIDDEN[platform.machine()].values()
     steps = [struct.pack("HBBI", LOAD_NUMBER, 0, 0, 0)]
     steps += [struct.pack("HBBI", JUMP_IF_EQUAL, len(numbers) - i, 0, n) for i, n in enumerate(numbers)]
@@ -34,7 +34,7 @@ def forbid():
 
 
 def filtered(binary, folder, *args):
-    """A program that is `binary` under the filter, with these arguments in front of its own."""
+    """Creates a wrapper program that runs `binary` under the filter, with `args` before its own arguments."""
     path = folder / "filtered"
     path.write_text(f"#!/bin/sh\nexec {sys.executable} {os.path.abspath(__file__)} {binary} {' '.join(map(str, args))} \"$@\"\n")
     path.chmod(0o755)
@@ -42,7 +42,7 @@ def filtered(binary, folder, *args):
 
 
 class Notified:
-    """The manager's end of NOTIFY_SOCKET. `name`: a path, or @name without a file."""
+    """The service manager's end of NOTIFY_SOCKET. `name` is a path, or @name for an abstract socket."""
 
     def __init__(self, name):
         self.socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -55,7 +55,7 @@ class Notified:
         self.socket.close()
 
     def wait(self, line, seconds=60):
-        """Messages up to the one with `line`, each a list of lines."""
+        """Returns the messages up to the one that contains `line`, each as a list of lines."""
         seen = []
         self.socket.settimeout(seconds)
         while not seen or line not in seen[-1]:

@@ -1,12 +1,11 @@
-"""Which numbers of shards a test runs on with which backend, and how long a test that draws goes on.
+"""Selects the numbers of shards and the I/O backends that a test runs on, and how long a randomized test runs.
 
-A test of what a backend does itself (bytes in pieces, readers that are slow, connections that end, shards that sleep)
-meets each of them. What lies above - commands, transactions, waiters, scripts, the log - is the same code whoever brought
-the bytes. A shard alone, two, and several of which some have nothing to do with a command are different paths; four and
-eight are not.
+A test of a backend's own behaviour (split input, slow readers, closing connections, sleeping shards) runs on every backend. The layers
+above (commands, transactions, blocked clients, scripts, the WAL) are the same code on any backend. One shard, two shards, and several of
+which some are not involved in a command are different code paths, but four and eight are not.
 
-So a test names all setups that make sense, and the usual run takes as few of them as meet every value of each parameter.
-With MOON_TEST_FULL in the environment (`test full`) all are run, and what draws at random draws three times as long."""
+So a test names all setups that make sense, and the usual run takes the fewest that cover every value of each parameter. With
+MOON_TEST_FULL in the environment (`test full`) all are run, and randomized tests run three times as long."""
 import itertools
 import os
 
@@ -27,7 +26,7 @@ def few(setups, full=FULL):
 
 
 def alternating(*choices, first="epoll", more=()):
-    """Each of them, with one backend and the other in turn. `more`: in the full run only."""
+    """Pairs each choice with an I/O backend, alternating between the two. The choices in `more` are added only in the full run."""
     begin = IOS.index(first)
     return [(choice, IOS[(begin + i) % 2]) for i, choice in enumerate([*choices, *(more if FULL else ())])]
 
@@ -43,13 +42,13 @@ def crossing(*parameters):
 
 
 def usually(*choices, of):
-    """These in the usual run; all `of` them in the full one, where the others repeat the same path."""
+    """Returns `choices` in the usual run, and all values in `of` in the full run. The extra values exercise the same code paths."""
     assert set(choices) <= set(of)
     return list(of if FULL else choices)
 
 
 def seconds(usual):
-    """How long to draw at random."""
+    """Returns how long a randomized test runs: `usual`, or three times that in the full run."""
     return 3 * usual if FULL else usual
 
 

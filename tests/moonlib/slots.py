@@ -1,4 +1,4 @@
-"""Which shard of a node owns a key."""
+"""Computes which shard of a node owns a key."""
 
 
 def crc16(data):
@@ -21,7 +21,7 @@ def shards_of(node):
 
 
 def tags(node):
-    """One {tag} on each shard."""
+    """Returns one hash tag for each shard."""
     return ["{%s}" % key_on(s, shards_of(node)) for s in range(shards_of(node))]
 
 

@@ -1,4 +1,4 @@
-"""Several clients at once, and what they wait for."""
+"""Helpers that run several clients at once and wait for conditions."""
 import contextlib
 import pathlib
 import threading
@@ -8,7 +8,7 @@ from moonlib.resp import HANG_SECONDS
 
 
 def together(*functions):
-    """Runs them in threads; the first exception is raised here."""
+    """Runs the functions in threads, and re-raises the first exception."""
     failed = []
 
     def guarded(function):
@@ -34,7 +34,7 @@ def client_of(node, work, timeout=HANG_SECONDS):
 
 
 def until(happens, seconds=HANG_SECONDS, pause=0.002):
-    """Waits for what will happen, however busy the machine is; the time bounds a hang."""
+    """Polls until happens() is true, however busy the machine is. `seconds` only detects a hang."""
     end = time.monotonic() + seconds
     while not (found := happens()):
         assert time.monotonic() < end, "it does not happen"
@@ -52,8 +52,8 @@ def of_threads(pid, *names):
 
 
 def until_at_rest(pid):
-    """Until the node has done all that it can about what was sent so far: each of its threads sleeps, and none has run between two
-    looks. A thread that waits for a CPU is not at rest; one in DEBUG SLEEP, or on a disk that hangs, is."""
+    """Waits until the node has done all it can with the requests sent so far: every thread sleeps, and none has run between two polls. A
+    thread that waits for a CPU is not at rest. One in DEBUG SLEEP or on a hanging disk is."""
     def look():
         tasks = pathlib.Path(f"/proc/{pid}/task").iterdir()
         return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks]

@@ -1,7 +1,7 @@
-"""What clients are told without asking: a script of several clients, played on a server.
+"""Plays a script of several clients on a server, and collects the pushes that each receives.
 
-After each step every client sends a PING and reads up to its answer. Who was told something by then had it on the wire before:
-a message comes before the answer to anything that is sent after the PUBLISH was answered."""
+After each step every client sends a PING and reads up to its reply. That collects all its pushes, because a message arrives before the
+reply to anything that is sent after the PUBLISH was answered."""
 from moonlib.resp import encode, parse
 
 PUSHED = (b"message", b"pmessage", b"smessage", b"invalidate", b"tracking-redir-broken")
@@ -18,7 +18,8 @@ def is_mark(node):
 
 
 class Stage:
-    """`protocols`: of each client by its name. `setup`: commands before the clients come."""
+    """Several named clients of one server. `protocols` maps each name to its RESP version, and the `setup` commands run before the clients
+    connect."""
 
     def __init__(self, server, protocols, setup=()):
         self.control = server.client()
@@ -35,12 +36,12 @@ class Stage:
             client.close()
 
     def step(self, name, *commands):
-        """Commands of one client, in one packet; "@name" is the number of that client. Returns for each client its replies and
-        what it was told."""
+        """Sends one client's commands in one packet, with "@name" replaced by that client's id. Returns each client's replies and
+        pushes."""
         words = [[str(self.ids[word[1:]]) if isinstance(word, str) and word[:1] == "@" else word for word in c] for c in commands]
         self.clients[name].send(b"".join(encode(c) for c in words))
         heard = {name: self.heard(name)}
-        # Each twice: a shard answers before it sends its pushes, and another takes those in when its next pass begins.
+        # Poll twice: a shard replies before it sends its pushes, and another shard receives those only in its next iteration.
         for _ in range(2):
             self.control.call("DBSIZE")
         for other in [*self.clients] * 2:
@@ -60,6 +61,6 @@ class Stage:
 
 
 def play(server, protocols, script, setup=()):
-    """Steps are (client, command…) or (client, (command…), (command…)…)."""
+    """Plays a script whose steps are (client, command…) or (client, (command…), (command…)…)."""
     with Stage(server, protocols, setup) as stage:
         return [stage.step(step[0], *(step[1:] if isinstance(step[1], tuple) else (step[1:],))) for step in script]

@@ -1,11 +1,11 @@
-"""A bystander: a process of its own that pings a server all the time and remembers the slowest answer.
+"""A separate process that keeps pinging a server and records the slowest reply.
 
     with Watch(moon, shards=2) as watch:
         ...abuse the server...
     watch.check()
 
-A process, because a busy test would delay a thread beside it. What the machine took is no fault of the
-server: the time its threads and this process were ready to run and waited for a CPU is subtracted.
+It is a process because a busy test would delay a thread. The time in which the server's threads or this process waited for a CPU is
+subtracted, because it is not the server's fault.
 """
 import contextlib
 import json
@@ -17,14 +17,15 @@ import subprocess
 import sys
 import time
 
-# The usual run has other lanes beside it, and time that the host or a page fault takes is not subtracted.
+# The usual run gets a looser limit, because other test lanes run concurrently and delays from the host or from page faults are not
+# subtracted.
 PING_SECONDS_MAX = 0.2 if os.environ.get("MOON_TEST_FULL") else 1.0
 PAUSE_SECONDS = 0.005
 SILENT_SECONDS = 60
 
 
 class Watch:
-    """One connection per shard (connections are dealt out in turn), each pinged in turn."""
+    """Pings every shard in turn through one connection each, relying on connections being assigned to shards round-robin."""
 
     def __init__(self, server, shards=1, password=None):
         self.argv = [sys.executable, "-S", __file__, str(server.port), str(server.pid), str(shards), password or ""]
@@ -40,7 +41,7 @@ class Watch:
         self.found = json.loads(out)
 
     def check(self):
-        """Every PING was answered, and soon."""
+        """Checks that every PING was answered in time."""
         found = self.found
         assert found["error"] is None, f"the bystander: {found}"
         assert found["pings"] > 0, f"the bystander never got to ping: {found}"
@@ -58,7 +59,7 @@ def schedstat_files(pid):
 
 
 def starved_ns(files):
-    """Per thread: how long it was ready and did not run, so far."""
+    """Returns, for each thread, how long it has been runnable without running."""
     return [int(os.pread(f.fileno(), 100, 0).split()[1]) for f in files]
 
 
@@ -83,7 +84,7 @@ class Stopwatch:
         return self.now() - self.began
 
     def seconds_to_end(self, process, seconds_max=SILENT_SECONDS):
-        """Waits for the end of the server, looking how its threads fare on the way."""
+        """Waits for the server to exit, and keeps sampling its threads' waiting times meanwhile."""
         until = time.monotonic() + seconds_max
         while process.poll() is None:
             assert time.monotonic() < until, "it does not end"

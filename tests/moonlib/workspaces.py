@@ -1,4 +1,4 @@
-"""Workspaces and connections bound to them."""
+"""Helpers for workspaces and for connections bound to them."""
 MODES = ["TAGGED", "SPREAD"]
 
 

@@ -9,7 +9,7 @@ from moonlib.server import ROOT, moon_binary
 
 @pytest.fixture(scope="session", name="programs")
 def fixture_programs(tmp_path_factory):
-    """Copies of those under test, which make will not build again."""
+    """Returns a folder with copies of the programs under test, which make will not rebuild."""
     folder = tmp_path_factory.mktemp("bin")
     for name in ("moon", "moonctl"):
         shutil.copy(os.path.join(os.path.dirname(moon_binary()), name), folder)

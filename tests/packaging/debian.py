@@ -1,6 +1,6 @@
 """Debian 12 and 13 as the tests need them: Moon's package for each, and a disk with its kernel and systemd. Needs root.
 
-What takes minutes to make is kept in build/packaging, and made again when its recipe changes.
+Slow build results are cached in build/packaging, and rebuilt when their recipe changes.
 """
 import hashlib
 import os
@@ -29,7 +29,7 @@ def sh(script):
 
 
 def kept(name, recipe):
-    """Returns the folder that this script has filled. The script finds its path in $out."""
+    """Runs a shell script that fills the folder $out, and returns that folder. The result is cached until the script changes."""
     folder, stamp = KEPT / name, hashlib.sha256(recipe.encode()).hexdigest()
     made_by = KEPT / f"{name}.made-by"
     if not made_by.exists() or made_by.read_text() != stamp:

@@ -6,12 +6,12 @@ import time
 
 from moonlib.server import dying_with_us
 
-CPUS, CPUS_AT_BOOT = 16, 2  # The others stay offline until a test wants them.
+CPUS, CPUS_AT_BOOT = 16, 2  # The other CPUs stay offline until a test needs them.
 SILENT_SECONDS_MAX = 900
 
 
 class Machine:
-    """Its disk starts as a copy of the system's. What the folder `files` holds appears under /mnt."""
+    """An emulated machine whose disk starts as a copy of the guest system's. The contents of the folder `files` appear under /mnt."""
 
     def __init__(self, system, files, folder):
         self.system, self.folder, self.process = system, folder, None
@@ -35,7 +35,7 @@ class Machine:
         self.sh("mount -o ro /dev/vdb /mnt")
 
     def cut_power(self):
-        """Returns what the running script had written by then, and was not read yet."""
+        """Cuts the power, and returns the running script's output that was not read yet."""
         self.process.kill()
         self.process.wait()
         with self.port, self.lines:
@@ -66,7 +66,7 @@ class Machine:
         return output
 
     def until(self, script, seconds=300):
-        """Waits for the script to succeed."""
+        """Repeats the script until it succeeds."""
         end = time.monotonic() + seconds
         while (done := self.attempt(script))[0] != 0:
             if time.monotonic() > end:

@@ -1,4 +1,4 @@
-"""The Helm chart and the kustomize base: valid for Kubernetes, and they work on a real control plane (lab/)."""
+"""Checks that the Helm chart and the kustomize base are valid for Kubernetes, and that they work on a real control plane (lab/)."""
 import functools
 import json
 import os
@@ -36,7 +36,7 @@ def fixture_conform(tools, tmp_path_factory):
     with zipfile.ZipFile(next(pathlib.Path(ROOT, "build/packaging/schemas").glob("*.whl"))) as wheel:
         for name in (n for n in wheel.namelist() if "/v1.37.0-local-strict/" in n):
             schema = json.loads(wheel.read(name).replace(b"/api/_definitions.json#", b"_definitions.json#"))
-            schema.pop("$id", None)  # References are then resolved next to the file.
+            schema.pop("$id", None)  # Without $id, references are resolved relative to the file.
             (folder / os.path.basename(name)).write_text(json.dumps(schema))
     # These kinds are not part of Kubernetes, so they have no schema.
     argv = ["kubeconform", "-strict", "-summary", "-skip", "ServiceMonitor,PrometheusRule",
@@ -73,7 +73,7 @@ def paths_in(values):
 
 
 def test_a_value_left_empty_is_the_default_or_is_refused_by_name():
-    """Helm takes `name:` without a value as an order to delete the default. Two values of Kubernetes' own are meant to go that way."""
+    """Helm treats `name:` without a value as deleting the default. Only for two of Kubernetes' own values is that intended."""
     def render(values):
         done = subprocess.run(["helm", "template", "cache", CHART, "-f", "-"], input=json.dumps(values), capture_output=True, text=True, check=False)
         return done.stderr or without_nothing(list(yaml.safe_load_all(re.sub(r"password: .*", "", done.stdout))))
@@ -101,7 +101,7 @@ def test_the_kustomize_base_is_the_chart_in_any_namespace(conform):
 
 
 def in_lab(folder, scenario, *arguments):
-    """The lab has namespaces of its own, from which nothing else can be reached."""
+    """Runs a scenario in the lab's own namespaces, from which nothing outside can be reached."""
     subprocess.run(["unshare", "-rnmp", "--kill-child", "--mount-proc", sys.executable, f"{ROOT}/tests/packaging/lab/scenarios.py",
                     folder, scenario, *arguments], check=True, env={**os.environ, "PYTHONPATH": f"{ROOT}/tests"})
 

@@ -1,4 +1,4 @@
-"""`make dist` in a clone: all files of a release are there, and its checksums hold."""
+"""Runs `make dist` in a clone, and checks that all files of a release exist and match their checksums."""
 import subprocess
 
 from moonlib.server import ROOT

@@ -20,7 +20,7 @@ FUNCTION = "falkor.register('sum', n => Array.from({length: n}, (_, i) => ({i}))
 
 
 def make_certificates(folder):
-    """Each member has a name of its own, no address, and a key with a passphrase."""
+    """Creates a certificate for each member, with its own name, no address, and a key protected by a passphrase."""
     folder.mkdir()
     certs = Certificates(folder)
     for name in (*MEMBERS, "renewed"):
@@ -46,7 +46,7 @@ def fixture_machine(request, programs, tmp_path_factory):
 
 @pytest.fixture(name="m")
 def fixture_installed(machine):
-    """The machine with the new package, and no node running. Afterwards no process may have died."""
+    """Provides the machine with the new package installed and no node running. Afterwards it checks that no process has crashed."""
     machine.sh("test -e /usr/bin/moon || { dpkg -i /mnt/new.deb; systemctl disable --now moon; }; journalctl --rotate --vacuum-time=1s")
     yield machine
     deaths = machine.attempt("journalctl --no-pager | grep -E 'code=(killed|dumped)|Failed with result'")[1]

@@ -1,4 +1,4 @@
-"""The metrics of real nodes, the alert rules and the dashboard, before promtool."""
+"""Uses promtool to check the metrics of real nodes, the alert rules and the dashboard."""
 import json
 import pathlib
 import re
@@ -15,7 +15,7 @@ from moonlib.server import ROOT, free_port
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.usefixtures("tools")]
 ALERTS, DASHBOARD = (pathlib.Path(ROOT, "deploy/helm/files", name) for name in ("alerts.yaml", "dashboard.json"))
 
-# Half an hour of a healthy node, and for each alert what makes it fire.
+# The metrics of a node that is healthy for half an hour, and for each alert the change that makes it fire.
 HEALTHY = {"up": 1, "moon_ready": 1, "moon_start_time_seconds": 1, "moon_aof_last_write_status": 1, "moon_rdb_last_bgsave_status": 1,
            "moon_used_memory_bytes": 95, "moon_max_memory_bytes": 0, "moon_eviction_disabled": 1, "moon_connected_clients": 5,
            "moon_max_clients": 100, "moon_primary_link_up": 1, "moon_replication_lag_bytes": 1000, "moon_cluster_state": 1,

@@ -1,5 +1,5 @@
-/* A node that has the engine for tests: moon, but for the list of engines, which stands here and so is not taken out of
- * the archive. */
+/* Builds moon with the test engine (probe_engine.h). The list of engines is defined here, so the
+ * linker does not take the normal list from the archive. */
 #include "node/main.c"
 
 #include "engines/cdc/images.h"
@@ -9,6 +9,6 @@
 #include "engines/workspace/workspace.h"
 #include "tests/lib/probe_engine.h"
 
-/* The node needs the other four. */
+/* The node cannot run without the four engines after probe_engine. */
 const struct engine *const engines[] = {&probe_engine, &workspace_engine, &txn_engine,
                                         &cdc_engine,   &queue_engine,     NULL};

@@ -1,14 +1,17 @@
-/* tests/proc/proc_raft.c: one member of a control log as a process: the loop of a node's ctl thread with the
- * topology behind it and the real bus, told what to do by lines on stdin. The end of stdin ends it.
+/* tests/proc/proc_raft.c: one member of a Raft log as a process. It runs the loop of a node's
+ * control thread with the topology and the real bus. It takes commands from stdin, and exits when
+ * stdin ends.
  *
  *   proc_raft --dir D --cluster HEX --id N --members N=NODE@IP:PORT,… --bind IP --port P [--io epoll|uring]
  *
- * Lines are "tag word …", answers "tag …" on stdout, in any order:
- *   init                 the cluster's first entry          → applied | refused WHY | unknown WHY
- *   put NAME VALUE       a setting that must not be there   → the same
- *   burst COUNT FLIGHT   rounds of FLIGHT settings at once  → done ENTRIES MICROSECONDS P50 P99 (of a round)
+ * A command is a line "tag command …". Its answer is a line "tag …" on stdout, in any order:
+ *   init                 proposes the cluster's first entry
+ *                        → applied | refused WHY | unknown WHY
+ *   put NAME VALUE       adds a setting that must not exist yet → as for init
+ *   burst COUNT FLIGHT   adds settings in rounds of FLIGHT concurrent proposals
+ *                        → done ENTRIES MICROSECONDS P50 P99 (percentiles of a round)
  *   status               → one line of JSON
- *   list                 → the names of all settings, by commas */
+ *   list                 → the names of all settings, separated by commas */
 #include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
@@ -27,7 +30,7 @@
 
 static struct loop *loop;
 
-/* ---- answers; on the loop's thread only */
+/* ---- Answers, written only on the loop's thread */
 
 static void answer_result(const char *tag, const struct ctl_result *r)
 {
@@ -59,7 +62,8 @@ static void propose(const char *tag, uint32_t type, const void *body)
     free(c);
 }
 
-/* --cluster: what the bus says until the topology knows, and so what the topology must say. */
+/* The id from --cluster. The bus uses it until the topology has an id, so the topology must get the
+ * same one. */
 static struct topo_cluster_id cluster_id;
 
 static void run_init(const char *tag)
@@ -75,7 +79,7 @@ static void run_put(const char *tag, const char *name, const char *value)
     propose(tag, TOPO_CONFIG_SET, &put);
 }
 
-/* ---- a burst */
+/* ---- The burst command */
 
 static struct burst {
     char tag[32];
@@ -195,7 +199,7 @@ static void run_list(const char *tag)
     printf("\n");
 }
 
-/* ---- lines */
+/* ---- Command lines from stdin */
 
 struct line {
     struct loop_post post;
@@ -314,8 +318,9 @@ int main(int argc, char **argv)
     o.ctl.new_cluster = cluster_id;
     (void)snprintf(announce, sizeof announce, "%s:%u", binds[0], (unsigned)port);
     o.ctl.clock = &clock_real;
-    o.ctl.patience_ms =
-        60000; /* The tests treat an unanswered proposal as lost time, not as an error. */
+    /* A proposal waits this long for a leader: in these tests a late answer only costs time and is
+     * no error. */
+    o.ctl.patience_ms = 60000;
     o.bus = (struct bus_opts){.binds = binds,
                               .binds_count = 1,
                               .port = (uint16_t)port,

@@ -1,8 +1,10 @@
-/* The load of tests/bench/offload.py: GET and SET of 1,000 bytes that do not compress, on keys of a Zipf distribution.
+/* The load of tests/bench/offload.py: GET and SET of 1,000 incompressible bytes, on keys with a
+ * Zipf distribution.
  *
- *     proc_zipf PORT KEYS CONNECTIONS PIPELINE SECONDS EXPONENT       (0 seconds: writes each key once, the rarest first)
+ *     proc_zipf PORT KEYS CONNECTIONS PIPELINE SECONDS EXPONENT
  *
- * Prints JSON. Hot GETs are those of the first ten-thousandth of the keys, cold ones those of the rarest 80 %. */
+ * With 0 seconds it writes each key once, the rarest first. It prints JSON, in which hot GETs are
+ * those of the most popular 0.01 % of the keys, and cold GETs those of the rarest 80 %. */
 #include <arpa/inet.h>
 #include <math.h>
 #include <netinet/tcp.h>
@@ -25,7 +27,8 @@ static struct link {
     int fd;
     size_t due; /* the bytes of replies that are still expected */
     uint64_t sent_ns;
-    struct stat_histogram *kind; /* the histogram for its last request */
+    /* the latency histogram in which the client's last request is counted */
+    struct stat_histogram *kind;
 } links[CONNECTIONS_MAX];
 static struct stat_histogram hot, cold, other;
 static struct rng rng;
@@ -40,7 +43,7 @@ static void need(int ok, const char *what)
     exit(1);
 }
 
-/* By the inverse of the continuous distribution. */
+/* Picks a Zipf-distributed key rank, by inverting the continuous distribution function. */
 static uint64_t draw_rank(void)
 {
     double u = (double)(rng_next(&rng) >> 11) / 0x1p53;
@@ -85,7 +88,7 @@ static void open_link(struct link *l, int poller, uint16_t port)
     need(epoll_ctl(poller, EPOLL_CTL_ADD, l->fd, &e) == 0, "cannot poll");
 }
 
-/* Returns the seconds that it took. */
+/* Runs the load, and returns the elapsed seconds. */
 static double run(int poller, uint64_t busy)
 {
     uint64_t start_ns = clock_mono_ns(&clock_real);

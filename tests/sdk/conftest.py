@@ -1,4 +1,4 @@
-"""`client`: the Python SDK of this checkout on an empty node, in each form that changes how replies arrive."""
+"""The fixture `client` is this checkout's Python SDK on an empty node, in each configuration that changes how replies arrive."""
 import asyncio
 import sys
 
@@ -12,7 +12,7 @@ from moondb import AsyncMoonClient, MoonClient  # noqa: E402
 
 
 class Awaited:
-    """Lets one test serve both clients: every call on the asyncio client is run to its end."""
+    """Wraps the asyncio client so that every call runs to completion. One test can then cover both clients."""
 
     def __init__(self, target, loop):
         self._target, self._loop = target, loop

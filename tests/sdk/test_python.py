@@ -15,7 +15,7 @@ FIELDS = {"title": "TEXT", "kind": "TAG", "n": "NUMERIC", "links": "TAG"}
 
 @pytest.fixture(name="docs")
 def fixture_docs(client):
-    """Twenty documents on a line: doc:n is at (n, 0), and links to the last one."""
+    """Creates twenty documents on a line: doc:n is at (n, 0), and each links to doc:19."""
     client.vector.create_index("docs", dim=2, extra_schema=FIELDS)
     for n in range(20):
         client.hset(f"doc:{n}", mapping={"title": "a ripe kiwi" if n == 7 else "a pear", "kind": ODD if n % 2 else "even", "n": n,

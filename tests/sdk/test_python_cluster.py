@@ -230,7 +230,7 @@ def test_a_node_that_hangs_is_left():
 
 
 def test_a_write_whose_reply_is_lost_is_not_sent_again(plain, cluster):
-    """The node closes the connection of a blocked command, which it has received."""
+    """The node closes the connection after it has received a blocking command, so the SDK must not send that command again."""
     def cut_when_blocked(name, call):
         with concurrent.futures.ThreadPoolExecutor() as pool:
             outcome = pool.submit(call)

@@ -1,4 +1,4 @@
-"""JSON, schemas as lists, graph.vsearch and pushed changes in the Python SDK, on one node."""
+"""Tests JSON, schemas given as lists, graph.vsearch and pushed changes in the Python SDK, on one node."""
 import asyncio
 
 import pytest

@@ -1,4 +1,4 @@
-"""Hits with totals, order and pages; the namespaces of pipelines; dates as Cypher parameters."""
+"""Tests search hits with totals, order and paging, the namespaces of pipelines, and dates as Cypher parameters."""
 import asyncio
 import datetime
 import json

@@ -1,4 +1,4 @@
-"""Transactions and bound clients of the Python SDK: both depend on which connection a command takes."""
+"""Tests transactions and workspace-bound clients of the Python SDK. Both depend on which connection a command uses."""
 import asyncio
 
 import pytest
@@ -10,7 +10,7 @@ from moonlib.together import until
 
 @pytest.fixture(name="db")
 def fixture_db(node):
-    """Made by the constructor, whose default is to reconnect and repeat commands."""
+    """Returns a client made by the plain constructor, which by default reconnects and retries commands."""
     with MoonClient("127.0.0.1", node.port, decode_responses=True, socket_timeout=100) as client:
         yield client
 

@@ -8,7 +8,8 @@ from moondb import MoonClient, aggregation, encoding
 from moonlib.packages import RUST_SDK
 
 NAMESPACES = ["vector", "text", "cache", "session", "graph", "json", "txn", "mq", "workspace", "temporal", "cdc"]
-# Rust has no optional arguments, so one Python method may be several there. A module before the dot is another namespace.
+# Maps a Python method to its Rust methods, of which there may be several because Rust has no optional arguments. A module before the dot
+# names another namespace.
 METHODS = {
     "vector.cache_search": "cache.lookup", "vector.create_index": "create_index create_index_opts",
     "vector.search": "search search_opts search_raw search_page session.search_opts expand", "vector.recommend": "recommend recommend_by",
@@ -48,7 +49,7 @@ def signatures(module, of=r"\w+Commands"):
 
 
 def with_types(text):
-    """Appends the definitions and methods of the public types that the text names, and of those that these name."""
+    """Appends the definitions and methods of the public types that the text names, and recursively of the types that those name."""
     everything = "".join(path.read_text() for path in (RUST_SDK / "src").glob("*.rs"))
     types = dict(re.findall(r"^pub (?:struct|enum) (\w+)((?:<'a>)? \{.*?^\})", everything, re.S | re.M))
     types["Aggregation"] = " ".join(signatures("text", "Aggregation"))

@@ -1,4 +1,4 @@
-"""The four tutorials: their code is that of cli/examples, and their output is what it prints with the real model."""
+"""Checks the four tutorials: their code must match cli/examples, and their output must be what that code prints with the real model."""
 import re
 import textwrap
 

@@ -12,8 +12,8 @@
 #define PAGE 4096u
 #define SECTOR 512u
 #define PATH_MAX_BYTES 256u
-/* One write in so many makes the kernel write some dirty page back on its own: versions between two
- * syncs reach the medium too. */
+/* On average once in this many writes, the simulated kernel writes a dirty page back without a
+ * sync. So versions from between two syncs can reach the medium too. */
 #define WRITEBACK_ONE_IN 8u
 
 struct page {
@@ -45,23 +45,24 @@ struct names {
     uint32_t count, cap;
 };
 enum change_kind { CHANGE_ADD, CHANGE_REMOVE, CHANGE_RENAME };
-/* A change of names that is not on the medium yet. */
+/* A directory change (create, rename, unlink or mkdir) that is not durable yet. */
 struct change {
     enum change_kind kind;
     char path[PATH_MAX_BYTES], to[PATH_MAX_BYTES];
-    struct disk_file *file; /* A reference is held. */
+    struct disk_file *file; /* The change holds a reference to this file. */
     uint64_t number;
 };
 struct disk {
     struct rng rng;
-    uint64_t capacity_pages, used_pages; /* A page is used if it is no hole in `now`. */
+    /* A page counts as used if its current version (`now`) is not a hole. */
+    uint64_t capacity_pages, used_pages;
     struct names now, safe;
     struct change *changes; /* oldest first */
     uint32_t change_count, change_cap;
     uint64_t change_number;
 };
 struct disk_sync {
-    struct disk_file *file; /* A reference is held. */
+    struct disk_file *file; /* The sync holds a reference to this file. */
     uint64_t size;
     uint32_t count;
     uint32_t *index;
@@ -69,7 +70,7 @@ struct disk_sync {
     uint64_t change_number; /* A directory's sync covers the changes up to this one. */
 };
 
-/* ---- growing arrays */
+/* ---- Growable arrays */
 
 static void *grown(void *p, uint32_t *cap, uint32_t need, size_t each)
 {
@@ -83,8 +84,8 @@ static void *grown(void *p, uint32_t *cap, uint32_t need, size_t each)
 
 /* ---- pages */
 
-/* Allocated blocks and prewritten segments: one page stands for all that hold only zeros. Its first
- * reference is nobody's, so it is never freed and never written. */
+/* One shared page represents all pages of zeros, as in allocated blocks and prewritten segments.
+ * Its first reference is never released, so it is never freed or written in place. */
 static struct page zero_page = {.refs = 1};
 
 static struct page *page_hold(struct page *p)
@@ -143,7 +144,7 @@ static bool slot_fill(struct disk *d, struct disk_file *f, uint32_t i)
     return true;
 }
 
-/* A page of `now` that may be written, or NULL if the disk is full. */
+/* Returns the current version of page i, ready for writing, or NULL if the disk is full. */
 static struct page *slot_writable(struct disk *d, struct disk_file *f, uint32_t i)
 {
     if (!slot_fill(d, f, i)) return NULL;
@@ -320,7 +321,7 @@ static void sync_free(struct disk *d, struct disk_sync *s)
     mem_free(MEM_TEST, s, sizeof *s);
 }
 
-/* Takes pages off the dirty list whose flag was cleared. */
+/* Removes the pages that are no longer dirty from the file's dirty list. */
 static void dirty_sweep(struct disk_file *f)
 {
     uint32_t kept = 0;
@@ -345,7 +346,8 @@ const char *disk_name(const struct disk *d, const struct disk_file *f)
     return NULL;
 }
 
-/* A journaling file system writes changes of names in order: all up to the last one of this directory. */
+/* Makes a directory's changes durable. A journaling file system writes all directory changes in
+ * order, so every change up to this directory's last one becomes durable too. */
 static void sync_names(struct disk *d, const struct disk_sync *s)
 {
     const char *dir = disk_name(d, s->file);
@@ -374,7 +376,8 @@ void disk_sync_done(struct disk *d, struct disk_sync *s)
         if (at->now == s->page[i]) at->dirty = false;
     }
     dirty_sweep(f);
-    /* A write with dsync may have gone beyond since the sync began. */
+    /* An O_DSYNC write may have raised the durable size since this sync began, so do not lower
+     * it. */
     uint64_t shown = f->size_safe < f->size_now ? f->size_safe : f->size_now;
     f->size_safe = s->size > shown ? s->size : shown;
     if (f->dir) sync_names(d, s);
@@ -412,7 +415,8 @@ void disk_persist(struct disk *d, struct disk_file *f, uint64_t offset, uint64_t
 
 /* ---- names */
 
-/* One form for every path: no empty parts, no slash at the end; "" is the root, relative or not. */
+/* Normalizes a path: it removes empty components and a trailing slash. The root is "", for relative
+ * and absolute paths alike. */
 static int path_normal(const char *path, char out[PATH_MAX_BYTES])
 {
     size_t n = 0;
@@ -455,7 +459,8 @@ static void names_remove(struct names *names, struct disk *d, const char *path)
 
 static void names_add(struct names *names, struct disk *d, const char *path, struct disk_file *f)
 {
-    disk_hold(f); /* Hold it first, because it may be the file that is replaced. */
+    /* Take the reference first, because `f` may be the very file that is being replaced. */
+    disk_hold(f);
     names_remove(names, d, path);
     names->at = grown(names->at, &names->cap, names->count + 1, sizeof *names->at);
     struct name *n = &names->at[names->count++];
@@ -492,7 +497,7 @@ static void change(struct disk *d, enum change_kind kind, const char *path, cons
     names_apply(&d->now, d, c);
 }
 
-/* 0 if the directory that holds `path` is there. */
+/* Returns 0 if the parent directory of `path` exists. */
 static int parent_check(const struct disk *d, const char *path)
 {
     char parent[PATH_MAX_BYTES];
@@ -615,11 +620,13 @@ bool disk_flip_bit(struct disk *d, const char *path, uint64_t bit)
 
 /* ---- crash */
 
-/* How a crash treats what was not synced; drawn once per crash, so that the extremes come up often. */
+/* How a crash treats unsynced data. It is picked once per crash, so that the extremes (all lost,
+ * all kept) occur often. */
 enum crash_mood { MOOD_ALL_LOST, MOOD_ALL_KEPT, MOOD_MIXED, MOOD_COUNT };
 
-/* New bytes up to `n`, old ones behind, or the other way round. n is of whole sectors: a disk writes
- * a sector or leaves it, and formats may build on that. */
+/* Builds a torn page: new bytes up to `n` and old ones after it, or the reverse if `swap` is set.
+ * `n` is a multiple of the sector size, because a disk writes a sector atomically and file formats
+ * may rely on that. */
 static void tear_at(struct page *out, const uint8_t *old, const uint8_t *new_data, size_t n,
                     bool swap)
 {
@@ -685,7 +692,7 @@ static void crash_file(struct disk *d, struct disk_file *f, enum crash_mood mood
     }
     f->size_now = f->size_safe = size;
     if (size % PAGE != 0 && size / PAGE < f->slots && f->slot[size / PAGE].now != NULL) {
-        /* Behind the end there are zeros, whatever a torn page brought. */
+        /* Bytes past the end of the file must be zeros, even in a torn page. */
         struct slot *s = &f->slot[size / PAGE];
         struct page *cut = page_new(s->now);
         memset(cut->data + size % PAGE, 0, PAGE - size % PAGE);

@@ -1,8 +1,10 @@
-/* tests/sim/disk.h: a disk in memory that can lose power. Every page of a file exists twice: as
- * programs see it now, and as it surely is on the medium. Syncs move the first to the second; a crash
- * leaves for each unsynced page the old one, the new one, or a torn mixture. Directory entries (create,
- * rename, unlink, mkdir) are on the medium only after their directory was synced; a crash keeps some
- * first part of those that were not. Pages are shared and copied on write: copies and syncs are cheap. */
+/* tests/sim/disk.h: an in-memory disk that can lose power. Every page of a file has two versions:
+ * the current one that programs see, and the one that is known to be durable. A sync makes the
+ * current version durable. A crash leaves each unsynced page old, new or torn.
+ *
+ * Directory changes (create, rename, unlink, mkdir) are durable only after a sync of their
+ * directory. A crash keeps a random prefix of the unsynced ones. Pages are copy-on-write, so copies
+ * and syncs are cheap. */
 #ifndef MOON_TESTS_SIM_DISK_H
 #define MOON_TESTS_SIM_DISK_H
 
@@ -18,12 +20,14 @@ struct disk_file; /* A file or directory exists while it has a name or a referen
 struct disk *disk_new(uint64_t seed, uint64_t capacity_bytes); /* A capacity of 0 is unlimited. */
 /* All references must have been released. */
 void disk_free(struct disk *d);
-/* The same disk once more, with its own dice. Nothing of the copy is held. */
+/* Returns a copy of the disk with its own random seed. The copy has no outstanding file
+ * references. */
 struct disk *disk_copy(struct disk *d, uint64_t seed);
-/* Power loss: afterwards the medium is all there is. What is held must be released, not used. */
+/* Simulates a power loss: only what reached the medium remains. Existing file references must then
+ * be released and not used. */
 void disk_crash(struct disk *d);
 
-/* Names. All return 0 or -errno; *out is held for the caller. */
+/* The calls on file names return 0 or -errno. The caller gets a reference to *out. */
 MUST_CHECK int disk_open(struct disk *d, const char *path, int flags, struct disk_file **out);
 struct disk_file *disk_hold(struct disk_file *f);
 void disk_release(struct disk *d, struct disk_file *f);
@@ -38,7 +42,8 @@ const char *disk_name(const struct disk *d, const struct disk_file *f);
 /* Returns the flag that stands for the file's advisory lock. */
 bool *disk_lock(struct disk_file *f);
 
-/* Contents. Bytes moved (fewer if the disk is full or the file ends), or -errno. */
+/* Reads and writes return the number of bytes transferred, or -errno. The count is short if the
+ * disk is full or the file ends. */
 int64_t disk_write(struct disk *d, struct disk_file *f, const void *data, size_t len,
                    uint64_t offset);
 int64_t disk_read(struct disk *d, struct disk_file *f, void *into, size_t len, uint64_t offset);
@@ -54,9 +59,10 @@ struct disk_sync;
 struct disk_sync *disk_sync_begin(struct disk *d, struct disk_file *f);
 void disk_sync_done(struct disk *d, struct disk_sync *s);
 void disk_sync_failed(struct disk *d, struct disk_sync *s);
-/* The power failed before the sync had any effect. */
+/* Ends a sync that had no effect because the power failed first. */
 void disk_sync_dropped(struct disk *d, struct disk_sync *s);
-/* As a write with RWF_DSYNC leaves it: these bytes and the size that shows them. */
+/* Makes this byte range durable, and enough of the file size to include it, as a write with
+ * RWF_DSYNC does. */
 void disk_persist(struct disk *d, struct disk_file *f, uint64_t offset, uint64_t len);
 
 #endif

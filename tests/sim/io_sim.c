@@ -1,6 +1,6 @@
-/* tests/sim/io_sim.c: see io_sim.h. What an operation does to the disk it does when it completes, so a
- * caller that touches borrowed bytes too early is seen. Syncs look at the disk when they are asked for:
- * they promise no more than that. */
+/* tests/sim/io_sim.c: see io_sim.h. An operation changes the disk only when it completes, which
+ * exposes a caller that reuses its buffer too early. A sync covers only what was written when it
+ * was submitted. */
 #include "tests/sim/io_sim.h"
 
 #include <errno.h>
@@ -71,9 +71,10 @@ static struct io_sim *sim_of(struct io *io)
     return ((struct sim_io *)(void *)io)->sim;
 }
 
-/* ---- dice: what an operation meets */
+/* ---- Random faults and short transfers */
 
-/* Counts the operation. 0, or the error it must end with; sim->off may have become true. */
+/* Counts one operation, and returns 0 or the error that it must fail with. It may also turn the
+ * power off (sim->off). */
 static int meet(struct io_sim *sim, uint32_t kind)
 {
     sim->ops++;
@@ -93,7 +94,7 @@ static int meet(struct io_sim *sim, uint32_t kind)
     return f->err;
 }
 
-/* A part of n, sometimes none of it. */
+/* Returns a random number below n, which may be 0. */
 static uint64_t part_of(struct io_sim *sim, uint64_t n)
 {
     return n == 0 ? 0 : rng_below(&sim->rng, n);
@@ -114,7 +115,7 @@ static struct sim_fd *fd_find(struct io_sim *sim, int fd)
     return known ? &sim->fd[i] : NULL;
 }
 
-/* Takes the hold on `file`. */
+/* Returns a new descriptor, which takes over the caller's reference to `file`. */
 static int fd_new(struct io_sim *sim, struct disk_file *file, int flags)
 {
     uint32_t i = 0;
@@ -149,7 +150,7 @@ static bool direct_refuses(const struct io_sim *sim, const struct sim_fd *fd, co
            (uintptr_t)data % DIRECT_ALIGN != 0;
 }
 
-/* ---- what operations do */
+/* ---- The effects of operations on the disk */
 
 static uint64_t iov_bytes(const struct iovec *iov, uint32_t count)
 {
@@ -159,7 +160,7 @@ static uint64_t iov_bytes(const struct iovec *iov, uint32_t count)
     return n;
 }
 
-/* The first `max` bytes. */
+/* Writes at most the first `max` bytes of the iovecs. */
 static int64_t write_bytes(struct disk *disk, struct disk_file *file, const struct iovec *iov,
                            uint32_t count, uint64_t offset, uint64_t max)
 {
@@ -207,7 +208,7 @@ static int do_sync(struct io_sim *sim, struct disk_sync *sync, int preset)
     return preset;
 }
 
-/* ---- asynchronous */
+/* ---- Asynchronous calls */
 
 static uint64_t delay_ns(struct io_sim *sim)
 {
@@ -291,7 +292,8 @@ static int64_t request_finish(struct io_sim *sim, const struct request *r)
     return -EINVAL;
 }
 
-/* The earliest of this io that was asked for before `number`, or NULL. */
+/* Returns the request of this io that is due first, among those submitted before `number`, or
+ * NULL. */
 static struct request *request_first(struct io_sim *sim, const struct sim_io *io, uint64_t number)
 {
     struct request *first = NULL;
@@ -305,7 +307,8 @@ static struct request *request_first(struct io_sim *sim, const struct sim_io *io
 
 static uint32_t dispatch_due(struct io_sim *sim, struct sim_io *io)
 {
-    uint64_t number = sim->number; /* Requests that the callbacks make belong to the next turn. */
+    /* Requests that the callbacks submit are left for the next io_turn(). */
+    uint64_t number = sim->number;
     uint32_t count = 0;
     struct request *r = request_first(sim, io, number);
     while (r != NULL && r->due_ns <= sim->now_ns && !sim->off) {
@@ -388,7 +391,7 @@ static void sim_close_file(struct io *io, struct io_op *op, int fd)
     submit(io, op, 0, (struct request){.kind = REQ_CLOSE, .fd = fd});
 }
 
-/* ---- blocking */
+/* ---- Blocking calls */
 
 static int file_open(struct io *io, const char *path, int flags, int mode)
 {
@@ -573,7 +576,7 @@ struct io_sim *io_sim_new(uint64_t seed, const struct io_sim_opts *opts)
     return sim_new(seed, opts, disk_new(seed ^ 0x9e3779b97f4a7c15u, opts->disk_bytes));
 }
 
-/* Whatever is under way ends here without its callback. */
+/* Drops all requests in flight without calling their callbacks. */
 static void drop_requests(struct io_sim *sim, bool power_lost)
 {
     while (sim->request_count > 0) {
@@ -677,7 +680,8 @@ void io_sim_fault(struct io_sim *sim, uint32_t ops, uint64_t nth, int err, bool 
 {
     assert(nth > 0);
     assert(err < 0);
-    assert(err != -EBADF); /* That error would mean that the call itself was wrong. */
+    /* EBADF cannot be injected, because it would mean that the call itself was wrong. */
+    assert(err != -EBADF);
     assert(err != -EINVAL);
     sim->fault = (struct fault){.ops = ops, .left = nth, .err = err, .sticky = sticky};
 }

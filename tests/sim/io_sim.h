@@ -34,17 +34,20 @@ void io_sim_advance(struct io_sim *sim,
 
 /* Sets the delay of future operations. */
 void io_sim_set_delay(struct io_sim *sim, uint32_t us_min, uint32_t us_max);
-/* When the next completion is due, on the machine's clock; UINT64_MAX: none is under way. */
+/* Returns when the next completion is due on the machine's clock, or UINT64_MAX if nothing is in
+ * flight. */
 uint64_t io_sim_next_ns(const struct io_sim *sim);
 
-/* Power loss now. Operations under way never complete (their io_op is the caller's again), every
- * descriptor is closed, the disk holds what survived. The io stay usable: this is the next start. */
+/* Simulates a power loss. Operations in flight never complete, and their io_op belongs to the
+ * caller again. Every descriptor is closed, and the disk holds only what survived. Each struct io
+ * stays usable, as after a reboot. */
 void io_sim_crash(struct io_sim *sim);
 /* Returns a new machine with what a power loss could leave on the disk now. The original keeps
  * running. The two share their pages, so thousands of copies a second are possible. */
 struct io_sim *io_sim_crash_copy(struct io_sim *sim, uint64_t seed);
-/* Power is lost in the middle of the nth file operation from now (1: the next): it and all later ones
- * fail with -EIO, asynchronous ones never complete. Then call io_sim_crash(). 0: never. */
+/* Schedules a power loss in the middle of the nth file operation from now, where 1 is the next and
+ * 0 is never. That operation and all later ones fail with -EIO, or never complete if they are
+ * asynchronous. Call io_sim_crash() afterwards. */
 void io_sim_crash_at(struct io_sim *sim, uint64_t nth);
 bool io_sim_is_off(const struct io_sim *sim);
 
@@ -58,9 +61,10 @@ enum {
     IO_SIM_META = 1 << 5, /* rename, unlink, mkdir, truncate, list, lock */
     IO_SIM_ALL = (1 << 6) - 1,
 };
-/* The nth operation of the kinds `ops` from now fails with err (-EIO, -ENOSPC, …); sticky: and all
- * after it, until io_sim_heal(). A write that fails with -EIO may have written a part; with -ENOSPC it
- * writes a part (and says how much) or nothing. One fault at a time. */
+/* Makes the nth operation of the kinds `ops` from now fail with `err`, such as -EIO or -ENOSPC. If
+ * `sticky` is set, all later ones fail too, until io_sim_heal(). A write that fails with -EIO may
+ * have written a part. With -ENOSPC it writes a part and returns that count, or writes nothing.
+ * Only one fault can be armed at a time. */
 void io_sim_fault(struct io_sim *sim, uint32_t ops, uint64_t nth, int err, bool sticky);
 /* Disarms the fault, and returns true if it has fired. */
 bool io_sim_heal(struct io_sim *sim);

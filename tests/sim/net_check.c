@@ -1,8 +1,11 @@
-/* tests/sim/net_check.c: the promises, checked after every event of a node, against plain books:
+/* tests/sim/net_check.c: checks Raft's guarantees against simple records of its own, after every
+ * event of a node:
  *
- *   one leader per term; log matching: (index, term) names one entry and one term before it; leader
- *   completeness: who leads has all that anyone applied; what is applied at an index is the same
- *   everywhere and for ever, without gaps; each proposal is applied once, and answered with where. */
+ *   - There is at most one leader per term.
+ *   - Log matching: (index, term) determines the entry and the term of its predecessor.
+ *   - Leader completeness: a leader has every entry that any node has applied.
+ *   - All nodes apply the same entry at each index, without gaps, and it never changes.
+ *   - Each proposal is applied once, and its answer names the index. */
 #include <stdio.h>
 #include <string.h>
 
@@ -30,7 +33,7 @@ static uint64_t hash(uint64_t seed, struct bytes b)
     return (uint64_t)crc32c((uint32_t)(seed >> 32) ^ low, b.data, b.len) << 32 | low;
 }
 
-/* ---- the model behind the log */
+/* ---- The model state machine that the log feeds */
 
 struct payload {
     uint64_t client, counter, seed;
@@ -86,7 +89,7 @@ static void model_save(void *ctx, struct buf *out)
     struct net *n = the_net;
     buf_add(out, &node->model, sizeof node->model);
     if (n->world != NULL) world_save(n->world, place_of(node), out);
-    /* Ballast: snapshots of several pieces and chunks. */
+    /* Padding makes snapshots large enough to need several pieces and chunks. */
     uint32_t ballast = (uint32_t)(n->seed % 5) * 20000;
     uint8_t *at = buf_room(out, ballast + 1);
     if (ballast > 0) memcpy(at, &node->model.chain, sizeof node->model.chain);
@@ -95,7 +98,7 @@ static void model_save(void *ctx, struct buf *out)
     out->len += ballast;
 }
 
-/* The word, again and again. */
+/* Returns true if `b` is snapshot padding: the eight bytes of `word`, repeated. */
 static bool is_ballast(struct bytes b, uint64_t word)
 {
     size_t head = b.len < sizeof word ? b.len : sizeof word;
@@ -223,7 +226,7 @@ static void check_committed(struct net *n, uint32_t place, const struct rl *rl)
     if (commit > n->committed) n->committed = commit;
 }
 
-/* A member goes by the last configuration in its log, committed or not. */
+/* Checks that a member uses the last configuration in its log, whether that is committed or not. */
 static void check_members(struct net *n, uint32_t place, const struct rl *rl)
 {
     uint64_t index = n->node[place].seen_members;
@@ -395,7 +398,7 @@ static void try_at(struct net *n, uint32_t client, uint32_t slot, uint32_t which
     enum rc rc = rl_propose(rl, &p->call, &request, buf_bytes(&payload));
     buf_free(&payload);
     if (rc != RC_OK) p->busy = false;
-    /* Whatever it queued goes on by itself: a tick at the latest. */
+    /* Nothing needs to wake the node: a queued proposal proceeds at the next tick at the latest. */
 }
 
 static uint32_t open_slot(struct net *n, uint32_t client)
@@ -444,7 +447,8 @@ bool net__clients_idle(const struct net *n)
     return true;
 }
 
-/* At the end: what was answered as applied is in the state that all share. */
+/* Checks at the end of a run that every proposal reported as applied is in the state that all nodes
+ * share. */
 void net__check_clients(struct net *n)
 {
     uint32_t leader = net_leader(n);

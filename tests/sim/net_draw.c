@@ -1,6 +1,6 @@
-/* tests/sim/net_draw.c: entries of the topology as somebody at a node would propose them: mostly right by
- * the state that this node has, which may be an old one; sometimes wrong; sometimes no entry at all. Few
- * ids and few slots, so that entries meet. */
+/* tests/sim/net_draw.c: generates random topology entries as a node would propose them. Most are
+ * valid for that node's state, which may be stale. Some are invalid, and some are not entries at
+ * all. There are few ids and slots, so that entries conflict. */
 #include <string.h>
 
 #include "shard/base/assert.h"
@@ -48,7 +48,7 @@ static struct topo_id migration_id(uint32_t n)
     return filled(0x40, n + 1);
 }
 
-/* ---- the bytes */
+/* ---- Encoding */
 
 static void put(struct draw *d, uint32_t type, const void *body)
 {
@@ -68,7 +68,7 @@ static void put(struct draw *d, uint32_t type, const void *body)
 }
 #define DO(type, body, ...) put(d, TOPO_##type, &(const struct body){__VA_ARGS__})
 
-/* ---- picking */
+/* ---- Random choices */
 
 static struct topo_node_info info(uint32_t n, uint64_t incarnation)
 {
@@ -114,7 +114,7 @@ static struct topo_member primary_of(struct draw *d, const struct topo_group *g)
     return alive(d, g->primary);
 }
 
-/* A member at that standing; else anybody. */
+/* Picks a member of the group that has the given `standing`, or a random node if there is none. */
 static struct topo_member member_at(struct draw *d, const struct topo_group *g, uint8_t standing)
 {
     uint32_t from = (uint32_t)below(d, g->members_count);
@@ -146,7 +146,7 @@ static uint32_t some_ranges(struct draw *d)
     return count;
 }
 
-/* Draws a range of slots with one owner, and returns that owner or NULL. */
+/* Picks a range of slots with one owner, and returns that owner or NULL. */
 static const struct topo_group *owned_range(struct draw *d)
 {
     struct topo_range range;

@@ -1,5 +1,5 @@
-/* tests/sim/net_faults.c: which faults a run has (drawn by its seed, so that runs differ in kind and not
- * only in luck), and how each is done. */
+/* tests/sim/net_faults.c: chooses the kinds of faults for a run, and injects them. The seed chooses
+ * the kinds, so that runs differ in their mix of faults and not only in timing. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -7,7 +7,7 @@
 #include "shard/base/assert.h"
 #include "tests/sim/net_priv.h"
 
-/* ---- the draw */
+/* ---- The choice of faults */
 
 static uint32_t maybe(struct rng *r, uint32_t one_in, uint32_t low, uint32_t high)
 {
@@ -56,7 +56,7 @@ void net_swarm(struct net_opts *o, uint64_t seed)
     o->topology = true;
 }
 
-/* ---- small things */
+/* ---- Helpers */
 
 static bool runs(const struct net *n, uint32_t place)
 {
@@ -106,7 +106,7 @@ void net__plan_faults(struct net *n)
         again(n, k);
 }
 
-/* ---- crash, with damage */
+/* ---- Crashes and file damage */
 
 struct pick {
     struct net *net;
@@ -115,7 +115,8 @@ struct pick {
     uint32_t seen;
 };
 
-/* Any file whose damage a start must notice: not the newest segment, whose last batch nothing proves. */
+/* Picks a file whose damage the node must detect at startup. The newest segment is excluded,
+ * because damage to its last batch looks like a torn write. */
 static void pick_file(void *ctx, const char *name)
 {
     struct pick *p = ctx;
@@ -145,12 +146,13 @@ static void flip(struct net *n, uint32_t place, struct pick *p)
     if (bytes <= 0) return;
     uint64_t bit = rng_below(&n->rng, (uint64_t)bytes * 8);
     if (!io_sim_flip_bit(node->sim, path, bit)) return;
-    node->lost = true; /* The node counts as lost unless it starts nevertheless. */
+    node->lost = true; /* The node counts as lost, unless it manages to start despite the damage. */
     n->faults++;
     net_note(n, place, p->name, bit / 8, bit % 8);
 }
 
-/* All others together must still be a majority. */
+/* Returns true if one more node may be lost for good: the remaining voters must still be a
+ * majority. */
 bool net__may_lose(const struct net *n)
 {
     uint32_t lost = 0;
@@ -171,7 +173,7 @@ static void crash(struct net *n)
     net__down(n, place, true);
     if (damage) flip(n, place, &p);
     n->faults++;
-    /* Sometimes the next start does not get far. */
+    /* Sometimes the power fails again early in the next startup. */
     if (rng_below(&n->rng, 4) == 0) io_sim_crash_at(node->sim, 1 + rng_below(&n->rng, 40));
     net__after(n, EVENT_START, net__spread(n, 700), place, node->life);
 }
@@ -319,7 +321,7 @@ static void transfer(struct net *n)
     net__check(n, leader);
 }
 
-/* ---- */
+/* ---- Entry points */
 
 void net__fault(struct net *n, const struct event *e)
 {

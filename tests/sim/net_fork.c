@@ -1,4 +1,4 @@
-/* tests/sim/net_fork.c: seeds, each in a process of its own, as many at a time as there are CPUs. */
+/* tests/sim/net_fork.c: runs each seed in its own process, as many at a time as there are CPUs. */
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -29,7 +29,8 @@ static_assert(sizeof(struct report) <= PIPE_BUF, "it fits the pipe though nobody
 #ifdef __SANITIZE_ADDRESS__
 static bool nobody_reads;
 
-/* Called before a report. One that goes to /dev/null is not worth reading the debug information for. */
+/* ASan calls this before it prints a report. If the report would go to /dev/null, exit at once
+ * instead of loading the debug information. */
 void __asan_on_error(void);
 void __asan_on_error(void)
 {

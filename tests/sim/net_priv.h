@@ -1,4 +1,5 @@
-/* tests/sim/net_priv.h: the inside of the simulated cluster, for net_raft.c, net_check.c, net_faults.c. */
+/* tests/sim/net_priv.h: the internals of the simulated cluster, shared by net_raft.c, net_check.c
+ * and net_faults.c. */
 #ifndef MOON_TESTS_NET_PRIV_H
 #define MOON_TESTS_NET_PRIV_H
 
@@ -31,7 +32,7 @@ struct event {
     uint32_t bytes;
 };
 
-/* The model that the log feeds: a chain over all that was applied. */
+/* The model state machine: a hash chain over all applied commands. */
 struct model {
     uint64_t index, chain, count; /* These describe the last applied command. */
 };
@@ -70,7 +71,7 @@ struct node {
     uint64_t offset_ms, paused_until_us, step_in_life;
     bool disk_faulted;
     uint64_t stopped_at_us;
-    /* The checks keep their progress in these fields. */
+    /* How far the checks have examined this node's log. */
     uint64_t seen_last, seen_last_term, seen_members, seen_commit;
     uint64_t led_term;
     struct rl_call admin;
@@ -123,8 +124,9 @@ struct net {
         uint64_t term, id;
     } lead[NET_RUNS_MAX];
     uint32_t leads;
-    uint8_t *counters[NET_CLIENTS]; /* These record that each request is applied only once. */
-    struct world *world;            /* NULL if only the model is applied from the log */
+    /* Per-client marks that check that each request is applied only once. */
+    uint8_t *counters[NET_CLIENTS];
+    struct world *world; /* NULL if only the model is applied from the log */
     struct note note[NET_EVENTS_KEPT];
     uint64_t notes;
     uint64_t faults; /* the number of faults that took effect */
@@ -132,7 +134,7 @@ struct net {
 
 void net__push(struct net *n, struct event e);
 void net__after(struct net *n, enum event_kind kind, uint64_t us, uint32_t a, uint32_t b);
-/* Draws a roughly exponential delay, in µs. */
+/* Returns a random delay in µs, roughly exponentially distributed. */
 uint64_t net__spread(struct net *n, uint32_t mean_ms);
 void net__open(struct net *n, uint32_t place, bool bootstrap);
 void net__renew(struct net *n, uint32_t place);

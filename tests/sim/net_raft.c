@@ -1,6 +1,6 @@
-/* tests/sim/net_raft.c: see net_raft.h. Time is in µs of the world; a node's own milliseconds run a
- * little faster or slower. Whatever is due first happens next: a message, a timer, a completion of a
- * disk, a fault. Nothing here asks the real clock or the real random. */
+/* tests/sim/net_raft.c: see net_raft.h. Simulated time is in µs, and each node's own millisecond
+ * clock runs slightly fast or slow. The event that is due first runs next: a message, a timer, a
+ * disk completion or a fault. Nothing here uses the real clock or real randomness. */
 #include "tests/sim/net_raft.h"
 
 #include <stdarg.h>
@@ -23,7 +23,7 @@
 
 uint64_t net_sums[NET_SUMS];
 
-/* ---- failing */
+/* ---- Failure reports */
 
 void net_note(struct net *n, uint32_t node, const char *what, uint64_t a, uint64_t b)
 {
@@ -77,7 +77,7 @@ _Noreturn void net_fail(struct net *n, const char *fmt, ...)
     _exit(1);
 }
 
-/* ---- events: a heap by time, then by number */
+/* ---- The event heap, ordered by time and then by sequence number */
 
 static bool sooner(const struct event *a, const struct event *b)
 {
@@ -141,7 +141,8 @@ static void event_free(struct event *e)
 
 uint64_t net__spread(struct net *n, uint32_t mean_ms)
 {
-    /* Sum of two dice: mostly around the mean, sometimes at once, seldom much later. */
+    /* The sum of two random numbers is mostly near the mean, sometimes near 0, and rarely much
+     * larger. */
     uint64_t mean = (uint64_t)mean_ms * 1000;
     return rng_below(&n->rng, mean + 1) + rng_below(&n->rng, mean + 1);
 }
@@ -245,7 +246,8 @@ static void first_members(const struct net *n, struct rl_members *m)
     }
 }
 
-/* A damaged file must be refused, not believed; that is no failure while the others suffice. */
+/* Handles a node that refuses to start. That is correct if one of its files was damaged, and the
+ * run goes on while the other nodes are a majority. */
 static void refused(struct net *n, uint32_t place, enum rc rc, const char *why)
 {
     struct node *node = &n->node[place];
@@ -422,7 +424,7 @@ static void on_tick(struct net *n, const struct event *e)
     net__check(n, e->a);
 }
 
-/* Paused nodes get theirs when they wake. */
+/* Postpones a tick or message for a paused node until it resumes. Returns true if it did. */
 static bool put_off(struct net *n, struct event *e)
 {
     uint32_t place = NET_NODES_MAX;
@@ -462,7 +464,7 @@ static void dispatch(struct net *n, struct event *e)
     event_free(e);
 }
 
-/* The disk whose completion is due first. */
+/* Returns the time of the earliest disk completion, and sets *place_out to its node. */
 static uint64_t next_disk_us(const struct net *n, uint32_t *place_out)
 {
     uint64_t best = UINT64_MAX;
@@ -520,7 +522,7 @@ bool net_run_until(struct net *n, bool (*met)(struct net *n, void *ctx), void *c
     return met(n, ctx);
 }
 
-/* ---- for directed tests */
+/* ---- Controls for scripted tests */
 
 struct rl *net_rl(struct net *n, uint32_t place)
 {

@@ -1,7 +1,7 @@
-/* tests/sim/net_raft.h: a simulated cluster of control-log members: one thread, one seed. Each node has
- * a disk (io_sim), a clock of its own rate and the real raftlog/; between them a network that delays,
- * loses, repeats and reorders. The world checks after every event what Raft promises; the first broken
- * promise ends the process with the seed and the last events. */
+/* tests/sim/net_raft.h: a simulated cluster of Raft members, run on one thread from one seed. Each
+ * node has a disk (io_sim), a clock with its own rate, and the real raftlog/ code. The network
+ * delays, loses, duplicates and reorders messages. Raft's guarantees are checked after every event.
+ * The first violation ends the process, and prints the seed and the last events. */
 #ifndef MOON_TESTS_NET_RAFT_H
 #define MOON_TESTS_NET_RAFT_H
 
@@ -17,7 +17,7 @@
 #define NET_WINDOW 8u /* the most unresolved proposals of one client */
 #define NET_EVENTS_KEPT 400u
 
-/* Drawn by the seed; 0 switches a thing off. */
+/* The options of a run, chosen by its seed. A value of 0 turns that feature or fault off. */
 struct net_opts {
     uint32_t voters, spares; /* the nodes at the start, and the nodes that may join later */
     uint32_t delay_us_min, delay_us_max, tail_permille;
@@ -47,10 +47,11 @@ enum net_verdict { NET_PASS, NET_DROP, NET_KEEP, NET_COPY };
 
 struct net *net_new(uint64_t seed, const struct net_opts *opts);
 void net_free(struct net *n);
-/* All faults for safety_ms, then heals and demands progress. Returns the steps it took. */
+/* Injects all faults for safety_ms, then removes them and requires progress. Returns the number of
+ * steps. */
 uint64_t net_campaign(struct net *n);
 
-/* ---- for directed tests: nodes by place, 0 .. voters + spares - 1 */
+/* ---- Controls for scripted tests, which name a node by its position, 0 .. voters + spares - 1 */
 void net_run_ms(struct net *n, uint64_t ms);
 bool net_run_until(struct net *n, bool (*met)(struct net *n, void *ctx), void *ctx, uint64_t ms);
 struct rl *net_rl(struct net *n, uint32_t node); /* Returns NULL if the node is down. */
@@ -83,7 +84,8 @@ bool net_converged(struct net *n, void *ctx);
 _Noreturn void net_fail(struct net *n, const char *fmt, ...) PRINTF_LIKE(2, 3);
 void net_note(struct net *n, uint32_t node, const char *what, uint64_t a, uint64_t b);
 
-/* ---- what was met, so that nobody takes an empty run for a good one: sums of one process */
+/* ---- Per-process counts of what the runs exercised, so that a run that did nothing is not taken
+ * for a pass */
 enum net_sum { /* The lower values count the applied entries by type. */
                NET_SUM_REFUSED = 56,
                NET_SUM_REPEATED,

@@ -1,5 +1,6 @@
-/* tests/sim/net_topology.c: see net_topology.h. The books are written by the first node that applies an
- * entry, from the entry's own bytes and not from our state machine; all others are held against them. */
+/* tests/sim/net_topology.c: see net_topology.h. The first node that applies an entry records the
+ * expected result, which is derived from the entry's bytes and not from our state machine. All
+ * other nodes are compared with that record. */
 #include "tests/sim/net_topology.h"
 
 #include <string.h>
@@ -36,7 +37,8 @@ struct world *world_new(struct net *n)
     struct world *w = mem_zalloc(MEM_TEST, sizeof *w);
     w->n = n;
     w->hash_every = every[n->seed % COUNT_OF(every)];
-    /* A state that differs mostly stays so: to look after each entry tells sooner where. */
+    /* Most runs hash the state only now and then, because states that differ usually stay
+     * different. Hashing after each entry only locates the divergence sooner. */
     if (w->hash_every == 1 && n->seed % 60 != 0) w->hash_every = draws_stride(16);
     w->result = mem_zalloc(MEM_TEST, NET_INDEX_MAX * sizeof *w->result);
     w->hash = mem_zalloc(MEM_TEST, NET_INDEX_MAX * sizeof *w->hash);
@@ -82,7 +84,7 @@ void world_draw(struct world *w, uint32_t client, uint32_t place, struct buf *ou
     draw_entry(&w->n->rng, t != NULL ? t : w->empty, &w->request[client], out);
 }
 
-/* ---- looking at a whole state */
+/* ---- Checks of a whole topology */
 
 static struct topo_id owner_id(const struct topology *t, uint32_t slot)
 {
@@ -90,7 +92,8 @@ static struct topo_id owner_id(const struct topology *t, uint32_t slot)
     return g != NULL ? g->id : (struct topo_id){{0}};
 }
 
-/* For each of 16,384 slots: topo_id_equal() calls the sanitizer's memcmp(), which takes many times as long. */
+/* A faster topo_id_equal(), for loops over all 16,384 slots. That function calls the sanitizer's
+ * memcmp(), which is many times slower. */
 __attribute__((no_sanitize("address", "undefined"))) static bool same_id(const struct topo_id *a,
                                                                          const struct topo_id *b)
 {
@@ -110,7 +113,8 @@ static void check_slot(struct world *w, uint32_t place, const struct topology *t
              topo_id_hex(w->owner[slot]).text);
 }
 
-/* The first to look writes down what the others must see. */
+/* The first node to reach a version records the hash of its topology, and all other nodes must have
+ * the same hash. */
 static void check_hash(struct world *w, uint32_t place, const struct topology *t)
 {
     uint64_t version = topology_version(t), hash;
@@ -131,7 +135,7 @@ static void check_relations(struct world *w, uint32_t place, const struct topolo
     buf_free(&why);
 }
 
-/* ---- the books of slots */
+/* ---- The expected owners of slots */
 
 static void moved(struct world *w, uint32_t place, const struct topology *t,
                   const struct topo_range *ranges, uint32_t count, struct topo_id from,
@@ -190,7 +194,7 @@ static struct topo_id first_loser(const struct world *w, const struct topo_range
     return (struct topo_id){{0}};
 }
 
-/* Whose slots an entry takes away; none: it takes none. */
+/* Returns the group from which an entry takes slots, or a zero id if it takes none. */
 static struct topo_id loser_of(const struct world *w, uint32_t type, const void *body)
 {
     const struct topo_slot_assign *assign = body;

@@ -1,4 +1,4 @@
-/* tests/sim/net_topology.h: runs cluster/topology on top of the simulated Raft log. It draws
+/* tests/sim/net_topology.h: runs cluster/topology on top of the simulated Raft log. It generates
  * entries as clients would, applies them on each node, and records what was decided.
  *
  * It checks that all nodes have the same state and result at each version. A slot must have exactly
@@ -17,13 +17,13 @@
 
 struct node;
 
-/* This is a proposer's node in the topology, and its requests so far. */
+/* The state of one proposing client: its node in the topology, and its requests so far. */
 struct draw_request {
     uint32_t node;
     uint64_t counter;
-    struct buf last; /* the newest entry that named a request */
+    struct buf last; /* the newest entry that carried a request id */
 };
-/* Appends the bytes of an entry. */
+/* Appends a random encoded entry to `out`. */
 void draw_entry(struct rng *r, const struct topology *t, struct draw_request *request,
                 struct buf *out);
 struct topo_id draw_node_id(uint32_t n);
@@ -36,14 +36,15 @@ void world_free(struct world *w);
 void world_begin(struct world *w, struct node *node); /* Gives a starting node an empty state. */
 /* Frees the state of a node that has stopped. */
 void world_end(struct world *w, struct node *node);
-/* The next entry of a client that looks at a node. */
+/* Generates the client's next entry, based on the topology of the node at `place`. */
 void world_draw(struct world *w, uint32_t client, uint32_t place, struct buf *out);
-/* Returns what all nodes must get alike. */
+/* Applies an entry on one node, and returns a digest of the result, which must be equal on all
+ * nodes. */
 uint64_t world_apply(struct world *w, uint32_t place, uint64_t index, struct bytes entry);
 void world_save(struct world *w, uint32_t place, struct buf *out);
-/* Takes its bytes off the front of *saved. */
+/* Restores the node's topology from the start of *saved, and advances *saved past it. */
 void world_restore(struct world *w, uint32_t place, struct bytes *saved);
-/* At the end: all nodes that have applied everything. */
+/* The final check of every running node that has applied all entries. */
 void world_check_all(struct world *w);
 
 #endif

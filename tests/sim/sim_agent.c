@@ -1,6 +1,7 @@
-/* tests/sim/sim_agent.c: the agent's planner against the real topology, in a world of few words. Nodes die, come back empty
- * and are added; the shape changes; migrations abort. The planner's entries must all be accepted, no group may lose its last
- * copy, and when the faults end, the cluster must reach the declared shape and stay there.
+/* tests/sim/sim_agent.c: runs the agent's planner against the real topology, in a simple model of a
+ * cluster. Nodes die, come back empty and are added; the declared shape changes; migrations abort.
+ * All of the planner's entries must be accepted, and no group may lose its last copy. When the
+ * faults end, the cluster must reach the declared shape and keep it.
  *
  *     sim_agent               the seeds of `make sim`
  *     sim_agent FIRST COUNT   other seeds; with a count of 1 every step is printed */
@@ -18,7 +19,9 @@
 #define ROUNDS_MAX 1500u
 #define QUIET_ROUNDS 12u   /* This is longer than any delay in the simulation. */
 #define REPLACE_AFTER_S 8u /* One round is one second. */
-#define BLOCKS 64u         /* The slots of one block have the same size. */
+/* The slots are divided into this many blocks. All slots of a block hold the same amount of
+ * data. */
+#define BLOCKS 64u
 
 struct host {
     bool alive;
@@ -136,7 +139,8 @@ static bool is_in_migration(const struct topo_group *g)
     return false;
 }
 
-/* No fault takes the last copy of a group, so every loss is the planner's. */
+/* Kills a random node, but never the last copy of a group's data. Any data loss is therefore the
+ * planner's fault. */
 static void kill_some_node(bool comes_back_empty)
 {
     struct topo_id id = topology_node_at(w.t, draw(topology_nodes(w.t)))->info.id;
@@ -156,7 +160,8 @@ static bool awaits_revival(const struct topo_group *g)
     return g->slots_count > 0 && host_of(g->primary)->took_last_copy;
 }
 
-/* The one fault that does take the last copy. The agent may go on only in async mode or without keys. */
+/* This is the only fault that destroys a group's last copy. The agent may then continue only if the
+ * group is in async mode or has no keys. */
 static void empty_a_lone_primary(void)
 {
     const struct topo_group *g = topology_group_at(w.t, draw(topology_groups(w.t)));
@@ -224,7 +229,7 @@ static void supply_nodes(void)
         start_node(w.names++);
 }
 
-/* ---- what groups and migrations do by themselves */
+/* ---- What groups and migrations do without the agent */
 
 static void promote(const struct topo_group *g, struct topo_id to)
 {
@@ -394,7 +399,9 @@ static void take_step(const struct agent_view *v, const struct agent_step *step)
     put_item(agent_job_name(job.number).text, &agent_job_wire, &job);
 }
 
-/* Without a spare, replicas are exchanged; that needs one that the group can do without for a while. */
+/* Returns true if all members of the group are in one zone and the agent could fix that. Without a
+ * spare node it must swap replicas between groups, so the group must be able to do without one
+ * replica for a while. */
 static bool could_be_spread(const struct agent_view *v, const struct agent_group *g)
 {
     bool has_spare = false, spare_elsewhere = false, other_can_give = false;
@@ -480,7 +487,8 @@ static void run(uint64_t seed)
     w.prints = prints;
     rng_seed(&w.rng, seed);
     w.zones = 1 + draw(3);
-    /* No data, even data, or uneven data of which one block may be most. */
+    /* The cluster has no data, evenly spread data, or uneven data that may be mostly in one
+     * block. */
     for (uint32_t kind = draw(4), i = 0; i < BLOCKS && kind > 0; i++)
         w.slot_bytes[i] =
             kind == 1 ? 1 << 16 : (1 + draw(8)) << (kind == 3 && draw(BLOCKS) == 0 ? 22 : 14);

@@ -1,10 +1,11 @@
-/* tests/sim/sim_cluster.c: membership, the control log and failover of a whole cluster together.
+/* tests/sim/sim_cluster.c: simulates membership, the Raft log and failover together in a whole
+ * cluster.
  *
  *     sim_cluster                       the sizes and seeds of `make sim`
  *     sim_cluster figures NODES [SEED]  prints idle traffic and failover times
- *     sim_cluster all NODES [SEED]      the same, then restarts, partitions, a join and a removal
+ *     sim_cluster all NODES [SEED]      also runs restarts, partitions, a join and a removal
  *
- * All times but those of the CPU are simulated: a seed gives the same figures on every machine. */
+ * All times except CPU times are simulated, so a seed gives the same figures on every machine. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,11 +17,13 @@
 #define NODE_TIMEOUT_MS_TEST 5000u
 #define IDLE_MS 3000u
 #define IDLE_BYTES_PER_S_MAX 2500u /* The goal for an idle observer is 20 kbit/s. */
-#define RECOVERY_MS_MAX 8000u      /* This is the goal after half of the primaries are lost. */
+/* The target time for recovering from the loss of half of the primaries. */
+#define RECOVERY_MS_MAX 8000u
 #define DETECTION_MS_MAX (nodes.timeout_ms + 3000u)
 #define GOSSIP_MS_MAX 10000u
 #define SETTLE_MS_MAX 20000u
-/* Five voters, its group, four sources of gossip, and the nodes that happen to pull from it. */
+/* An idle node has links to five voters, its group, four sources of gossip, and the nodes that
+ * happen to pull gossip from it. */
 #define IDLE_LINKS_MAX 28u
 
 static bool prints_figures;
@@ -35,9 +38,9 @@ static void figure(const char *name, uint64_t value)
     if (prints_figures) printf("  %-68s %10" PRIu64 "\n", name, value);
 }
 
-/* ---- what holds at a host */
+/* ---- Conditions on one host */
 
-/* The host that leads, or else the last one that did. */
+/* Returns the host that is the Raft leader, or else the last one that was. */
 static uint32_t leader(void)
 {
     static uint32_t host;
@@ -158,7 +161,7 @@ static bool hears_subject_suspected(uint32_t host)
 
 /* ---- waiting */
 
-/* Until it holds at each host that is not lost. The time since began_ms. */
+/* Runs until holds() is true for every host that is not lost. Returns the time since began_ms. */
 static uint64_t await(bool (*holds)(uint32_t host), uint64_t limit_ms, const char *what)
 {
     for (uint32_t host = 0; host < nodes.count; host++)
@@ -212,7 +215,7 @@ static struct traffic sent_by(uint32_t host)
                             t.snapshot_pieces - b.snapshot_pieces};
 }
 
-/* ---- the scenarios with figures */
+/* ---- Scenarios that report measurements */
 
 static void start_up(void)
 {
@@ -316,7 +319,8 @@ static void publish_while_links_close(void)
     (void)await(has_few_links, 2 * LINK_IDLE_MS, "the publisher's links close again");
 }
 
-/* Only the next node in the order of ids is sure to ask the subject, and it cannot reach it. */
+/* Cuts the link between a node and its successor in id order, which is the only node sure to probe
+ * it. The successor must not suspect it, because other nodes still reach it. */
 static void probe_around_a_cut_link(void)
 {
     const struct topology *t = node_topology(0);
@@ -351,7 +355,8 @@ static void lose_one_primary(void)
            await(knows_who_is_lost, DETECTION_MS_MAX, "it is marked as down"));
 }
 
-/* The worst that five voters survive: the leader and a second voter are among the lost. */
+/* This is the worst loss that five voters survive: the lost nodes include the leader and a second
+ * voter. */
 static void lose_half_of_the_primaries(void)
 {
     uint32_t first = leader(), second = 0;
@@ -433,7 +438,8 @@ static void cut_one_link_of_the_leader(void)
     (void)await(has_all_links, SETTLE_MS_MAX, "the link comes back");
 }
 
-/* The pieces of snapshots that the leader sends to an observer which has missed so many entries. */
+/* Lets an observer miss `count` entries. Returns the number of snapshot pieces that the leader then
+ * sends to catch it up. */
 static uint64_t miss_entries(uint32_t count, struct bytes value)
 {
     subject = some_primary();

@@ -1,10 +1,12 @@
-/* tests/sim/sim_group.c: failover of one group with data, under every fault we know, one seed each (group/world.h).
+/* tests/sim/sim_group.c: simulates the failover of one group with data. Each run has one seed and
+ * injects all known kinds of faults (group/world.h).
  *
- *     sim_group                      the seeds of `make sim`, and each guard switched off
- *     sim_group --seed N             one seed, loudly
- *     sim_group --from N --count M   a campaign
- *     sim_group … --disks 1          with damaged disks above all
- *     sim_group … --off GUARD        with a guard switched off, by its number, in its focus (it should fail then) */
+ *     sim_group                      the seeds of `make sim`, then each guard switched off
+ *     sim_group --seed N             one seed, with verbose output
+ *     sim_group --from N --count M   a range of seeds
+ *     sim_group … --disks 1          mostly faults that damage disks
+ *     sim_group … --off GUARD        switches off the guard with that number and injects the
+ *                                    faults that it protects against; the run should fail */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -24,7 +26,8 @@
 static const char *const rules[] = {
     GROUP_GUARDS(GUARD_RULE) "in sync modes a reply waits for its commit"};
 
-/* The faults against which each guard protects: with them alone, far fewer seeds are needed. */
+/* The faults that each guard protects against. Injecting only those finds a failing run in far
+ * fewer seeds. */
 #define F(name) (1u << FAULT_##name)
 #define DISK_FAULTS                                                                                \
     (F(SNAPSHOT_OF_DISK) | F(DAMAGE) | F(DAMAGE_WHILE_ALL_DOWN) | F(KILL) | F(HANDOVER) |          \
@@ -51,7 +54,8 @@ static const struct world_focus focus_of[GUARDS] = {
     [GUARD_COMMIT_WAIT]                     = {F(ISOLATE), TOPO_SYNC, 2, 1},
 };
 // clang-format on
-/* Where the search begins. It only saves time: after a change, put here what is printed. */
+/* For each guard, the seed at which the search for a failing run begins. It only saves time: after
+ * a change, enter the seeds that the program prints. */
 static const uint64_t first_seed[GUARDS] = {
     [GROUP_GUARD_LEASE_FROM_SENDING] = 15,
     [GROUP_GUARD_LOG_LEASE] = 387,
@@ -122,7 +126,7 @@ static bool run_seeds(uint64_t first, uint64_t count, struct world_focus focus)
            c.promotions[TOPO_RECOVER] > 0 && c.damages > 0 && c.asides > 0;
 }
 
-/* All restart, and a shard of the member with most data is late. */
+/* Regression seeds: all members restart, and one shard of the member with the most data is late. */
 static const uint64_t past_failures[] = {11062, 11786, 12436};
 
 int main(int argc, char **argv)

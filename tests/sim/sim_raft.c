@@ -1,11 +1,11 @@
-/* tests/sim/sim_raft.c: control-log clusters with the topology behind them, under every fault we know, one
- * seed each.
+/* tests/sim/sim_raft.c: simulates Raft clusters that apply their log to the topology. Each run has
+ * one seed and injects all known kinds of faults.
  *
  *     sim_raft                      the seeds of `make sim`
- *     sim_raft --seed N             one seed in this process, loudly
- *     sim_raft --from N --count M   a campaign (tests/sim/campaign: a long one that can be taken up again)
- *     sim_raft … --jobs J           so many processes at a time
- *     sim_raft … --off GUARD        with a guard switched off (it should fail then) */
+ *     sim_raft --seed N             one seed in this process, with verbose output
+ *     sim_raft --from N --count M   a range of seeds (tests/sim/campaign runs a long, resumable one)
+ *     sim_raft … --jobs J           J processes at a time
+ *     sim_raft … --off GUARD        with a guard switched off; the run should fail */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -19,7 +19,8 @@
 #define SEEDS (getenv("MOON_TEST_FULL") != NULL ? 2000u : 300u)
 
 #ifdef __SANITIZE_ADDRESS__
-/* Each seed is a process that lives for 50 ms: what it frees need not be kept for long. */
+/* Each seed runs in a process that lasts about 50 ms, so ASan needs only a small quarantine of
+ * freed memory. */
 const char *__asan_default_options(void);
 const char *__asan_default_options(void)
 {
@@ -27,12 +28,12 @@ const char *__asan_default_options(void)
 }
 #endif
 
-/* Seeds beyond the first ones that failed once. */
+/* Regression seeds that once failed and are outside the usual range. */
 static const uint64_t failed_once[] = {
     351,   /* New members arrive while a term is being written to the disk. */
     44612, /* A removed member loses power while it stops. */
     55302, /* The power fails twice during the start that repairs a torn copy of meta. */
-    98268, /* This is another case like 44612. */
+    98268, /* As in seed 44612, a removed member loses power while it stops. */
 };
 
 static uint64_t run_seed(uint64_t seed)
@@ -80,7 +81,8 @@ static void print_kinds(uint64_t first, uint64_t count)
            changing, snapshots);
 }
 
-/* A run that met nothing proves nothing. */
+/* Prints what the runs exercised. Returns false if an important case was too rare, because passing
+ * then proves nothing. */
 static bool print_sums(const uint64_t *sums)
 {
     bool met = sums[NET_SUM_REPEATED] > 0 && sums[NET_SUM_INSTALLED] > 0;

@@ -1,6 +1,8 @@
-/* tests/sim/sim_raft_guards.c: for every guard around libraft a schedule that breaks a promise when the guard is off. Each runs in
- * a process of its own. With all guards it must end well. Without its guard it must fail, on the versions of libraft that have the
- * defect. Messages are lost or kept by hand, and elections are forced: random seeds do not reach most of these. */
+/* tests/sim/sim_raft_guards.c: has one scripted schedule for each guard around libraft. The
+ * schedule violates a Raft guarantee when its guard is off. Each runs in its own process. It must
+ * pass with all guards on, and fail without its guard on the versions of libraft that have the
+ * defect. The schedules drop or delay specific messages and force elections, because random seeds
+ * rarely reach these cases. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -13,7 +15,7 @@
 enum { A, B, C, D, E };
 enum { V15 = 1, V22 = 2, BOTH = 3, THIS_VERSION = LIBRAFT_VERSION == 22 ? V22 : V15 };
 
-/* ---- messages, seen from outside: raftlog/wire.c */
+/* ---- Decoding of the messages of raftlog/wire.c */
 
 struct seen {
     uint8_t type;
@@ -56,7 +58,7 @@ static bool is_append(const struct seen *m)
     return m->type == WIRE_APPEND && m->count > 0;
 }
 
-/* ---- the stage */
+/* ---- Setup and control of a schedule */
 
 static struct net_opts calm(uint32_t voters, uint32_t spares)
 {
@@ -88,7 +90,7 @@ static void rule(struct net *n, struct rules *r,
     net_filter(n, judge == NULL ? NULL : look, r);
 }
 
-/* As if it had not heard of a leader for long. */
+/* Makes the node behave as if it had not heard from a leader for a long time. */
 static void forget(struct net *n, uint32_t place)
 {
     if (net_rl(n, place) != NULL) net_rl(n, place)->leader_until_ms = 0;
@@ -100,7 +102,8 @@ static bool leads(struct net *n, void *ctx)
     return net_rl(n, place) != NULL && net_rl(n, place)->state == RAFT_LEADER;
 }
 
-/* Only `place` may stand; the others have no leader. Says whether it was elected. */
+/* Lets only the node at `place` run for election, while the others know no leader. Returns true if
+ * it was elected. */
 static bool elect(struct net *n, uint32_t place)
 {
     for (uint32_t i = 0; i < n->nodes; i++) {
@@ -155,7 +158,7 @@ static uint64_t last_index(struct net *n, uint32_t place)
     return rl__last_index(net_rl(n, place));
 }
 
-/* ---- proposals without books */
+/* ---- Proposals that the checker does not track */
 
 static struct rl_call calls[1024];
 static bool call_busy[1024];
@@ -167,7 +170,7 @@ static void call_done(struct rl_call *call, const struct rl_result *result)
     call_outcome[call - calls] = result->outcome;
 }
 
-/* `number`: which of the calls. */
+/* Proposes an entry. `number` selects which of the call structs is used. */
 static void propose_as(struct net *n, uint32_t place, uint32_t number, uint64_t counter,
                        size_t bytes)
 {
@@ -225,7 +228,7 @@ static bool admin_over(struct net *n, void *ctx)
     return admin_done;
 }
 
-/* All are well again and agree: whatever went wrong shows. */
+/* Heals all faults and waits until the nodes agree, which exposes any earlier violation. */
 static void reunite(struct net *n)
 {
     net_filter(n, NULL, NULL);
@@ -239,7 +242,7 @@ static void reunite(struct net *n)
     if (!net_run_until(n, net_converged, NULL, 20000)) net_fail(n, "they do not agree again");
 }
 
-/* ---- entries of an older term are committed by counting */
+/* ---- Committing entries of an older term by counting replicas */
 
 static enum net_verdict no_appends_at_all(struct rules *r, const struct seen *m)
 {
@@ -250,7 +253,7 @@ static enum net_verdict no_appends_at_all(struct rules *r, const struct seen *m)
 static enum net_verdict up_to_limit(struct rules *r, const struct seen *m)
 {
     if (m->type != WIRE_APPEND) return NET_PASS;
-    /* Its own entry of the new term takes long to reach the disk of the new leader. */
+    /* Slow down the new leader's disk, so that the first entry of its new term is stored late. */
     if (m->from == A) io_sim_set_delay(r->net->node[A].sim, 900000, 900000);
     return m->prev + m->count > r->limit ? NET_DROP : NET_PASS;
 }
@@ -274,7 +277,8 @@ static void old_term(struct net *n)
     rule(n, &r, up_to_limit);
     must_elect(n, A);
     (void)stored(n, B, limit, 1500);
-    net_run_ms(n, 300); /* If the leader counted that entry, it would be committed by now. */
+    /* If the leader counted the replicas of the old entry, it would be committed by now. */
+    net_run_ms(n, 300);
     net_crash(n, A);
     net_start(n, C);
     rule(n, &r, NULL);
@@ -282,7 +286,7 @@ static void old_term(struct net *n)
     reunite(n);
 }
 
-/* ---- an answer tells a new leader of what an old one stored */
+/* ---- An answer that reports to a new leader what was stored for the old one */
 
 static enum net_verdict a_to_b_only(struct rules *r, const struct seen *m)
 {
@@ -310,7 +314,7 @@ static void false_answer(struct net *n, bool late)
     net_run_ms(n, 30);
     net_isolate(n, A, true);
     rule(n, &r, c_to_d_only);
-    n->cut[B][C] = !late; /* Its vote must not arrive, but its later answers must. */
+    n->cut[B][C] = !late; /* B's vote must not reach C, but its later answers must. */
     must_elect(n, C);
     n->cut[B][C] = false;
     (void)applied(n, C, next, 4500); /* B lacks the entry, and C and D are only two of five. */
@@ -335,7 +339,7 @@ static void tail(struct net *n)
     false_answer(n, false);
 }
 
-/* ---- members that are in the log and not committed */
+/* ---- An uncommitted membership change in the log */
 
 static enum net_verdict no_heartbeats_to_b(struct rules *r, const struct seen *m)
 {
@@ -352,7 +356,8 @@ static void pending_members(struct net *n, bool restart, bool later)
     net_run_ms(n, 300);
     rule(n, &r, a_to_b_only);
     if (later) {
-        /* B learns that a snapshot's worth is committed from the message that brings the change. */
+        /* B gets no heartbeats. So the message that carries the membership change also tells it
+         * that enough entries for a snapshot are committed. */
         rule(n, &r, no_heartbeats_to_b);
         propose_some(n, A, 20, 12);
         rule(n, &r, a_to_b_only);
@@ -428,7 +433,7 @@ static void busy(struct net *n)
     reunite(n);
 }
 
-/* ---- an APPEND from before our log */
+/* ---- An APPEND that starts before the follower's log */
 
 static enum net_verdict copy_first(struct rules *r, const struct seen *m)
 {
@@ -461,7 +466,7 @@ static void overlap(struct net *n)
     reunite(n);
 }
 
-/* ---- a rejection arrives after the follower has caught up */
+/* ---- A rejection that arrives after the follower has caught up */
 
 static enum net_verdict copy_rejection(struct rules *r, const struct seen *m)
 {
@@ -522,7 +527,7 @@ static void one_batch(struct net *n)
     reunite(n);
 }
 
-/* ---- how large a message may be */
+/* ---- The size limit of a message */
 
 static void size(struct net *n)
 {
@@ -538,7 +543,7 @@ static void size(struct net *n)
     reunite(n);
 }
 
-/* ---- the best log has the lowest term */
+/* ---- A node with the best log and the lowest term */
 
 static enum net_verdict no_votes(struct rules *r, const struct seen *m)
 {
@@ -556,7 +561,8 @@ static void pre_vote(struct net *n)
     propose_some(n, A, 1, 3);
     if (!stored(n, A, last_index(n, A), 500)) net_fail(n, "not stored at A");
     net_stop(n, A);
-    /* B stands again and again; C grants it in ever higher terms; B does not hear it. */
+    /* B runs for election repeatedly. C grants its vote in ever higher terms, but B does not
+     * receive the votes. */
     rule(n, &r, no_votes);
     for (uint32_t i = 0; i < n->nodes; i++)
         net_no_ticks(n, i, i != B);
@@ -581,7 +587,7 @@ static void pre_vote(struct net *n)
     reunite(n);
 }
 
-/* ---- a transfer */
+/* ---- A leadership transfer */
 
 static void timeout_now(struct net *n)
 {
@@ -593,7 +599,7 @@ static void timeout_now(struct net *n)
     reunite(n);
 }
 
-/* ---- two majorities that do not meet */
+/* ---- Two majorities that do not overlap */
 
 static enum net_verdict b_to_d_only(struct rules *r, const struct seen *m)
 {
@@ -628,7 +634,7 @@ static void change_rules(struct net *n)
     reunite(n);
 }
 
-/* ---- a second vote for whom a leader handed over to */
+/* ---- A second vote for the target of a leadership transfer */
 
 static enum net_verdict keep_now(struct rules *r, const struct seen *m)
 {
@@ -642,7 +648,8 @@ static void transfer_vote(struct net *n)
     must_elect(n, A);
     net_run_ms(n, 300);
     rule(n, &r, keep_now);
-    /* A hears nobody for a whole period, and hands over just before it notices. */
+    /* A hears from no other node for a whole election period, and transfers its leadership just
+     * before it would notice. */
     const struct rl *a = net_rl(n, A);
     uint64_t period = a->raft.election_timer_start;
     n->cut[B][A] = n->cut[C][A] = n->cut[A][C] = true;
@@ -656,7 +663,7 @@ static void transfer_vote(struct net *n)
         if (ms == 300) net_fail(n, "A still leads");
         net_run_ms(n, 1);
     }
-    /* C stands now; B has not heard of it. */
+    /* C now runs for election, and B does not hear of it. */
     net_no_ticks(n, A, true);
     n->cut[C][A] = n->cut[A][C] = false;
     n->cut[C][B] = n->cut[B][C] = true;
@@ -675,7 +682,7 @@ static void transfer_vote(struct net *n)
     reunite(n);
 }
 
-/* ---- a lone voter loses what a standby has */
+/* ---- A sole voter that loses an entry which a standby has */
 
 static void lone_term(struct net *n)
 {
@@ -699,7 +706,7 @@ static void lone_term(struct net *n)
     reunite(n);
 }
 
-/* ---- a new voter that does not know it */
+/* ---- A new voter that has not learned of its promotion */
 
 static void old_copy(struct net *n)
 {
@@ -718,7 +725,7 @@ static void old_copy(struct net *n)
     reunite(n);
 }
 
-/* ---- votes that come late: no promise is broken, and the books must know it */
+/* ---- Late votes, which violate nothing and must not alarm the checker */
 
 static enum net_verdict keep_votes_of_b(struct rules *r, const struct seen *m)
 {
@@ -754,11 +761,11 @@ static void late_leader(struct net *n)
     reunite(n);
 }
 
-/* ---- all of them */
+/* ---- The table of schedules */
 
 struct scenario {
     uint32_t guard;
-    uint32_t needed_by; /* The versions of libraft on which it fails without the guard. */
+    uint32_t needed_by; /* The versions of libraft on which the schedule fails without its guard. */
     const char *name;
     uint32_t voters, spares;
     void (*run)(struct net *n);
@@ -781,7 +788,7 @@ static const struct scenario scenarios[] = {
     {GUARD_ONE_VOTE, V15, "transfer vote", 3, 0, transfer_vote, 0, 0},
     {GUARD_LONE_TERM, BOTH, "lone term", 1, 1, lone_term, 0, 0},
     {GUARD_NEW_VOTER, BOTH, "old copy of the members", 1, 1, old_copy, 0, 0},
-    /* These have no guard, and end well. */
+    /* These schedules have no guard to switch off, and must simply pass. */
     {0, 0, "fail-stop", 3, 0, fail_stop, 0, 0},
     {0, 0, "one batch", 3, 0, one_batch, 0, 0},
     {0, 0, "timeout now", 3, 0, timeout_now, 0, 0},

@@ -1,6 +1,7 @@
-"""Draws the storm's commands, and multiplies their cost: repeated arguments, large numbers, long words and patterns on patterns.
+"""Generates the storm's commands and multiplies their cost: repeated arguments, large numbers, long words and nested patterns.
 
-A request stays below REQUEST_BYTES, and a value below about 400 KB. So whatever takes long, or much memory, has multiplied them."""
+A request stays below REQUEST_BYTES, and a value below about 400 KB. So a command that takes long, or much memory, has amplified its
+input."""
 import json
 import re
 import struct
@@ -50,7 +51,7 @@ def vector(i):
 
 
 def large_value(kind, key):
-    """The commands that make a large value of a kind (grammar.KINDS)."""
+    """Returns the commands that create a large value of this kind (grammar.KINDS)."""
     long = "a" * 50_000
     return {
         "s": lambda: [("SET", key, "a" * 200_000)],
@@ -91,7 +92,7 @@ def size_of(words):
 
 
 class Amplifier(Draw):
-    """Keys whose number is 2 hold large values. The others are absent or small."""
+    """Generates commands with their cost multiplied. Keys with the number 2 hold large values, and the others are absent or small."""
 
     def __init__(self, table, seed):
         super().__init__(table, seed)
@@ -113,12 +114,12 @@ class Amplifier(Draw):
         return items + self.copies(item, REQUEST_BYTES // 2)
 
     def copies(self, item, room):
-        """The same item many times, or with one of its words numbered."""
+        """Returns many copies of an item, either identical or with one of its words replaced by a running number."""
         count, at = min(self.one(MANY // 10, MANY, MANY), room // max(size_of(item), 1)), self.rng.randrange(2 * len(item) + 1)
         return [[*item[:at], i + 1, *item[at + 1:]] if at < len(item) else item for i in range(count)]
 
     def repeat_some(self, words):
-        """A number before the repeated words may be their count."""
+        """Repeats a random run of the command's words. A number just before them may be their count."""
         start = self.rng.randrange(1, len(words))
         end = min(len(words), start + self.one(1, 1, 2, 2, 3, 4, 5))
         more = self.copies(words[start:end], REQUEST_BYTES // 2)
@@ -144,7 +145,7 @@ class Amplifier(Draw):
         self.replace_one(words, lambda word: isinstance(word, (str, bytes)) and not word.isupper() and self.tag not in str(word), LONG_WORDS)
 
     def use_language(self, words):
-        """Texts in a language of their own multiply in their own ways."""
+        """Amplifies the arguments that have their own syntax, such as JSON paths and queries, in ways specific to that syntax."""
         if words[0] == "FT.CREATE" and self.chance(0.5):
             path, kind = self.one(*PATHS), self.one("TEXT", "TAG", "NUMERIC")
             fields = [(path, "AS", f"f{i}", kind) for i in range(min(100, REQUEST_BYTES // 2 // len(path)))]

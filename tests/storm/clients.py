@@ -1,4 +1,4 @@
-"""Clients that send drawn commands: plain, in MULTI, in a script, in a TXN, and bound to a workspace."""
+"""Clients that send random commands: plain, in MULTI, in a script, in a TXN, and bound to a workspace."""
 import random
 import threading
 import time
@@ -8,7 +8,7 @@ from moonlib.resp import HANG_SECONDS, Disconnected, ReplyError, encode, value_o
 from moonlib.together import until
 from recipes import HEARD
 
-LEDGER_DB = 2  # Drawn commands stay in databases 0 and 1.
+LEDGER_DB = 2  # The random commands use only databases 0 and 1, so they cannot touch the ledger.
 SLOW_SECONDS = 3  # Slower requests are printed, which helps when a storm fails.
 RUN_EACH = """local at = 1
 while at <= #ARGV do redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])) at = at + ARGV[at] + 1 end"""
@@ -27,7 +27,8 @@ def errors_in(reply):
 
 
 class StormClient(threading.Thread):
-    """Each of its MULTIs begins and ends with an INCR of a key of its own: the ledger, which shows one that was lost or cut."""
+    """Each of this client's MULTIs begins and ends with an INCR of its own ledger key, which reveals a MULTI that was lost or half
+    applied."""
 
     def __init__(self, world, number, seed, workspace=None):
         super().__init__(name=f"client {number}", daemon=True)
@@ -61,7 +62,8 @@ class StormClient(threading.Thread):
             time.sleep(0.01)
 
     def exchange(self, requests):
-        """A hang is reported while the connection is still open, so that the nodes can tell what it waits for."""
+        """Sends the requests and reads their replies. A hang is reported while the connection is still open, so that the nodes can show
+        what it waits for."""
         replies, began = [], time.monotonic()
         try:
             self.connection.send(b"".join(map(encode, requests)))
@@ -88,7 +90,7 @@ class StormClient(threading.Thread):
         commands = [self.draw.command() for _ in range(self.rng.randint(1, 8))]
         self.count += len(commands)
         if self.world.is_cluster and self.workspace is None and any(command[0] == "FLUSHDB" for command in commands):
-            self.world.ledger_was_flushed = True  # A cluster has no other database for it.
+            self.world.ledger_was_flushed = True  # A cluster has only one database, so FLUSHDB deletes the ledger too.
         return commands
 
     def plain(self):

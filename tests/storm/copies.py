@@ -37,7 +37,7 @@ class Archive:
 
     @contextlib.contextmanager
     def restored(self, shards):
-        """Yields a new node into which the present moment has been restored."""
+        """Yields a new node into which a backup of the current state has been restored."""
         moment = now()
         if self.archiver:
             until(lambda: self.reaches(moment), pause=0.1)
@@ -58,7 +58,7 @@ class Sink:
         run(sys.executable, f"{ROOT}/cli/examples/cdc_sink.py", *(f"redis://127.0.0.1:{port}" for port in (self.port, self.node.port)), "--once")
 
     def finished(self):
-        """Returns a client of the copy, which has every change."""
+        """Waits until the copy has every change, and returns a client of it."""
         self.catch_up()
         client = self.node.client()
         client.call("CONFIG", "SET", "import-mode", "no")

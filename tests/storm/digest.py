@@ -1,4 +1,4 @@
-"""Everything that a node holds, as one dictionary, and the parts of it that each kind of copy is promised."""
+"""Reads everything that a node holds into one dictionary, and selects the parts that each kind of copy must have."""
 import time
 
 from moonlib.contents import READS, contents
@@ -7,7 +7,7 @@ from moonlib.together import until
 
 QUERIES = ("*", "red", "@tag:{red}", "@number:[1 5]", "-frog", '"red fox"', "(re* fox|frog)=>{$slop: 1; $inorder: true}")
 KEYS_WITH_HISTORY = [f"{kind}:{number}{tag}" for kind in "slzxh" for number in (1, 2) for tag in ("{a}", "{b}")]
-SHORT_TIMES_SECONDS = 0.15  # The short times to live and leases of grammar.py are over by then.
+SHORT_TIMES_SECONDS = 0.15  # After this time, the short TTLs and leases of grammar.py have expired.
 
 
 def plain(reply):
@@ -33,7 +33,8 @@ def services(client, db):
 
 
 def shared_horizons(clients):
-    """Primaries begin a rule one after another. It holds for the cluster from when the last one has begun it."""
+    """Returns when each history rule took effect on the whole cluster. Primaries start a rule one after another, so that is the latest of
+    their start times."""
     horizons = {}
     for rule in (rule for client in clients for rule in client.call("TEMPORAL.RULES")):
         name = rule[1].decode(errors="replace"), rule[7]
@@ -42,7 +43,7 @@ def shared_horizons(clients):
 
 
 def within(horizons, found):
-    """Leaves out the history that a single primary has from before the cluster's horizons."""
+    """Leaves out the history that a single primary recorded before its rule took effect on the whole cluster."""
     def recent(key, changes):
         since = min((ms for (prefix, _), ms in horizons.items() if key.startswith(prefix)), default=0)
         return [change for change in changes if change[0] >= since] if isinstance(changes, list) else changes
@@ -50,7 +51,7 @@ def within(horizons, found):
 
 
 def digest(client, databases):
-    """Keys and functions stand as moonlib/contents.py has them; the rest under `services/`."""
+    """Returns a node's contents. Keys and functions have the form of moonlib/contents.py, and everything else is under `services/`."""
     found = contents(client, databases)
     found.update((f"services/{db}", services(client, db)) for db in range(databases))
     found["services/workspaces"] = sorted(client.call("WS", "LIST"))
@@ -84,7 +85,7 @@ def keys_only(found):
 
 
 def as_captured(found):
-    """Change capture carries keys and functions, but not the time at which XREADGROUP ran (docs/guides/cdc.md)."""
+    """Keeps what change data capture carries: keys and functions, but not the time at which XREADGROUP ran (docs/guides/cdc.md)."""
     def timeless(entry):
         if not isinstance(entry, dict) or entry["type"] != "stream":
             return entry
@@ -95,7 +96,7 @@ def as_captured(found):
 
 
 def as_redis_holds(found):
-    """Redis 7.0 has no values of engines, no JavaScript, no times of fields and no XNACK (docs/operating/psync.md)."""
+    """Keeps what Redis 7.0 can hold: no engine values, no JavaScript, no field TTLs and no XNACK (docs/operating/psync.md)."""
     def stream(value):
         there = {entry[0] for entry in value["entries"]}
         groups = {name: {**group, "consumers": [consumer for consumer in group["consumers"] if consumer],

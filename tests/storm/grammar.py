@@ -1,12 +1,13 @@
-"""Draws valid commands from the syntax that the node itself reports in COMMAND DOCS, so a new command joins by itself.
+"""Generates valid commands from the syntax that the node reports in COMMAND DOCS, so a new command is included automatically.
 
-An argument is drawn by its name from WORDS. A command whose arguments depend on each other has a line in recipes.py."""
+An argument is picked from WORDS by its name. A command whose arguments depend on each other has a line in recipes.py."""
 import random
 import struct
 
 from recipes import LEFT_OUT, RECIPES, WEIGHTS
 
-GROUPS_LEFT_OUT = {"server", "connection", "cluster", "transactions", "cdc"}  # The clients and the events use these.
+# These command groups are not generated, because the storm's clients and events use them.
+GROUPS_LEFT_OUT = {"server", "connection", "cluster", "transactions", "cdc"}
 ALSO_DRAWN = {"flushdb", "swapdb", "dbsize", "memory|usage"}
 
 KINDS = {"string": "s", "bitmap": "s", "hyperloglog": "p", "hash": "h", "list": "l", "set": "t", "sorted-set": "z", "geo": "g",
@@ -37,8 +38,8 @@ def word(d):
     return d.rng.choice(("red", "fox", "frog"))
 
 
-# By the name of an argument, or by "group name" where a name means something else. A time is either over before the copies are
-# compared, or not for days.
+# Argument values by the argument's name, or by "group name" where the name has another meaning in that group. Every expiry is either
+# before the copies are compared, or days later.
 WORDS = {
     "seconds": one_of(0, *range(LONG_SECONDS, LONG_SECONDS + 9)),
     "milliseconds": one_of(1, 20, *range(LONG_SECONDS * 1000, LONG_SECONDS * 1000 + 4)),
@@ -87,7 +88,7 @@ def text_of(docs, field):
 
 
 class Table:
-    """The commands that are drawn, by their full names."""
+    """The commands that are generated, by their full names."""
 
     def __init__(self, client):
         """`client` speaks RESP3."""
@@ -110,7 +111,7 @@ class Draw:
     def __init__(self, table, seed):
         self.table, self.rng = table, random.Random(seed)
         self.group = None
-        self.tag = None  # Set: all keys are of one slot, as a cluster demands.
+        self.tag = None  # If this is set, all keys get this hash tag, because a cluster needs them in one slot.
         self.heard = {}  # This keeps the last reply of each command that later commands build on. See recipes.HEARD.
 
     def chance(self, probability):
@@ -120,7 +121,7 @@ class Draw:
         return self.rng.choice(choices)
 
     def key(self, kind=None):
-        """Mostly of the kind that the command wants."""
+        """Returns a key, usually of the type that the command expects."""
         kind = kind or KINDS.get(self.group) or self.one(*KINDS.values())
         if self.chance(0.01):
             kind = self.one(*KINDS.values())
@@ -140,7 +141,7 @@ class Draw:
         return [*name.upper().split("|"), *arguments]
 
     def sequence(self, arguments):
-        """A number that counts the items after it is set when they are drawn."""
+        """Generates a sequence of arguments. An argument that counts the following items is filled in once they are generated."""
         words, counter = [], None
         for argument in arguments:
             items = self.items(argument)
@@ -154,7 +155,7 @@ class Draw:
     def items(self, argument):
         flags, token = argument.get(b"flags", ()), [text_of(argument, b"token")] if b"token" in argument else []
         if token == ["SKIPINITIALSCAN"] or (b"optional" in flags and not self.chance(0.25)):
-            return []  # SKIPINITIALSCAN leaves out what a restart indexes.
+            return []  # SKIPINITIALSCAN is never used, because it skips documents that a restart would index.
         count = self.rng.randint(1, 3) if b"multiple" in flags else 1
         if token in (["BLOCK"], ["TIMEOUT"]):
             return [[*token, 2 if token == ["BLOCK"] else 30_000]]

@@ -1,4 +1,4 @@
-"""Real Redis and Valkey servers as sources, and the values of any server as the protocol shows them."""
+"""Starts real Redis and Valkey servers as data sources, and reads any server's values through the protocol."""
 import json
 import os
 import shlex
@@ -17,7 +17,8 @@ ITEMS = (*MEMBERS, *range(40))
 
 
 def command_of(peer):
-    """MOON_PEER_REDIS may name a script that loads the modules. Conda-forge's server has vector sets and arrays, but no others."""
+    """Returns the command that starts the peer. MOON_PEER_REDIS may name a script that loads the modules. Conda-forge's server has vector
+    sets and arrays, but no other modules."""
     if given := os.environ.get(f"MOON_PEER_{peer.upper()}"):
         return shlex.split(given)
     prefix = os.path.join(ROOT, "build", "tools", peer)
@@ -55,8 +56,8 @@ def vector_set(client, key):
     return {name: [[round(float(part), 1) for part in client.call("VEMB", key, name)], client.call("VGETATTR", key, name) or None] for name in names}
 
 
-# CF.COUNT of Redis counts an item twice if its two buckets are one.
-# Top-K decays its counters by chance, so not even a replica of Redis has the same ones.
+# How each module type is read for comparison. Redis's CF.COUNT counts an item twice if its two buckets coincide. Top-K decays its counters
+# at random, so even a Redis replica has different ones.
 READERS = {
     "stream": stream, "TSDB-TYPE": series, "TDIS-TYPE": digest_of_values, "vectorset": vector_set,
     "ReJSON-RL": lambda c, key: json.loads(c.call("JSON.GET", key)),

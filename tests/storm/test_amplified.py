@@ -1,4 +1,5 @@
-"""No request of a tenant ends a node, stalls it, passes its memory or harms a neighbour, however its cost is multiplied (amplifier.py)."""
+"""However its cost is multiplied (amplifier.py), no tenant's request may crash or stall a node, exceed its memory limit, or harm another
+tenant."""
 import itertools
 import os
 import re
@@ -22,13 +23,13 @@ ONLY = os.environ.get("MOON_AMPLIFY_ONLY", "")
 MAXMEMORY_MB, BUDGET_MB, ITERATION_MS = 64, 8, 50
 PATH_MS = 150  # A JSON path may take 16 steps for each byte of its document.
 FRESH_MB_MS = 6  # The kernel takes up to this for each megabyte of a large reply.
-# The short form runs beside other tests on unknown machines, so it counts in steps: in the time that this node needs just now to use
-# up the meter of a command. That is about 20 ms on an idle machine.
+# The short form runs concurrently with other tests on unknown machines, so its time limit is relative. The unit is the time that this node
+# currently needs to use up one command's step limit (its meter), about 20 ms on an idle machine.
 ITERATION_METERS, METER_MS = 25, 20
 USE_UP_METER = [("JSON.SET", "deep", "$", '{"a":' * 100 + "1" + "}" * 100), ("JSON.TYPE", "deep", "$" + "..*" * 9 + ".none"), ("DEL", "deep")]
 SETTINGS = ["--maxmemory", f"{MAXMEMORY_MB}mb", "--maxmemory-policy", "allkeys-lru", "--busy-reply-threshold", 20, "--save", "", "--enable-debug-command", "yes"]
 CAPPED = ["prlimit", f"--as={1500 << 20}", "--core=0"]
-PATIENCE_SECONDS, STALL_SECONDS = 0.3, 20  # A client that waits, or whose query runs in slices, is then disconnected.
+PATIENCE_SECONDS, STALL_SECONDS = 0.3, 20  # A client that is blocked, or whose query runs in slices, is disconnected after PATIENCE_SECONDS.
 NEIGHBOURS_KEYS = 300
 # docs/reference/limits.md lists these, and searches and graph queries inside MULTI or a TXN, as work that pauses a shard.
 MAY_PAUSE = {"lcs", "ts.madd", "eval", "eval_ro", "srandmember", "hrandfield", "zrandmember"}
@@ -46,7 +47,7 @@ def resident_mb(node, field):
 
 
 class Victim:
-    """A node with a replica, a tenant who sends the requests, and its neighbour."""
+    """A node with a replica and two tenants: one sends the requests, and the other must stay unharmed."""
 
     def __init__(self, folder):
         folder.mkdir()
@@ -76,13 +77,14 @@ class Victim:
         self.client.close()
         self.client, self.present = self.tenant.client(), set()
         rules = [("TEMPORAL.RETAIN", rule[1], 0) for rule in self.client.call("TEMPORAL.RULES")]
-        outlasting = [("FT.DROPINDEX", name) for name in self.client.call("FT._LIST")] if rules else []  # FLUSHALL leaves temporal ones.
+        outlasting = [("FT.DROPINDEX", name) for name in self.client.call("FT._LIST")] if rules else []  # FLUSHALL does not drop temporal indexes.
         self.client.pipeline([*outlasting, *rules, ("FLUSHALL",)])
         if rules:  # History is freed in the background, and counts toward the quota until then.
             until(lambda: int(re.search(rb"temporal_used_memory:(\d+)", self.admin.call("INFO", "everything"))[1]) < 1 << 20)
 
     def send(self, requests):
-        """The replies are read but not parsed. Returns how they begin, or None if they did not come in time."""
+        """Sends the requests, and reads the replies without parsing them. Returns their first bytes, or None if they did not come in
+        time."""
         self.client.send(b"".join(map(encode, [*requests, ("ECHO", "the end")])))
         first, last, deadline = b"", b"", time.monotonic() + PATIENCE_SECONDS
         while not last.endswith(b"the end\r\n"):
@@ -105,7 +107,7 @@ class Victim:
         return longest_ms > (ITERATION_METERS + 4 * more_ms / METER_MS) * max(self.longest_ms(), METER_MS)
 
     def harm(self, name, group, requests, may_pause):
-        """Returns what the requests have done to the node, or None."""
+        """Runs the requests, and describes the harm that they did to the node, or returns None."""
         self.fill(requests[len(requests) // 2], group)
         self.admin.call("CONFIG", "RESETSTAT")
         Path(f"/proc/{self.node.pid}/clear_refs").write_text("5", "ascii")
@@ -140,7 +142,8 @@ class Victim:
 
 @pytest.mark.timeout(7200)
 def test_no_amplified_request_harms_a_node(tmp_path):
-    """Time is measured once more before it counts, since a page fault or a neighbouring process can add to it."""
+    """A request that was too slow is measured again before it fails the test, because a page fault or another process can add to its
+    time."""
     victim, findings = Victim(tmp_path / "0"), []
     try:
         table = Table(victim.node.client(resp=3))

@@ -1,4 +1,4 @@
-"""The storm is worth little for a command that it only ever sends wrong."""
+"""Every generated command must sometimes succeed, because a storm tests little of a command that it only sends with invalid arguments."""
 from clients import errors_in, note_reply
 from grammar import Draw, Table
 from moonlib.server import start_moon

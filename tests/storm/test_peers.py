@@ -1,6 +1,8 @@
-"""Whatever real Redis and Valkey servers make of the storm's commands arrives equal in Moon by every way, and goes back equal.
+"""Runs the storm's commands on real Redis and Valkey servers. The data must arrive unchanged in Moon by every import method, and be
+exported back unchanged.
 
-A second server of the peer takes the same ways. A key that it does not get equal either shows a fault of the peer, and is left out."""
+A second server of the same peer copies the data by the same methods. A key that differs there too shows a bug of the peer, and is left
+out."""
 import contextlib
 import itertools
 import os
@@ -20,7 +22,7 @@ from moonlib.together import until
 from peers import start_peer, values
 
 FIRST_SEED, SEEDS = int(os.environ.get("MOON_STORM_SEED", "1")), int(os.environ.get("MOON_STORMS", "200"))
-COMMANDS = 400  # This many come before the snapshots, and as many after.
+COMMANDS = 400  # This many commands are sent before the snapshots, and as many after.
 MOON = {"shards": 2, "args": ["--enable-debug-command", "yes"]}
 LEFT_OUT = {
     "bf.loadchunk": "a chunk of another filter ends Redis", "cf.loadchunk": "a chunk of another filter ends Redis",
@@ -37,10 +39,10 @@ def names_of_writes(table, peer):
 
 def commands(draw):
     for command in (draw.command() for _ in range(COMMANDS)):
-        is_untimed = command[0] in ("TS.INCRBY", "TS.DECRBY") and "TIMESTAMP" not in command  # Each copy would take its own clock.
+        is_untimed = command[0] in ("TS.INCRBY", "TS.DECRBY") and "TIMESTAMP" not in command  # Without TIMESTAMP, each copy would use its own clock.
         if is_untimed:
             command[3:3] = ["TIMESTAMP", draw.word("timeseries timestamp")]
-        if "ENTRIESREAD" in command:  # Valkey would let a group have read more entries than were ever added.
+        if "ENTRIESREAD" in command:  # Valkey would accept an ENTRIESREAD that exceeds the number of entries ever added.
             command[command.index("ENTRIESREAD") + 1] = 0
         if "BYLEX" in command or (command[0] == "SORT" and "BY" in command):  # Members of equal weight have no order.
             continue
@@ -73,7 +75,7 @@ class Ways:
             with open(server.log_path, encoding="utf-8", errors="replace") as file:
                 if not server.is_alive() and (log := file.read()):
                     server.process.kill()
-                    os.truncate(server.log_path, 0)  # It would be taken for the report of a sanitizer.
+                    os.truncate(server.log_path, 0)  # Empty the peer's log, because its crash report would be mistaken for a sanitizer's.
                     return " ".join(re.findall(r"panicked.*\n.*|==> .*|argv\[[0-2]\]: .{,40}", log)[:5]) or "no cause is named"
         return None
 
@@ -102,7 +104,7 @@ class Ways:
                 tool.terminate()
 
     def by_streams(self, draw):
-        """Returns what the peer has, what its own replica has, and what Moon has by each way."""
+        """Returns the data of the peer, of the peer's own replica, and of Moon after each method of copying."""
         for client in (self.t, self.r):
             client.call("REPLICAOF", "NO", "ONE")
         self.s.pipeline([("FLUSHALL",), *commands(draw), ("BGREWRITEAOF",)])
@@ -138,14 +140,16 @@ class Ways:
             if self.peer == "redis":  # Valkey reads no file that has Redis's times of fields.
                 ways["export"] = self.exported(node)
             follow(self.t, node.port)
-            catch_up(node.client(), self.t)  # The times of fields follow the snapshot.
-            ways["its replica"] = {**{key: value for key, value in wanted.items() if value["type"] == "vectorset"}, **values(self.t)}  # They go only by export.
+            catch_up(node.client(), self.t)  # The field TTLs are sent after the snapshot.
+            # Vector sets reach the peer only by export, not by replication.
+            ways["its replica"] = {**{key: value for key, value in wanted.items() if value["type"] == "vectorset"}, **values(self.t)}
             ways["its replica"]["0/mark"] = wanted["0/mark"]
         return wanted, twins, ways
 
 
 def without_nobody(value):
-    """A peer gets released entries as those of a consumer without a name (docs/operating/psync.md)."""
+    """Drops the consumer with the empty name from a stream. On a peer, that consumer holds the released entries
+    (docs/operating/psync.md)."""
     if value["type"] != "stream":
         return value
     groups = {name: {**group, "consumers": list(filter(None, group["consumers"]))} for name, group in value["value"]["groups"].items()}

@@ -1,4 +1,4 @@
-"""The storm finds faults that Moon once had, when a node has them planted (shard/base/planted.h)."""
+"""Checks that storms find bugs that Moon once had, when they are planted in a node (shard/base/planted.h)."""
 import re
 
 import pytest
@@ -17,7 +17,7 @@ STORMS_MAX = 10
     ("stream-blocks", {}, ("checkpoint", "break_links"), "on redis-server"),
 ])
 def test_a_planted_fault_is_found(plant, tmp_path, fault, settings, events, complaint):
-    """The events leave out those that would hide the fault, as a full sync does with a replica that differs."""
+    """The storm leaves out events that would hide the bug, such as a full sync, which repairs a diverged replica."""
     plant(fault)
     for seed in range(1, STORMS_MAX + 1):
         (tmp_path / str(seed)).mkdir()

@@ -1,4 +1,5 @@
-"""All commands at once, under drawn settings and events. Every request is answered, and every copy of the data ends equal."""
+"""Runs all commands concurrently, under random settings and events. Every request must be answered, and all copies of the data must end
+equal."""
 import os
 import time
 

@@ -1,4 +1,5 @@
-"""A world is what a storm runs on: a node with its replicas, or a cluster. It draws its settings, has events, and compares its copies."""
+"""A world is what a storm runs on: a node with its replicas, or a cluster. It picks random settings, runs events, and compares its copies
+of the data."""
 import contextlib
 import random
 import re
@@ -24,25 +25,25 @@ from moonlib.setups import FULL
 from moonlib.together import until
 from recipes import HOUR_MS, SCHEMA
 
-REFUSED = re.compile("was not applied|== CRITICAL ==")  # How Moon and Redis log a command of the primary that failed.
+REFUSED = re.compile("was not applied|== CRITICAL ==")  # Matches what a Moon or Redis replica logs when a command from its primary fails.
 SHARDS = (1, 2, 3, 4, 16)
 
 
 class World(contextlib.ExitStack):
-    """`chosen` fixes settings that are drawn otherwise."""
+    """The base class of worlds. `chosen` fixes settings that are otherwise random."""
 
     def __init__(self, folder, seed, **chosen):
         super().__init__()
         self.folder, self.rng = folder, random.Random(seed)
         self.faults, self.ledger_was_flushed = [], False
-        self.kills = 0  # It is odd while a node is being killed, so that clients know why their connections end.
+        self.kills = 0  # This count is odd while a node is being killed, so that clients know why their connections end.
         draw = self.rng.choice
         self.settings = {"shards": draw(SHARDS), "io": draw(("epoll", None)), "fsync": draw(("always", "everysec", "no")),
                          "policy": draw((None, None, "noeviction", "volatile-lru", "allkeys-lru")), "offload": draw((False, False, True)),
                          "encrypted": draw((False, True)), "threads": ("shuffle", "load", "all")[seed % 3], **chosen}
         self.args = [*DEBUG, "--appendfsync", self.settings["fsync"], "--shard-threads", self.settings["threads"],
                      *(ALL_COLD if self.settings["offload"] else [])]
-        if seed % 2:  # Blocks move all the time.
+        if seed % 2:  # Half of the seeds defragment aggressively, so that memory blocks move all the time.
             self.args += ["--active-defrag-ignore-bytes", 1, "--active-defrag-threshold-lower", 0, "--active-defrag-cycle-min", 10]
         self.key_file = ["--key-file", folder / "key"] if self.settings["encrypted"] else []
         if self.key_file:
@@ -59,7 +60,7 @@ class World(contextlib.ExitStack):
         self.faults += list(differences(wanted, found, where))[:5]
 
     def define(self, client):
-        """Returns the id of a workspace."""
+        """Creates the definitions that the storm needs, and returns the id of its workspace."""
         client.call("FT.CREATE", "hashes", "PREFIX", 1, "h:", *SCHEMA)
         client.call("TEMPORAL.RETAIN", "s:", HOUR_MS)
         return client.call("WS", "CREATE", "tenant", self.rng.choice(("TAGGED", "SPREAD")))
@@ -146,7 +147,7 @@ class NodeWorld(World):
                 until(lambda primary=primary, replica=replica: is_up(primary) and info(replica)["role"] == "master", pause=0.01)
 
     def large_transaction(self):
-        """It logs more than a shard keeps in memory for its WAL, and leaves nothing."""
+        """Runs a transaction that logs more than a shard buffers for its WAL, and that leaves no keys behind."""
         with self.node.client() as client:
             replies = client.pipeline([("MULTI",), *[("SETRANGE", "large", 0, b"x" * 1_000_000)] * 36, ("DEL", "large"), ("EXEC",)])
         assert not isinstance(replies[-1], list) or not errors_in(replies[-1]), f"a part of it was applied: {errors_in(replies[-1])[0]}"
@@ -230,12 +231,12 @@ class ClusterWorld(World):
     def move_slot(self):
         target = groups.serving(self.rng.choice(self.groups))
         slot = target.call("CLUSTER", "KEYSLOT", self.rng.choice(TAGS))
-        # It fails if a group has not yet recovered from the last event; then the slot stays.
+        # The move fails if a group has not yet recovered from the last event, and the slot then stays where it is.
         subprocess.run([moonctl_binary(), "slots", "move", str(slot), "--to", f"127.0.0.1:{target.port}", "-p", str(target.port), "--yes"],
                        capture_output=True, check=False, timeout=300, stdin=subprocess.DEVNULL)
 
     def read(self, node):
-        """The node's own keys, which is all that a READONLY connection sees."""
+        """Reads the node's own keys, which are all that a READONLY connection sees."""
         with node.client() as client:
             client.pipeline([("CLIENT", "CAPA", "node"), ("READONLY",)])
             return contents(client, 1)

@@ -1,7 +1,7 @@
-# Read by the driver of Redis's test suite once all its procedures exist. As it is, the first surprise of a server that it
-# did not start itself ends a whole unit; here it ends one test, or one block of tests.
+# Read by the driver of Redis's test suite once all its procedures exist. Normally, the first unexpected error from an
+# external server aborts a whole unit. With this file it aborts only one test, or one block of tests.
 
-# The client that a block of tests talks through, on the database that the suite keeps to.
+# Opens the client for a block of tests, on the database that the suite uses.
 proc moon_client {} {
     set client [redis $::host $::port 0 $::tls]
     if {!$::singledb} {$client select 9}
@@ -14,7 +14,7 @@ proc moon_settings {client} {
     return $settings
 }
 
-# What a block left behind would change what the next ones see.
+# Clean up after a block of tests, so that the next ones do not see its leftovers.
 proc moon_restore {client before} {
     foreach switch {{pause-cron 0} {set-active-expire 1} {set-disable-deny-scripts 0}} {catch {$client debug {*}$switch}}
     dict for {name value} [moon_settings $client] {

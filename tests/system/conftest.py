@@ -1,5 +1,5 @@
-"""Nodes for the system tests: `nodes.get(shards, io)` is one that many tests share, empty at each test's
-start; what changes settings or ends a node starts its own with moonlib's start_moon()."""
+"""Fixtures for the system tests. `nodes.get(shards, io)` returns a node that many tests share, emptied before each test. A test that
+changes settings or stops a node starts its own with moonlib's start_moon()."""
 import pytest
 
 from moonlib.pair import DEBUG, Pair
@@ -42,7 +42,7 @@ def nodes():
     pool.stop()
 
 
-# How commands on two shards affect each other does not depend on the I/O backend.
+# The usual run uses one I/O backend, because the interaction of commands on two shards does not depend on it.
 @pytest.fixture(name="pair", params=IOS if FULL else IOS[1:])
 def fixture_pair(request):
     with start_moon(shards=2, io=request.param, args=DEBUG) as node:

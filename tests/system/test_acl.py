@@ -1,5 +1,5 @@
-"""Users and their rights where Moon is not Redis: on several shards, whose threads all read them. What rules mean is compared
-with redis-server in tests/compat/test_acl_rules.py."""
+"""Tests what is specific to Moon in ACL: several shard threads read the same users. tests/compat/test_acl_rules.py compares the meaning of
+rules with redis-server."""
 import hashlib
 import os
 import subprocess
@@ -46,7 +46,7 @@ def log_entry(root):
 
 
 def test_every_shard_hears_of_a_change(node, root):
-    """A right that SETUSER took away is gone when it answers, for connections of all workers."""
+    """Once SETUSER has replied, a revoked permission is gone for the connections of all workers."""
     clients = []
     root.call("ACL", "SETUSER", "alice", "on", "nopass", "~*", "+@all")
     for _ in range(2 * SHARDS):
@@ -59,7 +59,7 @@ def test_every_shard_hears_of_a_change(node, root):
 
 
 def test_changes_while_others_ask(node, root):
-    """Rights are read without a lock: each answer is one that some state gives."""
+    """Permissions are read without a lock, but each answer must match some state that the user really had."""
     root.call("ACL", "SETUSER", "alice", "on", "nopass", "~a*", "+@all")
     over = []
 
@@ -120,7 +120,7 @@ def test_who_waits_for_a_key_loses_it(node, root, keys):
 
 
 def test_scripts_ask_for_whoever_sent_them(node, root):
-    """Whatever shard they run on; and the log knows the connection."""
+    """A script has its caller's permissions on whichever shard it runs, and the ACL log names the caller's connection."""
     root.call("ACL", "SETUSER", "alice", "on", "nopass", "~k*", "+eval", "+get", "+client")
     for shard in range(SHARDS):
         key = key_on(shard, SHARDS)
@@ -219,7 +219,7 @@ def test_rules_are_hidden_from_the_slow_log():
         assert b"sesame" not in repr(c.call("SLOWLOG", "GET")).encode()
 
 
-# ---- where users are kept
+# ---- Storage of users
 
 def users_of(node, password=None):
     with node.client() as c:

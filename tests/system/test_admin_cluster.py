@@ -142,7 +142,7 @@ def test_vitals_name_a_blocked_node_and_its_latency(cluster):
 
 
 def test_an_operation_is_cancelled_and_ends_with_its_node():
-    """The store is a socket of this test that never answers, so moonctl waits."""
+    """The backup store is a socket of this test that never answers, so moonctl keeps waiting."""
     with socket.create_server(("127.0.0.1", 0)) as store:
         variables = ["env", f"AWS_ENDPOINT_URL=http://127.0.0.1:{store.getsockname()[1]}", "AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY=b"]
         store.settimeout(60)
@@ -157,12 +157,13 @@ def test_an_operation_is_cancelled_and_ends_with_its_node():
         for connection in first, second:
             with connection:
                 connection.settimeout(60)
-                while connection.recv(4096):  # It ends when moonctl is gone.
+                while connection.recv(4096):  # recv() returns nothing once moonctl has exited.
                     pass
 
 
 def check_trace(trace, nearest):
-    """Layers only go down, every step hangs on an earlier one, and the walk passes the nearest vector."""
+    """Checks the trace of a vector search: layers only descend, every step starts from an earlier one, and the walk visits the nearest
+    vector."""
     steps = dict(trace["map"])["steps"]
     assert steps[0][1] > 0 and steps[0][2] == -1 and steps[-1][1] == 0
     for at, (name, layer, origin, _, _) in enumerate(steps[1:], 1):
@@ -177,7 +178,7 @@ def test_traces_and_settings_of_one_node():
     vectors = [struct.pack("<8f", *(draw.gauss(0, 1) for _ in range(8))) for _ in range(4500)]
     with start_with_admin(shards=1) as node:
         client, admin = node.client(), node.admin
-        workspace, tenant = admin.call("WS", "CREATE", "acme"), basic("tenant", "pw")  # Its keys must show without their prefix.
+        workspace, tenant = admin.call("WS", "CREATE", "acme"), basic("tenant", "pw")  # A workspace's keys must be shown without its prefix.
         admin.call("ACL", "SETUSER", "tenant", "on", ">pw", "~*", "+@all", f"workspace={workspace}")
         admin.call("ACL", "SETUSER", "narrow", "on", ">pw", "~other:*", "+@all", f"workspace={workspace}")
         client.call("AUTH", "tenant", "pw")

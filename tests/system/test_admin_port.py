@@ -1,4 +1,4 @@
-"""The admin port, by docs/reference/admin-port.md and docs/operating/monitoring.md."""
+"""Tests the admin port against docs/reference/admin-port.md and docs/operating/monitoring.md."""
 import base64
 import contextlib
 import gzip
@@ -307,7 +307,7 @@ def test_a_scraper_needs_only_info_or_nothing(locked):
 
 
 def in_a_network_of_its_own():
-    """There 9100 is free, and an address that is not loopback is ours."""
+    """Enters a new network namespace, where port 9100 is free and the test has a non-loopback address."""
     subprocess.run("ip link set lo up && ip address add 192.0.2.1/32 dev lo", shell=True, check=True)
     with start_moon(default_admin_port=True) as first, start_moon(default_admin_port=True) as second:
         assert f"tcp_port:{first.port}" in Admin(9100).call("INFO", "server")

@@ -1,4 +1,4 @@
-"""The agent, gossip and recovery, as an operator meets them: docs/operating/agent.md. The planner alone: tests/sim/sim_agent.c."""
+"""Tests the agent, gossip and recovery from an operator's view (docs/operating/agent.md). tests/sim/sim_agent.c tests the planner alone."""
 import concurrent.futures
 import contextlib
 import json
@@ -84,7 +84,7 @@ class Writer:
 
 
 def met(count, zones=None, args=()):
-    """Nodes that know each other and have no slots."""
+    """Starts a cluster whose nodes know each other and have no slots."""
     cluster = Cluster(appendonly="yes")
     with contextlib.ExitStack() as failing:
         failing.push(cluster)
@@ -206,7 +206,7 @@ def test_slots_whose_only_copy_is_lost_are_named_with_the_next_step(mode):
 
 
 def seeded(cluster, count):
-    """Starts the first node of a cluster of six that lays itself out, and `count` - 1 more."""
+    """Starts the first node of a self-organizing cluster of six, and `count` - 1 more nodes."""
     args = [*QUICK, "--cluster-initial-nodes", 6, "--cluster-initial-replicas", 1]
     first = cluster.start_node(args=args)
     args += ["--cluster-join", f"127.0.0.1:{first.port}"]
@@ -262,7 +262,7 @@ def test_a_shape_in_the_settings_founds_a_cluster_and_lets_it_grow_but_not_shrin
 
 
 def test_format_1_is_read_for_ever():
-    """The fixture is the one node that is left after the agent has set a mode and let another node go."""
+    """The fixture is the data directory of the last remaining node, after the agent set a durability mode and removed another node."""
     with Cluster() as cluster:
         shutil.copytree(f"{ROOT}/tests/fixtures/agent-v1", f"{cluster.folder}/0")
         node = cluster.add()
@@ -306,7 +306,7 @@ def test_copies_in_one_zone_are_named_and_then_spread():
         a2.call("CLUSTER", "REPLICATE", a1.id)
         b2.call("CLUSTER", "REPLICATE", b1.id)
         soon(lambda: b2.info()["groups_in_one_place"] == "2")
-        soon(lambda: "placement" in problems(a1))  # Each node hears of the others' zones in its own time.
+        soon(lambda: "placement" in problems(a1))  # Each node learns the other nodes' zones at a different time.
         assert "in one zone" in moonctl(a1, "health", code=10).stdout
         declare(a1)
         assert cluster.replicas_of(a1) == [b2] and cluster.replicas_of(b1) == [a2] and not problems(a1)
@@ -351,7 +351,7 @@ def test_recovery_after_a_lost_majority(restarted):
         moonctl(late, "cluster", "recover", "--yes")
         for group in groups:
             survivor = next(node for node in group if node.is_alive())
-            # In mode sync a member that has restarted does not know that it has every write.
+            # In mode sync, a restarted member cannot prove that it has every write, so it may need a TAKEOVER.
             soon(lambda node=survivor: group_info(node)["state"] == "serving" or node.error("CLUSTER", "FAILOVER", "TAKEOVER") == "")
         for group, key in zip(groups, "bca"):
             assert ask(group, "GET", key) == b"kept"
@@ -403,6 +403,7 @@ def test_a_flush_keeps_the_indexes_of_a_node_that_became_a_cluster(tmp_path):
     with start_moon(shards=2, folder=str(tmp_path)) as node, node.client() as client:
         client.call("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
         client.call("CLUSTER", "ENABLE")
-        client.call("CLIENT", "CAPA", "node")  # At the one address, a flush covers all nodes and drops their indexes.
+        # Without CAPA node, a flush at the cluster's single address would cover all nodes and drop their indexes.
+        client.call("CLIENT", "CAPA", "node")
         soon(lambda: client.call_raw("FLUSHALL") == b"+OK\r\n")
         assert client.call("FT._LIST") == [b"books"]

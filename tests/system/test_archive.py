@@ -1,4 +1,4 @@
-"""The archive and restores on a bad day: wrong clocks, lost primaries, kills; and trial restores."""
+"""Tests the archive and restores under faults (wrong clocks, lost primaries, kills), and trial restores."""
 import datetime
 import glob
 import os
@@ -73,7 +73,8 @@ def test_a_time_that_all_clocks_showed_twice_is_refused_with_the_choices(new_clo
             soon(lambda: listed(url)[1]["until"][:23] > twice[:23])
             assert run.stop() == 0
         code, _, err = ctl("restore", url, "--at", twice, "-p", target.port)
-        if twice[:23] < listed(url)[0]["until"][:23]:  # On a very slow machine the second time round begins too late for that.
+        # On a very slow machine the repeated stretch of time begins too late to overlap, so the moment is not ambiguous.
+        if twice[:23] < listed(url)[0]["until"][:23]:
             assert code == 5 and "ambiguous" in err
             assert [value_at(path, target, "--at", twice) for path in err.split()[-2:] if path.startswith(str(url))] == [b"first", b"second"]
         assert value_at(url, target) == b"second"
@@ -172,7 +173,7 @@ def test_history_and_pitr_after_a_restart_with_the_clock_set(seconds, new_clock,
 
 
 def test_the_last_moments_of_a_lost_primary_come_from_its_successor(tmp_path):
-    """Its replica writes a checkpoint after them, and the archiver is held up until the primary is gone."""
+    """The replica writes a checkpoint after the primary's last writes, and the archiver is suspended until the primary is gone."""
     with start_cluster(2, 1, **OPTIONS) as cluster, Anywhere(cluster.nodes) as c, start_moon() as target:
         groups = groups_of(cluster)
         for node in groups[0]:  # A stall of a busy machine must not count as lag.
@@ -198,7 +199,8 @@ def test_the_last_moments_of_a_lost_primary_come_from_its_successor(tmp_path):
 
 
 def test_a_replica_that_was_left_behind_briefly_gives_no_moment_of_that_time(tmp_path):
-    """The primary acknowledges a write without it after 0.6 leases, so the write arrives there after the moment."""
+    """After 0.6 leases the primary acknowledges a write without the replica. The write then reaches the replica only after the moment to be
+    restored."""
     with start_cluster(2, 1, appendonly="yes", args=["--cluster-lease-time", 3000]) as cluster, start_moon() as target:
         group = groups_of(cluster)[0]
         set_mode(group, "sync")
@@ -256,7 +258,7 @@ def test_a_replica_that_is_promoted_before_it_catches_up_gives_no_moment_of_its_
 
 @pytest.mark.full
 def test_a_former_primary_that_comes_back_closes_the_gap(tmp_path):
-    """Its successor has restarted after the moment, and so knows nothing of that time."""
+    """The new primary restarted after the moment to be restored, so only the former primary still has that time in its WAL."""
     with start_cluster(1, 1, **OPTIONS) as cluster, start_moon() as target:
         seed = cluster.add()
         primary, replica = in_sync(cluster.nodes[:2])
@@ -284,7 +286,7 @@ def test_a_gap_is_told_at_once_and_refused(tmp_path):
     with start_moon(folder=str(data), **OPTIONS) as node, running(tmp_path, node) as run:
         await_archive(url, now())
         assert run.stop() == 0 and age(node, "backup_archive_gap_age_seconds") == -1
-    with start_moon(folder=str(data), **OPTIONS) as node:  # The restart has ended the lease.
+    with start_moon(folder=str(data), **OPTIONS) as node:  # The restart has ended the archiver's hold on the WAL.
         call(node, "SET", "k", 1)
         lost = now()
         call(node, "SET", "k", 2)
@@ -351,7 +353,7 @@ def test_replace_replaces_definitions(tmp_path):
 
 
 def test_a_restore_outlasts_failovers_and_kills_of_either_side(tmp_path):
-    """A full group stops the first attempt halfway. A write pause holds the others."""
+    """A group that is out of memory stops the first attempt halfway. A write pause holds up the later attempts."""
     with start_moon(**OPTIONS) as source, source.client() as c, start_cluster(2, 1, **OPTIONS) as target:
         workspace, then = define(c)
         fill(c, 5)
@@ -433,7 +435,7 @@ def test_the_digest_is_of_all_keys_at_its_start():
 
 @pytest.mark.full
 def test_a_trial_notices_data_that_the_wal_lacks(tmp_path):
-    """The scratch node of a restore has keys that bypass its keyspace. So it stands in for a node whose WAL and memory differ."""
+    """A restore's scratch node loads keys that bypass its keyspace, so it serves here as a node whose WAL and memory differ."""
     (tmp_path / "data").mkdir()
     with start_moon(folder=str(tmp_path / "data"), **OPTIONS) as node:
         call(node, "SET", "k", 1)
@@ -451,7 +453,7 @@ def test_a_trial_notices_data_that_the_wal_lacks(tmp_path):
 
 @pytest.mark.parametrize("fixture", ["backup-7e8e0f1b", "backup-v2"])
 def test_a_repository_is_read_and_continued(fixture, tmp_path):
-    """Each fixture has two backups of a node, an archive, and that node's data directory. It is never made again."""
+    """Each fixture has two backups of a node, an archive, and that node's data directory. Fixtures are never regenerated."""
     done("backup", "verify", f"{ROOT}/tests/fixtures/{fixture}/backups")
     shutil.copytree(f"{ROOT}/tests/fixtures/{fixture}/backups", tmp_path / "b")
     shutil.copytree(f"{ROOT}/tests/fixtures/{fixture}/node", tmp_path / "node")

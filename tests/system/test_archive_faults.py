@@ -1,6 +1,6 @@
-"""Faults and changes of shape at random, under checked writes and a clock that jumps: every moment restores exactly, and a consumer's
-copy stays equal. In mode async a moment that only a replica has is refused, and is at most 300 ms short with --approximate.
-MOON_ARCHIVE_FAULTS and MOON_ARCHIVE_SEED choose the run."""
+"""Injects random faults and changes of cluster shape, with checked writes and a clock that jumps. Every moment must restore exactly, and a
+CDC consumer's copy must stay equal. In mode async, a moment that only a replica has is refused, and --approximate restores it at most
+300 ms short. MOON_ARCHIVE_FAULTS and MOON_ARCHIVE_SEED select the run."""
 import bisect
 import datetime
 import os
@@ -21,7 +21,7 @@ from test_cdc_cluster import Consumer, checkpoint
 from test_restore import await_archive, listed
 
 KEYS = [f"k{i}" for i in range(200)]
-SLACK_S = 0.005  # How exactly a wrong clock's distance from the others is measured on a busy machine.
+SLACK_S = 0.005  # The precision with which a wrong clock's offset from the others can be measured on a busy machine.
 
 
 class Ledger(threading.Thread):
@@ -68,7 +68,7 @@ class World:
         assert code == 0, out + err
 
     def pick(self, role):
-        """A primary with slots, or a replica."""
+        """Returns a random primary that has slots, or a random replica."""
         view = self.cluster.nodes[0].view()
         return self.rng.choice([node for node in self.cluster.nodes if role in view[node.id].flags and (role == "slave" or view[node.id].slots)])
 

@@ -1,4 +1,4 @@
-"""Arrays: the replies of Redis, and a model of a large array in every way by which it is kept or copied."""
+"""Compares arrays with Redis's recorded replies, and checks a large array against a model through every way of persisting or copying it."""
 import random
 import shlex
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""How the node treats connections under load: fair shares, bounds on memory, ends of connections."""
+"""Tests connections under load: fair scheduling, memory limits, and closing."""
 import os
 import socket
 import time
@@ -25,7 +25,7 @@ def forget_peak(pid):
 
 
 def peak_bytes(pid):
-    """The most RSS since the last forget_peak()."""
+    """Returns the peak RSS since the last forget_peak()."""
     with open(f"/proc/{pid}/status", encoding="ascii") as f:
         return next(int(line.split()[1]) for line in f if line.startswith("VmHWM:")) << 10
 
@@ -35,8 +35,8 @@ def make_slow_list(c, key):
 
 
 def flood(port, command, conns, seconds, enough=lambda replies: True):
-    """Sends without end on that many connections and takes what comes: bytes sent and replies of each. Goes on for up to
-    60 s more until the replies are `enough`: a node that got little CPU has not been round its connections yet."""
+    """Sends continuously on `conns` connections, and returns the bytes sent and the replies received by each. It continues for up to 60 s
+    more until the replies are `enough`, because a node with little CPU may not have served every connection yet."""
     socks = [socket.create_connection(("127.0.0.1", port)) for _ in range(conns)]
     pending, sent, replies = [b""] * conns, [0] * conns, [0] * conns
     end = time.monotonic() + seconds
@@ -62,7 +62,7 @@ def flood(port, command, conns, seconds, enough=lambda replies: True):
 
 @pytest.mark.parametrize("io", IOS)
 def test_connections_with_deep_pipelines_share_a_shard(io):
-    """Each batch of one connection takes longer than a pass may: the others still get their turns."""
+    """One connection's batch takes longer than an event-loop iteration may, but the other connections must still be served."""
     with start_moon(shards=1, io=io) as node:
         with node.client() as c:
             make_slow_list(c, "list")
@@ -71,7 +71,7 @@ def test_connections_with_deep_pipelines_share_a_shard(io):
 
 
 def test_requests_of_peers_leave_room_for_those_of_a_shards_own_connections():
-    """Connections are dealt in turn, so of four two live on each shard; the work is all on shard 0."""
+    """Connections are assigned round-robin, so each shard serves two of the four. All their keys are on shard 0."""
     with start_moon(shards=2, io="epoll") as node:
         key = key_on(0, 2)
         with node.client() as c:
@@ -96,7 +96,7 @@ def test_a_sender_faster_than_its_commands_is_slowed_down(io):
 
 @pytest.mark.parametrize("io", IOS)
 def test_a_connection_that_reads_late_is_served_to_its_end(io):
-    """Input over the bound while output waits: both directions go on when the client reads."""
+    """The input exceeds its limit while the output is blocked. Both directions must resume when the client reads."""
     with start_moon(shards=1, io=io) as node, node.client() as c:
         c.call("SET", "k", b"v" * 1000)
         command, count = encode(["GET", "k"]), 60000
@@ -133,7 +133,7 @@ def test_a_connection_that_reads_late_is_served_to_its_end(io):
 
 @pytest.mark.parametrize("io", IOS)
 def test_a_silent_pipeline_ends_with_its_connection(io):
-    """Answers of other shards that are not sent still lead to the close."""
+    """A connection with CLIENT REPLY OFF must still be closed once the suppressed answers of other shards have arrived."""
     with start_moon(shards=2, io=io) as node, node.client() as c:
         for n in range(20):  # Each connection's own keys show that it was accepted.
             with socket.create_connection(("127.0.0.1", node.port)) as s:
@@ -166,7 +166,7 @@ def big_reply(letter):
 
 
 def read_exactly(s, expected):
-    """Compares piece by piece: a gigabyte is not kept."""
+    """Reads the expected bytes and compares them piece by piece, to avoid holding a gigabyte."""
     at = 0
     while at < len(expected):
         piece = s.recv(min(1 << 20, len(expected) - at))
@@ -176,7 +176,7 @@ def read_exactly(s, expected):
 
 
 def one_connection_per_shard(port, shards):
-    """They are dealt out in turn."""
+    """Returns one connection for each shard, relying on connections being assigned round-robin."""
     socks = [socket.create_connection(("127.0.0.1", port)) for _ in range(shards)]
     for s in socks:
         s.settimeout(60)

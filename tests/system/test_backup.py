@@ -1,4 +1,5 @@
-"""Backups and recovery to a point in time: made while the node works, whole, of one moment, and read by any number of shards."""
+"""Tests backups and point-in-time recovery. A backup is made while the node works, is complete and consistent, and can be read with any
+number of shards."""
 import datetime
 import json
 import os
@@ -125,7 +126,8 @@ def test_refusals(tmp_path, small_disk):
 
 @pytest.mark.parametrize("shards", usually(3, of=(1, 3)))
 def test_back_to_a_moment(shards, tmp_path):
-    """Through checkpoints, a kill and another number of shards, from the node's own checkpoint or from a backup."""
+    """Restores a past moment across checkpoints, a kill and a change in the number of shards, from the node's own checkpoint or from a
+    backup."""
     moments, folder, args = [], tmp_path / "backups", ["--log-retention", "3600"]
     data = tmp_path / "data"
     data.mkdir()
@@ -153,7 +155,7 @@ def test_back_to_a_moment(shards, tmp_path):
         code, _, err = ctl("pitr", "restore", moments[1], tmp_path / "none", "-p", node.port)
         assert code == 5 and "reaches back to" in err and not (tmp_path / "none").exists()
         code, _, err = ctl("pitr", "restore", "2025-11-31T00:00:00Z", tmp_path / "none", "-p", node.port)
-        assert code == 2 and "is no time" in err  # It must not be read as 1 December.
+        assert code == 2 and "is no time" in err  # The argument must not be parsed as 1 December.
         code, out, _ = ctl("pitr", "list", "-p", node.port, "--from", folder)
         assert code == 0 and "up to now" in out
         for n, moment in enumerate(moments):
@@ -178,7 +180,7 @@ def test_the_log_is_kept_as_long_as_was_said(tmp_path):
         assert before <= set(os.listdir(log))
         moment = now()
         c.call("CONFIG", "SET", "log-retention", 0)
-        # Then a segment in use is left, and two ahead.
+        # Without retention, only the current segment and two preallocated ones remain.
         until(lambda: len(before & set(os.listdir(log))) <= 3 and "HISTORY" not in os.listdir(log), pause=0.05)
         code, _, err = ctl("pitr", "restore", between, tmp_path / "none", "-p", node.port, "--from", folder)
         assert code == 5 and "reaches back" in err

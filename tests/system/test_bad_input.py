@@ -1,6 +1,6 @@
-"""Input that no client of good will sends: broken frames, promises not kept, floods, slow senders, readers
-that do not read, resets. The node must answer as Redis where Redis answers, keep serving others meanwhile,
-and afterwards hold no more memory and no more connections than before."""
+"""Tests input that no well-behaved client sends: broken frames, announced data that never comes, floods, slow senders, clients that do not
+read, and resets. The node must answer as Redis does and keep serving other clients. Afterwards it must hold no more memory or connections
+than before."""
 import contextlib
 import random
 import resource
@@ -27,7 +27,8 @@ def facts(c):
 
 
 class Calm:
-    """Wraps an abuse. Another client pings throughout, and afterwards everything must be as before."""
+    """A context manager around an abusive client. Another client pings throughout, and afterwards memory and connections must be as
+    before."""
 
     def __init__(self, node, shards):
         self.node, self.shards = node, shards
@@ -67,7 +68,7 @@ class Calm:
 
 @pytest.fixture(name="calm", params=SETUPS, ids=name_of)
 def fixture_calm(request, nodes):
-    """A node under watch; the end of the test checks that it took no harm."""
+    """Provides a node wrapped in Calm, which checks at the end of the test that it took no harm."""
     with Calm(nodes.get(*request.param), request.param[0]) as calm:
         yield calm
 
@@ -104,7 +105,7 @@ def peak_bytes(node):
         return next(int(line.split()[1]) << 10 for line in f if line.startswith("VmHWM"))
 
 
-# ---- broken frames (tests/compat/test_protocol.py has thousands of drawn ones)
+# ---- Broken frames (tests/compat/test_protocol.py has thousands of random ones)
 
 BROKEN = [
     b"*a\r\n", b"*1a\r\n", b"*\r\n", b"* 1\r\n", b"*1 \r\n", b"*01\r\n", b"*+1\r\n", b"*2147483648\r\n",
@@ -139,7 +140,7 @@ def test_broken_frames_after_good_ones(node, oracle):
 
 
 def test_errors_of_one_pass_do_not_mix(node):
-    """Connections that break the protocol while their shard is busy are all refused in the same pass."""
+    """Connections that break the protocol while their shard is busy are all refused in the same event-loop iteration."""
     letters = [bytes([letter]) for letter in range(ord("A"), ord("Z"))]
     with node.client() as sleeper, many(node.port, len(letters)) as clients:
         sleeper.send(encode(["DEBUG", "SLEEP", "0.1"]))
@@ -150,7 +151,7 @@ def test_errors_of_one_pass_do_not_mix(node):
         sleeper.read_raw()
 
 
-# ---- words that ask for more than there is
+# ---- Arguments that ask for too much memory or time
 
 LARGE = 2**63 - 1
 EVIL = "*a" * 40 + "b"  # In this glob pattern, each star may end anywhere.
@@ -176,7 +177,7 @@ TOO_MUCH_IN_LUA = [
 
 
 def test_words_that_ask_for_too_much(node):
-    """Redis dies of some of these, or is away for minutes."""
+    """Some of these requests crash Redis, or block it for minutes."""
     with node.client() as c:
         for words in (["RPUSH", "list", 1, 2, 3], ["SADD", "set", 1, 2, 3], ["HSET", "hash", 1, 2], ["ZADD", "zset", 1, 2], ["SET", "a" * 60, 1],
                       ["XGROUP", "CREATE", "x", "g", 0, "MKSTREAM"]):
@@ -189,10 +190,10 @@ def test_words_that_ask_for_too_much(node):
         assert c.call("EVAL", b"return '\xff\xfe\0'", 0) == b"\xff\xfe\0"
 
 
-# ---- promises
+# ---- Announced data that never arrives
 
 def test_announced_and_never_sent(node):
-    """Half a gigabyte, a million arguments: nothing is set aside for what is only announced."""
+    """Requests announce half a gigabyte or a million arguments. No memory may be allocated for data that has not arrived."""
     rss = rss_bytes(node)
     half = [b"*2\r\n$3\r\nGET\r\n$536870912\r\n", b"*1000000\r\n", b"*2147483647\r\n", b"*1000000\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\n",
             b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000000\r\n" + b"x" * 100000]
@@ -214,7 +215,7 @@ def test_inline_without_end(node):
 
 
 def test_garbage_in_large_amounts(node):
-    """Random bytes, megabytes of them: refused early, the rest is not kept."""
+    """Megabytes of random bytes are refused early, and the rest is not buffered."""
     draw = random.Random(7)
     for _ in range(20):
         data = draw.randbytes(1 << 20)
@@ -235,10 +236,10 @@ def test_a_million_arguments(node):
         assert c.read_raw() == b"-ERR wrong number of arguments for 'echo' command\r\n"
 
 
-# ---- slow, many, sudden
+# ---- Slow senders, many connections and resets
 
 def test_slow_senders(node):
-    """A byte at a time over many connections."""
+    """Many connections each send one byte at a time."""
     request = encode(["SET", "slow", "value"]) + encode(["GET", "slow"])
     with many(node.port, 200 if FULL else 50) as clients:
         for at in range(len(request)):
@@ -257,7 +258,7 @@ def fixture_file_limit():
 
 
 def test_thousands_of_connections(node, file_limit):
-    """Opened in batches and dropped: some in silence, some in the middle of a command, some with a reset."""
+    """Connections are opened in batches and dropped: some without sending, some in the middle of a command, and some with a reset."""
     batch = min(1000, file_limit - 200)
     for number in range((10000 if FULL else 2000) // batch):
         sockets = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(batch)]
@@ -284,7 +285,7 @@ def test_resets_in_the_middle_of_commands(node):
 
 
 def test_half_closed_with_silenced_replies(node):
-    """Nothing is left to be sent when the peer's end comes: the connection must still go."""
+    """The client closes its side when the node has nothing left to send. The node must still close the connection."""
     silent = encode(["CLIENT", "REPLY", "OFF"]) + b"".join(encode(["SET", f"silent:{i}", "v"]) for i in range(64))
     for _ in range(50):
         with node.client() as c:
@@ -319,7 +320,7 @@ def test_a_hundred_thousand_requests_before_the_first_reply_is_read(node):
 
 
 def read_bytes(c, count):
-    """Reads so many bytes and throws them away; returns the last of them."""
+    """Reads and discards `count` bytes, and returns the last of them."""
     room = memoryview(bytearray(MB))
     while count > 0:
         got = c.socket.recv_into(room, min(count, MB))
@@ -329,7 +330,7 @@ def read_bytes(c, count):
 
 
 def test_big_replies_not_read(calm):
-    """300 MB of replies asked for and not read: the node keeps them once, beside others that it serves."""
+    """A client requests 300 MB of replies and does not read them. The node holds only one copy of them, and keeps serving other clients."""
     value, node, keys = b"x" * (10 * MB), calm.node, 1 if calm.shards == 1 else 8
     with node.client() as c, node.client() as greedy:
         for k in range(keys):
@@ -345,8 +346,8 @@ def test_big_replies_not_read(calm):
 
 
 def test_input_goes_on_after_a_long_stop(node):
-    """Replies not read stop the reading of requests; when they are read at last, all requests come to
-    their turn, also those that lay in the node's buffer and those the kernel still held."""
+    """Unread replies make the node stop reading requests. Once the client reads, all requests must run, both those in the node's buffer and
+    those still in the kernel."""
     value, rest = b"x" * (4 * MB), 40000
     with node.client() as c, node.client() as other:
         c.call("SET", "big", value)
@@ -368,7 +369,7 @@ def test_input_goes_on_after_a_long_stop(node):
 
 
 def test_a_stream_without_pause(node):
-    """Requests faster than they are run wait with the sender, not in the node's memory."""
+    """If requests arrive faster than they run, they must queue at the sender and not in the node's memory."""
     piece = b"".join(encode(["SET", f"stream:{i % 100}", "x" * 100]) for i in range(100))
     times = 4000
     forget_peak(node)
@@ -381,7 +382,7 @@ def test_a_stream_without_pause(node):
 
 
 def test_half_closed_before_reading(node):
-    """The last request is sent, the sending side closed, and only then the replies are read, to the end."""
+    """The client sends its last request, closes its sending side, and only then reads all the replies."""
     value = b"x" * (3 * MB)
     with node.client() as c:
         c.call("SET", "big", value)
@@ -393,7 +394,7 @@ def test_half_closed_before_reading(node):
             assert len(c.read_all()) == 3 * (len(value) + len(b"$3145728\r\n\r\n"))
 
 
-# ---- strangers
+# ---- Unauthenticated clients
 
 STRANGE = [
     b"*11\r\n", b"*1\r\n$16385\r\n", b"*1000000\r\n", b"*2147483647\r\n", b"*1\r\n$536870912\r\n",
@@ -404,7 +405,7 @@ STRANGE = [
 
 
 def test_strangers_get_little():
-    """Before AUTH: ten arguments of 16,384 bytes, and next to no command."""
+    """Before AUTH, a request is limited to ten arguments of 16,384 bytes, and almost no command is allowed."""
     args = ["--requirepass", "secret"]
     with start_oracle(args=args) as oracle, start_moon(shards=2, args=args) as moon:
         for data in STRANGE:

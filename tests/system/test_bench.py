@@ -1,4 +1,4 @@
-"""The measuring tools themselves: arithmetic of tests/bench, and moonctl bench against the reference."""
+"""Tests the benchmark tools themselves: the arithmetic of tests/bench, and moonctl bench against the reference server."""
 import json
 import os
 import subprocess
@@ -174,9 +174,9 @@ def test_bench_of_the_reference_beside_itself(tmp_path):
 
 @pytest.mark.full
 def test_growth_adds_little_to_a_pass():
-    """300,000 keys of tests/bench/growth.py in three steps. What a pass does for growth is bounded whatever the machine:
-    a table copied at once would add 10 ms and more here in two of them (at 131,072 and 262,144 keys). One pass of one
-    step may be the machine's: a first touch of memory took 8 ms on a shared one."""
+    """Inserts 300,000 keys with tests/bench/growth.py in three steps. Table growth must add only bounded work to an iteration; copying a
+    table at once would add 10 ms or more in two steps (at 131,072 and 262,144 keys). One slow iteration in one step is tolerated, because
+    the first touch of memory can take 8 ms on a shared machine."""
     moon = os.environ.get("MOON_BIN") or os.path.join(ROOT, "build", "release", "moon")
     out = measure(moon, MOONCTL, 300_000, 300_000, 100_000, 4)
     assert set(out) == {"spread", "one_slot"}

@@ -38,7 +38,7 @@ def goes_on(deadline, enough):
 
 
 def waiting(node, control, *commands):
-    """A connection for each, all waiting, in this order."""
+    """Opens one connection for each command, and blocks them in this order."""
     clients = []
     for command in commands:
         clients.append(node.client())
@@ -105,7 +105,8 @@ def test_who_leaves_takes_nothing(nodes, shards, io):
     closes, killed, times_out, half, unblocked, stays = clients = [node.client() for _ in commands]
     ids = [client.call("CLIENT", "ID") for client in clients]
 
-    def begin(client, number, command):  # This does not count all blocked clients, because any of them may time out at any moment.
+    # Blocks a client. It checks that client's flag and not the total of blocked clients, because any of them may time out at any moment.
+    def begin(client, number, command):
         client.send(encode(command))
         until(lambda: b"flags=b " in control.call("CLIENT", "LIST", "ID", number) or client is times_out and has_answer(client))
 
@@ -159,7 +160,7 @@ def test_what_is_sent_while_waiting_runs_after_it(nodes, shards, io):
 
 
 class Mover(threading.Thread):
-    """Moves elements round a ring of lists, waiting for them."""
+    """Moves elements around a ring of lists with blocking moves."""
 
     def __init__(self, node, keys, seed):
         super().__init__(daemon=True)
@@ -179,7 +180,7 @@ class Mover(threading.Thread):
 
 @pytest.mark.parametrize("shards, appendonly", crossing(SHARDS, ("no", "yes")))
 def test_moves_keep_every_element(shards, appendonly):
-    """From shard to shard, while others push and pop."""
+    """Elements move from shard to shard, while other clients push and pop."""
     with start_moon(shards=shards, appendonly=appendonly) as node:
         keys = [key_on(s % shards, shards, f"q{s}:") for s in range(4)]
         movers = [Mover(node, keys, seed) for seed in range(4)]
@@ -247,15 +248,15 @@ def test_a_move_gives_to_who_waits_where_it_pushes(pair):
         waiter.send(encode(["BLPOP", pair.a, pair.b, 0]))
         other.send(encode(["MSET", pair.a2, 1, pair.b2, 1]))
         time.sleep(0.05)
-        mover.send(encode(["LMOVE", pair.b, pair.a, "LEFT", "RIGHT"]))  # This waits for the MSET, and nothing else does.
+        mover.send(encode(["LMOVE", pair.b, pair.a, "LEFT", "RIGHT"]))  # Only this LMOVE waits for the MSET.
         answers = [to_python(parse(c.read_raw())) for c in (waiter, mover, other, sleeper)]
         assert answers[:2] in ([[pair.a.encode(), b"first"], b"first"], [[pair.b.encode(), b"first"], b"second"]), answers
 
 
 @pytest.mark.parametrize("shards, io", alternating(2, 4))
 def test_moves_that_cross(shards, io):
-    """LMOVE and BLMOVE from a to b and from b to a at once, transactions over both between them, and clients that give up:
-    nothing hangs, nothing is lost or doubled, nothing stays locked."""
+    """Runs LMOVE and BLMOVE from a to b and from b to a concurrently, with transactions over both lists and clients that give up. Nothing
+    may hang, no element may be lost or duplicated, and no key may stay locked."""
     with start_moon(shards=shards, io=io) as node:
         a, b = key_on(0, shards, "a"), key_on(1, shards, "b")
         a2 = key_on(0, shards, "a2")
@@ -430,7 +431,7 @@ def test_redis_py(nodes, shards):
 
 @pytest.mark.parametrize("io", IOS)
 def test_what_is_there_is_given_however_short_the_time(io):
-    """The time of a wait for keys of a busy shard was once over before it was asked."""
+    """A blocking pop must get an existing element even if its timeout expires before the key's busy shard is asked."""
     with start_moon(shards=2, io=io, args=("--enable-debug-command", "yes")) as node:
         clients = [node.client() for _ in range(2)]  # There is one client on each shard.
         keys = [key_on(s, 2) for s in range(2)]

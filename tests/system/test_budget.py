@@ -1,4 +1,5 @@
-"""Work in progress has one budget: what passes it fails, evicts nothing and never ends the node. Queries can be seen and killed."""
+"""Tests the work budget. A request that exceeds it fails, evicts nothing and never crashes the node. Running queries can be listed and
+killed."""
 import resource
 import signal
 
@@ -79,7 +80,7 @@ def test_unread_replies_stay_within_the_budget_and_evict_nothing(full):
         lazy.send(encode(["HGET", "doc", "body"]) * 60)
         until(lambda: figures(c)["work_memory_refusals"] > before["work_memory_refusals"])
         assert figures(c)["used_memory_clients"] < 20 << 20
-        until(lambda: figures(c)["work_memory_held"] > 1 << 20)  # The socket may just have taken all that was held.
+        until(lambda: figures(c)["work_memory_held"] > 1 << 20)  # Poll, because the socket may just have taken all the output that was held.
         lazy.send(encode(["EXISTS", "x" * 100_000]) * 200)
         assert all(len(lazy.read_raw()) > 1000000 for _ in range(60))
         assert lazy.read_bytes(800) == b":0\r\n" * 200

@@ -1,4 +1,4 @@
-"""The bus port of a node: where it listens, plain text or TLS, what a start refuses, certificates that change."""
+"""Tests a node's bus port: where it listens, plain text or TLS, the settings that prevent a start, and certificates that change."""
 import contextlib
 import re
 import socket

@@ -1,4 +1,4 @@
-"""The change stream. tests/compat/test_captured.py runs all commands through it."""
+"""Tests the change stream. tests/compat/test_captured.py runs all commands through it."""
 import json
 import os
 import random
@@ -249,7 +249,7 @@ def test_a_refused_change_leaves_memory_and_log_equal(tmp_path):
 
 
 def test_a_cursor_into_lost_writes_is_refused_though_others_took_their_place(tmp_path):
-    """The copy is what a power loss soon after a clean start leaves, or a restored backup."""
+    """The copied directory lacks the newest writes, as after a power loss soon after a clean start, or after restoring a backup."""
     def write(c, value):
         c.pipeline([("SET", "k", value)] * 2)
         return [c.call("CDC.READ", "*", kept, "LIMIT", limit)[0] for limit in (1, 2)]
@@ -385,7 +385,7 @@ def test_events_of_a_sync_group_wait_for_its_replica():
 
 
 class Bank:
-    """Writers move money between accounts and set pairs of keys; the model that follows them never sees half of either."""
+    """Writers move money between accounts and set pairs of keys. A model that follows the change stream must never see half of either."""
 
     def __init__(self):
         self.model, self.cursor, self.seen = {}, "@bank", set()

@@ -1,4 +1,4 @@
-"""One change stream for a cluster: a consumer's copy stays equal whatever happens to the groups."""
+"""Tests the change stream of a whole cluster. A consumer's copy must stay equal whatever happens to the groups."""
 import collections
 import concurrent.futures
 import json
@@ -23,7 +23,8 @@ from moonlib.slots import crc16
 
 
 class Consumer(threading.Thread):
-    """Applies the stream to its own node. It asks any member, and never drops a repeated change, because none may follow a cursor."""
+    """Applies the change stream to its own node, reading from any member. It does not filter duplicates, because no change may be repeated
+    after a cursor."""
 
     def __init__(self, servers, slot="copy", limit=2000):
         super().__init__(daemon=True)
@@ -124,7 +125,7 @@ def begin(cluster):
 
 
 def test_a_new_group_waits_for_the_earlier_changes_of_its_slots():
-    """The consumer lags far behind on the source when the new group has its first changes."""
+    """When the new group has its first changes, the consumer is still far behind in the source group's stream."""
     with start_cluster(1, 0, shards=1, **OPTIONS) as cluster, Consumer(cluster.nodes, limit=1) as consumer:
         source = cluster.nodes[0]
         source.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
@@ -217,8 +218,8 @@ def list_slots_until_synced(node):
 
 
 def test_a_full_sync_keeps_the_snapshot_that_a_member_holds():
-    """A full sync drops the group's CDC slots, and brings them again after the libraries, one of which is slow to load.
-    CDC.SLOT LIST makes the member look for holds that no slot needs."""
+    """A full sync drops the group's CDC slots and restores them after the libraries, one of which is slow to load. Meanwhile CDC.SLOT LIST
+    makes the member look for WAL holds that no CDC slot needs."""
     with start_cluster(1, 1, shards=2, **OPTIONS) as cluster, Consumer(cluster.nodes) as consumer:
         holder, other = begin(cluster)[0]
         holder.call("FUNCTION", "LOAD", "#!lua name=slow\nfor i = 1, 2e6 do end redis.register_function('slow', function() end)")
@@ -234,7 +235,7 @@ def test_a_full_sync_keeps_the_snapshot_that_a_member_holds():
 
 
 def test_a_member_that_cannot_open_files_keeps_its_hold():
-    """An acknowledgement makes the member move its hold, for which it must open the next file of the WAL."""
+    """An acknowledgement makes the member advance its hold on the WAL, for which it must open the next WAL file."""
     with start_cluster(1, 0, shards=1, **OPTIONS) as cluster, Consumer(cluster.nodes) as consumer, cluster.nodes[0].client() as c:
         node = cluster.nodes[0]
         c.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
@@ -250,7 +251,7 @@ def test_a_member_that_cannot_open_files_keeps_its_hold():
         c.call("CDC.SLOT", "ADVANCE", "copy", consumer.cursor)
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (0, limits[1]))
         lag_ms = info(c, "persistence")["cdc_lag_ms"]
-        soon(lambda: info(c, "persistence")["cdc_lag_ms"] != lag_ms)  # It is renewed after each attempt to move the hold.
+        soon(lambda: info(c, "persistence")["cdc_lag_ms"] != lag_ms)  # cdc_lag_ms is updated after each attempt to advance the hold.
         resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
         checkpoint(node)
         node.stop()  # Otherwise the last read still has its file open.
@@ -362,14 +363,14 @@ def test_a_consumer_that_has_read_everything_outlasts_all_members():
         old.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
         old.call("RPUSH", "list", 1)
         consumer.is_equal_to(cluster)
-        cluster.add()  # It keeps its vote.
+        cluster.add()  # This extra node stays a voter throughout the failovers.
         for _ in range(2):
             new = cluster.add(old)
             fail_over([old, new])
             soon(lambda old=old: not old.error("CLUSTER", "REPLICATE", cluster.nodes[1].id))
             old = serving([new])
         old.call("RPUSH", "list", 2)
-        for name in ("one", "another"):  # The second makes a tick without writes.
+        for name in ("one", "another"):  # The second CDC slot causes a tick that has no writes.
             old.call("CDC.SLOT", "CREATE", name, "$")
         consumer.is_equal_to(cluster)
 

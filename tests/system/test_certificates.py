@@ -1,4 +1,4 @@
-"""Certificates as they are deployed: long chains, revocation lists, renewed files, and names without an address."""
+"""Tests certificates as they are deployed: long chains, revocation lists, renewed files, and names without an address."""
 import contextlib
 import os
 import shutil

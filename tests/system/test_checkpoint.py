@@ -1,5 +1,5 @@
-"""Checkpoints: the log stays bounded while keys are overwritten, and what was there is there after a kill, whatever
-happened to it while it was saved."""
+"""Tests checkpoints. The WAL must stay bounded while keys are overwritten, and all data must survive a kill, however it was changed while
+it was being saved."""
 import functools
 import os
 import signal
@@ -42,7 +42,7 @@ def wait_over(client):
 
 
 def wait_rewritten(client, count, seconds=60):
-    """Until so many have ended well."""
+    """Waits until `count` checkpoints have succeeded."""
     return until(lambda: (f := facts(client))["aof_rewrite_in_progress"] == "0" and int(f["aof_rewrites"]) >= count and f, seconds, pause=0.01)
 
 
@@ -111,7 +111,7 @@ def test_asked_for(shards, fsync, tmp_path):
 
 
 class Mover(threading.Thread):
-    """Moves units between accounts on any shards, by EXEC: the sum of all stays, or a transaction was split."""
+    """Moves amounts between accounts on any shards with MULTI/EXEC. If the total changes, a transaction was split."""
 
     def __init__(self, node, number, pause=0):
         super().__init__(daemon=True)
@@ -130,7 +130,7 @@ class Mover(threading.Thread):
 
 
 def end_movers(movers):
-    """When each has done its share, which takes long where it waits for a busy disk."""
+    """Stops the movers once each has made some moves, which can take long on a busy disk."""
     until(lambda: all(mover.moved > 10 for mover in movers))
     for mover in movers:
         mover.ends = True
@@ -242,7 +242,7 @@ def test_a_stop_in_the_midst(shards, tmp_path):
 
 
 def test_a_full_disk(small_disk):
-    """Room for the log, but not for all keys once more: the old log stays, and goes on."""
+    """The disk has space for the WAL, but not for another copy of all keys. The checkpoint fails, and the old WAL stays in use."""
     where = small_disk(160 << 20)
     data = where / "data"
     data.mkdir()
@@ -257,7 +257,7 @@ def test_a_full_disk(small_disk):
         f = wait_over(c)
         assert (f["aof_last_bgrewrite_status"], f["aof_rewrites_consecutive_failures"]) == ("err", "1")
         assert "no space left" in node.log_tail()
-        assert c.call("SET", "more", "1") == b"OK"  # Its files are gone again.
+        assert c.call("SET", "more", "1") == b"OK"  # Writes still succeed, because the failed checkpoint's files were deleted.
         os.unlink(where / "ballast")
         assert c.call("BGREWRITEAOF") == STARTED
         f = wait_rewritten(c, 1)
@@ -271,7 +271,8 @@ def test_a_full_disk(small_disk):
 
 @pytest.mark.parametrize("shards, fsync", crossing(SHARDS, ("always", "everysec")))
 def test_a_log_that_is_switched_on_late(shards, fsync, tmp_path):
-    """It holds what was there before it; until it counts the directory says what it said."""
+    """A WAL that is switched on at run time includes the keys from before. Until it is complete, a restart still finds the directory's old
+    data."""
     late = {"shards": shards, "folder": str(tmp_path), "args": ["--save", "", "--appendfsync", fsync]}
     with start_moon(appendonly="yes", **late) as node, node.client() as c:
         c.pipeline([("SET", "k", "old"), ("SET", "gone", 1)])
@@ -301,7 +302,7 @@ def until_enabled(c, value):
 
 @pytest.mark.parametrize("shards, fsync", crossing((1, 3), ("always", "everysec")))
 def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
-    """The WAL's data is in the dump, which the next start reads whatever its settings say about the WAL."""
+    """After the WAL is switched off, its data is in the dump, which the next start reads whatever `appendonly` says."""
     options = {"shards": shards, "folder": str(tmp_path)}
     with start_moon(appendonly="yes", **options, args=["--appendfsync", fsync]) as node:
         c, movers = node.client(), [Mover(node, n, pause=0.04) for n in range(3)]
@@ -326,7 +327,7 @@ def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
 
 
 def test_a_log_that_is_switched_off_without_save_points(tmp_path):
-    """Nothing else keeps the keys: the log stays as it is, as in Redis."""
+    """Without save points nothing else persists the keys, so the WAL's files stay, as in Redis."""
     with start_moon(appendonly="yes", folder=str(tmp_path), args=["--save", ""]) as node, node.client() as c:
         c.call("SET", "k", "logged")
         c.call("CONFIG", "SET", "appendonly", "no")
@@ -340,7 +341,7 @@ def test_a_log_that_is_switched_off_without_save_points(tmp_path):
 @pytest.mark.parametrize("command, count", (("BGREWRITEAOF", "aof_rewrites"), ("BGSAVE", "rdb_saves")))
 @pytest.mark.full
 def test_a_change_of_a_large_value_holds_nobody_up(command, count, tmp_path, monkeypatch):
-    """The time of a pass is CPU time. Whole, each of these would take a tenth of a second."""
+    """Iterations are timed in CPU time. Saving any of these values in one piece would take a tenth of a second."""
     monkeypatch.setenv("MOON_PASS_CPU_EVERY", "1")
     names, members = ("set", "hash", "zset", "gone"), 300_000
     with start_moon(appendonly="yes", folder=str(tmp_path), args=(*DEBUG, "--save", "")) as node, node.client() as c:

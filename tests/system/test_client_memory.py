@@ -25,7 +25,7 @@ def test_the_largest_goes(shards):
         assert spared.call("CLIENT", "NO-EVICT", "on") == b"OK"
         number = greedy.call("CLIENT", "ID")
         for client in (spared, greedy):
-            client.send(b"GET k\r\n" * 300)  # The client reads nothing, so what the kernel does not take counts against it.
+            client.send(b"GET k\r\n" * 300)  # The client reads nothing, so all output that the kernel does not take counts as its memory.
         until(lambda: number not in ids(c))
         assert evicted(c) == 1
         assert [other.call("PING") for other in small] == [b"PONG"] * 10

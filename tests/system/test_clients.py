@@ -1,5 +1,4 @@
-"""Real clients against real nodes: redis-cli, redis-py and redis-benchmark, on several shards and both
-ways of input and output."""
+"""Runs real clients against real nodes: redis-cli, redis-py and redis-benchmark, on several shards and with both I/O backends."""
 import re
 import subprocess
 

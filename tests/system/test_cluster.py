@@ -19,14 +19,14 @@ MOONCTL = os.environ.get("MOONCTL_BIN", os.path.join(ROOT, "build", "release", "
 ON = ["--cluster-enabled", "yes"]
 OFF = b"-ERR This instance has cluster support disabled\r\n"
 ID = re.compile(rb"[0-9a-f]{40}")
-# Lines of INFO that Redis does not have, and one that it brings up to date two seconds after the start only.
+# Matches the lines of CLUSTER INFO that Redis lacks, and cluster_size, which Redis updates only two seconds after its start.
 OURS = re.compile(rb"cluster_(meta_version|raft_\w+|groups_\w+|nodes_slow|copies_min|shape_met|node_placed|"
                   rb"migrations_active|feature_level|definitions\w*|admission|size):[^\r]*\r\n")
 
 
 @pytest.fixture(scope="module", name="oracle")
 def fixture_oracle():
-    # A state that is ok again is shown after at most that time.
+    # Redis reports the state as ok again only after up to one node timeout, so keep that short.
     with start_oracle(args=[*ON, "--cluster-node-timeout", "500"]) as server:
         yield server
 
@@ -48,7 +48,7 @@ def fixture_pair(oracle, moons):
 
 
 def plain(reply, port):
-    """Without what is each server's own: its id and port; lengths of texts that hold them."""
+    """Removes what is specific to each server from a reply: its id, its port, and the lengths of strings that contain them."""
     reply = ID.sub(b"<id>", reply).replace(b"%d" % (port + 10000), b"<bus>").replace(b"%d" % port, b"<port>")
     reply = OURS.sub(b"", reply)
     return re.sub(rb"^([$=])\d+\r\n(?=txt:|cluster_|<id>)", rb"\1<n>\r\n", reply, flags=re.MULTILINE)
@@ -285,7 +285,8 @@ def test_who_may_run_what(pair):
 
 
 TWICE = "redis.call('set', ARGV[1], 1) return redis.call('set', ARGV[2], 1)"
-# Keys that a script does not declare must be served here; of one slot, if its first line has flags.
+# Keys that a script does not declare must still be owned by this node. If the script's first line has flags, they must also be in one
+# slot.
 LATE_KEYS = [["EVAL", *rest] for rest in [
     ["return redis.call('get', ARGV[1])", "0", "a"], ["return redis.call('set', ARGV[1], 1)", "0", "a"],
     ["return redis.call('get', ARGV[1])", "1", "{a}b", "a"], ["return redis.pcall('set', ARGV[1], 1)", "1", "{a}b", "a"],
@@ -399,7 +400,7 @@ def test_keys_of_a_slot(moons):
 
 
 def scanned(client, *options):
-    """All that CLUSTERSCAN finds, its first cursor apart; cursors are followed by the tag in them."""
+    """Returns all keys that CLUSTERSCAN finds. The first reply has only a cursor, and each cursor has a hash tag that routes it."""
     found, [cursor, none] = [], client.call("CLUSTERSCAN", "0", *options)
     assert none == []
     while cursor != b"0":
@@ -657,7 +658,7 @@ def test_both_copies_of_meta_damaged(tmp_path):
         path = tmp_path / "raft" / copy
         path.write_bytes(path.read_bytes()[:100] + b"x" + path.read_bytes()[101:])
         if copy == "meta.0":
-            start_moon(args=ON, folder=folder).stop()  # The other copy is intact, so this one is repaired.
+            start_moon(args=ON, folder=folder).stop()  # The other copy of the file is intact, so the start repairs the damaged one.
             assert b"x" not in path.read_bytes()[100:101]
             path.write_bytes(path.read_bytes()[:100] + b"x" + path.read_bytes()[101:])
     with pytest.raises(StartFailed) as failed:
@@ -720,7 +721,8 @@ def threads(moon):
 
 
 def test_either_way_of_keeping_the_log_goes_on_where_the_other_was(tmp_path):
-    """Alone, then the only voter of a Raft log, and back, each time after a kill: id, slots and epoch stay."""
+    """The node runs standalone, then as the only voter of a Raft log, and then standalone again, with a kill in between each time. Its id,
+    slots and epoch must stay."""
     with start_moon(folder=str(tmp_path), args=["--cluster-announce-hostname", "a.example"]) as moon:
         assert "ctl" not in threads(moon)
         moon.kill()
@@ -784,7 +786,7 @@ def test_a_port_too_high_for_the_bus(tmp_path):
 
 
 def test_a_full_disk_refuses_changes_and_keeps_serving(tmp_path):
-    """The control log stops for good; data and what is known go on."""
+    """The Raft log stops for good, but the node keeps serving data with the topology that it has."""
     where = tmp_path / "disk"
     where.mkdir()
     tried = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", str(where)], capture_output=True, text=True,

@@ -40,7 +40,7 @@ def give_up_and_take(source, target):
 
 
 def know_each_other(cluster):
-    """Until every node has applied what was decided so far."""
+    """Waits until every node has applied all Raft entries decided so far."""
     soon(lambda: len({node.info()["meta_version"] for node in cluster.nodes}) == 1)
 
 
@@ -92,7 +92,7 @@ def test_a_hung_primary_keeps_its_replica_in_sync_and_is_replaced_by_force():
 
 
 def follow_redirects(nodes, *words):
-    """The reply or the error of a request about SLOT, whichever of the two has its key."""
+    """Returns the reply or error of a request for SLOT, from whichever of the two nodes has the key."""
     source, target = nodes
     (reply,) = source.connection.pipeline([words])
     if isinstance(reply, ReplyError) and reply.text.startswith((b"ASK", b"MOVED")):

@@ -1,6 +1,6 @@
-"""Memory comes back after deletes, and a cache keeps near its limit whatever sizes its values have.
+"""Memory is freed after deletes, and a cache stays near its limit whatever sizes its values have.
 
-tests/bench/drift.py runs the drifting cache for an hour, and judges its peaks and its cost."""
+tests/bench/drift.py runs the drifting cache for an hour, and checks its peaks and its cost."""
 import pytest
 
 from moonlib.drift import DriftingCache
@@ -10,7 +10,7 @@ from moonlib.together import until
 
 DEBUG = ["--enable-debug-command", "yes"]
 EAGER = ["--active-defrag-ignore-bytes", 1, "--active-defrag-threshold-lower", 0, "--active-defrag-cycle-min", 50, "--active-defrag-cycle-max", 50]
-# Each adds element i of `size` bytes, and removes it. A key has `each` elements.
+# For each type, the commands that add element i of `size` bytes and that remove it. A key has `each` elements.
 KINDS = {
     "strings": ("'SET', key, text", "'DEL', key", 1, 300),
     "blobs": ("'SET', key, text", "'DEL', key", 1, 1500),

@@ -1,5 +1,5 @@
-"""Settings: every directive is known, set, refused and kept as its row says, and as redis-server does where it
-knows the directive; where settings come from, and how CONFIG REWRITE puts them back."""
+"""Tests settings. Every directive must be known, set, refused and kept as its table entry says, and as redis-server does if it knows the
+directive. It also tests where settings come from, and how CONFIG REWRITE writes them back."""
 import os
 import re
 import socket
@@ -18,7 +18,7 @@ from moonlib.together import until
 VALUES = ("", "abc", "-1", "0", "1", "2", "3", "yes", "no", "YES", "99999999999999999999", "1gb", "1.5", "a b", "50%",
           "101%", "-100", "1 2", "1001", "70000", "true")
 
-# These list where Moon answers differently, and why. Each names the values concerned, or None for all.
+# KNOWN lists the settings for which Moon answers differently, each with the values concerned (None for all) and the reason.
 RANGE = "a larger value would not be kept: sizes end at 2^63"
 KNOWN = {
     "activedefrag": (("yes", "YES"), "Debian's redis-server cannot"),
@@ -66,13 +66,13 @@ def rows():
 
 
 def test_a_name_is_given_once():
-    """Each subject has a table of its own."""
+    """Each subsystem has its own table of settings, so a name could be defined twice."""
     with start_moon() as node, node.client() as c:
         names = c.call("CONFIG", "GET", "*")[::2]
     assert len(names) == len(set(names))
 
 
-# ---- beside redis-server
+# ---- Comparison with redis-server
 
 def answers(server, names):
     """Maps (name, value) to the reply of CONFIG SET and the value that is read back."""
@@ -139,10 +139,10 @@ def test_errors_come_in_the_order_of_redis(protected):
                 assert ours.call_raw(*words) == theirs.call_raw(*words), words
 
 
-# ---- each directive, by its row
+# ---- Each directive against its table entry
 
 def other_value(client, name, now):
-    """A valid value that is not the present one: asked of the server's own error texts."""
+    """Returns a valid value other than the current one. It learns the valid values from the server's own error messages."""
     if now in ("yes", "no"):
         return "no" if now == "yes" else "yes"
     special = {"client-output-buffer-limit": "pubsub 1000000 500000 30", "save": "900 1", "oom-score-adj-values": "1 2 3",
@@ -168,7 +168,7 @@ def other_value(client, name, now):
 
 
 def test_each_directive_is_as_its_row_says(tmp_path):
-    """Set, read back, written to the file, read from it by the next start."""
+    """Each directive is set, read back, written to the file, and read from the file by the next start."""
     config = tmp_path / "moon.conf"
     config.write_text("# mine\n")
     notes, changed, immutable, refused = rows(), {}, set(), set()
@@ -210,7 +210,7 @@ def test_each_directive_is_as_its_row_says(tmp_path):
 
 
 def start_text(tmp_path, text, *args, env=None):
-    """Starts on that file; what it logs until it is ready or ends."""
+    """Starts a node with `text` as its configuration file, and returns what it logs until it is ready or exits."""
     config = tmp_path / "start.conf"
     config.write_text(text)
     port = free_port()
@@ -220,8 +220,8 @@ def start_text(tmp_path, text, *args, env=None):
 
 
 def test_each_directive_is_read_from_a_file(tmp_path):
-    """This includes directives that cannot be set later. One that promises something that Moon lacks is refused with the reason. One
-    without effect is reported at most once."""
+    """This includes directives that cannot be set at run time. A directive that promises something Moon lacks is refused with the reason.
+    One that has no effect is reported at most once."""
     notes = rows()
     with start_moon() as node, node.client() as c:
         values = {}
@@ -230,7 +230,7 @@ def test_each_directive_is_read_from_a_file(tmp_path):
             number = re.fullmatch(r"-?\d+", now)
             values[name] = (now, other_value(c, name, now) if not number else now)
     lines = [name + " " + (now or '""') + "\n" for name, (now, _) in values.items()]
-    for text in ["".join(lines), *(lines if FULL else [])]:  # Every fault of a file is reported.
+    for text in ["".join(lines), *(lines if FULL else [])]:  # One file with all lines is enough, because every error in a file is reported.
         same, _ = start_text(tmp_path, text)
         assert same.returncode == 0, same.stderr
     for name, note in notes.items():
@@ -260,7 +260,7 @@ def test_what_has_no_effect_is_told_once(tmp_path):
 # ---- effects that clients can see
 
 class Busy:
-    """A client of a node with `timeout 1`. It may be closed only if the machine has held it up for that long, and comes back."""
+    """A client of a node with `timeout 1`. The node may close it only if the machine stalled it for that long, and it then reconnects."""
 
     def __init__(self, node):
         self.node, self.asked, self.client = node, time.monotonic(), node.client()
@@ -406,7 +406,8 @@ def test_logs_change_while_it_runs():
 
 @pytest.mark.parametrize("shards, io", crossing((1, 3), IOS))
 def test_another_port_and_other_addresses(io, shards):
-    """From any shard's connection; connections stay, and what failed leaves the old listeners."""
+    """The port and addresses can be changed from any shard's connection. Existing connections stay, and a failed change keeps the old
+    listeners."""
     with start_moon(shards=shards, io=io) as node:
         clients = [node.client() for _ in range(shards)]
         for c in clients:
@@ -446,7 +447,7 @@ def test_another_port_and_other_addresses(io, shards):
 
 
 def test_settings_from_all_sides_at_once():
-    """Texts of settings that all shards' connections change and read."""
+    """Connections of all shards concurrently change and read settings with string values."""
     with start_moon(shards=4) as node:
         failures = []
 
@@ -483,7 +484,7 @@ def test_protected_settings(level, allowed):
 
 
 def test_oom_score():
-    """The kernel has it at once, `no` gives the old one back, a refused CONFIG SET leaves it."""
+    """The kernel gets a new OOM score at once, `no` restores the old score, and a refused CONFIG SET leaves it unchanged."""
     with start_moon() as node, node.client() as c:
         def score():
             with open(f"/proc/{node.pid}/oom_score_adj", encoding="ascii") as f:
@@ -494,7 +495,7 @@ def test_oom_score():
         assert score() == base
         for mode, wanted in (("yes", base + 5), ("absolute", 5), ("relative", base + 5), ("no", base), ("relative", base + 5)):
             if wanted < base:
-                continue  # Only a privileged process may lower it.
+                continue  # Only a privileged process may lower its OOM score.
             assert c.call("CONFIG", "SET", "oom-score-adj", mode) == b"OK"
             assert score() == wanted, mode
         assert get(c, "oom-score-adj") == "yes"  # Redis reports this value as "yes".
@@ -517,7 +518,7 @@ def test_what_is_read_back_may_be_written_back():
             assert b"can't set immutable config" in c.call_raw("CONFIG", "SET", name, "7")
 
 
-# ---- where settings come from
+# ---- Sources of settings
 
 def test_who_wins(tmp_path, monkeypatch):
     config = tmp_path / "moon.conf"
@@ -613,7 +614,8 @@ def test_rewrite_keeps_what_people_wrote(tmp_path):
 
 
 def test_rewrite_and_lines_that_add_up(tmp_path):
-    """They stay while their sum is in force, also those of included files, which came twice."""
+    """Repeated lines that add up, such as `save`, stay as they are while their combined value is unchanged. Lines from included files must
+    not be duplicated."""
     part, limits = tmp_path / "part", "client-output-buffer-limit normal 0 0 0\nclient-output-buffer-limit replica 256mb 64mb 60\n"
     part.write_text("save 900 1\n")
     text = f"include {part}\nsave 60 100 # often\n{limits}"
@@ -643,7 +645,7 @@ def test_rewrite_keeps_mode_and_owner(tmp_path, mode):
 
 
 def test_rewrite_of_everything(tmp_path):
-    """The next start reads it and finds nothing changed."""
+    """After a rewrite of all settings, the next start reads the file and has the same values."""
     config = tmp_path / "moon.conf"
     config.write_text("hz 12\nsave 5 5\n")
     args = ["--config", config, "--enable-debug-command", "yes", "--admin-port", 0]  # If the file named port 9100, that port would have to be free.
@@ -684,7 +686,7 @@ def test_rewrite_that_fails_leaves_the_file(tmp_path):
 
 
 def test_the_file_is_whole_at_every_moment(tmp_path):
-    """Read all the time while several connections rewrite it: never short, never a part."""
+    """The file is read continuously while several connections rewrite it, and must never be truncated or partial."""
     config = tmp_path / "moon.conf"
     config.write_text("# begin\nhz 10\n" + "# filler\n" * 2000 + "timeout 0\n# end\n")
     stop, torn = threading.Event(), []
@@ -727,7 +729,7 @@ def test_words_of_a_value_survive(tmp_path):
 
 
 def test_the_tables_agree():
-    """CONFIG GET, --help: one table."""
+    """CONFIG GET and --help are generated from the same table of settings."""
     with start_moon() as node, node.client(resp=3) as c:
         raw = to_python(parse(c.call_raw("CONFIG", "GET", "*")))
         assert isinstance(raw, dict) and len(raw) > 240

@@ -1,5 +1,5 @@
-"""Files and command lines that redis-server takes start Moon with the same settings; what is judged is what is in force
-when all sources are merged. The lines are those of stock files, units and images that people bring along."""
+"""Files and command lines that redis-server accepts must start Moon with the same settings. What is validated is the result of merging all
+sources. The lines come from the stock files, units and images that users bring."""
 import contextlib
 import os
 import signal
@@ -51,7 +51,7 @@ watchdog-period 0
 latency-tracking-info-percentiles 50 99 99.9
 user default on nopass sanitize-payload ~* &* alldbs +@all
 """
-# Where packages and images put theirs.
+# The paths at which packages and images install their configuration.
 INSTALLED = ("/etc/redis/redis.conf", "/etc/redis.conf", "/etc/valkey/valkey.conf", "/usr/local/etc/redis/redis.conf")
 SHOWN = ("port", "bind", "save", "requirepass", "timeout", "hz", "maxclients", "maxmemory", "logfile", "syslog-ident",
          "client-output-buffer-limit", "appendfsync", "protected-mode", "databases")
@@ -69,7 +69,7 @@ def settings(client):
     return dict(zip(flat[::2], flat[1::2]))
 
 
-# ---- files, however they were saved
+# ---- File encodings and line endings
 
 FORMS = {
     "crlf": lambda t: t.replace("\n", "\r\n").encode(),
@@ -101,7 +101,7 @@ def test_a_file_reads_the_same_however_it_was_saved(tmp_path, form):
     assert f"{main}:3: unknown directive 'nosuch'" in check("--check-config", main)[1]
 
 
-# ---- commands under other names, as charts and images take them away
+# ---- Renamed and disabled commands, as charts and images configure them
 
 RENAMES = """rename-command FLUSHALL ""
 rename-command CONFIG b840fc02d524045429941cc15f59e41cb7be6c52
@@ -113,7 +113,7 @@ rename-command PING ping
 
 
 def test_commands_that_charts_take_away(tmp_path):
-    """Some are not there yet: that is no reason to refuse the file."""
+    """Moon lacks some of the commands that the file disables, which is no reason to refuse the file."""
     (tmp_path / "redis.conf").write_text("".join(f'rename-command {name} ""\n' for name in (
         "FLUSHDB", "FLUSHALL", "KEYS", "CONFIG", "SHUTDOWN", "DEBUG", "EVAL", "SAVE", "BGSAVE", "BGREWRITEAOF", "SLAVEOF", "REPLICAOF",
         "MODULE", "MIGRATE", "MONITOR", "ACL", "SORT", "PFADD")))
@@ -121,7 +121,7 @@ def test_commands_that_charts_take_away(tmp_path):
 
 
 def test_renamed_commands(tmp_path):
-    """Replies, scripts and COMMAND are those of redis-server; the log does not care."""
+    """With renamed commands, replies, scripts and COMMAND behave as in redis-server. The WAL is unaffected by the renaming."""
     asked = [["flushall"], ["config", "get", "port"], ["b840fc02d524045429941cc15f59e41cb7be6c52", "GET", "timeout"], ["get", "k", "5"],
              ["ho le", "k"], ["HO LE", "k"], ["hole", "k"], ["set", "k", "6"], ["ho le"], ["PING"], ["command", "info", "flushall", "config"],
              ["command", "getkeys", "get", "k", "v"], ["command", "list", "filterby", "pattern", "flush*"],
@@ -156,7 +156,7 @@ def test_renames_that_redis_refuses(tmp_path, line):
     assert status == 1 and "'rename-command" in said and said.count("\n") == 1
 
 
-# ---- beside redis-server: the same settings, or neither starts
+# ---- Comparison with redis-server: both get the same settings, or neither starts
 
 PASSWORDS = ("a b", "it's", "#s3cret", "ab c", 'A\t"z', "pass#word", "--x7Qz", "x", "-", "# x", "--port", "--", 'a"b', "a'b", "a\\b", "a\\qb", "aqb")
 
@@ -243,7 +243,7 @@ def test_command_lines_of_redis(tmp_path, words):
     assert theirs == ours
 
 
-# ---- sources, merged before they are judged
+# ---- Sources that are merged before validation
 
 @pytest.mark.parametrize("text, words, env", (
     ("timeout abc", ["--timeout", "5"], {}), ("timeout abc", [], {"MOON_TIMEOUT": "5"}), ("timeout abc\ntimeout 5", [], {}),
@@ -338,7 +338,7 @@ def stop(process):
 
 
 def test_a_stock_file_keeps_its_data(tmp_path):
-    """It says `appendonly no` and leaves the data to save points, which Moon has not."""
+    """The stock file says `appendonly no` and relies on save points. Moon must still keep its data across a restart."""
     for wanted in (None, b"1"):
         port, process = run_stock(tmp_path, "")
         assert settings_of(port, process)["save"] == "3600 1 300 100 60 10000"
@@ -372,7 +372,7 @@ def test_an_installed_file_starts_unchanged(tmp_path, path):
 
 
 def test_daemonize(tmp_path):
-    """The call returns when the node listens, or says why it does not."""
+    """With daemonize, the command returns once the node listens, or reports why it does not."""
     port, process = run_stock(tmp_path, "daemonize yes\nlogfile moon.log\n")
     assert process.wait(60) == 0
     with Client(port) as c:

@@ -1,4 +1,4 @@
-"""Commands about connections and the server answer as redis-server does, to good and to bad arguments."""
+"""Connection and server commands must answer as redis-server does, for valid and invalid arguments."""
 import pytest
 
 from moonlib.server import start_moon, start_oracle
@@ -46,7 +46,7 @@ def test_replies_are_those_of_the_reference(moon, oracle, resp, line):
 
 
 def test_more_ids_than_any_table_of_fixed_size(moon):
-    """Ids over the 1,024th were once left out without a word."""
+    """CLIENT LIST ID must not silently ignore the ids after the 1,024th."""
     asker, other = moon.client(), moon.client()
     me, wanted = asker.call("CLIENT", "ID"), other.call("CLIENT", "ID")
     nobody = [str(10**9 + i) for i in range(3000)]

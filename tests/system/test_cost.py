@@ -31,7 +31,7 @@ def grow(c, call, count):
 
 
 def skip_replies(client):
-    """Unparsed, up to that of a PING."""
+    """Sends a PING, and discards all replies up to its reply without parsing them."""
     client.send(encode(["PING", "the end"]))
     tail = b""
     while not tail.endswith(b"the end\r\n"):
@@ -149,7 +149,7 @@ def test_a_push_runs_no_more_waiters_than_it_serves(node):
             waiter.send(encode(["MQ", "POP", "q", "BLOCK", 0]))
             if count <= 3 or count == len(waiters):
                 until(lambda count=count: info(c, "clients")["blocked_clients"] == str(count))
-        # A delayed message is for none of them yet.
+        # A delayed message is not deliverable yet, so pushing it must not cost anything for each blocked client.
         alone, watched = (cost(c, lambda key=key: c.pipeline_raw([["MQ", "PUSH", key, "f", "later", "DELAY", 3_600_000]] * 3000)) for key in ("unwatched", "q"))
         assert watched < 4 * alone + SLACK_SECONDS
         c.pipeline([["MQ", "PUSH", "q", "f", f"number {i}"] for i in range(3)])

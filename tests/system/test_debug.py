@@ -84,7 +84,7 @@ def test_loadaof_builds_all_keys_again(shards, appendfsync):
 
 @pytest.mark.parametrize("appendfsync", ["always", "no"])
 def test_loadaof_keeps_writes_that_wait_for_the_disk(faulty, appendfsync):
-    """The disk hangs, so the writes use up the prepared segments, and the last record is only in memory."""
+    """The disk hangs, so the writes use up the preallocated segments, and the last record is only in memory."""
     f = faulty(3, appendfsync, DEBUG)
     with f.node.client() as writer, f.node.client() as c:
         f.tell("hang")

@@ -79,7 +79,7 @@ def test_tools_may_send_a_command_to_every_node(shared):
                            (("ACL", "SETUSER", "tool", "on", ">old", ">new", "(~a +get)"), b"OK"), (("ACL", "SETUSER", "tool", "<old"), b"OK")]:
         assert [node.call(*command) for node in shared.nodes] == [reply] * 4
     assert len(shared.nodes[2].call("ACL", "GETUSER", "tool")[-1]) == 1
-    for node in shared.nodes:  # Repeating the command on one node is an error, as in Redis, and so is a malformed command.
+    for node in shared.nodes:  # Repeating the command on the same node is an error, as in Redis, and so is a malformed command.
         assert "already exists" in node.error("FUNCTION", "LOAD", library("tool"))
         assert "already exists" in node.error("FUNCTION", "LOAD", library("tool", 2))
         assert "does not exist" in node.error("ACL", "SETUSER", "tool", "<mistyped")
@@ -254,7 +254,7 @@ def test_changes_that_keep_coming_hold_up_neither_a_handover_nor_the_new_primary
 
 @contextlib.contextmanager
 def before_a_handover():
-    """A primary, another one with a document of the index `idx`, the replica of that one, and the document's key."""
+    """Returns a primary, a second primary that has a document of the index `idx`, the second one's replica, and the document's key."""
     with start_cluster(primaries=2, replicas=1, shards=1) as cluster:
         other, old = cluster.primaries
         heir, key = in_sync([old, *cluster.replicas_of(old)])[1], key_of(old)
@@ -296,7 +296,7 @@ def test_a_drop_through_either_member_goes_on_across_their_handover(through):
         hand_over(heir)
         paused.call("CLIENT", "UNPAUSE")
         assert dropper.read_raw() == b"+OK\r\n"
-        assert time.monotonic() - began < 30  # A drop that waits in vain takes a minute.
+        assert time.monotonic() - began < 30  # A drop that kept waiting for the old primary would take a minute.
         assert heir.call("EXISTS", key) == 0
 
 
@@ -384,7 +384,7 @@ def test_a_time_outside_of_cluster_mode_is_not_undone():
 
 
 def test_format_1_is_read_for_ever():
-    """The fixture is a node without a WAL after define_one_of_each(), a setting, and a user who was deleted."""
+    """The fixture is the data directory of a node without a WAL, after define_one_of_each(), a changed setting and a deleted user."""
     with Cluster() as cluster:
         shutil.copytree(os.path.join(ROOT, "tests", "fixtures", "definitions-v1"), os.path.join(cluster.folder, "0"))
         node = cluster.add()
@@ -448,7 +448,7 @@ def test_an_old_file_gives_way_and_an_edited_one_counts(tmp_path):
         assert logs_in(b, "app", "fourth") and "stays a user of the cluster" in b.log() and setting(b, "maxmemory") == str(200 << 20)
 
 
-# ---- who may join
+# ---- Admission of new nodes
 
 def locked_node(cluster, tmp_path, users):
     file = tmp_path / f"{len(cluster.started)}.acl"
@@ -502,7 +502,7 @@ def test_passwords_and_the_secret_rotate_while_a_node_is_down():
         node.call("CLUSTER", "ROTATESECRET")
         assert logs_in(other, "brand-new") and not logs_in(other, "old")
         other.kill()
-        other.start(login=("brand-new",))  # Its command line still has the old password.
+        other.start(login=("brand-new",))  # The node's command line still has the old password.
         away.server = start_moon(args=["--cluster-enabled", "yes", "--requirepass", "old"], folder=away.folder, port=away.port)
         soon(lambda: logs_in(away, "brand-new"))
         late = cluster.start_node()
@@ -527,13 +527,13 @@ def test_a_rolling_restart_rotates_the_password():
     with start_cluster(primaries=3, args=["--requirepass", "one", "--masterauth", "stable"], login=("one",)) as cluster:
         a, b, c = cluster.nodes
         restart(a, "two")
-        restart(b, "one")  # It crashed before its turn.
+        restart(b, "one")  # Node b crashed before its turn to get the new password, so it restarts with the old one.
         restart(b, "two")
         soon(lambda: c.info()["definitions_awaited"] == "1")
         assert valid(a, b, c) == ["one", "two"] and "still valid" in moonctl(a, "doctor", login="two").stdout
         restart(c, "two")
         soon(lambda: valid(a, b, c) == ["two"])
-        # Nodes without a disk: a retired password does not come back, a new one is taken.
+        # On nodes without a disk, a retired password does not come back, but a new one is accepted.
         for password, expected in (("one", ["two"]), ("three", ["two", "three"])):
             fresh = cluster.start_node(args=["--requirepass", password, "--masterauth", "stable"], login=(password,))
             fresh.meet(a)

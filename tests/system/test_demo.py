@@ -1,4 +1,4 @@
-"""Sample data by `moonctl demo` and POST /api/v1/sample, and `moonctl top` on a cluster."""
+"""Tests the sample data of `moonctl demo` and POST /api/v1/sample, and `moonctl top` on a cluster."""
 import concurrent.futures
 import json
 import subprocess

@@ -1,5 +1,5 @@
-"""Disks that are full or broken: writes are refused on all shards, reads go on, nothing that was acknowledged is
-lost, and writes come back when there is room again."""
+"""Tests full and broken disks. Writes are refused on all shards, reads continue, nothing acknowledged is lost, and writes resume when there
+is space again."""
 import errno
 import os
 import signal
@@ -30,7 +30,7 @@ def facts(client):
 
 
 def until_prepared(node, shards):
-    """Until the segments that are made ahead have taken their room."""
+    """Waits until the preallocated WAL segments exist."""
     with node.client() as c:
         until(lambda: int(facts(c)["journal_segments"]) >= 3 * shards, pause=0.01)
 
@@ -41,7 +41,7 @@ def log_is_whole(folder):
 
 
 def keys_of(shards):
-    """One key of each shard."""
+    """Returns one key of each shard."""
     return [key_on(shard, shards) for shard in range(shards)]
 
 
@@ -49,7 +49,7 @@ def keys_of(shards):
 
 @pytest.fixture(name="small_disk")
 def fixture_small_disk(tmp_path):
-    """A file system of a given size: mount(bytes) → its folder."""
+    """Provides mount(bytes), which returns the folder of a new file system of that size."""
     mounted = []
 
     def mount(size):
@@ -83,8 +83,8 @@ def fill(where, leave):
 
 
 def write_until_refused(node, key, model, value):
-    """Pipelines of 8 SETs until one is refused; acknowledged ones go into the model. Under `always` the last ones
-    may be held: their bytes are in memory, not on the disk."""
+    """Sends pipelines of 8 SETs until one is refused, and records the acknowledged ones in the model. Under `always` the last replies may
+    be held back, because their writes are only in memory."""
     held = []
 
     def is_held(c):
@@ -144,7 +144,7 @@ def test_a_full_disk(small_disk, io, shards, fsync):
             if not held:
                 assert c.call("GET", keys[0]).startswith(b"%d:" % model[keys[0]])
             assert "log 0 refuses writes" in node.log_tail()
-        # Room returns: so do writes.
+        # Writes resume once there is space again.
         os.unlink(where / "ballast")
         with node.client() as c:
             until(lambda: facts(c)["journal_refusing_shards"] == "0", pause=0.02)
@@ -227,7 +227,7 @@ def test_a_stop_on_a_full_disk_is_no_hang(small_disk, io):
 # ---- input/output errors
 
 class Asker:
-    """Sends without waiting; replies are taken later."""
+    """A client that sends without waiting, and collects its replies later."""
 
     def __init__(self, port):
         self.socket = socket.create_connection(("127.0.0.1", port))
@@ -237,14 +237,14 @@ class Asker:
         self.socket.sendall(b"".join(encode(command) for command in commands))
 
     def was_read(self):
-        """Whether the node has read all that was sent. The kernel is asked, as replies are held."""
+        """Returns whether the node has read everything that was sent. It asks the kernel, because the replies are held back."""
         ports = [f"{end[1]:04X}" for end in (self.socket.getpeername(), self.socket.getsockname())]
         with open("/proc/net/tcp", encoding="ascii") as table:
             rows = [row for row in map(str.split, table) if [row[1][-4:], row[2][-4:]] == ports]
         return all(row[4].endswith(":00000000") for row in rows)
 
     def take(self, count, seconds=60):
-        """That many replies, or those that came in time; "closed" at the end if the node closed."""
+        """Returns `count` replies, or those that came in time. If the node closed the connection, "closed" is appended."""
         deadline, replies, at = time.monotonic() + seconds, [], 0
         while len(replies) < count and time.monotonic() < deadline:
             while len(replies) < count and (end := reply_end(self.buffer, at)) > 0:
@@ -304,7 +304,7 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
             mine = command[1].strip("{}n") == keys[0] or command[1] == keys[0]
             if mine:
                 assert raw == UNKNOWN, (command, raw)
-            elif raw != UNKNOWN:  # A reply that follows a held one on its connection may lose its outcome too.
+            elif raw != UNKNOWN:  # A reply that is queued after a held one on its connection may also become an unknown-outcome error.
                 assert raw[:1] in b"+:$", (command, raw)
                 if command[0] == "SET":
                     acknowledged[command[1]] = True
@@ -335,8 +335,8 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
 
 @pytest.mark.parametrize("shards, fsync", crossing((2, 4), ("always", "everysec")))
 def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
-    """The WAL of shard 0 lacks its part of a transaction. The replies that other shards hold for it must not wait for ever, and neither it
-    nor any later write may be acknowledged."""
+    """The WAL of shard 0 lacks its part of a transaction. The replies that other shards hold back for the transaction must not wait for
+    ever, and neither it nor any later write may be acknowledged."""
     f = faulty(shards, fsync)
     keys = keys_of(shards)
     mset = ("MSET", *[x for key in keys for x in (key, "after")])
@@ -362,7 +362,7 @@ def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
         f.tell("fail", log=0)
         writer.send(mset)
     (said,) = writer.take(1)
-    # Under `everysec` another shard may have heard of the fault before it got its part.
+    # Under `everysec`, another shard may learn of the fault before it gets its part, and refuse it.
     assert said == UNKNOWN or fsync == "everysec" and said.startswith(b"-MISCONF"), said
     watch = Stopwatch(f.node.pid)
     with f.node.client() as c:
@@ -381,7 +381,7 @@ def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
 
 @pytest.mark.parametrize("shards", SHARDS)
 def test_a_failed_sync_under_everysec(faulty, shards):
-    """Nothing is held, so nothing becomes an error but what comes later."""
+    """Under `everysec` no reply is held back, so only later writes get an error."""
     f = faulty(shards, "everysec")
     keys = keys_of(shards)
     with f.node.client() as c:
@@ -404,7 +404,7 @@ def test_a_failed_sync_under_everysec(faulty, shards):
 
 @pytest.mark.parametrize("shards, before", crossing((1, 2), ("always", "everysec")))
 def test_the_policy_is_changed_after_a_log_failed(faulty, shards, before):
-    """Nothing that could become durable is left: reads must not wait for it."""
+    """After a WAL has failed, nothing in it can become durable any more, so reads must not wait for it under any policy."""
     f = faulty(shards, before)
     key = keys_of(shards)[0]
     with f.node.client() as c:
@@ -448,7 +448,7 @@ def test_replies_of_both_protocols(faulty):
 
 @pytest.mark.parametrize("shards, fsync, killed", crossing((1, 2), POLICIES, (True, False)))
 def test_a_start_on_a_full_disk(small_disk, shards, fsync, killed):
-    """It serves reads and refuses writes, until there is room."""
+    """A node that starts on a full disk serves reads and refuses writes until there is space."""
     where = small_disk(shards * 8 * SEGMENT)
     data = where / "data"
     data.mkdir()
@@ -480,7 +480,7 @@ def test_a_dump_on_a_full_disk(small_disk):
     with start_moon(appendonly="yes", folder=str(data), args=["--save", ""]) as node, node.client() as c:
         for i in range(60):
             assert c.call("SET", f"k{i}", "v" * (200 << 10)) == b"OK"
-        assert c.call("SAVE") == b"OK" and (data / "dump.rdb").stat().st_size < 1 << 20  # The dump has shrunk.
+        assert c.call("SAVE") == b"OK" and (data / "dump.rdb").stat().st_size < 1 << 20  # Compression makes the dump small enough to fit.
         assert c.call("CONFIG", "SET", "rdbcompression", "no") == b"OK"
         until_prepared(node, 1)
         fill(where, 2 << 20)

@@ -1,4 +1,4 @@
-"""DUMP and RESTORE beyond what redis-server 7.0.15 knows; with it they are compared in tests/compat."""
+"""Tests DUMP and RESTORE for what redis-server 7.0.15 lacks. tests/compat compares the rest with it."""
 import os
 import subprocess
 
@@ -9,7 +9,7 @@ from moonlib.server import ROOT, free_port, start_moon, start_oracle
 from test_import import LIBRARY, fill
 
 MOONCTL = os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
-# {a: 1, b: 2, c: 3}, of which a and c expire, as other servers dump it.
+# How other servers dump the hash {a: 1, b: 2, c: 3}, in which a and c have a TTL.
 TIMED = {
     "Redis 8.8, hashtable": b"\x18\x00 J\xa9\xd1\x01\x00\x00\x03\x00\x01b\xc0\x02A\xf5\x01c\xc0\x03\x01\x01a\xc0\x01"
     b"\x0e\x00v(\xb5Kv\xfb\xf1\xb0",
@@ -32,7 +32,7 @@ def test_fields_keep_their_times(nodes, payload):
 
 @pytest.mark.parametrize("shards", (1, 3))
 def test_reload(nodes, shards):
-    """Encodings follow from the settings, as after a start; the rest is as it was."""
+    """After DEBUG RELOAD the encodings follow from the settings, as after a start, and everything else is unchanged."""
     with nodes.get(shards, "epoll").client() as c:
         fill(c)
         held = contents(c)

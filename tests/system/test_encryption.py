@@ -1,4 +1,4 @@
-"""Encryption at rest: nothing that clients wrote can be read on the disk, and all of it is there with the key."""
+"""Tests encryption at rest. Nothing that clients wrote may be readable on the disk, and all of it must load with the key."""
 import os
 import secrets
 import subprocess
@@ -24,7 +24,7 @@ def files_with(folder, text):
 
 @pytest.fixture(name="keys")
 def fixture_keys(tmp_path):
-    """A file of one key."""
+    """Returns a key file with one key."""
     (tmp_path / "keys").write_text(secrets.token_hex(32) + "\n")
     return str(tmp_path / "keys")
 
@@ -99,7 +99,7 @@ def test_a_dump_without_a_log(tmp_path, keys):
 
 
 def test_keys_change(tmp_path, keys):
-    """A new one is put before the old one, which goes when a checkpoint was made; and off again."""
+    """A new key is added before the old one, which can be removed after a checkpoint. Then encryption is turned off again."""
     data = tmp_path / "data"
     data.mkdir()
     options = {"shards": 2, "folder": str(data), "appendonly": "yes"}
@@ -125,7 +125,7 @@ def test_keys_change(tmp_path, keys):
 
 
 def test_the_first_encrypted_files_are_read(tmp_path):
-    """Never made again: they stand for data that users have."""
+    """These fixtures are never regenerated, because they represent data that users already have."""
     fixture = os.path.join(ROOT, "tests", "fixtures", "journal-v3")
     expected = [b"%d" % i for i in range(20)]
     for part, log in (("log", "yes"), ("dump.rdb", "no")):

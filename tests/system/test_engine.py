@@ -35,7 +35,7 @@ def check(node, c):
 
 
 def some_commands(rng):
-    """One command, of those that touch keys in a way of their own."""
+    """Returns one random command. Each of the candidates changes keys in a different way."""
     a, b = rng.sample(KEYS, 2)
     return rng.choice([
         ("SET", a, rng.randrange(1000)), ("SET", a, "x" * rng.randrange(200), "PX", rng.choice([1, 20, 100000])),
@@ -92,7 +92,7 @@ def test_replay(start, tmp_path):
 
 
 def test_questions_among_other_commands(start):
-    """The reply comes in order among the others, also in EXEC, and does not see later commands."""
+    """The reply of an engine command that asks all shards keeps its place in a pipeline or EXEC, and does not see later commands."""
     node = start()
     with node.client() as c:
         for key in KEYS:

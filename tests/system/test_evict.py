@@ -73,7 +73,7 @@ def test_writes_go_on_near_the_limit(shards, policy, tmp_path):
 
 
 def test_large_values_make_room_among_small_ones():
-    """A slice of time for each write was not enough: the node grew to ten times its limit."""
+    """One time slice of eviction per write is not enough for large values: the node would grow to ten times its limit."""
     args = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]
     with start_moon(args=args) as node, node.client() as c:
         write(c, range(110_000))
@@ -83,7 +83,8 @@ def test_large_values_make_room_among_small_ones():
 
 
 def test_what_a_limit_would_count_is_told_before_there_is_one():
-    """Operators and Redis's tests choose the limit by this figure. Most working memory does not count."""
+    """Operators and Redis's tests choose maxmemory from the counted memory, so it is reported even without a limit. Most working memory
+    does not count."""
     with start_moon() as node, node.client() as c, node.client() as sender:
         sender.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$9000000\r\n" + bytes(8_000_000))
         until(lambda: int(info(c)["used_memory"]) > 8_000_000)
@@ -119,7 +120,8 @@ def test_the_soonest_go_first():
         c.call("CONFIG", "SET", "maxmemory", 0)  # No more keys may be evicted while the rest are counted.
         left = [c.call("EXISTS", *(f"k{i}" for i in range(start, start + 5000))) for start in range(0, 20_000, 5000)]
         gone = [5000 - n for n in left]
-        # Some 6,500 go: by chance a quarter of them would be of the first 5,000, and half of the last 10,000.
+        # About 6,500 keys are evicted. Random eviction would take a quarter of them from the first 5,000 keys, and half from the last
+        # 10,000.
         assert gone[0] > sum(gone) / 2 > 1000 and sum(gone[2:]) < 50, gone
 
 
@@ -133,7 +135,7 @@ def test_a_lower_limit_is_reached_without_writes():
 
 
 def test_more_than_the_limit_is_loaded_and_then_evicted(tmp_path):
-    """A log of Moon, and one of redis-server."""
+    """The data is loaded from a Moon WAL, and from an append-only file of redis-server."""
     for folder in ("log", "aof"):
         (tmp_path / folder).mkdir()
     with start_moon(appendonly="yes", folder=str(tmp_path / "log")) as node, node.client() as c:
@@ -156,7 +158,7 @@ def test_more_than_the_limit_is_loaded_and_then_evicted(tmp_path):
 
 
 def test_one_shard_has_all_that_can_go():
-    """The others wake it instead of refusing."""
+    """Shards with nothing to evict wake the shard that has the keys, instead of refusing writes."""
     with start_moon(shards=4, args=["--maxmemory-policy", "allkeys-lru"]) as node, node.client() as c:
         c.pipeline([("SET", "{a}%d" % i, "x" * 10_000) for i in range(1000)])
         c.call("CONFIG", "SET", "maxmemory", counted(c) - 100_000)
@@ -187,7 +189,7 @@ def test_those_who_listen_are_told():
 
 
 def test_use_is_told():
-    """Without decay: a minute may end between any two commands."""
+    """LFU decay is turned off, because a minute boundary may fall between any two commands."""
     with start_moon(args=["--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time", 0]) as node, node.client() as c:
         c.call("SET", "k", "v")
         assert c.call("OBJECT", "FREQ", "k") == 5
@@ -201,10 +203,10 @@ def test_use_is_told():
         time.sleep(2.1)
         assert 2 <= c.call("OBJECT", "IDLETIME", "k") <= time.monotonic() - began + 1
         c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lrm")
-        c.call("GET", "k")  # The key was not changed.
+        c.call("GET", "k")  # Under allkeys-lrm a read does not reset the idle time, because it does not modify the key.
         assert c.call("OBJECT", "IDLETIME", "k") >= 2
         c.call("CONFIG", "SET", "maxmemory-policy", "volatile-lru")
-        # Whole seconds are told, and one may end between the two.
+        # The idle time is in whole seconds, and a second boundary may fall between the two commands, so retry.
         assert any(c.pipeline([("GET", "k"), ("OBJECT", "IDLETIME", "k")])[1] == 0 for _ in range(3))
 
 
@@ -235,7 +237,7 @@ def test_memory_tells_what_is_used():
         assert len(c.call("MEMORY", "MALLOC-STATS")) > 40
 
 
-# ---- beside redis-server
+# ---- Comparison with redis-server
 
 def zipf(count, keys, seed):
     rng = random.Random(seed)
@@ -244,7 +246,7 @@ def zipf(count, keys, seed):
 
 
 def count_hits(client, keys):
-    """A cache before something slow: what is missing is fetched and stored."""
+    """Uses the server as a cache, storing each key that is missing, and returns the number of hits."""
     found = client.pipeline([("GET", f"k{i}") for i in keys])
     missing = [i for i, value in zip(keys, found) if value is None]
     if missing:
@@ -260,7 +262,7 @@ def test_as_many_hits_as_redis(policy):
     args = ["--maxmemory", "10mb", "--maxmemory-policy", policy]
     trace = zipf(180_000, 110_000, seed=7)
     with start_oracle(args=args) as oracle, oracle.client() as peer, start_moon(args=args) as node, node.client() as c:
-        # Both age keys by the second, so the one that ran slower would choose better. They take turns instead.
+        # Both servers age keys by the second, so the slower one would evict more accurately. They therefore run alternately.
         turns = [(count_hits(peer, some), count_hits(c, some)) for some in chunks(trace, 50)]
         theirs, ours = (sum(hits) / len(trace) for hits in zip(*turns))
         assert int(info(c)["evicted_keys"]) > 1000

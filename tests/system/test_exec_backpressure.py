@@ -99,7 +99,7 @@ def test_who_leaves_while_it_waits_for_room(pair, how):
 
 
 def test_kills_from_within(pair):
-    """An EXEC kills another connection that waits for capacity, and its own."""
+    """An EXEC kills another connection that is waiting for capacity, and also its own connection."""
     victim, c = pair.on(0), pair.on(0)
     ids = [x.call("CLIENT", "ID") for x in (victim, c)]
     nap = pair.stop(1)

@@ -65,7 +65,7 @@ def test_an_index_of_later_versions_has_no_initial_capacity(tmp_path):
 
 
 class Parts:
-    """The parts of a module's value, none of whose texts is compressed."""
+    """Parses the parts of a module value, whose strings must be uncompressed."""
 
     def __init__(self, data):
         self.data, self.at = data, 0
@@ -84,7 +84,7 @@ class Parts:
 
 
 def graph_of(dump):
-    """{(node, level): links} of the set `v`, which has no attributes and no projection."""
+    """Returns {(node, level): links} for the vector set `v`, which has no attributes and no projection."""
     parts, links = Parts(dump[dump.index(b"\7\1v\x81") + 12:]), {}
     _, count, _, _ = (parts.next() for _ in range(4))
     for _ in range(count):
@@ -100,7 +100,7 @@ def graph_of(dump):
 
 @pytest.mark.parametrize("spread, count", [(0, 600), (0.3, 2100)])
 def test_every_link_of_a_vector_set_is_mutual_and_every_element_reachable(tmp_path, spread, count):
-    """The larger set has a graph in Moon, whose saved links the export passes over."""
+    """The larger set has a search graph in Moon, whose saved links the export skips."""
     rng = random.Random(1)
     centres = [[rng.gauss(0, 1) for _ in range(8)] for _ in range(5)]
     with start_moon() as node:

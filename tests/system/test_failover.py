@@ -1,4 +1,5 @@
-"""Failover as an operator meets it: docs/operating/failover.md. Histories under faults: tests/history/test_failover_faults.py."""
+"""Tests failover from an operator's view (docs/operating/failover.md). tests/history/test_failover_faults.py checks histories under
+faults."""
 import contextlib
 import signal
 import statistics
@@ -13,7 +14,7 @@ from moonlib.server import Server
 
 
 def one_group(members=2, others=1, appendonly="yes", args=()):
-    """A group with all slots, and nodes beside it that only vote."""
+    """Starts one group with all slots, and `others` more nodes that only vote."""
     cluster = start_cluster(primaries=1, replicas=members - 1, appendonly=appendonly, args=args)
     cluster.group = list(cluster.nodes)
     cluster.others = [cluster.add() for _ in range(others)]
@@ -110,7 +111,7 @@ def test_clients_are_not_sent_to_a_dead_replica_and_redirected_by_a_restarted_on
     replica.kill()
     soon(lambda: not primary.view()[replica.id].connected)
     assert replica.id not in str(primary.call("CLUSTER", "SLOTS"))
-    for node in steady.others:  # With the others stopped, no node confirms its slot map.
+    for node in steady.others:  # With the other nodes stopped, none can confirm the restarted replica's slot map.
         node.signal(signal.SIGSTOP)
     with replica.start().client() as client:
         client.send(b"GET k\r\n")
@@ -149,7 +150,7 @@ def test_a_stop_does_not_wait_for_a_handover_that_cannot_be(first, why):
 
 @pytest.mark.full
 def test_a_broken_link_to_the_leader_starts_the_election():
-    """Silence alone would start no election within half a second. The test prints the times."""
+    """A timeout alone would not start an election within half a second. The test prints the times."""
     elections, failovers = [], []
     with one_group(members=3, others=0) as cluster:
         for _ in range(20):

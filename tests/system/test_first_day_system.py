@@ -26,7 +26,7 @@ def info(client, section):
 
 
 def end(node):
-    """Its exit status after SIGTERM."""
+    """Sends SIGTERM, and returns the node's exit status."""
     node.signal(signal.SIGTERM)
     return node.process.wait(60)
 
@@ -39,7 +39,7 @@ def cpus_of_shards(node):
 # ---- CPUs
 
 def test_a_shard_goes_where_there_is_room():
-    """Two nodes on one machine: both were on the first CPU, the others idled."""
+    """Shard threads are not pinned by default. Otherwise two nodes on one machine would share the first CPU while the others idle."""
     with start_moon() as node:
         assert cpus_of_shards(node) == [os.sched_getaffinity(0)]
 
@@ -58,7 +58,7 @@ def test_shards_are_pinned_when_asked():
 @pytest.mark.skipif(platform.machine() not in FORBIDDEN, reason="numbers of system calls are not known here")
 @pytest.mark.parametrize("args", [[], ["--shards", "0"], ["--server-cpulist", "0"], ["--cluster-enabled", "yes"]], ids=" ".join)
 def test_it_lives_in_the_service_of_debians_redis(tmp_path, monkeypatch, args):
-    """That service kills a process that sets its CPU affinity, its priority or the owner of a file."""
+    """Debian's unit for Redis kills a process that sets its CPU affinity, its priority or the owner of a file."""
     settings = tmp_path / "moon.conf"
     settings.write_text("maxclients 100\n")
     monkeypatch.setenv("MOON_BIN", filtered(moon_binary(), tmp_path, settings))
@@ -75,7 +75,7 @@ def test_threads_that_start_later_live_in_that_service_too(tmp_path, monkeypatch
     with start_moon(appendonly="yes") as primary, start_moon() as replica, primary.client() as c, replica.client() as r:
         c.call("SET", "k", "v")
         r.call("REPLICAOF", "127.0.0.1", primary.port)
-        until(lambda: r.call_raw("EXISTS", "k") == b":1\r\n")  # It answers LOADING first.
+        until(lambda: r.call_raw("EXISTS", "k") == b":1\r\n")  # The replica answers LOADING at first.
         subprocess.run([moonctl, "backup", "create", tmp_path / "backups", "-p", str(primary.port)], check=True, capture_output=True)
         assert c.call("CDC.READ", 0, 0)[1]
         assert (end(replica), end(primary)) == (0, 0)
@@ -130,7 +130,7 @@ def test_systemd_is_told(tmp_path, monkeypatch, form):
 
 
 def test_systemd_is_told_of_a_load(tmp_path, monkeypatch):
-    """And gives it more time: a start that is not ready in 90 s is ended."""
+    """A loading node also asks systemd for more time, because systemd kills a service that is not ready in 90 s."""
     with start_moon(appendonly="yes", folder=str(tmp_path)) as node, node.client() as c:
         c.pipeline([("SET", f"k{i}", "v") for i in range(1000)])
     name = str(tmp_path / "notify")
@@ -173,7 +173,7 @@ def test_lcs_of_long_texts_takes_little():
 # ---- ports
 
 def test_who_was_killed_does_not_listen():
-    """The io_uring of a killed node could keep listening for up to a second, and reset clients although a new node was there."""
+    """The io_uring of a killed node must not keep listening. It could do so for up to a second, and reset clients of the new node."""
     for _ in range(5):
         node = start_moon(io="uring", shards=2)
         clients = [node.client() for _ in range(20)]
@@ -209,7 +209,7 @@ def test_the_log_file_is_followed(tmp_path):
 
 @pytest.mark.skipif(tuple(map(int, platform.release().split(".")[:2])) < (6, 15), reason="the kernel knows no other way")
 def test_idle_shards_do_not_wait_for_disks():
-    """The smallest of many looks: others on this machine do wait for disks, for moments."""
+    """Uses the minimum of many samples, because other processes on this machine wait for disks now and then."""
     def waiting():
         looks = []
         for _ in range(50):

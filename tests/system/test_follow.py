@@ -1,4 +1,4 @@
-"""`moonctl import`: a live Redis, Redis Cluster or Moon is followed into a Moon of another size, until the cutover."""
+"""Tests `moonctl import`, which replicates a live Redis, Redis Cluster or Moon into a Moon of another size until the cutover."""
 import contextlib
 import json
 import os
@@ -33,7 +33,7 @@ def await_following(run, target):
 
 
 def cut_over(run, target, *more):
-    """Returns the milliseconds without writes."""
+    """Runs the cutover, and returns for how many milliseconds writes were paused."""
     out = done("import", "cutover", "-p", target.port, *more)
     assert run.process.wait(60) == 0 and " 0 differ" in out, out
     return int(re.search(r"write for (\d+) ms", out)[1])
@@ -53,7 +53,7 @@ def redis_cluster(primaries):
 
 
 class Counter(threading.Thread):
-    """Counts on the source until that refuses."""
+    """Increments a counter on the source until the source refuses writes."""
 
     def __init__(self, node):
         super().__init__(daemon=True)
@@ -92,7 +92,7 @@ def test_a_redis_cluster_of_three_moves_into_four_under_load(tmp_path):
         assert held == everything(source) and held["0/b"]["value"] == str(counter.last)
         assert [node.call("CONFIG", "GET", "import-mode")[1] for node in target.nodes] == [b"no"] * 4
         print(f"{paused_ms} ms without writes")
-        assert paused_ms < 30000  # It is about 100 on a quiet machine.
+        assert paused_ms < 30000  # The pause is about 100 ms on an idle machine.
 
 
 def test_commands_over_several_slots_reach_a_cluster(tmp_path):
@@ -203,7 +203,8 @@ def test_a_second_copy_brings_definitions_up_to_date(tmp_path):
 
 @contextlib.contextmanager
 def redis_with_search(oracle, stream, dump=None, replies=()):
-    """Stands for a Redis 8.8 with its search engine: PSYNC gets a real dump of one, and the oracle answers what `replies` does not."""
+    """Imitates a Redis 8.8 with its search engine. PSYNC gets a real dump of one, and the reference server answers whatever `replies` does
+    not cover."""
     replies = {b"FT._LIST": encode(["a", "b", "c", "unreadable"]), **dict(replies)}
     dump = dump or Path(ROOT, "tests/fixtures/modules-redis-8.8/dump.rdb").read_bytes()
     commands = b"".join(encode(shlex.split(command)) for command in stream)
@@ -267,6 +268,6 @@ def test_a_library_that_moon_refuses_is_named_first():
         c.call("FUNCTION", "LOAD", LIBRARY)
         url = f"redis://127.0.0.1:{source.port}"
         assert "the library" not in done("import", url, "-p", target.port, "--dry-run") and t.call("FUNCTION", "LIST") == []
-        t.call("FUNCTION", "LOAD", LIBRARY.replace("shop", "other"))  # Its function has the same name.
+        t.call("FUNCTION", "LOAD", LIBRARY.replace("shop", "other"))  # This other library has a function of the same name.
         code, out, _ = ctl("import", url, "-p", target.port, "--dry-run")
         assert code == 5 and "the library shop" in out

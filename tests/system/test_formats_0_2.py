@@ -1,4 +1,4 @@
-"""The formats that 0.2.0 brought are read from files that it wrote."""
+"""Reads files written by release 0.2.0, in the formats that it introduced."""
 import os
 import subprocess
 

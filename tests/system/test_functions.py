@@ -1,5 +1,5 @@
-"""Libraries of functions where Moon is not Redis: on several shards, and in a log that any number of shards may read. What they
-answer is compared with redis-server in tests/compat/test_functions.py."""
+"""Tests what is specific to Moon in function libraries: several shards, and a WAL that any number of shards may read.
+tests/compat/test_functions.py compares their replies with redis-server."""
 import pytest
 
 from moonlib.resp import ReplyError

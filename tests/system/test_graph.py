@@ -1,4 +1,4 @@
-"""Graphs: their commands and replies, statements that fail or take long, and what the keyspace does for them."""
+"""Tests graphs: their commands and replies, statements that fail or take long, and the generic key commands on them."""
 import functools
 import random
 import select
@@ -284,7 +284,7 @@ def test_memory_comes_back_when_the_last_reader_has_gone(node, c):
     until(lambda: info(c, "blocked_clients") == "0" and int(info(c, "used_memory")) < before + 10e6, pause=0.05)
 
 
-@pytest.mark.full  # The node has only a second to answer.
+@pytest.mark.full  # This is in the long form only, because the node has just a second to answer.
 def test_a_client_that_sends_no_more_is_answered(c):
     c.send(b"".join(encode(("GRAPH.QUERY", key, "UNWIND range(1, 2000) AS i CREATE ()")) for key in (HERE, FAR)))
     c.socket.shutdown(socket.SHUT_WR)
@@ -339,7 +339,7 @@ def state(c):
 
 
 def test_kill_loses_no_commit_and_keeps_nothing_else(tmp_path):
-    """From the log alone, then from a checkpoint that was written beside changes, each time with other shards."""
+    """The node recovers from the WAL alone, and then from a checkpoint written during changes, each time with another number of shards."""
     was = None
     for turn, shards in enumerate([2, 3, 1]):
         with start_moon(shards=shards, folder=str(tmp_path), appendonly="yes", args=DEBUG) as node, node.client(timeout=120) as c:
@@ -502,7 +502,8 @@ def test_others_are_served_beside_copies_and_dumps(node, c):
         return True
 
     def outdates(*change):
-        """If the copy does not exist after the change, the command takes effect later, and must see the change."""
+        """Returns an action that changes the source during a COPY. If the copy does not exist yet after the change, it must include the
+        change."""
         def action(other, _):
             is_later = c.pipeline([change, ("EXISTS", to)])[1] == 0
             other.read_raw()
@@ -540,7 +541,7 @@ def test_a_copy_in_slices_is_logged_and_replicated(tmp_path):
             assert c.pipeline([("SET", NEAR, "old"), ("COPY", HERE, NEAR, "REPLACE"), ("GRAPH.COPY", HERE, FAR)]) == [b"OK", 1, b"OK"]
             catch_up(c, r)
             assert r.call("DEBUG", "DIGEST-VALUE", NEAR, FAR) == 2 * content
-            c.send(encode(["COPY", HERE, FAR, "REPLACE"]))  # The node stops beside it.
+            c.send(encode(["COPY", HERE, FAR, "REPLACE"]))  # The node must be able to stop while this COPY runs.
     with start_moon(folder=str(tmp_path), appendonly="yes", args=DEBUG) as node, node.client(timeout=120) as c:
         assert c.call("DEBUG", "DIGEST-VALUE", NEAR, FAR) == 2 * content
 

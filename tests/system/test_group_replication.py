@@ -1,4 +1,5 @@
-"""Replicas in a cluster: docs/operating/group-replication.md. Random commands of all families: tests/compat/test_group_replicas.py."""
+"""Tests replicas in a cluster (docs/operating/group-replication.md). tests/compat/test_group_replicas.py runs random commands of all
+families on them."""
 import contextlib
 import select
 import struct
@@ -55,7 +56,7 @@ def fixture_group(pair):
 
 
 def send_write(primary, client, *words):
-    """Returns when the command has run."""
+    """Sends a write, and returns once the primary has run it, without waiting for the reply."""
     before = replication(primary)["master_repl_offset"]
     client.send(encode(words))
     soon(lambda: replication(primary)["master_repl_offset"] > before)
@@ -263,7 +264,7 @@ def test_a_transaction_with_a_script_does_not_read_half_a_copy(group, script):
         with proxy.cut():
             write(primary, [("SET", "a", "right"), *(("SET", "hot", str(i) * 50_000) for i in range(60))])
             soon(lambda: replication(primary)["flow_backlog_bytes"] < 2 << 20)
-            proxy.to_replica = lambda data: data.replace(b"right", b"wrong")  # The copy cannot end.
+            proxy.to_replica = lambda data: data.replace(b"right", b"wrong")  # Corrupting the stream keeps the sync from completing.
         primary.call("CONFIG", "SET", "client-output-buffer-limit", "replica 256mb 0 0")
         soon(lambda: replica.error("KEYS", "*").startswith("LOADING"))
         reply = client.call_raw("EXEC")

@@ -1,4 +1,4 @@
-"""Requests that once ended or stalled a node, got around a quota, or got at a secret."""
+"""Regression tests for requests that could crash or stall a node, bypass a quota, or reveal a secret."""
 import hashlib
 import random
 import secrets
@@ -203,7 +203,7 @@ def test_a_tenant_has_a_share_of_the_definitions():
         neighbour.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
 
 
-# ---- steps
+# ---- Step limits of commands
 
 @pytest.mark.parametrize("prepare, command", [
     ([("TOPK.RESERVE", "k", 1, 1, 5000, 0.999999)], ("TOPK.INCRBY", "k", "a", 100000, "b", 100000)),

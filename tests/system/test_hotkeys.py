@@ -1,4 +1,4 @@
-"""HOTKEYS: what Redis 8.8 replies, and that the heavy keys are found on whatever shard they are."""
+"""Tests HOTKEYS: its replies match Redis 8.8's, and it finds the hot keys on any shard."""
 import pytest
 
 from moonlib.resp import ReplyError

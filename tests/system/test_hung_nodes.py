@@ -1,4 +1,4 @@
-"""Nodes that still send heartbeats but serve nobody, and replicas that stop: docs/operating/failover.md."""
+"""Tests nodes that still send heartbeats but serve no clients, and replicas that stop (docs/operating/failover.md)."""
 import os
 import signal
 import time
@@ -87,7 +87,7 @@ def test_primaries_serve_on_when_all_replicas_are_stopped(at_once):
         for primary in primaries:
             soon(lambda node=primary: group_info(node)["lease_ms"] == "-1" and is_primary(node))
         if not at_once:
-            soon(lambda: primaries[0].error("CLUSTER", "GROUP", "MODE", "sync") == "")  # The last node has handed its vote over.
+            soon(lambda: primaries[0].error("CLUSTER", "GROUP", "MODE", "sync") == "")  # Retry until the last node has handed its vote over.
 
 
 def test_without_the_async_lease_primaries_serve_while_they_hear_each_other():

@@ -1,4 +1,4 @@
-"""Data of redis-server and Valkey in the directory of a new node: it is there at the first start, once."""
+"""Data of redis-server or Valkey in a new node's directory is imported at the first start, and only once."""
 import functools
 import json
 import os
@@ -43,17 +43,18 @@ def test_samples_of_all_versions(name, sample, tmp_path):
         shutil.copytree(source, tmp_path, dirs_exist_ok=True, copy_function=shutil.copy)
     else:
         shutil.copy(source, tmp_path / "dump.rdb")
-    # The second start reads the node's own log, which is the same whatever version wrote the sample: all types are in these.
+    # The second start reads the node's own WAL, which does not depend on the sample's version. The usual run does it only for these
+    # samples, which cover all types.
     for _ in range(2 if FULL or name.startswith(("aof-", "own-", "v12-")) or "stream" in name else 1):
         with start_moon(folder=str(tmp_path), appendonly="yes", shards=2) as node, node.client() as c:
             assert contents(c) == with_floats(sample["keys"])
 
 
-# ---- data of redis-server, made here
+# ---- Data generated here by redis-server
 
 @functools.cache
 def filling(seed):
-    """All types in all encodings, with and without a time, in several databases."""
+    """Generates all types in all encodings, with and without a TTL, in several databases."""
     rng, requests = random.Random(seed), []
 
     def add(*command):
@@ -157,7 +158,7 @@ def test_a_node_with_data_of_its_own_leaves_a_dump_alone(dump, tmp_path):
 
 
 def test_a_node_that_was_emptied_stays_empty(dump, tmp_path):
-    """Also when its log was written anew since, so that nothing is in it."""
+    """An emptied node does not import a dump, even if a checkpoint has since left its WAL without any records."""
     start = {"folder": str(tmp_path), "appendonly": "yes", "shards": 2}
     with start_moon(**start) as node, node.client() as c:
         c.call("SET", "own", "1")
@@ -238,7 +239,7 @@ def test_a_log_is_taken_over_once(log, tmp_path, shards, io):
 
 @pytest.mark.parametrize("single", (False, True))
 def test_a_log_of_valkey_is_taken_over(tmp_path, single):
-    """Valkey 9 begins its dumps with another word. In this one a hash has a field with a time, in Valkey's own form."""
+    """Valkey 9 begins its dumps with a different magic word. This dump has a hash with a field TTL in Valkey's own format."""
     base = b"VALKEY080\xfe\x00\x16\x01h\x01\x01f\x01v" + LATE_MS.to_bytes(8, "little") + b"\xff" + bytes(8)
     commands = encode(["SELECT", 0]) + encode(["HSET", "h", "g", "w"])
     if single:
@@ -280,10 +281,10 @@ def test_a_log_that_was_cut_off_keeps_what_comes_later(log, tmp_path, tail, word
         assert c.call("DBSIZE") == 1 + sum(key.startswith("0/") for key in held)
 
 
-# ---- what cannot be imported
+# ---- Data that cannot be imported
 
 def refusal(folder, **more):
-    """The line that says why."""
+    """Starts a node that must refuse the data, and returns the log line with the reason."""
     with pytest.raises(StartFailed) as refused:
         start_moon(folder=str(folder), appendonly="yes", **more)
     told = [line for line in str(refused.value).splitlines() if "cannot be imported" in line]

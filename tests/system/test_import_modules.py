@@ -37,7 +37,8 @@ def primary_that_sends(dump, stream):
 
 @pytest.fixture(name="take", params=["file", "replicaof"])
 def fixture_take(request, tmp_path):
-    """Returns a node that has got this dump and then these commands. One that has read a file is restarted first."""
+    """Provides a function that returns a node loaded with a dump and then some commands. A node that read them from a file is restarted
+    first."""
     def take(dump, commands=(), args=()):
         stream = b"".join(encode(shlex.split(command) if isinstance(command, str) else command) for command in [*commands, "SET done 1"])
         if request.param == "file":

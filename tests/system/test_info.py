@@ -1,4 +1,4 @@
-"""INFO sums up what all shards did: exact when they are at rest, sane while they work."""
+"""INFO sums the figures of all shards. They must be exact when the shards are idle, and plausible while they work."""
 import threading
 import time
 
@@ -13,7 +13,7 @@ WRITERS, ROUNDS = 4, 60 if FULL else 20
 
 
 def info_of(c, *sections):
-    """{name: value} of all lines."""
+    """Returns {name: value} for all lines of INFO."""
     text = c.call("INFO", *sections).decode()
     return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
 
@@ -27,7 +27,7 @@ def ms_since(began):
 
 
 def write(node, number, errors):
-    """Every kind of thing that is counted, spread over the shards and over databases."""
+    """Does every kind of thing that INFO counts, spread over shards and databases."""
     try:
         with node.client() as c:
             c.call("SELECT", number)
@@ -130,7 +130,7 @@ def allocator_threads(node):
 
 
 def test_freed_memory_goes_back_by_the_allocators_threads():
-    """Else a shard that allocates seldom gives back many pages at once, in the middle of a command."""
+    """Without jemalloc's background threads, a shard that seldom allocates returns many pages at once, in the middle of a command."""
     with start_moon(shards=1) as node, node.client() as c:
         assert c.call("CONFIG", "GET", "jemalloc-bg-thread")[1] == b"yes"
         if info_of(c, "memory")["mem_allocator"] != "jemalloc":

@@ -1,4 +1,4 @@
-"""JSON documents: the replies of Redis, a model of large documents, and every way by which a document is kept or copied."""
+"""Tests JSON documents against Redis's recorded replies and a model of large documents, through every way of persisting or copying them."""
 import base64
 import json
 import random
@@ -43,7 +43,7 @@ def test_recorded_replies_of_redis(c):
     for line in (FIXTURES / "json-redis/replies.txt").read_text().splitlines():
         command, wanted = line.split("\t")
         if command in ("JSON.MSET k $.x.y 1", "JSON.MSET k $.u {} k $.u.v 1"):
-            wanted = "$-1"  # Since Redis 8.10, OK means that every value is stored.
+            wanted = "$-1"  # Since Redis 8.10, OK means that every value was stored, so these two commands reply nil.
         if command.endswith(("[::-1]'", "[::0]'")):
             continue  # Redis refuses these slices of RFC 9535.
         got = c.call_raw(*shlex.split(command))
@@ -108,8 +108,8 @@ def test_limits(c):
 
 
 class Model:
-    """Draws commands at any place of one document, and does the same in Python. Values grow and shrink across the size at
-    which they become trees."""
+    """Generates commands for random places in one document, and applies them to a Python copy too. Values grow and shrink across the size
+    at which they are stored as trees."""
 
     def __init__(self, seed):
         self.rng, self.root = random.Random(seed), {"kept": 1}
@@ -255,7 +255,7 @@ def test_documents_are_offloaded():
 
 
 def payload(version, *parts):
-    """A module value of the type ReJSON-RL in an RDB file without a checksum."""
+    """Builds an RDB payload without a checksum, for a module value of the type ReJSON-RL."""
     module = int.from_bytes(base64.urlsafe_b64decode("ReJSON-RLAAA"), "big") >> 18 << 10 | version
     body = b"".join(b"\x05" + bytes([len(part)]) + part if isinstance(part, bytes) else bytes([2, part]) for part in parts)
     return b"REDIS0012\xfe\x00\x07\x01k\x81" + module.to_bytes(8, "big") + body + b"\x00\xff" + bytes(8)

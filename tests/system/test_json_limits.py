@@ -23,7 +23,7 @@ def fixture_node():
         assert int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text())[1]) < 200_000
 
 
-@pytest.mark.speed  # It measures resident memory.
+@pytest.mark.speed  # This test measures resident memory.
 @pytest.mark.parametrize("command, cause", [
     (("JSON.GET", "deep", "$..*..*"), "OOM"),
     (("JSON.GET", "deep", "INDENT", " " * 100_000, "$"), "OOM"),
@@ -39,7 +39,7 @@ def fixture_node():
 ])
 def test_a_command_that_multiplies_is_refused(node, command, cause):
     with node.client() as c:
-        if cause is None:  # It fits, once.
+        if cause is None:  # In this case one run of the command fits within the limit.
             c.call("COPY", "deep", "copy")
             c.call(command[0], "copy", *command[2:])
         else:

@@ -16,7 +16,7 @@ def fixture_two(request):
 
 
 def requests_for(key, other):
-    """Each with its last reply, if the key is a list of one element."""
+    """Returns pipelines that name the key, each with its last reply if the key is a list of one element."""
     return [([["LLEN", key]], b":1\r\n"),
             ([["LLEN", other], ["LLEN", key], ["LLEN", other], ["LLEN", key]], b":1\r\n"),
             ([["EXISTS", other, key]], b":1\r\n"),

@@ -1,4 +1,4 @@
-"""A transaction or script that has begun runs to its end: docs/guarantees.md, "Large transactions"."""
+"""A transaction or script that has begun runs to its end. See "Large transactions" in docs/guarantees.md."""
 import pathlib
 import secrets
 
@@ -24,7 +24,7 @@ WRITE_ALL = "local v = string.rep('x', 2^20) for _, k in ipairs(ARGV) do redis.c
 WRITE_KEYS = WRITE_ALL.replace("ARGV", "KEYS")
 LARGE = ["--auto-aof-rewrite-percentage", 0, "--txn-max-bytes", "1gb"]
 
-# Each sets all keys to a value of one MiB.
+# Each of these ways sets all keys to a value of 1 MiB.
 WAYS = {
     "exec": lambda keys: [("MULTI",), *(("SET", key, PIECE) for key in keys), ("EXEC",)],
     "script": lambda keys: [("EVAL", WRITE_KEYS, len(keys), *keys)],
@@ -42,7 +42,7 @@ def errors_in(reply):
 
 
 def keys_mostly_on(tag):
-    """One log gets nearly all of it, and the others a part."""
+    """Returns keys of which nearly all are on one shard, and a few on the others."""
     return [f"{{{tag}}}{i}" for i in range(PIECES)] + [f"apart{i}" for i in range(6)]
 
 
@@ -68,7 +68,7 @@ def test_it_is_applied_whole_and_kept_once_answered(tmp_path, way, shards, fsync
 
 
 def hung_pair(faulty):
-    """Writes reach the kernel, but no further segment becomes ready."""
+    """Starts a node whose writes reach the kernel, but whose next WAL segment never becomes ready."""
     f = faulty(2, "everysec", [*DEBUG, *LARGE])
     pair = Pair(f.node)
     until(lambda: int(psync.info(pair.conns[0], "persistence")["journal_segments"]) >= 6)
@@ -145,11 +145,11 @@ def test_a_pipeline_of_short_requests_that_log_much_waits_for_the_disk(faulty, w
 
 @pytest.mark.parametrize("way", ["exec", "script"])
 def test_a_disk_that_fails_meanwhile_does_not_cut_it_short(faulty, way):
-    """The log of shard 1 fails while shard 0 is between two writes."""
+    """The WAL of shard 1 fails while shard 0 is between two writes."""
     f = faulty(2, "everysec", DEBUG)
     pair = Pair(f.node)
     writer, other = pair.on(0), pair.on(1)
-    other.call("PING")  # Shard 0 hands new connections over, so it must do that before it is busy.
+    other.call("PING")  # Shard 0 hands new connections to the other shards, so connect before it is busy.
     wait = "while not string.find(redis.call('INFO', 'persistence'), 'journal_refusing_shards:1') do end"
     both = f"redis.call('INCR', KEYS[1]) {wait} return {{1, false, redis.call('INCR', KEYS[1])}}"
     requests = [("MULTI",), ("INCR", pair.a), ("EVAL", wait, 1, pair.a), ("INCR", pair.a), ("EXEC",)]
@@ -164,7 +164,8 @@ def test_a_disk_that_fails_meanwhile_does_not_cut_it_short(faulty, way):
 
 @pytest.mark.parametrize("shards", [1, 2])
 def test_one_that_is_larger_than_the_free_space_is_written_when_there_is_room(small_disk, shards):
-    """On one shard its reply waits. Across shards it says that the outcome is unknown, since other shards must go on."""
+    """On one shard, the transaction's reply waits for disk space. Across shards the reply says that the outcome is unknown, because the
+    other shards must continue."""
     disk = small_disk((PIECES + 200) * MIB)
     options, keys = {"folder": str(disk), "appendonly": "yes", "args": LARGE}, keys_mostly_on("t")
     with start_moon(shards=shards, **options) as node:
@@ -191,7 +192,8 @@ DEFINITIONS = {
 
 
 def test_a_definition_is_made_on_all_shards_or_none_when_memory_fills_up(tmp_path):
-    """A shard weighs memory once an iteration, so the one that has just filled it still admits what the others would refuse."""
+    """A shard checks memory once per iteration, so the shard that has just filled it still admits a command that the others would
+    refuse."""
     options, accepted, tried = {"folder": str(tmp_path), "appendonly": "yes"}, set(), {}
     with start_moon(shards=3, **options) as node:
         c = node.client()

@@ -47,8 +47,9 @@ def settle():
 
 
 def assert_lent(client, work, lends, wakes=math.inf):
-    """One of some tries of the work takes at least so many lends and at most so many wakes: a shard that waits for a CPU
-    is not asleep, and is sent messages. What the work asserts holds in every try."""
+    """Asserts that in one of several tries, `work` borrows shards at least `lends` times and wakes them at most `wakes` times. Retries are
+    needed because a shard that waits for a CPU is not asleep, and gets messages instead. The assertions of `work` must hold in every
+    try."""
     seen = []
     for _ in range(20):
         until_at_rest(client.pid)
@@ -68,7 +69,7 @@ def fixture_node(request, nodes):
     return node
 
 
-# ---- who works where
+# ---- The thread that runs a command
 
 def test_one_client_wakes_nobody(node):
     shards = shards_of(node)
@@ -80,7 +81,7 @@ def test_one_client_wakes_nobody(node):
             assert c.call("GET", key) == str(i).encode()
 
     with node.client() as c:
-        # All but those of the connection's own shard; a shard may be awake now and then for its cron.
+        # Every command borrows, except those for the connection's own shard. The margin is for shards that are awake for their cron.
         assert_lent(c, work, lends=600 * (shards - 1) / shards * 0.9, wakes=60)
 
 
@@ -107,7 +108,7 @@ MANY = 200  # This many keys for each shard make a command too large to run in p
 
 
 def over_all_shards(c, keys, i):
-    """Every kind that splits by key, and what it answers."""
+    """Runs every kind of command that is split by key across shards, and checks its reply."""
     new = key_on(0, len(keys), "new")
     some, value = [x for key in keys for x in (key, f"v{i}")], f"v{i}".encode()
     assert c.call("MSET", *some) == b"OK"
@@ -134,7 +135,7 @@ def test_commands_over_several_shards_wake_nobody(node):
 
 @pytest.mark.parametrize("io, fsync", crossing(IOS, ["everysec", "no"]))
 def test_nor_do_they_with_a_log(io, fsync, tmp_path):
-    """All parts are written by one thread, and acknowledged then: each kill finds them whole."""
+    """One thread writes all parts of a command before it replies, so every kill finds the command complete."""
     keys = [key_on(s, 3, "all") for s in range(3)]
     for round_ in range(3 if FULL else 2):
         node = start_moon(shards=3, io=io, appendonly="yes", folder=str(tmp_path), args=["--appendfsync", fsync])
@@ -209,7 +210,8 @@ def test_a_watched_key_is_seen_to_change(node):
 
 
 def test_a_part_that_went_by_message_comes_first(node):
-    """MGET, DEL of many keys go to several shards as messages; what follows them on such a shard must not overtake."""
+    """MGET and DEL of many keys go to several shards as messages. A later command on such a shard must not overtake them by borrowing
+    it."""
     shards = shards_of(node)
     keys = [key_on(s, shards, "order") for s in range(shards)]
     with node.client() as c:
@@ -230,7 +232,7 @@ def test_a_part_that_went_by_message_comes_first(node):
             assert [read(c) for _ in wanted] == wanted
 
 
-# ---- what belongs to the shard's own thread
+# ---- Work for the shard's own thread
 
 def test_time_is_brought_along(node):
     shards = shards_of(node)
@@ -247,7 +249,7 @@ def test_time_is_brought_along(node):
 
 
 def unlinked(c, keys, often):
-    """For the first keys that were unlinked in place on a sleeping shard, returns whether a thread was woken."""
+    """Unlinks keys. For the first `often` that were unlinked by borrowing a sleeping shard, returns whether its thread was woken."""
     woken = []
     for key in keys:
         settle()
@@ -262,8 +264,8 @@ def unlinked(c, keys, often):
 
 
 def test_large_values_are_freed_soon(node):
-    """Freed in slices by the shard's own thread, which is woken for it: left alone it would sleep for 50 ms on average,
-    to its next timer."""
+    """A large value is freed in slices by the shard's own thread, which must be woken for it. Otherwise it would sleep until its next
+    timer, 50 ms on average."""
     shards, often, seen = shards_of(node), 10, []
     with node.client() as c:
         for shard in range(shards):
@@ -297,7 +299,7 @@ def test_slow_commands_name_their_client(node):
         assert all(e[5] == b"whoever" for e in entries)
 
 
-# ---- the log
+# ---- The WAL
 
 @pytest.mark.parametrize("io", IOS)
 def test_what_was_answered_survives_a_kill(io, tmp_path):
@@ -351,7 +353,7 @@ def test_gated_shards_are_not_lent(io, tmp_path):
 # ---- alternating sleep and work
 
 class Talker(threading.Thread):
-    """One connection with keys of its own on all shards; every reply is known."""
+    """One connection with its own keys on all shards, so that it can predict every reply."""
 
     def __init__(self, node, number, shards, stop):
         super().__init__(daemon=True)
@@ -398,7 +400,7 @@ class Talker(threading.Thread):
 
 @pytest.mark.parametrize("shards, io", [*SETUPS, *([(8, "uring")] if FULL else [])])
 def test_sleep_and_work_alternate(shards, io, tmp_path, request):
-    """Shards fall asleep and are lent, woken, made to stand (CONFIG SET), asked by INFO and walked by SCAN."""
+    """Shards fall asleep and are borrowed, woken, paused by CONFIG SET, queried by INFO and iterated by SCAN."""
     seconds = 60 if FULL else 1
     node = start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path))
     end, stop = time.monotonic() + seconds, threading.Event()

@@ -1,4 +1,4 @@
-"""A node that loads its data: it answers as Redis does meanwhile, says how far it is, and can be stopped."""
+"""While a node loads its data, it must answer as Redis does, report its progress, and stop on request."""
 import contextlib
 import os
 import select
@@ -31,7 +31,7 @@ COMMAND DOCS get|COMMAND GETKEYS get x|INFO server|CLIENT SETNAME x|CLIENT TRACK
 
 @pytest.fixture(scope="module", name="data")
 def fixture_data(tmp_path_factory):
-    """A directory with some keys, of two shards."""
+    """Returns a data directory of two shards with some keys."""
     folder = tmp_path_factory.mktemp("data")
     with start_moon(shards=2, appendonly="yes", folder=str(folder)) as node, node.client() as c:
         for base in range(0, KEYS, 2000):
@@ -50,7 +50,7 @@ def digest(folder):
 
 
 class Loading:
-    """A node that was started on a copy of the data and is still at it, for about `seconds` or until finish()."""
+    """A node that is loading a copy of the data, which takes about `seconds` or until finish()."""
 
     def __init__(self, data, tmp_path, shards=2, io=None, seconds=3600, args=()):
         self.folder = tmp_path / "copy"
@@ -66,7 +66,7 @@ class Loading:
     def __enter__(self):
         try:
             with connect(self.server) as c:
-                c.call_raw("PING")  # This waits in the backlog until the node reports that it is loading.
+                c.call_raw("PING")  # This PING waits in the listen backlog until the node reports that it is loading.
         except BaseException:
             self.server.kill()
             raise
@@ -118,7 +118,7 @@ def fixture_oracle(tmp_path_factory):
 
 
 def kind(raw):
-    """Errors by their text, of others what comes back: contents differ."""
+    """Returns an error's whole text, but only the type byte of other replies, because their contents differ between the servers."""
     return raw if raw[:1] == b"-" else raw[:1]
 
 
@@ -210,7 +210,7 @@ def test_a_stop_while_loading_leaves_the_log_alone(data, tmp_path, io, shards, h
 
 
 def until_it_minds(pid, number):
-    """A process that has not come to main() yet is simply ended by a signal."""
+    """Waits until the process has blocked the signal. Before main() does that, the signal would simply kill it."""
     def blocked():
         with open(f"/proc/{pid}/status", encoding="ascii") as f:
             return next(int(line.split()[1], 16) for line in f if line.startswith("SigBlk:"))
@@ -219,7 +219,7 @@ def until_it_minds(pid, number):
 
 
 def test_a_large_log_is_left_at_once_while_it_is_checked(tmp_path):
-    """Checking frames comes before the replay, and takes its time too: no delay is set here."""
+    """The check of the WAL frames precedes the replay and is slow enough by itself, so no load delay is set."""
     folder, whole = str(tmp_path), ["--auto-aof-rewrite-percentage", "0"]
     requests = b"".join(encode(["SET", f"k{i}", b"v" * (1 << 20)]) for i in range(10))
     with start_moon(appendonly="yes", folder=folder, args=["--appendfsync", "no", *whole]) as node, node.client() as c:
@@ -287,7 +287,7 @@ def test_little_data_is_never_shown_as_loading(tmp_path):
 
 
 def test_a_new_node_is_never_shown_as_loading(tmp_path):
-    """Its first files take longer than QUIET_SECONDS, but there is nothing to load."""
+    """Creating a new node's first files takes longer than QUIET_SECONDS, but there is nothing to load."""
     port = free_port()
     argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(tmp_path), "--shards", "32", "--appendfsync", "always"]
     server = Server(argv, port, str(tmp_path), False)
@@ -300,7 +300,7 @@ def test_a_new_node_is_never_shown_as_loading(tmp_path):
 
 @pytest.mark.parametrize("io", IOS)
 def test_memory_is_bounded_while_it_loads(data, tmp_path, io):
-    """Clients that ask without end, of which some never read."""
+    """Clients send requests continuously, and some of them never read the replies."""
     with Loading(data, tmp_path, io=io) as node, node.client() as c:
         before = used_memory(c)
         socks = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(8)]
@@ -328,7 +328,7 @@ MANY = 1_000_000
 
 @pytest.fixture(scope="module", name="much")
 def fixture_much(tmp_path_factory):
-    """A directory with many keys, of two shards."""
+    """Returns a data directory of two shards with many keys."""
     folder, at_once = tmp_path_factory.mktemp("much"), 5000
     with start_moon(shards=2, appendonly="yes", folder=str(folder), args=["--appendfsync", "no"]) as node, node.client() as c:
         requests = b"".join(encode(["SET", f"key:###:{i}", i]) for i in range(at_once))
@@ -339,7 +339,7 @@ def fixture_much(tmp_path_factory):
 
 
 def ask_while_it_replays(much, tmp_path, shards):
-    """How often it was asked, and the slowest answer."""
+    """Sends requests to a node during its replay. Returns how many it sent, and the slowest response time."""
     folder = str(tmp_path / "copy")
     shutil.rmtree(folder, ignore_errors=True)
     shutil.copytree(much, folder)
@@ -366,7 +366,7 @@ def ask_while_it_replays(much, tmp_path, shards):
 
 @pytest.mark.parametrize("shards", usually(1, of=(1, 2)))
 def test_answers_come_soon_while_it_replays(much, tmp_path, shards):
-    """At full speed, no delay set: slices of the replay leave room for clients."""
+    """Even with no load delay, the replay runs in slices between which clients are answered."""
     for _ in range(5):  # A stall spoils one attempt, but a replay in one piece would spoil all.
         asked, slowest = ask_while_it_replays(much, tmp_path, shards)
         if asked > 10 and slowest < 0.5:
@@ -386,7 +386,7 @@ def test_appendfsync_set_while_it_loads_holds(data, tmp_path, shards):
 
 
 def test_two_starts_of_one_directory(data, tmp_path):
-    """The second is refused while the first still loads, and disturbs nothing."""
+    """A second node on the same directory is refused while the first still loads, and disturbs nothing."""
     with Loading(data, tmp_path) as node:
         port = free_port()
         argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(node.folder)]
@@ -410,7 +410,7 @@ def test_a_port_that_is_taken_is_told_before_the_load(data, tmp_path):
 
 
 def test_threads_that_ask_during_the_load_all_get_their_answer(data, tmp_path):
-    """The moment of the change: each request is either refused or answered, in order, none is lost."""
+    """At the moment when loading ends, each request is either refused or answered, in order, and none is lost."""
     with Loading(data, tmp_path) as node:
         count, refused = 8, set()
 
@@ -435,7 +435,7 @@ def test_threads_that_ask_during_the_load_all_get_their_answer(data, tmp_path):
 
 
 def test_what_was_only_made_ready_does_not_count(tmp_path):
-    """Segments are written ahead of their use; a node that was killed leaves them."""
+    """A killed node leaves its preallocated WAL segments, which must not count towards the bytes to load."""
     folder = tmp_path / "copy"  # Loading expects the folder here.
     folder.mkdir()
     with start_moon(shards=4, appendonly="yes", folder=str(folder)) as node, node.client() as c:
@@ -471,7 +471,7 @@ def test_requests_that_arrive_while_the_log_is_opened_stay_apart(data, tmp_path,
 
 
 def first_transaction(c, commands):
-    """Sends it without a pause, so that it runs the moment the load ends."""
+    """Retries a transaction without pausing, so that it runs the moment the load ends."""
     def attempt():
         reply = c.pipeline([("MULTI",), *commands, ("EXEC",)])[-1]
         assert isinstance(reply, list) or "EXECABORT" in str(reply), reply
@@ -482,7 +482,7 @@ def first_transaction(c, commands):
 
 @pytest.fixture(scope="module", name="indexed")
 def fixture_indexed(tmp_path_factory):
-    """A checkpoint with the saved words of 300 documents, and a rule that keeps the history of counters."""
+    """Returns a checkpoint with the saved text index of 300 documents, and a rule that keeps the history of counters."""
     folder = tmp_path_factory.mktemp("indexed")
     with start_moon(shards=16, appendonly="yes", folder=str(folder)) as node, node.client() as c:
         c.call("FT.CREATE", "i", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT")
@@ -494,7 +494,7 @@ def fixture_indexed(tmp_path_factory):
 
 @contextlib.contextmanager
 def first_transactions(indexed, tmp_path, commands):
-    """Yields a client, and the replies of those whose transactions waited for the end of a load."""
+    """Yields a client, and the replies of other clients whose transactions waited for the end of a load."""
     shutil.rmtree(tmp_path / "copy", ignore_errors=True)
     replies = []
     with Loading(indexed, tmp_path, shards=16, args=("--shard-threads", "all")) as node, node.client() as c:
@@ -505,7 +505,7 @@ def first_transactions(indexed, tmp_path, commands):
 
 @pytest.mark.parametrize("_round", range(5))
 def test_the_first_transaction_finds_the_index_of_every_shard_ready(indexed, tmp_path, _round):
-    reads = [("GET", f"k{i}") for i in range(60)]  # They keep the workers busy, so that some notice the end of the load late.
+    reads = [("GET", f"k{i}") for i in range(60)]  # These reads keep the workers busy, so that some notice the end of the load late.
     with first_transactions(indexed, tmp_path, [("FT.SEARCH", "i", "word", "LIMIT", 0, 0, "TIMEOUT", 20000), *reads]) as (_, replies):
         assert [reply[0] for reply in replies] == [[300]] * 4
 

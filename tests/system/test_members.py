@@ -1,4 +1,4 @@
-"""Nodes that meet, vote, fail and leave: real processes, redis-cli and redis-py."""
+"""Tests nodes that meet, vote, fail and leave, with real processes, redis-cli and redis-py."""
 import os
 import random
 import shutil
@@ -22,7 +22,8 @@ from moonlib.together import together
 
 FIRST, LAST = "b", "a"  # These keys are in the slots 3300 and 15495.
 IMPATIENT = ["--cluster-node-timeout", 300]
-PATIENT = ["--cluster-replica-no-failover", "yes", "--cluster-lease-time", 10000]  # With these settings the roles stay, however busy the machine is.
+# With these settings no node changes its role, however busy the machine is.
+PATIENT = ["--cluster-replica-no-failover", "yes", "--cluster-lease-time", 10000]
 FIXTURE = os.path.join(ROOT, "tests", "fixtures", "member-v1")
 
 
@@ -38,7 +39,7 @@ def tool(*words):
 
 
 def refusal(node, other):
-    """MEET says OK if the other node takes over a second to answer."""
+    """Repeats CLUSTER MEET until it returns an error, because it replies OK if the other node takes over a second to answer."""
     return soon(lambda: node.error("CLUSTER", "MEET", "127.0.0.1", other.port))
 
 
@@ -284,7 +285,7 @@ def test_seeds_make_one_cluster_that_outlives_its_processes():
         node.start()
         assert len(node.view()) == 3
         assert node.error("GET", FIRST).startswith("CLUSTERDOWN"), "no majority has confirmed its map"
-        others[0].port = None  # It comes back at another address.
+        others[0].port = None  # This node comes back on another port.
         for other in others:
             other.start()
         cluster.settle()
@@ -310,7 +311,7 @@ def test_the_first_format_of_the_member_file(tmp_path):
 
 
 def test_the_first_format_of_the_incarnation_file(tmp_path):
-    """It was written with the clock 200 years ahead, so only reading it gives the next number."""
+    """The fixture was written with the clock 200 years ahead, so the next incarnation number can only come from reading the file."""
     shutil.copytree(os.path.join(ROOT, "tests", "fixtures", "incarnation-v1"), tmp_path / "raft")
     with start_moon(folder=str(tmp_path), args=["--cluster-enabled", "yes"]):
         assert struct.unpack("<qq", (tmp_path / "raft" / "incarnation").read_bytes()) == (8105426936883217, ~8105426936883217)
@@ -344,7 +345,7 @@ def test_clients_are_sent_to_the_address_that_fits_them(tmp_path):
 
 @pytest.mark.full
 def test_no_change_waits_for_a_heartbeat():
-    """The next one is due 100 ms after an entry was sent."""
+    """The next Raft heartbeat is due 100 ms after an entry was sent, so a change that waited for it would take that long."""
     with Cluster() as cluster:
         for _ in range(4):
             cluster.add()
@@ -492,7 +493,7 @@ def test_a_member_restarts_with_its_clock_set_back(tmp_path):
 
 @pytest.mark.full
 def test_a_large_cluster_is_quiet_and_outlives_its_leader():
-    """Beyond 32 nodes only voters watch everybody, and other links come and go.
+    """Beyond 32 nodes only the voters monitor every node, and other links are opened and closed on demand.
 
     tests/sim/sim_cluster.c goes further, but without the real bus."""
     with start_cluster(primaries=18, replicas=1, shards=1, args=["--cluster-node-timeout", 3000]) as cluster:
@@ -503,7 +504,7 @@ def test_a_large_cluster_is_quiet_and_outlives_its_leader():
             time.sleep(1)
             return int(observer.info()["stats_messages_sent"]) - before
 
-        soon(lambda: messages_in_a_second() < 40)  # Sending a status to every node would make 140.
+        soon(lambda: messages_in_a_second() < 40)  # Sending a status to every node would take 140 messages a second.
 
         def rest():
             """An observer keeps links to five voters, its group and its partners in gossip."""

@@ -1,4 +1,4 @@
-"""Slots that move between live nodes: key by key as redis-cli does it, and atomically."""
+"""Tests moving slots between live nodes, both key by key as redis-cli does it and atomically."""
 import contextlib
 import os
 import random
@@ -34,7 +34,7 @@ def run(*words):
 
 
 def sides(cluster, slot):
-    """The owner of the slot, and another primary."""
+    """Returns the owner of the slot, and another primary."""
     cluster.settle()
     soon(lambda: all(node.info()["migrations_active"] == "0" for node in cluster.nodes))
     port = next(r[2][1] for r in cluster.nodes[0].call("CLUSTER", "SLOTS") if r[0] <= slot <= r[1])
@@ -60,7 +60,7 @@ def count_in(node, slot):
 
 
 class Counter(threading.Thread):
-    """Counts up old and new keys in several ways and follows redirections. Each reply must be the next number."""
+    """Increments old and new keys in several ways, and follows redirects. Each reply must be the next number."""
 
     def __init__(self, port, name, done):
         super().__init__(name=name)
@@ -98,7 +98,7 @@ class Counter(threading.Thread):
 
 
 class Pipeliner(Counter):
-    """Keeps mailboxes full: increments that were not redirected must count on without a gap."""
+    """Pipelines enough increments to keep the mailboxes full. Those that were not redirected must count up without a gap."""
 
     def count(self, key):
         super().count(key)
@@ -314,7 +314,7 @@ def test_a_target_without_memory_fails_the_migration(cluster):
 
 
 def kill_during_migration(cluster, side, states):
-    """Whether the kill comes before the commit or after it: one node has all keys, and the other none."""
+    """Kills one side of a migration. Whether that happens before or after the commit, one node must have all keys and the other none."""
     pair = sides(cluster, 3300)
     value = os.urandom(1000)
     keys = [f"{{b}}{i}" for i in range(5000 if FULL else 500)]
@@ -373,7 +373,7 @@ if FULL:
 
     @pytest.mark.parametrize("keys_moved", [0, 5])
     def test_redis_cli_fixes_a_slot_under_load(keys_moved):
-        """The load is on other slots if both nodes have keys: docs/operating/migration.md tells why."""
+        """If both nodes have keys of the slot, the load uses other slots. docs/operating/migration.md explains why."""
         with start_cluster(primaries=2, shards=2, args=ARGS) as cluster, load(cluster.nodes[0], "fix"):
             source, target = cluster.primaries
             slot, tag = (3300, "{b}") if keys_moved else (0, TAGS[0])

@@ -1,4 +1,5 @@
-"""Moving slots, where other systems went wrong: waiters, subscribers, replicas, expiry, and failovers in the middle."""
+"""Tests the corner cases of slot migration that other systems got wrong: blocked clients, subscribers, replicas, expiry, and failovers in
+the middle."""
 import os
 import signal
 import subprocess
@@ -23,7 +24,7 @@ def fixture_cluster():
 
 @pytest.fixture(name="pair")
 def fixture_pair(cluster):
-    """The owner of an empty slot, and the other primary."""
+    """Returns the owner of an empty slot, and the other primary."""
     source, target = sides(cluster, SLOT)
     soon(lambda: not source.error("FLUSHALL") and count_in(target, SLOT) == 0)
     return source, target
@@ -86,7 +87,7 @@ def test_a_waiter_on_the_target_stays_when_the_slot_comes(pair):
     source, target = pair
     mark(source, target)
     waiter = waiter_on(target)
-    target.call("CLUSTER", "SETSLOT", SLOT + 1, "STABLE")  # This makes a new slot map with the same mark.
+    target.call("CLUSTER", "SETSLOT", SLOT + 1, "STABLE")  # This publishes a new slot map in which SLOT keeps its mark.
     give(source, target)
     target.call("RPUSH", "{b}list", "x")
     assert waiter.read_raw().endswith(b"$1\r\nx\r\n")
@@ -186,7 +187,7 @@ def test_a_primary_that_gives_its_last_slot_away_stays_one():
 
 @pytest.fixture(name="groups")
 def fixture_groups():
-    """The source with its replica, and the target with its replica. The long lease keeps their roles on a busy machine."""
+    """Returns the source with its replica, and the target with its replica. The long lease keeps their roles on a busy machine."""
     with start_cluster(primaries=2, replicas=1, shards=2, args=["--cluster-lease-time", 4000]) as cluster:
         groups = [[primary, *cluster.replicas_of(primary)] for primary in cluster.primaries]
         for group in groups:
@@ -196,7 +197,7 @@ def fixture_groups():
 
 
 def test_replicas_know_of_a_marked_slot(groups):
-    """That of the source does not call a moved key missing, and that of the target goes on importing after a failover."""
+    """The source's replica must not report a moved key as missing, and the target's replica must continue the import after a failover."""
     (source, mirror), (target, heir) = groups
     source.call("MSET", "{b}gone", 1, "{b}late", 2)
     subscriber = mirror.client()

@@ -1,4 +1,4 @@
-"""MIGRATE, from and to redis-server and Moon."""
+"""Tests MIGRATE from and to both redis-server and Moon."""
 import socket
 import threading
 import time
@@ -102,7 +102,7 @@ def test_no_write_is_lost(shards, io, tmp_path):
 
 
 def test_rights_and_secrets():
-    """Whoever may MIGRATE a key needs no right to what that is made of; passwords are in no SLOWLOG."""
+    """A user who may MIGRATE a key needs no permission for the commands that implement it. No password may appear in the SLOWLOG."""
     with start_moon() as node, start_oracle(args=["--requirepass", "secret"]) as to_node, node.client() as c, node.client() as mover:
         c.call("ACL", "SETUSER", "mover", "on", ">pw", "~mine*", "+migrate")
         c.call("MSET", "mine", 1, "other", 2)
@@ -123,5 +123,5 @@ def test_a_stop_does_not_wait_for_the_target(tmp_path):
         c.call("SET", "k", "v")
         c.send(b"MIGRATE 127.0.0.1 %d k 0 600000\r\n" % mute.getsockname()[1])
         held = mute.accept()
-        assert node.stop() == 0  # Otherwise it was killed, long before that time ran out.
+        assert node.stop() == 0  # A nonzero status would mean that stop() had to kill the node while MIGRATE was waiting.
         held[0].close()

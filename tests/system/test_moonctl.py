@@ -76,12 +76,12 @@ class Terminal(contextlib.AbstractContextManager):
             self.seen = self.seen.split(text, 1)[1]
 
     def edit(self, keys, *expected):
-        """Types when the line editor listens."""
+        """Types the keys once the line editor is ready for input."""
         until(lambda: not termios.tcgetattr(self.screen)[3] & termios.ICANON)
         self.type(keys, *expected)
 
 
-# ---- habits of all verbs
+# ---- Behaviour common to all verbs
 
 def test_help_and_wrong_use():
     for verb in run("--words").stdout.split():

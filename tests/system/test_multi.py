@@ -1,5 +1,5 @@
-"""Transactions, of keys of one shard and of several: pipelines of a client package, compare and set by WATCH, refusals,
-ends in the middle. tests/compat/test_multi_exec.py compares drawn ones with redis-server."""
+"""Tests MULTI transactions on one shard and on several: a client library's pipelines, compare-and-set with WATCH, refusals, and connections
+that end in the middle. tests/compat/test_multi_exec.py compares random ones with redis-server."""
 import random
 import threading
 import time
@@ -32,7 +32,7 @@ def test_pipeline_of_redis_py(node, protocol):
 
 
 def test_compare_and_set(node):
-    """Clients that add one by GET and SET under WATCH: no addition may be lost."""
+    """Clients increment a key by GET and SET under WATCH. No increment may be lost."""
     key, rounds, failures = tags(node)[-1] + "sum", 60 if FULL else 20, []
 
     def add(_):
@@ -77,7 +77,7 @@ def test_nobody_sees_half(node):
 
 
 def apart(node, kind="k", least=2):
-    """Keys of different shards: one on each; on a node of one shard just as many different ones."""
+    """Returns one key on each shard. On a node with a single shard it still returns at least `least` different keys."""
     keys = [tag + kind for tag in tags(node)]
     return keys + [f"{keys[0]}{i}" for i in range(least - len(keys))]
 
@@ -129,7 +129,7 @@ def test_watched_key_of_another_shard_that_expires(node):
     a, b = apart(node)[:2]
     with node.client() as c:
         for asked in (False, True):
-            # The key was watched before it expired.
+            # Retry until the key was watched before it expired.
             until(lambda: c.pipeline([("UNWATCH",), ("SET", b, 1, "PX", 500), ("WATCH", b), ("EXISTS", b)])[-1] == 1)
             time.sleep(0.55)
             if asked:
@@ -166,7 +166,7 @@ class Loop(threading.Thread):
 
 
 def while_they_work(loops, least):
-    """Numbers, at least so many, until each of the loops has done something, too."""
+    """Yields at least `least` numbers, and continues until each of the loops has made progress too."""
     deadline, n = time.monotonic() + 60, 0
     while n < least or (min(loop.rounds for loop in loops) < 3 and time.monotonic() < deadline):
         yield n
@@ -174,7 +174,7 @@ def while_they_work(loops, least):
 
 
 def test_renamed_key_is_always_at_one_place(node):
-    """Chains of RENAME between shards while others write and read: a reader sees the key once, never twice or not at all."""
+    """A key is renamed from shard to shard while other clients write and read. A reader must always see it exactly once."""
     keys = apart(node, "r")
     with node.client() as c:
         c.call("SET", keys[0], "here")
@@ -199,7 +199,7 @@ def test_renamed_key_is_always_at_one_place(node):
 
 
 def test_sums_stay_while_clients_transfer(node):
-    """Transfers by EXEC between keys of any shards, some of them under WATCH; the sum of all never shows another value."""
+    """EXECs transfer amounts between keys of any shards, some under WATCH. No reader may ever see a different total."""
     keys = apart(node, "account", 4)
     with node.client() as c:
         c.call("MSET", *sum(([key, 100] for key in keys), []))
@@ -257,7 +257,7 @@ def test_commands_about_the_connection_inside(node):
 
 
 def test_ends_in_the_middle(node):
-    """RESET, QUIT and a plain close forget the transaction; what was watched is free again."""
+    """RESET, QUIT and a plain close discard the transaction and unwatch its keys."""
     for tag in tags(node):
         for end in (["RESET"], ["QUIT"], None):
             with node.client() as c:

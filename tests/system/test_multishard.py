@@ -1,5 +1,5 @@
-"""Commands over several shards are atomic, whatever the shards do meanwhile: MGET MSET MSETNX DEL UNLINK EXISTS TOUCH,
-and KEYS DBSIZE FLUSHALL FLUSHDB SWAPDB, which are about all keys."""
+"""Multi-shard commands are atomic, whatever the shards do meanwhile. This covers MGET, MSET, MSETNX, DEL, UNLINK, EXISTS and TOUCH, and the
+whole-keyspace commands KEYS, DBSIZE, FLUSHALL, FLUSHDB and SWAPDB."""
 import random
 import re
 import socket
@@ -20,7 +20,7 @@ from moonlib.watch import used_at_rest
 SOON = NAP / 3
 
 
-# ---- directed
+# ---- Scripted cases
 
 def may_be_awake(stopped):
     """Returns whether a shard that was paused at that moment may have resumed. On a busy machine the test may look too late."""
@@ -144,7 +144,7 @@ def test_a_client_that_leaves_in_the_middle_leaves_nothing_locked(pair, how):
         assert far.call("FLUSHALL") == b"OK"
 
 
-# ---- many at once
+# ---- Many concurrent clients
 
 @pytest.fixture(name="node", params=alternating(2, 4, more=(1, 8)), ids=name_of)
 def fixture_node(request):
@@ -183,12 +183,12 @@ def test_all_or_nothing_of_crossing_writes_is_seen(node):
 
 
 def refused(node):
-    """Rounds of transactions that came to nothing."""
+    """Returns how many rounds of multi-shard transactions were refused and had to be retried."""
     return sum(int(number) for number in re.findall(r"refused=(\d+)", node.client().call("INFO", "shards").decode()))
 
 
 def test_nobody_is_refused_for_what_others_want(node):
-    """All want the same keys, in both orders and from all shards; that they come late nowhere makes them begin anew."""
+    """All clients use the same keys, in both orders and from all shards. That contention alone must never make a transaction start over."""
     keys = [key_on(s % node_shards(node), node_shards(node), prefix=f"hot{s}-") for s in range(3)]
 
     def write(number):
@@ -233,7 +233,7 @@ def test_clients_that_leave_while_others_wait(node):
 
 
 def test_a_read_sees_the_first_of_two_writes_or_both(node):
-    """SET on one shard is acknowledged before SET on the other is sent."""
+    """The SET on one shard is acknowledged before the SET on the other is sent."""
     keys = ["first", "second"] if node_shards(node) == 1 else [key_on(s, node_shards(node)) for s in (0, 1)]
     done = threading.Event()
 
@@ -368,7 +368,8 @@ class Own:
 
 
 def test_long_pipelines_keep_the_order_of_what_shares_keys(node):
-    """Beside each other, so that tickets cross: keys of their own, and one that all write."""
+    """Several clients pipeline concurrently, so that their transactions reach the shards in different orders. Each has its own keys, plus
+    one that all write."""
     def run(number):
         def work(c):
             own = Own(random.Random(number), f"c{number}-")
@@ -411,7 +412,7 @@ def test_large_replies_of_a_pipeline_cost_their_bytes_and_little_more(node):
             c.call("SET", k, b"v" * (1 << 16))
         before = used_at_rest(other)
         c.send(encode(["MGET", *keys]) * count)
-        # 32 replies are in flight before the size of the first is known. That is 16 MB, once in parts and once assembled.
+        # 32 replies are in flight before the size of the first is known. That is 16 MB, held once as partial results and once assembled.
         assert used_at_rest(other) - before < (count * 8 << 16) * 1.1 + (48 << 20)
         for _ in range(count):
             assert len(c.read_raw()) > 8 << 16

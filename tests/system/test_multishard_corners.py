@@ -24,7 +24,8 @@ def ask(c, *command):
 
 
 def test_who_leaves_while_its_exec_waits_watches_no_longer(pair):
-    """Or its keys would stay watched for ever, and be looked for with every write."""
+    """A client that disconnects while its EXEC waits must stop watching. Otherwise its keys would stay watched for ever, and be checked on
+    every write."""
     name = "{%s}" % pair.a2 + "x" * 60_000
     other = pair.on(0)
     leaving = [pair.on(0) for _ in range(40)]
@@ -53,20 +54,20 @@ def by_home(node):
 
 
 def second_of_home(node, homes):
-    """One more of each, when by_home() was the last that connected."""
+    """Returns a second connection for each shard. by_home() must have been the last to connect."""
     order = [*homes] * 2  # Two more connections were made, and they are assigned in turn.
     return {home: node.client() for home in order[2:SHARDS + 2]}
 
 
 @pytest.fixture(name="homes")
 def fixture_homes():
-    """Connections to a node of four shards, by the shard that they live on."""
+    """Returns connections to a node of four shards, indexed by the shard that serves them."""
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         yield by_home(node)
 
 
 def run(keys, name, *args):
-    """One command on a dict, its reply as call() gives it."""
+    """Runs one command on a dict, and returns its reply as call() would."""
     if name in ("SET", "MSET"):
         keys.update(zip(args[::2], args[1::2]))
         return b"OK"
@@ -94,7 +95,7 @@ WAITING = [(("SET", "a", "1"), ("MGET", "a", "c")), (("GET", "a"), ("MSET", "a",
 
 
 def outcomes(others, first, second):
-    """Replies and keys, wherever the other's command comes."""
+    """Yields the replies and resulting keys for each position at which the other client's command may run."""
     for order in ((others, first, second), (first, others, second), (first, second, others)):
         keys = {}
         replies = {command: run(keys, *command) for command in order}
@@ -103,7 +104,7 @@ def outcomes(others, first, second):
 
 @pytest.mark.parametrize("home, commands", crossing([0, 2], WAITING), ids=lambda value: value if isinstance(value, int) else value[0][0])
 def test_a_command_over_several_shards_comes_behind_one_that_waits_for_a_key_of_it(homes, home, commands):
-    """On the shard of the key, or on another from which both come by message."""
+    """The client is connected to the key's shard, or to another one from which both commands arrive as messages."""
     names = {"a": key_on(0, SHARDS, "a"), "b": key_on(1, SHARDS, "b"), "c": key_on(3, SHARDS, "c"), "x": key_on(0, SHARDS, "x")}
     others, (first, second) = ("MSET", "x", "T", "a", "T", "b", "T"), commands
     for _ in range(2 if FULL else 1):
@@ -173,7 +174,7 @@ def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command,
     homes[0].call("MSET", "", values["of none"], key, values["long"])
     ask(homes[1], "DEBUG", "SLEEP", str(NAP))
     homes[0].send(encode(["PING"]) + encode(["MSET", key if held == "long" else "", "new", other, "new"]))
-    assert homes[0].read_raw() == b"+PONG\r\n"  # Its shard has now read both requests.
+    assert homes[0].read_raw() == b"+PONG\r\n"  # The connection's shard has now read both requests.
     until_at_rest(homes[0].pid)
     reply = homes[2].call(command, "", key)
     assert homes[0].read_raw() == b"+OK\r\n"
@@ -190,7 +191,8 @@ def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command,
 
 @pytest.mark.parametrize("home", [2, 3])
 def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, home):
-    """EXEC with a script in it, which waits for one that runs on another shard and then wants the one of the key."""
+    """The EXEC contains a script that must wait for another script. That one runs on another shard, and then takes the shard of the watched
+    key."""
     watched, own = key_on(2, SHARDS, "watched"), key_on(2, SHARDS, "own")
     # The first write gives this script the right to take more shards. The script in the EXEC needs that right too, because its key is in
     # ARGV.
@@ -211,7 +213,7 @@ def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, h
 
 
 def busy(client, key, seconds):
-    """Commands on a list that take so much CPU time on this machine and build."""
+    """Returns commands on a list that take about `seconds` of CPU time on this machine and build."""
     client.call("RPUSH", key, *[1] * 50_000)
     before, count = cpu_seconds(client), 0
     while (took := cpu_seconds(client) - before) < 0.03:
@@ -221,7 +223,8 @@ def busy(client, key, seconds):
 
 @pytest.mark.parametrize("asks", ["EXEC", "WATCH", "SCAN"])
 def test_what_was_seen_of_a_transaction_has_happened_on_all_its_shards(asks):
-    """One of its shards stands, and another's long EXEC competes for the other. A client that has seen one key finds the other."""
+    """One of the transaction's shards is paused, and another client's long EXEC competes for the other. A client that has seen one of its
+    keys must also see the other."""
     nap = NAP / 2
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
@@ -267,7 +270,7 @@ def test_who_has_everything_to_himself_takes_nothing_from_who_waits(thief):
 
 
 def test_an_element_is_kept_for_a_move_that_waits_for_its_target():
-    """A DEL of the target waits for another shard, and comes before the move or after it."""
+    """A DEL of the move's target waits for another shard. It must run entirely before or after the move."""
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
         waiter = second_of_home(node, homes)[3]
@@ -283,7 +286,7 @@ def test_an_element_is_kept_for_a_move_that_waits_for_its_target():
 
 
 def repeat(stop, c, commands):
-    """A thread that does so, until it is stopped."""
+    """Starts a thread that repeats the commands until `stop` is set."""
     def run():
         while not stop.is_set():
             c.pipeline(commands)
@@ -299,7 +302,7 @@ def calls(client, command):
 
 
 def passed_while_he_waits(how):
-    """How many commands of others are run for one of his."""
+    """Returns how many commands of other clients run while one client waits for exclusive access to all shards."""
     with start_moon(shards=2, args=(*DEBUG, "--shard-lending", "no")) as node:
         pair, stop, rounds = Pair(node), threading.Event(), 8 if FULL else 3
         watcher, items = pair.on(1), "{%s}" % pair.b
@@ -357,7 +360,7 @@ def test_who_waits_for_everything_to_himself_is_not_forgotten_behind_others():
 
 @pytest.mark.parametrize("io, fsync", crossing(IOS, ["everysec", "no"]))
 def test_exec_on_one_shard_with_a_watched_key_of_another_outlives_a_kill(tmp_path, io, fsync):
-    """It runs while the other shard stands at the begin of a pass, which then takes long."""
+    """The EXEC runs while the other shard is paused at the start of an iteration, which then takes a long time."""
     options = {"shards": 2, "io": io, "folder": str(tmp_path), "appendonly": "yes", "args": (*DEBUG, "--appendfsync", fsync)}
     with start_moon(**options) as node:
         pair = Pair(node)
@@ -374,7 +377,7 @@ def test_exec_on_one_shard_with_a_watched_key_of_another_outlives_a_kill(tmp_pat
 
 
 class LazyReaders:
-    """Clients with some 300 KB of replies that they do not read: more is made for them, but not sent."""
+    """Clients with about 300 KB of unread replies. Further replies are produced for them but not sent."""
 
     def __init__(self, node, keys, count):
         self.node, self.monitor, self.sockets = node, node.client(), []
@@ -444,11 +447,11 @@ def test_readers_that_do_not_read_stop_no_transaction_of_others(shards):
 
 
 def test_select_inside_exec_needs_no_room_in_the_mailboxes_of_others():
-    """EXEC waits on shard 1 for a transaction that shard 2 holds up; meanwhile requests fill what shard 0 may send there."""
+    """EXEC waits on shard 1 for a transaction that shard 2 holds up. Meanwhile other requests fill the mailbox from shard 0 to shard 1."""
     gets = 4000  # This is more than twice what may be in flight.
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
-        asking = [node.client() for _ in range(2 * SHARDS)]  # Some of these are on shard 0.
+        asking = [node.client() for _ in range(2 * SHARDS)]  # Some of these connections are served by shard 0.
         key, held = key_on(1, SHARDS), key_on(2, SHARDS)
         homes[0].call("SET", held, "v")
         homes[0].pipeline([["MULTI"], ["SELECT", "3"], ["SET", key, "in 3"], ["CLIENT", "NO-TOUCH", "on"]])
@@ -463,7 +466,7 @@ def test_select_inside_exec_needs_no_room_in_the_mailboxes_of_others():
             assert [c.read_raw() for _ in range(gets)] == [b"$1\r\nv\r\n"] * gets
 
 
-# ---- commands that do not say which keys they are about
+# ---- Commands that do not declare their keys
 
 def test_a_script_that_names_no_key_comes_behind_all_that_its_connection_sent(pair):
     c = pair.on(0)

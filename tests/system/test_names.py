@@ -1,4 +1,4 @@
-"""Host names with several addresses, of which only one leads to the server."""
+"""Tests host names with several addresses, of which only one leads to the server."""
 import socket
 
 import pytest
@@ -9,7 +9,7 @@ from moonlib.together import until
 
 @pytest.fixture(name="resolving")
 def fixture_resolving(tmp_path):
-    """The prefix of a node for which `several.test` is ::1, 127.0.0.2 and 127.0.0.3."""
+    """Returns the command prefix for a node on which `several.test` resolves to ::1, 127.0.0.2 and 127.0.0.3."""
     files = {"hosts": "".join(f"{ip} several.test\n" for ip in ("::1", "127.0.0.2", "127.0.0.3")), "host.conf": "multi on\n"}
     for name, text in files.items():
         (tmp_path / name).write_text(text)

@@ -1,4 +1,4 @@
-"""Disk offload: docs/operating/offload.md."""
+"""Tests offloading values to disk (docs/operating/offload.md)."""
 import json
 import os
 import pathlib
@@ -27,7 +27,7 @@ def value(seed, size=1000):
 
 
 def fill(c, numbers, size=1000, version=0):
-    """The replies."""
+    """Sets the numbered keys, and returns the replies."""
     return [reply for at in range(0, len(numbers), 20)
             for reply in c.pipeline([["SET", f"k{i}", value(f"{i} {version}", size)] for i in numbers[at:at + 20]])]
 
@@ -43,7 +43,8 @@ def keys(n):
 
 
 def make_all_kinds(c):
-    """Every encoding; values and elements of several chunks; full encodings that would fit a packed one."""
+    """Creates values of every encoding, values and elements that span several chunks, and values in a large encoding that would fit a
+    packed one."""
     many = [f"element {i}" for i in range(1500)]
     pairs = [word for i, name in enumerate(many) for word in (i / 4, name)]
     commands = [["SET", "int", 7], ["SET", "", ""], ["SET", "raw", value(1), "EX", 9000], ["SET", "long", value(2, 1200_000)],
@@ -136,7 +137,7 @@ def test_a_script_waits_for_undeclared_keys_until_it_has_written(c):
     assert count(c, "blocking_loads") == blocking
     assert c.call("EVAL", "redis.call('INCR', 'runs') return redis.call('GET', 'k11')", 0) == value("11 0")
     assert (c.call("GET", "runs"), count(c, "blocking_loads")) == (b"1", blocking + 1)
-    assert c.call("EVAL", total, 0, 20, 99) == 90_000  # The script reads more keys than it may restart.
+    assert c.call("EVAL", total, 0, 20, 99) == 90_000  # The script reads more cold keys than the number of times it may be restarted to load one.
     assert count(c, "blocking_loads") == blocking + 1 + 80 - 64
 
 
@@ -159,8 +160,8 @@ def test_a_trimmed_stream_keeps_the_count_of_what_its_groups_have_read(c):
 
 
 def test_a_dump_finds_series_that_compaction_moves_meanwhile(tmp_path):
-    """A series with labels leaves a stand-in, so its stub has a list of chunks although it is small."""
-    def add_cold_series(c, i):  # Each leaves an almost empty block, which compaction soon rewrites.
+    """An offloaded series with labels leaves a stand-in in memory, so its stub has a list of chunks although the series is small."""
+    def add_cold_series(c, i):  # Each call leaves an almost empty block, which compaction soon rewrites.
         c.call("TS.ADD", f"series{i}", 1, i, "LABELS", "room", "hall")
         until_cold(c, f"series{i}")
 
@@ -224,7 +225,8 @@ def test_it_is_switched_on_and_off_while_the_node_runs(tmp_path, shards):
         assert set(fill(c, range(500, 1500), 8000)) == {b"OK"}
         until_within(c, limit)
         check(c, range(1500), 8000)
-        assert count(c, "blocking_loads") < 100 < count(c, "disk_hits")  # A hint about another shard's key may be wrong.
+        # A few blocking loads are allowed, because a worker's hint whether another shard's key is cold may be wrong.
+        assert count(c, "blocking_loads") < 100 < count(c, "disk_hits")
         assert os.readlink(offload_file(node)).startswith(str(tmp_path / "cold"))
         with pytest.raises(ReplyError, match="restart"):
             c.call("CONFIG", "SET", "disk-offload-dir", str(tmp_path))
@@ -246,7 +248,7 @@ def test_the_file_shrinks_when_values_go(io):
         c.call("DEL", *(f"k{i}" for i in range(4000) if i % 10))
         until(lambda: space() < 14 * MB and count(c, "file_bytes") < 14 * MB)
         size = offload_file(node).stat().st_size
-        for at in range(4000, 5500, 250):  # Values that trickle in leave blocks half empty, so they come in a few commands.
+        for at in range(4000, 5500, 250):  # Write the values in a few large commands, because values that trickle in leave blocks half empty.
             c.call("MSET", *(word for i in range(at, at + 250) for word in (f"k{i}", value(f"{i} 0", 8000))))
         until(lambda: count(c, "cold_keys") == 1900)
         check(c, [*range(0, 4000, 10), *range(4000, 5500, 7)], 8000)
@@ -256,7 +258,7 @@ def test_the_file_shrinks_when_values_go(io):
 
 
 def change_cold_values(c, r):
-    """c writes to a primary whose replica r has all values on disk."""
+    """The client c writes to a primary, whose replica r has all values on disk."""
     names = [f"{{a}}{i}" for i in range(300)]
     c.pipeline([["HSET", name, "v", value(name)] for name in names] + [["JSON.SET", "{a}json", "$", '{"n":1}']])
     until_cold(r, *names, "{a}json")

@@ -1,4 +1,5 @@
-"""Adding a node takes nothing away: any keys of one group go together, and a cluster has numbered databases (docs/operating/proxy.md)."""
+"""A cluster keeps what a single node offers: any keys of one group can be used together, and there are numbered databases
+(docs/operating/proxy.md)."""
 import random
 
 import pytest

@@ -1,5 +1,5 @@
-"""Order across shards: replies in the order of the requests, commands on one shard in their order, commands
-about the connection after all that came before; and what is left when a connection ends in the middle."""
+"""Tests ordering across shards. Replies follow the order of the requests, commands on one shard run in order, and connection commands run
+after all earlier ones. It also checks what is left when a connection ends in the middle."""
 import functools
 import random
 import socket
@@ -18,7 +18,7 @@ from moonlib.together import together, until
 SETUPS = crossing((1, 2, 4), IOS)
 SEEDS = range(4)
 COMMANDS = 1500 if FULL else 600
-BIG = 300_000  # A few values of this size on their way to a connection make a shard hand requests back.
+BIG = 300_000  # With a few replies of this size in flight to a connection, a shard returns further requests to the sender instead of running them.
 
 
 @pytest.fixture(name="node", params=SETUPS, ids=name_of)
@@ -26,7 +26,7 @@ def fixture_node(request, nodes):
     return nodes.get(*request.param)
 
 
-# ---- drawn pipelines beside a model
+# ---- Random pipelines, compared with a model
 
 class Model:
     """Models the exact replies that one undisturbed client must get."""
@@ -159,7 +159,7 @@ def draw(rng, databases):
 
 
 class Talker:
-    """One connection with its databases, its pipeline and what it must be answered."""
+    """One connection with its databases, its pipeline and the replies that it expects."""
 
     def __init__(self, node, seed, databases):
         self.rng = random.Random(seed)
@@ -180,7 +180,7 @@ class Talker:
         return self.seen == len(self.wanted)
 
     def step(self, reads):
-        """Some bytes out, some in. True if anything moved."""
+        """Sends and receives some bytes. Returns True if any were transferred."""
         moved = False
         try:
             if len(self.unsent) > 0:
@@ -199,7 +199,7 @@ class Talker:
         return moved
 
     def tell(self, data):
-        """Which reply it was."""
+        """Raises an error that names the reply at which the data differs."""
         at = 0
         for i, reply in enumerate(self.expected):
             if at + len(reply) > self.seen:
@@ -211,7 +211,7 @@ class Talker:
 
 @pytest.mark.parametrize("shards, seed, io", meeting((1, 2, 4), SEEDS))
 def test_pipelines_are_answered_as_by_one_thread(nodes, shards, seed, io):
-    """Five connections at once, each in databases of its own; some read late."""
+    """Five connections run concurrently, each in its own databases. Some read their replies late."""
     node, rng = nodes.get(shards, io), random.Random(seed)
     talkers = [Talker(node, seed * 100 + i, list(range(3 * i, 3 * i + 3))) for i in range(5)]
     end = time.monotonic() + 120
@@ -225,7 +225,8 @@ def test_pipelines_are_answered_as_by_one_thread(nodes, shards, seed, io):
 
 
 def test_requests_that_a_shard_gave_back_keep_their_order(node):
-    """Each shard is asked for more at once than it sends ahead; what changes the same keys stands between."""
+    """Each shard is asked for more data than it may have in flight, so it returns requests to the sender. Writes to the same keys come
+    between the reads."""
     shards = shards_of(node)
     keys = [(key_on(s, shards, "big"), key_on(s, shards, "list")) for s in range(shards)]
     requests, expected = [], []
@@ -241,10 +242,10 @@ def test_requests_that_a_shard_gave_back_keep_their_order(node):
         assert c.pipeline(requests) == expected
 
 
-# ---- who waits for whom
+# ---- Requests that wait for earlier ones
 
 def connections_by_shard(node):
-    """Two that live on shard 0 and two on shard 1: connections are dealt out in turn."""
+    """Returns two connections on shard 0 and two on shard 1, relying on round-robin assignment."""
     conns = [node.client() for _ in range(4)]
     for c in conns:
         c.call("PING")  # The reply shows that the connection has arrived.
@@ -266,8 +267,8 @@ WAITERS = {"SELECT": (["SELECT", "0"], b"+OK\r\n"), "CLIENT": (["CLIENT", "SETNA
 
 @pytest.mark.parametrize("order, name", [("strict", "nothing"), *(("relaxed", name) for name in WAITERS)])
 def test_what_waits_for_all_earlier_ones(by_shard, order, name):
-    """Shard 1 sleeps with a request of shard 0 before it; what follows on shard 0 itself runs at once, if that was asked for
-    and no command about the connection stands between."""
+    """Shard 1 sleeps with a request from shard 0 pending. The next request, on shard 0 itself, runs at once only if pipeline-order allows
+    that and no connection command is between the two."""
     (asker, observer), (sleeper, _) = by_shard
     observer.call("CONFIG", "SET", "pipeline-order", order)
     here, there = key_on(0, 2), key_on(1, 2)
@@ -284,7 +285,7 @@ def test_what_waits_for_all_earlier_ones(by_shard, order, name):
         time.sleep(0.1)
         observer.call("PING")  # A shard that was paused may read the observer's request before the asker's.
         ran = observer.call("EXISTS", here) == 1
-        observer.call("PING")  # It may also answer the observer first.
+        observer.call("PING")  # The shard may also answer the observer first.
         slept = not has_reply(sleeper) and not has_reply(asker)  # A client that already has its reply came before the sleep.
         assert [asker.read_raw() for _ in replies] == replies
         assert sleeper.read_raw() == b"+OK\r\n"
@@ -326,7 +327,7 @@ def test_the_end_of_input_still_answers_all_in_order(node):
 
 @pytest.mark.parametrize("how", ("close", "reset"))
 def test_a_connection_that_ends_in_the_middle_leaves_a_prefix_on_each_shard(node, how):
-    """And nothing else: no place in a mailbox, no connection, no stuck shard."""
+    """Nothing else may be left behind: no mailbox space, no connection and no stuck shard."""
     rng = random.Random(how)
     with node.client() as c:
         pushes = push_numbers([f"{{{tag}}}##" for tag in lists_of(node, "list")], 4000 // shards_of(node))
@@ -354,7 +355,7 @@ def test_a_connection_that_ends_in_the_middle_leaves_a_prefix_on_each_shard(node
 
 
 def test_connections_that_end_with_large_answers_under_way_leave_nothing(node):
-    """Their shards give requests back to connections that are gone."""
+    """The shards return requests to connections that no longer exist."""
     shards = shards_of(node)
     keys = [key_on(s, shards, "big") for s in range(shards)]
     with node.client() as c:
@@ -373,7 +374,7 @@ def test_connections_that_end_with_large_answers_under_way_leave_nothing(node):
             assert c.read_bytes(len(lengths)) == lengths
 
 
-# ---- pipeline-order strict, as a node begins
+# ---- pipeline-order strict, the default
 
 def pairs_of(node):
     """Returns pairs of keys on different shards, in both directions."""
@@ -387,7 +388,8 @@ def beside_each_other(workers):
 
 
 def seen_ahead(node, duration):
-    """How often a reader saw the second of two writes of one pipeline without the first: both at one moment, or the second first."""
+    """Returns how often a reader saw the second of two pipelined writes without the first, by reading both at once or the second one
+    first."""
     seen, stop = [], time.monotonic() + duration
 
     def write(pair, first):
@@ -425,7 +427,7 @@ def test_nobody_sees_a_write_before_what_was_asked_earlier(nodes, setup):
 
 
 def drawn_write(rng, key, held):
-    """A write of one key, and what it answers; held: what the keys hold."""
+    """Returns a random write of one key and its expected reply. `held` is the model of the keys' values."""
     old = held.get(key)
     kind = rng.choice(("SET", "INCR", "APPEND", "HSET", "EXPIRE", "SET EX"))
     if kind == "EXPIRE":
@@ -451,7 +453,7 @@ def drawn_write(rng, key, held):
 
 @pytest.mark.parametrize("setup", crossing((2, 4), IOS), ids=name_of)
 def test_writes_of_one_pipeline_are_answered_one_by_one(nodes, setup):
-    """Over several shards they go together; each has its own reply, and its own error."""
+    """Pipelined writes on several shards are run as one batch, but each gets its own reply or error."""
     rng, errors = random.Random(7), 0
     with nodes.get(*setup).client() as c:
         c.call("CONFIG", "SET", "shard-lending", "no")
@@ -495,7 +497,7 @@ def test_a_job_is_there_before_its_number(nodes):
 
 
 def test_relaxed_order_is_for_those_who_ask(nodes):
-    """Replies come in order all the same."""
+    """Even in relaxed order, replies come in the order of the requests."""
     with nodes.get(4, "uring").client() as c:
         assert c.call("CONFIG", "GET", "pipeline-order") == [b"pipeline-order", b"strict"]
         c.call("CONFIG", "SET", "pipeline-order", "relaxed")

@@ -1,4 +1,4 @@
-"""Commands and flags in the forms that the README of the original Moon, in Rust, tells people to type."""
+"""Tests commands and flags in the forms that the README of the original Moon, written in Rust, shows."""
 import base64
 import hmac
 import os

@@ -160,7 +160,7 @@ def test_a_watch_whose_connection_is_lost_counts_as_changed(nodes):
     own = connect(nodes[2])
     own.call("CLIENT", "CAPA", "node")
     for line in own.call("CLIENT", "LIST").decode().splitlines():
-        if " cmd=watch " in line:  # Later tests use the other connections.
+        if " cmd=watch " in line:  # Kill only the connection that ran WATCH, because later tests use the others.
             own.call("CLIENT", "KILL", "ID", line.split()[0].removeprefix("id="))
     soon(lambda: client.call_raw("GET", FAR) == b"$-1\r\n")
     assert client.pipeline([("MULTI",), ("INCR", FAR), ("EXEC",)])[-1] is None
@@ -212,7 +212,7 @@ def test_a_forwarded_command_waits_for_a_long_script():
         soon(lambda: "it has begun" in far.log())
         client.send(encode(["WATCH", FAR]) + encode(["INCR", FAR]))
         killer = connect(far)
-        for _ in range(3):  # The request arrives meanwhile.
+        for _ in range(3):  # These round trips give the forwarded request time to arrive.
             front.call("PING")
             assert killer.call_raw("GET", FAR).startswith(b"-BUSY")
         killer.call("SCRIPT", "KILL")
@@ -260,5 +260,5 @@ def test_a_node_that_refuses_new_links_is_given_up():
     with start_cluster(primaries=2, args=PROXY) as cluster:
         front, far = cluster.primaries
         cluster.wait_ok()
-        resource.prlimit(far.server.pid, resource.RLIMIT_NOFILE, (3, 3))  # Its present links stay.
+        resource.prlimit(far.server.pid, resource.RLIMIT_NOFILE, (3, 3))  # The node can open no new descriptors, but its existing links stay.
         soon(lambda: connect(front).call_raw("GET", FAR).startswith(b"-CLUSTERDOWN"))

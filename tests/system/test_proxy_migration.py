@@ -1,4 +1,4 @@
-"""A plain client goes on through any node while slots move."""
+"""A client without cluster support keeps working through any node while slots move."""
 import contextlib
 import itertools
 import os
@@ -141,7 +141,7 @@ def test_three_nodes_grow_to_five_and_back_although_moonctl_is_killed():
             assert cluster_scan(front) == keys
 
         def change(verb):
-            """The first moonctl is killed in its first migration, which cannot end before."""
+            """Runs the moonctl verb twice. The first run is killed in its first migration, which a write pause keeps from finishing."""
             with contextlib.ExitStack() as stack:
                 for node in cluster.started:
                     node.call("CLIENT", "PAUSE", 600000, "WRITE")
@@ -158,7 +158,7 @@ def test_three_nodes_grow_to_five_and_back_although_moonctl_is_killed():
                 return sum(map(int, re.findall(rb"db0:keys=(\d+)", own.call("INFO", "keyspace"))))
 
         def shares():
-            """Once each key is on one node."""
+            """Waits until each key is on exactly one node, and returns the nodes' slot counts, sorted."""
             cluster.settle()
             soon(lambda: sum(map(own_keys, cluster.started)) == len(keys))
             ranges = front.call("CLUSTER", "SLOTS")

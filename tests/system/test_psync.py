@@ -1,4 +1,4 @@
-"""REPLICAOF between real nodes. Equal data after random commands: tests/compat/test_replicated.py."""
+"""Tests REPLICAOF between real nodes. tests/compat/test_replicated.py checks for equal data after random commands."""
 import random
 import signal
 import subprocess
@@ -31,7 +31,7 @@ def fixture_servers():
 
 @pytest.fixture(name="two")
 def fixture_two(request, servers):
-    """Empty, and the replica follows."""
+    """Provides an empty primary and a replica that follows it."""
     two = Two(*(servers[name] for name in getattr(request, "param", "moon-logged").split("-")))
     two.p.call("FLUSHALL")
     two.p.call("SET", "a history", "of its own")
@@ -272,7 +272,7 @@ def test_min_replicas_and_stale_data(two):
     p.call("CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 1000)
     r.call("CONFIG", "SET", "replica-serve-stale-data", "no")
     catch_up(p, r)
-    r.call("REPLICAOF", "127.0.0.1", two.replica.port)  # A link to itself never comes up.
+    r.call("REPLICAOF", "127.0.0.1", two.replica.port)  # The node is made a replica of itself, so its link never comes up.
     assert refused(r, "GET", "mark").startswith("MASTERDOWN")
     until(lambda: isinstance(p.pipeline([("SET", "k", 1)])[0], ReplyError))
     assert refused(p, "SET", "k", 1).startswith("NOREPLICAS") and p.call("GET", "mark")

@@ -1,4 +1,4 @@
-"""PSYNC byte by byte, with peers that the test plays: old ones, slow ones and broken ones."""
+"""Tests PSYNC byte by byte against fake peers: old ones, slow ones and broken ones."""
 import random
 import socket
 
@@ -44,7 +44,7 @@ class Primary:
         return words[1:]
 
     def say_last(self, data):
-        """Returns when the node has hung up."""
+        """Sends the data, and waits until the node has closed the connection."""
         try:
             self.link.sendall(data)
             self.link.shutdown(socket.SHUT_WR)
@@ -218,7 +218,7 @@ def test_a_replica_that_lies_or_does_not_read(node, c):
 
 
 def test_damaged_streams_leave_the_node_alive(node, c):
-    """A real stream with a few bytes changed."""
+    """Sends a real replication stream with a few bytes changed."""
     commands = [("XADD", "s", "IDMP", "p", "i", "*", "f", "v"), ("HSETEX", "h", "EX", 999, "FIELDS", 1, "f", 1), ("MSET", "a", 1, "b", 2),
                 ("FT.CREATE", "i", "SCHEMA", "f", "TAG"), ("COPY", "s", "t", "DB", 1), ("ZADD", "z", 1, "m")]
     c.pipeline(commands)

@@ -1,4 +1,4 @@
-"""Pub/sub as clients meet it: redis-py in both protocols, pushes beside replies, subscribers that do not read."""
+"""Tests pub/sub from a client's view: redis-py in both protocols, pushes between replies, and subscribers that do not read."""
 import threading
 
 import pytest
@@ -50,7 +50,7 @@ def test_redis_py(node, protocol):
 
 
 def test_messages_of_one_publisher_keep_their_order(node):
-    """Each subscriber gets those of each publisher in order, none twice, none lost."""
+    """Each subscriber gets each publisher's messages in order, exactly once."""
     publishers, each = 3, 400
     listeners = [node.client(resp=2 + i % 2) for i in range(6)]
     for listener in listeners:
@@ -87,7 +87,7 @@ def test_own_messages_come_behind_the_reply(node):
 
 
 def test_several_channels_in_multi_are_refused(node):
-    """Each is answered by itself: in Redis the reply of EXEC then has more elements than it says."""
+    """Each channel gets its own reply, so in Redis the reply of EXEC would have more elements than it declares."""
     c = node.client()
     assert c.call("MULTI") == b"OK"
     assert c.call_raw("SUBSCRIBE", "a", "b").startswith(b"-ERR Inside a transaction")
@@ -127,7 +127,7 @@ def test_who_does_not_read_costs_itself_only(setup):
 
 
 def test_events_of_what_takes_the_place_of_another(node):
-    """The classes o and c of Redis 8.2."""
+    """Tests the keyspace event classes o and c of Redis 8.2, for keys that are overwritten or change their type."""
     with node.client(resp=3) as listener, node.client() as c:
         c.call("CONFIG", "SET", "notify-keyspace-events", "Eoc")
         listener.call_raw("PSUBSCRIBE", "__key*")

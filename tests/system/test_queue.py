@@ -1,4 +1,4 @@
-"""MQ. Leases and delays are either an hour or waited for, so no test depends on the machine's speed."""
+"""Tests the MQ commands. Leases and delays either last an hour or are waited for, so no test depends on the machine's speed."""
 import random
 import re
 import shlex
@@ -231,7 +231,7 @@ def test_a_queue_is_never_evicted():
 
 
 def fill(q, count):
-    """Messages in every state."""
+    """Fills the queue with messages in every state."""
     q.create("MAXDELIVERY", 2, "DEDUPWINDOW", HOUR)("TRIGGER", "hello", "DEBOUNCE", HOUR)
     q.client.pipeline([("MQ", "PUSH", q.key, "n", i, "DEDUP", i, "DELAY", HOUR * (i % 7 == 0)) for i in range(count)])
     q("NACK", *q.ids("POP", "COUNT", count // 2)[:20])

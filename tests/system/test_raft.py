@@ -1,7 +1,7 @@
-"""Control-log members as processes over the real bus: killed, paused, cut off, with full disks. Whatever was
-acknowledged is in every member's state, no change is applied twice, and all states are equal.
+"""Tests Raft members as processes over the real bus, while they are killed, paused, cut off or out of disk space. Every acknowledged
+change must be in every member's state exactly once, and all states must be equal.
 
-MOON_RAFT_ROUNDS=200 is the long form: then new leaders are held to 1.5 s (p99)."""
+MOON_RAFT_ROUNDS=200 is the long form, which also requires a new leader within 1.5 s (p99)."""
 import os
 import random
 import subprocess
@@ -93,12 +93,12 @@ def test_kills_and_pauses(tmp_path, count, tls):
         check_all(cluster, writers, report)
         for m in cluster.members:
             m.stop()
-    if ROUNDS and took:  # When other tests run too, any leader is enough, however long it took.
+    if ROUNDS and took:  # The failover time is checked only in a dedicated run. When other tests run too, any time is accepted.
         assert percentile(took, .99) <= LEADER_SECONDS_P99
 
 
 def test_all_at_once(tmp_path):
-    """Every process is killed while changes come in: what was acknowledged is on the disks of a majority."""
+    """Every process is killed while changes arrive. Everything acknowledged must be on the disks of a majority."""
     report = []
     with RaftCluster(3, str(tmp_path)) as cluster:
         cluster.begin()
@@ -138,7 +138,7 @@ def test_link_cuts(tmp_path):
 # ---- full disks
 
 def leader_besides(cluster, member):
-    """Another member that leads. If `member` does, it stands still until the others have chosen."""
+    """Returns a leader other than `member`. If `member` leads, it is paused until the others have elected a new one."""
     found = cluster.leader()
     if found is not member:
         return found
@@ -150,7 +150,7 @@ def leader_besides(cluster, member):
 
 
 def test_a_full_disk(tmp_path):
-    """Its member stops and says why; the others go on; with room again it catches up."""
+    """The member with the full disk stops and reports why, and the others continue. Once it has space again, it catches up."""
     small = tmp_path / "small"
     small.mkdir()
     tried = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=9m", "tmpfs", str(small)], capture_output=True, text=True, check=False)
@@ -184,8 +184,8 @@ def test_a_full_disk(tmp_path):
 
 
 def test_a_burst(tmp_path):
-    """Rounds of 64 changes at once, every one on the disks of a majority before it is answered. The figures are
-    printed; the rate is that of the disk's syncs, and held to a bound in the long form only."""
+    """Proposes rounds of 64 concurrent changes, each on a majority of disks before it is answered, and prints the figures. The rate depends
+    on the disk's sync speed, so only the long form sets a bound on it."""
     with RaftCluster(3, str(tmp_path)) as cluster:
         cluster.begin()
         leader = cluster.leader()

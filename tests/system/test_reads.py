@@ -14,12 +14,13 @@ from moonlib.slots import key_on
 from moonlib.together import client_of, together, until, until_at_rest
 from moonlib.watch import used_at_rest
 
-SIZES = (0, 1, 300, 5000, 20000, 1 << 20)  # These sizes travel in the answer itself, in the mailbox's spare room, and as a separate block.
+# Values of these sizes travel in the answer message itself, in the mailbox's spare capacity, or as a separate block.
+SIZES = (0, 1, 300, 5000, 20000, 1 << 20)
 
 
 @pytest.fixture(name="node", params=alternating(2, 4), ids=name_of)
 def fixture_node(request, nodes):
-    """Requests for one shard go by message, and so meet the holds of the others."""
+    """Turns borrowing off, so that single-shard requests travel as messages and run into the holds of other requests."""
     node = nodes.get(*request.param)
     with node.client() as c:
         c.call("CONFIG", "SET", "shard-lending", "no")
@@ -49,13 +50,13 @@ def reads_run(node):
 
 
 def after_reads(node, done):
-    """Ends the others of together() when they have read enough."""
+    """Signals the other functions of together() to stop once they have read enough."""
     enough = reads_run(node) + 500
     return ending(done, lambda: reads_run(node) > enough)
 
 
 def ending(done, enough):
-    """Ends the others of together() after their time; on a busy machine later, when they have done enough."""
+    """Signals the other functions of together() to stop after their time, or later on a busy machine, once they have done enough."""
     def run():
         try:
             time.sleep(DRAW_SECONDS)
@@ -159,7 +160,7 @@ def test_counters_count_each_once(node):
         assert "keyspace_misses:100\r" in general
 
 
-# ---- those that a connection sends one behind the other
+# ---- Pipelined reads
 
 def drawn_mgets(rng, keys, count):
     """Draws MGETs of one key, of several keys on one shard or on many, and of more keys than one batch holds."""
@@ -181,7 +182,7 @@ def test_many_in_a_row(node, value_bytes):
 
 
 def test_what_stands_between_them(node):
-    """Errors, other databases, and a request that is no request: each where it was asked."""
+    """Errors, SELECT and other requests come between the MGETs, and each must be answered at its position."""
     keys = spread_keys(node, 2, "between")
     get, rows = encode(["MGET", *keys]), []
     with node.client(resp=2) as c:
@@ -300,8 +301,8 @@ def test_long_pipelines_beside_writers(node):
 
 
 def test_a_read_behind_requests_that_were_given_back_is_answered(node):
-    """The client does not read, so the other shard hands back GETs of large values, and must not run the requests after them. That refusal
-    is the last message that the connection gets before they are sent again."""
+    """The client does not read, so the other shard returns its GETs of large values unexecuted, and must not run the requests after them.
+    That refusal is the last message that the connection gets before they are sent again."""
     keys = spread_keys(node, 1, "big")
     with node.client() as c:
         for key in keys:
@@ -315,7 +316,7 @@ def test_a_read_behind_requests_that_were_given_back_is_answered(node):
         c.call("DEL", *keys)
 
 
-# ---- one moment
+# ---- Atomicity of a read
 
 def test_pairs_are_never_torn(node):
     keys = spread_keys(node, 1, "pair")
@@ -360,7 +361,7 @@ def test_keys_that_expire_together_are_seen_together(node):
 
 
 def test_what_expired_before_is_merely_absent(node):
-    """Whether the read removes it or not."""
+    """An expired key counts as absent, whether or not the read deletes it."""
     keys = spread_keys(node, 2, "late")
     conns = [node.client() for _ in range(shards_of(node))]  # There is a connection on every shard.
     conns[0].call("DEBUG", "SET-ACTIVE-EXPIRE", "0")
@@ -484,7 +485,7 @@ def test_clients_that_leave_in_the_middle(node, how):
 
 
 def read_copies(c, expected, count):
-    """Past the client's buffer, and without parsing: it is much."""
+    """Reads `count` copies of the expected reply straight from the socket, without parsing, because there is a lot of data."""
     c.socket.settimeout(c.timeout)
     room, at = memoryview(bytearray(1 << 18)), 0
     repeated = expected * (len(room) // len(expected) + 2 if len(expected) < len(room) else 1)
@@ -532,10 +533,10 @@ def test_a_large_reply_leaves_no_memory_behind(node):
         c.call("DEL", *keys)
 
 
-# ---- the end
+# ---- Stopping the node
 
 class Asker(threading.Thread):
-    """MSET and MGET by turns, many at a time, until its connection ends."""
+    """Sends MSET and MGET alternately, many at a time, until its connection ends."""
 
     def __init__(self, number, node):
         super().__init__()

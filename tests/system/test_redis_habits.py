@@ -1,4 +1,4 @@
-"""Answers in which Moon follows the newest Redis, and which no recorded reply or older server can show."""
+"""Tests replies in which Moon follows the newest Redis, and which no recorded reply or older server can confirm."""
 import pytest
 
 from moonlib.psync import info
@@ -92,7 +92,7 @@ def test_turkish_words_match_in_either_case(c):
 
 
 def test_a_stream_node_whose_entries_are_all_deleted_is_read(c):
-    """Valkey 9.1 wrote it after XADD 3-0, XADD 9-0, XDEL 9-0, XSETID 13-0 and XTRIM MINID 6."""
+    """Valkey 9.1 wrote this payload after XADD 3-0, XADD 9-0, XDEL 9-0, XSETID 13-0 and XTRIM MINID 6."""
     c.call("RESTORE", "x", 0, b'\x15\x01\x10\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0))\0\0\0\x0f\0\0\x01\x02\x01\x01\x01\x81f\x02\0\x01\x03\x01\0\x01\0\x01\x83red\x04\x04\x01'
            b'\x03\x01\x06\x01\0\x01\x07\x01\x04\x01\xff\0\r\0\0\0\t\0\x02\0P\0\xe9\xdf0\x06a\x1a\n"')
     assert c.pipeline([("XLEN", "x"), ("XADD", "x", "13-*", "f", 1), ("XLEN", "x")]) == [0, b"13-1", 1]

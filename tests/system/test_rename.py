@@ -1,4 +1,4 @@
-"""RENAME of a large value inside a shard is logged by its names. Every reader of the WAL still ends up with the value."""
+"""Within a shard, RENAME of a large value logs only the two key names. Every reader of the WAL must still end up with the value."""
 import json
 import shutil
 from pathlib import Path
@@ -51,7 +51,7 @@ def logged(c):
 
 
 def rename_around(c, kinds):
-    """Through many slots, over a key that exists, and back to names that were used. Returns the number of renames."""
+    """Renames keys through many slots, over an existing key, and back to earlier names. Returns the number of renames."""
     for name in kinds:
         path = [name, *(f"{name}:{i}" for i in range(5)), f"{{{name}:4}}", f"{name}:1", f"{name}:last"]
         run(c, [["SET", path[3], "replaced"], *(["RENAMENX" if i == 0 else "RENAME", *path[i:i + 2]] for i in range(len(path) - 1)), ["SET", name, "new"]])
@@ -127,7 +127,7 @@ def test_change_capture_never_lacks_a_value(tmp_path):
         assert captured(c, "MATCH", "old") == [("SET", "old"), ("DEL", "old")]
         with pytest.raises(ReplyError, match="CURSORTOOOLD .* BGREWRITEAOF"):
             captured(c, "MATCH", "new")
-        c.call("RENAME", "new", "seen")  # While this is in use, the whole value is logged.
+        c.call("RENAME", "new", "seen")  # While change data capture is in use, RENAME logs the whole value.
         assert until(lambda: captured(c, "MATCH", "seen")) == [("SET", "seen")]
 
 

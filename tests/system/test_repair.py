@@ -1,4 +1,5 @@
-"""A damaged log: the start refuses, moonctl data says what a repair loses and cuts, the node serves the rest."""
+"""With a damaged WAL the node refuses to start. moonctl data reports what a repair would lose and truncates the WAL, and the node then
+serves the rest."""
 import glob
 import os
 import re
@@ -19,7 +20,7 @@ def run(*argv, **env):
 
 
 def state(folder):
-    """Every byte of the log."""
+    """Returns every byte of the WAL's files."""
     found = {}
     for path in sorted(glob.glob(os.path.join(folder, "log", "*"))):
         with open(path, "rb") as f:
@@ -47,7 +48,7 @@ def damage(folder, text):
 
 
 def write_keys(folder, shards):
-    """One frame for each key: a pass takes one request of a client that waits for each reply."""
+    """Writes each key in its own WAL frame, because an iteration takes only one request from a client that waits for each reply."""
     with start_moon(shards=shards, folder=folder, appendonly="yes") as moon, moon.client() as c:
         for i in range(KEYS):
             assert c.call("SET", f"key:{i:04}", VALUE) == b"OK"
@@ -55,7 +56,7 @@ def write_keys(folder, shards):
 
 @pytest.fixture(name="stopped")
 def fixture_stopped(tmp_path):
-    """A stopped node of one shard, damaged in the middle of its log: folder, file, offset."""
+    """Returns (folder, file, offset) for a stopped node of one shard whose WAL is damaged in the middle."""
     folder = str(tmp_path)
     write_keys(folder, 1)
     name, at = damage(folder, b"key:0200")
@@ -69,7 +70,7 @@ def refusal(folder, shards=1):
 
 
 def place_in(text, name):
-    """The offset that a message names in this file."""
+    """Returns the offset that a message names for this file."""
     found = re.search(re.escape(name) + r"\D+(\d+)", text)
     assert found, text
     return int(found.group(1))
@@ -133,7 +134,7 @@ def test_directive_cuts_at_the_start(stopped):
 
 
 def test_later_generations_are_set_aside(tmp_path):
-    """Damage in an ended generation: what was written after it goes too, as files that can still be looked at."""
+    """After damage in an ended generation, the later generations are dropped too. Their files are set aside for inspection."""
     folder = str(tmp_path)
     write_keys(folder, 1)
     with start_moon(shards=2, folder=folder, appendonly="yes") as moon, moon.client() as c:

@@ -1,4 +1,4 @@
-"""A repository of backups: whose it is, what prune may remove, and a store that fails."""
+"""Tests a backup repository: who owns it, what prune may remove, and a store that fails."""
 import glob
 import itertools
 import os
@@ -94,7 +94,7 @@ def test_credentials_are_renewed(form, tmp_path):
 
 @pytest.mark.timeout(3600)
 def test_no_failing_request_makes_a_verb_lie_or_delete(tmp_path):
-    """Each request of each verb fails in turn, in each way. The usual form tries a sample."""
+    """Each request of each moonctl verb fails in turn, in each possible way. The usual run tries only a sample."""
     with Bucket(page=2) as bucket, start_moon(shards=1, **OPTIONS) as node, start_moon(shards=1, **OPTIONS) as target:
         env = bucket.env
         call(node, "SET", "a", "backed up")
@@ -141,7 +141,7 @@ def test_no_failing_request_makes_a_verb_lie_or_delete(tmp_path):
 @pytest.mark.full
 @pytest.mark.timeout(1800)
 def test_no_failing_request_makes_the_archiver_lie(tmp_path):
-    """Only a store that confirms a piece and drops it is not noticed before the next trial restore."""
+    """The only fault that goes unnoticed until the next trial restore is a store that confirms a write and then drops it."""
     with Bucket(page=2) as bucket, start_moon(**OPTIONS) as node, start_moon() as target:
         def rounds():
             return call(node, "INFO", "commandstats").partition(b"backup.note:")[2].partition(b",")[0]

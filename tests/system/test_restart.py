@@ -33,5 +33,5 @@ def test_a_port_that_stays_taken_is_told(tmp_path):
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
-        with pytest.raises(StartFailed, match=r"(?s)\(status 1\).*Is another server using it"):  # The node gives up by itself.
+        with pytest.raises(StartFailed, match=r"(?s)\(status 1\).*Is another server using it"):  # The second node exits on its own.
             start_moon(folder=str(tmp_path), port=other.getsockname()[1])

@@ -1,4 +1,4 @@
-"""Backups of whole clusters, the archive of their logs, and `moonctl restore` into targets of another size."""
+"""Tests backups of whole clusters, the archive of their WALs, and `moonctl restore` into targets of another size."""
 import contextlib
 import glob
 import http.server
@@ -83,7 +83,7 @@ def define(client):
 
 def definitions_of(servers, workspace, then):
     with Anywhere(servers) as c:
-        space = c.call("WS", "INFO", workspace)  # From `keys` on it tells the use, which depends on the node that is asked.
+        space = c.call("WS", "INFO", workspace)  # From `keys` on, the reply shows usage, which depends on the node that is asked.
         return [c.call("FT.SEARCH", "papers", "first", "LIMIT", 0, 0), c.call("FT.DICTDUMP", "names"), c.call("ACL", "GETUSER", "clerk"),
                 space[:space.index(b"keys")], [c.call("TEMPORAL.GET", f"price:{name}", "AS_OF", then) for name in ("tea", "still", "new")],
                 c.call("TEMPORAL.HISTORY", "price:tea")]
@@ -399,7 +399,7 @@ def test_encrypted_data_stays_encrypted(tmp_path):
 
 
 def test_copies_of_directories_restore_together(tmp_path):
-    """That is the form of the backups of earlier versions: one for each primary."""
+    """Earlier versions made backups in this form: one directory copy for each primary."""
     with start_cluster(2, **OPTIONS) as source, Anywhere(source.nodes) as c, start_moon(**OPTIONS) as single:
         fill(c)
         folders = [tmp_path / "a", tmp_path / "b"]
@@ -434,7 +434,7 @@ def test_backups_of_the_last_release(tmp_path):
 
 
 def test_the_first_format_is_read():
-    """The fixture is an archived backup of two groups. It is never made again."""
+    """The fixture is an archived backup of two groups. It is never regenerated."""
     url = f"{ROOT}/tests/fixtures/backup-v1"
     done("backup", "verify", url)
     with start_moon() as node, node.client() as c:
@@ -584,7 +584,8 @@ def small_values(name):
 
 @pytest.mark.parametrize("shards", [1, 3])
 def test_keys_that_only_the_checkpoint_names_bypass_the_replay(shards, tmp_path):
-    """Each kind of later record must keep its keys out of the bypass, or the restore would have them as the checkpoint had."""
+    """A key that any kind of later WAL record touches must not bypass the replay, or the restore would have its old value from the
+    checkpoint."""
     kinds = [words[1].split(":")[1] for words in small_values("")]
     with start_moon(shards=shards, **OPTIONS) as source, source.client() as c, start_moon(shards=2, **OPTIONS) as target, target.client() as there:
         def restored_equal():
@@ -611,7 +612,8 @@ def test_keys_that_only_the_checkpoint_names_bypass_the_replay(shards, tmp_path)
         with start_moon(folder=str(tmp_path / "copy"), shards=shards, appendonly="yes", args=["--replay-for-restore", "yes"]) as scratch, scratch.client() as inside:
             bypassed = set(c.call("KEYS", "*")) - set(inside.call("KEYS", "*"))
         may_bypass = {f"{name}:{kind}".encode() for name in names[:2] for kind in kinds}
-        assert bypassed <= may_bypass and len(bypassed) > len(may_bypass) / 2  # A few may share a counter with another key.
+        # A few keys are replayed unnecessarily, because they share a counter with another key.
+        assert bypassed <= may_bypass and len(bypassed) > len(may_bypass) / 2
         there.call("SET", "still:own", 1)
         restore(backup, target, "--replace", "--prefix", "still:")
         assert contents(there) == contents(c)
@@ -650,7 +652,7 @@ def test_a_killed_archiver_goes_on_without_a_gap(tmp_path):
             with Running(tmp_path / "run.log", "backup", "run", url, "--interval", "50ms", "-p", node.port):
                 await_archive(url, now())
                 soon(lambda: 0 <= age(node, "backup_archive_age_seconds") <= 1)
-            # It was killed. A checkpoint would remove the WAL that it has not read, if the node did not keep that for it.
+            # The archiver was killed. A checkpoint would delete the WAL that it has not read yet, unless the node keeps that for it.
             c.pipeline([("RPUSH", "list", i), ("SET", f"k{i}", i)])
             moments.append((now(), contents(c)))
             c.call("DEL", f"k{i}")
@@ -742,7 +744,8 @@ def test_a_prune_beside_a_create_leaves_no_damaged_backup(s3, tmp_path):
         c.pipeline([("SET", f"k{i}", secrets.token_hex(200000)) for i in range(10)])
         sent = int(info(c, "stats")["total_net_output_bytes"])
         with Running(tmp_path / "slow.log", "backup", "create", url, "--max-rate", 1000000, "-p", node.port, env=s3.env) as slow:
-            soon(lambda: int(info(c, "stats")["total_net_output_bytes"]) > sent + 1000000)  # It has shared the old file by then.
+            # By then the backup already refers to the previous backup's file.
+            soon(lambda: int(info(c, "stats")["total_net_output_bytes"]) > sent + 1000000)
             slow.process.send_signal(signal.SIGSTOP)
             create(url, node, "--full", env=s3.env)
             done("backup", "prune", url, "--keep-last", 1, env=s3.env)

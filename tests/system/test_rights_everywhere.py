@@ -1,4 +1,4 @@
-"""Rights hold in search, graphs, queues and transactions, and end at once when they are taken away."""
+"""ACL permissions apply in search, graphs, queues and transactions, and revoking them takes effect at once."""
 import pytest
 
 from moonlib.admin import basic, start_with_admin

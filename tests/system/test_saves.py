@@ -1,4 +1,4 @@
-"""Dumps: what BGSAVE, SAVE and save points write is what redis-server reads, as of one moment, whatever happens meanwhile."""
+"""BGSAVE, SAVE and save points must write a dump that redis-server reads, and that shows one moment whatever happens meanwhile."""
 import os
 import signal
 import time
@@ -83,7 +83,7 @@ def large_contents(c):
 
 @pytest.mark.parametrize("shards", usually(3, of=(1, 3)))
 def test_large_values_come_in_pieces(shards, tmp_path):
-    """While they are saved others change, and at the end they do, too: the file has them as they were."""
+    """Other values change while the large ones are being saved, and finally the large ones do too. The file must have them as they were."""
     names = [f"{kind}{i}" for kind in ("list", "set", "hash", "zset", "string") for i in range(2)]
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
         c = node.client()
@@ -185,7 +185,7 @@ def test_without_a_log_a_signal_saves(tmp_path):
 
 @pytest.mark.parametrize("shards", (1, 3))
 def test_a_signal_saves_as_soon_as_clients_are_served(tmp_path, shards):
-    """Shards serve before the main thread knows that they do."""
+    """The shards start serving before the main thread knows that they do."""
     late = ["env", f"LD_PRELOAD={build_library('faulty_bell', tmp_path)}", "ASAN_OPTIONS=detect_leaks=0:verify_asan_link_order=0"]
     with start_moon(shards=shards, folder=str(tmp_path), prefix=late) as node:
         assert node.client().call("SET", "k", "answered") == b"OK"

@@ -1,4 +1,4 @@
-"""SCAN goes from shard to shard: a client sees one keyspace, and COUNT is what it gets."""
+"""SCAN goes from shard to shard, but a client sees one keyspace and gets COUNT keys per call."""
 import pytest
 
 from moonlib.setups import alternating, name_of
@@ -9,7 +9,7 @@ ALL = 10_000_000
 @pytest.fixture(name="c", params=[(setup, lending) for setup in alternating(1, 2, 4) for lending in ("yes", "no")],
                 ids=lambda param: f"{name_of(param[0])}-{param[1]}")
 def fixture_client(request, nodes):
-    """Without lending no shard sleeps for the others: each is asked by message."""
+    """Provides a client with borrowing on or off. With it off, every shard is asked by message."""
     setup, lending = request.param
     with nodes.get(*setup).client() as c:
         c.call("CONFIG", "SET", "shard-lending", lending)
@@ -67,7 +67,7 @@ def test_what_is_no_number_is_refused(c):
 
 
 def walk(c, *command, count):
-    """All that a scan returns to a client which keeps the cursor in a 32-bit int, as redis-cli does."""
+    """Returns everything that a scan gives a client which keeps the cursor in a 32-bit int, as redis-cli does."""
     seen, cursor = [], None
     while cursor != b"0":
         cursor, found = c.call(*command, cursor or 0, "COUNT", count)

@@ -1,5 +1,5 @@
-"""Scripts on nodes of one and of several shards: where they run, what is known everywhere, what ends them, what is left after a
-crash. Replies and errors beside redis-server: tests/compat/test_eval.py."""
+"""Tests scripts on one and on several shards: where they run, that every shard knows them, how they are killed, and what survives a crash.
+tests/compat/test_eval.py compares replies and errors with redis-server."""
 import hashlib
 import itertools
 import random
@@ -71,7 +71,7 @@ def test_a_script_is_known_everywhere(node):
 
 
 def test_flush_beside_scripts(node):
-    """Every answer is a right one or NOSCRIPT, whatever is flushed meanwhile."""
+    """Every reply is either correct or NOSCRIPT, whatever is flushed meanwhile."""
     stop, failures = threading.Event(), []
 
     def run(n):
@@ -127,7 +127,7 @@ def test_keys_of_several_shards(node):
 
 
 def test_keys_that_are_not_declared(node):
-    """Run again with all shards, as nothing was written yet."""
+    """A script that uses an undeclared key before it has written is run again with all shards."""
     keys = [tag + "n" for tag in tags(node)]
     with node.client() as c:
         for key in keys:  # This must work whichever shard the connection is on.
@@ -153,7 +153,7 @@ def test_keys_that_are_not_declared(node):
 
 @pytest.mark.parametrize("shards, lending", crossing([2, 4], ["yes", "no"]))
 def test_keys_that_turn_up_after_a_write(shards, lending):
-    """Whatever shard runs it, by whatever way it came there, nothing is left half done."""
+    """A script that uses an undeclared key after a write is never left half done, whichever shard runs it and however it got there."""
     with start_moon(shards=shards, args=["--shard-lending", lending]) as node, node.client() as c, node.client() as other:
         a, b = tags(node)[:2]
         for client, (first, second) in itertools.product((c, other), ((a, b), (b, a))):
@@ -217,7 +217,7 @@ def test_scripts_that_cross(node):
 
 
 def test_sums_are_kept(node):
-    """Transfers between keys of all shards by scripts, declared or not, while others read all of them at once."""
+    """Scripts transfer amounts between declared or undeclared keys of all shards, while other clients read all the keys at once."""
     keys = [tag + str(i) for tag in tags(node) for i in range(3)]
     transfer = ("local from, to, n = KEYS[1] or ARGV[2], KEYS[2] or ARGV[3], tonumber(ARGV[1]) "
                 "if tonumber(redis.call('get', from)) < n then return 0 end redis.call('decrby', from, n) redis.call('incrby', to, n) return 1")
@@ -264,7 +264,7 @@ def test_time_stands_still(node):
 
 
 def test_time_stands_still_when_other_shards_are_made_to_stand(node):
-    """They have gone on since the script began, and there its keys have that time."""
+    """The other shards' clocks have advanced since the script began, and the keys on each shard use that shard's time."""
     text = ("local a = redis.call('time') redis.call('set', KEYS[1], 'x', 'px', 1) for i = 1, 3000000 do end local seen = {} "
             "for _, k in ipairs(ARGV) do redis.call('set', k, 'x', 'px', 1) end for i = 1, 3000000 do end "
             "for i, k in ipairs({KEYS[1], unpack(ARGV)}) do seen[i] = redis.call('get', k) end "
@@ -288,7 +288,7 @@ def test_time_stands_still_when_other_shards_are_made_to_stand(node):
 
 
 def test_scripts_do_not_wait_for_keys(node):
-    """Since 7.2 they may ask."""
+    """As since Redis 7.2, scripts may call blocking commands, which return at once."""
     with node.client() as c:
         for call in ("'blpop', KEYS[1], 0", "'blmove', KEYS[1], KEYS[2], 'left', 'left', 0", "'bzpopmin', KEYS[1], KEYS[2], 0"):
             assert c.call("EVAL", f"return {{1, redis.call({call})}}", "2", *[tag + "none" for tag in (tags(node) * 2)[:2]]) == [1, None]
@@ -306,12 +306,12 @@ def answer(c):
 
 
 def until_busy(*others):
-    """One of them lives on the shard of the script."""
+    """Waits until one of the clients gets BUSY. One of them is served by the script's shard."""
     until(lambda: any(other.call_raw("PING").startswith(b"-BUSY") for other in others))
 
 
 def started(c, *words):
-    """Until the script runs, by CPU time."""
+    """Sends a script, and waits until the node's CPU time shows that it runs."""
     def cpu_ns():
         return sum(int(times.split()[0]) for times, in of_threads(c.pid, "schedstat").values())
 
@@ -380,7 +380,7 @@ def test_endless_functions_are_killed(shards):
 @pytest.mark.parametrize("shards", [1, 3])
 @pytest.mark.parametrize("way", ["SHUTDOWN", "signal"])
 def test_an_endless_script_that_wrote_does_not_hold_up_a_stop(shards, way, tmp_path):
-    """Nothing of it is kept, all that was answered is."""
+    """None of the script's writes survive, but everything that was acknowledged does."""
     with start_moon(shards=shards, args=LATE, folder=str(tmp_path), appendonly="yes") as node:
         c, other = node.client(), node.client()
         others = [node.client() for _ in range(shards)]
@@ -397,7 +397,7 @@ def test_an_endless_script_that_wrote_does_not_hold_up_a_stop(shards, way, tmp_p
 
 
 def test_who_comes_while_a_script_is_busy():
-    """A new connection may log in and end it; of a transaction nothing runs."""
+    """A new connection may log in and kill the script. No command of a transaction runs meanwhile."""
     with start_moon(args=[*LATE, "--requirepass", "secret"]) as node, node.client() as c, node.client() as queued, node.client() as other:
         c.call("AUTH", "secret")
         other.call("AUTH", "secret")
@@ -420,7 +420,7 @@ def test_who_comes_while_a_script_is_busy():
 
 
 def test_who_has_written_goes_on():
-    """Nothing tells a script when to end: if it was over too soon, a longer one is tried."""
+    """A script cannot be told when to end, so if it finished too soon, a longer one is tried."""
     script = "redis.call('set','a',1) for i = 1, tonumber(ARGV[1]) do end redis.call('set','b',1) return 6"
     with start_moon(args=LATE) as node, node.client(timeout=200) as c, node.client() as other, node.client() as third:
         for doubled in range(6):
@@ -471,7 +471,8 @@ def test_out_of_memory_is_refused_before_the_first_write():
         with pytest.raises(ReplyError, match="^OOM command not allowed when used memory > 'maxmemory'. script: [0-9a-f]{40}, on @user_script:1.$"):
             c.call("EVAL", "return redis.call('set','a','b')", 0)
         assert c.call("EVAL", "return redis.call('get','n')", 0) == b"1"
-        assert c.call("EVAL", "redis.call('del','n') return redis.call('set','a','b')", 0) == b"OK"  # The script must not run halfway.
+        # A script that has begun to write may continue despite the memory limit, so that it does not stop halfway.
+        assert c.call("EVAL", "redis.call('del','n') return redis.call('set','a','b')", 0) == b"OK"
         assert c.call("EVAL", "#!lua flags=allow-oom\nreturn redis.call('set','a','c')", 0) == b"OK"
         assert c.call("EVAL", "#!lua flags=no-writes\nreturn redis.call('get','a')", 0) == b"c"
         with pytest.raises(ReplyError, match="^OOM allow-oom flag is not set on the script"):
@@ -521,7 +522,7 @@ def test_a_script_is_whole_after_kill(tmp_path, shards, fsync):
 
 @pytest.mark.parametrize("shards", [1, 2])
 def test_effects_are_what_is_logged(tmp_path, shards):
-    """Random members, times to live, numbers: a restart finds what the script did, not what it would do now."""
+    """With random members, TTLs and numbers, a restart must find what the script did, not what it would do if it ran again."""
     text = ("for i = 1, 200 do redis.call('sadd', KEYS[1], i) end redis.call('spop', KEYS[1], 50) redis.call('spop', KEYS[1]) "
             "redis.call('set', KEYS[1] .. 't', tostring(math.random()), 'px', 1000000) redis.call('hset', KEYS[1] .. 'h', 'f', math.random(1000000))"
             "redis.call('hincrbyfloat', KEYS[1] .. 'h', 'f', '0.1')")

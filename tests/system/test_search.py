@@ -1,4 +1,4 @@
-"""FT.* as redis-py uses it, and what others fell into."""
+"""Tests FT.* as redis-py uses it, and the pitfalls that other implementations fell into."""
 import itertools
 import socket
 import struct
@@ -270,7 +270,7 @@ def test_explained_and_measured(db):
 
 
 def make_films(db):
-    """Words say a, b, c …; the vector says c, b, a."""
+    """Creates films that the text ranks a, b, c … and the vector ranks c, b, a."""
     db.execute_command("FT.CREATE", "films", "PREFIX", 1, "f:", "SCHEMA", "t", "TEXT", "kind", "TAG", "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2,
                        "DISTANCE_METRIC", "L2")
     texts = {"a": "war war war", "b": "war war peace", "c": "war peace love", "d": "peace", "e": "love"}
@@ -339,7 +339,7 @@ def test_a_map_has_each_name_once(node, db, query, name, value, more_fields):
 
 
 def test_many_questions_at_once(node, db):
-    """Searches, changes and drops of several connections, none of which waits for the others."""
+    """Several connections search, change and drop indexes without waiting for each other."""
     ft = make_fruit(db)
     stop, wrong = time.monotonic() + seconds(0.4), []
 
@@ -435,7 +435,7 @@ def test_what_is_optional_scores_only_if_all_of_it_matches(db):
 
 def test_expired_documents_are_not_counted_before_they_are_removed(db):
     make_films(db)
-    db.hset("f:a", "t", "war again")  # The document now has a second number in the index.
+    db.hset("f:a", "t", "war again")  # The rewritten document gets a second document number in the index.
     db.pexpire("f:b", 600_000)
     db.pexpire("f:c", 1)
     time.sleep(0.005)

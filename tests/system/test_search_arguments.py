@@ -1,4 +1,4 @@
-"""The corners of RediSearch's query language, options and steps, and the words of its errors."""
+"""Tests corner cases of RediSearch's query language, options and aggregation steps, and the wording of its errors."""
 import math
 import struct
 

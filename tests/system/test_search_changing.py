@@ -21,7 +21,7 @@ def document(key, n, status, text=None):
 
 
 def change_hot_documents(client, rng):
-    """Hot documents come first in every order while they are closed, and sometimes while they are open."""
+    """Changes the hot documents. They sort first in every order while their status is closed, and sometimes while it is open."""
     commands = []
     for _ in range(40):
         key, status = f"hot{rng.randrange(HOT)}", rng.choice(["open", "closed"])
@@ -55,7 +55,7 @@ def nearest(c):
 
 
 def many_nearest(c):
-    """This many hits are reported in several slices."""
+    """Runs a search with so many hits that they are reported in several slices."""
     for query in ("@status:{open}=>[KNN 2500 @v $b AS distance]", "@status:{open} @v:[VECTOR_RANGE 1e9 $b]=>{$YIELD_DISTANCE_AS: distance}"):
         check(hits(c.call("FT.SEARCH", "i", query, "SORTBY", "distance", "LIMIT", 0, 200, *ORIGIN)), 200)
 
@@ -115,7 +115,7 @@ def test_what_is_returned_matches(node, search, rounds):
 @pytest.mark.parametrize("shown", [(), ("LOAD", 1, "@n"), ("APPLY", "1", "AS", "one")], ids=["keys", "fields", "steps"])
 @pytest.mark.parametrize("rounds", [60, pytest.param(2000, marks=pytest.mark.full)])
 def test_a_fused_score_is_that_of_one_version(node, shown, rounds):
-    """One version is first by its words and has no near vector, and the other is the reverse."""
+    """One version of the document ranks first by text and has a distant vector, and the other is the reverse."""
     done = threading.Event()
     versions = [document("both", 1e6, "open", "rare"), document("both", 0, "open", "other")]
     query = ("FT.HYBRID", "i", "SEARCH", "rare", "VSIM", "@v", "$b", "FILTER", "@n:[0 0] | @n:[100 110]", *shown, *ORIGIN)
@@ -157,7 +157,7 @@ def test_a_cursor_judges_changed_documents_again(order):
 def test_a_cursor_finds_a_document_by_a_word_that_is_newer_than_the_cursor():
     with start_moon(shards=2) as node, node.client() as c:
         c.call("FT.CREATE", "i", *SCHEMA)
-        for others in (0, 3000):  # The second is more than a shard remembers.
+        for others in (0, 3000):  # 3,000 other changes are more than a shard remembers.
             c.pipeline([document(f"d{i}", i, "open", "word") for i in range(3)])
             _, cursor = c.call("FT.AGGREGATE", "i", "wor*", "ADDSCORES", "LOAD", "*", "SORTBY", 1, "@n", "WITHCURSOR", "COUNT", 1)
             c.call("HSET", "d2", "t", f"worn{others} " + " ".join(f"other{i}" for i in range(others)))
@@ -194,7 +194,7 @@ def test_a_document_that_matches_in_every_version_is_found(node, query, rounds):
 @pytest.mark.parametrize("procedure", ["db.idx.fulltext.queryNodes('N', 'open')", "db.idx.vector.queryNodes('N', 'v', 20, vecf32([0, 0]))"])
 @pytest.mark.parametrize("rounds", [9, pytest.param(300, marks=pytest.mark.full)])
 def test_cypher_finds_the_nodes_of_its_snapshot(procedure, rounds):
-    """In every version, 20 nodes are open and near. The statement pauses before it searches."""
+    """In every version of the graph, 20 nodes are open and near. The statement pauses before it searches."""
     done = threading.Event()
     turn = "MATCH (n:N) WHERE n.i < 100 WITH n, n.i % 5 = {} AS is SET n.t = CASE WHEN is THEN 'open' ELSE 'closed' END, " \
            "n.v = vecf32([CASE WHEN is THEN 1 ELSE 1000 END, n.i])"

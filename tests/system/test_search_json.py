@@ -1,4 +1,4 @@
-"""Indexes ON JSON: the replies of RediSearch, and searches beside a model while documents change."""
+"""Tests indexes ON JSON against RediSearch's replies, and against a model while documents change."""
 import json
 import random
 import struct

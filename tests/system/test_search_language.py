@@ -1,4 +1,4 @@
-"""Tests the syntax of RediSearch 8 and Valkey Search: dialects, words, shapes, scores, steps and long sorts."""
+"""Tests the syntax of RediSearch 8 and Valkey Search: dialects, words, geo shapes, scores, aggregation steps and long sorts."""
 import math
 import random
 import struct
@@ -91,7 +91,7 @@ def test_sounds_and_empty_texts(c):
 
 @pytest.mark.parametrize("system", ["FLAT", "SPHERICAL"])
 def test_shapes_agree_with_their_boxes(c, system):
-    """Boxes with odd corners never touch those with even ones, and are small enough for the sphere to be as the plane."""
+    """Boxes with odd corners never touch those with even ones, and are small enough to treat the sphere as a plane."""
     def box(parity):
         (x0, x1), (y0, y1) = [sorted(r.sample(range(parity, 40, 2), 2)) for _ in "xy"]
         return x0, y0, x1, y1

@@ -1,4 +1,4 @@
-"""Random documents, changes and queries: Moon finds what a look at every document finds, on any number of shards."""
+"""With random documents, changes and queries, Moon must find what a scan of every document finds, on any number of shards."""
 import random
 import struct
 
@@ -129,7 +129,7 @@ def test_indexes_are_in_a_dump(shards, then, tmp_path):
 
 
 def test_definitions_are_whole_or_gone_after_a_crash(tmp_path):
-    """They are in the log of each shard, as one transaction."""
+    """Index definitions are written to every shard's WAL as one transaction."""
     rng = random.Random(5)
     folder, names, made = str(tmp_path), [f"i{n}" for n in range(6)], set()
     for _ in range(6 if FULL else 4):
@@ -159,7 +159,7 @@ def blob(vector):
 
 @pytest.mark.parametrize("shards, kind", [(1, "HNSW"), (4, "HNSW"), (2, "FLAT")])
 def test_the_nearest_are_the_nearest(shards, kind):
-    """Among all, and among those that pass a filter, while vectors come, change and go."""
+    """Checks KNN over all documents and over those that pass a filter, while vectors are added, changed and removed."""
     rng = random.Random(shards)
     docs = {}
     with start_moon(shards=shards) as node, node.client() as c:

@@ -1,4 +1,4 @@
-"""A search has its place among the commands of its transaction, and shows only documents that match it."""
+"""A search runs at its position among the commands of its transaction, and shows only documents that match it."""
 import struct
 
 import pytest
@@ -111,7 +111,7 @@ def test_a_search_in_the_multi_of_a_cluster(primaries):
         assert multi(c, ("DEL", "d{b}"), search) == [1, [0]]
 
 
-MANY = 10_000  # The fields of so many hits are loaded in three batches.
+MANY = 10_000  # The fields of this many hits are loaded in three batches.
 ALL_IN_ORDER = ("FT.SEARCH", "i", "word", "SORTBY", "n", "RETURN", 1, "n", "LIMIT", 0, MANY)
 
 

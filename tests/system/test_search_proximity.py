@@ -1,4 +1,4 @@
-"""SLOP, INORDER and INFIELDS apply to every kind of term. A model judges random queries by trying all positions."""
+"""SLOP, INORDER and INFIELDS apply to every kind of term. A model checks random queries by trying all positions."""
 import itertools
 import random
 
@@ -8,7 +8,7 @@ from moonlib.resp import ReplyError
 from moonlib.server import start_moon
 
 WORDS = ["red", "reed", "rest", "blue", "blur", "green"]
-WIDE = [f"w{i}" for i in range(400)]  # More words than a pattern reads one by one.
+WIDE = [f"w{i}" for i in range(400)]  # These are more words than a pattern evaluates individually.
 
 
 @pytest.fixture(name="node", scope="module")
@@ -37,7 +37,7 @@ def found(c, query, options=""):
 
 
 def draw_term(rng):
-    """Returns its text, and the sequences of words that it matches."""
+    """Returns a random term's text, and the sequences of words that it matches."""
     a, b, other = rng.sample(WORDS, 3)
     return rng.choice([(a, {(a,)}), ("re*", {("red",), ("reed",), ("rest",)}), ("*ed", {("red",), ("reed",)}), ("%blux%", {("blue",), ("blur",)}),
                        ("w*", {(w,) for w in WIDE}), (f"({a}|{b})", {(a,), (b,)}), (f'"{a} {b}"', {(a, b)}), (f'("{a} {b}"|"{b} {other}")', {(a, b), (b, other)})])
@@ -56,7 +56,8 @@ def fits(words, terms, slop, in_order):
 def test_any_terms_are_as_near_as_the_model_says(c):
     rng = random.Random(165)
     docs = {i: [[rng.choice(WIDE if rng.random() < 0.3 else WORDS) for _ in range(rng.randrange(1, 9))] for _ in "tu"] for i in range(0, 9000, 30)}
-    fill(c, *("/".join(map(" ".join, docs.get(i, [["filler"]]))) for i in range(9000)))  # Each shard has two windows.
+    # With 9,000 documents, each shard's index has two windows of documents.
+    fill(c, *("/".join(map(" ".join, docs.get(i, [["filler"]]))) for i in range(9000)))
     for _ in range(80):
         texts, terms = zip(*(draw_term(rng) for _ in range(rng.randrange(2, 4))), strict=True)
         slop, in_order = rng.choice([(0, False), (2, False), (0, True), (1, True), (3, True), (None, True)])

@@ -1,4 +1,4 @@
-"""The links of vectors come back with a checkpoint, a dump and a full sync, and never bring back what has changed."""
+"""The links of the vector graph are restored from a checkpoint, a dump and a full sync, and never bring back stale data."""
 import random
 import shutil
 import struct

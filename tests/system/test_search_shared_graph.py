@@ -53,7 +53,7 @@ def graphs(c):
 
 
 def has_one_graph(c):
-    """Its walk meets the keys of all shards."""
+    """Returns whether there is one graph, with the documents of all shards linked into it."""
     [graph] = graphs(c)
     return graph["linked"] == DOCS and b"0" in [step[0] for step in graph["steps"]]
 
@@ -84,7 +84,7 @@ def test_filters_and_ranges(filled):
 @pytest.mark.parametrize("change", [("DEL",), ("HSET", "v", blob([9] * DIM)), ("PEXPIRE", 1)], ids=lambda change: change[0])
 @pytest.mark.parametrize("in_multi", [False, True])
 def test_a_search_sees_the_writes_before_it(filled, change, in_multi):
-    """More neighbours go than a walk has candidates."""
+    """More neighbours are removed than a graph walk has candidates."""
     c = filled
     gone = nearest(POINTS[7], count=45)
     c.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
@@ -111,13 +111,13 @@ def test_as_of_gives_each_shard_its_own_filter():
 
 
 def test_near_copies_on_several_shards():
-    """Their codes are equal, so each shard has to hand its floats to the others."""
+    """The vectors' quantized codes are equal, so each shard has to pass its full floats to the others."""
     r = random.Random(2)
     originals = [[r.gauss(0, 1) for _ in range(32)] for _ in range(100)]
     points = [[x + r.gauss(0, 0.001) for x in originals[n % 100]] for n in range(DOCS)]
     with start_moon(shards=4) as node, node.client() as c:
         fill(c, points)
-        until(lambda: recall(c, points=points, step=41) > 0.95)  # Each query has another original.
+        until(lambda: recall(c, points=points, step=41) > 0.95)  # With this step, each query is a copy of a different original.
 
 
 def test_a_flush_frees_the_graph_and_all_shards_join_the_next():

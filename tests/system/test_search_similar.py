@@ -62,7 +62,7 @@ def test_sparse_vectors_are_ranked_by_their_dot_product(c):
 
     create(c)
     for step in range(400):
-        if step == 200:  # With one shard, the later documents are in a second window.
+        if step == 200:  # With one shard, these fillers push the later documents into the index's second window.
             c.pipeline([("HSET", "filler", "t", i) for i in range(4100)])
         key, change = f"d:{rng.randrange(90)}", rng.random()
         if change < 0.7:
@@ -137,7 +137,8 @@ def test_a_semantic_cache(node, c):
 
     hit = [1, b"cache:a", [b"__vec_score", b"0.25", b"cache_hit", b"true", b"answer", b"cached"]]
     with node.client(resp=3) as resp3:
-        assert ask(5, "RETURN", 1, "answer") == hit == ask(5, "RETURN", 1, "answer", client=resp3)  # This is the hit although d:5 is nearer.
+        # The cached entry is the hit, although d:5 is nearer.
+        assert ask(5, "RETURN", 1, "answer") == hit == ask(5, "RETURN", 1, "answer", client=resp3)
     assert column(ask(0), "cache_hit", bytes) == [(f"d:{i}", b"false") for i in range(3)]
     assert len(ask(0, "FALLBACK", "KNN", 12, "NOCONTENT")) == 1 + 12
     assert column(ask(0, "FILTER", "@kind:{odd}", "LIMIT", 1, 5), "__vec_score") == [("d:3", 9), ("d:5", 25)]

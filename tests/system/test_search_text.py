@@ -1,4 +1,4 @@
-"""Text shown, spelling and suggestions, as redis-py uses them."""
+"""Tests highlighting and summaries, spelling and suggestions, as redis-py uses them."""
 import pytest
 import redis
 from redis.commands.search.field import TagField, TextField

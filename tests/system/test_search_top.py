@@ -1,4 +1,4 @@
-"""Pruned searches return what unpruned ones do, and wide patterns find all that their words and tags find."""
+"""Pruned searches must return what unpruned ones do, and a pattern that matches many words or tags must find all their documents."""
 import collections
 import fnmatch
 import itertools
@@ -11,14 +11,14 @@ import pytest
 from moonlib.server import start_moon
 from moonlib.together import client_of, together
 
-DOCS = 24_000  # Several windows on each shard.
+DOCS = 24_000  # This many documents fill several windows of the index on each shard.
 WORDS = [f"w{i}" for i in range(400)] + ["run", "runs", "running"]
 WEIGHTS = list(itertools.accumulate([1 / (i + 1) for i in range(400)] + [0.2] * 3))
 SCHEMA = ("SCHEMA", "t", "TEXT", "h", "TEXT", "WEIGHT", 3, "sku", "TAG", "n", "NUMERIC", "s", "SPARSE")
 
 
 def sparse(rng, count):
-    """Low dimensions are common and light, as the terms of a learned sparse model are."""
+    """Returns a sparse vector whose low dimensions are common and have small weights, like the terms of a learned sparse model."""
     dimensions = {int(300 * rng.random() ** 4) for _ in range(count)}
     return b"".join(struct.pack("<If", d, rng.uniform(-0.2, 1) * (d + 1) / 30) for d in dimensions)
 
@@ -30,7 +30,7 @@ def make(rng, longest):
 
 @pytest.fixture(name="world", scope="module", params=[1, pytest.param(3, marks=pytest.mark.full)])
 def fixture_world(request):
-    """Later texts are longer, so the average length has drifted since the first blocks were rated."""
+    """Later texts are longer, so the average length has drifted since the first blocks' score bounds were computed."""
     rng, docs, commands = random.Random(request.param), {}, []
     for i in range(DOCS * request.param):
         key, change = f"d{i}", rng.random()
@@ -64,7 +64,7 @@ def test_the_first_hits_are_those_of_an_unpruned_search(world):
     for _ in range(60):
         order = rng.choice([(), (), (), ("SCORER", "TFIDF"), ("SORTBY", "n"), ("SORTBY", "n", "DESC")])
         search, count = ("FT.SEARCH", "i", random_query(rng), "NOCONTENT", "WITHSCORES", *order), rng.choice([1, 10, 50])
-        # A search that keeps every match never has a bar.
+        # A search that keeps every match has no score threshold, so nothing is pruned.
         whole = c.call_raw(*search, "LIMIT", 0, 2 * len(docs)).split(b"\r\n", 2 + 4 * count)
         total = int(whole[1][1:])
         first = whole[2:2 + 4 * min(count, total)]
@@ -148,13 +148,13 @@ def test_long_steps_that_run_in_slices_lose_nothing(shards):
         reducers = "REDUCE TOLIST 1 @n REDUCE COUNT_DISTINCT 1 @n REDUCE QUANTILE 2 @n 0.25 REDUCE QUANTILE 2 @n 0 REDUCE QUANTILE 2 @n 1"
         listed, *figures = c.call("FT.AGGREGATE", "i", "*", "GROUPBY", 0, *reducers.split())[1][1::2]
         assert (sorted(map(int, listed)), [int(figure) for figure in figures]) == (list(range(docs)), [docs, docs // 4 - 1, 0, docs - 1])
-        for offset, count in (0, 10000), (docs - 1000, 1000):  # The second is a short page of many hits.
+        for offset, count in (0, 10000), (docs - 1000, 1000):  # The second case is a short page from many hits.
             page = c.call("FT.SEARCH", "i", "*", "SORTBY", "n", "RETURN", 1, "n", "LIMIT", offset, count)
             assert page[1:] == [part for i in range(offset, offset + count) for part in (b"%d" % i, [b"n", b"%d" % i])]
             rows = c.call("FT.AGGREGATE", "i", "*", "LOAD", 1, "@shown", "SORTBY", 2, "@n", "ASC", "LIMIT", offset, count)[1:]
             assert [int(row[row.index(b"shown") + 1]) for row in rows] == [-i for i in range(offset, offset + count)]
         roots = c.call("FT.AGGREGATE", "i", "*", "APPLY", "sqrt(@n - 39991)", "AS", "r", "GROUPBY", 0, "REDUCE", "QUANTILE", 2, "@r", 0.5)
-        assert roots[1][1] == b"2"  # Most of them are NaN.
+        assert roots[1][1] == b"2"  # Most of the square roots are NaN.
         fused = c.call("FT.HYBRID", "i", "SEARCH", "@n:[7 7]", "VSIM", "@v", "$b", "KNN", 2, "K", 3000, "COMBINE", "RRF", 2, "WINDOW", 3000, "LIMIT", 0, 3, *origin)
         assert (fused[1], [row[1] for row in fused[3]]) == (3000, [b"7", b"0", b"1"])
 
@@ -178,5 +178,5 @@ def test_the_fields_of_all_hits_together_count_for_the_work_budget():
         c.pipeline([("HSET", i, "n", i, "text", "x" * 1000) for i in range(30000)])
         c.call("CONFIG", "SET", "maxmemory-work", "16mb")
         assert c.call_raw("FT.SEARCH", "i", "*", "LIMIT", 0, 30000).startswith(b"-OOM the request needs more working memory")
-        for _ in range(4):  # Nothing stays counted.
+        for _ in range(4):  # Repeat, to check that no working memory stays accounted after a search.
             assert len(c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 5000)) == 1 + 2 * 5000

@@ -1,4 +1,4 @@
-"""No answer of FT.* is a part of the truth: not while an index is built, not in its digits, and not for a missing value."""
+"""FT.* never gives a partial answer: not while an index is being built, not by dropping digits, and not for a missing value."""
 import random
 import struct
 

@@ -1,4 +1,4 @@
-"""The words of an index come back with a checkpoint, a dump and a full sync, and the index then answers as one that was built anew."""
+"""An index's text data is restored from a checkpoint, a dump and a full sync, and must then answer like a rebuilt index."""
 import json
 import os
 import random
@@ -97,7 +97,7 @@ def log_of(folder):
 
 @pytest.fixture(name="saved", scope="module")
 def fixture_saved(tmp_path_factory):
-    """A folder with a checkpoint and a dump of the same documents, and their order."""
+    """Returns a folder with a checkpoint and a dump of the same documents, and the order of those documents."""
     folder = tmp_path_factory.mktemp("saved")
     with start(folder) as node, node.client() as c:
         c.call("FT.CREATE", "i", *SPREAD)
@@ -298,7 +298,7 @@ def test_a_full_sync_in_a_cluster(shards):
 
 
 def pieces_of(dump):
-    """Yields where each piece's head is in an uncompressed dump."""
+    """Yields the offset of each piece's header in an uncompressed dump."""
     mark = struct.pack("<BBIII", 1, 0, 16, 4, 1) + b"0" + struct.pack("<I", 1) + b"i" + struct.pack("<I", 38)
     at = -1
     while (at := dump.find(mark, at + 1)) >= 0:
@@ -339,7 +339,7 @@ def test_a_damaged_part_is_built_again(tmp_path, damage, said):
 
 @pytest.mark.parametrize("shards", [1, 3])
 def test_an_old_dump(tmp_path, shards):
-    """If this fails because documents get other words now, raise ANALYSIS_VERSION in engines/search/text/saved.c."""
+    """If this fails because documents are split into other words, raise ANALYSIS_VERSION in engines/search/text/saved.c."""
     shutil.copy(FIXTURES / "words-v1/dump.rdb", tmp_path)
     with start(tmp_path, shards, ["--save", ""], appendonly="no") as node, node.client() as c:
         assert restored(c) == 300 or "another version" in log_of(tmp_path) or "another stemmer" in log_of(tmp_path)

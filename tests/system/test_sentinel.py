@@ -1,4 +1,4 @@
-"""Clients of Redis Sentinel, and other habits of Redis Cluster that clients rely on."""
+"""Tests clients of Redis Sentinel, and other behaviour of Redis Cluster that clients rely on."""
 import pytest
 import redis
 

@@ -26,7 +26,7 @@ class Run:
     """`sh deploy/setup run` in a process group of its own, as a terminal starts it."""
 
     def __init__(self, port, *words, **more):
-        # The build it finds is the one under test: MOON_… of the runner are not for the node.
+        # Drop the test runner's MOON_… variables, which are not meant for the node. The script finds the build under test by itself.
         env = {k: v for k, v in os.environ.items() if not k.startswith(("MOON", "MAKE"))}
         self.process = subprocess.Popen(["sh", "deploy/setup", "run", *words], cwd=ROOT, start_new_session=True,
                                         stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
@@ -49,7 +49,7 @@ class Run:
             self.output += chunk.decode(errors="replace")
 
     def interrupt(self):
-        """Ctrl-C: the terminal signals the whole group. The exit status."""
+        """Imitates Ctrl-C by signalling the whole process group, and returns the exit status."""
         os.killpg(self.process.pid, signal.SIGINT)
         self.output += self.process.communicate(timeout=60)[0].decode(errors="replace")
         return self.process.returncode
@@ -66,7 +66,7 @@ class Run:
 
 @pytest.fixture(name="start")
 def fixture_start():
-    """Starts runs; ends them, and removes their data, whatever happens."""
+    """Provides a function that starts runs. They are stopped and their data removed whatever happens."""
     runs = []
 
     def start(port, *words, **more):
@@ -127,7 +127,7 @@ def test_the_data_of_a_cluster_is_there_again(start):
 
 
 def free_ports(count):
-    """The first of so many in a row."""
+    """Returns the first of `count` consecutive free ports."""
     while True:
         ports = [free_port() for _ in range(count)]
         if ports[-1] - ports[0] == count - 1:
@@ -135,7 +135,7 @@ def free_ports(count):
 
 
 def without(program, folder):
-    """A PATH on which that program is missing."""
+    """Returns a PATH that lacks this program."""
     for where in os.environ["PATH"].split(":"):
         for name in os.listdir(where) if os.path.isdir(where) else ():
             if name != program and not os.path.lexists(folder / name):
@@ -199,7 +199,7 @@ def test_help_names_the_words():
 
 
 def fake_tools(folder, **scripts):
-    """A PATH on which these commands are scripts of ours."""
+    """Returns a PATH on which these commands are replaced by the given scripts."""
     for name, body in scripts.items():
         path = folder / name.replace("_", "-")
         path.write_text("#!/bin/sh\n" + body + "\n")

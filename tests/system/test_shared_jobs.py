@@ -1,4 +1,4 @@
-"""Long reads of one vector set or graph go on in slices, on any shard's thread, while their key changes, is replaced or is deleted."""
+"""Long reads of one vector set or graph run in slices, on any shard's thread, while their key is changed, replaced or deleted."""
 import random
 import select
 import struct
@@ -30,7 +30,7 @@ def node(request):
 
 
 def beside(node, read, write, rounds):
-    """Several clients read so many times, and one writes meanwhile. A reader may leave a request unanswered."""
+    """Several clients each read `rounds` times while one writes. A reader may disconnect with a request unanswered."""
     reading = list(range(READERS))
 
     def reader(c):

@@ -1,4 +1,4 @@
-"""Filters and sketches: the replies and dumps of Redis, their error bounds, and every way by which they are kept or copied."""
+"""Tests filters and sketches: Redis's replies and dumps, their error bounds, and every way of persisting or copying them."""
 import base64
 import bisect
 import collections

@@ -14,7 +14,8 @@ from moonlib.slots import key_on, shards_of
 from moonlib.together import of_threads, until, until_at_rest
 
 SHARDS = [1, 2, 4]
-LONG_EDGES_US = [(((1 << 26) + (1 << 19) << k) - 1) // 1000 for k in range(10)]  # The edges are 67633, 135266, and so on.
+# The upper edges of the histogram's buckets for long calls: 67633, 135266, and so on.
+LONG_EDGES_US = [(((1 << 26) + (1 << 19) << k) - 1) // 1000 for k in range(10)]
 
 
 @pytest.fixture(scope="module", params=SHARDS, ids=lambda n: f"{n}-shards")
@@ -31,7 +32,7 @@ def oracle():
 
 @pytest.fixture
 def client(moon):
-    """A connection to an empty slow log that keeps everything."""
+    """Returns a connection to a node whose slow log is empty and records every command."""
     c = moon.client()
     c.call("FLUSHALL")
     everything(c)
@@ -108,12 +109,13 @@ def test_who_asked_is_known_wherever_it_ran(moon, client, lending):
 
 
 def test_who_left_is_nobody(moon, client):
-    """The entry comes home when its connection is gone."""
+    """The slow log entry returns from another shard after its connection has closed."""
     if shards_of(moon) == 1:
         return  # The command runs to its end before the node notices the close.
     client.call("CONFIG", "SET", "shard-lending", "no")
     sleeper = moon.client()
-    for _ in range(50):  # On a busy machine the sleep may begin after their commands, or end before they have left.
+    # Retry, because on a busy machine the sleep may begin after the other clients' commands, or end before those clients have left.
+    for _ in range(50):
         others = [moon.client() for _ in range(shards_of(moon))]
         sleeper.send(encode(["DEBUG", "SLEEP", "0.3"]))
         time.sleep(0.05)
@@ -134,7 +136,7 @@ def test_who_left_is_nobody(moon, client):
 
 
 def test_a_waiter_that_is_tried_elsewhere_is_nobody_elses(moon, client):
-    """Once the name was read of a connection that was gone."""
+    """A blocking command that runs on another shard must be logged under its own client, and never with the name of a closed connection."""
     shards = shards_of(moon)
     others = [moon.client() for _ in range(2 * shards)]
     for other in others:
@@ -205,7 +207,7 @@ def test_threshold(client):
 
 
 def calls_to_compare():
-    """Long arguments, many of them, and secrets: as one shard keeps them, so does Redis."""
+    """Returns calls with long arguments, many arguments and secrets, which a single shard must log just as Redis does."""
     tag = "{t}"
     return [
         ["SET", "k" + tag, "x" * 128], ["SET", "k" + tag, "x" * 129], ["SET", "k" + tag, b"\x00\xff" * 1000],
@@ -243,7 +245,7 @@ def test_errors_and_help(client):
 
 
 def histogram(client, *names):
-    """RESP3: name → (calls, {microseconds: calls so far})."""
+    """Returns name → (calls, {microseconds: cumulative calls}), read over RESP3."""
     found = client.call("LATENCY", "HISTOGRAM", *names)
     return {name: (doc[b"calls"], doc[b"histogram_usec"]) for name, doc in found.items()}
 
@@ -272,7 +274,8 @@ def test_histogram_puts_a_call_where_redis_does(client, oracle):
         everything(c)
         c.call("CONFIG", "RESETSTAT")
         c.call("DEBUG", "SLEEP", "0.05")
-        (took_us,) = [entry[2] for entry in c.call("SLOWLOG", "GET") if entry[3][0] == b"DEBUG"]  # It may be longer on a busy machine.
+        # The sleep may take longer on a busy machine, so read its real duration.
+        (took_us,) = [entry[2] for entry in c.call("SLOWLOG", "GET") if entry[3][0] == b"DEBUG"]
         flat = c.call("LATENCY", "HISTOGRAM", "debug")[1]
         assert took_us >= 50_000
         assert flat == [b"calls", 1, b"histogram_usec", [next(edge for edge in LONG_EDGES_US if edge >= took_us), 1]]
@@ -403,7 +406,8 @@ def test_the_acl_log_keeps_secrets(moon, client):
 # ---- stalls
 
 def busy_seconds(node, waiting_too=False):
-    """CPU time of all shards' threads. One that spins on a busy machine mostly waits for a CPU."""
+    """Returns the CPU time of all shard threads. `waiting_too` adds their time waiting for a CPU, which is most of a spinning thread's time
+    on a busy machine."""
     shards = [times for name, times in of_threads(node.pid, "comm", "schedstat").values() if name.startswith("shard-")]
     return sum(int(word) for times in shards for word in times.split()[:1 + waiting_too]) / 1e9
 
@@ -454,7 +458,7 @@ def test_a_shard_that_waits_for_the_disk_of_another_sleeps(faulty):
     f = faulty(2, "everysec", DEBUG)
     pair = Pair(f.node)
     writer, mover = pair.on(0), pair.on(1)
-    mover.call("PING")  # Shard 0 hands new connections over, so it must do that before it stalls.
+    mover.call("PING")  # Shard 0 hands new connections to the other shards, so connect before it stalls.
     f.tell("stall", log=0)
     writer.send(encode(["SET", pair.a, 1]))
     until_at_rest(f.node.pid)

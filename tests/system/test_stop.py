@@ -1,4 +1,4 @@
-"""How a node stops: what it executed is answered and kept, its log ends cleanly, its directory is free again."""
+"""Tests how a node stops. What it executed is answered and persisted, its WAL ends cleanly, and its directory is unlocked."""
 import re
 import select
 import signal
@@ -28,13 +28,13 @@ def log_is_whole(folder):
 
 
 def until_answers(*socks):
-    """Each has something to read: its node is at it."""
+    """Waits until each socket has something to read, which shows that the node is working on its requests."""
     until(lambda: len(select.select(socks, [], [], 0)[0]) == len(socks))
 
 
 class Pipeliner(threading.Thread):
-    """Sends INCR on its counters round robin, always `DEPTH` ahead of the replies, until the server says it is
-    enough. Then `replies` are those that came, `error` how it ended if not by an orderly close."""
+    """Sends INCR on its counters round-robin, always `DEPTH` ahead of the replies, until the server stops. `replies` then has those that
+    came, and `error` the cause if the connection did not close cleanly."""
 
     def __init__(self, number, port):
         super().__init__(daemon=True)
@@ -78,7 +78,7 @@ class Pipeliner(threading.Thread):
         self.socket.close()
 
     def expected(self):
-        """Value of each counter if what was answered is what was executed."""
+        """Returns each counter's value, assuming that exactly the answered commands were executed."""
         return [len(self.replies[k::COUNTERS]) for k in range(COUNTERS)]
 
 
@@ -111,7 +111,7 @@ def test_what_was_executed_is_answered_and_kept(tmp_path, io, shards, fsync):
 
 
 class Transactor(threading.Thread):
-    """MSETs over all shards, ten at a time, until its connection ends."""
+    """Sends MSETs over all shards, ten at a time, until its connection ends."""
 
     def __init__(self, number, port):
         super().__init__()
@@ -134,7 +134,7 @@ class Transactor(threading.Thread):
 
 @pytest.mark.parametrize("shards, fsync", crossing((2, 4), ("everysec", "always")))
 def test_transactions_are_answered_and_kept_whole(tmp_path, shards, fsync):
-    """Replies that wait for parts in other shards' logs at the stop."""
+    """At the stop, some replies are still waiting for their transaction's parts in other shards' WALs."""
     args = ["--appendfsync", fsync]
     node = start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args)
     try:
@@ -211,7 +211,7 @@ def test_a_client_that_does_not_read_does_not_hold_the_stop(io):
 
 
 def owed_at_a_stop(node, count):
-    """A connection that has read nothing of the replies to `count` writes, all of which have run."""
+    """Returns a connection that has not read any reply to its `count` writes, all of which have run."""
     c, watcher = node.client(), node.client()
     watcher.call("SET", "k", b"v" * 100_000)
     c.send(encode(["EVAL", "redis.call('INCR', 'n') return redis.call('GET', 'k')", 0]) * count)
@@ -241,8 +241,8 @@ def test_the_server_log_counts_the_replies_that_were_not_delivered(io):
 
 
 def read_to_the_end(s):
-    """How the replies begin, and whether the last is whole. They are taken apart when all is there: the node does not
-    wait for long."""
+    """Returns how each reply begins, and whether the last one is complete. It parses only after reading everything, because a stopping node
+    does not wait long."""
     data, at, replies = bytearray(), 0, []
     while piece := s.recv(1 << 20):
         data += piece
@@ -254,7 +254,8 @@ def read_to_the_end(s):
 
 @pytest.mark.parametrize("reads, io", crossing((True, False), IOS))
 def test_requests_that_a_shard_gave_back_are_run_and_kept_or_not_run(tmp_path, io, reads):
-    """Each shard is asked by a connection of the other for more than it sends ahead: by messages, so nothing is lent."""
+    """A connection of each shard asks the other shard for more data than it may have in flight. Borrowing is off, so all requests travel as
+    messages."""
     numbers, big = [key_on(s, 2, "list") for s in range(2)], [key_on(s, 2, "big") for s in range(2)]
     node = start_moon(shards=2, io=io, appendonly="yes", folder=str(tmp_path), args=["--shard-lending", "no"])
     try:
@@ -322,7 +323,7 @@ def test_when_shutdown_closes_its_connection_the_directory_is_free(tmp_path, io,
                 idle.call("PING")
                 c.send(encode(["SHUTDOWN"]))
                 assert c.read_all() == b""
-                # The idle one is not even closed yet: only the end of the process ends the wait for it.
+                # The idle connection is still open here. The old process waits for it until that process exits.
                 again = start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path))
             assert node.process.wait(60) == 0
             node = again
@@ -333,7 +334,7 @@ def test_when_shutdown_closes_its_connection_the_directory_is_free(tmp_path, io,
 
 
 def test_no_connection_is_served_once_the_stop_began(tmp_path):
-    """Whoever comes during the stop is closed, not kept waiting."""
+    """A connection that arrives during the stop is closed, not kept waiting."""
     with start_moon(shards=2) as node, node.client() as c:
         c.call("SET", "k", b"v" * (1 << 20))
         with socket.create_connection(("127.0.0.1", node.port)) as s:

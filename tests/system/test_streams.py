@@ -1,5 +1,5 @@
-"""Streams: what redis-server 7.0 does not know or does otherwise, and so is not in tests/compat. The replies of the tables are
-those of 8.8."""
+"""Tests the stream features that redis-server 7.0 lacks or handles differently, and that tests/compat therefore omits. The tables hold the
+replies of Redis 8.8."""
 import os
 import shlex
 import signal
@@ -185,7 +185,7 @@ LAG = [
 
 
 def plain(value):
-    """Texts for bytes, "-ERR …" for errors."""
+    """Converts bytes to strings, and errors to "-ERR …" strings."""
     if isinstance(value, ReplyError):
         return "-" + value.text.decode()
     if isinstance(value, bytes):
@@ -207,7 +207,7 @@ def test_replies(nodes, shards, io, table):
 
 
 def test_reading_what_others_left(nodes):
-    """XREADGROUP CLAIM: first what has been pending for long, with its idle time and number of deliveries, then new ones."""
+    """XREADGROUP CLAIM first returns long-pending entries, with their idle times and delivery counts, and then new ones."""
     with nodes.get(1, "epoll").client() as c:
         for i in range(1, 5):
             c.call("XADD", "x", f"{i}-0", "a", i)
@@ -231,7 +231,7 @@ def test_a_message_sent_twice_is_there_once(nodes):
         assert (facts[b"length"], facts[b"pids-tracked"], facts[b"iids-tracked"], facts[b"iids-added"], facts[b"iids-duplicates"]) == (3, 2, 3, 3, 2)
 
 
-# ---- who waits, and what happens to his stream
+# ---- Blocked readers and changes to their streams
 
 NO_GROUP, WRONG_TYPE = b"-NOGROUP", b"-WRONGTYPE"
 ENDS = [
@@ -291,7 +291,7 @@ def test_who_waits_gets_what_is_released(nodes):
 # ---- after a crash
 
 def state(client, keys):
-    """All there is to know, but for when consumers last asked."""
+    """Returns the streams' whole state, except when their consumers were last active."""
     def told(value):
         if isinstance(value, dict):
             return {name: told(one) for name, one in value.items() if name != b"seen-time"}

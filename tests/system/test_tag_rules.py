@@ -43,7 +43,7 @@ def test_a_rule_from_its_suggestion_to_its_removal(tmp_path):
         assert waiter.read_raw().startswith(b"-TRYAGAIN")
         slot = first.call("CLUSTER", "KEYSLOT", "{bull:mail:}")
         assert {node.call("CLUSTER", "KEYSLOT", key) for node in cluster.nodes for key in KEYS[:3]} == {slot}
-        for node in cluster.nodes:  # A cluster client may send these keys anywhere.
+        for node in cluster.nodes:  # A cluster client may send these keys to any node.
             queued = [("MULTI",), ("LPUSH", "bull:mail:wait", *KEYS), ("DEL", *KEYS), ("EXEC",)]
             assert node.client().pipeline([*queued, *[("EVAL", TAKE, 1, "bull:mail:wait")] * len(KEYS)])[4:] == [1] * len(KEYS)
         client.pipeline([("RENAME", KEYS[0], "bull:mail:first"), ("DEL", KEYS[1], KEYS[2]), ("MQ", "CREATE", "bull:mail:queue", "MAXDELIVERY", 1)])

@@ -1,4 +1,4 @@
-"""Fields in the server log, and slow commands as OpenTelemetry spans, by docs/operating/monitoring.md."""
+"""Tests the fields of the server log, and slow commands as OpenTelemetry spans (docs/operating/monitoring.md)."""
 import contextlib
 import http.server
 import json

@@ -1,4 +1,4 @@
-"""The history of keys, AS_OF in searches, valid time in graphs. tests/compat/test_as_of.py has random commands of all types."""
+"""Tests the history of keys, AS_OF in searches, and valid time in graphs. tests/compat/test_as_of.py runs random commands of all types."""
 import random
 import re
 import shlex
@@ -412,7 +412,8 @@ def test_a_rule_that_a_slow_script_makes_has_one_horizon_and_records_what_follow
 
 
 def test_all_shards_agree_on_the_horizon_of_a_new_rule():
-    """A restart or a full sync keeps the latest horizon, and would hide what a shard with an earlier one had shown."""
+    """All shards must start a rule's history at the same time. A restart or full sync keeps the latest start, and would hide what a shard
+    with an earlier one had shown."""
     with start_moon(shards=16, args=["--appendfsync", "always"]) as node:
         c, other = node.client(), node.client()
         c.call("TEMPORAL.RETAIN", "s:", DAY)

@@ -162,7 +162,7 @@ def test_a_workspace_leaves_connections_and_scripts_to_the_others():
 
 def test_the_series_of_a_compaction_policy_count_toward_the_key_quota():
     with start_moon(shards=2, args=["--ts-compaction-policy", "max:1M:1h;avg:1h:30d"]) as node:
-        for mode in [*MODES] * 5:  # Each has another prefix, and so other shards.
+        for mode in [*MODES] * 5:  # Each new workspace has another prefix, and so lands on other shards.
             c = Workspace(node, mode, "KEYS", 5).client()
             assert c.call("TS.ADD", "a", 1, 1) == 1
             assert "quota of 5 keys" in refusal(c, "TS.ADD", "b", 1, 1)

@@ -1,4 +1,4 @@
-"""Threads follow the load, a command holds only its own shards, and scripts run side by side."""
+"""Threads follow the load, a command pauses only its own shards, and scripts run in parallel."""
 import contextlib
 import os
 import re
@@ -34,7 +34,7 @@ def read(c):
 
 
 def on_each_thread(node, stack, shards):
-    """Under `shard-threads all`: a client of each worker."""
+    """Returns one client for each worker. It needs `shard-threads all`."""
     clients = [stack.enter_context(node.client()) for _ in range(shards)]
     found = {}
     for c in clients:
@@ -46,7 +46,7 @@ def on_each_thread(node, stack, shards):
 
 
 def begin_script(c, *words):
-    """Returns when it runs, by the node's CPU time."""
+    """Sends a script, and returns once the node's CPU time shows that it runs."""
     def cpu_ns():
         return sum(int(times.split()[0]) for times, in of_threads(c.pid, "schedstat").values())
 
@@ -131,7 +131,8 @@ def test_a_heavy_load_takes_more_threads():
 
 @pytest.mark.parametrize("io", IOS)
 def test_nothing_is_lost_while_clients_move(io):
-    """Sessions, queued transactions, halves of requests and large replies; and CLIENT LIST always has every client."""
+    """Moving connections between threads must keep sessions, queued transactions, partial requests and large replies. CLIENT LIST must
+    always show every client."""
     big = b"x" * 100_000
     with node_of(4, "shuffle", io=io, appendonly="yes") as node, node.client() as watcher, contextlib.ExitStack() as stack:
         clients = [stack.enter_context(node.client()) for _ in range(4)]
@@ -162,7 +163,7 @@ def test_the_target_of_a_redirect_stays_reachable():
 
 
 def test_a_script_holds_up_only_its_own_shards():
-    """Beside a script that spins on shard 0, the other shards run transactions, scripts that roam and commands with several keys."""
+    """While a script spins on shard 0, the other shards still run transactions, scripts that take more shards, and multi-key commands."""
     a, b, d = (key_on(s, 4) for s in (1, 2, 3))
     node = node_of(4, "all", "--busy-reply-threshold", "600000")
     with contextlib.ExitStack() as stack:
@@ -178,7 +179,7 @@ def test_a_script_holds_up_only_its_own_shards():
 
 @pytest.mark.parametrize("io", IOS)
 def test_a_script_on_all_shards_is_killed_from_any_connection(io):
-    """Also from those that were opened, or that asked, before it was over the threshold."""
+    """This includes connections that were opened, or that sent a request, before the script passed the busy threshold."""
     keys = [key_on(s, 3) for s in range(3)]
     with node_of(3, "all", "--busy-reply-threshold", "300", io=io) as node, contextlib.ExitStack() as stack:
         c, *old = on_each_thread(node, stack, 3)
@@ -205,7 +206,7 @@ def test_one_kill_ends_scripts_that_run_side_by_side():
 
 @pytest.mark.parametrize("threads", ["all", "shuffle"])
 def test_scripts_that_want_each_others_shards(threads, tmp_path):
-    """Each has written on its own shard when it wants another's. No increment is lost or made twice, also after a kill."""
+    """Each script has written on its own shard when it needs the other's. No increment may be lost or doubled, even after a kill."""
     keys = [key_on(s, 3) for s in range(3)]
     script = ("local seen = tonumber(redis.call('GET', KEYS[1]) or 0) for i = 1, 3000 do end redis.call('SET', KEYS[1], seen + 1) "
               "for i = 1, 3000 do end redis.call('DECR', ARGV[1]) local sum = 0 "
@@ -224,7 +225,8 @@ def test_scripts_that_want_each_others_shards(threads, tmp_path):
 
 
 def test_the_default_is_a_shard_for_each_cpu(tmp_path):
-    """Data of another number opens. A member of a cluster keeps its number, for it would lose its position."""
+    """Data written with another number of shards still opens. A cluster member keeps its old number, because it would otherwise lose its
+    replication position."""
     for name, args in (("alone", []), ("member", ["--cluster-enabled", "yes"])):
         (tmp_path / name).mkdir()
         with start_moon(shards=0, args=args) as node, node.client() as c:

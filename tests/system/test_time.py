@@ -1,4 +1,4 @@
-"""The time at which commands run: one for all of a pass, but a key lives as long as its client asks, whatever ran before."""
+"""All commands of one event-loop iteration share one time, but a key must still get its full TTL, whatever ran before it."""
 import threading
 import time
 
@@ -38,7 +38,7 @@ def test_what_comes_behind_a_slow_command_has_its_whole_time(node):
 
 
 def test_what_waited_while_all_shards_stood_has_its_whole_time(pair):
-    """Some of those that write are in a pass that began when they were to stand."""
+    """Some of the writes run in an iteration that began before all shards were paused, but they must still get their full TTL."""
     script = "redis.call('get', KEYS[2]) for i = 1, tonumber(ARGV[1]) do end"
     c, writers = pair.on(0), [pair.on(1) for _ in range(3)]
     done, late = threading.Event(), []
@@ -73,7 +73,7 @@ def test_what_waited_while_all_shards_stood_has_its_whole_time(pair):
 
 
 def test_time_does_not_go_back(pair):
-    """A shard comes out of a pass that took long, and works on one that has worked since: not earlier than that."""
+    """After a long iteration, a worker borrows a shard that has run commands since. It must not use a time earlier than that shard's."""
     late, writer = pair.on(0), pair.on(1)
     shown = 0
     for _ in range(20):
@@ -83,7 +83,7 @@ def test_time_does_not_go_back(pair):
         assert writer.pipeline([["SET", pair.b, "v", "PX", LIFE], ["SET", pair.b2, "seen"]]) == [b"OK"] * 2
         ok, seen, left = (read(late) for _ in range(3))
         assert ok == b"OK" and seen in (b"seen", None) and left <= LIFE
-        if seen:  # Otherwise the writer came too late.
+        if seen:  # If the GET saw nothing, the writer came too late for this round to count.
             assert left > LIFE / 2
             shown += 1
         assert writer.call("DEL", pair.b, pair.b2) == 2

@@ -1,4 +1,4 @@
-"""Time series: the replies of Redis, a model of samples and rules in every copy, and queries by labels over shards and nodes."""
+"""Tests time series: Redis's replies, a model of samples and rules in every copy, and queries by labels across shards and nodes."""
 import json
 import random
 import statistics
@@ -45,7 +45,7 @@ def test_recorded_replies_of_redis(c):
 
 
 class Model:
-    """One series with a rule for each of RULES, all in buckets of 50."""
+    """Models one series with a rule for each of RULES, all with buckets of 50."""
 
     def __init__(self, c, seed):
         self.rng, self.samples = random.Random(seed), {}
@@ -241,7 +241,7 @@ def test_offloaded_series_are_found_by_their_labels():
         blocking = count(c, "blocking_loads")
         assert c.call(*from_samples[0]) == wanted[3] and count(c, "blocking_loads") == blocking
         assert c.pipeline(from_labels + from_samples) == wanted and c.call("DEBUG", "DIGEST") == digest
-        for _ in range(3):  # A series that was only read goes back to the copy that the file still has.
+        for _ in range(3):  # A series that was only read is offloaded again by reusing its copy in the file.
             chill(c, *keys, SOURCE, DESTINATION)
             assert c.pipeline(from_labels + from_samples) == wanted
         chill(c, *keys, SOURCE, DESTINATION)

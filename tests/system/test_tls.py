@@ -61,7 +61,7 @@ def wait_log(node, pattern):
 
 
 def until_logged(node, pattern, provoke):
-    """One refusal a second is logged, and another may have been that one."""
+    """Provokes refusals until one is logged. Only one refusal a second is logged, and an earlier one may have used that up."""
     def logged():
         assert provoke()
         return re.search(pattern, node.log_tail())
@@ -132,7 +132,7 @@ def test_what_was_sent_before_the_end_is_answered(certs, node, pair):
 
 
 def test_sessions_are_resumed_and_know_their_user(certs, pair):
-    """On whatever shard the client comes back."""
+    """A TLS session is resumed whichever shard the client reconnects to."""
     alice = certs.make("alice", "DNS:alice", "/CN=alice")
     with secure_moon(certs, pair, "--tls-auth-clients-user", "CN") as node:
         with node.client() as root:
@@ -152,7 +152,7 @@ def test_sessions_are_resumed_and_know_their_user(certs, pair):
                 assert not s.session_reused
 
 
-# ---- who comes in
+# ---- Client authentication
 
 @pytest.mark.parametrize("ask", ["yes", "optional", "no"])
 def test_who_has_to_show_a_certificate(certs, pair, tmp_path, ask):
@@ -215,7 +215,7 @@ def test_versions_and_ciphers(certs, pair):
         assert client(node, context()).call("PING") == b"PONG"
 
 
-# ---- certificates change
+# ---- Certificate changes
 
 def serial_of(node, context):
     with client(node, context) as c:
@@ -289,10 +289,10 @@ def test_a_key_with_a_password(certs, pair, tmp_path):
                 start_moon(args=words)
 
 
-# ---- what is no TLS
+# ---- Clients that do not speak TLS
 
 def say(port, data, seconds=60):
-    """All that comes back."""
+    """Sends the data, and returns everything that comes back."""
     heard = b""
     with socket.create_connection(("127.0.0.1", port), timeout=seconds) as s:
         with contextlib.suppress(ConnectionError):  # The server may answer and close before everything is sent.
@@ -328,7 +328,7 @@ def test_garbage_behind_a_good_beginning(certs, node, pair):
 
 
 def test_who_does_not_finish_is_closed(certs, node, pair):
-    """However many they are, others are served meanwhile."""
+    """However many connections stall in the handshake, other clients are still served."""
     begin = time.monotonic()
     half = [socket.create_connection(("127.0.0.1", node.tls_port), timeout=60) for _ in range(100)]
     for s in half:

@@ -74,7 +74,7 @@ class Copies:
 
 @pytest.mark.parametrize("how", ((), ("BCAST",)), ids=("read", "bcast"))
 def test_no_copy_stays_old(node, how):
-    """Whatever overlaps: when all is quiet, what a client still keeps is what is stored."""
+    """However reads and writes overlap, once all is quiet every client's cache must equal the stored data."""
     keys = [b"k%d" % i for i in range(12)]
     stop = threading.Event()
 

@@ -40,7 +40,7 @@ def fixture_b(node):
 
 
 def run(client, *commands):
-    """None may fail. A command may be a line."""
+    """Runs the commands, none of which may fail. A command may be given as one string."""
     replies = client.pipeline([shlex.split(c) if isinstance(c, str) else c for c in commands])
     assert not [reply for reply in replies if isinstance(reply, ReplyError)]
     return replies
@@ -229,7 +229,7 @@ def fill(client, p, n):
 
 
 def small_command(rng, p, serial):
-    """One that needs no whole copy."""
+    """Returns a random command that does not need a copy of the whole value."""
     i = rng.randint(-3, 6)
     e, key = f"element-{i:024}", p + rng.choice("hzsltxvgbcm")
     return rng.choice([
@@ -429,7 +429,7 @@ def test_a_search_matches_all_documents_of_a_commit_or_none(shards):
 
 
 def test_a_repeated_search_is_answered_while_its_shard_waits_for_the_disk():
-    """The repeated search begins while held answers are released, and its own answer waits behind newer writes."""
+    """The repeated search begins while held replies are being released, and its own reply must wait for newer writes."""
     ended = []
 
     def commit(c):

@@ -92,7 +92,7 @@ def test_a_large_cluster_keeps_all_links_until_its_upgrade_is_finished():
                     assert to_python(parse(subscriber.read_raw()))[2].decode() == publisher.id
 
         upgrade_nodes(cluster.nodes[::2])
-        time.sleep(20)  # This is longer than a link may be idle at level 2.
+        time.sleep(20)  # This is longer than a link may stay idle at feature level 2.
         soon(lambda: all(len(node.call("CLUSTER", "LINKS")) == 33 for node in cluster.nodes))
         all_hear(cluster.nodes[-1])
         all_hear(cluster.nodes[-2])
@@ -119,7 +119,7 @@ def test_a_released_cluster_is_upgraded_under_load_goes_back_and_finishes():
         for step, node in enumerate(cluster.nodes):
             replace(node, None, groups)
             load.goes_on()
-            for group in groups:  # Old and new primaries pass it on to each other.
+            for group in groups:  # Old and new primaries pass the definition on to each other.
                 assert ask(group, "FT.DICTADD", "d0", f"{step}-{group[0].port}") == 1
             if step == 3:
                 refused = upgrade(node, "finish", "--yes")
@@ -305,7 +305,7 @@ def test_the_one_address_serves_through_an_upgrade_from_level_2():
         soon(lambda: all(node.info()["feature_level"] == "3" for node in cluster.nodes))
         assert front.pipeline(news) == [b"OK", 1, b"OK", b"OK"]
         front.call("CLIENT", "TRACKING", "OFF")
-        # Connections from before the upgrade get the rest, too.
+        # Connections from before the upgrade get the new features too.
         soon(lambda: front.call("SET", "b", 1) and select.select([listener.socket], [], [], 0.05)[0])
         assert front.pipeline([("TXN", "BEGIN"), ("INCR", "a"), ("TXN", "COMMIT")]) == [b"OK", 1, b"OK"]
         load.goes_on()

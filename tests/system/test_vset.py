@@ -1,4 +1,4 @@
-"""Vector sets, and through them what the keyspace does for every key type of an engine."""
+"""Tests vector sets, and through them the generic key commands on any engine's key type."""
 import ast
 import json
 import math
@@ -56,7 +56,7 @@ def info(c, name):
 
 
 def alike(ours, theirs):
-    """Equal in kind and content, but for the rounding of floats and the case of a command's name."""
+    """Returns whether two replies are equal in type and content, apart from float rounding and the case of a command's name."""
     if ours == theirs or ours.kind != theirs.kind or None in (ours.held, theirs.held):
         return ours == theirs
     if ours.is_aggregate:
@@ -246,7 +246,7 @@ def state(c):
 
 
 def test_kill_loses_nothing(tmp_path):
-    """From the log alone, then from a checkpoint that was written beside changes, each time with other shards."""
+    """The node recovers from the WAL alone, and then from a checkpoint written during changes, each time with another number of shards."""
     was = None
     for turn, shards in enumerate([2, 3, 1]):
         with start_moon(shards=shards, folder=str(tmp_path), appendonly="yes", args=DEBUG) as node, node.client(timeout=120) as c:
@@ -293,7 +293,7 @@ def links_of(c, key, elements):
 
 @pytest.mark.parametrize("way", ["dump", "checkpoint", "sync"])
 def test_links_come_back(tmp_path, way):
-    """Most elements were added twice, so a graph that is built anew has other links. A link to a removed element becomes another."""
+    """Most elements were added twice, so a rebuilt graph would have different links. A link to a removed element is replaced."""
     def same_links(copy):
         return sum(a >= b for a, b in zip(links_of(copy, HERE, sample), was, strict=True)) > 0.9 * len(sample)
     sample, appendonly = range(2, 2400), "yes" if way == "checkpoint" else "no"
@@ -336,7 +336,7 @@ FIELDS = ["a", "b", "n" * 70]
 
 
 def some_attributes(rng):
-    """The last of the 40 rare fields find no place in the index."""
+    """Returns random attributes. The last of the 40 rare fields do not fit in the attribute index."""
     return json.dumps({name: rng.choice(VALUES) for name in [*FIELDS, f"rare{rng.randrange(40)}"] if rng.random() < 0.8})
 
 
@@ -349,7 +349,7 @@ def some_filter(rng, depth=2):
 
 
 def test_the_index_of_attributes_loses_no_element(c):
-    """Sets of up to 256 elements have no such index, so two of them tell what the large one must find."""
+    """Sets of up to 256 elements have no attribute index, so two such sets show what the large one must find."""
     rng = random.Random(5)
     for changes in range(400), rng.sample(range(400), 200), rng.sample(range(400), 200):
         for n in changes:
@@ -370,10 +370,10 @@ def test_a_narrow_filter_needs_no_effort(c):
 
 
 def test_the_index_of_attributes_counts_as_the_sets_memory(c):
-    """Both texts are equally long, but the second is no JSON, and so it has no entries."""
+    """Both attribute texts are equally long, but the second is not JSON, so it has no index entries."""
     c.pipeline([("VADD", "k", "FP32", blob(i, 4), i, "SETATTR", '{"a": 1, "b": 2, "c": 3}') for i in range(1000)])
     until(lambda: c.call("VINFO", "k")[b"indexed"] == 1000)
-    c.call("VSETATTR", "k", 0, "")  # A write has the set measured again.
+    c.call("VSETATTR", "k", 0, "")  # A write makes the node measure the set's memory again.
     with_entries = c.call("MEMORY", "USAGE", "k")
     c.pipeline([("VSETATTR", "k", i, '["a": 1, "b": 2, "c": 3]') for i in range(1, 1000)])
     assert with_entries - c.call("MEMORY", "USAGE", "k") >= 3 * 999 * 16

@@ -1,5 +1,5 @@
-"""Connections that wait for room (in the mailbox of a busy shard, in the log of a slow disk) cost no CPU time
-and no unbounded memory, and go on as soon as there is some."""
+"""Connections that wait for capacity, in a busy shard's mailbox or a slow disk's WAL, use no CPU time and only bounded memory. They
+continue as soon as there is capacity."""
 import os
 import select
 import socket
@@ -51,7 +51,7 @@ def rss_bytes(pid):
 
 
 def by_shard(node):
-    """Two connections, the first on shard 0, the second on shard 1: they are dealt out in turn."""
+    """Returns a connection on shard 0 and one on shard 1, relying on round-robin assignment."""
     conns = [node.client() for _ in range(4)]
     for c in conns:
         c.call("PING")  # The reply shows that the connection has arrived.
@@ -60,7 +60,7 @@ def by_shard(node):
 
 
 def reader(c, count, errors):
-    """Takes replies while the test still sends."""
+    """Reads replies in a thread while the test is still sending."""
     def run():
         try:
             for _ in range(count):
@@ -77,7 +77,7 @@ def reader(c, count, errors):
 @pytest.mark.parametrize("bytes_each", (10, 15_000))
 @pytest.mark.parametrize("io", IOS)
 def test_who_waits_for_a_busy_shard_sleeps(io, bytes_each):
-    """Many small requests use up the credit, some of 15 KB the ring itself."""
+    """Many small requests use up the mailbox's credit for answers, and fewer requests of 15 KB fill the ring itself."""
     count = 12000 if bytes_each < 1000 else 400
     with start_moon(shards=2, io=io, args=["--enable-debug-command", "yes"]) as node:
         on_zero, on_one = by_shard(node)
@@ -114,7 +114,7 @@ def exchange(s, data, count):
 
 @pytest.mark.parametrize("io", IOS)
 def test_no_wake_is_missed_under_full_mailboxes(io):
-    """Both shards ask each other for more than their rings hold, for a while: no reply takes a second."""
+    """For a while, each shard sends the other more than its mailbox holds. No reply may take a second, as a missed wake would."""
     with start_moon(shards=2, io=io, args=["--enable-debug-command", "yes"]) as node:
         pair = by_shard(node)
         errors, threads = [], []
@@ -186,7 +186,7 @@ def test_who_waits_for_a_slow_disk_sleeps(monkeypatch, slow_disk, tmp_path, shar
     is_slow = tmp_path / "slow"
     monkeypatch.setenv("LD_PRELOAD", slow_disk)
     monkeypatch.setenv("SLOW_WHILE", str(is_slow))
-    # A node under ASan: it wants to be loaded first.
+    # ASan normally insists on being loaded before any preloaded library.
     monkeypatch.setenv("ASAN_OPTIONS", os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0")
     with start_moon(shards=shards, io="epoll", appendonly="yes") as node:
         monkeypatch.delenv("LD_PRELOAD")

@@ -1,4 +1,5 @@
-"""At the one address every command answers what one node with all data and clients would, or says why not (docs/operating/proxy.md)."""
+"""Through the cluster's single address, every command must answer as one node with all data and clients would, or explain why it cannot
+(docs/operating/proxy.md)."""
 import pathlib
 import re
 import struct
@@ -38,7 +39,7 @@ def heard(client):
 
 
 def test_every_command_without_keys_is_decided(nodes):
-    """A new command must be given its row in the manual's table, which is the moment to ask what it does among several nodes."""
+    """A new command must get a row in the manual's table, which forces a decision on what it does across several nodes."""
     table = pathlib.Path(ROOT, "docs/operating/proxy.md").read_text("utf-8").split("## How commands behave")[1].split("\n## ")[0]
     named = {name.lower() for row in re.findall(r"^\| ([^|]*) \|", table, re.MULTILINE) for name in re.split(r", | and ", row)}
     undecided = []

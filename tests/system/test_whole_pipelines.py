@@ -1,5 +1,4 @@
-"""Clients that write all they have to ask before they read the first reply, as most libraries do in a pipeline: the node reads on,
-and keeps the replies."""
+"""Most client libraries write a whole pipeline before they read the first reply. The node must keep reading and buffer the replies."""
 import re
 import resource
 import socket
@@ -23,7 +22,7 @@ def bulk(value):
 
 
 def write_all(node, requests, seconds=60):
-    """Without reading; a node that does not read either ends in a timeout."""
+    """Sends all requests without reading. If the node stops reading too, this times out."""
     s = socket.create_connection(("127.0.0.1", node.port))
     s.settimeout(seconds)
     s.sendall(requests)
@@ -31,7 +30,7 @@ def write_all(node, requests, seconds=60):
 
 
 def read_all(s, expected, times=1):
-    """Piece by piece, for it may be much."""
+    """Reads and compares the replies piece by piece, because they may be large."""
     for _ in range(times):
         at = 0
         while at < len(expected):
@@ -57,7 +56,7 @@ def test_many_small_replies(node):
 
 
 def test_large_values_both_ways(node):
-    """The next request is large and cannot be sent to its end while the reply is not read."""
+    """The next request is large, and the client does not read the previous reply until it has sent all of it."""
     keys = [f"big{i}" for i in range(8)]
     requests = b"".join(encode(["SET", key, key[-1] * BIG]) + encode(["GET", key]) for key in keys)
     read_all(write_all(node, requests), b"".join(b"+OK\r\n" + bulk(key[-1].encode() * BIG) for key in keys))
@@ -73,7 +72,7 @@ def test_transactions_and_commands_over_all_shards(node):
 
 
 def test_behind_a_command_that_waits(node):
-    """The client itself ends the waiting, but only when it has written."""
+    """The blocked command is released only after the client has written everything."""
     value = b"y" * (8 << 20)
     s = write_all(node, encode(["BLPOP", "jobs", "0"]) + encode(["SET", "after", value]) + encode(["GET", "after"]))
     with node.client() as c:
@@ -102,7 +101,7 @@ def test_what_was_written_runs_though_nobody_reads(node):
 
 
 def test_over_the_output_limit_the_connection_ends():
-    """That limit, and no other, is for clients that do not read."""
+    """Only client-output-buffer-limit closes a client that does not read."""
     with start_moon(args=["--client-output-buffer-limit", "normal 20mb 0 0"]) as node, node.client() as c:
         c.call("SET", "big", b"v" * (1 << 20))
         read_all(write_all(node, encode(["GET", "big"]) * 15), bulk(b"v" * (1 << 20)) * 15)
@@ -140,7 +139,7 @@ def test_replies_behind_a_backlog_do_not_gather_in_one_buffer():
         c.call("SET", "big", value)
         socks = [write_all(node, encode(["GET", "big"]) * count) for _ in range(2)]
         until(lambda: used_by_clients(c) > 90 << 20)
-        time.sleep(0.9)  # Once a second the node resumes clients that have room again. That must happen while they read.
+        time.sleep(0.9)  # Once a second the node resumes clients whose buffers have drained. That must happen while they read.
         with ThreadPoolExecutor() as pool:
             readers = [pool.submit(discard, s, len(bulk(value)) * count) for s in socks]
             while not all(reader.done() for reader in readers):
@@ -151,7 +150,8 @@ def test_replies_behind_a_backlog_do_not_gather_in_one_buffer():
 
 @pytest.mark.parametrize("shards", (1, 2))
 def test_of_little_memory_those_who_do_not_read_get_no_more_than_a_share(shards):
-    """A quarter of what the process may have. They wait, others go on, and each is served to its end when it reads."""
+    """Clients that do not read get at most a quarter of the process's memory limit. They wait while others continue, and each is served
+    completely once it reads."""
     value, count = b"v" * (1 << 20), 200
     with start_moon(shards=shards) as node, node.client() as c:
         limit_memory(node, c)

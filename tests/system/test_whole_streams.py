@@ -42,7 +42,7 @@ def build(client, key, shape):
 
 
 def write_in_all_ways(client, shapes):
-    """Returns how many streams that leaves."""
+    """Writes each stream shape in every way, and returns the number of streams that result."""
     for number, shape in enumerate(shapes.values()):
         for way, (begin, end) in enumerate([("PING", "PING"), ("MULTI", "EXEC"), ("TXN BEGIN", "TXN COMMIT")]):
             def name(tag, word, suffix=f"{number}.{way}"):
@@ -88,7 +88,7 @@ def test_a_moon_replica_knows_the_producers_of_a_copy():
 
 
 def without_delivery_times(client):
-    """CDC does not tell when XREADGROUP ran."""
+    """Returns the data without delivery times, because CDC does not report when XREADGROUP ran."""
     found = contents(client)
     for entry in found.values():
         for group in entry["value"]["groups"].values() if isinstance(entry, dict) else ():

@@ -1,4 +1,4 @@
-"""Workspaces (docs/guides/workspace.md). test_workspace_confinement.py goes through the command table."""
+"""Tests workspaces (docs/guides/workspace.md). test_workspace_confinement.py checks every command in the command table."""
 import pathlib
 import re
 import shutil

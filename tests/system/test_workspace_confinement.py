@@ -1,5 +1,5 @@
-"""Every command of the table, with arguments made from COMMAND DOCS: inside a workspace it is refused, or it answers as on a
-server of its own. Keys of the same names outside and in a neighbour workspace stay unread and unchanged."""
+"""Runs every command, with arguments generated from COMMAND DOCS, inside a workspace. It must be refused, or answer as on a dedicated
+server. Keys of the same names outside and in another workspace must stay unread and unchanged."""
 import functools
 import itertools
 import random
@@ -65,7 +65,7 @@ def calls(name, doc):
                          for optional in [0, 1, *[0.4] * (20 if FULL else 1)])
 
 
-WAYS = {  # Each way has the commands that run a call, and the index of the one that carries its reply.
+WAYS = {  # Each way to run a call has its commands, and the index of the one that carries the call's reply.
     "plain": lambda call: ([call], 0),
     "txn": lambda call: ([["TXN", "BEGIN"], call, ["TXN", "COMMIT"]], 1),
     "script": lambda call: ([["EVAL", "return redis.pcall(unpack(ARGV))", 0, *call]], 0),

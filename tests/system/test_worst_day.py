@@ -1,4 +1,5 @@
-"""No old, empty or foreign copy wins: damaged disks in a group, and a second site that takes over and gives back."""
+"""A stale, empty or foreign copy of the data must never win. Tests damaged disks in a group, and a second site that takes over and hands
+back."""
 import contextlib
 import itertools
 import os
@@ -73,7 +74,7 @@ def test_a_lone_primary_without_its_wal_waits_for_the_disk_or_for_consent(tmp_pa
         fill([node], "k")
         node.kill()
         shutil.move(wal, tmp_path / "log")
-        for _ in range(2):  # The WAL that the first start makes does not pass for the lost one.
+        for _ in range(2):  # Start twice, because the empty WAL that the first start creates must not be mistaken for the lost one.
             node.start()
             soon(advice)
             assert group_info(node)["recovery"] == "unproven" and "CLUSTERDOWN" in node.error("GET", "k1")
@@ -89,7 +90,7 @@ def test_a_lone_primary_without_its_wal_waits_for_the_disk_or_for_consent(tmp_pa
         soon(advice)
         assert node.call("CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
         node.kill()
-        node.start()  # A group without keys needs no consent.
+        node.start()  # A group without keys recovers without an operator's consent.
         done("health", "--wait", "60s", "-p", node.port)
         assert node.call("SET", "k", 1) == b"OK"
 
@@ -116,7 +117,7 @@ def test_a_primary_that_kept_no_wal_misses_none_until_it_has_had_one():
 
 
 def test_health_warns_of_a_ca_that_ends_before_its_certificates(tmp_path):
-    certs = Certificates(tmp_path)  # Its CA lasts two days.
+    certs = Certificates(tmp_path)  # The CA is valid for two days.
     with start_moon(args=["--tls-port", free_port(), *certs.args(certs.make("own", "DNS:own", days=90))]) as node:
         said = "".join(ctl("health", "-p", node.port)[1:])
         assert "the certificate of its CA ends in 2.0 days" in said and "its certificate" not in said
@@ -219,7 +220,7 @@ def has_reached(site, lengths):
 
 
 def force_cutover(follower, appender, target):
-    """The import is cut off in silence, and returns after the cutover. Only what it had not yet sent may be missing."""
+    """The import is silently cut off, and reconnects after the cutover. Only what it had not yet sent may be missing."""
     sent = appender.lengths()
     soon(lambda: has_reached(target, sent))
     follower.process.send_signal(signal.SIGSTOP)

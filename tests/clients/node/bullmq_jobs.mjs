@@ -1,4 +1,4 @@
-// BullMQ with its default settings at one address; test_proxy_queues.py says what it must do.
+// Runs BullMQ with its default settings against one address. test_proxy_queues.py describes what it must do.
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
 

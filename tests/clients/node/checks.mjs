@@ -1,4 +1,4 @@
-// What the programs of this folder share: each check prints one line.
+// Shared by the programs of this folder. Each check prints one line.
 //
 //     node PROGRAM.mjs PORT TLS_PORT CLUSTER_PORT CERTS [WORD]
 //
@@ -26,7 +26,7 @@ export async function until(truth, seconds = 20) {
     }
 }
 
-// Whoever started this program starts the server anew, on the same port and data, and answers when it serves.
+// Asks the test that started this program to restart the server on the same port and data, and waits until it serves.
 export function restart() {
     const lines = readline.createInterface({ input: process.stdin });
     return new Promise((done) => {

@@ -1,4 +1,4 @@
-// Job queues, socket.io and a rate limiter do their ordinary work.
+// Runs typical work of job queues, socket.io and a rate limiter.
 import assert from "node:assert/strict";
 import http from "node:http";
 
@@ -84,7 +84,7 @@ const checks = {
         const workers = range(4).map(() => new Bull("old", { redis: connection }));
         const killer = new Redis(connection);
         for (const worker of workers) {
-            worker.on("error", () => {}); // of the connection that is killed
+            worker.on("error", () => {}); // Ignore the error of the killed connection.
             worker.process(10, async (job) => done.add(job.data.n)).catch(() => {});
         }
         const add = (from) => queue.addBulk(range(1000).map((n) => ({ data: { n: from + n } })));

@@ -1,4 +1,4 @@
-// ioredis does its ordinary work, by itself and as the client of a cluster.
+// Runs typical work of ioredis, with a single node and with a cluster.
 import assert from "node:assert/strict";
 
 import { Cluster, Redis } from "ioredis";
@@ -169,7 +169,7 @@ const checks = {
         assert.equal(await c.get("kept"), "1");
         await until(async () => (await c.publish("news", "again")) === 1);
         await until(() => heard.length === 1);
-        await c.rpush("q", "job"); // ioredis asks again for what was not answered
+        await c.rpush("q", "job"); // ioredis resends the command that was not answered.
         assert.deepEqual(await popped, ["q", "job"]);
     },
 

@@ -1,4 +1,4 @@
-// node-redis does its ordinary work, by itself, as a pool and as the client of a cluster.
+// Runs typical work of node-redis, with one connection, with a pool and with a cluster.
 import assert from "node:assert/strict";
 
 import { createClient, createClientPool, createCluster, defineScript, WatchError } from "redis";
@@ -176,7 +176,7 @@ const checks = {
         await Promise.all([...Array(50)].map((_, i) => c.set(`k${i}`, String(i))));
         assert.equal(await c.get("k49"), "49");
         assert.equal(await c.mSet({ "{t}a": "1", "{t}b": "2" }), "OK");
-        assert.deepEqual(await c.mGet(["k1", "k2"]), ["1", "2"]); // asked in parts
+        assert.deepEqual(await c.mGet(["k1", "k2"]), ["1", "2"]); // The client splits this by slot.
         await assert.rejects(c.rename("k1", "k2"), /CROSSSLOT/);
         assert.deepEqual(await c.multi().incr("{t}a").get("{t}b").exec(), [2, "2"]);
         assert.equal(c.masters.length, 1);

@@ -27,7 +27,7 @@ def total(numbers):
     return sum(numbers)
 
 
-# A worker that says nothing for a second is dead, and each look at the queue looks for the dead.
+# A worker counts as dead after one second without a heartbeat, and every poll of the queue checks for dead workers.
 dramatiq.set_broker(RedisBroker(url=URL, heartbeat_timeout=1000, maintenance_chance=1000000))
 
 

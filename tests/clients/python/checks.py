@@ -1,4 +1,4 @@
-"""What the programs of this folder share: a check is a function, and each prints one line.
+"""Shared code of the programs in this folder. A check is a function, and each prints one line.
 
     python PROGRAM PORT TLS_PORT CLUSTER_PORT CERTS [WORD]
 
@@ -14,7 +14,7 @@ CHECKS = []
 
 
 class Skip(Exception):
-    """The server is older than what is checked."""
+    """The server is too old for the feature being checked."""
 
 
 def check(function):
@@ -23,7 +23,7 @@ def check(function):
 
 
 def restart():
-    """Whoever started this program starts the server anew, on the same port and data, and answers when it serves."""
+    """Asks the test that started this program to restart the server on the same port and data, and waits until it serves again."""
     print("restart", flush=True)
     assert sys.stdin.readline(), "nobody restarts the server"
 

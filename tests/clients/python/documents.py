@@ -125,7 +125,7 @@ def langgraph_store(server):
 
 @check
 def redis_om_models(server):
-    os.environ["REDIS_OM_URL"] = url(server)  # It is read at the import; the default is port 6379.
+    os.environ["REDIS_OM_URL"] = url(server)  # Redis OM reads this variable when it is imported, and otherwise uses port 6379.
     from redis_om import EmbeddedJsonModel, Field, JsonModel, SchemaDetector
 
     class Address(EmbeddedJsonModel, index=True):

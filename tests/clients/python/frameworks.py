@@ -1,4 +1,4 @@
-"""Job queues and Django Channels do their ordinary work, with workers in processes of their own."""
+"""Runs typical work of job queues and Django Channels, with the workers in separate processes."""
 import asyncio
 import contextlib
 import os
@@ -26,7 +26,7 @@ def prepare(server):
 
 @contextlib.contextmanager
 def worker(*argv):
-    """A process of that module; what it said is shown if the check fails."""
+    """Runs a worker process of the given Python module. Its output is shown if the check fails."""
     with tempfile.TemporaryFile("w+") as log:
         child = subprocess.Popen([sys.executable, "-m", *argv], cwd=HERE, stdout=log, stderr=log, start_new_session=True)
         try:

@@ -1,4 +1,4 @@
-"""FalkorDB's client and its LangChain package do their ordinary work."""
+"""Runs typical work of FalkorDB's client and its LangChain package."""
 import asyncio
 import datetime
 import pathlib

@@ -27,12 +27,12 @@ def prepare(server):
 
 
 def heard(subscriber, count):
-    """The next messages, without the confirmations."""
+    """Returns the subscriber's next `count` messages, without the subscription confirmations."""
     messages = [until(lambda: subscriber.get_message(timeout=1)) for _ in range(count)]
     return [(m["channel"], m["data"]) for m in messages]
 
 
-# ---- by itself
+# ---- A single node
 
 @check
 def types_come_back(server):

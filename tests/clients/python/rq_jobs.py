@@ -1,4 +1,4 @@
-"""RQ with its default settings at one address; test_proxy_queues.py says what it must do."""
+"""Runs RQ with its default settings against one address. test_proxy_queues.py describes what it must do."""
 import itertools
 import sys
 import time

@@ -1,4 +1,5 @@
-"""RedisVL and LangChain's Redis vector store do their ordinary work. Texts become vectors by their letters: no model is needed."""
+"""Runs typical work of RedisVL and LangChain's Redis vector store. Vectors are computed from the letters of a text, so no model is
+needed."""
 import asyncio
 import string
 
@@ -118,7 +119,7 @@ def redisvl_index_after_a_restart(server):
 def redisvl_cache_and_history(server):
     common = {"vectorizer": CustomVectorizer(embed), "redis_url": url(server)}
     SemanticCache("answers", ttl=600, **common).store("capital of france", "Paris")
-    cache = SemanticCache("answers", **common)  # This compares its schema with that of the index.
+    cache = SemanticCache("answers", **common)  # Opening the cache again compares its schema with that of the existing index.
     assert cache.check("the capital of france")[0]["response"] == "Paris" and not cache.check("buzz")
     history = SemanticMessageHistory("chat", **common)
     history.add_messages([{"role": "user", "content": "sweet melon"}, {"role": "user", "content": "a ripe kiwi"}])

@@ -1,12 +1,12 @@
-# What a worker of Sidekiq loads. SERVED_PORT in the environment is the server's.
+# The file that a Sidekiq worker loads. SERVED_PORT in the environment is the server's port.
 require "sidekiq"
 
-Redis.sadd_returns_boolean = false # as the next redis-rb has it; without, each call warns
+Redis.sadd_returns_boolean = false # the default of the next redis-rb; otherwise each call warns
 
 url = "redis://127.0.0.1:#{ENV.fetch("SERVED_PORT")}/0"
 Sidekiq.configure_server do |config|
   config.redis = { url: url }
-  config.options[:poll_interval_average] = 1 # seconds between looks for what is due
+  config.options[:poll_interval_average] = 1 # seconds between polls for scheduled jobs
 end
 Sidekiq.configure_client { |config| config.redis = { url: url } }
 

@@ -1,4 +1,4 @@
-# Sidekiq does its ordinary work, with a worker in a process of its own.
+# Runs typical work of Sidekiq, with a worker in a separate process.
 #
 #     ruby sidekiq_work.rb PORT …
 ENV["SERVED_PORT"] = ARGV[0]

@@ -1,23 +1,23 @@
-"""What the differential tests know of each family of commands: one file per family, found by listing this folder. It
-may hold any of these:
+"""Describes each family of commands for the differential tests. Each family is one file, found by listing this folder, and may define
+any of these:
 
-GENERATORS        command → functions that draw its arguments, by the pools of draw.py. Subcommands with keys stand under
+GENERATORS        command → functions that generate its arguments from the pools of draw.py. Subcommands with keys go by
                   their full name, as COMMAND LIST gives it: OBJECT|ENCODING. **Every data command needs one**, or a line in
                   one of the next three
-NOT_IN_REFERENCE  command → the version that brought it: redis-server 7.0 does not know it, tests/system tests it
+NOT_IN_REFERENCE  command → the version that added it: redis-server 7.0 does not know it, tests/system tests it
 TESTED_ELSEWHERE  command → where, and why not here
-COMING            command → with what it comes: Moon lacks it still. Who brings it takes it out
+COMING            command → the feature that will bring it: Moon still lacks it. Remove the line when you add it
 BESIDE            commands of other families that give this one's something to work on
-WEIGHTS           how often a command is drawn, 1.0 if not named. What empties the key space is rare, what fills it frequent
-BLOCKING          commands that wait
-ONE_SLOT          commands whose keys are drawn from one slot, as those of blocking ones are
-SPREAD_FREELY     commands that split by key: theirs lie anywhere
+WEIGHTS           how often a command is picked, 1.0 by default. Those that empty the keyspace are rare, those that fill it frequent
+BLOCKING          blocking commands
+ONE_SLOT          commands whose keys are picked from one slot, as those of blocking ones are
+SPREAD_FREELY     commands that are split by key, so their keys may be in any slots
 RULES             command → when two replies are the same, if not byte for byte (compare.py)
-ALONE             command → what checks a reply that is drawn by chance or comes in portions (pair.py)
+ALONE             command → the check of a reply that is random or comes in batches (pair.py)
 NOT_REPLACED      commands whose arguments are never replaced by junk, because the reference goes wrong on it
 NOT_NESTED        commands that are not compared inside of EXEC and scripts
 DIFFERENCES       between 7.0 and the 7.4 that Moon follows, each with its reason; one that is never met is an error
-INFO_DIFFERENCES  (command in lower case, what COMMAND INFO tells of it) → why 7.0 tells otherwise
+INFO_DIFFERENCES  (command in lower case, a field of COMMAND INFO) → why 7.0 reports it differently
 """
 import functools
 import importlib
@@ -32,7 +32,7 @@ def modules():
 
 @functools.cache
 def mapping(what):
-    """The dictionaries of that name as one."""
+    """Merges the dictionaries named `what` from all families."""
     joined = {}
     for name, module in modules().items():
         own = getattr(module, what, {})
@@ -44,5 +44,5 @@ def mapping(what):
 
 @functools.cache
 def listing(what):
-    """The lists or sets of that name as one list."""
+    """Concatenates the lists or sets named `what` from all families."""
     return [item for module in modules().values() for item in getattr(module, what, ())]

@@ -1,4 +1,4 @@
-"""Bitmaps and BITFIELD."""
+"""Generators for the bitmap commands and BITFIELD."""
 from compare import KnownDifference
 
 

@@ -1,4 +1,4 @@
-"""DUMP and RESTORE: payloads of both servers are read by both."""
+"""Generators for DUMP and RESTORE. Each server must read the other's payloads."""
 import struct
 
 from moonlib.resp import encode_one, parse
@@ -85,7 +85,7 @@ def has_readers(client, key):
 
 
 def check_dump(pair, command, oracle_raw, moon_raw):
-    """Each server is given the other's payload, and must hold then what it holds already."""
+    """Restores each server's DUMP payload on the other, where it must give the value that is already there."""
     oracle, moon = parse(oracle_raw), parse(moon_raw)
     why = shapes_differ(oracle, moon)
     if why or oracle.is_error or oracle.held is None:

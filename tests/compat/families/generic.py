@@ -1,4 +1,4 @@
-"""Keys of any type, and databases as a whole."""
+"""Generators for the commands on keys of any type, and on whole databases."""
 from compare import TIME_SLACK_MS, TIME_SLACK_SECONDS, KnownDifference, known, same_bag, same_encoding, same_reply, same_time
 from draw import scan_cursor, scan_options
 from moonlib.resp import encode_one, parse
@@ -54,7 +54,8 @@ RULES = {
     "KEYS": same_bag,
     "TTL": same_time(TIME_SLACK_SECONDS), "PTTL": same_time(TIME_SLACK_MS, 1000),
     "EXPIRETIME": same_time(TIME_SLACK_SECONDS), "PEXPIRETIME": same_time(TIME_SLACK_MS, 1000),
-    "OBJECT": same_time(TIME_SLACK_SECONDS),  # This is for IDLETIME. Encodings are compared where the type is known.
+    # This comparison is for OBJECT IDLETIME. Encodings are compared elsewhere, where the key's type is known.
+    "OBJECT": same_time(TIME_SLACK_SECONDS),
 }
 
 
@@ -103,5 +104,5 @@ TESTED_ELSEWHERE = {
     "WATCH": "test_multi_exec.py: it says nothing alone",
 }
 
-# Held against documented replies by tests/system/test_cluster.py.
+# tests/system/test_cluster.py compares these with their documented replies.
 NOT_IN_REFERENCE = {"CLUSTERSCAN": "Valkey 9.1", "OBJECT|TIER": "Moon"}

@@ -1,4 +1,5 @@
-"""Places. Members are found in another order than in Redis, which promises none; test_geo.py sees to ASC, DESC and ANY."""
+"""Generators for the geo commands. Members are found in a different order than in Redis, which promises none. test_geo.py tests ASC, DESC
+and ANY."""
 from compare import same_bag
 
 EDGES = [("180.1", "0"), ("0", "85.06"), ("abc", "0"), ("0", ""), ("nan", "1"), ("inf", "1")]
@@ -6,7 +7,7 @@ NAMES = [f"place{i}" for i in range(30)]
 
 
 def fine(d, low, high):
-    """Hardly ever the same one twice: of members equally far away COUNT may take any."""
+    """Returns a coordinate that almost never repeats, because COUNT may pick any of several members at the same distance."""
     return f"{low + (high - low) * d.rng.random():.6f}"
 
 

@@ -1,4 +1,4 @@
-"""Hashes."""
+"""Generators for the hash commands."""
 from compare import same_bag, same_pairs
 from draw import scan_cursor, scan_options
 from moonlib.resp import parse

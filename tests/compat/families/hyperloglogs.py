@@ -1,8 +1,8 @@
-"""HyperLogLog. Values that are corrupt: test_hyperloglog.py."""
+"""Generators for the HyperLogLog commands. test_hyperloglog.py tests corrupt values."""
 
 
 def hll_key(d):
-    """Mostly h0…: sets of their own. What other commands fill is no HyperLogLog."""
+    """Usually returns one of the keys reserved for HyperLogLogs, because the strings that other commands write are not valid ones."""
     return f"hll{d.below(12)}" if d.chance(0.95) else d.key("s")
 
 

@@ -1,4 +1,4 @@
-"""Lists."""
+"""Generators for the list commands."""
 from compare import KnownDifference, known
 from draw import timeout
 

@@ -1,4 +1,4 @@
-"""Commands about the server."""
+"""The server commands."""
 
 INFO_DIFFERENCES = {
     ("command|getkeys", "arity"): "-3 since 7.2: a command may have no arguments",

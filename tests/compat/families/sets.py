@@ -1,4 +1,4 @@
-"""Sets."""
+"""Generators for the set commands."""
 from compare import KnownDifference, same_bag
 from draw import scan_cursor, scan_options
 from moonlib.resp import parse

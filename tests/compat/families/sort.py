@@ -1,4 +1,4 @@
-"""SORT."""
+"""Generators for SORT."""
 from collections import Counter
 
 from moonlib.resp import encode_one, parse
@@ -10,7 +10,7 @@ GET = ["#", "s*", "i*", "h*->f1", "h*->1", "nosuch*", "nostar", "*", "h*->", "l*
 
 def options(d, by):
     words = d.some(["ALPHA"], ["DESC"], ["ASC"], ["LIMIT", d.index, d.index], ["GET", d.one(*GET)], ["GET", d.one(*GET)], probability=0.3)
-    if by and "ALPHA" not in words:  # Equal texts have no defined order.
+    if by and "ALPHA" not in words:  # BY is not combined with ALPHA, because elements with equal weight strings have no defined order.
         words += d.maybe(0.4, "BY", lambda: d.one(*BY))
     return words
 
@@ -35,20 +35,22 @@ def texts(node):
 
 
 def pack_again(pair, key):
-    """Redis gives a sorted set that it sorts the large encoding, whatever its size; Moon leaves it as it is."""
+    """Restores a sorted set's compact encoding on Redis. SORT there converts it to a skiplist whatever its size, whereas Moon leaves it
+    alone."""
     if all(client.call("TYPE", key) == b"zset" for client in (pair.o, pair.m)) and pair.m.call("OBJECT", "ENCODING", key) == b"listpack":
         pair.o.call("RESTORE", key, max(pair.o.call("PEXPIRETIME", key), 0), pair.o.call("DUMP", key), "REPLACE", "ABSTTL")
 
 
 def again(pair, command):
-    """Redis refuses to sort for an errno that an earlier command left; a new connection leaves it another one."""
+    """Repeats a SORT that Redis refused only because an earlier command left errno set. Opening a new connection changes errno."""
     with pair.oracle.client() as other:
         other.call("PING")  # The reply shows that the connection has been accepted.
         return pair.o.call_raw(*command)
 
 
 def has_no_order(pair, command, words):
-    """A set that is not sorted; or texts that are equal to Redis, which the two servers do put in different orders."""
+    """Returns whether the result's order is undefined: for a set that is not sorted, or for strings that Redis compares as equal and the
+    two servers order differently."""
     if b"NOSORT" in words:
         return pair.o.call("TYPE", command[1]) == b"set"
     if b"ALPHA" not in words:

@@ -1,11 +1,11 @@
-"""Streams. IDs are given, never "*": the two servers are asked at different times. What 7.0 does not know is tested in
-tests/system/test_streams.py."""
+"""Generators for the stream commands. IDs are explicit and never "*", because the two servers run a command at different times.
+tests/system/test_streams.py tests what Redis 7.0 lacks."""
 from compare import KnownDifference, known
 from moonlib.resp import Node
 
 
 def new_id(d):
-    """Mostly above all that were drawn before."""
+    """Returns a stream ID that is usually greater than all earlier ones."""
     if d.chance(0.1):
         return d.one("0-0", "0-1", "0", "5", "5-*", "abc", "1-2-3", "-1", "", "18446744073709551616-0", "007-08")
     d.unique += 1
@@ -18,7 +18,7 @@ def highest_id(d):
 
 
 def old_id(d):
-    """Perhaps one of an entry."""
+    """Returns a stream ID that may belong to an existing entry."""
     if d.chance(0.04):
         return d.one("abc", "", "-", "+", "1-x", "18446744073709551615-18446744073709551615")
     return f"{d.below(d.unique + 2)}-{d.one(0, 0, 0, 1, 2)}"
@@ -35,14 +35,14 @@ def pairs(d):
 
 
 def trim(d):
-    """Exact, or "~" that may remove but whole nodes."""
+    """Returns trimming options: exact, or with "~", which may remove only whole nodes."""
     words = [d.one("MAXLEN", "MAXLEN", "MINID"), *d.maybe(0.5, d.one("=", "~", "~"))]
     words.append(d.one(d.below(12), old_id(d), d.below(300)) if words[0] == "MINID" else d.one(d.below(12), d.count(), 150))
     return words + d.maybe(0.15, "LIMIT", d.count)
 
 
 def many(d):
-    """Enough for several nodes."""
+    """Returns XADD arguments with enough fields to fill several nodes."""
     return [d.key("x"), new_id(d), *[word for i in range(100 + d.below(200)) for word in (f"f{i}", d.value())]]
 
 
@@ -55,7 +55,7 @@ def consumer(d):
 
 
 def min_idle(d):
-    """Either all are as old, or only those that were made so by IDLE or TIME."""
+    """Returns a min-idle-time that does not depend on timing: it matches all entries, or only those made old by IDLE or TIME."""
     return d.one(0, 0, 0, 3600000) if d.chance(0.95) else d.one("-5", "abc", "")
 
 
@@ -105,7 +105,7 @@ GENERATORS = {
 
 
 def read_from(d):
-    """7.4 has "+"."""
+    """Returns an ID to read from. It is never "+", which only Redis 7.4 and later accept."""
     return "-" if (drawn := old_id(d)) == "+" else drawn
 
 
@@ -125,8 +125,8 @@ BLOCKING = {"XREAD", "XREADGROUP"}
 
 NOT_IN_REFERENCE = {"XACKDEL": "8.2", "XCFGSET": "8.6", "XDELEX": "8.2", "XIDMPRECORD": "8.6", "XNACK": "8.8"}
 
-# Facts that 7.0 does not tell, or tells of a radix tree, or counts worse after XTRIM: tests/system/test_streams.py has these. Of
-# consumers to whom nothing is pending some are not there in 7.0.
+# XINFO fields that Redis 7.0 lacks, that describe its radix tree, or that it counts less exactly after XTRIM. tests/system/test_streams.py
+# tests them. Redis 7.0 also omits some consumers without pending entries.
 LEFT_OUT = {b"radix-tree-nodes", b"active-time", b"inactive", b"idmp-duration", b"idmp-maxsize", b"pids-tracked", b"iids-tracked", b"iids-added",
             b"iids-duplicates", b"nacked-count", b"lag", b"entries-read"}
 TIMES = {b"seen-time", b"idle"}
@@ -134,7 +134,7 @@ TIME_MS_MIN = 10 ** 12
 
 
 def facts(node):
-    """A reply of XINFO without what depends on when it was asked."""
+    """Returns an XINFO reply without the parts that depend on when it was requested."""
     if not node.is_aggregate:
         return node.kind, "a time" if node.kind == ":" and node.held > TIME_MS_MIN else node.held
     if not node.held or node.held[0].held not in (b"length", b"name"):
@@ -153,7 +153,7 @@ def same_facts(oracle, moon):
 
 
 def same_pending(oracle, moon):
-    """But for how long each has been pending."""
+    """Compares two XPENDING replies, ignoring the idle times."""
     def without_idle(node):
         return [one.held[:2] + one.held[3:] if one.is_aggregate and len(one.held) == 4 else one for one in node.held]
     return oracle.is_aggregate and moon.is_aggregate and without_idle(oracle) == without_idle(moon)
@@ -163,7 +163,7 @@ RULES = {"XINFO": same_facts, "XPENDING": same_pending, "XGROUP": lambda oracle,
 
 
 def begins(node, begin):
-    """An error, which pcall may have made a text of."""
+    """Returns whether the reply's text starts with `begin`. It may be an error, or a string if a script's pcall caught it."""
     return isinstance(node, Node) and isinstance(node.held, bytes) and node.held.startswith(begin)
 
 

@@ -1,4 +1,4 @@
-"""Strings."""
+"""Generators for the string commands."""
 from draw import expiry
 
 

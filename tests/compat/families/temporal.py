@@ -1,3 +1,3 @@
-"""The history of keys. test_as_of.py holds it against the values that keys had, and against the log."""
+"""The commands for the history of keys. test_as_of.py compares them with the values that keys had, and with the WAL."""
 
 NOT_IN_REFERENCE = {f"TEMPORAL.{name}": "Moon" for name in "GET HISTORY INVALIDATE RETAIN RULES".split()}

@@ -1,4 +1,4 @@
-"""Sorted sets."""
+"""Generators for the sorted-set commands."""
 import re
 
 from compare import KnownDifference
@@ -147,19 +147,20 @@ def scores(node):
 
 ALONE = {"ZRANDMEMBER": check_zrandmember, "ZSCAN": scan_of("scores")}
 
-# A word more is an error of arity in 7.0, and ends a transaction: since 7.2 it is WITHSCORE.
+# In Redis 7.0 an extra argument is an arity error, which aborts a transaction. Since 7.2 that argument may be WITHSCORE.
 NOT_NESTED = {"ZRANK", "ZREVRANK"}
 
 NUMBER = re.compile(rb"-?(\d+(\.\d+)?(e[+-]?\d+)?|inf|nan)\Z")
 
 
 def digits(number):
-    """How many a number's text has that count."""
+    """Returns the number of significant digits in a number's text."""
     return len(number.split(b"e")[0].replace(b".", b"").strip(b"-0"))
 
 
 def is_score_text(oracle, moon):
-    """Both print the same double, the reference with 17 digits, Moon with fewest, and integers in full."""
+    """Returns whether both texts are the same double. The reference prints 17 digits, while Moon prints the fewest possible, and integers
+    in full."""
     if oracle.kind != moon.kind or oracle.kind not in "$,":
         return False
     if not isinstance(oracle.held, bytes) or not isinstance(moon.held, bytes):

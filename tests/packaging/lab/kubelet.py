@@ -65,7 +65,7 @@ class Pod(threading.Thread):
             self.env[variable["name"]] = self.own_paths(value)
 
     def confinement(self):
-        """The words before a command that let it write only to the pod's writable volumes."""
+        """Returns the command prefix that lets a process write only to the pod's writable volumes."""
         if not self.container.get("securityContext", {}).get("readOnlyRootFilesystem"):
             return []
         writable = [self.paths[mount["mountPath"]] for mount in self.container.get("volumeMounts", ()) if not mount.get("readOnly")]

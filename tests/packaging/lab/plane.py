@@ -1,5 +1,5 @@
-"""A real Kubernetes control plane: etcd, the API server, the controllers and the scheduler. It must be started inside network,
-mount and process namespaces of its own, whose end ends it too."""
+"""A real Kubernetes control plane: etcd, the API server, the controllers and the scheduler. It must be started inside its own network,
+mount and process namespaces, and it ends when they do."""
 import json
 import os
 import secrets
@@ -62,7 +62,7 @@ class Plane:
             subprocess.Popen(argv, cwd=self.folder, stdout=log, stderr=log)
 
     def api(self, method, path, body=None):
-        """None if the object is gone, or is there already."""
+        """Calls the Kubernetes API. Returns None if the object is gone or already exists."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         request = urllib.request.Request(f"{SERVER}/api/v1{path}", body and json.dumps(body).encode(), method=method,
                                          headers={"Authorization": f"Bearer {self.token}", "Content-Type": kind})

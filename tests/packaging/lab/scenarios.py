@@ -1,4 +1,4 @@
-"""What operators do with the chart, by helm and kubectl alone, while a client writes. test_chart.py runs one scenario at a time:
+"""Operates the chart with only helm and kubectl, while a client writes. test_chart.py runs one scenario at a time:
 
     scenarios.py FOLDER SCENARIO [ARGUMENT…]
 """
@@ -65,7 +65,7 @@ class Lab:
         return json.loads(self.moonctl("cluster", "vitals", "-o", "json"))["nodes"]
 
     def assert_shape(self, primaries):
-        """Waits for the agent, and tells it nothing."""
+        """Waits until the agent has reached this shape without any manual help."""
         def is_reached():
             plan = json.loads(self.moonctl("cluster", "plan", "-o", "json"))
             return plan["primaries"] == primaries and not plan["steps"] and not plan["problems"]

@@ -1,5 +1,6 @@
-/* Thousands of meetings would take most of a run. Instead host 0 writes the whole layout into its control log while the
- * clock stands still, and each other node takes the last step of a joiner with a snapshot of it. */
+/* Builds the initial cluster. Joining thousands of nodes by CLUSTER MEET would take most of a run.
+ * Instead, host 0 writes the whole layout into its Raft log while the clock is stopped. Every other
+ * node then runs only the last step of joining, with a snapshot of that log. */
 #include "tests/sim/cluster/nodes.h"
 
 static void committed(struct ctl_call *call, const struct ctl_result *result)

@@ -7,7 +7,8 @@
 #include "shard/base/assert.h"
 #include "shard/base/rng.h"
 
-#define WHEEL_MS 16384u /* No packet is in flight for longer. */
+/* The size of the timing wheel. No packet may be in flight for longer than this. */
+#define WHEEL_MS 16384u
 #define MESSAGE_NS 5000u
 #define BITS_PER_NS 10u
 /* A redial takes up to twice this time, which is the bus's longest back-off. */
@@ -25,7 +26,8 @@ struct queue {
     struct packet *first, *last;
 };
 
-/* A node as its hello describes it. Links keep pointing to it when the node has restarted. */
+/* A node's identity as its hello message gave it. Old ones are kept, because links still point to
+ * them after the node restarts. */
 struct hello {
     struct bus_node node;
     struct hello *older;
@@ -35,7 +37,7 @@ struct hello {
 struct end {
     const struct bus_node *node; /* NULL if there is no link */
     struct bus_ping ping;
-    uint32_t link; /* Both ends have the same number. */
+    uint32_t link; /* the link's number, which is the same at both ends */
     uint32_t dial_at_ms, needed_until_ms;
     bool wanted, closing, ticks;
 };
@@ -45,7 +47,8 @@ struct bus {
     uint32_t host;
     struct bus_node *self;
     struct end *ends;
-    /* Hosts whose ends need ticks: millions of idle links must cost nothing. */
+    /* The peers whose link ends need ticks. Idle links are not listed, because millions of them
+     * must cost nothing. */
     uint32_t *ticking, ticking_count;
     struct bus_address meet;
     bool lazy_pings, on_demand, dialling;
@@ -137,7 +140,7 @@ static struct end *wake_end(struct bus *b, uint32_t host)
 {
     struct end *e = &b->ends[host];
     if (e->ticks) return e;
-    (void)tick_ping(b, e); /* This makes up for the ticks that the idle end skipped. */
+    (void)tick_ping(b, e); /* Catch up on the ticks that this link end skipped while it was idle. */
     e->ticks = true;
     b->ticking[b->ticking_count++] = host;
     return e;
@@ -165,8 +168,8 @@ static void link_up(struct bus *b, const struct bus *other)
 {
     struct end *e = wake_end(b, other->host);
     if (e->node != other->self) link_down(b, other->host);
-    bool is_news =
-        e->node == NULL; /* As in the bus, a link to the same process is replaced silently. */
+    /* As in the real bus, replacing a link to the same process raises no event. */
+    bool is_news = e->node == NULL;
     e->node = other->self;
     e->link = net.links;
     bus_ping_heard(&e->ping, net.now_ms);
@@ -228,7 +231,7 @@ static void receive(struct bus *b, const struct packet *p)
         signal_to(b, p->from, p->link, PONG);
 }
 
-/* ---- cluster/bus/bus.h, as far as the loop calls it */
+/* ---- The functions of cluster/bus/bus.h that the control loop calls */
 
 enum rc bus_open(const struct bus_opts *opts, struct bus **out, char *why_out, size_t why_bytes)
 {
@@ -362,7 +365,7 @@ enum rc bus_send(struct bus *b, struct topo_id to, uint16_t channel, uint8_t typ
     return RC_OK;
 }
 
-/* ---- for the simulation */
+/* ---- Controls for the simulation */
 
 /* A node's id ends with the number of its host. */
 #define HOST_AT (TOPO_ID_BYTES - sizeof(uint32_t))

@@ -1,7 +1,8 @@
 /* tests/sim/cluster/network.h: a model of the bus between numbered hosts.
  *
- * A message takes 1 ms, after it has waited for its sender's line: 10 Gbit/s, and 5 µs per message. A dial succeeds at
- * once if the other host is reachable and admits it. A host that stops or is cut off is silent: it resets no link. */
+ * A message first queues at its sender, which transmits 10 Gbit/s and needs 5 µs per message. It
+ * then travels for 1 ms. A dial succeeds at once if the other host is reachable and admits it. A
+ * host that stops or is cut off is silent: it resets no link. */
 #ifndef MOON_TESTS_SIM_CLUSTER_NETWORK_H
 #define MOON_TESTS_SIM_CLUSTER_NETWORK_H
 
@@ -27,7 +28,7 @@ void network_set_side(uint32_t host, uint32_t side);
 /* Cuts the link between these two hosts until the next call. */
 void network_cut_pair(uint32_t a, uint32_t b);
 
-/* Sent by a host so far. Bytes are those of frames, without TLS and TCP. */
+/* What one host has sent so far. `bytes` counts bus frames, without TLS and TCP overhead. */
 struct traffic {
     uint64_t messages, bytes;
     uint64_t snapshot_pieces;

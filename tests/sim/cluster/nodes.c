@@ -22,7 +22,8 @@ void require(bool holds, const char *what)
     _exit(1);
 }
 
-/* ---- the group, wired as in node/cluster/group.c, over a data plane that obeys at once and never lags */
+/* ---- The group, connected as in node/cluster/group.c to a model data plane that obeys at once and
+ * never lags */
 
 static void send_heartbeat(void *node, struct topo_id to, const struct group_heartbeat *heartbeat)
 {
@@ -102,7 +103,7 @@ bool node_serves(uint32_t host)
     return orders->role == GROUP_PRIMARY && orders->service == GROUP_SERVE;
 }
 
-/* ---- published messages, wired as in node/pubsub/broadcast.c */
+/* ---- Published messages, connected as in node/pubsub/broadcast.c */
 
 void node_publish(uint32_t host)
 {
@@ -143,7 +144,7 @@ static void note_link(struct loop *l, const struct bus_node *node, bool up)
     broadcast_link(broadcast_of(l), node->id, up);
 }
 
-/* ---- a node */
+/* ---- One node */
 
 static uint64_t mono_ns(void *ctx)
 {
@@ -215,7 +216,7 @@ void node_start(uint32_t host)
     n->lease_until_ms = 0;
     n->turned_ms = network_now_ms();
     require(loop_open(&o, &n->loop, why, sizeof why) == RC_OK, why);
-    /* This keeps the nodes from ticking in step. */
+    /* A random offset keeps the nodes from ticking in lockstep. */
     n->due_ms = n->loop->tick_at_ms += rng_below(&nodes.rng, 25);
     membership_configure(n->loop,
                          &(struct membership_settings){.node_timeout_ms = nodes.timeout_ms,
@@ -249,7 +250,7 @@ static void turn(uint32_t host, uint64_t now_ms)
     n->turned_ms = now_ms;
     uint64_t began_ns = loop__leads(l) ? cpu_ns() : 0;
     network_deliver(host);
-    l->io->ops->wake(l->io); /* This keeps the turn from waiting. */
+    l->io->ops->wake(l->io); /* Wake the loop first, so that loop__turn() does not block. */
     loop__turn(l);
     if (began_ns != 0) n->leader_cpu_ns += cpu_ns() - began_ns;
     n->due_ms = l->wake_at_ms < l->tick_at_ms ? l->wake_at_ms : l->tick_at_ms;
@@ -258,7 +259,7 @@ static void turn(uint32_t host, uint64_t now_ms)
             "one primary serves a group");
 }
 
-/* ---- all of them */
+/* ---- The whole cluster */
 
 void nodes_run(uint64_t ms)
 {

@@ -1,5 +1,5 @@
-/* tests/sim/cluster/nodes.h: the nodes of sim_cluster. Hosts 2g and 2g + 1 are
- * group g; one more host stands by, to join later. */
+/* tests/sim/cluster/nodes.h: the nodes of sim_cluster. Hosts 2g and 2g + 1 form group g. One spare
+ * host can join later. */
 #ifndef MOON_TESTS_SIM_CLUSTER_NODES_H
 #define MOON_TESTS_SIM_CLUSTER_NODES_H
 
@@ -19,8 +19,9 @@ struct sim_node {
     struct group *group;
     struct ctl_call proposal;
     uint64_t lease_until_ms, map_version;
-    uint64_t leader_cpu_ns; /* the real CPU time of its turns as the leader */
-    uint64_t offset;        /* the replication offset that its status reports */
+    /* the real CPU time that its event loop used while it was the Raft leader */
+    uint64_t leader_cpu_ns;
+    uint64_t offset; /* the replication offset that its status reports */
     uint32_t vitals_flags;
     struct broadcast broadcast;
     uint32_t published; /* the number of the last published message that it has received */
@@ -37,17 +38,19 @@ extern struct sim_nodes {
     bool loading;        /* While this is set, the groups do nothing. */
 } nodes;
 
-/* Ends the program with that text unless `holds`. */
+/* Exits with the message `what` unless `holds` is true. */
 void require(bool holds, const char *what);
 
 void nodes_open(uint32_t count, uint64_t seed, uint32_t timeout_ms);
 void nodes_close(void);
-void nodes_run(uint64_t ms); /* It also checks that no group ever has two serving primaries. */
+/* Runs all nodes for `ms`, and checks that no group ever has two serving primaries. */
+void nodes_run(uint64_t ms);
 /* Starts `count` nodes as one cluster: all slots owned, all replicas in sync, host 0 the only voter. */
 void nodes_lay_out(void);
 
 void node_start(uint32_t host);
-/* Each node requires that it receives all such messages once and in order. */
+/* Publishes a numbered message from this host. Every node checks that it receives each such message
+ * once and in order. */
 void node_publish(uint32_t host);
 void node_stop(uint32_t host);   /* Stops the node cleanly, leaving its disk intact. */
 bool node_serves(uint32_t host); /* Returns true if the node is a primary that holds its lease. */

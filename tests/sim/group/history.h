@@ -1,7 +1,9 @@
-/* tests/sim/group/history.h: what clients have written and seen, and the check of every reply against it.
+/* tests/sim/group/history.h: records what clients have written and seen, and checks every reply
+ * against that record.
  *
- * A write appends its own number, a version, to a key. So a value lists all writes that made it, and one that was lost,
- * repeated or reordered shows. Version 0 is a missing key. */
+ * Each write appends its own number, called a version, to a key. A value therefore lists all writes
+ * that made it, and reveals any that was lost, repeated or reordered. Version 0 means a missing
+ * key. */
 #ifndef MOON_TESTS_SIM_GROUP_HISTORY_H
 #define MOON_TESTS_SIM_GROUP_HISTORY_H
 
@@ -14,7 +16,7 @@ struct world;
 struct history {
     struct version {
         uint16_t parent;
-        uint32_t seen_ms; /* when a primary first replied with it, or 0 */
+        uint32_t seen_ms; /* when a primary first returned this version to a client, or 0 */
     } versions[8192];
     uint16_t versions_count;
     uint16_t seen[HISTORY_KEYS]; /* the newest version that a primary has replied with */
@@ -38,7 +40,7 @@ struct operation {
 
 void history_violation(struct world *w, const char *what);
 uint16_t history_new_version(struct world *w, uint16_t parent);
-/* It also checks that the value is intact. */
+/* Returns the version that a value represents, and checks that the value is intact. */
 uint16_t history_version_of(struct world *w, struct bytes value);
 bool history_contains(const struct world *w, uint16_t version, uint16_t earlier);
 uint16_t history_seen_ago(const struct world *w, uint16_t key, uint32_t ms);

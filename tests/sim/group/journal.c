@@ -80,7 +80,7 @@ void journal_stats_read(const struct journal *j, struct journal_stats *out)
     *out = (struct journal_stats){.lsn = journal_lsn(j), .durable_lsn = journal_durable_lsn(j)};
 }
 
-/* ---- a crash */
+/* ---- Crashes */
 
 static struct journal_record_raw record_at(const struct buf *records, size_t at)
 {
@@ -100,7 +100,8 @@ static bool has_part(const struct journal *j, size_t end, uint64_t txid)
     return false;
 }
 
-/* Where the first group begins that is torn, or whose transaction lacks a part in another log. */
+/* Returns the offset of the WAL's first incomplete record group: one that is torn, or whose
+ * transaction lacks its records in another WAL. */
 static size_t whole_bytes(const struct world_node *n, const size_t *ends, uint32_t log)
 {
     const struct buf *records = &n->disk.logs[log].records;
@@ -117,7 +118,7 @@ static size_t whole_bytes(const struct world_node *n, const size_t *ends, uint32
     return records->len;
 }
 
-/* Appends the logs up to the greatest cut before `ends`. */
+/* Moves `ends` back to the latest consistent cut, and appends each WAL up to there to `out`. */
 static void recover_into(const struct world_node *n, size_t *ends, struct buf *out)
 {
     for (bool cut = true; cut;) {
@@ -157,7 +158,7 @@ void disk_crash(struct world_node *n, bool power_loss, enum damage damage)
         size_t *end = &ends[world_draw(n->world, n->shards)];
         *end = world_draw(n->world, (uint32_t)*end + 1);
     }
-    /* A process that never came to run has not taken the sign. */
+    /* The mark that a repair cut the WAL survives until a process has run and written something. */
     n->disk.was_cut = damage == REPAIRED || (n->disk.was_cut && n->disk.logs[0].written == 0);
     recover_into(n, ends, &n->disk.recovered);
     if (damage == EMPTIED || damage == ROLLED_BACK) n->disk.recovered.len = 0;
@@ -176,7 +177,7 @@ void disk_close_logs(struct journal_set *disk)
     memset(disk->logs, 0, sizeof disk->logs);
 }
 
-/* ---- replay, in one step */
+/* ---- Replay, done in a single step */
 
 struct journal_replay {
     const struct buf *recovered;

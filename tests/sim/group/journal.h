@@ -9,12 +9,13 @@
 
 struct world_node;
 
-/* TRUNCATED and REPAIRED both cut one log anywhere, but only a repair leaves a sign. */
+/* TRUNCATED and REPAIRED both shorten one WAL at a random point. Only a repair leaves a mark that
+ * the node can see. */
 enum damage { UNDAMAGED, EMPTIED, TRUNCATED, REPAIRED, ROLLED_BACK, DAMAGES };
 
 struct journal {
     struct buf records;
-    size_t written, syncing, durable; /* These count bytes of the records. */
+    size_t written, syncing, durable; /* Byte positions in the WAL's records. */
     bool in_group, joins;
 };
 struct journal_set {
@@ -26,7 +27,8 @@ struct journal_set {
 
 /* Completes the pending sync. Returns false if there is none. */
 bool disk_complete_sync(struct journal *j);
-/* The node's process has ended: keeps what recovery would. */
+/* Call this when the node's process has ended. It keeps only the records that recovery would
+ * keep. */
 void disk_crash(struct world_node *n, bool power_loss, enum damage damage);
 void disk_take_snapshot(struct world_node *n);
 void disk_close_logs(struct journal_set *disk);

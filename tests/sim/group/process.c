@@ -1,4 +1,5 @@
-/* tests/sim/group/process.c: starts and kills the copies of process.h. */
+/* tests/sim/group/process.c: starts and kills the simulated processes, one for each node (see
+ * process.h). */
 #include "tests/sim/group/process.h"
 
 #include "shard/base/assert.h"
@@ -13,7 +14,8 @@ void process_register(const struct process *p)
     processes[processes_count++] = p;
 }
 
-/* Not by memcpy(), which ASan would stop at the red zones between the variables. */
+/* Copies global variables word by word. ASan would abort a memcpy() at the red zones between
+ * them. */
 __attribute__((no_sanitize("address", "undefined"))) static void
 copy_words(volatile uint64_t *to, const uint64_t *from, size_t count)
 {
@@ -33,7 +35,8 @@ void process_start(struct world_node *n)
     p->start(n);
 }
 
-/* Disk and network first: what the process does while it is freed reaches neither. */
+/* Kills the node. Its disk and sockets are cut off first, so that nothing the process does while it
+ * is freed can reach them. */
 void process_kill(struct world_node *n, bool power_loss, enum damage damage)
 {
     disk_crash(n, power_loss, damage);

@@ -13,9 +13,11 @@ struct process {
     void (*start)(struct world_node *n); /* Starts the process, which replays its disk. */
     void (*free)(void);
     void (*run_workers)(void);
-    uint16_t (*version)(uint16_t key);    /* Returns the key's version in this node's copy. */
-    bool (*lineage)(struct lineage *out); /* Returns false if the node has only part of a copy. */
-    /* The ctl thread. `primary`: the index of that node, for the slot map. */
+    uint16_t (*version)(uint16_t key); /* Returns the key's version in this node's copy. */
+    /* Returns false if the node holds only a partial copy of the data. */
+    bool (*lineage)(struct lineage *out);
+    /* Runs the control thread's work. `primary` is the index of the primary node, for the slot
+     * map. */
     void (*run_ctl)(uint32_t primary);
     void (*accept)(const struct bus_bulk *bulk);
     void (*obey)(const struct group_orders *orders);

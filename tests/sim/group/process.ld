@@ -1,4 +1,4 @@
-/* Puts all variables of a simulated process side by side, so that a restart can reset them (process.h). */
+/* Puts all variables of a simulated process in one contiguous block, so that a restart can reset them (process.h). */
 SECTIONS {
     .data : {
         process_globals = .;

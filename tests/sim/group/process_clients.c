@@ -14,7 +14,8 @@
 #define PIPELINE_MAX 4u
 #define MAX_LAG_MS 300u
 #define MAX_LAG_TEXT "300"
-#define PAIRED_KEY 1u /* With transactions, this key is written together with its twin. */
+/* In runs with transactions, this key is written atomically together with TWIN_KEY. */
+#define PAIRED_KEY 1u
 #define TWIN_KEY HISTORY_KEYS
 
 enum request_stage { REQUEST_NONE, REQUEST_RECEIVED, REQUEST_ADMITTED, REQUEST_RAN };
@@ -65,7 +66,8 @@ static void run_write(enum opcode opcode, const struct db_key *key, struct bytes
     (void)slab_use(own);
 }
 
-/* As a script over two slots runs: on one thread, while the other shards are paused. */
+/* Appends to both paired keys in one transaction, as a script over two slots does: on one thread,
+ * while the other shards are paused. */
 static void append_to_pair(struct bytes value)
 {
     struct shard *both[] = {shard_of(&keys[PAIRED_KEY]), shard_of(&keys[TWIN_KEY])};
@@ -84,7 +86,7 @@ static void append_to_pair(struct bytes value)
     barrier_end();
 }
 
-/* Larger than a message and than the backlog. */
+/* Writes a value that is larger than a replication message and than the backlog. */
 static void write_large(void)
 {
     static const uint8_t zeros[FLOW_BODY_MAX + 1];
@@ -111,7 +113,7 @@ static void run_request(struct client *c)
         run_write(OP_APPEND, &keys[op->key], bytes_view(&op->version, sizeof op->version));
 }
 
-/* ---- what node/replication/group calls */
+/* ---- Functions that node/replication/group calls */
 
 static void schedule(const struct client *c, uint32_t worker)
 {
@@ -177,7 +179,8 @@ static void take_token(struct client *c)
     memcpy(h->token.seen, h->seen, sizeof h->seen);
 }
 
-/* Sends READONLY. Returns the oldest version that it allows. */
+/* Sends READONLY with a random staleness bound, and returns the oldest version that a read may then
+ * return. */
 static uint16_t bound_read(struct client *c)
 {
     static const char *const options[] = {"", "MAXLAG", "AFTER"};
@@ -260,7 +263,8 @@ void clients_flush(struct worker *w)
         flush(&clients[__builtin_ctz(*left)]);
 }
 
-/* Low keys are drawn often, so that commands meet; high ones are often missing. */
+/* Sends a random request. Low-numbered keys are picked often, so that commands conflict.
+ * High-numbered keys are often missing. */
 void clients_send(bool to_primary)
 {
     struct world *w = this_node->world;

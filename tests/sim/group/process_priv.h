@@ -1,4 +1,4 @@
-/* tests/sim/group/process_priv.h: what the process_*.c of one node share. */
+/* tests/sim/group/process_priv.h: declarations shared by the process_*.c files of one node. */
 #ifndef MOON_TESTS_SIM_GROUP_PROCESS_PRIV_H
 #define MOON_TESTS_SIM_GROUP_PROCESS_PRIV_H
 

@@ -1,5 +1,7 @@
-/* tests/sim/group/process_workers.c: the threads of one node, as far as node/replication/group needs them. Each worker has a real shard
- * and reactor. They take whole turns, in an order drawn by the seed, and only when something would wake a real one. */
+/* tests/sim/group/process_workers.c: simulates the threads of one node, as far as
+ * node/replication/group needs them. Each worker has a real shard and reactor. Workers run whole
+ * event-loop iterations, in an order that the seed decides, and only when something would wake a
+ * real thread. */
 #include "cluster/topology/slotmap.h"
 #include "engines/search/loading.h"
 #include "node/cluster/cluster.h"
@@ -37,7 +39,7 @@ static struct slotmap_node map_nodes[WORLD_NODES_MAX];
 static struct slotmap_group map_group;
 static struct slotmap map = {.nodes = map_nodes, .groups = &map_group};
 
-/* ---- what node/replication/group calls */
+/* ---- Functions that node/replication/group calls */
 
 uint64_t clock_boot_ms(void)
 {
@@ -136,7 +138,8 @@ uint64_t cluster_keys(void)
     return keys;
 }
 
-/* It takes as long as the replica waits before it asks again. */
+/* Models setting the node's old data files aside. It finishes by the time that the replica calls
+ * again. */
 bool aside_advance(struct aside_job *job, enum aside_kind kind, const struct lineage *lineage)
 {
     (void)lineage;
@@ -154,7 +157,7 @@ void search_set_loading(struct shard *s, bool on)
     (void)s, (void)on;
 }
 
-/* ---- the ctl thread */
+/* ---- The control thread */
 
 bool cluster_post(struct loop_post *post)
 {
@@ -217,7 +220,8 @@ void workers_write_log(struct shard *s)
     log_moved(s);
 }
 
-/* The other workers are between two turns, which is where a real barrier stops them. */
+/* Runs the work that needs all shards paused. The other workers are between two iterations, which
+ * is where a real barrier stops them. */
 static void run_barriers(struct worker *w)
 {
     part_step *work = pause_work;
@@ -280,7 +284,8 @@ static void run_disk(struct world *w)
     self = NULL;
 }
 
-/* Mostly until all sleep; else work is left for the next step, and for a fault to meet. */
+/* Runs a random number of worker iterations, usually enough for all to go idle. Otherwise work
+ * remains for the next step, where a fault can interrupt it. */
 static void run_workers(void)
 {
     struct world *w = this_node->world;
@@ -366,7 +371,7 @@ static bool lineage(struct lineage *out)
     return !flows.loading;
 }
 
-/* A real process leaves this to its exit. */
+/* Frees the replication state, which a real process leaves to its exit. */
 static void free_flows(void)
 {
     if (!flows.started) flow__recover();
@@ -400,7 +405,7 @@ static void free_process(void)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = enter(i);
         w->stage = WORKER_STOPS;
-        flow_part.iteration_end(w); /* This adopts the connections that have just arrived. */
+        flow_part.iteration_end(w); /* This hook adopts the connections that have just arrived. */
         flow_part.close_files(w);
         (void)io_turn(w->shard.io, 0);
     }

@@ -40,7 +40,7 @@ void sockets_break(struct world_node *n, uint64_t known_ms)
     }
 }
 
-/* ---- calls */
+/* ---- Stream calls */
 
 static struct sim_socket *socket_of(struct io *io, const struct io_stream *stream)
 {

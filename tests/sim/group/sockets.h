@@ -17,7 +17,7 @@ struct sim_socket {          /* A socket's descriptor is its index in the world.
     bool shut;       /* The socket sends nothing more. */
     bool sending, paused, end_reported, closing, closed;
 };
-struct socket_io { /* Each worker has one of these. */
+struct socket_io { /* Each worker has its own socket_io. */
     struct io io;
     struct world_node *node;
     struct sim_socket *sockets;
@@ -25,7 +25,8 @@ struct socket_io { /* Each worker has one of these. */
 
 void sockets_init(struct socket_io *io, struct world_node *n);
 bool sockets_have_events(const struct socket_io *io);
-/* The descriptor of `from`; that of `to` is the next one. -1: they do not reach each other. */
+/* Connects two nodes, and returns the descriptor on `from`. The descriptor on `to` is one higher.
+ * Returns -1 if they cannot reach each other. */
 int sockets_connect(struct world_node *from, struct world_node *to);
 /* Breaks the node's connections. Some of what it has sent is lost, and its peers learn of it at `known_ms`. */
 void sockets_break(struct world_node *n, uint64_t known_ms);

@@ -1,4 +1,5 @@
-/* tests/sim/group/stubs.c: what node/replication/group and the shards call besides, and what needs no state of a node. */
+/* tests/sim/group/stubs.c: stubs for the remaining functions that node/replication/group and the
+ * shards call. None of them needs per-node state. */
 #include <stdlib.h>
 
 #include "node/cluster/cluster.h"
@@ -58,7 +59,7 @@ static bool forwards_nothing(struct conn *c, const struct request *rq) { return 
 struct cluster_proxy cluster_proxy = {.takes_request = forwards_nothing};
 void cluster_reply_route(const struct conn *c, enum route r, uint16_t slot, struct reply *reply) { route_reply(r, c->worker->map, slot, cluster_client_of(c), reply); }
 
-/* Statistics, INFO, ROLE and WAIT. */
+/* Empty stubs for statistics, INFO, ROLE and WAIT. */
 void cluster_set_offset(uint64_t offset) {}
 void role_acknowledged(void) {}
 void role_add_source(const struct role_source *source) {}

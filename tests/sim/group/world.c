@@ -1,4 +1,4 @@
-/* tests/sim/group/world.c: nodes, network, control log and faults of world.h. */
+/* tests/sim/group/world.c: the nodes, network, Raft log and faults of the world in world.h. */
 #include "tests/sim/group/world.h"
 
 #include <stdio.h>
@@ -50,7 +50,7 @@ static void deliver(struct world *w)
     }
 }
 
-/* ---- the control log */
+/* ---- The Raft log */
 
 static struct buf encode(uint32_t type, const void *body)
 {
@@ -96,8 +96,8 @@ static bool is_complete(const struct world_node *n)
     return n->process->lineage(&lineage) && has_all_seen(n);
 }
 
-/* Returns true if each node has writes of one stream that the other lacks, and nothing shows which
- * of them lost some. */
+/* Returns true if the two nodes have diverged: each has writes of some replication stream that the
+ * other lacks, and nothing shows which node lost data. */
 static bool have_parted(const struct world_node *a, const struct world_node *b)
 {
     struct lineage x, y;
@@ -127,7 +127,8 @@ static bool may_lose(struct world *w, const struct world_node *promoted,
     return parted;
 }
 
-/* Notes who must set files aside, for alone having writes that this promotion gives up. */
+/* Marks the nodes that must set their data files aside, because they hold acknowledged writes that
+ * the promoted node lacks. */
 static void note_debts(struct world *w, const struct world_node *promoted)
 {
     bool loses = !has_all_seen(promoted);
@@ -138,7 +139,8 @@ static void note_debts(struct world *w, const struct world_node *promoted)
     }
 }
 
-/* If a later primary has those writes again, no other copy of them is needed. From then on they count as seen. */
+/* Clears a node's duty to set its files aside if the promoted node has the writes in question. From
+ * then on those writes count as seen by clients. */
 static void forgive_debts(struct world *w, const struct world_node *promoted)
 {
     for (struct world_node *n = w->nodes; n < w->nodes + w->nodes_count; n++) {
@@ -223,7 +225,8 @@ static void follow_log(struct world_node *n)
 #define FAULT_NAME(name) #name,
 static const char *const fault_names[] = {FAULTS(FAULT_NAME)};
 
-/* The next process replays the disk at once, so that may_lose() sees its keys; it runs from `until_ms` on. */
+/* Restarts the node with a damaged disk. The new process replays the disk at once, so that
+ * may_lose() sees its keys, but it runs only from `until_ms` on. */
 static void damage_node(struct world_node *n, bool power_loss, enum damage damage,
                         uint64_t until_ms)
 {
@@ -252,7 +255,8 @@ static enum damage draw_damage(struct world *w)
     return (enum damage)(1 + world_draw(w, DAMAGES - 1));
 }
 
-/* All go down together and return in any order. The disk of `n` is damaged, and now and then another. */
+/* Takes all nodes down together; they return in any order. The disk of `n` is damaged, and
+ * sometimes that of another node. */
 static void damage_while_all_down(struct world_node *n)
 {
     struct world *w = n->world;
@@ -331,7 +335,7 @@ static void strike(struct world_node *n, enum fault fault)
     // clang-format on
 }
 
-/* Half of them hit the primary. */
+/* Injects up to two faults of the given kinds. Half of all faults are aimed at the primary. */
 static void strike_some(struct world *w, uint32_t kinds)
 {
     for (uint32_t count = world_draw(w, 3); count > 0;) {
@@ -343,7 +347,7 @@ static void strike_some(struct world *w, uint32_t kinds)
     }
 }
 
-/* ---- what a node's group puts out */
+/* ---- Outputs of a node's group state machine */
 
 static void send_heartbeat(void *ctx, struct topo_id to, const struct group_heartbeat *heartbeat)
 {
@@ -398,7 +402,8 @@ static void start_node(struct world_node *n)
     n->registered = n->proposing = false;
 }
 
-/* The operator does what `moonctl health` says, once all members are back and nothing can be proven. */
+/* Plays the operator, who sends TAKEOVER as `moonctl health` advises. That happens once all members
+ * are back and none can prove that its copy is complete. */
 static void give_consent(struct world_node *n)
 {
     struct group_status s = group_status(n->group);
@@ -437,7 +442,7 @@ static void step_node(struct world_node *n)
     give_consent(n);
 }
 
-/* ---- a run */
+/* ---- One run */
 
 static struct topology *new_topology(void)
 {
@@ -454,9 +459,10 @@ static void build(struct world *w)
     w->persistent = w->mode != TOPO_ASYNC || world_draw(w, 2) == 0;
     w->nodes_count = 2 + world_draw(w, WORLD_NODES_MAX - 1);
     if (w->focus.nodes != 0) w->nodes_count = w->focus.nodes;
-    /* Transactions turn repairs into full syncs. */
+    /* Only some runs have transactions, because with them a repaired WAL leads to a full sync. */
     w->has_transactions = world_draw(w, 4) == 0;
-    w->commands_per_write = world_draw(w, 4) == 0 ? 100 : 3; /* Reads then queue behind writes. */
+    /* With 100, reads queue behind writes. */
+    w->commands_per_write = world_draw(w, 4) == 0 ? 100 : 3;
     w->loss_percent = world_draw(w, 3) == 0 ? world_draw(w, 30) : 0;
     w->topology = new_topology();
     (void)commit(w, encode(TOPO_CLUSTER_INIT, &(struct topo_cluster_init){{{1}}, TOPOLOGY_LEVEL}));
@@ -499,7 +505,7 @@ static void tear_down(struct world *w)
     mem_free(MEM_CLUSTER, w, sizeof *w);
 }
 
-/* Writes are answered again, and all members are in sync with the same keys. */
+/* Returns true if writes are answered again, and all members are in sync with the same keys. */
 static bool is_healed(struct world *w)
 {
     if (w->history.written_ms <= FAULTY_MS || topo_group_isr(the_group(w)) < w->nodes_count)
@@ -522,7 +528,7 @@ const char *world_run(uint64_t seed, struct world_focus focus, bool loud,
     w->loud = loud;
     w->counts = counts;
     build(w);
-    /* Each seed has its own half of the kinds of faults, so that rare ones meet. */
+    /* Each seed uses a random subset of the kinds of faults, so that rare faults occur together. */
     uint32_t kinds = focus.faults != 0 ? focus.faults : 1 + world_draw(w, (1u << FAULT_COUNT) - 1);
     uint32_t steps_per_fault = 20 + world_draw(w, 80);
     while (w->violation == NULL && !is_healed(w)) {

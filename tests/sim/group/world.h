@@ -25,7 +25,7 @@
 enum fault { FAULTS(FAULT_ENUM) FAULT_COUNT };
 // clang-format on
 
-/* Narrows a run. What is 0 is drawn by the seed. */
+/* Restricts what a run may choose. A field that is 0 is chosen by the seed. */
 struct world_focus {
     uint32_t faults; /* one bit for each kind of fault */
     enum topo_mode mode;
@@ -44,20 +44,23 @@ struct world_node {
     struct topo_member me;
     uint32_t clock_permille;
     struct group *group; /* NULL if the node is dead */
-    /* Faults, each until that time. */
+    /* Each fault lasts until the time in its field. */
     uint64_t dead_ms, paused_ms, ctl_paused_ms, shard_paused_ms[WORLD_SHARDS_MAX];
     uint64_t disk_full_ms, disk_slow_ms, log_mute_ms, log_deaf_ms;
     uint64_t cut_ms[WORLD_NODES_MAX], slow_ms[WORLD_NODES_MAX], stream_cut_ms;
     bool large_write_due;
-    /* Its disk has lost what its mode relies on, and it has not been in sync since. */
+    /* The node's disk has lost data that the durability mode relies on, and the node has not been
+     * in sync since. */
     bool damaged;
-    bool aside_due;              /* It alone has writes that clients have seen. */
-    uint16_t owed[HISTORY_KEYS]; /* The versions of those writes. */
-    /* Its end of the control log. */
+    /* The node must set its files aside: it has writes that clients saw and the new primary
+     * lacks. */
+    bool aside_due;
+    uint16_t owed[HISTORY_KEYS]; /* the versions that must be set aside, for each key */
+    /* The node's own copy of the topology, as far as it has applied the Raft log. */
     struct topology *topology;
     bool registered, proposing;
     uint64_t proposal, proposal_index, proposal_until_ms;
-    /* Its data plane. */
+    /* The node's data plane. */
     const struct process *process;
     uint32_t shards;
     struct journal_set disk;
@@ -78,11 +81,11 @@ struct world {
     enum topo_mode mode;
     uint32_t nodes_count, commands_per_write;
     struct world_node nodes[WORLD_NODES_MAX];
-    /* The network: beats, and the connections of flows. */
+    /* The network carries heartbeats and the connections of replication streams. */
     struct packet packets[1024];
     uint32_t packets_count, loss_percent;
     struct sim_socket sockets[512];
-    /* The control log. */
+    /* The state of the Raft log after all its entries. */
     struct topology *topology;
     struct buf entries[4096];
     uint64_t no_quorum_ms;
@@ -109,7 +112,8 @@ static inline struct world_node *world_node_of(struct world *w, struct topo_id i
 #define SAY(w, format, ...)                                                                        \
     ((w)->loud ? (void)printf("%6u " format "\n", (unsigned)(w)->now_ms, __VA_ARGS__) : (void)0)
 
-/* One seed: faults, then none. NULL, or what went wrong. */
+/* Runs one seed: a period with faults, then one without. Returns NULL, or a description of what
+ * went wrong. */
 const char *world_run(uint64_t seed, struct world_focus focus, bool loud,
                       struct world_counts *counts);
 /* This is the only failure that is not a violation of safety. */

@@ -1,4 +1,5 @@
-/* Options of a verb: forms, ranges, where they end. */
+/* Tests the options of a moonctl subcommand: their syntax, their ranges, and where the options
+ * end. */
 #include "cli/args.h"
 
 #include <setjmp.h>

@@ -1,5 +1,6 @@
-/* The generator against a server of a few lines on a Unix socket: exact counts, errors and nulls,
- * replies cut anywhere, open loop, a server that goes away or never answers to a password. */
+/* Tests the load generator against a tiny server on a Unix socket. It covers exact counts, error
+ * and null replies, replies split at any byte, open-loop mode, and a server that disappears or
+ * never answers the password. */
 #include "cli/bench_load.h"
 #include "shard/base/clock.h"
 
@@ -196,8 +197,9 @@ static void test_errors_and_nulls_are_counted(void **state)
     assert_int_equal(r.nulls, 20);
 }
 
-/* A batch never goes out before it is due. When the machine lets it go out, or its answer in, later, the latency tells by
- * how much: what is left of the run's time is the schedule's. */
+/* Checks that in open-loop mode no batch is sent before it is due. A busy machine may delay a batch
+ * or its reply, but that shows as latency. The run time minus the maximum latency must match the
+ * schedule. */
 static bool open_loop_keeps_its_rate(void)
 {
     const uint64_t interval_ns = 500000, warmup_ns = 50000000, requests = 1200;
@@ -219,7 +221,8 @@ static bool open_loop_keeps_its_rate(void)
     return warmup_ns + r.wall_ns <= last_due_ns + r.latency.max_ns + last_due_ns / 2;
 }
 
-/* A run is spoilt if it gets no CPU just where no latency tells of it; a mistake spoils every run. */
+/* Retries a timing check. Losing the CPU at a moment that no latency records can spoil one run,
+ * whereas a real bug fails every run. */
 static void assert_in_some_run(bool (*holds)(void))
 {
     for (uint32_t tries = 1; !holds(); tries++)
@@ -239,8 +242,8 @@ static bool open_loop_counts_from_the_intended_start(void)
         .conns = 1, .pipeline = 1, .threads = 1, .rate = 1e6, .duration_ns = 200000000};
     struct bench_result r;
     assert_int_equal(run(&s, &plan, &r), CLI_OK);
-    /* No server of one connection answers a million a second: the last ones are late by most of
-     * the run, where closed-loop timing would show some microseconds. */
+    /* No server answers a million requests a second on one connection, so the last requests are
+     * late by most of the run. Closed-loop timing would show only microseconds. */
     return r.latency.max_ns > 100000000;
 }
 

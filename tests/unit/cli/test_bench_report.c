@@ -1,4 +1,4 @@
-/* The arithmetic and the text of reports. */
+/* Tests the arithmetic and the text of benchmark reports. */
 #include "cli/bench_report.h"
 
 #include <setjmp.h>

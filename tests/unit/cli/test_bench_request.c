@@ -1,4 +1,5 @@
-/* Requests with holes for digits: the image, what is drawn into it, and what is refused. */
+/* Tests request templates with placeholders for digits: the encoded template, the random numbers
+ * filled into it, and invalid options. */
 #include "cli/bench_request.h"
 
 #include <setjmp.h>
@@ -96,7 +97,7 @@ static void test_prefix_of_keys(void **state)
     bench_request_number(&r, r.wire.data, 999);
     assert_wire(&r, "*2\r\n$3\r\nGET\r\n$10\r\n{t}1:00999\r\n");
     bench_request_free(&r);
-    s.key_bytes = 7; /* A prefix that was asked for is never dropped. */
+    s.key_bytes = 7; /* An explicitly requested prefix is never dropped. */
     assert_false(bench_request_build(&r, &s, words, 2, &why));
     assert_non_null(why);
     bench_request_free(&r);
@@ -117,7 +118,7 @@ static void test_draws_cover_the_range_and_stay_in_it(void **state)
         const uint8_t *digits = r.wire.data + r.wire.len - 4;
         seen[(uint32_t)(digits[0] - '0') * 10 + (uint32_t)(digits[1] - '0')]++;
     }
-    /* Uniform: 1,000 each, standard deviation 32. */
+    /* A uniform distribution gives each key 1,000 hits, with a standard deviation of 32. */
     for (uint32_t i = 0; i < 100; i++)
         assert_in_range(seen[i], 800, 1200);
     bench_request_free(&r);
@@ -138,7 +139,8 @@ static void test_too_many_placeholders(void **state)
     bench_request_free(&r);
 }
 
-/* Every named test is a well-formed request with as many words as its row has. */
+/* Every named benchmark produces a well-formed request with the number of arguments that its table
+ * entry has. */
 static void test_named_tests_are_requests(void **state)
 {
     struct resp_limits limits = {.multibulk_max = 100, .bulk_max = 1000, .authenticated = true};

@@ -1,4 +1,5 @@
-/* Which part gives which slot, when parts of several backups, and of replicas, speak of one moment. */
+/* Tests which backup part supplies each slot when several parts, from different backups or from
+ * replicas, cover the same moment. */
 #include "cli/backup/claims.h"
 
 #include <setjmp.h>
@@ -16,7 +17,7 @@ static void add(struct manifest *m, int64_t from_us, int64_t until_us, const cha
     buf_add_bytes(&p->slots, bytes_of(slots));
 }
 
-/* Returns the parts that give slot 5, as bits. */
+/* Returns a bit mask of the backup parts that supply slot 5 at that time. */
 static int givers(const struct manifest *m, int64_t time_us)
 {
     struct buf all = {.tag = MEM_TEST};
@@ -39,7 +40,7 @@ static void test_a_replica_stands_in_only_where_no_primary_reaches(void **state)
     add(&m, 10, 40, "10 3 0-9 - -\n");
     assert_int_equal(givers(&m, 30), 2);
     assert_int_equal(givers(&m, 50), 1);
-    manifest_part(&m, 1)->until_us = 80; /* It has not noticed that it was replaced. */
+    manifest_part(&m, 1)->until_us = 80; /* The old primary has not noticed that it was replaced. */
     assert_int_equal(givers(&m, 70), 1);
     assert_int_equal(givers(&m, 95), NOBODY);
     manifest_free(&m);

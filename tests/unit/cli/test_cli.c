@@ -1,4 +1,4 @@
-/* Which word was meant. */
+/* Tests the suggestions for a mistyped word. */
 #include "cli/cli.h"
 
 #include <setjmp.h>

@@ -1,4 +1,5 @@
-/* A manifest comes from a store that others may have written to. */
+/* Tests the parsing of backup manifests, which come from a store that others may have written
+ * to. */
 #include "cli/backup/manifest.h"
 
 #include <setjmp.h>
@@ -38,7 +39,7 @@ static void test_a_manifest_that_is_cut_or_changed_is_refused(void **state)
     buf_free(&text);
 }
 
-/* The sanitizers judge. */
+/* Parses nonsense that has a valid checksum. The sanitizers detect any harm. */
 static void test_nonsense_with_a_right_sum_does_no_harm(void **state)
 {
     (void)state;

@@ -41,7 +41,7 @@ struct topo_node_info info(uint8_t n, uint64_t incarnation)
                                    .level = TOPOLOGY_LEVEL};
 }
 
-/* ---- a topology and what it was made of */
+/* ---- A topology with the log of its entries */
 
 uint64_t topo_hash(const struct topology *t)
 {
@@ -83,7 +83,7 @@ void tworld_free(struct tworld *w)
     assert_int_equal(mem_live_bytes(MEM_CLUSTER), 0);
 }
 
-/* Behind its head record the snapshot has all parts. */
+/* Returns the snapshot without its head record and its checksum. */
 static struct bytes parts_of(const struct buf *snapshot)
 {
     uint32_t head = 0;
@@ -92,7 +92,8 @@ static struct bytes parts_of(const struct buf *snapshot)
     return bytes_view(snapshot->data + at, snapshot->len - at - 4);
 }
 
-/* Nothing that a request is remembered by: those of the entries here have none. */
+/* Checks that the last entry changed nothing outside the snapshot's head record. The entries here
+ * have no request id, so not even a remembered request is added. */
 static void check_unchanged(struct tworld *w)
 {
     struct buf now;
@@ -184,7 +185,7 @@ void tworld_check(struct tworld *w)
     buf_free(&why);
 }
 
-/* ---- usual shapes */
+/* ---- Common cluster layouts */
 
 void tworld_groups(struct tworld *w, uint8_t count)
 {

@@ -1,12 +1,11 @@
-/* tests/unit/cluster/tfix.h: a topology that takes entries one by one and is looked over after each: all
- * its relations hold, and an entry that was refused has changed nothing but the version.
+/* tests/unit/cluster/tfix.h: a test topology that is checked after every entry. All its invariants
+ * must hold, and a refused entry must change nothing but the version.
  *
  *     struct tworld w;
  *     tworld_init(&w);                                             // with a cluster id
  *     ok(&w, NODE_JOIN, .node = info(1, 1));
  *     refuse(&w, "Unknown group 81…", SLOT_ASSIGN, .ranges = R({0, 5}), .ranges_count = 1, .group = gid(1));
- *     tworld_free(&w);                                             // and nothing may leak
- */
+ *     tworld_free(&w);                                             // and nothing may leak */
 #ifndef MOON_TESTS_TFIX_H
 #define MOON_TESTS_TFIX_H
 
@@ -46,14 +45,14 @@ static inline struct topo_member life(uint8_t n, uint64_t incarnation)
 }
 struct topo_node_info info(uint8_t n, uint64_t incarnation);
 
-/* Arrays of bodies. */
+/* Array literals of slot ranges (R) and of members (M), for entry bodies. */
 #define R(...) ((const struct topo_range[]){__VA_ARGS__})
 #define M(...) ((const struct topo_member[]){__VA_ARGS__})
 
 /* Applies an entry of that type. */
 #define ok(w, type, ...)                                                                           \
     tworld_ok((w), TOPO_##type, &(const body_##type){__VA_ARGS__}, __FILE__, __LINE__)
-/* Expects a refusal whose text begins with this one. */
+/* Expects the entry to be refused with a message that begins with `text`. */
 #define refuse(w, text, type, ...)                                                                 \
     tworld_refused((w), TOPOLOGY_REFUSED, (text), TOPO_##type, &(const body_##type){__VA_ARGS__},  \
                    __FILE__, __LINE__)
@@ -64,21 +63,23 @@ struct topo_node_info info(uint8_t n, uint64_t incarnation);
 void tworld_ok(struct tworld *w, uint32_t type, const void *body, const char *file, int line);
 void tworld_refused(struct tworld *w, enum topology_verdict verdict, const char *text,
                     uint32_t type, const void *body, const char *file, int line);
-/* Any entry, as it comes; the result is in w->r. */
+/* Applies any entry without checking its verdict. The result is in w->r. */
 void tworld_apply(struct tworld *w, const struct topology_entry *entry, const void *body);
 void tworld_apply_bytes(struct tworld *w, struct bytes bytes);
 
-/* Every relation holds; the snapshot restores to the same hash; and the log, from the first entry on,
- * gives it again. */
+/* Checks that all invariants hold, and that both restoring a snapshot and replaying the whole log
+ * give the same hash. */
 void tworld_check(struct tworld *w);
 uint64_t topo_hash(const struct topology *t);
 void topo_snapshot(const struct topology *t, struct buf *out); /* Replaces the contents of `out`. */
 
-/* Groups 1 … count, group k of node k alone, each with an equal share of the slots. */
+/* Creates groups 1 … count with equal shares of the slots. Node k is the only member of group k. */
 void tworld_groups(struct tworld *w, uint8_t count);
-/* Node n joins, in incarnation 1, and becomes a replica of group g; in the in-sync set if `in_sync`. */
+/* Adds node n, in incarnation 1, as a replica of group g. If `in_sync` is set, it also joins the
+ * in-sync set. */
 void tworld_replica(struct tworld *w, uint8_t g, uint8_t n, bool in_sync);
-/* "1*:1 2:1 3?:1 4:-" members: primary *, eligible ?, outside -. */
+/* Returns the group's members as node:incarnation, such as "1*:1 2:1 3?:1 4:-". * marks the
+ * primary, ? a member that is not in sync but eligible for promotion, and - one that is neither. */
 const char *members(const struct tworld *w, uint8_t g);
 uint64_t epoch(const struct tworld *w, uint8_t g);
 /* Returns the number of the group that owns the slot, or 0 if it has no owner. */

@@ -1,4 +1,5 @@
-/* Every row of the registry, subcommands and engines included, decides the rules of shard/exec/spec.h, and the rules fit the row. */
+/* Every command spec, including subcommands and engine commands, must set the rules of
+ * shard/exec/spec.h, and they must be consistent with the rest of the spec. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -9,7 +10,7 @@
 #include "node/node.h"
 #include "shard/base/assert.h"
 
-/* ---- what main.c has; nothing here asks for it */
+/* ---- Stand-ins for main.c's symbols, which these tests do not use */
 
 struct node node;
 
@@ -24,7 +25,7 @@ void node_ring(int signal_number)
     assert(false);
 }
 
-/* ---- */
+/* ---- Tests */
 
 /* Returns what the command spec lacks, or NULL if it is complete. */
 static const char *fault_of(const struct cmd_spec *s)

@@ -1,6 +1,7 @@
-/* A node that copies another while it works: two shards take random commands, a reader of each of their logs hands the
- * units to three shards of another node. Both end equal, and so does the copy when it starts again from
- * its own log, with yet another number of shards. All on a simulated machine. */
+/* Tests copying a running node, on a simulated machine. Two shards run random commands, and a
+ * reader of each WAL passes the records to the three shards of another node. Both nodes must end
+ * equal. The copy must also be equal after it restarts from its own WAL with yet another number of
+ * shards. */
 #include <inttypes.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -77,7 +78,8 @@ static void no_pass(void *ctx)
 static void on_written(void *ctx)
 {
     uint64_t wake = shard_log_moved(ctx);
-    (void)wake; /* The other shards check in every iteration anyway. */
+    /* No wake-up is needed, because the other shards check in every iteration anyway. */
+    (void)wake;
 }
 
 static void on_durable(void *ctx, uint64_t lsn)
@@ -179,7 +181,7 @@ static void turn(struct node *n)
     }
 }
 
-/* ---- what it holds */
+/* ---- A node's contents */
 
 struct digest {
     uint64_t sum, keys;
@@ -230,7 +232,7 @@ static void run(struct shard *s, uint8_t db, const char *text)
     buf_free(&out);
 }
 
-/* #: a key's number, ?: any other. */
+/* Command templates. # is replaced by a random key number, and ? by any other random number. */
 static const char *const forms[] = {
     "SET k# value?",
     "SET k# v PX ?",
@@ -293,7 +295,8 @@ static void run_some(struct node *n, struct rng *rng)
     buf_free(&text);
 }
 
-/* Each shard does its part; the log of one may be written before the others begin. */
+/* Runs the command on every shard as one transaction. One shard's WAL may be written before the
+ * next shard begins. */
 static void run_everywhere(struct node *n, struct rng *rng, const char *text)
 {
     uint64_t mask = (1u << n->count) - 1, txid = ++n->txid;
@@ -371,7 +374,7 @@ static void apply(struct node *to, const struct journal_record *u)
     }
 }
 
-/* Copies the next frames. Returns true if there were any. */
+/* Copies the next WAL frames. Returns true if there were any. */
 static bool copy_some(struct link *l, struct node *to)
 {
     struct bytes frames;

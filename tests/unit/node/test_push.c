@@ -23,7 +23,7 @@
 #include "shard/resp/value.h"
 #include "tests/lib/draws.h"
 
-/* ---- what main.c has */
+/* ---- Stand-ins for main.c's symbols */
 
 struct node node;
 static pthread_t main_thread;
@@ -38,11 +38,12 @@ void node_ring(int signal_number)
     (void)pthread_kill(main_thread, signal_number);
 }
 
-/* ---- the part */
+/* ---- The test's node module */
 
 #define PUSH_BYTES 1024u
 static _Atomic uint64_t listener_id;
-static struct for_conn listener; /* The other fields are set before the id. */
+/* The listener's id is set last, so its other fields are valid once the id is. */
+static struct for_conn listener;
 static _Atomic uint32_t pushes_per_iteration;
 static _Atomic size_t most_ahead; /* the maximum over all workers */
 static _Thread_local uint64_t sets_seen;
@@ -52,7 +53,8 @@ static uint64_t sets_of(const struct worker *w)
     return w->shard.cmd_stats[commands_find(BYTES_LIT("set"))->id].calls;
 }
 
-/* >2 "lsn" "<what its log had then>", padded. */
+/* Sends the listener a RESP3 push of two elements: "lsn", and the worker's index and commit LSN,
+ * padded to PUSH_BYTES. */
 static void push_one(struct worker *w)
 {
     char wire[PUSH_BYTES + 64], text[PUSH_BYTES + 1];
@@ -184,7 +186,8 @@ static void say(const struct client *c, const char *text)
     assert_int_equal(send(c->fd, text, len, MSG_NOSIGNAL), len);
 }
 
-/* The next whole value; len 0: none within ms, or the connection ended. Good until the next call. */
+/* Returns the next complete RESP value, which is valid until the next call. Its length is 0 if none
+ * arrives within `ms` or the connection has ended. */
 static struct bytes hear(struct client *c, int ms)
 {
     buf_consume(&c->in, c->at);
@@ -244,9 +247,9 @@ static void close_listener(struct client *c)
     close_client(c);
 }
 
-/* ---- */
+/* ---- Tests */
 
-/* Each SET is told, from whichever shard, and not before its log was on disk. */
+/* Every SET on any shard causes a push, which must not arrive before the SET is on disk. */
 static void test_pushes_wait_for_the_log(void **state)
 {
     (void)state;
@@ -273,7 +276,8 @@ static void test_pushes_wait_for_the_log(void **state)
     close_client(&mouth);
 }
 
-/* Replies keep their order and stay whole, whatever comes between them; a push follows the reply of the SET that made it. */
+/* Replies stay whole and in order when pushes arrive between them. A push follows the reply of the
+ * SET that caused it. */
 static void test_pushes_lie_between_replies(void **state)
 {
     (void)state;
@@ -332,13 +336,15 @@ static void test_who_does_not_read_is_closed(void **state)
     close_client(&mouth);
 }
 
-/* Over their bound no further write begins until the pushes are delivered. */
+/* While the undelivered pushes exceed their limit, the client that causes them cannot begin another
+ * write. */
 static void test_who_pushes_much_is_slowed(void **state)
 {
     (void)state;
     enum { WRITES = 60, PER_PASS = 2 * PUSH_AHEAD_BYTES / PUSH_BYTES };
     struct client mouth = open_client();
-    /* The listener is gone, so no client is charged. */
+    /* Address the pushes to a connection that does not exist, so that they count against no
+     * client's output limit. */
     listener = (struct for_conn){.id = UINT64_MAX};
     atomic_store(&most_ahead, 0);
     atomic_store(&pushes_per_iteration, PER_PASS);

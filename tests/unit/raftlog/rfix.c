@@ -204,12 +204,12 @@ enum rc rfix_start(struct rworld *w, struct buf *out)
     }
     buf_add_byte(out, 0);
     store_load_free(&load);
-    s.marked = true; /* Closing then appends nothing. */
+    s.marked = true; /* This keeps store_close() from appending anything. */
     store_close(&s);
     return rc;
 }
 
-/* ---- a machine */
+/* ---- A state machine */
 
 uint32_t rmachine_apply(void *ctx, uint64_t index, struct bytes payload)
 {

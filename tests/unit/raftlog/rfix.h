@@ -1,5 +1,6 @@
-/* tests/unit/raftlog/rfix.h: a member's files on a simulated disk: the script that the golden fixtures of
- * tests/fixtures/raftlog-v1 were written by, and what a start reads from them, as text. */
+/* tests/unit/raftlog/rfix.h: a Raft member's files on a simulated disk. It has the script that
+ * wrote the fixtures in tests/fixtures/raftlog-v1, and it prints as text what a start reads from
+ * such files. */
 #ifndef MOON_TESTS_RFIX_H
 #define MOON_TESTS_RFIX_H
 
@@ -36,10 +37,12 @@ void rfix_save(const char *folder, const struct rfiles *f);
 /* Writes the files to the simulated disk. */
 void rfix_place(struct rworld *w, const struct rfiles *f);
 void rfiles_free(struct rfiles *f);
-/* Starts on what is there: RC_OK and the contents as text in `out`, or the reason in it. */
+/* Starts a member on the files of the simulated disk. On RC_OK, `out` gets their contents as text;
+ * otherwise it gets the reason for the failure. */
 enum rc rfix_start(struct rworld *w, struct buf *out);
 
-/* A machine that notes what it applied, for members on any disk: sum of all, in order. */
+/* A state machine for tests. It keeps an order-dependent checksum of all entries that it has
+ * applied. */
 struct rmachine {
     uint64_t sum, count, last_index;
 };
@@ -47,7 +50,7 @@ uint32_t rmachine_apply(void *ctx, uint64_t index, struct bytes payload);
 void rmachine_save(void *ctx, struct buf *out);
 enum rc rmachine_restore(void *ctx, uint64_t index, struct bytes saved);
 
-/* One operation, run to its end. */
+/* Each of these functions runs one store operation to completion. */
 void rfix_append(struct rworld *w, struct store *s, uint64_t index, uint64_t term, uint32_t count,
                  size_t bytes);
 void rfix_run(struct rworld *w, struct store *s, struct store_op *op);

@@ -1,8 +1,9 @@
-/* The files of a member: the golden fixtures read as ever and are written as ever; every byte of them
- * flipped, every length they can be cut to, every file missing, is seen and named; after a power loss at
- * any moment a start finds all that was reported as stored.
+/* Tests the files of a Raft member. The recorded fixtures must still be read and written unchanged.
+ * Any flipped byte, any truncation and any missing file must be detected and reported. After a
+ * power loss at any moment, a start must find everything that was reported as stored.
  *
- * RAFTLOG_FIXTURE_OUT=<folder> writes what the script gives now instead: for fixtures of a new version. */
+ * RAFTLOG_FIXTURE_OUT=<folder> instead writes the script's current output, to make the fixtures of
+ * a new version. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -100,14 +101,16 @@ struct outcomes {
     uint32_t refused, mended;
 };
 
-/* The last line of both is the same: the log ends where it ended. */
+/* Returns true if both text dumps have the same last line, which means that the Raft log ends at
+ * the same entry. */
 static bool same_end(const struct buf *a, const struct buf *b)
 {
     size_t n = 40;
     return a->len > n && b->len > n && memcmp(a->data + a->len - n, b->data + b->len - n, n) == 0;
 }
 
-/* Either the start is refused and says why and where; or nothing is missing and the log says it. */
+/* Starts on damaged files. Either the start is refused and names the file and offset, or no data is
+ * missing and the server log reports the damage. */
 static void judge(const struct rfiles *files, const char *name, const struct buf *whole,
                   uint64_t offset, struct outcomes *out)
 {
@@ -145,7 +148,8 @@ static void load_whole(struct rfiles *files, struct buf *whole)
     expected(whole);
 }
 
-/* The older snapshot is not read while the newer one is whole: its damage shows when it is needed. */
+/* Returns true for the older snapshot. It is not read while the newer one is intact, so damage to
+ * it is noticed only when it is needed. */
 static bool is_spare(const char *name)
 {
     return strcmp(name, "snap-0000000000000004-0000000000000003") == 0;
@@ -205,7 +209,7 @@ static void test_every_length_cut(void **state)
     buf_free(&whole);
 }
 
-/* Both snapshots damaged, or the damaged one is all that reaches back: nothing is made up. */
+/* If both snapshots are damaged, the start must be refused rather than invent a state. */
 static void test_spare_snapshot_damaged_too(void **state)
 {
     (void)state;
@@ -331,7 +335,8 @@ static void test_power_loss_keeps_what_was_stored(void **state)
     }
 }
 
-/* One copy of meta was torn by a power loss; the start that mends it loses power too, anywhere. */
+/* A power loss has torn one copy of meta. The start that repairs it loses power too, at any
+ * point. */
 static void test_power_loss_while_a_copy_of_meta_is_mended(void **state)
 {
     (void)state;

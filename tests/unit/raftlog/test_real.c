@@ -1,5 +1,6 @@
-/* One member alone on real files, over each of the real io tables: what was answered as applied is there
- * after a clean end, in order, once; snapshots are taken and old segments go. */
+/* Tests a single Raft member on real files, with each I/O backend. After a clean shutdown, every
+ * entry reported as applied must be present once and in order. Snapshots must be taken and old
+ * segments deleted. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -13,7 +14,8 @@
 #include "shard/rt/io.h"
 #include "tests/unit/raftlog/rfix.h"
 
-/* This is a minute. It bounds a hang, but a sync may take long on a busy disk. */
+/* This many turns take a minute. The limit only detects hangs, because a sync may take long on a
+ * busy disk. */
 #define TURNS_MAX 30000
 
 struct member {
@@ -110,7 +112,7 @@ static void over(enum io_kind kind)
     const struct io_opts io = {.kind = kind, .entries = 64, .buffers = 16, .buffer_bytes = 4096};
     struct member m = {.dir = "/tmp/moon-test-raftlog-XXXXXX", .now_ms = 1000};
     const char *why = NULL;
-    /* The kernel refuses io_uring here, for a known reason. */
+    /* Skip the test where the kernel refuses io_uring. */
     if (io_open(&io, &m.io, &why) != RC_OK) skip();
     assert_non_null(mkdtemp(m.dir));
     member_open(&m, true);
@@ -130,12 +132,13 @@ static void over(enum io_kind kind)
     files_of(m.dir, "snap-", &snapshots);
     files_of(m.dir, "seg-", &segments);
     assert_int_equal(snapshots, 2);
-    assert_true(segments < 5); /* About ten segments were written. */
+    /* About ten segments were written, so most must have been deleted. */
+    assert_true(segments < 5);
     rl_close(m.rl);
     member_open(&m, false);
     for (int i = 0; i < TURNS_MAX && m.machine.count < before.count; i++)
         turn(&m);
-    for (int i = 0; i < 100; i++) /* Nothing more may arrive. */
+    for (int i = 0; i < 100; i++) /* Keep running, to check that no further entry is applied. */
         turn(&m);
     assert_memory_equal(&m.machine, &before, sizeof before);
     rl_close(m.rl);

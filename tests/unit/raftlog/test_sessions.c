@@ -1,4 +1,4 @@
-/* More nodes come and go than there is room for sessions. */
+/* Tests the session table when more nodes come and go than it can hold. */
 #include "raftlog/session_priv.h"
 
 #include <setjmp.h>
@@ -14,7 +14,8 @@ static uint32_t apply(void *ctx, uint64_t index, struct bytes payload)
     return 0;
 }
 
-/* The index at which the request was applied, now or earlier. */
+/* Proposes a request, and returns the index at which it was applied, by this call or an earlier
+ * one. */
 static uint64_t propose(struct sessions *ss, uint64_t index, uint64_t node, uint64_t counter)
 {
     uint8_t entry[ENVELOPE_BYTES];

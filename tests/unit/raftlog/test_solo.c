@@ -1,6 +1,7 @@
-/* The log of a node alone: what was answered as applied is there after an end, a kill, a power loss at any
- * moment; damage is refused, naming the file; a full or broken disk ends it without a lie; and the files are
- * those of a lone Raft voter. */
+/* Tests the log of a standalone node. Entries reported as applied must survive a shutdown, a kill,
+ * or a power loss at any moment. Damage must be refused with the file's name. A full or broken disk
+ * must stop the log without a false acknowledgement. The files must be the same as those of a sole
+ * Raft voter. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -15,7 +16,8 @@
 #include "tests/lib/draws.h"
 #include "tests/unit/raftlog/rfix.h"
 
-#define REAL_TURNS_MAX 30000 /* This is a minute, because a sync may take long on a busy disk. */
+/* This many turns take a minute, because a sync may take long on a busy disk. */
+#define REAL_TURNS_MAX 30000
 
 struct alone {
     struct io *io;
@@ -79,7 +81,7 @@ static enum rc propose(struct alone *a, struct call *c, uint64_t v)
     return solo_propose(a->solo, &c->call, &r, bytes_view(&v, sizeof v));
 }
 
-/* One after the other; false: the log has stopped. */
+/* Proposes `count` entries, waiting for each. Returns false if the log has stopped. */
 static bool propose_all(struct alone *a, uint64_t count)
 {
     for (uint64_t i = 0; i < count; i++) {
@@ -105,7 +107,7 @@ static void over(enum io_kind kind)
     struct alone a = {.dir = raft, .real = true}, second = {.dir = raft};
     struct call many[100];
     const char *why = NULL;
-    /* The kernel refuses io_uring here, for a known reason. */
+    /* Skip the test where the kernel refuses io_uring. */
     if (io_open(&io, &a.io, &why) != RC_OK) skip();
     second.io = a.io;
     assert_non_null(mkdtemp(dir));
@@ -125,7 +127,7 @@ static void over(enum io_kind kind)
         assert_int_equal(solo_propose(a.solo, &many[i].call, &r, bytes_view(&i, sizeof i)), RC_OK);
     }
     struct solo_status before;
-    solo_close(a.solo); /* Closing waits for them. */
+    solo_close(a.solo); /* Closing waits for the proposals in flight. */
     for (uint64_t i = 0; i < COUNT_OF(many); i++)
         assert_true(many[i].done && many[i].result.outcome == RL_APPLIED);
     struct rmachine machine = a.machine;
@@ -165,11 +167,14 @@ static void world(struct rworld *w, struct alone *a, uint64_t seed)
     *a = (struct alone){.io = w->io, .dir = RFIX_DIR};
 }
 
-/* Before and after each turn of the io, the start's own too, a copy of the machine loses power. */
+/* Before and after each io_turn(), including those during startup, a copy of the machine loses
+ * power and is checked. */
 static const struct io_ops *real_ops;
 static struct {
     struct io_sim *sim;
-    const struct rmachine *machine; /* At least the answered entries must be in it. */
+    /* A recovered log must contain at least the entries that this machine has applied and
+     * answered. */
+    const struct rmachine *machine;
     uint64_t copies;
 } loss;
 
@@ -243,7 +248,8 @@ static void test_every_byte_flipped_is_refused_or_harmless(void **state)
             file->bytes.data[at] ^= 0x10;
             rfix_place(&w, &files);
             file->bytes.data[at] ^= 0x10;
-            /* It can start from the other copy of meta or from the older snapshot. */
+            /* The member may still start, from the other copy of meta or from the older
+             * snapshot. */
             if (start(&a) == RC_OK) {
                 assert_memory_equal(&a.machine, &machine, sizeof machine);
                 solo_close(a.solo);
@@ -329,7 +335,8 @@ static void no_send(void *ctx, uint64_t to, const char *address, struct bytes me
     fail_msg("a lone member sends");
 }
 
-/* Both ways: a node alone becomes a lone voter, and is alone again. */
+/* The files work in both directions: a standalone node becomes a sole Raft voter, and then
+ * standalone again. */
 static void test_the_files_are_those_of_a_lone_voter(void **state)
 {
     (void)state;
@@ -376,7 +383,7 @@ static void test_the_files_are_those_of_a_lone_voter(void **state)
     struct solo_status s;
     solo_status(a.solo, &s);
     assert_int_equal(s.incarnation, 78);
-    assert_true(propose_all(&a, 30)); /* This goes beyond a snapshot. */
+    assert_true(propose_all(&a, 30)); /* These are enough entries to cause a snapshot. */
     machine = a.machine;
     solo_close(a.solo);
     start_well(&a);

@@ -1,4 +1,4 @@
-// Package checks is what the programs of this folder share: each check prints one line.
+// Package checks is shared by the programs of this folder. Each check prints one line.
 //
 //	PROGRAM PORT TLS_PORT CLUSTER_PORT CERTS [WORD]
 //
@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// Check runs by itself; what it panics with is why it failed.
+// Check is one independent check. It fails by panicking with the reason.
 type Check struct {
 	Name string
 	Run  func()
@@ -27,12 +27,12 @@ const checkMax = 180 * time.Second
 
 func arg(i int) string { return os.Args[i] }
 
-// Addr, TLSAddr and ClusterAddr are the servers that were named.
+// Addr, TLSAddr and ClusterAddr are the servers given on the command line.
 func Addr() string        { return "127.0.0.1:" + arg(1) }
 func TLSAddr() string     { return "127.0.0.1:" + arg(2) }
 func ClusterAddr() string { return "127.0.0.1:" + arg(3) }
 
-// TLSConfig trusts the CA of the server and shows a certificate.
+// TLSConfig trusts the server's CA and presents a client certificate.
 func TLSConfig() *tls.Config {
 	pem, err := os.ReadFile(arg(4) + "/ca.pem")
 	Must(err)
@@ -43,7 +43,7 @@ func TLSConfig() *tls.Config {
 	return &tls.Config{RootCAs: pool, Certificates: []tls.Certificate{pair}, ServerName: "localhost"}
 }
 
-// Must panics with an error.
+// Must panics if it gets an error.
 func Must(err error) {
 	if err != nil {
 		panic(err)
@@ -56,7 +56,7 @@ func Get[T any](value T, err error) T {
 	return value
 }
 
-// Same panics if the two differ.
+// Same panics if the two values differ.
 func Same(got, want any) {
 	if !reflect.DeepEqual(got, want) {
 		panic(fmt.Sprintf("got %#v, want %#v", got, want))
@@ -70,7 +70,7 @@ func Fails(err error, text string) {
 	}
 }
 
-// Until waits for it to be true.
+// Until waits for the condition to become true.
 func Until(truth func() bool) {
 	for deadline := time.Now().Add(20 * time.Second); !truth(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -101,7 +101,7 @@ func passes(check Check) (passed bool) {
 	return true
 }
 
-// Main runs them all, prepare before each, and ends the program.
+// Main runs all checks, calling prepare before each, and exits.
 func Main(prepare func(), all []Check) {
 	status := 0
 	for _, check := range all {

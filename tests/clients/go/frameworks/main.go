@@ -1,4 +1,4 @@
-// asynq, redis_rate and redsync do their ordinary work.
+// Runs typical work of asynq, redis_rate and redsync.
 package main
 
 import (

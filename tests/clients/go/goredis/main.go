@@ -1,4 +1,4 @@
-// go-redis does its ordinary work, by itself and as the client of a cluster.
+// Runs typical work of go-redis, with a single node and with a cluster.
 package main
 
 import (

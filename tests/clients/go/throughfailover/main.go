@@ -1,4 +1,4 @@
-// go-redis as a cluster client while primaries change; test_failover_clients.py says what it must do.
+// Runs go-redis as a cluster client while primaries change. test_failover_clients.py describes what it must do.
 package main
 
 import (

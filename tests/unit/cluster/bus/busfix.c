@@ -262,7 +262,7 @@ void raw_put_hello(struct buf *out, const struct bus_hello *h)
     buf_free(&body);
 }
 
-/* ---- the log */
+/* ---- The server log */
 
 void log_catch(struct busfix *f)
 {

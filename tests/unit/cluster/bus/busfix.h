@@ -1,5 +1,6 @@
-/* Buses in one process over real sockets of the loopback interface, on one io, with a clock of our own; and
- * raw connections that say what no bus would say. */
+/* A fixture that runs several buses in one process, over real loopback sockets, with one io and a
+ * clock that the test controls. It also opens raw connections, which can send what no real bus
+ * would. */
 #ifndef MOON_TESTS_UNIT_CLUSTER_BUS_BUSFIX_H
 #define MOON_TESTS_UNIT_CLUSTER_BUS_BUSFIX_H
 
@@ -40,25 +41,26 @@ struct busfix {
 /* Returns false if the kernel refuses that backend. */
 bool busfix_open(struct busfix *f, enum io_kind kind);
 void busfix_open_or_skip(struct busfix *f, enum io_kind kind);
-/* Nodes 0 and 1 with a link, which `dialler` dialled. */
+/* Opens the fixture with nodes 0 and 1 linked. `dialler` is the node that dials. */
 void busfix_open_linked(struct busfix *f, enum io_kind kind, uint32_t dialler, uint32_t other);
-void busfix_close(struct busfix *f); /* It also checks that no memory has leaked. */
-/* Opts of node n of cluster 1, on 127.0.0.1 and a free port; the caller changes what it wants. */
+void busfix_close(struct busfix *f); /* Closes the fixture, and checks that no memory has leaked. */
+/* Returns default options for node n of cluster 1, on 127.0.0.1 and a free port. The caller may
+ * change them. */
 struct bus_opts busfix_opts(struct busfix *f, uint32_t n);
 void busfix_start(struct busfix *f, uint32_t n, const struct bus_opts *opts);
 void busfix_stop(struct busfix *f, uint32_t n);
-/* Starts the first `count` nodes with those options. */
+/* Starts the first `count` nodes with the options of busfix_opts(). */
 void busfix_plain(struct busfix *f, uint32_t count);
 void busfix_peer(struct busfix *f, uint32_t n, uint32_t of);
 /* Runs one turn and one tick, and advances the fixture's clock by 5 ms. */
 void busfix_step(struct busfix *f);
 void busfix_steps(struct busfix *f, uint32_t count);
 bool busfix_linked(const struct busfix *f, uint32_t a, uint32_t b);
-/* Steps until both ends have a link; fails after 5 s of our clock. */
+/* Runs steps until both nodes have the link. Fails after 5 s on the fixture's clock. */
 void busfix_link(struct busfix *f, uint32_t a, uint32_t b);
 uint64_t busfix_refused(const struct busfix *f, uint32_t n, enum bus_refusal r);
 struct bus_stats busfix_stats(const struct busfix *f, uint32_t n);
-/* Steps until `refused` of n has reached `count`. */
+/* Runs steps until node n has refused `count` connections for reason r. */
 void busfix_await_refused(struct busfix *f, uint32_t n, enum bus_refusal r, uint64_t count);
 
 /* ---- raw connections */
@@ -69,13 +71,13 @@ void raw_send_buf(int fd, struct buf *b); /* Sends the buffer and frees it. */
  * Returns false if the peer closes the connection first. */
 bool raw_await(struct busfix *f, int fd, uint8_t type, struct buf *body);
 void raw_close(int fd);
-/* A hello as node `n` would say it, for the challenge that comes on fd. */
+/* Reads the challenge from fd, and returns the hello that node `n` would answer with. */
 struct bus_hello raw_hello(struct busfix *f, int fd, uint32_t n);
 void raw_put_hello(struct buf *out, const struct bus_hello *h);
 
-/* ---- the log, while it is caught */
+/* ---- Capturing the server log */
 void log_catch(struct busfix *f);
-/* Lines that hold `text` since then; the log goes to where it went. */
+/* Returns how many lines captured since log_catch() contain `text`, and ends the capture. */
 uint32_t log_caught(struct busfix *f, const char *text);
 
 #endif

@@ -1,5 +1,6 @@
-/* Links between buses over real sockets, by io_uring and by epoll: coming up, messages, limits of queues,
- * links that break, duplicates. Plain text; test_bus_refusals.c has who is not let in. */
+/* Tests links between buses over real sockets, with io_uring and with epoll: connecting, messages,
+ * queue limits, broken links and duplicate links. No TLS is used. test_bus_refusals.c tests refused
+ * peers. */
 #include "cluster/bus/ping.h"
 #include "tests/unit/cluster/bus/busfix.h"
 
@@ -87,8 +88,8 @@ static void test_four_nodes_all_to_all(void **state)
     busfix_close(&f);
 }
 
-/* Both begin to dial in the same moment, again and again: one link is left each time, on both sides the
- * same one, and it carries messages both ways. */
+/* Both nodes dial each other at the same moment, in many rounds. Each time exactly one link must
+ * remain, the same on both sides, and it must carry messages both ways. */
 static void test_duplicates_are_settled_alike(void **state)
 {
     (void)state;
@@ -98,7 +99,8 @@ static void test_duplicates_are_settled_alike(void **state)
         busfix_open_or_skip(&f, backend);
         busfix_plain(&f, 2);
         busfix_peer(&f, 0, 1);
-        /* The smaller id lets the larger one dial first: give it its head start away. */
+        /* The node with the smaller id waits for the other to dial first. Use up that wait, so that
+         * both dial at once. */
         for (uint32_t i = 0; i < round; i++)
             bus_tick(f.at[0].bus, f.now_ms += 5);
         busfix_peer(&f, 1, 0);
@@ -159,7 +161,7 @@ static void test_queues_are_bounded(void **state)
     assert_true(stats.queued_bytes <= BUS_QUEUE_BYTES_MAX);
     assert_true(stats.queued_bytes > BUS_QUEUE_BYTES_MAX - size);
     assert_int_equal(stats.dropped_full, 1);
-    /* Another lane has room, until its count of messages is full. */
+    /* The health lane still accepts messages, up to its own limit on their number. */
     uint32_t urgent = 0;
     while ((rc = bus_send(f.at[0].bus, f.at[1].id, BUS_HEALTH, 1, BYTES_LIT("x"))) == RC_OK)
         urgent++;
@@ -227,7 +229,8 @@ static void test_a_node_that_comes_again(void **state)
     busfix_close(&f);
 }
 
-/* The former life's connection still stands at our end when the next one says hello. */
+/* A restarted node sends its hello while the connection of its previous incarnation is still open
+ * at our end. */
 static void test_a_new_life_replaces_the_former(void **state)
 {
     (void)state;
@@ -267,7 +270,8 @@ static void test_silence_ends_a_link_and_a_pause_does_not(void **state)
     busfix_steps(&f, 100);
     assert_int_equal(f.at[0].downs, 0);
     struct bus *mute = f.at[1].bus;
-    f.at[1].bus = NULL; /* This node answers pings only when it is ticked. */
+    /* Hide the node from the fixture's ticks, so that it stops answering pings. */
+    f.at[1].bus = NULL;
     struct buf out;
     int fd = raw_open(&f, 0); /* This peer never answers a ping. */
     struct bus_hello h = raw_hello(&f, fd, 2);
@@ -370,7 +374,8 @@ static void test_a_peer_moves(void **state)
     struct busfix f;
     busfix_open_or_skip(&f, backend);
     busfix_plain(&f, 3);
-    /* At this address is another node than we think: refused, until we know better. */
+    /* A different node listens at this address, so the link is refused until the address is
+     * corrected. */
     assert_int_equal(bus_peer_add(f.at[0].bus, f.at[1].id, f.at[2].address), RC_OK);
     busfix_await_refused(&f, 0, BUS_REFUSED_NODE, 1);
     assert_null(bus_find(f.at[0].bus, f.at[1].id));
@@ -412,7 +417,7 @@ static void test_meeting_a_node_of_another_cluster(void **state)
     assert_int_equal(bus_meet(f.at[0].bus, f.at[1].address, 5000), RC_OK);
     busfix_link(&f, 0, 1);
     assert_int_equal(bus_find(f.at[0].bus, f.at[1].id)->cluster.bytes[5], 1);
-    /* It changes clusters: its links end. */
+    /* The peer joins another cluster, which closes its links. */
     uint64_t incarnation = bus_find(f.at[0].bus, f.at[1].id)->incarnation + 1;
     bus_set_self(f.at[1].bus, (struct topo_cluster_id){{9}}, f.at[1].id, incarnation);
     busfix_steps(&f, 50);

@@ -1,8 +1,8 @@
-/* The golden conversation of version 1: what each side of it says, byte for byte, is what this program says
- * and understands.
+/* Compares the bus protocol with a recorded conversation of version 1. This program must send and
+ * understand exactly the recorded bytes of each side.
  *
- * BUS_FIXTURE_OUT=<folder> writes what is said now into that folder, for a fixture of a new version; those
- * that are there stay as they are. */
+ * BUS_FIXTURE_OUT=<folder> writes the current conversation into that folder, to make the fixture of
+ * a new version. Existing fixtures are never changed. */
 #include "cluster/bus/hello.h"
 
 #include <setjmp.h>
@@ -71,7 +71,7 @@ static void on_unknown(void *ctx)
     buf_addf(ctx, "unknown\n");
 }
 
-/* All that one side hears, cut nowhere; its own words go to `says`. */
+/* Feeds all of `words` to one side in a single piece. That side's output goes to `says`. */
 static void hear(struct bus_talk *t, struct bytes words, struct buf *says, struct buf *told)
 {
     const struct bus_talk_events events = {.judge = on_judge,
@@ -165,7 +165,7 @@ static void test_what_is_said(void **state)
     }
 }
 
-/* The two have their last keys in common. */
+/* Each side has two keys, and only the last one is shared. */
 static void test_a_hello_of_version_2(void **state)
 {
     (void)state;
@@ -198,7 +198,7 @@ static void test_a_hello_of_version_2(void **state)
     buf_free(&golden);
 }
 
-/* Both have only the hash of a password as their key. */
+/* Runs a handshake in which the only key of both sides is the hash of a password. */
 static enum bus_phase meet_by_hash(const char *seen, struct bus_vault *acceptors, struct buf *hello)
 {
     struct bus_self selves[] = {acceptor_self, dialler_self};

@@ -1,5 +1,5 @@
-/* Frames and fragments of the bus: the bytes as documented, any cut of the stream, every limit, every
- * damaged byte. */
+/* Tests the frames and fragments of the bus: the documented bytes, a stream split at any point,
+ * every limit, and damage to any byte. */
 #include "cluster/bus/frame.h"
 
 #include <setjmp.h>

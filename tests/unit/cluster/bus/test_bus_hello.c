@@ -1,4 +1,5 @@
-/* Two ends of a talk without sockets: what each accepts, what each refuses and says about it. */
+/* Tests the two ends of a bus handshake without sockets: what each end accepts, what it refuses,
+ * and the reason that it gives. */
 #include "cluster/bus/hello.h"
 
 #include <setjmp.h>
@@ -9,7 +10,7 @@
 
 #include "shard/base/rng.h"
 
-/* One end. */
+/* One end of a connection. */
 struct end {
     struct bus_self self;
     struct bus_talk talk;
@@ -190,7 +191,7 @@ static void test_version_is_the_lower_of_both(void **state)
     expect(&p, BUS_REFUSALS, BUS_REFUSED_VERSION);
 }
 
-/* A key for each letter; '-' is the one that is not set. */
+/* Gives the end one key for each letter. '-' stands for the unset key. */
 static void set_keys(struct end *e, const char *letters, uint32_t version)
 {
     e->self.version_max = version;
@@ -243,7 +244,7 @@ static void test_no_common_version(void **state)
         assert_non_null(strstr(p.dialler.why, "versions"));
         expect(&p, BUS_REFUSED_VERSION, BUS_REFUSALS);
     }
-    /* A dialler that does not look at the challenge. */
+    /* Play a dialler that ignores the version range in the challenge. */
     pair_init(&p);
     pair_begin(&p, false);
     p.dialler.self.version_min = p.dialler.self.version_max = 2;
@@ -391,7 +392,7 @@ static void test_messages_before_and_after(void **state)
     expect(&p, BUS_REFUSALS, BUS_REFUSED_FRAME);
 }
 
-/* Nothing that a stranger says crashes, grows, or brings a link up. */
+/* Damaged hellos from an unknown peer must not cause a crash, grow memory or bring a link up. */
 static void test_damaged_hellos(void **state)
 {
     (void)state;

@@ -6,7 +6,7 @@
 
 static enum io_kind backend; /* the backend of the running test group */
 
-/* A bus of node 0 whose log is caught. */
+/* Starts the bus of node 0 with the given silence timeout, and captures its log. */
 static void begin_patient(struct busfix *f, uint32_t silence_ms)
 {
     busfix_open_or_skip(f, backend);
@@ -29,7 +29,8 @@ static int say_hello(const struct bus_hello *h, int fd)
     return fd;
 }
 
-/* A link of a node with that number, brought up by hand. */
+/* Performs the handshake on a raw connection as the node with that number, and returns the
+ * descriptor. */
 static int raw_link(struct busfix *f, uint32_t number)
 {
     int fd = raw_open(f, 0);
@@ -40,7 +41,8 @@ static int raw_link(struct busfix *f, uint32_t number)
     return fd;
 }
 
-/* It was refused like that, once, with one line that says `text`; then the rest of the world goes on. */
+/* Ends a test. Checks that there was exactly one such refusal, with one log line that contains
+ * `text`, and that a good node can still connect. */
 static void end(struct busfix *f, enum bus_refusal refusal, const char *text)
 {
     char name[64];
@@ -55,7 +57,7 @@ static void end(struct busfix *f, enum bus_refusal refusal, const char *text)
     uint32_t before = f->at[0].ups;
     assert_true(before >= 1);
     busfix_close(f);
-    /* Both at once: the same line. */
+    /* The refusal's name and the text must be in the same log line. */
     char line[128];
     (void)snprintf(line, sizeof line, "%s: %s", name, text);
     assert_int_equal(log_caught(f, line), 1);
@@ -67,7 +69,7 @@ static void expect_closed(struct busfix *f, int fd)
     raw_close(fd);
 }
 
-/* The rejection says why in the same words as our log. */
+/* Checks that the rejection sent to the peer gives the same reason as our log. */
 static void expect_rejected(struct busfix *f, int fd, const char *text)
 {
     struct buf body;
@@ -288,7 +290,8 @@ static void test_no_hello(void **state)
     struct bus_hello h = raw_hello(&f, fd, 1);
     raw_put_hello(&out, &h);
     uint64_t start_ms = f.now_ms;
-    /* A byte now and then does not help: it is the whole hello that has a limit of time. */
+    /* Sending a byte now and then does not keep the connection open: the time limit applies to the
+     * whole hello. */
     for (size_t i = 0; i < out.len - 1 && busfix_refused(&f, 0, BUS_REFUSED_SLOW) == 0; i++) {
         raw_send(fd, out.data + i, 1);
         busfix_steps(&f, 20);
@@ -299,8 +302,9 @@ static void test_no_hello(void **state)
     end(&f, BUS_REFUSED_SLOW, "no hello within 3000 ms");
 }
 
-/* Half a frame each, and nothing more: they cost a place of BUS_STRANGERS_MAX and little memory, the oldest
- * makes room, and a node that says its hello gets in while they stand. */
+/* Many connections each send half a frame and then nothing. Each takes one of the BUS_STRANGERS_MAX
+ * places and little memory, and the oldest is closed for a new one. A node that sends its hello can
+ * still connect meanwhile. */
 static void test_a_crowd_of_half_frames(void **state)
 {
     (void)state;
@@ -354,8 +358,8 @@ static void test_a_crowd_of_half_frames(void **state)
     assert_int_equal(sums, 2);
 }
 
-/* Connections at once: most are closed before they cost anything; the address of a peer does not stand in
- * line. */
+/* Many connections arrive at once. Most are closed before they cost anything, but one from a known
+ * peer's address is exempt from that limit. */
 static void test_a_burst_of_connections(void **state)
 {
     (void)state;
@@ -387,7 +391,8 @@ static void test_a_burst_of_connections(void **state)
     assert_int_equal(log_caught(&f, "too many connections at once"), BUS_LOG_BURST);
 }
 
-/* Messages that never end, over as many links as it takes: their sum is bounded, too. */
+/* Many links each send a message that never ends. The total memory for those messages is bounded
+ * too. */
 static void test_half_messages_of_many_nodes(void **state)
 {
     (void)state;

@@ -1,4 +1,4 @@
-/* Links over TLS: certificates that name their node, and those that do not. */
+/* Tests links over TLS, with certificates that name their node and with ones that do not. */
 #include "tests/unit/cluster/bus/busfix.h"
 
 #include "shard/rt/tls.h"
@@ -43,7 +43,7 @@ static struct tls_context *context(const struct certs *ca, const struct cert *ce
     return c;
 }
 
-/* Node n with a certificate for `names` signed by `by`; it trusts w->certs. */
+/* Starts node n with a certificate for `names`, signed by `by`. The node trusts w->certs. */
 static void start(struct world *w, uint32_t n, struct certs *by, const char *names,
                   const char *pattern)
 {
@@ -108,7 +108,8 @@ static void test_a_pattern_of_names(void **state)
     world_close(&w);
 }
 
-/* Node 1 with that certificate cannot get a link with node 0, in neither direction. */
+/* Checks that node 1, with the certificate it was started with, cannot link with node 0 in either
+ * direction. */
 static void expect_refused(struct world *w, enum bus_refusal refusal, const char *text)
 {
     char line[160];
@@ -125,7 +126,8 @@ static void expect_refused(struct world *w, enum bus_refusal refusal, const char
     for (uint32_t i = 0; i < 400 && busfix_refused(&w->f, 0, refusal) <= by_accept; i++)
         busfix_step(&w->f);
     assert_true(busfix_refused(&w->f, 0, refusal) > by_accept);
-    /* An acceptor that lets the other in has a link until it hears that the other does not. */
+    /* An acceptor that admitted the dialler has a link until it learns that the dialler refused it.
+     * Let that settle. */
     bus_peer_remove(w->f.at[0].bus, w->f.at[1].id);
     busfix_steps(&w->f, 20);
     for (uint32_t i = 0; i < 2; i++) {
@@ -187,7 +189,7 @@ static void test_plain_text_to_a_bus_with_tls(void **state)
     log_catch(&w.f);
     struct bus_opts opts = busfix_opts(&w.f, 1);
     busfix_start(&w.f, 1, &opts);
-    /* Both wait for the other to begin. */
+    /* Each side waits for the other to speak first, so the handshake times out. */
     busfix_peer(&w.f, 0, 1);
     busfix_await_refused(&w.f, 0, BUS_REFUSED_SLOW, 1);
     bus_peer_remove(w.f.at[1].bus, w.f.at[0].id);
@@ -205,7 +207,8 @@ static void test_plain_text_to_a_bus_with_tls(void **state)
     assert_int_equal(log_caught(&w.f, "it speaks TLS, and this bus does not"), 1);
 }
 
-/* Strangers who begin TLS and say no more: what each costs, with all that OpenSSL holds. */
+/* Unknown clients begin a TLS handshake and then go silent. This checks the memory that each costs,
+ * including OpenSSL's. */
 static void test_a_crowd_of_half_handshakes(void **state)
 {
     (void)state;
@@ -223,7 +226,8 @@ static void test_a_crowd_of_half_handshakes(void **state)
     assert_int_equal(tls_send(client, bytes_view(NULL, 0), &words, &why), RC_OK);
     for (uint32_t i = 0; i < crowd; i++) {
         fds[i] = raw_open(&w.f, 0);
-        /* All of the client's first words, so that the server has made its keys; or half of them. */
+        /* Half of the clients send their whole ClientHello, so that the server generates its keys.
+         * The others send only half of it. */
         raw_send(fds[i], words.data, i % 2 == 0 ? words.len : words.len / 2);
         busfix_step(&w.f);
         assert_true(busfix_stats(&w.f, 0).strangers <= BUS_STRANGERS_MAX);

@@ -30,7 +30,8 @@ struct change_call {
     struct cworld *w;
     bool done;
     enum ctl_outcome outcome;
-    uint64_t value, map_version; /* map_version is that of the map published by then. */
+    /* map_version is that of the slot map published when the answer came. */
+    uint64_t value, map_version;
     char text[256];
 };
 
@@ -208,7 +209,8 @@ static void test_addresses_follow_what_the_node_says(void **state)
     end(&w);
 }
 
-/* CLUSTER RESET HARD is three entries; power may be lost between any two. */
+/* CLUSTER RESET HARD takes three Raft entries, and the power may fail between any two. The next
+ * start must repair that. */
 static void test_half_of_a_reset_is_put_right(void **state)
 {
     (void)state;
@@ -272,7 +274,8 @@ static void test_a_full_disk_refuses_the_first_start(void **state)
     end(&w);
 }
 
-/* Raft applies a batch before it tells the first of those who asked: each gets its own answer. */
+/* Raft applies a whole batch of changes before it answers the first of them. Each must still get
+ * its own result. */
 static void test_each_change_of_a_batch_gets_its_own_answer(void **state)
 {
     (void)state;
@@ -346,7 +349,7 @@ static void test_either_driver_goes_on_where_the_other_was(void **state)
 
 /* ---- changing clusters */
 
-/* A snapshot of another cluster that has absorbed the node of `w`. */
+/* Writes to `snapshot` the state of another cluster that has absorbed the node of `w`. */
 static void absorb_elsewhere(const struct cworld *w, struct buf *snapshot)
 {
     static struct topo_range ranges[TOPOLOGY_RANGES_MAX];

@@ -1,4 +1,5 @@
-/* Tables, the walk before unpacking, and the two copies. */
+/* Tests cluster/wire.h: the field tables, the validation before unpacking, and the copying to and
+ * from protobuf-c's structs. */
 #include "tests/unit/cluster/tfix.h"
 
 #include "cluster/control/ctl_priv.h"
@@ -24,7 +25,7 @@ static void test_tables_fit(void **state)
     }
 }
 
-/* ---- any struct */
+/* ---- Random structs */
 
 static struct wire_pool made; /* the memory that random structs point to */
 
@@ -77,7 +78,7 @@ static void fill(struct rng *r, const struct wire_type *type, uint8_t *out)
     }
 }
 
-/* Bytes of a random struct of that type. */
+/* Encodes a random struct of that type into `out`. */
 static void random_bytes(struct rng *r, const struct wire_type *type, struct buf *out)
 {
     _Alignas(16) uint8_t body[512];
@@ -125,8 +126,8 @@ static void test_there_and_back(void **state)
     assert_int_equal(mem_live_bytes(MEM_CLUSTER), 0);
 }
 
-/* Cut anywhere or changed anywhere, a message is one or it is none; and if it is one, it has one meaning:
- * written again and read again it is the same. */
+/* A truncated or altered message must be either rejected or valid. A valid one must stay the same
+ * when it is encoded and decoded again. */
 static void test_damaged(void **state)
 {
     (void)state;
@@ -155,7 +156,7 @@ static void test_damaged(void **state)
     buf_free(&bytes);
 }
 
-/* ---- each refusal of the walk */
+/* ---- Each reason for which validation rejects a message */
 
 #define REFUSED(type, text, ...)                                                                   \
     refused_because(&type##_wire, (text), (const uint8_t[]){__VA_ARGS__},                          \
@@ -213,7 +214,8 @@ static void test_bounds(void **state)
     static uint8_t big[WIRE_MESSAGE_BYTES_MAX + 1];
     refused_because(&topo_item_put_wire, "a message over the size limit", big, sizeof big,
                     __LINE__);
-    /* A table that contains itself, which ours do not: depth is bounded all the same. */
+    /* The nesting depth is bounded even for a table that contains itself, although no real table
+     * does. */
     static struct wire_field fields[3];
     static struct wire_type nested;
     memcpy(fields, topo_slot_assign_wire.fields, sizeof fields);

@@ -1,5 +1,5 @@
-/* The plan for voters, followed step by step from every small cluster that has a majority: it ends, never loses the
- * majority on the way, and ends with the right voters. */
+/* Follows the voter plan step by step, starting from every small cluster that has a majority. The
+ * plan must terminate, keep a majority at every step, and end with the right voters. */
 #include "cluster/membership/voter_plan.h"
 
 #include "tests/lib/draws.h"
@@ -61,7 +61,8 @@ static void check_end(const struct voter_node *nodes, uint32_t count)
         assert_true(nodes[i].role == VOTER_OUTSIDE || (nodes[i].alive && !nodes[i].retiring));
 }
 
-/* Two bits for each node say whether it votes and lives; none or one retires. */
+/* Enumerates the clusters by two bits for each node: whether it votes and whether it is alive. At
+ * most one node is retiring. */
 static void test_every_small_cluster(void **state)
 {
     (void)state;
@@ -95,7 +96,7 @@ static void test_a_dead_voter_goes_first_and_only_when_it_has_failed(void **stat
                                  {.raft_id = 4, .alive = true}};
     assert_int_equal(voter_plan(nodes, 4).action, VOTER_WAIT);
     nodes[2].failed = true;
-    /* No other node could take its place. */
+    /* No other node could replace the dead voter. */
     assert_int_equal(voter_plan(nodes, 3).action, VOTER_WAIT);
     assert_int_equal(voter_plan(nodes, 4).action, VOTER_REMOVE);
 }

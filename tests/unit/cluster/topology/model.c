@@ -35,7 +35,7 @@ void model_init(struct model *m)
     }
 }
 
-/* ---- looking */
+/* ---- Queries */
 
 static bool known(const struct model *m, int n)
 {
@@ -107,7 +107,7 @@ static bool is_present(const struct model *m, struct topo_member who)
     return known(m, n) && m->node[n].incarnation == who.incarnation;
 }
 
-/* Member n of group g is there, in that life. */
+/* Returns true if `who`, in that incarnation, is a member of group g with the status `place`. */
 static bool stands(const struct model *m, int g, struct topo_member who, enum place place)
 {
     int n = node_index(who.node);
@@ -237,7 +237,7 @@ static bool group_delete(struct model *m, const struct topo_group_delete *b)
     return true;
 }
 
-/* Nobody is eligible while enough are in sync. */
+/* Ends the eligibility of out-of-sync members once at least min_isr members are in sync. */
 static void settle(struct model *m, int g)
 {
     if (members_in(m, g, IN_SYNC) < m->group[g].min_isr) return;
@@ -692,7 +692,8 @@ static void compare_group(const struct model *m, int g, const struct topo_group 
     }
 }
 
-/* Each slot has one owner here; ranges and counts must tell of no second one. */
+/* Compares the slot owners. The model has one owner for each slot, and the topology's ranges and
+ * counts must not imply a second one. */
 static void compare_slots(const struct model *m, const struct topology *t)
 {
     uint32_t counts[GROUPS] = {0};

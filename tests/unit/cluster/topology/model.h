@@ -1,5 +1,6 @@
-/* tests/unit/cluster/topology/model.h: what the entries mean, said a second time: small numbers instead of ids, an
- * array element for every slot, no memory, no bytes. docs/internals/formats/topology.md is what it was written from. */
+/* tests/unit/cluster/topology/model.h: an independent model of what topology entries mean, written
+ * from docs/internals/formats/topology.md. It uses small numbers instead of ids and an array
+ * element for every slot, and it neither allocates nor encodes. */
 #ifndef MOON_TESTS_UNIT_CLUSTER_TOPOLOGY_MODEL_H
 #define MOON_TESTS_UNIT_CLUSTER_TOPOLOGY_MODEL_H
 
@@ -32,11 +33,11 @@ struct model {
         int migrating_to, importing_to, importing_from;
     } mark[SLOT_COUNT];
     struct {
-        int state, source, target; /* State 0 means that it was never planned. */
+        int state, source, target; /* State 0 means that this migration was never planned. */
         uint64_t source_epoch, target_epoch, ended;
         struct topo_range ranges[4];
         uint32_t ranges_count;
-        bool forgotten; /* It was dropped as the oldest finished migration. */
+        bool forgotten; /* The migration was dropped for being the oldest finished one. */
     } plan[PLANS];
     uint64_t item[SECTIONS][NAMES]; /* each item's version, or 0 if it does not exist */
     uint64_t next_number, next_coordinator, version, map_version;

@@ -14,7 +14,7 @@ static const struct route_rules strict = {.full_coverage = true};
 static const struct route_rules reads = {.full_coverage = true, .reads_when_down = true};
 static const struct route_rules loose = {.full_coverage = false};
 
-/* Node 1 has 0 to 99, node 2 has 100 to 199, and the rest if `whole`. */
+/* Node 1 owns slots 0 to 99. Node 2 owns 100 to 199, and all the rest if `whole` is set. */
 static struct slotmap *two_nodes(struct tworld *w, bool whole)
 {
     struct slotmap *m;

@@ -1,5 +1,5 @@
-/* Replies of CLUSTER against those that Redis 7.0.15 gave for the same clusters: recorded, byte for byte,
- * in tests/fixtures/cluster-redis-7.0.15/<case>-<command>-<protocol>. */
+/* Compares the replies of CLUSTER byte for byte with those of Redis 7.0.15 for the same clusters.
+ * They are recorded in tests/fixtures/cluster-redis-7.0.15/<case>-<command>-<protocol>. */
 #include "cluster/topology/show.h"
 
 #include <stdio.h>
@@ -11,7 +11,7 @@
 #define MASTER "59ba33a44658468db1a194659205f9c0b98db039" /* the node that received the command */
 #define OTHER "24044bb9fd2259bcd45f59ca9d056166904ad299"
 
-/* In the order of a map: by id. */
+/* The nodes' positions in a slot map, which sorts them by id. */
 enum { AT_OTHER, AT_MASTER, AT_REPLICA };
 
 struct shown {
@@ -68,7 +68,7 @@ static void make_group(struct tworld *w, struct topo_node_info n, uint64_t epoch
     if (epoch > 0) ok(w, GROUP_EPOCH, .group = n.id, .epoch = epoch);
 }
 
-/* Two masters, a replica, a slot on its way each way. */
+/* Builds a cluster of two masters and a replica, with one slot migrating in each direction. */
 static void three_nodes(struct shown *s)
 {
     *s = (struct shown){0};
@@ -165,7 +165,7 @@ static void test_nodes_that_do_not_answer(void **state)
     end(&s);
 }
 
-/* INFO ends with lines that Redis does not have. */
+/* Compares CLUSTER INFO with Redis's, after which Moon adds lines of its own. */
 static void expect_info(struct shown *s, const char *name, uint8_t proto)
 {
     struct buf want;
@@ -177,7 +177,7 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
     size_t lines = want.len - from - 2;
     assert_true(got.len > want.len);
     assert_int_equal(got.data[0], want.data[0]);
-    /* Its own length may have more digits. */
+    /* Skip our length prefix separately, because it may have more digits. */
     size_t got_from = (size_t)((const uint8_t *)memchr(got.data, '\n', got.len) + 1 - got.data);
     assert_memory_equal(got.data + got_from, want.data + from, lines);
     int n = snprintf(
@@ -201,7 +201,8 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
     buf_free(&want);
 }
 
-/* A cluster of one as it starts, without and with slots; it does not know its own address yet. */
+/* Checks a newly started one-node cluster, with or without slots. The node does not know its own
+ * address yet. */
 static void one_node(const char *name, bool with_slots)
 {
     char file[40];
@@ -282,7 +283,7 @@ static void test_info(void **state)
     s.peers[AT_OTHER].suspected = true;
     expect_line(&s, "cluster_slots_ok:16291\r\ncluster_slots_pfail:1\r\ncluster_slots_fail:0\r\n");
     end(&s);
-    /* By consensus it is down: its slots are not served, and it is no place to read. */
+    /* A node that the Raft log marks as down serves no slots, and is not offered for reads. */
     three_nodes(&s);
     ok(&s.w, NODE_HEALTH, .node = id(OTHER), .incarnation = 1, .down = true);
     ok(&s.w, NODE_HEALTH, .node = id(REPLICA), .incarnation = 1, .down = true);

@@ -1,4 +1,5 @@
-/* A slot map says what its topology said, and goes on saying it. */
+/* Tests that a slot map matches the topology it was built from, and does not change with it
+ * afterwards. */
 #include "cluster/topology/slotmap.h"
 
 #include "shard/base/rng.h"

@@ -1,4 +1,5 @@
-/* The way of an entry in: envelope, feature level, repetition; and that nothing is half done. */
+/* Tests how an entry is applied: its envelope, the feature level and repeated requests. An entry
+ * must never be half applied. */
 #include "tests/unit/cluster/topology/tscript.h"
 
 static void test_ids(void **state)
@@ -38,7 +39,7 @@ static void test_the_index_rises(void **state)
     tworld_free(&w);
 }
 
-/* Bytes of an envelope around any body bytes. */
+/* Encodes and applies an envelope, whose body may be any bytes. */
 static void put(struct tworld *w, const struct topology_entry *e)
 {
     struct buf bytes;
@@ -77,7 +78,7 @@ static void test_envelope(void **state)
     put(&w,
         &(struct topology_entry){.level = 1, .type = TOPO_RESERVE, .body = bytes_of("\x18\x01")});
     expect(&w, TOPOLOGY_UNREADABLE, "the body of RESERVE: a field that is not known");
-    /* All the time there is comes from entries. */
+    /* The topology's clock advances only with the timestamps of entries. */
     assert_int_equal(topology_hlc(w.t), 1001);
     ok(&w, RESERVE, .kind = TOPO_COORDINATORS, .count = 1);
     assert_int_equal(topology_hlc(w.t), 1002);
@@ -119,7 +120,8 @@ static void test_a_program_that_is_too_old_stops(void **state)
 
 /* ---- requests */
 
-/* Reserves `count` numbers under a request; count 0 is refused (unreadable). */
+/* Applies a RESERVE of `count` numbers with the given request id. A count of 0 is refused as
+ * unreadable. */
 static void reserve(struct tworld *w, uint64_t incarnation, uint64_t counter, uint32_t count)
 {
     struct topology_entry e = {
@@ -164,7 +166,7 @@ static void test_a_request_applies_once(void **state)
     reserve(&w, 1, 4, 1);
     expect(&w, TOPOLOGY_STALE, "the request is too old to tell whether it was applied");
     tworld_check(&w);
-    reserve(&w, 2, 1, 1); /* This comes from the node's next incarnation. */
+    reserve(&w, 2, 1, 1); /* This request comes from the node's next incarnation. */
     assert_int_equal(w.r.value, 6);
     reserve(&w, 1, 69, 1);
     expect(&w, TOPOLOGY_STALE, "the request is of an earlier life of its node");
@@ -246,7 +248,8 @@ static void test_script(void **state)
     tworld_free(&w);
 }
 
-/* Out of memory at any place: nothing has happened, and the same call goes through later. */
+/* Applies an entry while each allocation fails in turn. A failure must change nothing, and the same
+ * call must succeed in the end. */
 static void apply_at_last(void *ctx, struct bytes entry)
 {
     struct tworld *w = ctx;
@@ -262,7 +265,7 @@ static void apply_at_last(void *ctx, struct bytes entry)
         fired = mem_fault_disarm();
         assert_int_equal(rc, fired ? RC_NOMEM : RC_OK);
         if (!fired) break;
-        w->hlc++; /* The clock serves as a count of the entries. */
+        w->hlc++; /* This test uses the clock field to count the failed attempts. */
         assert_true(topo_hash(w->t) == before);
         assert_true(topology_check(w->t, &why));
     }

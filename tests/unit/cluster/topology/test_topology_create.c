@@ -8,7 +8,7 @@
 
 static const struct topo_range shares[] = {{0, 5460}, {5461, 10922}, {10923, 16383}};
 
-/* A node as it starts: its own cluster, its own group. */
+/* Builds the state of a newly started node, which has its own cluster and its own group. */
 static void fresh(struct tworld *w, uint8_t n)
 {
     tworld_init_empty(w);
@@ -24,7 +24,7 @@ static void end(struct tworld *w)
     buf_free(&w->parts);
 }
 
-/* MEET at node `from`: the cluster that it names takes it in. */
+/* Models a MEET sent to the node of `from`: the cluster `to` absorbs that node. */
 static void meet(struct tworld *to, const struct tworld *from, const char *refusal)
 {
     static struct topo_range ranges[TOPOLOGY_RANGES_MAX];
@@ -65,7 +65,7 @@ static void test_create(void **state)
         meet(c, &w[n], "node 0"); /* A repeated MEET answers "… is known already". */
         assert_non_null(strstr(c->r.text, "is known already"));
     }
-    /* All that each brought along, and nobody's slot twice. */
+    /* The cluster has every group and slot that the nodes brought, and no slot has two owners. */
     assert_int_equal(topology_nodes(c->t), NODES);
     assert_int_equal(topology_groups(c->t), NODES);
     for (uint8_t n = 1; n <= NODES; n++)
@@ -87,7 +87,7 @@ static void test_create(void **state)
     assert_int_equal(mem_live_bytes(MEM_CLUSTER), 0);
 }
 
-/* Two nodes that were given the same slot do not become one cluster. */
+/* Two nodes that were given the same slot cannot merge into one cluster. */
 static void test_create_over_used_slots(void **state)
 {
     (void)state;
@@ -98,7 +98,7 @@ static void test_create_over_used_slots(void **state)
     }
     meet(&w[1], &w[2], "slot 100 is owned by group 81");
     assert_null(topology_node_find(w[1].t, nid(2)));
-    /* CLUSTER FLUSHSLOTS there, and again. */
+    /* After CLUSTER FLUSHSLOTS on node 2, the MEET succeeds. */
     ok(&w[2], SLOT_ASSIGN, .ranges = R({100, 200}), .ranges_count = 1, .expect_owner = gid(2));
     meet(&w[1], &w[2], NULL);
     tworld_check(&w[1]);
@@ -106,7 +106,7 @@ static void test_create_over_used_slots(void **state)
     end(&w[2]);
 }
 
-/* The node that was absorbed goes, restarts empty and is met again. */
+/* An absorbed node is forgotten, restarts empty and joins again by MEET. */
 static void test_absorbed_forgotten_and_back(void **state)
 {
     (void)state;

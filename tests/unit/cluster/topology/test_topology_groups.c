@@ -1,4 +1,4 @@
-/* Entries about groups: what they ask for, and who is in sync afterwards. */
+/* Tests the entries about groups: their preconditions, and which members are in sync afterwards. */
 #include "tests/unit/cluster/tfix.h"
 
 #define N1 "0101010101010101010101010101010101010101"
@@ -9,7 +9,7 @@
 #define G2 "8202020202020202020202020202020202020202"
 #define G9 "8909090909090909090909090909090909090909"
 
-/* One group that owns all slots: primary 1, then these replicas, all in sync. */
+/* Builds one group that owns all slots, with primary 1 and two replicas, all in sync. */
 static void three(struct tworld *w, uint8_t mode, uint32_t min_isr)
 {
     tworld_init(w);
@@ -95,7 +95,7 @@ static void test_mode(void **state)
     ok(&w, GROUP_MODE, .group = gid(1), .mode = TOPO_ASYNC, .min_isr = 2);
     tworld_replica(&w, 1, 2, true);
     ok(&w, GROUP_MODE, .group = gid(1), .mode = TOPO_SYNC, .min_isr = 2);
-    /* Fewer are asked for: who was eligible is no more. */
+    /* Lowering min_isr ends the eligibility of the member that fell out of sync. */
     ok(&w, ISR_SHRINK, .group = gid(1), .epoch = 1, .out = M(life(2, 1)), .out_count = 1,
        .by = life(1, 1));
     assert_string_equal(members(&w, 1), "1*:1 2?:1");
@@ -144,7 +144,8 @@ static void test_replicas(void **state)
     ok(&w, REPLICA_ADD, .group = gid(1), .node = nid(3));
     assert_string_equal(members(&w, 1), "1*:1 3:-");
     assert_int_equal(epoch(&w, 1), 0);
-    /* An empty primary alone takes its group along. */
+    /* When the only member of a group without slots moves to another group, its old group is
+     * deleted. */
     ok(&w, NODE_JOIN, .node = info(4, 1));
     ok(&w, GROUP_CREATE, .group = gid(4), .mode = TOPO_ASYNC, .min_isr = 1, .primary = life(4, 1));
     ok(&w, REPLICA_ADD, .group = gid(1), .node = nid(4));
@@ -250,11 +251,12 @@ static void test_shrink(void **state)
            .out = M(life(2, 1), life(2, 1)), .out_count = 2, .by = life(1, 1));
     refuse(&w, "the primary of group " G1 " cannot leave", ISR_SHRINK, SHRINK, .out = M(life(1, 1)),
            .out_count = 1, .by = life(1, 1));
-    /* Enough are left: who goes may not lead any more. */
+    /* Enough members remain in sync to commit, so the removed member may no longer be promoted. */
     ok(&w, ISR_SHRINK, SHRINK, .out = M(life(3, 1)), .out_count = 1, .by = life(1, 1));
     assert_string_equal(members(&w, 1), "1*:1 2:1 3:-");
     assert_int_equal(epoch(&w, 1), e + 1);
-    /* Too few are left to commit: who goes then has all. */
+    /* Too few members remain in sync to commit. The removed member therefore has every committed
+     * write, and stays eligible for promotion. */
     ok(&w, ISR_SHRINK, .group = gid(1), .epoch = e + 1, .out = M(life(2, 1)), .out_count = 1,
        .by_leader = true);
     assert_string_equal(members(&w, 1), "1*:1 2?:1 3:-");
@@ -263,7 +265,7 @@ static void test_shrink(void **state)
 #undef SHRINK
 }
 
-/* A primary that was restarted is no longer the one that was promoted. */
+/* A primary that has restarted is a new incarnation, so it may no longer act for the group. */
 static void test_only_the_promoted_life_speaks_for_the_group(void **state)
 {
     (void)state;
@@ -308,7 +310,7 @@ static void test_grow(void **state)
     refuse(&w, "node " N3 " is in incarnation 2, not 1", ISR_GROW, GROW, .in = M(life(3, 1)),
            .in_count = 1);
     ok(&w, ISR_GROW, GROW, .in = M(life(4, 1)), .in_count = 1);
-    /* With two of three members, nothing can commit yet. */
+    /* Only two members are in sync and three are required, so nothing can commit yet. */
     assert_string_equal(members(&w, 1), "1*:1 2?:1 3?:1 4:1");
     e++;
     ok(&w, ISR_GROW, GROW, .in = M(life(3, 2)), .in_count = 1);
@@ -319,7 +321,7 @@ static void test_grow(void **state)
 #undef GROW
 }
 
-/* A member that restarted while in the set enters again in its new life. */
+/* A member that restarted while in the in-sync set rejoins the set in its new incarnation. */
 static void test_grow_replaces_an_earlier_life(void **state)
 {
     (void)state;
@@ -369,7 +371,8 @@ static void test_failover(void **state)
     assert_int_equal(epoch(&w, 1), e + 1);
     assert_int_equal(history(&w), 1);
     e++;
-    /* Below min_isr who is dropped stays eligible, and may be promoted as such. */
+    /* A member that is dropped while the in-sync set is below min_isr stays eligible, and may be
+     * promoted later. */
     ok(&w, PROMOTE, TO(3), FENCED(life(3, 1)), .drop = M(life(2, 1)), .drop_count = 1);
     assert_string_equal(members(&w, 1), "1:- 2?:1 3*:1");
     e++;
@@ -423,10 +426,11 @@ static void test_restart_of_all(void **state)
     ok(&w, NODE_UPDATE, .node = info(1, 2));
     ok(&w, NODE_UPDATE, .node = info(3, 2));
     ok(&w, PROMOTE, BACK(2, 2), .log_intact = true);
-    /* The others also have everything that was synced. */
+    /* The other members stay eligible, because they too have everything that was synced. */
     assert_string_equal(members(&w, 1), "1?:1 2*:2 3?:1");
     assert_int_equal(history(&w), 1);
-    /* Its next life may lead again, or one of those that are eligible. */
+    /* When the primary restarts again, its new incarnation or any eligible member may be
+     * promoted. */
     ok(&w, NODE_UPDATE, .node = info(2, 3));
     e++;
     ok(&w, PROMOTE, BACK(3, 2), .log_intact = true);
@@ -442,7 +446,7 @@ static void test_restart_without_fsync(void **state)
     tworld_init(&w);
     tworld_groups(&w, 1);
     uint64_t e = epoch(&w, 1);
-    /* Alone it is what it is: a node by itself that was restarted. */
+    /* The only member of a group may resume as primary after a restart, like a standalone node. */
     ok(&w, NODE_UPDATE, .node = info(1, 2));
     ok(&w, PROMOTE, BACK(1, 2), .log_intact = true);
     assert_string_equal(members(&w, 1), "1*:2");
@@ -456,7 +460,7 @@ static void test_restart_without_fsync(void **state)
     ok(&w, NODE_UPDATE, .node = info(2, 2));
     refuse(&w, "node " N1 " cannot lead group " G1 ": another member may have more than it has",
            PROMOTE, BACK(1, 3), .log_intact = true);
-    /* So somebody decides. */
+    /* So an operator must decide which member becomes primary. */
 #define DECIDED(n, i)                                                                              \
     .group = gid(1), .epoch = e, .to = life(n, i), .cause = TOPO_RECOVER, .note = bytes_of("ops")
     unreadable(&w, "a recovery says who decided it", PROMOTE, .group = gid(1), .epoch = e,

@@ -1,4 +1,5 @@
-/* Entries about what all nodes share by name, and numbers handed out once. */
+/* Tests the entries for named items that all nodes share, and for numbers that are handed out only
+ * once. */
 #include "tests/unit/cluster/tfix.h"
 
 #include "shard/base/rng.h"
@@ -65,7 +66,8 @@ static void one_kind(struct tworld *w, const struct kind *k)
     tworld_ok(w, k->put, &put, __FILE__, __LINE__);
     drop.expect = false;
     tworld_ok(w, k->drop, &drop, __FILE__, __LINE__);
-    tworld_ok(w, k->put, &put, __FILE__, __LINE__); /* The item stays for the following checks. */
+    /* Leave the item in place for the checks that follow. */
+    tworld_ok(w, k->put, &put, __FILE__, __LINE__);
 }
 
 static void test_all_kinds(void **state)
@@ -105,7 +107,7 @@ static void test_bounds(void **state)
     tworld_free(&w);
 }
 
-/* Names are bytes; in texts what cannot be printed is not. */
+/* Names may contain any bytes. Error messages replace the unprintable ones. */
 static void test_names_are_bytes(void **state)
 {
     (void)state;
@@ -154,7 +156,7 @@ static void test_limit_of_all_definitions(void **state)
     }
     assert_int_equal(r.verdict, TOPOLOGY_REFUSED);
     assert_string_equal(r.text, "all definitions together may have 268435456 bytes");
-    /* The last one was refused, since only 511 fit with their headers. */
+    /* The last definition was refused, because only 511 fit with their headers. */
     assert_int_equal(applied, 512);
     topology_free(t);
     buf_free(&bytes);

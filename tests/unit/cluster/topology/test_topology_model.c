@@ -1,7 +1,7 @@
-/* Random entries against the model. At every version: the model says the same; all relations hold, so a
- * slot has no two owners; a second topology that gets the same bytes has the same hash, whether it came
- * from the first entry on or from a snapshot on the way; and now and then the first is thrown away for
- * what its snapshot restores. */
+/* Applies random entries to the topology and to the model. At every version the two must agree and
+ * all invariants must hold, so no slot has two owners. A second topology that gets the same entries
+ * must have the same hash, whether it began at the first entry or from a snapshot. Now and then the
+ * first topology is replaced by its restored snapshot. */
 #include "shard/base/rng.h"
 #include "tests/lib/draws.h"
 #include "tests/unit/cluster/topology/model.h"
@@ -22,7 +22,7 @@ struct run {
 static uint32_t applied_of[TOPO_TYPE_COUNT + 1];
 static uint32_t refused_of[TOPO_TYPE_COUNT + 1];
 
-/* ---- drawing: mostly what could be right */
+/* ---- Random arguments, most of them valid */
 
 static uint64_t below(struct run *u, uint64_t n)
 {
@@ -64,7 +64,7 @@ static uint64_t draw_epoch(struct run *u, int g)
     return u->m.group[g].epoch + (often(u) ? 0 : below(u, 3));
 }
 
-/* Few slots, in blocks, so that entries meet. */
+/* Picks slot ranges from a few blocks, so that entries conflict. */
 static uint32_t draw_ranges(struct run *u)
 {
     uint32_t count = 1 + (uint32_t)below(u, 3);
@@ -81,7 +81,7 @@ static uint32_t draw_ranges(struct run *u)
     return count;
 }
 
-/* A range that one group owns, if it can be found at once. */
+/* Tries a few times to pick ranges that a single group owns. */
 static uint32_t draw_owned(struct run *u, int *owner_out)
 {
     for (uint32_t i = 0; i < 20; i++) {
@@ -96,7 +96,8 @@ static uint32_t draw_owned(struct run *u, int *owner_out)
     return draw_ranges(u);
 }
 
-/* Members of a group at that place, in the life they have there. */
+/* Picks members of group g that have the status `place`, with the incarnations that the group has
+ * recorded for them. */
 static uint32_t draw_members(struct run *u, int g, enum place place, struct topo_member *out)
 {
     uint32_t count = 0;
@@ -434,7 +435,7 @@ static void test_random_entries(void **state)
         print_message("seed %llu\n", (unsigned long long)seed);
         run_seed(seed);
     }
-    /* Both answers of every type were met, or the drawing is at fault. */
+    /* Every type of entry must have been both applied and refused, or the generator is too weak. */
     for (uint32_t type = 0; type <= TOPO_TYPE_COUNT; type++) {
         if (topology__handler(type) == NULL) continue;
         print_message("%-16s %6u applied %6u refused\n", topology_entry_name(type),
@@ -442,7 +443,7 @@ static void test_random_entries(void **state)
     }
     for (uint32_t type = 0; type <= TOPO_TYPE_COUNT; type++) {
         if (topology__handler(type) == NULL) continue;
-        if (type == TOPO_DEFINE) continue; /* test_topology_items.c draws these entries. */
+        if (type == TOPO_DEFINE) continue; /* test_topology_items.c generates these entries. */
         assert_true(applied_of[type] > draws_of(4) || type == TOPO_FEATURE_LEVEL);
         assert_true(refused_of[type] > draws_of(4) || type == TOPO_RESERVE);
     }

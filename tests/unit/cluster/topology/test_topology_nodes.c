@@ -1,4 +1,5 @@
-/* Entries about nodes and about the cluster as a whole: what they ask for, what they do. */
+/* Tests the entries about nodes and about the whole cluster: their preconditions and their
+ * effects. */
 #include "tests/unit/cluster/tfix.h"
 
 #define N1 "0101010101010101010101010101010101010101"
@@ -40,7 +41,7 @@ static void test_join(void **state)
     refuse(&w, "node " N2 " is known already, in incarnation 7", NODE_JOIN, .node = info(2, 7));
     refuse(&w, "node " N2 " is known already, in incarnation 7", NODE_JOIN, .node = info(2, 6));
     assert_int_equal(topology_map_version(w.t), topology_version(w.t) - 2);
-    /* A new life keeps its number and is up. */
+    /* A node that rejoins in a new incarnation keeps its number, and is no longer marked down. */
     ok(&w, NODE_HEALTH, .node = nid(2), .incarnation = 7, .down = true);
     assert_true(topology_node_find(w.t, nid(2))->down);
     ok(&w, NODE_JOIN, .node = info(2, 8));
@@ -141,7 +142,8 @@ static void test_forget(void **state)
        .expect_owner = gid(1));
     refuse(&w, "group " G1 " needs the node: it is the primary and the group has other members",
            NODE_FORGET, .node = nid(1));
-    /* A primary alone in a group that owns nothing takes the group with it, unless somebody refers to it. */
+    /* Forgetting the only member of a group without slots also deletes the group, unless something
+     * still refers to that group. */
     ok(&w, NODE_JOIN, .node = info(4, 1));
     ok(&w, GROUP_CREATE, .group = gid(4), .mode = TOPO_SYNC, .min_isr = 2, .primary = life(4, 1));
     ok(&w, SLOT_ASSIGN, .ranges = R({0, 9}), .ranges_count = 1, .group = gid(1));
@@ -173,7 +175,7 @@ static void test_forgotten_stay_away(void **state)
     tworld_check(&w); /* The snapshot also records forgotten nodes. */
     ok(&w, NODE_JOIN, .node = info(2, 6));
     assert_int_equal(w.r.value, 3); /* Node numbers are not reused. */
-    /* 64 are remembered. */
+    /* Only the last 64 forgotten nodes are remembered. */
     for (uint8_t n = 0; n < TOPOLOGY_FORGOTTEN_KEPT; n++) {
         ok(&w, NODE_JOIN, .node = info((uint8_t)(100 + n), 1));
         ok(&w, NODE_FORGET, .node = nid((uint8_t)(100 + n)));

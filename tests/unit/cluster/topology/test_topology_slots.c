@@ -1,4 +1,4 @@
-/* Entries about slots: owners, marks by hand, migrations. */
+/* Tests the entries about slots: owners, manual MIGRATING and IMPORTING marks, and migrations. */
 #include "tests/unit/cluster/tfix.h"
 
 #define G1 "8101010101010101010101010101010101010101"
@@ -11,7 +11,7 @@
 #define SLOTS(...)                                                                                 \
     .ranges = R(__VA_ARGS__), .ranges_count = sizeof(R(__VA_ARGS__)) / sizeof(struct topo_range)
 
-/* Groups 1 to 3; 1 owns 0-99, 2 owns 100-199. */
+/* Creates groups 1 to 3. Group 1 owns slots 0-99, and group 2 owns 100-199. */
 static void start(struct tworld *w)
 {
     tworld_init(w);
@@ -49,14 +49,14 @@ static void test_assign(void **state)
            .expect_owner = gid(1));
     refuse(&w, "slot 5 is owned by group " G1, SLOT_ASSIGN, SLOTS({5, 5}), .group = gid(3),
            .expect_owner = gid(9));
-    /* Unowned or expected, both in one entry. */
+    /* One entry may assign both unowned slots and slots of the expected owner. */
     ok(&w, SLOT_ASSIGN, SLOTS({90, 99}, {200, 201}), .group = gid(3), .expect_owner = gid(1));
     assert_int_equal(owner(&w, 95), 3);
     assert_int_equal(owner(&w, 201), 3);
     assert_int_equal(epoch(&w, 1), 1);
     assert_int_equal(epoch(&w, 3), 1);
     assert_int_equal(epoch(&w, 2), 0);
-    /* CLUSTER SETSLOT NODE for the owner itself: nothing moves. */
+    /* CLUSTER SETSLOT NODE that names the current owner moves nothing. */
     ok(&w, SLOT_ASSIGN, SLOTS({90, 90}), .group = gid(3), .expect_owner = gid(3));
     assert_int_equal(epoch(&w, 3), 1);
     tworld_check(&w);
@@ -120,7 +120,7 @@ static void test_marks(void **state)
     refuse(&w, "hash slot 5 is being imported by group " G2, SLOT_MARK, MARK(5, IMPORTING, 3, 1));
     ok(&w, SLOT_MARK, MARK(5, IMPORTING, 2, 3)); /* Another node sets the same mark again. */
     tworld_check(&w);
-    /* Each side ends its own. */
+    /* The source and the target each remove their own mark. */
     ok(&w, SLOT_MARK, MARK(5, STABLE, 1, 1));
     assert_true(topo_id_is_none(topology_mark_at(w.t, 0)->migrating_to));
     ok(&w, SLOT_MARK, MARK(5, STABLE, 2, 2));
@@ -186,7 +186,7 @@ static void test_plan(void **state)
     ok(&w, MIG_PLAN, PLAN(2, 1, 3), SLOTS({71, 71}), .limit = 2);
     /* A migration in the other direction is allowed. */
     ok(&w, MIG_PLAN, PLAN(3, 2, 1), SLOTS({100, 100}));
-    /* Its slots stay where they are. */
+    /* Slots that a migration is moving cannot be reassigned or marked. */
     refuse(&w, "slots of it are moved by migration " M1, SLOT_ASSIGN, SLOTS({0, 1}),
            .expect_owner = gid(1));
     refuse(&w, "slots of it are moved by migration " M1, SLOT_MARK, MARK(60, MIGRATING, 1, 3));
@@ -255,7 +255,7 @@ static void test_commit(void **state)
     const struct topo_migration *m = topology_migration_find(w.t, mid(1));
     assert_int_equal(m->state, TOPO_MIG_DONE);
     assert_int_equal(m->position.len, sizeof position - 1);
-    /* Exactly one of commit and abort. */
+    /* A migration ends by exactly one commit or abort. */
     refuse(&w, "migration " M1 " is over: done", MIG_COMMIT, EPOCHS(4, 6));
     refuse(&w, "migration " M1 " is over: done", MIG_ABORT, .id = mid(1));
     refuse(&w, "migration " M1 " is over: done", MIG_STEP, .id = mid(1), .expect_state = 3,
@@ -264,7 +264,7 @@ static void test_commit(void **state)
     tworld_free(&w);
 }
 
-/* Whoever fails over while slots move, the commit comes too late. */
+/* If the source or the target fails over during a migration, the migration's commit is refused. */
 static void test_failover_of_a_side_stops_the_commit(void **state)
 {
     (void)state;

@@ -1,7 +1,8 @@
-/* Snapshots: the golden one, damage, the relations that a restored state must have, memory running out.
+/* Tests topology snapshots: the recorded fixture, damaged snapshots, the invariants of a restored
+ * state, and running out of memory.
  *
- * TOPOLOGY_FIXTURE_OUT=<folder> writes what the script gives now into that folder, for a fixture of a new
- * format; those that are there stay as they are. */
+ * TOPOLOGY_FIXTURE_OUT=<folder> writes the script's current output into that folder, to make the
+ * fixture of a new format. Existing fixtures are never changed. */
 #include "tests/unit/cluster/topology/tscript.h"
 
 #include <stdio.h>
@@ -25,7 +26,7 @@ static void scripted(struct tworld *w)
     tscript(apply_one, w);
 }
 
-/* ---- golden */
+/* ---- The recorded fixture */
 
 static void load(const char *name, struct buf *out)
 {
@@ -76,7 +77,8 @@ static struct topology *apply_log(struct bytes log, struct buf *results)
     return t;
 }
 
-/* Verdicts and numbers; texts may be improved. */
+/* Keeps only the verdicts and numbers of the results, because the message texts are free to
+ * change. */
 static struct buf without_texts(const struct buf *results)
 {
     struct buf out;
@@ -124,7 +126,8 @@ static void test_golden(void **state)
     buf_free(&want_verdicts);
 }
 
-/* The script gives the bytes of the fixture still: entries are written as they always were. */
+/* The script must still produce the bytes of the fixture, which shows that the encoding of entries
+ * is unchanged. */
 static void test_written_as_ever(void **state)
 {
     (void)state;
@@ -201,7 +204,8 @@ static void test_every_byte_flipped(void **state)
         memcpy(trailer, snapshot.data + snapshot.len - 4, 4);
         snapshot.data[i] = (uint8_t)(was ^ (1 + rng_below(&r, 255)));
         assert_int_equal(restore(&snapshot, NULL), RC_CORRUPT);
-        /* With a correct checksum too, it must neither crash nor be half accepted. */
+        /* Also try the damaged snapshot with a valid checksum. It must neither crash the reader nor
+         * be half accepted. */
         if (i + 4 < snapshot.len) {
             seal(&snapshot);
             taken += restore(&snapshot, NULL) == RC_OK;
@@ -238,7 +242,7 @@ static void test_cut_anywhere(void **state)
     tworld_free(&w);
 }
 
-/* ---- one thing wrong, the checksum right */
+/* ---- Snapshots with one defect and a valid checksum */
 
 static size_t record_at(const struct buf *snapshot, uint8_t type, uint32_t nth)
 {
@@ -281,15 +285,16 @@ static void twice(const struct buf *from, size_t at, struct buf *out)
 static void test_records(void **state)
 {
     (void)state;
-    static const char *const twice_texts[] = {NULL,
-                                              "the head is elsewhere",
-                                              "a node twice",
-                                              NULL /* The result differs from what was written. */,
-                                              "a group twice",
-                                              "marks of a slot twice",
-                                              "a migration twice",
-                                              "a definition twice",
-                                              "records behind the end"};
+    static const char *const twice_texts[] = {
+        NULL,
+        "the head is elsewhere",
+        "a node twice",
+        NULL /* No specific message: the restored state just differs from the snapshot. */,
+        "a group twice",
+        "marks of a slot twice",
+        "a migration twice",
+        "a definition twice",
+        "records behind the end"};
     struct tworld w;
     struct buf whole;
     struct buf b;
@@ -315,7 +320,7 @@ static void test_records(void **state)
     buf_add(&b, whole.data + second, whole.len - second);
     seal(&b);
     assert_int_equal(restore(&b, "not as it would be written"), RC_CORRUPT);
-    /* Later programs. */
+    /* A record type or format version of a later release is reported as unsupported. */
     b.len = 0;
     buf_add(&b, whole.data, whole.len);
     b.data[first] = 9;
@@ -345,7 +350,7 @@ static void test_a_later_feature_level(void **state)
     tworld_free(&w);
 }
 
-/* A state that has no cluster id yet, too. */
+/* A topology without a cluster id also survives a snapshot. */
 static void test_empty(void **state)
 {
     (void)state;
@@ -355,7 +360,7 @@ static void test_empty(void **state)
     tworld_free(&w);
 }
 
-/* ---- relations: each one broken by hand is found, in memory and in a snapshot */
+/* ---- Deliberately broken invariants, detected in memory and in a snapshot */
 
 struct breach {
     const char *text; /* NULL ends the list. */
@@ -551,7 +556,7 @@ static void test_relations(void **state)
     }
 }
 
-/* Those that no snapshot can carry. */
+/* Breaks the invariants that exist only in memory and that no snapshot can violate. */
 static void test_relations_in_memory(void **state)
 {
     (void)state;

@@ -1,7 +1,7 @@
 #include "tests/unit/cluster/topology/tscript.h"
 
-/* A script of entries that has every type, applied and refused. It is what tests/fixtures/topology-v1
- * holds, so it is never changed: what comes later gets a script of its own. */
+/* A script with entries of every type, some applied and some refused. tests/fixtures/topology-v1
+ * records its output, so it must never change. New entry types get a new script. */
 
 struct script {
     void (*each)(void *ctx, struct bytes entry);

@@ -1,4 +1,5 @@
-/* Sketches and time series as values of the keyspace: frozen while they change, short of memory, damaged, counted to the byte. */
+/* Tests sketches and time series as values of the keyspace: snapshots taken while they change,
+ * allocation failures, damaged input, and exact memory accounting. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -53,7 +54,7 @@ static void add_sample(const struct series *s, uint64_t noise, struct buf *out)
         op_add(out, SERIES_REMOVE, PAYLOAD(range), NO_BYTES);
 }
 
-/* Several operations, so that an effect can fail in its middle. */
+/* Appends several operations to one effect, so that the effect can fail halfway. */
 static void add_changes(uint32_t kind, const struct record *r, struct buf *out)
 {
     for (uint32_t i = 0; i < 4; i++) {

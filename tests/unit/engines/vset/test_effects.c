@@ -1,4 +1,5 @@
-/* A vector set as a value of the keyspace: frozen while it changes, short of memory, counted to the byte. */
+/* Tests a vector set as a value of the keyspace: snapshots taken while it changes, allocation
+ * failures, and exact memory accounting. */
 #include "engines/vset/effects.h"
 
 #include <setjmp.h>

@@ -13,7 +13,7 @@
 #include "shard/base/assert.h"
 #include "shard/exec/shard.h"
 
-/* ---- what main.c has; nothing here asks for it */
+/* ---- Stand-ins for main.c's symbols, which these tests do not use */
 
 struct node node;
 
@@ -28,9 +28,9 @@ void node_ring(int signal_number)
     assert(false);
 }
 
-/* ---- */
+/* ---- Tests */
 
-/* In Redis, too, these are in no category but @fast or @slow. */
+/* Returns true for the commands that, as in Redis, have no ACL category except @fast or @slow. */
 static bool needs_none(const struct cmd_spec *s)
 {
     static const char *const names[] = {
@@ -43,7 +43,8 @@ static bool needs_none(const struct cmd_spec *s)
     return false;
 }
 
-/* Without one, who may use a kind of commands by its category would lack this one, or worse: have it after "-@dangerous". */
+/* Every command needs an ACL category. Otherwise a user who is granted a category would lack the
+ * command, or worse, would keep it after "-@dangerous". */
 static void test_each_command_has_a_category(void **state)
 {
     (void)state;
@@ -55,7 +56,8 @@ static void test_each_command_has_a_category(void **state)
     }
 }
 
-/* Keys that a command says nothing about would be judged by its flags alone. */
+/* Every key spec needs access flags. Without them, ACL could check the key only by the command's
+ * flags. */
 static void test_each_key_says_what_happens_to_it(void **state)
 {
     (void)state;

@@ -1,6 +1,6 @@
-/* The argument trees that syntax texts stand for, written as text: one argument is
- * name:type[=TOKEN][?][+][t](children), ? optional, + multiple, t multiple_token. That every row's text can
- * be parsed is seen through COMMAND DOCS. */
+/* Tests the parsing of syntax texts into argument trees. An expected argument is written
+ * name:type[=TOKEN][?][+][t](children), where ? means optional, + multiple and t multiple_token.
+ * The tests of COMMAND DOCS check that every command's syntax parses. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,4 +1,5 @@
-/* Replies of other nodes are merged only if they have the shape that their command promises. */
+/* The proxy merges replies of other nodes only if they have the shape that their command
+ * promises. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -24,8 +25,8 @@ void node_ring(int signal_number)
 
 /* ---- the tests */
 
-/* If `wanted` is NULL, the job must be malformed. Each reply has a block of its own size, so that
- * ASan sees a read past its end. */
+/* Merges two replies and expects `wanted`, or a malformed result if that is NULL. Each reply is in
+ * a block of its exact size, so that ASan sees a read past its end. */
 static void check(job_merge *merge, const char *first, const char *second, const char *wanted)
 {
     const char *texts[] = {first, second};

@@ -1,4 +1,4 @@
-/* Names and who is entered under each, beside a plain table of the same. */
+/* Compares the pub/sub registry of names and their subscribers with a plain table. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -36,7 +36,7 @@ static void test_blocks_are_aligned_and_apart(void **state)
     assert_int_equal(mem_live_bytes(MEM_EXEC), 0);
 }
 
-/* Marks nest: what was before a mark survives the rewind to it, at every depth. */
+/* Marks nest: at every depth, memory allocated before a mark survives the rewind to that mark. */
 static void nest(struct arena *a, struct rng *r, int depth)
 {
     size_t bytes = 1 + rng_below(r, 20000);

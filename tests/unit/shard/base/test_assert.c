@@ -1,4 +1,5 @@
-/* The real thing is tried in a child: it must die by SIGABRT and say where. */
+/* A failing assertion is run in a child process, which must die by SIGABRT and print the
+ * location. */
 #include "shard/base/assert.h"
 
 #include <setjmp.h>
@@ -61,7 +62,8 @@ static void test_true_is_evaluated_once(void **state)
     assert(evaluated());
     assert_int_equal(count_evaluated, 1);
     assert_slow(evaluated());
-    assert_int_equal(count_evaluated, 2); /* Unit tests are built with MOON_TEST. */
+    /* The slow assertion is evaluated too, because unit tests are built with MOON_TEST. */
+    assert_int_equal(count_evaluated, 2);
 }
 
 int main(void)

@@ -12,7 +12,7 @@ static void test_wall_is_now(void **state)
 {
     (void)state;
     int64_t us = clock_wall_us(&clock_real);
-    /* This is after 2023, which seconds mistaken for µs would not be. */
+    /* The time must be after 2023. It would not be if the clock returned seconds instead of µs. */
     assert_true(us > (int64_t)1700000000 * 1000000);
     assert_true(us < (int64_t)1700000000 * 1000000 * 4);
 }
@@ -28,7 +28,8 @@ static void test_clocks_advance_together(void **state)
     int64_t wall_us = clock_wall_us(&clock_real) - wall;
     assert_true(mono_ns >= 30000000);
     assert_true(wall_us >= 29000);
-    /* Read inside the other pair: never longer, but for the error of the calibration. */
+    /* The ticks were read between the two monotonic readings, so their interval can be longer only
+     * by the calibration error. */
     assert_true(ticks_ns <= mono_ns + mono_ns / 50);
     assert_true(ticks_ns >= 29000000);
 }

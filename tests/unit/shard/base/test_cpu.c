@@ -30,7 +30,7 @@ static int remove_root(void **state)
     return system(command);
 }
 
-/* Writes <root>/<path>, its folders with it. */
+/* Writes the file <root>/<path>, and creates its parent directories. */
 static void put(const char *path, const char *text)
 {
     char full[256];
@@ -83,7 +83,8 @@ static void test_version_1(void **state)
     assert_int_equal(cpu_quota("4:cpuset:/docker/12\n", root), UINT32_MAX);
 }
 
-/* In a container: the path is the host's, the root the container's. */
+/* In a container, the cgroup path is the host's and does not exist, so the limits at the cgroup
+ * root apply. */
 static void test_the_root_counts_where_the_path_is_not_there(void **state)
 {
     (void)state;

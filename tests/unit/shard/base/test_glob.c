@@ -1,5 +1,5 @@
-/* The reference turns a pattern into a list of byte sets and stars and matches by a table of
- * (element, position): nothing in common with the matcher but the rules. */
+/* Compares the glob matcher with an independent reference. The reference turns a pattern into a
+ * list of byte sets and stars, and matches with a table of (element, position). */
 #include "shard/base/glob.h"
 
 #include <setjmp.h>
@@ -129,7 +129,7 @@ static void test_random_patterns_match_the_reference(void **state)
         assert_int_equal(glob_match(p, t, nocase), expected);
         matches += expected;
     }
-    /* Otherwise the alphabets would produce too few matches to test anything. */
+    /* Check that enough patterns matched, because otherwise the comparison would test little. */
     assert_true((uint32_t)matches > draws_of(10000));
 }
 
@@ -195,7 +195,7 @@ static void test_stars_are_bounded(void **state)
     assert_true(glob_match(bytes_view(pattern, 2 * GLOB_NESTING_MAX + 1), t, false));
 }
 
-/* The patterns of CVE-2022-36021: hours in a matcher that backtracks into every star. */
+/* The patterns of CVE-2022-36021 take hours in a matcher that backtracks into every star. */
 static void test_hostile_pattern_is_quick(void **state)
 {
     (void)state;

@@ -1,5 +1,5 @@
-/* The reference is SipHash with the numbers of rounds as parameters, byte by byte; as 2-4 it is
- * checked against the vectors of the paper, as 1-3 it is what ours must equal. */
+/* The reference is a byte-by-byte SipHash whose numbers of rounds are parameters. As SipHash-2-4 it
+ * is checked against the paper's test vectors, and as SipHash-1-3 it must equal our hash. */
 #include "shard/base/hash.h"
 
 #include <setjmp.h>

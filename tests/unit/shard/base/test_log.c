@@ -184,7 +184,7 @@ static void test_long_messages_are_cut_not_torn(void **state)
     assert_matches(content, "\\\\u0001\"\\}\n$");
 }
 
-/* As logrotate does it by default: rename, and no word to the one who writes. */
+/* Renames the log file without notifying the writer, as logrotate does by default. */
 static void test_the_name_is_followed(void **state)
 {
     (void)state;
@@ -197,7 +197,7 @@ static void test_the_name_is_followed(void **state)
     assert_int_equal(unlink(path), 0);
     log_follow();
     assert_string_equal(read_log(path), "");
-    /* "create" of logrotate: another file is there already. */
+    /* With logrotate's "create" option, a new file already exists under the old name. */
     assert_int_equal(rename(path, rotated), 0);
     close(open(path, O_CREAT | O_WRONLY, 0600));
     log_notice("", "last");
@@ -275,7 +275,8 @@ static void test_lines_of_threads_do_not_mix(void **state)
     }
     for (size_t i = 0; i < THREADS; i++)
         pthread_join(threads[i], NULL);
-    regex_t whole; /* It is compiled once, because compiling takes far longer than matching. */
+    /* The regex is compiled once, because compiling takes far longer than matching. */
+    regex_t whole;
     assert_int_equal(regcomp(&whole,
                              "^ts=[^ ]+ level=notice pid=[0-9]+ role=M thread=thread-name-too "
                              "room=r msg=\"line of some length [0-9]+ end\"$",

@@ -8,7 +8,8 @@
 
 #include <cmocka.h>
 
-/* Simulations print a seed to be run again: the sequence of a seed may never change. */
+/* Simulations print a seed so that a run can be repeated, so the sequence for a seed must never
+ * change. */
 static void test_sequence_is_fixed(void **state)
 {
     (void)state;
@@ -44,7 +45,8 @@ static void test_below_is_even(void **state)
         assert_in_range(counts[i], 9500, 10500); /* The bounds are 5 standard deviations. */
     for (int i = 0; i < 1000; i++)
         assert_true(rng_below(&r, 1) == 0);
-    /* With a bound of 3/4 of the range, plain modulo would give the lower third twice as often. */
+    /* With a bound of 3/4 of the range, plain modulo would return values of the lowest third twice
+     * as often as the others. */
     uint64_t bound = (uint64_t)3 << 62;
     uint32_t low = 0;
     for (int i = 0; i < DRAWS; i++)

@@ -14,7 +14,8 @@ static void check(struct bytes data, const char *wanted)
     assert_memory_equal(got, wanted, SHA256_TEXT);
 }
 
-/* The examples of FIPS 180-4, and lengths around the end of a block (sha256sum). */
+/* Checks the examples of FIPS 180-4, and lengths around the end of a block, whose sums come from
+ * sha256sum. */
 static void test_known_sums(void **state)
 {
     (void)state;

@@ -1,5 +1,6 @@
-/* The runs themselves, also under sanitizers, where the rest of the tree gets plain allocations:
- * the source is compiled in here with its sanitizer variant off, so the archive's is not linked. */
+/* Tests the real slab allocator, even in sanitizer builds, where all other code gets plain
+ * allocations. The source is included here with its sanitizer variant turned off, so the library's
+ * copy is not linked. */
 #undef MOON_SANITIZE
 #include "shard/base/slab.c" /* NOLINT: see above */
 
@@ -22,7 +23,7 @@ static size_t dirty_by_walk(const struct slab *s)
     return sum;
 }
 
-/* All that the structure promises about itself. */
+/* Checks all internal invariants of the slab set. */
 static void check_set(const struct slab *s)
 {
     size_t idle_chunks = 0, open_chunks = 0, walked_open = 0, used_runs = 0;
@@ -96,7 +97,8 @@ static void test_stress_against_a_shadow(void **state)
     shadow_bytes = 0;
     for (int step = 0; step < 600000; step++) {
         size_t i = rng_below(&r, SHADOW_COUNT);
-        /* Waves: mostly takes, then mostly gives, so that runs fill, empty and change class. */
+        /* Alternate phases of mostly allocating and mostly freeing, so that runs fill, empty and
+         * change their size class. */
         bool give = rng_below(&r, 4) == 0 ? step / 100000 % 2 == 0 : step / 100000 % 2 == 1;
         if (shadow[i].p == NULL && !give)
             shadow_take(&r, i);
@@ -128,7 +130,7 @@ static void test_every_size_fills_its_run(void **state)
         uint32_t first_count = 0, count = 0;
         struct chunk *c = NULL;
         static void *blocks[2 * RUN_BYTES / 8];
-        /* Two runs of each class: the first may be the one that holds the chunk's head. */
+        /* Fill two runs of each size class, because the first may also hold the chunk's header. */
         while (c == NULL || (c->idle & 4u) != 0) {
             blocks[count++] = slab_alloc(bytes);
             c = s->chunks;
@@ -201,7 +203,8 @@ static void test_delete_takes_what_is_left(void **state)
     assert_int_equal(mem_live_bytes(MEM_DATA), 0);
 }
 
-/* Runs and chunks around them are room, not use. */
+/* The memory totals count allocated blocks, but not the free capacity of the runs and chunks around
+ * them. */
 static void test_totals_count_blocks_once(void **state)
 {
     (void)state;

@@ -17,7 +17,7 @@ static uint16_t plain(const char *text)
 static void test_known_slots(void **state)
 {
     (void)state;
-    /* As CLUSTER KEYSLOT answers in Redis. */
+    /* The expected slots are what CLUSTER KEYSLOT returns in Redis. */
     assert_int_equal(slot_of_key(BYTES_LIT("foo")), 12182);
     assert_int_equal(slot_of_key(BYTES_LIT("bar")), 5061);
     assert_int_equal(slot_of_key(BYTES_LIT("hello")), 866);

@@ -23,7 +23,8 @@ static uint64_t random_latency(struct rng *r)
     return rng_next(r) >> (30 + rng_below(r, 34)); /* This covers all magnitudes up to 17 s. */
 }
 
-/* A percentile is the upper edge of the bucket of the exact one: never below, at most 1/32 above. */
+/* A reported percentile is the upper edge of the exact value's bucket, so it is never lower and at
+ * most 1/32 higher. */
 static void test_percentiles_against_sorted_values(void **state)
 {
     (void)state;

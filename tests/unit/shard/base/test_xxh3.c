@@ -1,5 +1,5 @@
-/* Digests that redis-server 8.4 gives by DIGEST: the alphabet over and over, of lengths on both sides of each way by which the
- * digest is made. */
+/* Compares with the digests that DIGEST returns in redis-server 8.4. The input is the alphabet,
+ * repeated to lengths on both sides of each point where XXH3 changes its method. */
 #include "shard/base/xxh3.h"
 
 #include <setjmp.h>

@@ -1,9 +1,9 @@
-/* journal.h without a disk, for tests of commands: WAL records are kept in memory, and every command is held to
- * what journal.h and exec.h ask of it:
- *   - room for what it appends was reserved in the same pass,
- *   - a WAL record's first argument is a key of the WAL record's slot,
- *   - more than one WAL record in a pass (DELs of expired keys aside) stands in one group.
- * A pass of the fixture is one command. */
+/* An in-memory implementation of journal.h, for tests of commands. It also checks every command
+ * against the rules of journal.h and exec.h:
+ *   - WAL space for the records was reserved in the same event-loop iteration.
+ *   - A record's first argument is a key in the record's slot.
+ *   - Several records in one iteration form one group, not counting DELs of expired keys.
+ * In the fixture, each iteration runs one command. */
 #include "tests/unit/shard/cmd/journal_memory.h"
 
 #include <setjmp.h>
@@ -213,7 +213,7 @@ struct journal_head journal_memory_head_of(const struct journal_set *set, uint32
     return u->head;
 }
 
-/* How many of the log's WAL records are found. */
+/* Returns how many of the WAL's records a replay finds. */
 static uint64_t found(const struct journal *j)
 {
     uint64_t whole = 0, n = 0;
@@ -249,7 +249,7 @@ static bool apply_record(const struct wal_record *u, uint32_t log, uint32_t logs
     return ok;
 }
 
-/* A step replays all of one log, so that several make a replay. */
+/* Each step replays one whole WAL, so a replay of several WALs takes several steps. */
 struct journal_replay {
     struct journal_set *set;
     struct journal_replay_opts opts;

@@ -1,5 +1,5 @@
-/* Units of one shard's log run in another that serves. What it then holds, and what it logged itself, the fixture checks
- * when it ends. */
+/* Applies the WAL records of one shard to another, running shard. When the fixture is freed, it
+ * checks that shard's contents against that shard's own WAL. */
 #include "shard/exec/replay.h"
 
 #include <setjmp.h>
@@ -85,7 +85,7 @@ static void test_refusals(void **state)
     fixture_free(f);
 }
 
-/* The key is locked; and WATCH sees the change. */
+/* A record for a locked key must wait. Once it is applied, WATCH sees the change. */
 static void test_waits_and_tells(void **state)
 {
     (void)state;

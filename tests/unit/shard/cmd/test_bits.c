@@ -1,5 +1,6 @@
-/* Bitmaps and BITFIELD: what is logged and told, what the reference cannot say (newer operations), and the edges. Replies are
- * compared with redis-server's by tests/compat. */
+/* Tests bitmaps and BITFIELD: their WAL records and keyspace events, edge cases, and newer
+ * operations that the reference server lacks. tests/compat compares the replies with
+ * redis-server's. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -57,7 +58,9 @@ static void test_offsets(void **state)
     expect(f, ":0\r\n", "EXISTS", "k");
     expect(f, ":0\r\n", "SETBIT", "k", "8388607", "1");
     expect(f, "*1\r\n:1\r\n", "BITFIELD", "k", "SET", "u8", "#1048575", "7");
-    f->shared.string_bytes_max = 1000; /* Whatever is logged must be readable again. */
+    /* Replay, which fixture_free() runs, must accept the logged writes even under a lower size
+     * limit. */
+    f->shared.string_bytes_max = 1000;
     fixture_free(f);
 }
 

@@ -1,4 +1,5 @@
-/* Blocking commands on one shard: what they wait for, who is served, what the log says. */
+/* Tests blocking commands on one shard: what they wait for, which client is served, and what is
+ * logged. */
 #include "shard/exec/block.h"
 
 #include <setjmp.h>
@@ -123,7 +124,8 @@ static void test_moves_and_sorted_sets(void **state)
     assert_true(block(f, &c, "BLPOP", "j", "0"));
     assert_true(block(f, &d, "BZMPOP", "0", "1", "z", "MIN"));
     expect(f, ":1\r\n", "RPUSH", "k", "x");
-    serve(f); /* The move makes j ready. */
+    /* Serving the blocked move pushes to j, which in turn wakes the client that waits on j. */
+    serve(f);
     expect_got(&a, "$1\r\nx\r\n");
     expect_got(&c, "*2\r\n$1\r\nj\r\n$1\r\nx\r\n");
     expect(f, ":2\r\n", "ZADD", "z", "1", "m", "2", "n");
@@ -175,7 +177,8 @@ static void test_what_is_there_is_taken_only_if_claimed(void **state)
     expect(f, ":1\r\n", "ZADD", "z", "1", "m");
     (void)fixture_log(f);
     for (size_t i = 0; i < COUNT_OF(pops);
-         i++) { /* Another shard answers the client between the parsing and the pop. */
+         /* In each round, another shard answers the client between the parsing and the pop. */
+         i++) {
         struct bytes argv[7];
         struct request rq = {.spec = spec_of(f, pops[i][0]), .argv = argv, .wire_bytes = 64};
         for (; pops[i][rq.argc] != NULL; rq.argc++)
@@ -271,7 +274,8 @@ static void test_put_off_it_waits_behind_whoever_came_meanwhile(void **state)
     claim(f, "k");
     f->shared.refusing = 0;
     serve(f);
-    expect(f, ":2\r\n", "LLEN", "k"); /* The waiter is not served while the key is claimed. */
+    /* The blocked client is not served while another request has claimed (locked) the key. */
+    expect(f, ":2\r\n", "LLEN", "k");
     let_go(f, "k");
     expect_got(&a, "*2\r\n$1\r\nk\r\n$1\r\nx\r\n");
     assert_false(key_locks_any(&f->shard.locks));
@@ -345,7 +349,7 @@ static void test_a_move_apart_keeps_its_source_at_once(void **state)
     serve(f);
     assert_true(must_wait(f, "k"));
     assert_int_equal(kept_for, 1);
-    assert_true(waiter_take(&a.waiter)); /* Its timeout has expired. */
+    assert_true(waiter_take(&a.waiter)); /* The waiter's timeout has expired. */
     shard_serve_kept(&f->shard);
     shard_end_iteration(&f->shard);
     assert_true(a.dropped);

@@ -1,5 +1,5 @@
-/* Commands and transactions over several shards of a node: they answer and leave what one shard with all keys
- * does, in the log as in memory, also when they find no memory on the way. */
+/* Tests commands and transactions over several shards of a node. Their replies, data and WAL must
+ * match those of one shard that has all keys, even when an allocation fails. */
 #include "shard/exec/cross.h"
 
 #include <setjmp.h>
@@ -36,7 +36,8 @@ static void start(struct node *n, uint32_t count)
     buf_init(&n->out, MEM_TEST);
     for (uint32_t i = 0; i < count; i++) {
         n->shard[i] = fixture_open(tables, i, count, n->shard[0]);
-        n->shard[i]->shard.tail.log = i; /* Without a track, nothing waits. */
+        /* The tail has no journal_track, so no reply waits for a cut. */
+        n->shard[i]->shard.tail.log = i;
     }
 }
 
@@ -115,7 +116,8 @@ static struct request request_of(const struct node *n, const char *const *args, 
     return rq;
 }
 
-/* From the last shard, which need not have any of the keys. */
+/* Begins a multi-shard command with the last shard as its coordinator, which need not own any of
+ * the keys. */
 static void begin(struct node *n, uint64_t mask, bool writes)
 {
     struct shard *home = &n->shard[n->count - 1]->shard;
@@ -123,7 +125,7 @@ static void begin(struct node *n, uint64_t mask, bool writes)
     shard_begin_iteration(home);
     n->cross.home = home;
     n->cross.count = n->count;
-    n->cross.mask = (1u << n->count) - 1; /* All shards are held. */
+    n->cross.mask = (1u << n->count) - 1; /* All shards are paused for the command. */
     for (uint32_t i = 0; i < n->count; i++)
         n->cross.shard[i] = &n->shard[i]->shard;
     cross_begin(&n->cross);
@@ -168,7 +170,7 @@ static uint64_t records(const struct node *n)
     return sum;
 }
 
-/* ---- the same as on one shard */
+/* ---- Equivalence with a single shard */
 
 static const char *const fill[][WORDS_MAX] = {
     {"MSET", "s1", "one", "s2", "two", "s3", "three"},
@@ -232,7 +234,8 @@ static struct bytes both_run(struct node *n, struct fixture *one, const char *co
     return got;
 }
 
-/* One after the other on what the one before left, twice with keys that expire between. */
+/* Runs the commands in sequence on several shards and on one, and compares them. The clock advances
+ * now and then, so that keys expire between commands. */
 static void test_as_one_shard(void **state)
 {
     (void)state;
@@ -255,7 +258,7 @@ static void test_as_one_shard(void **state)
         }
 }
 
-/* ---- no memory: an error and nothing has changed, or all of it */
+/* ---- Allocation failures, after which a command has changed nothing or everything */
 
 static bool fails_whole(const char *const *args, uint32_t nth)
 {
@@ -286,9 +289,10 @@ static void test_without_memory(void **state)
     }
 }
 
-/* ---- the log */
+/* ---- The WAL */
 
-/* Each shard's part is a group that names the transaction and all its shards; no part, no transaction. */
+/* Each shard logs its share as a record group that names the transaction and all its shards. A
+ * command that changes nothing logs no transaction. */
 static void test_parts(void **state)
 {
     (void)state;
@@ -310,7 +314,7 @@ static void test_parts(void **state)
         assert_int_equal(head.shards_mask, 3);
     }
     assert_int_equal(records(&n), was + 3);
-    /* The shard of s1 is one of the source shards. */
+    /* One of the source keys is on the shard of s1. */
     over(&n, ":0\r\n", "SINTERSTORE", "s2", "t1", "t2");
     end(&n);
 }
@@ -336,7 +340,8 @@ static uint64_t bit_of_key(const char *key)
     return UINT64_C(1) << slot_shard(slot_of_key(bytes_of(key)), SHARDS);
 }
 
-/* A script goes on with more shards. Only those that have logged something get a part of it. */
+/* A script takes on more shards while it runs. Only the shards that logged something become part of
+ * its transaction. */
 static void test_widened(void **state)
 {
     (void)state;
@@ -466,7 +471,8 @@ static void test_no_shard_goes_back_in_time(void **state)
         }
 }
 
-/* Inside of a script its own shard stays at the time at which it began, others' keys at that of when they were made to pause. */
+/* During a script, time is frozen: the script's own shard keeps the time at which the script began,
+ * and each other shard the time at which it was paused. */
 static void test_a_script_has_one_time(void **state)
 {
     (void)state;

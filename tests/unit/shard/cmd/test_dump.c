@@ -1,4 +1,4 @@
-/* DUMP and RESTORE: options, errors in Redis's order, what is logged and told. */
+/* Tests DUMP and RESTORE: options, errors in Redis's order, WAL records and keyspace events. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>

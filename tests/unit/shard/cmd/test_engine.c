@@ -171,7 +171,8 @@ static int64_t sum_of(struct shard *s)
     return probe_sum(engine_state_of(&x, &probe_engine));
 }
 
-/* Counters are in the log only; a WAL record about all slots is about those of the shard that wrote it. */
+/* The probe engine's counters exist only in the WAL. A record for all slots applies only to the
+ * slots of the shard that wrote it. */
 static void test_own_records(void **state)
 {
     (void)state;

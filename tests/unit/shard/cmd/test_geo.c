@@ -1,5 +1,6 @@
-/* Places: what is logged and told, polygons (as Valkey 9 answers them, the reference of tests/compat knows none), and the newest
- * STORE of several. */
+/* Tests geo commands: their WAL records and keyspace events, polygons, and that the last of several
+ * STORE options wins. Polygon results are those of Valkey 9, because the reference server of
+ * tests/compat has no polygons. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>

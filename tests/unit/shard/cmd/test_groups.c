@@ -1,5 +1,6 @@
-/* A crash in the middle of what a command logs leaves all of it or nothing: every command that logs several
- * WAL records, cut after each of them. MULTI and the scheduler build on this, and on shard_tx_begin(). */
+/* A crash in the middle of a command's WAL records must leave all of them or none. Every command
+ * that logs several records is tested with a crash after each record. MULTI and the scheduler rely
+ * on this, and on shard_tx_begin(). */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -18,7 +19,7 @@ static uint64_t records(const struct fixture *f)
     return journal_lsn(f->shard.journal);
 }
 
-/* Contents after a crash that left the first `count` WAL records. */
+/* Returns the digest of the data after a crash that left only the first `count` WAL records. */
 static uint64_t digest_after(struct fixture *f, uint64_t count)
 {
     journal_memory_crash(f->set, count);
@@ -27,7 +28,8 @@ static uint64_t digest_after(struct fixture *f, uint64_t count)
     return digest;
 }
 
-/* By one command: each of many would cost every replay a look at all members before it. */
+/* Adds all members with one command. With one command each, every replay would rescan all earlier
+ * members for each new one. */
 static void fill(struct fixture *f, const char *command, const char *key, uint32_t count)
 {
     static char members[300][16], scores[300][16];
@@ -43,7 +45,7 @@ static void fill(struct fixture *f, const char *command, const char *key, uint32
     (void)fixture_run(f, argv);
 }
 
-/* Keys of every type, some large, one with a time to live. */
+/* Creates keys of every type, some of them large and one with a TTL. */
 static struct fixture *start(void)
 {
     struct fixture *f = fixture_new(&string_cmds, &keys_cmds, &hash_cmds, &list_cmds, &set_cmds,
@@ -103,7 +105,8 @@ static const char *const commands[][8] = {
     {"XAUTOCLAIM", "x1", "g", "new", "0", "-"},
 };
 
-/* Some lose the last of what their key held: its end is logged by the WAL record that takes it. */
+/* Some of the commands remove a key's last element. The WAL record that removes it also implies the
+ * key's deletion. */
 static void test_all_or_nothing(void **state)
 {
     (void)state;
@@ -116,7 +119,8 @@ static void test_all_or_nothing(void **state)
         if (last < first + 2)
             fail_msg("%s logs %d units: not for this test", commands[i][0], (int)(last - first));
         assert_true(before != after);
-        /* One WAL record more or less of a long row of the same makes no difference. */
+        /* In a long run of similar WAL records all cut points are alike, so the usual run skips
+         * most of them. */
         const uint64_t step = last - first < 20 ? 1 : draws_stride(37);
         for (uint64_t cut = first; cut < last; cut += step)
             if (digest_after(f, cut) != before)
@@ -128,7 +132,8 @@ static void test_all_or_nothing(void **state)
     }
 }
 
-/* A crash between two commands does show: the harness sees what it is meant to see. */
+/* A crash between two commands does change the digest, which shows that this test can detect a
+ * difference. */
 static void test_between_commands(void **state)
 {
     (void)state;
@@ -144,7 +149,8 @@ static void test_between_commands(void **state)
     fixture_free(f);
 }
 
-/* Expired keys found on the way are gone whatever becomes of the command. */
+/* Expired keys that a command comes across stay deleted, whether or not the command survives the
+ * crash. */
 static void test_expired_on_the_way(void **state)
 {
     (void)state;
@@ -167,7 +173,7 @@ static void test_expired_on_the_way(void **state)
 static void run_in_tx(struct fixture *f, uint64_t txid, uint64_t mask)
 {
     shard_tx_begin(&f->shard, txid, mask);
-    /* Outside a transaction, this would be a group of its own. */
+    /* Outside a transaction, this DEL would be a record group of its own. */
     expect(f, ":3\r\n", "DEL", "s1", "s2", "l1");
     expect(f, "+OK\r\n", "MSET", "n1", "x", "n2", "y");
     expect(f, "+OK\r\n", "SET", "n1", "z");
@@ -199,7 +205,8 @@ static void test_tx_is_one_group(void **state)
     }
 }
 
-/* A part that changed nothing is marked, so that the others are not dropped; EXEC on one shard is not. */
+/* A shard that changed nothing still logs a marker, so that recovery does not drop the
+ * transaction's other shards. An EXEC on a single shard logs none. */
 static void test_tx_without_change(void **state)
 {
     (void)state;

@@ -17,7 +17,7 @@
 #define WRONGTYPE "-WRONGTYPE Operation against a key holding the wrong kind of value\r\n"
 #define OOM "-OOM"
 
-/* "s" is a string, to be the wrong type. */
+/* Creates the string key "s", for WRONGTYPE errors. */
 static struct fixture *start(void)
 {
     struct fixture *f = fixture_new(&hash_cmds, &string_cmds, &keys_cmds);
@@ -172,7 +172,8 @@ static void test_incrbyfloat(void **state)
     fixture_free(f);
 }
 
-/* The result is thousands of digits of a request of tens: room in the log has to be asked for. */
+/* A request of tens of bytes gives a result of thousands of digits, so the command must reserve
+ * extra WAL space. */
 static void test_incrbyfloat_long(void **state)
 {
     (void)state;
@@ -258,7 +259,8 @@ static struct bytes next_bulk(const uint8_t **at)
     return text;
 }
 
-/* Counts "f<i>", with their values i if `values`, each after `head`. */
+/* Counts the fields "f<i>" in a reply, each of which follows `head`. If `values` is set, each must
+ * have the value i. */
 static void tally_fields(struct tally *t, struct bytes wire, const char *head, bool values)
 {
     const uint8_t *at = wire.data, *end = wire.data + wire.len;
@@ -345,7 +347,8 @@ static void test_randfield_shapes(void **state)
     fixture_free(f);
 }
 
-/* A packed hash, and a full one by walking and by drawing: distinct, and every field has its chance. */
+/* HRANDFIELD returns distinct fields, and every field can be chosen. This covers a listpack, and a
+ * hash table both by iteration and by random probes. */
 static void test_randfield_distinct(void **state)
 {
     (void)state;
@@ -366,7 +369,7 @@ static void test_randfield_distinct(void **state)
         snprintf(count, sizeof count, "%d", cases[i].wanted);
         snprintf(head, sizeof head, "*%d\r\n", least);
         struct tally all = {.fields = 0};
-        /* Fewer are enough where nearly all fields come each time. */
+        /* Fewer rounds are enough when each reply contains nearly all fields. */
         const int rounds = least >= 900 ? (int)draws_usual_or_full(140, 400) : 400;
         for (int round = 0; round < rounds; round++) {
             struct tally t = {.fields = 0};
@@ -375,7 +378,8 @@ static void test_randfield_distinct(void **state)
             for (int k = 0; k < cases[i].fields; k++)
                 all.seen[k] = (uint16_t)(all.seen[k] + t.seen[k]);
         }
-        /* Expected draws of a field: rounds × wanted / fields, 16 at least; off by half is 8 sigma away or so. */
+        /* Each field is expected rounds × wanted / fields times, which is at least 16. Where that
+         * mean is 120 or more, being off by half is over five standard deviations. */
         uint32_t mean = (uint32_t)rounds * (uint32_t)least / (uint32_t)cases[i].fields;
         for (int k = 0; k < cases[i].fields; k++) {
             if (mean >= 120) assert_in_range(all.seen[k], mean / 2, mean + mean / 2);
@@ -435,7 +439,8 @@ static void test_scan_small(void **state)
     fixture_free(f);
 }
 
-/* Reads the cursor of a scan's reply into cursor; what follows it and the count. */
+/* Copies the cursor of a scan reply into `cursor`, stores the number of elements in *count_out, and
+ * returns the elements. */
 static struct bytes split_scan(struct bytes wire, char cursor[32], uint32_t *count_out)
 {
     struct bytes rest = after(wire, "*2\r\n");
@@ -471,7 +476,7 @@ static void test_scan_large(void **state)
     } while (strcmp(cursor, "0") != 0);
     expect_distinct(&t, 1500);
     assert_in_range(calls, 15, 30);
-    /* One call takes at most ten steps per COUNT, however little matches. */
+    /* One call does at most 10 × COUNT steps, however few fields match. */
     struct tally none = {.fields = 0};
     tally_fields(
         &none, split_scan(run(f, "HSCAN", "h", "0", "MATCH", "f1499", "NOVALUES"), cursor, &count),
@@ -484,12 +489,13 @@ static void test_scan_large(void **state)
                  "", false);
     assert_string_equal(cursor, "0");
     expect_distinct(&whole, 1500);
-    /* Any number is a cursor. */
+    /* Any number is accepted as a cursor. */
     (void)split_scan(run(f, "HSCAN", "h", "18446744073709551615"), cursor, &count);
     fixture_free(f);
 }
 
-/* Fields that stay are seen, however the hash grows and shrinks between the calls. */
+/* A scan returns every field that exists throughout, however the hash grows and shrinks between the
+ * calls. */
 static void test_scan_while_changing(void **state)
 {
     (void)state;
@@ -572,7 +578,8 @@ static void test_expiry(void **state)
     fixture_free(f);
 }
 
-/* Whatever allocation fails: the reply says so, and what is stored is what is logged (fixture_free). */
+/* Whichever allocation fails, the reply reports it, and the data still matches the WAL (checked by
+ * fixture_free). */
 static void test_no_memory(void **state)
 {
     (void)state;
@@ -618,7 +625,7 @@ static void test_no_memory(void **state)
     fixture_free(f);
 }
 
-/* HRANDFIELD draws without memory, by walking. */
+/* If HRANDFIELD cannot allocate, it still succeeds by iterating over the hash. */
 static void test_randfield_no_memory(void **state)
 {
     (void)state;
@@ -633,7 +640,7 @@ static void test_randfield_no_memory(void **state)
     fixture_free(f);
 }
 
-/* ---- any sequence of changes is what its log replays to */
+/* ---- Replay of random sequences of changes */
 
 static void test_random_changes(void **state)
 {

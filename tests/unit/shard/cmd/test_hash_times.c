@@ -1,4 +1,5 @@
-/* Times of hash fields: replies as Redis 8 gives them, what is logged and told, and that replay drops the fields that went live. */
+/* Tests the expiry of hash fields: replies as in Redis 8, WAL records and keyspace events, and that
+ * replay drops the same fields that expired live. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -71,7 +72,7 @@ static void test_conditions(void **state)
     fixture_free(f);
 }
 
-/* A new value has no time, one that is counted up keeps it; the log knows both. */
+/* Setting a field clears its TTL, and incrementing it keeps the TTL. The WAL reproduces both. */
 static void test_writes(void **state)
 {
     (void)state;
@@ -128,7 +129,8 @@ static void test_hsetex(void **state)
     fixture_free(f);
 }
 
-/* Keys that bear times are copied, renamed and given a deadline of their own; a large hash loses its fields by and by. */
+/* Hashes with field TTLs are copied, renamed and given a key TTL. A large hash expires its fields
+ * gradually. */
 static void test_whole_values(void **state)
 {
     (void)state;

@@ -1,5 +1,5 @@
-/* PFADD and its family: what is logged and told, and that nothing changes when something is refused. Replies and bytes are
- * compared with redis-server's by tests/compat. */
+/* Tests PFADD and related commands: their WAL records and keyspace events, and that a refused
+ * command changes nothing. tests/compat compares replies and bytes with redis-server's. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -35,7 +35,8 @@ static void test_pfadd(void **state)
     fixture_free(f);
 }
 
-/* Counted once, then known; what is known is in the log. */
+/* PFCOUNT caches its result in the value. The first call therefore writes to the WAL, and a repeat
+ * does not. */
 static void test_pfcount(void **state)
 {
     (void)state;
@@ -79,7 +80,7 @@ static void test_refused(void **state)
     (void)run(f, "PFADD", "good", "x");
     (void)run(f, "SET", "n", "12");
     (void)run(f, "RPUSH", "l", "x");
-    /* A head, and runs of which none is there. */
+    /* This is a sparse HyperLogLog with a header but no register runs. */
     struct bytes set[3] = {BYTES_LIT("SET"), BYTES_LIT("bad"),
                            BYTES_LIT("HYLL\1\0\0\0\0\0\0\0\0\0\0\x80")};
     (void)fixture_run_bytes(f, set, 3);

@@ -1,4 +1,5 @@
-/* Keys: every command, option and error, as Redis 7.4 answers; what is logged; what is told. */
+/* Tests the generic key commands: every option and error as in Redis 7.4, their WAL records and
+ * their keyspace events. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -219,7 +220,7 @@ static void test_rename(void **state)
     expect_log(f, "RPUSH list x y\nDEL list\nDEL b\nRPUSH b x y\n");
     expect(f, "+list\r\n", "TYPE", "b");
     expect(f, ":-1\r\n", "TTL", "b");
-    /* An expired destination is none. */
+    /* An expired destination counts as missing. */
     expect(f, OK, "SET", "{b}old", "1", "PX", "5");
     fixture_advance(f, 5);
     expect(f, OK, "RENAME", "b", "{b}old");
@@ -369,7 +370,7 @@ static void test_object(void **state)
     fixture_free(f);
 }
 
-/* Which commands count as use of a key, by OBJECT IDLETIME. */
+/* Uses OBJECT IDLETIME to check which commands count as an access to a key. */
 static void test_idle_time(void **state)
 {
     (void)state;
@@ -482,13 +483,14 @@ static uint64_t slot_bytes(const struct fixture *f, const char *key)
     return s.bytes;
 }
 
-/* A big value goes through rename, copy, move and delete whole, its bytes leave and enter slots, and what
- * is deleted is freed by the task. */
+/* A big value stays intact through rename, copy and move, and its bytes are accounted to the right
+ * slot. When it is deleted, the background task frees it. */
 static void test_big_values(void **state)
 {
     (void)state;
     struct fixture *f = start();
-    /* The arrays of a database count for the slot of its first key. */
+    /* A database's arrays are accounted to the slot of its first key, so create that key
+     * beforehand. */
     expect(f, OK, "SET", "first", "v");
     expect(f, ":1\r\n", "COPY", "first", "first", "DB", "2");
     fill_hash(f, 3000);
@@ -516,8 +518,8 @@ static void test_big_values(void **state)
     fixture_free(f);
 }
 
-/* COPY and RENAME of every type and encoding: the copy has the same contents, and so has what replay
- * builds of the log (fixture_free). */
+/* COPY and RENAME keep the contents of every type and encoding, both live and after a replay of the
+ * WAL (checked by fixture_free). */
 static void test_copy_of_types(void **state)
 {
     (void)state;

@@ -1,4 +1,5 @@
-/* A command that finds no memory, whenever it does, replies once: the error, and nothing of what it had begun to say. */
+/* A command that runs out of memory at any point sends exactly one reply: the error, without any
+ * partial output. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -89,7 +90,7 @@ static void prepare(struct fixture *f)
         (void)fixture_run(f, before[i]);
 }
 
-/* With the n-th allocation failing, for each n until none does. */
+/* Runs each command with its n-th allocation failing, for every n until none fails. */
 static void test_one_reply(void **state)
 {
     (void)state;
@@ -111,7 +112,8 @@ static void test_one_reply(void **state)
             errors += reply.data[0] == '-';
         }
     }
-    assert_true(errors > 40); /* Otherwise too few allocations have failed to test anything. */
+    /* Check that enough allocations failed for the test to be meaningful. */
+    assert_true(errors > 40);
     fixture_free(f);
 }
 

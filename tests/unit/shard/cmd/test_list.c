@@ -25,7 +25,7 @@ static void forget(struct fixture *f)
     (void)fixture_events(f);
 }
 
-/* "s" is a string, to be the wrong type. */
+/* Creates the string key "s", for WRONGTYPE errors. */
 static struct fixture *start(void)
 {
     struct fixture *f = fixture_new(&list_cmds, &string_cmds, &keys_cmds);
@@ -34,7 +34,7 @@ static struct fixture *start(void)
     return f;
 }
 
-/* With "l": a b c. */
+/* Like start(), and creates the list "l" with the elements a, b and c. */
 static struct fixture *start_abc(void)
 {
     struct fixture *f = start();
@@ -64,7 +64,7 @@ static void fill(struct fixture *f, const char *key, int count)
     }
 }
 
-/* ---- the ends */
+/* ---- Push and pop */
 
 static void test_push(void **state)
 {
@@ -272,7 +272,7 @@ static void test_set(void **state)
     fixture_free(f);
 }
 
-/* ---- by value */
+/* ---- Commands that search by value */
 
 static void test_insert(void **state)
 {
@@ -374,7 +374,7 @@ static void test_pos_errors(void **state)
     fixture_free(f);
 }
 
-/* ---- from one list to another, or round */
+/* ---- Moves between lists, and rotation */
 
 static void test_move(void **state)
 {
@@ -551,9 +551,8 @@ static void test_long_list(void **state)
     fixture_free(f);
 }
 
-/* Whatever allocation fails: the reply says so, no element is lost, and what is stored is what is logged
- * (fixture_free). "t": three elements; "k" absent, small, or of many chunks. */
-/* As fill(), in one request: each one has the engine of the fixture read the whole list twice. */
+/* Like fill(), but in one request, because the fixture's engine reads the whole list twice for each
+ * request. */
 static void fill_at_once(struct fixture *f, const char *key, int count)
 {
     enum { MOST = 1200 };
@@ -569,6 +568,9 @@ static void fill_at_once(struct fixture *f, const char *key, int count)
     if (count > 0) (void)fixture_run(f, args);
 }
 
+/* Whichever allocation fails, the reply reports it, no element is lost, and the data still matches
+ * the WAL (checked by fixture_free). "t" has three elements, and "k" is absent, small, or has many
+ * chunks. */
 static void test_no_memory(void **state)
 {
     (void)state;
@@ -620,7 +622,7 @@ static void test_no_memory(void **state)
     fixture_free(f);
 }
 
-/* ---- any sequence of changes is what its log replays to */
+/* ---- Replay of random sequences of changes */
 
 static void change_once(struct fixture *f, struct rng *rng)
 {

@@ -1,5 +1,6 @@
-/* Databases as a whole: SCAN finds every key and only keys, on one shard and on several; KEYS, RANDOMKEY,
- * DBSIZE; flushing and swapping, and their replay under other numbers of shards. */
+/* Tests commands on whole databases. SCAN must return every key and nothing else, on one shard and
+ * on several. Also KEYS, RANDOMKEY and DBSIZE, and flushing and swapping with their replay into
+ * other numbers of shards. */
 #include "shard/cmd/cmd.h"
 #include "shard/db/cursor.h"
 
@@ -27,7 +28,7 @@ enum { SHARDS = 3, KEYS_MAX = 3000 };
 static const struct cmd_table *const tables[] = {&string_cmds, &keys_cmds, &scan_cmds,
                                                  &list_cmds,   &hash_cmds, NULL};
 
-/* A node of `count` shards: requests about a key go to its shard. */
+/* A node of `count` shards. Each request goes to the shard of its key. */
 struct node {
     struct fixture *shard[SHARDS];
     uint32_t count;
@@ -49,12 +50,13 @@ static uint64_t node_digest(const struct node *n)
     return sum;
 }
 
-/* Contents after replay under every number of shards are those of the node. */
+/* Checks that replaying the WALs into any number of shards gives the node's contents. */
 static void node_check(const struct node *n)
 {
     for (uint32_t i = 0; i < n->count; i++)
         assert_true(keyspace_check(n->shard[i]->shard.ks));
-    /* The usual form replays into as many shards as wrote, and into one other number in turn. */
+    /* The short test run replays into the original number of shards, and into one other number that
+     * changes with each call. */
     static uint32_t turn;
     uint32_t other = 1 + (n->count + turn++ % 3) % 4;
     uint64_t digest = node_digest(n);
@@ -126,7 +128,7 @@ static uint32_t key_number(struct bytes name)
     return (uint32_t)strtoul(digits, NULL, 10);
 }
 
-/* Counts the keys of one reply; its cursor. */
+/* Counts the keys of one SCAN reply, and returns its cursor. */
 static uint64_t scan_take(struct scan *s, struct bytes wire)
 {
     struct resp_value v;
@@ -146,7 +148,8 @@ static uint64_t scan_take(struct scan *s, struct bytes wire)
     return cursor;
 }
 
-/* A whole iteration, each call on the shard that its cursor names. between(i) runs after call i. */
+/* Runs a full SCAN, sending each call to the shard that its cursor names. between(i) runs after
+ * call i. */
 static void scan_all(const struct node *n, struct scan *s, const char *const *options,
                      void (*between)(const struct node *n, uint32_t call))
 {
@@ -200,7 +203,7 @@ static void grow_and_shrink(const struct node *n, uint32_t call)
     if (KEYS_MAX / 2 + call < KEYS_MAX) (void)run(shard_of(n, name), "DEL", name);
 }
 
-/* Keys that are there throughout are found, whatever comes and goes. */
+/* SCAN returns every key that exists throughout, while other keys are added and deleted. */
 static void test_scan_during_changes(void **state)
 {
     (void)state;
@@ -241,7 +244,7 @@ static void test_scan_filters(void **state)
     node_free(&n);
 }
 
-/* Expired keys are not shown and do not stay. */
+/* SCAN does not return expired keys, and deletes them. */
 static void test_scan_expired(void **state)
 {
     (void)state;
@@ -357,7 +360,8 @@ static void test_flush(void **state)
     expect(f, OK, "FLUSHALL", "SYNC");
     expect_log(f, "FLUSHALL\n");
     expect(f, ":0\r\n", "DBSIZE");
-    assert_int_equal(f->shard.stats.lazy_pending, 300); /* This counts keys, as in Redis. */
+    /* As in Redis, the count of pending lazy frees is a number of keys. */
+    assert_int_equal(f->shard.stats.lazy_pending, 300);
     fixture_upkeep(f);
     assert_int_equal(f->shard.stats.lazy_pending, 0);
     expect(f, OK, "FLUSHALL");
@@ -394,8 +398,8 @@ static void test_swapdb(void **state)
     node_free(&n);
 }
 
-/* Units about all slots mean those of the log that wrote them: what the other shards wrote later, or
- * earlier, is untouched in a replay by any number of shards. */
+/* A WAL record for all slots, such as a flush, affects only the slots of the shard that wrote it.
+ * What other shards wrote before or after must survive a replay into any number of shards. */
 static void test_replay_by_slots(void **state)
 {
     (void)state;

@@ -22,7 +22,7 @@ static void forget(struct fixture *f)
     (void)fixture_events(f);
 }
 
-/* "s" is a string, to be the wrong type; "t": a b c. */
+/* Creates the string key "s", for WRONGTYPE errors, and the set "t" with the members a, b and c. */
 static struct fixture *start(void)
 {
     struct fixture *f = fixture_new(&set_cmds, &string_cmds, &keys_cmds);
@@ -225,7 +225,7 @@ static void test_move_without_memory(void **state)
     fixture_free(f);
 }
 
-/* ---- drawing */
+/* ---- Random members */
 
 static void test_pop(void **state)
 {

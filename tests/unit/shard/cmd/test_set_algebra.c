@@ -21,7 +21,8 @@ static void forget(struct fixture *f)
     (void)fixture_events(f);
 }
 
-/* "s" is a string; "abc", "bcd", "cde" are sets of letters, "n4", "n6" of the numbers below. */
+/* Creates the string "s", the sets of letters "abc", "bcd" and "cde", and the sets "n4" and "n6" of
+ * the numbers below 4 and 6. */
 static struct fixture *start(void)
 {
     struct fixture *f = fixture_new(&set_algebra_cmds, &set_cmds, &string_cmds, &keys_cmds);
@@ -62,7 +63,8 @@ static int by_text(const void *a, const void *b)
     return strcmp(a, b);
 }
 
-/* The reply's members in alphabetic order, without anything between. They are one letter or digit long. */
+/* Expects the reply's members, given sorted and concatenated. Each member is one letter or
+ * digit. */
 #define expect_members(f, members, ...)                                                            \
     assert_string_equal(members_of((f), run((f), __VA_ARGS__)), (members))
 static const char *members_of(struct fixture *f, struct bytes wire)
@@ -116,7 +118,7 @@ static void test_read(void **state)
     fixture_free(f);
 }
 
-/* Members that are numbers never become text on the way. */
+/* Integer members are not converted to text during the operation. */
 static void test_numbers(void **state)
 {
     (void)state;
@@ -198,7 +200,7 @@ static void test_errors(void **state)
     fixture_free(f);
 }
 
-/* ---- stored */
+/* ---- The STORE variants */
 
 static void test_store(void **state)
 {
@@ -223,7 +225,8 @@ static void test_store(void **state)
     fixture_free(f);
 }
 
-/* A small set keeps the order in which its members came: that of the arguments, as in Redis. */
+/* As in Redis, a small result keeps its members in insertion order, which follows the order of the
+ * arguments. */
 static void test_store_order(void **state)
 {
     (void)state;
@@ -303,7 +306,8 @@ static uint64_t slot_bytes(const struct fixture *f, const char *key)
     return s.bytes;
 }
 
-/* A result is made before its slot is opened; the slot counts it all the same. */
+/* The result is built before the destination's slot is opened, but its bytes must still be
+ * accounted to that slot. */
 static void test_store_counts_bytes(void **state)
 {
     (void)state;
@@ -321,7 +325,8 @@ static void test_store_counts_bytes(void **state)
     fixture_free(f);
 }
 
-/* The encodings of Redis 7.4, which follow from the result, but for a difference that is made by copying. */
+/* As in Redis 7.4, the encoding depends on the result. The exception is a difference that is
+ * computed by copying the first set and removing members. */
 static void test_store_encodings(void **state)
 {
     (void)state;
@@ -345,7 +350,8 @@ static void test_store_encodings(void **state)
     expect(f, ":1\r\n", "SADD", "m200", "0");
     expect(f, ":1\r\n", "SINTERSTORE", "d", "m200", "i600");
     expect_encoding(f, "d", "intset");
-    /* 201 * 4 / 2 > 201 + 3: Redis copies and removes; what is left is a table still. */
+    /* Since 201 * 4 / 2 > 201 + 3, Redis copies the first set and removes members, so the result
+     * stays a hash table. */
     expect(f, ":200\r\n", "SDIFFSTORE", "d", "m200", "one", "one", "one");
     expect_encoding(f, "d", "hashtable");
     fill(f, "m100", "m", 0, 100);
@@ -355,7 +361,8 @@ static void test_store_encodings(void **state)
     fixture_free(f);
 }
 
-/* Many sets, of which most are too small to be asked one by one. */
+/* Combines many sets. Most are so small that their members are gathered, instead of each set being
+ * probed for every member. */
 static void test_many_sets(void **state)
 {
     (void)state;
@@ -388,7 +395,7 @@ static void test_many_sets(void **state)
     fixture_free(f);
 }
 
-/* ---- without memory */
+/* ---- Allocation failures */
 
 static void test_no_memory(void **state)
 {
@@ -460,7 +467,7 @@ static void test_read_without_memory(void **state)
     fixture_free(f);
 }
 
-/* ---- any sequence of changes is what its log replays to */
+/* ---- Replay of random sequences of changes */
 
 static void test_random_changes(void **state)
 {

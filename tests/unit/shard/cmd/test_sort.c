@@ -1,4 +1,5 @@
-/* SORT: what it stores is logged and told; replies are compared with redis-server's by tests/compat. */
+/* Tests the WAL records and keyspace events of SORT … STORE. tests/compat compares the replies with
+ * redis-server's. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -48,13 +49,13 @@ static void test_store(void **state)
     expect_events(f, "sortstore to\nsortstore l\ndel l\n");
     expect(f, "-" ERR_SYNTAX "\r\n", "SORT_RO", "l", "STORE", "x");
     (void)run(f, "SADD", "s", "b", "a", "c");
-    expect(f, ":3\r\n", "SORT", "s", "BY", "nosort", "STORE",
-           "l"); /* The stored order is always the same. */
+    /* With STORE, a set is sorted despite "BY nosort", so that the result is deterministic. */
+    expect(f, ":3\r\n", "SORT", "s", "BY", "nosort", "STORE", "l");
     expect(f, "*3\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n", "LRANGE", "l", "0", "-1");
     fixture_free(f);
 }
 
-/* Which keys a call names, and whether it reads others. */
+/* Checks which keys a SORT call declares, and whether it may read other keys through patterns. */
 static void test_keys(void **state)
 {
     (void)state;

@@ -1,5 +1,6 @@
-/* Streams and their groups: what commands log and tell, and what comes back from the log. Replies are held against
- * redis-server in tests/compat, those that 7.0 does not know in tests/system/test_streams.py. */
+/* Tests streams and consumer groups: their WAL records, keyspace events and replay. tests/compat
+ * compares the replies with redis-server's, and tests/system/test_streams.py covers those that
+ * Redis 7.0 lacks. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -18,7 +19,7 @@ static struct fixture *start(void)
                        &stream_info_cmds, &string_cmds, &keys_cmds);
 }
 
-/* IDs 1-0 … count-0, each with a field. */
+/* Adds entries with the IDs 1-0 … count-0, each with one field. */
 static void fill(struct fixture *f, const char *key, int count)
 {
     for (int i = 1; i <= count; i++) {
@@ -174,7 +175,8 @@ static void test_producers_are_known(void **state)
     fixture_free(f);
 }
 
-/* As files of Redis hold it. */
+/* XIDMPRECORD, which appears in files written by Redis, records the idempotency id of a
+ * producer. */
 static void test_a_producer_is_noted(void **state)
 {
     (void)state;

@@ -1,4 +1,5 @@
-/* Strings: every command, option and error, as Redis 7.4 answers; what is logged; what is told. */
+/* Tests strings: every command, option and error as in Redis 7.4, their WAL records and their
+ * keyspace events. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -131,7 +132,7 @@ static void test_set_times(void **state)
     fixture_free(f);
 }
 
-/* A deadline in the past: the key is gone at once, and the answer is that of a SET that worked. */
+/* A SET with an expiry in the past deletes the key at once, but replies like a successful SET. */
 static void test_set_in_the_past(void **state)
 {
     (void)state;
@@ -391,7 +392,8 @@ static void test_several(void **state)
     fixture_free(f);
 }
 
-/* All lengths, and Redis's way back through them. Writes the subsequence to `out`, returns its length. */
+/* A reference LCS that fills the whole table of lengths and backtracks through it as Redis does. It
+ * writes the subsequence to `out` and returns its length. */
 static size_t lcs_plainly(const char *a, const char *b, char *out)
 {
     size_t i = strlen(a), j = strlen(b), width = j + 1;
@@ -418,7 +420,8 @@ static size_t lcs_plainly(const char *a, const char *b, char *out)
     return length;
 }
 
-/* Long enough for several blocks of rows, on either side; lengths around a word of steps. */
+/* Some texts are long enough to need several blocks of rows, as either argument. Others have
+ * lengths around 64, the number of steps in one machine word. */
 static void test_lcs_of_long_texts(void **state)
 {
     (void)state;
@@ -481,7 +484,8 @@ static void test_lcs(void **state)
     fixture_free(f);
 }
 
-/* Long values: stored out of line, overwritten by short ones and back, with and without deadlines. */
+/* Long values are stored outside the record. They are overwritten by short ones and back, with and
+ * without a TTL. */
 static void test_sizes(void **state)
 {
     (void)state;
@@ -509,7 +513,7 @@ static bool is_oom(struct bytes wire)
     return wire.len > 4 && memcmp(wire.data, "-OOM", 4) == 0;
 }
 
-/* Whatever fails for want of memory answers OOM and leaves the value as it was, and the log too. */
+/* A command whose allocation fails replies OOM, and leaves both the value and the WAL unchanged. */
 static void test_no_memory(void **state)
 {
     (void)state;

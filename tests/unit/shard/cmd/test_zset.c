@@ -1,4 +1,5 @@
-/* Sorted sets member by member: every command, option and error, as Redis 7.4 answers. */
+/* Tests the sorted-set commands on single members: every command, option and error, as in Redis
+ * 7.4. */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -32,7 +33,7 @@ static void forget(struct fixture *f)
     (void)fixture_events(f);
 }
 
-/* "s" is a string, to be the wrong type. */
+/* Creates the string key "s", for WRONGTYPE errors. */
 static struct fixture *start(void)
 {
     struct fixture *f = fixture_new(&zset_cmds, &zset_range_cmds, &string_cmds, &keys_cmds);
@@ -41,7 +42,7 @@ static struct fixture *start(void)
     return f;
 }
 
-/* With "z": a 1, b 2, c 3. */
+/* Like start(), and creates the sorted set "z" with a 1, b 2 and c 3. */
 static struct fixture *start_abc(void)
 {
     struct fixture *f = start();
@@ -61,7 +62,8 @@ static void expect_encoding(struct fixture *f, const char *key, const char *enco
     assert_string_equal(value_encoding_name(record_of(f, key)), encoding);
 }
 
-/* Members "m<first>" … with scores first % 10, in one request. */
+/* Adds `count` members from "m<first>" on in one request. Each score is the member's number modulo
+ * 10. */
 static void fill(struct fixture *f, const char *key, int first, int count)
 {
     size_t texts = (size_t)count * 2;
@@ -121,7 +123,7 @@ static void test_add_options(void **state)
     assert_null(record_of(f, "none"));
     expect(f, ":1\r\n", "ZADD", "gt", "GT", "1", "a"); /* GT applies only to existing members. */
     expect(f, ":1\r\n", "ZADD", "lt", "LT", "1", "a");
-    /* Members named like options come after the first score. */
+    /* After the first score, names like NX and CH are members and not options. */
     expect(f, ":2\r\n", "ZADD", "words", "1", "NX", "2", "CH");
     expect_log(f, "ZADD gt 1 a\nZADD lt 1 a\nZADD words 1 NX 2 CH\n");
     fixture_free(f);
@@ -244,7 +246,8 @@ static void test_scores(void **state)
     fixture_free(f);
 }
 
-/* A packed set keeps -0 as 0, a full one as it is: as Redis does, whose replies differ as well. */
+/* A listpack stores a score of -0 as 0, and a skiplist keeps it. Redis's replies differ in the same
+ * way. */
 static void test_negative_zero(void **state)
 {
     (void)state;
@@ -285,7 +288,7 @@ static void test_rem(void **state)
     fixture_free(f);
 }
 
-/* ---- asking */
+/* ---- Reading commands */
 
 static void test_reads(void **state)
 {
@@ -333,7 +336,7 @@ static void test_rank(void **state)
     fixture_free(f);
 }
 
-/* Equal scores: by bytes, a prefix first; the same in both encodings. */
+/* Members with equal scores are ordered by their bytes, a prefix first, in both encodings. */
 static void test_ties(void **state)
 {
     (void)state;
@@ -416,7 +419,8 @@ static uint32_t lines_in(const char *text)
     return n;
 }
 
-/* Many at once: several WAL records in one group, integers among the members copied out of their packed form. */
+/* Popping many members logs several WAL records in one group. Members that a listpack stores as
+ * integers must be logged as text. */
 static void test_pop_many(void **state)
 {
     (void)state;
@@ -441,7 +445,7 @@ static void test_pop_many(void **state)
     fixture_free(f);
 }
 
-/* Pairs in both protocols; members named in the log. */
+/* ZMPOP replies with pairs in both protocols, and the WAL names the popped members. */
 static void test_mpop(void **state)
 {
     (void)state;
@@ -541,7 +545,7 @@ static void test_randmember_errors(void **state)
     fixture_free(f);
 }
 
-/* How often each of "m0" … stands in the reply. */
+/* Counts how often each of the members "m0", "m1", … occurs in the reply. */
 static void tally(struct bytes wire, uint32_t *times, uint32_t members, uint32_t expected)
 {
     const char *at = (const char *)wire.data, *end = at + wire.len;
@@ -556,7 +560,8 @@ static void tally(struct bytes wire, uint32_t *times, uint32_t members, uint32_t
     assert_int_equal(found, expected);
 }
 
-/* Every way of drawing: different members if the count is positive, and each member's turn comes. */
+/* Covers every method of picking members. A positive count gives distinct members, and every member
+ * is picked eventually. */
 static void test_randmember_draws(void **state)
 {
     (void)state;
@@ -694,9 +699,10 @@ static void test_expiry(void **state)
     fixture_free(f);
 }
 
-/* ---- without memory */
+/* ---- Allocation failures */
 
-/* Whatever allocation fails: the reply says so, and what is stored is what is logged (fixture_free). */
+/* Whichever allocation fails, the reply reports it, and the data still matches the WAL (checked by
+ * fixture_free). */
 static void expect_survives(struct fixture *f, const char *const *request, bool exists)
 {
     bool fired = true;
@@ -742,7 +748,7 @@ static void test_no_memory(void **state)
     fixture_free(f);
 }
 
-/* ---- any sequence of changes is what its log replays to */
+/* ---- Replay of random sequences of changes */
 
 static const char *draw_score(struct rng *rng, char text[static 32])
 {

@@ -23,7 +23,8 @@ static void forget(struct fixture *f)
     (void)fixture_events(f);
 }
 
-/* "s" is a string, "a": x 1 y 2, "b": y 10 z 20, "t" the set y z w. */
+/* Creates the string "s", the sorted sets "a" (x 1, y 2) and "b" (y 10, z 20), and the set "t" (y,
+ * z, w). */
 static struct fixture *start(void)
 {
     struct fixture *f = fixture_new(&zset_algebra_cmds, &zset_cmds, &zset_range_cmds, &set_cmds,
@@ -47,7 +48,7 @@ static void expect_encoding(struct fixture *f, const char *key, const char *enco
     assert_string_equal(value_encoding_name(record_of(f, key)), encoding);
 }
 
-/* Members m<from> … with their number as the score. */
+/* Adds the members m<from> … m<to - 1>, each with its number as the score. */
 static void fill(struct fixture *f, const char *key, int from, int to)
 {
     for (int i = from; i < to; i++) {
@@ -59,7 +60,7 @@ static void fill(struct fixture *f, const char *key, int from, int to)
     forget(f);
 }
 
-/* "x 1 y 12" of a RESP2 reply with scores; all words are short. */
+/* Expects a RESP2 reply with scores, written like "x 1 y 12". All its elements must be short. */
 #define expect_pairs(f, text, ...) assert_string_equal(words_of(run((f), __VA_ARGS__)), (text))
 static const char *words_of(struct bytes wire)
 {
@@ -232,7 +233,7 @@ static void test_option_errors(void **state)
     fixture_free(f);
 }
 
-/* ---- stored */
+/* ---- The STORE variants */
 
 static void test_store(void **state)
 {
@@ -318,7 +319,7 @@ static void test_store_encodings(void **state)
     fixture_free(f);
 }
 
-/* ---- without memory */
+/* ---- Allocation failures */
 
 static void test_no_memory(void **state)
 {
@@ -356,7 +357,7 @@ static void test_no_memory(void **state)
     fixture_free(f);
 }
 
-/* ---- any sequence of changes is what its log replays to */
+/* ---- Replay of random sequences of changes */
 
 static void test_random_changes(void **state)
 {

@@ -30,7 +30,7 @@ static void forget(struct fixture *f)
     (void)fixture_events(f);
 }
 
-/* "s" is a string, to be the wrong type. */
+/* Creates the string key "s", for WRONGTYPE errors. */
 static struct fixture *start(void)
 {
     struct fixture *f = fixture_new(&zset_range_cmds, &zset_cmds, &string_cmds, &keys_cmds);
@@ -39,7 +39,8 @@ static struct fixture *start(void)
     return f;
 }
 
-/* Members that make any sorted set a full one, above all others by score and by name. */
+/* Adds filler members that force the skiplist encoding. They sort after all others, by score and by
+ * name. */
 static void fill(struct fixture *f, const char *key, int count, const char *score)
 {
     for (int i = 0; i < count; i++) {
@@ -49,7 +50,8 @@ static void fill(struct fixture *f, const char *key, int count, const char *scor
     }
 }
 
-/* "z", packed or full: lo -inf, a 1, b 1, c 1, d 2.5, hi inf (full: and 200 more at inf). */
+/* Creates "z" with lo -inf, a 1, b 1, c 1, d 2.5 and hi inf. If `full` is set, 200 more members at
+ * inf make it a skiplist. */
 static void add_scores(struct fixture *f, bool full)
 {
     expect(f, ":6\r\n", "ZADD", "z", "-inf", "lo", "1", "a", "1", "b", "1", "c", "2.5", "d", "inf",
@@ -58,7 +60,8 @@ static void add_scores(struct fixture *f, bool full)
     forget(f);
 }
 
-/* "l": a aa b c and one of no bytes, all 0 (full: and 200 more). */
+/* Creates "l" with the members a, aa, b, c and the empty string, all with score 0. If `full` is
+ * set, 200 more members make it a skiplist. */
 static void add_names(struct fixture *f, bool full)
 {
     expect(f, ":5\r\n", "ZADD", "l", "0", "b", "0", "a", "0", "", "0", "aa", "0", "c");
@@ -77,7 +80,7 @@ static void expect_encoding(struct fixture *f, const char *key, const char *enco
     assert_string_equal(value_encoding_name(record_of(f, key)), encoding);
 }
 
-/* ---- ranges by place */
+/* ---- Ranges by rank */
 
 static void test_by_rank(void **state)
 {
@@ -116,7 +119,7 @@ static void test_by_rank(void **state)
     }
 }
 
-/* ---- by score */
+/* ---- Ranges by score */
 
 static void test_by_score(void **state)
 {
@@ -171,7 +174,7 @@ static void test_limit(void **state)
     }
 }
 
-/* Bounds are read by strtod, which takes more than scores may be. */
+/* Range bounds are parsed by strtod(), which accepts more forms than are valid for a score. */
 static void test_score_bounds(void **state)
 {
     (void)state;
@@ -199,7 +202,7 @@ static void test_score_bounds(void **state)
     fixture_free(f);
 }
 
-/* ---- by name */
+/* ---- Lexicographic ranges */
 
 static void test_by_name(void **state)
 {
@@ -355,7 +358,7 @@ static void test_remove_errors(void **state)
     fixture_free(f);
 }
 
-/* ---- ZRANGESTORE: keys of one slot by their tag, though this shard has all slots */
+/* ---- ZRANGESTORE, on keys that share a hash tag although this shard owns all slots */
 
 static void test_store(void **state)
 {
@@ -420,7 +423,8 @@ static void test_store_errors(void **state)
     fixture_free(f);
 }
 
-/* A destination that has expired, one of another type, big ones: room in the log is enough for all. */
+/* ZRANGESTORE must reserve enough WAL space for any destination: an expired one, one of another
+ * type, or a big one. */
 static void test_store_big(void **state)
 {
     (void)state;
@@ -475,7 +479,7 @@ static void test_store_no_memory(void **state)
     fixture_free(f);
 }
 
-/* ---- both encodings answer alike, and any sequence of changes is what its log replays to */
+/* ---- Equal replies from both encodings, and replay of random sequences of changes */
 
 static const char *draw_bound(struct rng *rng, char text[static 16])
 {
@@ -519,7 +523,8 @@ static void test_encodings_alike(void **state)
         snprintf(b, sizeof b, "m%d", i);
         expect_same(f, (const char *const[]){"ZADD", "packed", a, b, NULL});
         if (i > 0) continue;
-        /* A long member, if only for a moment, makes it full for good. */
+        /* Adding a long member converts the set to a skiplist, which it stays after the member is
+         * removed. */
         expect(f, ":1\r\n", "ZADD", "full", "1", longish);
         expect(f, ":1\r\n", "ZREM", "full", longish);
     }

@@ -1,5 +1,5 @@
-/* The keyspace against a plain array of keys: the same changes, the same answers, and every count and
- * deadline right after each phase. */
+/* Compares the keyspace with a plain array of keys. Both get the same changes and must give the
+ * same answers, and all counts and expiry times are checked after each phase. */
 #include "shard/db/db.h"
 
 #include <setjmp.h>
@@ -31,7 +31,8 @@ static struct shadow *keys;
 static uint32_t key_count;
 static uint64_t data_before;
 
-/* Every fourth key shares one slot with all the other fourths. */
+/* Creates the test keys. Every fourth one has the same hash tag, so one slot holds a quarter of
+ * them. */
 static void keys_make(uint32_t count)
 {
     key_count = count;
@@ -161,14 +162,16 @@ static void expire_one(void *ctx, uint8_t d, uint16_t slot, struct record *r)
     struct expiry *x = ctx;
     assert_true(record_expired(r, x->now_ms));
     assert_int_equal(slot_of_key(record_key(r)), slot);
-    /* The name ends with the record's bytes; strtoul stops at the value's first letter. */
+    /* The key's name has no terminator, but strtoul stops at the first letter of the value that
+     * follows it. */
     uint32_t n = number_of(r);
     assert_true(keys[n].present[d] && keys[n].expire_ms[d] <= x->now_ms);
     remove_key(x->ks, n, d);
     x->count++;
 }
 
-/* All that is due is found, nothing else, however few buckets a call may look at. */
+/* Expires keys until none is due. Exactly the due keys must be found, however small max_buckets
+ * is. */
 static void expire_all(struct keyspace *ks, int64_t now_ms, uint32_t max_buckets)
 {
     uint64_t due = 0;
@@ -184,7 +187,8 @@ static void expire_all(struct keyspace *ks, int64_t now_ms, uint32_t max_buckets
     assert_int_equal(x.count, due);
 }
 
-/* Swaps the keys of the slots whose number modulo 2 is at least `odd`. */
+/* Swaps two databases in the model: in all slots if `odd` is 0, and only in the odd slots if it is
+ * 1. */
 static void swap_shadows(uint8_t a, uint8_t b, uint32_t odd)
 {
     for (uint32_t n = 0; n < key_count; n++) {
@@ -212,7 +216,8 @@ static void flush(struct keyspace *ks, uint8_t d, uint32_t slice)
         continue;
 }
 
-/* As a shard that owns only some of the slots: what the others hold stays. */
+/* Selects the odd slots, as for a shard that owns only some slots. Keys in the other slots must
+ * stay. */
 static bool is_odd(const void *ctx, uint16_t slot)
 {
     (void)ctx;
@@ -306,14 +311,15 @@ static void test_due_to_the_millisecond(void **state)
     }
     assert_false(db_expire_due(ks, at, 100, count_one, &count));
     assert_int_equal(count, 1);
-    /* Left alone it is offered again, once per call: no call goes in circles. */
+    /* An expired key that the callback does not delete is offered again, but only once per call, so
+     * no call loops for ever. */
     assert_false(db_expire_due(ks, at + 1, 100, count_one, &count));
     assert_int_equal(count, 2);
     end(ks);
 }
 
-/* A wheel: keys spread over minutes, each found in its time; deletes by the callback shrink the tables
- * under the walk. */
+/* Expiry times are spread over minutes, and each key must be found when it is due. The callback's
+ * deletes shrink the tables during the iteration. */
 static void test_wheel(void **state)
 {
     (void)state;
@@ -349,7 +355,8 @@ static void test_epochs(void **state)
     int64_t start_ms = INT64_C(1700000000000);
     struct rng rng;
     rng_seed(&rng, 8);
-    /* The first deadline sets an epoch that is of no use. */
+    /* The first expiry time is 5,000 years away, which makes it a useless base for the later
+     * ones. */
     assert_true(set(ks, 0, 0, start_ms + 5000 * year_ms));
     for (uint32_t n = 1; n < 20000; n++) {
         int64_t at =
@@ -369,7 +376,8 @@ static void test_epochs(void **state)
     end(ks);
 }
 
-/* Idle: nothing due among many expiries costs no look at any bucket but those of this very moment. */
+/* If many keys have a TTL but none is due, the expiry cycle examines only the buckets of the
+ * current moment. */
 static void test_nothing_due_looks_at_nothing(void **state)
 {
     (void)state;
@@ -482,7 +490,7 @@ static void test_slot_each(void **state)
     end(ks);
 }
 
-/* Slots of very different sizes: each key has the same chance. */
+/* A random pick gives every key the same chance, although the slots differ greatly in size. */
 static void test_random_is_fair(void **state)
 {
     (void)state;
@@ -552,7 +560,7 @@ static void note_slot(void *ctx, uint16_t slot, struct record *r)
     *(uint16_t *)ctx = slot;
 }
 
-/* If all keys expire, the slot that has a quarter of them gets a quarter of the samples. */
+/* If all keys have a TTL, the slot that has a quarter of them gets a quarter of the samples. */
 static void test_expiring_samples_go_where_the_keys_are(void **state)
 {
     (void)state;
@@ -589,7 +597,8 @@ static void test_a_record_is_held_until_it_goes(void **state)
 
 /* ---- counters */
 
-/* Blocks of table heads come with their first key, stay, and are in no slot's account. */
+/* Returns the data bytes that are accounted to no slot. These are blocks of table headers, which
+ * are allocated with their first key and never freed, so each key is added and removed first. */
 static int64_t bytes_of_no_slot(struct keyspace *ks, uint32_t count)
 {
     for (uint32_t n = 0; n < count; n++) {
@@ -629,7 +638,8 @@ static void test_bytes_per_slot(void **state)
     end(ks);
 }
 
-/* Two entries open at once, one change seen by both: no byte is counted twice. */
+/* If two entries are open at once and both see the same change, its bytes must be counted only
+ * once. */
 static void test_bytes_of_overlapping_entries(void **state)
 {
     (void)state;
@@ -685,7 +695,7 @@ static void test_commit_again(void **state)
     end(ks);
 }
 
-/* A flushed database with a value of many elements: no slice does more than it was asked for. */
+/* Frees a flushed database that has a value with many elements. No slice may exceed its budget. */
 static void test_garbage_in_slices(void **state)
 {
     (void)state;
@@ -771,7 +781,8 @@ static void test_stamps(void **state)
     for (uint32_t i = 0; i < 100000; i++)
         db_touch(r, now_ms, &rng);
     uint8_t many = db_frequency(r, now_ms);
-    /* As the table in redis.conf: about 10 after 100 hits, about 142 after 100,000. */
+    /* The counter must match the LFU table in redis.conf: about 10 after 100 hits, and about 142
+     * after 100,000. */
     assert_in_range(hundred, 7, 13);
     assert_in_range(many, 115, 170);
     assert_int_equal(db_frequency(r, now_ms + 60000 * 10), many - 10);

@@ -53,7 +53,8 @@ static void test_order_of_coming(void **state)
     waiters_init(&ws);
     add(&ws, &z, "k", 7);
     add(&ws, &a, "k", 1);
-    add(&ws, &a, "k", 2); /* The waiter is already there, and keeps its first position. */
+    /* This waiter already waits for the key, and keeps its original position. */
+    add(&ws, &a, "k", 2);
     add(&ws, &b, "k", 3);
     add(&ws, &b, "other", 4);
     assert_int_equal(ws.count, 4);
@@ -64,10 +65,11 @@ static void test_order_of_coming(void **state)
     expect_first(k, VALUE_SET, NULL, 0);
     waiters_drop(&ws, &a);
     expect_first(k, VALUE_LIST, &b, 3);
-    waiters_drop(&ws, &b); /* This removes it from both keys. */
+    waiters_drop(&ws, &b); /* This removes the waiter from both of its keys. */
     waiters_drop(&ws, &z);
     assert_int_equal(ws.count, 0);
-    expect_first(k, VALUE_LIST, NULL, 0); /* The key still exists, because it has been taken. */
+    /* The key has no waiters left, but its entry stays until it is released. */
+    expect_first(k, VALUE_LIST, NULL, 0);
     assert_true(waiters_check(&ws));
     waiters_release(&ws, k);
     assert_int_equal(ws.keys, 0);
@@ -95,7 +97,7 @@ static void test_order_of_becoming_ready(void **state)
     waiters_put_back(&ws, k); /* A key that is put back is first again, and is not listed twice. */
     waiters_release(&ws, take(&ws, "x"));
     waiters_drop(&ws, &a);
-    /* The key was listed although no client waits for it any more. */
+    /* The key stays on the ready list, although its last waiter is gone. */
     waiters_release(&ws, take(&ws, "z"));
     (void)take(&ws, NULL);
     assert_true(waiters_check(&ws));
@@ -123,7 +125,8 @@ static void test_databases(void **state)
     assert_null(a.entries);
 }
 
-/* Many keys and waiters come and go; the first of each key must be the one who came first. */
+/* Many keys and waiters are added and removed. Each key's first waiter must be the one that arrived
+ * first. */
 static void test_against_a_model(void **state)
 {
     (void)state;

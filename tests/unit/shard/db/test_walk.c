@@ -1,4 +1,5 @@
-/* A walk shows every key once, as it was when the walk began, whatever happens to the keys meanwhile. */
+/* A snapshot walk returns every key once, as it was when the walk began, whatever happens to the
+ * keys meanwhile. */
 #include "shard/db/db.h"
 
 #include <setjmp.h>
@@ -17,7 +18,7 @@
 
 enum { KEYS = 6000, DATABASES = 3 };
 
-/* By database and key; 0: absent. */
+/* The model's values, now and when the walk began, indexed by database and key. 0 means absent. */
 static uint32_t now[DATABASES][KEYS], was[DATABASES][KEYS];
 static bool seen[DATABASES][KEYS];
 
@@ -74,7 +75,8 @@ static bool is_odd(const void *ctx, uint16_t slot)
 
 struct world {
     struct keyspace *ks;
-    struct db_garbage *garbage[8]; /* These are freed while the walk continues. */
+    /* Flushed databases, which are freed while the walk continues. */
+    struct db_garbage *garbage[8];
     struct rng rng;
 };
 
@@ -95,7 +97,7 @@ static void free_some(struct world *w, uint32_t items)
             w->garbage[i] = NULL;
 }
 
-/* A flush or a swap, of all slots or of some. */
+/* Flushes or swaps databases, in all slots or in some. */
 static void change_much(struct world *w)
 {
     uint8_t a = (uint8_t)rng_below(&w->rng, DATABASES), b = (uint8_t)rng_below(&w->rng, DATABASES);

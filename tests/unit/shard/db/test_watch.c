@@ -1,5 +1,5 @@
-/* The registry of watched keys: who hears of which change, that nothing stays behind, and that a registration
- * without memory leaves everything as it was. */
+/* Tests the registry of watched keys: which watcher is notified of which change, that nothing
+ * leaks, and that a registration which runs out of memory changes nothing. */
 #include "shard/db/watch.h"
 
 #include <setjmp.h>
@@ -114,7 +114,8 @@ static void test_verdicts(void **state)
         }
 }
 
-/* Against a plain table of pairs, while keys and watchers come and go and both tables grow. */
+/* Compares the registry with a plain table of (key, watcher) pairs, while keys and watchers are
+ * added and removed and both hash tables grow. */
 static void test_as_a_plain_table_says(void **state)
 {
     (void)state;
@@ -181,7 +182,8 @@ static void test_no_memory_adds_nothing(void **state)
     }
 }
 
-/* Each was once compared with all others: 80,000 of one WATCH held up their shard for 20 s. */
+/* Watching many keys must take linear time. Comparing each key with all others would block the
+ * shard for 20 s on a WATCH of 80,000 keys. */
 static void test_many_keys_of_one_watcher(void **state)
 {
     (void)state;

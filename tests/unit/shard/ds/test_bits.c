@@ -1,4 +1,4 @@
-/* Bits of a string, held against one bit at a time. */
+/* Compares the bit operations on strings with a reference that handles one bit at a time. */
 #include "shard/ds/bits.h"
 
 #include <setjmp.h>
@@ -16,7 +16,7 @@ static bool bit_at(struct bytes s, uint64_t at)
     return at / 8 < s.len && (s.data[at / 8] >> (7 - at % 8) & 1);
 }
 
-/* Mostly one value, so that searches go far. */
+/* Generates bytes that are mostly all zeros or all ones, so that a search for a bit runs far. */
 static struct bytes draw(struct rng *rng, uint8_t *room, size_t len)
 {
     uint8_t fill = rng_below(rng, 2) ? 0xff : 0;

@@ -124,7 +124,7 @@ struct run {
 
 static double draw_score(struct run *r)
 {
-    if (r->scores == 0) return (double)r->next; /* With 0, the scores rise. */
+    if (r->scores == 0) return (double)r->next; /* If `scores` is 0, the scores are ascending. */
     uint64_t n = rng_below(&r->rng, r->scores);
     if (n == 0) return rng_below(&r->rng, 2) == 0 ? -INFINITY : INFINITY;
     return (double)n / 8 - (double)r->scores / 16;
@@ -265,7 +265,8 @@ static void test_failing_allocations_change_nothing(void **state)
     run_model(8, 0, 20000, 2);
 }
 
-/* Deep enough for inner nodes to split and to join: over 68 leaves under one, twice. */
+/* Builds a tree deep enough for inner nodes to split and merge. That takes more than 68 children
+ * under one node, on two levels. */
 static void test_four_levels(void **state)
 {
     (void)state;

@@ -1,5 +1,5 @@
-/* Places and areas: what the ranges of an area leave out is not in it, wherever on the earth it lies. Distances and texts are
- * compared with redis-server's by tests/compat. */
+/* Tests geo areas: the score ranges computed for an area must cover every point in it, anywhere on
+ * earth. tests/compat compares distances and texts with redis-server's. */
 #include "shard/ds/geo.h"
 
 #include <math.h>
@@ -16,7 +16,7 @@ static double between(struct rng *rng, double low, double high)
     return low + (high - low) * ((double)rng_below(rng, 1u << 30) / (1u << 30));
 }
 
-/* Anywhere, with more than their share of the date line, the poles and one spot. */
+/* Picks a random point, with extra weight on the date line, the poles and one fixed spot. */
 static struct geo_point draw_place(struct rng *rng)
 {
     struct geo_point p = {between(rng, -GEO_LON_MAX, GEO_LON_MAX),
@@ -90,7 +90,7 @@ static void test_ranges_hold_all(void **state)
     assert_true(found > 10000);
 }
 
-/* Not much more than the area is looked at. */
+/* The score ranges that are searched must cover little more than the area itself. */
 static void test_ranges_are_narrow(void **state)
 {
     (void)state;

@@ -1,5 +1,5 @@
-/* HyperLogLogs: sparse and dense ones hold the same registers, whatever is done to them, and foreign bytes are read safely.
- * That the bytes are those of Redis is shown by tests/compat. */
+/* Sparse and dense HyperLogLogs must hold the same registers after any operations, and untrusted
+ * bytes must be read safely. tests/compat checks that the bytes equal Redis's. */
 #include "shard/ds/hll.h"
 
 #include <setjmp.h>
@@ -55,7 +55,8 @@ static void test_sparse_is_dense(void **state)
     }
 }
 
-/* Beyond its limit, or with a value that runs cannot hold, a sparse one becomes dense. */
+/* A sparse HyperLogLog becomes dense when it exceeds its size limit, or when a register value is
+ * too large for the sparse encoding. */
 static void test_becomes_dense(void **state)
 {
     (void)state;
@@ -72,7 +73,8 @@ static void test_becomes_dense(void **state)
     assert_int_equal(registers(&h, 0)[16383], 33);
 }
 
-/* Any runs at all: each call answers, none reads or writes beyond (the sanitizers say so). */
+/* With arbitrary sparse runs, every call must return, and the sanitizers must see no access out of
+ * bounds. */
 static void test_foreign_runs(void **state)
 {
     (void)state;
@@ -91,7 +93,9 @@ static void test_foreign_runs(void **state)
             uint32_t count = hll_run_at(&h.bytes[h.len - 1], &h.bytes[h.len]).count;
             left -= count < left ? count : left;
         }
-        if (rng_below(&rng, 2)) { /* With zeros up to the end, the value may be complete. */
+        /* Sometimes append a run of zeros up to about the last register, so that the value may be
+         * valid. */
+        if (rng_below(&rng, 2)) {
             h.bytes[h.len++] = 0x7f;
             h.bytes[h.len++] = (uint8_t)(0xff - rng_below(&rng, 3));
         }

@@ -12,14 +12,14 @@
 
 #define MOST 4000u
 
-/* The model: IDs in order; the item of each is its address in `items`. */
+/* The model is a sorted array of IDs. The item stored with each ID is its address in `items`. */
 struct run {
     struct idtree t;
     struct stream_id ids[MOST];
     uint32_t count;
     struct rng rng;
     uint64_t next;  /* the milliseconds of the next ID, if the IDs rise */
-    uint64_t among; /* the number of distinct IDs to draw from, or 0 for rising IDs */
+    uint64_t among; /* the number of distinct IDs to pick from, or 0 for ascending IDs */
     uint32_t fail_one_in;
 };
 
@@ -110,7 +110,8 @@ static void compare(struct run *r)
     assert_null(c.leaf);
 }
 
-/* Grows, shrinks, grows …; takes: from the front. */
+/* Grows and shrinks the tree in alternating phases. If `takes` is set, whole leaves are also taken
+ * from the front. */
 static void go(uint64_t among, uint32_t fail_one_in, bool takes)
 {
     struct run *r = mem_zalloc(MEM_TEST, sizeof *r);

@@ -37,7 +37,7 @@ static void test_random_members_stay_sorted(void **state)
         uint32_t index, count = intset_count(bytes_view(blob, CAP));
         for (uint32_t i = 0; i < MEMBERS; i++) {
             if (!intset_find(bytes_view(blob, CAP), kept[i], &index))
-                continue; /* The member was drawn twice, and is already gone. */
+                continue; /* The member was picked twice, and is already removed. */
             assert_true(intset_get(bytes_view(blob, CAP), index) == kept[i]);
             intset_remove(blob, index);
             assert_int_equal(intset_count(bytes_view(blob, CAP)), --count);

@@ -21,7 +21,7 @@ static struct bytes entry_of(struct bytes text, uint8_t *out)
 
 static void round_trip(struct bytes text)
 {
-    /* Exactly as large as needed, so that ASan sees any read outside. */
+    /* The buffer has exactly the needed size, so that ASan sees any read outside it. */
     struct lp_item item;
     lp_item_text(text, &item);
     uint8_t *p = mem_alloc(MEM_TEST, item.size);
@@ -256,8 +256,8 @@ static void test_check_refuses_a_second_encoding(void **state)
         {{0x81, '7', 2}, 3},             /* "7" is stored as a string. */
         {{0xc0, 5, 2}, 3},               /* 5 is stored in 13 bits. */
         {{0xf1, 1, 0, 3}, 4},            /* 1 is stored in 16 bits. */
-        {{0xe0, 1, 'a', 3}, 4},          /* One byte has a 12-bit length. */
-        {{0xf0, 1, 0, 0, 0, 'a', 6}, 7}, /* One byte has a 32-bit length. */
+        {{0xe0, 1, 'a', 3}, 4},          /* A one-byte string is stored with a 12-bit length. */
+        {{0xf0, 1, 0, 0, 0, 'a', 6}, 7}, /* A one-byte string is stored with a 32-bit length. */
         {{0x81, 'a', 3}, 3},             /* The back length is wrong. */
         {{0x81, 'a', 0x82, 0x00}, 4},    /* The back length has more bytes than it needs. */
         {{0xf6, 1}, 2},                  /* The header byte is invalid. */

@@ -18,7 +18,8 @@ struct model {
 
 static uint8_t text_bytes[20000];
 
-/* Every seventh is an integer, every 97th is larger than a small chunk. */
+/* Returns the element for n. Every seventh is an integer, and every 97th is larger than a small
+ * chunk. */
 static struct bytes text_of(uint32_t n)
 {
     if (n % 7 == 0) return bytes_view(text_bytes, num_format_u64((char *)text_bytes, n));

@@ -1,5 +1,6 @@
-/* The table against a plain array of flags: same operations, same answers; every invariant after each
- * phase, with good hashes and with the worst. */
+/* Compares the hash table with a plain array of flags: the same operations must give the same
+ * answers. All invariants are checked after each phase, with a good hash function and with the
+ * worst ones. */
 #include "shard/ds/table.h"
 #include "tests/lib/draws.h"
 
@@ -160,7 +161,8 @@ static void test_model_collisions(void **state)
     run_model(FEW, 2000, 20000, 3);
 }
 
-/* Down to nothing by single removals, in another order than they came: all memory returns. */
+/* Removes all elements one by one, in a different order than they were inserted. All memory must be
+ * freed. */
 static void test_remove_all(void **state)
 {
     (void)state;
@@ -301,7 +303,8 @@ static void find_bit(void *ctx, void *item)
     *(bool *)ctx = true;
 }
 
-/* Never lost: every bucket with an entry of a marked bucket is marked, through growth and shrinking. */
+/* The expiry bit is never lost: when the table grows or shrinks, every bucket that gets an entry
+ * from a marked bucket is marked too. */
 static void test_expires_bit_follows(void **state)
 {
     (void)state;
@@ -331,7 +334,7 @@ static void test_expires_bit_follows(void **state)
     drain(&t);
 }
 
-/* A snapshot has saved one of two buckets: they must not become one. */
+/* If a snapshot has saved only one of two buckets, the two must not be merged. */
 static void test_walk_marks_keep_buckets_apart(void **state)
 {
     (void)state;
@@ -374,7 +377,8 @@ static void test_random_is_fair(void **state)
             double off = (double)items[n].seen - 400;
             chi2 += off * off / 400;
         }
-        /* Mean k, variance 2k for k = sizes - 1: five deviations, and the seed is fixed. */
+        /* For k = sizes - 1, chi-squared has mean k and variance 2k. Allow five standard
+         * deviations; the seed is fixed. */
         double k = sizes[s] - 1;
         assert_true((chi2 - k) * (chi2 - k) <= 25 * 2 * k + 0.001);
         drain(&t);
@@ -383,7 +387,7 @@ static void test_random_is_fair(void **state)
 
 /* ---- memory */
 
-/* Tables of 61 keys, as 1 M keys over 16,384 slots make them. */
+/* Measures tables of 61 keys, the average size when 1 million keys are spread over 16,384 slots. */
 static void test_bytes_per_key_over_slots(void **state)
 {
     (void)state;
@@ -436,7 +440,7 @@ static void test_bytes_and_lines_in_one_slot(void **state)
 
 /* ---- failures */
 
-/* A failed insert changes nothing; one that succeeds may have put its split off. */
+/* A failed insert changes nothing. A successful one may have postponed its bucket split. */
 static void test_insert_survives_every_failure(void **state)
 {
     (void)state;
@@ -466,7 +470,8 @@ static void test_insert_survives_every_failure(void **state)
     }
 }
 
-/* Removing needs no memory: what it would have asked for only decides how tightly it packs. */
+/* Removal succeeds without memory. A failed allocation only leaves the table less tightly
+ * packed. */
 static void test_remove_survives_every_failure(void **state)
 {
     (void)state;

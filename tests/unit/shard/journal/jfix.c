@@ -80,8 +80,9 @@ static void long_record(struct jworld *w, uint32_t log, uint16_t slot, uint32_t 
     mem_free(MEM_TEST, value, bytes);
 }
 
-/* Two logs, direct, then the same generation buffered; a transaction that one log lacks; another
- * generation with one log that ends without a clean stop. */
+/* Writes two WALs with direct I/O, and continues the same generation with buffered I/O. One
+ * transaction is missing from one WAL. A second generation has one WAL and ends without a clean
+ * stop. */
 static void write_basic(struct jworld *w)
 {
     w->segment_bytes = 3 * BLOCK_BYTES;
@@ -134,7 +135,7 @@ static void write_basic(struct jworld *w)
     jworld_close(w, false);
 }
 
-/* A WAL record over more than one frame, and a group that overflows its frame. */
+/* Writes a WAL record that spans several frames, and a record group that overflows its frame. */
 static void write_chain(struct jworld *w)
 {
     w->segment_bytes = 1u << 20;

@@ -1,5 +1,6 @@
-/* tests/unit/shard/journal/jfix.h: the golden logs of tests/fixtures/journal-v1 and -v2: the script that writes
- * them on a simulated machine, loading them, and what replaying them must give as text. */
+/* tests/unit/shard/journal/jfix.h: the recorded WALs of tests/fixtures/journal-v1 and -v2. It has
+ * the scripts that write them on a simulated machine, and functions that load them and list their
+ * replay as text. */
 #ifndef MOON_TESTS_JFIX_H
 #define MOON_TESTS_JFIX_H
 
@@ -15,17 +16,17 @@ struct jfix {
 extern const struct jfix jfix_all[];
 extern const uint32_t jfix_count;
 
-/* Calls back with each file of the logs (LOCK left out) and its bytes. */
+/* Calls each() with the name and bytes of every WAL file except LOCK. */
 void jfix_each_file(struct jworld *w,
                     void (*each)(void *ctx, const char *name, const struct buf *bytes), void *ctx);
 void jfix_write_file(struct jworld *w, const char *name, struct bytes bytes);
-/* Files of the tree into the machine. */
+/* Copies a fixture's files from the source tree to the simulated machine. */
 void jfix_load(struct jworld *w, const char *name);
-/* "WAL records.txt" of the tree. */
+/* Reads the fixture's list of expected WAL records from the source tree. */
 void jfix_expected(const char *name, struct buf *out);
 /* Lists what the open set replays, with one line for each WAL record. */
 void jfix_records(struct jworld *w, struct buf *out);
-/* Opens the set; on RC_OK replays into out and closes it. */
+/* Opens the WAL set. On RC_OK it also lists the replay in `out` and closes the set. */
 enum rc jfix_recover(struct jworld *w, struct buf *out);
 
 #endif

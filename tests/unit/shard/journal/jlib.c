@@ -49,7 +49,8 @@ struct jrun *jmodel_add_run(struct jmodel *m, uint32_t logs)
     return run;
 }
 
-/* Not watched by the sanitizers, and by words: tests write and compare hundreds of megabytes. */
+/* Fills memory a word at a time and without sanitizer checks, because the tests write and compare
+ * hundreds of megabytes. */
 __attribute__((no_sanitize("address", "undefined"))) static void fill_from(uint64_t x, uint8_t *p,
                                                                            size_t bytes)
 {
@@ -65,7 +66,8 @@ __attribute__((no_sanitize("address", "undefined"))) static void fill_from(uint6
     }
 }
 
-/* Bytes of a WAL record: who it is, and as many more as asked, all from its name. */
+/* Builds the arguments of a test record: its identity (run, log, number), followed by `bytes` bytes
+ * derived from that identity. */
 void jlib_args(uint32_t run, uint32_t log, uint32_t number, uint32_t bytes, struct buf *out)
 {
     uint32_t who[3] = {run, log, number};
@@ -243,7 +245,8 @@ void jworld_abandon(struct jworld *w)
 
 void jworld_free(struct jworld *w)
 {
-    io_sim_crash(w->sim); /* The crash makes the operations in flight release the logs. */
+    /* The crash drops the operations in flight, which still refer to the logs. */
+    io_sim_crash(w->sim);
     jworld_abandon(w);
     w->io->ops->free(w->io);
     io_sim_free(w->sim);
@@ -316,7 +319,7 @@ void jworld_close(struct jworld *w, bool clean)
 void jworld_turn(struct jworld *w, int64_t wait_us)
 {
     const struct clock *clock = io_sim_clock(w->sim);
-    /* As a reactor: never past the next timer. */
+    /* Like a reactor, never sleep past the next timer. */
     uint64_t timer_ms = timer_wait_ms(w->timers, clock_mono_ns(clock) / 1000000);
     if (timer_ms < (uint64_t)wait_us / 1000) wait_us = (int64_t)timer_ms * 1000;
     (void)io_turn(w->io, wait_us);

@@ -1,4 +1,4 @@
-/* tests/unit/shard/journal/jlib.h: what the tests of the journal share: a node's logs on a simulated
+/* tests/unit/shard/journal/jlib.h: shared code of the WAL tests: a node's WALs on a simulated
  * machine, and a plain model of what was appended to them. */
 #ifndef MOON_TESTS_JLIB_H
 #define MOON_TESTS_JLIB_H
@@ -26,7 +26,7 @@ struct jlog {
     struct junit *record;
     uint32_t count, cap;
 };
-/* From one opening to the next. */
+/* One run of the model: what was appended between one opening of the WALs and the next. */
 struct jrun {
     uint32_t logs;
     struct jlog log[JLIB_LOGS_MAX];
@@ -47,7 +47,7 @@ struct jopen { /* This is one open log, with what it has reported. */
     bool refusing;
     enum rc refuse_rc;
 };
-/* Logs of one node, open. */
+/* The open WALs of one node. */
 struct jworld {
     struct io_sim *sim;
     struct io *io;
@@ -62,11 +62,12 @@ struct jworld {
     struct jopen log[JLIB_LOGS_MAX];
     struct buf why;
 };
-/* Takes the machine. */
+/* Takes ownership of the simulated machine. */
 void jworld_init(struct jworld *w, struct io_sim *sim);
 void jworld_free(struct jworld *w); /* Abandons the open logs, and frees the machine. */
 struct journal_opts jworld_opts(const struct jworld *w, uint32_t logs);
-/* The steps of a start. On failure nothing is left open and w->why says why. */
+/* The two steps of a start: recovery, and opening for writes. On failure nothing is left open, and
+ * w->why has the reason. */
 enum rc jworld_recover(struct jworld *w, uint32_t logs);
 enum rc jworld_start(struct jworld *w);
 /* Drops the logs without any I/O, as if the process had died. */
@@ -75,10 +76,10 @@ void jworld_close(struct jworld *w, bool clean);
 /* Runs one turn of the reactor: completions, an iteration of every log, and timers. Waits at most
  * wait_us. */
 void jworld_turn(struct jworld *w, int64_t wait_us);
-/* Turns until everything appended is durable (or us have passed). */
+/* Runs reactor turns until everything appended is durable, or until `us` have passed. */
 bool jworld_settle(struct jworld *w, uint64_t us);
 
-/* Appends WAL record number log.count to the newest run of the model. */
+/* Appends the next test record to a WAL, and records it in the newest run of the model. */
 void jmodel_append(struct jmodel *m, struct jworld *w, uint32_t log, uint32_t bytes, uint64_t txid,
                    uint64_t mask, bool joined);
 /* Records that this log's iteration has ended. */
@@ -106,7 +107,7 @@ static inline uint32_t jfound_at(const struct jfound *f, uint32_t run, uint32_t 
     return f->count[run * JLIB_LOGS_MAX + log];
 }
 
-/* An apply that only counts; ctx: uint64_t. */
+/* A replay callback that only counts the records, in the uint64_t at ctx. */
 bool jlib_count(void *ctx, const struct journal_record *u);
 void jlib_args(uint32_t run, uint32_t log, uint32_t number, uint32_t bytes, struct buf *out);
 uint16_t jlib_slot(struct rng *r, uint32_t log, uint32_t logs);

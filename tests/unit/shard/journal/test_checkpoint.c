@@ -120,7 +120,7 @@ static void recover(struct campaign *c)
     c->txid = journal_set_txid(c->w.set);
 }
 
-/* ---- a checkpoint, beside the rest */
+/* ---- A checkpoint that runs concurrently with the appends */
 
 static void begin_checkpoint(struct campaign *c)
 {
@@ -185,7 +185,7 @@ static void give_up(struct campaign *c)
     c->cp = NULL;
 }
 
-/* Without I/O: the process is gone. */
+/* Drops the checkpoint in progress without any I/O, as if the process had died. */
 static void forget(struct campaign *c)
 {
     for (uint32_t l = 0; l < JLIB_LOGS_MAX; l++) {
@@ -196,7 +196,7 @@ static void forget(struct campaign *c)
     c->cp = NULL;
 }
 
-/* ---- the life of a node */
+/* ---- One run of a node */
 
 static void step(struct campaign *c)
 {
@@ -264,7 +264,8 @@ static void test_power_loss(void **state)
     assert_true(off > seeds / 5);
 }
 
-/* Each in a process of its own, which the first assertion that fails ends. */
+/* The power-loss test must detect each planted bug. It runs in a child process, which the first
+ * failed assertion aborts. */
 static void test_power_loss_finds_a_missing_safeguard(void **state)
 {
     static const enum plant mistakes[] = {PLANT_CHECKPOINT_UNSYNCED, PLANT_CUT_FORGOTTEN};
@@ -283,7 +284,7 @@ static void test_power_loss_finds_a_missing_safeguard(void **state)
     }
 }
 
-/* ---- who reads along */
+/* ---- Concurrent readers of the WAL */
 
 static void count_log(void *ctx, const char *name)
 {
@@ -322,7 +323,7 @@ static void append_some(struct jworld *w, uint32_t records)
         jworld_turn(w, 1000);
 }
 
-/* The bytes of a log that its files still have, from its start on. */
+/* Returns how many bytes of a WAL can still be read from its files, counted from its start. */
 static uint64_t readable(struct jworld *w, const struct log_generation *g, uint64_t until)
 {
     struct bytes frame;

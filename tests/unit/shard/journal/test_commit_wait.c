@@ -1,13 +1,15 @@
-/* What a node promises by letting a reply go, under power loss (`always`) and kills of the process (each policy):
- * random commands of one log and transactions over several, replies held back as the node does
- * (shard/exec/commit_wait.c, node/dispatch/commit_wait.c), crashes at random points and a second one after the next start. Then:
+/* Tests what a reply guarantees under power loss (with `always`) and under a kill of the process
+ * (with every policy). It runs random commands on one WAL and transactions over several. Replies
+ * are held back as a node holds them (shard/exec/commit_wait.c, node/dispatch/commit_wait.c). It
+ * crashes at random points, and again after the next start. Then it checks:
  *
- *   - what a reply that left was about is there: the write, the transaction with all its parts, whatever a
- *     read saw;
- *   - no transaction is there by half;
- *   - what the recovery dropped does not come back after the next crash.
+ *   - Everything that a sent reply depended on has survived: the write, all parts of a
+ *     transaction, and whatever a read saw.
+ *   - No transaction has survived in part.
+ *   - What a recovery dropped does not come back after the next crash.
  *
- * With a bug planted (base/planted.h) the same campaign must find it. COMMIT_WAIT_CRASHES=n, GATES_SEED=n as in test_crash. */
+ * The same test must find each bug planted with base/planted.h. COMMIT_WAIT_CRASHES=n sets the
+ * number of crashes as in test_crash, and GATES_SEED=n the first seed. */
 #include "shard/journal/track.h"
 
 #include <setjmp.h>
@@ -26,13 +28,13 @@
 #define REPLIES_MAX 64u
 #define TX_MAX 6u
 
-/* A reply on its way: of each log it waits for, what it is about. */
+/* A reply that is being held back, with the position that it depends on in each WAL. */
 struct waiting {
     /* the logs whose part has run, but which still hold the reply back */
     uint64_t due;
     uint64_t to_run;                /* the logs whose part has not run yet */
     uint64_t about;                 /* the logs that the request involves */
-    bool holds;                     /* The coordinator answers alone, as in hold.c. */
+    bool holds;                     /* The coordinator alone decides when to reply, as in hold.c. */
     uint64_t lsn[JLIB_LOGS_MAX];    /* the position that the commit wait needs in each log, or 0 */
     uint32_t passes[JLIB_LOGS_MAX]; /* The reply cannot leave before the end of this iteration. */
     uint32_t count[JLIB_LOGS_MAX];  /* how many WAL records of each log must survive */
@@ -48,7 +50,7 @@ struct campaign {
     uint32_t acked[JLIB_LOGS_MAX]; /* how many WAL records of each log the replies have covered */
     uint64_t txid, seed;
     uint64_t replies, held, crashes, dropped;
-    uint64_t missing, halves, revived; /* These count violations. */
+    uint64_t missing, halves, revived; /* These count the three kinds of violation. */
 };
 
 static uint64_t below(struct campaign *c, uint64_t bound)
@@ -77,7 +79,7 @@ static uint64_t released(const struct campaign *c, uint32_t log)
     return cut < safe ? cut : safe;
 }
 
-/* The log as it is now is what the reply tells of. */
+/* Makes the reply depend on everything that this WAL contains now. */
 static void look_at(struct campaign *c, struct waiting *r, uint32_t log)
 {
     const struct jopen *o = &c->w.log[log];
@@ -93,7 +95,8 @@ static bool lets_go(const struct campaign *c, const struct waiting *r, uint32_t 
 {
     const struct jopen *o = &c->w.log[log];
     if (c->passes[log] == r->passes[log]) return false;
-    /* Without a commit wait the kernel has it, unless no segment was ready (journal.h): nothing is promised then. */
+    /* Without a commit wait, the write is normally in the kernel by now. If no segment was ready
+     * (journal.h), it is not, and nothing is promised yet. */
     if (r->lsn[log] == 0) return o->j->written == journal_lsn(o->j);
     if (r->holds) return journal_track_cut(o->tail.shared, log) >= r->lsn[log];
     return released(c, log) >= r->lsn[log] &&
@@ -150,7 +153,7 @@ static void command(struct campaign *c, bool writes)
     look_at(c, r, log);
 }
 
-/* As shard_tx_begin … shard_tx_end. */
+/* Appends one WAL's part of a transaction, as between shard_tx_begin() and shard_tx_end(). */
 static void run_part(struct campaign *c, struct waiting *r, uint32_t log)
 {
     struct jopen *o = &c->w.log[log];
@@ -226,7 +229,7 @@ static void step(struct campaign *c)
         turn(c, dice < 90 ? 0 : (int64_t)below(c, 4000));
 }
 
-/* ---- what is there after a crash */
+/* ---- Checks of the recovered data */
 
 struct reading {
     struct campaign *c;
@@ -265,7 +268,7 @@ static uint64_t count_halves(const struct jrun *run, const uint32_t *found)
     return halves;
 }
 
-/* Opens what the crash left and reads it. */
+/* Recovers the WALs after a crash, and reads their records. */
 static void recover(struct campaign *c, struct jworld *w, const struct jmodel *m, uint32_t *found)
 {
     struct reading r = {.c = c, .m = m};
@@ -281,7 +284,8 @@ static void recover(struct campaign *c, struct jworld *w, const struct jmodel *m
     memcpy(found, r.next, sizeof r.next);
 }
 
-/* The crash has happened on w. Checks, starts, writes a little, crashes again: the same must be there. */
+/* Checks the data after a crash of `w`. It then starts the node, writes a little and crashes again,
+ * after which the same earlier records must be found. */
 static void check_crash(struct campaign *c, struct jworld *w)
 {
     const struct jrun *run = newest_run(c);
@@ -329,7 +333,7 @@ static bool is_busy(const struct campaign *c)
     return false;
 }
 
-/* The process is gone; what the kernel has it keeps. */
+/* Kills the process. Data that the kernel already has survives. */
 static void kill_process(struct campaign *c)
 {
     while (is_busy(c))
@@ -369,7 +373,7 @@ static void run_seed(uint64_t seed, struct campaign *total)
     mem_free(MEM_TEST, c, sizeof *c);
 }
 
-/* Ends at the first seed that shows a fault. */
+/* Runs seeds until `crashes` is reached, or until a seed shows a violation. */
 static void run_campaign(struct campaign *total, uint64_t crashes)
 {
     const char *first = getenv("GATES_SEED");
@@ -396,7 +400,8 @@ static void test_what_left_stays(void **state)
         fail_msg("seed %llu: missing %llu, half %llu, back again %llu",
                  (unsigned long long)total.seed, (unsigned long long)total.missing,
                  (unsigned long long)total.halves, (unsigned long long)total.revived);
-    assert_true(total.dropped > 0); /* Otherwise no write was ever at risk. */
+    /* Some writes must have been dropped, or the crashes tested nothing. */
+    assert_true(total.dropped > 0);
     assert_true(total.held > 0);
 }
 
@@ -424,7 +429,7 @@ static void test_lost_part_is_found(void **state)
     assert_true(total.halves > 0);
 }
 
-/* ---- by hand */
+/* ---- Scripted cases */
 
 static void open_two(struct campaign *c)
 {

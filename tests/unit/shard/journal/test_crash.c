@@ -1,11 +1,12 @@
-/* Power loss at random moments, thousands of them: random appends in passes, groups and transactions
- * over several logs, all policies, restarts with other log counts. After each crash:
+/* Simulates thousands of power losses at random moments. The workload has random appends, record
+ * groups and transactions over several WALs, all fsync policies, and restarts with other numbers of
+ * WALs. After each crash it checks:
  *
- *   - each log holds a first part of what was appended to it, whole groups, nothing else;
- *   - a transaction is there with all its parts or with none;
- *   - what on_durable told is there (as far as it lies inside the greatest cut), and under `everysec`
- *     all that is older than a second and some;
- *   - what an earlier recovery dropped or kept stays so: after the next crash, too.
+ *   - Each WAL holds a prefix of what was appended to it, in whole groups, and nothing else.
+ *   - A transaction has survived with all its parts or with none.
+ *   - What on_durable reported has survived, as far as it is inside the latest consistent cut.
+ *     Under `everysec`, so has everything older than a little over a second.
+ *   - What an earlier recovery dropped or kept stays dropped or kept after the next crash.
  *
  * JOURNAL_CRASHES=n in the environment sets the number of crashes (1,000). */
 #include "shard/journal/journal.h"
@@ -23,8 +24,8 @@
 #include "tests/unit/shard/journal/jlib.h"
 
 #define TX_MAX 8u
-/* Under `everysec`: the tick's second, and the longest way of a write and a sync through the
- * simulated machine (preparing a segment included). */
+/* The longest time until a write is durable under `everysec`: one second until the tick, plus the
+ * slowest simulated write and sync, including the preparation of a segment. */
 #define EVERYSEC_US_MAX 1100000
 #define SEGMENT_US_MAX 30000
 
@@ -47,7 +48,7 @@ static uint64_t below(struct campaign *c, uint64_t bound)
     return rng_below(&c->rng, bound);
 }
 
-/* ---- what must be there */
+/* ---- What must survive a crash */
 
 static uint32_t group_start(const struct jlog *l, uint32_t record)
 {
@@ -63,7 +64,8 @@ static bool has_part(const struct jlog *l, uint32_t count, uint64_t txid)
     return false;
 }
 
-/* By definition: as long as a transaction lacks a part, cut its other logs before it. */
+/* Lowers `count` to the latest consistent cut, straight from the definition: while a transaction
+ * lacks a part, cut its other WALs before it. */
 static void lower_to_cut(const struct jrun *run, uint32_t *count)
 {
     for (bool changed = true; changed;) {
@@ -105,7 +107,7 @@ static void promised(struct campaign *c, uint32_t *count)
     lower_to_cut(run, count);
 }
 
-/* ---- what is there */
+/* ---- Checks of the recovered data */
 
 static void check_prefix(const struct jrun *run, const uint32_t *found)
 {
@@ -113,7 +115,7 @@ static void check_prefix(const struct jrun *run, const uint32_t *found)
     memcpy(cut, found, sizeof cut);
     lower_to_cut(run, cut);
     for (uint32_t l = 0; l < run->logs; l++) {
-        assert_int_equal(cut[l], found[l]); /* No transaction is half there. */
+        assert_int_equal(cut[l], found[l]); /* No transaction may have survived in part. */
         bool splits = found[l] < run->log[l].count && run->log[l].record[found[l]].joined;
         assert_false(splits);
     }
@@ -129,7 +131,7 @@ static void recover(struct campaign *c, struct jworld *w, const char *when)
                  rc_text(rc), (int)w->why.len, (const char *)w->why.data);
 }
 
-/* Reads what recovery found and cuts the model's newest run to it. */
+/* Reads what recovery found, and truncates the model's newest run to match. */
 static void settle_model(struct campaign *c, struct jworld *w, struct jmodel *m,
                          const uint32_t *must)
 {
@@ -198,7 +200,7 @@ static void crash_copy(struct campaign *c)
     jmodel_free(&m);
 }
 
-/* ---- the life of the node */
+/* ---- One run of the node */
 
 static uint32_t draw_bytes(struct campaign *c)
 {
@@ -255,7 +257,8 @@ static void turn(struct campaign *c, int64_t wait_us)
         jmodel_passed(&c->m, l, clock_wall_us(io_sim_clock(c->w.sim)));
 }
 
-/* The cut that the node would publish: the greatest below what is durable, by the definition. */
+/* Reports the cut that the node would publish: the latest consistent cut within the durable data,
+ * computed from the definition. */
 static void report_cut(struct campaign *c)
 {
     const struct jrun *run = &c->m.run[c->m.count - 1];
@@ -294,7 +297,8 @@ static void step(struct campaign *c)
         c->w.fsync = (enum journal_fsync)below(c, 3);
         for (uint32_t l = 0; l < c->w.logs; l++)
             journal_set_fsync(c->w.log[l].j, c->w.fsync);
-        /* The promise of `everysec` begins now, and holds for what is older after one tick. */
+        /* After a change of policy, the guarantee of `everysec` covers older writes only after one
+         * tick, so wait for that. */
         int64_t until = clock_wall_us(io_sim_clock(c->w.sim)) + EVERYSEC_US_MAX;
         while (clock_wall_us(io_sim_clock(c->w.sim)) < until)
             turn(c, 100000);
@@ -363,7 +367,8 @@ static void test_power_loss(void **state)
     print_message("%u crashes, %llu units read back, %llu dropped, seeds up to %llu\n",
                   total.crashes, (unsigned long long)total.records_checked,
                   (unsigned long long)total.dropped, (unsigned long long)(seed - 1));
-    assert_true(total.dropped > 0); /* Otherwise no write was ever at risk. */
+    /* Some writes must have been dropped, or the crashes tested nothing. */
+    assert_true(total.dropped > 0);
 }
 
 static bool is_idle(const struct jworld *w)
@@ -377,8 +382,8 @@ static bool is_idle(const struct jworld *w)
     return idle;
 }
 
-/* A killed process leaves its writes in the page cache: the next start reads them there, and makes them
- * part of the past. A power loss right after that start must not take them back. */
+/* A killed process leaves its writes in the page cache, where the next start reads and accepts
+ * them. A power loss right after that start must not lose them. */
 static void test_kill_then_power_loss(void **state)
 {
     (void)state;

@@ -1,5 +1,6 @@
-/* The greatest cut against its definition: of all vectors below the ends that hold every transaction
- * whole or not at all, the largest (there is one: two such vectors' maximum is one again). */
+/* Compares the computed cut with its definition: the greatest vector of WAL positions, within the
+ * WALs' ends, that includes each transaction completely or not at all. It is unique, because the
+ * elementwise maximum of two such vectors is one too. */
 #include "shard/journal/cut.h"
 
 #include <setjmp.h>
@@ -24,7 +25,8 @@ static bool is_cut(const struct world *w, const uint64_t *at)
 {
     for (uint32_t i = 0; i < w->count; i++) {
         if (w->part[i].lsn >= at[w->part[i].log]) continue;
-        /* One part inside: every log that any part names must have one inside. */
+        /* If one part of a transaction is inside the cut, every WAL that any of its parts names
+         * must have a part inside. */
         uint64_t needed = 0;
         uint64_t inside = 0;
         for (uint32_t k = 0; k < w->count; k++) {
@@ -41,7 +43,7 @@ static bool is_cut(const struct world *w, const uint64_t *at)
     return true;
 }
 
-/* Tries every vector of part positions and ends. */
+/* Finds the greatest cut by trying every combination of part positions and WAL ends. */
 static void brute_force(const struct world *w, uint64_t *best)
 {
     uint64_t at[LOGS] = {0};
@@ -72,7 +74,7 @@ static void draw(struct world *w, struct rng *rng)
     uint64_t lsn[LOGS] = {0};
     uint32_t txs = 1 + (uint32_t)rng_below(rng, 8);
     w->count = 0;
-    /* Log by log, in a random order of logs; each transaction lacks a part now and then. */
+    /* Add the transaction's parts to the WALs in random order, and sometimes leave one out. */
     uint32_t first = (uint32_t)rng_below(rng, LOGS);
     for (uint32_t k = 0; k < LOGS; k++) {
         uint32_t l = (first + k) % LOGS;
@@ -83,7 +85,7 @@ static void draw(struct world *w, struct rng *rng)
             for (uint32_t p = 0; p < w->count; p++)
                 again = again || (w->part[p].log == l && w->part[p].txid == txid);
             if (again) continue;
-            /* The shards of a transaction follow from its number, as all its parts agree on them. */
+            /* Derive the transaction's shards from its id, so that all its parts agree on them. */
             uint64_t mask = (txid * 0x9e3779b97f4a7c15ull >> 60 | 1ull << l) & 15;
             w->part[w->count++] = (struct journal_part){
                 .txid = txid, .lsn = lsn[l], .shards_mask = mask, .log = (uint16_t)l};
@@ -115,7 +117,8 @@ static void test_against_definition(void **state)
     assert_in_range(dropped, 2000, 19999);
 }
 
-/* A chain in which each drop causes the next one: the whole of it goes, quickly. */
+/* In a long chain where dropping each transaction forces the next to be dropped, the whole chain
+ * must be dropped quickly. */
 static void test_long_cascade(void **state)
 {
     (void)state;

@@ -1,6 +1,7 @@
-/* Every byte of a golden log flipped, every file cut at every length: recovery refuses and says where,
- * or cuts a tail off cleanly; no WAL record that was not written ever comes out. And what the repair leaves
- * is a log that opens. JOURNAL_DAMAGE_STEP=1 takes every byte of the large fixture too. */
+/* Flips every byte of a recorded WAL, and truncates every file at every length. Recovery must
+ * either refuse and name the position, or cleanly cut off a tail. It must never return a record
+ * that was not written, and a repair must leave a WAL that opens. JOURNAL_DAMAGE_STEP=1 also tests
+ * every byte of the large fixture. */
 #include <fcntl.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -33,13 +34,14 @@ static void split(const struct buf *text, struct lines *out)
     }
 }
 
-/* "log 0/2": with the counts that the script uses it also tells the generation. */
+/* Compares the "log 0/2" prefixes of two lines. The script's generations have different numbers of
+ * logs, so the prefix identifies the generation too. */
 static bool same_log(struct bytes a, struct bytes b)
 {
     return memcmp(a.data, b.data, 7) == 0;
 }
 
-/* Each log's first part, in order, nothing else. */
+/* Checks that the records found are a prefix of each recorded WAL, in order, and nothing else. */
 static void check_prefixes(const struct buf *found, const struct lines *golden)
 {
     struct lines got;
@@ -50,7 +52,7 @@ static void check_prefixes(const struct buf *found, const struct lines *golden)
             while (at < golden->count && same_log(golden->line[at], got.line[i - 1]))
                 at++;
         }
-        /* A log of which nothing is left is skipped as a whole. */
+        /* Skip the expected lines of any WAL from which nothing was recovered. */
         bool begins = i == 0 || !same_log(got.line[i], got.line[i - 1]);
         while (begins && at < golden->count && !same_log(golden->line[at], got.line[i]))
             at++;
@@ -126,7 +128,8 @@ static void flip(struct golden *g, const struct target *t, uint64_t bit)
     assert_true(io_sim_flip_bit(g->w.sim, path, bit));
 }
 
-/* Long stretches of zeros are all alike: one byte in so many of them. */
+/* Returns true for a byte that need not be tested. Long runs of zeros are all alike, so only a
+ * sample of their bytes is tested. */
 static bool is_dull(const struct buf *bytes, uint64_t at)
 {
     static const uint8_t zeros[64];
@@ -217,7 +220,8 @@ static void test_missing_files(void **state)
     unload(&g);
 }
 
-/* Damage in ended and open generations, by repair; then without. */
+/* Repairs damage in ended and in open generations. Afterwards the WAL must open without a
+ * repair. */
 static void test_repair(void **state)
 {
     (void)state;

@@ -1,4 +1,4 @@
-/* Disks that fail, fill up, or memory that does: the nth operation, for every n until none is left. */
+/* Injects disk errors, a full disk and allocation failures into the nth operation, for every n. */
 #include "shard/journal/journal.h"
 
 #include <errno.h>
@@ -27,7 +27,7 @@ static void start(struct life *l, enum journal_fsync fsync)
     if (l->rc == RC_OK) jmodel_add_run(&l->m, 2);
 }
 
-/* Units small and large, all of them durable if the disk lets them. */
+/* Appends small and large records, and waits until they are durable if the disk allows it. */
 static void work(struct life *l)
 {
     for (uint32_t i = 0; i < 24; i++) {
@@ -36,7 +36,8 @@ static void work(struct life *l)
             jmodel_append(&l->m, &l->w, log, i % 5 == 4 ? 8000 : 50, 0, 0, false);
         jworld_turn(&l->w, 3000);
     }
-    io_sim_advance(l->w.sim, 1000000); /* This passes a tick, which retries. */
+    /* Advance past the next tick, which retries the failed operation. */
+    io_sim_advance(l->w.sim, 1000000);
     for (uint32_t i = 0; i < 100; i++)
         jworld_turn(&l->w, 3000);
     (void)jworld_settle(&l->w, 1500000);
@@ -116,7 +117,7 @@ static void test_every_operation_fails_once(void **state)
     }
 }
 
-/* A recovery that meets a bad read says so and changes nothing. */
+/* A recovery that hits a read error reports it and changes nothing. */
 static void test_every_operation_of_a_restart_fails_once(void **state)
 {
     (void)state;
@@ -128,7 +129,8 @@ static void test_every_operation_of_a_restart_fails_once(void **state)
     uint64_t refused = 0;
     for (uint64_t nth = 1; fired; nth++) {
         struct jworld w;
-        /* Nothing is under way and all is synced: this is a copy of the disk. */
+        /* Nothing is in flight and everything is synced, so this crash copy is an exact copy of the
+         * disk. */
         jworld_init(&w, io_sim_crash_copy(l.w.sim, nth));
         w.segment_bytes = l.w.segment_bytes;
         io_sim_fault(w.sim, IO_SIM_ALL, nth, -EIO, false);
@@ -150,7 +152,7 @@ static void test_every_operation_of_a_restart_fails_once(void **state)
     jmodel_free(&l.m);
 }
 
-/* Power goes in the middle of every operation of a restart, in turn. */
+/* The power fails in the middle of each operation of a restart in turn. */
 static void test_power_fails_during_recovery(void **state)
 {
     (void)state;
@@ -215,7 +217,8 @@ static void test_no_space_then_space(void **state)
     }
 }
 
-/* Writers wait for a disk that is behind, but are refused, and readers are not kept, when it takes nothing. */
+/* Writers wait for a disk that is merely slow. If the disk accepts nothing, writes are refused
+ * instead, and readers do not wait. */
 static void test_nobody_waits_for_a_disk_that_refuses(void **state)
 {
     (void)state;
@@ -267,8 +270,8 @@ static void test_failed_sync_is_final(void **state)
     jmodel_free(&l.m);
 }
 
-/* The sync that makes a prepared file's head safe fails for lack of space: the kernel may have dropped the pages and
- * says yes when it is asked again. So what was written then must not count. */
+/* The sync of a new segment's header fails with ENOSPC. The kernel may then have dropped the pages
+ * and still report success for a second sync, so what was written before must not be trusted. */
 static void test_sync_without_space_is_not_trusted(void **state)
 {
     (void)state;
@@ -291,8 +294,9 @@ static void test_sync_without_space_is_not_trusted(void **state)
     assert_true(fired > 40);
 }
 
-/* The process is started again on a machine that goes on: what it reads may be in the page cache only, and a
- * kernel whose sync has failed once calls those pages clean. */
+/* The process restarts without a reboot, so the WAL tail that it reads may be only in the page
+ * cache. After a failed sync the kernel regards those pages as clean, so they must be written
+ * again. */
 static void test_tail_after_a_failed_sync_is_written_again(void **state)
 {
     (void)state;

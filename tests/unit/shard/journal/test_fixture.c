@@ -1,6 +1,7 @@
-/* The format is frozen: the golden logs in tests/fixtures/journal-v1 read as they always did, and the
- * same script writes the same bytes. JOURNAL_FIXTURE_OUT=<folder> writes what the scripts give now
- * into that folder instead: for fixtures of a new version; those that are there stay as they are. */
+/* The WAL format is frozen: the recorded WALs in tests/fixtures/journal-v1 must still read the
+ * same, and the script must still write the same bytes. JOURNAL_FIXTURE_OUT=<folder> instead writes
+ * the scripts' current output into that folder, to make the fixtures of a new version. Existing
+ * fixtures are never changed. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -99,7 +100,7 @@ static void test_same_script_same_bytes(void **state)
     }
 }
 
-/* ---- the tool */
+/* ---- Writing new fixtures */
 
 static void put_file(const char *dir, const char *name, struct bytes bytes)
 {

@@ -1,5 +1,5 @@
-/* Logs that are read while they are written, over segments, policies and restarts.
- * Whatever a reader gets is compared with what was appended, WAL record by WAL record. */
+/* Tests reading WALs while they are written, across segments, fsync policies and restarts. Every
+ * record that a reader gets is compared with what was appended. */
 #include "shard/journal/follow.h"
 
 #include <errno.h>
@@ -52,7 +52,7 @@ static void follow_all(struct test *t)
         follow(t, &g, l);
 }
 
-/* Reads the frames that end at or below `until`. RC_AGAIN: there are no more. */
+/* Reads the frames that end at or below `until`. Returns RC_AGAIN when there are no more. */
 static enum rc read_until(struct test *t, struct follower *f, uint64_t until)
 {
     struct bytes frame;
@@ -222,7 +222,7 @@ static void test_damage_ends_the_reading(void **state)
     const char *path = JLIB_DIR "/log/log-00000001-00-00000000000000000000";
     assert_true(io_sim_flip_bit(t.w.sim, path, journal_file_offset(20000) * 8));
     assert_int_equal(read_all(&t, 0), RC_CORRUPT);
-    assert_int_equal(jfound_at(&t.r.f, 0, 0), 1); /* All before it was read. */
+    assert_int_equal(jfound_at(&t.r.f, 0, 0), 1); /* Everything before the damage was read. */
     const char *want = "a frame with a wrong checksum";
     assert_non_null(memmem(t.w.why.data, t.w.why.len, want, strlen(want)));
     finish(&t);
@@ -265,7 +265,7 @@ static void test_shows_nothing_beyond_the_limit(void **state)
     assert_int_equal(read_until(&t, &t.f[0], end[1]), RC_AGAIN);
     let_go(&t.f[0]);
     assert_int_equal(t.f[0].at.lsn, end[1]);
-    t.f[0].at.chain ^= 1; /* The position is one of another log. */
+    t.f[0].at.chain ^= 1; /* With a wrong checksum chain, the position belongs to another WAL. */
     take_up(&t, &t.f[0], UINT64_MAX);
     assert_int_equal(read_all(&t, 0), RC_CORRUPT);
     finish(&t);

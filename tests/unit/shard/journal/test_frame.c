@@ -1,4 +1,4 @@
-/* Heads of files and frames, positions and stamps. */
+/* Tests the headers of WAL files and frames, positions, and block stamps. */
 #include "shard/journal/record.h"
 
 #include <setjmp.h>
@@ -41,7 +41,7 @@ static void test_file_head(void **state)
         assert_int_not_equal(journal_file_head_decode(block, &back), RC_OK);
         block[i] ^= 4;
     }
-    /* A newer format is named as such, not called damage. */
+    /* A newer format is reported as such, and not as damage. */
     block[8] = JOURNAL_FORMAT + 1;
     uint32_t crc = crc32c(0, block, BLOCK_LOG_BYTES);
     memcpy(block + BLOCK_LOG_BYTES, &crc, sizeof crc);
@@ -80,7 +80,8 @@ static void test_frame_head(void **state)
     assert_int_equal(back.synced, 1000);
     assert_int_equal(back.cut, 900);
     assert_int_equal(back.crc, crc);
-    /* Every byte but the checksum itself is under it, and so is the frame before. */
+    /* The checksum covers the previous frame's checksum, and every byte of the frame except the
+     * checksum itself. */
     assert_int_not_equal(journal_frame_crc(0x12345679, frame, 3), crc);
     for (uint32_t i = 0; i < sizeof frame; i++) {
         if (i >= 60 && i < 64) continue;

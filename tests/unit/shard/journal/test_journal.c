@@ -1,5 +1,5 @@
-/* Logs from end to end on a simulated machine: what is appended is replayed, whole groups at a time,
- * over restarts, policies, shard counts and file boundaries. */
+/* End-to-end tests of WALs on a simulated machine. What is appended must be replayed in whole
+ * groups, across restarts, fsync policies, shard counts and file boundaries. */
 #include "shard/journal/journal.h"
 
 #include <setjmp.h>
@@ -107,8 +107,8 @@ static void test_clean_stop_continues_the_generation(void **state)
     jmodel_free(&m);
 }
 
-/* A WAL record over a frame, one over many segments, one that is exactly a frame; groups that overflow. */
-/* Segments of the size of a node's, under `always` written with zeros: only a small part of that is waited for. */
+/* Under `always`, full-size segments are prefilled with zeros. The first write must wait for only a
+ * small part of that work. */
 static void test_opens_soon(void **state)
 {
     (void)state;
@@ -124,8 +124,8 @@ static void test_opens_soon(void **state)
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
     while (w.log[0].durable < journal_lsn(w.log[0].j))
         jworld_turn(&w, 1000);
-    assert_true(clock_mono_ns(io_sim_clock(w.sim)) - start_ns <
-                20 * 1000000);           /* 64 writes take 64 ms. */
+    /* Prefilling a whole segment would take 64 writes, or 64 ms. */
+    assert_true(clock_mono_ns(io_sim_clock(w.sim)) - start_ns < 20 * 1000000);
     for (uint32_t i = 0; i < 300; i++) { /* This writes past the end of the short segment. */
         jmodel_append(&m, &w, 0, 9000, 0, 0, false);
         jworld_turn(&w, 100);
@@ -138,7 +138,8 @@ static void test_opens_soon(void **state)
     jmodel_free(&m);
 }
 
-/* A clean stop and start goes on in the generation: a txid of before would make one transaction of two. */
+/* After a clean stop the same generation continues, so its highest txid must be known. Reusing a
+ * txid would merge two transactions into one. */
 static void test_txids_of_before_are_known(void **state)
 {
     (void)state;
@@ -204,13 +205,16 @@ static void large_records_and_groups(uint32_t policies)
     }
 }
 
+/* Tests a WAL record larger than a frame, one that spans many segments, one that exactly fills a
+ * frame, and groups that overflow their frame. */
 static void test_large_records_and_groups(void **state)
 {
     (void)state;
     large_records_and_groups(3);
 }
 
-/* Frames of a chain reach the disk one after the other; nothing of the group counts before the last. */
+/* The frames of a large record group reach the disk one by one. None of the group counts as durable
+ * before its last frame. */
 static void test_group_is_durable_as_one(void **state)
 {
     (void)state;
@@ -299,7 +303,7 @@ static void test_leftovers_go(void **state)
     jmodel_free(&m);
 }
 
-/* The cut that the newest frame of a log names. */
+/* Returns the cut position recorded in the newest frame of a WAL. */
 static uint64_t newest_cut(struct jworld *w, uint32_t log)
 {
     const struct journal *j = w->log[log].j;
@@ -631,7 +635,7 @@ static void test_who_tells_waits_while_no_segment_is_ready(void **state)
     jmodel_free(&m);
 }
 
-/* More than the bound is waiting for the disk: writers are asked to wait, and are let in again. */
+/* When the unwritten backlog exceeds its limit, writers must wait until it shrinks. */
 static void test_backlog_is_bounded(void **state)
 {
     (void)state;
@@ -720,7 +724,7 @@ static void group_behind_an_open_frame(uint32_t left)
     jmodel_free(&m);
 }
 
-/* The same with frames that are encrypted: their bodies are 32 bytes smaller. */
+/* Repeats the tests with encrypted frames, whose bodies are 32 bytes smaller. */
 static void test_encrypted(void **state)
 {
     struct buf why;

@@ -1,5 +1,5 @@
-/* The same logs on this machine's kernel: io_uring and epoll, a disk that takes O_DIRECT and a tmpfs
- * that may not; another process's lock. */
+/* Tests WALs on the real kernel: with io_uring and epoll, on a disk that supports O_DIRECT and on a
+ * tmpfs that may not, and against a lock held by another process. */
 #include "shard/journal/journal.h"
 
 #include <setjmp.h>
@@ -112,7 +112,7 @@ static void run_on(const char *parent, enum io_kind kind)
         char dir[128];
         char command[160];
         if (io_open(&io_opts, &n.io, &io_why) != RC_OK)
-            skip(); /* The kernel refuses io_uring here, for a known reason. */
+            skip(); /* Skip the test where the kernel refuses io_uring. */
         (void)snprintf(dir, sizeof dir, "%s/moon-test-journal-XXXXXX", parent);
         assert_non_null(mkdtemp(dir));
         buf_init(&n.why, MEM_TEST);

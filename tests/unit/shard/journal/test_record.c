@@ -1,4 +1,5 @@
-/* Units and varints: what is encoded decodes to the same; nothing is read beyond the input. */
+/* WAL records and varints must decode to what was encoded, and decoding must not read past the
+ * input. */
 #include "shard/journal/record.h"
 
 #include <setjmp.h>
@@ -111,7 +112,8 @@ static void test_round_trips(void **state)
     }
 }
 
-/* Each input in a block of its own size: a read beyond it is seen by the sanitizer. */
+/* Each random input is in a block of its exact size, so that the sanitizer sees a read past its
+ * end. */
 static void test_noise_is_refused_or_well_formed(void **state)
 {
     (void)state;
@@ -145,13 +147,13 @@ static void test_nonsense(void **state)
         size_t len;
     } bad[] = {
         {{0}, 1},                     /* The record is empty. */
-        {{3, 0, 1, 0}, 4},            /* It is too short for flags, opcode and slot. */
-        {{4, 0x10, 1, 0, 0}, 5},      /* It has an unknown flag. */
-        {{4, 0, 1, 0, 0x40}, 5},      /* Its slot does not exist. */
-        {{4, RECORD_DB, 1, 0, 0}, 5}, /* It ends before its database. */
-        {{4, RECORD_TX, 1, 0, 0}, 5}, /* It ends before its transaction. */
-        {{13, RECORD_TX, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1}, 14}, /* Its transaction id is 0. */
-        {{8, 0, 0xff, 0xff, 0xff, 0xff, 0x7f, 0, 0}, 9},           /* Its opcode exceeds 32 bits. */
+        {{3, 0, 1, 0}, 4},            /* The record is too short for flags, opcode and slot. */
+        {{4, 0x10, 1, 0, 0}, 5},      /* The record has an unknown flag. */
+        {{4, 0, 1, 0, 0x40}, 5},      /* The record's slot does not exist. */
+        {{4, RECORD_DB, 1, 0, 0}, 5}, /* The record ends before its database number. */
+        {{4, RECORD_TX, 1, 0, 0}, 5}, /* The record ends before its transaction fields. */
+        {{13, RECORD_TX, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1}, 14}, /* The transaction id is 0. */
+        {{8, 0, 0xff, 0xff, 0xff, 0xff, 0x7f, 0, 0}, 9},           /* The opcode exceeds 32 bits. */
     };
     for (uint32_t i = 0; i < COUNT_OF(bad); i++) {
         struct journal_record_raw raw;

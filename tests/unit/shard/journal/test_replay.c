@@ -1,4 +1,5 @@
-/* Starting on large logs: the check can be watched and stopped, the replay comes in steps. */
+/* Tests a start on large WALs: the check reports its progress and can be stopped, and the replay
+ * runs in steps. */
 #include "shard/journal/journal.h"
 
 #include <errno.h>

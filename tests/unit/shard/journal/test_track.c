@@ -1,5 +1,5 @@
-/* The published cut against its definition, after every report of random histories; chains of transactions
- * by hand; threads that report at once (also under TSan). */
+/* Compares the published cut with its definition after every report in random histories. It also
+ * tests scripted chains of transactions, and threads that report concurrently (also under TSan). */
 #include "shard/journal/track.h"
 
 #include <pthread.h>
@@ -17,7 +17,7 @@
 #define LOGS_MAX 5u
 #define PARTS_MAX 400u
 
-/* ---- a plain model: all that was ever appended and reported */
+/* ---- A plain model of everything that was appended and reported */
 
 struct model_part {
     uint64_t txid, mask, begin, end;
@@ -76,7 +76,8 @@ static bool is_inside(const struct model_log *l, uint64_t txid, uint64_t end)
     return false;
 }
 
-/* By definition: as long as a transaction lacks a part below the ends, they go down to its parts. */
+/* Lowers `end` to the latest consistent cut, straight from the definition: while a transaction
+ * lacks a part before the ends, move the ends back before its other parts. */
 static void lower_to_cut(const struct model *m, uint64_t *end)
 {
     for (bool changed = true; changed;) {
@@ -96,7 +97,7 @@ static void lower_to_cut(const struct model *m, uint64_t *end)
     }
 }
 
-/* Shards whose published cut rose must be named, but for the one that reported. */
+/* Reports one WAL's progress. The result must name every other shard whose published cut rose. */
 static void report(struct model *m, uint32_t log)
 {
     uint64_t before[LOGS_MAX], want[LOGS_MAX];
@@ -115,7 +116,8 @@ static void report(struct model *m, uint32_t log)
     }
 }
 
-/* Writes all of several logs in a row, as a thread that has borrowed their shards does. */
+/* Reports several WALs in a row as fully written, as a thread that has borrowed their shards
+ * does. */
 static void report_together(struct model *m, uint64_t logs)
 {
     uint64_t before[LOGS_MAX], want[LOGS_MAX], woken = logs;
@@ -252,7 +254,7 @@ static void test_known_is_durable_everywhere(void **state)
     mem_free(MEM_TEST, m, sizeof *m);
 }
 
-/* ---- directed */
+/* ---- Scripted cases */
 
 static void safe(struct model *m, uint32_t log)
 {
@@ -296,7 +298,8 @@ static void test_chain(void **state)
     mem_free(MEM_TEST, m, sizeof *m);
 }
 
-/* In the other order in each of two logs: both are whole, so both are inside. */
+/* Two transactions appear in opposite orders in two WALs. Once both are complete, both are inside
+ * the cut. */
 static void test_crossing(void **state)
 {
     (void)state;
@@ -340,7 +343,8 @@ static void test_watchers_and_broken_logs(void **state)
     mem_free(MEM_TEST, m, sizeof *m);
 }
 
-/* The bug that hides best: letting go by one's own log. */
+/* Plants the hardest bug to notice: releasing a reply as soon as the shard's own WAL is safe,
+ * without regard to the other WALs. */
 static void test_own_wal_only_is_seen(void **state)
 {
     (void)state;
@@ -357,7 +361,8 @@ static void test_own_wal_only_is_seen(void **state)
     mem_free(MEM_TEST, m, sizeof *m);
 }
 
-/* `always` after `everysec`: what was promised of the page cache is more than what is on disk. */
+/* After a switch from `everysec` to `always`, the safe position drops from what is in the page
+ * cache to what is on disk. The published cut must not go back. */
 static void test_policy_that_promises_less(void **state)
 {
     (void)state;
@@ -380,7 +385,8 @@ static void test_policy_that_promises_less(void **state)
     mem_free(MEM_TEST, m, sizeof *m);
 }
 
-/* ---- threads: every log's owner appends parts of transactions that all draw alike, writes, looks */
+/* ---- Threads that each append their WAL's parts of the same random transactions, write them and
+ * check the cut */
 
 #define THREADS 4u
 #define TXS draws_of(4000)

@@ -1,4 +1,5 @@
-/* Drawn values of every type, cut into chunks of every small size, come back equal and in the same encoding. */
+/* Random values of every type are encoded in chunks of every small size. They must decode to equal
+ * values with the same encoding. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -12,7 +13,7 @@
 
 static struct rng rng;
 
-/* Digits, so that the short ones are stored as numbers. */
+/* Generates a string of digits, so that short ones are stored as integers. */
 static struct bytes draw_text(char *room, size_t max)
 {
     size_t len = rng_below(&rng, max);

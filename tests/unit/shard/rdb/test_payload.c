@@ -1,4 +1,5 @@
-/* Values into payloads and back: whole, cut anywhere, with a damaged byte, without memory. */
+/* Serializes values to DUMP payloads and back: intact, truncated at any point, with a damaged byte,
+ * and with allocation failures. */
 #include "shard/rdb/rdb.h"
 
 #include <setjmp.h>
@@ -36,7 +37,8 @@ static const char *const numbers[] = {"0",
                                       "",
                                       "1.5"};
 
-/* Different for each n: numbers of all widths, then texts around the limits of lengths. */
+/* Returns a distinct element for each n: first integers of all widths, then strings with lengths
+ * around the limits of the length encodings. */
 static struct bytes element(uint32_t n, char out[static 20000])
 {
     static const size_t lengths[] = {10, 62, 63, 64, 65, 300, 16383, 16384, 16385};
@@ -48,7 +50,8 @@ static struct bytes element(uint32_t n, char out[static 20000])
     return bytes_view(out, len);
 }
 
-/* Fields that are mostly the same, an entry that is gone, and a group of two consumers with some pending. */
+/* Builds a stream whose entries mostly have the same fields. It has one deleted entry, and a group
+ * of two consumers with pending entries. */
 static struct record *build_stream(uint32_t count)
 {
     static char text[20000];
@@ -68,7 +71,7 @@ static struct record *build_stream(uint32_t count)
         struct stream_nack *nack = stream_try_pend(s, g, c[n & 1], id, 1700000000000 + n);
         assert_non_null(nack);
         nack->deliveries = n;
-        /* The written format has only one of these times. */
+        /* The payload format stores only one of these two times, so make them equal. */
         c[n & 1]->active_ms = c[n & 1]->seen_ms;
         g->last = id;
     }
@@ -78,7 +81,7 @@ static struct record *build_stream(uint32_t count)
     return r;
 }
 
-/* Every third field of a hash has a time, unless there are few. */
+/* Builds a value of `count` elements. In a hash that is not tiny, every third field has a TTL. */
 static struct record *build(enum value_type t, uint32_t count)
 {
     static char text[20000], other[20000];
@@ -179,7 +182,8 @@ static void test_payloads_that_are_none(void **state)
     assert_false(rdb_payload_open(BYTES_LIT("\0\1\1\12\0\0\0\0\0\0\0\0\0"), &type, &inside));
 }
 
-/* A few bytes that promise much: refused by what is there, not by trying. */
+/* A tiny payload that declares a huge length must be refused by comparing it with the input size,
+ * without trying to allocate. */
 static void test_lengths_are_not_believed(void **state)
 {
     (void)state;

@@ -1,5 +1,5 @@
-/* tests/unit/shard/resp/test_parse.c: requests as Redis reads them. Every case is given whole, byte
- * by byte and cut in two at every place: the answer must not depend on it. */
+/* tests/unit/shard/resp/test_parse.c: requests must be parsed as Redis parses them. Every case is
+ * fed whole, byte by byte, and split in two at every position, always with the same result. */
 #include "shard/resp/parse.h"
 
 #include <setjmp.h>
@@ -16,7 +16,8 @@ static const struct resp_limits open_limits = {
     .multibulk_max = 1 << 20, .bulk_max = 512 << 20, .authenticated = true};
 static const struct resp_limits stranger_limits = {.multibulk_max = 1 << 20, .bulk_max = 512 << 20};
 
-/* The answer in one text: "done N: [a][b]", "more", "bad: …". Caller frees. */
+/* Describes the parser's result as text: "done N: [a][b]", "more" or "bad: …". The caller frees
+ * `text`. */
 static void describe(struct buf *text, enum resp_result result, const struct resp_parser *p,
                      const struct resp_request *request)
 {
@@ -34,7 +35,8 @@ static void describe(struct buf *text, enum resp_result result, const struct res
     buf_add_byte(text, '\0');
 }
 
-/* Feeds `in` up to each of the given lengths in turn until the answer is not "more". */
+/* Feeds ever longer prefixes of `in`, from `first` in steps of `step`, until the result is not
+ * "more". */
 static void feed(const struct resp_limits *limits, struct bytes in, size_t first, size_t step,
                  struct buf *text)
 {
@@ -45,7 +47,7 @@ static void feed(const struct resp_limits *limits, struct bytes in, size_t first
     enum resp_result result = RESP_MORE;
     size_t given = first > in.len ? in.len : first;
     for (;;) {
-        /* A block of its own size, so that a read past the end is seen. */
+        /* Copy the input to a block of its exact size, so that ASan sees a read past the end. */
         uint8_t *copy = mem_alloc(MEM_TEST, given + (given == 0));
         if (given > 0) memcpy(copy, in.data, given);
         result = resp_parse(&parser, limits, &args, copy, given, &request);
@@ -183,7 +185,8 @@ static void test_before_auth(void **state)
     expect_bytes(&stranger_limits, BYTES_LIT("*1\r\n$4\r\nPING\r\n"), "done 14:[PING]");
 }
 
-/* The same when the caller has put the strangers' limits into the numbers as well. */
+/* The errors for unauthenticated clients are the same if the caller passes their smaller limits as
+ * the ordinary limits. */
 static void test_before_auth_with_small_numbers(void **state)
 {
     (void)state;
@@ -278,7 +281,8 @@ static void test_inline_unbalanced(void **state)
     EXPECT("set \"\"\"test\"\"\" test\r\n", unbalanced);
 }
 
-/* Many quoted arguments share one piece of scratch: memory stays linear in the line. */
+/* Many quoted arguments share one scratch buffer, so memory stays linear in the length of the
+ * line. */
 static void test_inline_many_quoted(void **state)
 {
     (void)state;
@@ -301,7 +305,7 @@ static void test_inline_many_quoted(void **state)
     buf_free(&in);
 }
 
-/* ---- lines that do not end */
+/* ---- Unterminated lines */
 
 static void expect_long(const char *head, size_t line_start, const char *tail, size_t line_bytes,
                         const char *expected)
@@ -356,7 +360,8 @@ static void test_inline_of_full_length(void **state)
     buf_free(&in);
 }
 
-/* As in Redis, a NUL hides the end of a line; the desync ends at 64 KiB. */
+/* As in Redis, a NUL hides the end of a line. The parser then waits for more input, and gives up at
+ * 64 KiB. */
 static void test_nul_hides_line_end(void **state)
 {
     (void)state;
@@ -413,7 +418,8 @@ static void test_failed_fast_path_gives_memory_back(void **state)
     arena_free(&args);
 }
 
-/* Large requests take the careful path after a fast one, and back. */
+/* In one pipeline, the parser switches from its fast path to the careful one for large requests,
+ * and back. */
 static void test_pipeline_of_all_kinds(void **state)
 {
     (void)state;

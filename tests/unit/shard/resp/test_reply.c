@@ -234,7 +234,7 @@ static void test_later_nested(void **state)
            "*3\r\n$6\r\ncursor\r\n%1\r\n:1\r\n:2\r\n~0\r\n");
 }
 
-/* ---- nobody listens */
+/* ---- Suppressed replies */
 
 static void write_everything(struct reply *r)
 {

@@ -1,4 +1,5 @@
-/* tests/unit/shard/resp/test_value.c: replies of servers, whole, cut short at every byte, and wrong. */
+/* tests/unit/shard/resp/test_value.c: tests the parsing of server replies: complete, truncated at
+ * every byte, and malformed. */
 #include "shard/resp/value.h"
 
 #include <math.h>

@@ -1,5 +1,5 @@
-/* The io table: the same scenarios over io_uring and over epoll. Where the kernel refuses io_uring
- * its half is skipped, and says so. */
+/* Runs the same scenarios on the io_uring and epoll backends. If the kernel refuses io_uring, that
+ * half is skipped with a message. */
 #include "shard/rt/io.h"
 
 #include <errno.h>
@@ -33,8 +33,8 @@
  * long for a CPU or a disk. */
 #define TURNS_MAX 30000u
 
-/* A stream under test: collects what it receives, with the views of the last turn kept apart to prove
- * that they stay valid until the next one. */
+/* A stream under test, which collects what it receives. The buffers of the last turn are not copied
+ * at once, to prove that they stay valid until the next turn. */
 struct peer {
     struct io_stream s;
     struct io *io;
@@ -301,7 +301,7 @@ static void test_pause_and_resume(void **state)
     close(fd[1]);
 }
 
-/* Closed with a send that cannot finish, data on its way in, and while paused. */
+/* Closes a stream while a send cannot finish, while data is arriving, and while it is paused. */
 static void test_close_during_send(void **state)
 {
     struct io *io = *state;
@@ -413,7 +413,8 @@ static void test_accept_thousand_and_drop(void **state)
             }
         }
         assert_int_equal(whole, AT_ONCE);
-        /* Half is dropped by them, half by us; every third of theirs with bytes unread: a reset. */
+        /* The clients close half of the connections, and the server the other half. Every third
+         * client closes with a reset. */
         for (uint32_t i = 0; i < AT_ONCE / 2; i++) {
             if (i % 3 == 0) {
                 struct linger reset = {.l_onoff = 1};
@@ -437,7 +438,8 @@ static void test_accept_thousand_and_drop(void **state)
     io_unlisten(io, &a.l);
 }
 
-/* Out of descriptors: the loop must neither spin nor give up, and go on once there are some again. */
+/* When file descriptors run out, the accept loop must neither spin nor give up, and must resume
+ * once some are free. */
 static void test_accept_without_descriptors(void **state)
 {
     struct io *io = *state;
@@ -476,7 +478,7 @@ static void never_accept(struct io_listener *l, int fd)
     fail();
 }
 
-/* The listener's memory is the owner's again at once, the port is free at once, no callback follows. */
+/* After unlisten, the listener's memory and the port are free at once, and no callback follows. */
 static void test_unlisten_frees_the_port(void **state)
 {
     struct io *io = *state;
@@ -564,7 +566,8 @@ static void *wake_each(void *arg)
 
 #define UNWOKEN_US 60000000u /* A turn that misses its wake lasts this long. */
 
-/* A turn may end early without anything, as a system call may. */
+/* Repeats io_turn() until a wake arrives. A turn may return early with no event, as a system call
+ * may. */
 static void turn_until_woken(struct io *io)
 {
     uint64_t start = clock_mono_ns(&clock_real);
@@ -609,7 +612,8 @@ static void test_timeout_is_kept(void **state)
     struct io *io = *state;
     while (io_turn(io, 0) > 0)
         continue;
-    /* A busy machine makes some waits long, a wrong timeout all of them. */
+    /* Retry, because a busy machine makes only some waits too long, whereas a wrong timeout affects
+     * all. */
     for (uint32_t tries = 1; ns_of_waiting_20_ms(io) >= 2000000000; tries++)
         assert_true(tries < 10);
 }
@@ -690,7 +694,7 @@ static void test_files(void **state)
     assert_int_equal(rmdir(dir), 0);
 }
 
-/* More at once than the ring has entries. */
+/* Submits more operations at once than the ring has entries. */
 static void test_many_operations_at_once(void **state)
 {
     enum { OPS = 700 };
@@ -773,7 +777,7 @@ static void test_blocking_calls(void **state)
     assert_int_equal(rmdir(dir), 0);
 }
 
-/* ---- choice */
+/* ---- The choice of a backend */
 
 static const struct io_opts opts = {
     .entries = 64, .buffers = BUFFERS, .buffer_bytes = BUFFER_BYTES};
@@ -800,7 +804,8 @@ static void test_choice(void **state)
     assert_int_equal(mem_live_bytes(MEM_RT), 0);
 }
 
-/* In a child whose io_uring_setup() fails with `err`, as containers and old kernels have it. */
+/* Runs in a child process whose io_uring_setup() fails with `err`, as it does in containers and on
+ * old kernels. */
 static void check_refusal(int err, const char *remedy)
 {
     pid_t child = fork();
@@ -881,7 +886,7 @@ static scenario *const scenarios[] = {
     test_many_operations_at_once,  test_blocking_calls,
 };
 
-/* All in one io: a leftover of one scenario would disturb the next. */
+/* All scenarios share one io, so that anything left over from one would disturb the next. */
 static void test_all(void **state)
 {
     if (*state == NULL) skip();

@@ -1,4 +1,4 @@
-/* The simulated machine keeps exactly the promises of a real one, and no more. */
+/* Checks that the simulated machine gives exactly the guarantees of a real one, and no more. */
 #include "tests/sim/io_sim.h"
 
 #include <errno.h>
@@ -50,7 +50,7 @@ static void sync_dir(struct io *io, const char *path)
     assert_int_equal(io->ops->file_close(io, fd), 0);
 }
 
-/* ---- contents against a model: which values may each byte have after a crash? */
+/* ---- File contents after a crash, against a model of the values that each byte may have */
 
 #define FILE_BYTES 40000u
 
@@ -150,7 +150,7 @@ static void test_crash_keeps_what_was_synced(void **state)
     assert_int_equal(mem_live_bytes(MEM_TEST), 0);
 }
 
-/* A write under way may be there, partly there, or not; one that ended without a sync too. */
+/* After a crash, a write that was in flight or not yet synced may be complete, torn or missing. */
 static void test_writes_under_way_are_torn(void **state)
 {
     (void)state;
@@ -202,7 +202,7 @@ static void test_writes_under_way_are_torn(void **state)
     assert_int_equal(mem_live_bytes(MEM_TEST), 0);
 }
 
-/* ---- names */
+/* ---- File names */
 
 static bool exists(struct io *io, const char *path)
 {
@@ -239,7 +239,7 @@ static void test_names_need_their_directory_synced(void **state)
         sync_dir(io, "/");
         put(io, "d/old", 'o');
         sync_dir(io, "d");
-        put(io, "d/new", 'n'); /* Its contents are synced, but its name is not. */
+        put(io, "d/new", 'n'); /* The file's contents are synced, but its directory entry is not. */
         assert_int_equal(io->ops->file_rename(io, "d/new", "d//old"), 0);
         assert_int_equal(get(io, "d/old"), 'n');
         put(io, "./d/more", 'm');
@@ -354,7 +354,7 @@ static void test_completions_come_in_an_order_of_the_seed(void **state)
         assert_true(first[i] > 0);
 }
 
-/* One number for all that a seed leads to. */
+/* Returns a hash of everything that happens in a run with this seed. */
 static uint64_t fingerprint(uint64_t seed)
 {
     struct io_sim_opts opts = {.short_io = true};
@@ -428,7 +428,7 @@ static void test_nth_operation_fails(void **state)
     io_sim_free(sim);
 }
 
-/* After a failed sync the next one says "fine" and has saved nothing: as Linux does. */
+/* As on Linux, after a failed sync the next sync succeeds without having saved the lost pages. */
 static void test_failed_sync_loses_for_good(void **state)
 {
     (void)state;
@@ -608,7 +608,7 @@ static void test_flip_and_direct(void **state)
     assert_int_equal(mem_live_bytes(MEM_TEST), 0);
 }
 
-/* Ten thousand crashes of a disk with megabytes on it must be a matter of seconds. */
+/* Ten thousand crash copies of a disk that holds megabytes must take only seconds. */
 static void test_crash_copies_are_cheap(void **state)
 {
     (void)state;

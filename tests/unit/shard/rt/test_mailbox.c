@@ -1,5 +1,5 @@
-/* One producer, one consumer: nothing lost, nothing doubled, nothing out of order, at every place where
- * the ring wraps, and across threads (this program also runs under TSan). */
+/* Tests a mailbox with one producer and one consumer. No message may be lost, duplicated or
+ * reordered, wherever the ring wraps and across threads (this program also runs under TSan). */
 #include "shard/rt/mailbox.h"
 
 #include <pthread.h>
@@ -112,7 +112,8 @@ static void test_full_and_given_back(void **state)
     mailbox_free(m);
 }
 
-/* Whatever the steps of both sides: before the ring is empty, a producer without room is rung for. */
+/* However the two sides interleave, a producer that found the ring full must be woken before the
+ * ring is empty. */
 static void test_a_producer_without_room_is_rung_for(void **state)
 {
     (void)state;
@@ -140,7 +141,7 @@ static void test_a_producer_without_room_is_rung_for(void **state)
     mailbox_free(m);
 }
 
-/* ---- messages for which there need be no room */
+/* ---- Optional messages, which use only spare capacity */
 
 #define RING 4096u
 #define HEAD 8u
@@ -227,7 +228,8 @@ static void test_spare_to_the_byte(void **state)
     mailbox_free(m);
 }
 
-/* As answers are sent (node/dispatch/dispatch.c): half of the ring in credit, each a message of this size, and what is spare. */
+/* Optional messages must never take the space reserved for answers. As in node/dispatch/dispatch.c,
+ * half of the ring is reserved as credit for answers of a fixed size, and the rest is spare. */
 static void test_what_is_spare_is_nobodys_room(void **state)
 {
     (void)state;
@@ -269,7 +271,7 @@ struct pair {
     uint64_t sum;
 };
 
-/* Answers each message with its number; gives room back once per drain, as a shard does. */
+/* Answers each message with its number. Like a shard, it releases ring space once per drain. */
 static void *echo(void *arg)
 {
     struct pair *p = arg;
@@ -387,13 +389,13 @@ static void test_only_what_was_touched_is_used_and_it_goes_back(void **state)
     for (uint32_t i = 1; i < 8; i++)
         (void)send_and_take(m, i, 100000);
     mailbox_rest(m);
-    assert_true(is_resident(first)); /* The ring is still in use. */
+    assert_true(is_resident(first)); /* The ring is still in use, so its pages are kept. */
     uint8_t *last = mailbox_reserve(m, 100);
     push_filled(m, last, 8, 100);
     (void)mailbox_publish(m);
     mailbox_rest(m);
     mailbox_rest(m);
-    assert_true(is_resident(first)); /* One message is still unread. */
+    assert_true(is_resident(first)); /* One message is still unread, so the pages are kept. */
     void *got = NULL;
     size_t len = 0;
     assert_true(mailbox_next(m, &got, &len));

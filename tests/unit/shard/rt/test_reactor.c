@@ -1,5 +1,5 @@
-/* The loop: order of a turn and length of a sleep on simulated time; wakes between real threads over
- * both backends (this program also runs under TSan). */
+/* Tests the event loop: the order within a turn and the length of its sleep on simulated time, and
+ * wakes between real threads on both backends (this program also runs under TSan). */
 #include "shard/rt/reactor.h"
 
 #include <fcntl.h>
@@ -166,7 +166,8 @@ static void test_what_keeps_it_awake(void **state)
     assert_int_equal(slept_us(), 0);
     io_wake(stage->io);
     assert_int_equal(slept_us(), 0);
-    uint64_t slept = 0; /* The wheel may wake up early, at most once for each of its levels. */
+    /* The timer wheel may wake the reactor early, at most once for each of its levels. */
+    uint64_t slept = 0;
     for (uint32_t i = 0; i < 4 && slept < 50000; i++)
         slept += slept_us();
     assert_int_equal(slept, 50000);
@@ -177,7 +178,7 @@ static void test_what_keeps_it_awake(void **state)
     assert_int_equal(slept_us(), 300);
 }
 
-/* On simulated time nothing moves while it spins, so only what comes ends the spin. */
+/* Simulated time stands still while the reactor spins, so only an event can end the spin. */
 static void test_spins_while_answers_are_due(void **state)
 {
     (void)state;
@@ -241,7 +242,8 @@ static void test_the_token_is_free_in_sleep_only(void **state)
     stage->r.rest = (struct io_rest){.leave = spy_leave, .back = spy_back};
     reactor_turn(&stage->r, true);
     assert_int_equal(stage->r.sleeps, 1);
-    assert_int_equal(rests, 0); /* This reactor is not lendable. */
+    /* This reactor does not allow borrowing, so it has never released its token. */
+    assert_int_equal(rests, 0);
     stage->r.lendable = true;
     assert_false(reactor_try_take(&stage->r, TOKEN_FREE));
     reactor_turn(&stage->r, false);
@@ -252,7 +254,7 @@ static void test_the_token_is_free_in_sleep_only(void **state)
     assert_string_equal(stage->order, "PPP");
     reactor_turn(&stage->r, true);
     assert_int_equal(rests, 1);
-    /* It handles the work that was left for it while it slept. */
+    /* The reactor handles the work that was left for it while it slept. */
     assert_string_equal(stage->order, "PPPPB");
 }
 
@@ -332,7 +334,8 @@ static bool core_pending(void *ctx)
     return mailbox_pending(((struct core *)ctx)->in);
 }
 
-/* A reactor sleeps a second at most, which a busy machine takes as well. These sleep until they are woken. */
+/* A normal reactor sleeps for at most a second, which a busy machine can also cause. To expose a
+ * lost wake, these reactors sleep for a minute unless they are woken. */
 #define UNWOKEN_US INT64_C(60000000)
 static _Thread_local const struct io_ops *plain_ops;
 
@@ -374,7 +377,8 @@ static void *core_main(void *arg)
     return NULL;
 }
 
-/* One message at a time: each side sleeps between two. A wake that is lost costs a minute. */
+/* Exchanges one message at a time, so that each side sleeps between messages. A lost wake would
+ * stall the test for a minute. */
 static void ping_pong(enum io_kind kind)
 {
     static struct core core[2];

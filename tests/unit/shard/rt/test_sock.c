@@ -1,4 +1,4 @@
-/* Listening, connecting and naming, as the bind directive's addresses ask for. */
+/* Tests listening, connecting and socket names for the address forms of the `bind` setting. */
 #include "shard/rt/sock.h"
 
 #include <arpa/inet.h>
@@ -87,7 +87,8 @@ static void test_tcp_names(void **state)
     close(listener);
 }
 
-/* "*" and "::*" on one port: IPv6 must not take IPv4's. */
+/* Listening on "*" and "::*" with the same port works, because the IPv6 socket must not claim IPv4
+ * too. */
 static void test_any_address(void **state)
 {
     (void)state;
@@ -204,7 +205,7 @@ static void test_unix(void **state)
     snprintf(want, sizeof want, "%s:0", path);
     sock_local_name(listener, name, sizeof name);
     assert_string_equal(name, want);
-    /* Accept the connection with which that was probed. */
+    /* Accept the connection with which the second listen probed whether the path was in use. */
     int again = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
     assert_true(again >= 0);
     sock_peer_name(again, name, sizeof name);

@@ -1,4 +1,4 @@
-/* Budgets and fairness of background work, on a clock that only the tasks move. */
+/* Tests the budgets and fairness of background tasks, on a clock that only the tasks advance. */
 #include "shard/rt/task.h"
 
 #include <setjmp.h>
@@ -70,7 +70,8 @@ static void test_each_once_until_done(void **state)
     assert_int_equal(b.t.slice_ns_max, 20000);
 }
 
-/* Each takes all it is given: the total bounds the call, and the next one goes on with the others. */
+/* Every task uses its whole slice. The total budget limits each task_run() call, and the next call
+ * continues with the other tasks. */
 static void test_total_is_kept_and_nobody_starves(void **state)
 {
     (void)state;
@@ -92,7 +93,8 @@ static void test_total_is_kept_and_nobody_starves(void **state)
         assert_int_equal(w[i].budget_seen, TASK_SLICE_US);
     }
     w[0].takes_us = 0;
-    (void)task_run(&q, 30); /* With less than a slice left, the rest is the task's budget. */
+    /* If less than a slice of the total is left, the task gets only that remainder. */
+    (void)task_run(&q, 30);
     assert_int_equal(w[0].budget_seen, 30);
 }
 
@@ -107,7 +109,7 @@ static void test_tasks_wake_each_other(void **state)
     task_wake(&q, &a.t);
     task_wake(&q, &self.t);
     assert_true(task_run(&q, 200));
-    assert_int_equal(b.runs, 0); /* Its turn comes in the next call. */
+    assert_int_equal(b.runs, 0); /* The woken task runs only in the next task_run(). */
     assert_int_equal(self.runs, 1);
     assert_true(task_run(&q, 200));
     assert_int_equal(b.runs, 1);

@@ -1,4 +1,5 @@
-/* The wheel against a sorted list, over all levels, with jumps of years. */
+/* Compares the timer wheel with a sorted list, over all its levels and with clock jumps of
+ * years. */
 #include "shard/rt/timer.h"
 
 #include <setjmp.h>
@@ -139,7 +140,7 @@ static void on_count(struct timer *t)
 static void on_rearm_now(struct timer *t)
 {
     count++;
-    timer_arm(wheel, t, t->at_ms); /* Its time has already passed. */
+    timer_arm(wheel, t, t->at_ms); /* Re-arm the timer for a time that has already passed. */
 }
 
 static void on_rearm_periodic(struct timer *t)
@@ -167,8 +168,8 @@ static void test_passed_time_fires_at_the_next_advance(void **state)
     timer_wheel_free(wheel);
 }
 
-/* The clock jumps ahead by years: everything fires once, nothing is counted tick by tick; it steps
- * back: nothing fires, nothing is lost. */
+/* When the clock jumps ahead by years, every timer fires once, without stepping through each tick.
+ * When the clock goes back, nothing fires and nothing is lost. */
 static void test_jumps(void **state)
 {
     (void)state;

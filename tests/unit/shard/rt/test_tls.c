@@ -1,4 +1,5 @@
-/* Two sessions of TLS joined by buffers: handshake, bytes both ways, and everything that must not be let in. */
+/* Tests two TLS sessions connected through buffers: the handshake, data in both directions, and
+ * every case that must be refused. */
 #include "shard/rt/tls.h"
 
 #include <openssl/err.h>
@@ -194,7 +195,8 @@ static void test_names(void **state)
     certs_close(&certs);
 }
 
-/* The side that has to refuse says `why`, and the other one hears of it. */
+/* Expects a failed handshake. The refusing side must report `why`, and the other side must learn of
+ * the failure. */
 static void expect_refused(struct tls_context *client_context, struct tls_context *server_context,
                            bool by_server, const char *why)
 {
@@ -256,7 +258,7 @@ static void test_what_is_no_tls(void **state)
         assert_int_equal(server.rc, RC_INVALID);
         side_close(&server);
     }
-    /* A damaged byte anywhere in the client's first words or in what follows. */
+    /* Damage one random byte, in the ClientHello or in a later message. */
     for (uint32_t round = 0; round < draws_usual_or_full(20, 200); round++) {
         struct side client;
         struct side server;
@@ -317,7 +319,7 @@ static void test_files(void **state)
     f.ca_file = "/nowhere.pem";
     expect_no_context(&f, "/nowhere.pem");
     f = good;
-    f.ca_dir = "/nowhere"; /* A missing folder is tried with a CA file, and without one. */
+    f.ca_dir = "/nowhere"; /* A missing CA folder is an error both with and without a CA file. */
     expect_no_context(&f, "/nowhere");
     f.ca_file = NULL;
     expect_no_context(&f, "tls-ca-cert-dir /nowhere: No such file or directory");

@@ -1,4 +1,4 @@
-/* Scripts and the replies of redis-server 7.0.15 to them. */
+/* Test cases that pair a script with the reply of redis-server 7.0.15. */
 #ifndef MOON_TESTS_SCRIPT_CASES_H
 #define MOON_TESTS_SCRIPT_CASES_H
 
@@ -9,7 +9,7 @@ struct case_of_redis {
     size_t len;
 };
 
-/* The sign of a NaN that arithmetic makes is the processor's choice, in Redis too. */
+/* The sign of a computed NaN depends on the processor, in Redis too. */
 #ifdef __x86_64__
 #define NAN_REPLY "$4\r\n-nan\r\n"
 #define NAN_FIRST_BYTE "\377"
@@ -18,7 +18,7 @@ struct case_of_redis {
 #define NAN_FIRST_BYTE "\177"
 #endif
 
-/* An error ends where Redis adds the script's name. */
+/* An expected error is written only up to the point where Redis appends the script's name. */
 #define CASE(script, reply)                                                                        \
     {                                                                                              \
         script, reply, sizeof(reply) - 1                                                           \

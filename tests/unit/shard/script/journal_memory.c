@@ -1,2 +1,2 @@
-/* The log in memory that tests of commands use, with its checks. */
+/* Reuses the in-memory WAL of the command tests, with its checks. */
 #include "tests/unit/shard/cmd/journal_memory.c"

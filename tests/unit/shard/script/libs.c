@@ -3,6 +3,7 @@
 #include "shard/base/assert.h"
 #include "shard/script/script_priv.h"
 
+/* As in Redis, tables nested deeper than 16 levels are packed as nil. */
 static const char checks[] =
     "local kind, s = ...\n"
     "local function is_deeper(value, levels)\n"
@@ -12,7 +13,7 @@ static const char checks[] =
     "    if is_deeper(k, levels - 1) or is_deeper(v, levels - 1) then return true end\n"
     "  end\n"
     "end\n"
-    "local function pack(...)\n" /* As in Redis, tables below 16 levels are packed as nil. */
+    "local function pack(...)\n"
     "  local text = cmsgpack.pack(...)\n"
     "  assert(not is_deeper({...}, 17))\n"
     "  return text\n"
@@ -39,8 +40,8 @@ static const char checks[] =
     "return true\n";
 
 static struct script fuzzed;
-/* Its time is over when the clock is read first, which is after a fixed amount of work. It runs in
- * a workspace, because only there a late script is ended. */
+/* A script run that times out at its first reading of the clock, which comes after a fixed amount
+ * of work. It runs in a workspace, because only there is an overdue script killed. */
 static struct run out_of_time = {.limit_ns = 1, .scope = {.data = (const uint8_t *)"w", .len = 1}};
 
 static int set_up(lua_State *l)

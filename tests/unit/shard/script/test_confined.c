@@ -1,4 +1,5 @@
-/* The proof that a script keeps to its declared keys: it holds for the usual forms, and for no script that can leave them. */
+/* Tests the static proof that a script accesses only its declared keys. The proof must succeed for
+ * the usual forms, and fail for every script that can access other keys. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -97,7 +98,8 @@ static void test_no_way_out_is_proved(void **state)
     judge(scripts, COUNT_OF(scripts), false);
 }
 
-/* The compiler has accepted what it gets; but nothing may be read out of bounds whatever that is. */
+/* In the node the analysis sees only scripts that compile, but it must stay within bounds on any
+ * text. */
 static void test_any_text_is_read_within_bounds(void **state)
 {
     static const char text[] =

@@ -1,4 +1,4 @@
-/* Operations on 32 bits, beside Redis's. */
+/* Compares Lua's `bit` library (32-bit operations) with Redis's. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,4 +1,4 @@
-/* JSON of scripts, beside what Redis makes of it. */
+/* Compares Lua's cjson library with Redis's. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

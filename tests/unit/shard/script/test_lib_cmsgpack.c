@@ -1,4 +1,4 @@
-/* MessagePack of scripts, beside Redis's. */
+/* Compares Lua's cmsgpack library with Redis's. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,4 +1,4 @@
-/* Bytes by a format, beside Redis's. */
+/* Compares Lua's struct library with Redis's. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,4 +1,4 @@
-/* Numbers, texts, tables, patterns and errors of Lua 5.1, as redis-server has them. */
+/* Compares Lua 5.1's numbers, strings, tables, patterns and errors with those of redis-server. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,5 +1,6 @@
-/* Scripts over two commands of this test: REPLY, whose reply is its argument, and ARGS, which shows what it was given. So every
- * reply there can be is converted, and every allocation of Lua fails once. */
+/* Tests scripts with two test commands: REPLY returns its argument as the raw reply, and ARGS shows
+ * the arguments that it got. This covers the conversion of every kind of reply, and the failure of
+ * every Lua allocation. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -63,7 +64,7 @@ static const char *refuse_no_keys(const struct request *rq, uint16_t *slot)
     return NULL;
 }
 
-/* Scripts that take long are ended at once, as if the node stopped. */
+/* Kills a long-running script at once unless it has written, as if the node were stopping. */
 static bool end_it(bool wrote)
 {
     return !wrote;
@@ -167,7 +168,8 @@ static void test_bounds(void **state)
         run(f, "EVAL", "local function g() return 1 + g() end return g()", "0");
     assert_non_null(memmem(deep_call.data, deep_call.len, "stack overflow", 14));
     lua_gc(f->shard.script->lua, LUA_GCCOLLECT);
-    script__bytes_max = 64u << 20; /* A lower limit gives the same result sooner. */
+    /* Lower the memory limit, so that the script reaches it sooner. */
+    script__bytes_max = 64u << 20;
     struct bytes oom = run(f, "EVAL", "local s = 'x' while true do s = s .. s end", "0");
     assert_true(bytes_equal(oom, BYTES_LIT("-" NOT_ENOUGH_MEMORY "\r\n")));
     oom = run(f, "EVAL", "local t = {} while true do t[#t + 1] = ('x'):rep(100000) .. #t end", "0");
@@ -189,7 +191,8 @@ static void test_too_long(void **state)
         "while true do pcall(redis.call, 'reply', ':1\\r\\n') end",
         "local t = setmetatable({}, {__index = function(t, k) return t[k + 1] end}) while true do "
         "pcall(function() return t[1] end) end",
-        /* C functions count no instructions of Lua. */
+        /* These scripts spend their time in C functions, where Lua's instruction count does not
+         * advance. */
         "return string.find(('a'):rep(60), ('a*'):rep(20) .. 'b')",
         "return string.match(('a'):rep(60), ('a-'):rep(20) .. 'b')",
         "return string.gsub(('a'):rep(60), ('a?'):rep(60) .. 'b', '')",
@@ -279,7 +282,7 @@ static void test_nothing_is_left_behind(void **state)
         if (!bytes_equal(got, BYTES_LIT("*6\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n")))
             fail_msg("%s: %.*s", tries[i], (int)got.len, (const char *)got.data);
     }
-    /* Bytecode is not text. */
+    /* loadstring() accepts only source text, not bytecode. */
     struct bytes got = run(f, "EVAL", "return loadstring('\\27Lua')", "0");
     assert_true(bytes_equal(got, BYTES_LIT("$-1\r\n")));
     got = run(f, "EVAL", "\033Lua", "0");
@@ -290,7 +293,7 @@ static void test_nothing_is_left_behind(void **state)
 static void test_sha1(void **state)
 {
     (void)state;
-    /* FIPS 180 examples, and every length around a block's end beside each other. */
+    /* These are the examples of FIPS 180. */
     char sha[SHA1_TEXT];
     sha1_text(BYTES_LIT("abc"), sha);
     assert_memory_equal(sha, "a9993e364706816aba3e25717850c26c9cd0d89d", SHA1_TEXT);
@@ -308,7 +311,7 @@ static void test_names_of_scripts(void **state)
     expect(f, ":1\r\n", "EVALSHA", "E0E1F9FABFC9D4800C877A703B823AC0578FF8DB", "0");
     expect(f, "*2\r\n:1\r\n:0\r\n", "SCRIPT", "EXISTS", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db",
            "x");
-    /* More than are kept: what was loaded stays. */
+    /* Run more scripts than the cache keeps. A script added by SCRIPT LOAD must survive that. */
     char text[64];
     for (uint32_t i = 0; i < 2 * SCRIPT_FUNCTIONS_MAX; i++) {
         (void)snprintf(text, sizeof text, "return %u", i + 2);
@@ -357,12 +360,13 @@ static bool is_oom(struct bytes got)
     return bytes_equal(got, BYTES_LIT("-" NOT_ENOUGH_MEMORY "\r\n"));
 }
 
-/* Runs it; true: it was refused for want of memory. Whatever it met, the next script is well. */
+/* Runs the `busy` script, and returns true if it was refused for lack of memory. Whatever happens
+ * to it, the next script must work. */
 static bool run_busy(void)
 {
     struct bytes got = run(f, "EVAL", busy, "1", "k", "a");
     bool refused = is_oom(got);
-    /* Caught by the script's own pcall. */
+    /* The script's own pcall may have caught the error. */
     bool caught = got.data[0] == '*' && memmem(got.data, got.len, "not enough memory", 17) != NULL;
     if (!refused && !caught && !bytes_equal(got, buf_bytes(&right_reply)))
         fail_msg("%.*s", (int)got.len, (const char *)got.data);
@@ -374,7 +378,8 @@ static void expect_well(void)
     expect(f, "*2\r\n$1\r\nk\r\n$1\r\nb\r\n", "EVAL", "return {KEYS[1], ARGV[1]}", "1", "k", "b");
 }
 
-/* Each allocation fails once: Lua collects and tries again, but not for a state's first block. */
+/* Each allocation fails once. Lua then collects garbage and retries, except for the first block of
+ * a new state. */
 static void test_every_allocation_fails(void **state)
 {
     (void)state;
@@ -394,7 +399,8 @@ static void test_every_allocation_fails(void **state)
     buf_free(&right_reply);
 }
 
-/* Memory ends at any point and stays at its end: while a state is made, a script compiled, run, answered. */
+/* From any point on, all allocations fail: while the Lua state is created, or while a script is
+ * compiled, run or answered. */
 static void test_memory_ends_anywhere(void **state)
 {
     (void)state;

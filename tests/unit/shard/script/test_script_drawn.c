@@ -1,4 +1,5 @@
-/* The fuzz target of the scripts' libraries with drawn inputs of a fixed seed, so that every run of the tests has some. */
+/* Runs the fuzz target of the script libraries on random inputs from a fixed seed, so that every
+ * test run includes some fuzzing. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -19,7 +19,7 @@ struct run {
     uint32_t value[FIELDS]; /* the model of the hash */
     uint64_t count;
     struct rng rng;
-    uint32_t fields; /* the number of distinct fields to draw from */
+    uint32_t fields; /* the number of distinct fields to pick from */
     uint32_t fail_one_in;
 };
 
@@ -103,7 +103,8 @@ static void run_model(uint64_t seed, uint32_t limits, uint32_t fields, size_t ke
     memset(run.value, 0xff, sizeof run.value);
     run.r = hash_try_new(bytes_view(key, key_len), seed % 2 == 0 ? -1 : 12345);
     assert_non_null(run.r);
-    /* Many fields grow and shrink once, in the long form twice; a few need less for it. */
+    /* The hash grows and shrinks once, or twice in the long form. With few fields, shorter phases
+     * are enough. */
     const uint32_t phase = fields < FIELDS ? draws_of(1000) : 1000;
     const uint32_t look = draws_usual_or_full(333, 101);
     for (uint32_t i = 0; i < phase * draws_usual_or_full(2, 4); i++) {
@@ -204,7 +205,7 @@ static void test_ten_small_fields_stay_small(void **state)
         field[6] = value[8] = (uint8_t)('0' + n);
         assert_int_equal(hash_set(&r, bytes_view(field, 7), bytes_view(value, 9)), HASH_ADDED);
     }
-    /* With the table's 14 or 15 bytes per key. */
+    /* The 15 bytes are the keyspace table's overhead per key, which is 14 or 15. */
     assert_true(value_bytes(r) + 15 <= 250);
     record_free(r);
 }

@@ -219,7 +219,7 @@ static void test_encoding_by_bytes(void **state)
     limits_set(0);
     uint8_t text[8192] = {0};
     struct bytes element = bytes_view(text, 100); /* Each element takes 103 bytes as an entry. */
-    /* Redis: 7 bytes around the entries, and the new element counts by its length alone. */
+    /* Redis counts 7 bytes of listpack overhead, and counts the new element by its length alone. */
     uint32_t most = (8192 - 7 - 100) / 103 + 1;
     struct record *r = with_elements(most, element);
     assert_string_equal(value_encoding_name(r), "listpack");

@@ -1,5 +1,5 @@
-/* Records against a plain copy of what they should hold, through every change of layout, with and
- * without memory. */
+/* Compares key records with a plain copy of their expected contents, through every change of
+ * layout, with and without allocation failures. */
 #include "shard/types/record.h"
 
 #include <setjmp.h>
@@ -27,7 +27,7 @@ static void fill(struct rng *rng, uint8_t *to, size_t len)
         to[i] = (uint8_t)rng_next(rng);
 }
 
-/* Lengths around every limit of the layout more often than elsewhere. */
+/* Picks a random length, with extra weight near the limits of the record layout. */
 static size_t pick_len(struct rng *rng, size_t max)
 {
     static const size_t edges[] = {0,   1,   8,   16,   17,   44,   255, 256,
@@ -66,7 +66,8 @@ static struct record *make(struct rng *rng, struct shadow *s)
     return r;
 }
 
-/* One random change to record and shadow alike; false: it found no memory, and neither changed. */
+/* Applies one random change to both the record and its shadow. Returns false if an allocation
+ * failed, in which case neither changed. */
 static bool change(struct rng *rng, struct record **r, struct shadow *s)
 {
     struct shadow n = *s;
@@ -143,7 +144,7 @@ static void test_every_failure_changes_nothing(void **state)
     assert_true(failures > draws_of(2000));
 }
 
-/* The sizes that the memory per key depends on. */
+/* Pins the record sizes that determine the memory per key. */
 static void test_sizes(void **state)
 {
     (void)state;

@@ -17,8 +17,8 @@ struct run {
     bool there[MEMBERS]; /* the model of the set */
     uint64_t count;
     struct rng rng;
-    uint32_t members; /* the number of distinct members to draw from */
-    bool integers;    /* whether only integers are drawn */
+    uint32_t members; /* the number of distinct members to pick from */
+    bool integers;    /* whether only integers are picked */
     uint32_t fail_one_in;
 };
 
@@ -100,7 +100,7 @@ static void run_model(uint64_t seed, uint32_t limits, uint32_t members, bool int
     run.r = set_try_new(BYTES_LIT("a key"), text_of(integers ? 2 : 3, text), 1,
                         seed % 2 == 0 ? -1 : 99);
     assert_non_null(run.r);
-    /* A few members are all there, and gone again, long before. */
+    /* With few members, fewer steps are enough to add all of them and remove them again. */
     const uint32_t steps = members < MEMBERS ? draws_of(3000) : 3000;
     for (uint32_t i = 0; i < steps; i++) {
         uint32_t n = (uint32_t)rng_below(&run.rng, members),

@@ -19,11 +19,11 @@ enum op { INTER, UNION, DIFF, OPS };
 struct model {
     struct record *sets[SETS_MAX];
     bool has[SETS_MAX][MEMBERS];
-    uint32_t members; /* the number of distinct members to draw from */
+    uint32_t members; /* the number of distinct members to pick from */
     struct rng rng;
 };
 
-/* Members of one kind every fourth time: sets of integers stay intsets. */
+/* Picks a random member. If `integers` is set it is an integer, so that the set stays an intset. */
 static uint32_t draw(struct model *m, bool integers)
 {
     uint32_t n = (uint32_t)rng_below(&m->rng, m->members);
@@ -43,7 +43,7 @@ static void fill(struct model *m, uint32_t i, uint32_t draws)
     }
 }
 
-/* Sets of all sizes. */
+/* Builds a model with sets of all sizes. */
 static struct model *model_new(uint64_t seed, uint32_t members)
 {
     static const uint32_t draws[] = {1, 3, 10, 60, 200, 800, 3000};
@@ -64,7 +64,7 @@ static void model_free(struct model *m)
     assert_int_equal(mem_live_bytes(MEM_EXEC), 0);
 }
 
-/* A choice of sets, absent ones and repetitions among them. */
+/* A random list of input sets, which may include missing keys and repeats. */
 struct choice {
     uint32_t count;
     int32_t index[SETS_MAX]; /* -1 stands for a missing key. */
@@ -139,7 +139,7 @@ static uint32_t expect_op(struct model *m, struct choice c, enum op op)
     return total;
 }
 
-/* The sink says when it has enough: SINTERCARD … LIMIT. */
+/* Checks that the operation stops when the sink has enough members, as for SINTERCARD … LIMIT. */
 static void expect_limit(struct model *m, struct choice c, enum op op, uint32_t total)
 {
     static struct told t;
@@ -162,7 +162,8 @@ static void expect_each(const struct model *m, const struct choice *c)
     }
 }
 
-/* By way of members as they come: each where the first set has it. */
+/* State for checking that members arrive in input order: each at its position in the first set that
+ * contains it. */
 struct in_order {
     const struct choice *c;
     uint32_t set, total;
@@ -230,7 +231,8 @@ static void test_against_arrays(void **state)
     assert_in_range(in_order, draws_of(100), draws_of(400)); /* Both methods must have been used. */
 }
 
-/* Where many sets are gathered any allocation may fail, and then nothing was told. */
+/* When many sets are gathered, any allocation may fail. The sink must then have received
+ * nothing. */
 static void expect_survives(struct model *m, const struct choice *c, enum op op)
 {
     static struct told t;
@@ -268,7 +270,7 @@ static void test_no_memory(void **state)
     model_free(m);
 }
 
-/* ---- which way Redis goes, and what encoding comes of it */
+/* ---- Redis's choice of algorithm, and the resulting encoding */
 
 static struct record *of_integers(uint32_t count)
 {
@@ -284,11 +286,13 @@ static void test_difference_as_a_copy(void **state)
 {
     (void)state;
     struct record *ten = of_integers(10), *one = of_integers(1), *five = of_integers(5);
-    const struct record *few[] = {ten, one, one, one};        /* 40 / 2 > 13 */
-    const struct record *equal[] = {ten, five, NULL, five};   /* 30 / 2 < 20 */
-    const struct record *again[] = {ten, one, one, one, ten}; /* empty */
+    const struct record *few[] = {ten, one, one, one};      /* Copying is cheaper: 40 / 2 > 13. */
+    const struct record *equal[] = {ten, five, NULL, five}; /* Probing is cheaper: 30 / 2 < 20. */
+    /* The first set recurs, so the result is empty. */
+    const struct record *again[] = {ten, one, one, one, ten};
     const struct record *none[] = {NULL, one};
-    const struct record *half[] = {one, NULL, NULL}; /* 1 / 2 = 0, not over 1 */
+    /* Copying is not cheaper: 1 / 2 = 0, which is not over 1. */
+    const struct record *half[] = {one, NULL, NULL};
     assert_true(set_diff_is_copy(few, 4));
     assert_false(set_diff_is_copy(equal, 4));
     assert_false(set_diff_is_copy(again, 5));
@@ -367,7 +371,7 @@ static void test_new_result(void **state)
     assert_all_freed();
 }
 
-/* Members that are asked of sets of every encoding, and added to them. */
+/* Members read from one set are looked up in, and added to, sets of every encoding. */
 static void test_members_on_their_way(void **state)
 {
     (void)state;

@@ -28,7 +28,8 @@ static void assert_freed(struct gather *g)
     assert_int_equal(mem_live_bytes(MEM_EXEC), 0);
 }
 
-/* Hashes that share what the index looks at first, or all of it, or nothing. */
+/* Returns a normal hash (how = 0), one whose low bits, which the index uses first, all collide (1),
+ * or a constant (2). */
 static uint64_t hash_of(struct bytes member, int how)
 {
     uint64_t hash = hash_bytes(member);
@@ -163,7 +164,7 @@ static void test_infinities_and_zeros(void **state)
     assert_freed(&g);
 }
 
-/* One of the next allocations fails: the call says so and nothing of it shows. */
+/* Each allocation fails in turn. The call must report the failure and leave no partial change. */
 static void test_no_memory(void **state)
 {
     (void)state;

@@ -1,4 +1,5 @@
-/* Strings against a plain byte array; encodings as Redis names them. */
+/* Compares string values with a plain byte array, and their encodings with Redis's names for
+ * them. */
 #include "shard/types/str.h"
 
 #include <setjmp.h>
@@ -187,7 +188,8 @@ static void test_encoding_of_set(void **state)
     }
 }
 
-/* SET of the same size neither allocates nor moves, and keeps the LRU stamp in any case. */
+/* Overwriting a value with one of the same size neither allocates nor moves the record. Any
+ * overwrite keeps the LRU stamp. */
 static void test_set_in_place(void **state)
 {
     (void)state;
@@ -225,7 +227,8 @@ static void test_set_over_another_type(void **state)
     assert_int_equal(mem_live_bytes(MEM_DATA), before);
 }
 
-/* The key leaves no room inline, the 8 bytes of an integer stay there all the same. */
+/* A long key leaves no room for an inline value, but the 8 bytes of an integer are still stored
+ * inline. */
 static void test_long_keys(void **state)
 {
     (void)state;

@@ -11,7 +11,7 @@
 #define MOST 3000u
 #define PAIRS_MAX 4u
 
-/* The model: entries in order; what stands in each follows from its number. */
+/* The model is an ordered array of entries. Each entry's fields are derived from its number. */
 struct entry {
     struct stream_id id;
     uint32_t n;
@@ -206,7 +206,8 @@ static struct stream_consumer *consumer(struct stream *s, struct stream_group *g
     return k != NULL ? k : stream_consumer_try_new(s, g, bytes_of(name), 5);
 }
 
-/* Gives, moves and acknowledges at random; who has what is kept in an array. */
+/* Delivers, reassigns and acknowledges entries at random. An array records which consumer owns each
+ * pending entry. */
 static void test_pending_against_an_array(void **state)
 {
     (void)state;
@@ -286,15 +287,20 @@ static void test_nodes_come_back(void **state)
     finish(run);
 }
 
-/* Logs hold such bytes (docs/internals/formats/journal.md): never to be edited. */
+/* Existing WALs contain nodes with these bytes (docs/internals/formats/journal.md), so never edit
+ * them. */
 static void test_bytes_of_a_log(void **state)
 {
     (void)state;
     static const uint8_t bytes[] =
-        "\x01\x01\x81\x61\x02\x00\x01"                                      /* a */
-        "\x03\x01\x00\x01\x00\x01\x81\x78\x02\x04\x01"                      /* 5-7, deleted */
-        "\x02\x01\x00\x01\x01\x01\x07\x01\x04\x01"                          /* 5-8: a 7 */
-        "\x00\x01\x05\x01\x00\x01\x01\x01\x81\x62\x02\x81\x63\x02\x06\x01"; /* 10-7: b c */
+        /* the node's field name, "a" */
+        "\x01\x01\x81\x61\x02\x00\x01"
+        /* entry 5-7, deleted */
+        "\x03\x01\x00\x01\x00\x01\x81\x78\x02\x04\x01"
+        /* entry 5-8, with a = 7 */
+        "\x02\x01\x00\x01\x01\x01\x07\x01\x04\x01"
+        /* entry 10-7, with b = c */
+        "\x00\x01\x05\x01\x00\x01\x01\x01\x81\x62\x02\x81\x63\x02\x06\x01";
     struct stream_node n = {.first = {.ms = 5, .seq = 7},
                             .live = 2,
                             .dead = 1,
@@ -318,7 +324,7 @@ static void test_bytes_of_a_log(void **state)
     assert_all_freed();
 }
 
-/* One element, or one number, is wrong. */
+/* A node in which one element or one number is wrong must be refused. */
 static void test_broken_nodes_are_refused(void **state)
 {
     (void)state;

@@ -14,7 +14,7 @@
 #include "shard/types/zset.h"
 #include "tests/unit/shard/types/texts.h"
 
-/* A value of `count` elements, put in from either side. */
+/* Builds a value of `count` elements, inserted forwards or backwards. */
 static struct record *build(enum value_type t, uint32_t count, bool backwards)
 {
     static uint8_t text[TEXT_MAX], other[TEXT_MAX];

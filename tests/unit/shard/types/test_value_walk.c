@@ -1,5 +1,5 @@
-/* A walk sees each element once, as it was when it began, whatever is added, changed and removed meanwhile; and the next walk does,
- * too. */
+/* A snapshot walk of a value sees each element once, as it was when the walk began, whatever is
+ * added, changed or removed meanwhile. So does the walk after it. */
 #include "shard/types/value_walk.h"
 
 #include <setjmp.h>

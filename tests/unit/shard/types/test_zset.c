@@ -14,7 +14,7 @@
 
 #define MEMBERS 600u
 
-/* The model: members in order, and where each is (or not). */
+/* The model: the members in sorted order, and each member's position if it is present. */
 struct entry {
     double score;
     uint32_t n;
@@ -231,7 +231,8 @@ static void run_model(uint64_t seed, uint32_t limits, uint32_t members, uint32_t
     rng_seed(&run.rng, seed);
     run.r = zset_try_new(BYTES_LIT("a key"), seed % 2 == 0 ? -1 : 99);
     assert_non_null(run.r);
-    /* A few members are all there, and gone again, long before; some allocations are rare. */
+    /* With few members, fewer steps are enough to add and remove them all. Runs with allocation
+     * failures need all steps, because some allocations are rare. */
     const uint32_t steps = members < MEMBERS && fail_one_in == 0 ? draws_of(2500) : 2500;
     const uint32_t look = fail_one_in == 0 ? draws_usual_or_full(601, 151) : 151;
     for (uint32_t i = 0; i < steps; i++) {
@@ -246,7 +247,8 @@ static void run_model(uint64_t seed, uint32_t limits, uint32_t members, uint32_t
     limits_set(0);
 }
 
-/* One member "m" of score 5, in either encoding; then zset_update() of it. */
+/* Creates a sorted set with the one member "m" of score 5, in either encoding, and checks the
+ * result of zset_update() on it. */
 static void expect_update(bool full, const char *member, uint32_t how, double score,
                           enum zset_result result, double after)
 {

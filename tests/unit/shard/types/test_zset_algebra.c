@@ -97,7 +97,7 @@ static void choose(struct model *m, struct choice *c)
     }
 }
 
-/* ---- as Redis does it, member by member */
+/* ---- A reference that works as Redis does, member by member */
 
 static double redis_aggregate(double target, double score, enum zset_aggregate how)
 {
@@ -112,7 +112,8 @@ static uint64_t len_of(const struct model *m, const struct choice *c, uint32_t i
     return c->index[i] < 0 ? 0 : m->len[c->index[i]];
 }
 
-/* Places of sources from the smallest up; equal ones as they were given. */
+/* Orders the sources' indexes from the smallest source up. Sources of equal size keep their given
+ * order. */
 static void order_of(const struct model *m, const struct choice *c, uint32_t order[SOURCES_MAX])
 {
     for (uint32_t i = 0; i < c->count; i++) {
@@ -145,7 +146,7 @@ static bool wanted(const struct model *m, const struct choice *c, enum op op, ui
     return op == UNION ? in > 0 : in == c->count;
 }
 
-/* ---- */
+/* ---- Tests */
 
 static bool run_op(enum op op, struct choice c, struct gather *out)
 {
@@ -286,7 +287,8 @@ static void test_what_is_no_number(void **state)
             gather_free(&g);
         }
     }
-    /* 0 times infinity: 0 where it begins; a sum that it is added to becomes 0, but for unions. */
+    /* 0 times infinity is NaN. In the first source that counts as 0. In a later source it makes the
+     * whole sum 0, except in a union. */
     struct gather g;
     struct zset_source first[] = {{inf, 0, 0}, {five, 1, 0}},
                        second[] = {{five, 1, 0}, {inf, 0, 0}};

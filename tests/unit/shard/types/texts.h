@@ -1,4 +1,5 @@
-/* Shared by the tests of this room: elements that stand for numbers, and limits that are put back. */
+/* Shared by the tests of this folder: test elements derived from numbers, and presets of the
+ * encoding limits. */
 #ifndef MOON_TESTS_TYPES_TEXTS_H
 #define MOON_TESTS_TYPES_TEXTS_H
 
@@ -7,22 +8,22 @@
 #include "shard/types/value.h"
 
 #define TEXT_MAX 4200
-/* The text of n: integers of all widths, short and long strings, binary, one empty (n == 1); written
- * into out or static. Different numbers have different texts. */
+/* Returns a distinct text for each n: integers of all widths, short and long strings, binary data,
+ * and the empty string for n == 1. The text is in `out` or is static. */
 struct bytes text_of(uint32_t n, uint8_t out[TEXT_MAX]);
-/* The number that has this text; fails the test if there is none below `count`. */
+/* The inverse of text_of(). Fails the test if no number below `count` has this text. */
 uint32_t number_of(struct bytes text, uint32_t count);
 
-/* Thresholds by name of a test case: 0 usual, 1 tiny, 2 none packed, 3 large. */
+/* Selects a preset of the encoding thresholds: 0 default, 1 tiny, 2 never packed, 3 large. */
 #define LIMITS_COUNT 4
 void limits_set(uint32_t which);
 
-/* Arms the failure of one of the next allocations, one time in `one_in` (0: never). */
+/* With a chance of one in `one_in` (0: never), makes one of the next allocations fail. */
 bool arm_fault(struct rng *rng, uint32_t one_in);
-/* Ends it: an operation may have failed only if it fired. */
+/* Ends arm_fault(), and checks that the operation failed only if the fault fired. */
 void disarm_fault(bool armed, bool ok);
 
-/* Nothing of MEM_DATA or MEM_TABLE is live. */
+/* Checks that no MEM_DATA or MEM_TABLE memory is still allocated. */
 void assert_all_freed(void);
 
 #endif

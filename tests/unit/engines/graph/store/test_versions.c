@@ -1,4 +1,5 @@
-/* Random statements, some rolled back, beside readers of older versions and a replica that gets the effects. */
+/* Runs random graph statements, some of them rolled back, while readers use older versions and a
+ * replica applies the effects. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,4 +1,5 @@
-/* Random documents put, changed and removed, beside arrays that are looked through for every question. */
+/* Adds, changes and removes random documents, and compares every query with a linear scan of plain
+ * arrays. */
 #include "engines/search/field/field.h"
 
 #include <ctype.h>
@@ -18,7 +19,8 @@
 
 enum { DOCS = 3 * WINDOW_DOCS + 100, ROUNDS = 30, CHANGES = 2000 };
 
-/* All documents of a part, window after window, as a query takes them. */
+/* Marks in `found` all documents that match a query part. It reads them one window of documents at
+ * a time, as a query does. */
 static void take(struct part *p, bool *found)
 {
     memset(found, 0, DOCS * sizeof *found);
@@ -117,7 +119,7 @@ static void test_numbers(void **state)
     numbers_free(n);
 }
 
-/* ---- places */
+/* ---- Geographic points */
 
 static void test_places(void **state)
 {

@@ -76,7 +76,7 @@ static void test_passages(void **state)
     expect_shown(value, WORD("w1"), &how, "<b>w1</b> w2 w3|");
     expect_shown(value, WORD("w99"), &how, "w97 w98 <b>w99</b>|");
     expect_shown("nothing here", WORD("w99"), &how, "nothing here");
-    /* Words that stand together outrank words that come first. */
+    /* A passage in which the query's words are adjacent outranks an earlier passage. */
     struct text_term both = {.how = TEXT_PHRASE, .text = BYTES_LIT("running w50"), .fields = 1};
     how.passages = 1;
     expect_shown(value, &both, &how, "w49 <b>w50</b> <b>Running</b> fast, 51|");

@@ -1,4 +1,5 @@
-/* Words in order and patterns over them, beside a sorted array and plain definitions. */
+/* Tests ordered iteration and pattern matching in the lexicon, against a sorted array and simple
+ * reference matchers. */
 #include "engines/search/text/lexicon.h"
 
 #include <setjmp.h>
@@ -24,7 +25,8 @@ static struct bytes text_of(const struct entry *e)
     return bytes_view(e->text, e->len);
 }
 
-/* Few letters, so that words share starts; some of two bytes. */
+/* Generates a random word from a small alphabet, so that words share prefixes. Some letters take
+ * two bytes. */
 static struct entry draw(struct rng *rng)
 {
     static const char *const letters[] = {"a", "b", "c", "é", "ß", "\xff", "\x01"};
@@ -114,7 +116,7 @@ static void test_order(void **state)
     assert_int_equal(mem_live_bytes(MEM_ENGINE), 0);
 }
 
-/* ---- fuzzy words: distances of characters, by the whole table */
+/* ---- Fuzzy matching, against an edit distance over characters computed with the full table */
 
 static uint32_t split(const struct entry *e, uint32_t *out)
 {

@@ -1,4 +1,5 @@
-/* Random documents, questions and removals, beside a reference that reads every document for every question. */
+/* Adds, queries and removes random documents, and compares with a reference that reads every
+ * document for every query. */
 #include "engines/search/text/text.h"
 
 #include <libstemmer.h>
@@ -41,7 +42,7 @@ struct world {
     struct sb_stemmer *stemmer;
 };
 
-/* A term as the question means it. */
+/* One term that a query word expands to: a literal word or a stem. */
 struct meant {
     bool is_stem;
     char text[WORD_BYTES_MAX + 1];
@@ -65,7 +66,8 @@ static bool same_word(struct world *w, const struct meant *m, const char *word, 
     return stems && strcmp(stem, word) != 0 && strcmp(stem, m->text) == 0;
 }
 
-/* How often, weighed; bits of the fields that have it. */
+/* Returns the term's weighted frequency in the document, and sets a bit in *in_out for each field
+ * that contains it. */
 static uint32_t frequency(struct world *w, const struct document *d, const struct meant *m,
                           uint64_t *in_out)
 {
@@ -248,7 +250,7 @@ static void reference(struct world *w, const struct text_term *q, double *scores
     mem_free(MEM_TEST, tfs, w->count * sizeof *tfs);
 }
 
-/* ---- what is tested */
+/* ---- The index under test */
 
 static struct world *world_new(uint32_t shards)
 {
@@ -279,7 +281,7 @@ static void world_free(struct world *w)
     mem_free(MEM_TEST, w, sizeof *w);
 }
 
-/* Few words are common, most are rare. */
+/* Picks a random word, such that a few words are common and most are rare. */
 static const char *draw_word(struct rng *rng)
 {
     uint32_t n = COUNT_OF(vocabulary);
@@ -422,7 +424,8 @@ static void test_random(void **state)
     assert_int_equal(mem_live_bytes(MEM_ENGINE), 0);
 }
 
-/* So many words that a pattern takes several steps: together they count what one does. */
+/* With this many words, expanding a pattern takes several steps. The steps together must count the
+ * same as a single call. */
 static void test_steps(void **state)
 {
     (void)state;
@@ -459,7 +462,8 @@ static void test_steps(void **state)
     text_free(t);
 }
 
-/* A query that pauses sees what it saw at first, whatever is removed and cleared away meanwhile, and holds up nothing else. */
+/* A paused query keeps its original view, whatever is removed and cleaned up meanwhile. It must not
+ * block other work. */
 static void test_pauses(void **state)
 {
     (void)state;
@@ -496,7 +500,7 @@ static void test_pauses(void **state)
     text_free(t);
 }
 
-/* Words come and go: nothing is left of them. */
+/* After documents are added and removed again, their memory must be freed. */
 static void test_memory_comes_back(void **state)
 {
     (void)state;
@@ -512,7 +516,8 @@ static void test_memory_comes_back(void **state)
         take(w, &w->docs[i]);
     while (text_work(w->shards[0], 1000)) {
     }
-    /* The index keeps a buffer for collecting one document. */
+    /* The emptied index may be a little larger than a new one, because it keeps its buffer for
+     * indexing one document. */
     assert_in_range(text_bytes(w->shards[0]), empty, empty + 32768);
     uint64_t docs, words;
     text_totals(w->shards[0], &docs, &words);

@@ -175,7 +175,8 @@ static void test_any_bytes(void **state)
     }
 }
 
-/* ASCII, whatever its lengths, beside a loop that looks at each byte. */
+/* Compares the splitting of ASCII text, with words of any length, against a simple byte-by-byte
+ * loop. */
 static void test_ascii(void **state)
 {
     (void)state;

@@ -24,7 +24,8 @@ static void draw(struct rng *r, double *x, uint32_t dim, double *norm_out)
     *norm_out = sqrt(square);
 }
 
-/* Lengths stay and right angles, too: R applied to the unit vectors gives unit vectors at right angles. */
+/* The rotation preserves lengths and angles: it maps the unit vectors to unit vectors that are
+ * still orthogonal. */
 static void test_rotation(void **state)
 {
     (void)state;
@@ -44,7 +45,8 @@ static void test_rotation(void **state)
             for (uint32_t at = 0; at < c.width; at++) {
                 length += (double)(a[at] * a[at]);
                 product += (double)(a[at] * b[at]);
-                /* No coordinate keeps much of it: that is what the codebook needs. */
+                /* The rotation must spread a unit vector over all coordinates, because the codebook
+                 * relies on that. */
                 assert_true(fabs((double)a[at]) < 8 / sqrt(c.width));
             }
             assert_true(fabs(length - 1) < 1e-5);
@@ -90,14 +92,16 @@ static void test_error(void **state)
                 lost += d * d / ROUNDS;
             }
         }
-        /* Levels are whole numbers up to 63: some are a little beside the best place. */
+        /* The bounds leave a margin, because the levels are integers up to 63 and so not exactly
+         * optimal. */
         assert_true(lost > 0.85 * least[bits]);
         assert_true(lost < 1.1 * least[bits]);
         codec_free(&c);
     }
 }
 
-/* Over many rotations, estimates are right on average; and each is about as wrong as codec.error says. */
+/* Over many rotations, the estimates must be unbiased, and their typical error must be about
+ * codec.error. */
 static void test_estimate(void **state)
 {
     (void)state;
@@ -137,7 +141,7 @@ static void test_estimate(void **state)
     }
 }
 
-/* Every level of instructions gives the same numbers as plain C. */
+/* The kernels of every SIMD level give the same results as plain C. */
 static void test_kernels(void **state)
 {
     (void)state;
@@ -158,7 +162,8 @@ static void test_kernels(void **state)
                 nodes[i] = malloc(sizeof *nodes[i] + c.bytes);
                 draw(&r, x, dims[d], &norm);
                 nodes[i]->scale = codec_encode(&c, x, norm, room, nodes[i]->code, &(float){0});
-                /* Also codes that no vector has: all levels, the outermost everywhere. */
+                /* Also test codes that no real vector gets: the extreme level in every position,
+                 * and random levels. */
                 for (uint32_t at = 0; bits > 0 && i < 3 && at < c.bytes; at++)
                     nodes[i]->code[at] = i == 0 ? 0xff : i == 1 ? 1 : (uint8_t)rng_next(&r) | 1;
             }

@@ -16,7 +16,7 @@ static struct vector_opts opts_of(uint32_t dim, enum vector_metric metric, uint8
         .dim = dim, .metric = metric, .bits = bits, .m = 8, .ef_construction = 60, .seed = 7};
 }
 
-/* Text is not spread evenly: vectors around some centers. */
+/* Adds vectors that cluster around some centers, as text embeddings do. */
 static void fill(struct vfix *f, struct rng *r, uint32_t from, uint32_t to, uint32_t centers)
 {
     uint32_t dim = f->opts.dim;
@@ -49,7 +49,7 @@ static uint32_t unreached(struct vectors *v)
     return lost;
 }
 
-/* Few are lost at any time, none once they were looked for. */
+/* Checks that few nodes of the graph are unreachable at any time, and none after a full repair. */
 static void expect_reached(struct vfix *f)
 {
     assert_in_range(unreached(f->v), 0, f->v->graph->linked / 500);
@@ -103,7 +103,8 @@ static void test_recall(void **state)
     }
 }
 
-/* Bits, metrics and dimensions together; a few pairs of them in the ordinary run. */
+/* Tests recall for combinations of bits, metrics and dimensions. The usual run tests only a few of
+ * them. */
 static void test_recall_widely(void **state)
 {
     (void)state;
@@ -128,7 +129,8 @@ static void test_recall_widely(void **state)
     }
 }
 
-/* A filter that has to do with the query: only what is far from it may come, or only what is near. */
+/* Tests filters that correlate with the query: they admit only vectors far from it, or only vectors
+ * near it. */
 static void test_filters(void **state)
 {
     (void)state;
@@ -141,7 +143,8 @@ static void test_filters(void **state)
     fill(&f, &r, 0, DOCS, 20);
     vfix_settle(&f);
     uint32_t right = 0;
-    static const uint8_t shares[] = {1, 10, 30, 60, 95}; /* These are percentages. */
+    /* the percentages of documents that the filter admits */
+    static const uint8_t shares[] = {1, 10, 30, 60, 95};
     for (uint32_t i = 0; i < COUNT_OF(shares) * 3; i++) {
         uint32_t share = shares[i / 3], kind = i % 3, want = DOCS * share / 100;
         uint64_t only[WORDS] = {0};
@@ -157,7 +160,8 @@ static void test_filters(void **state)
         q.only = only;
         q.docs_max = DOCS;
         q.only_count = want;
-        q.ef = 32; /* Otherwise the search would scan all vectors. */
+        /* With a larger ef the search would scan all vectors instead of using the graph. */
+        q.ef = 32;
         uint32_t count = vfix_search(&f, &q, 10, hits, 10);
         for (uint32_t at = 0; at < count; at++)
             assert_true((only[hits[at].doc / 64] >> hits[at].doc % 64 & 1) != 0);
@@ -166,7 +170,8 @@ static void test_filters(void **state)
     }
     print_message("filtered: %u of 150\n", right);
     assert_true(right >= 135);
-    /* One in nine, and a beam so narrow that hopping over the others is cheapest. */
+    /* The filter admits one document in nine, and the beam is so narrow that the cheapest plan is
+     * to hop over the rejected nodes. */
     f.v->few = 100;
     uint64_t ninth[WORDS] = {0};
     for (uint32_t doc = 0; doc < DOCS; doc += 9)
@@ -248,7 +253,8 @@ static void test_radius_in_a_cut_graph(void **state)
     vfix_close(&f);
 }
 
-/* Any order of puts, replacements, removals and searches: what is found is there, and nearly all that is near is found. */
+/* Runs random puts, replacements, removals and searches. Every hit must exist, and nearly all true
+ * neighbours must be found. */
 static void test_programs(void **state)
 {
     (void)state;
@@ -303,8 +309,8 @@ static uint32_t find_themselves(struct vfix *f, uint32_t from, uint32_t to)
     return found;
 }
 
-/* Exact or near copies of one vector must not link only to each other. Other vectors would become
- * unreachable; in a first model, a fifth of them did. */
+/* Exact or near copies of one vector must not link only to each other. That can make a fifth of the
+ * other vectors unreachable. */
 static void test_near_equal(void **state)
 {
     (void)state;
@@ -328,7 +334,8 @@ static void test_near_equal(void **state)
         print_message("%s copies: %u of 1399 found\n", kind == 0 ? "exact" : "near", found);
         assert_true(found >= (kind == 0 ? 1392 : 1329));
         expect_reached(&f);
-        /* Copies come one by one, and each can be removed, the first of them, too. */
+        /* A search returns each copy as a separate hit, and any copy can be removed, including the
+         * first. */
         struct vector_hit hits[50];
         struct vector_query q = vfix_query(&f, f.rows + (size_t)FIRST * 128, 50);
         for (uint32_t doc = FIRST; kind == 0 && doc < FIRST + COPIES - 10; doc++) {
@@ -341,7 +348,8 @@ static void test_near_equal(void **state)
     }
 }
 
-/* One far from all, and all that lay around the entry removed. */
+/* Tests a vector far from all others, and the removal of all nodes around the graph's entry
+ * point. */
 static void test_outliers(void **state)
 {
     (void)state;

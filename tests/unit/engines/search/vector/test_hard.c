@@ -1,4 +1,5 @@
-/* Vectors that codes alone cannot tell apart: far from the origin, in tight groups, near copies, of very different lengths. */
+/* Tests vectors that their quantized codes alone cannot tell apart: far from the origin, in tight
+ * groups, near copies, or of very different lengths. */
 #include <math.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -99,7 +100,8 @@ static void test_graph_finds_them(void **state)
         struct vfix f;
         uint32_t docs = draws_usual_or_full(1500, 20000);
         draw(&f, &shapes[i], docs, false);
-        /* Otherwise the search would scan all vectors. */
+        /* On a small set, the default ef would make the search scan all vectors instead of using
+         * the graph. */
         double found = recall(&f, docs < 2000 ? 24 : 0);
         print_message("%s: %.3f, sampled %.3f, %u with floats\n", shapes[i].name, found,
                       vectors_recall(f.v), f.v->with_floats);
@@ -130,7 +132,7 @@ static void draw_bad_graph(struct vfix *f, uint32_t ef)
     vfix_settle(f);
 }
 
-/* The sample tells of a bad graph, too. */
+/* The recall that the index estimates by sampling also reveals a bad graph. */
 static void test_sampled_recall(void **state)
 {
     (void)state;

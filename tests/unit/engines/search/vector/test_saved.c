@@ -1,4 +1,5 @@
-/* Links that were saved make a graph again: whole, after changes, and never a broken one, whatever their bytes. */
+/* Tests rebuilding a graph from saved links, both unchanged and after vectors have changed. No
+ * bytes in the saved links may produce a broken graph. */
 #include "tests/unit/engines/search/vector/vfix.h"
 
 #include <setjmp.h>
@@ -30,7 +31,8 @@ static uint32_t doc_of(void *ctx, struct bytes name)
     return doc;
 }
 
-/* The same vectors each time, but for the first `changed`. */
+/* Fills the index with the same vectors on every call, except that the first `changed` of them
+ * differ. */
 static void fill(struct vfix *f, uint32_t changed, bool holds)
 {
     struct rng r, other;
@@ -92,7 +94,7 @@ static void test_restored(void **state)
     }
 }
 
-/* Vectors also come and go while the graph is being made. */
+/* Loads damaged links, while vectors are also added and removed. */
 static void test_damaged(void **state)
 {
     (void)state;

@@ -15,7 +15,8 @@ enum { SEATS = 4, DOCS = 300, DIM = 16, K = 5, GROUPS = 12 };
 enum data { SPREAD, NEAR_COPIES, COPIES };
 
 struct shard {
-    struct vfix fix; /* First, because it is the context of all callbacks. */
+    /* This field must be first, because its address is the context of all callbacks. */
+    struct vfix fix;
     struct team *team;
     pthread_mutex_t token;
     pthread_t thread;
@@ -76,7 +77,8 @@ static void put(struct shard *s, uint32_t doc)
     vfix_put(&s->fix, doc);
 }
 
-/* Only a member that was woken works again, as in a node. */
+/* Runs the background work of all shards to its end. As in a node, an idle shard works again only
+ * when it is woken. */
 static void team_settle(struct team *t)
 {
     for (bool first = true, any = true; any; first = false) {
@@ -148,7 +150,9 @@ static double recall(struct team *t)
     return (double)right / asked;
 }
 
-/* A vector that is put before the walk is found, even if it is linked between the walk and the search. */
+/* A search walks the shared graph first and collects its results afterwards. It must find a vector
+ * that was added before the walk, even if that vector is linked into the graph between the two
+ * steps. */
 static void put_and_find(struct shard *s, uint32_t doc)
 {
     struct vector_hit hits[K];
@@ -238,7 +242,8 @@ static void test_threads(void **state)
         check_graph(&t);
         double found = t.data == COPIES ? 1 : recall(&t);
         print_message("data %d: %.3f\n", t.data, found);
-        /* A narrow beam may end in the wrong group of near copies. By codes alone it finds a tenth. */
+        /* Near copies get a lower bound, because a narrow beam may end in the wrong group of them.
+         * With the quantized codes alone, recall would be 0.1. */
         assert_true(found > (t.data == NEAR_COPIES ? 0.5 : 0.85));
         for (struct shard *s = t.shards; s < t.shards + SEATS; s++) {
             assert_int_equal(s->missed, 0);
@@ -262,7 +267,8 @@ static void team_fill(struct team *t, enum data data, bool holds)
     team_settle(t);
 }
 
-/* Equal vectors of all members share one node, which outlives its own document. */
+/* Equal vectors from all shards share one graph node, which remains after its original document is
+ * removed. */
 static void test_twins(void **state)
 {
     (void)state;
@@ -288,7 +294,8 @@ static void test_twins(void **state)
     team_close(&t);
 }
 
-/* The nearest are removed between the walk and the searches; then a member leaves. */
+/* The nearest vectors are removed after the walk of the shared graph and before the shards'
+ * searches. Then a shard leaves the graph. */
 static void test_lost_candidates(void **state)
 {
     (void)state;

@@ -1,4 +1,5 @@
-/* The members of one graph take turns on one thread, in an order that a seed draws. The order must not decide what a search finds. */
+/* The shards that share one graph take turns on one thread, in an order chosen by a seed. The order
+ * must not affect what a search finds. */
 #include "tests/unit/engines/search/vector/vfix.h"
 
 #include <setjmp.h>
@@ -17,7 +18,8 @@ struct team {
     uint8_t seat_of[DOCS];
 };
 
-/* The documents are near copies of a few vectors, so their codes are equal and the members need each other's floats. */
+/* The documents are near copies of a few vectors. Their quantized codes are equal, so each shard
+ * needs the full floats of the others. */
 static void team_open(struct team *t, struct rng *r)
 {
     const struct vector_opts opts = {
@@ -62,7 +64,7 @@ static int by_distance(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Returns how many of the K nearest of this document a search finds. */
+/* Returns how many of this document's K nearest neighbours a search finds. */
 static uint32_t found_near(struct team *t, uint32_t doc)
 {
     struct vfix *f = &t->members[t->seat_of[doc]];

@@ -60,7 +60,7 @@ static void test_metrics(void **state)
         }
 }
 
-/* A document has one vector, its last; who is removed is not found. */
+/* A document has only its latest vector, and a removed document is not found. */
 static void test_replaced_and_removed(void **state)
 {
     (void)state;
@@ -116,7 +116,7 @@ static void test_refused(void **state)
     vectors_free(v);
 }
 
-/* Without memory a put says so, and the document keeps the vector it had. */
+/* A put that runs out of memory reports it, and the document keeps its old vector. */
 static void test_no_memory(void **state)
 {
     (void)state;
@@ -144,7 +144,7 @@ static void test_no_memory(void **state)
     vfix_close(&f);
 }
 
-/* The same numbers, in each way to write them. */
+/* Gives the same numbers in each supported element type. */
 static void test_types(void **state)
 {
     (void)state;

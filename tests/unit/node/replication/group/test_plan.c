@@ -1,4 +1,5 @@
-/* Plans against a model in which a slot's value is a hash of its changes; the bytes of version 1; the backlog. */
+/* Tests sync plans against a model in which a slot's value is a hash of its changes. It also tests
+ * the wire format of version 1 and the backlog. */
 #include "node/replication/group/plan.h"
 
 #include <setjmp.h>
@@ -12,7 +13,8 @@
 
 enum { FLOWS_MAX = 3, CHANGES = 6, BLOCKS = 12, WIDE = BLOCKS };
 
-/* A change takes one byte, and is about the first slot of a block, or WIDE: about all of its flow. */
+/* In this model each change takes one byte of its replication stream. It affects the first slot of
+ * a block, or all slots of the stream if it is WIDE. */
 struct stream {
     uint32_t id, flows, block[FLOWS_MAX][CHANGES];
 };

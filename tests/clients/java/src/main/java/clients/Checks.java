@@ -21,7 +21,7 @@ import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
 
 /**
- * What the programs of this folder share: each check prints one line.
+ * Shared by the programs of this folder. Each check prints one line.
  *
  * <pre>java -cp … PROGRAM PORT TLS_PORT CLUSTER_PORT CERTS [WORD]</pre>
  *
@@ -32,7 +32,7 @@ final class Checks {
         void run() throws Exception;
     }
 
-    /** The server is older than what is checked. */
+    /** The server is too old for the feature being checked. */
     static final class Skip extends Exception {
         Skip(String why) {
             super(why);
@@ -51,7 +51,7 @@ final class Checks {
         }
     }
 
-    /** The error must have this text in it. */
+    /** Expects an error that contains this text. */
     static void fails(String text, Check check) throws Exception {
         try {
             check.run();
@@ -74,15 +74,15 @@ final class Checks {
         }
     }
 
-    /** Whoever started this program starts the server anew, on the same port and data, and answers when it serves. */
+    /** Asks the test that started this program to restart the server on the same port and data, and waits until it serves. */
     static void restart() throws IOException {
         System.out.println("restart");
         while (System.in.read() != '\n') {
-            // the rest of the line
+            // Skip the rest of the line.
         }
     }
 
-    /** Trusts the CA of the server and shows a certificate. */
+    /** Trusts the server's CA and presents a client certificate. */
     static SSLContext tls() throws Exception {
         CertificateFactory x509 = CertificateFactory.getInstance("X.509");
         KeyStore store = KeyStore.getInstance("PKCS12");
@@ -102,7 +102,7 @@ final class Checks {
         return context;
     }
 
-    /** Runs them all in their order, prepare before each, and ends the program. */
+    /** Runs all checks in order, calling prepare before each, and exits. */
     static void main(String[] args, Check prepare, Map<String, Check> checks) {
         port = Integer.parseInt(args[0]);
         tlsPort = Integer.parseInt(args[1]);

@@ -28,7 +28,7 @@ import org.springframework.session.events.SessionExpiredEvent;
 
 import redis.clients.jedis.Jedis;
 
-/** Redisson and Spring Session do their ordinary work. */
+/** Runs typical work of Redisson and Spring Session. */
 final class FrameworksWork {
     private static final int TURNS = 30;
 
@@ -38,7 +38,7 @@ final class FrameworksWork {
         return Redisson.create(config);
     }
 
-    /** In its own process: each turn reads a number and writes the next one, which only a lock makes right. */
+    /** Runs in its own process. Each turn reads a number and writes the next one, which is correct only under the lock. */
     static final class Counter {
         public static void main(String[] args) {
             RedissonClient client = redisson(Integer.parseInt(args[0]));

@@ -34,7 +34,7 @@ import redis.clients.jedis.params.XAutoClaimParams;
 import redis.clients.jedis.params.XReadGroupParams;
 import redis.clients.jedis.resps.Tuple;
 
-/** Jedis does its ordinary work, by itself and as the client of a cluster. */
+/** Runs typical work of Jedis, with a single node and with a cluster. */
 final class JedisWork {
     private interface Work {
         void run(RedisClient c) throws Exception;
@@ -111,7 +111,7 @@ final class JedisWork {
         try (RedisClient c = client(config())) {
             try (var lost = c.transaction(false)) {
                 lost.watch("n");
-                c.set("n", "10"); // somebody else, in between
+                c.set("n", "10"); // Another connection changes the key in between.
                 lost.multi();
                 lost.incr("n");
                 same(lost.exec(), null);
@@ -239,7 +239,7 @@ final class JedisWork {
             c.set("kept", "1");
             restart();
             until(() -> {
-                try { // connections of the pool that ended are noticed when they are used
+                try { // The pool notices a closed connection only when it is used.
                     return c.get("kept").equals("1");
                 } catch (JedisConnectionException ended) {
                     return false;

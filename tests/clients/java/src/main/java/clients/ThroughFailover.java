@@ -8,7 +8,7 @@ import java.util.Set;
 import java.util.function.BiConsumer;
 import redis.clients.jedis.HostAndPort;
 
-/** Jedis or Lettuce as a cluster client while primaries change; test_failover_clients.py says what it must do. */
+/** Runs Jedis or Lettuce as a cluster client while primaries change. test_failover_clients.py describes what it must do. */
 public final class ThroughFailover {
     private static final int KEYS = 12;
 
