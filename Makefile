@@ -187,7 +187,8 @@ help:
 # The hot tier is the path of a request, which gets link-time optimisation.
 HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,shard/cmd/%.c,string string_set hash list set zset keys) \
-    $(patsubst %,node/%/%,dispatch replication/group) $(patsubst %,node/%,conn% worker.c part.c commands.c) cluster/topology/route.c
+    $(patsubst %,node/%/%,dispatch replication/group) $(patsubst %,node/%,conn% worker.c part.c commands.c) \
+    $(patsubst %,node/proxy/%.c,route job upstream link carried peer) node/cluster/cluster.c cluster/topology/route.c
 # The cold tier is the code that operators and the control plane run. Everything else is warm.
 COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent backup catalog config http sentinel)
 tier_of = $(if $(filter $(HOT),$1),hot,$(if $(filter $(COLD),$1),cold,warm))

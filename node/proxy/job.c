@@ -342,7 +342,9 @@ static void send_fragment(struct fragment *f)
     const struct slotmap *m = f->job->map;
     struct reply r = {.out = &f->reply, .proto = f->job->client->conn->session.proto};
     uint16_t group = f->slot != NO_SLOT ? group_for(f) : SLOTMAP_NONE;
-    if (group != SLOTMAP_NONE) f->node = m->nodes[m->groups[group].primary].info.id;
+    uint16_t index =
+        group != SLOTMAP_NONE ? m->groups[group].primary : slotmap_node_find(m, f->node);
+    if (group != SLOTMAP_NONE) f->node = m->nodes[index].info.id;
     f->job->client->unsent--;
     f->reply.len = 0;
     if (f->slot != NO_SLOT && group == SLOTMAP_NONE) {
@@ -354,7 +356,6 @@ static void send_fragment(struct fragment *f)
     } else if (has_lost_txn(f)) {
         lose_txn(f);
     } else {
-        uint16_t index = slotmap_node_find(m, f->node);
         (index == SLOTMAP_NONE || m->nodes[index].down ? fragment__not_delivered
                                                        : upstream__send)(f);
     }
@@ -369,6 +370,26 @@ static void send_job(struct proxy_job *j)
     if (j->done == j->count) proxy__wake(j->client);
 }
 
+/* Returns true if j may be sent while the job before it is in flight. Strict order allows that only
+ * on the same upstream, whose peer runs requests in order. */
+static bool may_follow(const struct proxy_job *before, const struct proxy_job *j)
+{
+    const struct slotmap *m = before->map;
+    const struct fragment *sent = before->fragments, *next = j->fragments;
+    if (!(before->flags & j->flags & JOB_PIPELINED) || j->map != m) return false;
+    return sent->state != FRAGMENT_UNSENT && !sent->asking && !next->asking &&
+           (!config.strict_order || m->group_of[sent->slot] == m->group_of[next->slot]);
+}
+
+/* Sends the oldest job, and the later ones that need not wait for its answer. */
+static void send_run(struct proxy_client *p)
+{
+    struct proxy_job *j = p->jobs;
+    send_job(j);
+    while (config.strict_order && j->next != NULL && may_follow(j, j->next))
+        send_job(j = j->next);
+}
+
 void job__submit(struct proxy_job *j)
 {
     assert(j->client->unsent >= j->count - j->done &&
@@ -378,10 +399,11 @@ void job__submit(struct proxy_job *j)
     if (has_place) j->pend = conn_pend(p->conn);
     if (has_place && !(j->flags & JOB_BLOCKS) && (p->jobs != NULL || p->conn->out.len > 0))
         proxy__linger(p);
+    bool is_held = p->jobs != NULL && (j->flags & JOB_PIPELINED) && !may_follow(p->last_job, j);
     *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
     p->last_job = j;
     p->jobs_count++;
-    if (p->unsent == j->count - j->done) send_job(j);
+    if (!is_held && p->unsent == j->count - j->done) send_job(j);
 }
 
 /* ---- Answering the client. */
@@ -456,7 +478,7 @@ void jobs__advance(struct proxy_client *p)
             answer(p->conn, j);
         job__free(j);
     }
-    if (p->jobs != NULL && p->in_flight == 0 && !timer_armed(&p->retry)) send_job(p->jobs);
+    if (p->jobs != NULL && p->in_flight == 0 && !timer_armed(&p->retry)) send_run(p);
 }
 
 bool proxy_blocks(const struct conn *c)

@@ -139,18 +139,14 @@ enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const
 
 /* ---- Keeping the requests of a pipeline in order. */
 
-/* Returns true if a request for `slot` may start while the client's earlier forwarded requests are
- * in flight. Requests on the channel to one node still run in order. */
-static bool may_overlap(const struct conn *c, uint16_t slot)
+/* Returns true if a request may be admitted before the client's earlier forwarded requests have ended. Under strict order the job queue holds the request back until its turn (job.c), so it is parsed only once. */
+static bool may_overlap(const struct conn *c)
 {
     const struct proxy_client *p = proxy__of(c);
     const struct slotmap *m = c->worker->map;
     if (p == NULL || p->jobs == NULL) return false;
-    const struct proxy_job *last = p->last_job;
-    if (!(last->flags & JOB_PIPELINED) || p->jobs->map != m || last->map != m || p->unsent > 0 ||
-        p->jobs_count >= PIPELINED_JOBS_MAX)
-        return false;
-    return !config.strict_order || m->group_of[slot] == m->group_of[last->fragments[0].slot];
+    return (p->last_job->flags & JOB_PIPELINED) && p->jobs->map == m && p->last_job->map == m &&
+           (config.strict_order || p->unsent == 0) && p->jobs_count < PIPELINED_JOBS_MAX;
 }
 
 static void await_earlier(struct conn *c)
@@ -235,7 +231,7 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
         return PROXY_TAKEN;
     }
     if (keys.apart) return refuse_apart(c, rq);
-    bool overlaps = flags_of(rq, keys) == JOB_PIPELINED && may_overlap(c, keys.slot);
+    bool overlaps = flags_of(rq, keys) == JOB_PIPELINED && may_overlap(c);
     if (route__is_local(c, keys, c->session.readonly && route__writes(rq)))
         return overlaps && !config.strict_order && !c->session.readonly ? PROXY_LOCAL
                                                                         : after_jobs(c, rq);
