@@ -8,7 +8,7 @@
 #include "node/dispatch/dispatch.h"
 #include "shard/base/scope.h"
 
-/* How long a change may wait, both in this queue and while other nodes' changes commit first. */
+/* How long a change may wait while no change of this node commits. A long queue that advances, such as that of a MULTI with many definitions, never times out. */
 #define PATIENCE_MS 10000u
 #define AGAIN_MS 5u
 #define ENTRY_BYTES (TOPOLOGY_VALUE_BYTES_MAX + (32u << 10))
@@ -43,6 +43,7 @@ struct pending {
 static struct pending *first, **tail = &first;
 static struct pending *running; /* The current change, which has been taken off the queue. */
 static bool has_own, is_proposed;
+static uint64_t committed_ms; /* When a change of this node last committed. */
 static struct proposal proposal;
 static struct buf items = {.tag = MEM_CLUSTER};
 
@@ -219,7 +220,8 @@ static bool advance(struct pending *c)
     else if (begun && was_overtaken(c))
         set_error(c, "TRYAGAIN Another change came between the parts of this large one. Send it "
                      "again to complete it");
-    else if (!begun && catalog__now_ms() > c->until_ms)
+    else if (!begun && catalog__now_ms() > c->until_ms &&
+             catalog__now_ms() > committed_ms + PATIENCE_MS)
         set_error(c, "TRYAGAIN The change was not made: this node cannot reach a majority of the "
                      "cluster, or too many changes are in progress");
     else if (!catalog__wanted->confirmed || (c->ask != NULL && !memory__has_merged(MERGED_USERS)))
@@ -243,6 +245,7 @@ static bool take_answer(struct pending *c)
         finish(c);
         return true;
     }
+    committed_ms = catalog__now_ms();
     plan__note_committed(proposal.generation, buf_bytes(&c->excused));
     c->excused.len = 0;
     assert(proposal.entry.items_count <= c->unsent);

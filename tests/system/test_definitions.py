@@ -216,6 +216,27 @@ def test_a_frozen_node_delays_a_change_but_does_not_stop_it():
         assert len(all_agree(cluster.nodes)["libraries"]) == 1
 
 
+@pytest.mark.full
+def test_a_long_queue_of_changes_does_not_time_out_while_it_advances():
+    with start_cluster(primaries=1, shards=1, args=["--enable-debug-command", "yes"]) as cluster:
+        node, done = cluster.primaries[0], threading.Event()
+
+        def slow_down():
+            with node.client() as sleeper:
+                while not done.is_set():
+                    sleeper.call("DEBUG", "SLEEP", 0.05)
+
+        thread = threading.Thread(target=slow_down)
+        thread.start()
+        try:
+            began = time.monotonic()
+            replies = node.connection.pipeline([("MULTI",), *[("FT.DICTADD", "words", i) for i in range(150)], ("EXEC",)])
+        finally:
+            done.set()
+            thread.join()
+        assert replies[-1] == [1] * 150 and time.monotonic() - began > 10
+
+
 def test_a_busy_node_is_waited_for_longer_than_a_silent_one():
     with start_cluster(primaries=2, shards=1, args=["--enable-debug-command", "yes"]) as cluster:
         node, busy = cluster.primaries
