@@ -28,9 +28,8 @@ bool catalog_has_flushable(struct bytes scope);
 /* Drops the indexes and dictionaries of a flush. Argument 1 is the workspace's prefix. */
 cmd_run_conn catalog_run_flushed;
 
-/* Returns true if this node has just become a primary and is still bringing its libraries up to
- * date. A call of a function must then be postponed. */
-bool catalog_functions_lag(const struct worker *w);
+/* Returns true if this node has just become a primary and is still merging and applying the definitions. A call of a function, or a flush that drops indexes, must then be postponed. */
+bool catalog_lags(const struct worker *w);
 
 /* Says which commands MULTI may queue after a definition. The definition takes effect only after
  * the transaction has run, so commands that would depend on it are refused. */

@@ -64,7 +64,7 @@ bool data__takes_commands(void)
     return takes_commands;
 }
 
-bool catalog_functions_lag(const struct worker *w)
+bool catalog_lags(const struct worker *w)
 {
     return !is_current && w->map->level >= CATALOG_LEVEL && !node.stopping &&
            role_of(w) == ROLE_APPLIES;

@@ -116,7 +116,7 @@ static uint32_t options_of(const struct proxy_job *j)
     return options;
 }
 
-static bool needs_record(const struct peer_session *s, const struct peer_session *told)
+static bool is_known_to_peer(const struct peer_session *s, const struct peer_session *told)
 {
     /* A session that runs as the client's user is always sent again, because the user's ACL rules
      * may have changed. */
@@ -138,7 +138,7 @@ void peer__write_session(const struct proxy_job *j, struct peer_session *told, s
                                    .options = options_of(j),
                                    .durability = fc != NULL ? (uint8_t)fc->durability : 0,
                                    .layout = j->flags & JOB_SAME_LAYOUT ? peer__layout(j->map) : 0};
-    if (needs_record(&s, told)) return;
+    if (is_known_to_peer(&s, told)) return;
     *told = s;
     char rules[SHA256_TEXT + 1] = "";
     if (s.as_user) acl_digest(c->session.user, rules);

@@ -103,13 +103,16 @@ uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq)
     return slot_has_tag(pattern) ? slot_of_key(pattern) : NO_SLOT;
 }
 
+static bool flushes_first_db(const struct request *rq, uint8_t db)
+{
+    return rq->spec->opcode == OP_FLUSHALL || (rq->spec->opcode == OP_FLUSHDB && db == 0);
+}
+
 /* Returns true for a flush that must also drop indexes or dictionaries, as it would on a single
  * node. */
 static bool drops_indexes(struct bytes scope, const struct request *rq, uint8_t db)
 {
-    uint32_t opcode = rq->spec->opcode;
-    return (opcode == OP_FLUSHALL || (opcode == OP_FLUSHDB && db == 0)) &&
-           catalog_has_flushable(scope);
+    return flushes_first_db(rq, db) && catalog_has_flushable(scope);
 }
 
 const char *proxy_refuses_call(const struct worker *w, const struct request *rq)
@@ -355,6 +358,11 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
                                        const struct rule *rule)
 {
     const struct worker *w = c->worker;
+    /* The Raft log may still lack the indexes that this node had before CLUSTER ENABLE. */
+    if (flushes_first_db(rq, c->session.db) && catalog_lags(w)) {
+        flow_postpone(c);
+        return PROXY_TAKEN;
+    }
     bool flushes = proxy_is_one_address(c) && drops_indexes(workspace_scope(c), rq, c->session.db);
     bool is_for_replicas = proxy_is_one_address(c) && (rule->flags & JOB_OWN_NODE) &&
                            w->map->nodes_count > 1 && !(c->flags & CONN_MULTI);
@@ -540,7 +548,7 @@ enum admission proxy_admit(struct conn *c, struct request *rq)
     enum proxy_verdict verdict = direct ? PROXY_LOCAL : proxy__route(c, rq);
     if (verdict == PROXY_QUEUE) return ADMISSION_RUN;
     if (verdict != PROXY_LOCAL) return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
-    if (unlikely(rq->spec->traits & TRAIT_CALLS_FUNCTION) && catalog_functions_lag(c->worker)) {
+    if (unlikely(rq->spec->traits & TRAIT_CALLS_FUNCTION) && catalog_lags(c->worker)) {
         flow_postpone(c);
         return admit_stopped(c);
     }

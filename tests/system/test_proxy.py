@@ -1,6 +1,7 @@
 """Tests proxy mode and searches over all primaries (docs/operating/proxy.md). The reference is one node with all keys."""
 import random
 import resource
+import signal
 import struct
 
 import pytest
@@ -79,6 +80,19 @@ def test_a_pipeline_is_answered_as_by_one_node(nodes, alone, resp, order):
     rng = random.Random(resp)
     nodes[1].call("CONFIG", "SET", "pipeline-order", order)
     same(connect(nodes[1], resp=resp), connect(alone, resp=resp), [c for _ in range(500) for c in random_commands(rng)])
+
+
+def test_a_strict_pipeline_sends_nothing_past_a_node_that_has_not_answered(nodes):
+    front, middle, far = nodes
+    far.signal(signal.SIGSTOP)
+    try:
+        client = connect(front)
+        client.send(b"".join(encode(["INCR", key]) for key in [KEYS[1], FAR, FAR, KEYS[1], NEAR, FAR]))
+        assert client.read_raw() == b":1\r\n"
+        assert front.call("MGET", KEYS[1], NEAR) == [b"1", None] and middle.call("GET", KEYS[1]) == b"1"
+    finally:
+        far.signal(signal.SIGCONT)
+    assert [client.read_raw() for _ in range(5)] == [b":%d\r\n" % n for n in (1, 2, 2, 1, 3)]
 
 
 def test_long_requests_and_replies(nodes, alone):
