@@ -25,6 +25,8 @@ struct gchore {
     struct graph *graph;
 };
 
+void (*graph_offer_ids)(const struct exec *x, struct bytes key, struct graph_txn *t);
+
 static struct gjob *job_at(struct engine_link *link)
 {
     return container_of(link, struct gjob, link);
@@ -236,6 +238,8 @@ static void begin_transaction(struct exec *x, struct gjob *j, struct graph_value
         j->graph = v == NULL ? graph_new() : v->graph;
         if (v != NULL) graph_retain(j->graph);
         j->txn = gquery_context(j->query)->txn = graph_begin(j->graph, j->writes);
+        if (j->writes && graph_offer_ids != NULL)
+            graph_offer_ids(x, x->argv[x->spec->keys.first], j->txn);
         if (j->request.has_valid_at)
             graph_show_valid_at(gquery_context(j->query), j->request.valid_at_ms);
         j->state = GQUERY_SUSPENDED;

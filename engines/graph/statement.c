@@ -18,6 +18,8 @@ static const char *const counter_names[GRAPH_COUNTER_COUNT] = {
     [GRAPH_INDEXES_DELETED] = "Indices deleted: ",
 };
 
+static _Thread_local size_t timing_bytes;
+
 static void reply_statistic(struct reply *r, const char *name, uint64_t n, const char *tail)
 {
     char text[96], *end = mempcpy(text, name, strlen(name));
@@ -35,12 +37,21 @@ static void reply_statistics(const struct gjob *j, struct reply *r)
     for (uint32_t i = 0; i < GRAPH_COUNTER_COUNT; i++)
         if (graph_counter(j->txn, i) > 0)
             reply_statistic(r, counter_names[i], graph_counter(j->txn, i), "");
+    size_t timing_start = r->out->len;
     reply_statistic(r, "Cached execution: ", gquery_was_cached(j->query), "");
     char fraction[] = ".000000 milliseconds";
     uint64_t time = gjob_elapsed_ns(j);
     for (uint32_t digit = 6; digit > 0; digit--, time /= 10)
         fraction[digit] = (char)('0' + time % 10);
     reply_statistic(r, "Query internal execution time: ", time, fraction);
+    timing_bytes = r->out->len - timing_start;
+}
+
+size_t graph_take_timing_bytes(void)
+{
+    size_t bytes = timing_bytes;
+    timing_bytes = 0;
+    return bytes;
 }
 
 static void reply_rows(const struct gjob *j, struct reply *r)

@@ -129,12 +129,12 @@ static void run_push(struct exec *x)
     queue_close(&e, "mq-push");
 }
 
-bool queue_may_push(struct exec *x, uint32_t ahead)
+bool queue_may_push(struct exec *x, int64_t ahead)
 {
     struct push_args a;
     struct engine_value *v;
     if (!parse_push(x, &a) || !engine_key_read(x, x->argv[2], &queue_type, &v)) return false;
-    if (v != NULL && !queue_is_full(queue_of(v), ahead)) return true;
+    if (v != NULL && !queue_is_full(queue_of(v), (uint64_t)ahead)) return true;
     reply_error(x->reply, v == NULL ? ERR_NOQUEUE : ERR_QUEUEFULL);
     return false;
 }
@@ -231,7 +231,7 @@ static const struct cmd_spec subs[] = {
      .keys = {2, 2, 1}, .spread = SPREAD_WAIT_READ, .acl = ACL_STREAM | ACL_BLOCKING, OF_MQ, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .complexity = EACH, .summary = "Leases messages; they are delivered again unless acknowledged in time.",
      .syntax = "key [COUNT count] [BLOCK milliseconds] [LEASE milliseconds] [WITHRECEIPTS]"},
-    {.name = "ACK", .run = queue_run_ack, .arity = -4, WRITES(CMD_FAST | CMD_SHRINKS, KEY_DELETE), .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
+    {.name = "ACK", .run = queue_run_ack, .arity = -4, WRITES(CMD_FAST | CMD_SHRINKS, KEY_DELETE), .preset = PRESET_DATA, .temporal = HISTORY_RECORDED, .copy = COPIES_ELEMENTS,
      .complexity = EACH, .summary = "Deletes leased messages whose work is done.", .syntax = "key id [id ...]"},
     {.name = "NACK", .run = queue_run_nack, .arity = -4, WRITES(CMD_FAST, KEY_UPDATE), .preset = PRESET_DATA, .txn = IN_TXN_REFUSED, .temporal = HISTORY_RECORDED,
      .complexity = EACH, .summary = "Gives leased messages back.", .syntax = "key id [id ...] [DELAY milliseconds]"},

@@ -195,6 +195,23 @@ static void settle(struct exec *x, enum verb verb, uint32_t end, int64_t ms)
     if (receipts != NULL) reply_i64(x->reply, done);
 }
 
+bool queue_parse_id(struct bytes text, uint64_t *id_out)
+{
+    struct receipt r;
+    if (!parse_receipt(text, &r)) return false;
+    *id_out = r.id;
+    return true;
+}
+
+int queue_copy_message(struct engine_value *to, const struct engine_value *from, struct bytes id)
+{
+    uint64_t number;
+    memcpy(&number, id.data, sizeof number);
+    const struct message *m = queue_find((const void *)from, number);
+    if (m == NULL) return 0;
+    return queue_try_add(queue_of(to), m->head, BYTES_LIT("")) ? 1 : -1;
+}
+
 void queue_run_ack(struct exec *x)
 {
     settle(x, ACK, x->argc, 0);

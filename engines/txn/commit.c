@@ -119,6 +119,7 @@ static bool apply_overlay(const struct overlay *o)
 /* Runs admission before the conflict check, because admission may evict keys. */
 static bool may_commit(struct draft *d, struct reply *reply)
 {
+    draft_catch_up(d);
     EACH_SHARD (i, d->written) {
         (void)slab_use(d->shard[i]->slab);
         if (!shard_admit(d->shard[i], d->flags | CMD_WRITE, d->overlay[i]->log_bytes, reply))

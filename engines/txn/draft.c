@@ -28,6 +28,11 @@ static struct txn_key *first_named(const struct engine_state *e, const struct db
     return table_find(&e->keys, key->hash, key->name, name_of, pos_out);
 }
 
+struct txn_key *draft__first_named(const struct engine_state *e, const struct db_key *key)
+{
+    return first_named(e, key, NULL);
+}
+
 struct overlay *draft__overlay(struct draft *d, uint64_t shard)
 {
     if (d->overlay[shard] != NULL) return d->overlay[shard];
@@ -107,6 +112,14 @@ void draft__set_copy_bytes(struct txn_key *k, int64_t bytes)
     k->bytes = bytes;
 }
 
+static void free_saved(const struct saved_list *list)
+{
+    for (struct saved_args *s = list->first, *next; s != NULL; s = next) {
+        next = s->next;
+        mem_free(MEM_EXEC, s, s->bytes);
+    }
+}
+
 static void free_key(struct engine_state *e, struct txn_key *k)
 {
     struct table_pos pos;
@@ -121,6 +134,8 @@ static void free_key(struct engine_state *e, struct txn_key *k)
         table_replace(&e->keys, &pos, first);
     draft__drop_copy(k);
     draft__set_copy_bytes(k, 0);
+    free_saved(&k->redo.commands);
+    graph_ids_free(&k->redo.new_ids);
     mem_free(MEM_EXEC, k, sizeof *k + k->key.name.len);
 }
 
@@ -168,10 +183,17 @@ struct saved_args *draft__save(struct draft *d, struct saved_list *list, const s
     return list->last = s;
 }
 
-static void free_saved(const struct saved_list *list)
+void draft__drop_saved(struct draft *d, struct saved_list *list, const struct txn_key *k)
 {
-    for (struct saved_args *s = list->first, *next; s != NULL; s = next) {
-        next = s->next;
+    list->last = NULL;
+    for (struct saved_args **at = &list->first, *s; (s = *at) != NULL;) {
+        if (s->key != k) {
+            list->last = s;
+            at = &s->next;
+            continue;
+        }
+        *at = s->next;
+        d->bytes -= (int64_t)s->bytes;
         mem_free(MEM_EXEC, s, s->bytes);
     }
 }
@@ -294,8 +316,14 @@ static void close_engine(struct engine_state *e)
     if (e->overlays == 0) mem_free(MEM_ENGINE, e, sizeof *e);
 }
 
+static void init(void)
+{
+    graph_offer_ids = redo__offer_ids;
+}
+
 const struct engine txn_engine = {.name = "txn",
                                   .id = ENGINE_ID(txn),
+                                  .init = init,
                                   .open = open_engine,
                                   .close = close_engine,
                                   .needs_value = engine_needs_no_value,

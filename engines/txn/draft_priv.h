@@ -2,6 +2,8 @@
 #ifndef MOON_TXN_DRAFT_PRIV_H
 #define MOON_TXN_DRAFT_PRIV_H
 
+#include "engines/graph/graph.h"
+#include "engines/graph/store/ids.h"
 #include "engines/txn/draft.h"
 #include "shard/exec/engines.h"
 
@@ -57,6 +59,13 @@ struct txn_key {
         int64_t omitted;
         uint64_t pops;
     } partial;
+    struct { /* What is needed to run the transaction's commands on this key again (redo.c). */
+        struct saved_list commands;
+        struct graph_new_ids new_ids;
+        uint64_t cpu_ns;
+        bool is_ruled_out;
+        bool has_failed; /* A reply differed, and the transaction's changes to the key are gone. */
+    } redo;
     uint8_t name[];
 };
 
@@ -83,6 +92,8 @@ struct engine_state {
 
 /* ---- draft.c */
 struct overlay *draft__overlay(struct draft *d, uint64_t shard);
+/* Returns the first of all open transactions' keys with this name, in any database. */
+struct txn_key *draft__first_named(const struct engine_state *e, const struct db_key *key);
 struct txn_key *draft__find(const struct draft *d, const struct db_key *key);
 /* Finds or adds the key, and leaves the thread using the slab allocator of the key's shard. Returns
  * NULL after an error reply. */
@@ -95,6 +106,8 @@ void draft__drop_copy(struct txn_key *k);
 void draft__set_copy_bytes(struct txn_key *k, int64_t bytes);
 struct saved_args *draft__save(struct draft *d, struct saved_list *list, const struct bytes *argv,
                                uint32_t argc);
+/* Frees the entries of the list that belong to the key. */
+void draft__drop_saved(struct draft *d, struct saved_list *list, const struct txn_key *k);
 /* Checks that this many more bytes fit. Returns false after an error reply. */
 bool draft__fits(struct draft *d, size_t bytes, struct reply *reply);
 /* Expands to the two arguments of "%.*s" for an error message, cut to 256 bytes. */
@@ -107,11 +120,32 @@ MUST_CHECK bool draft__apply(struct shard *s, const struct saved_args *effect);
 
 /* ---- sandbox.c */
 void sandbox__free(struct sandbox *b);
+/* The circumstances in which a command first ran. */
+struct origin {
+    int64_t now_ms;
+    struct rng rng;
+    uint64_t cpu_ns;    /* The thread's CPU clock when the command began. */
+    size_t reply_start; /* The offset of the command's reply in its buffer. */
+};
+/* Runs a command of one key like draft_run(), with the time and the random numbers of its first run. */
+bool sandbox__run_again(struct draft *d, const struct request *rq, const struct origin *origin,
+                        struct reply *reply);
 /* Turns the partial copy of a written key into a whole one. Returns false after an error reply. */
 bool sandbox__copy_whole(struct draft *d, struct txn_key *k, struct reply *reply);
 /* Checks that the queue, in its state after the transaction, can accept this message and the
  * transaction's other ones. Returns false after an error reply. */
 bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct reply *reply);
+
+/* ---- redo.c */
+/* Keeps a command that has just run on k and on no other key, if k's type and the limits allow. */
+void redo__keep(struct draft *d, struct txn_key *k, const struct request *rq,
+                const struct origin *origin, const struct reply *reply);
+/* From now on, any change of the key by another client is a conflict. */
+void redo__rule_out(struct draft *d, struct txn_key *k);
+bool redo__is_possible(const struct txn_key *k);
+/* Runs the kept commands on the key's current value. k->changed stays set if a reply differs. */
+void redo__run(struct draft *d, struct txn_key *k);
+void redo__offer_ids(const struct exec *x, struct bytes name, struct graph_txn *t);
 
 /* ---- partial.c */
 /* Makes or extends k's partial copy for this command. Returns false if it needs the whole value. */
@@ -119,6 +153,9 @@ bool partial__prepare(struct txn_key *k, const struct record *stored, const stru
 /* Call after the command. If it replied with the length of the partial copy, corrects that to the
  * length of the whole value. */
 void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply);
+
+/* Returns how many messages the transaction has removed from its partial copy of a queue. */
+int64_t partial__acknowledged(const struct txn_key *k);
 
 /* ---- predicate.c */
 /* If `change` is NULL, all keys of the database have changed. */

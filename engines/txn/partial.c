@@ -3,6 +3,7 @@
  *   hash, set, sorted set, vector set   the named elements, and a filler that keeps it non-empty
  *   list, sorted set                    the ends that are popped
  *   stream                              the last ID
+ *   queue                               the acknowledged messages, without their bodies
  *   graph, JSON, series, filter, CMS    a fork, which shares all unchanged blocks
  *   any type                            type and expiry
  *
@@ -12,6 +13,7 @@
 
 #include "engines/graph/graph.h"
 #include "engines/json/json.h"
+#include "engines/queue/edit.h"
 #include "engines/sketch/sketch.h"
 #include "engines/timeseries/series.h"
 #include "engines/txn/draft_priv.h"
@@ -111,6 +113,11 @@ static bool begin_copy(struct record **copy, const struct record *stored)
 
 /* ---- elements */
 
+static bool is_queue(const struct record *r)
+{
+    return record_is_engine(r) && engine_value_of(r)->type == &queue_type;
+}
+
 /* Returns 1 if the element was copied, 0 if the value lacks it, and -1 if memory runs out. */
 static int copy_element(struct record **copy, const struct record *stored, struct bytes name)
 {
@@ -118,6 +125,8 @@ static int copy_element(struct record **copy, const struct record *stored, struc
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes value;
     double score;
+    if (is_queue(stored))
+        return queue_copy_message(engine_value_of(*copy), engine_value_of(stored), name);
     if (is_vset(stored))
         return vset_copy_element(engine_value_of(*copy), engine_value_of(stored), name);
     if (type == VALUE_SET && set_has(stored, name)) return set_add(copy, name);
@@ -131,7 +140,12 @@ static int copy_element(struct record **copy, const struct record *stored, struc
 static bool fetch(struct txn_key *k, const struct record *stored, struct bytes name)
 {
     struct partial *p = &k->partial;
+    uint64_t id;
     if (bytes_equal(name, FILLER)) return false;
+    if (is_queue(stored)) { /* An id and a receipt name the same message. */
+        if (!queue_parse_id(name, &id)) return true;
+        name = bytes_view(&id, sizeof id);
+    }
     if (p->fetched != NULL && set_has(p->fetched, name)) return true;
     int copied = copy_element(&k->copy, stored, name);
     if (copied <= 0) return copied == 0;
@@ -197,6 +211,12 @@ bool partial__prepare(struct txn_key *k, const struct record *stored, const stru
     uint64_t before = k->partial.pops;
     return may_pop(&k->partial, rq) &&
            (record_type(stored) != VALUE_ZSET || fetch_ends(k, stored, k->partial.pops - before));
+}
+
+int64_t partial__acknowledged(const struct txn_key *k)
+{
+    if (k->kind != COPY_PARTIAL || k->partial.fetched == NULL || !is_queue(k->copy)) return 0;
+    return (int64_t)value_len(k->partial.fetched) - (int64_t)value_len(k->copy);
 }
 
 void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply)

@@ -27,6 +27,8 @@ struct command {
     struct txn_key **keys; /* The keys that are placed in the sandbox for this command. */
     uint32_t count, room;
     struct cross *sandboxes;
+    struct origin origin;
+    bool is_repeated; /* redo.c is running the command again. */
 };
 
 /* ---- Keeping a command's effects and events. */
@@ -240,6 +242,10 @@ static bool mount(struct command *c, struct bytes name)
     struct txn_key *k = draft__key(c->draft, &key, c->reply);
     struct record *stored = NULL;
     if (k == NULL || k->mounted) return k != NULL;
+    if (k->redo.has_failed) {
+        draft__reply_conflict(k->overlay, c->reply, "key", k->key.name, "has changed");
+        return false;
+    }
     if (k->kind != COPY_WHOLE) {
         stored = draft__stored(k);
         if (!copy(c, k, stored)) return false;
@@ -302,6 +308,13 @@ bool draft_is_mounted(const struct draft *d, const struct db_key *key)
 
 /* ---- Running one command. */
 
+/* Returns false for most commands that redo__keep() would refuse, which saves reading the CPU clock. */
+static bool may_be_kept(const struct command *c)
+{
+    return c->count == 1 && !c->keys[0]->redo.is_ruled_out &&
+           (c->keys[0]->was_absent || c->keys[0]->type_before > VALUE_STREAM);
+}
+
 /* Returns false if the command did not run. */
 static bool run_mounted(struct command c)
 {
@@ -319,14 +332,23 @@ static bool run_mounted(struct command c)
         ok = mount_linked(&c, c.keys[i]);
     rq.key = db_key(rq.key.db, rq.argv[count > 0 ? at[0] : 0]);
     (void)slab_use(home->slab);
+    if (ok && !c.is_repeated && may_be_kept(&c)) c.origin.cpu_ns = clock_thread_cpu_ns();
+    (void)graph_take_timing_bytes();
     if (ok) shard_run(home, &rq, c.reply);
     for (uint32_t i = 0; i < c.count; i++)
         unmount(&c, c.keys[i]);
+    for (uint32_t i = 0; !c.is_repeated && i < c.count; i++)
+        if (ok && may_be_kept(&c))
+            redo__keep(c.draft, c.keys[i], c.rq, &c.origin, c.reply);
+        else
+            redo__rule_out(c.draft, c.keys[i]);
     arena_rewind(&home->scratch, mark);
     return ok;
 }
 
-bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply)
+/* `earlier` is NULL unless the command is run again. */
+static bool run(struct draft *d, uint64_t shards, const struct request *rq,
+                const struct origin *earlier, struct reply *reply)
 {
     struct shard *first = d->shard[__builtin_ctzll(shards)];
     bool several = (shards & (shards - 1)) != 0, writes = !(rq->spec->flags & CMD_READONLY);
@@ -340,10 +362,21 @@ bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struc
         sandboxes.shard[i] = enter(d, d->shard[i]);
     sandboxes.home = sandboxes.shard[first->index];
     if (several) sandboxes.home->run.cross = &sandboxes;
+    struct rng *rng = &sandboxes.home->rng, live_rng = *rng;
+    struct command c = {
+        .draft = d,
+        .rq = rq,
+        .reply = reply,
+        .sandboxes = &sandboxes,
+        .origin = {.now_ms = first->run.now_ms, .rng = live_rng, .reply_start = start},
+        .is_repeated = earlier != NULL};
+    if (earlier != NULL) {
+        sandboxes.home->run.now_ms = earlier->now_ms;
+        *rng = earlier->rng;
+    }
     bool ran = draft__fits(d, rq->wire_bytes, reply) &&
-               shard_admit(first, rq->spec->flags & CMD_DENYOOM, 0, reply) &&
-               run_mounted(
-                   (struct command){.draft = d, .rq = rq, .reply = reply, .sandboxes = &sandboxes});
+               shard_admit(first, rq->spec->flags & CMD_DENYOOM, 0, reply) && run_mounted(c);
+    if (earlier != NULL) *rng = live_rng;
     bool stayed = true;
     sandboxes.home->run.cross = NULL;
     EACH_SHARD (i, sandboxes.mask)
@@ -355,6 +388,24 @@ bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struc
     if (draft__fits(d, 0, reply))
         reply_error(reply, "ERR inside TXN a command may write only the keys that it names");
     return false;
+}
+
+bool sandbox__run_again(struct draft *d, const struct request *rq, const struct origin *origin,
+                        struct reply *reply)
+{
+    return run(d, UINT64_C(1) << slot_shard(rq->key.slot, d->shard[0]->count), rq, origin, reply);
+}
+
+/* A copy that others' writes have outdated is made anew first, if its commands can be run again. A partial copy would be unusable otherwise. */
+bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply)
+{
+    if (request_has_key(rq)) {
+        struct db_key key = db_key(rq->key.db, rq->argv[rq->spec->keys.first]);
+        struct txn_key *k = draft__find(d, &key);
+        if (k != NULL && k->kind != COPY_NONE && k->changed && redo__is_possible(k))
+            redo__run(d, k);
+    }
+    return run(d, shards, rq, NULL, reply);
 }
 
 bool sandbox__copy_whole(struct draft *d, struct txn_key *k, struct reply *reply)
@@ -375,7 +426,7 @@ bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct re
     struct exec x = s->run;
     (void)slab_use(s->slab);
     struct record *queue = k->written && k->kind == COPY_WHOLE ? k->copy : draft__stored(k);
-    /* For a queue, a partial copy can differ from the stored value only in its TTL. */
+    /* A queue's partial copy differs from the stored value only in its TTL and in acknowledged messages. */
     if (k->kind == COPY_PARTIAL && record_expired(k->copy, x.now_ms)) queue = NULL;
     if (!exchange(k, &queue)) {
         shard_reply_refused(reply, RC_NOMEM);
@@ -387,6 +438,6 @@ bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct re
     x.argc = push->argc;
     x.key = k->key;
     x.reply = reply;
-    bool ok = d->queues->may_push(&x, k->pushes - 1);
+    bool ok = d->queues->may_push(&x, (int64_t)k->pushes - 1 - partial__acknowledged(k));
     return exchange(k, &queue) && ok;
 }

@@ -22,8 +22,9 @@ ALL = ("NOCONTENT", "LIMIT", 0, 10000)
 
 
 def marking(who, mark):
-    """Returns the commands that write a marker to every engine. Each client has its own graph and vector set, because conflicts on shared
-    ones would serialize all transactions."""
+    """Returns the commands that write a marker to every engine. Two clients share a graph and a vector set, so that
+    their commits make each other's commands run again."""
+    who //= 2
     return [("HSET", mark, "t", "word", "v", "abcd"), ("VADD", f"vectors:{who}", "VALUES", 2, 1, 2, mark),
             ("GRAPH.ADDNODE", f"graph:{who}", "N", "mark", mark), ("MQ", "PUBLISH", "queue", "mark", mark)]
 

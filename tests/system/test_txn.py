@@ -1,5 +1,6 @@
 """TXN BEGIN, COMMIT and ABORT: isolation, conflicts, large values, limits, roles and slots."""
 import contextlib
+import functools
 import random
 import shlex
 
@@ -213,6 +214,102 @@ def test_a_queue_is_a_key_like_others(node, a, b):
         listener.call("PSUBSCRIBE", "*")
         run(a, BEGIN, "MQ PUBLISH q n 3", COMMIT)
         assert b"news" in listener.read_raw()
+
+
+# ---- transactions that share a graph, a vector set or a queue
+
+def cypher(text):
+    return ("GRAPH.QUERY", "g", text)
+
+
+def shared_values(client, size):
+    """Returns the ids of two leased messages. At size 2 the values are copied whole, and at 600 in part."""
+    run(client, cypher(f"UNWIND range(0, {size}) AS i CREATE (:N {{id: i, n: 0}})"), cypher("MATCH (a {id: 0}), (b {id: 1}) CREATE (a)-[:R]->(b)"),
+        cypher("CREATE INDEX FOR (n:N) ON (n.id)"), "MQ CREATE q",
+        *[("VADD", "v", "VALUES", 2, 1, i, f"e{i}") for i in range(size + 1)], *[("MQ", "PUSH", "q", "n", i) for i in range(size + 1)])
+    return [message[0] for message in client.call("MQ", "POP", "q", "COUNT", 2)]
+
+
+OVERLAPS = [  # The transaction's command, a write that does not concern it, and a write that does.
+    (cypher("MATCH (a:N {id: 0}) SET a.n = a.n + 1 RETURN a"), cypher("MATCH (a:N {id: 1}) SET a.n = 7"), cypher("MATCH (a:N {id: 0}) SET a.n = 7")),
+    (cypher("MATCH (a:N) WHERE a.n > 5 RETURN count(a)"), cypher("CREATE (:N {n: 5})"), cypher("CREATE (:N {n: 6})")),
+    (cypher("MERGE (a:N {id: -1})"), cypher("MERGE (a:N {id: -2})"), cypher("MERGE (a:N {id: -1})")),
+    (cypher("CREATE (a:N {u: randomUUID(), t: timestamp()}) RETURN a"), "GRAPH.ADDNODE g N", "DEL g"),
+    ("GRAPH.ADDEDGE g 1 2 R", "GRAPH.ADDEDGE g 0 2 R", "GRAPH.DELNODE g 2"),
+    ("GRAPH.DELNODE g 2", "GRAPH.DELNODE g 1", "GRAPH.DELNODE g 2"),
+    ("GRAPH.NEIGHBORS g 0", "GRAPH.ADDEDGE g 1 2 R", "GRAPH.ADDEDGE g 0 2 R"),
+    ("VADD v VALUES 2 3 4 new", "VADD v VALUES 2 3 4 other", "VADD v VALUES 2 4 3 new"),
+    ("VEMB v e0", "VREM v e1", "VREM v e0"),
+    ("MQ ACK q {0}", "MQ PUSH q n 1", "MQ ACK q {0}"),
+    ("MQ ACK q {0}", "MQ ACK q {1}", "DEL q"),
+    ("EVAL 'return redis.call(\"VCARD\", KEYS[1])' 1 v", "VCARD v", "VSETATTR v e0 {{}}"),  # A script is never run again.
+]
+
+
+@pytest.mark.parametrize("size", [2, 600])
+def test_transactions_conflict_only_where_they_overlap(a, b, size):
+    ids = [message.decode() for message in shared_values(b, size)]
+    dumps = [b.call("DUMP", key) for key in "gvq"]
+    for commands in OVERLAPS:
+        use, harmless, harmful = (command.format(*ids) if isinstance(command, str) else command for command in commands)
+        for meanwhile, outcome in (harmless, "OK"), (harmful, "TXNCONFLICT key"):
+            run(b, *[("RESTORE", key, 0, dump, "REPLACE") for key, dump in zip("gvq", dumps)])
+            run(a, BEGIN, use)
+            run(b, meanwhile)
+            before = digest(b)
+            assert shown(a.pipeline([COMMIT])).startswith(outcome), (use, meanwhile)
+            assert outcome == "OK" or digest(b) == before
+
+
+@pytest.mark.parametrize("size", [2, 600])
+def test_a_transaction_keeps_its_ids_and_random_values_while_others_write(node, a, b, size):
+    shared_values(b, size)
+    with node.client() as c:
+        mine, theirs = (run(client, BEGIN, "GRAPH.ADDNODE g N")[1] for client in (a, c))
+        plain = b.call("GRAPH.ADDNODE", "g", "N")
+        assert len({mine, theirs, plain}) == 3
+        drawn = a.call(*cypher(f"MATCH (a) WHERE id(a) = {mine} CREATE (a)-[e:R {{u: randomUUID(), t: timestamp()}}]->(:N) RETURN e"))[1]
+        run(c, ("GRAPH.ADDEDGE", "g", theirs, plain, "R"), COMMIT)
+        for client in a, b:
+            run(client, cypher("MATCH (a:N {id: 0}) SET a.n = a.n + 1"))
+        run(a, COMMIT)
+    assert b.call(*cypher(f"MATCH (a)-[e]->() WHERE id(a) = {mine} RETURN e"))[1] == drawn
+    assert b.call(*cypher("MATCH (a:N {id: 0}) RETURN a.n"))[1] == [[2]]
+    assert b.call(*cypher("MATCH ()-[e]->() RETURN count(e)"))[1] == [[3]]
+
+
+def test_a_constraint_holds_between_transactions(a, b):
+    shared_values(b, 2)
+    run(b, "GRAPH.CONSTRAINT CREATE g UNIQUE NODE N PROPERTIES 1 id")
+    for client in a, b:
+        run(client, BEGIN, cypher("CREATE (:N {id: -1})"))
+    run(b, COMMIT)
+    fails(a, COMMIT, "TXNCONFLICT key 'g'")
+
+
+def test_an_acknowledgement_copies_only_its_message_and_makes_room(a, b):
+    first, second = shared_values(b, 600)
+    run(b, "MQ CREATE q MAXLEN 601")
+    with setting(b, "txn-max-bytes", 20000):
+        assert run(a, BEGIN, ("MQ", "ACK", "q", first), ("MQ", "ACK", "q", first), "MQ PUBLISH q n 1", COMMIT)[1:3] == [1, 0]
+        run(a, BEGIN, ("MQ", "ACK", "q", second), "MQ PUBLISH q n 1")
+        fails(a, "MQ PUBLISH q n 2", "QUEUEFULL")
+    assert b.call("MQ", "LEN", "q") == 601
+
+
+def test_writers_of_unrelated_graph_nodes_need_one_attempt(node, b):
+    shared_values(b, 600)
+
+    def write(who):
+        with node.client() as client:
+            for n in range(25):
+                new = run(client, BEGIN, ("GRAPH.ADDNODE", "g", "N", "n", n))[1]
+                run(client, ("GRAPH.ADDEDGE", "g", who, new, "R"))
+                assert client.call(*cypher(f"MATCH (a:N {{id: {who}}}) SET a.n = a.n + 1 RETURN a.n"))[1] == [[n + 1]]
+                run(client, ("VADD", "v", "VALUES", 2, 1, n, f"{who}-{n}"), COMMIT)
+
+    together(*[functools.partial(write, who) for who in range(16)])
+    assert b.call(*cypher("MATCH ()-[e]->(a) RETURN count(e), count(DISTINCT a)"))[1] == [[401, 401]] and b.call("VCARD", "v") == 1001
 
 
 # ---- large values

@@ -381,6 +381,8 @@ static void end_writer(struct graph *g, struct graph_txn *t)
         discard(g, &t->heap.fresh, 0);
         buf_free(&t->heap.retired);
     }
+    buf_free(&t->avoided_ids[0]);
+    buf_free(&t->avoided_ids[1]);
     grecord_draft_free(&t->draft);
     buf_free(&t->effect);
     discard(g, &t->deleted_pages.fresh, 0);

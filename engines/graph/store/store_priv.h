@@ -4,6 +4,7 @@
 
 #include "engines/graph/store/codec.h"
 #include "engines/graph/store/graph.h"
+#include "engines/graph/store/ids.h"
 #include "engines/graph/store/record.h"
 #include "engines/graph/store/slots.h"
 #include "engines/graph/store/tree.h"
@@ -61,6 +62,9 @@ struct graph_txn {
     uint32_t next_id[2];
     size_t charged; /* The bytes that were charged to the query's memory. */
     uint64_t counters[GRAPH_COUNTER_COUNT];
+    struct graph_new_ids *recorded_ids; /* Set if the writer is a command of a TXN. */
+    struct buf avoided_ids[2];          /* The ranges of ids that other TXNs have given out. */
+    bool has_sorted_ids[2];
 };
 
 /* Returns an edge's key in the adjacency tree (`hops`) of one of its end nodes. The entry's id is
@@ -90,6 +94,9 @@ void graph__schema_changed(struct gversion *v);
 bool graph__charge(struct gctx *c);
 void graph__derived_changed(struct graph *g, struct gderived *d, uint32_t id);
 void graph__adopt_derived(struct graph *g, struct gderived *d, uint32_t index);
+
+/* ids.c */
+uint32_t graph__new_id(struct graph_txn *t, bool edge);
 
 /* read.c */
 const struct grecord *graph__record(const struct graph_txn *t, struct gvalue entity);

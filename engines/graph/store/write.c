@@ -132,7 +132,7 @@ static bool prepare(struct gctx *c, bool edge, const struct graph_property *prop
     struct graph_txn *t = c->txn;
     for (uint32_t i = 0; i < count; i++)
         if (!graph__draft_property(c, properties[i].key, properties[i].value)) return false;
-    *id_out = gslots_next_free(&t->base.entities[edge], t->next_id[edge]);
+    *id_out = graph__new_id(t, edge);
     if (*id_out >= GRAPH_ANY)
         return gctx_fail(c,
                          "ArgumentError: a graph holds at most %u nodes and as many relationships",

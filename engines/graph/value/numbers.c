@@ -3,6 +3,7 @@
 
 #include <math.h>
 
+#include "engines/graph/store/ids.h"
 #include "shard/base/rng.h"
 
 #define OF_FLOAT(name, formula)                                                                    \
@@ -85,7 +86,7 @@ GFUNCTION(fn_rand)
 GFUNCTION(fn_random_uuid)
 {
     uint8_t text[36];
-    rng_secret(text, sizeof text);
+    graph_draw_uuid(c->txn, text, sizeof text);
     text[14] = 4;                  /* The UUID's version. */
     text[19] = (text[19] & 3) | 8; /* The UUID's variant. */
     for (size_t i = 0; i < sizeof text; i++)
