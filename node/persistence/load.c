@@ -2,9 +2,9 @@
  * and the workers follow:
  *
  *             main thread                        each worker
- *   CHECKS    validates the WAL, finds the cut   runs its event loop, answers LOADING
+ *   CHECKS    validates the WAL, finds its end   runs its event loop, answers LOADING
  *   REPLAYS   waits                              replays its slots in time slices
- *   OPENS     begins a generation, waits         opens its log
+ *   OPENS     creates new WAL files, waits       opens its log
  *   IMPORTS, FOLLOWS: only when Redis's files are imported (import/start.c)
  *   READIES   waits                              starts its indexes, history and expiry
  *   SERVES    waits                              worker 0 accepts clients, if it does not yet

@@ -169,7 +169,7 @@ bool work_memory_keep(struct work_memory *m, size_t bytes)
 }
 
 /* Small decreases are not returned to the budget, so work whose size fluctuates need not ask again.
- * The first megabyte is granted however much other work holds. */
+ * A request always gets its first megabyte, even if other requests have used up the budget. */
 bool work_memory_change(struct work_memory *m, size_t bytes)
 {
     if (bytes <= m->held) {

@@ -56,7 +56,7 @@ struct node {
     _Atomic uint16_t links;
     /* The number of incoming links on the lowest level, at most UINT16_MAX. */
     _Atomic uint16_t known;
-    /* The error from codec_encode(): the upper half of the float, rounded up. */
+    /* The quantization error that codec_encode() returned, as the top 16 bits of a float, rounded up. */
     uint16_t error;
     _Atomic uint8_t marks, state;
     /* The quantized vector. It is aligned to half a cache line, so that no 32-byte load spans two
