@@ -15,6 +15,8 @@
 
 #define SEGMENT_FRAME_BYTES (16u << 20)
 #define PAUSE_MS "1000" /* The timeout of CLIENT PAUSE, which ends the pause if moonctl dies. */
+/* How long replicas get to catch up before the pause, and in it. */
+#define CATCH_UP_MS "200"
 #define REPLICA_WAIT_MS "20"
 #define TRIES 5u
 
@@ -40,20 +42,11 @@ static void ask_all(struct creating *c)
         source_ask(&c->sources, &c->sources.all[i], 0, manifest_part(&c->manifest, i));
 }
 
-/* Sends a command to all primaries before reading any reply, so that the write pause is short. */
-static void send_all(struct creating *c, const struct bytes *words, uint32_t count, bool to_paused)
+/* Sends what is queued without waiting for the reply, so that all members work at once. */
+static void send_queued(struct peer *p)
 {
-    for (size_t i = 0; i < c->sources.count; i++) {
-        struct peer *p = c->sources.all[i].member->peer;
-        if (p->failure != CLI_OK || (c->sources.all[i].paused && !to_paused)) continue;
-        link_add(&p->link, words, count);
-        bool sent = link_send(&p->link);
-        (void)sent; /* A failed send is reported by the read that follows. */
-    }
-    for (size_t i = 0; i < c->sources.count; i++) {
-        struct peer *p = c->sources.all[i].member->peer;
-        if (to_paused || !c->sources.all[i].paused) (void)peer_expect(p, peer_read(p));
-    }
+    bool sent = p->failure == CLI_OK && link_send(&p->link);
+    (void)sent; /* The read that follows reports it. */
 }
 
 /* Returns a replica of `primary` that is up and has a WAL, and takes a lease on that WAL. If there
@@ -82,28 +75,71 @@ struct stand_in {
     bool has_all;
 };
 
-/* Checks which chosen replicas have all of their primary's writes. WAIT does not say which replicas
- * confirmed, so all must. It also counts PSYNC followers, so a primary with a PSYNC backlog is
- * skipped. */
+/* Returns true if the replicas get all of their primary's writes in time. WAIT does not say which
+ * replicas confirmed, so all must. It also counts PSYNC followers, so a primary with a PSYNC
+ * backlog is skipped. */
+static bool catches_up(struct peer *primary, const struct stand_in *s)
+{
+    if (fields_number(PEER_TRY(primary, "INFO", "replication")->text,
+                      "repl_backlog_first_byte_offset") > 0)
+        return false;
+    PEER_SEND(primary, BYTES_LIT("WAIT"), NUMBER(s->replicas), BYTES_LIT(CATCH_UP_MS));
+    return peer_read(primary)->integer >= s->replicas;
+}
+
+static void pause_primaries(struct creating *c, struct stand_in *stand_ins)
+{
+    for (size_t i = 0; i < c->sources.count; i++) {
+        struct peer *p = c->sources.all[i].member->peer;
+        PEER_SEND(p, BYTES_LIT("CLIENT"), BYTES_LIT("PAUSE"), BYTES_LIT(PAUSE_MS),
+                  BYTES_LIT("WRITE"));
+        if (stand_ins[i].has_all)
+            PEER_SEND(p, BYTES_LIT("WAIT"), NUMBER(stand_ins[i].replicas),
+                      BYTES_LIT(REPLICA_WAIT_MS));
+        send_queued(p);
+    }
+    for (size_t i = 0; i < c->sources.count; i++) {
+        struct peer *p = c->sources.all[i].member->peer;
+        (void)peer_expect(p, peer_read(p));
+        stand_ins[i].has_all =
+            stand_ins[i].has_all && peer_read(p)->integer >= stand_ins[i].replicas;
+    }
+}
+
 static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct manifest *theirs)
 {
-    char count[16];
+    for (struct stand_in *s = stand_ins; s < stand_ins + c->sources.count; s++) {
+        if (s->has_all) source_queue_question(&c->sources, &s->source, 0);
+        if (s->has_all) send_queued(s->source.member->peer);
+    }
     for (size_t i = 0; i < c->sources.count; i++) {
         struct stand_in *s = &stand_ins[i];
         struct part *part = manifest_add_part(theirs), *own = manifest_part(&c->manifest, i);
-        if (s->source.member == NULL) continue;
-        if (fields_number(PEER_TRY(c->sources.all[i].member->peer, "INFO", "replication")->text,
-                          "repl_backlog_first_byte_offset") > 0)
-            continue;
-        snprintf(count, sizeof count, "%u", s->replicas);
-        if (PEER_TRY(c->sources.all[i].member->peer, "WAIT", count, REPLICA_WAIT_MS)->integer <
-            s->replicas)
-            continue;
-        source_ask(&c->sources, &s->source, 0, part);
+        if (!s->has_all) continue;
+        source_take_answer(&c->sources, &s->source, part);
         s->has_all =
             s->source.member->peer->failure == CLI_OK &&
             claims_equal(claims_line(&part->slots, INT64_MAX), claims_line(&own->slots, INT64_MAX));
     }
+}
+
+/* Each primary goes on as soon as it has answered, unless somebody else had paused it. Returns false if a pause did not last. */
+static bool ask_and_release_primaries(struct creating *c)
+{
+    bool held = true;
+    for (struct source *s = c->sources.all; s < c->sources.all + c->sources.count; s++) {
+        source_queue_question(&c->sources, s, 0);
+        if (!s->paused) PEER_SEND(s->member->peer, BYTES_LIT("CLIENT"), BYTES_LIT("UNPAUSE"));
+        send_queued(s->member->peer);
+    }
+    for (size_t i = 0; i < c->sources.count; i++) {
+        struct source *s = &c->sources.all[i];
+        bool was_paused = s->paused;
+        source_take_answer(&c->sources, s, manifest_part(&c->manifest, i));
+        held &= s->paused;
+        if (!was_paused) (void)peer_expect(s->member->peer, peer_read(s->member->peer));
+    }
+    return held;
 }
 
 static void take_replicas(struct creating *c, struct stand_in *stand_ins, struct manifest *theirs)
@@ -134,24 +170,10 @@ static uint64_t sum_of_slots(const struct manifest *m)
  * pause expired. */
 static bool mark_in_pause(struct creating *c, struct stand_in *stand_ins, struct manifest *theirs)
 {
-    const struct bytes pause[] = {BYTES_LIT("CLIENT"), BYTES_LIT("PAUSE"), BYTES_LIT(PAUSE_MS),
-                                  BYTES_LIT("WRITE")};
-    const struct bytes go_on[] = {BYTES_LIT("CLIENT"), BYTES_LIT("UNPAUSE")};
-    bool *were_paused = mem_alloc(MEM_CONN, c->sources.count), held = true;
     uint64_t slots = sum_of_slots(&c->manifest);
-    for (size_t i = 0; i < c->sources.count; i++)
-        were_paused[i] = c->sources.all[i].paused;
-    send_all(c, pause, COUNT_OF(pause), true);
+    pause_primaries(c, stand_ins);
     ask_replicas(c, stand_ins, theirs);
-    ask_all(c);
-    for (size_t i = 0; i < c->sources.count; i++) {
-        held &= c->sources.all[i].paused;
-        /* Remember pauses that another client began, so that they are not ended here. */
-        c->sources.all[i].paused = were_paused[i];
-    }
-    send_all(c, go_on, COUNT_OF(go_on), false);
-    mem_free(MEM_CONN, were_paused, c->sources.count);
-    return held && slots == sum_of_slots(&c->manifest);
+    return ask_and_release_primaries(c) && slots == sum_of_slots(&c->manifest);
 }
 
 static const struct part *held_part(const struct creating *c, const struct member *m)
@@ -205,7 +227,9 @@ static bool mark_moment(struct creating *c)
         source_hold(&c->sources, &c->sources.all[i], SOURCE_LEASE_S, NULL);
         if (!c->options->from_primaries)
             stand_ins[i].source = find_replica(c, c->sources.all[i].member, &stand_ins[i].replicas);
-        any |= stand_ins[i].source.member != NULL;
+        stand_ins[i].has_all = stand_ins[i].source.member != NULL &&
+                               catches_up(c->sources.all[i].member->peer, &stand_ins[i]);
+        any |= stand_ins[i].has_all;
     }
     ask_all(c);
     if ((count > 1 || any) && sources_failed(&c->sources) == NULL)

@@ -76,11 +76,12 @@ static void report_of_crossing_rule(struct load *l, const struct snapshot *s)
     rdb_in_free(&in);
 }
 
-static void take_key(struct load *l, const struct snapshot *s, const struct slot_set *slots,
-                     int64_t begun_ms)
+static void take_key(struct load *l, const struct load_part *p, int64_t begun_ms)
 {
-    if (!begins_with(s->file.key, l->prefix) || !slot_set_has(slots, source_slot(s->file.key)))
-        return;
+    const struct snapshot *s = &p->snapshot;
+    if (!begins_with(s->file.key, l->prefix)) return;
+    uint16_t slot = slot_of_key(s->file.key);
+    if (!slot_set_has(p->slots, p->has_same_rules ? slot : source_slot(s->file.key))) return;
     int64_t expire_ms = s->file.expire_ms;
     /* A hash with expiring fields vanishes with its last field, so count it as a key that may
      * expire. */
@@ -90,7 +91,7 @@ static void take_key(struct load *l, const struct snapshot *s, const struct slot
     if (l->sink->members.cluster && !l->has_crossing_rule && strcmp(s->module, "TSDB-TYPE") == 0 &&
         scope_of(s->file.key).len == 0)
         report_of_crossing_rule(l, s);
-    sink_load(l->sink, s, slot_of_key(s->file.key));
+    sink_load(l->sink, s, slot);
     if (++l->sent % 4096 != 0) return;
     double rate = (double)l->sent / (cli_now_s() - l->begun_s);
     if (l->expected > l->sent)
@@ -171,7 +172,8 @@ static bool take_turn(struct load *l, struct load_part *p, int64_t begun_ms)
         enum rdb_what what = sink_is_ok(l->sink) ? snapshot_next(s) : RDB_BAD;
         if (what == RDB_BAD || what == RDB_END) return false;
         if (what == RDB_KEY) {
-            take_key(l, s, p->slots, begun_ms);
+            if (keys == 0) p->has_same_rules = tag_rules_equal(&s->tag_rules, slot_rules());
+            take_key(l, p, begun_ms);
             keys++;
             bytes += s->value.len;
         }

@@ -42,6 +42,8 @@ struct load_part {
     const struct slot_set *slots;
     struct snapshot snapshot;
     bool is_first, is_open;
+    bool
+        has_same_rules; /* The source and the target have the same tag rules, and so the same slots. */
 };
 /* Loads the parts in alternating batches, so that their scratch nodes and the target's groups all
  * work at once. If the sink fails, `l` is reset, and the same parts can be loaded again. */

@@ -35,6 +35,8 @@ struct s3 {
     struct credentials credentials;
     double renewed_s;
     bool has_answered;
+    bool
+        has_etag; /* The last answer had that header, with which S3 confirms that it has stored a file. */
     struct buf url, reply;
     struct bytes body, unsent;
     char error[CURL_ERROR_SIZE];
@@ -142,6 +144,12 @@ static size_t on_reply(char *data, size_t size, size_t count, void *reply)
     return size * count;
 }
 
+static size_t on_header(char *line, size_t size, size_t count, void *s3)
+{
+    ((struct s3 *)s3)->has_etag |= size * count > 5 && strncasecmp(line, "ETag:", 5) == 0;
+    return size * count;
+}
+
 static size_t on_upload(char *to, size_t size, size_t count, void *unsent)
 {
     struct bytes *rest = unsent;
@@ -211,6 +219,9 @@ static CURLcode perform(struct s3 *s3, const char *method, struct bytes body, st
     SET(s3, CURLOPT_HTTPHEADER, headers);
     SET(s3, CURLOPT_WRITEFUNCTION, on_reply);
     SET(s3, CURLOPT_WRITEDATA, reply);
+    s3->has_etag = false;
+    SET(s3, CURLOPT_HEADERFUNCTION, on_header);
+    SET(s3, CURLOPT_HEADERDATA, s3);
     SET(s3, CURLOPT_ERRORBUFFER, s3->error);
     SET(s3, CURLOPT_CONNECTTIMEOUT, CONNECT_S);
     SET(s3, CURLOPT_LOW_SPEED_LIMIT, 1L);
@@ -303,6 +314,8 @@ static enum cli_exit judge_answer(struct store *s, struct request *r, long statu
     const char *fault = r->names != NULL ? s3_read_page(reply, r->prefix, r->names, r->token)
                         : !is_get && reply.len > 0 ? "it has a body"
                                                    : NULL;
+    if (fault == NULL && strcmp(r->method, "PUT") == 0 && !s->s3->has_etag)
+        fault = "it lacks an ETag";
     if (fault == NULL) return CLI_OK;
     snprintf(s->why, sizeof s->why, "%s %s/%.500s: the server's answer cannot be trusted: %s",
              r->method, s->root, r->path, fault);

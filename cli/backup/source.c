@@ -172,14 +172,18 @@ static void take_clock(const struct sources *list, struct source *s, const struc
     }
 }
 
-void source_ask(const struct sources *list, struct source *s, int64_t since_us, struct part *part)
+void source_queue_question(const struct sources *list, struct source *s, int64_t since_us)
 {
-    struct peer *p = s->member->peer;
-    int64_t asked_us = clocks_now_us(&list->clocks);
+    s->asked_us = clocks_now_us(&list->clocks);
     link_add(
-        &p->link,
+        &s->member->peer->link,
         (const struct bytes[]){BYTES_LIT("BACKUP.STATE"), NUMBER(since_us), BYTES_LIT("ANYWAY")},
         s->asks_anyway ? 3 : 2);
+}
+
+void source_take_answer(const struct sources *list, struct source *s, struct part *part)
+{
+    struct peer *p = s->member->peer;
     const struct resp_value *state = peer_expect(p, peer_read(p)),
                             *ends = fields_get(state, "ends");
     s->logs = ends->count <= SHARDS_MAX ? ends->count : 0;
@@ -205,7 +209,13 @@ void source_ask(const struct sources *list, struct source *s, int64_t since_us, 
                                                        : 0;
     replace(&part->log, fields_get(state, "manifest")->text);
     replace(&part->slots, fields_get(state, "slots")->text);
-    take_clock(list, s, state, asked_us, part);
+    take_clock(list, s, state, s->asked_us, part);
+}
+
+void source_ask(const struct sources *list, struct source *s, int64_t since_us, struct part *part)
+{
+    source_queue_question(list, s, since_us);
+    source_take_answer(list, s, part);
 }
 
 bool source_ranges(struct source *s, const struct part *part, struct buf *ranges_out)

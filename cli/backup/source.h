@@ -18,6 +18,7 @@ struct source {
     struct member *member;
     /* The last source_ask() sets the following fields. Their texts point into the connection's
      * memory, and are valid until its next command. */
+    int64_t asked_us;
     uint64_t ends[SHARDS_MAX];
     uint32_t logs;
     /* The WAL timestamps of the node's last full sync, of its last frame before it started, and of
@@ -64,6 +65,9 @@ void source_hold(const struct sources *list, struct source *s, uint32_t seconds,
 bool source_is_loading(struct peer *node);
 /* Queries the node's backup state, and sets all of *part except its segments. */
 void source_ask(const struct sources *list, struct source *s, int64_t since_us, struct part *part);
+/* The two halves of source_ask(), for asking many members at once. */
+void source_queue_question(const struct sources *list, struct source *s, int64_t since_us);
+void source_take_answer(const struct sources *list, struct source *s, struct part *part);
 /* Reads frames of a range from seen->end on and checks them, until `out` has bytes_max. Returns whether there may be more. */
 bool source_read(struct sources *list, struct source *s, const struct log_range *range,
                  int64_t until_us, struct log_frames *seen, size_t bytes_max, struct buf *out);

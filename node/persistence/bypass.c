@@ -6,6 +6,8 @@
  * checkpoint lists its keys slot by slot. */
 #include "node/persistence/bypass.h"
 
+#include <sys/mman.h>
+
 #include "engines/engines.h"
 #include "engines/workspace/records.h"
 #include "node/node.h"
@@ -20,6 +22,7 @@
 
 #define WAL_BYTES_PER_COUNTER 2u
 #define PIECE_BYTES (1u << 20)
+#define PAGE_BYTES 4096u
 #define SLICE_US 10000u
 /* The two bits of a key's counter: one WAL record names the key, and more than one does. */
 #define NAMED 1u
@@ -40,9 +43,10 @@ struct bypass {
     /* Some WAL record changes keys that it does not name, so no key of this shard can skip the
      * replay. */
     bool is_useless;
-    /* The key that the previous record may have created, and whether that record went straight to
+    bool has_history; /* The replay has met a retention rule, so some keys may need it. */
+    uint64_t hash;    /* The hash of the first argument of the record in hand. */
+    /* Whether the previous record may have created a key, and whether that record went straight to
      * the dump. */
-    struct buf previous;
     bool has_previous, took_previous;
     size_t previous_at; /* The offset of that key's RDB bytes in the last output piece. */
     struct piece *first, *last;
@@ -53,10 +57,10 @@ static struct bypass bypasses[SHARDS_MAX];
 
 /* ---- Classifying WAL records, for both passes */
 
-static uint64_t counter_of(const struct bypass *b, uint32_t slot, struct bytes key)
+static uint64_t counter_of(const struct bypass *b, uint32_t slot, uint64_t hash)
 {
     uint64_t own_slot = slot / SLOT_BLOCK / node.shards * SLOT_BLOCK + slot % SLOT_BLOCK;
-    return own_slot * b->counters_per_slot + ((hash_bytes(key) >> 32) * b->counters_per_slot >> 32);
+    return own_slot * b->counters_per_slot + ((hash >> 32) * b->counters_per_slot >> 32);
 }
 
 /* Returns the RDB type of the value that the record creates for a new key, or -1 if the record must
@@ -85,20 +89,20 @@ static int type_of(const struct journal_record *u)
  * this for every record, in order. */
 static bool is_expiry_of_previous(struct bypass *b, const struct journal_record *u, int64_t *ms_out)
 {
+    uint64_t previous = b->hash;
+    b->hash = u->argc > 0 ? hash_bytes(u->args[0]) : 0;
     bool is_expiry = b->has_previous && u->engine == 0 && u->opcode == OP_PEXPIREAT && u->db == 0 &&
-                     u->argc == 2 && bytes_equal(u->args[0], buf_bytes(&b->previous)) &&
-                     num_parse_i64(u->args[1], ms_out) && *ms_out > 0;
+                     u->argc == 2 && b->hash == previous && num_parse_i64(u->args[1], ms_out) &&
+                     *ms_out > 0;
     b->has_previous = type_of(u) >= 0;
-    b->previous.len = 0;
-    if (b->has_previous) buf_add_bytes(&b->previous, u->args[0]);
     return is_expiry;
 }
 
 /* ---- The first pass, which counts the records that name each key */
 
-static void count_name(struct bypass *b, uint32_t slot, struct bytes key)
+static void count_name(struct bypass *b, uint32_t slot, uint64_t hash)
 {
-    uint64_t i = counter_of(b, slot, key);
+    uint64_t i = counter_of(b, slot, hash);
     uint8_t *four = &b->counters[i / 4];
     uint32_t shift = (uint32_t)(i % 4 * 2);
     *four |= (uint8_t)(((uint32_t)*four >> shift & NAMED ? NAMED_AGAIN : NAMED) << shift);
@@ -127,9 +131,9 @@ static bool count_record(void *bypass, const struct journal_record *u)
     }
     bool names_more =
         u->engine != 0 || u->opcode == OP_DEL || u->opcode == OP_RENAME || u->opcode == OP_RENAMED;
-    if (u->argc > 0) count_name(b, u->slot, u->args[0]);
+    if (u->argc > 0) count_name(b, u->slot, b->hash);
     for (uint32_t i = 1; names_more && i < u->argc; i++)
-        count_name(b, slot_of_key(u->args[i]), u->args[i]);
+        count_name(b, slot_of_key(u->args[i]), hash_bytes(u->args[i]));
     return true;
 }
 
@@ -159,7 +163,9 @@ static struct buf *piece_with_room(struct bypass *b)
     *p = (struct piece){.bytes.tag = MEM_EXEC};
     *(b->last != NULL ? &b->last->next : &b->first) = p;
     b->last = p;
-    (void)buf_room(&p->bytes, PIECE_BYTES);
+    /* One call for all pages costs less than a fault for each. */
+    uint8_t *pages = buf_room(&p->bytes, PIECE_BYTES);
+    (void)madvise(pages - (uintptr_t)pages % PAGE_BYTES, PIECE_BYTES, MADV_POPULATE_WRITE);
     buf_add_byte(&p->bytes, RDB_OP_DB);
     rdb_add_length(&p->bytes, 0);
     return &p->bytes;
@@ -209,15 +215,16 @@ static bool is_final(const struct bypass *b, const struct journal_record *u)
     /* Only records of the checkpoint qualify. Later records are not sorted by slot, which the
      * restore target's batches require. */
     if (shard_replay_bytes(b->replay) >= b->checkpoint_bytes) return false;
-    uint64_t i = counter_of(b, u->slot, u->args[0]);
+    uint64_t i = counter_of(b, u->slot, b->hash);
     return !((uint32_t)b->counters[i / 4] >> (i % 4 * 2) & NAMED_AGAIN) &&
-           !engines_keep(b->shard, u->db, u->args[0]);
+           !(b->has_history && engines_keep(b->shard, u->db, u->args[0]));
 }
 
 static bool take_record(void *bypass, const struct journal_record *u)
 {
     struct bypass *b = bypass;
     int64_t ms = 0;
+    b->has_history |= u->engine == ENGINE_ID(temporal);
     if (is_expiry_of_previous(b, u, &ms)) {
         if (b->took_previous) insert_expiry(b, ms);
         return b->took_previous;
@@ -236,8 +243,7 @@ enum rc bypass_begin(struct worker *w, struct shard_replay *replay, struct buf *
     *b = (struct bypass){.shard = &w->shard,
                          .replay = replay,
                          .checkpoint_bytes = journal_checkpoint_bytes(node.journal_set),
-                         .counters_per_slot = (uint32_t)per_slot + 64,
-                         .previous.tag = MEM_EXEC};
+                         .counters_per_slot = (uint32_t)per_slot + 64};
     b->counters_bytes = own_slots * b->counters_per_slot / 4;
     b->counters = mem_zalloc(MEM_EXEC, b->counters_bytes);
     enum rc rc = count_all(b, why);
@@ -251,7 +257,6 @@ void bypass_end(const struct worker *w)
     if (b->counters == NULL) return;
     mem_free(MEM_EXEC, b->counters, b->counters_bytes);
     b->counters = NULL;
-    buf_free(&b->previous);
 }
 
 bool bypass_take(struct buf *out)

@@ -39,11 +39,13 @@ class Handler(http.server.BaseHTTPRequestHandler):
         return True
 
     def serve(self):
-        status, body, length = self.server.answer(self.command, self.path, self.headers, self.rfile.read(int(self.headers.get("Content-Length", 0))))
+        acts, status, body, length = self.server.answer(self.command, self.path, self.headers, self.rfile.read(int(self.headers.get("Content-Length", 0))))
         self.close_connection = status == 0 or length is not None
         if status != 0:
             self.send_response(status)
             self.send_header("Content-Length", str(len(body) if length is None else length))
+            if acts and self.command == "PUT":
+                self.send_header("ETag", '"0"')
             self.end_headers()
             self.wfile.write(body)
 
@@ -101,4 +103,4 @@ class Bucket(http.server.ThreadingHTTPServer):
                 self.objects[key] = sent
             if acts and method == "DELETE":
                 self.objects.pop(key, None)
-            return status, body, length
+            return acts, status, body, length

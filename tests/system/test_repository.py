@@ -141,7 +141,6 @@ def test_no_failing_request_makes_a_verb_lie_or_delete(tmp_path):
 @pytest.mark.full
 @pytest.mark.timeout(1800)
 def test_no_failing_request_makes_the_archiver_lie(tmp_path):
-    """The only fault that goes unnoticed until the next trial restore is a store that confirms a write and then drops it."""
     with Bucket(page=2) as bucket, start_moon(**OPTIONS) as node, start_moon() as target:
         def rounds():
             return call(node, "INFO", "commandstats").partition(b"backup.note:")[2].partition(b",")[0]
@@ -162,6 +161,5 @@ def test_no_failing_request_makes_the_archiver_lie(tmp_path):
         before = dict(bucket.objects)
         attempt(None)
         before = dict(bucket.objects)
-        for (number, (method, _, _)), way in itertools.product(enumerate(attempt(None)), WAYS):
-            if (method, way) != ("PUT", "empty 200"):
-                attempt((number, way))
+        for fault in itertools.product(range(len(attempt(None))), WAYS):
+            attempt(fault)
