@@ -12,6 +12,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/commit_wait.h"
+#include "node/push.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/num.h"
@@ -106,6 +107,12 @@ static void settle(struct conn *touched)
     }
 }
 
+/* Returns true if another worker has sent this one a message, or awaits one. */
+static bool is_in_touch(const struct worker *w)
+{
+    return (w->in_touch | atomic_load(&w->mail)) != 0;
+}
+
 static void run_batches(struct worker *w, struct touched *touched)
 {
     uint64_t start_ns = clock_mono_ns(w->shard.reactor.clock);
@@ -113,7 +120,7 @@ static void run_batches(struct worker *w, struct touched *touched)
         w->batch_count = 0;
         w->batch_id++;
         struct arena_mark mark = arena_mark(&w->args);
-        dispatch_take_requests(w);
+        if (is_in_touch(w)) dispatch_take_requests(w);
         fill_batch(w, touched);
         if (block_noted(w)) block_take(w);
         if (w->batch_count > 0) dispatch_run(w);
@@ -258,7 +265,7 @@ static void pass(void *ctx)
         shard_serve_waiters(&w->shard);
     if (unlikely(w->shard.has_woken_engine)) engines_run_remote_wakes(&w->shard);
     PARTS_RUN(iteration_begin, w);
-    dispatch_take_answers(w);
+    if (is_in_touch(w)) dispatch_take_answers(w);
     if (unlikely(w->queue.first != NULL)) dispatch_resume_queue(w);
     PARTS_RUN(go_on, w);
     if (unlikely(inbox_pending(&w->sockets))) listen_take_assigned(w);
@@ -279,7 +286,7 @@ static void pass(void *ctx)
     settle(touched.head);
     shard_end_iteration(&w->shard);
     release(w);
-    dispatch_publish(w);
+    if (w->in_touch != 0 || w->publish_due || block_served(w) || push_waits(w)) dispatch_publish(w);
     flush_dirty(w);
     PARTS_RUN(replies_sent, w);
     w->shard.reactor.is_patient = w->conns_count == 0 && !w->shard.awaits_commit;
@@ -288,10 +295,12 @@ static void pass(void *ctx)
 static bool pending(void *ctx)
 {
     struct worker *w = ctx;
-    return w->ready_head != NULL || dispatch_pending(w) || hold_is_wanted(w) ||
-           inbox_pending(&w->sockets) || shard_cut_moved(&w->shard) || w->later.len > 0 ||
-           w->shard.has_woken_engine || (commit_wait_holds(w) && commit_wait_pending(w)) ||
-           atomic_load(&w->hold.callers) != 0 || parts_pending(w);
+    return w->ready_head != NULL || block_noted(w) ||
+           ((is_in_touch(w) || w->queue.first != NULL) && dispatch_pending(w)) ||
+           hold_is_wanted(w) || inbox_pending(&w->sockets) || shard_cut_moved(&w->shard) ||
+           w->later.len > 0 || w->shard.has_woken_engine ||
+           (commit_wait_holds(w) && commit_wait_pending(w)) || atomic_load(&w->hold.callers) != 0 ||
+           parts_pending(w);
 }
 
 static bool expecting(void *ctx)

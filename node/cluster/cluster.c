@@ -315,25 +315,26 @@ static bool awaits_confirmation(const struct worker *w, enum route r)
            !cluster_group_refusing;
 }
 
-bool cluster_admits(struct conn *c, const struct request *rq, struct reply *reply)
+enum admission cluster_admit(struct conn *c, const struct request *rq, struct reply *reply)
 {
     struct worker *w = c->worker;
     const struct cmd_spec *spec = rq->spec;
     bool has_keys = has_slots(c, spec);
-    if (!has_keys && (spec->flags & CMD_WRITE) == 0) return true;
+    if (!has_keys && (spec->flags & CMD_WRITE) == 0) return ADMISSION_RUN;
     uint16_t slot = 0;
     enum route r = has_keys ? route(w, rq, &slot) : ROUTE_HERE;
     if (likely(r == ROUTE_HERE)) {
         const char *error = refused(w, rq);
-        if (likely(error == NULL)) return true;
+        if (likely(error == NULL)) return ADMISSION_RUN;
         reply_error(reply, error);
     } else if (awaits_confirmation(w, r)) {
         flow_postpone(c);
+        return ADMISSION_WAIT;
     } else {
         cluster_reply_route(c, r, slot, reply);
         stat_bump(&w->shard.cmd_stats[spec->id].rejected, 1);
     }
-    return false;
+    return ADMISSION_REFUSED;
 }
 
 const char *cluster_refuses_script(const struct request *rq, uint16_t *slot)

@@ -86,9 +86,9 @@ bool cluster_settings_fit(void);
 /* A counter that rises with each new slot map, and with each answer of the control thread to
  * worker 0. */
 extern _Atomic uint64_t cluster_map_version;
-/* Checks a request in cluster mode (w->map is set). Returns false if it may not run now: either
- * `reply` has the error or redirection, or the request was postponed (conn_postpone()). */
-bool cluster_admits(struct conn *c, const struct request *rq, struct reply *reply);
+/* Admits a request in cluster mode (w->map is set). With ADMISSION_REFUSED, `reply` has the error
+ * or redirection. */
+enum admission cluster_admit(struct conn *c, const struct request *rq, struct reply *reply);
 /* Checks a command that a script calls against the limits of cluster mode, such as SORT with
  * patterns among several groups. Returns the error, or NULL if it may run. */
 const char *cluster_refuses(const struct request *rq);

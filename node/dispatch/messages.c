@@ -220,5 +220,5 @@ bool dispatch_pending(struct worker *w)
         if (mailbox_pending(w->peers[s].answers_in)) return true;
         if (mailbox_pending(w->peers[s].requests_in) && !backpressure__behind(w)) return true;
     }
-    return block_noted(w) || backpressure__came(w);
+    return backpressure__came(w);
 }

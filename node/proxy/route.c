@@ -482,18 +482,18 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
 }
 
 /* Admits a request that is to run on this node. Returns false if it was answered or postponed. */
-static bool is_served_here(struct conn *c, const struct request *rq)
+static enum admission admit_to_slots(struct conn *c, const struct request *rq)
 {
     if (unlikely(migration_moving[c->worker->index])) {
         enum migration_verdict verdict = migration_admit(c, rq);
         if (verdict != MIGRATION_ROUTE)
-            return verdict == MIGRATION_ASKED && flow_admits(c->worker, c, rq);
+            return verdict == MIGRATION_ASKED ? flow_admit(c->worker, c, rq) : admit_stopped(c);
     }
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
-    if (cluster_admits(c, rq, &reply)) return flow_admits(c->worker, c, rq);
-    if (!conn_is_postponed(c)) dispatch__refusal_end(c, &reply, start);
-    return false;
+    enum admission outcome = cluster_admit(c, rq, &reply);
+    if (outcome == ADMISSION_REFUSED) dispatch__refusal_end(c, &reply, start);
+    return outcome == ADMISSION_RUN ? flow_admit(c->worker, c, rq) : outcome;
 }
 
 /* ---- Commands that change definitions, such as users and indexes. */
@@ -552,9 +552,10 @@ enum admission proxy_admit(struct conn *c, struct request *rq)
         flow_postpone(c);
         return admit_stopped(c);
     }
-    if (is_served_here(c, rq)) return admit_locally(c, rq);
+    enum admission outcome = admit_to_slots(c, rq);
+    if (outcome == ADMISSION_RUN) return admit_locally(c, rq);
     /* If another node forwarded the refused request, refuse the requests that it sent after it
      * too. */
-    if (conn_is_peer(c) && !conn_is_postponed(c)) proxy__of(c)->peer.fenced = true;
-    return admit_stopped(c);
+    if (conn_is_peer(c) && outcome != ADMISSION_WAIT) proxy__of(c)->peer.fenced = true;
+    return outcome;
 }

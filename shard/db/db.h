@@ -28,9 +28,9 @@ static inline struct db_key db_key(uint8_t db, struct bytes name)
     return (struct db_key){
         .name = name, .hash = hash_bytes(name), .slot = slot_of_key(name), .db = db};
 }
-/* Returns false if no key or field can expire: db_count_deadlines() found no TTL, and none has been
- * set since. */
-bool db_may_expire(const struct keyspace *ks);
+/* Returns a flag that lasts as long as the keyspace. It is false if no key or field can expire:
+ * db_count_deadlines() found no TTL, and none has been set since. */
+const bool *db_may_expire(const struct keyspace *ks);
 void db_count_deadlines(struct keyspace *ks);
 
 /* A batch of keys is prefetched in four sweeps, each of which reads what the previous one fetched:

@@ -345,9 +345,9 @@ void db__deadline_add(struct keyspace *ks, struct database *db, uint16_t slot, u
     lower_slot(d, slot, unit);
 }
 
-bool db_may_expire(const struct keyspace *ks)
+const bool *db_may_expire(const struct keyspace *ks)
 {
-    return ks->has_deadlines;
+    return &ks->has_deadlines;
 }
 
 void db_count_deadlines(struct keyspace *ks)

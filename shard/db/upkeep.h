@@ -11,7 +11,7 @@
 void db_sample_slot(const struct keyspace *ks, uint8_t db, uint16_t slot, bool expiring,
                     uint32_t want, struct rng *rng, db_sampled *each, void *ctx);
 
-/* Returns true if no key or field expires before until_ms. db_may_expire() then returns false until
+/* Returns true if no key or field expires before until_ms. db_may_expire() then shows false until
  * an earlier expiry is set, or db_count_deadlines() is called. */
 bool db_postpone_expiry(struct keyspace *ks, int64_t until_ms);
 

@@ -369,6 +369,7 @@ void shard_init(struct shard *s, const struct shard_opts *opts, struct io *io,
     /* The `databases` setting limits only clients. The WAL may hold keys in higher-numbered
      * databases. */
     s->ks = keyspace_new(DATABASES_MAX);
+    s->may_expire = db_may_expire(s->ks);
     arena_init(&s->scratch);
     waiters_init(&s->waiters);
     buf_init(&s->served, MEM_REPLY);

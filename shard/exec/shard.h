@@ -246,7 +246,8 @@ struct shard {
     struct task free_task;
     struct task expire_task;
     struct timer expire_timer;
-    bool expiry_rests; /* No key expires soon, so the expiry timer fires rarely or is off. */
+    const bool *may_expire; /* From db_may_expire(). */
+    bool expiry_rests;      /* No key expires soon, so the expiry timer fires rarely or is off. */
     int64_t expire_now_ms;
     /* Keyspace events go to on_event() after they are logged; exec.h says when clients may see
      * them. These three fields are the same on all shards. */
@@ -391,7 +392,7 @@ void shard__resume_expiry(struct shard *s);
 /* Ends a loop iteration: writes its WAL records as one frame. */
 static inline void shard_end_iteration(struct shard *s)
 {
-    if (s->expiry_rests) shard__resume_expiry(s);
+    if (s->expiry_rests && *s->may_expire) shard__resume_expiry(s);
     if (s->journal == NULL) return;
     journal_end_iteration(s->journal, s->reactor.wall_us);
     shard_show_log(s);

@@ -84,7 +84,7 @@ static void expire_tick(struct timer *t)
 {
     struct shard *s = container_of(t, struct shard, expire_timer);
     db_count_deadlines(s->ks);
-    s->expiry_rests = !db_may_expire(s->ks);
+    s->expiry_rests = !*s->may_expire;
     /* Leave the timer off, so that an idle thread does not wake ten times a second. */
     if (s->expiry_rests) return;
     /* If nothing expires soon, check again on the next whole second, when the WAL's timer wakes the
@@ -103,7 +103,6 @@ static void expire_tick(struct timer *t)
  * the shard's own thread, which then sees the new timer. */
 void shard__resume_expiry(struct shard *s)
 {
-    if (!db_may_expire(s->ks)) return;
     s->expiry_rests = false;
     reactor_arm(&s->reactor, &s->expire_timer, EXPIRE_PERIOD_MS);
     task_wake(&s->reactor.tasks, &s->expire_task);

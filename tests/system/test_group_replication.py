@@ -168,6 +168,33 @@ def test_a_connection_may_ask_for_more_than_its_group(group, pair):
         assert fsync.pipeline([["RESET"], ["CLIENT", "DURABILITY"]])[1] == b"async"
 
 
+def test_transactions_over_shards_are_synced_only_when_somebody_waits(group):
+    def syncs(node):
+        return int(node.text("INFO", "persistence").split("journal_syncs:")[1].split()[0])
+
+    primary, replica, _ = group
+    keys = [key_on(shard, 4) for shard in range(4)]
+    with primary.client() as c:
+        assert c.pipeline([("SET", keys[0], 0), ("WAITAOF", 0, 1, 0)])[1][1] == 1
+        before = syncs(primary) + syncs(replica)
+        for _ in range(100):
+            c.pipeline([("EVAL", INCR_ALL, 0, *keys), ("WAIT", 1, 0)])
+        assert syncs(primary) + syncs(replica) - before < 50
+        c.call("CLIENT", "DURABILITY", "sync-fsync")
+        assert c.call("INCR", keys[0]) == 101  # Its own shard is not enough: the transactions before it must be whole on disk.
+        assert syncs(primary) + syncs(replica) - before >= 6
+        assert c.pipeline([("CLIENT", "DURABILITY", "async"), ("EVAL", INCR_ALL, 0, *keys), ("WAITAOF", 0, 1, 0)])[2][1] == 1
+
+
+def test_the_end_of_a_dense_burst_reaches_the_replica_unasked(group):
+    primary, replica, _ = group
+    with primary.client() as c, reader(replica) as read:
+        for burst in range(1, 21):
+            for _ in range(4):
+                c.pipeline([("INCR", "a"), ("INCR", "b")] * 50)
+            soon(lambda burst=burst: read.call("GET", "a") == read.call("GET", "b") == b"%d" % (200 * burst))
+
+
 def test_reads_on_a_replica(group):
     primary, replica, proxy = group
     primary.call("SET", "a", 1)

@@ -74,7 +74,8 @@ const char *flow__write_refusal(enum topo_mode level)
     return logs ? NULL : "NOREPLICAS sync-fsync needs appendonly yes on every in-sync member.";
 }
 
-static bool primary_admits(struct conn *c, const struct request *rq, const struct access *a)
+static enum admission admit_on_primary(struct conn *c, const struct request *rq,
+                                       const struct access *a)
 {
     assert_slow(!flows.leads || !flow_alone[c->worker->index]);
     const struct group_orders *o = &flows.orders;
@@ -82,14 +83,14 @@ static bool primary_admits(struct conn *c, const struct request *rq, const struc
     const char *error = o->service == GROUP_REFUSE ? NOT_SERVING : NULL;
     if (error == NULL && !alone && (o->role != GROUP_PRIMARY || o->service == GROUP_HOLD)) {
         flow__hold_request(c);
-        return false;
+        return ADMISSION_WAIT;
     }
     if (error == NULL && a->writes) error = flow__write_refusal(flow__level(flow__client(c)));
     if (error != NULL)
         dispatch_refuse(c, rq, error);
     else if (flows.leads)
         flow__commit_wait_reply(c, a->any_slot ? JOURNAL_SLOT_ALL : a->slot);
-    return error == NULL;
+    return error == NULL ? ADMISSION_RUN : ADMISSION_REFUSED;
 }
 
 bool flow__redirect_blocked(struct conn *c)
@@ -113,27 +114,28 @@ bool flow__redirect_blocked(struct conn *c)
 
 /* ---- Admitting requests on a replica. */
 
-static bool redirect(struct conn *c, const struct request *rq, uint16_t slot)
+static enum admission redirect(struct conn *c, const struct request *rq, uint16_t slot)
 {
     size_t start;
     /* Wait while this node's promotion is due. The old primary may learn of it first and would
      * redirect the client straight back. */
     if (cluster_group_promotion_due) {
         flow_postpone(c);
-        return false;
+        return ADMISSION_WAIT;
     }
     if (slot == JOURNAL_SLOT_ALL || slotmap_owner(c->worker->map, slot) == NULL) {
         dispatch_refuse(c, rq, "TRYAGAIN This replica is further behind than READONLY allows");
-        return false;
+        return ADMISSION_REFUSED;
     }
-    if (cluster_proxy.takes_request(c, rq)) return false;
+    if (cluster_proxy.takes_request(c, rq))
+        return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
     if ((c->flags & CONN_MULTI) && (rq->spec->traits & TRAIT_RUNS_MULTI)) multi_reset(c);
     struct reply reply = conn__reply_begin(c, &start);
     cluster_reply_route(c, ROUTE_MOVED, slot, &reply);
     shard_count_error(&c->worker->shard, reply.out->data + start, reply.out->len - start);
     stat_bump(&c->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
     conn_reply_end(c, &reply, start);
-    return false;
+    return ADMISSION_REFUSED;
 }
 
 static bool is_fresh(uint64_t max_lag_ms, uint64_t now_ms)
@@ -174,7 +176,8 @@ bool flow_has_all_until(uint64_t mono_ms)
     return is_fresh(0, mono_ms);
 }
 
-static bool replica_admits(struct conn *c, const struct request *rq, const struct access *a)
+static enum admission admit_on_replica(struct conn *c, const struct request *rq,
+                                       const struct access *a)
 {
     struct flow_client *fc = c->part[CONN_PART(flow)];
     uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor);
@@ -187,38 +190,38 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
     /* The slot map already shows the demotion, but the control thread has not applied it yet. */
     if (a->writes && !role_is_replica()) {
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
-        return false;
+        return ADMISSION_REFUSED;
     }
     /* During a load, a write gets READONLY instead of LOADING. An EXEC whose only possible writers are scripts does not count as a write. */
     bool is_write = rq->spec->spread == SPREAD_SCRIPT ? writes : rq->spec->flags & CMD_WRITE;
     if (loading && !is_write && !(rq->spec->traits & TRAIT_SHOWS_PROGRESS)) {
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
-        return false;
+        return ADMISSION_REFUSED;
     }
-    if (fc == NULL || !c->session.readonly) return true;
+    if (fc == NULL || !c->session.readonly) return ADMISSION_RUN;
     if (fc->max_lag_ms != 0 && !is_fresh(fc->max_lag_ms, now_ms)) return redirect(c, rq, a->slot);
     if (fc->after == NULL || flow__token_is_applied(fc->after) || planted(TOKEN_IGNORED))
-        return true;
+        return ADMISSION_RUN;
     if (fc->after_ms == 0) fc->after_ms = now_ms;
     if (now_ms > fc->after_ms + AFTER_WAIT_MS) return redirect(c, rq, a->slot);
     flow_postpone(c);
-    return false;
+    return ADMISSION_WAIT;
 }
 
 /* Admits a request while the node loads. It prefers MOVED to LOADING, because most client
  * libraries follow MOVED but pass LOADING on as an error. A restarted primary postpones the
  * request, since it is about to be replaced. */
-static bool loading_admits(struct conn *c, const struct request *rq, const struct access *a,
-                           const struct slotmap_group *group)
+static enum admission admit_while_loading(struct conn *c, const struct request *rq,
+                                          const struct access *a, const struct slotmap_group *group)
 {
-    if (a->slot == JOURNAL_SLOT_ALL || group->members_count == 1) return true;
+    if (a->slot == JOURNAL_SLOT_ALL || group->members_count == 1) return ADMISSION_RUN;
     if (group->primary != c->worker->map_me) return redirect(c, rq, a->slot);
-    if (cluster_group_refusing) return true;
+    if (cluster_group_refusing) return ADMISSION_RUN;
     flow_postpone(c);
-    return false;
+    return ADMISSION_WAIT;
 }
 
-bool flow_admits_in_group(struct conn *c, const struct request *rq)
+enum admission flow_admit_in_group(struct conn *c, const struct request *rq)
 {
     assert_slow(worker_is_self(c->worker) && c->worker->map != NULL);
     const struct worker *w = c->worker;
@@ -226,8 +229,8 @@ bool flow_admits_in_group(struct conn *c, const struct request *rq)
     uint16_t group = w->map->nodes[w->map_me].group;
     add_access(c, rq, &a);
     if (unlikely(c->flags & CONN_MULTI)) multi_each_of_exec(c, rq, add_access, &a);
-    if (!a.data || group == SLOTMAP_NONE) return true;
-    if (node_loading()) return loading_admits(c, rq, &a, &w->map->groups[group]);
-    return w->map->groups[group].primary == w->map_me ? primary_admits(c, rq, &a)
-                                                      : replica_admits(c, rq, &a);
+    if (!a.data || group == SLOTMAP_NONE) return ADMISSION_RUN;
+    if (node_loading()) return admit_while_loading(c, rq, &a, &w->map->groups[group]);
+    return w->map->groups[group].primary == w->map_me ? admit_on_primary(c, rq, &a)
+                                                      : admit_on_replica(c, rq, &a);
 }

@@ -47,6 +47,7 @@ static void run_token(struct call *c)
 {
     struct buf text = {.tag = MEM_REPLY};
     if (needs_cluster(c)) return;
+    flow__note_awaited();
     buf_addf(&text, "%" PRIu64 "-%" PRIu64 "-%" PRIu64, group_number(), flows.history,
              flows.stream);
     for (uint32_t i = 0; i < flows.count; i++) {

@@ -145,6 +145,7 @@ static void take_replies(struct flow_client *fc, uint64_t end)
     fc->wait_ms = reactor_mono_ms(&c->worker->shard.reactor);
     fc->wait_level = fc->level > flows.orders.mode ? fc->level : flows.orders.mode;
     if (fc->wait_level != TOPO_ASYNC && !planted(ACK_EARLY)) read_needs(fc);
+    if (fc->wait_level != TOPO_ASYNC && flows.orders.mode == TOPO_ASYNC) flow__note_awaited();
     if (c->pends_count > 0 || end < c->out_begin + c->out.len) return;
     fc->slots_count = 0;
     fc->level = TOPO_ASYNC;

@@ -52,7 +52,8 @@ void flow__retry(struct flow_worker *fw)
 void flow__want_output(struct flow_worker *fw)
 {
     assert_slow(worker_is_held(fw->worker));
-    if (!fw->output.queued) task_wake(&fw->worker->shard.reactor.tasks, &fw->output);
+    if (!fw->output.queued && !timer_armed(&fw->gather))
+        task_wake(&fw->worker->shard.reactor.tasks, &fw->output);
 }
 
 void flow__hold_keys(bool hold)
@@ -149,6 +150,7 @@ static void on_record(struct shard_tap *t, const struct journal_head *head, bool
     flow__note(fw, flow, head, backlog->end);
     stat_set(&fw->applied[flow], backlog->end);
     fw->moved = true;
+    fw->records++;
     flow__want_output(fw);
 }
 
@@ -354,6 +356,11 @@ static bool output(struct task *t, uint32_t budget_us)
     return flow__primary_output(fw, budget_us);
 }
 
+static void on_gathered(struct timer *t)
+{
+    flow__want_output(container_of(t, struct flow_worker, gather));
+}
+
 static void on_tick(struct timer *t)
 {
     flow__clients_tick(container_of(t, struct flow_worker, tick)->worker);
@@ -380,6 +387,7 @@ static void enter_cluster(struct worker *w)
     fw->output = (struct task){.run = output, .name = "flow"};
     fw->tick.fire = on_tick;
     fw->retry.fire = on_retry;
+    fw->gather.fire = on_gathered;
     fw->woken = true;
     w->shard.on_replay = flow__on_replay;
     open_workers |= UINT64_C(1) << w->index;

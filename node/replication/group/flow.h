@@ -35,13 +35,13 @@ void flow_take_bulk(const struct bus_bulk *bulk);
 /* For each worker: true if this node is the only member of its group and is serving, so requests
  * need no further checks. */
 extern bool flow_alone[SHARDS_MAX];
-bool flow_admits_in_group(struct conn *c, const struct request *rq);
-/* Admits a request that the slot map routes to this node's group. Returns false if it was
- * refused, redirected or postponed. */
-static inline bool flow_admits(const struct worker *w, struct conn *c, const struct request *rq)
+enum admission flow_admit_in_group(struct conn *c, const struct request *rq);
+/* Admits a request that the slot map routes to this node's group. */
+static inline enum admission flow_admit(const struct worker *w, struct conn *c,
+                                        const struct request *rq)
 {
-    return (flow_alone[w->index] && c->part[CONN_PART(flow)] == NULL) ||
-           flow_admits_in_group(c, rq);
+    return flow_alone[w->index] && c->part[CONN_PART(flow)] == NULL ? ADMISSION_RUN
+                                                                    : flow_admit_in_group(c, rq);
 }
 /* Postpones the request being admitted. It is parsed again within about a millisecond. */
 void flow_postpone(struct conn *c);

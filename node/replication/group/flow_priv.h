@@ -44,6 +44,7 @@ struct flow_node {
     /* For each flow (one shard's stream), the offset up to which a client wants an immediate
      * fsync. */
     _Atomic uint64_t fsync_wanted[SHARDS_MAX];
+    _Atomic uint64_t awaited_ms; /* About when a client last waited for a replica in mode async. */
 };
 extern struct flow_node flows;
 
@@ -54,6 +55,11 @@ struct flow_worker {
     bool tapped, applying, stopped;
     struct task output; /* Sends data after the event-loop iteration has written the WAL. */
     struct timer tick, retry;
+    /* While this timer is armed, the flow gathers its output for one send (send.c). `records`
+     * counts what it has logged since `counted_ms`. */
+    struct timer gather;
+    uint64_t records, counted_ms;
+    bool is_dense;
     /* When the `tick` timer was last armed, by group_clock_ms(). The control thread reads it. */
     uint64_t ticked_ms;
     uint64_t stop_ms; /* During shutdown, the deadline of the wait for replicas. */
@@ -69,6 +75,7 @@ struct flow_worker {
     uint64_t groups; /* The record groups ever applied as a replica. Others use stat_get(). */
     /* Counts of cross-shard transaction records that are logged, and that are synced. */
     uint64_t tx_records, tx_synced;
+    atomic_bool tx_wanted; /* Another shard waits for those records to be synced. */
     /* A pending sync: `durable` advances to these offsets once the WAL is synced up to `lsn`. */
     struct flow_fsync {
         uint64_t lsn, tx_records, applied[SHARDS_MAX];
@@ -108,6 +115,7 @@ void flow__wake(uint64_t workers);
 void flow__ask_pause(void);
 /* Schedules another iteration of this worker in a millisecond. */
 void flow__retry(struct flow_worker *fw);
+void flow__note_awaited(void); /* A client waits for a replica, so flows stop gathering. */
 void flow__want_output(struct flow_worker *fw);
 /* Installs the shards' effect taps if there is a replication stream, and removes them if not. Call
  * it with the workers paused. */

@@ -25,14 +25,36 @@ static bool transactions_are_synced(const struct shard *s)
     return synced;
 }
 
+/* Returns true if somebody waits for what this shard has applied to be on disk. */
+static bool is_awaited(const struct flow_worker *fw)
+{
+    for (uint32_t i = 0; i < flows.count; i++)
+        if (flow__reads(fw, i) && fw->durable[i] < fw->applied[i] &&
+            (flows.orders.mode == TOPO_SYNC_FSYNC ||
+             atomic_load(&flows.fsync_wanted[i]) > fw->durable[i]))
+            return true;
+    return false;
+}
+
+static void ask_to_sync_transactions(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct flow_worker *other = flow__worker(i);
+        if (stat_get(&other->tx_synced) != stat_get(&other->tx_records) &&
+            !atomic_exchange(&other->tx_wanted, true))
+            flow__wake(shard_bit(i));
+    }
+}
+
 static bool complete(struct flow_worker *fw)
 {
     assert(fw->tx_synced <= fw->fsync.tx_records && fw->fsync.tx_records <= fw->tx_records);
     assert(!flows.loading);
     fw->fsync.lsn = 0;
     stat_set(&fw->tx_synced, fw->fsync.tx_records);
+    if (fw->tx_wanted) fw->tx_wanted = false;
     if (!transactions_are_synced(&fw->worker->shard)) {
-        flow__retry(fw);
+        if (is_awaited(fw)) flow__retry(fw);
         return false;
     }
     for (uint32_t i = 0; i < flows.count; i++) {
@@ -52,13 +74,12 @@ bool flow__fsync_step(struct flow_worker *fw)
         return false;
     }
     bool rose = f->lsn != 0 && journal_durable_lsn(log) >= f->lsn && complete(fw);
-    bool behind = fw->tx_synced != fw->tx_records, urgent = behind;
-    for (uint32_t i = 0; i < flows.count; i++) {
-        if (!flow__reads(fw, i) || fw->durable[i] >= fw->applied[i]) continue;
-        behind = true;
-        urgent |= flows.orders.mode == TOPO_SYNC_FSYNC ||
-                  atomic_load(&flows.fsync_wanted[i]) > fw->durable[i];
-    }
+    bool behind = fw->tx_synced != fw->tx_records, urgent = is_awaited(fw);
+    bool always_syncs = flows.orders.mode == TOPO_SYNC_FSYNC;
+    if (urgent && !always_syncs) ask_to_sync_transactions();
+    urgent |= behind && (always_syncs || fw->tx_wanted);
+    for (uint32_t i = 0; i < flows.count; i++)
+        behind |= flow__reads(fw, i) && fw->durable[i] < fw->applied[i];
     if (behind && f->lsn == 0) {
         f->lsn = journal_lsn(log);
         f->tx_records = fw->tx_records;

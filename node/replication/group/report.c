@@ -143,6 +143,7 @@ static void mark_ends(struct role_mark *mark)
 {
     mark->flow_stream = flows.leads ? flows.stream : 0;
     read_ends(mark->flow_ends);
+    flow__note_awaited();
 }
 
 /* Counts the replicas that have reached the position that WAIT waits for (the mark). If the stream
@@ -153,6 +154,9 @@ static uint32_t count_replicas(const struct role_mark *mark, bool durable)
     uint32_t count = 0;
     for (uint32_t i = 0; i < node.shards; i++)
         ends[i] = mark->flow_stream == flows.stream ? mark->flow_ends[i] : FLOW_BEGIN;
+    /* Periodic syncs are not enough: under transactions over several shards they never coincide. */
+    for (uint32_t i = 0; durable && flows.leads && i < node.shards; i++)
+        flow__want_fsync(i, ends[i]);
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
         const struct flow_feed *feed = flow_primary.feeds[i];
         count += is_online(feed) && has_reached(feed, ends, durable);

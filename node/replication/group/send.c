@@ -14,6 +14,9 @@
 #define KEPT_BYTES (256u << 10) /* Backlog kept even after all replicas have acknowledged it. */
 #define ABSENT_MS 60000u        /* How long the backlog is kept for a disconnected replica. */
 #define HURRY_FACTOR 20u
+#define DENSE_RECORDS_PER_MS 8u
+#define AWAITED_MS                                                                                 \
+    1000u /* After a client has waited for a replica, no flow gathers for this long. */
 
 /* Tuning of a snapshot that runs while clients are active. */
 #define ACTIVE_NS 2000000u /* Clients count as active for this long after a command. */
@@ -255,6 +258,33 @@ static void trim_backlog(struct flow_worker *fw)
     stat_set(&source->backlog_bytes, b->end - b->begin);
 }
 
+void flow__note_awaited(void)
+{
+    uint64_t now_ms = reactor_mono_ms(&worker_self()->shard.reactor);
+    if (now_ms > flows.awaited_ms + AWAITED_MS / 10) flows.awaited_ms = now_ms;
+}
+
+/* Each send wakes this thread and one of the replica, and the acknowledgement wakes this one again.
+ * So a flow with many small writes, for which no client waits, sends once in a millisecond. */
+static void gather_if_dense(struct flow_worker *fw)
+{
+    uint64_t now_ms = flow__now_ms(fw);
+    if (now_ms > fw->counted_ms) {
+        fw->is_dense = fw->records >= DENSE_RECORDS_PER_MS * (now_ms - fw->counted_ms);
+        fw->records = 0;
+        fw->counted_ms = now_ms;
+    }
+    if (!fw->is_dense || flows.orders.mode != TOPO_ASYNC || flows.orders.service != GROUP_SERVE ||
+        now_ms < flows.awaited_ms + AWAITED_MS || source_of(fw)->walks)
+        return;
+    for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
+        const struct flow_lane *lane = &flow_primary.feeds[i]->lanes[fw->worker->index];
+        if (lane->link != NULL && (lane->snapshot_due || lane->sent < source_of(fw)->backlog.end))
+            return;
+    }
+    reactor_arm(&fw->worker->shard.reactor, &fw->gather, 1);
+}
+
 bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us)
 {
     assert_slow(worker_is_self(fw->worker));
@@ -263,6 +293,7 @@ bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us)
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++)
         send_lane(fw, flow_primary.feeds[i]);
     if (flows.leads) trim_backlog(fw);
+    if (flows.leads) gather_if_dense(fw);
     return may_walk(source);
 }
 

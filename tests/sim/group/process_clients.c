@@ -1,5 +1,5 @@
 /* tests/sim/group/process_clients.c: the clients of one node, replacing node/conn.c and
- * node/dispatch. A request goes through flow_admits() and runs on the shard of its key. Its reply
+ * node/dispatch. A request goes through flow_admit() and runs on the shard of its key. Its reply
  * is a struct operation in conn.out, which goes through flow_commit_wait(). */
 #include <stdio.h>
 
@@ -203,7 +203,8 @@ static void admit(struct worker *w, struct client *c)
     op->floor_tenure = h->seen_tenure;
     op->tenure = flows.orders.history;
     if (is_paired(op->key) && !op->on_replica) spec.spread = SPREAD_SCRIPT;
-    if (!flow_admits(w, &c->conn, &(struct request){.spec = &spec, .key = keys[op->key]})) {
+    if (flow_admit(w, &c->conn, &(struct request){.spec = &spec, .key = keys[op->key]}) !=
+        ADMISSION_RUN) {
         if (!(c->conn.waits & WAIT_PAUSE)) c->stage = REQUEST_NONE;
         return;
     }
