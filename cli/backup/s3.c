@@ -35,8 +35,9 @@ struct s3 {
     struct credentials credentials;
     double renewed_s;
     bool has_answered;
-    bool
-        has_etag; /* The last answer had that header, with which S3 confirms that it has stored a file. */
+    /* Whether the last answer had the header ETag, with which S3 confirms that it has stored a file;
+     * and whether any has. Some simple servers never send it. */
+    bool has_etag, sends_etags;
     struct buf url, reply;
     struct bytes body, unsent;
     char error[CURL_ERROR_SIZE];
@@ -314,7 +315,8 @@ static enum cli_exit judge_answer(struct store *s, struct request *r, long statu
     const char *fault = r->names != NULL ? s3_read_page(reply, r->prefix, r->names, r->token)
                         : !is_get && reply.len > 0 ? "it has a body"
                                                    : NULL;
-    if (fault == NULL && strcmp(r->method, "PUT") == 0 && !s->s3->has_etag)
+    s->s3->sends_etags |= s->s3->has_etag && fault == NULL;
+    if (fault == NULL && strcmp(r->method, "PUT") == 0 && s->s3->sends_etags && !s->s3->has_etag)
         fault = "it lacks an ETag";
     if (fault == NULL) return CLI_OK;
     snprintf(s->why, sizeof s->why, "%s %s/%.500s: the server's answer cannot be trusted: %s",

@@ -44,7 +44,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if status != 0:
             self.send_response(status)
             self.send_header("Content-Length", str(len(body) if length is None else length))
-            if acts and self.command == "PUT":
+            if acts and status == 200 and "?" not in self.path:
                 self.send_header("ETag", '"0"')
             self.end_headers()
             self.wfile.write(body)
