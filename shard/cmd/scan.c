@@ -244,14 +244,21 @@ static bool needs_record(const struct exec *x, uint64_t keys)
            x->shard->tx.shared;
 }
 
+/* As in Redis, a flush without ASYNC has freed its memory when it replies, unless that takes long. */
+static void end_flush(struct exec *x, uint64_t keys)
+{
+    if (!x->replay && (x->argc == 1 || bytes_is(x->argv[1], "SYNC"))) shard_free_some(x->shard);
+    stat_bump(&x->shard->stats.dirty, keys);
+    reply_ok(x->reply);
+}
+
 static void run_flushdb(struct exec *x)
 {
     if (!flush_options(x) || !engines_flush_request(x, x->key.db)) return;
     exec_touch_db(x, x->key.db, -1);
     uint64_t keys = flush(x, x->key.db);
     if (needs_record(x, keys)) exec_log_all(x, x->key.db, OP_FLUSHDB, NULL, 0);
-    stat_bump(&x->shard->stats.dirty, keys);
-    reply_ok(x->reply);
+    end_flush(x, keys);
 }
 
 static void run_flushall(struct exec *x)
@@ -266,8 +273,7 @@ static void run_flushall(struct exec *x)
         keys += flush(x, (uint8_t)db);
     }
     if (needs_record(x, keys)) exec_log_all(x, 0, OP_FLUSHALL, NULL, 0);
-    stat_bump(&x->shard->stats.dirty, keys);
-    reply_ok(x->reply);
+    end_flush(x, keys);
 }
 
 static void run_swapdb(struct exec *x)

@@ -409,6 +409,8 @@ static inline const struct stat_histogram *shard_latency(const struct shard_cmd_
 {
     return __atomic_load_n(&s->latency, __ATOMIC_ACQUIRE);
 }
+/* Frees a few thousand items of what is queued to be freed. */
+void shard_free_some(struct shard *s);
 /* These two queue keys or a record to be freed in slices. */
 void shard_free_garbage(struct shard *s, struct db_garbage *g);
 void shard_free_record(struct shard *s, struct record *r);

@@ -8,6 +8,7 @@
 /* Buckets scanned between two readings of the clock: about 20 µs if all their keys have expired. */
 #define EXPIRE_BUCKETS_PER_STEP 16
 #define FREE_ITEMS_PER_STEP 256
+#define FREE_STEPS_AT_ONCE 16u
 #define EXPIRE_FIELDS_PER_STEP 256
 
 struct garbage {
@@ -133,6 +134,14 @@ static bool free_run(struct task *t, uint32_t budget_us)
     while (s->garbage != NULL && !over_budget(s, start, budget_us))
         if (free_step(s->garbage)) pop_garbage(s);
     return s->garbage != NULL;
+}
+
+void shard_free_some(struct shard *s)
+{
+    struct slab *own = slab_use(s->slab);
+    for (uint32_t i = 0; i < FREE_STEPS_AT_ONCE && s->garbage != NULL; i++)
+        if (free_step(s->garbage)) pop_garbage(s);
+    (void)slab_use(own);
 }
 
 static void push_garbage(struct shard *s, struct record *r, struct db_garbage *keys)

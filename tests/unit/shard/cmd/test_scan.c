@@ -357,12 +357,11 @@ static void test_flush(void **state)
     f->db = 0;
     expect(f, ":200\r\n", "DBSIZE");
     fixture_check(f);
+    /* As in Redis, the count of pending lazy frees is a number of keys. */
+    assert_int_equal(f->shard.stats.lazy_pending, 100);
     expect(f, OK, "FLUSHALL", "SYNC");
     expect_log(f, "FLUSHALL\n");
     expect(f, ":0\r\n", "DBSIZE");
-    /* As in Redis, the count of pending lazy frees is a number of keys. */
-    assert_int_equal(f->shard.stats.lazy_pending, 300);
-    fixture_upkeep(f);
     assert_int_equal(f->shard.stats.lazy_pending, 0);
     expect(f, OK, "FLUSHALL");
     expect_log(f, "");
