@@ -62,6 +62,7 @@ struct journal_set *backup_enter_log(const struct worker *w)
 void backup_leave_log(void)
 {
     (void)pthread_mutex_lock(&users.lock);
+    assert(users.count > 0); /* A wrong count would let the WAL be closed under a reader. */
     users.count--;
     (void)pthread_cond_broadcast(&users.left);
     (void)pthread_mutex_unlock(&users.lock);
@@ -166,6 +167,7 @@ static struct conn *takes_slices(const struct job *j)
 static void send_slice(struct job *j, struct conn *c)
 {
     if (conn_output_bytes(c) > 0) return;
+    assert(j->frames.len - j->sent > SLICE_BYTES);
     if (j->sent == 0) buf_addf(&c->out, "$%zu\r\n", j->frames.len);
     buf_add(&c->out, j->frames.data + j->sent, SLICE_BYTES);
     j->sent += SLICE_BYTES;

@@ -107,6 +107,7 @@ static void note_map(const struct worker *w)
     uint16_t group = w->map->nodes[w->map_me].group;
     bool leads = group != SLOTMAP_NONE && w->map->groups[group].primary == w->map_me;
     int64_t now_us = steady_stamp_now(), us = now_us;
+    assert(!w->map->unconfirmed); /* A restore would trust a claim that the cluster never made. */
     find_claims(w->map, group, leads, claims);
     describe(claims, &slots);
     if (timeline.count == 0 || (!leads && is_surprise(before, claims))) raise_whole_since(now_us);

@@ -141,6 +141,7 @@ static enum rc open_sources(struct cdc_feed *f)
 {
     struct cdc_cursor *c = &f->cursor;
     struct log_generation g;
+    assert(f->count == 0 && c->logs <= SHARDS_MAX && c->snapshot_logs <= SHARDS_MAX);
     if (!locate(f->log, c, &g)) return RC_NOTFOUND;
     bool snapshot = c->checkpoint != 0;
     uint16_t logs = (uint16_t)(snapshot ? c->snapshot_logs : c->logs);
@@ -162,6 +163,7 @@ static enum rc open_sources(struct cdc_feed *f)
 
 static enum rc next_generation(struct cdc_feed *f)
 {
+    assert(f->begun.len == 0); /* The rest of a begun transaction would be skipped. */
     close_sources(f);
     if (f->cursor.checkpoint == 0) {
         struct log_generation g;
@@ -288,6 +290,7 @@ static struct cdc_change *head(const struct source *s)
 
 static void step(struct source *s)
 {
+    assert(s->loaded && s->at < s->group_end);
     s->at += head(s)->size;
     s->place.skip++;
 }
@@ -329,6 +332,8 @@ static void take_groups(struct cdc_feed *f, uint64_t logs)
         if (stopped != 0) take_databases(f, stopped);
     }
     EACH_LOG (l, logs) {
+        assert(f->sources[l].at ==
+               f->sources[l].group_end); /* A cursor never splits a record group. */
         leave_frame_if_read(&f->sources[l]);
     }
 }

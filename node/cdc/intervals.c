@@ -109,6 +109,7 @@ static bool has_survived(const struct cdc_tick *t)
  * position, and makes the interval after it unusable. */
 static void pass_tick(struct scan *s, bool survived)
 {
+    assert(s->has_end); /* Otherwise the changes up to the tick would be dropped unread. */
     if (survived) s->from = s->interval.end.time;
     s->has_end = false;
     s->is_whole = true;

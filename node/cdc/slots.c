@@ -56,6 +56,7 @@ static void hold_log(const struct cdc_log *log)
         if (s->broken) continue;
         struct log_hold h = {.checkpoint = s->cursor.checkpoint,
                              .generation = s->cursor.generation};
+        assert(s->cursor.logs <= COUNT_OF(h.lsn));
         for (uint32_t l = 0; l < s->cursor.logs; l++)
             h.lsn[l] = s->cursor.log[l].lsn;
         buf_add(&holds, &h, sizeof h);

@@ -272,6 +272,8 @@ static void make_tick(struct worker *w)
     worker_runs_for_nobody(w);
     for (uint32_t i = 0; i < node.shards; i++) {
         struct shard *s = &node.workers[i]->shard;
+        assert(worker_is_held(
+            node.workers[i])); /* A running shard could log a change on either side of the tick. */
         shard_tx_begin(s, txid, txid != 0 ? shards_all() : 0);
         cdc_log_record(s, &(struct engine_record){.kind = CDC_TICK,
                                                   .slot = ENGINE_SLOT_ALL,
@@ -344,6 +346,7 @@ static void confirm(void)
     while (ticker.newest.ticket > ticker.confirmed) {
         if (ticker.awaited.ticket <= ticker.confirmed) ticker.awaited = ticker.newest;
         if (!flow_is_committed(ticker.awaited.ends)) return;
+        assert(ticker.lost < ticker.awaited.ticket && ticker.awaited.ticket <= ticker.made);
         ticker.confirmed = ticker.awaited.ticket;
         ticker.confirmed_time = ticker.awaited.time;
         ticker.confirmed_oldest = ticker.awaited.oldest;
