@@ -127,6 +127,14 @@ static const struct cmd_spec rows[] = {
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
+bool sketch_command_names_items(const struct cmd_spec *spec)
+{
+    for (uint32_t i = 0; i < COUNT_OF(rows); i++)
+        if (rows[i].run == spec->run)
+            return rows[i].copy == COPIES_NOTHING || strcmp(rows[i].group, "topk") == 0;
+    return false;
+}
+
 const struct engine sketch_engine = {
     .name = "sketch",
     .id = ENGINE_ID(sketch),

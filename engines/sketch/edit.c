@@ -127,6 +127,7 @@ bool edit_build(struct edit *e, uint8_t op, struct bytes payload)
 
 bool edit_close(struct edit *e, const char *event)
 {
+    sketch__noted = NULL;
     if (e->effect.len > 0) return engine_key_commit(e->x, &e->key, buf_bytes(&e->effect), event);
     engine_key_put_back(e->x, &e->key);
     return true;

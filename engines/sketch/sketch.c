@@ -142,7 +142,9 @@ static enum rc perform(struct engine_value *v, uint8_t op, struct bytes in)
 
 static enum rc apply(struct engine_value *v, struct bytes effect)
 {
-    return ops_apply(v, &sketch_of(v)->resume, effect, perform);
+    enum rc rc = ops_apply(v, &sketch_of(v)->resume, effect, perform);
+    sketch__noted = NULL;
+    return rc;
 }
 
 /* In LOADCHUNK, the position of the header is 1, and that of a data chunk is 1 plus the chunk's end

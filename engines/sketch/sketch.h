@@ -104,6 +104,23 @@ static inline const uint8_t *sketch_at(const struct sketch *s, uint32_t plane, u
                                    : sketch__in_fork(s, plane, at, false);
 }
 
+/* ---- undo.c: what a change overwrites, for history. One sketch of a thread is noted at a time. */
+
+extern _Thread_local const struct sketch *sketch__noted;
+void sketch__note_word(uint32_t plane, uint64_t at);
+bool sketch_command_names_items(const struct cmd_spec *spec); /* Defined in commands.c. */
+/* Returns true if the effect only adds and removes items. Other changes cannot be noted. */
+bool sketch_effect_may_be_noted(struct bytes effect);
+/* Starts to note the next change. The sketch must have a header, and be no t-digest. */
+void sketch_begin_notes(const struct engine_value *v);
+/* Gives the notes of that change. They are valid until sketch_end_notes(). */
+void sketch_notes(struct bytes *head_out, struct bytes *words_out);
+void sketch_end_notes(void);
+/* To undo several changes, restore the words of each from last to first, and then the header of the
+ * first. These return false if the notes do not fit the sketch. */
+MUST_CHECK bool sketch_restore_words(struct engine_value *v, struct bytes words);
+MUST_CHECK bool sketch_restore_head(struct engine_value *v, struct bytes head);
+
 /* ---- saving.c */
 
 void sketch__save_head_early(struct sketch *s);
@@ -119,6 +136,7 @@ static inline void sketch_will_change(struct sketch *s)
 static inline uint8_t *sketch_touch(struct sketch *s, uint32_t plane, uint64_t at)
 {
     if (unlikely(s->fork != NULL)) return sketch__in_fork(s, plane, at, true);
+    if (unlikely(s == sketch__noted)) sketch__note_word(plane, at);
     if (unlikely(s->frozen)) sketch__save_page_early(s, plane, at / SKETCH_PAGE_BYTES);
     return s->planes[plane].data + at;
 }

@@ -158,6 +158,32 @@ void recording_add(struct recording *r, uint32_t opcode, const struct bytes *arg
 /* Records undo entries for the command. Returns false if the command needs a full copy (image) of
  * the value instead. */
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value);
+/* What a change of a sketch overwrites is known only afterwards. recording_add_undo() has then begun
+ * to note it, and this records the notes ahead of the key's effect. */
+void recording_add_late_undo(struct recording *to, const struct db_key *key);
+/* Forgets the notes of a command on this key that has changed nothing. */
+void undo_forget(const struct db_key *key);
+/* Returns true if the command changes this value without a full copy, whatever its arguments say. */
+bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value);
+
+/* An undo entry with this opcode is a note, not an effect. Its first argument is its kind. */
+#define OP_NOTE 0u
+#define NOTE_SKETCH "s"   /* The old header and words of a sketch. */
+#define NOTE_COUNTERS "c" /* A stream's last ID and counters. */
+#define NOTE_ENTRY "e"    /* An entry that is deleted from a stream. */
+#define NOTE_READER "r"   /* Where a group and its consumer stood before they read. */
+
+/* ---- undo_stream.c. `at` is the position after a note's kind. */
+struct stream;
+bool recording_add_stream_undo(struct recording *to, const struct exec *x, const struct stream *s);
+MUST_CHECK bool rewind_reader(struct stream *s, const struct entry *e, uint32_t at);
+/* Adds the note to `deleted`, for rewind_stream(). */
+MUST_CHECK bool rewind_entry(struct buf *deleted, const struct entry *e, uint32_t at);
+/* Restores the entries and counters in one pass, given the oldest note of counters. */
+MUST_CHECK bool rewind_stream(struct record *value, const struct entry *counters, uint32_t at,
+                              struct buf *deleted);
+
+/* ---- record.c */
 void history_switch(struct history *h, bool on);
 bool history_covers(const struct engine_state *e, const struct db_key *key);
 void history_before(struct engine_state *e, const struct db_key *key, const struct record *was);

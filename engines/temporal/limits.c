@@ -103,8 +103,7 @@ static bool lacks_room_for_image(const struct history *h, const struct request *
         if (value == NULL || record_is_cold(value) ||
             history_has_room(h, value, spec->flags & CMD_DENYOOM))
             continue;
-        bool is_undone = spec->temporal >= HISTORY_FIELDS && !(value->flags & RECORD_TIMED);
-        if (!is_undone && history_lacks_image(h, &key)) return true;
+        if (!undo_is_certain(spec, rq->argc, value) && history_lacks_image(h, &key)) return true;
     }
     return false;
 }

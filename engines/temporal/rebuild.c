@@ -1,8 +1,10 @@
 /* Rebuilds a past value by replaying its entries, starting at the last base entry, in a sandbox: a
  * shard with an empty keyspace and no WAL, clients or engines. Every type is thus rebuilt by the
  * same code that recovery uses. */
+#include "engines/sketch/sketch.h"
 #include "engines/temporal/history_priv.h"
 #include "shard/exec/replay.h"
+#include "shard/types/stream.h"
 
 static struct shard *sandbox_of(struct history *h)
 {
@@ -33,6 +35,10 @@ struct rebuild {
     struct db_key key; /* The sandbox has the key in database 0. */
     const struct chain *chain;
     struct buf args;
+    /* Restoring a sketch's header or a stream's entries takes a pass over the value, so it is done
+     * once, by the oldest note. `deleted` has the notes of the stream's entries. */
+    const struct entry *oldest;
+    struct buf deleted;
 };
 
 static bool run_entry(struct rebuild *r, const struct entry *e)
@@ -80,6 +86,41 @@ static bool run_forward(struct rebuild *r, uint32_t end)
     return true;
 }
 
+static bool is_sketch(const struct record *value)
+{
+    return record_type(value) >= sketch_types[0].id &&
+           record_type(value) <= sketch_types[SKETCH_TYPES - 1].id;
+}
+
+static bool run_note(struct rebuild *r, const struct entry *e)
+{
+    const struct record *value = db_peek(r->sandbox->ks, &r->key);
+    struct bytes kind, head, words;
+    uint32_t at = 0;
+    if (value == NULL || !entry_next_arg(e, &at, &kind)) return false;
+    if (bytes_is(kind, NOTE_SKETCH) || bytes_is(kind, NOTE_COUNTERS)) r->oldest = e;
+    if (bytes_is(kind, NOTE_SKETCH))
+        return is_sketch(value) && entry_next_arg(e, &at, &head) &&
+               entry_next_arg(e, &at, &words) &&
+               sketch_restore_words(engine_value_of(value), words);
+    if (record_type(value) != VALUE_STREAM) return false;
+    if (bytes_is(kind, NOTE_ENTRY)) return rewind_entry(&r->deleted, e, at);
+    return bytes_is(kind, NOTE_READER) ? rewind_reader(stream_of(value), e, at) : r->oldest == e;
+}
+
+static bool finish_notes(struct rebuild *r, struct record *value)
+{
+    struct bytes kind, head;
+    uint32_t at = 0;
+    if (value == NULL || !entry_next_arg(r->oldest, &at, &kind)) return false;
+    if (record_type(value) == VALUE_STREAM) return rewind_stream(value, r->oldest, at, &r->deleted);
+    int64_t data_before = mem_thread_data_bytes();
+    bool ok = is_sketch(value) && entry_next_arg(r->oldest, &at, &head) &&
+              sketch_restore_head(engine_value_of(value), head);
+    if (ok) engine_value_recount(engine_value_of(value), data_before);
+    return ok;
+}
+
 /* Rebuilds backwards from the next image, or else from the current value. */
 static bool run_backward(struct rebuild *r, uint32_t end, const struct record *now)
 {
@@ -95,8 +136,11 @@ static bool run_backward(struct rebuild *r, uint32_t end, const struct record *n
     }
     for (uint32_t i = image; i < c->end && (c->entries[i]->flags & ENTRY_IMAGE); i++)
         if (!run_entry(r, c->entries[i])) return false;
-    for (uint32_t i = image; i-- > end;)
-        if ((c->entries[i]->flags & ENTRY_UNDO) && !run_entry(r, c->entries[i])) return false;
+    for (uint32_t i = image; i-- > end;) {
+        const struct entry *e = c->entries[i];
+        if ((e->flags & ENTRY_UNDO) && !(e->opcode == OP_NOTE ? run_note : run_entry)(r, e))
+            return false;
+    }
     return true;
 }
 
@@ -106,13 +150,19 @@ bool temporal_copy(const struct shard *s, const struct db_key *key, int64_t at_m
     struct history *h = history_of(s);
     const struct chain *c = chain_find(h, key);
     if (c == NULL) return copy_value(engine_find(h->host, key), out);
-    struct rebuild r = {.sandbox = sandbox_of(h), .key = *key, .chain = c, .args.tag = MEM_ENGINE};
+    struct rebuild r = {.sandbox = sandbox_of(h),
+                        .key = *key,
+                        .chain = c,
+                        .args.tag = MEM_ENGINE,
+                        .deleted.tag = MEM_ENGINE};
     uint32_t end = chain_after(c, at_ms);
     bool backward = c->entries[end > c->first ? end - 1 : end]->flags & ENTRY_BACKWARD;
     r.key.db = 0;
     bool ok = backward ? run_backward(&r, end, engine_find(h->host, key)) : run_forward(&r, end);
     buf_free(&r.args);
     *out = exchange(&r, NULL);
+    ok = ok && (r.oldest == NULL || finish_notes(&r, *out));
+    buf_free(&r.deleted);
     if (ok || *out == NULL) return ok;
     record_free(*out);
     *out = NULL;

@@ -145,6 +145,7 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
 {
     struct history *h = history_from(e);
     struct recording r = {.history = h, .flags = ENTRY_IMAGE};
+    undo_forget(key);
     if (!history_may_log(h) || !select_key(&r, *key)) return;
     if (lacks_image(r.chain)) {
         if (!record_undo(r, was)) record_value(&r, was);
@@ -231,6 +232,8 @@ static void record_effect(struct recording *r, const struct journal_head *head,
         .name = args[0], .hash = hash_bytes(args[0]), .slot = head->slot, .db = head->db};
     uint64_t serial = r->history->serial;
     if (!select_key(r, key) || (head->opcode == OP_DEL && is_absent(r->chain))) return;
+    r->flags = ENTRY_BACKWARD | ENTRY_UNDO;
+    if (head->opcode == OP_EFFECT) recording_add_late_undo(r, &key);
     r->flags = r->chain != NULL ? chain_last(r->chain)->flags & ENTRY_BACKWARD : 0;
     recording_add(r, head->opcode == OP_MOVE ? OP_DEL : head->opcode, args + 1, argc - 1);
     log_since(r, serial);

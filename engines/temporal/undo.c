@@ -1,13 +1,17 @@
 /* Undo entries avoid copying a large collection when its history begins. Before a command that
  * names the elements it changes, they record how to restore those elements. They are correct
  * whether or not the command then succeeds, and are applied last to first. */
+#include "engines/timeseries/undo.h"
+#include "engines/sketch/sketch.h"
 #include "engines/temporal/history_priv.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
 #include "shard/types/set.h"
+#include "shard/types/stream.h"
 #include "shard/types/zset.h"
 
-#define VALUE_BYTES_MIN 1024u /* A smaller value is simply copied. */
+#define VALUE_BYTES_MIN 1024u   /* A smaller value is simply copied. */
+#define SKETCH_ITEMS_MAX 20000u /* A command with more items copies its sketch. */
 
 struct undo {
     const struct exec *x;
@@ -80,13 +84,73 @@ static const struct inverse {
     [HISTORY_POP_TAIL] = {undo_end, VALUE_LIST, 0, ONCE, 2},
 };
 
+/* ---- The values of engines. A TXN commits their changes as effects, which are the last argument. */
+
+static _Thread_local uint64_t noted_key; /* The hash of the key whose sketch is noted, or 0. */
+
+static bool is_sketch_with_planes(const struct record *value)
+{
+    const struct engine_value *v = record_is_engine(value) ? engine_value_of(value) : NULL;
+    return v != NULL &&
+           (sketch_may_fork(v) || (v->type == &sketch_types[TYPE_TOPK] && sketch_of(v)->has_head));
+}
+
+bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value)
+{
+    if (is_sketch_with_planes(value))
+        return argc <= SKETCH_ITEMS_MAX && sketch_command_names_items(spec);
+    return spec->temporal >= HISTORY_FIELDS && !(value->flags & RECORD_TIMED);
+}
+
+static bool begin_sketch_undo(const struct exec *x, const struct record *value)
+{
+    struct bytes effect = x->argv[x->argc - 1];
+    if (x->replay ? effect.len > 64 * SKETCH_ITEMS_MAX || !sketch_effect_may_be_noted(effect)
+                  : !undo_is_certain(x->spec, x->argc, value))
+        return false;
+    sketch_begin_notes(engine_value_of(value));
+    noted_key = hash_bytes(record_key(value)) | 1;
+    return true;
+}
+
+void undo_forget(const struct db_key *key)
+{
+    if (noted_key != (key->hash | 1)) return;
+    sketch_end_notes();
+    noted_key = 0;
+}
+
+void recording_add_late_undo(struct recording *to, const struct db_key *key)
+{
+    struct bytes args[3] = {BYTES_LIT(NOTE_SKETCH)};
+    if (noted_key != (key->hash | 1)) return;
+    sketch_notes(&args[1], &args[2]);
+    recording_add(to, OP_NOTE, args, COUNT_OF(args));
+    undo_forget(key);
+}
+
+static bool add_series_undo(struct recording *to, const struct exec *x, const struct record *value)
+{
+    uint8_t type = (uint8_t)record_type(value);
+    struct buf undo = {.tag = MEM_EXEC};
+    bool ok = series_undo(x, engine_value_of(value), &undo);
+    if (ok) recording_add(to, OP_EFFECT, (struct bytes[]){PAYLOAD(type), buf_bytes(&undo)}, 2);
+    buf_free(&undo);
+    return ok;
+}
+
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value)
 {
+    if (value_bytes(value) < VALUE_BYTES_MIN || record_is_due(value, x->now_ms)) return false;
+    if (is_sketch_with_planes(value)) return begin_sketch_undo(x, value);
+    if (record_is_engine(value)) return add_series_undo(to, x, value);
+    /* A member of the previous release, which refuses the newer types, cannot read notes either. */
+    if (record_type(value) == VALUE_STREAM)
+        return engine_type_refusal(&(struct exec){.replay = 0}, ENGINE_TYPE_LAST) == NULL &&
+               recording_add_stream_undo(to, x, stream_of(value));
     /* Undo entries cannot restore a key that the command or expiry deletes entirely, nor the TTLs
      * of hash fields. */
-    if (value_bytes(value) < VALUE_BYTES_MIN || value_len(value) <= x->argc ||
-        (value->flags & RECORD_TIMED) || record_is_due(value, x->now_ms))
-        return false;
+    if (value_len(value) <= x->argc || (value->flags & RECORD_TIMED)) return false;
     const struct inverse *inverse = &inverses[x->spec->temporal];
     if (inverse->undo == NULL || inverse->type != record_type(value)) return false;
     if (inverse->argc != 0 && inverse->argc != x->argc) return false;

@@ -48,6 +48,16 @@ struct summary {
     struct sample edge;
     double area;
 };
+/* Returns an empty summary that remembers the last sample before its bucket, from which a
+ * time-weighted average interpolates the bucket's start. A nonzero `begin` marks that state. */
+static inline struct summary summary_after(struct sample previous)
+{
+    return (struct summary){.begin = 1, .edge = previous};
+}
+static inline bool summary_awaits_edge(const struct summary *s)
+{
+    return !s->has_edge && s->begin != 0;
+}
 /* Optional work for summary_add(): the variance (WORK_SPREAD) and the time-weighted area
  * (WORK_AREA). */
 enum summary_work { WORK_SPREAD = 1, WORK_AREA = 2 };

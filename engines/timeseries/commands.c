@@ -32,7 +32,7 @@ static const struct cmd_key_spec named_keys[] = {{.flags = KEY_RO | KEY_ACCESS, 
 #define NAMES_KEYS .flags = CMD_READONLY | CMD_LINKED | CMD_MOVABLE_KEYS, .key_specs = named_keys, .key_specs_count = 1, ON_KEYS
 #define WAITS .flags = CMD_READONLY | CMD_BLOCKING, .key_flags = KEY_RO | KEY_ACCESS, .keys = {1, 1, 1}, .spread = SPREAD_JOB, .preset = PRESET_DATA
 #define WITH_LATEST .follows_links = ts_asks_latest
-#define ASKS .flags = CMD_READONLY, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .txn = IN_TXN_DATABASE, .workspace = IN_WS_SCOPED
+#define ASKS .flags = CMD_READONLY, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .txn = IN_TXN_DATABASE, .workspace = IN_WS_SCOPED, .script = IN_SCRIPT_RUNS
 
 #define MAKING "[RETENTION retention] [ENCODING <COMPRESSED | UNCOMPRESSED>] [CHUNK_SIZE size] [DUPLICATE_POLICY policy] "
 #define IGNORE_AND_LABELS "[IGNORE max_time_diff max_value_diff] [LABELS label value [label value ...]]"

@@ -33,12 +33,6 @@ static void recompute_newest(const struct series *s, struct rule_state *r)
     summarize(&c, r, r->open, &r->summary);
 }
 
-void rule_reopen(const struct series *s, struct rule_state *r)
-{
-    *r = (struct rule_state){.buckets = r->buckets, .aggregator = r->aggregator};
-    if (s->chunks_count > 0) recompute_newest(s, r);
-}
-
 static void follow_append(struct rule_state *r, struct sample sample, const struct sample *previous)
 {
     bool draws = r->is_open && r->aggregator == AGG_TWA && previous != NULL &&

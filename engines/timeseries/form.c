@@ -96,7 +96,9 @@ static bool load_bucket(struct rdb_in *in, struct rule_state *r)
     if (s->count > 0) s->mean = s->sum / (double)s->count;
     s->squares = fmax(b.sum_of_squares - s->sum * s->mean, 0);
     s->has_edge = r->aggregator == AGG_TWA && s->count > 0;
-    if (r->is_open) r->summary = *s;
+    if (r->aggregator == AGG_TWA && !s->has_edge)
+        *s = b.flag ? (struct summary){.count = 0} : summary_after(s->edge);
+    r->summary = *s;
     return true;
 }
 
@@ -108,7 +110,8 @@ static void save_bucket(struct buf *out, const struct rule_state *r)
     if (b.s.count == 0 || r->aggregator == AGG_MIN) b.s.max = -DBL_MAX;
     if (b.s.count == 0 || r->aggregator == AGG_MAX) b.s.min = DBL_MAX;
     if (r->aggregator == AGG_FIRST) b.flag = b.s.count == 0;
-    if (r->aggregator == AGG_TWA) b.flag = !r->is_open || b.s.begin != r->open;
+    if (r->aggregator == AGG_TWA)
+        b.flag = b.s.has_edge ? b.s.begin != r->open : !summary_awaits_edge(&b.s);
     b.start = r->open > 0 ? (uint64_t)r->open : 0;
     b.end = r->is_open ? (uint64_t)bucket_last(r->buckets, r->open) + 1 : 0;
     b.last_time = (uint64_t)b.s.edge.time;
@@ -255,7 +258,7 @@ static void find_empty_buckets(struct series *s)
     cursor_open(&c, s, NULL);
     for (uint32_t i = 0; i < s->rules_count; i++) {
         struct rule_state *r = &s->rules[i].state;
-        if (!r->is_open || r->aggregator > AGG_TWA || !series_is_whole_from(s, r->open)) continue;
+        if (!r->is_open || r->aggregator >= AGG_TWA || !series_is_whole_from(s, r->open)) continue;
         const struct sample *sample = cursor_from(&c, r->open);
         while (sample != NULL && isnan(sample->value))
             sample = cursor_next(&c);

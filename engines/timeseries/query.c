@@ -55,9 +55,15 @@ static void gather_part(struct gathered *g, const struct query *q, struct bytes 
 
 bool (*ts_caller_may_read)(const struct call *c, struct bytes scope, struct bytes name);
 
+/* A call from a script has no connection either, but its reply is wanted. */
+static bool is_abandoned(const struct call *c)
+{
+    return c->conn == NULL && c->reply->muted;
+}
+
 static bool may_read(const struct call *c, struct bytes key)
 {
-    return ts_caller_may_read == NULL || c->conn == NULL ||
+    return ts_caller_may_read == NULL || is_abandoned(c) ||
            ts_caller_may_read(c, scope_of(key), scope_strip(key));
 }
 
@@ -97,7 +103,7 @@ static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t 
     for (uint32_t i = 0; g.error.len == 0 && i < count; i++)
         gather_part(&g, &q, parts[i]);
     uint8_t *round = a->question.data + offsetof(struct query_head, round);
-    bool goes_on = g.error.len == 0 && c->conn != NULL &&
+    bool goes_on = g.error.len == 0 && !is_abandoned(c) &&
                    (*round == ROUND_SOURCES || (*round == ROUND_FIRST && g.passed_on.len > 0));
     if (goes_on) {
         ++*round;

@@ -3,6 +3,7 @@
 #include <math.h>
 
 #include "engines/timeseries/commands.h"
+#include "engines/timeseries/undo.h"
 #include "shard/base/scope.h"
 #include "shard/exec/foreign.h"
 #include "shard/exec/shard.h"
@@ -41,7 +42,9 @@ const char *series_change(struct exec *x, struct bytes key, uint8_t op, struct b
     struct reply muted = {.muted = true}, *reply = x->reply;
     struct engine_key k;
     x->reply = &muted;
+    series_next_operation = (struct series_operation){op, fixed};
     bool ok = engine_key_open(x, key, &series_type, &k) && engine_key_create(x, &k);
+    series_next_operation.op = 0;
     if (ok && series_of(k.value)->rules_count > 0 && (op == SERIES_PUT || op == SERIES_REMOVE))
         op = op == SERIES_PUT ? SERIES_RULED_PUT : SERIES_RULED_REMOVE;
     op_add(&effect, op, fixed, rest);
@@ -229,14 +232,12 @@ static void remove_samples(struct compaction *c, int64_t start, int64_t to)
 }
 
 /* Recomputes the destination's sample for the bucket that contains `time`, if the bucket is closed
- * and the source still has all its samples. Commands imported from Redis recompute from the
- * remaining samples, as Redis does. */
+ * and the source still has all its samples. */
 static void rewrite(struct compaction *c, int64_t time)
 {
     int64_t start = bucket_of(c->rule->buckets, time);
     struct sample result;
-    if (!is_closed(c, start) || !(series_is_whole_from(c->source, start) || exec_is_foreign(c->x)))
-        return;
+    if (!is_closed(c, start) || !series_is_whole_from(c->source, start)) return;
     if (rule_recompute(c->source, c->rule, start, &result))
         write_sample(c, result);
     else
@@ -302,7 +303,7 @@ static const char *foresee(struct compaction *c, struct bytes key, uint32_t i, s
     out->rewrites = !was_written || series_find(s, sample.time, &replaced) ||
                     !combine(r->aggregator, sample.value, &bucket.value);
     if (!out->rewrites) out->sample = bucket;
-    if (!out->rewrites || series_is_whole_from(s, start) || exec_is_foreign(c->x)) return NULL;
+    if (!out->rewrites || series_is_whole_from(s, start)) return NULL;
     return ERR_TSDB "the bucket of this timestamp is partly older than retention, so a compaction "
                     "rule cannot correct it: "
                     "keep samples for longer than a bucket and the delay of late ones";
@@ -316,6 +317,8 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
     struct compaction c = {.x = x, .source = s, .error = refusal_to_compact(x, key, s)};
     struct consequence all[SERIES_RULES_MAX];
     uint32_t count = s->rules_count;
+    if (c.error == NULL && exec_is_foreign(x))
+        return rules_change_foreign(x, key, s, SERIES_PUT, PAYLOAD(sample), event);
     for (uint32_t i = 0; c.error == NULL && i < count; i++)
         c.error = foresee(&c, key, i, sample, &all[i]);
     if (c.error == NULL)
@@ -332,26 +335,15 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
     return c.error;
 }
 
-/* Imitates Redis when all samples of the open bucket are deleted: the previous bucket is reopened,
- * and its sample is removed from the destination until it closes again. */
-static void reopen_as_redis(struct compaction *c, struct bytes key, uint32_t i)
-{
-    struct rule_state state = *c->rule;
-    rule_reopen(c->source, &state);
-    if (!c->rule->is_open || (state.is_open && state.open == c->rule->open)) return;
-    const char *error = series_change(c->x, key, SERIES_SAVED_RULE, PAYLOAD(state),
-                                      c->source->rules[i].destination, NULL);
-    if (error != NULL) c->error = error;
-    if (state.is_open) remove_samples(c, state.open, state.open);
-}
-
 /* Deletes the source's samples between `from` and `to`, and updates the destinations. */
 const char *rules_remove(struct exec *x, struct bytes key, const struct series *s, int64_t from,
                          int64_t to)
 {
     struct compaction c = {.x = x, .source = s, .error = refusal_to_compact(x, key, s)};
     const int64_t range[] = {from, to};
-    for (uint32_t i = 0; c.error == NULL && !exec_is_foreign(x) && i < s->rules_count; i++)
+    if (c.error == NULL && exec_is_foreign(x))
+        return rules_change_foreign(x, key, s, SERIES_REMOVE, PAYLOAD(range), "ts.del");
+    for (uint32_t i = 0; c.error == NULL && i < s->rules_count; i++)
         if (!series_is_whole_from(s, bucket_of(s->rules[i].state.buckets, from)) &&
             begin_compaction(&c, key, i))
             return ERR_TSDB "When a series has compactions, deleting samples or compaction buckets "
@@ -363,7 +355,6 @@ const char *rules_remove(struct exec *x, struct bytes key, const struct series *
     for (uint32_t i = 0; i < s->rules_count; i++) {
         if (!begin_compaction(&c, key, i)) continue;
         remove_samples(&c, bucket_of(c.rule->buckets, from), to);
-        if (exec_is_foreign(x)) reopen_as_redis(&c, key, i);
         rewrite_around(&c, from, to);
     }
     return c.error;

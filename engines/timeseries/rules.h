@@ -31,6 +31,9 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
                       struct sample sample, const char *event);
 const char *rules_remove(struct exec *x, struct bytes key, const struct series *s, int64_t from,
                          int64_t to);
+/* Does the work of both for a command of a foreign log. `op` is SERIES_PUT or SERIES_REMOVE. */
+const char *rules_change_foreign(struct exec *x, struct bytes key, const struct series *s,
+                                 uint8_t op, struct bytes payload, const char *event);
 
 /* Creates a rule between two series, which the caller has validated. The caller must have opened a
  * WAL record group. */

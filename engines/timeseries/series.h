@@ -224,8 +224,6 @@ void rules_follow_put(struct series *s, struct sample sample, const struct sampl
  * the rule an open bucket. */
 int64_t rule_newest(const struct series *s, const struct rule_state *r);
 void rules_follow_removal(struct series *s, int64_t to);
-/* Opens the bucket of the series' newest sample, or none if there is no sample. */
-void rule_reopen(const struct series *s, struct rule_state *r);
 /* Computes the destination's sample for the open bucket: the final one if `next` closes the bucket,
  * or the value so far if `next` is NULL. Returns false if there is nothing to write. */
 bool rule_result(const struct rule_state *r, const struct sample *next, struct sample *out);

@@ -382,10 +382,14 @@ void ts_del(struct exec *x)
     const struct series *s = error == NULL ? series_read(x, x->argv[1]) : NULL;
     if (error == NULL && (s == NULL || !exec_reserve(x, series_log_bytes(s, x->argv[1])))) return;
     uint64_t count = error == NULL ? series_count(s, from, to) : 0;
-    if (count > 0) {
+    /* Redis updates the destinations for the whole range, even if the source has no sample in it. */
+    bool is_foreign = error == NULL && s->rules_count > 0 && exec_is_foreign(x);
+    if (count > 0 && !is_foreign) {
         cursor_open(&c, s, NULL);
         from = cursor_from(&c, from)->time;
         to = cursor_until(&c, to)->time;
+    }
+    if (count > 0 || is_foreign) {
         exec_log_group_begin(x);
         error = rules_remove(x, x->argv[1], s, from, to);
         exec_log_group_end(x);

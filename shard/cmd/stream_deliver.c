@@ -153,7 +153,8 @@ struct stream_consumer *stream_make_consumer(struct exec *x, struct bytes key,
 {
     char when[NUM_I64_TEXT_MAX];
     struct change c;
-    exec_open(x, key, &c);
+    bool is_stream = exec_open_as(x, key, VALUE_STREAM, &c);
+    assert(is_stream);
     struct stream_consumer *made =
         stream_consumer_try_new(stream_of(c.e.record), g, name, x->now_ms);
     if (made == NULL) {

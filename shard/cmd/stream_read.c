@@ -343,7 +343,8 @@ static void serve_group(struct exec *x, const struct reading *a, const struct so
                                 .max = a->max,
                                 .budget = a->budget,
                                 .noack = a->noack};
-    exec_open(x, key, &d.c);
+    bool is_stream = exec_open_as(x, key, VALUE_STREAM, &d.c);
+    assert(is_stream);
     /* Each stream in the reply delivers at least one entry, even if MAXCOUNT or MAXSIZE is used
      * up. */
     if (a->budget != NULL) a->budget->begun = false;

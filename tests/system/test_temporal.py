@@ -131,6 +131,44 @@ def test_small_changes_of_a_large_value_are_small(c, node, fill, read, changes):
         c.call(*copies_it)
 
 
+def wholly(c, key):
+    if c.call("TYPE", key) != b"stream":
+        return c.call("DEBUG", "DIGEST-VALUE", key)
+    facts = c.call("XINFO", "STREAM", key, "FULL", "COUNT", 60)
+    return c.call_raw("XRANGE", key, "-", "+"), {name: value for name, value in zip(facts[::2], facts[1::2]) if not name.startswith(b"radix")}
+
+
+LARGE_VALUES = {
+    "bloom": (["BF.RESERVE k 0.001 100000"], ["BF.ADD k #", "BF.MADD k # # #", "BF.INSERT k ITEMS #"]),
+    "growing bloom": (["BF.RESERVE k 1e-200 1000", "BF.MADD k " + " ".join(f"i{i}" for i in range(990))], ["BF.ADD k #"]),
+    "cuckoo": (["CF.RESERVE k 200000"], ["CF.ADD k 1", "CF.ADD k #", "CF.INSERTNX k ITEMS # #", "CF.DEL k #", "CF.DEL k 1"]),
+    "count-min": (["CMS.INITBYDIM k 20000 3"], ["CMS.INCRBY k # 2 # 3"]),
+    "top-k": (["TOPK.RESERVE k 3 10000 3 0.9"], ["TOPK.ADD k # #", "TOPK.INCRBY k # 5"]),
+    "series": (["TS.CREATE k RETENTION 20000 ENCODING UNCOMPRESSED DUPLICATE_POLICY last", "TS.CREATE sums", "TS.CREATERULE k sums AGGREGATION sum 10",
+                "TS.MADD " + " ".join(f"k {i} {i}" for i in range(20000))], ["TS.ADD k 2000# #", "TS.INCRBY k # TIMESTAMP 20100", "TS.ADD k 150# 1", "TS.DEL k 199# 1990"]),
+    "stream": ([*(f"XADD k {i + 1}-0 field {i:050}" for i in range(4000)), "XGROUP CREATE k g 0", "XREADGROUP GROUP g old COUNT 9 STREAMS k >"],
+               ["XADD k * field #", "XADD k MAXLEN 399# * other #", "XTRIM k MINID #", "XTRIM k MAXLEN ~ 389#", "XDEL k 10# 4000", "XACK k g # 1#",
+                "XREADGROUP GROUP g c# COUNT 2 STREAMS k >"]),
+}
+
+
+@pytest.mark.parametrize("kind", LARGE_VALUES)
+def test_items_samples_and_entries_need_no_copy_of_their_value(c, kind):
+    rng, moments, (fill, changes) = random.Random(5), {}, LARGE_VALUES[kind]
+    c.pipeline([command.split() for command in fill])
+    c.call("TEMPORAL.RETAIN", "k", DAY)
+    for turn in range(12):
+        moments[mark(c)] = wholly(c, "k")
+        commands = [re.sub("#", lambda _: str(rng.randint(1, 9 if kind in ("series", "stream") else 99)), rng.choice(changes)).split() for _ in range(3)]
+        c.pipeline([("TXN", "BEGIN"), *commands, ("TXN", "COMMIT")] if turn % 3 == 2 and kind != "stream" else commands)
+    assert kind == "growing bloom" or stat(c, "used_memory") < c.call("MEMORY", "USAGE", "k") / 8
+    for copies_it in [("PING",), ("EXPIRE", "k", 99999)]:
+        c.call(*copies_it)
+        for ms, value in moments.items():
+            c.call("RESTORE", "past", 0, get(c, "k", ms, "DUMP"), "REPLACE")
+            assert wholly(c, "past") == value
+
+
 def test_old_history_is_collected_and_refused(c, node):
     with start_moon() as replica:
         r = replica.client(timeout=120)

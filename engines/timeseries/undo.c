@@ -1,0 +1,59 @@
+/* The inverse of a change of samples. */
+#include "engines/timeseries/undo.h"
+
+#include "engines/timeseries/series.h"
+
+#define SAMPLES_MAX 1024u /* Putting back more than this is slower than reading a copy. */
+
+_Thread_local struct series_operation series_next_operation;
+
+static bool put_back(const struct series *s, int64_t from, int64_t to, struct buf *out)
+{
+    struct cursor c UNINITIALIZED;
+    uint32_t count = 0;
+    cursor_open(&c, s, NULL);
+    for (const struct sample *old = cursor_from(&c, from); old != NULL && old->time <= to;
+         old = cursor_next(&c)) {
+        if (++count > SAMPLES_MAX) return false;
+        op_add(out, SERIES_PUT, PAYLOAD(*old), NO_BYTES);
+    }
+    return true;
+}
+
+static bool undo_put(const struct series *s, int64_t time, struct buf *out)
+{
+    const int64_t range[] = {time, time}, retention = s->settings.retention;
+    struct sample old = {.time = time};
+    if (time < series_floor(s)) return false;
+    if (series_find(s, time, &old.value)) {
+        op_add(out, SERIES_PUT, PAYLOAD(old), NO_BYTES);
+        return true;
+    }
+    op_add(out, SERIES_REMOVE, PAYLOAD(range), NO_BYTES);
+    /* A newer sample moves the retention's floor, which drops the samples before it. */
+    return retention == 0 || time - retention <= series_floor(s) ||
+           put_back(s, series_floor(s), time - retention - 1, out);
+}
+
+bool series_undo(const struct exec *x, const struct engine_value *v, struct buf *out)
+{
+    const struct series *s = series_of(v);
+    struct series_operation next = series_next_operation;
+    struct bytes effect = x->argv[x->argc - 1];
+    struct sample sample;
+    int64_t range[2];
+    bool is_known = false;
+    /* A TXN commits its changes as effects, which are the last argument. */
+    if (v->type != &series_type ||
+        (x->replay && (!op_take(&effect, &next.op, &next.payload) || effect.len > 0)))
+        return false;
+    if (next.op == SERIES_PUT || next.op == SERIES_RULED_PUT)
+        is_known =
+            payload_is(next.payload, &sample, sizeof sample) && undo_put(s, sample.time, out);
+    if (next.op == SERIES_REMOVE || next.op == SERIES_RULED_REMOVE)
+        is_known =
+            payload_is(next.payload, range, sizeof range) && put_back(s, range[0], range[1], out);
+    for (uint32_t i = 0; is_known && i < s->rules_count; i++)
+        op_add(out, SERIES_SAVED_RULE, PAYLOAD(s->rules[i].state), s->rules[i].destination);
+    return is_known && s->made;
+}

@@ -1,0 +1,19 @@
+/* engines/timeseries/undo.h: the inverse of a change of samples, so that history need not copy a
+ * large series. It runs on the thread of the key's shard. */
+#ifndef MOON_TIMESERIES_UNDO_H
+#define MOON_TIMESERIES_UNDO_H
+
+#include "shard/exec/engine_key.h"
+
+struct series_operation {
+    uint8_t op; /* An enum series_op, or 0 for none. */
+    struct bytes payload;
+};
+/* The operation for which a command is opening a series, while it does so. */
+extern _Thread_local struct series_operation series_next_operation;
+
+/* Appends an effect that restores the value that `x` is opening, whether or not the change then
+ * succeeds. Returns false if the value is no series, or there is no short effect. */
+bool series_undo(const struct exec *x, const struct engine_value *v, struct buf *out);
+
+#endif
