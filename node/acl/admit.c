@@ -77,7 +77,8 @@ static const char *recheck(const struct conn *c, uint16_t user, const struct req
 
 static bool caller_may_read(const struct call *c, struct bytes scope, struct bytes name)
 {
-    return users__may_read(call_conn(c)->session.user, scope, name);
+    uint16_t user = c->conn != NULL ? call_conn(c)->session.user : user_of_script(worker_self());
+    return users__may_read(user, scope, name);
 }
 
 static bool running_user_may_use(struct bytes key)

@@ -13,10 +13,11 @@ struct choice {
     bool slot[SLOT_COUNT];
 };
 
-/* Returns NULL after replying an error if cluster mode is off. */
+/* Returns NULL after replying an error if cluster mode is off. A single node still follows the log
+ * of a member of a Redis cluster, which deletes the slots that have moved away. */
 static struct choice *choice_new(struct exec *x)
 {
-    if (worker_self()->map != NULL)
+    if ((x->access & ACCESS_FOREIGN) || worker_self()->map != NULL)
         return memset(arena_alloc(x->scratch, sizeof(struct choice)), 0, sizeof(struct choice));
     reply_error(x->reply, "ERR This instance has cluster support disabled");
     return NULL;
@@ -110,8 +111,9 @@ static bool flush_slot(struct exec *x, uint8_t db, uint16_t slot)
  * out of memory midway, the earlier slots stay emptied. */
 static bool flush_slots(struct exec *x, struct choice *c)
 {
-    bool ok = none_is_moving(x, c);
-    keep_own_slots(c);
+    bool is_member = worker_self() != NULL && worker_self()->map != NULL;
+    bool ok = !is_member || none_is_moving(x, c);
+    if (is_member) keep_own_slots(c);
     for (uint32_t db = 0; db < x->shard->databases; db++)
         for (uint32_t slot = db_next_slot(x->ks, (uint8_t)db, 0); ok && slot < SLOT_COUNT;
              slot = db_next_slot(x->ks, (uint8_t)db, slot + 1)) {

@@ -120,9 +120,8 @@ static void answer_and_join(struct held *h, struct call *c)
 
 static void run_rounds(struct held *h, struct call *c)
 {
-    assert(call_conn(c)->worker == h->worker);
     query_facts_init(&h->running.facts, c->spec, c->argv, c->argc, 1);
-    h->running.facts.client = call_conn(c)->id;
+    if (c->conn != NULL) h->running.facts.client = call_conn(c)->id;
     struct bytes scope = scope_bytes(&h->running.facts.scope);
     uint64_t limit_ms = scope.len > 0 ? running_tenant_limit_ms(&h->worker->shard, scope) : 0;
     if (limit_ms > 0) h->end_ns = h->running.facts.start_ns + limit_ms * UINT64_C(1000000);
@@ -136,10 +135,11 @@ static void run_rounds(struct held *h, struct call *c)
     running_end(&h->running);
 }
 
-void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply)
+/* `c` is NULL for a script. */
+static void run_query(struct worker *w, struct conn *c, const struct request *rq,
+                      struct reply *reply)
 {
-    struct worker *w = c->worker;
-    assert(workers_are_paused() && held == NULL && ask_is_query(rq->spec));
+    assert(worker_holds(worker_self()) == shards_all() && held == NULL && ask_is_query(rq->spec));
     struct held h = {.worker = w};
     /* An engine's join function expects a buffer that holds only its own reply. */
     struct buf out = {.tag = MEM_REPLY};
@@ -150,18 +150,39 @@ void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply)
                         .reply = &own,
                         .conn = c,
                         .db = rq->key.db};
-    uint64_t ticks = clock_ticks();
     held = &h;
     rq->spec->run_conn(&call);
     if (h.next.engine != NULL) run_rounds(&h, &call);
     held = NULL;
-    stat_bump(&w->shard.stats.commands, 1);
-    dispatch__count_call(w, rq, clock_ticks() - ticks, out.len);
-    w->shard.ticks = clock_ticks();
-    if (own.errored) stat_bump(&w->shard.cmd_stats[rq->spec->id].failed, 1);
     reply_raw(reply, buf_bytes(&out));
     reply->errored |= own.errored;
     buf_free(&out);
+}
+
+void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply)
+{
+    struct worker *w = c->worker;
+    uint64_t ticks = clock_ticks();
+    size_t before = reply->muted ? 0 : reply->out->len;
+    bool errored = reply->errored;
+    assert(workers_are_paused());
+    reply->errored = false;
+    run_query(w, c, rq, reply);
+    stat_bump(&w->shard.stats.commands, 1);
+    dispatch__count_call(w, rq, clock_ticks() - ticks, reply->muted ? 0 : reply->out->len - before);
+    w->shard.ticks = clock_ticks();
+    if (reply->errored) stat_bump(&w->shard.cmd_stats[rq->spec->id].failed, 1);
+    reply->errored |= errored;
+}
+
+void ask_run_in_script(const struct request *rq, struct reply *reply)
+{
+    struct worker *w = worker_self();
+    if (ask_reaches_other_nodes(w))
+        reply_error(reply, "ERR a script cannot query by labels in a cluster of several primaries: "
+                           "send the query by itself");
+    else
+        run_query(w, NULL, rq, reply);
 }
 
 /* ---- Deciding whether a write can change the answer of a query */

@@ -17,7 +17,9 @@ static inline bool ask_is_query(const struct cmd_spec *spec)
 /* Runs a query to completion and adds it to the command statistics. c's worker must hold all
  * shards. */
 void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply);
-/* True during ask_run_held(). engine_ask() must then hand its request to ask_held(). */
+/* The same for a script, which has taken all shards. */
+void ask_run_in_script(const struct request *rq, struct reply *reply);
+/* True during either of the two. engine_ask() must then hand its request to ask_held(). */
 bool ask_is_held(void);
 void ask_held(const struct engine *engine, struct bytes question, engine_join *join, void *arg);
 

@@ -12,6 +12,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/admit.h"
+#include "node/dispatch/ask_held.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/push.h"
@@ -249,6 +250,10 @@ bool script_run_here(struct shard *s, const struct request *rq, struct reply *re
 {
     (void)s;
     if (rq->spec->script != IN_SCRIPT_RUNS) return false;
+    if (ask_is_query(rq->spec)) {
+        ask_run_in_script(rq, reply);
+        return true;
+    }
     struct call call = {.spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .reply = reply};
     rq->spec->run_conn(&call);
     return true;

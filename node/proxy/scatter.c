@@ -132,13 +132,13 @@ static bool needs_primaries(const struct conn *c, const struct cmd_spec *spec)
 void proxy_ask(struct call *c, const struct engine *engine, struct bytes question,
                engine_join *join, void *arg)
 {
-    struct conn *conn = call_conn(c);
-    struct worker *w = conn->worker;
-    uint32_t which = 0;
     if (unlikely(ask_is_held())) {
         ask_held(engine, question, join, arg);
         return;
     }
+    struct conn *conn = call_conn(c);
+    struct worker *w = conn->worker;
+    uint32_t which = 0;
     while (w->map != NULL && which < SCATTERED &&
            strcmp(engine->name, scattered[which].engine) != 0)
         which++;

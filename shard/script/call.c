@@ -159,7 +159,7 @@ static bool place(struct script *s, struct request *rq, struct arena *arena)
         return true;
     }
     uint64_t mine = shards_of(s->shard), wanted = 0;
-    if (spec->spread >= SPREAD_EVERY_SUM) {
+    if (spec->spread >= SPREAD_EVERY_SUM || spec->run == NULL) {
         wanted = UINT64_MAX >> (64 - count);
     } else {
         uint32_t *at = arena_alloc(arena, rq->argc * sizeof *at);
@@ -247,6 +247,12 @@ static const char *confine(struct script *s, struct request *rq)
     return s->run->scope.len == 0 ? NULL : script__host()->confine(s->shard, s->run->scope, rq);
 }
 
+/* A command of the connection needs no shard, unless it queries the whole database. */
+static bool needs_shards(const struct cmd_spec *spec)
+{
+    return spec->run != NULL || (spec->script == IN_SCRIPT_RUNS && spec->txn == IN_TXN_DATABASE);
+}
+
 /* Returns why the command did not run. Returns NULL if its reply is in s->inner, or if the script
  * must be run again. */
 static const char *run_command(struct script *s, const struct bytes *argv, uint32_t argc)
@@ -267,7 +273,7 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
         reply_error(&reply, error);
         return NULL;
     }
-    if (rq.spec->run != NULL && !place(s, &rq, &sh->scratch)) return run_again(r);
+    if (needs_shards(rq.spec) && !place(s, &rq, &sh->scratch)) return run_again(r);
     if (waits_for_disk(s, &rq) || !may_commit(s, &rq)) return run_again(r);
     if (rq.spec->run == NULL) return run_here(s, &rq, &reply);
     why = script__host()->refuse_keys(&rq, r->one_slot ? &r->slot : NULL);

@@ -227,7 +227,7 @@ static bool calls_declared(const struct token *all, const struct token *t)
         script__host()->find(bytes_view(t[1].text.data + 1, t[1].text.len - 2));
     if (spec == NULL || spec->subs != NULL || spec->any_key != NULL || spec->find_keys != NULL ||
         (spec->flags & (CMD_MOVABLE_KEYS | CMD_LINKED)) ||
-        (spec->run != NULL && spec->spread >= SPREAD_EVERY_SUM))
+        (spec->run != NULL ? spec->spread >= SPREAD_EVERY_SUM : spec->txn == IN_TXN_DATABASE))
         return false;
     t += 2;
     if (spec->keys.first == 0 || spec->run == NULL) return is(t, ",") || is(t, ")");

@@ -118,6 +118,27 @@ def test_the_writer_decides_whether_an_emptied_document_stays(take, version, lef
     assert c.pipeline([("JSON.GET", "k"), ("JSON.GET", "list")]) == [left, b"[2,3]"]
 
 
+def test_slots_that_a_member_of_a_redis_cluster_has_trimmed_are_gone(take):
+    c, _ = take(b"REDIS0011" + ENDING, ["SET foo 1", "SET bar 1", "SET hello 1", "TRIMSLOTS RANGES 2 12182 12182 5000 5100"])
+    assert c.pipeline([("EXISTS", key) for key in ("foo", "bar", "hello")]) == [0, 0, 1]
+
+
+RULED = ["TS.CREATE raw", "TS.CREATE out CHUNK_SIZE 48"]
+
+
+def test_rules_compact_as_in_redis(take):
+    """A late sample leaves the neighbouring buckets of a time-weighted average alone, and emptying the open bucket reopens the one before."""
+    c, _ = take(b"REDIS0011" + ENDING, [*RULED, "TS.CREATERULE raw out AGGREGATION twa 10", "TS.MADD raw 0 0 raw 15 0 raw 25 0 raw 35 0",
+                                        "TS.ADD raw 10 4", "TS.DEL raw 30 39"])
+    assert c.call("TS.RANGE", "out", "-", "+") == [[0, b"0"], [10, b"1"]]
+
+
+def test_a_deletion_that_depends_on_the_chunks_of_redis_is_not_guessed(take):
+    _, log = take(b"REDIS0011" + ENDING, [*RULED, "TS.CREATERULE raw out AGGREGATION sum 10", "TS.MADD raw 0 1 raw 10 1 raw 20 1 raw 30 1 out 99 1", "TS.DEL raw 30 39"],
+                  ["--import-skip-refused", "yes"])
+    assert re.search("SKIPPED.*cannot tell which", log)
+
+
 def test_commands_run_by_the_rules_of_redis(take):
     began_ms = time.time() * 1000
     c, _ = take(b"REDIS0011" + ENDING, [

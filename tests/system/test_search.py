@@ -265,7 +265,8 @@ def test_explained_and_measured(db):
     ft = make_fruit(db)
     assert ft.explain("kiwi @price:[1 2]").startswith("INTERSECT {")
     result, profile = ft.profile(Query("ripe"))
-    info = {row[0]: row[1] for row in profile.info if len(row) > 1}
+    (shard,) = profile.info[1]
+    info = dict(zip(shard[::2], shard[1::2]))
     assert result.total == 3 and float(info["Total profile time"]) > 0
 
 

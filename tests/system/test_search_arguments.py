@@ -313,9 +313,11 @@ def test_a_profile_counts_what_each_node_and_stage_has_matched(c):
     c.pipeline([("HSET", i, "f", "red moon" if i % 4 else "blue moon", "n", i) for i in range(40)])
     for kind, steps, stages in [("SEARCH", "LIMIT 0 3", {b"Scorer": 2, b"Index": 11, b"Sorter": 3, b"Loader": 3}),
                                 ("AGGREGATE", "GROUPBY 1 @f LIMIT 0 1", {b"Index": 11, b"Grouper": 2, b"Pager/Limiter": 1})]:
-        parts = {part[0]: part[1:] for part in c.call("FT.PROFILE", "i", kind, "QUERY", "blue | gree* | @n:[1 1]", *steps.split())[1]}
-        tree = parts[b"Iterators profile"][0]
-        assert (tree[1], tree[5], [(kid[1], kid[3], kid[7]) for kid in tree[7:]]) == (
+        label, (shard,), *rest = c.call("FT.PROFILE", "i", kind, "QUERY", "blue | gree* | @n:[1 1]", *steps.split())[1]
+        assert (label, rest) == (b"Shards", [b"Coordinator", []])
+        parts = dict(zip(shard[::2], shard[1::2]))
+        tree = parts[b"Iterators profile"]
+        assert (tree[1], tree[5], [(kid[1], kid[3], kid[7]) for kid in tree[7]]) == (
             b"UNION", 11, [(b"TEXT", b"blue", 10), (b"TEXT", b"gree", 0), (b"NUMERIC", b"1 - 1", 1)])
         assert {stage[1]: stage[5] for stage in parts[b"Result processors profile"]} == stages
 

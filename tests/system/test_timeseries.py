@@ -387,6 +387,17 @@ def test_labels_and_rules_obey_key_patterns(node, c):
     c.call("ACL", "DELUSER", "sensor")
 
 
+def test_a_script_queries_by_labels(node, c):
+    script = "redis.call('TS.ADD', KEYS[1], ARGV[1], 7) return redis.call('TS.MGET', 'LATEST', 'FILTER', 'in=script')"
+    for client in (c, Workspace(node, "SPREAD").client()):
+        client.pipeline([("TS.ADD", f"found{i}", 1, i, "LABELS", "in", "script") for i in range(8)])
+        assert client.call("EVAL", script, 1, "found0", 2) == [[b"found%d" % i, [], [1, b"%d" % i] if i else [2, b"7"]] for i in range(8)]
+        assert client.pipeline([("MULTI",), ("EVAL", script, 1, "found0", 3), ("EXEC",)])[2][0][0][2] == [3, b"7"]
+        assert "inside TXN" in str(client.pipeline([("TXN", "BEGIN"), ("EVAL", script, 1, "found0", 4), ("TXN", "ABORT")])[1])
+    c.call("ACL", "SETUSER", "scripted", "on", "nopass", "+@all", "~found0")
+    assert "NOPERM" in str(node.client().pipeline([("AUTH", "scripted", "any"), ("EVAL", script, 1, "found0", 5)])[1])
+
+
 def test_a_destination_is_used_and_changed_with_its_source(node, c):
     make_rule(c, SOURCE, DESTINATION)
     with node.client(resp=3) as cache:

@@ -1,5 +1,5 @@
 /* FT.PROFILE: runs a query as FT.SEARCH or FT.AGGREGATE does, and reports on it in the format of
- * RediSearch 2. It runs on the coordinator. The time of each query node is the sum over all
+ * Redis 8, as that of one shard. It runs on the coordinator. The time of each query node is the sum over all
  * shards. */
 #include "engines/search/question.h"
 
@@ -43,7 +43,6 @@ void profile_begin_reply(const struct profile *p, struct reply *r)
 
 static void reply_note(struct reply *r, const char *name, uint64_t ns)
 {
-    if (r->proto != 3) reply_array(r, 2);
     reply_status(r, name);
     reply_double(r, (double)ns / 1e6);
 }
@@ -83,8 +82,7 @@ static void reply_figures(struct reply *r, uint64_t ns, uint64_t count)
     reply_i64(r, (int64_t)count);
 }
 
-/* Writes one query node. In RESP2 its children directly follow their label. In RESP3 they are in an
- * array, except for node types that always have one child. */
+/* Writes one query node. Its children are in an array, except for node types that always have one. */
 static void reply_node(struct reply *r, const struct node *n)
 {
     bool has_term = n->kind >= NODE_WORD && n->kind <= NODE_SHAPE,
@@ -92,10 +90,7 @@ static void reply_node(struct reply *r, const struct node *n)
     int64_t kids = 0, pairs = has_term ? 5 : 3;
     for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
         kids++;
-    if (r->proto == 3)
-        reply_map(r, pairs + (kids > 0));
-    else
-        reply_array(r, 2 * pairs + (kids > 0) + kids);
+    reply_map(r, pairs + (kids > 0));
     reply_status(r, "Type");
     reply_status(r, type_of(n));
     if (has_term) reply_term(r, n);
@@ -103,21 +98,14 @@ static void reply_node(struct reply *r, const struct node *n)
     if (has_term) reply_status(r, "Size");
     if (has_term) reply_i64(r, (int64_t)n->figures->size);
     if (kids > 0) reply_status(r, has_list ? "Child iterators" : "Child iterator");
-    if (kids > 0 && has_list && r->proto == 3) reply_array(r, kids);
+    if (kids > 0 && has_list) reply_array(r, kids);
     for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
         reply_node(r, kid);
 }
 
-static void begin_list(struct reply *r, const char *name, int64_t count)
-{
-    if (r->proto != 3) reply_array(r, 1 + count);
-    reply_status(r, name);
-    if (r->proto == 3) reply_array(r, count);
-}
-
 static void reply_tree(const struct profile *p, struct reply *r)
 {
-    begin_list(r, "Iterators profile", 1);
+    reply_status(r, "Iterators profile");
     if (p->query->knn.k > 0) {
         const struct profile_stage *index = p->stages;
         while (index + 1 < p->stages + p->stages_count && strcmp(index->name, "Index") != 0)
@@ -131,29 +119,23 @@ static void reply_tree(const struct profile *p, struct reply *r)
     reply_node(r, p->query->root);
 }
 
-static void reply_warning(const struct profile *p, struct reply *r)
-{
-    if (r->proto != 3) reply_array(r, 1);
-    reply_status(r, "Warning");
-    if (r->proto == 3) reply_status(r, p->is_partial ? ERR_LATE : "None");
-}
-
 /* Times are milliseconds. */
 void profile_end_reply(const struct profile *p, struct reply *r)
 {
     if (!p->on) return;
-    if (r->proto == 3) {
-        reply_status(r, "Profile");
-        reply_map(r, p->count + 6);
-    } else {
-        reply_array(r, p->count + 6);
-    }
+    if (r->proto == 3) reply_status(r, "Profile");
+    reply_map(r, 2);
+    reply_status(r, "Shards");
+    reply_array(r, 1);
+    reply_map(r, p->count + 6);
     reply_note(r, "Total profile time", slice_until(0) - p->begin_ns);
     reply_note(r, "Parsing time", p->parsed_ns - p->begin_ns);
     reply_note(r, "Pipeline creation time", p->prepared_ns - p->parsed_ns);
-    reply_warning(p, r);
+    reply_status(r, "Warning");
+    reply_status(r, p->is_partial ? ERR_LATE : "None");
     reply_tree(p, r);
-    begin_list(r, "Result processors profile", p->stages_count);
+    reply_status(r, "Result processors profile");
+    reply_array(r, p->stages_count);
     for (const struct profile_stage *s = p->stages; s < p->stages + p->stages_count; s++) {
         reply_map(r, 3);
         reply_status(r, "Type");
@@ -162,6 +144,8 @@ void profile_end_reply(const struct profile *p, struct reply *r)
     }
     for (uint32_t i = 0; i < p->count; i++)
         reply_note(r, p->notes[i].name, p->notes[i].ns);
+    reply_status(r, "Coordinator");
+    reply_map(r, 0);
 }
 
 /* Runs the profiled query as a separate command, built from its name, the index, and the arguments

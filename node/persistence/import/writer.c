@@ -33,8 +33,8 @@ void import_adapt(const struct import_writer *w, struct resp_request *r, struct 
     memcpy(words, r->argv, r->argc * sizeof *words);
     if (keeps) {
         words[r->argc++] = BYTES_LIT(FOREIGN_KEEP_EMPTY);
-        /* Turn TRIMSLOTS into SFLUSH. The slot ranges follow RANGES and their count. */
     } else {
+        /* Turn TRIMSLOTS into SFLUSH. The slot ranges follow RANGES and their count. */
         words += 2;
         r->argc -= 2;
         words[0] = BYTES_LIT("SFLUSH");
