@@ -22,10 +22,12 @@ static const struct cmd_table *const tables[] = {
 #undef X
 };
 /* `tables` plus the tables of the engines. */
+#define ROWS_MAX 1280u
 static const struct cmd_table *all[COUNT_OF(tables) + ENGINE_ID_MAX];
 static uint32_t all_count;
-static struct cmd_spec *rows;
-static char (*full_names)[2 * NAME_MAX_BYTES];
+/* The tables are static, so that they count as the program and take nothing from `maxmemory`. */
+static struct cmd_spec rows[ROWS_MAX];
+static char full_names[ROWS_MAX][2 * NAME_MAX_BYTES];
 /* In `rows`, all top-level commands come before the subcommands. */
 static uint32_t rows_count, top_count;
 static const struct cmd_spec *opcode_rows[256];
@@ -342,8 +344,7 @@ static void note_simple_calls(struct cmd_spec *spec)
 static void copy_rows(void)
 {
     count_rows();
-    rows = mem_zalloc(MEM_NODE, rows_count * sizeof *rows);
-    full_names = mem_zalloc(MEM_NODE, rows_count * sizeof *full_names);
+    assert(rows_count <= ROWS_MAX);
     nameless = mem_zalloc(MEM_NODE, rows_count * sizeof *nameless);
     uint32_t top = 0, sub = top_count;
     for (size_t t = 0; t < all_count; t++)
@@ -398,7 +399,7 @@ static void map_opcodes(void)
 
 void commands_init(void)
 {
-    if (rows != NULL) return;
+    if (rows_count > 0) return;
     join_tables();
     copy_rows();
     name_rows();

@@ -58,10 +58,23 @@ static uint32_t cannot_apply(struct ctl *c, uint64_t index, enum rc rc)
     return TOPOLOGY_TOO_NEW;
 }
 
+/* The ring grows on demand, because a single node applies few entries. */
+static struct ctl_kept *place_of_result(struct ctl *c, uint64_t index)
+{
+    uint32_t at = index % CTL_KEPT, had = c->kept_count;
+    if (at >= had) {
+        c->kept_count = at < CTL_KEPT / 2 ? 2 * at + 1 : CTL_KEPT;
+        c->kept = mem_resize(MEM_CLUSTER, c->kept, had * sizeof *c->kept,
+                             c->kept_count * sizeof *c->kept);
+        memset(c->kept + had, 0, (c->kept_count - had) * sizeof *c->kept);
+    }
+    return &c->kept[at];
+}
+
 static uint32_t apply(void *ctx, uint64_t index, struct bytes payload)
 {
     struct ctl *c = ctx;
-    struct ctl_kept *kept = &c->kept[index % CTL_KEPT];
+    struct ctl_kept *kept = place_of_result(c, index);
     if (c->stop != NULL) return TOPOLOGY_TOO_NEW;
     struct ctl_delta delta = {
         .after = topology_version(c->applied), .index = index, .entry = payload};
@@ -78,6 +91,7 @@ static uint32_t apply(void *ctx, uint64_t index, struct bytes payload)
 
 const struct topology_result *ctl__result_at(const struct ctl *c, uint64_t index)
 {
+    if (index % CTL_KEPT >= c->kept_count) return NULL;
     const struct ctl_kept *kept = &c->kept[index % CTL_KEPT];
     return kept->index == index ? &kept->result : NULL;
 }
@@ -391,7 +405,6 @@ struct ctl *ctl__new(const struct ctl_opts *opts)
     c->now_ms = opts->now_ms;
     c->lock_fd = -1;
     member_file_init(&c->file, opts->io, opts->dir);
-    c->kept = mem_zalloc(MEM_CLUSTER, CTL_KEPT * sizeof *c->kept);
     ctl_set_self(c, &opts->self);
     return c;
 }
@@ -452,7 +465,7 @@ void ctl_close(struct ctl *c)
     rl_unlock(c->opts.io, c->lock_fd);
     ctl__set_copy(c, NULL);
     topology_free(c->applied);
-    mem_free(MEM_CLUSTER, c->kept, CTL_KEPT * sizeof *c->kept);
+    mem_free(MEM_CLUSTER, c->kept, c->kept_count * sizeof *c->kept);
     mem_free(MEM_CLUSTER, c, sizeof *c);
 }
 

@@ -66,6 +66,7 @@ struct ctl {
     struct ctl_call *first, *last; /* The pending calls, oldest first. */
     uint32_t calls;
     struct ctl_kept *kept; /* A ring of CTL_KEPT results, indexed by Raft index. */
+    uint32_t kept_count;   /* The places of the ring that are allocated. */
     bool starting;         /* The log is being opened; no slot map is published yet. */
     bool ending;
     bool recovers, founds; /* Set only during ctl_recover(). */

@@ -138,7 +138,7 @@ static enum rc close_and_clear(struct ctl *c)
     if (rc != RC_OK) return rc;
     ctl__set_copy(c, NULL);
     ctl__set_applied(c, empty);
-    memset(c->kept, 0, CTL_KEPT * sizeof *c->kept);
+    if (c->kept != NULL) memset(c->kept, 0, c->kept_count * sizeof *c->kept);
     c->shown = 0;
     return RC_OK;
 }

@@ -24,7 +24,10 @@ void config__join(void)
 {
     for (const struct config_subject *const *s = config__subjects; *s != NULL; s++)
         config__count += (*s)->count;
-    struct directive *at = mem_alloc(MEM_NODE, config__count * sizeof *at);
+    static struct directive
+        all[640]; /* As part of the program it takes nothing from `maxmemory`. */
+    struct directive *at = all;
+    assert(config__count <= COUNT_OF(all));
     config__table = at;
     for (const struct config_subject *const *s = config__subjects; *s != NULL; s++) {
         memcpy(at, (*s)->rows, (*s)->count * sizeof *at);

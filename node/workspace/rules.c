@@ -134,7 +134,7 @@ static const struct {
 };
 
 /* By command id: a copy of its spec that runs the rule's function or the quota check. */
-static struct cmd_spec *confined;
+static struct cmd_spec confined[1280]; /* A static table takes nothing from `maxmemory`. */
 static struct cmd_spec slices[2]; /* The specs for one slice of FLUSHDB and of FLUSHALL. */
 
 struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush)
@@ -150,7 +150,7 @@ static bool may_grow(const struct cmd_spec *spec)
 
 void workspace__init_rules(void)
 {
-    confined = mem_alloc(MEM_NODE, commands_count() * sizeof *confined);
+    assert(commands_count() <= COUNT_OF(confined));
     for (uint32_t id = 0; id < commands_count(); id++) {
         const struct cmd_spec *spec = commands_by_id(id);
         struct cmd_spec *p = &confined[id];

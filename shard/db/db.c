@@ -114,7 +114,7 @@ const struct table_bucket *db_prefetch_bucket(const struct keyspace *ks, const s
 void db_prefetch_counters(const struct keyspace *ks, const struct db_key *key)
 {
     const struct database *db = &ks->db[key->db];
-    if (likely(db->blocks != NULL)) __builtin_prefetch(db__counters(db, key->slot), 1);
+    if (likely(db->blocks != NULL)) __builtin_prefetch(db__bytes(db, key->slot), 1);
 }
 
 void db_prefetch_records(const struct table_bucket **buckets, uint64_t *hashes, uint32_t count)
@@ -226,7 +226,7 @@ void db_move_bytes(struct keyspace *ks, const struct db_key *key, int64_t bytes)
     assert(db->blocks != NULL);
     need_block(ks, db, key->slot);
     db->bytes += bytes;
-    db__counters(db, key->slot)->bytes += bytes;
+    *db__bytes(db, key->slot) += bytes;
 }
 
 /* Adds `count` keys with a TTL, whose expiry times add up to `sum_ms`, to the statistics. Both may
@@ -307,10 +307,8 @@ bool db_commit(struct keyspace *ks, const struct db_key *key, struct db_entry *e
         return true;
     }
     if (unlikely((times_of(r) | entry->times_before) != 0)) commit_times(ks, db, key, entry);
-    struct slot_counters *counters = db__counters(db, key->slot);
     int64_t bytes = mem_thread_data_bytes() - ks->attributed - entry->bytes_before;
-    counters->writes++;
-    counters->bytes += bytes;
+    *db__bytes(db, key->slot) += bytes;
     db->bytes += bytes;
     ks->attributed += bytes;
     entry_settle(ks, entry);
@@ -363,11 +361,8 @@ void db_slot_stats(const struct keyspace *ks, uint16_t slot, struct db_slot_stat
     for (uint32_t i = 0; i < ks->databases; i++) {
         const struct database *db = &ks->db[i];
         if (db->blocks == NULL) continue;
-        const struct slot_counters *c = db__counters(db, slot);
         out->keys += db__table(db, slot)->count;
-        out->reads += c->reads;
-        out->writes += c->writes;
-        bytes += c->bytes;
+        bytes += *db__bytes(db, slot);
     }
     out->bytes = bytes > 0 ? (uint64_t)bytes : 0;
 }
@@ -389,12 +384,6 @@ uint64_t db_data_bytes(const struct keyspace *ks)
     for (uint32_t i = 0; i < ks->databases; i++)
         bytes += ks->db[i].bytes;
     return bytes > 0 ? (uint64_t)bytes : 0;
-}
-
-void db_note_read(struct keyspace *ks, const struct db_key *key)
-{
-    struct database *db = database_of(ks, key);
-    if (db->blocks != NULL && has_block(db, key->slot)) db__counters(db, key->slot)->reads++;
 }
 
 /* ---- whole databases */
@@ -528,7 +517,7 @@ static void total_expiry(void *ctx, void *item)
 static struct slot_totals totals_of(const struct database *db, uint16_t slot)
 {
     const struct table *t = db__table(db, slot);
-    struct slot_totals sum = {.keys = t->count, .bytes = db__counters(db, slot)->bytes};
+    struct slot_totals sum = {.keys = t->count, .bytes = *db__bytes(db, slot)};
     if (db->expires + db->timed == 0) return sum;
     for (uint32_t i = 0; i < t->buckets; i++)
         table_bucket_each(t, i, total_expiry, &sum);
@@ -556,9 +545,8 @@ static void swap_slot(struct keyspace *ks, struct database *a, struct database *
     add_totals(b, slot, &of_b, -1);
     add_totals(a, slot, &of_b, 1);
     add_totals(b, slot, &of_a, 1);
-    struct slot_counters counters = *db__counters(a, slot);
-    *db__counters(a, slot) = *db__counters(b, slot);
-    *db__counters(b, slot) = counters;
+    *db__bytes(a, slot) = of_b.bytes;
+    *db__bytes(b, slot) = of_a.bytes;
     *db__table(a, slot) = *db__table(b, slot);
     *db__table(b, slot) = table;
     db__deadlines_swap_slot(a, b, slot);
@@ -638,7 +626,7 @@ static bool check_database(const struct keyspace *ks, const struct database *db)
             table_bucket_each(t, i, check_record, &c);
         keys += t->count;
         group += t->count;
-        bytes += db__counters(db, slot)->bytes;
+        bytes += *db__bytes(db, slot);
         if ((slot + 1) % GROUP_SLOTS != 0) continue;
         if (group != db->groups[slot / GROUP_SLOTS]) return false;
         group = 0;

@@ -1,7 +1,7 @@
 /* shard/db/db_priv.h: the keyspace's own structures, for this folder only.
  *
  *   keyspace ── database[0…] ── blocks     512 pointers, each to the table heads (16 B, all that a read needs) and the
- *                            │             counters (24 B, written by commits) of 32 slots
+ *                            │             byte counters (8 B, written by commits) of 32 slots
  *                            ├─ groups     keys per 64 slots: RANDOMKEY and SCAN skip by them
  *                            └─ deadlines  from the first expiry on (expire.c)
  *
@@ -19,15 +19,10 @@
 #define GROUP_SLOTS 64u
 #define GROUPS (SLOT_COUNT / GROUP_SLOTS)
 
-struct slot_counters {
-    int64_t bytes;
-    uint64_t reads, writes;
-};
-
 #define BLOCKS (SLOT_COUNT / SLOT_BLOCK)
 struct slot_block {
     struct table tables[SLOT_BLOCK];
-    struct slot_counters counters[SLOT_BLOCK];
+    int64_t bytes[SLOT_BLOCK];
 };
 /* An empty placeholder for every block that is not allocated, so that readers need no NULL
  * check. */
@@ -96,9 +91,9 @@ static inline struct table *db__table(const struct database *db, uint32_t slot)
 {
     return &db->blocks[slot / SLOT_BLOCK]->tables[slot % SLOT_BLOCK];
 }
-static inline struct slot_counters *db__counters(const struct database *db, uint32_t slot)
+static inline int64_t *db__bytes(const struct database *db, uint32_t slot)
 {
-    return &db->blocks[slot / SLOT_BLOCK]->counters[slot % SLOT_BLOCK];
+    return &db->blocks[slot / SLOT_BLOCK]->bytes[slot % SLOT_BLOCK];
 }
 
 static inline struct bytes db__key_of(const void *item)

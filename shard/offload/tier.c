@@ -119,7 +119,11 @@ static void weigh(struct tier *t)
     int64_t used = max == 0 ? 0 : (int64_t)mem_limited_bytes() - atomic_load(&shared->freeing);
     t->is_tight = used > max;
     t->over_limit = (t->is_tight ? lasting_bytes(shared) : used) - max;
-    t->over_threshold = used - max / 100 * tier_settings.threshold;
+    /* The buffers of the WAL and of the offload files cause no eviction. Offloading loses nothing, so
+     * it makes room for them, up to half of the limit. */
+    int64_t buffers = max == 0 ? 0 : (int64_t)mem_live_bytes(MEM_JOURNAL);
+    t->over_threshold =
+        used + (buffers < max / 2 ? buffers : max / 2) - max / 100 * tier_settings.threshold;
     if (t->over_limit <= 0) t->spill.laps_over = 0;
     /* Clear the "nothing left to offload" marks only 2% below maxmemory, because eviction dips just
      * below the limit all the time. The highest allowed offload threshold is lower still. */

@@ -71,7 +71,7 @@ struct uring {
     uint16_t *used; /* The IDs of the receive buffers passed to on_data in the current io_turn(). */
     uint32_t used_count;
 
-    uint32_t *free_slots; /* a stack of the free entries of the fixed-file table */
+    uint16_t *free_slots; /* a stack of the free entries of the fixed-file table */
     uint32_t free_count, fixed_count;
     int wake_fd;
     bool wake_armed;
@@ -170,7 +170,7 @@ static void slot_give(struct uring *u, struct io_stream *s)
     if (s->slot == SLOT_NONE) return;
     int rc = io_uring_register_files_update(&u->ring, s->slot, &none, 1);
     /* A fixed-file entry that cannot be cleared is never reused. */
-    if (rc == 1) u->free_slots[u->free_count++] = s->slot;
+    if (rc == 1) u->free_slots[u->free_count++] = (uint16_t)s->slot;
     s->slot = SLOT_NONE;
 }
 
@@ -696,7 +696,7 @@ static void fixed_open(struct uring *u)
     u->free_slots = mem_alloc(MEM_RT, count * sizeof *u->free_slots);
     while (u->free_count < count) {
         /* Fill the stack so that the lowest entry is taken first. */
-        u->free_slots[u->free_count] = count - 1 - u->free_count;
+        u->free_slots[u->free_count] = (uint16_t)(count - 1 - u->free_count);
         u->free_count++;
     }
 }

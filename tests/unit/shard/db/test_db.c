@@ -622,7 +622,6 @@ static void test_bytes_per_slot(void **state)
         db_slot_stats(ks, (uint16_t)slot, &s);
         bytes += s.bytes;
         count += s.keys;
-        assert_true(s.writes >= s.keys);
     }
     assert_int_equal(bytes, db_data_bytes(ks));
     assert_int_equal(count, 3000);
@@ -630,11 +629,9 @@ static void test_bytes_per_slot(void **state)
     uint16_t slot = keys[1].key[0].slot;
     db_slot_stats(ks, slot, &s);
     uint64_t with = s.bytes;
-    db_note_read(ks, &keys[1].key[0]);
     remove_key(ks, 1, 0);
     db_slot_stats(ks, slot, &s);
     assert_true(s.bytes < with);
-    assert_int_equal(s.reads, 1);
     end(ks);
 }
 
