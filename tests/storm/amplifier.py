@@ -38,7 +38,7 @@ STEPS = (["APPLY", "format('%s%s', @text, @text)", "AS", "text"] * 40, ["APPLY",
          ["APPLY", "split(@text, ' ')", "AS", "a", "APPLY", "@a", "AS", "b", "APPLY", "@a", "AS", "c", "GROUPBY", 3, "@a", "@b", "@c"],
          ["GROUPBY", 1, "@number", *["REDUCE", "TOLIST", 1, "@text"] * 1000], ["GROUPBY", 1, "@number", *["REDUCE", "COUNT_DISTINCTISH", 1, "@text"] * 1000])
 HAS_LANGUAGE = ("eval", "eval_ro", "graph.query", "graph.ro_query", "graph.explain", "graph.profile", "ft.search", "ft.aggregate", "ft.profile", "ft.explain",
-                "ft.spellcheck", "ft.create", "json.get", "json.set")
+                "ft.spellcheck", "ft.create", "argrep", "sort", "sort_ro")
 NUMBER = re.compile(r"[-+(]?(\d+(\.\d+)?|inf)")
 
 
@@ -153,6 +153,11 @@ class Amplifier(Draw):
         elif self.group == "json" or "JSON" in words:
             self.replace_one(words, lambda word: str(word)[:1] in "$.", PATHS)
             self.replace_one(words, lambda word: str(word)[:1] in '{"' and self.chance(0.5), (DEEP, WIDE, json.dumps("a" * 50_000)))
+        elif words[0] == "ARGREP":
+            words[2:] = ["-", "+", *[self.one("MATCH", "GLOB", "RE"), self.one(*LONG_WORDS)[-2000:]] * self.one(1, 90), *self.one((), ("NOCASE",))]
+        elif words[0].startswith("SORT"):
+            pattern = self.one("#", "h:*", "h:2{a}*->text", "*" + "a" * 20_000)
+            words[1:] = [self.one("l:2{a}", "t:2{a}", "z:2{a}"), "ALPHA", *["GET", pattern] * min(MANY, REQUEST_BYTES // 2 // len(pattern))]
         elif self.group == "graph" and len(words) == 3:
             words[2] = self.one(*CYPHER)
         elif self.group == "scripting" and len(words) > 2:
@@ -169,10 +174,17 @@ class Amplifier(Draw):
         self.group = text_of(docs, b"group")
         by_recipe = name in RECIPES and self.chance(0.6)
         words = [name.upper().split("|")[-1], *(RECIPES[name](self) if by_recipe else self.sequence(docs.get(b"arguments", [])))]
-        if name in HAS_LANGUAGE and self.chance(0.7):
+        if (name in HAS_LANGUAGE or self.group == "json") and self.chance(0.7):
             self.use_language(words)
-        for _ in range(self.one(0, 1, 1, 2, 3) if len(words) > 100 else self.one(1, 1, 2, 3) if len(words) > 1 else 0):
+        times = self.one(0, 1, 1, 2, 3) if len(words) > 100 else self.one(1, 1, 2, 3)
+        return self.changed(name, [*name.upper().split("|")[:-1], *words], times)
+
+    def changed(self, name, request, times=1):
+        """Multiplies the cost of a request once more."""
+        self.group, at = text_of(self.table.docs[name], b"group"), name.count("|")
+        words = request[at:]
+        for _ in range(times if len(words) > 1 else 0):
             changed = list(words)
             self.one(self.repeat_some, self.enlarge_number, self.widen_range, self.lengthen_word, self.use_language, self.use_language)(changed)
             words = changed if size_of(changed) <= REQUEST_BYTES else words
-        return [*name.upper().split("|")[:-1], *words]
+        return [*request[:at], *words]

@@ -33,55 +33,92 @@ def command_of(peer):
 def start_peer(peer, *args, folder=None):
     command = command_of(peer)
     return start(lambda port, where: [*command, "--port", port, "--bind", "127.0.0.1", "--dir", where, "--save", "", "--repl-diskless-sync-delay", 0,
-                                      "--enable-debug-command", "yes", "--crash-log-enabled", "no", *args], folder, None)
+                                      "--enable-debug-command", "yes", "--crash-memcheck-enabled", "no", *args], folder, None)
 
 
 def number(word):
     return f"{float(word):.9g}"
 
 
-def series(client, key):
-    facts = pairs_of(client.call("TS.INFO", key))
-    return {"samples": [[time, number(value)] for time, value in client.call("TS.RANGE", key, "-", "+")],
-            "labels": sorted(facts["labels"]), "retention": facts["retentionTime"]}
+def series(key):
+    facts, samples = yield [("TS.INFO", key), ("TS.RANGE", key, "-", "+")]
+    facts = pairs_of(facts)
+    return {"samples": [[time, number(value)] for time, value in samples], "labels": sorted(facts["labels"]), "retention": facts["retentionTime"]}
 
 
-def digest_of_values(client, key):
-    facts = pairs_of(client.call("TDIGEST.INFO", key))
-    return [facts["Compression"], facts["Observations"], *map(number, client.pipeline([("TDIGEST.MIN", key), ("TDIGEST.MAX", key)]))]
+def digest_of_values(key):
+    facts, *ends = yield [(f"TDIGEST.{name}", key) for name in ("INFO", "MIN", "MAX")]
+    return [pairs_of(facts)["Compression"], pairs_of(facts)["Observations"], *map(number, ends)]
 
 
-def vector_set(client, key):
-    names = client.call("VRANGE", key, "-", "+")
-    return {name: [[round(float(part), 1) for part in client.call("VEMB", key, name)], client.call("VGETATTR", key, name) or None] for name in names}
+def vector_set(key):
+    (names,) = yield [("VRANGE", key, "-", "+")]
+    held = yield [(command, key, name) for name in names for command in ("VEMB", "VGETATTR")]
+    return {name: [[round(float(part), 1) for part in vector], attributes or None] for name, vector, attributes in zip(names, held[::2], held[1::2])}
 
 
-# How each module type is read for comparison. Redis's CF.COUNT counts an item twice if its two buckets coincide. Top-K decays its counters
-# at random, so even a Redis replica has different ones.
+def document(key):
+    (written,) = yield [("JSON.GET", key)]
+    return json.loads(written)
+
+
+def top_k(key):
+    """Top-K decays its counters by chance, so not even a replica of Redis has the same ones."""
+    (facts,) = yield [("TOPK.INFO", key)]
+    return facts[:6]
+
+
+def replies_to(*commands):
+    def read(key):
+        return (yield [(name, key, *rest) for name, *rest in commands])
+    return read
+
+
+def plain(kind, key):
+    (held,) = yield [(READS[kind][0], key, *READS[kind][1:])]
+    if kind == "string" and held.startswith(b"HYLL"):  # The cached estimate and the encoding are no part of the value.
+        return str((yield [("PFCOUNT", key, key)]))
+    return shaped(kind, held)
+
+
+# A reader yields commands, gets their replies, and returns the value. So the readers of all keys share their round trips.
+# CF.COUNT is not compared, because Redis counts an item twice if its two buckets are one.
 READERS = {
-    "stream": stream, "TSDB-TYPE": series, "TDIS-TYPE": digest_of_values, "vectorset": vector_set,
-    "ReJSON-RL": lambda c, key: json.loads(c.call("JSON.GET", key)),
-    "array": lambda c, key: [c.call("ARSCAN", key, 0, 2 ** 41), c.call("ARNEXT", key)],
-    "MBbloom--": lambda c, key: [c.call("BF.DEBUG", key), c.call("BF.MEXISTS", key, *ITEMS)],
-    "MBbloomCF": lambda c, key: [c.call("CF.DEBUG", key), c.call("CF.MEXISTS", key, *ITEMS)],
-    "CMSk-TYPE": lambda c, key: [c.call("CMS.INFO", key), c.call("CMS.QUERY", key, *ITEMS)],
-    "TopK-TYPE": lambda c, key: c.call("TOPK.INFO", key)[:6],
+    "TSDB-TYPE": series, "TDIS-TYPE": digest_of_values, "vectorset": vector_set, "ReJSON-RL": document, "TopK-TYPE": top_k,
+    "array": replies_to(("ARSCAN", 0, 2 ** 41), ("ARNEXT",)),
+    "MBbloom--": replies_to(("BF.DEBUG",), ("BF.MEXISTS", *ITEMS)),
+    "MBbloomCF": replies_to(("CF.DEBUG",), ("CF.MEXISTS", *ITEMS)),
+    "CMSk-TYPE": replies_to(("CMS.INFO",), ("CMS.QUERY", *ITEMS)),
 }
+
+
+def read_together(client, readers):
+    """Returns the readers' values by key. The value of a key with an error reply is the error's text."""
+    found, replies = {}, dict.fromkeys(readers)
+    while replies:
+        asked = {}
+        for key, own in replies.items():
+            if errors := [reply.text for reply in own or () if isinstance(reply, ReplyError)]:
+                found[key] = str(errors[0])
+                continue
+            try:
+                asked[key] = readers[key].send(own)
+            except StopIteration as end:
+                found[key] = end.value
+        answers = iter(client.pipeline([command for own in asked.values() for command in own]))
+        replies = {key: [next(answers) for _ in own] for key, own in asked.items()}
+    return found
 
 
 def values(client):
     found = {}
     for db in (1, 0):
-        client.call("SELECT", db)
-        keys = client.call("KEYS", "*")
+        keys = client.pipeline([("SELECT", db), ("KEYS", "*")])[1]
         facts = client.pipeline([(name, key) for key in keys for name in ("TYPE", "PEXPIRETIME")])
-        for key, kind, expires in zip(keys, map(text, facts[::2]), facts[1::2]):
-            try:
-                value = READERS[kind](client, key) if kind in READERS else shaped(kind, client.call(READS[kind][0], key, *READS[kind][1:]))
-            except ReplyError as error:
-                value = error.text
+        kinds = dict(zip(keys, map(text, facts[::2])))
+        held = read_together(client, {key: READERS[kind](key) if kind in READERS else plain(kind, key) for key, kind in kinds.items() if kind != "stream"})
+        for (key, kind), expires in zip(kinds.items(), facts[1::2]):
+            value = stream(client, key) if kind == "stream" else held[key]
             times = times_of_fields(client, key, value) if kind == "hash" else {}
-            if kind == "string" and value.startswith("HYLL"):  # The cached estimate and the encoding are no part of the value.
-                value = str(client.pipeline([("PFCOUNT", key, key)])[0])
             found[f"{db}/{text(key)}"] = {"type": kind, "expires": expires, "value": value, "field-expires": times}
     return found

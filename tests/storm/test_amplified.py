@@ -9,19 +9,21 @@ from pathlib import Path
 
 import pytest
 
-from amplifier import Amplifier, indexes, large_value
+from amplifier import LONG_WORDS, Amplifier, indexes, large_value
 from grammar import Table
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.together import until
+from moonlib.watch import cpu_seconds
 from moonlib.workspaces import Workspace
 
 SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
 ROUNDS = int(os.environ.get("MOON_AMPLIFY_ROUNDS", "40" if FULL else "1"))  # A round sends each command once.
+SECONDS = float(os.environ.get("MOON_AMPLIFY_SECONDS", "inf"))  # No round begins later than this.
 ONLY = os.environ.get("MOON_AMPLIFY_ONLY", "")
 MAXMEMORY_MB, BUDGET_MB, ITERATION_MS = 64, 8, 50
-PATH_MS = 150  # A JSON path may take 16 steps for each byte of its document.
+PATH_MS = 150  # The paths of an index may take 16 steps for each byte of a document.
 FRESH_MB_MS = 6  # The kernel takes up to this for each megabyte of a large reply.
 # The short form runs concurrently with other tests on unknown machines, so its time limit is relative. The unit is the time that this node
 # currently needs to use up one command's step limit (its meter), about 20 ms on an idle machine.
@@ -58,6 +60,9 @@ class Victim:
         self.neighbour.call("MSET", *(i // 2 for i in range(2 * NEIGHBOURS_KEYS)))
         self.idle_mb, self.present, self.dumps = resident_mb(self.node, "VmRSS"), set(), {}
         self.admin.call("CONFIG", "SET", "workspace-time-share", 100)
+        self.cost = 0  # How costly the last request was. One that is refused counts for less, since its limit has been found.
+        self.listener = self.tenant.client()  # It makes PUBLISH and PUBSUB meet long patterns and channels.
+        self.listener.pipeline([(name, word) for name in ("PSUBSCRIBE", "SUBSCRIBE") for word in LONG_WORDS])
 
     @staticmethod
     def start(folder):
@@ -111,10 +116,12 @@ class Victim:
         self.fill(requests[len(requests) // 2], group)
         self.admin.call("CONFIG", "RESETSTAT")
         Path(f"/proc/{self.node.pid}/clear_refs").write_text("5", "ascii")
-        before_mb, reply = resident_mb(self.node, "VmRSS"), self.send(requests)
+        before_mb, before_seconds, reply = resident_mb(self.node, "VmRSS"), cpu_seconds(self.admin), self.send(requests)
         if name == "ft.create":  # The keys are indexed after the reply.
             time.sleep(0.05)
         longest_ms, peak_mb = self.longest_ms(), resident_mb(self.node, "VmHWM")
+        longest_ms = min(longest_ms, 1000 * (cpu_seconds(self.admin) - before_seconds))  # An iteration may have waited for a CPU.
+        self.cost = (longest_ms + peak_mb - before_mb) * (reply is None or not reply.startswith(b"-") or 0.2)
         if reply is None or b"readonly" not in self.admin.call("COMMAND", "INFO", name)[0][2] or name.startswith("ft."):
             self.empty()
         assert self.replica.is_alive(), "the replica has ended: " + self.replica.log_tail()
@@ -122,7 +129,7 @@ class Victim:
         assert self.neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
         if peak_mb > before_mb + BUDGET_MB and peak_mb - self.idle_mb > 1.25 * MAXMEMORY_MB + BUDGET_MB:
             return f"{peak_mb} MB, {longest_ms:.0f} ms, {reply}"
-        more_ms = PATH_MS * (group == "json" or name == "ft.create") + FRESH_MB_MS * max(peak_mb - before_mb, 0)
+        more_ms = PATH_MS * (name == "ft.create") + FRESH_MB_MS * max(peak_mb - before_mb, 0)
         return f"{longest_ms:.0f} ms, {reply}" if not may_pause and self.is_too_long(longest_ms, more_ms) else None
 
     def check_copies(self):
@@ -147,9 +154,12 @@ def test_no_amplified_request_harms_a_node(tmp_path):
     victim, findings = Victim(tmp_path / "0"), []
     try:
         table = Table(victim.node.client(resp=3))
-        for turn, name in itertools.product(range(ROUNDS), filter(re.compile(ONLY).match, table.names)):
+        names, costliest, end = list(filter(re.compile(ONLY).match, table.names)), {}, time.monotonic() + SECONDS
+        turns = itertools.takewhile(lambda _: time.monotonic() < end, range(ROUNDS))
+        for turn, name in ((turn, name) for turn in turns for name in names):
             draw = Amplifier(table, f"{SEED + turn}/{name}")
-            request = draw.amplified(name)
+            # Most faults need two or three factors at once, so every other round builds on the command's costliest request so far.
+            request = draw.changed(name, costliest[name][1]) if turn % 2 and name in costliest else draw.amplified(name)
             way = draw.one(*["plain"] * 6, "MULTI", "TXN")
             requests = {"plain": [request], "MULTI": [("MULTI",), request, ("EXEC",)], "TXN": [("TXN", "BEGIN"), request, ("TXN", "COMMIT")]}[way]
             may_pause = name in MAY_PAUSE or (way != "plain" and draw.group in ("search", "graph"))
@@ -159,6 +169,8 @@ def test_no_amplified_request_harms_a_node(tmp_path):
                 harm = f"{error!s:.200}; the log ends: {victim.node.log_tail()[-200:]}"
                 victim.end()
                 victim = Victim(tmp_path / str(len(findings) + 1))
+            if not harm and victim.cost >= costliest.get(name, (0,))[0]:
+                costliest[name] = victim.cost, request
             if harm:
                 findings.append(f"seed {SEED + turn}, {way}: {shown(request)}: {harm}")
                 print(findings[-1], flush=True)
