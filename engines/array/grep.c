@@ -2,6 +2,7 @@
 #include "engines/array/commands.h"
 
 #include "shard/base/glob.h"
+#include "shard/exec/meter.h"
 
 #define PCRE2_CODE_UNIT_WIDTH 8
 #include <pcre2.h>
@@ -10,7 +11,6 @@
 #define PATTERN_BYTES_MAX 2048u
 #define PARENTHESES_MAX 50u
 #define HEAP_KB_MAX 8192u
-#define STEPS_AT_FIRST 10000000
 #define STEPS_PER_BYTE 100
 
 struct condition {
@@ -23,11 +23,23 @@ struct grep {
     struct condition conditions[CONDITIONS_MAX];
     uint32_t count;
     bool all, with_values, nocase;
+    const struct exec *x;
     int64_t limit, steps_left;
-    size_t position; /* The offset in the text at the previous PCRE2 callout. */
+    int64_t unpolled; /* The steps since exec_must_stop() was last asked. */
+    size_t position;  /* The offset in the text at the previous PCRE2 callout. */
     pcre2_match_context *matching;
     pcre2_match_data *data;
 };
+
+static bool spend(struct grep *g, int64_t steps)
+{
+    g->steps_left -= steps;
+    if ((g->unpolled += steps) >= EXEC_POLL_STEPS) {
+        g->unpolled = 0;
+        if (exec_must_stop(g->x)) g->steps_left = -1;
+    }
+    return g->steps_left >= 0;
+}
 
 /* ---- Parsing the request. */
 
@@ -77,8 +89,7 @@ static int count_step(pcre2_callout_block *at, void *arg)
      * too. */
     size_t read = at->current_position > g->position ? at->current_position - g->position : 0;
     g->position = at->current_position;
-    g->steps_left -= 1 + (int64_t)(read / 2);
-    return g->steps_left >= 0 ? 0 : PCRE2_ERROR_CALLOUT;
+    return spend(g, 1 + (int64_t)(read / 2)) ? 0 : PCRE2_ERROR_CALLOUT;
 }
 
 static bool compile(struct exec *x, struct grep *g, struct condition *c)
@@ -127,24 +138,22 @@ static bool contains_nocase(struct grep *g, struct bytes text, struct bytes part
                                                      bytes_view(part.data + same, 1)))
             same++;
         if (same == part.len) return true;
-        g->steps_left -= (int64_t)same;
+        (void)spend(g, (int64_t)same);
     }
     return false;
 }
 
-/* The part of a glob after a star may be tried at every byte of the text, so that worst case is
- * charged to the step budget before matching. */
 static bool matches_glob(struct grep *g, struct bytes text, struct bytes pattern)
 {
-    const uint8_t *star = pattern.len > 0 ? memchr(pattern.data, '*', pattern.len) : NULL;
-    size_t tried = star != NULL ? pattern.len - (size_t)(star - pattern.data) : 0;
-    g->steps_left -= (int64_t)(tried / 2 * text.len);
-    return g->steps_left >= 0 && glob_match(pattern, text, g->nocase);
+    int64_t left = g->steps_left;
+    bool matches = glob_match_steps(pattern, text, g->nocase, &left);
+    return spend(g, g->steps_left - left) && matches;
 }
 
 static bool holds(struct grep *g, const struct condition *c, struct bytes text)
 {
     g->steps_left += STEPS_PER_BYTE * ((int64_t)text.len + 1);
+    if (!spend(g, 4 + (int64_t)text.len / 8)) return false;
     if (c->kind == EXACT) return (g->nocase ? bytes_equal_nocase : bytes_equal)(text, c->text);
     if (c->kind == GLOB) return matches_glob(g, text, c->text);
     if (c->kind == MATCH && g->nocase) return contains_nocase(g, text, c->text);
@@ -190,7 +199,7 @@ static void search(struct exec *x, struct grep *g, const struct array *a, struct
 
 void array__run_grep(struct exec *x)
 {
-    struct grep g = {.limit = INT64_MAX, .steps_left = STEPS_AT_FIRST};
+    struct grep g = {.x = x, .limit = INT64_MAX, .steps_left = EXEC_STEPS};
     struct array *a;
     uint64_t from, to;
     if (parse_bound(x, 2, &from) && parse_bound(x, 3, &to) && parse_options(x, &g) &&

@@ -155,13 +155,23 @@ bool json__check_copies(struct exec *x, size_t bytes)
     return bytes <= COPIES_BYTES_MAX || json__refuse(x, ERR_TOO_MANY_COPIES);
 }
 
+static bool must_stop(const void *x)
+{
+    return exec_must_stop(x);
+}
+
 bool json__follow(const struct json_call *c, json_found *found, void *ctx)
 {
     struct exec_meter *m = exec_meter(c->x);
-    int64_t before = m->steps_left < 0 ? -1 : m->steps_left / PATH_STEP, steps = before;
-    bool whole = json_path_select_within(&c->path, c->root, c->x->scratch, &steps,
-                                         m->is_unlimited ? NULL : &m->memory, found, ctx);
-    return exec_spend(c->x, whole ? PATH_STEP * (uint64_t)(before - steps) : UINT64_MAX) && whole;
+    int64_t before = m->steps_left < 0 ? -1 : m->steps_left / PATH_STEP;
+    struct json_limits limits = {before, m->is_unlimited ? NULL : &m->memory, must_stop, c->x};
+    bool whole = json_path_select_within(&c->path, c->root, c->x->scratch, &limits, found, ctx);
+    uint64_t steps = whole ? PATH_STEP * (uint64_t)(before - limits.steps_left) : UINT64_MAX;
+    if (!exec_spend(c->x, steps) || !whole) return false;
+    /* Many short evaluations add up to a long command too. */
+    if ((m->unpolled += steps) < EXEC_POLL_STEPS) return true;
+    m->unpolled = 0;
+    return !exec_must_stop(c->x);
 }
 
 bool json__select(struct json_call *c)

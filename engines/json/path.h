@@ -57,19 +57,26 @@ typedef bool json_found(void *ctx, json_ref v, const struct json_trail *trail);
 /* A step budget shared by several path evaluations: those of one query, or of all indexed fields of
  * a document. Each document adds steps in proportion to its size. */
 struct json_meter {
-    int64_t used;  /* The steps used beyond the documents' allowances. */
-    json_ref last; /* The document that was counted last. */
+    int64_t used;    /* The steps used beyond the documents' allowances. */
+    json_ref last;   /* The document that was counted last. */
+    uint64_t end_ns; /* The deadline of the query's TIMEOUT, or 0. */
 };
 /* Returns false if the paths take too much work for values of this size; the error is then
  * JSON_PATH_TOO_COSTLY. `meter` may be NULL. */
 MUST_CHECK bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
                                  struct json_meter *meter, json_found *found, void *ctx);
-/* Like json_path_select(), but spends from *steps_left and adds no allowance for the document.
- * Memory for the expressions' lists is charged to the workspace of `memory`. */
+struct json_limits {
+    int64_t steps_left;
+    /* If set, memory for the expressions' lists is charged to the same workspace. */
+    const struct work_memory *memory;
+    /* A long evaluation calls this every few milliseconds, and fails if it returns true. */
+    bool (*must_stop)(const void *arg);
+    const void *arg;
+};
+/* Like json_path_select(), but spends the steps of `limits` and adds none for the document. */
 MUST_CHECK bool json_path_select_within(const struct json_path *path, json_ref root,
-                                        struct arena *arena, int64_t *steps_left,
-                                        const struct work_memory *memory, json_found *found,
-                                        void *ctx);
+                                        struct arena *arena, struct json_limits *limits,
+                                        json_found *found, void *ctx);
 /* Returns the steps that a document adds to a command's budget, in proportion to its size. */
 int64_t json_path_steps_for(json_ref root);
 #define JSON_PATH_TOO_COSTLY                                                                       \

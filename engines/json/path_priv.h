@@ -36,6 +36,8 @@ struct json_search {
     json_ref root;
     struct arena *arena;
     int64_t steps_left; /* Negative once the search has failed. */
+    int64_t poll_below; /* The limits are polled when fewer steps are left. Never negative. */
+    const struct json_limits *limits;
     struct json_regex *regex;
     size_t bytes; /* The size of the lists and strings in the arena. */
     bool is_charged;
@@ -49,10 +51,11 @@ struct json_search {
     } figures[JSON_FIGURES_MAX];
 };
 
+bool json__poll(struct json_search *s);
 static inline bool json__spend(struct json_search *s, size_t steps)
 {
     s->steps_left -= (int64_t)steps;
-    return s->steps_left >= 0;
+    return likely(s->steps_left >= s->poll_below) || json__poll(s);
 }
 
 struct json_walk {

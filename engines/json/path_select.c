@@ -1,9 +1,11 @@
 /* Evaluates a path, depth first. Every visited value costs a step, so that a path such as
  * $..*..*..* cannot block a shard for long. */
 #include "engines/json/path_priv.h"
+#include "shard/base/clock.h"
 
 #define STEPS_MIN (4 << 20)
 #define STEPS_PER_BYTE 16
+#define POLL_STEPS (1 << 18)
 #define FIND_STEPS 16 /* The cost in steps of finding an array element by its index. */
 
 bool json_segment_step(const struct json_segment *s, json_ref v, struct json_step *out)
@@ -99,13 +101,27 @@ int64_t json_path_steps_for(json_ref root)
     return STEPS_PER_BYTE * (int64_t)json_memory(root);
 }
 
-bool json_path_select_within(const struct json_path *path, json_ref root, struct arena *arena,
-                             int64_t *steps_left, const struct work_memory *memory,
-                             json_found *found, void *ctx)
+static int64_t next_poll(int64_t steps_left)
 {
+    return steps_left > POLL_STEPS ? steps_left - POLL_STEPS : 0;
+}
+
+bool json__poll(struct json_search *s)
+{
+    if (s->steps_left >= 0 && s->limits->must_stop(s->limits->arg)) s->steps_left = -1;
+    s->poll_below = next_poll(s->steps_left);
+    return s->steps_left >= 0;
+}
+
+bool json_path_select_within(const struct json_path *path, json_ref root, struct arena *arena,
+                             struct json_limits *limits, json_found *found, void *ctx)
+{
+    const struct work_memory *memory = limits->memory;
     struct json_search search = {.root = root,
                                  .arena = arena,
-                                 .steps_left = *steps_left,
+                                 .steps_left = limits->steps_left,
+                                 .poll_below = next_poll(limits->steps_left),
+                                 .limits = limits,
                                  .is_charged = memory != NULL,
                                  .memory.tenant = memory != NULL ? memory->tenant : 0};
     if (path->projection == NULL) {
@@ -117,8 +133,14 @@ bool json_path_select_within(const struct json_path *path, json_ref root, struct
     }
     if (search.regex != NULL) json__regex_free(&search);
     work_memory_release(&search.memory);
-    *steps_left = search.steps_left;
+    limits->steps_left = search.steps_left;
     return search.steps_left >= 0;
+}
+
+static bool is_late(const void *meter)
+{
+    uint64_t end_ns = ((const struct json_meter *)meter)->end_ns;
+    return end_ns != 0 && clock_mono_ns(&clock_real) >= end_ns;
 }
 
 /* Memory is not charged to the work budget here, because a search index must get the same result on
@@ -132,8 +154,11 @@ bool json_path_select(const struct json_path *path, json_ref root, struct arena 
         meter->used = (meter->used > 0 ? meter->used : 0) - json_path_steps_for(root);
     meter->last = root;
     /* The cost of a static path does not grow with the document, so it is not metered. */
-    int64_t steps = path->is_static ? STEPS_MIN : STEPS_MIN - meter->used;
-    bool whole = json_path_select_within(path, root, arena, &steps, NULL, found, ctx);
-    if (!path->is_static) meter->used = STEPS_MIN - steps;
+    struct json_limits limits = {.steps_left =
+                                     path->is_static ? STEPS_MIN : STEPS_MIN - meter->used,
+                                 .must_stop = is_late,
+                                 .arg = meter};
+    bool whole = json_path_select_within(path, root, arena, &limits, found, ctx);
+    if (!path->is_static) meter->used = STEPS_MIN - limits.steps_left;
     return whole;
 }

@@ -3,6 +3,7 @@
 #include "engines/search/search.h"
 #include "shard/base/glob.h"
 #include "shard/base/num.h"
+#include "shard/exec/meter.h"
 
 struct search_settings search_settings = {.default_dialect = 2,
                                           .max_search_results = FIND_RESULTS_MAX,
@@ -56,10 +57,10 @@ static void reply_value(struct reply *r, const struct option *o)
 static void get(struct call *c, bool helps)
 {
     struct reply *r = c->reply;
-    int64_t count = 0;
+    int64_t count = 0, steps_left = EXEC_STEPS;
     struct reply_later later = reply_later(r, r->proto == 3 ? '%' : '*');
     for (uint32_t i = 0; i < COUNT_OF(options); i++) {
-        if (!glob_match(c->argv[2], bytes_of(options[i].name), true)) continue;
+        if (!glob_match_steps(c->argv[2], bytes_of(options[i].name), true, &steps_left)) continue;
         if (r->proto != 3) reply_array(r, helps ? 5 : 2);
         reply_status(r, options[i].name);
         if (helps) {
@@ -71,7 +72,7 @@ static void get(struct call *c, bool helps)
         reply_value(r, &options[i]);
         count++;
     }
-    reply_later_done(r, later, count);
+    reply_later_within(r, later, count, steps_left);
 }
 
 /* Returns the error, or NULL. */

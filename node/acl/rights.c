@@ -9,6 +9,8 @@
 #include "shard/base/glob.h"
 #include "shard/exec/shard.h"
 
+#define RULE_STEPS (16 << 10) /* The steps of one rule beyond those that are free (glob.h). */
+
 #define SYNTAX "Syntax error"
 #define UNKNOWN "Unknown command or category name in ACL"
 #define TOO_LATE(what, list, undo)                                                                 \
@@ -317,12 +319,18 @@ static uint32_t needs(const struct cmd_spec *spec, uint32_t flags)
     return may;
 }
 
+/* A client chooses the name, so the work is bounded. A rule that needs more grants nothing. */
+static bool rule_matches(const struct acl_item *i, struct bytes name)
+{
+    return glob_match_within(item_text(i), name, &(int64_t){RULE_STEPS});
+}
+
 bool rights__may_key(const struct acl_rights *r, struct bytes key, uint32_t need)
 {
     const struct acl_item *i;
     if (r->all_keys) return true;
     for (size_t at = 0; (i = list__next(&r->list[RIGHTS_KEYS], &at)) != NULL;)
-        if ((i->tag & need) == need && glob_match(item_text(i), key, false)) return true;
+        if ((i->tag & need) == need && rule_matches(i, key)) return true;
     return false;
 }
 
@@ -386,8 +394,7 @@ bool rights__may_prefix(const struct acl_rights *r, struct bytes prefix, uint32_
 {
     const struct acl_item *i;
     for (size_t at = 0; (i = list__next(&r->list[RIGHTS_KEYS], &at)) != NULL;)
-        if (ends_in_wildcard(item_text(i)) && prefix.len > 0 &&
-            glob_match(item_text(i), prefix, false))
+        if (ends_in_wildcard(item_text(i)) && prefix.len > 0 && rule_matches(i, prefix))
             need &= ~i->tag;
     return need == 0 || may_all_keys(r, need);
 }
@@ -407,9 +414,7 @@ bool rights__may_channel(const struct acl_rights *r, struct bytes channel, bool 
     const struct acl_item *i;
     if (r->all_channels) return true;
     for (size_t at = 0; (i = list__next(&r->list[RIGHTS_CHANNELS], &at)) != NULL;)
-        if (is_pattern ? bytes_equal(item_text(i), channel)
-                       : glob_match(item_text(i), channel, false))
-            return true;
+        if (is_pattern ? bytes_equal(item_text(i), channel) : rule_matches(i, channel)) return true;
     return false;
 }
 

@@ -6,6 +6,7 @@
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "shard/base/glob.h"
+#include "shard/exec/meter.h"
 
 struct bit_name {
     uint32_t bit;
@@ -262,17 +263,19 @@ static void run_list(struct call *c)
     }
     uint64_t category = filter == LIST_ACLCAT ? acl_category_bit(c->argv[4]) : 0;
     struct reply_later list = reply_later(c->reply, '*');
-    int64_t count = 0;
+    int64_t count = 0, steps_left = EXEC_STEPS;
     for (uint32_t i = 0; i < commands_count() && filter != LIST_NONE; i++) {
         const struct cmd_spec *s = commands_by_id(i);
         const char *name = commands_full_name(s);
         if (!commands_has_name(s)) continue;
         if (filter == LIST_ACLCAT && !(acl_categories_of(s) & category)) continue;
-        if (filter == LIST_PATTERN && !glob_match(c->argv[4], bytes_of(name), true)) continue;
+        if (filter == LIST_PATTERN &&
+            !glob_match_steps(c->argv[4], bytes_of(name), true, &steps_left))
+            continue;
         reply_bulk_text(c->reply, name);
         count++;
     }
-    reply_later_done(c->reply, list, count);
+    reply_later_within(c->reply, list, count, steps_left);
 }
 
 /* ---- COMMAND GETKEYS, GETKEYSANDFLAGS */

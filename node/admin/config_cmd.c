@@ -14,6 +14,7 @@
 #include "node/worker.h"
 #include "shard/base/glob.h"
 #include "shard/base/log.h"
+#include "shard/exec/meter.h"
 
 /* ---- GET replies with every setting that matches any pattern, in table order */
 
@@ -27,11 +28,12 @@ static bool is_pattern(struct bytes text)
 /* Returns true if any pattern asks for `name`. *shown_out gets the name for the reply, which
  * keeps the client's spelling if it was asked for literally. */
 static bool is_asked(const struct directive *d, const char *name, const struct bytes *patterns,
-                     uint32_t n, struct bytes *shown_out)
+                     uint32_t n, int64_t *steps_left, struct bytes *shown_out)
 {
-    for (uint32_t i = 0; i < n; i++) {
+    for (uint32_t i = 0; i < n && *steps_left >= 0; i++) {
         bool pattern = is_pattern(patterns[i]);
-        if (pattern ? d->hidden || !glob_match(patterns[i], bytes_of(name), true)
+        *steps_left -= (int64_t)patterns[i].len / 8;
+        if (pattern ? d->hidden || !glob_match_steps(patterns[i], bytes_of(name), true, steps_left)
                     : !bytes_is(patterns[i], name))
             continue;
         *shown_out = pattern ? bytes_of(name) : patterns[i];
@@ -40,10 +42,11 @@ static bool is_asked(const struct directive *d, const char *name, const struct b
     return false;
 }
 
-static int64_t reply_directive(struct call *c, const struct directive *d, const char *name)
+static int64_t reply_directive(struct call *c, const struct directive *d, const char *name,
+                               int64_t *steps_left)
 {
     struct bytes shown;
-    if (name == NULL || !is_asked(d, name, c->argv + 2, c->argc - 2, &shown)) return 0;
+    if (name == NULL || !is_asked(d, name, c->argv + 2, c->argc - 2, steps_left, &shown)) return 0;
     struct buf value;
     buf_init(&value, MEM_NODE);
     config__print(d, &value);
@@ -56,14 +59,14 @@ static int64_t reply_directive(struct call *c, const struct directive *d, const 
 static void run_get(struct call *c)
 {
     struct reply_later map = reply_later(c->reply, '%');
-    int64_t pairs = 0;
+    int64_t pairs = 0, steps_left = EXEC_STEPS;
     config_lock();
     for (uint32_t i = 0; i < config__count; i++) {
-        pairs += reply_directive(c, &config__table[i], config__table[i].name);
-        pairs += reply_directive(c, &config__table[i], config__table[i].alias);
+        pairs += reply_directive(c, &config__table[i], config__table[i].name, &steps_left);
+        pairs += reply_directive(c, &config__table[i], config__table[i].alias, &steps_left);
     }
     config_unlock();
-    reply_later_done(c->reply, map, pairs);
+    reply_later_within(c->reply, map, pairs, steps_left);
 }
 
 /* ---- SET is all or nothing. As in Redis, it checks all names first and then all values. */

@@ -8,6 +8,7 @@
 #include "node/cluster/cluster.h"
 #include "node/commands.h"
 #include "shard/base/glob.h"
+#include "shard/exec/meter.h"
 #include "shard/types/value.h"
 
 #define ERR_SLOT "ERR Invalid or out of range slot"
@@ -85,14 +86,15 @@ struct slot_scan {
 
 struct found { /* The header of one worker's answer. */
     uint64_t at;
-    int64_t keys;  /* How many key names follow the header. */
-    uint32_t next; /* This worker's next slot that has keys. */
+    int64_t keys;       /* How many key names follow the header. */
+    int64_t steps_left; /* Negative if the pattern took too many steps. */
+    uint32_t next;      /* This worker's next slot that has keys. */
 };
 
 struct scan_walk {
     const struct slot_scan *s;
     struct reply names;
-    int64_t now_ms, keys;
+    int64_t now_ms, keys, steps_left;
     uint64_t seen;
 };
 
@@ -102,7 +104,8 @@ static void scan_record(void *ctx, struct record *r)
     const struct slot_scan *s = k->s;
     k->seen++;
     if (record_expired(r, k->now_ms) || (s->type != VALUE_NONE && record_type(r) != s->type) ||
-        (s->matches && !glob_match(bytes_view(s->pattern, s->pattern_len), record_key(r), false)))
+        (s->matches &&
+         !glob_match_within(bytes_view(s->pattern, s->pattern_len), record_key(r), &k->steps_left)))
         return;
     reply_bulk(&k->names, record_key(r));
     k->keys++;
@@ -120,8 +123,10 @@ static uint32_t next_with_keys(const struct worker *w, uint8_t db, uint32_t slot
 static void scan_part(const struct worker *w, const struct slot_scan *s, struct buf *out)
 {
     struct found f = {.next = next_with_keys(w, s->db, s->slot)};
-    struct scan_walk k = {
-        .s = s, .names = {.out = out, .proto = 2}, .now_ms = reactor_now_ms(&w->shard.reactor)};
+    struct scan_walk k = {.s = s,
+                          .names = {.out = out, .proto = 2},
+                          .now_ms = reactor_now_ms(&w->shard.reactor),
+                          .steps_left = EXEC_STEPS};
     buf_add(out, &f, sizeof f);
     if (slot_shard(s->slot, node.shards) != w->index) return;
     uint64_t steps = s->count > UINT64_MAX / 10 ? UINT64_MAX : 10 * s->count, at = s->at;
@@ -133,6 +138,7 @@ static void scan_part(const struct worker *w, const struct slot_scan *s, struct 
     }
     f.at = more ? at & UINT32_MAX : 0;
     f.keys = k.keys;
+    f.steps_left = k.steps_left;
     memcpy(out->data, &f, sizeof f);
 }
 
@@ -176,7 +182,9 @@ static void scan_join(struct call *c, void *arg, const struct bytes *parts, uint
         if (f.next < next) next = f.next;
         if (i == home) mine = f;
     }
-    if (!c->reply->muted) {
+    if (mine.steps_left < 0) {
+        reply_error(c->reply, ERR_STEPS);
+    } else if (!c->reply->muted) {
         reply_array(c->reply, 2);
         if (mine.at == 0 && !s->alone) next = next_slot(c, s->slot, next);
         if (mine.at != 0)

@@ -21,8 +21,8 @@
 
 static const char *busy_text(void)
 {
-    return running_holds_a_thread() ? "BUSY A query inside MULTI or a script holds the node. QUERY "
-                                      "LIST shows it, and QUERY KILL ends it."
+    return running_holds_a_thread() ? "BUSY A query that cannot pause holds the node. QUERY LIST "
+                                      "shows it, and QUERY KILL ends it."
                                     : script_busy();
 }
 

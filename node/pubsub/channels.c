@@ -11,6 +11,9 @@
 #include "node/workspace/workspace.h"
 #include "shard/base/hash.h"
 
+#define ERR_PATTERN_STEPS                                                                          \
+    "ERR the patterns of PSUBSCRIBE take too many steps for this channel: use shorter patterns "   \
+    "or names"
 #define KEEP_BYTES (16u << 10) /* A larger message buffer is freed after use. */
 
 struct pubsub { /* Per-worker state. */
@@ -78,6 +81,20 @@ static void report_page(void *delivery, const struct page *p)
     if (wire->cap > KEEP_BYTES) buf_free(wire);
 }
 
+/* A message that cannot be refused, such as a keyspace event, may or may not match this pattern.
+ * Its subscribers are disconnected, which tells them that they may have missed a message. */
+static void drop_page(void *delivery, const struct page *p)
+{
+    const struct delivery *d = delivery;
+    const struct entry *e;
+    for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
+        struct conn *c = d->worker->conns[e->with];
+        if (c->flags & CONN_CLOSE_AFTER_REPLY) continue;
+        conn_push_here(c, BYTES_LIT("-" ERR_PATTERN_STEPS "\r\n"));
+        conn_close_after_reply(c);
+    }
+}
+
 static void hear(struct worker *w, struct bytes body)
 {
     struct message m;
@@ -91,7 +108,8 @@ static void hear(struct worker *w, struct bytes body)
     const struct page *p = subscribers_find(w, m.kind, m.hash, d.channel);
     if (p != NULL) report_page(&d, p);
     d.kind = CHANNEL_PATTERN;
-    if (m.kind == CHANNEL_PLAIN) subscribers_matching(w, d.kind, d.channel, report_page, &d);
+    if (m.kind == CHANNEL_PLAIN)
+        subscribers_matching(w, d.kind, d.channel, report_page, drop_page, &d);
 }
 
 static struct audience audience_of(enum channel_kind kind, uint64_t hash, struct bytes channel)
@@ -102,11 +120,9 @@ static struct audience audience_of(enum channel_kind kind, uint64_t hash, struct
     return a;
 }
 
-static uint64_t publish(struct worker *w, enum channel_kind kind, enum hearers by,
-                        struct bytes channel, struct bytes message)
+static uint64_t send_to(struct worker *w, struct audience a, enum channel_kind kind,
+                        enum hearers by, uint64_t hash, struct bytes channel, struct bytes message)
 {
-    uint64_t hash = hash_bytes(channel);
-    struct audience a = audience_of(kind, hash, channel);
     if (a.workers == 0) return 0;
     struct buf *said = &pubsub_of(w)->said;
     struct reply reply = {.out = said, .proto = 2};
@@ -121,6 +137,13 @@ static uint64_t publish(struct worker *w, enum channel_kind kind, enum hearers b
         worker_notify(w, (uint32_t)__builtin_ctzll(left), hear, buf_bytes(said));
     if (said->cap > KEEP_BYTES) buf_free(said);
     return a.subscribers;
+}
+
+static uint64_t publish(struct worker *w, enum channel_kind kind, enum hearers by,
+                        struct bytes channel, struct bytes message)
+{
+    uint64_t hash = hash_bytes(channel);
+    return send_to(w, audience_of(kind, hash, channel), kind, by, hash, channel, message);
 }
 
 uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes channel,
@@ -173,23 +196,35 @@ bool channel_is_reserved(const struct worker *w, enum channel_kind kind, struct 
     return false;
 }
 
-void channel__publish_for_client(struct worker *w, enum channel_kind kind, const struct bytes *argv,
-                                 struct reply *reply)
-{
-    if (channel_is_reserved(w, kind, argv[1]))
-        reply_error(reply, "ERR only the cluster publishes on the channels of Sentinel's events: "
-                           "use another channel");
-    else
-        reply_i64(reply, (int64_t)channel_publish_everywhere(w, kind, argv[1], argv[2]));
-}
-
-uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,
-                                    struct bytes message)
+static void send_to_other_nodes(struct worker *w, enum channel_kind kind, struct bytes channel,
+                                struct bytes message)
 {
     if (dispatch_feed != NULL) dispatch_feed->publish(kind == CHANNEL_SHARD, channel, message);
     if (w->map != NULL)
         cluster_publish(w, kind == CHANNEL_SHARD ? BROADCAST_SHARD : BROADCAST_PLAIN, channel,
                         message);
+}
+
+void channel__publish_for_client(struct worker *w, enum channel_kind kind, const struct bytes *argv,
+                                 struct reply *reply)
+{
+    uint64_t hash = hash_bytes(argv[1]);
+    struct audience a = audience_of(kind, hash, argv[1]);
+    if (channel_is_reserved(w, kind, argv[1])) {
+        reply_error(reply, "ERR only the cluster publishes on the channels of Sentinel's events: "
+                           "use another channel");
+    } else if (a.is_too_costly) {
+        reply_error(reply, ERR_PATTERN_STEPS);
+    } else {
+        send_to_other_nodes(w, kind, argv[1], argv[2]);
+        reply_i64(reply, (int64_t)send_to(w, a, kind, HEARD_BY_ALL, hash, argv[1], argv[2]));
+    }
+}
+
+uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,
+                                    struct bytes message)
+{
+    send_to_other_nodes(w, kind, channel, message);
     return channel_publish(w, kind, channel, message);
 }
 

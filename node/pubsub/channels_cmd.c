@@ -6,6 +6,7 @@
 #include "node/pubsub/pubsub_priv.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/glob.h"
+#include "shard/exec/meter.h"
 
 /* ---- SUBSCRIBE and UNSUBSCRIBE: each channel gets its own confirmation */
 
@@ -144,7 +145,7 @@ struct listing {
     struct reply *reply;
     const struct bytes *pattern; /* NULL lists all channels. */
     struct bytes scope;
-    int64_t count;
+    int64_t count, steps_left;
 };
 
 static void list_one(void *ctx, struct bytes name)
@@ -152,7 +153,7 @@ static void list_one(void *ctx, struct bytes name)
     struct listing *l = ctx;
     if (!scope_holds(l->scope, name)) return;
     name = scope_remove(l->scope, name);
-    if (l->pattern != NULL && !glob_match(*l->pattern, name, false)) return;
+    if (l->pattern != NULL && !glob_match_within(*l->pattern, name, &l->steps_left)) return;
     reply_bulk(l->reply, name);
     l->count++;
 }
@@ -168,12 +169,14 @@ static void list(struct call *c, enum channel_kind kind)
     }
     struct listing l = {.reply = c->reply,
                         .pattern = c->argc == 3 ? &c->argv[2] : NULL,
-                        .scope = workspace_scope(call_conn(c))};
+                        .scope = workspace_scope(call_conn(c)),
+                        .steps_left = EXEC_STEPS};
     size_t start = c->reply->out->len;
     struct reply_later later = reply_later(c->reply, '*');
     channels_each(kind, list_one, &l);
-    reply_later_done(c->reply, later, l.count);
-    if (kind != CHANNEL_PATTERN) add_shares(c, start, MERGE_NAMES, c->argv, c->argc);
+    reply_later_within(c->reply, later, l.count, l.steps_left);
+    if (kind != CHANNEL_PATTERN && l.steps_left >= 0)
+        add_shares(c, start, MERGE_NAMES, c->argv, c->argc);
 }
 
 static void count_each(struct call *c, enum channel_kind kind)

@@ -6,6 +6,9 @@
 
 #include "shard/base/glob.h"
 #include "shard/base/hash.h"
+#include "shard/exec/meter.h"
+
+#define FREE_STEPS 1024 /* Each pattern has these steps of its own, which an ordinary name needs. */
 
 struct shape {
     uint64_t head, tail;
@@ -65,15 +68,20 @@ void matcher_drop(struct matcher *m, bool globs, const struct page *p)
     if (--idset_find(&m->shapes, name.shape)->with == 0) (void)idset_drop(&m->shapes, name.shape);
 }
 
-static bool matches(bool globs, struct bytes name, struct bytes text)
+/* Returns 1 for a match, 0 for none, and -1 if that takes too many steps to tell. */
+static int match(bool globs, struct bytes name, struct bytes text, int64_t *steps_left)
 {
-    return globs ? glob_match(name, text, false)
-                 : bytes_equal(name, bytes_view(text.data, name.len));
+    if (!globs) return bytes_equal(name, bytes_view(text.data, name.len));
+    int64_t left = *steps_left + FREE_STEPS;
+    bool matches = glob_match_steps(name, text, false, &left);
+    if (left < *steps_left) *steps_left = left > 0 ? left : 0;
+    return left < 0 ? -1 : matches;
 }
 
-void matcher_each(const struct matcher *m, bool globs, struct bytes text,
-                  void (*each)(void *ctx, const struct page *p), void *ctx)
+void matcher_each(const struct matcher *m, bool globs, struct bytes text, matcher_found *each,
+                  matcher_found *undecided, void *ctx)
 {
+    int64_t steps_left = EXEC_STEPS;
     const struct entry *known, *member;
     for (uint32_t i = 0; (known = idset_next(&m->shapes, &i)) != NULL;) {
         struct shape s = {.head = (known->id >> 32) - 1, .tail = known->id & UINT32_MAX};
@@ -81,7 +89,8 @@ void matcher_each(const struct matcher *m, bool globs, struct bytes text,
             s.head + s.tail <= text.len ? find_group(m, group_of(s, text)) : NULL;
         for (uint32_t k = 0; group != NULL && (member = idset_next(&group->who, &k)) != NULL;) {
             const struct page *p = (const struct page *)(uintptr_t)member->id;
-            if (matches(globs, page_name(p), text)) each(ctx, p);
+            int outcome = match(globs, page_name(p), text, &steps_left);
+            if (outcome != 0) (outcome > 0 ? each : undecided)(ctx, p);
         }
     }
 }

@@ -18,8 +18,11 @@ struct matcher {
  * whether this matcher's names are patterns or prefixes. Returns false if memory runs out. */
 MUST_CHECK bool matcher_add(struct matcher *m, bool globs, const struct page *p);
 void matcher_drop(struct matcher *m, bool globs, const struct page *p);
-/* Calls `each` for every entry whose name matches `text`. `each` must not change the matcher. */
-void matcher_each(const struct matcher *m, bool globs, struct bytes text,
-                  void (*each)(void *ctx, const struct page *p), void *ctx);
+/* Calls `each` for every entry whose name matches `text`. The patterns share the steps of one
+ * command, and `undecided` gets those for which too few are left; it may be NULL for prefixes.
+ * Neither function may change the matcher. */
+typedef void matcher_found(void *ctx, const struct page *p);
+void matcher_each(const struct matcher *m, bool globs, struct bytes text, matcher_found *each,
+                  matcher_found *undecided, void *ctx);
 
 #endif

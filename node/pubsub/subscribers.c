@@ -107,6 +107,12 @@ static void add_page(void *audience, const struct page *p)
     }
 }
 
+static void add_undecided(void *audience, const struct page *p)
+{
+    ((struct audience *)audience)->is_too_costly = true;
+    add_page(audience, p);
+}
+
 void audience_add(struct audience *a, enum channel_kind kind, uint64_t hash, struct bytes name)
 {
     if (channels_total(kind) == 0) return;
@@ -122,7 +128,7 @@ void audience_add_matching(struct audience *a, enum channel_kind kind, struct by
     if (channels_total(kind) == 0) return;
     struct shelf *s = shelf_of(kind, 0);
     (void)pthread_rwlock_rdlock(&s->lock);
-    matcher_each(&s->names.matcher, kind == CHANNEL_PATTERN, text, add_page, a);
+    matcher_each(&s->names.matcher, kind == CHANNEL_PATTERN, text, add_page, add_undecided, a);
     (void)pthread_rwlock_unlock(&s->lock);
 }
 
@@ -175,9 +181,9 @@ const struct page *subscribers_find(const struct worker *w, enum channel_kind ki
 }
 
 void subscribers_matching(const struct worker *w, enum channel_kind kind, struct bytes text,
-                          void (*each)(void *ctx, const struct page *p), void *ctx)
+                          matcher_found *each, matcher_found *undecided, void *ctx)
 {
-    matcher_each(&names_of(w, kind)->matcher, kind == CHANNEL_PATTERN, text, each, ctx);
+    matcher_each(&names_of(w, kind)->matcher, kind == CHANNEL_PATTERN, text, each, undecided, ctx);
 }
 
 /* Returns NULL if c has no subscriptions. */

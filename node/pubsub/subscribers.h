@@ -5,6 +5,7 @@
 #define MOON_NODE_PUBSUB_SUBSCRIBERS_H
 
 #include "node/pubsub/book.h"
+#include "node/pubsub/matcher.h"
 #include "node/worker.h"
 
 enum channel_kind { CHANNEL_PLAIN, CHANNEL_PATTERN, CHANNEL_SHARD, CHANNEL_KEYS, CHANNEL_KINDS };
@@ -35,6 +36,7 @@ void channels_each(enum channel_kind kind, void (*each)(void *ctx, struct bytes 
  * Each of those workers then finds its own subscribers. */
 struct audience {
     uint64_t subscribers, workers; /* The number of subscribers, and the mask of their workers. */
+    bool is_too_costly; /* Some patterns took too many steps, and are counted as matches. */
 };
 void audience_add(struct audience *a, enum channel_kind kind, uint64_t hash, struct bytes name);
 /* Adds the subscribers of the patterns or prefixes that match `text`. */
@@ -45,6 +47,6 @@ void audience_add_matching(struct audience *a, enum channel_kind kind, struct by
 const struct page *subscribers_find(const struct worker *w, enum channel_kind kind, uint64_t hash,
                                     struct bytes name);
 void subscribers_matching(const struct worker *w, enum channel_kind kind, struct bytes text,
-                          void (*each)(void *ctx, const struct page *p), void *ctx);
+                          matcher_found *each, matcher_found *undecided, void *ctx);
 
 #endif

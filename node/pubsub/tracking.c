@@ -373,7 +373,7 @@ static void report_changes(struct worker *w)
     struct change_seen *list = changes_of(w, &n);
     for (uint32_t i = 0; i < n; i++) {
         m.change = list[i];
-        subscribers_matching(w, CHANNEL_KEYS, m.change.key, add_match, &m);
+        subscribers_matching(w, CHANNEL_KEYS, m.change.key, add_match, NULL, &m);
     }
     list = (void *)m.all.data;
     n = (uint32_t)(m.all.len / sizeof *list);

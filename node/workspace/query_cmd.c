@@ -55,8 +55,8 @@ static void run_kill(struct call *c)
 static const struct cmd_spec subs[] = {
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, ROW, .script = IN_SCRIPT_RUNS,
      .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
-    {.name = "KILL", .run_conn = run_kill, .arity = 3, ADMIN, ROW, .summary = "Ends the search or graph query of a client.", .syntax = "client-id"},
-    {.name = "LIST", .run_conn = run_list, .arity = 2, ADMIN, ROW, .summary = "Lists the searches and graph queries in flight.", .syntax = "", .tips = "nondeterministic_output"},
+    {.name = "KILL", .run_conn = run_kill, .arity = 3, ADMIN, ROW, .summary = "Ends the query or long command of a client.", .syntax = "client-id"},
+    {.name = "LIST", .run_conn = run_list, .arity = 2, ADMIN, ROW, .summary = "Lists the queries and long commands in flight.", .syntax = "", .tips = "nondeterministic_output"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "QUERY", .arity = -2, ROW, .complexity = "Depends on subcommand.", .summary = "A container for commands about running queries.",

@@ -93,7 +93,7 @@ static void skip_stars(struct glob *g)
 
 HOT_INLINE bool match(struct bytes pattern, struct bytes text, bool nocase, int64_t *steps_left)
 {
-    if (text.len == 0) return pattern.len == 0;
+    if (text.len == 0 || *steps_left < 0) return pattern.len == 0 && text.len == 0;
     struct glob g = {.next = pattern.data, .end = pattern.data + pattern.len, .nocase = nocase};
     const uint8_t *t = text.data, *text_end = t + text.len;
     /* Where to resume after a mismatch: the pattern after the last star, and the text after what
@@ -128,6 +128,11 @@ HOT_INLINE bool match(struct bytes pattern, struct bytes text, bool nocase, int6
 bool glob_match(struct bytes pattern, struct bytes text, bool nocase)
 {
     return match(pattern, text, nocase, &(int64_t){INT64_MAX});
+}
+
+bool glob_match_steps(struct bytes pattern, struct bytes text, bool nocase, int64_t *steps_left)
+{
+    return match(pattern, text, nocase, steps_left) && *steps_left >= 0;
 }
 
 bool glob_match_within(struct bytes pattern, struct bytes text, int64_t *steps_left)

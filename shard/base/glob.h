@@ -5,11 +5,13 @@
 
 #include "shard/base/bytes.h"
 
+/* The work can reach the product of both lengths, so the pattern must not be a client's. */
 bool glob_match(struct bytes pattern, struct bytes text, bool nocase);
-/* Matches case-sensitively with a bound on the work, which could otherwise reach the product of
- * both lengths. The few steps that an ordinary pattern needs are not charged. Further steps are
- * subtracted from *steps_left. If it ends up negative, the match was abandoned and the result is
- * false. */
+/* Subtracts the work from *steps_left. If that ends up negative, the match was abandoned and the
+ * result is false. */
+bool glob_match_steps(struct bytes pattern, struct bytes text, bool nocase, int64_t *steps_left);
+/* Like glob_match_steps(), case-sensitively, but the few steps for each byte of the text that an
+ * ordinary pattern needs are free. */
 bool glob_match_within(struct bytes pattern, struct bytes text, int64_t *steps_left);
 
 #endif

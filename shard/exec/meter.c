@@ -5,12 +5,15 @@
 #include <stdlib.h>
 
 #include "shard/base/glob.h"
+#include "shard/exec/running.h"
+#include "shard/exec/shard.h"
 #include "shard/types/engine_value.h"
 #include "shard/types/value.h"
 
 #define ELEMENT_STEPS 24u
 
 _Thread_local struct exec_meter exec__meter;
+static _Thread_local struct running_query listed;
 
 struct exec_meter *exec_meter(const struct exec *x)
 {
@@ -50,8 +53,54 @@ bool exec_matches(const struct exec *x, struct reply *reply, struct bytes patter
 {
     struct exec_meter *m = exec_meter(x);
     bool matches = glob_match_within(pattern, text, &m->steps_left);
-    if (unlikely(m->steps_left < 0)) m->incomplete = reply;
+    if (unlikely(m->steps_left < 0)) {
+        m->incomplete = reply;
+        m->error = ERR_STEPS;
+    }
     return matches;
+}
+
+static void replace_reply(struct reply *r, size_t start, const char *error)
+{
+    if (r->muted) return;
+    r->out->len = start;
+    reply_error(r, error);
+}
+
+void reply_later_within(struct reply *r, struct reply_later later, int64_t count,
+                        int64_t steps_left)
+{
+    if (steps_left >= 0)
+        reply_later_done(r, later, count);
+    else
+        replace_reply(r, later.at, ERR_STEPS);
+}
+
+static void list_command(const struct exec *x, struct exec_meter *m)
+{
+    listed = (struct running_query){.killed = false};
+    query_facts_init(&listed.facts, x->spec, x->argv, x->argc, (uint32_t)x->spec->keys.first);
+    running_begin(&listed);
+    m->is_listed = true;
+    if (!(x->access & ACCESS_SCOPED)) return;
+    uint64_t ms = running_tenant_limit_ms(x->shard, scope_bytes(&listed.facts.scope));
+    if (ms > 0) m->end_ns = listed.facts.start_ns + ms * UINT64_C(1000000);
+}
+
+bool exec_must_stop(const struct exec *x)
+{
+    struct exec_meter *m = exec_meter(x);
+    if (m->is_unlimited) return false;
+    if (!m->is_listed) list_command(x, m);
+    if (!(x->access & ACCESS_SCOPED)) running_hold(&listed, x->shard);
+    bool is_late = m->end_ns != 0 && clock_mono_ns(&clock_real) >= m->end_ns;
+    if (!listed.killed && !is_late) return false;
+    m->steps_left = -1;
+    m->incomplete = x->reply;
+    m->error = is_late ? "ERR the command takes too many steps for the time that a workspace may "
+                         "hold a shard (busy-reply-threshold): ask for less at once"
+                       : "ERR the command was ended by QUERY KILL";
+    return true;
 }
 
 static int by_name(const void *a, const void *b)
@@ -95,10 +144,8 @@ bool exec_afford_keys(struct exec *x, uint32_t first, uint32_t count)
 void exec__meter_close(void)
 {
     struct reply *r = exec__meter.incomplete;
-    if (r != NULL && !r->muted) {
-        r->out->len = r->start;
-        reply_error(r, ERR_STEPS);
-    }
+    if (r != NULL) replace_reply(r, r->start, exec__meter.error);
+    if (exec__meter.is_listed) running_end(&listed);
     budget_reply_tenant = 0;
     work_memory_release(&exec__meter.memory);
     exec__meter.is_open = false;

@@ -18,8 +18,12 @@ struct exec_meter {
     size_t taken;
     struct work_memory memory; /* Working memory, charged to the workspace of the first key. */
     bool is_open, is_unlimited;
-    /* The reply to replace by an error, because exec_matches() ran out of steps. */
+    /* If set, the command could not finish this reply, and `error` replaces it at the end. */
     struct reply *incomplete;
+    const char *error;
+    uint64_t unpolled; /* Steps that the command has counted since it called exec_must_stop(). */
+    bool is_listed;    /* QUERY LIST shows the command. */
+    uint64_t end_ns;   /* When a listed command of a workspace must end, or 0. */
 };
 struct exec_meter *exec_meter(const struct exec *x);
 /* These two functions charge steps and working memory. They send no reply: if they return false,
@@ -31,6 +35,16 @@ MUST_CHECK bool exec_take_memory(struct exec *x, size_t bytes);
  * false, and `reply`, which is the command's own, is replaced by ERR_STEPS at its end. */
 bool exec_matches(const struct exec *x, struct reply *reply, struct bytes pattern,
                   struct bytes text);
+/* Like reply_later_done(), for a command that counts its own steps because it runs on no shard. If
+ * `steps_left` is negative, ERR_STEPS replaces the aggregate. */
+void reply_later_within(struct reply *r, struct reply_later later, int64_t count,
+                        int64_t steps_left);
+/* A command whose steps grow with its data calls this every EXEC_POLL_STEPS or so. The first call
+ * lists the command for QUERY KILL, and later ones treat it like a long script: the node answers
+ * BUSY, or a workspace's time runs out. If this returns true, the command must end without a change,
+ * and its reply is replaced by the reason. */
+#define EXEC_POLL_STEPS (1 << 20)
+MUST_CHECK bool exec_must_stop(const struct exec *x);
 
 /* Limits commands that process a whole value each time its name appears in the arguments.
  * exec_afford_repeats() charges steps for names that are repeated often; `cost` gives the steps for

@@ -3,6 +3,7 @@
  * EVAL does. JavaScript libraries belong to GRAPH.UDF, so LIST, DUMP and FLUSH leave them out. */
 #include "shard/base/glob.h"
 #include "shard/exec/engine_key.h"
+#include "shard/exec/meter.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
 #include "shard/resp/fields.h"
@@ -255,7 +256,7 @@ struct listing {
     struct reply *reply;
     struct bytes pattern;
     bool all, with_code;
-    int64_t count;
+    int64_t count, steps_left;
 };
 
 static void reply_function(struct reply *r, const struct library_function *f)
@@ -282,7 +283,9 @@ static void list_one(void *ctx, const struct library *l)
     struct listing *list = ctx;
     struct reply *r = list->reply;
     if (l->is_javascript) return;
-    if (!list->all && !glob_match(list->pattern, buf_bytes(&l->name), true)) return;
+    if (!list->all &&
+        !glob_match_steps(list->pattern, buf_bytes(&l->name), true, &list->steps_left))
+        return;
     list->count++;
     reply_map(r, 3 + list->with_code);
     reply_bulk_text(r, "library_name");
@@ -300,7 +303,7 @@ static void list_one(void *ctx, const struct library *l)
 
 static void cmd_list(struct exec *x)
 {
-    struct listing list = {.reply = x->reply, .all = true};
+    struct listing list = {.reply = x->reply, .all = true, .steps_left = EXEC_STEPS};
     for (uint32_t i = 2; i < x->argc; i++) {
         if (!list.with_code && bytes_is(x->argv[i], "withcode")) {
             list.with_code = true;
@@ -320,7 +323,7 @@ static void cmd_list(struct exec *x)
     }
     struct reply_later array = reply_later(x->reply, '*');
     libraries_each(list_one, &list);
-    reply_later_done(x->reply, array, list.count);
+    reply_later_within(x->reply, array, list.count, list.steps_left);
 }
 
 static void cmd_stats(struct exec *x)

@@ -1,5 +1,6 @@
 """Tests the work budget. A request that exceeds it fails, evicts nothing and never crashes the node. Running queries can be listed and
 killed."""
+import json
 import resource
 import signal
 
@@ -121,6 +122,26 @@ def test_a_query_is_seen_and_killed(commands):
             assert admin.call("QUERY", "KILL", client) == 1
             assert b"QUERY KILL" in [c.read_raw() for _ in commands][-1]
             assert (admin.call("QUERY", "LIST"), admin.call("PING")) == ([], b"PONG")
+
+
+LONG_COMMANDS = {
+    "path": ([("JSON.SET", "k", "$", '{"a":' * 100 + json.dumps("a" * 20_000_000) + "}" * 100)], ("JSON.DEL", "k", "$" + "..*" * 12 + ".none")),
+    "grep": ([("ARSET", "k", 0, *["a" * 10_000] * 2000)], ("ARGREP", "k", "-", "+", "GLOB", "*" + "a" * 90 + "b")),
+}
+
+
+@pytest.mark.parametrize("kind", LONG_COMMANDS)
+def test_a_command_with_many_steps_is_killed_or_ends_with_its_tenants_time(kind):
+    fill, command = LONG_COMMANDS[kind]
+    with start_moon(args=["--busy-reply-threshold", 20]) as node, node.client() as c, node.client(resp=3) as admin:
+        tenant, client = Workspace(node).client(), c.call("CLIENT", "ID")
+        for each in (c, tenant):
+            each.pipeline(fill)
+        c.send(encode(command))
+        (query,) = until(lambda: admin.call("QUERY", "LIST"))
+        assert (query[b"client"], query[b"name"], admin.call("QUERY", "KILL", client)) == (client, b"k", 1)
+        assert b"QUERY KILL" in c.read_raw() and admin.call("QUERY", "LIST") == []
+        assert "busy-reply-threshold" in refusal(tenant, *command)
 
 
 def test_a_search_of_another_node_is_listed_by_its_index_and_killed():

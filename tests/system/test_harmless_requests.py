@@ -57,9 +57,9 @@ def test_large_sketches_are_saved_in_pieces(tmp_path):
 def test_history_refuses_a_copy_that_has_no_room():
     with start_moon(args=["--maxmemory", "20mb"]) as node, node.client() as c:
         c.pipeline([("CMS.INITBYDIM", "k", 1_000_000, 3), ("TEMPORAL.RETAIN", "k", 60000)])
-        assert "history" in refusal(c, "CMS.INCRBY", "k", "a", 1)
+        assert c.call("CMS.INCRBY", "k", "a", 1) == [1] and "history" in refusal(c, "CMS.MERGE", "k", 1, "k")
         c.call("CONFIG", "SET", "maxmemory", "100mb")
-        assert c.call("CMS.INCRBY", "k", "a", 1) == [1]
+        assert c.call("CMS.MERGE", "k", 1, "k") == b"OK"
 
 
 def test_a_reply_of_labels_is_within_the_budget():
@@ -230,6 +230,39 @@ def test_multiplied_work_is_refused(prepare, command):
         assert c.call("DUMP", "k") == before and c.call("DBSIZE") == 1
 
 
+LONG_NAME, COSTLY_PATTERN = "a" * 100_000, "*[" + "b" * 100_000 + "]"
+
+
+@pytest.mark.parametrize("command", ["CONFIG GET", "COMMAND LIST FILTERBY PATTERN", "FT.CONFIG GET", "FUNCTION LIST LIBRARYNAME", "PUBSUB CHANNELS"])
+def test_a_pattern_over_names_pays_its_steps(command):
+    with start_moon() as node, node.client() as c, node.client() as listener:
+        listener.call("SUBSCRIBE", LONG_NAME)
+        c.call("FUNCTION", "LOAD", f"#!lua name={LONG_NAME[:200]}\nredis.register_function('f', function() end)")
+        assert c.pipeline([("PING",), (*command.split(), COSTLY_PATTERN)])[0] == b"PONG"
+        assert "too many steps" in refusal(c, *command.split(), COSTLY_PATTERN)
+
+
+def test_patterns_of_clusterscan_and_of_rights_pay_their_steps():
+    with start_cluster(primaries=1) as cluster, cluster.nodes[0].client() as c:
+        c.call("SET", LONG_NAME, 1)
+        cursor = c.call("CLUSTERSCAN", 0, "SLOT", slot := c.call("CLUSTER", "KEYSLOT", LONG_NAME))[0]
+        assert "too many steps" in refusal(c, "CLUSTERSCAN", cursor, "SLOT", slot, "MATCH", COSTLY_PATTERN)
+    with start_moon() as node, node.client() as c:
+        c.pipeline([("ACL", "SETUSER", "u", "on", "nopass", "+@all", "~" + COSTLY_PATTERN, "~ok*"), ("AUTH", "u", "any")])
+        assert refusal(c, "GET", LONG_NAME).startswith("NOPERM") and c.call("GET", "ok" + LONG_NAME) is None
+
+
+def test_a_subscribed_pattern_pays_its_steps():
+    """A client's message is refused. An event cannot be, so the subscriber is disconnected, and others get the event."""
+    with start_moon(args=["--notify-keyspace-events", "K$"]) as node, node.client() as c, node.client() as costly, node.client() as plain:
+        costly.call("PSUBSCRIBE", COSTLY_PATTERN)
+        plain.call("PSUBSCRIBE", "__keyspace*")
+        assert "too many steps" in refusal(c, "PUBLISH", LONG_NAME, "x") and c.call("PUBLISH", "short", "x") == 0
+        c.call("SET", LONG_NAME, 1)
+        assert b"too many steps" in costly.read_raw() and plain.read_raw().endswith(b"set\r\n")
+        until(lambda: c.call("PUBSUB", "NUMPAT") == 1)
+
+
 def test_work_that_need_not_be_repeated_is_not():
     with start_moon() as node, node.client() as c:
         c.pipeline([("CMS.INITBYDIM", "s", 100000, 5), ("CMS.INITBYDIM", "m", 100000, 5), ("CMS.INCRBY", "s", "a", 2), ("TOPK.RESERVE", "t", 1, 1, 5000, 1)])
@@ -276,6 +309,22 @@ def test_a_command_on_named_fields_leaves_other_expired_ones(tmp_path):
         assert figure(c, "expired_subkeys") < 3000
     with start_moon(folder=tmp_path, appendonly="yes") as node, node.client() as c:
         assert c.call("HVALS", "h") == [b"1"] * 4
+
+
+def test_a_small_limit_is_for_the_keys():
+    """Redis 8.8 holds 27,400 of these keys in 5 MB."""
+    with start_moon(args=["--maxmemory", "5mb", "--maxmemory-policy", "allkeys-lru"]) as node, node.client() as c:
+        for first in range(0, 36_000, 500):
+            c.call("MSET", *(word for i in range(first, first + 500) for word in (f"key:{i:08}", "v" * 100)))
+        assert c.call("DBSIZE") > 26_000
+
+
+def test_offloading_makes_room_for_the_buffers_of_the_wal():
+    with start_moon(shards=2, appendonly="yes", args=["--maxmemory", "20mb", "--disk-offload", "yes"]) as node, node.client() as c:
+        for first in range(0, 30_000, 500):
+            c.call("MSET", *(word for i in range(first, first + 500) for word in (i, "v" * 1000)))
+        until(lambda: figure(c, "used_memory") <= 20 << 20)
+        assert c.call("DBSIZE") == 30_000
 
 
 def test_a_vector_set_shrinks_and_still_finds_its_elements():

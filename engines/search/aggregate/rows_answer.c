@@ -433,6 +433,7 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
         if (++steps == COSTLY_STEPS) match_expect_costly(m->match);
     match_set_timeout(m->match, a->find.timeout_ms);
     guard_set_timeout(&m->guard, a->find.timeout_ms);
+    m->paths.end_ns = m->guard.end_ns;
     const struct column *by =
         m->sort != NULL && a->steps == shared ? &a->first->v[shared->keys[0].column] : NULL;
     if (by != NULL && column_is_of_hash(by) && is_number(m, by))

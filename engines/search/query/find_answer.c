@@ -128,6 +128,8 @@ struct showing {
 static void begin_showing(struct showing *w, struct work *work, const struct index *ix)
 {
     w->work = work;
+    if (w->paths.end_ns == 0 && work->find.timeout_ms > 0)
+        w->paths.end_ns = clock_mono_ns(&clock_real) + work->find.timeout_ms * UINT64_C(1000000);
     w->def = ix == NULL ? NULL : ix->def;
     w->words = show_open(&work->find.show, ix, &work->query);
     w->shown.tag = w->fields.tag = MEM_EXEC;

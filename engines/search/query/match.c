@@ -162,8 +162,8 @@ static void look_path(struct match *m, const struct node *n, struct doc_window *
             const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
             int has = has_path(m, n, doc, memo);
             if (has <= 0) w->bits[i] &= ~(UINT64_C(1) << b);
-            m->path_too_costly = has < 0;
             m->path_is_late = !n->path->is_static && match_is_late(m);
+            m->path_too_costly = has < 0 && !m->path_is_late;
             m->too_costly = m->path_too_costly || m->path_is_late;
             arena_rewind(&m->arena, mark);
         }
@@ -817,6 +817,7 @@ void match_yields(const struct match *m, const struct doc *doc, double distance,
 void match_set_timeout(struct match *m, uint32_t timeout_ms)
 {
     if (timeout_ms > 0) m->end_ns = clock_mono_ns(&clock_real) + timeout_ms * UINT64_C(1000000);
+    m->paths.end_ns = m->end_ns;
 }
 
 bool match_is_late(const struct match *m)
