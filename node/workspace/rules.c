@@ -135,7 +135,7 @@ static const struct {
 
 /* By command id: a copy of its spec that runs the rule's function or the quota check. */
 static struct cmd_spec confined[1280]; /* A static table takes nothing from `maxmemory`. */
-static struct cmd_spec slices[2]; /* The specs for one slice of FLUSHDB and of FLUSHALL. */
+static struct cmd_spec slices[2];      /* The specs for one slice of FLUSHDB and of FLUSHALL. */
 
 struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush)
 {
