@@ -74,9 +74,10 @@ void tag_rules_examine(struct members *members)
             snprintf(advice, sizeof advice,
                      "While no such key exists: moonctl cluster tag-rules add '%.*s'",
                      BYTES_ARG(s->items[0].text));
-            doctor_report("tag rules", VERDICT_WARNING, cli_keep(bytes_of(advice)),
-                          "%s has refused requests whose keys %.*s… are on several nodes",
-                          m->address, BYTES_ARG(s->items[0].text));
+            doctor_report(
+                "tag rules", VERDICT_WARNING, cli_keep(bytes_of(advice)),
+                "%s has had requests whose keys %.*s… are on several nodes, which is slower",
+                m->address, BYTES_ARG(s->items[0].text));
         }
     }
 }

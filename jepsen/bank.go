@@ -10,7 +10,21 @@ import (
 
 const accounts = 4
 
-func account(c *client, i int) string { return fmt.Sprint(c.key, i) }
+// spreadBankKeys gives the ledger, which is the key itself, and each account a slot of its own.
+func spreadBankKeys(key string) []string {
+	keys := []string{key}
+	for i := 0; i < accounts; i++ {
+		keys = append(keys, fmt.Sprintf("{%d%s", i, key[1:]))
+	}
+	return keys
+}
+
+func account(c *client, i int) string {
+	if len(c.names) > 1 {
+		return c.names[1+i]
+	}
+	return fmt.Sprint(c.key, i)
+}
 
 func onAccounts(c *client, command string) []any {
 	args := []any{command}

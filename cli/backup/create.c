@@ -14,6 +14,7 @@
 #include "shard/base/xxh3.h"
 
 #define SEGMENT_FRAME_BYTES (16u << 20)
+#define SETTLE_S 0.5    /* how long transactions across nodes get to finish in the pause */
 #define PAUSE_MS "1000" /* The timeout of CLIENT PAUSE, which ends the pause if moonctl dies. */
 /* How long replicas get to catch up before the pause, and in it. */
 #define CATCH_UP_MS "200"
@@ -87,22 +88,43 @@ static bool catches_up(struct peer *primary, const struct stand_in *s)
     return peer_read(primary)->integer >= s->replicas;
 }
 
+/* A pause stops new transactions across nodes, and lets the others finish. Once no node has an
+ * undecided part, the WALs hold only whole transactions. The replicas must then have that too. */
+static void await_transactions(struct creating *c, size_t i, struct stand_in *stand_in)
+{
+    struct source *s = &c->sources.all[i];
+    struct peer *p = s->member->peer;
+    for (double until_s = cli_now_s() + SETTLE_S;
+         s->undecided && p->failure == CLI_OK && cli_now_s() < until_s;)
+        source_ask(&c->sources, s, 0, manifest_part(&c->manifest, i));
+    if (!stand_in->has_all) return;
+    PEER_SEND(p, BYTES_LIT("WAIT"), NUMBER(stand_in->replicas), BYTES_LIT(REPLICA_WAIT_MS));
+    stand_in->has_all = peer_read(p)->integer >= stand_in->replicas && !s->undecided;
+}
+
 static void pause_primaries(struct creating *c, struct stand_in *stand_ins)
 {
     for (size_t i = 0; i < c->sources.count; i++) {
         struct peer *p = c->sources.all[i].member->peer;
         PEER_SEND(p, BYTES_LIT("CLIENT"), BYTES_LIT("PAUSE"), BYTES_LIT(PAUSE_MS),
                   BYTES_LIT("WRITE"));
+        if (c->sources.count > 1) source_queue_question(&c->sources, &c->sources.all[i], 0);
         if (stand_ins[i].has_all)
             PEER_SEND(p, BYTES_LIT("WAIT"), NUMBER(stand_ins[i].replicas),
                       BYTES_LIT(REPLICA_WAIT_MS));
         send_queued(p);
     }
     for (size_t i = 0; i < c->sources.count; i++) {
-        struct peer *p = c->sources.all[i].member->peer;
+        struct source *s = &c->sources.all[i];
+        struct peer *p = s->member->peer;
+        bool was_paused = s->paused;
         (void)peer_expect(p, peer_read(p));
+        if (c->sources.count > 1)
+            source_take_answer(&c->sources, s, manifest_part(&c->manifest, i));
         stand_ins[i].has_all =
             stand_ins[i].has_all && peer_read(p)->integer >= stand_ins[i].replicas;
+        if (s->undecided) await_transactions(c, i, &stand_ins[i]);
+        s->paused = was_paused;
     }
 }
 
@@ -136,7 +158,7 @@ static bool ask_and_release_primaries(struct creating *c)
         struct source *s = &c->sources.all[i];
         bool was_paused = s->paused;
         source_take_answer(&c->sources, s, manifest_part(&c->manifest, i));
-        held &= s->paused;
+        held &= s->paused && !s->undecided;
         if (!was_paused) (void)peer_expect(s->member->peer, peer_read(s->member->peer));
     }
     return held;

@@ -191,6 +191,7 @@ void source_take_answer(const struct sources *list, struct source *s, struct par
         s->ends[l] = (uint64_t)ends->items[l].integer;
     s->copied_us = fields_get(state, "copied")->integer;
     s->paused = fields_get(state, "paused")->integer != 0;
+    s->undecided = fields_get(state, "undecided")->integer != 0;
     s->woke_us = fields_get(state, "woke")->integer;
     s->led_us = fields_get(state, "led")->type == RESP_INTEGER ? fields_get(state, "led")->integer
                                                                : INT64_MAX;

@@ -29,6 +29,7 @@ struct source {
     /* The number of backups that `backup create` has reported to the node. */
     int64_t backups;
     bool paused;
+    bool undecided; /* A transaction across nodes has yet to be applied or dropped there. */
     /* stands_in: a replica that is read because its primary is lost. asks_anyway: it is read
      * although it has not heard from its cluster. */
     bool stands_in, asks_anyway;

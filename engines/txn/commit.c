@@ -94,6 +94,23 @@ static bool push_all(const struct overlay *o, const struct cmd_spec *spec)
     return !reply.errored;
 }
 
+/* Effects ignore TTLs, and would build on a value that the transaction saw as expired. */
+static bool hides_expired(const struct txn_key *k)
+{
+    return k->written && k->was_absent && db_peek(k->overlay->shard->ks, &k->key) != NULL;
+}
+
+void draft_each_effect(const struct draft *d, draft_effect *each, void *ctx)
+{
+    EACH_SHARD (i, d->written) {
+        assert(d->overlay[i]->pushes.first == NULL);
+        for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
+            if (hides_expired(k)) each(ctx, &k->key, OP_DEL, &k->key.name, 1);
+        for (const struct saved_args *e = d->overlay[i]->effects.first; e != NULL; e = e->next)
+            each(ctx, &e->key->key, e->opcode, e->argv, e->argc);
+    }
+}
+
 static bool apply_overlay(const struct overlay *o)
 {
     struct shard *s = o->shard;
@@ -101,11 +118,8 @@ static bool apply_overlay(const struct overlay *o)
     bool ok = true;
     (void)slab_use(s->slab);
     s->events = 0;
-    /* First delete keys that the transaction saw as expired but that are still stored. Effects
-     * ignore TTLs and would build on the old value. */
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
-        if (k->written && k->was_absent && db_peek(s->ks, &k->key) != NULL)
-            ok &= apply_record(s, &k->key, OP_DEL, &k->key.name, 1);
+        if (hides_expired(k)) ok &= apply_record(s, &k->key, OP_DEL, &k->key.name, 1);
     for (const struct saved_args *e = o->effects.first; e != NULL; e = e->next) {
         /* An effect on a key that was not checked for conflicts could undo another client's write. */
         assert(e->key->overlay == o && e->key->watched && e->key->written);
@@ -133,18 +147,36 @@ static bool may_commit(struct draft *d, struct reply *reply)
     return true;
 }
 
+bool draft_may_commit(struct draft *d, struct reply *reply)
+{
+    struct slab *own = slab_use(NULL);
+    bool ok = may_commit(d, reply);
+    (void)slab_use(own);
+    return ok;
+}
+
+bool draft_apply(const struct draft *d)
+{
+    bool ok = true;
+    /* Effects build on the values that were validated, so nothing may have slipped past a claim. */
+    EACH_SHARD (i, d->is_part ? d->written : 0)
+        for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
+            assert_slow(!k->written || !k->changed);
+    EACH_SHARD (i, d->written)
+        ok &= apply_overlay(d->overlay[i]) && push_all(d->overlay[i], d->queues->push);
+    return ok;
+}
+
 static bool apply_all(const struct draft *d, uint64_t txid, struct reply *reply)
 {
     struct cross logs = {.mask = d->written};
-    bool ok = true;
     assert((d->written & ~d->shards) == 0);
     EACH_SHARD (i, d->shards & ~d->written)
         assert(d->overlay[i]->effects.first == NULL && d->overlay[i]->pushes.first == NULL);
     EACH_SHARD (i, d->written)
         logs.shard[i] = d->shard[i];
     cross_tx_begin(&logs, txid);
-    EACH_SHARD (i, d->written)
-        ok &= apply_overlay(d->overlay[i]) && push_all(d->overlay[i], d->queues->push);
+    bool ok = draft_apply(d);
     cross_tx_end(&logs);
     if (ok) return true;
     log_warning("txn", "a transaction was committed in part: the allocator refused a value");

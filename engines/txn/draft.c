@@ -64,7 +64,7 @@ struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct rep
     size_t bytes = sizeof *k + key->name.len;
     (void)slab_use(o->shard->slab);
     if (k != NULL) return k;
-    if (d->keys >= txn_settings.keys_max) {
+    if (d->keys >= txn_settings.keys_max && !d->is_part) {
         reply_errorf(reply,
                      "ERR transaction too large: more than %lld keys. Split it, or raise "
                      "txn-max-keys",
@@ -227,6 +227,83 @@ void draft_each_message(const struct draft *d, void (*each)(void *ctx, const str
 {
     for (const struct saved_args *s = d->messages.first; s != NULL; s = s->next)
         each(ctx, &(struct request){.spec = s->spec, .argv = s->argv, .argc = s->argc});
+}
+
+bool draft_run_pushes(struct draft *d, struct reply *reply)
+{
+    bool ok = true;
+    EACH_SHARD (i, d->written) {
+        struct saved_list pushes = d->overlay[i]->pushes;
+        d->overlay[i]->pushes = (struct saved_list){.first = NULL};
+        for (const struct saved_args *p = pushes.first; p != NULL && ok; p = p->next) {
+            const struct request rq = {.spec = d->queues->push,
+                                       .argv = p->argv,
+                                       .argc = p->argc,
+                                       .wire_bytes = (uint32_t)p->bytes,
+                                       .key = p->key->key};
+            reply->out->len = 0;
+            ok = draft_run(d, UINT64_C(1) << i, &rq, reply);
+        }
+        free_saved(&pushes);
+    }
+    return ok;
+}
+
+bool draft_has_predicates(const struct draft *d)
+{
+    EACH_SHARD (i, d->shards)
+        if (d->overlay[i]->predicates_count > 0) return true;
+    return false;
+}
+
+/* ---- Guests: the keys of other nodes that a command across nodes needs here. */
+
+bool draft_add_guest(struct draft *d, const struct db_key *key, struct reply *reply)
+{
+    struct slab *own = slab_use(NULL);
+    struct txn_key *k = draft__key(d, key, reply);
+    (void)slab_use(own);
+    if (k == NULL) return false;
+    k->is_guest = true;
+    k->watched = true;
+    k->kind = COPY_WHOLE;
+    return true;
+}
+
+void draft_settle_guest(struct draft *d, const struct db_key *key)
+{
+    struct txn_key *k = draft__find(d, key);
+    draft__drop_saved(d, &k->overlay->effects, k);
+    k->written = false;
+}
+
+bool draft_has_written(const struct draft *d, const struct db_key *key)
+{
+    const struct txn_key *k = draft__find(d, key);
+    return k != NULL && k->written;
+}
+
+void draft_drop_guests(struct draft *d)
+{
+    struct slab *own = slab_use(NULL);
+    EACH_SHARD (i, d->shards) {
+        struct overlay *o = d->overlay[i];
+        (void)slab_use(o->shard->slab);
+        for (struct txn_key **link = &o->keys, *k; (k = *link) != NULL;) {
+            if (!k->is_guest) {
+                link = &k->next;
+                continue;
+            }
+            *link = k->next;
+            draft__drop_saved(d, &o->effects, k);
+            draft__drop_saved(d, &o->events, k);
+            d->bytes -= k->bytes + (int64_t)(sizeof *k + k->key.name.len);
+            d->keys--;
+            free_key(o->engine, k);
+        }
+        if (o->effects.first == NULL) d->written &= ~(UINT64_C(1) << i);
+    }
+    (void)slab_use(own);
 }
 
 /* ---- Discarding and freeing a draft. */

@@ -40,6 +40,9 @@ struct draft {
     struct shard *const *shard; /* All shards of the node. */
     const struct draft_queues *queues;
     struct scope scope; /* The client's workspace. The remaining fields start zeroed. */
+    /* The draft is a part of a transaction across nodes, and so has no limit on its keys. */
+    bool is_part;
+    bool has_run; /* The last command ran, even if its reply was an error. */
     struct overlay *overlay[SHARDS_MAX];
     /* Bit sets of shards: those on which the transaction has state (an overlay), and those with
      * writes to commit. */
@@ -108,6 +111,32 @@ void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out);
 void draft_catch_up(struct draft *d);
 /* Returns false after an error reply. */
 MUST_CHECK bool draft_commit(struct draft *d, uint64_t txid, struct reply *reply);
+
+/* ---- The parts of a transaction across nodes (node/across). */
+
+/* Like draft_run(), but a command's own error is a reply like any other. */
+MUST_CHECK bool draft_try(struct draft *d, uint64_t shards, const struct request *rq,
+                          struct reply *reply);
+/* The two halves of draft_commit(). The keys must stay locked between them, and the caller opens
+ * the transaction in the WALs. The first returns false after an error reply, and the second if the
+ * allocator refused a value. */
+MUST_CHECK bool draft_may_commit(struct draft *d, struct reply *reply);
+MUST_CHECK bool draft_apply(const struct draft *d);
+/* Visits what draft_apply() would log, in order. */
+typedef void draft_effect(void *ctx, const struct db_key *key, uint32_t opcode,
+                          const struct bytes *args, uint32_t argc);
+void draft_each_effect(const struct draft *d, draft_effect *each, void *ctx);
+/* Turns the buffered MQ PUBLISH messages into effects. Their queues must be locked. Returns false after
+ * an error reply. */
+MUST_CHECK bool draft_run_pushes(struct draft *d, struct reply *reply);
+bool draft_has_predicates(const struct draft *d);
+/* A guest is a key of another node that exists only in the draft. It begins as absent. Returns false
+ * after an error reply. */
+MUST_CHECK bool draft_add_guest(struct draft *d, const struct db_key *key, struct reply *reply);
+/* Takes the guest's current value as its original one. */
+void draft_settle_guest(struct draft *d, const struct db_key *key);
+bool draft_has_written(const struct draft *d, const struct db_key *key);
+void draft_drop_guests(struct draft *d); /* Also drops their effects. */
 
 /* Empties the draft without holding any shard. Each shard frees its own part later, in
  * draft_collect(). */

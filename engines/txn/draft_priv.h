@@ -50,8 +50,9 @@ struct txn_key {
     bool watched;
     uint8_t type_before; /* The key's enum value_type when it was first read. */
     bool was_absent, written, mounted;
-    bool changed; /* Another client has changed the key since it was first read. */
-    bool stale;   /* Another client has changed the key since the partial copy was made. */
+    bool is_guest; /* The key belongs to another node. */
+    bool changed;  /* Another client has changed the key since it was first read. */
+    bool stale;    /* Another client has changed the key since the partial copy was made. */
     uint32_t pushes;
     struct partial {
         struct record *fetched; /* A set of the names of the elements that were copied. */

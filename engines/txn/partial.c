@@ -49,6 +49,9 @@ static bool is_stream_id(struct bytes word)
 static enum cmd_copy need_of(const struct request *rq)
 {
     enum cmd_copy need = rq->spec->copy;
+    /* BLPOP and BZPOPMIN, which only a transaction across nodes runs on a draft. */
+    if (rq->spec->spread == SPREAD_WAIT && !(rq->spec->flags & CMD_MOVABLE_KEYS))
+        return COPIES_ENDS;
     if (need == COPIES_IF_READ) return is_blind_set(rq) ? COPIES_NOTHING : COPIES_VALUE;
     if (need == COPIES_IF_OPTIONS) return is_stream_id(rq->argv[2]) ? COPIES_NOTHING : COPIES_VALUE;
     return need;

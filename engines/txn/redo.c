@@ -54,7 +54,7 @@ bool redo__is_possible(const struct txn_key *k)
 void redo__keep(struct draft *d, struct txn_key *k, const struct request *rq,
                 const struct origin *origin, const struct reply *reply)
 {
-    if (k->redo.is_ruled_out) return;
+    if (k->redo.is_ruled_out || d->is_part) return;
     if (rq->spec->spread == SPREAD_SCRIPT || !has_independent_elements(k) ||
         (k->redo.cpu_ns += clock_thread_cpu_ns() - origin->cpu_ns) > REDO_NS_MAX ||
         (k->kind == COPY_WHOLE && k->bytes > REDO_COPY_BYTES_MAX) ||

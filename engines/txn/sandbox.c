@@ -220,7 +220,11 @@ static bool copy(const struct command *c, struct txn_key *k, const struct record
         draft__reply_conflict(k->overlay, c->reply, "key", k->key.name, "has changed");
         return false;
     }
-    if (stored == NULL || value_bytes(stored) <= SMALL_BYTES) return copy_whole(c, k, stored);
+    /* Nobody changes the keys of a part, so it copies even a small value only if it has to. */
+    bool needs_none = c->draft->is_part &&
+                      ((c->rq->spec->flags & CMD_READONLY) || c->rq->spec->copy == COPIES_NOTHING);
+    if (stored == NULL || (value_bytes(stored) <= SMALL_BYTES && !needs_none))
+        return copy_whole(c, k, stored);
     if (k->kind == COPY_NONE && (c->rq->spec->flags & CMD_READONLY)) return true;
     return partial__prepare(k, stored, c->rq) || copy_whole(c, k, stored);
 }
@@ -383,6 +387,7 @@ static bool run(struct draft *d, uint64_t shards, const struct request *rq,
         stayed &= leave(sandboxes.shard[i]);
     (void)slab_use(own);
     d->flags |= rq->spec->spread == SPREAD_SCRIPT ? CMD_DENYOOM : rq->spec->flags & CMD_DENYOOM;
+    d->has_run = ran && stayed && d->bytes <= txn_settings.bytes_max;
     if (stayed && d->bytes <= txn_settings.bytes_max) return ran && !(writes && reply->errored);
     reply->out->len = start;
     if (draft__fits(d, 0, reply))
@@ -406,6 +411,11 @@ bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struc
             redo__run(d, k);
     }
     return run(d, shards, rq, NULL, reply);
+}
+
+bool draft_try(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply)
+{
+    return draft_run(d, shards, rq, reply) || d->has_run;
 }
 
 bool sandbox__copy_whole(struct draft *d, struct txn_key *k, struct reply *reply)

@@ -4,11 +4,14 @@
 #include "node/commands.h"
 
 #include "cluster/topology/slotmap.h"
+#include "node/across.h"
 #include "node/admin/info.h"
 #include "node/backup/backup.h"
+#include "node/config/config.h"
 #include "node/persistence/notes.h"
 #include "shard/base/budget.h"
 #include "shard/base/steady.h"
+#include "shard/db/reserved.h"
 #include "shard/rt/cipher.h"
 
 #define LEASE_SECONDS_MAX 86400u
@@ -54,7 +57,7 @@ static void report_state(struct worker *w, struct everywhere *ask, void *questio
         if (journal_newest_us(s->journal) > steady_stamp_now())
             state.ahead_us = journal_newest_us(s->journal);
     }
-    for (uint32_t db = 0; db < DATABASES_MAX; db++)
+    for (uint32_t db = 0; db < (config.databases > RESERVED_DB ? DATABASES_MAX : RESERVED_DB); db++)
         state.keys += db_count(s->ks, (uint8_t)db);
     buf_add(worker_answer_out(w, ask), &state, sizeof state);
     worker_answer_on_commit(w, ask, state.lsn);
@@ -102,7 +105,7 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
     journal_outline(set, &manifest, &history);
     for (size_t i = 0; w->map != NULL && i < sizeof w->map->cluster_id.bytes; i++)
         buf_addf(&origin, "%02x", w->map->cluster_id.bytes[i]);
-    reply_map(r, 17);
+    reply_map(r, 18);
     reply_bulk_text(r, "ends");
     reply_array(r, count);
     for (uint32_t i = 0; i < count; i++) {
@@ -115,6 +118,7 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
     reply_number(r, "woke", state.woke_us);
     reply_number(r, "keys", keys);
     reply_number(r, "paused", node.shared.paused);
+    reply_number(r, "undecided", !across_is_settled());
     reply_number(r, "backups", (int64_t)backups_noted);
     reply_text(r, "origin", &origin);
     reply_text(r, "manifest", &manifest);

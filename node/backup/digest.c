@@ -8,6 +8,7 @@
 #include "node/persistence/saving.h"
 #include "shard/base/steady.h"
 #include "shard/base/xxh3.h"
+#include "shard/db/reserved.h"
 #include "shard/snapshot/walk.h"
 #include "shard/types/value.h"
 
@@ -32,6 +33,7 @@ static void add_key(void *digest, uint8_t db, uint16_t slot, const struct record
     const uint64_t words[] = {xxh3(record_key(r)), db, (uint64_t)record_expire_ms(r)};
     uint64_t weight = xxh3(bytes_view(words, sizeof words)) | 1;
     (void)slot;
+    if (key_is_reserved(db, record_key(r))) return;
     d->keys++;
     d->sum += weight;
     if (is_whole || value_bytes(r) <= VALUE_BYTES_MAX) {

@@ -11,6 +11,7 @@
 #include "shard/base/crc.h"
 #include "shard/base/steady.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/db/reserved.h"
 #include "shard/exec/log_stream.h"
 
 #define WORD BYTES_LIT
@@ -326,7 +327,10 @@ enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u)
 {
     struct adding a = {.to = to, .u = *u, .rc = RC_OK};
     uint32_t count = to->count;
-    if (u->engine == 0 && u->opcode != OP_TX) add_effect(&a, u);
+    if (u->engine == 0 && u->argc > 0 && key_is_reserved(u->db, u->args[0]))
+        to->image.len = 0;
+    else if (u->engine == 0 && u->opcode != OP_TX)
+        add_effect(&a, u);
     if (u->engine == cdc_engine.id) add_own_record(&a, u);
     a.scope = flow_marks_copying(u) ? CHANGE_COPYING : CHANGE_NOTHING;
     if (to->count == count) add(&a, 0, NULL, 0, NULL, 0);

@@ -14,6 +14,7 @@
 #include "node/cluster/links.h"
 #include "node/cluster/sizes.h"
 #include "node/cluster/watchdog.h"
+#include "node/dispatch/claims.h"
 #include "node/migration/migration.h"
 #include "node/one_address.h"
 #include "node/replication/group/flow.h"
@@ -343,6 +344,9 @@ const char *cluster_refuses_script(const struct request *rq, uint16_t *slot)
     if (likely(w->map == NULL)) return NULL;
     uint16_t own = SLOTMAP_NONE;
     const char *why = migration_moving[w->index] ? migration_refuses_script(w, rq) : NULL;
+    if (why == NULL && unlikely(claims.parts > 0) &&
+        (w->running == NULL || !(w->running->flags & CONN_TXN)))
+        why = claims_refuse_call(w, rq);
     if (why != NULL) return why;
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return NULL;
     switch (route_inside(w, rq, &own)) {

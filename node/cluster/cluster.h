@@ -23,7 +23,7 @@ enum cluster_mode { CLUSTER_MODE_REDIRECT, CLUSTER_MODE_PROXY };
 /* The cluster settings, except for cluster-enabled, which is config.cluster_enabled. */
 struct cluster_opts {
     uint32_t mode; /* An enum cluster_mode. */
-    bool full_coverage, reads_when_down, cross_slot, proxy_splits_multi;
+    bool full_coverage, reads_when_down, cross_slot, proxy_splits_multi, proxy_splits_keys;
     uint32_t port; /* The bus port; 0 means the client port plus 10,000. */
     char bus_bind[CONFIG_BIND_MAX][64];
     uint32_t bus_bind_count; /* 0 means that the bus uses the `bind` setting. */

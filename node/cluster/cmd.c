@@ -759,6 +759,8 @@ static void run_help(struct call *c)
         "    Draw a new secret for the members of the cluster.",
         "TAGRULES (ADD <rule>|DEL <rule>|LIST)",
         "    Change or show the rules that keep all keys of a prefix in one slot.",
+        "TRANSACTIONS",
+        "    List the parts of transactions across nodes that this node has.",
         "UPGRADE (STATUS|FINISH)",
         "    Show the feature levels of the cluster and its nodes, or raise that of the cluster.",
         "LINKS",

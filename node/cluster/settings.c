@@ -118,6 +118,7 @@ static const struct directive rows[] = {
     U32("cluster-proxy-port", config.proxy_port, "0", 0, 65535, START),
     U32("cluster-proxy-tls-port", config.proxy_tls_port, "0", 0, 65535, START),
     BOOL("cluster-allow-cross-slot", cluster_opts.cross_slot, "yes", LIVE, .shared = true),
+    BOOL("cluster-proxy-split-keys", cluster_opts.proxy_splits_keys, "no", LIVE),
     BOOL("cluster-proxy-split-multi", cluster_opts.proxy_splits_multi, "no", LIVE),
     WORDS("cluster-config-file", "nodes.conf", FIXED),
     {.name = "cluster-node-timeout", .type = CONFIG_I64, LIVE, .shared = true, .preset = "15000", .target = &cluster_opts.node_timeout_ms, .max = INT64_MAX, .applied = cluster_group_settings_changed},

@@ -15,6 +15,7 @@
  *
  * A shard sends a request back in the same way if its key is locked, or if it is a write and the
  * WAL has fallen behind within the batch. */
+#include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch_priv.h"
 
 /* Flow control ignores answers smaller than this, because the limit on unanswered messages already
@@ -152,6 +153,12 @@ bool answer__gave_back(struct worker *w, const struct queued *q)
     if (likely(!is_over_limit(&w->peers[q->from], q) && !outruns_log(w, q))) {
         if (!key_locks_any(&w->shard.locks) || (locked = locks__met(w, &q->rq)) == NULL)
             return false;
+    }
+    if (locked != NULL && locks__met_doubt()) {
+        reply_error(&(struct reply){.out = &w->part_reply, .proto = 2}, CLAIM_IN_DOUBT_ERROR);
+        w->shard.commit_lsn = 0;
+        answer__send(w, q);
+        return true;
     }
     give_back(w, q, locked);
     return true;

@@ -247,7 +247,7 @@ bool dispatch_step(struct conn *c, const struct request *rq, struct step *s)
         (void)s->each_key(s, is_unlocked, &met);
     if (locks__postpone(c, met)) {
         cross__end(w, NULL, 0, 0);
-        return false;
+        return !conn_is_postponed(c);
     }
     /* The step's run function expects a buffer that holds only its own reply. */
     struct reply own = {.out = &w->part_reply, .proto = c->session.proto};

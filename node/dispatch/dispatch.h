@@ -68,6 +68,18 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
  * positions away, and returns false if there is none. */
 bool multi_neighbour(struct conn *c, int32_t distance, struct request *out);
 
+/* Identifies a connection's watched keys, for shard_unwatch_changed(). */
+struct watch_ticket {
+    uint64_t watcher, shards, is_spoiled;
+};
+struct watch_ticket multi_watch_ticket(const struct conn *c);
+/* Ends c's MULTI, whose data commands go to `each` to be run elsewhere. `denied` is NULL, or the error
+ * for a command that the user may no longer run. Returns the placeholder of the EXEC's reply. */
+typedef void multi_taker(void *ctx, const struct request *rq, uint8_t proto, const char *denied);
+uint32_t multi_send_away(struct conn *c, multi_taker *each, void *ctx);
+/* Takes the reply of those commands, drops the watched keys, and runs the connection commands. */
+void multi_come_back(struct conn *c, uint32_t pend, struct bytes wire);
+
 /* ---- Services that the node provides to scripts */
 /* Each module sets its own fields of this struct in its `init` hook. */
 extern struct script_host script_host;

@@ -119,9 +119,11 @@ bool ask__runs_in_slices(struct conn *c, struct request *rq);
  * or NULL. */
 struct shard *locks__any(uint64_t shards);
 struct shard *locks__of_key(const struct db_key *key);
-COLD struct shard *locks__met(struct worker *w, const struct request *rq);
+struct shard *locks__met(struct worker *w, const struct request *rq);
 /* Unless `met` is NULL, postpones c's request until that shard releases a lock, and returns true. */
 bool locks__postpone(struct conn *c, struct shard *met);
+/* True if the lock just met will not end soon, so that the request is refused instead of waiting. */
+bool locks__met_doubt(void);
 
 /* ---- Encoding and sending messages between workers (messages.c) */
 size_t message__args_bytes(const struct bytes *argv, uint32_t argc);

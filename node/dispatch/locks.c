@@ -1,13 +1,27 @@
 /* Finds the key locks (shard/exec/key_locks.h) that conflict with a request. The calling thread
  * holds the shards of the request's keys. A request with a locked key is postponed, or sent back to
  * its connection, and holds nothing while it waits. */
+#include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch_priv.h"
+
+#define YIELD_MS 50u
+
+struct claims claims;
+/* The last lock that this thread has met belongs to a transaction that is in doubt. */
+static _Thread_local bool is_in_doubt;
+
+static struct shard *of_hash(uint16_t slot, uint64_t hash)
+{
+    struct worker *owner = node.workers[slot_shard(slot, node.shards)];
+    assert_slow(worker_is_held(owner));
+    if (likely(!key_locks_has(&owner->shard.locks, hash))) return NULL;
+    is_in_doubt = key_locks_has(&owner->shard.locks, claim_in_doubt(hash));
+    return &owner->shard;
+}
 
 struct shard *locks__of_key(const struct db_key *key)
 {
-    struct worker *owner = node.workers[slot_shard(key->slot, node.shards)];
-    assert_slow(worker_is_held(owner));
-    return key_locks_has(&owner->shard.locks, key->hash) ? &owner->shard : NULL;
+    return of_hash(key->slot, key->hash);
 }
 
 struct shard *locks__any(uint64_t shards)
@@ -18,10 +32,28 @@ struct shard *locks__any(uint64_t shards)
     return NULL;
 }
 
+void claims_ask_for_gap(const struct worker *w)
+{
+    if (claims.parts > 0) claims.yield_until_ms = reactor_mono_ms(&w->shard.reactor) + YIELD_MS;
+}
+
+/* A read of all keys does not wait for transactions across nodes, since it covers one group at a
+ * time anyway. */
+static struct shard *met_everywhere(const struct worker *w, const struct request *rq)
+{
+    if (claims.parts > 0 && (rq->spec->flags & CMD_READONLY)) return NULL;
+    claims_ask_for_gap(w);
+    is_in_doubt = claims.in_doubt > 0;
+    return locks__any(shards_all());
+}
+
 struct shard *locks__met(struct worker *w, const struct request *rq)
 {
     assert_slow(worker_is_self(w) && rq->spec->spread != SPREAD_CONN);
-    if (spread_is_everywhere(rq->spec)) return locks__any(shards_all());
+    /* Scripts and links may lead to other keys of a slot. */
+    bool takes_slots = rq->spec->spread == SPREAD_SCRIPT || (rq->spec->flags & CMD_LINKED);
+    if (likely(spec_is_simple(rq->spec, rq->argc) && !takes_slots)) return locks__of_key(&rq->key);
+    if (spread_is_everywhere(rq->spec)) return met_everywhere(w, rq);
     struct arena_mark mark = arena_mark(&w->args);
     struct shard *met = NULL;
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
@@ -29,6 +61,7 @@ struct shard *locks__met(struct worker *w, const struct request *rq)
     for (uint32_t i = 0; i < count && met == NULL; i++) {
         struct db_key key = db_key(0, rq->argv[at[i]]);
         met = locks__of_key(&key);
+        if (met == NULL && takes_slots) met = of_hash(key.slot, claim_of_slot(key.slot));
     }
     arena_rewind(&w->args, mark);
     return met;
@@ -37,7 +70,34 @@ struct shard *locks__met(struct worker *w, const struct request *rq)
 bool locks__postpone(struct conn *c, struct shard *met)
 {
     assert_slow(met == NULL || key_locks_any(&met->locks));
-    if (met != NULL)
+    if (met != NULL && is_in_doubt)
+        (void)dispatch_refuse(c, &(struct request){.spec = c->last_spec}, CLAIM_IN_DOUBT_ERROR);
+    else if (met != NULL)
         backpressure__postpone(c, WAIT_KEY_LOCK, shard_await_unlock(met, c->worker->index));
     return met != NULL;
+}
+
+bool locks__met_doubt(void)
+{
+    return is_in_doubt;
+}
+
+const char *claims_refuse_call(struct worker *w, const struct request *rq)
+{
+    const char *error = "Script attempted to access a key that it has not declared and that a "
+                        "transaction across nodes holds";
+    if (spread_is_everywhere(rq->spec)) return rq->spec->flags & CMD_READONLY ? NULL : error;
+    struct arena_mark mark = arena_mark(&w->args);
+    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
+    bool is_claimed = false;
+    for (uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at); n > 0 && !is_claimed;
+         n--) {
+        struct db_key key = db_key(0, rq->argv[at[n - 1]]);
+        const struct worker *owner = node.workers[slot_shard(key.slot, node.shards)];
+        uint64_t hash = rq->spec->flags & CMD_LINKED ? claim_of_slot(key.slot) : key.hash;
+        is_claimed =
+            worker_is_held(owner) && (key_locks_kinds(&owner->shard.locks, hash) >> LOCK_CLAIM & 1);
+    }
+    arena_rewind(&w->args, mark);
+    return is_claimed ? error : NULL;
 }

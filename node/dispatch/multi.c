@@ -549,11 +549,11 @@ static void go_on(struct worker *w)
 }
 
 /* Takes the array of the data commands' replies, and then runs the connection commands. */
-static void join_replies(struct conn *c, struct join *j, struct bytes wire)
+static void join_replies(struct conn *c, uint32_t number, struct join *j, struct bytes wire)
 {
     assert_slow(j->next == 0 && j->left == 0 && wire.data[0] == '*');
     int64_t count;
-    uint32_t number = multi_of(c)->place = conn_pend(c);
+    multi_of(c)->place = number;
     conn_pend_at(c, number)->join = j;
     size_t at = dispatch_wire_head(wire, &count), from = sizeof(struct body);
     for (uint32_t i = 0; i < j->count; i++) {
@@ -633,7 +633,7 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
         /* Writing the WALs usually ends the commit wait. */
         borrow__give_back(w);
         j->awaits_commit = (shards & ~shard_bit(w->index)) != 0;
-        join_replies(c, j, buf_bytes(&out));
+        join_replies(c, conn_pend(c), j, buf_bytes(&out));
     } else if (joins) {
         if (j != NULL) join_free(j);
         reply_raw(reply, buf_bytes(&out));
@@ -659,6 +659,39 @@ static bool is_served_here(const struct worker_part *by, struct conn *c, struct 
         at += e->bytes;
     }
     return served;
+}
+
+/* ---- An EXEC whose data commands run on several nodes */
+
+uint32_t multi_send_away(struct conn *c, multi_taker *each, void *ctx)
+{
+    struct multi *m = multi_of(c);
+    const struct body *b = body_of(&m->queue);
+    uint32_t number = conn_pend(c);
+    fill_in(c, m);
+    for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
+        const struct entry *e = entry_at(&m->queue, at);
+        struct arena_mark mark = arena_mark(&c->worker->args);
+        struct request rq = request_of(c->worker, e);
+        if (e->is_data) each(ctx, &rq, e->proto, e->denied);
+        arena_rewind(&c->worker->args, mark);
+    }
+    if (b->count > b->data_count) conn_pend_at(c, number)->join = join_new(&m->queue);
+    end_multi(c);
+    return number;
+}
+
+void multi_come_back(struct conn *c, uint32_t pend, struct bytes wire)
+{
+    struct join *j = conn_pend_at(c, pend)->join;
+    watch__forget(c);
+    if (j != NULL && wire.data[0] == '*' && wire.data[1] != '-') {
+        join_replies(c, pend, j, wire);
+        return;
+    }
+    conn_pend_at(c, pend)->join = NULL;
+    if (j != NULL) join_free(j);
+    conn_answer(c, pend, wire);
 }
 
 /* ---- Queries among the queued commands */

@@ -111,3 +111,10 @@ void watch__run_unwatch(struct call *call)
     watch__forget(call_conn(call));
     reply_ok(call->reply);
 }
+
+struct watch_ticket multi_watch_ticket(const struct conn *c)
+{
+    const struct multi *m = multi_of(c);
+    if (multi_watched(c) == 0) return (struct watch_ticket){.is_spoiled = true};
+    return (struct watch_ticket){m->watcher, m->watched, m->is_spoiled};
+}

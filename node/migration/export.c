@@ -10,6 +10,7 @@
 #include "node/replication/group/flow.h"
 #include "shard/base/planted.h"
 #include "shard/base/thread.h"
+#include "shard/db/reserved.h"
 #include "shard/exec/engines.h"
 
 #define WALK_US 300u
@@ -35,7 +36,8 @@ static void enqueue(struct export_lane *lane, struct export_queue *q,
 {
     const struct journal_head plain = {
         .opcode = head->opcode, .slot = head->slot, .db = head->db, .engine = head->engine};
-    if (slot_export.interrupted) return;
+    /* No slot leaves while it has the record of a transaction, so the target needs none. */
+    if (slot_export.interrupted || (argc > 0 && key_is_reserved(head->db, args[0]))) return;
     (void)pthread_mutex_lock(&lane->lock);
     assert(q->sent + q->unsent == q->records.end);
     flow_backlog_add(&q->records, &plain, false, args, argc);

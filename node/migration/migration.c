@@ -4,6 +4,8 @@
 #include "node/migration/migration.h"
 
 #include "engines/temporal/temporal.h"
+#include "node/across.h"
+#include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
 #include "node/migration/migration_priv.h"
 #include "shard/exec/links.h"
@@ -202,6 +204,17 @@ static void iteration_begin(struct worker *w)
 
 /* ---- The hooks that each worker calls. */
 
+/* A slot that is about to leave gets no new claims, and is drained once the old ones have ended. */
+static bool awaits_transactions(const struct worker *w)
+{
+    const struct migration_worker *s = migration__of(w);
+    for (uint32_t slot = 0; migration_moving[w->index] && slot < SLOT_COUNT; slot++)
+        if ((s->state[slot] == SLOT_FROZEN || s->state[slot] == SLOT_MIGRATING) &&
+            across_holds_slot((uint16_t)slot))
+            return true;
+    return false;
+}
+
 static void go_on(struct worker *w)
 {
     assert_slow(worker_is_self(w));
@@ -210,7 +223,7 @@ static void go_on(struct worker *w)
     if (s->map == NULL) return;
     if (news) migration__answer_missing(w);
     if ((s->clients == NULL || migration__visit_clients(w, news)) &&
-        s->drained != s->map->version) {
+        s->drained != s->map->version && !awaits_transactions(w)) {
         s->drained = s->map->version;
         migration_wake();
     }
@@ -220,6 +233,8 @@ static void go_on(struct worker *w)
 static void iteration_end(struct worker *w)
 {
     if (migration__of(w)->clients != NULL) go_on(w);
+    if (unlikely(migration__of(w)->purge_slot < SLOT_COUNT) && key_locks_any(&w->shard.locks))
+        claims_ask_for_gap(w);
     if (!migration__may_purge(w)) return;
     migration__purge(w);
     if (migration__of(w)->purge_slot == SLOT_COUNT) report_history(w);

@@ -20,6 +20,7 @@
 
 #include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
+#include "node/across.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/fence.h"
 #include "node/config/config.h"
@@ -32,6 +33,7 @@
 #include "node/persistence/renames.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
+#include "shard/db/reserved.h"
 #include "shard/exec/links.h"
 #include "shard/journal/checkpoint.h"
 #include "shard/rt/notify.h"
@@ -195,7 +197,8 @@ void load_report(uint64_t bytes)
         for (uint32_t db = 0; db < DATABASES_MAX; db++) {
             uint64_t here = db_count(node.workers[i]->shard.ks, (uint8_t)db);
             keys += here;
-            if (db < config.databases || here == 0) continue;
+            if (db < config.databases || here == 0 || (db == RESERVED_DB && config.cluster_enabled))
+                continue;
             hidden += here;
             if (db > last) last = db;
         }
@@ -387,6 +390,7 @@ static bool make_ready(struct worker *w)
     /* Start expiry only now: until the load ends, later commands may still need keys that have
      * expired. */
     shard_start_upkeep(&w->shard);
+    if (w->index == 0) across_loaded(w);
     return true;
 }
 

@@ -1,40 +1,76 @@
-/* node/proxy/away.c: forwards a TXN to another node, from the client's worker. A transaction goes
- * to the primary of its first key, whatever kind of client has begun it. The connection stays
- * inside an empty transaction on this node, which checks each request as usual before it is
- * forwarded. Nothing is retried: the transaction exists only on the client's channel to that node,
- * and ends in a conflict if the channel is lost. */
+/* node/proxy/away.c: forwards the requests of a TXN to other nodes, from the client's worker. A
+ * transaction goes to the primary of its first key, whatever kind of client has begun it. At the one
+ * address, each later key goes to its own primary too, and node/across commits those shares together.
+ *
+ * The connection stays inside a transaction on this node, which checks each request as usual before
+ * it is forwarded. Nothing is retried: a share exists only on the client's channel to its node, and
+ * the transaction ends in a conflict if the channel is lost. */
+#include "node/dispatch/ask_held.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
 
 #define NOT_IN_TXN                                                                                 \
-    "ERR This command involves all primaries, and a TXN runs on one. Send it outside of the "      \
-    "transaction"
+    "ERR This command involves all primaries, which a TXN cannot validate. Send it outside of "    \
+    "the transaction"
+#define SEARCH_IN_SHARES                                                                           \
+    "CROSSSLOT a search cannot see what a transaction has written on several nodes. Search "       \
+    "before "                                                                                      \
+    "using the second node, or after TXN COMMIT"
+
+static struct txn_place *places_of(const struct proxy_client *p)
+{
+    return (struct txn_place *)(void *)p->txn_places.data;
+}
+
+static size_t count_places(const struct proxy_client *p)
+{
+    return p != NULL ? p->txn_places.len / sizeof(struct txn_place) : 0;
+}
+
+struct txn_place *away__find(const struct proxy_client *p, struct topo_id id)
+{
+    for (size_t i = 0; i < count_places(p); i++)
+        if (topo_id_equal(places_of(p)[i].node, id)) return &places_of(p)[i];
+    return NULL;
+}
+
+static bool has_several_shares(const struct conn *c)
+{
+    return count_places(proxy__of(c)) + !txn_is_empty(c) > 1;
+}
+
+static struct topo_id primary_of(const struct slotmap *m, uint16_t slot)
+{
+    return m->nodes[slotmap_owner(m, slot)->primary].info.id;
+}
 
 static void add_message(void *fragment, const struct request *rq)
 {
     fragment__add_command(fragment, rq->argv, rq->argc);
 }
 
+/* Sends the request to the primary of `slot`, or with NO_SLOT to the first share. */
 static enum proxy_verdict forward(struct conn *c, const struct request *rq, uint16_t slot)
 {
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     struct proxy_client *p = proxy__of(c);
-    const struct slotmap *m = c->worker->map;
-    bool commits = txn_is_commit(rq->spec), begins = topo_id_is_none(p->txn.node);
+    struct topo_id to = slot != NO_SLOT ? primary_of(c->worker->map, slot) : places_of(p)->node;
+    bool commits = txn_is_commit(rq->spec), begins = away__find(p, to) == NULL;
     uint32_t step = begins ? JOB_BEGINS_TXN : commits ? JOB_COMMITS_TXN : 0;
     struct proxy_job *j = job__new(c, JOB_IN_TXN | JOB_SCRIPT | step, replies__first);
     struct fragment *f = job__add(j, NO_SLOT);
     if (begins) {
         const struct bytes begin[] = {BYTES_LIT("@TXN"), BYTES_LIT("READCOMMITTED")};
-        p->txn.node = m->nodes[slotmap_owner(m, slot)->primary].info.id;
+        const struct txn_place place = {.node = to, .slot = slot};
         fragment__add_command(f, begin, 1 + txn_reads_committed(c));
-        txn_send_away(c, add_message, f);
+        if (count_places(p) == 0 && txn_is_empty(c)) txn_send_away(c, add_message, f);
+        buf_add(&p->txn_places, &place, sizeof place);
     }
-    f->node = p->txn.node;
+    f->node = to;
     fragment__add_request(f, rq);
     job__submit(j);
-    if (commits && p->txn.tag != 0) p->txn.node = (struct topo_id){0};
+    if (commits && places_of(p)->tag != 0) p->txn_places.len = 0;
     return PROXY_TAKEN;
 }
 
@@ -47,9 +83,13 @@ static bool is_elsewhere(const struct conn *c, const struct request *rq, uint16_
            !route__is_local(c, (struct whereabouts){.slot = slot}, route__writes(rq));
 }
 
-static bool is_away(const struct conn *c)
+/* Returns true if the transaction may get a share on the primary of that slot, whatever others it
+ * has. A share on a replica could not take part in the commit. */
+static bool may_spread(const struct conn *c, uint16_t slot)
 {
-    return proxy__of(c) != NULL && !topo_id_is_none(proxy__of(c)->txn.node);
+    const struct worker *w = c->worker;
+    return slot != NO_SLOT && slotmap_owner(w->map, slot) != NULL && !w->map->unconfirmed &&
+           across_is_on(c) && (txn_is_empty(c) || cluster_is_primary(w));
 }
 
 /* Returns true if the client's TXN is already on the node that owns `slot`, or can still be started
@@ -58,15 +98,35 @@ static bool may_list(const struct conn *c, const struct request *rq, uint16_t sl
 {
     const struct slotmap *m = c->worker->map;
     if (slot == NO_SLOT || slotmap_owner(m, slot) == NULL) return false;
-    if (!is_away(c)) return txn_is_empty(c) || !is_elsewhere(c, rq, slot);
-    return topo_id_equal(proxy__of(c)->txn.node, m->nodes[slotmap_owner(m, slot)->primary].info.id);
+    if (may_spread(c, slot)) return true;
+    if (count_places(proxy__of(c)) == 0) return txn_is_empty(c) || !is_elsewhere(c, rq, slot);
+    return away__find(proxy__of(c), primary_of(m, slot)) != NULL;
+}
+
+static enum proxy_verdict commit(struct conn *c, const struct request *rq)
+{
+    if (count_places(proxy__of(c)) == 0) return PROXY_LOCAL;
+    if (!has_several_shares(c)) return forward(c, rq, NO_SLOT);
+    if (route__may_start(c, rq, false)) across_commit_txn(c, rq);
+    return PROXY_TAKEN;
+}
+
+static enum proxy_verdict by_slot(struct conn *c, const struct request *rq, uint16_t slot)
+{
+    const struct worker *w = c->worker;
+    bool is_away = count_places(proxy__of(c)) > 0;
+    if (may_spread(c, slot) && (is_away || !txn_is_empty(c)))
+        return slotmap_owner(w->map, slot)->primary == w->map_me ? PROXY_LOCAL
+                                                                 : forward(c, rq, slot);
+    if (is_away) return txn_is_empty(c) ? forward(c, rq, NO_SLOT) : PROXY_LOCAL;
+    return txn_is_empty(c) && is_elsewhere(c, rq, slot) ? forward(c, rq, slot) : PROXY_LOCAL;
 }
 
 enum proxy_verdict away__route(struct conn *c, const struct request *rq)
 {
     struct worker *w = c->worker;
     struct whereabouts keys = NOWHERE;
-    if (txn_is_commit(rq->spec)) return is_away(c) ? forward(c, rq, NO_SLOT) : PROXY_LOCAL;
+    if (txn_is_commit(rq->spec)) return commit(c, rq);
     if (rq->spec->txn == IN_TXN_PLAIN) return PROXY_LOCAL;
     if (!(rq->spec->flags & CMD_PUBSUB)) route__add_keys(w, &keys, rq);
     if (proxy_is_one_address(c) && route__covers_all_keys(rq->spec) &&
@@ -76,17 +136,17 @@ enum proxy_verdict away__route(struct conn *c, const struct request *rq)
     } else if (keys.slot == NO_SLOT && proxy_is_one_address(c) && route__is_one_group(w->map) &&
                rq->spec->txn != IN_TXN_MESSAGE) {
         keys = route__home(w);
+    } else if (ask_is_query(rq->spec) && has_several_shares(c)) {
+        return route__refuse(c, rq, SEARCH_IN_SHARES);
     }
-    if (is_away(c) || (txn_is_empty(c) && is_elsewhere(c, rq, keys.slot)))
-        return forward(c, rq, keys.slot);
-    return PROXY_LOCAL;
+    return by_slot(c, rq, keys.slot);
 }
 
 void proxy_abort_txn(struct conn *c)
 {
     struct proxy_client *p = proxy__of(c);
-    if (p == NULL || topo_id_is_none(p->txn.node)) return;
-    upstream__report(upstream__find(p, p->txn.node), BYTES_LIT("*1\r\n$6\r\n@ABORT\r\n"));
-    p->txn.node = (struct topo_id){0};
-    p->txn.tag = 0;
+    for (size_t i = 0; i < count_places(p); i++)
+        upstream__report(upstream__find(p, places_of(p)[i].node),
+                         BYTES_LIT("*1\r\n$6\r\n@ABORT\r\n"));
+    if (p != NULL) p->txn_places.len = 0;
 }

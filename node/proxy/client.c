@@ -58,6 +58,7 @@ struct proxy_client *proxy__client(struct conn *c)
                                .conn = c,
                                .retry.fire = on_retry,
                                .linger.fire = on_linger,
+                               .txn_places.tag = MEM_CONN,
                                .watch.keys = NOWHERE};
     c->part[CONN_PART(proxy)] = p;
     return p;
@@ -91,6 +92,7 @@ static void go_on(struct worker *w)
         assert(p->jobs == NULL && p->upstreams == NULL && p->in_flight == 0 && p->unsent == 0);
         timer_cancel(w->shard.reactor.timers, &p->retry);
         timer_cancel(w->shard.reactor.timers, &p->linger);
+        buf_free(&p->txn_places);
         mem_free(MEM_CONN, p, sizeof *p);
     }
 }

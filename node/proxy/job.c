@@ -209,6 +209,7 @@ static void finish(struct fragment *f)
     assert(f->state != FRAGMENT_DONE && f->job->done < f->job->count);
     f->state = FRAGMENT_DONE;
     f->job->done++;
+    if (unlikely(f->job->owner != NULL)) across_heard(f->job);
 }
 
 static void set_error(struct fragment *f, const char *code, const char *what)
@@ -224,7 +225,7 @@ static void retry(struct fragment *f)
     assert(f->state != FRAGMENT_DONE && f->reply.len > 0);
     struct proxy_client *p = f->job->client;
     if (p->waited_ms >= RETRY_MS_MAX || node.stopping || f->is_optional ||
-        (f->job->flags & JOB_UNBLOCKED)) {
+        f->job->deliver != NULL || (f->job->flags & JOB_UNBLOCKED)) {
         finish(f);
         return;
     }
@@ -238,7 +239,8 @@ static void retry(struct fragment *f)
 
 static void lose_txn(struct fragment *f)
 {
-    f->job->client->txn.tag = 0;
+    struct txn_place *place = away__find(f->job->client, f->node);
+    if (place != NULL) place->tag = 0;
     set_error(f, "TXNCONFLICT",
               "has this transaction, and was lost. Nothing was committed: retry it");
     finish(f);
@@ -333,7 +335,8 @@ static bool has_lost_txn(const struct fragment *f)
 {
     if ((f->job->flags & (JOB_IN_TXN | JOB_BEGINS_TXN)) != JOB_IN_TXN) return false;
     const struct upstream *u = upstream__find(f->job->client, f->node);
-    return u == NULL || u->lost || u->tag != f->job->client->txn.tag;
+    const struct txn_place *place = away__find(f->job->client, f->node);
+    return u == NULL || u->lost || place == NULL || u->tag != place->tag;
 }
 
 static void send_fragment(struct fragment *f)

@@ -313,5 +313,5 @@ enum admission proxy_peer_command(struct conn *c, struct request *rq)
     for (uint32_t i = 0; i < COUNT_OF(commands); i++)
         if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
             rq->spec = &commands[i];
-    return ADMISSION_RUN;
+    return rq->spec == NULL ? across_peer_command(c, rq) : ADMISSION_RUN;
 }

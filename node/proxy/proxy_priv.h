@@ -6,6 +6,7 @@
 #define MOON_NODE_PROXY_PROXY_PRIV_H
 
 #include "cluster/topology/slotmap.h"
+#include "node/across.h"
 #include "node/cluster/cluster.h"
 #include "node/one_address.h"
 #include "node/replication/group/link.h"
@@ -114,8 +115,9 @@ struct proxy_job {
     /* If set, the result goes to this engine request to all primaries (scatter.c), and `merge` and
      * `pend` are not used. */
     struct everywhere *ask;
-    void (*deliver)(
-        struct proxy_job *j); /* The same for a request of the node itself (caller.c). */
+    /* The same for a request of the node itself (caller.c), which is never sent again. */
+    void (*deliver)(struct proxy_job *j);
+    struct attempt *owner; /* With `deliver`: the transaction across nodes that waits, or NULL. */
 };
 
 /* The options with which another node runs a client's forwarded requests. */
@@ -148,6 +150,12 @@ struct upstream {
     struct fragment *sent, **sent_tail;
     size_t scanned;      /* Bytes of an incomplete reply that were already scanned. */
     uint64_t values_due; /* RESP values that the incomplete reply still lacks. */
+};
+
+struct txn_place { /* A node that has a share of a client's TXN. */
+    struct topo_id node;
+    uint64_t tag;  /* The tag of the channel that holds the share, or 0 if that is lost. */
+    uint16_t slot; /* The slot of the first key that went there. */
 };
 
 struct proxy_client {
@@ -183,10 +191,8 @@ struct proxy_client {
         uint64_t tag; /* Tag of the channel that carries the WATCH, or 0. */
         bool asking;  /* The WATCH is on the node that imports the slot. */
     } watch;
-    struct {
-        struct topo_id node; /* The node that runs the client's TXN, or none. */
-        uint64_t tag;        /* Tag of the channel that carries the TXN, or 0 if it is lost. */
-    } txn;
+    /* The other nodes on which the client's TXN runs. Each entry is a struct txn_place. */
+    struct buf txn_places;
     struct { /* State for a connection over which another node forwards a client's requests. */
         bool fenced, denied, listens;
         /* CLIENT UNBLOCK has arrived, and the request that it is for has yet to block. */
@@ -321,6 +327,7 @@ bool route__covers_all_keys(const struct cmd_spec *spec);
 /* For a command about all keys, such as KEYS: returns the one slot to which a workspace or a
  * pattern confines it, or NO_SLOT. */
 uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq);
+bool route__may_block(const struct request *rq);
 bool route__writes(const struct request *rq);
 /* The next functions implement struct cluster_proxy. */
 bool route__takes_request(struct conn *c, const struct request *rq);
@@ -341,9 +348,11 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq);
 /* Unless `may_stay`, a transaction with keys is forwarded even if a replica could serve it. */
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay);
 void transaction__unwatch(struct conn *c);
+bool transaction__watches(const struct conn *c); /* True if c watches keys, here or elsewhere. */
 
 /* ---- Forwarding a TXN to another node (away.c). */
 enum proxy_verdict away__route(struct conn *c, const struct request *rq);
+struct txn_place *away__find(const struct proxy_client *p, struct topo_id id); /* May be NULL. */
 
 /* ---- Subscribers and tracking clients, which need messages from other nodes (listeners.c). */
 /* Returns true if the other nodes must be updated on c's subscriptions. */

@@ -182,7 +182,7 @@ static enum proxy_verdict after_jobs(struct conn *c, const struct request *rq)
 
 /* ---- commands with keys */
 
-static bool may_block(const struct request *rq)
+bool route__may_block(const struct request *rq)
 {
     enum cmd_spread spread = rq->spec->spread;
     return spread == SPREAD_WAIT || spread == SPREAD_WAIT_MOVE ||
@@ -191,7 +191,7 @@ static bool may_block(const struct request *rq)
 
 static uint32_t flags_of(const struct request *rq, struct whereabouts keys)
 {
-    return may_block(rq) ? JOB_BLOCKS : keys.marked ? 0 : JOB_PIPELINED;
+    return route__may_block(rq) ? JOB_BLOCKS : keys.marked ? 0 : JOB_PIPELINED;
 }
 
 static struct proxy_job *job_for(struct conn *c, const struct request *rq, struct whereabouts keys)
@@ -209,12 +209,25 @@ static struct whereabouts keys_of(struct worker *w, const struct request *rq)
     return keys.slot == NO_SLOT && rq->spec->spread == SPREAD_SCRIPT ? route__home(w) : keys;
 }
 
-static enum proxy_verdict refuse_apart(struct conn *c, const struct request *rq)
+static void note_apart(struct conn *c, const struct request *rq)
 {
     struct kinship kinship = {.keys = 0};
     suggest__add_keys(c, rq, &kinship);
     suggest__note(&kinship);
+}
+
+static enum proxy_verdict refuse_apart(struct conn *c, const struct request *rq)
+{
+    note_apart(c, rq);
     return route__refuse(c, rq, CROSS_SLOT_ERROR);
+}
+
+/* Returns true if the request is to run as a transaction across nodes. */
+static bool goes_across(struct conn *c, const struct request *rq, struct whereabouts keys)
+{
+    if (!keys.apart) return across_wants_script(c, rq);
+    return across_is_on(c) && rq->spec->run != NULL &&
+           !(cluster_opts.proxy_splits_keys && split__is_possible(rq));
 }
 
 static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
@@ -225,9 +238,16 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     /* Do not forward MIGRATE: resharding tools send it to the node that must run it. */
     if (keys.marked && (rq->spec->traits & TRAIT_SENDS_KEYS)) return after_jobs(c, rq);
     if (c->flags & CONN_MULTI) {
-        if (keys.apart) return refuse_apart(c, rq);
+        if (keys.apart && !across_is_on(c)) return refuse_apart(c, rq);
         const char *error = cluster_refuses(rq);
         return error != NULL ? route__refuse(c, rq, error) : PROXY_QUEUE;
+    }
+    if (unlikely(keys.apart || rq->spec->spread == SPREAD_SCRIPT) && goes_across(c, rq, keys)) {
+        if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+        /* A cache's MGET is no reason to put all its keys on one node. */
+        if (keys.apart && !split__is_possible(rq)) note_apart(c, rq);
+        across_start(c, rq);
+        return PROXY_TAKEN;
     }
     if (keys.several && (keys.apart || keys.marked) && split__is_possible(rq)) {
         if (route__may_start(c, rq, false)) split__start(c, rq);
@@ -256,6 +276,7 @@ bool route__takes_blocked(struct conn *c)
 {
     const struct request *rq = block_request(c);
     if (!route__is_proxied(c, rq)) return false;
+    if (keys_of(c->worker, rq).apart && across_is_on(c)) return across_takes_blocked(c);
     struct proxy_job *j = job_for(c, rq, keys_of(c->worker, rq));
     j->flags &= ~(uint32_t)JOB_PIPELINED;
     if (block_let_go(c, BYTES_LIT("")) && !(c->flags & CONN_CLOSING))

@@ -1,6 +1,6 @@
-/* node/proxy/suggest.c: suggests tag rules that would have avoided CROSSSLOT errors. Workers note
- * the requests that they refuse because their keys are on several nodes. If all those keys have the
- * same prefix, up to a colon, a rule for that prefix keeps them together. */
+/* node/proxy/suggest.c: suggests tag rules that would keep requests on one node. Workers note the
+ * requests whose keys are on several nodes. If all those keys have the same prefix, up to a colon, a
+ * rule for that prefix keeps them together. */
 #include "node/proxy/proxy_priv.h"
 #include "shard/base/scope.h"
 
@@ -10,11 +10,11 @@
 static struct {
     pthread_mutex_t lock;
     struct family {
-        /* The common prefix of the refused keys, up to the first colon. */
+        /* The common prefix of the keys, up to the first colon. */
         char name[NAME_BYTES_MAX];
         size_t len;
         bool differs_next; /* The keys of some request differed before their second colon. */
-        uint64_t refused;
+        uint64_t requests;
     } at[FAMILIES_MAX];
 } families = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
@@ -49,13 +49,13 @@ void suggest__note(const struct kinship *k)
     (void)pthread_mutex_lock(&families.lock);
     struct family *f = families.at, *rarest = f;
     for (; f < families.at + FAMILIES_MAX && !bytes_equal(bytes_view(f->name, f->len), name); f++)
-        if (f->refused < rarest->refused) rarest = f;
+        if (f->requests < rarest->requests) rarest = f;
     if (f == families.at + FAMILIES_MAX) {
         *(f = rarest) = (struct family){.len = len};
         memcpy(f->name, name.data, len);
     }
     f->differs_next |= memchr(k->common + len, ':', k->len - len) == NULL;
-    f->refused++;
+    f->requests++;
     (void)pthread_mutex_unlock(&families.lock);
 }
 
@@ -69,10 +69,10 @@ void suggest__reply(struct reply *r)
         struct bytes rule = bytes_view(text, f->len + (f->differs_next ? 0 : 2));
         memcpy(text, f->name, f->len);
         memcpy(text + f->len, "*:", 2);
-        if (f->refused == 0 || slot_is_ruled(rule)) continue;
+        if (f->requests == 0 || slot_is_ruled(rule)) continue;
         reply_array(r, 2);
         reply_bulk(r, rule);
-        reply_i64(r, (int64_t)f->refused);
+        reply_i64(r, (int64_t)f->requests);
         count++;
     }
     (void)pthread_mutex_unlock(&families.lock);

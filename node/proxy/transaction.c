@@ -20,6 +20,13 @@ static void add_word(struct fragment *f, const char *command)
 void transaction__unwatch(struct conn *c)
 {
     if (proxy__of(c) != NULL) proxy__of(c)->watch.keys = NOWHERE;
+    across_unwatch(c);
+}
+
+bool transaction__watches(const struct conn *c)
+{
+    return multi_watched(c) > 0 || across_watches(c) ||
+           (proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT);
 }
 
 /* Returns where c's watched keys are in the current slot map, judging only by their first slot. */
@@ -57,9 +64,15 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
     struct whereabouts keys = watched_by(c);
     bool is_first = proxy__of(c) == NULL || proxy__of(c)->watch.keys.slot == NO_SLOT;
     route__add_keys(c->worker, &keys, rq);
+    if (across_watches(c) || (keys.apart && across_is_on(c))) {
+        if (route__may_start(c, rq, false)) across_watch(c, rq, !transaction__watches(c));
+        return PROXY_TAKEN;
+    }
     if (keys.apart) return route__refuse(c, rq, CROSS_SLOT_ERROR);
-    if (is_first && route__is_local(c, keys, true)) return PROXY_LOCAL;
-    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    bool is_here = is_first && route__is_local(c, keys, true);
+    if (!is_here && !route__may_start(c, rq, false)) return PROXY_TAKEN;
+    across_note_watch(c, rq, !transaction__watches(c), is_here);
+    if (is_here) return PROXY_LOCAL;
     struct proxy_job *j = job__new(c, is_first ? JOB_UNWATCH : 0, note_watch);
     fragment__add_command(job__add_for(j, keys), rq->argv, rq->argc);
     job__submit(j);
@@ -75,7 +88,8 @@ struct survey { /* A summary of the queued commands. */
     struct session session; /* The session as the commands will leave it. */
     bool writes, indivisible;
     bool needs_data; /* A command without keys reads or writes data. */
-    bool covers_all_keys;
+    bool covers_all_keys, has_query;
+    bool may_roam;       /* A script may name keys of any node. */
     const char *refusal; /* Why the commands cannot be forwarded, or NULL. */
 };
 
@@ -104,6 +118,8 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
         route__add_keys(c->worker, &s->keys, rq);
     }
     s->commands++;
+    s->has_query |= ask_is_query(rq->spec);
+    s->may_roam |= across_wants_script(c, rq);
     s->indivisible |= own.several;
     s->job_flags |= peer__user_flags(rq->spec);
     s->writes |= route__writes(rq);
@@ -185,12 +201,32 @@ static void reply_changed(struct conn *c)
     conn_reply_end(c, &reply, start);
 }
 
-static void refuse_apart(struct conn *c, const struct request *rq)
+static void note_apart(struct conn *c, const struct request *rq)
 {
     struct kinship kinship = {.keys = 0};
     multi_each_of_exec(c, rq, suggest__add_keys, &kinship);
     suggest__note(&kinship);
+}
+
+static void refuse_apart(struct conn *c, const struct request *rq)
+{
+    note_apart(c, rq);
     dispatch__reply_error(c, CROSS_SLOT_ERROR);
+}
+
+static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
+                                      const struct survey *s)
+{
+    if (s->has_query) {
+        route__refuse(c, rq, "its keys are on several nodes, so it cannot hold searches");
+        transaction__unwatch(c);
+    } else if (route__may_start(c, rq, false)) {
+        if (!transaction__watches(c)) across_unwatch(c);
+        proxy__of(c)->wrote |= s->writes;
+        if (s->keys.apart) note_apart(c, rq);
+        across_start(c, rq);
+    }
+    return PROXY_TAKEN;
 }
 
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay)
@@ -204,6 +240,9 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     if (s.keys.slot == NO_SLOT && s.needs_data) s.keys = route__home(c->worker);
     bool aborted = multi__is_aborted(c);
     bool is_partial = s.covers_all_keys && !route__is_one_group(c->worker->map);
+    if (!aborted && !is_partial &&
+        (across_watches(c) || ((s.keys.apart || s.may_roam) && across_is_on(c))))
+        return exec_across(c, rq, &s);
     bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
     if (stays && !aborted && !watches_there && !has_lost_watch && !is_partial) return PROXY_LOCAL;
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;

@@ -165,7 +165,7 @@ void upstream__send(struct fragment *f)
         upstream__report(u, buf_bytes(&f->request));
         u->link->quick_unsent += (f->job->flags & JOB_PIPELINED) != 0;
     }
-    if (f->job->flags & JOB_BEGINS_TXN) p->txn.tag = u->tag;
+    if (f->job->flags & JOB_BEGINS_TXN) away__find(p, f->node)->tag = u->tag;
     f->state = FRAGMENT_SENT;
     f->replies_due = f->commands + f->asking;
     f->reply.len = 0;

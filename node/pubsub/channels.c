@@ -236,6 +236,12 @@ bool channel_run_in_script(struct shard *s, const struct request *rq, struct rep
     return true;
 }
 
+uint64_t channel_count_in_script(const struct request *rq)
+{
+    enum channel_kind kind = rq->spec->run_conn == channel__publish ? CHANNEL_PLAIN : CHANNEL_SHARD;
+    return audience_of(kind, hash_bytes(rq->argv[1]), rq->argv[1]).subscribers;
+}
+
 /* ---- Hooks that the worker calls (node/part.h) */
 
 static bool open_part(struct worker *w)

@@ -19,5 +19,7 @@ uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, st
 cmd_run_conn channel_run_audience, channel_run_patterns;
 /* Runs PUBLISH or SPUBLISH for a script on that shard. Returns false for any other command. */
 bool channel_run_in_script(struct shard *s, const struct request *rq, struct reply *reply);
+/* Returns what that command would reply now, without publishing. */
+uint64_t channel_count_in_script(const struct request *rq);
 
 #endif

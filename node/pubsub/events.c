@@ -9,6 +9,7 @@
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "shard/base/scope.h"
+#include "shard/db/reserved.h"
 
 struct events_opts events_opts;
 
@@ -103,6 +104,7 @@ static void on_event(void *ctx, const struct exec_event *e)
     if (channels_total(CHANNEL_PLAIN) == 0 && channels_total(CHANNEL_PATTERN) == 0 &&
         !proxy_has_listeners())
         return;
+    if (key_is_reserved(e->key.db, e->key.name)) return;
     report(e, BYTES_LIT(""));
     struct bytes scope = scope_of(e->key.name);
     if (scope.len == 0) return;

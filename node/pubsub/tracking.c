@@ -14,6 +14,7 @@
 #include "node/pubsub/tracked.h"
 #include "node/push.h"
 #include "node/workspace/workspace.h"
+#include "shard/db/reserved.h"
 
 #define KEEP_BYTES (64u << 10)
 
@@ -120,6 +121,7 @@ static void on_change(void *ctx, const struct db_key *key)
         report_flushed(w);
         return;
     }
+    if (key_is_reserved(key->db, key->name)) return;
     uint64_t by = who_runs(worker_self()).id;
     tracked_changed(w, key->hash, key->name, by);
     if (unlikely(channels_total(CHANNEL_KEYS) > 0)) report_prefixes(sender_for(w), key->name, by);

@@ -29,6 +29,9 @@
     "ERR not in a cross-store transaction: send TXN BEGIN first, on this same connection"
 #define TOO_LONG                                                                                   \
     "ERR transaction too large: it has too many commands. Split it, or raise txn-max-bytes"
+#define IDLE_ERROR                                                                                 \
+    "EXECABORT the transaction was rolled back: it was idle for longer than txn-idle-timeout. "    \
+    "End it, and retry from TXN BEGIN"
 #define CONFLICT "-TXNCONFLICT"
 #define NOT_HERE                                                                                   \
     "TXNCONFLICT slot %u is moving, or has moved to another node. Nothing was committed: retry "   \
@@ -93,7 +96,7 @@ static void end(struct transaction *t)
     struct transactions *all = all_of(t->worker);
     if (timer_armed(&t->hold)) timer_cancel(t->worker->shard.reactor.timers, &t->hold);
     if (t->conn != NULL) {
-        if (t->is_away) proxy_abort_txn(t->conn);
+        proxy_abort_txn(t->conn);
         t->conn->flags &= ~(uint32_t)CONN_TXN;
         t->conn->part[CONN_PART(txn)] = NULL;
         t->conn = NULL;
@@ -225,7 +228,7 @@ static void publish(void *shard, const struct request *rq)
 
 /* Checks all the transaction's writes together against the workspace's quota, since each command
  * was checked only against committed data. Returns false after replying the refusal. */
-static bool fits_quota(const struct draft *d, struct reply *reply)
+bool txn_fits_quota(const struct draft *d, struct reply *reply)
 {
     int64_t keys, bytes;
     if (d->scope.len == 0 || d->written == 0 || !(d->flags & CMD_DENYOOM)) return true;
@@ -239,7 +242,7 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
     struct transaction *t = (struct transaction *)s;
     struct draft *d = &t->draft;
     uint64_t began = clock_ticks();
-    if (fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
+    if (txn_fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
         if (d->documents > 1) ask_note_commit();
         /* Publish from a shard that the transaction has written to, so that the messages wait for
          * its WAL as the reply does. */
@@ -334,26 +337,35 @@ static bool each_key(struct step *s, bool (*each)(void *ctx, const struct db_key
     return draft_each_key(&((struct transaction *)s)->draft, each, ctx);
 }
 
+/* Returns true if the transaction can no longer commit, and then writes the reason to `error`. */
+static bool is_doomed(struct transaction *t, char error[static TXN_ERROR_BYTES])
+{
+    const char *text = NULL;
+    if (t->refused > 0 && t->outcome != CONFLICTED) {
+        (void)snprintf(error, TXN_ERROR_BYTES,
+                       "EXECABORT TXN.COMMIT discarded because of previous errors: %u "
+                       "operation(s) rejected inside the transaction (first: %s) -- rolled "
+                       "back and NOT committed. Correct that command, and retry from TXN BEGIN",
+                       t->refused, t->first_refused);
+        return true;
+    }
+    if (t->refused > 0)
+        text = (const char *)t->conflict.data;
+    else if (t->outcome == TIMED_OUT)
+        text = IDLE_ERROR;
+    else if (txn_rights_recheck(&t->writes, t->conn) != NULL)
+        text = "NOPERM the user has lost the right to a write of this transaction, which was "
+               "rolled back. ACL LOG names it";
+    if (text != NULL) (void)snprintf(error, TXN_ERROR_BYTES, "%s", text);
+    return text != NULL;
+}
+
 static void commit(struct transaction *t, const struct request *rq)
 {
     struct draft *d = &t->draft;
-    char error[512];
-    if (t->refused > 0) {
-        if (t->outcome == CONFLICTED)
-            (void)snprintf(error, sizeof error, "%s", (const char *)t->conflict.data);
-        else
-            (void)snprintf(error, sizeof error,
-                           "EXECABORT TXN.COMMIT discarded because of previous errors: %u "
-                           "operation(s) rejected inside the transaction (first: %s) -- rolled "
-                           "back and NOT committed. Correct that command, and retry from TXN BEGIN",
-                           t->refused, t->first_refused);
+    char error[TXN_ERROR_BYTES];
+    if (is_doomed(t, error)) {
         refuse(t->conn, rq, error);
-        return;
-    }
-    if (txn_rights_recheck(&t->writes, t->conn) != NULL) {
-        refuse(t->conn, rq,
-               "NOPERM the user has lost the right to a write of this transaction, which was "
-               "rolled back. ACL LOG names it");
         return;
     }
     if (waits_for_searches(t)) return;
@@ -464,9 +476,7 @@ static enum admission txn_request(struct conn *c, struct request *rq)
     enum cmd_txn rule = rule_of(rq);
     note_use(t);
     if (t->outcome == TIMED_OUT && (rule != IN_TXN_PLAIN || txn_is_commit(rq->spec))) {
-        refuse(c, rq,
-               "EXECABORT the transaction was rolled back: it was idle for longer than "
-               "txn-idle-timeout. End it, and retry from TXN BEGIN");
+        refuse(c, rq, IDLE_ERROR);
     } else if (txn_is_commit(rq->spec)) {
         commit(t, rq);
     } else if (rule == IN_TXN_NESTED) {
@@ -525,6 +535,34 @@ void txn_send_away(struct conn *c, void (*each)(void *ctx, const struct request 
     txn_of(c)->is_away = true;
 }
 
+const struct draft *txn_draft(const struct conn *c)
+{
+    return txn_of(c) != NULL ? &txn_of(c)->draft : NULL;
+}
+
+bool txn_hand_over(struct conn *c, struct draft *out, char error[static TXN_ERROR_BYTES])
+{
+    struct transaction *t = txn_of(c);
+    bool may_commit = !is_doomed(t, error);
+    if (may_commit) {
+        *out = t->draft;
+        t->draft = txn_empty_draft(t->worker, scope_bytes(&out->scope));
+    }
+    t->is_away = true;
+    end(t);
+    return may_commit;
+}
+
+void txn_count_outcome(struct worker *w, struct bytes reply)
+{
+    bool is_conflict =
+        reply.len >= sizeof CONFLICT && memcmp(reply.data, CONFLICT, sizeof CONFLICT - 1) == 0;
+    stat_bump(&all_of(w)->ended[reply.data[0] != '-' ? COMMITTED
+                                : is_conflict        ? CONFLICTED
+                                                     : ABORTED],
+              1);
+}
+
 static bool is_of_own_group(void *worker, const struct db_key *key)
 {
     const struct worker *w = worker;
@@ -546,8 +584,9 @@ void txn_reply_not_here(const struct conn *c, uint16_t slot, struct reply *reply
     struct transaction *t = txn_of(c);
     if (!txn_is_empty(c) && !is_of_own_group(c->worker, &(struct db_key){.slot = slot}) &&
         draft_each_key(&t->draft, is_of_own_group, c->worker)) {
-        reply_error(reply, "CROSSSLOT the keys of a transaction must be on one node, and these are "
-                           "not: give them one hash tag or a tag rule");
+        reply_error(reply, "CROSSSLOT outside proxy mode the keys of a transaction must be on one "
+                           "node, and these are "
+                           "not: send CLIENT CAPA proxy, or give them one hash tag");
         return;
     }
     note_not_here(t, slot);
@@ -572,6 +611,12 @@ void txn_fence(struct conn *c)
 
 /* ---- BEGIN and ABORT */
 
+struct draft txn_empty_draft(const struct worker *w, struct bytes scope)
+{
+    return (struct draft){
+        .shard = all_of(w)->shard, .queues = &all_of(w)->queues, .scope = scope_copy(scope)};
+}
+
 static void run_begin(struct call *call)
 {
     struct conn *c = call_conn(call);
@@ -586,9 +631,7 @@ static void run_begin(struct call *call)
             "ERR already in a cross-store transaction: end it with TXN COMMIT or TXN ABORT");
     } else {
         struct transaction *t = mem_alloc(MEM_CONN, sizeof *t);
-        *t = (struct transaction){.draft.shard = all_of(c->worker)->shard,
-                                  .draft.queues = &all_of(c->worker)->queues,
-                                  .draft.scope = scope_copy(workspace_scope(c)),
+        *t = (struct transaction){.draft = txn_empty_draft(c->worker, workspace_scope(c)),
                                   .worker = c->worker,
                                   .conn = c,
                                   .writes.tag = MEM_CONN,

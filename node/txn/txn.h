@@ -3,6 +3,7 @@
 #ifndef MOON_NODE_TXN_TXN_H
 #define MOON_NODE_TXN_TXN_H
 
+#include "engines/txn/draft.h"
 #include "node/worker.h"
 
 bool txn_is_commit(const struct cmd_spec *spec);
@@ -19,5 +20,17 @@ void txn_reply_not_here(const struct conn *c, uint16_t slot, struct reply *reply
  * (node/cluster/fence.h). */
 void txn_fence(struct conn *c);
 void txn_abort(struct conn *c); /* Aborts c's TXN. Does nothing outside a transaction. */
+
+/* ---- For the parts of transactions across nodes. */
+#define TXN_ERROR_BYTES 512u
+const struct draft *txn_draft(const struct conn *c); /* Returns NULL outside a transaction. */
+/* Ends c's TXN and moves its draft to *out, for a commit that another module runs and counts. If
+ * the transaction can no longer commit, it returns false with the reason in `error`. */
+MUST_CHECK bool txn_hand_over(struct conn *c, struct draft *out,
+                              char error[static TXN_ERROR_BYTES]);
+void txn_count_outcome(struct worker *w, struct bytes reply);
+struct draft txn_empty_draft(const struct worker *w, struct bytes scope);
+/* Checks the whole draft against its workspace's quota. Returns false after an error reply. */
+bool txn_fits_quota(const struct draft *d, struct reply *reply);
 
 #endif

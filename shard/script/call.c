@@ -242,6 +242,13 @@ static const char *reject(struct shard *s, const struct request *rq, const char 
     return why;
 }
 
+static const char *run_across(struct script *s, const struct request *rq, struct reply *reply)
+{
+    if (!script__host()->call_across(s->shard, rq, reply)) return run_here(s, rq, reply);
+    s->run->again = !script__host()->goes_on_across(s->shard);
+    return NULL;
+}
+
 static const char *confine(struct script *s, struct request *rq)
 {
     return s->run->scope.len == 0 ? NULL : script__host()->confine(s->shard, s->run->scope, rq);
@@ -268,6 +275,7 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
     if (why != NULL) return why;
     struct reply reply = {.out = &s->inner, .proto = r->proto};
     const char *error = confine(s, &rq);
+    if (error == NULL && script__is_across(sh)) return run_across(s, &rq, &reply);
     if (error == NULL) error = script__host()->refuse(&rq, r->wrote);
     if (error != NULL) {
         reply_error(&reply, error);

@@ -53,6 +53,7 @@ static bool may_go_on(const struct script *s, struct run *r)
 {
     uint64_t took_ns = now_ns() - r->start_ns;
     if (s->loading != NULL) return took_ns < r->limit_ns;
+    if (script__is_across(s->shard)) return script__host()->goes_on_across(s->shard);
     /* End a workspace's script at its limit, because a tenant must not make the node answer
      * BUSY. */
     if (took_ns >= r->limit_ns && r->scope.len > 0) return false;
@@ -307,7 +308,7 @@ static bool may_run(struct shard *s, uint32_t flags, bool read_only, struct repl
     const char *error = NULL;
     if ((flags & SCRIPT_NO_CLUSTER) && host->in_cluster != NULL && host->in_cluster())
         error = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
-    else if (host->refuse_script != NULL)
+    else if (host->refuse_script != NULL && !script__is_across(s))
         error = host->refuse_script(!(flags & SCRIPT_NO_WRITES), !(flags & SCRIPT_ALLOW_STALE));
     if (error != NULL) {
         reply_error(reply, error);
@@ -469,6 +470,18 @@ void script_learn(struct shard *shard, struct bytes text, struct bytes scope)
     if (s != NULL)
         (void)script__function_of_text(s, text, holder_of(scope, false),
                                        &(struct reply){.muted = true});
+}
+
+bool script_keeps_to_keys(struct shard *shard, const struct request *rq, struct bytes scope)
+{
+    if ((rq->spec->traits & TRAIT_CALLS_FUNCTION) || script_is_by_hash(rq->spec))
+        return flags_of(rq) & SCRIPT_CONFINED;
+    struct script *s = script__state(shard);
+    const struct function *f =
+        s == NULL ? NULL
+                  : script__function_of_text(s, rq->argv[1], holder_of(scope, false),
+                                             &(struct reply){.muted = true});
+    return f == NULL || (f->source->flags & SCRIPT_CONFINED);
 }
 
 bool script_text_of(struct bytes sha, struct buf *out)

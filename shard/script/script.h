@@ -64,6 +64,11 @@ struct script_host {
     /* Returns true if the node is stopping, so that the script must end. A script that has written
      * cannot end early, and then this call may never return. A NULL hook means false. */
     bool (*stops)(bool wrote);
+    /* A script across nodes runs on a shard without a keyspace, and these two serve it. The first
+     * runs a command that it calls, or returns false if that needs no other node. The second returns
+     * false if the script must end at once. */
+    bool (*call_across)(struct shard *s, const struct request *rq, struct reply *reply);
+    bool (*goes_on_across)(struct shard *s);
     const char *version; /* the value of redis.REDIS_VERSION */
 };
 /* Calls `each` with the source of every function library. Libraries belong to no key, so a snapshot
@@ -85,6 +90,8 @@ void script_close(struct shard *s);
 bool script_says_no_writes(const struct request *rq);
 /* Returns true if the script has flags, and no-writes is not among them. */
 bool script_says_writes(const struct request *rq);
+/* Returns true if the script's text proves that it uses only its declared keys, or does not compile. */
+bool script_keeps_to_keys(struct shard *s, const struct request *rq, struct bytes scope);
 /* Does what FUNCTION FLUSH does. No shard may be running a script. */
 void script_forget_libraries(void);
 /* Adds an EVAL's script to the cache without running it. Source that does not compile is

@@ -166,6 +166,10 @@ struct run {
 /* Returns this shard's Lua state, which is created on first use and after SCRIPT FLUSH. Returns
  * NULL if memory runs out. */
 struct script *script__state(struct shard *s);
+static inline bool script__is_across(const struct shard *s)
+{
+    return unlikely(s->ks == NULL);
+}
 static inline struct script *script__of(lua_State *l)
 {
     struct script *s;

@@ -266,7 +266,7 @@ const struct function *script__function_of_text(struct script *s, struct bytes t
         if (!read_shebang(text, &like, reply)) return NULL;
         struct bytes code = bytes_view(text.data + like.skip, text.len - like.skip);
         if (!compile(s, code, &ref, reply)) return NULL;
-        if (s->shard->count > 1 && script__is_confined(code)) like.flags |= SCRIPT_CONFINED;
+        if (script__is_confined(code)) like.flags |= SCRIPT_CONFINED;
         sha1_text(text, like.sha);
     } else {
         like.flags = f->source->flags;

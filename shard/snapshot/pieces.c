@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "shard/base/budget.h"
+#include "shard/db/reserved.h"
 #include "shard/rdb/form.h"
 
 #define PIECE_BYTES (256u << 10)
@@ -81,6 +82,7 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     struct snap_key k; /* This is not zeroed, because its iterators are large. */
     struct buf large;
     stat_bump(&p->keys, 1);
+    if (key_is_reserved(db, record_key(r))) return;
     if (record_expired(r, p->now_ms) || (p->out->wants != NULL && !p->out->wants(db, r))) return;
     if (unlikely(record_is_full(r)) && value_walk_fits(r) && rdb_form_of(r) == NULL) {
         struct snap_held *h = snap_hold(&p->walk, r);

@@ -24,7 +24,7 @@ class OneAddress(Served):
 
     def restart(self):
         assert self.cluster.stop() == 0
-        self.cluster.start(args=["--cluster-proxy-port", self.port, "--cluster-proxy-split-multi", "yes"])
+        self.cluster.start(args=["--cluster-proxy-port", self.port])
         self.all.settle()
         self.all.wait_ok()
 
@@ -38,8 +38,8 @@ class OwnPort(Served):
 def test_queue(certs, language, program, word):
     argv, folder = command(language, program)
     with start_cluster(primaries=3, shards=2, appendonly="yes") as cluster:
-        OneAddress(cluster, certs).passes(argv, word=word, cwd=folder, env={**os.environ, "KEY_PREFIX": "{a}"})
-        assert any("cmdstat_exec" in node.text("INFO", "commandstats") for node in cluster.nodes[1:])
+        OneAddress(cluster, certs).passes(argv, word=word, cwd=folder)
+        assert "txn_across_commits:0" not in cluster.nodes[0].text("INFO", "txn")
 
 
 class Program:

@@ -132,9 +132,8 @@ def test_a_transaction_runs_where_its_keys_are(plain):
     assert plain.txn.run(lambda tx: tx.ping() and tx.incr("{a}n")) == 2  # The transaction's first command has no key.
     with plain.txn.begin(key="{c}") as tx:
         assert tx.ping() and tx.incr("{c}n") == 2
-    with pytest.raises(redis.ResponseError, match="one hash tag"):
-        plain.txn.run(lambda tx: tx.incr("{a}n") and tx.incr("{b}n"))
-    assert plain.mget("{a}n", "{b}n") == ["2", "1"]
+    plain.txn.run(lambda tx: tx.incr("{a}n") and tx.incr("{b}n"))
+    assert plain.mget("{a}n", "{b}n") == ["3", "2"]
 
 
 @pytest.mark.parametrize("spread", [False, True])

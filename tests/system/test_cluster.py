@@ -363,7 +363,7 @@ def test_transactions(pair):
 
 def test_help_is_redis_with_more_commands(pair):
     theirs, ours = [server.client().call("CLUSTER", "HELP") for server in pair]
-    for added in (b"MYSHARDID", b"FLUSHSLOT", b"DEFINITIONS", b"ROTATESECRET", b"TAGRULES", b"UPGRADE", b"GROUP", b"MIGRATESLOTS", b"GETSLOTMIGRATIONS", b"CANCELSLOTMIGRATIONS", b"MIGRATION"):
+    for added in (b"MYSHARDID", b"FLUSHSLOT", b"DEFINITIONS", b"ROTATESECRET", b"TAGRULES", b"TRANSACTIONS", b"UPGRADE", b"GROUP", b"MIGRATESLOTS", b"GETSLOTMIGRATIONS", b"CANCELSLOTMIGRATIONS", b"MIGRATION"):
         at = [line.split()[0] for line in ours].index(added)
         del ours[at:at + 2]
     assert ours == theirs

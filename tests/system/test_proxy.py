@@ -128,8 +128,9 @@ def test_scripts_and_functions_are_loaded_everywhere(nodes):
 
 def test_what_cannot_be_right_is_refused(nodes):
     client = connect(nodes[0])
-    for commands, error in [([("MSETNX", NEAR, 1, FAR, 1)], b"CROSSSLOT"), ([("BLPOP", NEAR, FAR, 0)], b"CROSSSLOT"),
-                            ([("MULTI",), ("INCR", NEAR), ("INCR", FAR), ("EXEC",)], b"CROSSSLOT"),
+    for commands, error in [([("COPY", NEAR, FAR, "DB", 1)], b"across nodes"),
+                            ([("MULTI",), ("INCR", NEAR), ("MOVE", FAR, 1), ("EXEC",)], b"across nodes"),
+                            ([("MULTI",), ("INCR", NEAR), ("INCR", FAR), ("FT.SEARCH", "ix", "*"), ("EXEC",)], b"cannot hold searches"),
                             ([("MULTI",), ("INCR", FAR), ("CLIENT", "ID"), ("EXEC",)], b"another node"),
                             ([("MULTI",), ("FLUSHALL",), ("EXEC",)], b"EXECABORT"),
                             ([("@RESUME",)], b"unknown command"),

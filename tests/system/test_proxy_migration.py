@@ -102,12 +102,14 @@ def test_proxy_ports_beside_the_cluster_port(tmp_path):
         cluster.wait_ok()
         both = [("MULTI",), ("PING",), ("INCR", "a"), ("RPUSH", "b", "x"), ("INCR", "b"), ("INCR", "a"), ("EXEC",)]
         with Client(port) as plain:
+            front.call("CONFIG", "SET", "cluster-allow-cross-slot", "no")
             assert plain.pipeline_raw(both)[-1].startswith(b"-CROSSSLOT")
             front.call("CONFIG", "SET", "cluster-proxy-split-multi", "yes")
             assert plain.pipeline_raw([("WATCH", "a"), *both])[-1].startswith(b"-CROSSSLOT")
             assert [line[:5] for line in plain.pipeline_raw(both)[-1].splitlines()] == [b"*5", b"+PONG", b":1", b":1", b"-WRON", b":2"]
             assert front.error("GET", "a").startswith("MOVED") and (front.call("DBSIZE"), plain.call("DBSIZE")) == (0, 2)
             long_line = ("EVAL", "return {ok = string.rep('x', 200000)}", 1, "b")
+            front.call("CONFIG", "SET", "cluster-allow-cross-slot", "yes")
             assert plain.pipeline_raw([("MULTI",), long_line, ("EXISTS", "a"), ("EXEC",)])[-1].endswith(b"\r\n:1\r\n")
         with certs.context(pair).wrap_socket(socket.create_connection(("127.0.0.1", tls_port), timeout=60)) as secure:
             secure.sendall(b"GET a\r\n")
@@ -128,7 +130,7 @@ def cluster_scan(node):
 
 
 def test_three_nodes_grow_to_five_and_back_although_moonctl_is_killed():
-    with start_cluster(primaries=3, shards=2, args=["--cluster-mode", "proxy", "--cluster-proxy-split-multi", "yes"]) as cluster:
+    with start_cluster(primaries=3, shards=2, args=["--cluster-mode", "proxy"]) as cluster:
         cluster.wait_ok()
         front, keys, rounds = cluster.nodes[0], sorted(f"k{i}" for i in range(100 if FULL else 20)), itertools.count(1)
         front.call("FT.CREATE", "ix", "SCHEMA", "n", "NUMERIC")

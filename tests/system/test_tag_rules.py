@@ -32,7 +32,7 @@ def test_a_rule_from_its_suggestion_to_its_removal(tmp_path):
         cluster.wait_ok()
         client, waiter = plain(first), plain(second)
         client.pipeline([*(("SET", key, 1) for key in KEYS), ("SET", "bull:{own}:1", 1)])
-        assert client.call_raw("SINTER", *KEYS).startswith(b"-CROSSSLOT") and f"tag-rules add '{RULE}'" in ctl("doctor", "-o", "json", "-p", second.port)[1]
+        assert client.call("BITOP", "OR", *KEYS) == 1 and f"tag-rules add '{RULE}'" in ctl("doctor", "-o", "json", "-p", second.port)[1]
         assert "would change its slot" in replica.error("CLUSTER", "TAGRULES", "ADD", RULE)
         for bad in ("*:", "a*", "a b", "{a}", "a**b", "", "a" * 65):
             assert "A tag rule is" in first.error("CLUSTER", "TAGRULES", "ADD", bad)

@@ -589,7 +589,7 @@ def test_slots_that_move_or_are_elsewhere():
         c = source.client()
         run(c, BEGIN, "SET {06S} 1", "SET b 1", COMMIT, BEGIN)  # The keys are in the slots 0 and 3300.
         run(c, "SET a 1")
-        fails(c, "SET b 3", "CROSSSLOT")
+        fails(c, "MSET a 3 b 3", "CROSSSLOT")
         fails(c, "FT.SEARCH i *", "READCOMMITTED")
         run(c, ABORT, BEGIN, "SET {06S}new 1", "SET b 2")
         source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)

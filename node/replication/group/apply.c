@@ -15,6 +15,7 @@
 #include "node/replication/group/replica.h"
 #include "shard/base/log.h"
 #include "shard/db/cold.h"
+#include "shard/db/reserved.h"
 #include "shard/exec/engines.h"
 
 #define SLICE_NS 500000u /* Time limit for applying in one event-loop iteration. */
@@ -177,7 +178,9 @@ static void apply_record(struct shard *s, uint32_t flow, const struct journal_re
         u.log = (uint16_t)s->index;
         u.logs = (uint16_t)s->count;
     }
-    if (likely(rest.len == 0 && u.db < s->databases))
+    if (likely(rest.len == 0 && u.db < s->databases) ||
+        (rest.len == 0 && u.db == RESERVED_DB &&
+         (u.engine != 0 || (u.argc > 0 && key_is_reserved(u.db, u.args[0])))))
         run_record(s, &u);
     else if (rest.len == 0)
         damage("a database that this node lacks; raise `databases`", &(struct buf){.len = 0});

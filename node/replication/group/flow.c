@@ -18,6 +18,7 @@
 
 struct flow_node flows = {.lock = PTHREAD_MUTEX_INITIALIZER};
 bool flow_alone[SHARDS_MAX];
+void (*flow_on_role)(bool is_primary);
 
 static struct group_orders next_orders; /* Guarded by flows.lock. */
 /* Initially true, because the first pause of the workers recovers the replication position. */
@@ -210,6 +211,7 @@ static void take_orders(struct worker *w)
     if (!primary || before.role != GROUP_PRIMARY) office = primary ? o->serial : 0;
     role_set_replica(!primary && !topo_id_is_none(o->primary.node) &&
                      !topo_id_equal(o->primary.node, o->me.node));
+    if (flow_on_role != NULL) flow_on_role(primary);
     flow__hold_keys(!primary || o->service != GROUP_SERVE || o->too_few);
     flow__clients_paused(flows.leads && !led, !same_term(&before, o) || o->service == GROUP_REFUSE);
 }

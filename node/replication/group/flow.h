@@ -99,6 +99,9 @@ uint64_t flow_own_position(const struct worker *w, uint64_t *offset_out);
 struct flow_changes;
 extern void (*flow_on_fork)(const struct flow_changes *at);
 
+/* If set, it is called in a pause whenever this node has taken new orders. */
+extern void (*flow_on_role)(bool is_primary);
+
 /* Resets the connection's replication options, for RESET. */
 void flow_reset_client(struct conn *c);
 

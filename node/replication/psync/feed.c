@@ -6,6 +6,7 @@
 #include "node/replication/part.h"
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/translate.h"
+#include "shard/db/reserved.h"
 #include "shard/exec/tap.h"
 #include "shard/rdb/form.h"
 
@@ -102,7 +103,8 @@ static void on_record(struct shard_tap *t, const struct journal_head *head, bool
 {
     assert_slow(dispatch_feed != NULL && worker_is_held(node.workers[t - taps]));
     (void)joined;
-    if (is_muted() || is_restored(head, args)) return;
+    if (is_muted() || is_restored(head, args) || (argc > 0 && key_is_reserved(head->db, args[0])))
+        return;
     struct effect e = {&node.workers[t - taps]->shard, head, args, argc, mine.in_engine};
     if (!translate_effect(collect(head->db), &e)) give_up_replicas();
 }

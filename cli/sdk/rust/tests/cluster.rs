@@ -68,7 +68,7 @@ async fn transactions(client: &mut MoonClient) -> Result<()> {
     assert_eq!(client.txn().run(keyless_first).await?, 2);
     assert_eq!(client.txn().key("{a}").attempts(1).run(keyless_first).await?, 3);
     let two_nodes = client.txn().run(|mut tx| async move { tx.incr("{a}n", 1).await.and(tx.incr("{b}n", 1).await) }).await;
-    assert!(two_nodes.unwrap_err().to_string().contains("one hash tag"));
+    assert_eq!(two_nodes?, 2);
     for spread in [false, true] {
         let id = client.workspace().create("acme", WorkspaceOptions { spread, ..Default::default() }).await?;
         let tenant = client.in_workspace(&id, None).await?;

@@ -1,0 +1,45 @@
+/* node/across.h: what other modules need for transactions across nodes. node/across implements it,
+ * and its README.md has the overview. The functions run on the client's worker unless they say
+ * otherwise. */
+#ifndef MOON_NODE_ACROSS_H
+#define MOON_NODE_ACROSS_H
+
+#include "node/worker.h"
+
+/* ---- For the proxy */
+
+/* Returns true if c's requests may use the keys of several groups. */
+bool across_is_on(const struct conn *c);
+/* Returns true for a script that may name any key while it runs, and so cannot run in place. */
+bool across_wants_script(struct conn *c, const struct request *rq);
+/* Runs the request, which may be an EXEC, as a transaction across nodes, and answers it later. */
+void across_start(struct conn *c, const struct request *rq);
+/* The same for the request in which c is blocked, after a slot of its keys has left. Returns false if
+ * memory runs out. */
+bool across_takes_blocked(struct conn *c);
+/* Commits c's TXN, which has shares on several nodes, and answers rq later. */
+void across_commit_txn(struct conn *c, const struct request *rq);
+/* Remembers the keys of a WATCH. `is_first` forgets the earlier ones, and `is_here` says that c
+ * itself watches them. */
+void across_note_watch(struct conn *c, const struct request *rq, bool is_first, bool is_here);
+/* Sends a WATCH to the primaries of its keys. From then on across_watches() is true. */
+void across_watch(struct conn *c, const struct request *rq, bool is_first);
+bool across_watches(const struct conn *c);
+void across_unwatch(struct conn *c);
+/* The proxy calls this function when a fragment of a job that has an `owner` is done. */
+struct proxy_job;
+void across_heard(struct proxy_job *j);
+/* Takes a peer's request if it is one of the commands of node/across, and otherwise does nothing. */
+admit_step across_peer_command;
+
+/* ---- Any thread may call the next two functions. */
+
+/* Returns true while a transaction keeps the slot from changing its owner. */
+bool across_holds_slot(uint16_t slot);
+/* Returns true if no part on this node waits for its transaction's outcome. */
+bool across_is_settled(void);
+
+/* Claims the keys of the stored parts. Worker 0 calls it once the data is loaded. */
+void across_loaded(struct worker *w);
+
+#endif

@@ -1,0 +1,253 @@
+/* node/across/across_priv.h: declarations shared by the files of this folder. */
+#ifndef MOON_NODE_ACROSS_ACROSS_PRIV_H
+#define MOON_NODE_ACROSS_ACROSS_PRIV_H
+
+#include "cluster/commit/commit.h"
+#include "engines/txn/draft.h"
+#include "node/across.h"
+#include "node/dispatch/dispatch.h"
+#include "node/dispatch/forward.h"
+#include "node/proxy/proxy_priv.h"
+
+/* ---- The messages (wire.c). */
+
+enum head_flag {
+    HEAD_FIRST = 1 << 0,     /* These are the part's first items, which may create it. */
+    HEAD_MAY_WAIT = 1 << 1,  /* The items wait for claimed keys instead of being refused. */
+    HEAD_PEEKS = 1 << 2,     /* The part only reads, and claims nothing. */
+    HEAD_ALONE = 1 << 3,     /* The transaction has no other part. */
+    HEAD_MAY_BLOCK = 1 << 4, /* The items read offloaded values at once, instead of STATUS_COLD. */
+};
+struct head { /* The first argument of @PART. The second has the items or the peers. */
+    struct commit_id id;
+    uint16_t slot;
+    uint8_t verb; /* An enum commit_verb. COMMIT_NOTHING means that items follow. */
+    uint8_t flags;
+    uint32_t unused;
+};
+enum item_kind {
+    ITEM_CLAIM, /* Claims the keys that are its arguments. */
+    ITEM_CALL,  /* Runs a command on the draft. It has one result, the reply. */
+    ITEM_FETCH, /* Has two results: a key's DUMP and its PEXPIRETIME. */
+    /* Lends the draft a key of another group, a guest: its name, and its dump and expiry if any. */
+    ITEM_GUEST,
+    ITEM_RETURN,  /* Like ITEM_FETCH for a guest. Both results are empty if it is unchanged. */
+    ITEM_DISMISS, /* Drops the guests and the effects on them. */
+    ITEM_WATCH,   /* Checks the watched keys. Its argument is a struct watch_proof. */
+    /* Makes a TXN's draft the part's. Its argument is empty for the peer's own TXN, and otherwise
+     * the struct for_conn of a client on the same worker. Its result has the TXN's messages. */
+    ITEM_ADOPT,
+    ITEM_KINDS
+};
+struct item {
+    uint8_t kind, db, proto;
+    uint32_t argc;
+    const struct bytes *argv;
+};
+struct watch_proof {
+    struct watch_ticket ticket; /* The watch of a client on the same node, if `keys` is 0. */
+    uint64_t keys;              /* How many keys the peer itself must be watching. */
+};
+/* The reply is one string: a status, a byte that is 1 if the part writes, and then chunks. */
+enum status {
+    STATUS_LOST = COMMIT_LOST,
+    STATUS_YES = COMMIT_YES,     /* The chunks are the results. */
+    STATUS_NO = COMMIT_NO,       /* Another attempt may succeed. */
+    STATUS_LATER = COMMIT_LATER, /* The node does not serve those keys now. */
+    STATUS_BUSY,                 /* A key is claimed. */
+    STATUS_FINAL,                /* No attempt will succeed. The one chunk is the client's reply. */
+    STATUS_COLD, /* Nothing has run, because values are being loaded. Send the items again. */
+};
+
+void wire__add_chunk(struct buf *out, struct bytes chunk);
+/* These two take from the start of *in. They return false at its end, or if it is malformed. */
+MUST_CHECK bool wire__take_chunk(struct bytes *in, struct bytes *out);
+MUST_CHECK bool wire__take_item(struct bytes *in, struct arena *arena, struct item *out);
+void wire__add_item(struct buf *out, const struct item *item);
+/* Returns the command of an ITEM_CALL, or NULL. */
+const struct cmd_spec *wire__command(const struct bytes *argv, uint32_t argc);
+
+/* ---- This node's parts (store.c). Their table belongs to the thread that holds shard 0. */
+
+struct part {
+    struct commit_part commit;
+    struct draft draft;
+    struct key_locks own; /* The hashes that the part has claimed. */
+    uint64_t shards;      /* The shards of its record, claims and draft. */
+    uint64_t since_ms;
+    bool peeks;
+    bool is_rebuilt;    /* Its writes are in its record, and not in the draft. */
+    bool is_in_doubt;   /* Requests for its keys are refused instead of waiting. */
+    struct buf doubted; /* The claims that are marked as in doubt. */
+};
+extern struct across_store {
+    struct commit_table table;
+    bool is_primary;
+    struct buf refusal; /* The error for which a part has just been found invalid, or empty. */
+} store;
+
+struct part *store__open(struct worker *w, const struct head *h, struct bytes scope);
+/* Returns true if somebody other than p, which may be NULL, has locked the key. */
+bool store__is_locked(const struct part *p, const struct db_key *key);
+void store__claim(struct part *p, const struct db_key *key);
+/* Claims the keys that the draft has used without a claim. Returns false if one is locked. */
+bool store__claim_draft(struct part *p);
+/* Drops all parts, and on a primary rebuilds them from their records. All shards are held. */
+void store__reset(bool is_primary);
+void store__note_doubt(struct part *p);
+
+/* ---- Serving @PART (serve.c). */
+
+struct across_conn { /* The state of a connection. */
+    struct attempt *attempt;
+    struct buf watched; /* For a client: its watched keys (watch.c). */
+    bool watches_widely;
+    /* For a peer: the part that it last served, and that part's shards. */
+    struct commit_id id;
+    uint16_t slot;
+    uint64_t shards;
+    bool has_part;
+};
+struct across_conn *across__conn(struct conn *c);
+void serve__init(void);
+
+/* ---- Recovery (recover.c), on worker 0. */
+void recover__note_part(void); /* Starts the sweeps. The caller holds shard 0. */
+/* Reports that a part's coordinator is gone. Any worker may call it. */
+void recover__leave(struct commit_id id, uint16_t slot);
+void recover__close(void);
+
+/* ---- The coordinator (attempt.c). A request runs on a fiber, as a series of attempts. */
+
+struct member { /* One group of an attempt. */
+    uint16_t group, slot;
+    int32_t rank;
+    struct topo_id node;
+    bool has_part, writes;
+    struct buf items;   /* The items that are yet to be sent. */
+    struct buf targets; /* For each of their results, the struct buf * that takes it. */
+    struct buf reply;
+};
+struct queued_call {
+    struct request rq;
+    uint8_t proto;
+    const char *denied; /* The error of a command that the user may no longer run, or NULL. */
+};
+enum failure { FAILED_NOT, FAILED_RETRY, FAILED_FINAL };
+struct runner;
+struct scratch;
+struct attempt {
+    struct worker *worker;
+    struct conn *conn; /* NULL once the client has gone. */
+    struct runner *runner;
+    void (*run)(struct attempt *a);
+    struct attempt *next_ready;
+    bool is_ready, is_done;
+    struct proxy_job *job;       /* The job that the fiber waits for. */
+    struct member *const *asked; /* The members of that job's fragments. */
+    struct timer timer;
+    struct arena arena;
+    /* The request: one command, or the data commands of an EXEC. Each is a struct queued_call. */
+    struct buf calls;
+    uint32_t pend;
+    bool is_exec, is_blocking;
+    bool awaits_first;  /* The first answer of the job ends the waits of its other fragments. */
+    bool was_unblocked; /* CLIENT UNBLOCK has ended the wait. */
+    bool has_checked_watch;
+    struct draft *draft; /* For a TXN: its share on this node, until a part has adopted that. */
+    uint32_t job_flags;
+    struct work_memory memory; /* The copies of the request and the replies count as work. */
+    size_t request_bytes, result_bytes;
+    struct buf wanted; /* The names, as chunks, that the next attempt claims before it begins. */
+    uint64_t until_ms; /* When the request stops trying. */
+    struct buf reply;
+    /* The remaining fields belong to the current attempt. */
+    struct commit_id id;
+    struct slotmap *map;
+    struct buf members;  /* Each entry is a struct member *, in the order of their ranks. */
+    struct buf messages; /* What the scripts have published, as items. */
+    struct scratch *scratch;
+    bool peeks;
+    enum failure failure;
+    struct buf error;          /* With a failure: the reply if there is no further attempt. */
+    struct commit_round round; /* Only a recovery keeps its round here. */
+};
+#define ACROSS_OOM_ERROR "OOM out of memory: too many requests across nodes are under way"
+#define ACROSS_TOO_LARGE                                                                           \
+    "ERR transaction too large: one node's share is over txn-max-bytes. Split it, or raise that "  \
+    "setting"
+#define ACROSS_PATIENCE_MS 10000u /* A request is retried for this long. */
+
+extern struct across_stats {
+    _Atomic uint64_t commits, retries, waits, refusals, recoveries;
+} across_stats;
+extern _Atomic enum commit_verb across_held_verb; /* Set by DEBUG HOLD-COMMITS. */
+
+/* Returns NULL if memory runs out. `run` starts in the next loop iteration. */
+struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a));
+/* Counts the request and its results against the work budget. Returns false if they do not fit. */
+MUST_CHECK bool attempt__fits(struct attempt *a);
+/* Frees c's state. Its attempt, if it has one, runs to its end without it. */
+void attempt__forget(struct conn *c);
+uint64_t attempt__now_ms(const struct attempt *a);
+void attempt__sleep(struct attempt *a, uint32_t ms);
+/* Submits the job, and suspends the fiber until it is done or the client has gone. The reply of
+ * fragment i is then in asked[i]->reply. */
+void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const *asked);
+struct shard *attempt__script_shard(struct attempt *a);
+struct attempt *attempt__of_script(const struct shard *s);
+
+/* ---- The steps of an attempt (steps.c). After a failure they do nothing. */
+void steps__begin(struct attempt *a);
+void steps__fail(struct attempt *a, enum failure failure, const char *error);
+void steps__fail_with(struct attempt *a, enum failure failure, struct bytes wire);
+struct member *steps__member(struct attempt *a, uint16_t slot);
+/* Queues an item for the group of `slot`. steps__flush() appends its results to `first` and
+ * `second`, of which as many are set as it has results. */
+void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, struct buf *first,
+                  struct buf *second);
+bool steps__flush(struct attempt *a); /* Returns false if the attempt has failed. */
+/* Commits the attempt, or aborts it after a failure. Returns true if it is committed. */
+bool steps__commit(struct attempt *a);
+void steps__end(struct attempt *a);
+/* Drives a round to its end. of[i] is the group of the round's member i. */
+void steps__run_round(struct attempt *a, struct commit_round *r, struct member **of);
+
+/* ---- Running one command in an attempt (command.c). */
+void command__init(void);
+/* `out` has the command's reply after the next steps__flush(). */
+void command__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
+/* Finds the positions of the request's keys, in the attempt's arena, and returns their number. */
+uint32_t command__keys(struct attempt *a, const struct request *rq, uint32_t **at_out);
+/* Queues a command whose key is argv[1], in the database of `like`. */
+#define COMMAND_QUEUE(a, like, proto, out, ...)                                                    \
+    command__queue(a, like, proto, out, 1, (const struct bytes[]){__VA_ARGS__},                    \
+                   COUNT_OF(((const struct bytes[]){__VA_ARGS__})))
+void command__queue(struct attempt *a, const struct request *like, uint8_t proto, struct buf *out,
+                    uint32_t key, const struct bytes *argv, uint32_t argc);
+bool command__is_pop(const struct cmd_spec *spec);
+bool command__is_null(const struct buf *reply);
+struct bytes command__text(const struct buf *reply); /* Returns the content of a bulk string. */
+/* Returns an empty buffer. command__free_scratch() frees those made since a->scratch was `until`. */
+struct buf *command__scratch(struct attempt *a);
+void command__free_scratch(struct attempt *a, const struct scratch *until);
+
+/* ---- Scripts (script.c). */
+void scripts__init(void);
+void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
+void scripts__publish(struct attempt *a); /* Sends the messages of a committed attempt. */
+
+/* ---- WATCH (watch.c). */
+/* Queues the claims and checks of the watched keys. Returns false if the client watches none. */
+bool watched__queue(struct attempt *a);
+
+/* ---- Blocking commands (wake.c). */
+void wake__init(void);
+const struct cmd_spec *wake__find(struct bytes name); /* Finds a peer's command that waits. */
+/* For a read of streams: writes each stream's last ID to `ends`, and puts it in place of a "$". */
+void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends);
+/* Waits for at most `ms` until one of the request's keys may have something. Returns false if
+ * CLIENT UNBLOCK has ended the wait; an error of that is then in a->reply. */
+bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint32_t ms);
+
+#endif

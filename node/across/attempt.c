@@ -1,0 +1,294 @@
+/* node/across/attempt.c: the fibers on which requests and recoveries run, and the worker hooks that
+ * drive them. A fiber is resumed only in go_on(), on its worker's own thread, so its code reads as
+ * if it could wait for other nodes. */
+#include "engines/paced/fiber.h"
+#include "node/across/across_priv.h"
+#include "node/replication/group/flow.h"
+
+#define SPARE_RUNNERS_MAX 64u
+/* The most fibers of a node. Each takes two of the process's memory mappings. */
+#define RUNNERS_MAX 20000u
+
+struct runner {
+    struct runner *next;
+    struct fiber *fiber;
+    struct attempt *attempt;
+    struct script_shard *scripts;
+};
+struct script_shard { /* A shard without keys, which owns the Lua state of one fiber. */
+    struct shard shard;
+    struct runner *runner;
+};
+struct across_worker {
+    struct attempt *ready, **ready_tail;
+    struct runner *spare;
+    uint32_t spare_count;
+};
+
+struct across_stats across_stats;
+static _Atomic uint32_t runners;
+
+struct across_conn *across__conn(struct conn *c)
+{
+    struct across_conn *own = c->part[CONN_PART(across)];
+    if (own != NULL) return own;
+    own = c->part[CONN_PART(across)] = mem_zalloc(MEM_CONN, sizeof *own);
+    own->watched.tag = MEM_CONN;
+    return own;
+}
+
+uint64_t attempt__now_ms(const struct attempt *a)
+{
+    return clock_mono_ns(a->worker->shard.reactor.clock) / 1000000;
+}
+
+/* ---- Fibers */
+
+static void runner_main(void *runner)
+{
+    for (struct runner *r = runner;; fiber_suspend(r->fiber)) {
+        r->attempt->run(r->attempt);
+        r->attempt->is_done = true;
+    }
+}
+
+static struct runner *take_runner(struct across_worker *aw)
+{
+    struct runner *r = aw->spare;
+    if (r != NULL) {
+        aw->spare = r->next;
+        aw->spare_count--;
+        return r;
+    }
+    r = mem_zalloc(MEM_CONN, sizeof *r);
+    if (++runners <= RUNNERS_MAX && (r->fiber = fiber_new(runner_main, r)) != NULL) return r;
+    runners--;
+    mem_free(MEM_CONN, r, sizeof *r);
+    return NULL;
+}
+
+static void free_runner(struct runner *r)
+{
+    if (r->scripts != NULL) {
+        script_close(&r->scripts->shard);
+        arena_free(&r->scripts->shard.scratch);
+        mem_free_aligned(MEM_CONN, r->scripts, 64, sizeof *r->scripts);
+    }
+    fiber_free(r->fiber);
+    runners--;
+    mem_free(MEM_CONN, r, sizeof *r);
+}
+
+struct shard *attempt__script_shard(struct attempt *a)
+{
+    const struct shard *own = &a->worker->shard;
+    struct script_shard *s = a->runner->scripts;
+    if (s == NULL) {
+        s = a->runner->scripts = mem_alloc_aligned(MEM_CONN, 64, sizeof *s);
+        *s = (struct script_shard){.runner = a->runner,
+                                   .shard = {.shared = own->shared,
+                                             .index = own->index,
+                                             .count = own->count,
+                                             .databases = own->databases,
+                                             .engines = own->engines,
+                                             .cmd_stats = own->cmd_stats}};
+        arena_init(&s->shard.scratch);
+        rng_seed_random(&s->shard.rng);
+    }
+    s->shard.reactor.wall_us = own->reactor.wall_us;
+    s->shard.reactor.mono_ns = own->reactor.mono_ns;
+    return &s->shard;
+}
+
+struct attempt *attempt__of_script(const struct shard *s)
+{
+    return ((const struct script_shard *)(const void *)s)->runner->attempt;
+}
+
+/* ---- Starting, suspending and resuming */
+
+static void wake(struct attempt *a)
+{
+    struct across_worker *aw = part_state(a->worker, across);
+    if (a->is_ready) return;
+    a->is_ready = true;
+    a->next_ready = NULL;
+    *(aw->ready == NULL ? &aw->ready : aw->ready_tail) = a;
+    aw->ready_tail = &a->next_ready;
+}
+
+static void on_timer(struct timer *t)
+{
+    wake(container_of(t, struct attempt, timer));
+}
+
+struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
+{
+    struct runner *runner = take_runner(part_state(c->worker, across));
+    if (runner == NULL) return NULL;
+    struct attempt *a = runner->attempt = mem_alloc(MEM_CONN, sizeof *a);
+    const struct buf empty = {.tag = MEM_CONN};
+    *a = (struct attempt){
+        .worker = c->worker, .conn = c, .runner = runner, .run = run, .timer.fire = on_timer};
+    a->calls = a->wanted = a->reply = a->members = a->messages = a->error = empty;
+    arena_init(&a->arena);
+    a->memory.tenant = c->unread.tenant;
+    (void)proxy__client(c);
+    part_use(PART_across);
+    wake(across__conn(c)->attempt = a);
+    return a;
+}
+
+static void end(struct attempt *a)
+{
+    struct across_worker *aw = part_state(a->worker, across);
+    struct buf *bufs[] = {&a->calls, &a->wanted, &a->reply, &a->members, &a->messages, &a->error};
+    if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
+    if (aw->spare_count < SPARE_RUNNERS_MAX) {
+        a->runner->next = aw->spare;
+        aw->spare = a->runner;
+        aw->spare_count++;
+    } else {
+        free_runner(a->runner);
+    }
+    for (size_t i = 0; i < COUNT_OF(bufs); i++)
+        buf_free(bufs[i]);
+    arena_free(&a->arena);
+    work_memory_release(&a->memory);
+    mem_free(MEM_CONN, a, sizeof *a);
+}
+
+/* Each byte is copied about three times on its way. */
+bool attempt__fits(struct attempt *a)
+{
+    return work_memory_resize(&a->memory, 3 * (a->request_bytes + a->result_bytes));
+}
+
+void attempt__sleep(struct attempt *a, uint32_t ms)
+{
+    if (a->conn == NULL) return;
+    reactor_arm(&a->worker->shard.reactor, &a->timer, ms);
+    fiber_suspend(a->runner->fiber);
+}
+
+static void take_replies(struct proxy_job *j)
+{
+    struct attempt *a = j->owner;
+    if (a == NULL) return;
+    for (uint32_t i = 0; i < j->count; i++) {
+        struct buf taken = j->fragments[i].reply;
+        j->fragments[i].reply = a->asked[i]->reply;
+        a->asked[i]->reply = taken;
+    }
+    a->job = NULL;
+    wake(a);
+}
+
+void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const *asked)
+{
+    a->job = j;
+    a->asked = asked;
+    for (uint32_t i = 0; i < j->count; i++)
+        asked[i]->reply.len = 0;
+    j->owner = a;
+    j->deliver = take_replies;
+    job__submit(j);
+    if (j->done > 0) across_heard(j);
+    fiber_suspend(a->runner->fiber);
+}
+
+void across_heard(struct proxy_job *j)
+{
+    struct attempt *a = j->owner;
+    if (!a->awaits_first || j->client->unsent > 0) return;
+    a->awaits_first = false;
+    a->was_unblocked = j->flags & JOB_UNBLOCKED;
+    (void)upstreams__unblock(a->conn, BYTES_LIT(""));
+}
+
+/* ---- Hooks that the worker calls (node/part.h) */
+
+static void go_on(struct worker *w)
+{
+    struct across_worker *aw = part_state(w, across);
+    for (struct attempt *a; (a = aw->ready) != NULL;) {
+        aw->ready = a->next_ready;
+        a->is_ready = false;
+        worker_runs_for_nobody(w);
+        w->running = a->conn;
+        fiber_resume(a->runner->fiber);
+        w->running = NULL;
+        if (a->is_done) end(a);
+    }
+}
+
+static bool pending(const struct worker *w)
+{
+    return ((const struct across_worker *)part_state(w, across))->ready != NULL;
+}
+
+/* The other nodes see their channels close, and recover what the attempt has left there. */
+void attempt__forget(struct conn *c)
+{
+    struct across_conn *own = c->part[CONN_PART(across)];
+    if (own == NULL) return;
+    struct attempt *a = own->attempt;
+    if (own->has_part) recover__leave(own->id, own->slot);
+    if (a != NULL) {
+        bool is_suspended = a->job != NULL || timer_armed(&a->timer);
+        if (a->job != NULL) a->job->owner = NULL;
+        timer_cancel(a->worker->shard.reactor.timers, &a->timer);
+        a->conn = NULL;
+        a->job = NULL;
+        if (is_suspended) wake(a);
+    }
+    buf_free(&own->watched);
+    mem_free(MEM_CONN, own, sizeof *own);
+    c->part[CONN_PART(across)] = NULL;
+}
+
+static bool conn_may_move(struct conn *c)
+{
+    return across__conn(c)->attempt == NULL;
+}
+
+static void describe(const struct conn *c, struct conn_traits *t)
+{
+    const struct across_conn *own = c->part[CONN_PART(across)];
+    t->blocks_elsewhere |= own != NULL && own->attempt != NULL && own->attempt->is_blocking;
+}
+
+static void close_part(struct worker *w)
+{
+    struct across_worker *aw = part_state(w, across);
+    if (w->index == 0) recover__close();
+    go_on(w);
+    for (struct runner *r; (r = aw->spare) != NULL; free_runner(r))
+        aw->spare = r->next;
+}
+
+static void follow_role(bool is_primary)
+{
+    if (is_primary != store.is_primary) store__reset(is_primary);
+}
+
+static bool init(void)
+{
+    serve__init();
+    command__init();
+    wake__init();
+    scripts__init();
+    flow_on_role = follow_role;
+    return true;
+}
+
+const struct worker_part across_part = {.state_bytes = sizeof(struct across_worker),
+                                        .cluster_only = true,
+                                        .on_demand = true,
+                                        .init = init,
+                                        .go_on = go_on,
+                                        .pending = pending,
+                                        .conn_closed = attempt__forget,
+                                        .conn_may_move = conn_may_move,
+                                        .conn_describe = describe,
+                                        .close = close_part};

@@ -1,0 +1,472 @@
+/* node/across/command.c: runs one data command in an attempt, on its fiber. A command with the keys
+ * of one group goes there. Any other runs in one of its groups, which borrows the values of the other
+ * keys as guests. The commands that are common on large values are taken apart instead, so that no
+ * value has to travel. */
+#include <stdio.h>
+
+#include "node/across/across_priv.h"
+#include "node/commands.h"
+#include "shard/resp/value.h"
+
+struct scratch {
+    struct scratch *next;
+    struct buf buf;
+};
+
+struct command {
+    struct attempt *attempt;
+    const struct request *rq;
+    const uint32_t *at; /* The positions of its keys. */
+    uint32_t keys;
+    struct reply reply;
+};
+
+static const struct cmd_spec *lmove, *blmove, *rpoplpush, *brpoplpush, *smove;
+
+void command__init(void)
+{
+    lmove = commands_by_own_name("lmove");
+    blmove = commands_by_own_name("blmove");
+    rpoplpush = commands_by_own_name("rpoplpush");
+    brpoplpush = commands_by_own_name("brpoplpush");
+    smove = commands_by_own_name("smove");
+}
+
+struct buf *command__scratch(struct attempt *a)
+{
+    struct scratch *s = mem_alloc(MEM_CONN, sizeof *s);
+    *s = (struct scratch){.next = a->scratch, .buf.tag = MEM_REPLY};
+    a->scratch = s;
+    return &s->buf;
+}
+
+void command__free_scratch(struct attempt *a, const struct scratch *until)
+{
+    for (struct scratch *s; (s = a->scratch) != until; mem_free(MEM_CONN, s, sizeof *s)) {
+        a->scratch = s->next;
+        buf_free(&s->buf);
+    }
+}
+
+uint32_t command__keys(struct attempt *a, const struct request *rq, uint32_t **at_out)
+{
+    *at_out = arena_alloc(&a->arena, rq->argc * sizeof **at_out);
+    return spec_key_positions(rq->spec, rq->argv, rq->argc, *at_out);
+}
+
+void command__queue(struct attempt *a, const struct request *like, uint8_t proto, struct buf *out,
+                    uint32_t key, const struct bytes *argv, uint32_t argc)
+{
+    const struct item item = {
+        .kind = ITEM_CALL, .db = like->key.db, .proto = proto, .argc = argc, .argv = argv};
+    steps__queue(a, slot_of_key(argv[key]), &item, out, NULL);
+}
+
+/* ---- Reading replies */
+
+static bool is(const struct buf *reply, const char *start)
+{
+    return proxy__begins(buf_bytes(reply), start);
+}
+
+bool command__is_null(const struct buf *reply)
+{
+    return is(reply, "*-1") || is(reply, "$-1") || is(reply, "_");
+}
+
+struct bytes command__text(const struct buf *reply)
+{
+    int64_t len;
+    size_t head = dispatch_wire_head(buf_bytes(reply), &len);
+    return bytes_view(reply->data + head, is(reply, "$") && len > 0 ? (size_t)len : 0);
+}
+
+static int64_t number_of(const struct buf *reply)
+{
+    int64_t number;
+    (void)dispatch_wire_head(buf_bytes(reply), &number);
+    return number;
+}
+
+/* Returns true if `reply` is an error, which then is the command's. */
+static bool passes_error(struct command *c, const struct buf *reply)
+{
+    if (is(reply, "-")) reply_raw(&c->reply, buf_bytes(reply));
+    return is(reply, "-");
+}
+
+static struct bytes key_of(const struct command *c, uint32_t k)
+{
+    return c->rq->argv[c->at[k]];
+}
+
+static uint16_t group_of(const struct command *c, uint32_t k)
+{
+    return c->attempt->map->group_of[slot_of_key(key_of(c, k))];
+}
+
+/* ---- Commands that treat each key by itself: MGET, MSET, DEL, EXISTS */
+
+struct share { /* The keys of one group. */
+    struct buf *argv, *reply;
+    size_t merged;
+};
+
+/* Sends each group the command `name` with its keys, which have `step` arguments each. Returns each
+ * key's share, or NULL after a failure or an error reply. */
+static struct share **deal(struct command *c, struct bytes name, uint32_t step)
+{
+    struct attempt *a = c->attempt;
+    const struct request *rq = c->rq;
+    size_t groups = a->map->groups_count;
+    uint32_t trailing = (uint32_t)(-rq->spec->keys.last - 1);
+    struct share *shares =
+        memset(arena_alloc(&a->arena, groups * sizeof *shares), 0, groups * sizeof *shares);
+    struct share **share_of = arena_alloc(&a->arena, c->keys * sizeof(struct share *));
+    for (uint32_t k = 0; k < c->keys; k++) {
+        struct share *s = share_of[k] = &shares[group_of(c, k)];
+        if (s->argv == NULL) buf_add(s->argv = command__scratch(a), &name, sizeof name);
+        buf_add(s->argv, &rq->argv[c->at[k]], step * sizeof name);
+    }
+    for (struct share *s = shares; s < shares + groups; s++) {
+        if (s->argv == NULL) continue;
+        if (trailing > 0) buf_add(s->argv, &rq->argv[rq->argc - trailing], trailing * sizeof name);
+        command__queue(a, rq, c->reply.proto, s->reply = command__scratch(a), 1,
+                       (const void *)s->argv->data, (uint32_t)(s->argv->len / sizeof name));
+    }
+    if (!steps__flush(a)) return NULL;
+    for (const struct share *s = shares; s < shares + groups; s++)
+        if (s->reply != NULL && passes_error(c, s->reply)) return NULL;
+    return share_of;
+}
+
+static int64_t sum_of(const struct command *c, struct share **share_of)
+{
+    int64_t sum = 0;
+    for (uint32_t k = 0; k < c->keys; k++)
+        if (share_of[k]->merged++ == 0) sum += number_of(share_of[k]->reply);
+    return sum;
+}
+
+static void merge_by_key(struct command *c, struct share **share_of)
+{
+    reply_array(&c->reply, c->keys);
+    for (uint32_t k = 0; k < c->keys; k++) {
+        struct share *s = share_of[k];
+        if (s->merged == 0) s->merged = dispatch_wire_head(buf_bytes(s->reply), &(int64_t){0});
+        int64_t len = resp_value_skip(s->reply->data + s->merged, s->reply->len - s->merged);
+        if (len <= 0) {
+            steps__fail_with(c->attempt, FAILED_FINAL, BYTES_LIT(MALFORMED_ERROR "\r\n"));
+            return;
+        }
+        reply_raw(&c->reply, bytes_view(s->reply->data + s->merged, (size_t)len));
+        s->merged += (size_t)len;
+    }
+}
+
+static void run_split(struct command *c, const struct cmd_spec *spec)
+{
+    const struct request *rq = c->rq;
+    uint32_t step = (uint32_t)spec->keys.step;
+    struct share **share_of;
+    if ((rq->argc - (uint32_t)-spec->keys.last) % step != 0) {
+        reply_errorf(&c->reply, "ERR wrong number of arguments for '%s' command",
+                     commands_full_name(spec));
+    } else if (spec->spread == SPREAD_ALL_NEW) {
+        if ((share_of = deal(c, BYTES_LIT("EXISTS"), 1)) == NULL) return;
+        bool is_new = sum_of(c, share_of) == 0;
+        if (!is_new || deal(c, BYTES_LIT("MSET"), step) != NULL) reply_i64(&c->reply, is_new);
+    } else if ((share_of = deal(c, rq->argv[0], step)) != NULL) {
+        if (spec->spread == SPREAD_SUM)
+            reply_i64(&c->reply, sum_of(c, share_of));
+        else if (spec->spread == SPREAD_ALL_OK)
+            reply_ok(&c->reply);
+        else
+            merge_by_key(c, share_of);
+    }
+    struct attempt *a = c->attempt;
+    if (a->is_exec || rq != &((struct queued_call *)(void *)a->calls.data)->rq ||
+        spec->spread == SPREAD_ALL_NEW || !is(&a->error, "-ERR transaction too large"))
+        return;
+    a->error.len -= 2;
+    buf_addf(&a->error,
+             ". With cluster-proxy-split-keys yes, it has no limit and is not atomic\r\n");
+}
+
+/* ---- Pops and reads that try their keys in order: BLPOP, ZMPOP, XREAD */
+
+bool command__is_pop(const struct cmd_spec *spec)
+{
+    const uint32_t pops = CMD_WRITE | CMD_SHRINKS | CMD_MOVABLE_KEYS;
+    spec = commands_by_id(spec->id);
+    return spec->spread == SPREAD_WAIT ||
+           (spec->spread == SPREAD_KEY && (spec->flags & pops) == pops);
+}
+
+/* Queues the command with key k alone, followed by `rest`. */
+static struct buf *queue_one(struct command *c, uint32_t k, const struct bytes *rest,
+                             uint32_t count)
+{
+    const struct request *rq = c->rq;
+    uint32_t first = c->at[0];
+    struct bytes *argv = arena_alloc(&c->attempt->arena, (first + 1 + count) * sizeof *argv);
+    struct buf *reply = command__scratch(c->attempt);
+    memcpy(argv, rq->argv, first * sizeof *argv);
+    if (rq->spec->key_specs_count > 0 && rq->spec->key_specs[0].keynum)
+        argv[first - 1] = BYTES_LIT("1");
+    argv[first] = key_of(c, k);
+    if (count > 0) memcpy(argv + first + 1, rest, count * sizeof *argv);
+    command__queue(c->attempt, rq, c->reply.proto, reply, first, argv, first + 1 + count);
+    return reply;
+}
+
+static void run_pop(struct command *c)
+{
+    uint32_t end = c->at[c->keys - 1] + 1;
+    for (uint32_t k = 0; k < c->keys; k++) {
+        const struct buf *reply = queue_one(c, k, c->rq->argv + end, c->rq->argc - end);
+        if (!steps__flush(c->attempt)) return;
+        if (command__is_null(reply) && k + 1 < c->keys) continue;
+        reply_raw(&c->reply, buf_bytes(reply));
+        return;
+    }
+}
+
+/* An error on any stream must leave all unread, so XREADGROUP first tries IDs that deliver nothing. */
+static void run_read(struct command *c)
+{
+    const struct bytes *ids = c->rq->argv + c->at[c->keys - 1] + 1;
+    const struct bytes beyond = BYTES_LIT("18446744073709551615-18446744073709551613");
+    struct buf **replies = arena_alloc(&c->attempt->arena, c->keys * sizeof(struct buf *));
+    int64_t found = 0;
+    for (int is_real = !(c->rq->spec->flags & CMD_WRITE); is_real < 2; is_real++) {
+        for (uint32_t k = 0; k < c->keys; k++)
+            replies[k] = queue_one(c, k, is_real || !bytes_is(ids[k], ">") ? &ids[k] : &beyond, 1);
+        if (!steps__flush(c->attempt)) return;
+        for (uint32_t k = 0; k < c->keys; k++)
+            if (passes_error(c, replies[k])) return;
+    }
+    for (uint32_t k = 0; k < c->keys; k++)
+        found += !command__is_null(replies[k]);
+    if (found == 0)
+        reply_null_array(&c->reply);
+    else
+        (c->reply.proto == 3 ? reply_map : reply_array)(&c->reply, found);
+    for (uint32_t k = 0; k < c->keys; k++) {
+        size_t head = dispatch_wire_head(buf_bytes(replies[k]), &(int64_t){0});
+        reply_raw(&c->reply, bytes_view(replies[k]->data + head, replies[k]->len - head));
+    }
+}
+
+/* ---- Moves of one element: LMOVE, SMOVE */
+
+/* Returns true if the source has something and both keys have the right type. Otherwise it replies
+ * the error or `nothing`. `length` is a command that checks the type. */
+static bool may_move(struct command *c, struct bytes length, struct bytes nothing)
+{
+    struct buf *from = command__scratch(c->attempt), *to = command__scratch(c->attempt);
+    COMMAND_QUEUE(c->attempt, c->rq, 2, from, length, key_of(c, 0));
+    COMMAND_QUEUE(c->attempt, c->rq, 2, to, length, key_of(c, 1));
+    if (!steps__flush(c->attempt) || passes_error(c, from)) return false;
+    if (number_of(from) == 0) reply_raw(&c->reply, nothing);
+    return number_of(from) > 0 && !passes_error(c, to);
+}
+
+static void run_list_move(struct command *c, bool has_ends)
+{
+    const struct request *rq = c->rq;
+    struct attempt *a = c->attempt;
+    struct bytes from = has_ends ? rq->argv[3] : BYTES_LIT("right"),
+                 to = has_ends ? rq->argv[4] : BYTES_LIT("left");
+    int64_t timeout_ms;
+    const char *error =
+        rq->spec->flags & CMD_BLOCKING ? block_timeout_of(rq, 0, &timeout_ms) : NULL;
+    if (!(bytes_is(from, "left") || bytes_is(from, "right")) ||
+        !(bytes_is(to, "left") || bytes_is(to, "right")))
+        error = ERR_SYNTAX;
+    if (error != NULL) reply_error(&c->reply, error);
+    if (error != NULL ||
+        !may_move(c, BYTES_LIT("LLEN"), bytes_of(c->reply.proto == 3 ? "_\r\n" : "$-1\r\n")))
+        return;
+    struct buf *element = command__scratch(a), *length = command__scratch(a);
+    COMMAND_QUEUE(a, rq, 2, element, bytes_of(bytes_is(from, "left") ? "LPOP" : "RPOP"),
+                  key_of(c, 0));
+    if (!steps__flush(a)) return;
+    COMMAND_QUEUE(a, rq, 2, length, bytes_of(bytes_is(to, "left") ? "LPUSH" : "RPUSH"),
+                  key_of(c, 1), command__text(element));
+    if (!steps__flush(a)) return;
+    if (is(length, "-")) steps__fail_with(a, FAILED_FINAL, buf_bytes(length));
+    reply_raw(&c->reply, buf_bytes(element));
+}
+
+static void run_set_move(struct command *c)
+{
+    struct attempt *a = c->attempt;
+    if (!may_move(c, BYTES_LIT("SCARD"), BYTES_LIT(":0\r\n"))) return;
+    struct buf *removed = command__scratch(a), *added = command__scratch(a);
+    COMMAND_QUEUE(a, c->rq, 2, removed, BYTES_LIT("SREM"), key_of(c, 0), c->rq->argv[3]);
+    if (!steps__flush(a)) return;
+    if (number_of(removed) > 0)
+        COMMAND_QUEUE(a, c->rq, 2, added, BYTES_LIT("SADD"), key_of(c, 1), c->rq->argv[3]);
+    if (steps__flush(a) && is(added, "-")) steps__fail_with(a, FAILED_FINAL, buf_bytes(added));
+    reply_raw(&c->reply, buf_bytes(removed));
+}
+
+/* ---- Any other command: one group runs it, with the keys of the others as guests */
+
+struct guest {
+    struct bytes name;
+    struct buf *dump, *expiry;
+};
+
+static void queue_fetch(struct command *c, uint16_t slot, enum item_kind kind, struct guest *g)
+{
+    g->dump = command__scratch(c->attempt);
+    g->expiry = command__scratch(c->attempt);
+    steps__queue(
+        c->attempt, slot,
+        &(struct item){.kind = (uint8_t)kind, .db = c->rq->key.db, .argc = 1, .argv = &g->name},
+        g->dump, g->expiry);
+}
+
+/* Returns the expiry as RESTORE with ABSTTL takes it. A value that cannot be dumped ends the attempt. */
+static struct bytes expiry_of(struct command *c, const struct guest *g)
+{
+    if (is(g->dump, "-")) steps__fail_with(c->attempt, FAILED_FINAL, buf_bytes(g->dump));
+    return number_of(g->expiry) < 0 ? BYTES_LIT("0")
+                                    : bytes_view(g->expiry->data + 1, g->expiry->len - 3);
+}
+
+static void send_back(struct command *c, const struct guest *g, struct buf *errors)
+{
+    if (g->dump->len == 0) return;
+    if (command__is_null(g->dump))
+        COMMAND_QUEUE(c->attempt, c->rq, 2, command__scratch(c->attempt), BYTES_LIT("DEL"),
+                      g->name);
+    else
+        COMMAND_QUEUE(c->attempt, c->rq, 2, errors, BYTES_LIT("RESTORE"), g->name, expiry_of(c, g),
+                      command__text(g->dump), BYTES_LIT("REPLACE"), BYTES_LIT("ABSTTL"));
+    if (steps__flush(c->attempt) && is(errors, "-"))
+        steps__fail_with(c->attempt, FAILED_FINAL, buf_bytes(errors));
+    errors->len = 0;
+}
+
+/* Returns the keys of other groups than that of key `host`, each once. */
+static uint32_t find_guests(struct command *c, uint32_t host, struct guest *guests)
+{
+    struct key_locks seen = {.count = 0};
+    uint32_t count = 0;
+    for (uint32_t k = 0; k < c->keys; k++) {
+        uint64_t hash = hash_bytes(key_of(c, k));
+        if (group_of(c, k) == group_of(c, host) || key_locks_has(&seen, hash)) continue;
+        key_locks_add(&seen, hash, LOCK_CLAIM);
+        guests[count++].name = key_of(c, k);
+    }
+    key_locks_free(&seen);
+    return count;
+}
+
+/* The host is the group of the destination, so that the result does not have to travel back. */
+static void run_with_guests(struct command *c)
+{
+    struct attempt *a = c->attempt;
+    uint32_t host = c->rq->spec->keys.last == 2 && c->keys == 2 ? 1 : 0;
+    uint16_t slot = slot_of_key(key_of(c, host));
+    struct guest *guests = arena_alloc(&a->arena, c->keys * sizeof *guests);
+    uint32_t count = find_guests(c, host, guests);
+    for (struct guest *g = guests; g < guests + count; g++)
+        queue_fetch(c, slot_of_key(g->name), ITEM_FETCH, g);
+    if (!steps__flush(a)) return;
+    for (const struct guest *g = guests; g < guests + count; g++) {
+        const struct bytes argv[] = {g->name, command__text(g->dump), expiry_of(c, g)};
+        const struct item item = {.kind = ITEM_GUEST,
+                                  .db = c->rq->key.db,
+                                  .argc = command__is_null(g->dump) ? 1 : 3,
+                                  .argv = argv};
+        steps__queue(a, slot, &item, NULL, NULL);
+    }
+    command__queue(a, c->rq, c->reply.proto, c->reply.out, c->at[host], c->rq->argv, c->rq->argc);
+    for (struct guest *g = guests; g < guests + count; g++)
+        queue_fetch(c, slot, ITEM_RETURN, g);
+    steps__queue(a, slot, &(struct item){.kind = ITEM_DISMISS}, NULL, NULL);
+    if (!steps__flush(a)) return;
+    for (const struct guest *g = guests; g < guests + count; g++)
+        send_back(c, g, command__scratch(a));
+}
+
+/* ---- Choosing the way */
+
+static void run_apart(struct command *c)
+{
+    const struct cmd_spec *spec = commands_by_id(c->rq->spec->id); /* A workspace has copies. */
+    if (split__is_possible(c->rq) || spec->spread == SPREAD_ALL_NEW)
+        run_split(c, spec);
+    else if (command__is_pop(spec))
+        run_pop(c);
+    else if (spec->spread == SPREAD_WAIT_READ)
+        run_read(c);
+    else if (spec == lmove || spec == blmove || spec == rpoplpush || spec == brpoplpush)
+        run_list_move(c, spec == lmove || spec == blmove);
+    else if (spec == smove)
+        run_set_move(c);
+    else
+        run_with_guests(c);
+}
+
+/* Returns true if the command uses the keys that it names and no others, in one database. */
+static bool fits_draft(const struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    if (spec->any_key != NULL && spec->any_key(rq->argv, rq->argc)) return false;
+    if ((spec->traits & TRAIT_DB_ARGUMENT) || ((spec->traits & TRAIT_DB_OPTION) && rq->argc > 4))
+        return false;
+    return spec->txn == IN_TXN_KEYS || spec->spread == SPREAD_WAIT ||
+           spec->spread == SPREAD_WAIT_MOVE;
+}
+
+/* A command whose keys cannot be found has bad arguments, and only has to reply its error. */
+static void run_keyless(struct command *c)
+{
+    struct shard *s = &c->attempt->worker->shard;
+    shard_run(s, c->rq, &c->reply);
+}
+
+void command__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out)
+{
+    struct arena_mark mark = arena_mark(&a->arena);
+    const struct scratch *scratch = a->scratch;
+    uint32_t *at;
+    struct command c = {a, rq, NULL, command__keys(a, rq, &at), {.out = out, .proto = proto}};
+    bool is_apart = false, has_keys = rq->spec->keys.first > 0 || rq->spec->key_specs_count > 0;
+    char error[256];
+    c.at = at;
+    for (uint32_t k = 0; k < c.keys; k++) {
+        is_apart |= group_of(&c, k) != group_of(&c, 0);
+        if (group_of(&c, k) == SLOTMAP_NONE)
+            steps__fail(a, FAILED_FINAL, "CLUSTERDOWN Hash slot not served");
+    }
+    if (a->failure != FAILED_NOT) {
+        /* Nothing more runs in this attempt. */
+    } else if (rq->spec->spread == SPREAD_SCRIPT) {
+        scripts__run(a, rq, proto, out);
+    } else if (route__covers_all_keys(rq->spec)) {
+        steps__fail(a, FAILED_FINAL,
+                    "ERR This command involves all primaries, and cannot be part of a script "
+                    "across nodes. Nothing was changed. Send it by itself");
+    } else if (!has_keys || !fits_draft(rq)) {
+        (void)snprintf(error, sizeof error,
+                       "ERR This use of '%s' cannot be part of a transaction or script across "
+                       "nodes, so nothing "
+                       "was changed. Send it by itself, or give all keys one hash tag",
+                       commands_full_name(rq->spec));
+        steps__fail(a, FAILED_FINAL, error);
+    } else if (c.keys == 0) {
+        run_keyless(&c);
+    } else if (is_apart) {
+        run_apart(&c);
+    } else {
+        command__queue(a, rq, proto, out, at[0], rq->argv, rq->argc);
+    }
+    command__free_scratch(a, scratch);
+    arena_rewind(&a->arena, mark);
+}

@@ -1,0 +1,92 @@
+/* node/across/commands.c: what operators see of transactions across nodes: CLUSTER TRANSACTIONS and
+ * the fields of INFO. DEBUG HOLD-COMMITS lets tests stop a commit between two steps. */
+#include "node/commands.h"
+
+#include "node/across/across_priv.h"
+#include "node/admin/info.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/claims.h"
+
+static void reply_part(struct reply *r, const struct part *p, uint64_t now_ms)
+{
+    static const char *const stages[] = {"open", "prepared", "decided", "applied"};
+    const uint16_t *peers = (const void *)p->commit.peers.data;
+    struct buf id = {.tag = MEM_REPLY};
+    buf_addf(&id, "%016llx%016llx", (unsigned long long)p->commit.id.origin,
+             (unsigned long long)p->commit.id.serial);
+    reply_map(r, 5);
+    reply_bulk_text(r, "id");
+    reply_bulk(r, buf_bytes(&id));
+    reply_bulk_text(r, "stage");
+    reply_bulk_text(r, stages[p->commit.stage]);
+    reply_bulk_text(r, "age-ms");
+    reply_i64(r, now_ms > p->since_ms ? (int64_t)(now_ms - p->since_ms) : 0);
+    reply_bulk_text(r, "claimed-keys");
+    reply_i64(r, p->commit.stage <= COMMIT_PREPARED
+                     ? (int64_t)(p->commit.claims.len / sizeof(struct commit_claim))
+                     : 0);
+    reply_bulk_text(r, "awaits-slots");
+    reply_array(r, (int64_t)(p->commit.peers.len / sizeof *peers));
+    for (size_t i = 0; i < p->commit.peers.len / sizeof *peers; i++)
+        reply_i64(r, peers[i]);
+    buf_free(&id);
+}
+
+static void run_transactions(struct call *c)
+{
+    struct worker *w = worker_self();
+    if (!cluster_is_on(c)) return;
+    if (!barrier_begin(w)) {
+        reply_error(c->reply, STOPS_ERROR);
+        return;
+    }
+    reply_array(c->reply, claims.parts);
+    for (uint32_t i = 0; i < COMMIT_BUCKETS; i++)
+        for (struct commit_part *p = store.table.bucket[i]; p != NULL; p = p->next)
+            reply_part(c->reply, container_of(p, struct part, commit),
+                       reactor_mono_ms(&w->shard.reactor));
+    barrier_end();
+}
+
+_Atomic enum commit_verb across_held_verb;
+
+static void run_hold_commits(struct call *c)
+{
+    static const char *const verbs[COMMIT_VERBS] = {"none",  "vote",  "decide", "ask",
+                                                    "apply", "abort", "end",    "leave"};
+    for (enum commit_verb verb = 0; verb < COMMIT_VERBS; verb++) {
+        if (!bytes_is(c->argv[2], verbs[verb])) continue;
+        across_held_verb = verb;
+        reply_ok(c->reply);
+        return;
+    }
+    reply_error(c->reply, ERR_SYNTAX);
+}
+
+// clang-format off
+static const struct cmd_spec cluster_subs[] = {
+    {.name = "TRANSACTIONS", .run_conn = run_transactions, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE | CMD_NO_MULTI, .group = "cluster", .preset = PRESET_ADMIN, .since = "1.0.0", .complexity = "O(N), N the parts", .summary = "Lists this node's parts of transactions across nodes.", .syntax = "", .tips = "nondeterministic_output"},
+};
+static const struct cmd_spec debug_subs[] = {
+    {.name = "HOLD-COMMITS", .run_conn = run_hold_commits, .arity = 3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Makes the commits that this node coordinates wait before a step.", .syntax = "<NONE | VOTE | DECIDE | ASK | APPLY | END>"},
+};
+static const struct cmd_spec rows[] = {
+    {.name = "CLUSTER", .subs = cluster_subs, .subs_count = COUNT_OF(cluster_subs)},
+    {.name = "DEBUG", .subs = debug_subs, .subs_count = COUNT_OF(debug_subs)},
+};
+// clang-format on
+
+const struct cmd_table across_cmds = {.rows = rows, .count = COUNT_OF(rows)};
+
+void across_info(struct info_writer *w, const struct info_sums *t)
+{
+    (void)t;
+    info_u64(w, "txn_across_commits", across_stats.commits);
+    info_u64(w, "txn_across_retries", across_stats.retries);
+    info_u64(w, "txn_across_refusals", across_stats.refusals);
+    info_u64(w, "txn_across_waits", across_stats.waits);
+    info_u64(w, "txn_across_recoveries", across_stats.recoveries);
+    info_u64(w, "txn_across_parts", claims.parts);
+    info_u64(w, "txn_across_undecided", store.table.count[COMMIT_PREPARED]);
+    info_u64(w, "txn_across_in_doubt", claims.in_doubt);
+}

@@ -1,0 +1,229 @@
+/* node/across/request.c: runs a client's request as a transaction across nodes. It starts on the
+ * client's worker and goes on there on a fiber, which makes attempts until one commits, the request
+ * is refused, or its time is up. */
+#include "node/across/across_priv.h"
+#include "node/dispatch/block.h"
+#include "node/workspace/workspace.h"
+#include "shard/base/limits.h"
+#include "shard/db/reserved.h"
+
+#define RETRY_PAUSE_MS_MAX 50u
+#define WAKE_MS_MAX 2000u /* A blocked client tries again after this long, whatever it has heard. */
+
+bool across_is_on(const struct conn *c)
+{
+    const struct slotmap *m = c->worker->map;
+    return proxy_is_one_address(c) && cluster_crosses_slots(m) && !route__is_one_group(m) &&
+           config.databases <= RESERVED_DB;
+}
+
+static struct queued_call *calls_of(const struct attempt *a)
+{
+    return (struct queued_call *)(void *)a->calls.data;
+}
+
+static uint32_t count_of(const struct attempt *a)
+{
+    return (uint32_t)(a->calls.len / sizeof(struct queued_call));
+}
+
+/* ---- One attempt */
+
+static void claim(struct attempt *a, struct bytes name)
+{
+    steps__queue(a, slot_of_key(name), &(struct item){.kind = ITEM_CLAIM, .argc = 1, .argv = &name},
+                 NULL, NULL);
+}
+
+/* Claims what is known in advance, so that the groups can be asked in the order of their ranks. A
+ * pop claims its keys as it comes to them, because it seldom needs all. */
+static void claim_known_keys(struct attempt *a)
+{
+    struct bytes wanted = buf_bytes(&a->wanted);
+    for (struct bytes name; wire__take_chunk(&wanted, &name);)
+        claim(a, name);
+    for (uint32_t i = 0; !a->peeks && i < count_of(a); i++) {
+        const struct request *rq = &calls_of(a)[i].rq;
+        struct arena_mark mark = arena_mark(&a->arena);
+        uint32_t *at;
+        if (!a->is_exec && command__is_pop(rq->spec)) continue;
+        for (uint32_t k = 0, keys = command__keys(a, rq, &at); k < keys; k++)
+            claim(a, rq->argv[at[k]]);
+        arena_rewind(&a->arena, mark);
+    }
+}
+
+static void run_exec(struct attempt *a)
+{
+    struct buf **replies = arena_alloc(&a->arena, (count_of(a) + 1) * sizeof(struct buf *));
+    for (uint32_t i = 0; i < count_of(a); i++) {
+        const struct queued_call *call = &calls_of(a)[i];
+        replies[i] = command__scratch(a);
+        if (call->denied != NULL)
+            reply_error(&(struct reply){.out = replies[i], .proto = call->proto}, call->denied);
+        else
+            command__run(a, &call->rq, call->proto, replies[i]);
+    }
+    if (!steps__flush(a)) return;
+    reply_array(&(struct reply){.out = &a->reply, .proto = 2}, count_of(a));
+    for (uint32_t i = 0; i < count_of(a); i++)
+        buf_add_bytes(&a->reply, buf_bytes(replies[i]));
+}
+
+static bool try_once(struct attempt *a, struct buf *ends)
+{
+    struct queued_call *first = calls_of(a);
+    struct arena_mark mark = arena_mark(&a->arena);
+    a->reply.len = 0;
+    steps__begin(a);
+    claim_known_keys(a);
+    if (a->is_exec) {
+        a->has_checked_watch |= watched__queue(a);
+        run_exec(a);
+    } else {
+        if (a->is_blocking) wake__note_ends(a, &first->rq, ends);
+        command__run(a, &first->rq, first->proto, &a->reply);
+    }
+    bool is_committed = steps__commit(a);
+    if (is_committed) scripts__publish(a);
+    steps__end(a);
+    arena_rewind(&a->arena, mark);
+    return is_committed;
+}
+
+/* ---- The attempts of a request */
+
+static bool only_reads(const struct attempt *a)
+{
+    for (uint32_t i = 0; i < count_of(a); i++)
+        if (route__writes(&calls_of(a)[i].rq)) return false;
+    return a->conn != NULL && across__conn(a->conn)->watched.len == 0;
+}
+
+/* A request that only reads first tries without claims, and is valid if nothing has changed. */
+static void try_until_done(struct attempt *a, struct buf *ends)
+{
+    a->until_ms = attempt__now_ms(a) + ACROSS_PATIENCE_MS;
+    a->peeks = only_reads(a);
+    for (uint32_t tries = 0; !try_once(a, ends); tries++) {
+        if (a->failure == FAILED_FINAL || attempt__now_ms(a) >= a->until_ms || node.stopping) {
+            a->reply.len = 0;
+            if (a->error.len > 0) buf_add_bytes(&a->reply, buf_bytes(&a->error));
+            if (proxy__begins(buf_bytes(&a->error), "-")) across_stats.refusals++;
+            return;
+        }
+        across_stats.retries++;
+        a->peeks = false;
+        if (tries >= 2)
+            attempt__sleep(a, tries < RETRY_PAUSE_MS_MAX ? tries - 1 : RETRY_PAUSE_MS_MAX);
+    }
+    across_stats.commits++;
+}
+
+/* Between its attempts a blocked client holds nothing. It waits for a wake-up, never for a pop. */
+static void try_until_served(struct attempt *a)
+{
+    struct request *rq = &calls_of(a)->rq;
+    struct buf ends = {.tag = MEM_CONN};
+    int64_t timeout_ms = 0;
+    const char *error =
+        block_timeout_of(rq, reactor_now_ms(&a->worker->shard.reactor), &timeout_ms);
+    uint64_t until_ms = timeout_ms > 0 ? attempt__now_ms(a) + (uint64_t)timeout_ms : UINT64_MAX;
+    if (error != NULL) reply_error(&(struct reply){.out = &a->reply, .proto = 2}, error);
+    for (uint32_t futile = 0; error == NULL;) {
+        try_until_done(a, &ends);
+        uint64_t now_ms = attempt__now_ms(a);
+        if (a->conn == NULL || !command__is_null(&a->reply)) break;
+        /* Without the wait, a move replies as it does inside MULTI. */
+        a->reply.len = 0;
+        reply_null_array(&(struct reply){.out = &a->reply, .proto = calls_of(a)->proto});
+        if (now_ms >= until_ms || node.stopping) break;
+        uint32_t ms = until_ms - now_ms < WAKE_MS_MAX ? (uint32_t)(until_ms - now_ms) : WAKE_MS_MAX;
+        if (!wake__await(a, rq, buf_bytes(&ends), ms) || attempt__now_ms(a) >= until_ms) break;
+        futile = attempt__now_ms(a) <= now_ms + 1 ? futile + 1 : 0;
+        if (futile > 3)
+            attempt__sleep(a, futile < RETRY_PAUSE_MS_MAX ? futile : RETRY_PAUSE_MS_MAX);
+    }
+    buf_free(&ends);
+}
+
+static void run(struct attempt *a)
+{
+    if (a->conn == NULL) return;
+    if (a->is_blocking)
+        try_until_served(a);
+    else
+        try_until_done(a, NULL);
+    struct conn *c = a->conn;
+    if (c == NULL) return;
+    a->is_blocking = false;
+    if (a->reply.data[0] == '-') shard_count_error(&a->worker->shard, a->reply.data, a->reply.len);
+    if (!a->is_exec) {
+        conn_answer(c, a->pend, buf_bytes(&a->reply));
+        return;
+    }
+    transaction__unwatch(c);
+    multi_come_back(c, a->pend, buf_bytes(&a->reply));
+}
+
+/* ---- Starting */
+
+static void add_call(void *attempt, const struct request *rq, uint8_t proto, const char *denied)
+{
+    struct attempt *a = attempt;
+    struct queued_call call = {*rq, proto, denied};
+    struct bytes *argv = arena_alloc(&a->arena, rq->argc * sizeof *argv);
+    for (uint32_t i = 0; i < rq->argc; i++) {
+        /* wake.c writes a stream's ID over "$". */
+        size_t room = rq->argv[i].len == 1 ? 48 : rq->argv[i].len + 1;
+        argv[i] =
+            bytes_view(memcpy(arena_alloc(&a->arena, room), rq->argv[i].data, rq->argv[i].len),
+                       rq->argv[i].len);
+    }
+    call.rq.argv = argv;
+    if (request_has_key(rq)) call.rq.key.name = argv[rq->spec->keys.first];
+    buf_add(&a->calls, &call, sizeof call);
+}
+
+void across_start(struct conn *c, const struct request *rq)
+{
+    struct attempt *a = attempt__new(c, run);
+    if (a == NULL) {
+        dispatch_refuse(c, rq, ACROSS_OOM_ERROR);
+        return;
+    }
+    a->is_exec = rq->spec->traits & TRAIT_RUNS_MULTI;
+    a->request_bytes = a->is_exec ? multi_bytes(c) : rq->wire_bytes;
+    if (!attempt__fits(a)) {
+        a->conn = NULL;
+        across__conn(c)->attempt = NULL;
+        dispatch_refuse(c, rq, ERR_BUDGET);
+        return;
+    }
+    if (a->is_exec) {
+        a->pend = multi_send_away(c, add_call, a);
+    } else {
+        struct request own = *rq;
+        own.key.db = c->session.db;
+        own.access = c->session.access;
+        add_call(a, &own, c->session.proto, NULL);
+        a->is_blocking = route__may_block(rq);
+        a->pend = conn_pend(c);
+    }
+    conn_wait(c, WAIT_ORDER);
+}
+
+bool across_takes_blocked(struct conn *c)
+{
+    struct attempt *a = attempt__new(c, run);
+    if (a == NULL) return false;
+    add_call(a, block_request(c), c->session.proto, NULL);
+    if (!block_let_go(c, BYTES_LIT("")) || (c->flags & CONN_CLOSING)) {
+        attempt__forget(c); /* The client has its answer already. */
+        return true;
+    }
+    a->is_blocking = true;
+    a->pend = conn_pend(c);
+    conn_wait(c, WAIT_ORDER);
+    return true;
+}

@@ -1,0 +1,114 @@
+/* node/across/script.c: runs a script in an attempt. The script has the Lua state of the attempt's
+ * fiber, and each of its calls goes to the primary of its keys. Nothing takes effect before the
+ * commit, so a script that cannot finish leaves nothing behind. */
+#include "node/across/across_priv.h"
+#include "node/commands.h"
+#include "node/pubsub/channels.h"
+#include "node/workspace/workspace.h"
+
+/* A script whose declared keys share a hash tag is trusted to keep to that tag. */
+static bool has_one_tag(struct worker *w, const struct request *rq)
+{
+    struct arena_mark mark = arena_mark(&w->args);
+    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
+    uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
+    bool has = count > 0;
+    for (uint32_t i = 0; has && i < count; i++) {
+        struct bytes key = rq->argv[at[i]];
+        has = (slot_has_tag(key) || slot_is_ruled(key)) &&
+              slot_of_key(key) == slot_of_key(rq->argv[at[0]]);
+    }
+    arena_rewind(&w->args, mark);
+    return has;
+}
+
+bool across_wants_script(struct conn *c, const struct request *rq)
+{
+    struct bytes scope = workspace_scope(c);
+    return rq->spec->spread == SPREAD_SCRIPT && across_is_on(c) && !scope_is_tagged(scope) &&
+           !has_one_tag(c->worker, rq) && !script_keeps_to_keys(&c->worker->shard, rq, scope);
+}
+
+static bool goes_on(struct shard *s)
+{
+    struct attempt *a = attempt__of_script(s);
+    if (attempt__now_ms(a) >= a->until_ms || node.stopping)
+        steps__fail(a, FAILED_FINAL,
+                    "ERR A script across nodes may run for ten seconds. Nothing was changed. "
+                    "Give its keys one hash tag, so that it runs on one node");
+    return a->failure == FAILED_NOT && a->conn != NULL;
+}
+
+static const char *refuse(const struct request *rq)
+{
+    static const enum call_stage stages[] = {CALL_RIGHTS, CALL_MONITOR};
+    const char *error = NULL;
+    for (size_t i = 0; i < COUNT_OF(stages) && error == NULL; i++)
+        error = part_steps.admit_call[stages[i]](worker_self(), rq, false);
+    return error;
+}
+
+/* Returns false if the command needs no keys, so that the script runs it itself. */
+static bool call(struct shard *s, const struct request *rq, struct reply *reply)
+{
+    struct attempt *a = attempt__of_script(s);
+    const char *error = goes_on(s) ? refuse(rq) : "ERR the transaction has ended";
+    if (error != NULL) {
+        reply_error(reply, error);
+    } else if (rq->spec->script == IN_SCRIPT_PUBLISH) {
+        wire__add_item(&a->messages, &(struct item){.argc = rq->argc, .argv = rq->argv});
+        if ((int64_t)a->messages.len > txn_settings.bytes_max)
+            steps__fail(a, FAILED_FINAL,
+                        "ERR transaction too large: its messages are over txn-max-bytes");
+        reply_i64(reply, (int64_t)channel_count_in_script(rq));
+    } else if (rq->spec->run == NULL) {
+        return false;
+    } else {
+        size_t result_bytes = a->result_bytes;
+        command__run(a, rq, reply->proto, reply->out);
+        (void)steps__flush(a);
+        a->result_bytes = result_bytes; /* The script counts what it keeps of the reply. */
+    }
+    return true;
+}
+
+void scripts__init(void)
+{
+    script_host.call_across = call;
+    script_host.goes_on_across = goes_on;
+}
+
+void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out)
+{
+    struct reply reply = {.out = out, .proto = proto};
+    struct exec x = {.shard = attempt__script_shard(a),
+                     .spec = rq->spec,
+                     .argv = rq->argv,
+                     .argc = rq->argc,
+                     .reply = &reply,
+                     .key.db = rq->key.db,
+                     .access = rq->access};
+    uint64_t began = clock_ticks();
+    /* A watched key may have changed, and then the script must not even start. */
+    if (a->is_exec && !steps__flush(a)) return;
+    x.scratch = &x.shard->scratch;
+    commands_by_id(rq->spec->id)->run(&x);
+    /* After SCRIPT FLUSH, the other nodes have forgotten the scripts that they were sent too. */
+    for (struct upstream *u = reply.errored && a->conn != NULL ? proxy__of(a->conn)->upstreams
+                                                               : NULL;
+         u != NULL; u = u->next)
+        u->scripts.len = 0;
+    uint64_t spent = clock_ticks() - began;
+    stat_bump(&a->worker->shard.stats.commands, 1);
+    shard_count_call(&a->worker->shard.cmd_stats[rq->spec->id], spent, clock_ticks_to_ns(spent));
+}
+
+void scripts__publish(struct attempt *a)
+{
+    struct bytes rest = buf_bytes(&a->messages);
+    for (struct item item; wire__take_item(&rest, &a->arena, &item);) {
+        const struct request rq = {
+            .spec = wire__command(item.argv, item.argc), .argv = item.argv, .argc = item.argc};
+        (void)channel_run_in_script(&a->worker->shard, &rq, &(struct reply){.muted = true});
+    }
+}

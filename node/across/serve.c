@@ -1,0 +1,472 @@
+/* node/across/serve.c: answers @PART, on the worker of the peer that it arrives on. Each message is
+ * a step on held shards: it runs commands on a part's draft, or passes a verb to the state
+ * machine. */
+#include <stdlib.h>
+
+#include "node/across/across_priv.h"
+#include "node/admin/pause.h"
+#include "node/cluster/fence.h"
+#include "node/commands.h"
+#include "node/dispatch/claims.h"
+#include "node/migration/migration.h"
+#include "node/replication/group/client.h"
+#include "node/replication/group/flow.h"
+#include "node/txn/txn.h"
+#include "node/workspace/workspace.h"
+#include "shard/base/planted.h"
+#include "shard/db/cold.h"
+#include "shard/db/reserved.h"
+
+struct message {
+    struct step step; /* Must be first: the step is cast back to its message. */
+    struct conn *conn;
+    struct head head;
+    struct bytes body;
+    struct buf keys; /* Each entry is a struct db_key that the items claim. */
+    struct part *part;
+    bool follows_links;
+    enum status status;
+    struct buf results;
+};
+
+#define EACH_KEY(key, m)                                                                           \
+    for (const struct db_key *key = (const void *)(m)->keys.data;                                  \
+         (m)->keys.len > 0 && (const uint8_t *)key < (m)->keys.data + (m)->keys.len; key++)
+
+static const struct cmd_spec *keyless, *dump, *restore, *expire_time;
+
+void serve__init(void)
+{
+    keyless = commands_by_own_name("ping");
+    dump = commands_by_own_name("dump");
+    restore = commands_by_own_name("restore");
+    expire_time = commands_by_own_name("pexpiretime");
+}
+
+static uint64_t shard_bit_of(uint16_t slot)
+{
+    return shard_bit(slot_shard(slot, node.shards));
+}
+
+static struct part *find_part(const struct message *m)
+{
+    struct commit_part *p = commit_find(&store.table, m->head.id);
+    return p != NULL && p->slot == m->head.slot ? container_of(p, struct part, commit) : NULL;
+}
+
+static bool is_serving(const struct worker *w)
+{
+    return store.is_primary && !node_loading() && flow_may_write(w) && cluster_is_primary(w) &&
+           !w->map->unconfirmed;
+}
+
+/* Ends the attempt with this reply, or after a conflict lets the coordinator try again. */
+static void refuse(struct message *m, struct bytes wire)
+{
+    m->status = proxy__begins(wire, "-TXNCONFLICT") ? STATUS_NO : STATUS_FINAL;
+    m->results.len = 0;
+    wire__add_chunk(&m->results, wire);
+}
+
+static void refuse_with(struct message *m, const char *error)
+{
+    struct buf wire = {.tag = MEM_REPLY};
+    reply_error(&(struct reply){.out = &wire, .proto = 2}, error);
+    refuse(m, buf_bytes(&wire));
+    buf_free(&wire);
+}
+
+/* ---- Running the items */
+
+/* Returns false unless the arguments are a data command. */
+static bool request_of(const struct message *m, const struct cmd_spec *spec,
+                       const struct item *item, struct request *out)
+{
+    *out = (struct request){.spec = spec,
+                            .argv = item->argv,
+                            .argc = item->argc,
+                            .key.db = item->db,
+                            .access = m->conn->session.access};
+    for (uint32_t i = 0; i < item->argc; i++)
+        out->wire_bytes += (uint32_t)item->argv[i].len + 16;
+    if (spec == NULL || spec->run == NULL || spec->spread == SPREAD_SCRIPT ||
+        item->argc < (uint32_t)abs(spec->arity))
+        return false;
+    if (request_has_key(out)) out->key = db_key(item->db, item->argv[spec->keys.first]);
+    return true;
+}
+
+/* Runs a command on the draft. Unless its reply is a result, an error ends the attempt. */
+static void run(struct message *m, const struct request *rq, uint8_t proto, bool is_result)
+{
+    struct buf wire = {.tag = MEM_REPLY};
+    struct reply reply = {.out = &wire, .proto = proto};
+    if (m->status != STATUS_YES) return;
+    uint64_t shards = dispatch__shards_of(m->conn->worker, rq) & m->step.shards;
+    if (!draft_try(&m->part->draft, shards, rq, &reply) || (reply.errored && !is_result))
+        refuse(m, buf_bytes(&wire));
+    else if (is_result && (int64_t)(m->results.len + wire.len) > txn_settings.bytes_max)
+        refuse_with(m, ACROSS_TOO_LARGE);
+    else if (is_result)
+        wire__add_chunk(&m->results, buf_bytes(&wire));
+    buf_free(&wire);
+}
+
+static void run_own(struct message *m, const struct cmd_spec *spec, uint8_t db,
+                    const struct bytes *argv, uint32_t argc)
+{
+    struct request rq;
+    if (request_of(m, spec, &(struct item){.db = db, .argv = argv, .argc = argc}, &rq))
+        run(m, &rq, 2, spec != restore);
+}
+
+static void call(struct message *m, const struct item *item)
+{
+    struct worker *w = m->conn->worker;
+    struct request rq;
+    const char *error =
+        request_of(m, wire__command(item->argv, item->argc), item, &rq)
+            ? cluster_refuses(&rq)
+            : "ERR A command of this transaction is unknown to the node of its keys";
+    if (error == NULL) error = part_steps.admit_call[CALL_ROLE](w, &rq, false);
+    if (error != NULL) {
+        refuse_with(m, error);
+        return;
+    }
+    (void)part_steps.admit_call[CALL_TRACKING](w, &rq, false);
+    m->follows_links |= (rq.spec->flags & CMD_LINKED) != 0;
+    run(m, &rq, item->proto, true);
+}
+
+static bool is_too_large(const struct db_key *key)
+{
+    const struct record *r =
+        db_peek(node.workers[slot_shard(key->slot, node.shards)]->shard.ks, key);
+    return r != NULL && (int64_t)value_bytes(r) > txn_settings.bytes_max;
+}
+
+static void fetch(struct message *m, const struct item *item)
+{
+    struct db_key key = db_key(item->db, item->argv[0]);
+    if (item->kind == ITEM_RETURN && !draft_has_written(&m->part->draft, &key)) {
+        wire__add_chunk(&m->results, BYTES_LIT(""));
+        wire__add_chunk(&m->results, BYTES_LIT(""));
+    } else if (item->kind == ITEM_FETCH && is_too_large(&key)) {
+        refuse_with(m,
+                    "ERR transaction too large: a value would have to travel to another node. Give "
+                    "the keys one hash tag, or raise txn-max-bytes");
+    } else {
+        run_own(m, dump, item->db, (struct bytes[]){BYTES_LIT("DUMP"), key.name}, 2);
+        run_own(m, expire_time, item->db, (struct bytes[]){BYTES_LIT("PEXPIRETIME"), key.name}, 2);
+    }
+}
+
+static void add_guest(struct message *m, const struct item *item)
+{
+    struct db_key key = db_key(item->db, item->argv[0]);
+    struct buf error = {.tag = MEM_REPLY};
+    if (!draft_add_guest(&m->part->draft, &key, &(struct reply){.out = &error, .proto = 2}))
+        refuse(m, buf_bytes(&error));
+    buf_free(&error);
+    if (item->argc < 3) return;
+    const struct bytes argv[] = {BYTES_LIT("RESTORE"), key.name, item->argv[2], item->argv[1],
+                                 BYTES_LIT("ABSTTL")};
+    run_own(m, restore, item->db, argv, COUNT_OF(argv));
+    if (m->status == STATUS_YES) draft_settle_guest(&m->part->draft, &key);
+}
+
+static struct watch_ticket ticket_of(const struct message *m, const struct item *item)
+{
+    struct watch_proof proof = {.keys = UINT64_MAX};
+    if (item->argv[0].len == sizeof proof) memcpy(&proof, item->argv[0].data, sizeof proof);
+    if (proof.keys > multi_watched(m->conn)) return (struct watch_ticket){.is_spoiled = true};
+    if (proof.keys > 0) return multi_watch_ticket(m->conn);
+    proof.ticket.shards &= shards_all();
+    return proof.ticket;
+}
+
+static void check_watch(struct message *m, const struct item *item)
+{
+    struct watch_ticket ticket = ticket_of(m, item);
+    bool has_changed = ticket.is_spoiled != 0;
+    EACH_SHARD (i, ticket.shards)
+        has_changed |= shard_unwatch_changed(&node.workers[i]->shard, ticket.watcher,
+                                             m->conn->worker->shard.run.now_ms);
+    if (has_changed && !planted(WATCH_UNCHECKED))
+        refuse(m, item->proto == 3 ? BYTES_LIT("_\r\n") : BYTES_LIT("*-1\r\n"));
+}
+
+/* Returns the attempt that holds the draft which the item names, or NULL for the peer's own TXN. */
+static struct attempt *holder_of(const struct message *m, const struct item *item)
+{
+    const struct worker *w = m->conn->worker;
+    struct for_conn of;
+    if (item->argv[0].len != sizeof of) return NULL;
+    memcpy(&of, item->argv[0].data, sizeof of);
+    struct conn *c = of.index < w->conns_cap ? w->conns[of.index] : NULL;
+    return c != NULL && c->id == of.id && !(c->flags & CONN_CLOSING) ? across__conn(c)->attempt
+                                                                     : NULL;
+}
+
+static const struct draft *draft_of(const struct message *m, const struct item *item)
+{
+    const struct attempt *holder = holder_of(m, item);
+    return holder != NULL ? holder->draft : item->argv[0].len == 0 ? txn_draft(m->conn) : NULL;
+}
+
+static void add_message(void *messages, const struct request *rq)
+{
+    wire__add_item(messages, &(struct item){.argc = rq->argc, .argv = rq->argv});
+}
+
+static void adopt(struct message *m, const struct item *item)
+{
+    struct attempt *holder = holder_of(m, item);
+    struct draft *d = &m->part->draft;
+    struct buf out = {.tag = MEM_REPLY};
+    char error[TXN_ERROR_BYTES] = "TXNCONFLICT a node has lost its share of the transaction";
+    if (draft_of(m, item) == NULL || d->shards != 0 ||
+        (holder == NULL && !txn_hand_over(m->conn, d, error))) {
+        refuse_with(m, error);
+        return;
+    }
+    if (holder != NULL) *d = *holder->draft;
+    if (holder != NULL) holder->draft = NULL;
+    d->is_part = m->follows_links = true;
+    if (draft_run_pushes(d, &(struct reply){.out = &out, .proto = 2})) {
+        out.len = 0;
+        draft_each_message(d, add_message, &out);
+        wire__add_chunk(&m->results, buf_bytes(&out));
+    } else {
+        refuse(m, buf_bytes(&out));
+    }
+    buf_free(&out);
+}
+
+static void run_item(struct message *m, const struct item *item)
+{
+    if (item->kind == ITEM_CALL) call(m, item);
+    if (item->kind == ITEM_FETCH || item->kind == ITEM_RETURN) fetch(m, item);
+    if (item->kind == ITEM_GUEST) add_guest(m, item);
+    if (item->kind == ITEM_DISMISS) draft_drop_guests(&m->part->draft);
+    if (item->kind == ITEM_WATCH) check_watch(m, item);
+    if (item->kind == ITEM_ADOPT) adopt(m, item);
+}
+
+static enum status admit_items(struct message *m, const struct worker *w)
+{
+    if (!is_serving(w) || cluster_fence.is_up) return STATUS_LATER;
+    if (m->part != NULL) {
+        if (m->part->commit.stage != COMMIT_OPEN) return STATUS_NO;
+    } else if (!commit_may_open(m->head.flags & HEAD_FIRST) ||
+               commit_find(&store.table, m->head.id) != NULL) {
+        return STATUS_NO;
+    } else if (!migration_is_stable(w, m->head.slot)) {
+        return STATUS_LATER;
+    } else if (claims.parts > 0 && reactor_mono_ms(&w->shard.reactor) < claims.yield_until_ms) {
+        return STATUS_BUSY;
+    }
+    EACH_KEY (key, m) {
+        if (!migration_is_stable(w, key->slot)) return STATUS_LATER;
+        if (store__is_locked(m->part, key)) return STATUS_BUSY;
+    }
+    bool is_warm = true;
+    EACH_KEY (key, m)
+        is_warm &=
+            db_prefetch_value(node.workers[slot_shard(key->slot, node.shards)]->shard.ks, key);
+    return is_warm || (m->head.flags & HEAD_MAY_BLOCK) ? STATUS_YES : STATUS_COLD;
+}
+
+static void run_items(struct message *m, struct worker *w)
+{
+    struct bytes rest = m->body;
+    if ((m->status = admit_items(m, w)) != STATUS_YES) return;
+    if (config.databases > RESERVED_DB) {
+        refuse_with(m, "ERR A transaction across nodes needs `databases` below 256 on all nodes");
+        return;
+    }
+    if (m->part == NULL) m->part = store__open(w, &m->head, workspace_scope(m->conn));
+    m->part->commit.due_ms = reactor_mono_ms(&w->shard.reactor) + COMMIT_SILENCE_MS;
+    m->part->shards |= m->step.shards;
+    EACH_KEY (key, m)
+        store__claim(m->part, key);
+    for (struct item item; m->status == STATUS_YES && wire__take_item(&rest, &w->args, &item);)
+        run_item(m, &item);
+    /* A command may have followed a link to another key of its slot. */
+    if (m->status == STATUS_YES && m->follows_links && !store__claim_draft(m->part))
+        m->status = STATUS_BUSY;
+    m->part->commit.writes = m->part->draft.written != 0;
+}
+
+/* ---- Passing a verb to the state machine */
+
+/* A pause stops new commits, and lets those that are under way finish. */
+static enum status admit_verb(struct message *m, const struct worker *w)
+{
+    enum commit_verb verb = m->head.verb;
+    bool is_open = m->part != NULL && m->part->commit.stage == COMMIT_OPEN;
+    bool begins_writing = is_open && m->part->commit.writes && verb <= COMMIT_DECIDE;
+    if (is_open && !commit_has_answer(verb)) return STATUS_YES;
+    if (!is_serving(w) || (begins_writing && (pause_on() || cluster_fence.is_up)))
+        return STATUS_LATER;
+    if (m->part == NULL && w->map->group_of[m->head.slot] != w->map->nodes[w->map_me].group)
+        return STATUS_LATER;
+    if (!is_open && node.shared.refusing != 0) return STATUS_LATER;
+    const char *error =
+        begins_writing ? flow__write_refusal(flow__level(flow__client(m->conn))) : NULL;
+    if (error == NULL) return STATUS_YES;
+    refuse_with(m, error);
+    return STATUS_FINAL;
+}
+
+static void run_verb(struct message *m, struct worker *w)
+{
+    if ((m->status = admit_verb(m, w)) != STATUS_YES) return;
+    const struct commit_message message = {m->head.verb, m->head.id, m->head.slot, m->body};
+    struct commit_reply r = commit_take(&store.table, &message, reactor_mono_ms(&w->shard.reactor));
+    m->status = (enum status)r.answer;
+    if (store.refusal.len > 0) refuse(m, buf_bytes(&store.refusal));
+    buf_free(&store.refusal);
+    if (!r.awaits_replicas || !flows.leads) return;
+    struct flow_client *fc = flow__client(m->conn);
+    flow_commit_wait_output(m->conn);
+    /* A transaction of one group is only as durable as any request there. */
+    if (!(m->head.flags & HEAD_ALONE) && fc->level < TOPO_SYNC) fc->level = TOPO_SYNC;
+}
+
+/* ---- The step */
+
+static void run_step(struct step *s, struct worker *w, struct reply *reply)
+{
+    struct message *m = (struct message *)s;
+    struct across_conn *own = across__conn(m->conn);
+    m->part = find_part(m);
+    if (m->part != NULL && (m->part->shards & ~s->shards) != 0)
+        m->status = STATUS_LATER; /* The part was rebuilt with other shards meanwhile. */
+    else
+        (m->head.verb == COMMIT_NOTHING ? run_items : run_verb)(m, w);
+    m->part = find_part(m);
+    own->has_part = m->part != NULL;
+    own->id = m->head.id;
+    own->slot = m->head.slot;
+    own->shards = m->part != NULL ? m->part->shards : 0;
+    uint8_t *out = reply_bulk_space(reply, 2 + m->results.len);
+    if (out == NULL) return;
+    out[0] = (uint8_t)m->status;
+    out[1] = m->part != NULL && m->part->commit.writes;
+    if (m->results.len > 0) memcpy(out + 2, m->results.data, m->results.len);
+}
+
+/* Makes the step wait for its keys, if the order of the groups allows that. */
+static bool each_awaited_key(struct step *s, bool (*each)(void *ctx, const struct db_key *key),
+                             void *ctx)
+{
+    const struct message *m = (struct message *)s;
+    if (!(m->head.flags & HEAD_MAY_WAIT) || commit_find(&store.table, m->head.id) != NULL)
+        return true;
+    EACH_KEY (key, m)
+        if (!each(ctx, key)) return false;
+    return true;
+}
+
+static void add_key(struct message *m, uint8_t db, struct bytes name,
+                    const struct key_locks *guests)
+{
+    struct db_key key = db_key(db, name);
+    m->step.shards |= shard_bit_of(key.slot);
+    if (!key_locks_has(guests, key.hash)) buf_add(&m->keys, &key, sizeof key);
+}
+
+static bool add_drafted_key(void *message, const struct db_key *key)
+{
+    buf_add(&((struct message *)message)->keys, key, sizeof *key);
+    return true;
+}
+
+/* Adds the keys and shards of an item. Returns false if it is malformed. */
+static bool survey_item(struct message *m, const struct item *item, struct key_locks *guests)
+{
+    struct request rq;
+    if (item->kind == ITEM_DISMISS) return true;
+    if (item->kind >= ITEM_KINDS || item->db >= config.databases || item->argc == 0) return false;
+    if (item->kind == ITEM_GUEST) key_locks_add(guests, hash_bytes(item->argv[0]), LOCK_CLAIM);
+    if (item->kind == ITEM_WATCH) {
+        m->step.shards |= ticket_of(m, item).shards;
+    } else if (item->kind == ITEM_ADOPT) {
+        const struct draft *d = draft_of(m, item);
+        if (d != NULL && draft_each_key(d, add_drafted_key, m)) m->step.shards |= d->shards;
+    } else if (item->kind != ITEM_CALL) {
+        for (uint32_t i = 0; i < (item->kind == ITEM_CLAIM ? item->argc : 1); i++)
+            add_key(m, item->db, item->argv[i], guests);
+    } else if (request_of(m, wire__command(item->argv, item->argc), item, &rq)) {
+        uint32_t *at = arena_alloc(&m->conn->worker->args, rq.argc * sizeof *at);
+        uint32_t count = spec_key_positions(rq.spec, rq.argv, rq.argc, at);
+        for (uint32_t i = 0; i < count; i++)
+            add_key(m, item->db, rq.argv[at[i]], guests);
+        return count > 0;
+    }
+    return true;
+}
+
+static bool survey(struct message *m)
+{
+    struct arena *arena = &m->conn->worker->args;
+    struct arena_mark mark = arena_mark(arena);
+    struct bytes rest = m->body;
+    struct key_locks guests = {.count = 0};
+    bool ok = true;
+    for (struct item item; ok && wire__take_item(&rest, arena, &item); arena_rewind(arena, mark))
+        ok = survey_item(m, &item, &guests);
+    key_locks_free(&guests);
+    return ok && rest.len == 0;
+}
+
+static bool are_slots(struct bytes peers)
+{
+    for (size_t at = 0; at + 1 < peers.len; at += 2)
+        if (peers.data[at + 1] >= SLOT_COUNT >> 8) return false;
+    return peers.len % 2 == 0;
+}
+
+static void serve(struct conn *c, const struct request *rq, struct message *m)
+{
+    const struct across_conn *own = across__conn(c);
+    enum commit_verb verb = m->head.verb;
+    uint8_t reply_mode = c->session.reply_mode;
+    bool is_known = own->has_part && memcmp(&own->id, &m->head.id, sizeof own->id) == 0;
+    bool is_new = verb == COMMIT_NOTHING && (m->head.flags & HEAD_FIRST);
+    struct request as = *rq;
+    as.spec = c->last_spec = keyless;
+    m->step.shards |= shard_bit(0) | shard_bit_of(m->head.slot);
+    m->step.shards |= is_known ? own->shards : is_new ? 0 : shards_all();
+    m->step.writes = commit_has_answer(verb);
+    if (verb != COMMIT_NOTHING && !commit_has_answer(verb)) c->session.reply_mode = REPLY_OFF;
+    (void)dispatch_step(c, &as, &m->step);
+    c->session.reply_mode = reply_mode;
+    if (c->waits & WAIT_KEY_LOCK) across_stats.waits++;
+}
+
+enum admission across_peer_command(struct conn *c, struct request *rq)
+{
+    if (rq->argc != 3 || !bytes_equal(rq->argv[0], BYTES_LIT("@PART"))) {
+        rq->spec = wake__find(rq->argv[0]);
+        return ADMISSION_RUN;
+    }
+    if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
+    struct message m = {.step = {.run = run_step, .each_key = each_awaited_key},
+                        .conn = c,
+                        .body = rq->argv[2],
+                        .keys.tag = MEM_CLUSTER,
+                        .results.tag = MEM_REPLY};
+    bool ok = rq->argv[1].len == sizeof m.head;
+    if (ok) memcpy(&m.head, rq->argv[1].data, sizeof m.head);
+    if (ok && m.head.slot < SLOT_COUNT && m.head.verb < COMMIT_VERBS &&
+        (m.head.verb == COMMIT_NOTHING ? survey(&m) : are_slots(m.body)))
+        serve(c, rq, &m);
+    else
+        dispatch__reply_error(
+            c, "ERR Another node cannot read this transaction. Set `databases` alike on all nodes");
+    buf_free(&m.keys);
+    buf_free(&m.results);
+    return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
+}

@@ -1,0 +1,324 @@
+/* node/across/steps.c: the steps of one attempt, on its fiber. It collects items for each group,
+ * sends them in the order that rules out deadlocks, and drives the commit (cluster/commit). */
+#include "node/across/across_priv.h"
+#include "shard/base/crc.h"
+
+#define UNKNOWN_ERROR                                                                              \
+    "IOERR A node was lost during the commit: the outcome of this command is unknown"
+#define LOST_ERROR "CLUSTERDOWN A node that this command needs was lost. The command did not run"
+#define MOVING_ERROR                                                                               \
+    "TRYAGAIN The command did not run: its slots are moving, or their node is paused or changes "  \
+    "its role"
+#define BUSY_ERROR "TRYAGAIN The command did not run, because other transactions kept its keys"
+
+#define WANTED_BYTES_MAX (1u << 20)
+#define COLD_TRIES_MAX                                                                             \
+    200u /* About a millisecond each. After that a part waits for the disk itself. */
+
+static struct member **members_of(const struct attempt *a)
+{
+    return (struct member **)(void *)a->members.data;
+}
+
+static uint32_t count_of(const struct attempt *a)
+{
+    return (uint32_t)(a->members.len / sizeof(struct member *));
+}
+
+void steps__begin(struct attempt *a)
+{
+    static _Thread_local struct commit_id last;
+    if (last.origin == 0) rng_secret(&last, sizeof last);
+    last.serial++;
+    a->id = last;
+    a->map = slotmap_hold(a->worker->map);
+    a->failure = a->conn != NULL ? FAILED_NOT : FAILED_FINAL;
+    a->error.len = a->messages.len = a->result_bytes = 0;
+}
+
+void steps__end(struct attempt *a)
+{
+    for (uint32_t i = 0; i < count_of(a); i++) {
+        struct member *m = members_of(a)[i];
+        buf_free(&m->items);
+        buf_free(&m->targets);
+        buf_free(&m->reply);
+        mem_free(MEM_CONN, m, sizeof *m);
+    }
+    a->members.len = 0;
+    command__free_scratch(a, NULL);
+    slotmap_release(a->map);
+}
+
+void steps__fail_with(struct attempt *a, enum failure failure, struct bytes wire)
+{
+    if (failure <= a->failure) return;
+    a->failure = failure;
+    a->error.len = 0;
+    if (wire.len > 0) buf_add_bytes(&a->error, wire);
+}
+
+void steps__fail(struct attempt *a, enum failure failure, const char *error)
+{
+    if (failure <= a->failure) return;
+    steps__fail_with(a, failure, BYTES_LIT(""));
+    reply_error(&(struct reply){.out = &a->error, .proto = 2}, error);
+}
+
+/* A rank comes from the group's id, so that coordinators with different maps agree on the order. */
+struct member *steps__member(struct attempt *a, uint16_t slot)
+{
+    uint16_t group = a->map->group_of[slot];
+    for (uint32_t i = 0; i < count_of(a); i++)
+        if (members_of(a)[i]->group == group) return members_of(a)[i];
+    struct member *m = mem_alloc(MEM_CONN, sizeof *m);
+    *m = (struct member){.group = group,
+                         .slot = slot,
+                         .items.tag = MEM_CONN,
+                         .targets.tag = MEM_CONN,
+                         .reply.tag = MEM_REPLY};
+    if (group == SLOTMAP_NONE) {
+        steps__fail(a, FAILED_FINAL, "CLUSTERDOWN Hash slot not served");
+    } else {
+        m->node = a->map->nodes[a->map->groups[group].primary].info.id;
+        m->rank = (int32_t)(crc32c(0, &a->map->groups[group].id, sizeof(struct topo_id)) >> 1);
+    }
+    buf_add(&a->members, &m, sizeof(struct member *));
+    struct member **all = members_of(a);
+    for (uint32_t i = count_of(a) - 1; i > 0 && all[i - 1]->rank > m->rank; i--) {
+        all[i] = all[i - 1];
+        all[i - 1] = m;
+    }
+    return m;
+}
+
+void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, struct buf *first,
+                  struct buf *second)
+{
+    struct member *m = steps__member(a, slot);
+    if (a->failure != FAILED_NOT) return;
+    wire__add_item(&m->items, item);
+    if (first != NULL) buf_add(&m->targets, &first, sizeof(struct buf *));
+    if (second != NULL) buf_add(&m->targets, &second, sizeof(struct buf *));
+    if ((int64_t)m->items.len > txn_settings.bytes_max)
+        steps__fail(a, FAILED_FINAL, ACROSS_TOO_LARGE);
+}
+
+/* ---- Sending */
+
+static void write_message(struct buf *out, const struct head *head, struct bytes body)
+{
+    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(head, sizeof *head), body};
+    proxy_write_command(out, argv, COUNT_OF(argv));
+}
+
+static void add_message(struct proxy_job *j, const struct member *m, const struct head *head,
+                        struct bytes body)
+{
+    struct fragment *f = job__add(j, NO_SLOT);
+    f->node = m->node;
+    f->commands = 1;
+    write_message(&f->request, head, body);
+}
+
+/* Sends a verb that has no answer. If the channel is gone, the part recovers by itself. */
+static void tell(struct attempt *a, const struct member *m, enum commit_verb verb)
+{
+    struct buf wire = {.tag = MEM_CONN};
+    write_message(&wire, &(struct head){.id = a->id, .slot = m->slot, .verb = (uint8_t)verb},
+                  BYTES_LIT(""));
+    upstream__report(upstream__find(proxy__of(a->conn), m->node), buf_bytes(&wire));
+    buf_free(&wire);
+}
+
+/* Returns the status for a reply that is an error of the proxy or of the other node's dispatch. */
+static enum status take_error(struct attempt *a, struct bytes wire)
+{
+    if (proxy__begins(wire, "-CLUSTERDOWN") || proxy__begins(wire, "-BUSY")) {
+        steps__fail_with(a, FAILED_RETRY, wire);
+        return STATUS_LATER;
+    }
+    if (proxy__begins(wire, "-IOERR"))
+        steps__fail(a, FAILED_RETRY, LOST_ERROR);
+    else
+        steps__fail_with(a, FAILED_FINAL, wire);
+    return STATUS_LOST;
+}
+
+/* Reads a member's reply. Unless the status is STATUS_YES, it also notes why the attempt fails. */
+static enum status take_status(struct attempt *a, struct member *m, struct bytes *chunks_out)
+{
+    struct bytes wire = buf_bytes(&m->reply), chunk;
+    int64_t len = 0;
+    if (a->conn == NULL || wire.len == 0) {
+        steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+        return STATUS_LOST;
+    }
+    size_t head = wire.data[0] == '$' ? dispatch_wire_head(wire, &len) : 0;
+    if (len < 2) return take_error(a, wire);
+    enum status status = wire.data[head];
+    m->writes |= wire.data[head + 1] != 0;
+    *chunks_out = bytes_view(wire.data + head + 2, (size_t)len - 2);
+    if (status == STATUS_FINAL && wire__take_chunk(chunks_out, &chunk))
+        steps__fail_with(a, FAILED_FINAL, chunk);
+    else if (status != STATUS_YES)
+        steps__fail(a, FAILED_RETRY, status == STATUS_LATER ? MOVING_ERROR : BUSY_ERROR);
+    return status;
+}
+
+/* The next attempt claims the keys of these items in advance, and so may wait for them. */
+static void want_keys(struct attempt *a, const struct member *m)
+{
+    struct arena_mark mark = arena_mark(&a->arena);
+    struct bytes rest = buf_bytes(&m->items);
+    for (struct item item; wire__take_item(&rest, &a->arena, &item);
+         arena_rewind(&a->arena, mark)) {
+        struct request rq = {.argv = item.argv, .argc = item.argc};
+        uint32_t *at;
+        if (item.kind == ITEM_FETCH) wire__add_chunk(&a->wanted, item.argv[0]);
+        if (item.kind != ITEM_CALL || (rq.spec = wire__command(item.argv, item.argc)) == NULL)
+            continue;
+        for (uint32_t i = command__keys(a, &rq, &at); i-- > 0;)
+            wire__add_chunk(&a->wanted, rq.argv[at[i]]);
+    }
+}
+
+static void take_results(struct attempt *a, struct member *m, bool may_wait)
+{
+    struct buf **target = (struct buf **)(void *)m->targets.data;
+    struct bytes chunks, chunk;
+    enum status status = take_status(a, m, &chunks);
+    if (status == STATUS_BUSY && !may_wait && !a->peeks && a->wanted.len < WANTED_BYTES_MAX)
+        want_keys(a, m);
+    a->result_bytes += m->reply.len;
+    if (!attempt__fits(a)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
+    for (size_t i = 0; a->failure == FAILED_NOT && i < m->targets.len / sizeof(struct buf *); i++) {
+        if (!wire__take_chunk(&chunks, &chunk))
+            steps__fail_with(a, FAILED_FINAL, BYTES_LIT(MALFORMED_ERROR "\r\n"));
+        else if (chunk.len > 0)
+            buf_add_bytes(target[i], chunk);
+    }
+    m->items.len = m->targets.len = 0;
+}
+
+static bool is_cold(const struct member *m)
+{
+    return m->reply.len > 4 && proxy__begins(buf_bytes(&m->reply), "$2\r\n") &&
+           m->reply.data[4] == STATUS_COLD;
+}
+
+/* Sends the members their items, and takes the results. It overwrites `to`. */
+static void send_items(struct attempt *a, struct member **to, uint32_t count, bool may_wait)
+{
+    for (uint32_t tries = 0; count > 0 && a->failure == FAILED_NOT && a->conn != NULL; tries++) {
+        struct proxy_job *j = job__new(a->conn, a->job_flags, NULL);
+        int flags = (may_wait ? HEAD_MAY_WAIT : 0) | (a->peeks ? HEAD_PEEKS : 0) |
+                    (tries == COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
+        uint32_t cold = 0;
+        for (uint32_t i = 0; i < count; i++) {
+            const struct head head = {a->id, to[i]->slot, COMMIT_NOTHING,
+                                      (uint8_t)(flags | (to[i]->has_part ? 0 : HEAD_FIRST)), 0};
+            add_message(j, to[i], &head, buf_bytes(&to[i]->items));
+        }
+        attempt__await(a, j, to);
+        for (uint32_t i = 0; i < count; i++) {
+            if (is_cold(to[i])) {
+                to[cold++] = to[i];
+                continue;
+            }
+            to[i]->has_part = true;
+            take_results(a, to[i], may_wait);
+        }
+        if ((count = cold) > 0) attempt__sleep(a, 1);
+    }
+    if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+}
+
+/* The groups that may not wait get their items at once. The others follow in the order of rank. */
+bool steps__flush(struct attempt *a)
+{
+    struct arena_mark mark = arena_mark(&a->arena);
+    struct member **all = members_of(a), **at_once = arena_alloc(&a->arena, a->members.len + 1);
+    uint32_t count = 0;
+    int32_t highest = -1;
+    if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+    for (uint32_t i = 0; i < count_of(a); i++)
+        if (all[i]->has_part) highest = all[i]->rank;
+    for (uint32_t i = 0; i < count_of(a); i++)
+        if (all[i]->items.len > 0 && (a->peeks || !commit_may_wait(highest, all[i]->rank)))
+            at_once[count++] = all[i];
+    if (count > 0 && a->failure == FAILED_NOT) send_items(a, at_once, count, false);
+    for (uint32_t i = 0; i < count_of(a) && a->failure == FAILED_NOT; i++) {
+        if (all[i]->items.len == 0) continue;
+        send_items(a, &(struct member *){all[i]}, 1, commit_may_wait(highest, all[i]->rank));
+        highest = all[i]->rank;
+    }
+    arena_rewind(&a->arena, mark);
+    return a->failure == FAILED_NOT;
+}
+
+/* ---- The commit */
+
+static void run_step(struct attempt *a, struct commit_round *r, struct member **of,
+                     struct member **asked)
+{
+    struct proxy_job *j = NULL;
+    uint32_t count = 0;
+    uint8_t flags = r->count == 1 && !r->is_recovery ? HEAD_ALONE : 0;
+    for (uint32_t i = 0; i < r->count; i++) {
+        struct commit_message m = commit_round_message(r, i);
+        if (m.verb != COMMIT_NOTHING && !commit_has_answer(m.verb)) tell(a, of[i], m.verb);
+        if (!commit_has_answer(m.verb)) continue;
+        if (j == NULL) j = job__new(a->conn, a->job_flags, NULL);
+        asked[count++] = of[i];
+        add_message(j, of[i], &(struct head){m.id, m.slot, (uint8_t)m.verb, flags, 0}, m.peers);
+    }
+    if (j == NULL) return;
+    attempt__await(a, j, asked);
+    for (uint32_t i = 0; i < r->count; i++) {
+        if (!commit_has_answer(r->members[i].verb)) continue;
+        enum status status = take_status(a, of[i], &(struct bytes){0});
+        r->members[i].answer = status <= STATUS_LATER ? (enum commit_answer)status : COMMIT_LATER;
+    }
+}
+
+static bool is_held(const struct commit_round *r)
+{
+    for (uint32_t i = 0; unlikely(across_held_verb != COMMIT_NOTHING) && i < r->count; i++)
+        if (r->members[i].verb == across_held_verb) return true;
+    return false;
+}
+
+void steps__run_round(struct attempt *a, struct commit_round *r, struct member **of)
+{
+    struct member **asked = arena_alloc(&a->arena, (r->count + 1) * sizeof(struct member *));
+    while (a->conn != NULL && commit_round_step(r)) {
+        while (a->conn != NULL && is_held(r))
+            attempt__sleep(a, 2);
+        if (a->conn != NULL) run_step(a, r, of, asked);
+    }
+}
+
+bool steps__commit(struct attempt *a)
+{
+    struct commit_round r;
+    struct member **of = arena_alloc(&a->arena, a->members.len + 1);
+    if (!steps__flush(a)) {
+        for (uint32_t i = 0; i < count_of(a) && a->conn != NULL; i++)
+            if (members_of(a)[i]->has_part) tell(a, members_of(a)[i], COMMIT_ABORT);
+        return false;
+    }
+    commit_round_begin(&r, a->id);
+    for (uint32_t i = 0; i < count_of(a); i++) {
+        struct member *m = members_of(a)[i];
+        if (!m->has_part) continue;
+        of[r.count] = m;
+        commit_round_add(&r, m->slot, m->writes);
+    }
+    if (r.count > 0) steps__run_round(a, &r, of);
+    enum commit_outcome outcome = r.count > 0 ? r.outcome : COMMIT_COMMITTED;
+    commit_round_free(&r);
+    if (outcome != COMMIT_ABORTED) a->failure = FAILED_NOT;
+    if (outcome == COMMIT_UNKNOWN) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+    return outcome == COMMIT_COMMITTED;
+}

@@ -1,0 +1,376 @@
+/* node/across/store.c: this node's parts of transactions: their claims, drafts and records. It is
+ * the host of the state machine in cluster/commit. The calling thread holds shard 0, which guards
+ * the table, and the shards of the part. */
+#include "node/across/across_priv.h"
+#include "node/dispatch/ask.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/claims.h"
+#include "node/migration/migration.h"
+#include "node/txn/txn.h"
+#include "shard/base/log.h"
+#include "shard/db/reserved.h"
+#include "shard/exec/replay.h"
+#include "shard/types/str.h"
+
+#define RECORD_VERSION 1u
+
+/* A record's name is RESERVED_PREFIX, a hash tag and the id. Its value is a version byte, the
+ * stage, the peers as a chunk, and for PREPARED an item for each effect. */
+struct record_name {
+    uint8_t bytes[sizeof RESERVED_PREFIX - 1 + 4 + sizeof(struct commit_id)];
+};
+
+static struct shard *shard_of(uint16_t slot)
+{
+    return &node.workers[slot_shard(slot, node.shards)]->shard;
+}
+
+static struct part *part_of(struct commit_part *p)
+{
+    return container_of(p, struct part, commit);
+}
+
+/* ---- Records */
+
+static uint16_t tag_of_slot[SLOT_COUNT];
+
+/* CRC16 maps the strings of two bytes onto all its values, so each slot has four such tags. */
+static void find_tags(void)
+{
+    for (uint32_t tag = 0; tag <= UINT16_MAX; tag++) {
+        const uint8_t name[] = {'{', (uint8_t)tag, (uint8_t)(tag >> 8), '}'};
+        if (name[1] != '}' && name[2] != '}')
+            tag_of_slot[slot_of_key(bytes_view(name, sizeof name))] = (uint16_t)tag;
+    }
+}
+
+static struct db_key record_key_of(struct commit_id id, uint16_t slot, struct record_name *out)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    (void)pthread_once(&once, find_tags);
+    const uint8_t tag[] = {'{', (uint8_t)tag_of_slot[slot], (uint8_t)(tag_of_slot[slot] >> 8), '}'};
+    memcpy(out->bytes, RESERVED_PREFIX, sizeof RESERVED_PREFIX - 1);
+    memcpy(out->bytes + sizeof RESERVED_PREFIX - 1, tag, sizeof tag);
+    memcpy(out->bytes + sizeof out->bytes - sizeof id, &id, sizeof id);
+    struct db_key key = db_key(RESERVED_DB, bytes_view(out->bytes, sizeof out->bytes));
+    assert(key.slot == slot);
+    return key;
+}
+
+static bool apply(const struct db_key *key, uint32_t opcode, const struct bytes *args,
+                  uint32_t argc)
+{
+    struct shard *s = shard_of(key->slot);
+    (void)slab_use(s->slab);
+    return shard_apply_admitted(s, (struct journal_record){.args = args,
+                                                           .argc = argc,
+                                                           .opcode = opcode,
+                                                           .slot = key->slot,
+                                                           .db = key->db,
+                                                           .log = (uint16_t)s->index,
+                                                           .logs = (uint16_t)s->count});
+}
+
+/* Stores a record, or deletes it if `value` is empty. */
+static void put_record(struct commit_id id, uint16_t slot, struct bytes value)
+{
+    struct record_name name;
+    struct db_key key = record_key_of(id, slot, &name);
+    bool ok = apply(&key, value.len > 0 ? OP_SET : OP_DEL, (struct bytes[]){key.name, value},
+                    value.len > 0 ? 2 : 1);
+    /* Only the allocator can fail. Going on would announce a record that does not exist. */
+    assert(ok);
+}
+
+static void add_effect(void *value, const struct db_key *key, uint32_t opcode,
+                       const struct bytes *args, uint32_t argc)
+{
+    assert(opcode <= UINT8_MAX);
+    wire__add_item(
+        value, &(struct item){.kind = (uint8_t)opcode, .db = key->db, .argc = argc, .argv = args});
+}
+
+static void store_record(const struct part *p)
+{
+    struct buf value = {.tag = MEM_CLUSTER};
+    const uint8_t head[] = {RECORD_VERSION, (uint8_t)p->commit.stage};
+    buf_add(&value, head, sizeof head);
+    wire__add_chunk(&value, buf_bytes(&p->commit.peers));
+    if (p->commit.stage == COMMIT_PREPARED) draft_each_effect(&p->draft, add_effect, &value);
+    put_record(p->commit.id, p->commit.slot, buf_bytes(&value));
+    buf_free(&value);
+}
+
+struct stored { /* A copy of a record. Its stage is COMMIT_OPEN if it cannot be read. */
+    struct buf value;
+    enum commit_stage stage;
+    struct bytes peers, effects;
+};
+
+static struct stored read_record(const struct db_key *key)
+{
+    char digits[NUM_I64_TEXT_MAX];
+    struct stored s = {.value.tag = MEM_CLUSTER};
+    (void)slab_use(shard_of(key->slot)->slab);
+    const struct record *r = db_find(shard_of(key->slot)->ks, key);
+    if (r != NULL && record_type(r) == VALUE_STRING) buf_add_bytes(&s.value, str_view(r, digits));
+    if (s.value.len < 2 || s.value.data[0] != RECORD_VERSION) return s;
+    s.effects = bytes_view(s.value.data + 2, s.value.len - 2);
+    if (wire__take_chunk(&s.effects, &s.peers) && s.peers.len >= sizeof(uint16_t))
+        s.stage = s.value.data[1];
+    return s;
+}
+
+static bool apply_record(const struct part *p)
+{
+    struct arena *arena = &worker_self()->args;
+    struct arena_mark mark = arena_mark(arena);
+    struct record_name name;
+    struct db_key key = record_key_of(p->commit.id, p->commit.slot, &name);
+    struct stored s = read_record(&key);
+    bool ok = s.stage == COMMIT_PREPARED;
+    for (struct item e; wire__take_item(&s.effects, arena, &e); arena_rewind(arena, mark)) {
+        key = db_key(e.db, e.argv[0]);
+        ok &= apply(&key, e.kind, e.argv, e.argc);
+    }
+    buf_free(&s.value);
+    return ok;
+}
+
+/* ---- Claims */
+
+bool store__is_locked(const struct part *p, const struct db_key *key)
+{
+    return key_locks_has(&shard_of(key->slot)->locks, key->hash) &&
+           (p == NULL || !key_locks_has(&p->own, key->hash));
+}
+
+void store__claim(struct part *p, const struct db_key *key)
+{
+    p->shards |= shard_bit(shard_of(key->slot)->index);
+    if (p->peeks || key_locks_has(&p->own, key->hash)) return;
+    key_locks_add(&p->own, key->hash, LOCK_CLAIM);
+    commit_claim(&store.table, &p->commit, (struct commit_claim){key->hash, key->slot});
+}
+
+static bool claim_unless_locked(void *part, const struct db_key *key)
+{
+    if (store__is_locked(part, key)) return false;
+    store__claim(part, key);
+    return true;
+}
+
+bool store__claim_draft(struct part *p)
+{
+    return draft_each_key(&p->draft, claim_unless_locked, p);
+}
+
+static void set_lock(uint16_t slot, uint64_t hash, bool on)
+{
+    if (on)
+        key_locks_add(&shard_of(slot)->locks, hash, LOCK_CLAIM);
+    else
+        shard_unlock_key(shard_of(slot), hash, LOCK_CLAIM);
+}
+
+static void host_lock(struct commit_table *t, struct commit_claim claim, bool on)
+{
+    (void)t;
+    set_lock(claim.slot, claim.hash, on);
+    set_lock(claim.slot, claim_of_slot(claim.slot), on);
+}
+
+/* A part locks the hash of no key for as long as it exists, so that no flush deletes its record. */
+static void set_presence(const struct part *p, bool on)
+{
+    claims.parts += on ? 1 : UINT32_MAX;
+    set_lock(p->commit.slot, claim_of_slot(SLOT_COUNT), on);
+}
+
+static void set_doubt(struct part *p, bool on)
+{
+    if (p->is_in_doubt == on) return;
+    p->is_in_doubt = on;
+    claims.in_doubt += on ? 1 : UINT32_MAX;
+    if (on && p->commit.stage == COMMIT_PREPARED && p->commit.claims.len > 0)
+        buf_add_bytes(&p->doubted, buf_bytes(&p->commit.claims));
+    const struct commit_claim *claim = (const void *)p->doubted.data;
+    for (size_t i = 0; i < p->doubted.len / sizeof *claim; i++) {
+        set_lock(claim[i].slot, claim_in_doubt(claim[i].hash), on);
+        set_lock(claim[i].slot, claim_in_doubt(claim_of_slot(claim[i].slot)), on);
+    }
+    if (!on) buf_free(&p->doubted);
+    /* An unlock wakes the requests that already wait, so that they are refused too. */
+    EACH_SHARD (i, p->shards) {
+        key_locks_add(&node.workers[i]->shard.locks, 0, LOCK_CLAIM);
+        shard_unlock_key(&node.workers[i]->shard, 0, LOCK_CLAIM);
+    }
+}
+
+void store__note_doubt(struct part *p)
+{
+    if (p->is_in_doubt) return;
+    log_warning("cluster",
+                "a transaction across nodes has been unfinished for ten seconds, because "
+                "another primary does not answer. CLUSTER TRANSACTIONS lists it");
+    set_doubt(p, true);
+}
+
+/* ---- The host of the state machine */
+
+static bool host_is_valid(struct commit_table *t, struct commit_part *commit)
+{
+    struct part *p = part_of(commit);
+    struct reply reply = {.out = &store.refusal, .proto = 2};
+    /* A prepared part may be about to add a key that a listing of the TXN should have shown. */
+    if (t->count[COMMIT_PREPARED] > 0 && draft_has_predicates(&p->draft)) return false;
+    return store__claim_draft(p) && txn_fits_quota(&p->draft, &reply) &&
+           draft_may_commit(&p->draft, &reply);
+}
+
+static void host_write(struct commit_table *t, struct commit_part *commit, uint32_t what)
+{
+    struct part *p = part_of(commit);
+    struct slab *own = slab_use(NULL);
+    struct cross logs = {.mask = 0};
+    (void)t;
+    if (what & (COMMIT_STORE | COMMIT_ERASE)) logs.mask |= shard_bit(shard_of(commit->slot)->index);
+    if (what & COMMIT_EFFECTS) logs.mask |= p->is_rebuilt ? p->shards : p->draft.written;
+    if (what & COMMIT_AFTER_READS) logs.mask |= p->draft.shards;
+    set_doubt(p, false);
+    EACH_SHARD (i, logs.mask)
+        logs.shard[i] = &node.workers[i]->shard;
+    cross_tx_begin(&logs, node_txid(worker_self()));
+    if ((what & COMMIT_EFFECTS) && !(p->is_rebuilt ? apply_record(p) : draft_apply(&p->draft)))
+        log_warning(
+            "cluster",
+            "a transaction across nodes was applied in part: the allocator refused a value");
+    if (what & COMMIT_STORE) store_record(p);
+    if (what & COMMIT_ERASE) put_record(commit->id, commit->slot, BYTES_LIT(""));
+    cross_tx_end(&logs);
+    if ((what & COMMIT_EFFECTS) && (p->draft.documents > 1 || p->is_rebuilt)) ask_note_commit();
+    if (what & COMMIT_EFFECTS) draft_discard(&p->draft);
+    (void)slab_use(own);
+}
+
+static void host_mark(struct commit_table *t, uint16_t slot)
+{
+    struct slab *own = slab_use(NULL);
+    (void)t;
+    shard_tx_begin(shard_of(slot), 0, 0);
+    put_record((struct commit_id){0}, slot, BYTES_LIT("-"));
+    put_record((struct commit_id){0}, slot, BYTES_LIT(""));
+    shard_tx_end(shard_of(slot));
+    (void)slab_use(own);
+}
+
+static void host_free(struct commit_table *t, struct commit_part *commit)
+{
+    struct part *p = part_of(commit);
+    (void)t;
+    set_doubt(p, false);
+    draft_discard(&p->draft);
+    EACH_SHARD (i, p->shards)
+        draft_collect(&node.workers[i]->shard);
+    set_presence(p, false);
+    key_locks_free(&p->own);
+    mem_free(MEM_CLUSTER, p, sizeof *p);
+    if (migration_moving[worker_self()->index]) migration_wake();
+}
+
+static const struct commit_host host = {host_is_valid, host_write, host_mark, host_lock, host_free};
+struct across_store store = {.table.host = &host, .refusal.tag = MEM_CLUSTER};
+
+/* ---- Creating parts */
+
+static struct part *part_new(struct worker *w, struct commit_id id, uint16_t slot,
+                             struct bytes scope)
+{
+    struct part *p = mem_alloc(MEM_CLUSTER, sizeof *p);
+    *p = (struct part){
+        .commit = {.id = id, .slot = slot, .claims.tag = MEM_CLUSTER, .peers.tag = MEM_CLUSTER},
+        .draft = txn_empty_draft(w, scope),
+        .doubted.tag = MEM_CLUSTER,
+        .shards = shard_bit(shard_of(slot)->index),
+        .since_ms = reactor_mono_ms(&w->shard.reactor)};
+    p->draft.is_part = true;
+    set_presence(p, true);
+    recover__note_part();
+    return p;
+}
+
+struct part *store__open(struct worker *w, const struct head *h, struct bytes scope)
+{
+    struct part *p = part_new(w, h->id, h->slot, scope);
+    p->peeks = h->flags & HEAD_PEEKS;
+    commit_open(&store.table, &p->commit, p->since_ms);
+    return p;
+}
+
+static void rebuild(const struct record_name *name)
+{
+    struct worker *w = worker_self();
+    struct arena_mark mark = arena_mark(&w->args);
+    struct db_key key = db_key(RESERVED_DB, bytes_view(name->bytes, sizeof name->bytes));
+    struct stored s = read_record(&key);
+    struct commit_id id;
+    memcpy(&id, name->bytes + sizeof name->bytes - sizeof id, sizeof id);
+    if (s.stage == COMMIT_PREPARED || s.stage == COMMIT_DECIDED) {
+        struct part *p = part_new(w, id, key.slot, BYTES_LIT(""));
+        p->commit.stage = s.stage;
+        p->is_rebuilt = p->commit.writes = true;
+        buf_add_bytes(&p->commit.peers, s.peers);
+        for (struct item e; wire__take_item(&s.effects, &w->args, &e); arena_rewind(&w->args, mark))
+            for (uint32_t i = 0; i < (e.kind == OP_DEL ? e.argc : 1); i++) {
+                key = db_key(e.db, e.argv[i]);
+                const struct commit_claim claim = {key.hash, key.slot};
+                p->shards |= shard_bit(shard_of(key.slot)->index);
+                buf_add(&p->commit.claims, &claim, sizeof claim);
+            }
+        commit_rebuild(&store.table, &p->commit);
+    }
+    buf_free(&s.value);
+}
+
+static void note_name(void *names, struct record *r)
+{
+    if (key_is_reserved(RESERVED_DB, record_key(r)) &&
+        record_key(r).len == sizeof(struct record_name))
+        buf_add_bytes(names, record_key(r));
+}
+
+void store__reset(bool is_primary)
+{
+    assert(workers_are_paused());
+    struct slab *own = slab_use(worker_self()->shard.slab);
+    struct buf names = {.tag = MEM_CLUSTER};
+    commit_clear(&store.table);
+    store.is_primary = is_primary;
+    for (uint32_t i = 0; is_primary && i < node.shards; i++) {
+        const struct keyspace *ks = node.workers[i]->shard.ks;
+        if (db_count(ks, RESERVED_DB) == 0) continue;
+        for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+            db_slot_each(ks, RESERVED_DB, (uint16_t)slot, note_name, &names);
+    }
+    for (size_t at = 0; at < names.len; at += sizeof(struct record_name))
+        rebuild((const void *)(names.data + at));
+    buf_free(&names);
+    (void)slab_use(own);
+}
+
+void across_loaded(struct worker *w)
+{
+    if (!config.cluster_enabled || !barrier_begin(w)) return;
+    store__reset(true);
+    barrier_end();
+}
+
+bool across_holds_slot(uint16_t slot)
+{
+    return commit_holds_slot(&store.table, slot);
+}
+
+bool across_is_settled(void)
+{
+    return commit_is_settled(&store.table);
+}

@@ -1,0 +1,128 @@
+/* node/across/watch.c: WATCH over several nodes, on the client's worker. A key is watched as usual,
+ * by the client itself or by its peer on the key's primary. This file remembers which, so that an
+ * EXEC across nodes can claim the keys and then have each watch checked. */
+#include "node/across/across_priv.h"
+
+/* The client's list has an item for each key. Its arguments are the name and the id of the node that
+ * watches it, and its kind is one of these. */
+enum watched_by { BY_PEER, BY_CLIENT };
+
+static struct topo_id primary_of(const struct slotmap *m, struct bytes key)
+{
+    const struct slotmap_group *owner = slotmap_owner(m, slot_of_key(key));
+    return owner != NULL ? m->nodes[owner->primary].info.id : (struct topo_id){{0}};
+}
+
+void across_unwatch(struct conn *c)
+{
+    struct across_conn *own = c->part[CONN_PART(across)];
+    if (own == NULL) return;
+    buf_free(&own->watched);
+    own->watches_widely = false;
+}
+
+bool across_watches(const struct conn *c)
+{
+    const struct across_conn *own = c->part[CONN_PART(across)];
+    return own != NULL && own->watches_widely;
+}
+
+void across_note_watch(struct conn *c, const struct request *rq, bool is_first, bool is_here)
+{
+    if (is_first) across_unwatch(c);
+    for (uint32_t i = 1; i < rq->argc && (across_is_on(c) || across_watches(c)); i++) {
+        struct topo_id id = primary_of(c->worker->map, rq->argv[i]);
+        const struct bytes argv[] = {rq->argv[i], bytes_view(&id, sizeof id)};
+        wire__add_item(
+            &across__conn(c)->watched,
+            &(struct item){.kind = is_here ? BY_CLIENT : BY_PEER, .argc = 2, .argv = argv});
+    }
+}
+
+/* Counts the keys that one watcher on that node has. */
+static uint64_t count_watched(struct conn *c, struct topo_id id, enum watched_by by)
+{
+    struct arena *arena = &c->worker->args;
+    struct arena_mark mark = arena_mark(arena);
+    struct bytes rest = buf_bytes(&across__conn(c)->watched);
+    uint64_t count = 0;
+    for (struct item item; wire__take_item(&rest, arena, &item); arena_rewind(arena, mark))
+        count += item.kind == by && bytes_equal(item.argv[1], bytes_view(&id, sizeof id));
+    return count;
+}
+
+static void reply_watching(struct proxy_job *j, struct reply *r)
+{
+    (void)j;
+    reply_ok(r);
+}
+
+static void add_watch(struct proxy_job *j, const struct request *rq, uint32_t first)
+{
+    struct conn *c = j->client->conn;
+    uint16_t slot = slot_of_key(rq->argv[first]);
+    struct bytes *argv = arena_alloc(&c->worker->args, rq->argc * sizeof *argv);
+    uint32_t argc = 0;
+    argv[argc++] = rq->argv[0];
+    for (uint32_t i = first; i < rq->argc; i++)
+        if (j->map->group_of[slot_of_key(rq->argv[i])] == j->map->group_of[slot])
+            argv[argc++] = rq->argv[i];
+    struct fragment *f = job__add_for(j, (struct whereabouts){.slot = slot, .several = true});
+    /* The peer may still have the keys of an earlier transaction. @UNWATCH has no reply. */
+    if (count_watched(c, primary_of(j->map, rq->argv[first]), BY_PEER) == 0)
+        proxy_write_command(&f->request, &BYTES_LIT("@UNWATCH"), 1);
+    fragment__add_command(f, argv, argc);
+}
+
+void across_watch(struct conn *c, const struct request *rq, bool is_first)
+{
+    if (is_first) across_unwatch(c);
+    struct proxy_job *j = job__new(c, 0, reply_watching);
+    for (uint32_t i = 1; i < rq->argc; i++) {
+        uint16_t group = j->map->group_of[slot_of_key(rq->argv[i])];
+        uint32_t k = 0;
+        while (k < j->count && j->map->group_of[j->fragments[k].slot] != group)
+            k++;
+        if (k == j->count) add_watch(j, rq, i);
+    }
+    across__conn(c)->watches_widely = true;
+    across_note_watch(c, rq, false, false);
+    job__submit(j);
+}
+
+static void queue_check(struct attempt *a, const struct member *m, struct watch_proof proof)
+{
+    const struct bytes argument = bytes_view(&proof, sizeof proof);
+    steps__queue(
+        a, m->slot,
+        &(struct item){
+            .kind = ITEM_WATCH, .proto = a->conn->session.proto, .argc = 1, .argv = &argument},
+        NULL, NULL);
+}
+
+/* A check uses a watch up, so after one that was not the last word, the keys count as changed. */
+bool watched__queue(struct attempt *a)
+{
+    struct conn *c = a->conn;
+    if (c == NULL || (across__conn(c)->watched.len == 0 && !transaction__watches(c))) return false;
+    struct bytes rest = buf_bytes(&across__conn(c)->watched);
+    bool holds = rest.len > 0 && !a->has_checked_watch;
+    uint32_t own_keys = 0;
+    for (struct item item; wire__take_item(&rest, &a->arena, &item);) {
+        struct topo_id id = primary_of(a->map, item.argv[0]);
+        holds &= bytes_equal(item.argv[1], bytes_view(&id, sizeof id));
+        own_keys += item.kind == BY_CLIENT;
+        steps__queue(a, slot_of_key(item.argv[0]),
+                     &(struct item){.kind = ITEM_CLAIM, .argc = 1, .argv = item.argv}, NULL, NULL);
+    }
+    if (!holds || own_keys < multi_watched(c) || (own_keys > 0 && multi_watched(c) == 0))
+        steps__fail_with(a, FAILED_FINAL, bytes_of(c->session.proto == 3 ? "_\r\n" : "*-1\r\n"));
+    struct member **members = (struct member **)(void *)a->members.data;
+    for (size_t i = 0; i < a->members.len / sizeof(struct member *); i++) {
+        uint64_t keys = count_watched(c, members[i]->node, BY_PEER);
+        if (keys > 0) queue_check(a, members[i], (struct watch_proof){.keys = keys});
+        if (count_watched(c, members[i]->node, BY_CLIENT) > 0)
+            queue_check(a, members[i], (struct watch_proof){.ticket = multi_watch_ticket(c)});
+    }
+    return true;
+}

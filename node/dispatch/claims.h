@@ -1,0 +1,36 @@
+/* node/dispatch/claims.h: how the claims of transactions across nodes (node/across) appear in a
+ * shard's key locks, where locks.c finds them. */
+#ifndef MOON_NODE_DISPATCH_CLAIMS_H
+#define MOON_NODE_DISPATCH_CLAIMS_H
+
+#include "node/worker.h"
+
+/* A claim also locks this hash, for requests that may use any key of the slot. */
+static inline uint64_t claim_of_slot(uint16_t slot)
+{
+    return (slot + UINT64_C(1)) * UINT64_C(0x9e3779b97f4a7c15);
+}
+/* This hash is locked beside one whose transaction has been undecided for too long. */
+static inline uint64_t claim_in_doubt(uint64_t hash)
+{
+    return ~hash;
+}
+
+#define CLAIM_IN_DOUBT_ERROR                                                                       \
+    "TRYAGAIN A transaction across nodes holds this data, and its outcome is on a node that does " \
+    "not answer. CLUSTER TRANSACTIONS names the slot"
+
+extern struct claims {
+    _Atomic uint32_t parts;    /* The parts of transactions on this node. */
+    _Atomic uint32_t in_doubt; /* Those that have been undecided for too long. */
+    /* Until this time on the monotonic clock no part begins beside others, so that a flush that
+     * waits for all of them gets its turn. */
+    _Atomic uint64_t yield_until_ms;
+} claims;
+/* Makes new parts wait for a moment, so that the node is soon without any. */
+void claims_ask_for_gap(const struct worker *w);
+/* Returns the error if a running script must not make this call, because it cannot wait for a claim
+ * any more. Otherwise returns NULL. */
+const char *claims_refuse_call(struct worker *w, const struct request *rq);
+
+#endif

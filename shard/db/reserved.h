@@ -1,0 +1,21 @@
+/* shard/db/reserved.h: the keys in which a primary stores its parts of transactions over several
+ * groups (node/across). The WAL, checkpoints and a group's replicas carry them like any key. Nothing
+ * that leaves the group may show them. */
+#ifndef MOON_DB_RESERVED_H
+#define MOON_DB_RESERVED_H
+
+#include "shard/base/attr.h"
+#include "shard/base/bytes.h"
+#include "shard/base/limits.h"
+
+#define RESERVED_DB (DATABASES_MAX - 1)
+#define RESERVED_PREFIX "\xff moon part "
+
+/* The name is tested too, because with `databases 256` clients use that database. */
+static inline bool key_is_reserved(uint8_t db, struct bytes name)
+{
+    return unlikely(db == RESERVED_DB) && name.len >= sizeof RESERVED_PREFIX &&
+           memcmp(name.data, RESERVED_PREFIX, sizeof RESERVED_PREFIX - 1) == 0;
+}
+
+#endif

@@ -1,0 +1,215 @@
+"""Requests over the keys of several primaries behave as on one node (docs/operating/proxy.md). test_across_faults.py has the failures."""
+import random
+
+import pytest
+
+from moonlib.across import PROXY, apart, counter, is_idle
+from moonlib.cluster import soon, start_cluster
+from moonlib.resp import encode
+from moonlib.server import start_moon
+from moonlib.setups import FULL
+from moonlib.together import together, until
+
+A, B, C = apart()
+ROAMS = "local to = redis.call('LPOP', KEYS[1]) if to then return {to, redis.pcall('INCR', 'k' .. to), redis.call('EXISTS', 'k1', 'k2', 'k3')} end"
+FAILS = "redis.call('SET', KEYS[1], 'first') redis.call('RPUSH', ARGV[1], 1) return redis.call('INCR', KEYS[2])"
+LIBRARY = "#!lua name=lib\nredis.register_function('swap', function(k) return redis.call('GETSET', k[1], redis.call('GET', k[2]) or 0) end)"
+
+
+@pytest.fixture(scope="module", name="three")
+def fixture_three():
+    with start_cluster(primaries=3, shards=2, args=PROXY) as cluster:
+        cluster.wait_ok()
+        yield cluster.nodes
+
+
+@pytest.fixture(name="nodes")
+def fixture_nodes(three):
+    three[0].call("FLUSHALL")
+    yield three
+    soon(lambda: is_idle(three))
+
+
+def any_command(rng):
+    a, b, c = (f"k{rng.randrange(9)}" for _ in range(3))
+    n = rng.randrange(9)
+    return rng.choice([
+        ("SET", a, n), ("RPUSH", a, n, 3), ("SADD", a, n, 3), ("ZADD", a, n, n, 1, "m"), ("HSET", a, n, n), ("PFADD", a, n),
+        ("DEL", a, b, c), ("UNLINK", a), ("EXISTS", a, b, a), ("TOUCH", a, b), ("MGET", a, b, c), ("MSET", a, n, b, 1), ("MSET", a, n, b),
+        ("MSETNX", a, n, b, n), ("RENAME", a, b), ("RENAMENX", a, b), ("COPY", a, b), ("COPY", a, b, "REPLACE"), ("PEXPIREAT", a, 2 ** 42),
+        ("PEXPIRETIME", a), ("LMOVE", a, b, "LEFT", "RIGHT"), ("LMOVE", a, b, "UP", "RIGHT"), ("RPOPLPUSH", a, b), ("SMOVE", a, b, 3),
+        ("SUNIONSTORE", a, b, c), ("SINTERCARD", 2, a, b), ("SDIFFSTORE", a, a, b), ("ZUNIONSTORE", a, 2, b, c, "WEIGHTS", 2, 3),
+        ("ZINTER", 2, a, b, "WITHSCORES"), ("ZRANGESTORE", a, b, 0, -1), ("ZUNIONSTORE", a, 9, b), ("BITOP", "XOR", a, b, c), ("LCS", a, b),
+        ("PFMERGE", a, b), ("SORT", a, "ALPHA", "STORE", b), ("LMPOP", 3, a, b, c, "LEFT", "COUNT", 2), ("ZMPOP", 2, a, b, "MAX"),
+        ("LRANGE", a, 0, -1), ("ZRANGE", a, 0, -1, "WITHSCORES"), ("SCARD", a), ("TYPE", a), ("SELECT", n % 2), ("ECHO", n),
+        ("XADD", a, "7-*", "f", n), ("XGROUP", "CREATE", a, "g", 0), ("XREAD", "COUNT", 2, "STREAMS", a, b, 0, 0),
+        ("XREADGROUP", "GROUP", "g", "me", "STREAMS", a, b, ">", ">"), ("EVAL", ROAMS, 1, a), ("EVAL", FAILS, 2, a, b, c),
+        ("FCALL", "swap", 2, a, b), ("JSON.SET", a, "$", n), ("JSON.MGET", a, b, "$"), ("JSON.MSET", a, "$", n, b, "$", n)])
+
+
+def any_request(rng):
+    keys = [f"k{rng.randrange(9)}" for _ in range(3)]
+    pop = rng.choice([("BLPOP", *keys, 0.001), ("BZPOPMIN", *keys, 0.001), ("BLMOVE", *keys[:2], "LEFT", "LEFT", 0.001), ("BRPOP", *keys, -1)])
+    multi = [("MULTI",), *(any_command(rng) for _ in range(rng.randrange(5))), pop, ("EXEC",)]
+    return rng.choice([[any_command(rng)]] * 8 + [[pop], multi, multi, [("WATCH", *keys[:2]), ("WATCH", keys[2]), ("SET", f"k{rng.randrange(9)}", 1), *multi]])
+
+
+@pytest.mark.parametrize("resp", [2, 3])
+def test_three_groups_answer_as_one_node_does(nodes, resp):
+    rng = random.Random(resp)
+    with start_moon() as single, single.client(resp=resp) as reference, nodes[resp - 1].client(resp=resp) as client:
+        for c in (client, reference):
+            c.call("FUNCTION", "LOAD", "REPLACE", LIBRARY)
+        for _ in range(30_000 if FULL else 1200):
+            request = any_request(rng)
+            assert client.pipeline_raw(request) == reference.pipeline_raw(request), request
+        assert client.call("DBSIZE") == reference.call("DBSIZE")
+
+
+def test_nobody_sees_half_a_transfer(nodes):
+    nodes[0].call("MSET", A, 0, B, 0, C, 0)
+
+    def work(node, seed):
+        rng = random.Random(seed)
+        with node.client() as client:
+            for _ in range(100):
+                source, target = rng.sample([A, B, C], 2)
+                client.pipeline([("MULTI",), ("DECR", source), ("INCR", target), ("EXEC",)])
+                client.call("EVAL", "redis.call('DECR', KEYS[1]) redis.call('INCR', ARGV[1])", 1, target, source)
+                client.call("EVAL", "redis.call('DECR', KEYS[1]) redis.call('INCR', KEYS[2])", 2, source, target)
+                assert sum(map(int, client.call("MGET", A, B, C))) == 0
+
+    together(*(lambda i=i: work(nodes[i % 3], i) for i in range(6)))
+
+
+@pytest.mark.parametrize("changed", [A, B, C, None])
+def test_watch_covers_the_keys_of_all_nodes(nodes, changed):
+    with nodes[0].client() as client:
+        for watches in ([("WATCH", A, B, C)], [("WATCH", A), ("WATCH", B), ("WATCH", C)], [("WATCH", C), ("WATCH", B, A)]):
+            client.pipeline(watches)
+            if changed:
+                nodes[1].call("INCR", changed)
+            assert client.pipeline([("MULTI",), ("SET", A, 5), ("EXEC",)])[-1] == (None if changed else [b"OK"])
+
+
+def test_a_blocked_client_is_served_from_any_node_and_only_once(nodes):
+    workers = [nodes[i % 3].client() for i in range(4)]
+    for worker in workers:
+        worker.send(encode(["BRPOP", A, B, C, 0]))
+    until(lambda: all(int(node.text("INFO", "clients").split("blocked_clients:")[1].split()[0]) == 4 for node in nodes))
+    assert nodes[0].call("CLIENT", "LIST").count(b"flags=b") == 4
+    workers.pop().close()
+    until(lambda: nodes[0].call("CLIENT", "LIST").count(b"flags=b") == 3)
+    nodes[0].call("LPUSH", C, "1", "2")
+    nodes[0].call("LPUSH", B, "3", "4")
+    assert len({worker.read_raw() for worker in workers}) == 3
+    assert nodes[0].call("LLEN", B) + nodes[0].call("LLEN", C) == 1
+
+
+def test_waits_for_streams_moves_and_unblocking(nodes):
+    with nodes[0].client() as client:
+        me = client.call("CLIENT", "ID")
+        nodes[0].call("XADD", B, "1-1", "old", 1)
+        for wait, wake, reply in [
+                (("XREAD", "BLOCK", 0, "STREAMS", A, B, "$", "$"), ("XADD", B, "2-1", "f", 1), b"2-1"),
+                (("BLMOVE", A, C, "LEFT", "LEFT", 0), ("RPUSH", A, "job"), b"job"),
+                (("BZPOPMIN", A, "other", 0), ("CLIENT", "UNBLOCK", me), b"*-1"),
+                (("BLPOP", A, "other", 0), ("CLIENT", "UNBLOCK", me, "ERROR"), b"-UNBLOCKED")]:
+            client.send(encode(wait))
+            until(lambda: "blocked_clients:0" not in nodes[0].text("INFO", "clients"))
+            nodes[1].call(*wake)
+            assert reply in client.read_raw()
+            until(lambda: "blocked_clients:0" in nodes[0].text("INFO", "clients"))
+        assert client.call("LRANGE", C, 0, -1) == [b"job"]
+
+
+def test_limits_refuse_a_transaction_whole(nodes):
+    nodes[0].call("RPUSH", B, *["x" * 100] * 3000)
+    nodes[1].call("CONFIG", "SET", "txn-max-bytes", 100_000)
+    try:
+        client = nodes[0].connection
+        assert b"too large" in client.pipeline_raw([("MULTI",), ("SET", A, 1), ("LREM", B, 1, "y"), ("EXEC",)])[-1]
+        assert "too large" in nodes[0].error("RENAME", B, A)
+        assert "too large" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('LTRIM', ARGV[1], 0, 0)", 1, A, B)
+        assert "across nodes" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('KEYS', ARGV[1])", 1, A, "*")
+        assert nodes[0].call("EXISTS", A) == 0
+        # The ends of a long list travel without the list.
+        assert nodes[0].call("LMOVE", B, A, "LEFT", "LEFT") and nodes[0].call("BRPOP", C, B, 0) and nodes[0].call("LLEN", B) == 2998
+    finally:
+        nodes[1].call("CONFIG", "SET", "txn-max-bytes", 64 << 20)
+
+
+def test_messages_leave_once_and_after_the_commit(nodes):
+    with nodes[2].client() as listener:
+        listener.call("SUBSCRIBE", "news")
+        assert nodes[0].connection.pipeline([("MULTI",), ("SET", A, 1), ("PUBLISH", "news", 1), ("SET", B, 1), ("EXEC",)])[-1] == [b"OK", 1, b"OK"]
+        assert nodes[0].error("EVAL", "redis.call('PUBLISH', 'news', 'never') redis.call('DBSIZE') return redis.call('GET', ARGV[1])", 0, B)
+        nodes[0].call("EVAL", "redis.call('PUBLISH', 'news', 2) redis.call('SET', ARGV[1], 1)", 0, B)
+        assert [listener.read_raw()[-3:-2] for _ in range(2)] == [b"1", b"2"]
+
+
+def test_rights_are_checked_for_the_calls_of_a_script(nodes):
+    nodes[0].call("ACL", "SETUSER", "ann", "on", "nopass", "+@all", f"~{A}", f"~{B}")
+    with nodes[0].client() as client:
+        client.call("AUTH", "ann", "any")
+        assert client.call_raw("EVAL", "return redis.call('INCR', ARGV[1])", 1, A, B) == b":1\r\n"
+        assert client.call_raw("EVAL", "return redis.call('INCR', ARGV[1])", 1, A, C).startswith(b"-")
+    assert nodes[0].call("EXISTS", C) == 0
+
+
+def test_requests_wait_for_a_commit_and_never_see_its_record(nodes):
+    front, _, part = nodes
+    front.call("DEBUG", "HOLD-COMMITS", "DECIDE")
+    with front.client() as writer, front.client() as reader, front.client() as flusher:
+        writer.send(encode(["MSET", A, 1, B, 1, C, 1]))
+        until(lambda: sum(counter(node, "undecided") for node in nodes) == 2)
+        assert [front.call("DBSIZE"), front.call("KEYS", "*"), front.call("RANDOMKEY")] == [0, [], None]
+        assert b"claimed-keys" in part.call("CLUSTER", "TRANSACTIONS")[0]
+        reader.send(encode(["GET", C]))
+        front.call("DEBUG", "HOLD-COMMITS", "END")
+        assert reader.read_raw() == b"$1\r\n1\r\n"
+        flusher.send(encode(["FLUSHALL"]))
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        assert writer.read_raw() == flusher.read_raw() == b"+OK\r\n"
+
+
+def test_splitting_is_a_setting(nodes):
+    commits = counter(nodes[0], "commits")
+    nodes[0].call("CONFIG", "SET", "cluster-proxy-split-keys", "yes")
+    assert [nodes[0].call("MSET", A, 1, B, 2), nodes[0].call("MGET", B, A)] == [b"OK", [b"2", b"1"]]
+    nodes[0].call("CONFIG", "SET", "cluster-proxy-split-keys", "no")
+    assert counter(nodes[0], "commits") == commits
+
+
+BEGIN, COMMIT = ("TXN", "BEGIN"), ("TXN", "COMMIT")
+
+
+@pytest.mark.parametrize("front", range(3))
+def test_a_txn_over_a_document_a_graph_and_a_queue(nodes, front):
+    nodes[0].call("MQ", "CREATE", C)
+    work = [BEGIN, ("PUBLISH", "done", 1), ("JSON.SET", A, "$", "{}"), ("GRAPH.QUERY", B, "CREATE (:Order)"), ("MQ", "PUBLISH", C, "job", 1), ("JSON.GET", A)]
+    with nodes[front].client() as client, nodes[0].client() as listener:
+        listener.call("SUBSCRIBE", "done")
+        assert client.pipeline(work)[-1] == b"{}" and nodes[0].call("DBSIZE") == 1
+        assert client.pipeline([("TXN", "ABORT"), *work, COMMIT])[-1] == b"OK" and b"done" in listener.read_raw()
+        assert client.call("GRAPH.QUERY", B, "MATCH (n) RETURN count(n)")[1] == [[1]] and client.call("MQ", "LEN", C) == 1
+        for key in (A, B, C):
+            client.pipeline([("DEL", A, B, C), BEGIN, ("GET", key), *(("SET", other, 1) for other in (A, B, C) if other != key)])
+            nodes[1].call("SET", key, "changed")
+            assert client.call_raw(*COMMIT).startswith(b"-TXNCONFLICT") and client.call("EXISTS", A, B, C) == 1
+            replies = client.pipeline_raw([BEGIN, *(("INCR", other) for other in (A, B, C)), COMMIT, ("EXISTS", A, B, C)])
+            assert replies[-2].startswith(b"-EXECABORT") and replies[-1] == b":1\r\n"
+        assert all("txn_open:0" in node.text("INFO", "txn") for node in nodes)
+
+
+def test_txns_allow_no_write_skew(nodes):
+    """Each doctor may leave only while the other is on call."""
+    def leave(node, own, other):
+        with node.client() as client:
+            for _ in range(100):
+                _, mine, theirs = client.pipeline([BEGIN, ("GET", own), ("GET", other)])
+                if client.pipeline([("SET", own, int(mine == b"0" or theirs == b"0")), COMMIT])[-1] == b"OK":
+                    assert b"1" in (mine, theirs)
+
+    nodes[0].call("MSET", A, 1, B, 1)
+    together(lambda: leave(nodes[0], A, B), lambda: leave(nodes[2], B, A))

@@ -1,0 +1,251 @@
+"""No failure halves a transaction across nodes, or loses one that was acknowledged (docs/guarantees.md)."""
+import concurrent.futures
+import contextlib
+import itertools
+import random
+import signal
+import threading
+
+import pytest
+
+from moonlib.across import PROXY, apart, counter, is_idle, slot_of
+from moonlib.cluster import soon, start_cluster
+from moonlib.copies import done, move_slots
+from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
+from moonlib.resp import ReplyError, encode
+from moonlib.server import start_moon
+from moonlib.setups import FULL
+from moonlib.together import until
+
+KEYS = apart()
+# The stages of the parts while the coordinator waits before each step.
+STEPS = {"VOTE": "open open open", "DECIDE": "open prepared prepared", "APPLY": "decided prepared prepared", "END": "applied applied decided"}
+
+
+def stages(node):
+    return [part[3].decode() for part in node.call("CLUSTER", "TRANSACTIONS")]
+
+
+def hold_at(step, front, primaries):
+    """Sends a transaction that increments all keys, and holds it before that step. Returns its client."""
+    front.call("DEBUG", "HOLD-COMMITS", step)
+    client = front.client()
+    assert client.pipeline([("MULTI",), *(("INCR", key) for key in KEYS)])[-1] == b"QUEUED"
+    client.send(encode(["EXEC"]))
+    until(lambda: " ".join(sorted(stage for node in primaries for stage in stages(node))) == STEPS[step])
+    return client
+
+
+def count_of(node):
+    """Returns the value that all keys have."""
+    def values():
+        with contextlib.suppress(ReplyError):
+            return node.call("MGET", *KEYS)
+    value, = set(soon(values))
+    return int(value or 0)
+
+
+def check_outcome(step, client, front, before):
+    """The coordinator has survived, so the reply must tell the truth."""
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    reply = client.read_raw()
+    allowed = {before + 1} if reply.startswith(b"*") else {before, before + 1} if reply.startswith(b"-IOERR") else {before}
+    assert count_of(front) in allowed and (step in ("VOTE", "DECIDE") or reply.startswith(b"*")), reply
+
+
+@pytest.fixture(scope="module", name="bare")
+def fixture_bare():
+    """Three primaries without replicas, and a node without slots that coordinates."""
+    with start_cluster(primaries=3, shards=2, appendonly="yes", args=PROXY) as cluster:
+        cluster.add()
+        cluster.settle()
+        cluster.wait_ok()
+        yield cluster
+
+
+@pytest.mark.parametrize("step, victims", [
+    pytest.param(step, victims, marks=[] if (step, victims) in {("APPLY", (0, 1, 2)), ("DECIDE", (3,)), ("APPLY", (3,))} else [pytest.mark.full])
+    for step in STEPS for victims in [(0,), (1,), (2,), (3,), (0, 1, 2)]])
+def test_a_restart_at_any_step(bare, step, victims):
+    *primaries, front = bare.nodes
+    before = count_of(front)
+    client = hold_at(step, front, primaries)
+    for i in victims:
+        bare.nodes[i].kill()
+    for i in victims:
+        bare.nodes[i].start()
+    if victims == (3,):
+        assert count_of(primaries[0]) == before + (step in ("APPLY", "END"))
+    else:
+        check_outcome(step, client, front, before)
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+
+
+def test_a_slot_waits_for_its_transaction_and_records_stay_hidden(bare):
+    *primaries, front = bare.nodes
+    before, slot = count_of(front), slot_of(KEYS[1])
+    cursors = [node.call("CDC.READ", "*", "$")[0] for node in primaries]
+    client = hold_at("APPLY", front, primaries)
+    primaries[1].call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", primaries[0].id)
+    soon(lambda: b"switch" in str(primaries[1].call("CLUSTER", "MIGRATION", "STATUS", "ALL")).lower().encode()
+         or b"pause" in str(primaries[1].call("CLUSTER", "GETSLOTMIGRATIONS")).lower().encode())
+    check_outcome("APPLY", client, front, before)
+    soon(lambda: primaries[0].call("CLUSTER", "COUNTKEYSINSLOT", slot) == 1 and front.info()["migrations_active"] == "0")
+    move_slots(primaries[0], primaries[1], slot, slot)
+    for node, cursor in zip(primaries, cursors, strict=True):
+        changes = str(node.call("CDC.READ", "*", cursor, "FORMAT", "RESP"))
+        assert "moon part" not in changes and "key" in changes
+
+
+@pytest.mark.full
+def test_keys_in_doubt_are_refused_and_a_lost_group_can_be_replaced():
+    with start_cluster(primaries=3, args=PROXY) as cluster:
+        front = cluster.add()
+        cluster.add()
+        cluster.settle()
+        cluster.wait_ok()
+        for node in cluster.nodes:
+            node.call("CONFIG", "SET", "cluster-require-full-coverage", "no")
+        hold_at("DECIDE", front, cluster.primaries)
+        home, = (node for node in cluster.primaries if stages(node) == ["open"])
+        other = next(node for node in cluster.primaries if node is not home)
+        key, first = KEYS[cluster.primaries.index(other)], cluster.primaries.index(home) * 16384 // 3
+        last = (cluster.primaries.index(home) + 1) * 16384 // 3 - 1
+        home.kill()
+        front.kill()
+        assert other.error("GET", key).startswith("TRYAGAIN") and counter(other, "in_doubt") == 1
+        assert other.error("EVAL", "return 1", 1, key).startswith("TRYAGAIN")
+        soon(lambda: not other.error("CLUSTER", "FORGET", home.id))
+        soon(lambda: not other.error("CLUSTER", "ADDSLOTSRANGE", first, last))
+        soon(lambda: is_idle(cluster.nodes))
+        assert count_of(other) == 0
+
+
+@pytest.fixture(scope="module", name="replicated", params=["async", "sync"])
+def fixture_replicated(request):
+    with start_cluster(primaries=3, replicas=1, shards=2, appendonly="yes", args=PROXY) as cluster:
+        cluster.groups = groups_of(cluster)
+        cluster.front = cluster.add()
+        cluster.settle()
+        for group in cluster.groups:
+            set_mode(group, request.param)
+        yield cluster
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("step", STEPS)
+@pytest.mark.parametrize("victim", range(3))
+@pytest.mark.parametrize("replica_lags", [False, True])
+def test_a_failover_at_any_step(replicated, step, victim, replica_lags):
+    """If the replica lags, the step is sent, and the primary dies while its answer waits for that replica."""
+    front = replicated.front
+    members = [in_sync(group) for group in replicated.groups]
+    primary, replica = members[victim]
+    before = count_of(front)
+    client = hold_at(step, front, [group[0] for group in members])
+    if replica_lags:
+        replica.signal(signal.SIGSTOP)
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        stages(primary)
+    primary.kill()
+    replica.signal(signal.SIGCONT)
+    if not replica_lags:
+        serving([replica])
+    check_outcome(step, client, front, before)
+    soon(lambda: is_idle(replicated.nodes))
+    primary.start()
+
+
+class Bank:
+    """Clients move money between accounts and jobs between lists, and check the totals as they go."""
+    ACCOUNTS = tuple(f"account{i}" for i in range(12))
+    MOVE = "redis.call('DECRBY', KEYS[1], 3) redis.call('INCRBY', ARGV[1], 3) redis.call('RPUSH', ARGV[2], ARGV[3])"
+
+    def __init__(self, front):
+        self.front, self.is_over, self.numbers = front, threading.Event(), itertools.count()
+        self.acknowledged, self.refused = set(), set()
+        front.call("FLUSHALL")
+        front.call("MSET", *(word for account in self.ACCOUNTS for word in (account, 0)))
+
+    def work(self):
+        rng = random.Random()
+        with self.front.client() as client:
+            while not self.is_over.is_set():
+                (source, target), number = rng.sample(self.ACCOUNTS, 2), next(self.numbers)
+                # A key of each group takes part, so that no transfer is a write of one group, which async mode may lose.
+                rest = [("INCR", key) for key in KEYS]
+                move = rng.choice([[("DECR", source), ("INCR", target), ("RPUSH", "log", number)], [("EVAL", self.MOVE, 1, source, target, "log", number)]])
+                reply = client.pipeline([("MULTI",), *move, *rest, ("EXEC",)])[-1]
+                if not isinstance(reply, ReplyError):
+                    self.acknowledged.add(number)
+                elif not reply.text.startswith(b"IOERR"):
+                    self.refused.add(number)
+                with contextlib.suppress(ReplyError):
+                    assert sum(map(int, client.call("MGET", *self.ACCOUNTS))) == 0
+
+    def check(self, client):
+        log = [int(number) for number in client.call("LRANGE", "log", 0, -1)]
+        assert sum(map(int, client.call("MGET", *self.ACCOUNTS))) == 0 and len(log) == len(set(log))
+        assert {int(count or 0) for count in client.call("MGET", *KEYS)} == {len(log)}
+        return set(log)
+
+    def run(self, faults):
+        """The faults run on this thread, because a node ends with the thread that has started it."""
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            clients = [pool.submit(self.work) for _ in range(4)]
+            try:
+                faults()
+            finally:
+                self.is_over.set()
+        for client in clients:
+            client.result()
+        count_of(self.front)
+        log = self.check(self.front)
+        assert self.acknowledged <= log and not self.refused & log and self.acknowledged
+
+    def goes_on(self):
+        count = len(self.acknowledged)
+        until(lambda: len(self.acknowledged) > count + 20)
+
+
+def test_backups_under_load_hold_whole_transactions(bare, tmp_path):
+    bank = Bank(bare.nodes[3])
+    stores = [tmp_path / str(i) for i in range(10 if FULL else 2)]
+
+    def back_up():
+        for store in stores:
+            bank.goes_on()
+            done("backup", "create", store, "-p", bare.nodes[0].port)
+
+    bank.run(back_up)
+    for store in stores:
+        with start_moon(args=["--databases", 256]) as target, target.client() as client:
+            done("restore", store, "-p", target.port, "--yes")
+            assert bank.check(client) and b"db255" not in client.call("INFO", "keyspace")
+    bare.nodes[3].call("FLUSHALL")
+
+
+@pytest.mark.full
+def test_a_bank_through_failovers_handovers_and_slot_moves(replicated):
+    bank, rng = Bank(replicated.front), random.Random(1)
+
+    def faults():
+        for turn in range(18):
+            bank.goes_on()
+            (primary, replica), (target, _) = (in_sync(group) for group in rng.sample(replicated.groups, 2))
+            slot = slot_of(rng.choice(bank.ACCOUNTS))
+            if turn % 3 == 0:
+                primary.kill()
+                serving([replica])
+                primary.start()
+            elif turn % 3 == 1:
+                hand_over(replica)
+            else:
+                owner = next(node[2] for first, last, node, *_ in target.call("CLUSTER", "SLOTS") if first <= slot <= last)
+                source, = (node for node in replicated.nodes if node.id == owner.decode())
+                if source is not target:
+                    move_slots(source, target, slot, slot)
+
+    bank.run(faults)
+    soon(lambda: is_idle(replicated.nodes))
