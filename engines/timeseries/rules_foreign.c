@@ -114,22 +114,14 @@ static void follow_late(struct foreign_rule *r, int64_t time)
         (void)rewrite(r, bucket_of(r->state.buckets, time));
 }
 
-/* Redis reopens the bucket of the last sample in the last of the destination's chunks that begins
- * before the source's last sample. That depends on where its chunks end if a client has written
- * later samples to a destination of several chunks. */
-static bool is_reopening_unknown(const struct series *destination, int64_t last_before)
-{
-    return destination->samples * sizeof(struct sample) > destination->settings.chunk_size &&
-           series_last(destination)->time >= last_before;
-}
-
 static void reopen(struct foreign_rule *r, int64_t last_before)
 {
-    bool has_older = last_before > 0 && series_count(r->destination, 0, last_before - 1) > 0;
-    if (has_older && is_reopening_unknown(r->destination, last_before))
+    const struct sample *last = last_before > 0 ? series_last(r->destination) : NULL;
+    /* Redis takes the sample from a chunk that it finds by the source's last time. If a client has
+     * written later samples to the destination, that depends on where Redis's chunks begin. */
+    if (last != NULL && last->time >= last_before)
         r->error = ERR_TSDB "a rule's destination has samples beyond its source's, so Moon cannot "
                             "tell which of them Redis has deleted: sync again";
-    const struct sample *last = has_older ? series_last(r->destination) : NULL;
     /* Redis takes a bucket that begins before time 0 to begin at 0, with its full duration. */
     int64_t time = last != NULL ? last->time : 0,
             start = not_negative(bucket_of(r->state.buckets, time));

@@ -59,10 +59,14 @@ def commands(draw, deletes_samples):
         is_untimed = command[0] in ("TS.INCRBY", "TS.DECRBY") and "TIMESTAMP" not in command  # Without TIMESTAMP, each copy would use its own clock.
         if is_untimed:
             command[3:3] = ["TIMESTAMP", draw.word("timeseries timestamp")]
-        # After chunks are made smaller, a late sample makes Redis lose others. TS.DEL takes a sample from a destination by the ends of its
-        # chunks, at which Moon stops (test_import_modules.py).
-        if "CHUNK_SIZE" in command and (deletes_samples or command[0] == "TS.ALTER"):
+        if command[0] == "TS.ALTER" and "CHUNK_SIZE" in command:  # After chunks are made smaller, a late sample makes Redis lose others.
             command[command.index("CHUNK_SIZE") + 1] = 4096
+        # If clients write to a destination too, Redis puts its samples out of order or deletes one by where its chunks begin. Moon then
+        # stops (test_import_modules.py). So a destination is a key that only its rule writes.
+        if command[0] in ("TS.CREATERULE", "TS.DELETERULE"):
+            command[2] = f"{command[2]}:of:{command[1]}"
+            if command[0] == "TS.CREATERULE":
+                yield from [("DEL", command[2]), ("TS.CREATE", command[2], "ENCODING", "UNCOMPRESSED" if deletes_samples else "COMPRESSED")]
         if "ENTRIESREAD" in command:  # Valkey would accept an ENTRIESREAD that exceeds the number of entries ever added.
             command[command.index("ENTRIESREAD") + 1] = 0
         if command[0].startswith("JSON.") and any(str(word).startswith("y:") for word in command):  # RedisJSON 2.8 panics at an array.

@@ -7,6 +7,7 @@
 #include "engines/search/query/awaited.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
+#include "shard/base/hash.h"
 
 #define MATCHED_TERMS_MAX 100u /* The limit is that of RediSearch. */
 #define COSTLY_STEPS 32u       /* With this many pipeline steps, one row can take milliseconds. */
@@ -224,6 +225,7 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
  * group is cached is added without building a row */
 
 #define SHORTCUT_BITS 9u
+#define NAMED_BYTES_MAX 128u
 
 struct shortcut {
     const struct labels *labels; /* The field's labels, or NULL if it is numeric. */
@@ -237,6 +239,11 @@ struct shortcut {
         uint64_t value;
         struct group *group;
     } known[1u << SHORTCUT_BITS];
+    /* A slower cache by the label's text, from which `known` is filled again. */
+    struct named_group {
+        struct bytes text;
+        struct group *group;
+    } named[1u << SHORTCUT_BITS];
 };
 
 static struct known_group *known_group_of(struct shortcut *s, uint32_t doc, uint64_t *value_out)
@@ -248,6 +255,30 @@ static struct known_group *known_group_of(struct shortcut *s, uint32_t doc, uint
     return &s->known[*value_out * UINT64_C(0x9e3779b97f4a7c15) >> (64 - SHORTCUT_BITS)];
 }
 
+static struct named_group *named_group_of(struct shortcut *s, struct bytes label)
+{
+    return &s->named[hash_bytes(label) % COUNT_OF(s->named)];
+}
+
+static struct group *recall_group(struct shortcut *s, uint32_t doc)
+{
+    struct bytes label = s->labels != NULL ? labels_get(s->labels, doc) : bytes_view(NULL, 0);
+    const struct named_group *named = label.len > 0 ? named_group_of(s, label) : NULL;
+    return named != NULL && bytes_equal(named->text, label) ? named->group : NULL;
+}
+
+static void remember_group(struct making *m, uint32_t doc, struct group *group)
+{
+    struct shortcut *s = m->shortcut;
+    uint64_t value;
+    struct known_group *known = known_group_of(s, doc, &value);
+    *known = (struct known_group){value, group};
+    struct bytes label = s->labels != NULL ? labels_get(s->labels, doc) : bytes_view(NULL, 0);
+    struct named_group *named = named_group_of(s, label);
+    if (label.len > 0 && label.len <= NAMED_BYTES_MAX && named->group == NULL && group != NULL)
+        *named = (struct named_group){copy_bytes(label, &m->arena), group};
+}
+
 static uint64_t take_known(void *making, uint32_t number, uint64_t bits)
 {
     struct making *m = making;
@@ -255,9 +286,11 @@ static uint64_t take_known(void *making, uint32_t number, uint64_t bits)
     uint32_t columns = m->a.first->count;
     for (uint64_t value; bits != 0; bits &= bits - 1, m->total++) {
         uint32_t doc = number + (uint32_t)__builtin_ctzll(bits);
-        const struct known_group *known = known_group_of(s, doc, &value);
+        struct known_group *known = known_group_of(s, doc, &value);
+        if (known->group == NULL || known->value != value)
+            *known = (struct known_group){value, recall_group(s, doc)};
         /* On a cache miss, stop here, so that rows are added in order. */
-        if (known->group == NULL || known->value != value) break;
+        if (known->group == NULL) break;
         for (uint32_t i = 1; i < columns; i++) {
             double v = s->numbers[i] != NULL ? numbers_get(s->numbers[i], doc) : (double)NAN;
             s->row[i] = isnan(v) ? (struct value){0} : value_number(v);
@@ -316,11 +349,7 @@ static void take_row(void *matched)
         return;
     }
     struct group *group = taken ? groups_add(m->groups, one) : NULL;
-    if (m->shortcut != NULL) {
-        uint64_t value;
-        struct known_group *known = known_group_of(m->shortcut, found->doc->number, &value);
-        *known = (struct known_group){value, group};
-    }
+    if (m->shortcut != NULL) remember_group(m, found->doc->number, group);
     arena_rewind(&m->row_arena, mark);
 }
 

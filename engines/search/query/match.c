@@ -294,6 +294,7 @@ HOT_INLINE void judge_window(struct match *m, struct doc_window *w, double *scor
     w->scores = m->sparse == NULL ? scores : NULL;
     if (scores != NULL) memset(scores, 0, WINDOW_DOCS * sizeof *scores);
     eval(m, m->q->root, w);
+    if (window_is_empty(w)) return;
     docs_keep_alive(&m->ix->docs, w->base, now_ms, w->bits);
     if (match__filters_keys(m->q)) filter_keys(m, w);
     if (m->sparse != NULL && !window_is_empty(w)) {
@@ -314,6 +315,8 @@ static bool find_wanted(struct match *m, uint64_t *wanted)
         return true;
     }
     if (isnan(m->skip_score) || m->sparse != NULL) return false;
+    /* A counted AND finds all its matches anyway, and its bounds cost more than their scores. */
+    if (m->q->root->kind == NODE_AND && !m->is_uncounted && !isinf(m->skip_score)) return false;
     if (m->has_scores && !isinf(m->skip_score))
         return prune_by_score(&m->pruning, m->q->root, base, m->skip_score, wanted);
     memset(wanted, 0, WINDOW_WORDS * sizeof *wanted);
