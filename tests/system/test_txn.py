@@ -1,6 +1,7 @@
 """TXN BEGIN, COMMIT and ABORT: isolation, conflicts, large values, limits, roles and slots."""
 import contextlib
 import functools
+import itertools
 import random
 import shlex
 
@@ -386,6 +387,18 @@ def test_a_large_series_is_shared_with_its_transactions(a, b):
     run(a, BEGIN, "TS.ADD in:s 70001 1")
     run(b, "DEL in:s")
     fails(a, COMMIT, "TXNCONFLICT")
+
+
+def test_a_large_stream_is_trimmed_and_acknowledged_without_a_copy(a, b):
+    rng, serials = random.Random(6), itertools.count(4001)
+    for p in "in:", "out:":
+        run(b, *(f"XADD {p}x {i + 1}-0 f {i:040}" for i in range(4000)), f"XGROUP CREATE {p}x g 0", f"XREADGROUP GROUP g c COUNT 200 STREAMS {p}x >")
+    for turn in range(16):
+        lines = [rng.choice([f"XADD %sx MAXLEN {rng.choice('~=')} {4005 - 25 * turn} {next(serials)}-0 f v", "XLEN %sx", f"XACK %sx g {turn} {rng.randint(1, 30)} 999",
+                             "XACK %sx none 1", *[f"XADD %sx {next(serials)}-0 f v"] * (turn > 11)]) for _ in range(8)]
+        with setting(b, "txn-max-bytes", 60000 if turn <= 11 else 1 << 26):
+            assert run(a, BEGIN, *(line % "in:" for line in lines), COMMIT)[1:-1] == run(b, *(line % "out:" for line in lines))
+    assert all(len(set(map(str, run(b, line % "in:", line % "out:")))) == 1 for line in ("XRANGE %sx - +", "XPENDING %sx g"))
 
 
 def test_small_writes_do_not_copy_large_values(a, b):
