@@ -31,10 +31,8 @@ static void save_record(void *ctx, void *item)
 
 /* Prefetches a bucket's records, which are scattered in memory. Inlining is forced, because gcc
  * drops calls of a function that only prefetches. */
-HOT_INLINE void fetch(const struct table *t, uint32_t bucket)
+HOT_INLINE void fetch_records(const struct table *t, uint32_t bucket)
 {
-    if (bucket >= t->buckets) return;
-    if (bucket + 1 < t->buckets) __builtin_prefetch(table__next(table__bucket(t, bucket + 1)));
     for (const struct table_bucket *b = table__bucket(t, bucket); b != NULL; b = table__next(b))
         for (uint32_t e = 0; e < TABLE__ENTRIES; e++) {
             const char *item = table__entry_item(b->entry[e]);
@@ -42,6 +40,12 @@ HOT_INLINE void fetch(const struct table *t, uint32_t bucket)
             __builtin_prefetch(item);
             __builtin_prefetch(item + 64);
         }
+}
+
+HOT_INLINE void fetch(const struct table *t, uint32_t bucket)
+{
+    if (bucket + 1 < t->buckets) __builtin_prefetch(table__next(table__bucket(t, bucket + 1)));
+    if (bucket < t->buckets) fetch_records(t, bucket);
 }
 
 static void save_bucket(struct keyspace *ks, const struct database *db, uint32_t slot,
@@ -60,7 +64,11 @@ void db__walk_before(struct keyspace *ks, const struct db_key *key)
     const struct database *db = &ks->db[key->db];
     if (!db->walk.open) return;
     const struct table *t = db__table(db, key->slot);
-    if (t->buckets > 0) save_bucket(ks, db, key->slot, table__index(t, key->hash));
+    if (t->buckets == 0) return;
+    uint32_t bucket = table__index(t, key->hash);
+    if (table_bucket_mark(t, bucket) == ks->walk.mark) return;
+    fetch_records(t, bucket); /* The client waits for this, so its cache misses should overlap. */
+    save_bucket(ks, db, key->slot, bucket);
 }
 
 void db__walk_slot(struct keyspace *ks, struct database *db, uint16_t slot)

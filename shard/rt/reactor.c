@@ -77,8 +77,11 @@ static void leave(struct io_rest *rest)
 void reactor_reclaim(struct reactor *r, enum reactor_token from)
 {
     uint32_t spins = 0;
-    while (!reactor_try_reclaim(r, from))
+    while (!reactor_try_reclaim(r, from)) {
+        /* A thread without clients naps instead of yielding, which would keep its CPU busy. */
+        if (r->is_patient && spins == PAUSES) spins = REACTOR_PAUSES_AWAKE;
         reactor_pause(&spins);
+    }
 }
 
 #define PATIENT_NAPS 4u

@@ -7,13 +7,16 @@
  *
  * Pacing: a slice delays the requests that arrive during it, and a thread that never sleeps
  * competes with the clients for a CPU. So while the shard serves many requests, the task runs one
- * slice per millisecond. If the WAL grows too fast for that, it runs without pauses, which bounds
+ * slice per millisecond, or fewer if commands save many keys themselves. If the WAL grows too fast for that, it runs without pauses, which bounds
  * the disk space. */
 #include "shard/snapshot/checkpoint.h"
 
 #define AHEAD_BYTES (4u << 20)
 #define TICK_MS 1u
+/* While the shard serves clients, each write has at least this size, because it wakes two threads. */
+#define WRITE_BYTES_MIN (64u << 10)
 #define WINDOW_MS 8u
+#define PACE_BYTES_PER_MS (16u << 10) /* This is about what one slice saves. */
 /* With fewer client commands than this in a pacing window, the checkpoint runs without pauses. */
 #define WINDOW_COMMANDS_MIN 16u
 /* To keep ahead of the WAL's growth, the checkpoint writes at least this many bytes for each byte
@@ -65,6 +68,17 @@ static bool should_rest(struct snap_checkpoint *c)
                                 LEAD_MIN * (shard_newest_lsn(s) - c->first_wal_lsn);
 }
 
+/* Commands save the keys that they are about to change. That progress lengthens the pause. */
+static void rest(struct snap_checkpoint *c, uint64_t lsn)
+{
+    uint64_t ms = (lsn - c->rested_lsn + PACE_BYTES_PER_MS / 2) / PACE_BYTES_PER_MS;
+    c->rested_lsn = lsn;
+    reactor_arm(&c->shard->reactor, &c->tick,
+                ms < TICK_MS     ? TICK_MS
+                : ms > WINDOW_MS ? WINDOW_MS
+                                 : ms);
+}
+
 static bool run(struct task *t, uint32_t budget_us)
 {
     struct snap_checkpoint *c = container_of(t, struct snap_checkpoint, task);
@@ -76,10 +90,18 @@ static bool run(struct task *t, uint32_t budget_us)
     }
     if (c->gives_up) snap_effects_give_up(&c->walk);
     bool more = snap_effects_step(&c->walk, budget_us);
-    uint64_t ahead = journal_checkpoint_write(c->log, c->shard->reactor.wall_us);
+    uint64_t lsn = journal_lsn(c->log), ahead = 0;
+    if (!c->is_serving || lsn - c->sent_lsn >= WRITE_BYTES_MIN) {
+        ahead = journal_checkpoint_write(c->log, c->shard->reactor.wall_us);
+        /* While the disk is behind, each slice looks again. */
+        if (ahead < AHEAD_BYTES) c->sent_lsn = lsn;
+    }
     c->walked = !more;
     if (!more || c->gives_up || (ahead < AHEAD_BYTES && !should_rest(c))) return true;
-    wait_for_disk(c);
+    if (ahead < AHEAD_BYTES)
+        rest(c, lsn);
+    else
+        wait_for_disk(c);
     return false;
 }
 
@@ -101,7 +123,7 @@ void snap_checkpoint_begin(struct snap_checkpoint *c, struct journal_checkpoint 
     c->walked = c->gives_up = false;
     c->log = journal_checkpoint_log(cp, s->journal, s->io, s->reactor.timers);
     journal_beside(s->journal, c->log);
-    c->first_lsn = journal_lsn(c->log);
+    c->first_lsn = c->rested_lsn = c->sent_lsn = journal_lsn(c->log);
     c->first_wal_lsn = shard_newest_lsn(s);
     snap_effects_begin(&c->walk);
     task_wake(&s->reactor.tasks, &c->task);

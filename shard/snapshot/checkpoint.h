@@ -29,6 +29,8 @@ struct snap_checkpoint {
     /* Pacing. The shard's commands are counted in windows of time. */
     uint64_t window_ms, window_commands, first_lsn, first_wal_lsn;
     bool is_serving;
+    /* The end of the checkpoint's log at the last pause, and when it was last written. */
+    uint64_t rested_lsn, sent_lsn;
 };
 /* The caller must have set `shard`, `over` and `stops`. */
 void snap_checkpoint_init(struct snap_checkpoint *c);
