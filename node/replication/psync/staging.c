@@ -13,6 +13,7 @@
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/feed.h"
 #include "shard/base/log.h"
+#include "shard/db/reserved.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/replay.h"
 #include "shard/rdb/rdb.h"
@@ -312,7 +313,10 @@ bool staging_needs_sweep(void)
 void staging_sweep(struct worker *w)
 {
     assert(workers_are_paused() && !node.load.syncs);
-    if (!apply_has_room() || flush(w, staging_db(0), DATABASES_MAX) != RC_OK) return;
+    /* A member of a cluster stores its parts of transactions across nodes in the last database. */
+    uint32_t end =
+        config.cluster_enabled && config.databases < DATABASES_MAX ? RESERVED_DB : DATABASES_MAX;
+    if (!apply_has_room() || flush(w, staging_db(0), end) != RC_OK) return;
     atomic_store(&needs_sweep, false);
     role_set_limit(ROLE_LOADING, false);
 }
