@@ -57,6 +57,10 @@ struct restore {
     struct load load;
     uint64_t live; /* The number of existing keys in the target that conflict with the restore. */
     bool has_begun, resumes, drops_definitions;
+    /* The ids of the transactions across nodes that had committed at the restored moment, but were
+     * not finished everywhere. The list is complete once knows_outcomes is set. */
+    struct buf decided;
+    bool knows_outcomes;
 };
 struct staged {
     size_t folder;
@@ -405,32 +409,84 @@ static enum cli_exit prepare_target(struct restore *r, struct scratch *scratches
     return code;
 }
 
+static struct scratch scratch_nodes[JOBS_MAX]; /* Static because it is too large for the stack. */
+
+static void stop_batch(size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        scratch_stop(&scratch_nodes[i]);
+}
+
+/* Collects the outcomes that a scratch node knows or, once all are known, has it apply its parts of
+ * the committed transactions. Sets *awaits if it has a part whose outcome is not known yet. */
+static enum cli_exit settle(struct restore *r, struct peer *scratch, bool *awaits)
+{
+    PEER_SEND(scratch, BYTES_LIT("BACKUP.FINISH"),
+              r->knows_outcomes ? buf_bytes(&r->decided) : BYTES_LIT(""));
+    const struct resp_value *reply = peer_expect(scratch, peer_read(scratch));
+    if (!r->knows_outcomes && reply->count == 2) {
+        buf_add_bytes(&r->decided, reply->items[0].text);
+        *awaits |= reply->items[1].integer > 0;
+    }
+    return peer_check(scratch);
+}
+
+/* Starts a scratch node for each of `count` parts. After a failure none of them is left running. */
+static enum cli_exit replay_batch(struct restore *r, size_t first, size_t count, bool *awaits)
+{
+    const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
+    /* clear_target() scans the scratch node's keys in the first case. In the second, a part that is
+     * applied may change any key. */
+    bool is_scanned = (r->replaces && r->prefix != NULL) || r->knows_outcomes;
+    enum cli_exit code = CLI_OK;
+    size_t started = 0;
+    for (; started < count && code == CLI_OK; started++)
+        code = scratch_start(&scratch_nodes[started], folder_of(r, staged[started].folder).text,
+                             staged[started].until_us, is_scanned);
+    for (size_t i = 0; i < count && code == CLI_OK; i++)
+        code = scratch_await(&scratch_nodes[i], restore_target_renew, &r->target);
+    for (size_t i = 0; i < count && code == CLI_OK && r->parts.len > sizeof *staged; i++)
+        code = settle(r, &scratch_nodes[i].peer, awaits);
+    if (code != CLI_OK) cli_progress_end();
+    if (code != CLI_OK) stop_batch(started);
+    return code;
+}
+
+/* Replays the parts from `first` on, only to learn the outcomes that they hold. */
+static enum cli_exit learn_outcomes(struct restore *r, size_t first)
+{
+    for (size_t count; first < COUNT_IN(struct staged, &r->parts); first += count) {
+        count = batch_size(r, first);
+        enum cli_exit code = replay_batch(r, first, count, &(bool){false});
+        if (code != CLI_OK) return code;
+        stop_batch(count);
+    }
+    r->knows_outcomes = true;
+    return CLI_OK;
+}
+
 /* Replays `count` parts and writes them to the target. A failure of the target is stored in the
  * sink. */
 static enum cli_exit load_batch(struct restore *r, size_t first, size_t count)
 {
-    static struct scratch scratches[JOBS_MAX]; /* Static because it is too large for the stack. */
     static struct load_part parts[JOBS_MAX];
     const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
-    /* clear_target() scans the scratch node's keys in this case. */
-    bool is_scanned = r->replaces && r->prefix != NULL;
-    enum cli_exit code = CLI_OK;
-    size_t started = 0;
-    for (; started < count && code == CLI_OK; started++) {
-        code = scratch_start(&scratches[started], folder_of(r, staged[started].folder).text,
-                             staged[started].until_us, is_scanned);
-        parts[started] = (struct load_part){.scratch = &scratches[started].peer,
-                                            .slots = &staged[started].slots};
+    bool awaits = false;
+    enum cli_exit code = replay_batch(r, first, count, &awaits);
+    if (code == CLI_OK && awaits) {
+        stop_batch(count);
+        code = learn_outcomes(r, first + count);
+        if (code == CLI_OK) code = replay_batch(r, first, count, &awaits);
     }
-    for (size_t i = 0; i < count && code == CLI_OK; i++)
-        code = scratch_await(&scratches[i], restore_target_renew, &r->target);
-    if (code == CLI_OK) code = prepare_target(r, scratches, count);
+    if (code != CLI_OK) return code;
+    for (size_t i = 0; i < count; i++)
+        parts[i] = (struct load_part){.scratch = &scratch_nodes[i].peer, .slots = &staged[i].slots};
+    code = prepare_target(r, scratch_nodes, count);
     if (code == CLI_OK && sink_is_ok(r->load.sink)) load_parts(&r->load, parts, count);
     cli_progress_end();
-    for (size_t i = 0; i < started; i++) {
-        if (code == CLI_OK && sink_is_ok(r->load.sink)) code = peer_check(&scratches[i].peer);
-        scratch_stop(&scratches[i]);
-    }
+    for (size_t i = 0; i < count && code == CLI_OK && sink_is_ok(r->load.sink); i++)
+        code = peer_check(&scratch_nodes[i].peer);
+    stop_batch(count);
     return code;
 }
 
@@ -641,7 +697,7 @@ enum cli_exit cli_restore(int argc, char **argv)
 {
     static struct restore r; /* Static because it is too large for the stack. */
     r.node = PEER("restore");
-    r.parts.tag = MEM_CONN;
+    r.parts.tag = r.decided.tag = MEM_CONN;
     // clang-format off
     const struct args_option options[] = {
         {.name = "at", .kind = ARGS_TEXT, .target = &r.at, .value = "TIME", .help = "the moment, such as 2026-12-24T21:45:10Z"},
@@ -674,5 +730,6 @@ enum cli_exit cli_restore(int argc, char **argv)
     restore_target_close(&r.target);
     buf_free(&r.choice.all);
     buf_free(&r.parts);
+    buf_free(&r.decided);
     return code;
 }

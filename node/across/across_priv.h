@@ -94,6 +94,10 @@ void store__claim(struct part *p, const struct db_key *key);
 bool store__claim_draft(struct part *p);
 /* Drops all parts, and on a primary rebuilds them from their records. All shards are held. */
 void store__reset(bool is_primary);
+/* For a node outside a cluster that has replayed a primary's WAL. Applies the PREPARED records whose
+ * ids are in `committed`, counts the others, and appends the ids of the DECIDED records. Returns
+ * false if memory runs out. */
+MUST_CHECK bool store__finish(struct bytes committed, struct buf *decided, uint32_t *prepared);
 void store__note_doubt(struct part *p);
 
 /* ---- Serving @PART (serve.c). */

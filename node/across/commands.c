@@ -1,11 +1,13 @@
 /* node/across/commands.c: what operators see of transactions across nodes: CLUSTER TRANSACTIONS and
- * the fields of INFO. DEBUG HOLD-COMMITS lets tests stop a commit between two steps. */
+ * the fields of INFO. DEBUG HOLD-COMMITS lets tests stop a commit between two steps.
+ * `moonctl restore` sends BACKUP.FINISH to its temporary nodes. */
 #include "node/commands.h"
 
 #include "node/across/across_priv.h"
 #include "node/admin/info.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/claims.h"
+#include "shard/db/reserved.h"
 
 static void reply_part(struct reply *r, const struct part *p, uint64_t now_ms)
 {
@@ -48,6 +50,30 @@ static void run_transactions(struct call *c)
     barrier_end();
 }
 
+static void run_finish(struct call *c)
+{
+    struct buf decided = {.tag = MEM_REPLY};
+    uint32_t prepared = 0;
+    if (config.cluster_enabled || config.databases > RESERVED_DB) {
+        reply_error(c->reply, "ERR only the temporary node of a restore takes this command");
+        return;
+    }
+    if (!barrier_begin(worker_self())) {
+        reply_error(c->reply, STOPS_ERROR);
+        return;
+    }
+    bool ok = store__finish(c->argv[1], &decided, &prepared);
+    barrier_end();
+    if (ok) {
+        reply_array(c->reply, 2);
+        reply_bulk(c->reply, buf_bytes(&decided));
+        reply_i64(c->reply, prepared);
+    } else {
+        reply_error(c->reply, "OOM a transaction across nodes could not be finished");
+    }
+    buf_free(&decided);
+}
+
 _Atomic enum commit_verb across_held_verb;
 
 static void run_hold_commits(struct call *c)
@@ -71,6 +97,7 @@ static const struct cmd_spec debug_subs[] = {
     {.name = "HOLD-COMMITS", .run_conn = run_hold_commits, .arity = 3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Makes the commits that this node coordinates wait before a step.", .syntax = "<NONE | VOTE | DECIDE | ASK | APPLY | END>"},
 };
 static const struct cmd_spec rows[] = {
+    {.name = "BACKUP.FINISH", .run_conn = run_finish, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI, .spread = SPREAD_CONN, .rights = NEEDS_CAPTURE, .group = "server", .preset = PRESET_ADMIN, .since = "1.0.0", .complexity = "O(N), N the parts", .summary = "Finishes the transactions across nodes that a restore has cut.", .syntax = "ids"},
     {.name = "CLUSTER", .subs = cluster_subs, .subs_count = COUNT_OF(cluster_subs)},
     {.name = "DEBUG", .subs = debug_subs, .subs_count = COUNT_OF(debug_subs)},
 };

@@ -121,12 +121,12 @@ static struct stored read_record(const struct db_key *key)
     return s;
 }
 
-static bool apply_record(const struct part *p)
+static bool apply_record(struct commit_id id, uint16_t slot)
 {
     struct arena *arena = &worker_self()->args;
     struct arena_mark mark = arena_mark(arena);
     struct record_name name;
-    struct db_key key = record_key_of(p->commit.id, p->commit.slot, &name);
+    struct db_key key = record_key_of(id, slot, &name);
     struct stored s = read_record(&key);
     bool ok = s.stage == COMMIT_PREPARED;
     for (struct item e; wire__take_item(&s.effects, arena, &e); arena_rewind(arena, mark)) {
@@ -241,7 +241,8 @@ static void host_write(struct commit_table *t, struct commit_part *commit, uint3
     EACH_SHARD (i, logs.mask)
         logs.shard[i] = &node.workers[i]->shard;
     cross_tx_begin(&logs, node_txid(worker_self()));
-    if ((what & COMMIT_EFFECTS) && !(p->is_rebuilt ? apply_record(p) : draft_apply(&p->draft)))
+    if ((what & COMMIT_EFFECTS) &&
+        !(p->is_rebuilt ? apply_record(commit->id, commit->slot) : draft_apply(&p->draft)))
         log_warning(
             "cluster",
             "a transaction across nodes was applied in part: the allocator refused a value");
@@ -339,6 +340,16 @@ static void note_name(void *names, struct record *r)
         buf_add_bytes(names, record_key(r));
 }
 
+static void list_records(struct buf *names)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct keyspace *ks = node.workers[i]->shard.ks;
+        if (db_count(ks, RESERVED_DB) == 0) continue;
+        for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+            db_slot_each(ks, RESERVED_DB, (uint16_t)slot, note_name, names);
+    }
+}
+
 void store__reset(bool is_primary)
 {
     assert(workers_are_paused());
@@ -346,16 +357,58 @@ void store__reset(bool is_primary)
     struct buf names = {.tag = MEM_CLUSTER};
     commit_clear(&store.table);
     store.is_primary = is_primary;
-    for (uint32_t i = 0; is_primary && i < node.shards; i++) {
-        const struct keyspace *ks = node.workers[i]->shard.ks;
-        if (db_count(ks, RESERVED_DB) == 0) continue;
-        for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
-            db_slot_each(ks, RESERVED_DB, (uint16_t)slot, note_name, &names);
-    }
+    if (is_primary) list_records(&names);
     for (size_t at = 0; at < names.len; at += sizeof(struct record_name))
         rebuild((const void *)(names.data + at));
     buf_free(&names);
     (void)slab_use(own);
+}
+
+static bool has_id(struct bytes ids, struct commit_id id)
+{
+    for (size_t at = 0; at + sizeof id <= ids.len; at += sizeof id)
+        if (memcmp(ids.data + at, &id, sizeof id) == 0) return true;
+    return false;
+}
+
+static bool finish_record(struct commit_id id, uint16_t slot)
+{
+    struct cross logs = {.mask = 0};
+    for (uint32_t i = 0; i < node.shards; i++) {
+        logs.mask |= shard_bit(i);
+        logs.shard[i] = &node.workers[i]->shard;
+    }
+    cross_tx_begin(&logs, node_txid(worker_self()));
+    bool ok = apply_record(id, slot);
+    put_record(id, slot, BYTES_LIT(""));
+    cross_tx_end(&logs);
+    return ok;
+}
+
+bool store__finish(struct bytes committed, struct buf *decided, uint32_t *prepared)
+{
+    assert(workers_are_paused());
+    struct slab *own = slab_use(NULL);
+    struct buf names = {.tag = MEM_CLUSTER};
+    bool ok = true;
+    list_records(&names);
+    for (size_t at = 0; at < names.len; at += sizeof(struct record_name)) {
+        const struct record_name *name = (const void *)(names.data + at);
+        struct db_key key = db_key(RESERVED_DB, bytes_view(name->bytes, sizeof name->bytes));
+        struct stored s = read_record(&key);
+        struct commit_id id;
+        memcpy(&id, name->bytes + sizeof name->bytes - sizeof id, sizeof id);
+        buf_free(&s.value);
+        if (s.stage == COMMIT_DECIDED) buf_add(decided, &id, sizeof id);
+        if (s.stage != COMMIT_PREPARED) continue;
+        if (has_id(committed, id))
+            ok &= finish_record(id, key.slot);
+        else
+            ++*prepared;
+    }
+    buf_free(&names);
+    (void)slab_use(own);
+    return ok;
 }
 
 void across_loaded(struct worker *w)

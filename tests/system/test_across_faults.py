@@ -1,10 +1,14 @@
 """No failure halves a transaction across nodes, or loses one that was acknowledged (docs/guarantees.md)."""
 import concurrent.futures
 import contextlib
+import datetime
 import itertools
+import pathlib
 import random
 import signal
+import tarfile
 import threading
+import time
 
 import pytest
 
@@ -20,6 +24,10 @@ from moonlib.together import until
 KEYS = apart()
 # The stages of the parts while the coordinator waits before each step.
 STEPS = {"VOTE": "open open open", "DECIDE": "open prepared prepared", "APPLY": "decided prepared prepared", "END": "applied applied decided"}
+
+
+def now_text():
+    return datetime.datetime.now(datetime.timezone.utc).strftime("%FT%T.%f")[:-3] + "Z"
 
 
 def stages(node):
@@ -78,6 +86,26 @@ def test_a_restart_at_any_step(bare, step, victims):
         assert count_of(primaries[0]) == before + (step in ("APPLY", "END"))
     else:
         check_outcome(step, client, front, before)
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+
+
+def test_a_node_that_once_followed_a_primary_keeps_its_records(bare):
+    """Its start drops what a full sync may have left in the databases from 128 on."""
+    *primaries, front = bare.nodes
+    before = count_of(front)
+    client = hold_at("APPLY", front, primaries)
+    for node in primaries:
+        pathlib.Path(node.folder, "REPLICA").touch()
+    for _ in range(2):
+        for node in primaries:
+            node.kill()
+        for node in primaries:
+            node.start()
+        for node in primaries:
+            node.call("BGREWRITEAOF")
+            until(lambda node=node: "aof_rewrite_in_progress:0" in node.text("INFO", "persistence"))
+    check_outcome("APPLY", client, front, before)
     soon(lambda: is_idle(bare.nodes))
     bare.wait_ok()
 
@@ -226,6 +254,44 @@ def test_backups_under_load_hold_whole_transactions(bare, tmp_path):
     bare.nodes[3].call("FLUSHALL")
 
 
+@pytest.mark.parametrize("step", [pytest.param(step, marks=[] if step == "APPLY" else [pytest.mark.full]) for step in STEPS])
+def test_a_restore_to_a_time_within_a_commit(bare, tmp_path, step):
+    *primaries, front = bare.nodes
+    front.call("MSET", *(word for key in KEYS for word in (key, 5)))
+    soon(lambda: is_idle(bare.nodes))
+    for node in primaries:  # A restore passes the keys of a checkpoint on without building them, unless it must change them.
+        node.call("BGREWRITEAOF")
+        until(lambda node=node: "aof_rewrite_in_progress:0" in node.text("INFO", "persistence"))
+    client = hold_at(step, front, primaries)
+    time.sleep(0.1)
+    moment = now_text()
+    time.sleep(0.1)
+    check_outcome(step, client, front, 5)
+    done("backup", "create", tmp_path / "store", "-p", primaries[0].port)
+    for jobs in (1, 3):
+        with start_moon() as target, target.client() as restored:
+            done("restore", tmp_path / "store", "--at", moment, "--jobs", jobs, "-p", target.port, "--yes")
+            assert count_of(restored) == (5 if step in ("VOTE", "DECIDE") else 6) and restored.call("DBSIZE") == front.call("DBSIZE")
+
+
+def test_a_restore_to_any_time_under_load(bare, tmp_path):
+    bank, moments = Bank(bare.nodes[3]), []
+
+    def note_moments():
+        for _ in range(20 if FULL else 2):
+            bank.goes_on()
+            moments.append(now_text())
+        bank.goes_on()
+
+    bank.run(note_moments)
+    done("backup", "create", tmp_path / "store", "-p", bare.nodes[0].port)
+    for i, moment in enumerate(moments):
+        with start_moon() as target, target.client() as client:
+            done("restore", tmp_path / "store", "--at", moment, "--jobs", 1 + i % 3, "-p", target.port, "--yes")
+            assert bank.check(client)
+    bare.nodes[3].call("FLUSHALL")
+
+
 @pytest.mark.full
 def test_a_bank_through_failovers_handovers_and_slot_moves(replicated):
     bank, rng = Bank(replicated.front), random.Random(1)
@@ -249,3 +315,16 @@ def test_a_bank_through_failovers_handovers_and_slot_moves(replicated):
 
     bank.run(faults)
     soon(lambda: is_idle(replicated.nodes))
+
+
+def test_the_records_of_version_1_are_read(tmp_path):
+    """The fixture has the WALs of three primaries, killed once one had decided to raise KEYS from 5 to 6."""
+    with tarfile.open(pathlib.Path(__file__).parents[1] / "fixtures/parts-v1/primaries.tar.gz") as archive:
+        archive.extractall(tmp_path)
+    with contextlib.ExitStack() as stack:
+        nodes = [stack.enter_context(start_moon(folder=str(tmp_path / str(i)), appendonly="yes")) for i in range(3)]
+        clients = [stack.enter_context(node.client()) for node in nodes]
+        decided, prepared = zip(*(client.call("BACKUP.FINISH", "") for client in clients), strict=True)
+        assert sorted(prepared) == [0, 1, 1] and len(b"".join(decided)) == 16
+        for client, key in zip(clients, KEYS, strict=True):
+            assert client.call("BACKUP.FINISH", b"".join(decided))[1] == 0 and client.call("GET", key) == b"6"
