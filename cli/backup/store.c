@@ -98,10 +98,14 @@ static void make_folders_of(struct file_path file)
     }
 }
 
+/* In a larger write the kernel keeps the CPU for milliseconds, while a node beside us may need it. */
+#define WRITE_BYTES_MAX (32u << 10)
+
 static bool write_all(int fd, struct bytes data)
 {
     for (size_t done = 0; done < data.len;) {
-        ssize_t n = write(fd, data.data + done, data.len - done);
+        size_t left = data.len - done;
+        ssize_t n = write(fd, data.data + done, left < WRITE_BYTES_MAX ? left : WRITE_BYTES_MAX);
         if (n < 0 && errno != EINTR) return false;
         if (n > 0) done += (size_t)n;
     }
