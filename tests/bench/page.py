@@ -4,7 +4,7 @@
     tests/bench/page.py --redis CMD --valkey CMD --stack CMD --falkordb CMD --corpus FOLDER
 
 Each CMD is a command line that starts that server in the foreground; the flags of redis-server are appended to it. It needs two
-idle CPUs, redis-cli, and less than nine minutes. With --only or --tiny it prints the tables, and writes nothing into the tree.
+idle CPUs, redis-cli, and less than nine minutes. --only prints some tables, or with --write replaces them. --tiny writes nothing into the tree.
 """
 import argparse
 import contextlib
@@ -44,6 +44,10 @@ KEY_ROWS = {  # This maps a row of rows.py to its name on the page.
     "SET everysec p1": "SET, everysec, no pipeline", "SET everysec p16": "SET, everysec",
     "SET always p1": "SET, always, no pipeline", "SET always p16": "SET, always",
 }
+DEFAULT_ROWS = [Row("GET, no pipeline", ["-t", "get"], 1), Row("GET", ["-t", "get"], 16), Row("SET, no pipeline", ["-t", "set"], 1),
+                Row("SET", ["-t", "set"], 16), Row("MSET of 10 keys", ["-t", "mset"], 16),
+                Row("EVAL on two keys", ["EVAL", "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])", "2", "a__rand__", "b__rand__"], 16)]
+KEY_BYTES = "Resident bytes for a key"
 SHARD_ROWS = [Row("GET, no pipeline", ["-t", "get"], 1), Row("GET", ["-t", "get"], 16), Row("SET", ["-t", "set"], 16),
               Row("MGET of 10 keys", ["MGET", *["__key__"] * 10], 16), Row("MSET of 10 keys", ["-t", "mset"], 16)]
 MEMORY_NAMES = ("string of 8 B", "string of 64 B", "string of 1024 B", "hash of 10 fields of 2 + 12 B", "zset member of 16 B", "idle connection")
@@ -97,7 +101,7 @@ class Run:
         self.programs = {name: shlex.split(getattr(options, name) or "") for name in NEEDS if name != "corpus"}
         self.bench = bench.Bench(bench.parse_options(["--pairs", str(sizes.rounds), "--seconds", str(sizes.seconds), "--keys", str(sizes.keys),
                                                       "--warmup", str(sizes.seconds / 3)]), [self.programs["redis"], self.programs["valkey"]])
-        self.rates = {}  # This maps the name of a row of keys() to each server's commands per second.
+        self.rates = {}  # This maps the name of a row of defaults() to each server's commands per second.
 
     def server(self, name, arguments=PERSISTENCE["off"], tag="", shards=1):
         if name == "moon":
@@ -127,6 +131,31 @@ class Run:
     def load_keys(self, server):
         self.bench.generate(server, ["-t", "load", "-P", "64"], [])
 
+    def defaults(self):
+        """Nothing is pinned. The peers get a log, because Moon has one."""
+        def run(server, row):
+            for each in servers:  # One server's rewrite must not fall into the turn of another.
+                wait_for("a rewrite", lambda each=each: info_of(each, "persistence")["aof_rewrite_in_progress"] == "0")
+            before_us = server.cpu_us() + server.children_us()
+            argv = [self.bench.moonctl, "bench", "-p", server.port, "-o", "json", "-r", self.sizes.keys, "-P", row.pipeline, "-d", 2 * self.sizes.seconds, "--warmup", 0]
+            test = json.loads(subprocess.check_output([*map(str, argv), *row.load]))["tests"][0]
+            return (server.cpu_us() + server.children_us() - before_us) / max(test["requests"], 1), test["ops_per_s"]
+
+        result = Comparison("CPU per command in µs, or bytes", ("Moon", "Redis", "Valkey"), ("Thousands a second: Moon", "Redis", "Valkey"))
+        programs = {"moon": [self.bench.moon, "--admin-port", "0"], **{name: [*self.programs[name], "--appendonly", "yes"] for name in CORE}}
+        with self.running(*(Server(name, program, f"{ROOT}/build/bench/{name}", os.sched_getaffinity(0), []) for name, program in programs.items())) as servers:
+            key_bytes = []
+            for server in servers:
+                empty = server.rss_bytes()
+                self.load_keys(server)
+                key_bytes.append((server.rss_bytes() - empty) / self.sizes.keys)
+            for row in DEFAULT_ROWS:
+                medians = [[*map(statistics.median, zip(*runs, strict=True))] for runs in self.in_turns(servers, lambda server, row=row: run(server, row))]
+                costs, self.rates[row.name] = zip(*medians, strict=True)
+                result.add(row.name, costs, *(number(rate / 1000) for rate in self.rates[row.name]))
+        result.add(KEY_BYTES, key_bytes)
+        return result
+
     def keys(self):
         result = Comparison("CPU per command, µs", ("Moon", "Redis", "Valkey"), ("Thousands a second: Moon", "Redis", "Valkey"))
         try:
@@ -134,8 +163,8 @@ class Run:
                 row = dataclasses.replace(next(row for row in ROWS if row.name == name), requests=False)
                 rounds = self.bench.rounds_of(row)
                 runs = [[runs[server] for runs in rounds] for server in self.bench.servers]
-                self.rates[title] = [statistics.median(run["ops_per_s"] for run in some) for some in runs]
-                result.add(title, [statistics.median(map(cpu, some)) for some in runs], *(number(rate / 1000) for rate in self.rates[title]))
+                rates = [statistics.median(run["ops_per_s"] for run in some) for some in runs]
+                result.add(title, [statistics.median(map(cpu, some)) for some in runs], *(number(rate / 1000) for rate in rates))
         finally:
             self.bench.stop()
         return result
@@ -278,6 +307,7 @@ class Run:
 
 CORE = ("redis", "valkey")
 SECTIONS = {  # This maps each method of Run to what it needs, and to the title of its chart.
+    "defaults": (CORE, None),
     "keys": (CORE, "CPU per command: Moon divided by the better of Redis and Valkey"),
     "latency": (CORE, None),
     "shards": ((), None),
@@ -293,20 +323,21 @@ def headline(results, rates):
     def line(title, costs):
         return title, *map(number, costs)
 
-    return table(("On one core", "Moon", "Redis", "Valkey"),
+    return table(("Default settings, the log on, two CPUs", "Moon", "Redis", "Valkey"),
                  [line("GETs a second, in pipelines of 16", rates["GET"]),
-                  line("Bytes for a key with a value of 64 bytes", results["memory"].row("string of 64 B").costs)])
+                  line("SETs a second, in pipelines of 16", rates["SET"]),
+                  line("Bytes for a key with a value of 64 bytes", results["defaults"].row(KEY_BYTES).costs)])
 
 
 def write(folder, conditions, results, rates):
-    places = {"conditions": table(("What", "Measured"), conditions)}
+    places = {"conditions": table(("What", "Measured"), conditions)} if len(results) == len(SECTIONS) else {}
     (folder / CHARTS).mkdir(parents=True, exist_ok=True)
     for name, result in results.items():
         places[name] = result.markdown()
         if title := SECTIONS[name][1]:
             (folder / CHARTS / f"{name}.svg").write_text(result.chart(title), encoding="utf-8")
             places[name] = f"![{title}](benchmarks/{name}.svg)\n\n{places[name]}"
-    for path, some in ((PAGE, places), (README, {"headline": headline(results, rates)})):
+    for path, some in ((PAGE, places), (README, {"headline": headline(results, rates)} if rates else {})):
         (folder / path).write_text(fill((ROOT / path).read_text(encoding="utf-8"), some), encoding="utf-8")
 
 
@@ -316,6 +347,7 @@ def parse_options():
         parser.add_argument(f"--{name}", metavar="FOLDER" if name == "corpus" else "CMD", help=f"{what}; or MOON_BENCH_{name.upper()}",
                             default=os.environ.get(f"MOON_BENCH_{name.upper()}"))
     parser.add_argument("--only", metavar="A,B", help=f"some of {','.join(SECTIONS)}")
+    parser.add_argument("--write", action="store_true", help="with --only: write those tables into the page")
     parser.add_argument("--tiny", action="store_true", help="try the command on little data; the page goes to build/bench/page")
     options = parser.parse_args()
     options.sections = options.only.split(",") if options.only else list(SECTIONS)
@@ -338,7 +370,7 @@ def main():
     for name in options.sections:
         print(f"{name}, at {time.monotonic() - began:.0f} s", file=sys.stderr, flush=True)
         results[name] = getattr(run, name)()
-    if options.only:
+    if options.only and not options.write:
         print("\n\n".join([table(("What", "Measured"), conditions), *(result.markdown() for result in results.values())]))
         return
     folder = ROOT / "build/bench/page" if options.tiny else ROOT

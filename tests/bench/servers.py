@@ -128,6 +128,11 @@ class Server:
     def cpu_us(self):
         return cpu_us_of(self.process.pid)
 
+    def children_us(self):
+        """Returns the CPU time of the child processes that have ended."""
+        with open(f"/proc/{self.process.pid}/stat", encoding="ascii") as f:
+            return sum(map(int, f.read().rsplit(")", 1)[1].split()[13:15])) * 1e6 / os.sysconf("SC_CLK_TCK")
+
     def spin_us(self):
         """Returns the time that Moon's shards have spent spinning for each other's answers."""
         return sum(int(us) for us in re.findall(r"spin_usec=(\d+)", self.bulk("INFO", "shards").decode()))
