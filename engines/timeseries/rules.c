@@ -382,9 +382,19 @@ static void relink(struct exec *x, struct bytes other, struct bytes from, struct
     buf_free(&old);
 }
 
+static void drop_links(struct exec *x, struct bytes key, const struct series *s)
+{
+    const char *error = NULL;
+    if (s->has_source) error = series_change(x, key, SERIES_DROP_SOURCE, NO_BYTES, NO_BYTES, NULL);
+    while (error == NULL && s->rules_count > 0)
+        error = series_change(x, key, SERIES_DROP_RULE, NO_BYTES, s->rules[0].destination, NULL);
+}
+
+/* With a `from` of NULL, `to` is a copy from a foreign log, which keeps no rule. */
 void rules_follow_rename(struct exec *x, struct bytes from, struct bytes to)
 {
     const struct series *s = series_peek(x, to);
+    if (s != NULL && from.data == NULL) drop_links(x, to, s);
     if (s == NULL || !bytes_equal(scope_of(from), scope_of(to))) return;
     struct bytes other = linked_key(x->scratch, to, s->source);
     if (s->has_source && rule_between(series_peek(x, other), other, s, from) != NULL)

@@ -3,6 +3,7 @@
 
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/foreign.h"
 #include "shard/exec/job.h"
 #include "shard/exec/links.h"
 #include "shard/exec/rename.h"
@@ -439,6 +440,17 @@ static bool copy_options(struct exec *x, uint8_t *db_out, bool *replace_out)
     return true;
 }
 
+/* In Redis the copy of a value has no links to other keys. A `from` of NULL asks for their removal. */
+static void unlink_copy(struct exec *x, const struct change *copy)
+{
+    const struct record *r = copy->e.record;
+    if (!record_is_engine(r) || engine_value_of(r)->type->renamed == NULL || x->replay) return;
+    uint8_t db = x->key.db;
+    x->key.db = copy->key.db;
+    engine_value_of(r)->type->renamed(x, bytes_view(NULL, 0), copy->key.name);
+    x->key.db = db;
+}
+
 static void copy_to(struct exec *x, const struct record *source, struct db_key key)
 {
     enum value_type was = exec_peek_type(x, &key), now = record_type(source);
@@ -452,6 +464,7 @@ static void copy_to(struct exec *x, const struct record *source, struct db_key k
     log_renamed(x, NULL, &to, replaced);
     exec_notify(x, &to.key, NOTIFY_GENERIC, "copy_to");
     exec_notify_replaced(x, &to.key, was, now);
+    if (exec_is_foreign(x)) unlink_copy(x, &to);
     reply_i64(x->reply, 1);
 }
 

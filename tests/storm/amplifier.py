@@ -151,6 +151,7 @@ class Amplifier(Draw):
             fields = [(path, "AS", f"f{i}", kind) for i in range(min(100, REQUEST_BYTES // 2 // len(path)))]
             words[2:] = ["ON", "JSON", "PREFIX", 1, "j:", "SCHEMA", *(word for field in fields for word in field)]
         elif self.group == "json" or "JSON" in words:
+            words += ["$"] * (len(words) == 2)
             self.replace_one(words, lambda word: str(word)[:1] in "$.", PATHS)
             self.replace_one(words, lambda word: str(word)[:1] in '{"' and self.chance(0.5), (DEEP, WIDE, json.dumps("a" * 50_000)))
         elif words[0] == "ARGREP":

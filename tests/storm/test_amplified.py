@@ -101,7 +101,8 @@ class Victim:
         return first
 
     def longest_ms(self):
-        self.admin.call("PING")
+        for _ in range(2):  # DBSIZE waits for a shard that still runs the request, and the second one for the end of that iteration.
+            self.admin.call("DBSIZE")
         return max(map(float, re.findall(rb"pass_max_usec=([\d.]+)", self.admin.call("INFO", "everything")))) / 1000
 
     def is_too_long(self, longest_ms, more_ms):

@@ -133,6 +133,11 @@ def test_rules_compact_as_in_redis(take):
     assert c.call("TS.RANGE", "out", "-", "+") == [[0, b"0"], [10, b"1"]]
 
 
+def test_a_copy_has_no_rule_even_under_the_name_of_its_source(take):
+    c, _ = take(b"REDIS0011" + ENDING, [*RULED, "TS.CREATERULE raw out AGGREGATION sum 10", "COPY raw copy", "RENAME copy raw", "TS.MADD raw 0 1 raw 10 1"])
+    assert c.call("TS.RANGE", "out", "-", "+") == []
+
+
 def test_a_deletion_that_depends_on_the_chunks_of_redis_is_not_guessed(take):
     _, log = take(b"REDIS0011" + ENDING, [*RULED, "TS.CREATERULE raw out AGGREGATION sum 10", "TS.MADD raw 0 1 raw 10 1 raw 20 1 raw 30 1 out 99 1", "TS.DEL raw 30 39"],
                   ["--import-skip-refused", "yes"])
