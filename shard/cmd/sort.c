@@ -8,6 +8,7 @@
 
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
+#include "shard/exec/foreign.h"
 #include "shard/exec/meter.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
@@ -41,6 +42,7 @@ struct item {
         /* The text to compare under ALPHA. Its data is NULL if the key is missing. */
         struct bytes text;
     };
+    int64_t place; /* Under ALPHA, this orders equal texts before their elements do. */
 };
 
 /* ---- arguments */
@@ -336,6 +338,7 @@ static int by_text(const void *a, const void *b)
     const struct item *x = a, *y = b;
     if ((x->text.data == NULL) != (y->text.data == NULL)) return x->text.data == NULL ? -1 : 1;
     int by = bytes_compare(x->text, y->text);
+    if (by == 0) by = (x->place > y->place) - (x->place < y->place);
     return by != 0 ? by : bytes_compare(x->element, y->element);
 }
 
@@ -353,6 +356,11 @@ static void arrange(const struct sort *s, struct items *items)
 {
     uint64_t first;
     if (items->count == 0) return;
+    /* Equal texts are ordered by their elements. Redis leaves them in the order of the value, also
+     * with DESC, so a command from its log does that too. */
+    int64_t step = !exec_is_foreign(s->x) ? 0 : s->descending ? -1 : 1;
+    for (uint64_t i = 0; s->alpha && i < items->count; i++)
+        items->at[i].place = step * (int64_t)i;
     qsort(items->at, items->count, sizeof *items->at, s->alpha ? by_text : by_number);
     if (s->descending) turn(items);
     items->count = window(s, items->count, &first);

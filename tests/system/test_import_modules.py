@@ -133,6 +133,11 @@ def test_rules_compact_as_in_redis(take):
     assert c.call("TS.RANGE", "out", "-", "+") == [[0, b"0"], [10, b"1"]]
 
 
+def test_equal_weights_keep_the_order_of_their_value(take):
+    c, _ = take(b"REDIS0011" + ENDING, ["RPUSH l b c a", "SORT l BY none:* ALPHA STORE up", "SORT l BY none:* ALPHA DESC STORE down"])
+    assert c.pipeline([("LRANGE", key, 0, -1) for key in ("up", "down")]) == [[b"b", b"c", b"a"]] * 2
+
+
 def test_a_copy_has_no_rule_even_under_the_name_of_its_source(take):
     c, _ = take(b"REDIS0011" + ENDING, [*RULED, "TS.CREATERULE raw out AGGREGATION sum 10", "COPY raw copy", "RENAME copy raw", "TS.MADD raw 0 1 raw 10 1"])
     assert c.call("TS.RANGE", "out", "-", "+") == []
