@@ -48,8 +48,6 @@ DEFAULT_ROWS = [Row("GET, no pipeline", ["-t", "get"], 1), Row("GET", ["-t", "ge
                 Row("SET", ["-t", "set"], 16), Row("MSET of 10 keys", ["-t", "mset"], 16),
                 Row("EVAL on two keys", ["EVAL", "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])", "2", "a__rand__", "b__rand__"], 16)]
 KEY_BYTES = "Resident bytes for a key"
-SHARD_ROWS = [Row("GET, no pipeline", ["-t", "get"], 1), Row("GET", ["-t", "get"], 16), Row("SET", ["-t", "set"], 16),
-              Row("MGET of 10 keys", ["MGET", *["__key__"] * 10], 16), Row("MSET of 10 keys", ["-t", "mset"], 16)]
 MEMORY_NAMES = ("string of 8 B", "string of 64 B", "string of 1024 B", "hash of 10 fields of 2 + 12 B", "zset member of 16 B", "idle connection")
 RECORD = json.dumps({"id": 1, "name": "user 140891", "email": "u1@example.com", "age": 72, "score": 84.74, "active": True,
                      "tags": ["red", "blue", "staff"], "address": {"city": "Oslo", "zip": "64937", "street": "779 Main Street"},
@@ -188,15 +186,6 @@ class Run:
                     result.add(f"{name}, {quantile}", [statistics.median(run["latency_us"][quantile] for run in some) for some in runs])
         return result
 
-    def shards(self):
-        result = Comparison("CPU per command, µs", ("Two shards", "One shard"))
-        with self.running(self.server("moon", tag="-2", shards=2), self.server("moon")) as servers:
-            for server in servers:
-                self.load_keys(server)
-            for row in SHARD_ROWS:
-                result.add(row.name, self.cpu_costs(servers, row.load, ["-P", str(row.pipeline)]))
-        return result
-
     def memory(self):
         result = Comparison("Resident bytes per item", ("Moon", "Redis", "Valkey"))
         for row in (row for row in MEMORY_ROWS if row.name in MEMORY_NAMES):
@@ -310,7 +299,6 @@ SECTIONS = {  # This maps each method of Run to what it needs, and to the title 
     "defaults": (CORE, None),
     "keys": (CORE, "CPU per command: Moon divided by the better of Redis and Valkey"),
     "latency": (CORE, None),
-    "shards": ((), None),
     "memory": (CORE, "Memory per item: Moon divided by the better of Redis and Valkey"),
     "recovery": (CORE, None),
     "modules": (("stack",), None),
