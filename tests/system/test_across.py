@@ -4,6 +4,7 @@ import random
 import pytest
 
 from moonlib.across import PROXY, apart, counter, is_idle
+from moonlib.admin import start_with_admin
 from moonlib.cluster import soon, start_cluster
 from moonlib.resp import encode
 from moonlib.server import start_moon
@@ -213,3 +214,9 @@ def test_txns_allow_no_write_skew(nodes):
 
     nodes[0].call("MSET", A, 1, B, 1)
     together(lambda: leave(nodes[0], A, B), lambda: leave(nodes[2], B, A))
+
+
+def test_the_metrics_have_the_counters():
+    with start_with_admin() as node:
+        text = node.admin.ask("/metrics").body.decode()
+    assert all(f'moon_info_field{{field="txn_across_{name}"}} 0' in text for name in ("undecided", "retries", "waits"))
