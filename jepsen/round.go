@@ -139,6 +139,12 @@ func (r *round) prepare() error {
 		}
 		together := strings.Join(slots, ",")
 		r.note("%s is in slot %s", c.key, together)
+		if strings.HasPrefix(c.workload, "across-") { // These keys stay on several groups, and move one by one.
+			for _, slot := range slots {
+				r.slots = append(without(r.slots, slot), slot)
+			}
+			return nil
+		}
 		r.slots = append(without(r.slots, together), together)
 		if len(slots) > 1 {
 			return r.moveSlots([]string{together}, firstGroup)

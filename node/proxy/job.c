@@ -4,6 +4,7 @@
  * sent one job at a time, so a redirect never reorders requests. */
 #include <stdio.h>
 
+#include "node/across.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/sha.h"
@@ -291,10 +292,21 @@ static bool has_not_run(const struct fragment *f)
            proxy__begins(reply, "-TRYAGAIN Multiple keys request");
 }
 
+/* Returns true if a slot move has parted keys that this node's map still had on one primary. */
+static bool was_parted(const struct fragment *f)
+{
+    const struct conn *c = f->job->client->conn;
+    return unlikely(f->reply.data[0] == '-') && f->several && !(f->job->flags & JOB_IN_TXN) &&
+           proxy__begins(buf_bytes(&f->reply), "-" CROSS_SLOT_ERROR) && c != NULL &&
+           across_is_on(c);
+}
+
 void fragment__answered(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT && f->replies_due == 0 && f->reply.len > 0);
     if (!has_not_run(f)) {
+        if (was_parted(f))
+            set_error(f, "TRYAGAIN", "cannot run this command while its slots are moving");
         f->job->client->waited_ms = 0;
         finish(f);
         return;

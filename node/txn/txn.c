@@ -8,6 +8,7 @@
 
 #include "engines/queue/edit.h"
 #include "engines/txn/draft.h"
+#include "node/across.h"
 #include "node/admin/info.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/fence.h"
@@ -582,7 +583,9 @@ static void note_not_here(struct transaction *t, uint16_t slot)
 void txn_reply_not_here(const struct conn *c, uint16_t slot, struct reply *reply)
 {
     struct transaction *t = txn_of(c);
-    if (!txn_is_empty(c) && !is_of_own_group(c->worker, &(struct db_key){.slot = slot}) &&
+    /* A TXN that may span nodes gets here only if the slot has just moved. */
+    if (!across_is_on(c) && !txn_is_empty(c) &&
+        !is_of_own_group(c->worker, &(struct db_key){.slot = slot}) &&
         draft_each_key(&t->draft, is_of_own_group, c->worker)) {
         reply_error(reply, "CROSSSLOT outside proxy mode the keys of a transaction must be on one "
                            "node, and these are "
