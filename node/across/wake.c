@@ -47,7 +47,8 @@ static struct bytes last_id(const struct buf *reply)
 {
     struct bytes rest = buf_bytes(reply);
     int64_t count = 0, len = 0;
-    for (int depth = 0; depth < 3 && rest.len > 0 && rest.data[0] == "**$"[depth]; depth++) {
+    for (int depth = 0; depth < 3 && rest.len > 0 && rest.data[0] == (uint8_t) "**$"[depth];
+         depth++) {
         size_t head = dispatch_wire_head(rest, depth < 2 ? &count : &len);
         rest = bytes_view(rest.data + head, rest.len - head);
     }
