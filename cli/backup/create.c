@@ -145,7 +145,8 @@ static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct 
     }
 }
 
-/* Each primary goes on as soon as it has answered, unless somebody else had paused it. Returns false if a pause did not last. */
+/* Each primary goes on as soon as it has answered, unless somebody else had paused it. Returns
+ * false if a pause did not last. */
 static bool ask_and_release_primaries(struct creating *c)
 {
     bool held = true;

@@ -1,6 +1,7 @@
-/* moonctl import replicates a live Redis, Valkey or Moon into the target until the cutover. The moonctl process that replicates subscribes to a channel of the target, so `status` and `cutover` reach
- * it from any machine. A request is "ID action". Its answer is "ID code text", where the
- * code -1 only acknowledges the request. */
+/* moonctl import replicates a live Redis, Valkey or Moon into the target until the cutover. The
+ * moonctl process that replicates subscribes to a channel of the target, so `status` and `cutover`
+ * reach it from any machine. A request is "ID action". Its answer is "ID code text", where the code
+ * -1 only acknowledges the request. */
 #include "cli/copy/import.h"
 
 #include <math.h>

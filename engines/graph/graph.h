@@ -12,9 +12,11 @@ struct graph *graph_of(const struct engine_value *v); /* See store/graph.h. */
 void graph_value_fork(struct engine_value *to, const struct engine_value *from);
 
 struct graph_txn;
-/* The transaction engine sets this hook, which tells a new writer of the graph `key` about the ids that open TXNs have given out (store/ids.h). */
+/* The transaction engine sets this hook, which tells a new writer of the graph `key` about the ids
+ * that open TXNs have given out (store/ids.h). */
 extern void (*graph_offer_ids)(const struct exec *x, struct bytes key, struct graph_txn *t);
-/* A Cypher reply ends with statistics that differ from run to run. Returns their length in this thread's latest such reply since the previous call, or 0 if there was none. */
+/* A Cypher reply ends with statistics that differ from run to run. Returns their length in this
+ * thread's latest such reply since the previous call, or 0 if there was none. */
 size_t graph_take_timing_bytes(void);
 
 #define GRAPH_LINKED_MAX 4096u /* The most documents that a search reaches through one graph. */

@@ -43,11 +43,13 @@ MUST_CHECK bool queue_option_value(struct exec *x, struct bytes text, const stru
 MUST_CHECK bool queue_options(struct exec *x, uint32_t from, const struct queue_option *options,
                               size_t count);
 
-/* For TXN: returns true if x->argv would succeed as MQ PUSH after `ahead` other messages (fewer than 0 if the TXN has removed more than it has added), or else
- * replies with the error. */
+/* For TXN: returns true if x->argv would succeed as MQ PUSH after `ahead` other messages (fewer
+ * than 0 if the TXN has removed more than it has added), or else replies with the error. */
 MUST_CHECK bool queue_may_push(struct exec *x, int64_t ahead);
 
-/* For a TXN's partial copy. The first takes a message's id or a receipt. The second takes the bytes of such an id, and copies that message without its body: it returns 1, or 0 if there is none, or -1 if memory runs out. */
+/* For a TXN's partial copy. The first takes a message's id or a receipt. The second takes the bytes
+ * of such an id, and copies that message without its body: it returns 1, or 0 if there is none, or
+ * -1 if memory runs out. */
 bool queue_parse_id(struct bytes text, uint64_t *id_out);
 int queue_copy_message(struct engine_value *to, const struct engine_value *from, struct bytes id);
 

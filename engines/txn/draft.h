@@ -7,8 +7,9 @@
  * the writes, checks for conflicts, and applies the effects, all without releasing a shard.
  *
  * Invariants:
- * - Every key with an effect is watched. A commit fails if a watched key has expired, or has changed and its commands would now reply otherwise (redo.c),
- *   or if a change could have altered the answer to a predicate.
+ * - Every key with an effect is watched. A commit fails if a watched key has expired, if one has
+ *   changed and its commands would now reply otherwise (redo.c), or if a change
+ *   could have altered the answer to a predicate.
  * - Effects contain no clock reading and no random choice, so the commit writes what the commands
  *   replied.
  * - The effects on all shards form one transaction in the WAL. */
@@ -107,7 +108,8 @@ bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct 
 /* Computes the keys and bytes that the commit would add. A partial copy is counted in full, so the
  * bytes may be overestimated. */
 void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out);
-/* Runs the transaction's commands again on the graphs, vector sets and queues that others have changed (redo.c). draft_commit() begins with this. */
+/* Runs the transaction's commands again on the graphs, vector sets and queues that others have
+ * changed (redo.c). draft_commit() begins with this. */
 void draft_catch_up(struct draft *d);
 /* Returns false after an error reply. */
 MUST_CHECK bool draft_commit(struct draft *d, uint64_t txid, struct reply *reply);

@@ -9,7 +9,8 @@
 #include "engines/vset/vset.h"
 #include "shard/base/xxh3.h"
 
-/* A redo blocks its shard. A key whose commands together took more CPU time, or needed a larger whole copy, is checked for conflicts as a whole instead. */
+/* A redo blocks its shard. A key whose commands together took more CPU time, or needed a larger
+ * whole copy, is checked for conflicts as a whole instead. */
 #define REDO_NS_MAX 20000000u
 #define REDO_COPY_BYTES_MAX (1 << 20)
 

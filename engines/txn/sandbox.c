@@ -401,7 +401,8 @@ bool sandbox__run_again(struct draft *d, const struct request *rq, const struct 
     return run(d, UINT64_C(1) << slot_shard(rq->key.slot, d->shard[0]->count), rq, origin, reply);
 }
 
-/* A copy that others' writes have outdated is made anew first, if its commands can be run again. A partial copy would be unusable otherwise. */
+/* A copy that others' writes have outdated is made anew first, if its commands can be run again. A
+ * partial copy would be unusable otherwise. */
 bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply)
 {
     if (request_has_key(rq)) {

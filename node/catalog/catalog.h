@@ -28,7 +28,8 @@ bool catalog_has_flushable(struct bytes scope);
 /* Drops the indexes and dictionaries of a flush. Argument 1 is the workspace's prefix. */
 cmd_run_conn catalog_run_flushed;
 
-/* Returns true if this node has just become a primary and is still merging and applying the definitions. A call of a function, or a flush that drops indexes, must then be postponed. */
+/* Returns true if this node has just become a primary and is still merging and applying the
+ * definitions. A call of a function, or a flush that drops indexes, must then be postponed. */
 bool catalog_lags(const struct worker *w);
 
 /* Says which commands MULTI may queue after a definition. The definition takes effect only after

@@ -8,7 +8,8 @@
 #include "node/dispatch/dispatch.h"
 #include "shard/base/scope.h"
 
-/* How long a change may wait while no change of this node commits. A long queue that advances, such as that of a MULTI with many definitions, never times out. */
+/* How long a change may wait while no change of this node commits. A long queue that advances, such
+ * as that of a MULTI with many definitions, never times out. */
 #define PATIENCE_MS 10000u
 #define AGAIN_MS 5u
 #define ENTRY_BYTES (TOPOLOGY_VALUE_BYTES_MAX + (32u << 10))

@@ -73,7 +73,8 @@ static void add_labelled(struct family *f, const char *label, struct bytes text,
     buf_addf(f->out, "} %.15g\n", value);
 }
 
-/* Adds a sample for each line of INFO with the metric's prefix. A metric without a prefix takes the lines that begin with its label's name: the INFO line "db0:keys=1" gets the label db="db0". */
+/* Adds a sample for each line of INFO with the metric's prefix. A metric without a prefix takes the
+ * lines that begin with its label's name: the INFO line "db0:keys=1" gets the label db="db0". */
 static void add_items(struct family *f, const struct metric *m, struct bytes info)
 {
     bool whole_name = m->field[0] == 0;

@@ -142,7 +142,9 @@ enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const
 
 /* ---- Keeping the requests of a pipeline in order. */
 
-/* Returns true if a request may be admitted before the client's earlier forwarded requests have ended. Under strict order the job queue holds the request back until its turn (job.c), so it is parsed only once. */
+/* Returns true if a request may be admitted before the client's earlier forwarded requests have
+ * ended. Under strict order the job queue holds the request back until its turn (job.c), so it is
+ * parsed only once. */
 static bool may_overlap(const struct conn *c)
 {
     const struct proxy_client *p = proxy__of(c);

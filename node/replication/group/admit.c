@@ -192,7 +192,8 @@ static enum admission admit_on_replica(struct conn *c, const struct request *rq,
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
         return ADMISSION_REFUSED;
     }
-    /* During a load, a write gets READONLY instead of LOADING. An EXEC whose only possible writers are scripts does not count as a write. */
+    /* During a load, a write gets READONLY instead of LOADING. An EXEC whose only possible writers
+     * are scripts does not count as a write. */
     bool is_write = rq->spec->spread == SPREAD_SCRIPT ? writes : rq->spec->flags & CMD_WRITE;
     if (loading && !is_write && !(rq->spec->traits & TRAIT_SHOWS_PROGRESS)) {
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");

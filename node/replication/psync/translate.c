@@ -295,7 +295,8 @@ static bool add_xcfgset(struct buf *out, const struct effect *e)
     return log_unpack_block(e->args, add_entry, out) == RC_OK;
 }
 
-/* Translates XSETID. Moon's WAL record creates a missing stream and may lower the groups' entries-read counters. Redis 7's command does neither, so further commands are sent for that. */
+/* Translates XSETID. Moon's WAL record creates a missing stream and may lower the groups'
+ * entries-read counters. Redis 7's command does neither, so further commands are sent for that. */
 static bool add_xsetid(struct buf *out, const struct effect *e)
 {
     const struct stream *s = stream_of(record_of(e));
