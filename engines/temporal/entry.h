@@ -13,6 +13,8 @@ enum entry_flag {
     ENTRY_BACKWARD = 4,
     ENTRY_UNDO = 8, /* Reverts the change that follows this entry. */
 };
+/* An undo entry with this opcode is a note of what a change overwrote, and not an effect. */
+#define OP_NOTE 0u
 /* An effect (shard/exec/opcode.def) without its key. The fields from time_ms on are written to the
  * WAL verbatim. */
 struct entry {

@@ -166,8 +166,7 @@ void undo_forget(const struct db_key *key);
 /* Returns true if the command changes this value without a full copy, whatever its arguments say. */
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value);
 
-/* An undo entry with this opcode is a note, not an effect. Its first argument is its kind. */
-#define OP_NOTE 0u
+/* The first argument of a note (OP_NOTE) is one of these kinds. */
 #define NOTE_SKETCH "s"   /* The old header and words of a sketch. */
 #define NOTE_COUNTERS "c" /* A stream's last ID and counters. */
 #define NOTE_ENTRY "e"    /* An entry that is deleted from a stream. */

@@ -70,7 +70,10 @@ static bool is_well_formed_entry(const struct shard *s, struct bytes encoded)
     struct journal_record effect = {.opcode = e->opcode, .argc = 1};
     for (uint32_t at = 0; entry_next_arg(e, &at, &arg);)
         effect.argc++;
+    /* A note is never run, and is checked when a past value is rebuilt from it. */
+    bool is_note = e->opcode == OP_NOTE && e->flags == (ENTRY_BACKWARD | ENTRY_UNDO);
     entry_free(e);
+    if (is_note) return effect.argc > 1;
     return effect_is_of_key(effect.opcode) && effect.opcode != OP_MOVE && has_arguments(s, &effect);
 }
 

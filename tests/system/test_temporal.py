@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from moonlib.cluster import soon, start_cluster
+from moonlib.copies import move_slots
 from moonlib.groups import hand_over, in_sync
 from moonlib.psync import catch_up, follow, info
 from moonlib.resp import Disconnected, ReplyError
@@ -386,6 +387,19 @@ def test_history_survives_a_full_sync_and_a_failover():
         hand_over(late)
         late.call("LPOP", "k")
         assert late.call("TEMPORAL.HISTORY", "k")[:-1] == changes and get(late, "k", mark(late)) == [b"streamed"]
+
+
+def test_notes_of_large_values_move_with_their_slot():
+    with start_cluster(primaries=2, shards=1, args=["--cluster-lease-time", 10000]) as cluster:
+        first, second = cluster.nodes
+        first.call("BF.RESERVE", "{b}filter", 0.001, 100000)
+        first.connection.pipeline([("XADD", "{b}stream", f"{i + 1}-0", "field", f"{i:050}") for i in range(100)])
+        first.call("TEMPORAL.RETAIN", "", DAY)
+        before, slot = mark(first), first.call("CLUSTER", "KEYSLOT", "b")
+        first.connection.pipeline([("BF.ADD", "{b}filter", "new"), ("XADD", "{b}stream", "MAXLEN", 50, "*", "field", "new")])
+        pasts = {key: get(first, key, before, "DUMP") for key in ("{b}filter", "{b}stream")}
+        move_slots(first, second, slot, slot)
+        assert soon(lambda: not second.error("EXISTS", "b")) and {key: get(second, key, before, "DUMP") for key in pasts} == pasts
 
 
 @pytest.mark.full
