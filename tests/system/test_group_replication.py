@@ -182,7 +182,8 @@ def test_transactions_over_shards_are_synced_only_when_somebody_waits(group):
         assert syncs(primary) + syncs(replica) - before < 50
         c.call("CLIENT", "DURABILITY", "sync-fsync")
         assert c.call("INCR", keys[0]) == 101  # Its own shard is not enough: the transactions before it must be whole on disk.
-        assert syncs(primary) + syncs(replica) - before >= 6
+        # Each of the six shards publishes its count when its iteration ends, which can be after the reply. Nothing else asks for a sync.
+        soon(lambda: syncs(primary) + syncs(replica) - before >= 6)
         assert c.pipeline([("CLIENT", "DURABILITY", "async"), ("EVAL", INCR_ALL, 0, *keys), ("WAITAOF", 0, 1, 0)])[2][1] == 1
 
 
