@@ -125,8 +125,7 @@ int64_t db_average_ttl_ms(const struct keyspace *ks, uint8_t db,
                           int64_t now_ms); /* The result is an estimate, as in INFO. */
 uint64_t db_slot_count(const struct keyspace *ks, uint8_t db, uint16_t slot);
 struct db_slot_stats {
-    uint64_t keys, bytes;   /* `bytes` counts records, values and the slot's share of tables. */
-    uint64_t reads, writes; /* Counted by db_note_read() and by commits. */
+    uint64_t keys, bytes; /* `bytes` counts records, values and the slot's share of tables. */
 };
 /* The statistics cover all databases. */
 void db_slot_stats(const struct keyspace *ks, uint16_t slot, struct db_slot_stats *out);
@@ -137,8 +136,6 @@ void db_grew_beside(struct keyspace *ks, int64_t bytes);
 /* Returns a counter that rises by the bytes that changes allocate, and does not fall when keys are
  * deleted. Only differences between two readings are meaningful. */
 int64_t db_grown_bytes(const struct keyspace *ks);
-/* Counts a read for the slot's statistics. db_find() itself touches no counter. */
-void db_note_read(struct keyspace *ks, const struct db_key *key);
 
 /* Runs one step of SCAN over this shard's slots and returns the next cursor. It visits one bucket,
  * or skips a bounded number of empty slots. A cursor holds the slot and the reversed bucket bits,
