@@ -183,7 +183,6 @@ struct conn {
     bool inspected_for_now;
     bool in_exec; /* EXEC is running a queued connection command, such as SELECT. */
     uint64_t commands, in_bytes, out_bytes;
-    uint64_t monitored; /* The value of `commands` for the last request that MONITOR reported. */
     char peer[64], local[64];
 };
 

@@ -67,12 +67,21 @@ static void add_queued(struct conn *c, const struct request *rq, void *ctx)
     add_line(c->worker, c->peer, c->session.db, rq);
 }
 
+/* Returns the value that c->commands had at the last request that MONITOR reported. A request that
+ * waits is admitted again, and must not be reported twice. */
+static uint64_t *last_reported(struct conn *c)
+{
+    void **state = &c->part[CONN_PART(monitor)];
+    if (*state == NULL) *state = mem_zalloc(MEM_CONN, sizeof(uint64_t));
+    return *state;
+}
+
 static void monitor_request(struct worker *w, struct conn *c, const struct request *rq)
 {
-    if (c->monitored == c->commands || c->session.user == ACL_NODE) return;
+    if (c->session.user == ACL_NODE || *last_reported(c) == c->commands) return;
     /* A queued command is shown at EXEC. */
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return;
-    c->monitored = c->commands;
+    *last_reported(c) = c->commands;
     multi_each_of_exec(c, rq, add_queued, NULL);
     add_line(w, c->peer, c->session.db, rq);
 }
@@ -182,6 +191,20 @@ static const char *admit_call(struct worker *w, const struct request *rq, bool w
     return NULL;
 }
 
+static bool forget_reported(struct conn *c)
+{
+    if (c->part[CONN_PART(monitor)] != NULL)
+        mem_free(MEM_CONN, c->part[CONN_PART(monitor)], sizeof(uint64_t));
+    c->part[CONN_PART(monitor)] = NULL;
+    return true;
+}
+
+static void conn_closed(struct conn *c)
+{
+    monitor_leave(c);
+    (void)forget_reported(c);
+}
+
 static void describe(const struct conn *c, struct conn_traits *t)
 {
     t->monitor = monitor_is(c);
@@ -192,7 +215,8 @@ const struct worker_part monitor_part = {.on_demand = true,
                                          .state_bytes = sizeof(struct monitors),
                                          .open = open_part,
                                          .iteration_end = end_iteration,
-                                         .conn_closed = monitor_leave,
+                                         .conn_closed = conn_closed,
+                                         .conn_may_move = forget_reported,
                                          .close = close_part,
                                          .admit[ADMIT_MONITOR] = admit,
                                          .admit_call[CALL_MONITOR] = admit_call,
