@@ -169,21 +169,24 @@ def test_a_connection_may_ask_for_more_than_its_group(group, pair):
 
 
 def test_transactions_over_shards_are_synced_only_when_somebody_waits(group):
+    def figure(node, name):
+        return int(node.text("INFO", "server", "persistence").split(f"\n{name}:")[1].split()[0])
+
     def syncs(node):
-        return int(node.text("INFO", "persistence").split("journal_syncs:")[1].split()[0])
+        return figure(node, "journal_syncs")
 
     primary, replica, _ = group
     keys = [key_on(shard, 4) for shard in range(4)]
     with primary.client() as c:
         assert c.pipeline([("SET", keys[0], 0), ("WAITAOF", 0, 1, 0)])[1][1] == 1
-        before = syncs(primary) + syncs(replica)
+        before = {node: syncs(node) for node in (primary, replica)}
         for _ in range(100):
             c.pipeline([("EVAL", INCR_ALL, 0, *keys), ("WAIT", 1, 0)])
-        assert syncs(primary) + syncs(replica) - before < 50
+        assert syncs(primary) + syncs(replica) - sum(before.values()) < 50
         c.call("CLIENT", "DURABILITY", "sync-fsync")
         assert c.call("INCR", keys[0]) == 101  # Its own shard is not enough: the transactions before it must be whole on disk.
-        # Each of the six shards publishes its count when its iteration ends, which can be after the reply. Nothing else asks for a sync.
-        soon(lambda: syncs(primary) + syncs(replica) - before >= 6)
+        for node in (primary, replica):  # An earlier test may have restarted the replica with another number of shards.
+            assert syncs(node) - before[node] >= figure(node, "shards")
         assert c.pipeline([("CLIENT", "DURABILITY", "async"), ("EVAL", INCR_ALL, 0, *keys), ("WAITAOF", 0, 1, 0)])[2][1] == 1
 
 

@@ -25,7 +25,7 @@ static bool transactions_are_synced(const struct shard *s)
     return synced;
 }
 
-/* Returns true if somebody waits for what this shard has applied to be on disk. */
+/* Returns true if a client waits for what this shard has applied to be on disk. */
 static bool is_awaited(const struct flow_worker *fw)
 {
     for (uint32_t i = 0; i < flows.count; i++)
@@ -51,6 +51,8 @@ static bool complete(struct flow_worker *fw)
     assert(fw->tx_synced <= fw->fsync.tx_records && fw->fsync.tx_records <= fw->tx_records);
     assert(!flows.loading);
     fw->fsync.lsn = 0;
+    /* Another shard may now answer a client, whose INFO must then count this sync. */
+    shard_show_log(&fw->worker->shard);
     stat_set(&fw->tx_synced, fw->fsync.tx_records);
     if (fw->tx_wanted) fw->tx_wanted = false;
     if (!transactions_are_synced(&fw->worker->shard)) {
