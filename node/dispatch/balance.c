@@ -7,10 +7,13 @@
  * when it next gets a reply, so idle ones cost nothing. A connection that is to move stops
  * receiving. Once it is idle, its worker takes the target's run token and moves it, so it is
  * always in exactly one worker's table. */
+#include <unistd.h>
+
 #include "node/config/config.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/hold.h"
+#include "shard/base/cpu.h"
 
 #define MS UINT64_C(1000000)
 #define LOOK_NS (20 * MS)
@@ -18,8 +21,9 @@
 #define GROW_AFTER_NS (40 * MS)
 #define SHRINK_AFTER_NS (300 * MS)
 #define EVEN_OUT_AFTER_NS (500 * MS)
-/* After the active threads have mostly waited for each other's shards, no threads are added for
- * this long. */
+/* For TRIAL_NS after threads were added, it takes only GROW_AFTER_NS to find them futile. */
+#define TRIAL_NS (300 * MS)
+/* After added threads have proved futile, none are added for this long. */
 #define FUTILE_NS (3000 * MS)
 /* A connection's move to another worker is abandoned if it is not idle after this time and this
  * many loop iterations. */
@@ -30,6 +34,9 @@
 #define FIRST_GROWS_AT 85u
 #define GROWS_AT 70u
 #define SHRINKS_AT 55u
+/* Added threads are futile if they wait for shards or CPUs, and all threads together get less CPU
+ * time for work than this percentage of what they had before. */
+#define GAIN_MIN 130u
 /* If this percentage of the work cannot run in parallel, further threads would mostly wait for each
  * other. No threads are then added for SERIAL_NS, because such loads come in bursts. */
 #define SERIAL_MAX 45u
@@ -42,18 +49,21 @@ static struct {
     _Atomic uint32_t deal, turn;
     /* A lock. The worker that holds it owns the fields below. */
     atomic_bool looks;
-    uint64_t looked_ns, trend_ns, futile_until_ns;
+    uint64_t looked_ns, trend_ns, futile_until_ns, trial_until_ns;
+    uint64_t useful_of_half; /* usage.useful when half as many threads were active. */
     enum trend trend;
     uint64_t cpu_ns[SHARDS_MAX], work_ns[SHARDS_MAX], waited_ns[SHARDS_MAX];
-    uint64_t held_ns[SHARDS_MAX], script_ns[SHARDS_MAX];
+    uint64_t held_ns[SHARDS_MAX], script_ns[SHARDS_MAX], queued_ns[SHARDS_MAX];
+    pid_t threads[SHARDS_MAX];
 } load;
 
 /* ---- Deciding how many workers have clients */
 
 /* Load of the active workers, in percent of one thread's time. Waiting for other shards does not
- * count as work. `serial` is the work during which other threads could have done nothing. */
+ * count as work. `serial` is the work during which other threads could have done nothing.
+ * `useful` is the CPU time of the work, and `queued` the time spent waiting for a CPU. */
 struct usage {
-    uint64_t work, waiting, serial, most, least;
+    uint64_t work, waiting, serial, useful, queued, most, least;
     uint32_t busiest;
 };
 
@@ -77,6 +87,16 @@ static uint64_t serial_percent(const struct worker *w, uint64_t elapsed_ns)
     return held > scripted ? held : scripted;
 }
 
+/* Returns the percentage of time in which an active worker waited for a CPU. Reading that costs three
+ * system calls, so it is left out while only one worker is active. */
+static uint64_t queued_percent(uint32_t i, uint32_t active, uint64_t elapsed_ns)
+{
+    uint64_t last_ns = load.queued_ns[i];
+    load.queued_ns[i] = active > 1 && i < active ? cpu_queued_ns(load.threads[i]) : 0;
+    if (last_ns == 0 || load.queued_ns[i] < last_ns) return 0;
+    return percent_since(&last_ns, load.queued_ns[i], elapsed_ns);
+}
+
 /* Measures each worker's load as the larger of two times. CPU time omits waiting for a CPU, and
  * time in the event loop omits the kernel's socket work. */
 static struct usage measure(uint32_t active, uint64_t elapsed_ns)
@@ -92,11 +112,13 @@ static struct usage measure(uint32_t active, uint64_t elapsed_ns)
         uint64_t work = percent_since(&load.work_ns[i], work_ns, elapsed_ns);
         uint64_t waiting = percent_since(&load.waited_ns[i], waited_ns, elapsed_ns);
         u.serial += serial_percent(w, elapsed_ns);
+        u.queued += queued_percent(i, active, elapsed_ns);
         uint64_t all = cpu > work ? cpu : work;
         if (i >= active) continue;
         if (waiting > all) waiting = all;
         u.work += all - waiting;
         u.waiting += waiting;
+        u.useful += cpu > waiting ? cpu - waiting : 0;
         if (all > u.most) u.busiest = i;
         if (all > u.most) u.most = all;
         if (all < u.least) u.least = all;
@@ -112,8 +134,11 @@ static uint32_t most_active(void)
 static enum trend trend_of(const struct usage *u, uint32_t active)
 {
     uint32_t half = (active + 1) / 2;
-    if (active > most_active() || (active > 1 && u->work < half * SHRINKS_AT)) return SHRINKS;
-    if (active > 1 && u->work < half * 110 && u->waiting > u->work / 2) return FUTILE;
+    if (active > most_active()) return SHRINKS;
+    if (active > 1 && u->useful * 100 < load.useful_of_half * GAIN_MIN &&
+        u->waiting + u->queued > u->useful / 4 && u->work + u->waiting >= half * SHRINKS_AT)
+        return FUTILE;
+    if (active > 1 && u->work < half * SHRINKS_AT) return SHRINKS;
     if (active < most_active() && u->work >= active * (active == 1 ? FIRST_GROWS_AT : GROWS_AT))
         return GROWS;
     return u->most >= FIRST_GROWS_AT && u->least < u->most / 3 ? UNEVEN : STEADY;
@@ -142,13 +167,18 @@ static void follow_load(uint32_t active, uint64_t now_ns)
         load.futile_until_ns = now_ns + SERIAL_NS;
     if (trend != load.trend) load.trend_ns = load.looked_ns;
     load.trend = trend;
-    if (now_ns - load.trend_ns < lasts_ns[trend]) return;
+    bool fails_trial = trend == FUTILE && now_ns < load.trial_until_ns;
+    if (now_ns - load.trend_ns < (fails_trial ? GROW_AFTER_NS : lasts_ns[trend])) return;
     if (trend == GROWS && now_ns < load.futile_until_ns) return;
     if (trend == FUTILE) load.futile_until_ns = now_ns + FUTILE_NS;
     if (trend == GROWS) active = 2 * active < most_active() ? 2 * active : most_active();
     if (trend == SHRINKS || trend == FUTILE) active = (active + 1) / 2;
     while (trend == SHRINKS && trend_of(&u, active) == SHRINKS)
         active = (active + 1) / 2;
+    if (trend != UNEVEN) {
+        load.trial_until_ns = trend == GROWS ? now_ns + TRIAL_NS : 0;
+        load.useful_of_half = trend == GROWS ? u.useful : (active + 1) / 2 * FIRST_GROWS_AT;
+    }
     load.trend = STEADY;
     distribute_again(active, u.busiest);
 }
@@ -337,6 +367,12 @@ static bool lets_move(struct conn *c)
     return true;
 }
 
+static bool open_part(struct worker *w)
+{
+    load.threads[w->index] = gettid();
+    return true;
+}
+
 static bool has_several_shards;
 
 static bool init(void)
@@ -348,6 +384,7 @@ static bool init(void)
 
 const struct worker_part balance_part = {.only_if = &has_several_shards,
                                          .init = init,
+                                         .open = open_part,
                                          .iteration_begin = begin_iteration,
                                          .pending = pending,
                                          .cron = cron,

@@ -17,8 +17,6 @@
 
 #include "shard/base/assert.h"
 
-/* ---- quotas */
-
 static bool read_text(const char *path, char *out, size_t cap)
 {
     int fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -28,6 +26,17 @@ static bool read_text(const char *path, char *out, size_t cap)
     out[n > 0 ? n : 0] = '\0';
     return n > 0;
 }
+
+uint64_t cpu_queued_ns(pid_t thread)
+{
+    char path[64], text[96], *rest;
+    (void)snprintf(path, sizeof path, "/proc/self/task/%d/schedstat", (int)thread);
+    if (!read_text(path, text, sizeof text)) return 0;
+    (void)strtoull(text, &rest, 10); /* The first number is the thread's CPU time. */
+    return strtoull(rest, NULL, 10);
+}
+
+/* ---- quotas */
 
 /* Converts a quota to whole CPUs. "max" and -1 mean that there is no quota. */
 static uint32_t whole_cpus(long long quota_us, long long period_us)
