@@ -191,7 +191,9 @@ HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,node/proxy/%.c,route job upstream link carried peer) node/cluster/cluster.c cluster/topology/route.c
 # The cold tier is the code that operators and the control plane run. Everything else is warm.
 COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent backup catalog config http sentinel)
-tier_of = $(if $(filter $(HOT),$1),hot,$(if $(filter $(COLD),$1),cold,warm))
+# A restore runs these files of moonctl for every key.
+PER_KEY := cli/copy/snapshot.c cli/copy/sink.c cli/backup/load.c
+tier_of = $(if $(filter $(HOT),$1),hot,$(if $(filter $(COLD),$(filter-out $(PER_KEY),$1)),cold,warm))
 # These warnings appear only without link-time optimisation, and are false alarms about paths that cannot be taken.
 NO_GUESSES := -Wno-null-dereference -Wno-maybe-uninitialized -Wno-format-truncation
 TIER_release_hot = $(or $(LTO),$(NO_GUESSES)) $(PROFILE_$(PROFILE))

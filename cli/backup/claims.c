@@ -46,6 +46,13 @@ bool claims_serve(struct bytes line)
     return c.version > 0 && slot_set_count(&c.owned) + slot_set_count(&c.importing) > 0;
 }
 
+struct slot_set claims_owned(struct bytes line)
+{
+    struct claim c;
+    parse_claim(line, &c);
+    return c.owned;
+}
+
 void claims_add(struct buf *claimants, const struct manifest *m)
 {
     EACH_IN (const struct part, p, &m->parts) {

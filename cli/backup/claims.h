@@ -16,6 +16,8 @@ struct bytes claims_line(const struct buf *slots, int64_t stamp_us);
 bool claims_equal(struct bytes a, struct bytes b);
 /* True if a line of a slot history belongs to a primary that owns or imports slots. */
 bool claims_serve(struct bytes line);
+/* Returns the slots that a line of a slot history owns. */
+struct slot_set claims_owned(struct bytes line);
 
 /* One candidate part (a group's data), from one of the backups being restored. */
 struct claimant {

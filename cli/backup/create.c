@@ -123,7 +123,7 @@ static void pause_primaries(struct creating *c, struct stand_in *stand_ins)
             source_take_answer(&c->sources, s, manifest_part(&c->manifest, i));
         stand_ins[i].has_all =
             stand_ins[i].has_all && peer_read(p)->integer >= stand_ins[i].replicas;
-        if (s->undecided) await_transactions(c, i, &stand_ins[i]);
+        if (s->undecided && !c->manifest.is_partial) await_transactions(c, i, &stand_ins[i]);
         s->paused = was_paused;
     }
 }
@@ -145,7 +145,7 @@ static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct 
     }
 }
 
-/* Each primary goes on as soon as it has answered, unless somebody else had paused it. Returns
+/* Each primary goes on as soon as it has answered, unless another client had paused it. Returns
  * false if a pause did not last. */
 static bool ask_and_release_primaries(struct creating *c)
 {
@@ -159,7 +159,8 @@ static bool ask_and_release_primaries(struct creating *c)
         struct source *s = &c->sources.all[i];
         bool was_paused = s->paused;
         source_take_answer(&c->sources, s, manifest_part(&c->manifest, i));
-        held &= s->paused && !s->undecided;
+        /* A part may wait for a lost primary for ever. A restore settles such parts. */
+        held &= s->paused && (!s->undecided || c->manifest.is_partial);
         if (!was_paused) (void)peer_expect(s->member->peer, peer_read(s->member->peer));
     }
     return held;
@@ -609,5 +610,7 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
         if (!again) return code;
     }
     return cli_fail(CLI_REFUSED, "Try again when `moonctl health` passes.",
-                    "backup: not made: slots or roles changed at each of %u tries", TRIES);
+                    "backup: not made: at each of %u tries, slots or roles changed, or a "
+                    "transaction across nodes was undecided",
+                    TRIES);
 }

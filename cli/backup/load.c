@@ -370,7 +370,13 @@ static void drop_each(struct sink *s, uint32_t db, const struct bytes *lister, u
 
 void load_drop_definitions(struct sink *s)
 {
-    drop_each(s, 0, &BYTES_LIT("FT._LIST"), 1, "FT.DROPINDEX");
+    uint64_t databases = 1;
+    const struct resp_value *setting =
+        SINK_CALL(s, s->lanes, 0, BYTES_LIT("CONFIG"), BYTES_LIT("GET"), BYTES_LIT("databases"));
+    if (s->has_databases && !num_parse_u64(fields_get(setting, "databases")->text, &databases))
+        databases = 1;
+    for (uint32_t db = 0; db < databases; db++)
+        drop_each(s, db, &BYTES_LIT("FT._LIST"), 1, "FT.DROPINDEX");
     (void)definition_call(s, 0, (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("FLUSH")},
                           2);
 }

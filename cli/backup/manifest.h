@@ -27,6 +27,7 @@ struct part {
     bool from_replica;
     uint64_t keys;
     int64_t from_us, until_us; /* WAL timestamps. Any moment between them can be restored. */
+    int64_t own_until_us;      /* What until_us was before a restore added the archive, or 0. */
     /* Until this stamp the node was an async replica, which logs a change up to ASYNC_LAG_US after
      * its primary has acknowledged it. */
     int64_t async_until_us;
@@ -70,6 +71,11 @@ void manifest_take_definitions(struct manifest *to, struct manifest *from);
 
 int64_t part_stamp_of(const struct part *p, int64_t time_us);
 int64_t part_time_of(const struct part *p, int64_t stamp_us);
+/* Returns the WAL timestamp at which the part's backup paused the writes. */
+static inline int64_t part_paused_us(const struct part *p)
+{
+    return p->own_until_us != 0 ? p->own_until_us : p->until_us;
+}
 bool part_covers(const struct part *p, int64_t time_us);
 /* Returns the line of a WAL's manifest that names its node, or empty text. */
 struct bytes wal_identity(struct bytes log);

@@ -11,6 +11,7 @@
 #include "cli/backup/sealed.h"
 #include "cli/backup/stage.h"
 #include "cli/backup/target.h"
+#include "cli/backup/whole.h"
 #include "cli/moon.h"
 #include "cli/output.h"
 #include "shard/base/cpu.h"
@@ -57,16 +58,7 @@ struct restore {
     struct load load;
     uint64_t live; /* The number of existing keys in the target that conflict with the restore. */
     bool has_begun, resumes, drops_definitions;
-    /* The ids of the transactions across nodes that had committed at the restored moment, but were
-     * not finished everywhere. The list is complete once knows_outcomes is set. */
-    struct buf decided;
-    bool knows_outcomes;
-};
-struct staged {
-    size_t folder;
-    int64_t until_us; /* The last WAL timestamp to restore, or 0 for all. */
-    uint64_t bytes;
-    struct slot_set slots;
+    struct buf committed; /* The ids of the transactions across nodes that must be finished. */
 };
 
 static size_t parts_of(const struct restore *r)
@@ -237,6 +229,9 @@ static void show_plan(struct restore *r)
         fprintf(
             to,
             "       A data directory holds one node: of a cluster, give that of each primary.\n");
+    if (r->count > 1)
+        fprintf(to, "       Transactions across nodes are whole only if all were made in one pause "
+                    "of the writes.\n");
     if (b->manifest.is_partial)
         fprintf(to, "       It is PARTIAL: a primary was down, so it lacks its slots or perhaps "
                     "its last writes.\n");
@@ -297,8 +292,12 @@ static enum cli_exit download_directory(struct restore *r, size_t i)
         return cli_fail(CLI_REFUSED, NULL, "restore: %s does not reach back to that moment",
                         r->urls[i]);
     buf_add(&r->parts,
-            &(struct staged){
-                .folder = i, .until_us = r->at_us, .bytes = b->bytes, .slots = slot_set_all()},
+            &(struct staged){.folder = i,
+                             .backup = b,
+                             .from_us = r->at_us != 0 ? strtoll(from, NULL, 10) : 0,
+                             .until_us = r->at_us,
+                             .bytes = b->bytes,
+                             .slots = slot_set_all()},
             sizeof(struct staged));
     return CLI_OK;
 }
@@ -337,7 +336,11 @@ static enum cli_exit check_exact(struct restore *r, const struct part *p, const 
 static enum cli_exit download_part(struct restore *r, const struct backup *b, size_t index,
                                    const struct claimant *c, size_t folder)
 {
-    struct staged s = {.folder = folder, .slots = c->slots};
+    struct staged s = {.folder = folder,
+                       .backup = b,
+                       .part = c->part,
+                       .from_us = c->part->from_us,
+                       .slots = c->slots};
     if (r->at_us != 0)
         s.until_us = r->at_us == AT_THE_END ? c->part->until_us : part_stamp_of(c->part, r->at_us);
     EACH_IN (const struct segment, segment, &c->part->segments) {
@@ -417,52 +420,32 @@ static void stop_batch(size_t count)
         scratch_stop(&scratch_nodes[i]);
 }
 
-/* Collects the outcomes that a scratch node knows or, once all are known, has it apply its parts of
- * the committed transactions. Sets *awaits if it has a part whose outcome is not known yet. */
-static enum cli_exit settle(struct restore *r, struct peer *scratch, bool *awaits)
+/* Has a scratch node apply its prepared parts of the committed transactions. */
+static enum cli_exit finish_transactions(struct restore *r, struct peer *scratch)
 {
-    PEER_SEND(scratch, BYTES_LIT("BACKUP.FINISH"),
-              r->knows_outcomes ? buf_bytes(&r->decided) : BYTES_LIT(""));
-    const struct resp_value *reply = peer_expect(scratch, peer_read(scratch));
-    if (!r->knows_outcomes && reply->count == 2) {
-        buf_add_bytes(&r->decided, reply->items[0].text);
-        *awaits |= reply->items[1].integer > 0;
-    }
+    PEER_SEND(scratch, BYTES_LIT("BACKUP.FINISH"), buf_bytes(&r->committed));
+    (void)peer_expect(scratch, peer_read(scratch));
     return peer_check(scratch);
 }
 
 /* Starts a scratch node for each of `count` parts. After a failure none of them is left running. */
-static enum cli_exit replay_batch(struct restore *r, size_t first, size_t count, bool *awaits)
+static enum cli_exit replay_batch(struct restore *r, size_t first, size_t count)
 {
     const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
-    /* clear_target() scans the scratch node's keys in the first case. In the second, a part that is
-     * applied may change any key. */
-    bool is_scanned = (r->replaces && r->prefix != NULL) || r->knows_outcomes;
+    /* clear_target() scans the scratch node's keys. Finishing a transaction may change any key. */
+    bool is_scanned = r->replaces && r->prefix != NULL;
     enum cli_exit code = CLI_OK;
     size_t started = 0;
     for (; started < count && code == CLI_OK; started++)
         code = scratch_start(&scratch_nodes[started], folder_of(r, staged[started].folder).text,
-                             staged[started].until_us, is_scanned);
+                             staged[started].until_us, is_scanned || staged[started].must_finish);
     for (size_t i = 0; i < count && code == CLI_OK; i++)
         code = scratch_await(&scratch_nodes[i], restore_target_renew, &r->target);
-    for (size_t i = 0; i < count && code == CLI_OK && r->parts.len > sizeof *staged; i++)
-        code = settle(r, &scratch_nodes[i].peer, awaits);
+    for (size_t i = 0; i < count && code == CLI_OK; i++)
+        if (staged[i].must_finish) code = finish_transactions(r, &scratch_nodes[i].peer);
     if (code != CLI_OK) cli_progress_end();
     if (code != CLI_OK) stop_batch(started);
     return code;
-}
-
-/* Replays the parts from `first` on, only to learn the outcomes that they hold. */
-static enum cli_exit learn_outcomes(struct restore *r, size_t first)
-{
-    for (size_t count; first < COUNT_IN(struct staged, &r->parts); first += count) {
-        count = batch_size(r, first);
-        enum cli_exit code = replay_batch(r, first, count, &(bool){false});
-        if (code != CLI_OK) return code;
-        stop_batch(count);
-    }
-    r->knows_outcomes = true;
-    return CLI_OK;
 }
 
 /* Replays `count` parts and writes them to the target. A failure of the target is stored in the
@@ -471,13 +454,7 @@ static enum cli_exit load_batch(struct restore *r, size_t first, size_t count)
 {
     static struct load_part parts[JOBS_MAX];
     const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
-    bool awaits = false;
-    enum cli_exit code = replay_batch(r, first, count, &awaits);
-    if (code == CLI_OK && awaits) {
-        stop_batch(count);
-        code = learn_outcomes(r, first + count);
-        if (code == CLI_OK) code = replay_batch(r, first, count, &awaits);
-    }
+    enum cli_exit code = replay_batch(r, first, count);
     if (code != CLI_OK) return code;
     for (size_t i = 0; i < count; i++)
         parts[i] = (struct load_part){.scratch = &scratch_nodes[i].peer, .slots = &staged[i].slots};
@@ -608,6 +585,13 @@ static void report_state_of_target(const struct restore *r)
                 r->merges ? " with --merge" : ", and it goes on");
 }
 
+/* A complete backup ends in a pause, with no transaction under way. */
+static bool may_halve_transactions(const struct restore *r)
+{
+    return COUNT_IN(struct staged, &r->parts) > 1 &&
+           (r->at_us != 0 || r->backup->kind != BACKUP_WHOLE || r->backup->manifest.is_partial);
+}
+
 static enum cli_exit work(struct restore *r)
 {
     char spool[sizeof r->work.root + 16];
@@ -622,6 +606,8 @@ static enum cli_exit work(struct restore *r)
     if (code == CLI_OK) code = download(r);
     /* Decrypt again: an archive piece may have brought a newer list of users. */
     if (code == CLI_OK) code = unseal(r);
+    if (code == CLI_OK && may_halve_transactions(r))
+        code = whole_cut(&r->work, &r->parts, r->approximates, &r->committed);
     if (code == CLI_OK) code = load_all(r, &outcome);
     if (code == CLI_OK) code = report(&r->load, &outcome);
     if (r->target.marked_s != 0 && (code == CLI_OK || !r->has_begun))
@@ -697,11 +683,11 @@ enum cli_exit cli_restore(int argc, char **argv)
 {
     static struct restore r; /* Static because it is too large for the stack. */
     r.node = PEER("restore");
-    r.parts.tag = r.decided.tag = MEM_CONN;
+    r.parts.tag = r.committed.tag = MEM_CONN;
     // clang-format off
     const struct args_option options[] = {
         {.name = "at", .kind = ARGS_TEXT, .target = &r.at, .value = "TIME", .help = "the moment, such as 2026-12-24T21:45:10Z"},
-        {.name = "approximate", .kind = ARGS_FLAG, .target = &r.approximates, .help = "accept a moment that only an async replica has; it may lack its last 300 ms"},
+        {.name = "approximate", .kind = ARGS_FLAG, .target = &r.approximates, .help = "accept a moment that may lack its last 300 ms, or that halves a transaction"},
         {.name = "prefix", .kind = ARGS_TEXT, .target = &r.prefix, .help = "only keys that begin so"},
         {.name = "workspace", .kind = ARGS_TEXT, .target = &r.workspace, .value = "ID", .help = "only this workspace, by id or name"},
         {.name = "replace", .kind = ARGS_FLAG, .target = &r.replaces, .help = "first delete the target's keys, indexes and functions, or the keys of the prefix"},
@@ -730,6 +716,6 @@ enum cli_exit cli_restore(int argc, char **argv)
     restore_target_close(&r.target);
     buf_free(&r.choice.all);
     buf_free(&r.parts);
-    buf_free(&r.decided);
+    buf_free(&r.committed);
     return code;
 }

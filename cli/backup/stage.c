@@ -126,6 +126,7 @@ static enum cli_exit add_piece(struct download *d, struct manifest *piece, struc
             buf_add_bytes(&whole->slots, buf_bytes(&added->slots));
         add_clock(whole, added);
         whole->keys = added->keys;
+        whole->own_until_us = part_paused_us(whole);
         if (added->until_us > whole->until_us) whole->until_us = added->until_us;
         EACH_IN (const struct segment, s, &added->segments) {
             struct pending *p = pending_of(d, i, s);

@@ -248,7 +248,7 @@ static void send_batch(struct sink *s)
 }
 
 /* Writes the header of a bulk string, and returns its end. */
-static char *put_length(char *at, size_t len)
+static inline char *put_length(char *at, size_t len)
 {
     *at++ = '$';
     if (len >= 100) {
@@ -260,7 +260,7 @@ static char *put_length(char *at, size_t len)
     return mempcpy(at, "\r\n", 2);
 }
 
-static char *put_line(char *at, struct bytes text)
+static inline char *put_line(char *at, struct bytes text)
 {
     if (text.len > 0) at = mempcpy(at, text.data, text.len);
     return mempcpy(at, "\r\n", 2);

@@ -174,10 +174,41 @@ static bool take_value(struct snapshot *s)
     return true;
 }
 
+/* Skips an uncompressed RDB string whose length takes one or two bytes. Returns NULL for any other,
+ * or if it does not end before `end`. */
+static inline const uint8_t *skip_short_text(const uint8_t *at, const uint8_t *end,
+                                             struct bytes *out)
+{
+    if (end - at < 2 || at[0] >= 0x80) return NULL;
+    size_t len = at[0] < 0x40 ? at[0] : (size_t)(at[0] & 0x3f) << 8 | at[1];
+    at += at[0] < 0x40 ? 1 : 2;
+    *out = bytes_view(at, len);
+    return len <= (size_t)(end - at) ? at + len : NULL;
+}
+
+/* The fast path for the most common entry: a short string without expiry that has arrived whole. */
+static bool take_short_string(struct snapshot *s)
+{
+    struct bytes key, text;
+    const uint8_t *at = s->in.at, *end = s->in.end;
+    const uint8_t *value =
+        at < end && *at == RDB_STRING ? skip_short_text(at + 1, end, &key) : NULL;
+    if (value == NULL || (at = skip_short_text(value, end, &text)) == NULL) return false;
+    s->file.key_offset = rdb_offset(&s->in);
+    s->file.key = key;
+    s->file.expire_ms = s->file.idle_s = s->file.frequency = -1;
+    s->type = s->file.type = RDB_STRING;
+    s->module[0] = 0;
+    s->value = bytes_view(value, (size_t)(at - value));
+    s->in.at = at;
+    return true;
+}
+
 enum rdb_what snapshot_next(struct snapshot *s)
 {
     uint64_t db;
     drop_read(s);
+    if (s->is_past_head && s->in.rc == RC_OK && take_short_string(s)) return RDB_KEY;
     enum rdb_what what = rdb_next(&s->file);
     if (what == RDB_ABOUT && bytes_is(s->file.key, "repl-stream-db") &&
         num_parse_u64(s->file.value, &db))

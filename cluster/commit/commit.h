@@ -45,8 +45,8 @@ struct commit_message {
     enum commit_verb verb;
     struct commit_id id;
     uint16_t slot; /* The slot that names the addressed part. */
-    /* Slots as uint16_t. For COMMIT_VOTE it is the home's, and for COMMIT_DECIDE they are those of
-     * the prepared parts. */
+    /* Slots as uint16_t. For COMMIT_DECIDE they are those of the prepared parts. For COMMIT_VOTE
+     * the home's precedes them. */
     struct bytes peers;
 };
 static inline bool commit_has_answer(enum commit_verb verb)

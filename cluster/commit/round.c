@@ -75,6 +75,8 @@ static void begin_vote(struct commit_round *r)
     r->stage = ROUND_VOTES;
     if (r->home < r->count) buf_add(&r->peers, &r->members[r->home].slot, sizeof(uint16_t));
     EACH_MEMBER (m, r)
+        if (m->writes && !is_home(r, m)) buf_add(&r->peers, &m->slot, sizeof m->slot);
+    EACH_MEMBER (m, r)
         m->verb = is_home(r, m)                        ? COMMIT_NOTHING
                   : m->writes || commit_keeps(CONFIRM) ? COMMIT_VOTE
                                                        : COMMIT_ABORT;

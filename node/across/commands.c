@@ -28,8 +28,11 @@ static void reply_part(struct reply *r, const struct part *p, uint64_t now_ms)
                      ? (int64_t)(p->commit.claims.len / sizeof(struct commit_claim))
                      : 0);
     reply_bulk_text(r, "awaits-slots");
-    reply_array(r, (int64_t)(p->commit.peers.len / sizeof *peers));
-    for (size_t i = 0; i < p->commit.peers.len / sizeof *peers; i++)
+    /* Only the home waits for all its peers. The other parts wait for the home. */
+    size_t count = p->commit.peers.len / sizeof *peers;
+    if (p->commit.stage != COMMIT_DECIDED && count > 1) count = 1;
+    reply_array(r, (int64_t)count);
+    for (size_t i = 0; i < count; i++)
         reply_i64(r, peers[i]);
     buf_free(&id);
 }

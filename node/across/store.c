@@ -10,9 +10,12 @@
 #include "shard/base/log.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/replay.h"
+#include "shard/journal/part_record.h"
 #include "shard/types/str.h"
 
-#define RECORD_VERSION 1u
+static_assert((int)COMMIT_PREPARED == PART_PREPARED && (int)COMMIT_APPLIED == PART_APPLIED &&
+                  sizeof(struct commit_id) == PART_ID_BYTES,
+              "readers of the WAL must agree on the records");
 
 /* A record's name is RESERVED_PREFIX, a hash tag and the id. Its value is a version byte, the
  * stage, the peers as a chunk, and for PREPARED an item for each effect. */
@@ -93,7 +96,7 @@ static void add_effect(void *value, const struct db_key *key, uint32_t opcode,
 static void store_record(const struct part *p)
 {
     struct buf value = {.tag = MEM_CLUSTER};
-    const uint8_t head[] = {RECORD_VERSION, (uint8_t)p->commit.stage};
+    const uint8_t head[] = {PART_RECORD_VERSION, (uint8_t)p->commit.stage};
     buf_add(&value, head, sizeof head);
     wire__add_chunk(&value, buf_bytes(&p->commit.peers));
     if (p->commit.stage == COMMIT_PREPARED) draft_each_effect(&p->draft, add_effect, &value);
@@ -114,7 +117,7 @@ static struct stored read_record(const struct db_key *key)
     (void)slab_use(shard_of(key->slot)->slab);
     const struct record *r = db_find(shard_of(key->slot)->ks, key);
     if (r != NULL && record_type(r) == VALUE_STRING) buf_add_bytes(&s.value, str_view(r, digits));
-    if (s.value.len < 2 || s.value.data[0] != RECORD_VERSION) return s;
+    if (s.value.len < 2 || s.value.data[0] != PART_RECORD_VERSION) return s;
     s.effects = bytes_view(s.value.data + 2, s.value.len - 2);
     if (wire__take_chunk(&s.effects, &s.peers) && s.peers.len >= sizeof(uint16_t))
         s.stage = s.value.data[1];
@@ -246,7 +249,9 @@ static void host_write(struct commit_table *t, struct commit_part *commit, uint3
         log_warning(
             "cluster",
             "a transaction across nodes was applied in part: the allocator refused a value");
-    if (what & COMMIT_STORE) store_record(p);
+    /* A record that is erased with the effects is stored once more. That tells readers of the WAL
+     * which transaction the effects belong to (shard/journal/part_record.h). */
+    if ((what & COMMIT_STORE) || what == (COMMIT_EFFECTS | COMMIT_ERASE)) store_record(p);
     if (what & COMMIT_ERASE) put_record(commit->id, commit->slot, BYTES_LIT(""));
     cross_tx_end(&logs);
     if ((what & COMMIT_EFFECTS) && (p->draft.documents > 1 || p->is_rebuilt)) ask_note_commit();

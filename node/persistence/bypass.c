@@ -24,6 +24,9 @@
 #define PIECE_BYTES (1u << 20)
 #define PAGE_BYTES 4096u
 #define SLICE_US 10000u
+/* The mark of an RDB length of two bytes, and the first length that does not fit them. */
+#define RDB_LENGTH_14 0x40u
+#define RDB_LENGTH_14_END (1u << 14)
 /* The two bits of a key's counter: one WAL record names the key, and more than one does. */
 #define NAMED 1u
 #define NAMED_AGAIN 2u
@@ -183,10 +186,27 @@ static bool add_scored_members(struct buf *out, const struct journal_record *u)
     return true;
 }
 
+/* Most keys are strings with short names and values, whose RDB form takes two copies. */
+static bool add_short_string(struct buf *out, struct bytes key, struct bytes value)
+{
+    if (key.len >= RDB_LENGTH_14_END || value.len >= RDB_LENGTH_14_END) return false;
+    uint8_t *start = buf_room(out, 5 + key.len + value.len), *at = start;
+    *at++ = RDB_STRING;
+    for (int i = 0; i < 2; i++) {
+        struct bytes text = i == 0 ? key : value;
+        *at++ = (uint8_t)(RDB_LENGTH_14 | text.len >> 8);
+        *at++ = (uint8_t)text.len;
+        at = mempcpy(at, text.data, text.len);
+    }
+    out->len += (size_t)(at - start);
+    return true;
+}
+
 static bool add_key(struct bypass *b, const struct journal_record *u, int type)
 {
     struct buf *out = piece_with_room(b);
     b->previous_at = out->len;
+    if (type == RDB_STRING && add_short_string(out, u->args[0], u->args[1])) return true;
     buf_add_byte(out, (uint8_t)type);
     rdb_add_text(out, u->args[0]);
     if (type != RDB_STRING)

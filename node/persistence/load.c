@@ -36,6 +36,7 @@
 #include "shard/db/reserved.h"
 #include "shard/exec/links.h"
 #include "shard/journal/checkpoint.h"
+#include "shard/journal/ship.h"
 #include "shard/rt/notify.h"
 
 #define QUIET_MS 100   /* Clients are not accepted during a load shorter than this. */
@@ -150,6 +151,7 @@ static bool open_logs(struct io *io, const sigset_t *signals, bool *failed_out)
     struct buf why;
     char what[300];
     opts.until_us = load_until_us;
+    journal_trusts_checkpoint = bypass_is_on;
     opts.watch = load_watch;
     opts.watch_ctx = &w;
     buf_init(&why, MEM_NODE);

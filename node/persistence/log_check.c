@@ -11,7 +11,10 @@
 #include "node/node.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/disk.h"
+#include "node/persistence/load.h"
+#include "node/persistence/log_commits.h"
 #include "shard/base/log.h"
+#include "shard/journal/ship.h"
 
 /* Changes to the data directory and returns true if it has a WAL. Unlike startup it creates
  * nothing, so a mistyped path does not become a directory. */
@@ -65,10 +68,15 @@ int log_check_run(struct io *io)
     struct journal_set *set = NULL;
     struct buf why;
     buf_init(&why, MEM_NODE);
+    journal_trusts_checkpoint = log_commits_since_us != 0;
+    if (log_commits_since_us != 0) opts.until_us = load_until_us;
     enum rc rc = journal_set_open(&opts, io, &set, &why);
     enum log_check_exit code = LOG_CHECK_OK;
     if (rc == RC_OK) {
+        if (log_commits_since_us != 0) rc = log_commits_list(set, io, &why);
         journal_set_close(set);
+    }
+    if (rc == RC_OK) {
         (void)printf("%s: the log is whole\n", node.dir);
     } else if (rc == RC_CORRUPT) {
         (void)printf("%.*s\n", (int)why.len, why.len > 0 ? (const char *)why.data : "");

@@ -5,6 +5,7 @@
 #include "node/persistence/bypass.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/load.h"
+#include "node/persistence/log_commits.h"
 #include "shard/base/num.h"
 #include "shard/rdb/rdb.h"
 
@@ -95,6 +96,7 @@ static const struct directive rows[] = {
     ENUM("appendfsync", config.appendfsync, fsync_names, "everysec", LIVE),
     {.name = "key-load-delay", .type = CONFIG_I64, LIVE, .preset = "0", .target = &config.key_load_delay, .min = INT32_MIN, .max = INT32_MAX, .hidden = true},
     {.name = "log-discard-after", .type = CONFIG_I64, START, .preset = "0", .target = &load_until_us, .max = INT64_MAX, .hidden = true},
+    {.name = "list-commits-since", .type = CONFIG_I64, START, .preset = "0", .target = &log_commits_since_us, .max = INT64_MAX, .hidden = true},
     BOOL("replay-for-restore", bypass_is_on, "no", START, .hidden = true),
     NUMBER("loading-process-events-interval-bytes", "2097152", 1024, INT32_MAX, .hidden = true),
     NUMBER("rdb-key-save-delay", "0", INT32_MIN, INT32_MAX, .hidden = true),

@@ -1,7 +1,7 @@
 /* shard/journal/reader.c: reads one log as a stream of bytes across its files, without the block
  * stamps. It blocks, and is used by recovery and replay.
  *
- *   files    [header|block|block|…]  [header|block|…]    read in pieces of 1 MiB
+ *   files    [header|block|block|…]  [header|block|…]    read in pieces of 128 KiB
  *   window        base ├─────── len ───────┤             contiguous log bytes, moves forward
  *
  * A file's data ends at its size or where the next file begins. If the next file begins later
@@ -14,7 +14,8 @@
 #include "shard/base/assert.h"
 #include "shard/journal/journal_priv.h"
 
-#define READ_BYTES (1u << 20)
+/* A piece is copied once more to drop its stamps, so it must fit the CPU's cache. */
+#define READ_BYTES (128u << 10)
 #define WINDOW_BYTES (FRAME_BYTES_MAX + READ_BYTES)
 
 enum rc journal__reader_open(struct journal__reader *r, struct io *io, const char *dir,

@@ -10,9 +10,12 @@
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/journal/journal_priv.h"
+#include "shard/journal/ship.h"
 
 #define WHERE_BYTES (JOURNAL_PATH_MAX + 64)
 #define WATCH_STEP_BYTES (1u << 20)
+
+bool journal_trusts_checkpoint;
 
 /* The parts (one log's share of a cross-shard transaction) found in one generation. */
 struct tally {
@@ -346,6 +349,11 @@ static enum rc recover_generation(struct journal_set *set, struct journal__gener
                          set->opts.watch(set->opts.watch_ctx, set->checked_bytes, set->files_bytes)
                      ? RC_OK
                      : RC_CLOSED;
+    if (g->checkpoint && journal_trusts_checkpoint) {
+        for (struct journal__log *log = g->log; log < g->log + g->logs; log++)
+            log->apply_end = log->frames_end = log->synced = log->end;
+        return rc;
+    }
     for (uint32_t l = 0; l < g->logs && rc == RC_OK; l++)
         rc = recover_log(set, g, l, &t, why);
     if (rc == RC_OK && (!g->ended || g->repaired || g->stopped) && !planted(KEEP_HALVES))

@@ -5,6 +5,7 @@
 #include "shard/base/planted.h"
 #include "shard/base/slot.h"
 #include "shard/journal/journal_priv.h"
+#include "shard/journal/ship.h"
 
 /* The clock is read once per this many bytes. With small frames, reading it for each frame would
  * take a tenth of the replay time. */
@@ -44,6 +45,11 @@ void journal_replay_close(struct journal_replay *r)
 uint64_t journal_replay_done_bytes(const struct journal_replay *r)
 {
     return r->done_bytes;
+}
+
+int64_t journal_replay_stamp_us(const struct journal_replay *r)
+{
+    return r->walk.head.hlc_us;
 }
 
 uint64_t journal_set_bytes(const struct journal_set *set)

@@ -36,6 +36,11 @@ MUST_CHECK enum rc journal_read_frames(struct journal_set *set, struct io *io,
 int64_t journal_newest_us(const struct journal *j);
 /* Returns the timestamp of the newest frame that the node found at its start. */
 int64_t journal_recovered_us(const struct journal *j);
+/* Makes journal_set_open() leave the checkpoint's frames to the replay, which verifies them anyway.
+ * Damage then cannot be repaired, so only the temporary nodes and tools of a restore set it. */
+extern bool journal_trusts_checkpoint;
+/* Returns the timestamp of the frame that is being replayed. Call it from the replay's callback. */
+int64_t journal_replay_stamp_us(const struct journal_replay *r);
 
 /* ---- The receiver's side. These are pure functions. */
 

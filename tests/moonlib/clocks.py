@@ -18,7 +18,7 @@ class Clock:
 
     def set(self, seconds_ahead):
         with open(self.path, "r+b") as file:
-            file.write(struct.pack("q", seconds_ahead))
+            file.write(struct.pack("qq", *divmod(round(seconds_ahead * 10**9), 10**9)))
 
 
 @pytest.fixture(name="new_clock", scope="module")

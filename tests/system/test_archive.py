@@ -347,8 +347,10 @@ def test_replace_replaces_definitions(tmp_path):
         backup, defined = create(tmp_path, node), definitions_of([node], workspace, then)[:4]
         c.pipeline([("FT.DROPINDEX", "docs"), ("FT.CREATE", "docs", "SCHEMA", "other", "TAG"), ("FT.CREATE", "later", "SCHEMA", "a", "TAG"),
                     ("FT.DICTADD", "names", "bob"), ("FUNCTION", "FLUSH"), ("FUNCTION", "LOAD", LIBRARY.replace("shop", "renamed"))])
+        assert c.pipeline([("SELECT", 3), ("FT.CREATE", "elsewhere", "SCHEMA", "a", "TAG"), ("SELECT", 0)])[1] == b"OK"
         restore(backup, node, "--replace")
         assert definitions_of([node], workspace, then)[:4] == defined and c.call("FT._LIST") == [b"docs"]
+        assert c.pipeline([("SELECT", 3), ("FT._LIST",), ("SELECT", 0)])[1] == []
         assert [library[1] for library in c.call("FUNCTION", "LIST")] == [b"shop"]
 
 
