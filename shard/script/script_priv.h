@@ -106,6 +106,7 @@ struct json_config {
 
 struct late;
 struct run;
+#define SPARE_SIZES 4u
 struct script {
     lua_State *lua;
     lua_State *running; /* the main state or one of its coroutines */
@@ -117,6 +118,8 @@ struct script {
      * since. */
     size_t bytes_before;
     struct work_memory memory;
+    void *spares[SPARE_SIZES]; /* Lists of small blocks that Lua has freed, by size (state.c). */
+    size_t spare_bytes;
     size_t work; /* Steps of work in C since the clock was last read; see script__work(). */
     uint64_t generation;
     uint32_t functions;

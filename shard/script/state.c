@@ -10,6 +10,8 @@
 /* An allocation of this size counts toward the time limit, because filling it takes longer than one
  * Lua instruction should. */
 #define LARGE_BYTES 4096u
+#define SPARE_STEP ((size_t)16)
+#define SPARE_BYTES_MAX (16u << 10)
 
 size_t script__bytes_max = SCRIPT_STATE_BYTES_MAX;
 
@@ -31,12 +33,51 @@ bool script__fits_budget(struct script *s, size_t more)
     return false;
 }
 
+/* ---- Spare blocks. Each run of a script makes a few small tables and strings, and the collector
+ * frees as many. Reusing those blocks is cheaper than the allocator and its accounting. */
+
+static size_t block_bytes(size_t bytes)
+{
+    return bytes <= SPARE_STEP * SPARE_SIZES ? (bytes + SPARE_STEP - 1) & ~(SPARE_STEP - 1) : bytes;
+}
+
+static void *take_block(struct script *s, size_t bytes)
+{
+    void **list = bytes <= SPARE_STEP * SPARE_SIZES ? &s->spares[bytes / SPARE_STEP - 1] : NULL;
+    if (list == NULL || *list == NULL) return mem_try_alloc(MEM_SCRIPT, bytes);
+    void *p = *list;
+    memcpy(list, p, sizeof *list);
+    s->spare_bytes -= bytes;
+    return p;
+}
+
+static void give_block(struct script *s, void *p, size_t bytes)
+{
+    if (p == NULL || bytes > SPARE_STEP * SPARE_SIZES || s->spare_bytes >= SPARE_BYTES_MAX) {
+        mem_free(MEM_SCRIPT, p, bytes);
+        return;
+    }
+    void **list = &s->spares[bytes / SPARE_STEP - 1];
+    memcpy(p, list, sizeof *list);
+    *list = p;
+    s->spare_bytes += bytes;
+}
+
+static void free_spares(struct script *s)
+{
+    for (size_t i = 0; i < SPARE_SIZES; i++)
+        while (s->spares[i] != NULL)
+            mem_free(MEM_SCRIPT, take_block(s, (i + 1) * SPARE_STEP), (i + 1) * SPARE_STEP);
+}
+
 static void *allocate(void *ctx, void *p, size_t old, size_t wanted)
 {
     struct script *s = ctx;
     if (p == NULL) old = 0; /* For a new object, Lua passes its type in `old`. */
+    old = block_bytes(old);
+    wanted = block_bytes(wanted);
     if (wanted == 0) {
-        mem_free(MEM_SCRIPT, p, old);
+        give_block(s, p, old);
         s->bytes -= old;
         return NULL;
     }
@@ -46,8 +87,7 @@ static void *allocate(void *ctx, void *p, size_t old, size_t wanted)
     } else {
         if (s->bytes + (wanted - old) > script__bytes_max || !script__fits_budget(s, wanted - old))
             return NULL;
-        to = p == NULL ? mem_try_alloc(MEM_SCRIPT, wanted)
-                       : mem_try_resize(MEM_SCRIPT, p, old, wanted);
+        to = p == NULL ? take_block(s, wanted) : mem_try_resize(MEM_SCRIPT, p, old, wanted);
         if (to == NULL) return NULL;
     }
     s->bytes += wanted - old; /* Unsigned wraparound makes this correct when the block shrinks. */
@@ -97,6 +137,7 @@ static struct script *state_new(struct shard *sh)
     buf_init(&s->text, MEM_SCRIPT);
     s->lua = s->running = lua_newstate(allocate, s);
     if (s->lua == NULL) {
+        free_spares(s);
         mem_free(MEM_SCRIPT, s, sizeof *s);
         return NULL;
     }
@@ -137,6 +178,7 @@ void script_close(struct shard *sh)
     script__forget_callables(s);
     lua_close(s->lua);
     assert(s->bytes == 0);
+    free_spares(s);
     buf_free(&s->inner);
     buf_free(&s->text);
     mem_free(MEM_SCRIPT, s, sizeof *s);
