@@ -98,8 +98,9 @@ enum admission dispatch_refuse(struct conn *c, const struct request *rq, const c
 const char *admit_call(const struct request *rq, bool wrote)
 {
     const char *error = NULL;
+    struct worker *w = worker_self();
     for (enum call_stage stage = 0; stage < CALL_STAGES && error == NULL; stage++)
-        error = part_steps.admit_call[stage](worker_self(), rq, wrote);
+        error = part_steps.admit_call[stage](w, rq, wrote);
     return error;
 }
 

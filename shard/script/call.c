@@ -159,7 +159,10 @@ static bool place(struct script *s, struct request *rq, struct arena *arena)
         return true;
     }
     uint64_t mine = shards_of(s->shard), wanted = 0;
-    if (spec->spread >= SPREAD_EVERY_SUM || spec->run == NULL) {
+    if (spec_is_simple(spec, rq->argc)) {
+        rq->key = db_key(rq->key.db, rq->argv[spec->keys.first]);
+        wanted = UINT64_C(1) << slot_shard(rq->key.slot, count);
+    } else if (spec->spread >= SPREAD_EVERY_SUM || spec->run == NULL) {
         wanted = UINT64_MAX >> (64 - count);
     } else {
         uint32_t *at = arena_alloc(arena, rq->argc * sizeof *at);
