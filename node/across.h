@@ -6,17 +6,32 @@
 
 #include "node/worker.h"
 
-/* ---- For the proxy */
+struct draft;
+
+/* ---- For the proxy and TXN */
 
 /* Returns true if c's requests may use the keys of several groups. */
 bool across_is_on(const struct conn *c);
 /* Returns true for a script that may name any key while it runs, and so cannot run in place. */
 bool across_wants_script(struct conn *c, const struct request *rq);
+/* Returns true if c's last script was undone, and has yet to run again across nodes. */
+bool across_has_undone(const struct conn *c);
+/* Returns true for a command about all keys that can be a transaction across nodes. */
+bool across_covers(const struct conn *c, const struct request *rq);
 /* Runs the request, which may be an EXEC, as a transaction across nodes, and answers it later. */
 void across_start(struct conn *c, const struct request *rq);
 /* The same for the request in which c is blocked, after a slot of its keys has left. Returns false if
  * memory runs out. */
 bool across_takes_blocked(struct conn *c);
+/* Runs a command of c's TXN on the transaction's shares of several nodes, and answers it later. */
+void across_run_in_txn(struct conn *c, const struct request *rq);
+/* Returns the argument with which @ASK and its like tell the primaries about the query of c's TXN. */
+struct bytes across_describe_query(struct conn *c);
+void across_note_query(struct conn *c, const struct request *rq); /* Call it before each query. */
+admit_step across_ask_in_txn; /* Takes a peer's request that has that argument. */
+/* Returns true if an undecided part on this node could change what the draft has searched or listed.
+ * The caller holds the draft's shards. */
+bool across_threatens(const struct draft *d);
 /* Commits c's TXN, which has shares on several nodes, and answers rq later. */
 void across_commit_txn(struct conn *c, const struct request *rq);
 /* Remembers the keys of a WATCH. `is_first` forgets the earlier ones, and `is_here` says that c

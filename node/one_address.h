@@ -18,6 +18,8 @@ static inline bool proxy_is_one_address(const struct conn *c)
 bool proxy_is_asked_for(const struct conn *c);
 /* Returns the error for a command that a proxy-mode client's script may not call, or NULL. */
 const char *proxy_refuses_call(const struct worker *w, const struct request *rq);
+/* Returns true for a query of c's TXN that every primary answers from its share. */
+bool proxy_asks_shares(const struct conn *c, const struct cmd_spec *spec);
 /* If c's TXN was forwarded to another node, aborts it there. */
 void proxy_abort_txn(struct conn *c);
 

@@ -100,8 +100,32 @@ static bool hides_expired(const struct txn_key *k)
     return k->written && k->was_absent && db_peek(k->overlay->shard->ks, &k->key) != NULL;
 }
 
+static void each_about_all_keys(const struct overlay *o, draft_effect *each, void *ctx)
+{
+    char a[NUM_I64_TEXT_MAX], b[NUM_I64_TEXT_MAX];
+    if (o->swaps)
+        each(ctx, &(struct db_key){.db = 0}, OP_SWAPDB,
+             (struct bytes[]){bytes_view(a, num_format_u64(a, o->swapped[0])),
+                              bytes_view(b, num_format_u64(b, o->swapped[1]))},
+             2);
+    if (o->has_flushed_all) each(ctx, &(struct db_key){.db = 0}, OP_FLUSHALL, NULL, 0);
+    for (uint32_t db = 0; o->has_flushed && !o->has_flushed_all && db < DATABASES_MAX; db++)
+        if (draft__is_flushed(o, db))
+            each(ctx, &(struct db_key){.db = (uint8_t)db}, OP_FLUSHDB, NULL, 0);
+}
+
+void draft_apply_to_all_keys(void *shard, const struct db_key *key, uint32_t opcode,
+                             const struct bytes *args, uint32_t argc)
+{
+    const struct db_key all = {.slot = JOURNAL_SLOT_ALL, .db = key->db};
+    bool ok = apply_record(shard, &all, opcode, args, argc);
+    assert(ok); /* A replayed flush or swap refuses nothing. */
+    shard_free_some(shard);
+}
+
 void draft_each_effect(const struct draft *d, draft_effect *each, void *ctx)
 {
+    if (d->overlay[0] != NULL) each_about_all_keys(d->overlay[0], each, ctx);
     EACH_SHARD (i, d->written) {
         assert(d->overlay[i]->pushes.first == NULL);
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
@@ -118,6 +142,7 @@ static bool apply_overlay(const struct overlay *o)
     bool ok = true;
     (void)slab_use(s->slab);
     s->events = 0;
+    each_about_all_keys(o, draft_apply_to_all_keys, s);
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
         if (hides_expired(k)) ok &= apply_record(s, &k->key, OP_DEL, &k->key.name, 1);
     for (const struct saved_args *e = o->effects.first; e != NULL; e = e->next) {

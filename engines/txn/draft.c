@@ -92,7 +92,7 @@ struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct rep
 struct record *draft__stored(const struct txn_key *k)
 {
     struct shard *s = k->overlay->shard;
-    bool exists = shard_has_key(s, &k->key);
+    bool exists = !draft__is_flushed(k->overlay, k->key.db) && shard_has_key(s, &k->key);
     return exists ? db_find(s->ks, &k->key) : NULL;
 }
 
@@ -256,6 +256,71 @@ bool draft_has_predicates(const struct draft *d)
     return false;
 }
 
+bool draft_has_key(const struct draft *d, const struct db_key *key)
+{
+    return draft__find(d, key) != NULL;
+}
+
+/* ---- Flushes */
+
+static void flush_overlay(struct draft *d, struct overlay *o, int32_t db)
+{
+    o->has_flushed = true;
+    o->has_flushed_all |= db < 0;
+    if (db < 0)
+        memset(o->flushed, 0xff, sizeof o->flushed);
+    else
+        o->flushed[db / 64] |= UINT64_C(1) << db % 64;
+    for (struct txn_key *k = o->keys; k != NULL; k = k->next) {
+        if (db >= 0 && k->key.db != db) continue;
+        draft__drop_copy(k);
+        k->written = false;
+        k->due_ms = -1;
+    }
+    struct saved_list before = o->effects;
+    o->effects = (struct saved_list){.first = NULL};
+    for (struct saved_args *e = before.first, *next; e != NULL; e = next) {
+        next = e->next;
+        e->next = NULL;
+        if (e->key->written) {
+            *(o->effects.first == NULL ? &o->effects.first : &o->effects.last->next) = e;
+            o->effects.last = e;
+        } else {
+            d->bytes -= (int64_t)e->bytes;
+            mem_free(MEM_EXEC, e, e->bytes);
+        }
+    }
+}
+
+void draft_flush(struct draft *d, int32_t db)
+{
+    struct slab *own = slab_use(NULL);
+    for (uint32_t i = 0; i < d->shard[0]->count; i++) {
+        struct overlay *o = draft__overlay(d, i);
+        (void)slab_use(o->shard->slab);
+        flush_overlay(d, o, db);
+    }
+    d->written = d->shards;
+    (void)slab_use(own);
+}
+
+void draft_swap(struct draft *d, uint8_t a, uint8_t b)
+{
+    assert(d->shards == 0);
+    for (uint32_t i = 0; i < d->shard[0]->count; i++) {
+        struct overlay *o = draft__overlay(d, i);
+        o->swaps = true;
+        o->swapped[0] = a;
+        o->swapped[1] = b;
+    }
+    d->written = d->shards;
+}
+
+bool draft_has_flushed(const struct draft *d, uint8_t db)
+{
+    return d->overlay[0] != NULL && draft__is_flushed(d->overlay[0], db);
+}
+
 /* ---- Guests: the keys of other nodes that a command across nodes needs here. */
 
 bool draft_add_guest(struct draft *d, const struct db_key *key, struct reply *reply)
@@ -301,7 +366,8 @@ void draft_drop_guests(struct draft *d)
             d->keys--;
             free_key(o->engine, k);
         }
-        if (o->effects.first == NULL) d->written &= ~(UINT64_C(1) << i);
+        if (o->effects.first == NULL && o->pushes.first == NULL && !o->has_flushed)
+            d->written &= ~(UINT64_C(1) << i);
     }
     (void)slab_use(own);
 }

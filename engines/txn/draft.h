@@ -44,6 +44,10 @@ struct draft {
     /* The draft is a part of a transaction across nodes, and so has no limit on its keys. */
     bool is_part;
     bool has_run; /* The last command ran, even if its reply was an error. */
+    /* If not 0, a command that would have to copy a larger value does not run, and sets
+     * `has_refused_copy`. */
+    size_t copy_bytes_max;
+    bool has_refused_copy;
     struct overlay *overlay[SHARDS_MAX];
     /* Bit sets of shards: those on which the transaction has state (an overlay), and those with
      * writes to commit. */
@@ -132,6 +136,24 @@ void draft_each_effect(const struct draft *d, draft_effect *each, void *ctx);
  * an error reply. */
 MUST_CHECK bool draft_run_pushes(struct draft *d, struct reply *reply);
 bool draft_has_predicates(const struct draft *d);
+/* Returns true if committing `writer` could change what the predicates of `d` have read. All shards
+ * must be held. */
+bool draft_is_threatened_by(const struct draft *d, const struct draft *writer);
+bool draft_has_key(const struct draft *d, const struct db_key *key);
+/* Empties a database in the draft, or all databases if `db` is -1. All shards must be held, and all
+ * keys locked until the commit. */
+void draft_flush(struct draft *d, int32_t db);
+bool draft_has_flushed(const struct draft *d, uint8_t db);
+/* Makes the commit swap two databases, under the same conditions. The draft must have nothing else. */
+void draft_swap(struct draft *d, uint8_t a, uint8_t b);
+/* Returns true for the effect of a flush or a swap. Only the database of its key is set. */
+static inline bool draft_is_about_all_keys(uint32_t opcode)
+{
+    return opcode == OP_FLUSHDB || opcode == OP_FLUSHALL || opcode == OP_SWAPDB;
+}
+/* A draft_effect that applies such an effect to one shard. */
+void draft_apply_to_all_keys(void *shard, const struct db_key *key, uint32_t opcode,
+                             const struct bytes *args, uint32_t argc);
 /* A guest is a key of another node that exists only in the draft. It begins as absent. Returns false
  * after an error reply. */
 MUST_CHECK bool draft_add_guest(struct draft *d, const struct db_key *key, struct reply *reply);

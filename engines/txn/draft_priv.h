@@ -81,6 +81,11 @@ struct overlay {
     size_t log_bytes;
     struct watched_predicate *predicates;
     uint32_t predicates_count;
+    /* The databases that the transaction has emptied. All overlays have the same values. */
+    bool has_flushed, has_flushed_all;
+    uint64_t flushed[DATABASES_MAX / 64];
+    bool swaps; /* The commit swaps the databases `swapped`. */
+    uint8_t swapped[2];
 };
 
 struct engine_state {
@@ -99,7 +104,11 @@ struct txn_key *draft__find(const struct draft *d, const struct db_key *key);
 /* Finds or adds the key, and leaves the thread using the slab allocator of the key's shard. Returns
  * NULL after an error reply. */
 struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct reply *reply);
-/* The committed value; NULL if it is absent or expired. */
+static inline bool draft__is_flushed(const struct overlay *o, uint32_t db)
+{
+    return o->flushed[db / 64] >> db % 64 & 1;
+}
+/* The committed value; NULL if it is absent, expired or flushed by the transaction. */
 struct record *draft__stored(const struct txn_key *k);
 void draft__drop_copy(struct txn_key *k);
 /* Sets k->bytes. Copies count against the work budget, so no key is evicted to make space for

@@ -133,6 +133,29 @@ bool predicates__hold(const struct overlay *o, struct reply *reply)
     return true;
 }
 
+static bool is_threatened(const struct watched_predicate *w, const struct txn_key *k)
+{
+    if (k->key.db != w->is.db || (!k->written && k->pushes == 0)) return false;
+    if (!scope_holds(w->scope, k->key.name)) return false;
+    if (w->is.kind == PREDICATE_INDEX) return search_covers(k->overlay->shard, &k->key);
+    enum value_type type = k->copy != NULL ? record_type(k->copy) : VALUE_NONE;
+    return w->is.kind == PREDICATE_DATABASE ||
+           (type != k->type_before && may_match(w->is.text, scope_remove(w->scope, k->key.name)));
+}
+
+bool draft_is_threatened_by(const struct draft *d, const struct draft *writer)
+{
+    EACH_SHARD (i, d->shards & writer->written)
+        for (const struct watched_predicate *w = d->overlay[i]->predicates; w != NULL;
+             w = w->next) {
+            if (writer->overlay[i]->swaps || draft__is_flushed(writer->overlay[i], w->is.db))
+                return true;
+            for (const struct txn_key *k = writer->overlay[i]->keys; k != NULL; k = k->next)
+                if (is_threatened(w, k)) return true;
+        }
+    return false;
+}
+
 void predicates__free(struct overlay *o)
 {
     for (struct watched_predicate *w = o->predicates, *next; w != NULL; w = next) {
@@ -171,7 +194,8 @@ static int64_t count_added(const struct draft *d, uint8_t db)
     EACH_SHARD (i, d->written)
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
             if (k->written && k->key.db == db)
-                added += (k->copy != NULL) - (db_peek(d->shard[i]->ks, &k->key) != NULL);
+                added += (k->copy != NULL) - (!draft__is_flushed(k->overlay, db) &&
+                                              db_peek(d->shard[i]->ks, &k->key) != NULL);
     return added;
 }
 

@@ -194,7 +194,10 @@ static bool copy_whole(const struct command *c, struct txn_key *k, const struct 
     recount(c->draft, k);
     k->kind = COPY_WHOLE;
     if (stored == NULL) return true;
-    if (!draft__fits(c->draft, value_bytes(stored), c->reply)) return false;
+    c->draft->has_refused_copy =
+        c->draft->copy_bytes_max > 0 && value_bytes(stored) > c->draft->copy_bytes_max;
+    if (c->draft->has_refused_copy || !draft__fits(c->draft, value_bytes(stored), c->reply))
+        return false;
     k->copy = value_try_copy(stored, k->key.name);
     bool ok = k->copy != NULL && (!k->written || repeat_effects(c->draft, k));
     recount(c->draft, k);

@@ -17,6 +17,10 @@ enum head_flag {
     HEAD_PEEKS = 1 << 2,     /* The part only reads, and claims nothing. */
     HEAD_ALONE = 1 << 3,     /* The transaction has no other part. */
     HEAD_MAY_BLOCK = 1 << 4, /* The items read offloaded values at once, instead of STATUS_COLD. */
+    /* The items run on the draft of the peer's open TXN, and there is no part. */
+    HEAD_IN_TXN = 1 << 5,
+    HEAD_OF_CLIENT =
+        1 << 6, /* That TXN is a client's on the same worker. `id` has its id and index. */
 };
 struct head { /* The first argument of @PART. The second has the items or the peers. */
     struct commit_id id;
@@ -37,6 +41,9 @@ enum item_kind {
     /* Makes a TXN's draft the part's. Its argument is empty for the peer's own TXN, and otherwise
      * the struct for_conn of a client on the same worker. Its result has the TXN's messages. */
     ITEM_ADOPT,
+    /* Claims all keys, or in a part that peeks or a TXN allows commands about all keys. Its argument
+     * is the coordinator's peer__layout(). */
+    ITEM_ALL,
     ITEM_KINDS
 };
 struct item {
@@ -75,7 +82,8 @@ struct part {
     struct key_locks own; /* The hashes that the part has claimed. */
     uint64_t shards;      /* The shards of its record, claims and draft. */
     uint64_t since_ms;
-    bool peeks;
+    uint64_t layout; /* If not 0, the part is valid only while the slots have these owners. */
+    bool peeks, claims_all;
     bool is_rebuilt;    /* Its writes are in its record, and not in the draft. */
     bool is_in_doubt;   /* Requests for its keys are refused instead of waiting. */
     struct buf doubted; /* The claims that are marked as in doubt. */
@@ -83,13 +91,20 @@ struct part {
 extern struct across_store {
     struct commit_table table;
     bool is_primary;
-    struct buf refusal; /* The error for which a part has just been found invalid, or empty. */
+    atomic_bool claims_all; /* A part has claimed all keys. */
+    struct buf refusal;     /* The error for which a part has just been found invalid, or empty. */
 } store;
 
 struct part *store__open(struct worker *w, const struct head *h, struct bytes scope);
 /* Returns true if somebody other than p, which may be NULL, has locked the key. */
 bool store__is_locked(const struct part *p, const struct db_key *key);
 void store__claim(struct part *p, const struct db_key *key);
+void store__claim_all(struct part *p); /* All shards are held, and there is no other part. */
+/* Returns the oldest part other than p, which may be NULL, or NULL if there is none. */
+const struct part *store__oldest_but(const struct part *p);
+/* Applies an effect, and leaves the thread with the allocator of the key's shard. */
+MUST_CHECK bool store__apply(const struct db_key *key, uint32_t opcode, const struct bytes *args,
+                             uint32_t argc);
 /* Claims the keys that the draft has used without a claim. Returns false if one is locked. */
 bool store__claim_draft(struct part *p);
 /* Drops all parts, and on a primary rebuilds them from their records. All shards are held. */
@@ -106,6 +121,8 @@ struct across_conn { /* The state of a connection. */
     struct attempt *attempt;
     struct buf watched; /* For a client: its watched keys (watch.c). */
     bool watches_widely;
+    bool has_left;    /* Its script was undone, and runs again across nodes. */
+    struct buf query; /* The last query of its TXN, as across_describe_query() returns it. */
     /* For a peer: the part that it last served, and that part's shards. */
     struct commit_id id;
     uint16_t slot;
@@ -114,6 +131,8 @@ struct across_conn { /* The state of a connection. */
 };
 struct across_conn *across__conn(struct conn *c);
 void serve__init(void);
+/* Returns that connection of w, or NULL if it has closed. */
+struct conn *serve__find_conn(const struct worker *w, struct for_conn of);
 
 /* ---- Recovery (recover.c), on worker 0. */
 void recover__note_part(void); /* Starts the sweeps. The caller holds shard 0. */
@@ -140,6 +159,8 @@ struct queued_call {
 enum failure { FAILED_NOT, FAILED_RETRY, FAILED_FINAL };
 struct runner;
 struct scratch;
+struct split;
+struct line;
 struct attempt {
     struct worker *worker;
     struct conn *conn; /* NULL once the client has gone. */
@@ -158,7 +179,14 @@ struct attempt {
     bool awaits_first;  /* The first answer of the job ends the waits of its other fragments. */
     bool was_unblocked; /* CLIENT UNBLOCK has ended the wait. */
     bool has_checked_watch;
-    struct draft *draft; /* For a TXN: its share on this node, until a part has adopted that. */
+    bool is_in_txn; /* The request is one command of an open TXN. */
+    bool wants_all; /* The next attempt claims all keys before it begins. */
+    /* The line that it leads, waits in or runs (batch.c), or NULL. */
+    struct line *line;
+    struct attempt *next_in_batch;
+    bool was_batched;     /* A batch has written its reply. */
+    struct buf **replies; /* For an EXEC: the reply of each command, in the current attempt. */
+    struct draft *draft;  /* For a TXN: its share on this node, until a part has adopted that. */
     uint32_t job_flags;
     struct work_memory memory; /* The copies of the request and the replies count as work. */
     size_t request_bytes, result_bytes;
@@ -171,11 +199,17 @@ struct attempt {
     struct buf members;  /* Each entry is a struct member *, in the order of their ranks. */
     struct buf messages; /* What the scripts have published, as items. */
     struct scratch *scratch;
+    struct split *splits; /* The split commands whose replies are yet to be merged. */
     bool peeks;
+    bool has_met_others; /* It has failed because of another transaction. */
+    bool is_unknown;     /* Its commit may or may not have happened. */
     enum failure failure;
     struct buf error;          /* With a failure: the reply if there is no further attempt. */
     struct commit_round round; /* Only a recovery keeps its round here. */
 };
+#define EACH_CALL(call, a)                                                                         \
+    for (struct queued_call *call = (void *)(a)->calls.data;                                       \
+         (a)->calls.len > 0 && (uint8_t *)call < (a)->calls.data + (a)->calls.len; call++)
 #define ACROSS_OOM_ERROR "OOM out of memory: too many requests across nodes are under way"
 #define ACROSS_TOO_LARGE                                                                           \
     "ERR transaction too large: one node's share is over txn-max-bytes. Split it, or raise that "  \
@@ -183,7 +217,7 @@ struct attempt {
 #define ACROSS_PATIENCE_MS 10000u /* A request is retried for this long. */
 
 extern struct across_stats {
-    _Atomic uint64_t commits, retries, waits, refusals, recoveries;
+    _Atomic uint64_t commits, retries, waits, refusals, recoveries, batched, undos;
 } across_stats;
 extern _Atomic enum commit_verb across_held_verb; /* Set by DEBUG HOLD-COMMITS. */
 
@@ -195,11 +229,33 @@ MUST_CHECK bool attempt__fits(struct attempt *a);
 void attempt__forget(struct conn *c);
 uint64_t attempt__now_ms(const struct attempt *a);
 void attempt__sleep(struct attempt *a, uint32_t ms);
+void attempt__wake(struct attempt *a); /* Ends its sleep. */
 /* Submits the job, and suspends the fiber until it is done or the client has gone. The reply of
  * fragment i is then in asked[i]->reply. */
 void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const *asked);
 struct shard *attempt__script_shard(struct attempt *a);
 struct attempt *attempt__of_script(const struct shard *s);
+
+/* ---- A client's request (request.c). */
+/* Returns an attempt with a copy of the request, or NULL after refusing it. */
+struct attempt *request__take(struct conn *c, const struct request *rq,
+                              void (*run_fiber)(struct attempt *a));
+/* Runs the requests of a batch in one transaction. Returns true if it is committed. */
+bool request__try_batch(struct attempt *a, struct attempt *batch);
+
+/* ---- Batches on hot keys (batch.c). */
+struct lines { /* The keys of a worker's requests that are under way. */
+    struct line_entry {
+        uint64_t hash;
+        struct line *line;
+    } entry[1024];
+};
+struct lines *attempt__lines(struct worker *w);
+/* Returns true if a batch has run the request. Otherwise the caller makes an attempt of its own, and
+ * then calls batch__hand_over(), which starts the requests that have joined it. */
+bool batch__join(struct attempt *a);
+void batch__hand_over(struct attempt *a);
+void batch__close(struct worker *w);
 
 /* ---- The steps of an attempt (steps.c). After a failure they do nothing. */
 void steps__begin(struct attempt *a);
@@ -219,7 +275,11 @@ void steps__run_round(struct attempt *a, struct commit_round *r, struct member *
 
 /* ---- Running one command in an attempt (command.c). */
 void command__init(void);
-/* `out` has the command's reply after the next steps__flush(). */
+/* Sends what is queued, and completes the replies. Returns false if the attempt has failed. */
+bool command__finish(struct attempt *a);
+/* Returns true if the command uses the keys that it names and no others, in one database. */
+bool command__fits_draft(const struct request *rq);
+/* `out` has the command's reply after the next command__finish(), until which rq must stay valid. */
 void command__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
 /* Finds the positions of the request's keys, in the attempt's arena, and returns their number. */
 uint32_t command__keys(struct attempt *a, const struct request *rq, uint32_t **at_out);
@@ -236,10 +296,20 @@ struct bytes command__text(const struct buf *reply); /* Returns the content of a
 struct buf *command__scratch(struct attempt *a);
 void command__free_scratch(struct attempt *a, const struct scratch *until);
 
-/* ---- Scripts (script.c). */
+/* ---- Commands about all keys (all.c). */
+void all__claim(struct attempt *a);
+void all__run(struct attempt *a, const struct request *rq, struct reply *reply);
+void all__drop_indexes(struct attempt *a); /* Follows a committed flush, and replaces its reply. */
+/* Runs the command on a group's draft. Returns false if its error must end the attempt. */
+bool all__answer(struct worker *w, struct draft *d, const struct request *rq, struct reply *reply);
+
+/* ---- Scripts (script.c, undo.c). */
+void undo__init(void);
+void undo__close(void);
 void scripts__init(void);
 void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
-void scripts__publish(struct attempt *a); /* Sends the messages of a committed attempt. */
+/* Sends the messages that were kept as items. */
+void scripts__publish(struct shard *s, struct bytes messages, struct arena *arena);
 
 /* ---- WATCH (watch.c). */
 /* Queues the claims and checks of the watched keys. Returns false if the client watches none. */

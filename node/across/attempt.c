@@ -23,6 +23,7 @@ struct across_worker {
     struct attempt *ready, **ready_tail;
     struct runner *spare;
     uint32_t spare_count;
+    struct lines lines;
 };
 
 struct across_stats across_stats;
@@ -33,8 +34,13 @@ struct across_conn *across__conn(struct conn *c)
     struct across_conn *own = c->part[CONN_PART(across)];
     if (own != NULL) return own;
     own = c->part[CONN_PART(across)] = mem_zalloc(MEM_CONN, sizeof *own);
-    own->watched.tag = MEM_CONN;
+    own->watched.tag = own->query.tag = MEM_CONN;
     return own;
+}
+
+struct lines *attempt__lines(struct worker *w)
+{
+    return &((struct across_worker *)part_state(w, across))->lines;
 }
 
 uint64_t attempt__now_ms(const struct attempt *a)
@@ -107,9 +113,10 @@ struct attempt *attempt__of_script(const struct shard *s)
 
 /* ---- Starting, suspending and resuming */
 
-static void wake(struct attempt *a)
+void attempt__wake(struct attempt *a)
 {
     struct across_worker *aw = part_state(a->worker, across);
+    if (timer_armed(&a->timer)) timer_cancel(a->worker->shard.reactor.timers, &a->timer);
     if (a->is_ready) return;
     a->is_ready = true;
     a->next_ready = NULL;
@@ -119,7 +126,7 @@ static void wake(struct attempt *a)
 
 static void on_timer(struct timer *t)
 {
-    wake(container_of(t, struct attempt, timer));
+    attempt__wake(container_of(t, struct attempt, timer));
 }
 
 struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
@@ -135,7 +142,7 @@ struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
     a->memory.tenant = c->unread.tenant;
     (void)proxy__client(c);
     part_use(PART_across);
-    wake(across__conn(c)->attempt = a);
+    attempt__wake(across__conn(c)->attempt = a);
     return a;
 }
 
@@ -181,7 +188,7 @@ static void take_replies(struct proxy_job *j)
         a->asked[i]->reply = taken;
     }
     a->job = NULL;
-    wake(a);
+    attempt__wake(a);
 }
 
 void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const *asked)
@@ -240,9 +247,10 @@ void attempt__forget(struct conn *c)
         timer_cancel(a->worker->shard.reactor.timers, &a->timer);
         a->conn = NULL;
         a->job = NULL;
-        if (is_suspended) wake(a);
+        if (is_suspended) attempt__wake(a);
     }
     buf_free(&own->watched);
+    buf_free(&own->query);
     mem_free(MEM_CONN, own, sizeof *own);
     c->part[CONN_PART(across)] = NULL;
 }
@@ -262,6 +270,8 @@ static void close_part(struct worker *w)
 {
     struct across_worker *aw = part_state(w, across);
     if (w->index == 0) recover__close();
+    batch__close(w);
+    undo__close();
     go_on(w);
     for (struct runner *r; (r = aw->spare) != NULL; free_runner(r))
         aw->spare = r->next;
@@ -278,6 +288,7 @@ static bool init(void)
     command__init();
     wake__init();
     scripts__init();
+    undo__init();
     flow_on_role = follow_role;
     return true;
 }

@@ -112,8 +112,14 @@ struct share { /* The keys of one group. */
     size_t merged;
 };
 
-/* Sends each group the command `name` with its keys, which have `step` arguments each. Returns each
- * key's share, or NULL after a failure or an error reply. */
+struct split { /* A command whose shares are on their way. */
+    struct split *next;
+    struct command command;
+    struct share **share_of;
+};
+
+/* Queues the command `name` for each group, with its keys, which have `step` arguments each. Returns
+ * each key's share. */
 static struct share **deal(struct command *c, struct bytes name, uint32_t step)
 {
     struct attempt *a = c->attempt;
@@ -134,10 +140,14 @@ static struct share **deal(struct command *c, struct bytes name, uint32_t step)
         command__queue(a, rq, c->reply.proto, s->reply = command__scratch(a), 1,
                        (const void *)s->argv->data, (uint32_t)(s->argv->len / sizeof name));
     }
-    if (!steps__flush(a)) return NULL;
-    for (const struct share *s = shares; s < shares + groups; s++)
-        if (s->reply != NULL && passes_error(c, s->reply)) return NULL;
     return share_of;
+}
+
+static bool passes_any_error(struct command *c, struct share **share_of)
+{
+    for (uint32_t k = 0; k < c->keys; k++)
+        if (passes_error(c, share_of[k]->reply)) return true;
+    return false;
 }
 
 static int64_t sum_of(const struct command *c, struct share **share_of)
@@ -164,33 +174,52 @@ static void merge_by_key(struct command *c, struct share **share_of)
     }
 }
 
+static void merge(struct split *s)
+{
+    struct command *c = &s->command;
+    enum cmd_spread spread = commands_by_id(c->rq->spec->id)->spread;
+    if (passes_any_error(c, s->share_of)) return;
+    if (spread == SPREAD_SUM)
+        reply_i64(&c->reply, sum_of(c, s->share_of));
+    else if (spread == SPREAD_ALL_OK)
+        reply_ok(&c->reply);
+    else if (spread == SPREAD_ALL_NEW)
+        reply_i64(&c->reply, 1);
+    else
+        merge_by_key(c, s->share_of);
+}
+
+bool command__finish(struct attempt *a)
+{
+    struct split *s = a->splits;
+    a->splits = NULL;
+    for ((void)steps__flush(a); s != NULL && a->failure == FAILED_NOT; s = s->next)
+        merge(s);
+    return a->failure == FAILED_NOT;
+}
+
 static void run_split(struct command *c, const struct cmd_spec *spec)
 {
-    const struct request *rq = c->rq;
+    struct attempt *a = c->attempt;
     uint32_t step = (uint32_t)spec->keys.step;
-    struct share **share_of;
-    if ((rq->argc - (uint32_t)-spec->keys.last) % step != 0) {
+    if ((c->rq->argc - (uint32_t)-spec->keys.last) % step != 0) {
         reply_errorf(&c->reply, "ERR wrong number of arguments for '%s' command",
                      commands_full_name(spec));
-    } else if (spec->spread == SPREAD_ALL_NEW) {
-        if ((share_of = deal(c, BYTES_LIT("EXISTS"), 1)) == NULL) return;
-        bool is_new = sum_of(c, share_of) == 0;
-        if (!is_new || deal(c, BYTES_LIT("MSET"), step) != NULL) reply_i64(&c->reply, is_new);
-    } else if ((share_of = deal(c, rq->argv[0], step)) != NULL) {
-        if (spec->spread == SPREAD_SUM)
-            reply_i64(&c->reply, sum_of(c, share_of));
-        else if (spec->spread == SPREAD_ALL_OK)
-            reply_ok(&c->reply);
-        else
-            merge_by_key(c, share_of);
-    }
-    struct attempt *a = c->attempt;
-    if (a->is_exec || rq != &((struct queued_call *)(void *)a->calls.data)->rq ||
-        spec->spread == SPREAD_ALL_NEW || !is(&a->error, "-ERR transaction too large"))
         return;
-    a->error.len -= 2;
-    buf_addf(&a->error,
-             ". With cluster-proxy-split-keys yes, it has no limit and is not atomic\r\n");
+    }
+    if (spec->spread == SPREAD_ALL_NEW) {
+        struct share **share_of = deal(c, BYTES_LIT("EXISTS"), 1);
+        if (!steps__flush(a) || passes_any_error(c, share_of)) return;
+        if (sum_of(c, share_of) > 0) {
+            reply_i64(&c->reply, 0);
+            return;
+        }
+    }
+    struct split *s = arena_alloc(&a->arena, sizeof *s);
+    *s = (struct split){
+        a->splits, *c,
+        deal(c, spec->spread == SPREAD_ALL_NEW ? BYTES_LIT("MSET") : c->rq->argv[0], step)};
+    a->splits = s;
 }
 
 /* ---- Pops and reads that try their keys in order: BLPOP, ZMPOP, XREAD */
@@ -413,8 +442,7 @@ static void run_apart(struct command *c)
         run_with_guests(c);
 }
 
-/* Returns true if the command uses the keys that it names and no others, in one database. */
-static bool fits_draft(const struct request *rq)
+bool command__fits_draft(const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     if (spec->any_key != NULL && spec->any_key(rq->argv, rq->argc)) return false;
@@ -431,10 +459,18 @@ static void run_keyless(struct command *c)
     shard_run(s, c->rq, &c->reply);
 }
 
+/* The indexes that go with a flush are dropped after the commit, and only for a flush by itself. */
+static bool may_cover(const struct attempt *a, const struct request *rq)
+{
+    return a->conn != NULL && across_covers(a->conn, rq) &&
+           (a->conn->last_spec == rq->spec || !route__drops_indexes(BYTES_LIT(""), rq, rq->key.db));
+}
+
 void command__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out)
 {
     struct arena_mark mark = arena_mark(&a->arena);
     const struct scratch *scratch = a->scratch;
+    const struct split *splits = a->splits;
     uint32_t *at;
     struct command c = {a, rq, NULL, command__keys(a, rq, &at), {.out = out, .proto = proto}};
     bool is_apart = false, has_keys = rq->spec->keys.first > 0 || rq->spec->key_specs_count > 0;
@@ -449,11 +485,13 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
         /* Nothing more runs in this attempt. */
     } else if (rq->spec->spread == SPREAD_SCRIPT) {
         scripts__run(a, rq, proto, out);
+    } else if (route__covers_all_keys(rq->spec) && may_cover(a, rq)) {
+        all__run(a, rq, &c.reply);
     } else if (route__covers_all_keys(rq->spec)) {
         steps__fail(a, FAILED_FINAL,
                     "ERR This command involves all primaries, and cannot be part of a script "
                     "across nodes. Nothing was changed. Send it by itself");
-    } else if (!has_keys || !fits_draft(rq)) {
+    } else if (!has_keys || !command__fits_draft(rq)) {
         (void)snprintf(error, sizeof error,
                        "ERR This use of '%s' cannot be part of a transaction or script across "
                        "nodes, so nothing "
@@ -467,6 +505,7 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     } else {
         command__queue(a, rq, proto, out, at[0], rq->argv, rq->argc);
     }
+    if (a->splits != NULL && a->splits != splits) return;
     command__free_scratch(a, scratch);
     arena_rewind(&a->arena, mark);
 }

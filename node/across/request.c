@@ -37,55 +37,65 @@ static void claim(struct attempt *a, struct bytes name)
 
 /* Claims what is known in advance, so that the groups can be asked in the order of their ranks. A
  * pop claims its keys as it comes to them, because it seldom needs all. */
-static void claim_known_keys(struct attempt *a)
+static void claim_known_keys(struct attempt *a, const struct attempt *of)
 {
-    struct bytes wanted = buf_bytes(&a->wanted);
-    for (struct bytes name; wire__take_chunk(&wanted, &name);)
-        claim(a, name);
-    for (uint32_t i = 0; !a->peeks && i < count_of(a); i++) {
-        const struct request *rq = &calls_of(a)[i].rq;
+    EACH_CALL(call, of)
+    {
+        const struct request *rq = &call->rq;
         struct arena_mark mark = arena_mark(&a->arena);
         uint32_t *at;
-        if (!a->is_exec && command__is_pop(rq->spec)) continue;
+        if (a == of && !a->is_exec && command__is_pop(rq->spec)) continue;
+        if (route__covers_all_keys(rq->spec) && a->conn != NULL && across_covers(a->conn, rq))
+            all__claim(a);
         for (uint32_t k = 0, keys = command__keys(a, rq, &at); k < keys; k++)
             claim(a, rq->argv[at[k]]);
         arena_rewind(&a->arena, mark);
     }
 }
 
-static void run_exec(struct attempt *a)
+/* Runs the commands of the request `of`, which is `a` itself or a member of its batch. */
+static void run_calls(struct attempt *a, struct attempt *of)
 {
-    struct buf **replies = arena_alloc(&a->arena, (count_of(a) + 1) * sizeof(struct buf *));
-    for (uint32_t i = 0; i < count_of(a); i++) {
-        const struct queued_call *call = &calls_of(a)[i];
-        replies[i] = command__scratch(a);
+    of->reply.len = 0;
+    of->replies = arena_alloc(&a->arena, (count_of(of) + 1) * sizeof(struct buf *));
+    for (uint32_t i = 0; i < count_of(of); i++) {
+        const struct queued_call *call = &calls_of(of)[i];
+        struct buf *out = of->replies[i] = of->is_exec ? command__scratch(a) : &of->reply;
         if (call->denied != NULL)
-            reply_error(&(struct reply){.out = replies[i], .proto = call->proto}, call->denied);
+            reply_error(&(struct reply){.out = out, .proto = call->proto}, call->denied);
         else
-            command__run(a, &call->rq, call->proto, replies[i]);
+            command__run(a, &call->rq, call->proto, out);
     }
-    if (!steps__flush(a)) return;
-    reply_array(&(struct reply){.out = &a->reply, .proto = 2}, count_of(a));
-    for (uint32_t i = 0; i < count_of(a); i++)
-        buf_add_bytes(&a->reply, buf_bytes(replies[i]));
 }
 
-static bool try_once(struct attempt *a, struct buf *ends)
+static void join_replies(struct attempt *of)
 {
-    struct queued_call *first = calls_of(a);
+    reply_array(&(struct reply){.out = &of->reply, .proto = 2}, count_of(of));
+    for (uint32_t i = 0; i < count_of(of); i++)
+        buf_add_bytes(&of->reply, buf_bytes(of->replies[i]));
+}
+
+#define EACH_REQUEST(of, batch) for (struct attempt *of = batch; of != NULL; of = of->next_in_batch)
+
+/* `batch` is `a` itself unless a line runs the attempt. */
+static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
+{
     struct arena_mark mark = arena_mark(&a->arena);
-    a->reply.len = 0;
+    struct bytes wanted = buf_bytes(&a->wanted);
     steps__begin(a);
-    claim_known_keys(a);
-    if (a->is_exec) {
-        a->has_checked_watch |= watched__queue(a);
-        run_exec(a);
-    } else {
-        if (a->is_blocking) wake__note_ends(a, &first->rq, ends);
-        command__run(a, &first->rq, first->proto, &a->reply);
-    }
+    if (a->wants_all) all__claim(a);
+    for (struct bytes name; wire__take_chunk(&wanted, &name);)
+        claim(a, name);
+    EACH_REQUEST(of, a->peeks ? NULL : batch)
+    claim_known_keys(a, of);
+    if (a->is_exec) a->has_checked_watch |= watched__queue(a);
+    if (a->is_blocking) wake__note_ends(a, &calls_of(a)->rq, ends);
+    EACH_REQUEST(of, batch)
+    run_calls(a, of);
+    EACH_REQUEST(of, command__finish(a) ? batch : NULL)
+    if (of->is_exec) join_replies(of);
     bool is_committed = steps__commit(a);
-    if (is_committed) scripts__publish(a);
+    if (is_committed) scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
     steps__end(a);
     arena_rewind(&a->arena, mark);
     return is_committed;
@@ -93,29 +103,56 @@ static bool try_once(struct attempt *a, struct buf *ends)
 
 /* ---- The attempts of a request */
 
-static bool only_reads(const struct attempt *a)
+static bool only_reads(const struct attempt *batch)
 {
-    for (uint32_t i = 0; i < count_of(a); i++)
-        if (route__writes(&calls_of(a)[i].rq)) return false;
-    return a->conn != NULL && across__conn(a->conn)->watched.len == 0;
+    for (const struct attempt *of = batch; of != NULL; of = of->next_in_batch)
+        EACH_CALL(call, of)
+    if (route__writes(&call->rq)) return false;
+    return true;
+}
+
+bool request__try_batch(struct attempt *a, struct attempt *batch)
+{
+    a->wanted.len = 0;
+    a->peeks = only_reads(batch);
+    if (try_once(a, batch, NULL)) return true;
+    a->peeks = false;
+    across_stats.retries++;
+    return a->has_met_others && a->failure == FAILED_RETRY && try_once(a, batch, NULL);
+}
+
+static void give_up(struct attempt *a)
+{
+    a->reply.len = 0;
+    if (a->error.len > 0) buf_add_bytes(&a->reply, buf_bytes(&a->error));
+    if (proxy__begins(buf_bytes(&a->error), "-")) across_stats.refusals++;
+    if (a->is_exec || !split__is_possible(&calls_of(a)->rq) ||
+        !proxy__begins(buf_bytes(&a->error), "-ERR transaction too large"))
+        return;
+    a->reply.len -= 2;
+    buf_addf(&a->reply,
+             ". With cluster-proxy-split-keys yes, it has no limit and is not atomic\r\n");
 }
 
 /* A request that only reads first tries without claims, and is valid if nothing has changed. */
 static void try_until_done(struct attempt *a, struct buf *ends)
 {
     a->until_ms = attempt__now_ms(a) + ACROSS_PATIENCE_MS;
-    a->peeks = only_reads(a);
-    for (uint32_t tries = 0; !try_once(a, ends); tries++) {
+    if (batch__join(a)) return;
+    a->next_in_batch = NULL;
+    a->peeks = only_reads(a) && a->conn != NULL && across__conn(a->conn)->watched.len == 0;
+    bool is_committed = try_once(a, a, ends);
+    batch__hand_over(a);
+    for (uint32_t tries = 0; !is_committed; tries++) {
         if (a->failure == FAILED_FINAL || attempt__now_ms(a) >= a->until_ms || node.stopping) {
-            a->reply.len = 0;
-            if (a->error.len > 0) buf_add_bytes(&a->reply, buf_bytes(&a->error));
-            if (proxy__begins(buf_bytes(&a->error), "-")) across_stats.refusals++;
+            give_up(a);
             return;
         }
         across_stats.retries++;
-        a->peeks = false;
+        a->peeks &= !a->has_met_others;
         if (tries >= 2)
             attempt__sleep(a, tries < RETRY_PAUSE_MS_MAX ? tries - 1 : RETRY_PAUSE_MS_MAX);
+        is_committed = try_once(a, a, ends);
     }
     across_stats.commits++;
 }
@@ -154,6 +191,9 @@ static void run(struct attempt *a)
         try_until_served(a);
     else
         try_until_done(a, NULL);
+    if (a->conn != NULL && !a->is_exec && a->reply.data[0] == '+' &&
+        route__drops_indexes(BYTES_LIT(""), &calls_of(a)->rq, calls_of(a)->rq.key.db))
+        all__drop_indexes(a);
     struct conn *c = a->conn;
     if (c == NULL) return;
     a->is_blocking = false;
@@ -185,12 +225,14 @@ static void add_call(void *attempt, const struct request *rq, uint8_t proto, con
     buf_add(&a->calls, &call, sizeof call);
 }
 
-void across_start(struct conn *c, const struct request *rq)
+struct attempt *request__take(struct conn *c, const struct request *rq,
+                              void (*run_fiber)(struct attempt *a))
 {
-    struct attempt *a = attempt__new(c, run);
+    struct attempt *a = attempt__new(c, run_fiber);
+    across__conn(c)->has_left = false;
     if (a == NULL) {
         dispatch_refuse(c, rq, ACROSS_OOM_ERROR);
-        return;
+        return NULL;
     }
     a->is_exec = rq->spec->traits & TRAIT_RUNS_MULTI;
     a->request_bytes = a->is_exec ? multi_bytes(c) : rq->wire_bytes;
@@ -198,7 +240,7 @@ void across_start(struct conn *c, const struct request *rq)
         a->conn = NULL;
         across__conn(c)->attempt = NULL;
         dispatch_refuse(c, rq, ERR_BUDGET);
-        return;
+        return NULL;
     }
     if (a->is_exec) {
         a->pend = multi_send_away(c, add_call, a);
@@ -211,6 +253,12 @@ void across_start(struct conn *c, const struct request *rq)
         a->pend = conn_pend(c);
     }
     conn_wait(c, WAIT_ORDER);
+    return a;
+}
+
+void across_start(struct conn *c, const struct request *rq)
+{
+    (void)request__take(c, rq, run);
 }
 
 bool across_takes_blocked(struct conn *c)

@@ -4,9 +4,10 @@
 #include "node/across/across_priv.h"
 #include "node/commands.h"
 #include "node/pubsub/channels.h"
+#include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
 
-/* A script whose declared keys share a hash tag is trusted to keep to that tag. */
+/* A script whose declared keys share a hash tag is likely to keep to that tag (undo.c). */
 static bool has_one_tag(struct worker *w, const struct request *rq)
 {
     struct arena_mark mark = arena_mark(&w->args);
@@ -22,11 +23,21 @@ static bool has_one_tag(struct worker *w, const struct request *rq)
     return has;
 }
 
+bool across_has_undone(const struct conn *c)
+{
+    const struct across_conn *own = c->part[CONN_PART(across)];
+    return own != NULL && own->has_left;
+}
+
+/* An undo list cannot take back the other commands of an EXEC. */
 bool across_wants_script(struct conn *c, const struct request *rq)
 {
     struct bytes scope = workspace_scope(c);
-    return rq->spec->spread == SPREAD_SCRIPT && across_is_on(c) && !scope_is_tagged(scope) &&
-           !has_one_tag(c->worker, rq) && !script_keeps_to_keys(&c->worker->shard, rq, scope);
+    if (rq->spec->spread != SPREAD_SCRIPT || !across_is_on(c) || scope_is_tagged(scope))
+        return false;
+    if (!(c->flags & CONN_MULTI) && !across_has_undone(c) && has_one_tag(c->worker, rq))
+        return false;
+    return !script_keeps_to_keys(&c->worker->shard, rq, scope);
 }
 
 static bool goes_on(struct shard *s)
@@ -53,6 +64,7 @@ static bool call(struct shard *s, const struct request *rq, struct reply *reply)
 {
     struct attempt *a = attempt__of_script(s);
     const char *error = goes_on(s) ? refuse(rq) : "ERR the transaction has ended";
+    if (error == NULL && a->is_in_txn) error = txn_admit_call(a->conn, rq);
     if (error != NULL) {
         reply_error(reply, error);
     } else if (rq->spec->script == IN_SCRIPT_PUBLISH) {
@@ -65,8 +77,12 @@ static bool call(struct shard *s, const struct request *rq, struct reply *reply)
         return false;
     } else {
         size_t result_bytes = a->result_bytes;
+        const struct scratch *scratch = a->scratch;
+        struct arena_mark mark = arena_mark(&a->arena);
         command__run(a, rq, reply->proto, reply->out);
-        (void)steps__flush(a);
+        (void)command__finish(a);
+        command__free_scratch(a, scratch);
+        arena_rewind(&a->arena, mark);
         a->result_bytes = result_bytes; /* The script counts what it keeps of the reply. */
     }
     return true;
@@ -90,7 +106,7 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
                      .access = rq->access};
     uint64_t began = clock_ticks();
     /* A watched key may have changed, and then the script must not even start. */
-    if (a->is_exec && !steps__flush(a)) return;
+    if (a->is_exec && !command__finish(a)) return;
     x.scratch = &x.shard->scratch;
     commands_by_id(rq->spec->id)->run(&x);
     /* After SCRIPT FLUSH, the other nodes have forgotten the scripts that they were sent too. */
@@ -103,12 +119,12 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     shard_count_call(&a->worker->shard.cmd_stats[rq->spec->id], spent, clock_ticks_to_ns(spent));
 }
 
-void scripts__publish(struct attempt *a)
+void scripts__publish(struct shard *s, struct bytes messages, struct arena *arena)
 {
-    struct bytes rest = buf_bytes(&a->messages);
-    for (struct item item; wire__take_item(&rest, &a->arena, &item);) {
+    struct arena_mark mark = arena_mark(arena);
+    for (struct item item; wire__take_item(&messages, arena, &item); arena_rewind(arena, mark)) {
         const struct request rq = {
             .spec = wire__command(item.argv, item.argc), .argv = item.argv, .argc = item.argc};
-        (void)channel_run_in_script(&a->worker->shard, &rq, &(struct reply){.muted = true});
+        (void)channel_run_in_script(s, &rq, &(struct reply){.muted = true});
     }
 }

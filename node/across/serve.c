@@ -17,6 +17,10 @@
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
 
+/* A claim of all keys does not wait for a part of this age, because it would stop other groups for
+ * just as long. */
+#define SLOW_PART_MS 200u
+
 struct message {
     struct step step; /* Must be first: the step is cast back to its message. */
     struct conn *conn;
@@ -24,6 +28,9 @@ struct message {
     struct bytes body;
     struct buf keys; /* Each entry is a struct db_key that the items claim. */
     struct part *part;
+    struct draft *draft; /* The part's draft, or that of a TXN. */
+    struct conn *txn;    /* With HEAD_IN_TXN: the connection that has the TXN, or NULL. */
+    uint64_t layout;     /* The argument of ITEM_ALL, or 0 if there is no such item. */
     bool follows_links;
     enum status status;
     struct buf results;
@@ -63,7 +70,8 @@ static bool is_serving(const struct worker *w)
 /* Ends the attempt with this reply, or after a conflict lets the coordinator try again. */
 static void refuse(struct message *m, struct bytes wire)
 {
-    m->status = proxy__begins(wire, "-TXNCONFLICT") ? STATUS_NO : STATUS_FINAL;
+    bool may_retry = !(m->head.flags & HEAD_IN_TXN) && proxy__begins(wire, "-TXNCONFLICT");
+    m->status = may_retry ? STATUS_NO : STATUS_FINAL;
     m->results.len = 0;
     wire__add_chunk(&m->results, wire);
 }
@@ -96,14 +104,25 @@ static bool request_of(const struct message *m, const struct cmd_spec *spec,
     return true;
 }
 
+static bool try_command(struct message *m, const struct request *rq, struct reply *reply)
+{
+    struct worker *w = m->conn->worker;
+    if (!route__covers_all_keys(rq->spec))
+        return draft_try(m->draft, dispatch__shards_of(w, rq) & m->step.shards, rq, reply);
+    struct predicate p = predicate_of(m->draft, rq);
+    if ((m->txn != NULL ? !txn_reads_committed(m->txn) : !m->part->claims_all) &&
+        !draft_watches(m->draft, &p))
+        draft_watch(m->draft, &p);
+    return all__answer(w, m->draft, rq, reply);
+}
+
 /* Runs a command on the draft. Unless its reply is a result, an error ends the attempt. */
 static void run(struct message *m, const struct request *rq, uint8_t proto, bool is_result)
 {
     struct buf wire = {.tag = MEM_REPLY};
     struct reply reply = {.out = &wire, .proto = proto};
     if (m->status != STATUS_YES) return;
-    uint64_t shards = dispatch__shards_of(m->conn->worker, rq) & m->step.shards;
-    if (!draft_try(&m->part->draft, shards, rq, &reply) || (reply.errored && !is_result))
+    if (!try_command(m, rq, &reply) || (reply.errored && !is_result))
         refuse(m, buf_bytes(&wire));
     else if (is_result && (int64_t)(m->results.len + wire.len) > txn_settings.bytes_max)
         refuse_with(m, ACROSS_TOO_LARGE);
@@ -126,7 +145,7 @@ static void call(struct message *m, const struct item *item)
     struct request rq;
     const char *error =
         request_of(m, wire__command(item->argv, item->argc), item, &rq)
-            ? cluster_refuses(&rq)
+            ? (rq.spec->opcode == OP_SWAPDB ? NULL : cluster_refuses(&rq))
             : "ERR A command of this transaction is unknown to the node of its keys";
     if (error == NULL) error = part_steps.admit_call[CALL_ROLE](w, &rq, false);
     if (error != NULL) {
@@ -148,7 +167,7 @@ static bool is_too_large(const struct db_key *key)
 static void fetch(struct message *m, const struct item *item)
 {
     struct db_key key = db_key(item->db, item->argv[0]);
-    if (item->kind == ITEM_RETURN && !draft_has_written(&m->part->draft, &key)) {
+    if (item->kind == ITEM_RETURN && !draft_has_written(m->draft, &key)) {
         wire__add_chunk(&m->results, BYTES_LIT(""));
         wire__add_chunk(&m->results, BYTES_LIT(""));
     } else if (item->kind == ITEM_FETCH && is_too_large(&key)) {
@@ -165,14 +184,14 @@ static void add_guest(struct message *m, const struct item *item)
 {
     struct db_key key = db_key(item->db, item->argv[0]);
     struct buf error = {.tag = MEM_REPLY};
-    if (!draft_add_guest(&m->part->draft, &key, &(struct reply){.out = &error, .proto = 2}))
+    if (!draft_add_guest(m->draft, &key, &(struct reply){.out = &error, .proto = 2}))
         refuse(m, buf_bytes(&error));
     buf_free(&error);
     if (item->argc < 3) return;
     const struct bytes argv[] = {BYTES_LIT("RESTORE"), key.name, item->argv[2], item->argv[1],
                                  BYTES_LIT("ABSTTL")};
     run_own(m, restore, item->db, argv, COUNT_OF(argv));
-    if (m->status == STATUS_YES) draft_settle_guest(&m->part->draft, &key);
+    if (m->status == STATUS_YES) draft_settle_guest(m->draft, &key);
 }
 
 static struct watch_ticket ticket_of(const struct message *m, const struct item *item)
@@ -196,16 +215,20 @@ static void check_watch(struct message *m, const struct item *item)
         refuse(m, item->proto == 3 ? BYTES_LIT("_\r\n") : BYTES_LIT("*-1\r\n"));
 }
 
+struct conn *serve__find_conn(const struct worker *w, struct for_conn of)
+{
+    struct conn *c = of.index < w->conns_cap ? w->conns[of.index] : NULL;
+    return c != NULL && c->id == of.id && !(c->flags & CONN_CLOSING) ? c : NULL;
+}
+
 /* Returns the attempt that holds the draft which the item names, or NULL for the peer's own TXN. */
 static struct attempt *holder_of(const struct message *m, const struct item *item)
 {
-    const struct worker *w = m->conn->worker;
     struct for_conn of;
     if (item->argv[0].len != sizeof of) return NULL;
     memcpy(&of, item->argv[0].data, sizeof of);
-    struct conn *c = of.index < w->conns_cap ? w->conns[of.index] : NULL;
-    return c != NULL && c->id == of.id && !(c->flags & CONN_CLOSING) ? across__conn(c)->attempt
-                                                                     : NULL;
+    struct conn *c = serve__find_conn(m->conn->worker, of);
+    return c != NULL ? across__conn(c)->attempt : NULL;
 }
 
 static const struct draft *draft_of(const struct message *m, const struct item *item)
@@ -222,7 +245,7 @@ static void add_message(void *messages, const struct request *rq)
 static void adopt(struct message *m, const struct item *item)
 {
     struct attempt *holder = holder_of(m, item);
-    struct draft *d = &m->part->draft;
+    struct draft *d = m->draft;
     struct buf out = {.tag = MEM_REPLY};
     char error[TXN_ERROR_BYTES] = "TXNCONFLICT a node has lost its share of the transaction";
     if (draft_of(m, item) == NULL || d->shards != 0 ||
@@ -248,14 +271,19 @@ static void run_item(struct message *m, const struct item *item)
     if (item->kind == ITEM_CALL) call(m, item);
     if (item->kind == ITEM_FETCH || item->kind == ITEM_RETURN) fetch(m, item);
     if (item->kind == ITEM_GUEST) add_guest(m, item);
-    if (item->kind == ITEM_DISMISS) draft_drop_guests(&m->part->draft);
+    if (item->kind == ITEM_DISMISS) draft_drop_guests(m->draft);
     if (item->kind == ITEM_WATCH) check_watch(m, item);
     if (item->kind == ITEM_ADOPT) adopt(m, item);
 }
 
-static enum status admit_items(struct message *m, const struct worker *w)
+static bool claims_all(const struct message *m)
 {
-    if (!is_serving(w) || cluster_fence.is_up) return STATUS_LATER;
+    return m->layout != 0 && !(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN)) &&
+           (m->part == NULL || !m->part->claims_all);
+}
+
+static enum status admit_part(const struct message *m, const struct worker *w)
+{
     if (m->part != NULL) {
         if (m->part->commit.stage != COMMIT_OPEN) return STATUS_NO;
     } else if (!commit_may_open(m->head.flags & HEAD_FIRST) ||
@@ -266,6 +294,18 @@ static enum status admit_items(struct message *m, const struct worker *w)
     } else if (claims.parts > 0 && reactor_mono_ms(&w->shard.reactor) < claims.yield_until_ms) {
         return STATUS_BUSY;
     }
+    if (!claims_all(m) || claims.parts == (m->part != NULL)) return STATUS_YES;
+    claims_ask_for_gap(w);
+    return STATUS_BUSY;
+}
+
+static enum status admit_items(struct message *m, const struct worker *w)
+{
+    if (!is_serving(w) || cluster_fence.is_up) return STATUS_LATER;
+    if (m->layout != 0 && (m->layout != peer__layout(w->map) || !migration_is_adopted(w)))
+        return STATUS_LATER;
+    enum status status = m->head.flags & HEAD_IN_TXN ? STATUS_YES : admit_part(m, w);
+    if (status != STATUS_YES) return status;
     EACH_KEY (key, m) {
         if (!migration_is_stable(w, key->slot)) return STATUS_LATER;
         if (store__is_locked(m->part, key)) return STATUS_BUSY;
@@ -277,25 +317,49 @@ static enum status admit_items(struct message *m, const struct worker *w)
     return is_warm || (m->head.flags & HEAD_MAY_BLOCK) ? STATUS_YES : STATUS_COLD;
 }
 
-static void run_items(struct message *m, struct worker *w)
+static void run_each_item(struct message *m, struct worker *w)
 {
     struct bytes rest = m->body;
+    for (struct item item; m->status == STATUS_YES && wire__take_item(&rest, &w->args, &item);)
+        run_item(m, &item);
+}
+
+static void run_items(struct message *m, struct worker *w)
+{
     if ((m->status = admit_items(m, w)) != STATUS_YES) return;
     if (config.databases > RESERVED_DB) {
         refuse_with(m, "ERR A transaction across nodes needs `databases` below 256 on all nodes");
         return;
     }
     if (m->part == NULL) m->part = store__open(w, &m->head, workspace_scope(m->conn));
+    m->draft = &m->part->draft;
     m->part->commit.due_ms = reactor_mono_ms(&w->shard.reactor) + COMMIT_SILENCE_MS;
     m->part->shards |= m->step.shards;
+    if (m->layout != 0) m->part->layout = m->layout;
+    if (claims_all(m)) store__claim_all(m->part);
     EACH_KEY (key, m)
         store__claim(m->part, key);
-    for (struct item item; m->status == STATUS_YES && wire__take_item(&rest, &w->args, &item);)
-        run_item(m, &item);
+    run_each_item(m, w);
     /* A command may have followed a link to another key of its slot. */
     if (m->status == STATUS_YES && m->follows_links && !store__claim_draft(m->part))
         m->status = STATUS_BUSY;
-    m->part->commit.writes = m->part->draft.written != 0;
+    m->part->commit.writes = m->draft->written != 0;
+}
+
+static struct conn *txn_of(const struct message *m)
+{
+    const struct for_conn of = {.id = m->head.id.origin, .index = (uint32_t)m->head.id.serial};
+    return m->head.flags & HEAD_OF_CLIENT ? serve__find_conn(m->conn->worker, of) : m->conn;
+}
+
+/* The coordinator reports any status but STATUS_YES and STATUS_FINAL as a conflict. */
+static void run_in_txn(struct message *m, struct worker *w)
+{
+    m->txn = txn_of(m);
+    m->draft = m->txn != NULL ? txn_use_draft(m->txn) : NULL;
+    m->status = m->draft != NULL ? admit_items(m, w) : STATUS_NO;
+    run_each_item(m, w);
+    if (m->draft != NULL) (void)txn_use_draft(m->txn);
 }
 
 /* ---- Passing a verb to the state machine */
@@ -336,12 +400,11 @@ static void run_verb(struct message *m, struct worker *w)
 
 /* ---- The step */
 
-static void run_step(struct step *s, struct worker *w, struct reply *reply)
+static void run_in_part(struct message *m, struct worker *w)
 {
-    struct message *m = (struct message *)s;
     struct across_conn *own = across__conn(m->conn);
     m->part = find_part(m);
-    if (m->part != NULL && (m->part->shards & ~s->shards) != 0)
+    if (m->part != NULL && (m->part->shards & ~m->step.shards) != 0)
         m->status = STATUS_LATER; /* The part was rebuilt with other shards meanwhile. */
     else
         (m->head.verb == COMMIT_NOTHING ? run_items : run_verb)(m, w);
@@ -350,6 +413,12 @@ static void run_step(struct step *s, struct worker *w, struct reply *reply)
     own->id = m->head.id;
     own->slot = m->head.slot;
     own->shards = m->part != NULL ? m->part->shards : 0;
+}
+
+static void run_step(struct step *s, struct worker *w, struct reply *reply)
+{
+    struct message *m = (struct message *)s;
+    (m->head.flags & HEAD_IN_TXN ? run_in_txn : run_in_part)(m, w);
     uint8_t *out = reply_bulk_space(reply, 2 + m->results.len);
     if (out == NULL) return;
     out[0] = (uint8_t)m->status;
@@ -362,8 +431,17 @@ static bool each_awaited_key(struct step *s, bool (*each)(void *ctx, const struc
                              void *ctx)
 {
     const struct message *m = (struct message *)s;
-    if (!(m->head.flags & HEAD_MAY_WAIT) || commit_find(&store.table, m->head.id) != NULL)
+    const struct worker *w = m->conn->worker;
+    if (!(m->head.flags & HEAD_IN_TXN) &&
+        (!(m->head.flags & HEAD_MAY_WAIT) || commit_find(&store.table, m->head.id) != NULL))
         return true;
+    const struct part *other = claims_all(m) ? store__oldest_but(NULL) : NULL;
+    if (other != NULL) {
+        claims_ask_for_gap(w);
+        return other->since_ms + SLOW_PART_MS < reactor_mono_ms(&w->shard.reactor) ||
+               each(ctx, &(struct db_key){.hash = claim_of_slot(SLOT_COUNT),
+                                          .slot = other->commit.slot});
+    }
     EACH_KEY (key, m)
         if (!each(ctx, key)) return false;
     return true;
@@ -390,7 +468,11 @@ static bool survey_item(struct message *m, const struct item *item, struct key_l
     if (item->kind == ITEM_DISMISS) return true;
     if (item->kind >= ITEM_KINDS || item->db >= config.databases || item->argc == 0) return false;
     if (item->kind == ITEM_GUEST) key_locks_add(guests, hash_bytes(item->argv[0]), LOCK_CLAIM);
-    if (item->kind == ITEM_WATCH) {
+    if (item->kind == ITEM_ALL) {
+        if (item->argv[0].len != sizeof m->layout) return false;
+        memcpy(&m->layout, item->argv[0].data, sizeof m->layout);
+        m->step.shards = shards_all();
+    } else if (item->kind == ITEM_WATCH) {
         m->step.shards |= ticket_of(m, item).shards;
     } else if (item->kind == ITEM_ADOPT) {
         const struct draft *d = draft_of(m, item);
@@ -403,7 +485,7 @@ static bool survey_item(struct message *m, const struct item *item, struct key_l
         uint32_t count = spec_key_positions(rq.spec, rq.argv, rq.argc, at);
         for (uint32_t i = 0; i < count; i++)
             add_key(m, item->db, rq.argv[at[i]], guests);
-        return count > 0;
+        return count > 0 || (m->layout != 0 && route__covers_all_keys(rq.spec));
     }
     return true;
 }
@@ -438,7 +520,10 @@ static void serve(struct conn *c, const struct request *rq, struct message *m)
     struct request as = *rq;
     as.spec = c->last_spec = keyless;
     m->step.shards |= shard_bit(0) | shard_bit_of(m->head.slot);
-    m->step.shards |= is_known ? own->shards : is_new ? 0 : shards_all();
+    if (!(m->head.flags & HEAD_IN_TXN))
+        m->step.shards |= is_known ? own->shards : is_new ? 0 : shards_all();
+    else if (txn_of(m) != NULL && txn_draft(txn_of(m)) != NULL)
+        m->step.shards |= txn_draft(txn_of(m))->shards;
     m->step.writes = commit_has_answer(verb);
     if (verb != COMMIT_NOTHING && !commit_has_answer(verb)) c->session.reply_mode = REPLY_OFF;
     (void)dispatch_step(c, &as, &m->step);

@@ -34,6 +34,8 @@ void steps__begin(struct attempt *a)
     a->map = slotmap_hold(a->worker->map);
     a->failure = a->conn != NULL ? FAILED_NOT : FAILED_FINAL;
     a->error.len = a->messages.len = a->result_bytes = 0;
+    a->has_met_others = a->is_unknown = false;
+    a->splits = NULL;
 }
 
 void steps__end(struct attempt *a)
@@ -157,6 +159,7 @@ static enum status take_status(struct attempt *a, struct member *m, struct bytes
     size_t head = wire.data[0] == '$' ? dispatch_wire_head(wire, &len) : 0;
     if (len < 2) return take_error(a, wire);
     enum status status = wire.data[head];
+    a->has_met_others |= status == STATUS_BUSY || status == STATUS_NO;
     m->writes |= wire.data[head + 1] != 0;
     *chunks_out = bytes_view(wire.data + head + 2, (size_t)len - 2);
     if (status == STATUS_FINAL && wire__take_chunk(chunks_out, &chunk))
@@ -175,6 +178,7 @@ static void want_keys(struct attempt *a, const struct member *m)
          arena_rewind(&a->arena, mark)) {
         struct request rq = {.argv = item.argv, .argc = item.argc};
         uint32_t *at;
+        a->wants_all |= item.kind == ITEM_ALL;
         if (item.kind == ITEM_FETCH) wire__add_chunk(&a->wanted, item.argv[0]);
         if (item.kind != ITEM_CALL || (rq.spec = wire__command(item.argv, item.argc)) == NULL)
             continue;
@@ -207,6 +211,14 @@ static bool is_cold(const struct member *m)
            m->reply.data[4] == STATUS_COLD;
 }
 
+static void address_share(struct attempt *a, const struct member *m, struct head *head)
+{
+    head->flags |= HEAD_IN_TXN;
+    if (away__join(a->conn, m->node, m->slot)) return;
+    head->flags |= HEAD_OF_CLIENT;
+    head->id = (struct commit_id){a->conn->id, a->conn->index};
+}
+
 /* Sends the members their items, and takes the results. It overwrites `to`. */
 static void send_items(struct attempt *a, struct member **to, uint32_t count, bool may_wait)
 {
@@ -216,8 +228,9 @@ static void send_items(struct attempt *a, struct member **to, uint32_t count, bo
                     (tries == COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
         uint32_t cold = 0;
         for (uint32_t i = 0; i < count; i++) {
-            const struct head head = {a->id, to[i]->slot, COMMIT_NOTHING,
-                                      (uint8_t)(flags | (to[i]->has_part ? 0 : HEAD_FIRST)), 0};
+            struct head head = {a->id, to[i]->slot, COMMIT_NOTHING,
+                                (uint8_t)(flags | (to[i]->has_part ? 0 : HEAD_FIRST)), 0};
+            if (a->is_in_txn) address_share(a, to[i], &head);
             add_message(j, to[i], &head, buf_bytes(&to[i]->items));
         }
         attempt__await(a, j, to);
@@ -245,7 +258,8 @@ bool steps__flush(struct attempt *a)
     for (uint32_t i = 0; i < count_of(a); i++)
         if (all[i]->has_part) highest = all[i]->rank;
     for (uint32_t i = 0; i < count_of(a); i++)
-        if (all[i]->items.len > 0 && (a->peeks || !commit_may_wait(highest, all[i]->rank)))
+        if (all[i]->items.len > 0 &&
+            (a->peeks || a->is_in_txn || !commit_may_wait(highest, all[i]->rank)))
             at_once[count++] = all[i];
     if (count > 0 && a->failure == FAILED_NOT) send_items(a, at_once, count, false);
     for (uint32_t i = 0; i < count_of(a) && a->failure == FAILED_NOT; i++) {
@@ -319,6 +333,6 @@ bool steps__commit(struct attempt *a)
     enum commit_outcome outcome = r.count > 0 ? r.outcome : COMMIT_COMMITTED;
     commit_round_free(&r);
     if (outcome != COMMIT_ABORTED) a->failure = FAILED_NOT;
-    if (outcome == COMMIT_UNKNOWN) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+    if ((a->is_unknown = outcome == COMMIT_UNKNOWN)) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
     return outcome == COMMIT_COMMITTED;
 }

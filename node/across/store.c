@@ -17,6 +17,9 @@ static_assert((int)COMMIT_PREPARED == PART_PREPARED && (int)COMMIT_APPLIED == PA
                   sizeof(struct commit_id) == PART_ID_BYTES,
               "readers of the WAL must agree on the records");
 
+#define CLAIM_OF_ALL claim_of_slot(SLOT_COUNT + 1)
+#define LOCKS_CAP_MIN 2048u /* Requests for other keys then seldom have to search the table. */
+
 /* A record's name is RESERVED_PREFIX, a hash tag and the id. Its value is a version byte, the
  * stage, the peers as a chunk, and for PREPARED an item for each effect. */
 struct record_name {
@@ -60,7 +63,7 @@ static struct db_key record_key_of(struct commit_id id, uint16_t slot, struct re
     return key;
 }
 
-static bool apply(const struct db_key *key, uint32_t opcode, const struct bytes *args,
+bool store__apply(const struct db_key *key, uint32_t opcode, const struct bytes *args,
                   uint32_t argc)
 {
     struct shard *s = shard_of(key->slot);
@@ -79,8 +82,8 @@ static void put_record(struct commit_id id, uint16_t slot, struct bytes value)
 {
     struct record_name name;
     struct db_key key = record_key_of(id, slot, &name);
-    bool ok = apply(&key, value.len > 0 ? OP_SET : OP_DEL, (struct bytes[]){key.name, value},
-                    value.len > 0 ? 2 : 1);
+    bool ok = store__apply(&key, value.len > 0 ? OP_SET : OP_DEL, (struct bytes[]){key.name, value},
+                           value.len > 0 ? 2 : 1);
     /* Only the allocator can fail. Going on would announce a record that does not exist. */
     assert(ok);
 }
@@ -133,8 +136,14 @@ static bool apply_record(struct commit_id id, uint16_t slot)
     struct stored s = read_record(&key);
     bool ok = s.stage == COMMIT_PREPARED;
     for (struct item e; wire__take_item(&s.effects, arena, &e); arena_rewind(arena, mark)) {
+        EACH_SHARD (i, draft_is_about_all_keys(e.kind) ? shards_all() : 0) {
+            (void)slab_use(node.workers[i]->shard.slab);
+            draft_apply_to_all_keys(&node.workers[i]->shard, &(struct db_key){.db = e.db}, e.kind,
+                                    e.argv, e.argc);
+        }
+        if (draft_is_about_all_keys(e.kind)) continue;
         key = db_key(e.db, e.argv[0]);
-        ok &= apply(&key, e.kind, e.argv, e.argc);
+        ok &= store__apply(&key, e.kind, e.argv, e.argc);
     }
     buf_free(&s.value);
     return ok;
@@ -145,7 +154,7 @@ static bool apply_record(struct commit_id id, uint16_t slot)
 bool store__is_locked(const struct part *p, const struct db_key *key)
 {
     return key_locks_has(&shard_of(key->slot)->locks, key->hash) &&
-           (p == NULL || !key_locks_has(&p->own, key->hash));
+           (p == NULL || !(p->claims_all || key_locks_has(&p->own, key->hash)));
 }
 
 void store__claim(struct part *p, const struct db_key *key)
@@ -154,6 +163,40 @@ void store__claim(struct part *p, const struct db_key *key)
     if (p->peeks || key_locks_has(&p->own, key->hash)) return;
     key_locks_add(&p->own, key->hash, LOCK_CLAIM);
     commit_claim(&store.table, &p->commit, (struct commit_claim){key->hash, key->slot});
+}
+
+void store__claim_all(struct part *p)
+{
+    assert(claims.parts == 1);
+    p->claims_all = true;
+    claims.yield_until_ms = 0;
+    commit_claim(&store.table, &p->commit, (struct commit_claim){CLAIM_OF_ALL, p->commit.slot});
+}
+
+#define EACH_PART(p)                                                                               \
+    for (uint32_t bucket = 0; bucket < COMMIT_BUCKETS; bucket++)                                   \
+        for (struct commit_part *p = store.table.bucket[bucket]; p != NULL; p = p->next)
+
+const struct part *store__oldest_but(const struct part *p)
+{
+    const struct part *oldest = NULL;
+    EACH_PART(other)
+    if (part_of(other) != p && (oldest == NULL || part_of(other)->since_ms < oldest->since_ms))
+        oldest = part_of(other);
+    return oldest;
+}
+
+bool across_threatens(const struct draft *d)
+{
+    if (claims.parts == 0 || !draft_has_predicates(d)) return false;
+    EACH_PART(other)
+    {
+        const struct part *p = part_of(other);
+        if (&p->draft != d && other->stage <= COMMIT_PREPARED &&
+            (p->is_rebuilt || draft_is_threatened_by(d, &p->draft)))
+            return true;
+    }
+    return false;
 }
 
 static bool claim_unless_locked(void *part, const struct db_key *key)
@@ -170,15 +213,33 @@ bool store__claim_draft(struct part *p)
 
 static void set_lock(uint16_t slot, uint64_t hash, bool on)
 {
+    shard_of(slot)->locks.cap_min = LOCKS_CAP_MIN;
     if (on)
         key_locks_add(&shard_of(slot)->locks, hash, LOCK_CLAIM);
     else
         shard_unlock_key(shard_of(slot), hash, LOCK_CLAIM);
 }
 
+static void lock_all(bool on)
+{
+    store.claims_all = on;
+    EACH_SHARD (i, shards_all()) {
+        struct shard *s = &node.workers[i]->shard;
+        s->locks.claims_all = on;
+        if (on)
+            key_locks_add(&s->locks, CLAIM_OF_ALL, LOCK_CLAIM);
+        else
+            shard_unlock_key(s, CLAIM_OF_ALL, LOCK_CLAIM);
+    }
+}
+
 static void host_lock(struct commit_table *t, struct commit_claim claim, bool on)
 {
     (void)t;
+    if (claim.hash == CLAIM_OF_ALL) {
+        lock_all(on);
+        return;
+    }
     set_lock(claim.slot, claim.hash, on);
     set_lock(claim.slot, claim_of_slot(claim.slot), on);
 }
@@ -225,8 +286,10 @@ static bool host_is_valid(struct commit_table *t, struct commit_part *commit)
 {
     struct part *p = part_of(commit);
     struct reply reply = {.out = &store.refusal, .proto = 2};
-    /* A prepared part may be about to add a key that a listing of the TXN should have shown. */
-    if (t->count[COMMIT_PREPARED] > 0 && draft_has_predicates(&p->draft)) return false;
+    (void)t;
+    if (across_threatens(&p->draft) ||
+        (p->layout != 0 && p->layout != peer__layout(worker_self()->map)))
+        return false;
     return store__claim_draft(p) && txn_fits_quota(&p->draft, &reply) &&
            draft_may_commit(&p->draft, &reply);
 }
@@ -313,6 +376,23 @@ struct part *store__open(struct worker *w, const struct head *h, struct bytes sc
     return p;
 }
 
+static void add_claims(struct part *p, const struct item *effect)
+{
+    struct commit_claim claim = {CLAIM_OF_ALL, p->commit.slot};
+    if (draft_is_about_all_keys(effect->kind)) {
+        if (!p->claims_all) buf_add(&p->commit.claims, &claim, sizeof claim);
+        p->claims_all = true;
+        p->shards = shards_all();
+        return;
+    }
+    for (uint32_t i = 0; i < (effect->kind == OP_DEL ? effect->argc : 1); i++) {
+        struct db_key key = db_key(effect->db, effect->argv[i]);
+        claim = (struct commit_claim){key.hash, key.slot};
+        p->shards |= shard_bit(shard_of(key.slot)->index);
+        buf_add(&p->commit.claims, &claim, sizeof claim);
+    }
+}
+
 static void rebuild(const struct record_name *name)
 {
     struct worker *w = worker_self();
@@ -327,12 +407,7 @@ static void rebuild(const struct record_name *name)
         p->is_rebuilt = p->commit.writes = true;
         buf_add_bytes(&p->commit.peers, s.peers);
         for (struct item e; wire__take_item(&s.effects, &w->args, &e); arena_rewind(&w->args, mark))
-            for (uint32_t i = 0; i < (e.kind == OP_DEL ? e.argc : 1); i++) {
-                key = db_key(e.db, e.argv[i]);
-                const struct commit_claim claim = {key.hash, key.slot};
-                p->shards |= shard_bit(shard_of(key.slot)->index);
-                buf_add(&p->commit.claims, &claim, sizeof claim);
-            }
+            add_claims(p, &e);
         commit_rebuild(&store.table, &p->commit);
     }
     buf_free(&s.value);
@@ -425,7 +500,7 @@ void across_loaded(struct worker *w)
 
 bool across_holds_slot(uint16_t slot)
 {
-    return commit_holds_slot(&store.table, slot);
+    return store.claims_all || commit_holds_slot(&store.table, slot);
 }
 
 bool across_is_settled(void)

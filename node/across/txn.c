@@ -1,14 +1,151 @@
-/* node/across/txn.c: commits a TXN that has shares on several nodes, on a fiber of the client's
- * worker. Each share becomes a part, which claims its keys only now and is validated as any TXN is.
- * There is one attempt, because only the client can run the transaction again. */
+/* node/across/txn.c: a TXN that has shares on several nodes. A command with keys of several groups,
+ * and the commit, run on a fiber of the client's worker. At the commit each share becomes a part,
+ * which claims its keys only then and is validated as any TXN is. There is one attempt, because only
+ * the client can run the transaction again. */
 #include "node/txn/txn.h"
 
 #include "node/across/across_priv.h"
+#include "node/dispatch/ask_held.h"
+#include "node/dispatch/barrier.h"
 
 #define CONFLICT_ERROR                                                                             \
     "-TXNCONFLICT a key of this transaction has changed, or a node of its keys cannot commit "     \
     "now. "                                                                                        \
     "Nothing was committed: retry the transaction\r\n"
+
+/* ---- A command */
+
+static void run_command(struct attempt *a)
+{
+    const struct queued_call *call = (const void *)a->calls.data;
+    if (a->conn == NULL) return;
+    a->until_ms = attempt__now_ms(a) + ACROSS_PATIENCE_MS;
+    steps__begin(a);
+    command__run(a, &call->rq, call->proto, &a->reply);
+    bool has_run = command__finish(a);
+    steps__end(a);
+    if (a->conn == NULL) return;
+    struct bytes reply = has_run                      ? buf_bytes(&a->reply)
+                         : a->failure == FAILED_FINAL ? buf_bytes(&a->error)
+                                                      : BYTES_LIT(CONFLICT_ERROR);
+    txn_note_reply(a->conn, &call->rq, reply, has_run);
+    conn_answer(a->conn, a->pend, reply);
+}
+
+void across_run_in_txn(struct conn *c, const struct request *rq)
+{
+    struct attempt *a = request__take(c, rq, run_command);
+    if (a != NULL) a->is_in_txn = true;
+}
+
+/* ---- A query, such as a search. The client's node runs it as outside a transaction. Each primary
+ * registers it in its share, and answers with that share's documents in the index. */
+
+struct asker { /* The start of across_describe_query(). The query follows as an item. */
+    struct topo_id node;
+    struct for_conn client;
+    bool reads_committed;
+};
+
+void across_note_query(struct conn *c, const struct request *rq)
+{
+    struct buf *out = &across__conn(c)->query;
+    struct asker asker;
+    memset(&asker, 0, sizeof asker);
+    asker.node = c->worker->map->nodes[c->worker->map_me].info.id;
+    asker.client.id = c->id;
+    asker.reads_committed = txn_reads_committed(c);
+    asker.client.index = c->index;
+    out->len = 0;
+    buf_add(out, &asker, sizeof asker);
+    wire__add_item(out, &(struct item){.argc = rq->argc, .argv = rq->argv});
+}
+
+struct bytes across_describe_query(struct conn *c)
+{
+    return buf_bytes(&across__conn(c)->query);
+}
+
+struct search {
+    struct step step; /* Must be first: the step is cast back to its search. */
+    struct conn *peer;
+    struct for_conn holder;
+    const struct request *asked;
+    struct request query;
+};
+
+static void run_search(struct step *step, struct worker *w, struct reply *reply)
+{
+    const struct search *s = (struct search *)step;
+    struct conn *holder = serve__find_conn(w, s->holder);
+    struct draft *d = holder != NULL ? txn_use_draft(holder) : NULL;
+    if (d == NULL) {
+        reply_raw(reply, BYTES_LIT(CONFLICT_ERROR));
+        return;
+    }
+    if (draft_show_documents(d, &s->query, reply)) ask_run_held(s->peer, s->asked, reply);
+    draft_withdraw_documents(d, &s->query);
+}
+
+static bool read_search(struct search *s, struct bytes text, struct asker *asker)
+{
+    struct conn *c = s->peer;
+    struct item item;
+    if (text.len < sizeof *asker) return false;
+    memcpy(asker, text.data, sizeof *asker);
+    text = bytes_view(text.data + sizeof *asker, text.len - sizeof *asker);
+    if (!wire__take_item(&text, &c->worker->args, &item)) return false;
+    s->query = (struct request){.spec = wire__command(item.argv, item.argc),
+                                .argv = item.argv,
+                                .argc = item.argc,
+                                .key.db = c->session.db,
+                                .access = c->session.access};
+    s->holder = topo_id_equal(asker->node, c->worker->map->nodes[c->worker->map_me].info.id)
+                    ? asker->client
+                    : (struct for_conn){.id = c->id, .index = c->index};
+    return s->query.spec != NULL && ask_is_query(s->query.spec) &&
+           spec_fits_arity(s->query.spec, item.argc);
+}
+
+static enum admission refuse(struct conn *c, const char *error)
+{
+    dispatch__reply_error(c, error);
+    return ADMISSION_TAKEN;
+}
+
+enum admission across_ask_in_txn(struct conn *c, struct request *rq)
+{
+    struct worker *w = c->worker;
+    struct search s = {.step = {.run = run_search, .shards = shards_all()}, .peer = c, .asked = rq};
+    struct asker asker;
+    if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
+    if (!read_search(&s, rq->argv[--rq->argc], &asker))
+        return refuse(c, "ERR Another node cannot read this query");
+    if (!barrier_begin(w)) return refuse(c, STOPS_ERROR);
+    struct conn *holder = serve__find_conn(w, s.holder);
+    struct draft *d = holder != NULL ? txn_use_draft(holder) : NULL;
+    if (d != NULL && !asker.reads_committed) {
+        struct predicate p = predicate_of(d, &s.query);
+        if (!draft_watches(d, &p)) draft_watch(d, &p);
+    }
+    barrier_end();
+    if (d == NULL && asker.reads_committed) return ADMISSION_RUN;
+    if (d == NULL) return refuse(c, "TXNCONFLICT a node has lost its share of the transaction");
+    if (draft_is_hidden_from(d, &s.query)) return refuse(c, TXN_HIDDEN_ERROR);
+    if (s.query.spec->preset != PRESET_SEARCH || !draft_changes_search(d, &w->shard, &s.query))
+        return ADMISSION_RUN;
+    if (ask_awaits_index(w, &s.query)) return conn_postpone(c, WAIT_TURN);
+    rq->key.db = c->session.db;
+    (void)dispatch_step(c, rq, &s.step);
+    return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
+}
+
+/* ---- The commit */
+
+static void add_message(void *messages, const struct request *rq)
+{
+    wire__add_item(messages, &(struct item){.argc = rq->argc, .argv = rq->argv});
+}
 
 static bool take_slot(void *slot_out, const struct db_key *key)
 {
@@ -34,7 +171,10 @@ static void queue_shares(struct attempt *a)
     struct txn_place here = {.node = w->map->nodes[w->map_me].info.id, .slot = route__home(w).slot};
     const struct for_conn client = {.id = a->conn->id, .index = a->conn->index};
     (void)draft_each_key(a->draft, take_slot, &here.slot);
-    if (a->draft->shards != 0) queue_share(a, here, bytes_view(&client, sizeof client));
+    if (a->draft->shards != 0)
+        queue_share(a, here, bytes_view(&client, sizeof client));
+    else
+        draft_each_message(a->draft, add_message, &a->messages);
 }
 
 static void run(struct attempt *a)
@@ -42,7 +182,7 @@ static void run(struct attempt *a)
     steps__begin(a);
     if (a->conn != NULL) queue_shares(a);
     bool is_committed = steps__commit(a);
-    if (is_committed) scripts__publish(a);
+    if (is_committed) scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
     steps__end(a);
     if (a->draft != NULL) draft_discard(a->draft);
     a->draft = NULL;

@@ -9,6 +9,7 @@
 #include "node/cluster/fence.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/block.h"
+#include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/checkpoint.h"
 #include "node/replication/psync/feed.h"
@@ -246,6 +247,9 @@ bool adopt__go_on(struct worker *w, const struct tag_rules *target, const struct
         aim(w, target, rival);
         if (has_target && tag_rules_equal(target, &adoption.settled)) adoption.step = STEP_SAVE;
     }
+    /* A part of a transaction across nodes may yet add a key, which the scan would miss. Behind the
+     * fence no new part begins. */
+    may_begin &= claims.parts == 0 || !cluster_fence.is_up;
     if (adoption.step != STEP_FENCED || (may_begin && catalog__now_ms() >= adoption.again_ms))
         take_step(w);
     if (adoption.step != STEP_DONE) catalog__wake_in(POLL_MS);

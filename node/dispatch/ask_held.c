@@ -21,6 +21,7 @@ struct round {
     struct buf text;
     engine_join *join;
     void *arg;
+    const bool *hidden_slots;
 };
 
 struct held {
@@ -41,10 +42,11 @@ bool ask_is_held(void)
     return held != NULL;
 }
 
-void ask_held(const struct engine *engine, struct bytes question, engine_join *join, void *arg)
+void ask_held(const struct engine *engine, struct bytes question, engine_join *join, void *arg,
+              const bool *hidden_slots)
 {
     assert(held->next.engine == NULL);
-    held->next = (struct round){.engine = engine, .text.tag = MEM_REPLY, .join = join, .arg = arg};
+    held->next = (struct round){engine, {.tag = MEM_REPLY}, join, arg, hidden_slots};
     buf_add_bytes(&held->next.text, question);
 }
 
@@ -74,7 +76,8 @@ static bool run_slice(struct held *h, const struct engine *engine, uint32_t shar
 static void answer_all(struct held *h, const struct round *r, void *plan)
 {
     assert(h->next.engine == NULL);
-    const struct engine_answer blank = {.question = buf_bytes(&r->text), .plan = plan};
+    const struct engine_answer blank = {
+        .question = buf_bytes(&r->text), .hidden_slots = r->hidden_slots, .plan = plan};
     struct engine_answer first = blank;
     struct work_memory memory = work_memory_for(scope_bytes(&h->running.facts.scope));
     size_t bytes = 0;

@@ -21,7 +21,8 @@ void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply)
 void ask_run_in_script(const struct request *rq, struct reply *reply);
 /* True during either of the two. engine_ask() must then hand its request to ask_held(). */
 bool ask_is_held(void);
-void ask_held(const struct engine *engine, struct bytes question, engine_join *join, void *arg);
+void ask_held(const struct engine *engine, struct bytes question, engine_join *join, void *arg,
+              const bool *hidden_slots);
 
 /* A callback that is set at startup. It returns true if queries also go to other primaries, whose
  * shards this node cannot hold. */

@@ -16,6 +16,13 @@ static inline uint64_t claim_in_doubt(uint64_t hash)
     return ~hash;
 }
 
+/* A quick test before locks__met(), for a request whose keys are on s. */
+static inline bool claims_may_hold(const struct shard *s, const struct request *rq)
+{
+    return key_locks_any(&s->locks) &&
+           (key_locks_may_have(&s->locks, rq->key.hash) || !spec_is_simple(rq->spec, rq->argc));
+}
+
 #define CLAIM_IN_DOUBT_ERROR                                                                       \
     "TRYAGAIN A transaction across nodes holds this data, and its outcome is on a node that does " \
     "not answer. CLUSTER TRANSACTIONS names the slot"

@@ -8,6 +8,7 @@
 #include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
+#include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "shard/base/planted.h"
 #include "shard/exec/links.h"
@@ -140,7 +141,7 @@ static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_
     if (unlikely(c->flags & CONN_CLOSING)) return;
     if (!is_here)
         message__send_request(c, rq, shard);
-    else if (!key_locks_any(&owner->shard.locks) || !locks__postpone(c, locks__met(w, rq)))
+    else if (!claims_may_hold(&owner->shard, rq) || !locks__postpone(c, locks__met(w, rq)))
         run_in_place(w, c, rq, owner);
 }
 

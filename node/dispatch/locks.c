@@ -15,7 +15,7 @@ static struct shard *of_hash(uint16_t slot, uint64_t hash)
     struct worker *owner = node.workers[slot_shard(slot, node.shards)];
     assert_slow(worker_is_held(owner));
     if (likely(!key_locks_has(&owner->shard.locks, hash))) return NULL;
-    is_in_doubt = key_locks_has(&owner->shard.locks, claim_in_doubt(hash));
+    is_in_doubt = claims.in_doubt > 0 && key_locks_has(&owner->shard.locks, claim_in_doubt(hash));
     return &owner->shard;
 }
 
@@ -37,8 +37,7 @@ void claims_ask_for_gap(const struct worker *w)
     if (claims.parts > 0) claims.yield_until_ms = reactor_mono_ms(&w->shard.reactor) + YIELD_MS;
 }
 
-/* A read of all keys does not wait for transactions across nodes, since it covers one group at a
- * time anyway. */
+/* A read of one node's keys does not wait for transactions across nodes. */
 static struct shard *met_everywhere(const struct worker *w, const struct request *rq)
 {
     if (claims.parts > 0 && (rq->spec->flags & CMD_READONLY)) return NULL;

@@ -127,6 +127,7 @@ static script_claim *claim_values;
 /* The connection whose script this thread is running, if that connection belongs to this worker. */
 static _Thread_local struct conn *placing;
 static _Atomic uint64_t cold_until_ms;
+bool (*script_may_leave)(struct conn *c, const struct request *rq);
 
 static bool script_waits_for_disk(struct shard *s, const struct request *rq)
 {
@@ -217,7 +218,8 @@ static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t
     if (unlikely(c->flags & CONN_CLOSING)) return;
     if (is_here)
         run_in_place(w, c, rq, node.workers[shard]);
-    else if (unlikely(cold_until_ms > reactor_mono_ms(&w->shard.reactor)))
+    else if (unlikely(cold_until_ms > reactor_mono_ms(&w->shard.reactor)) ||
+             script_may_leave(c, rq))
         cross__dispatch(w, c, rq, shards | shard_bit(w->index));
     else
         message__send_request(c, rq, shard);
@@ -241,7 +243,7 @@ void script__place(struct worker *w, struct conn *c, struct request *rq)
         if (likely(!(c->flags & CONN_CLOSING))) place(w, c, rq, shards);
         placing = NULL;
         script__drop_right(w);
-        if (likely(!runs_again(w)) || (c->waits & WAIT_DISK)) return;
+        if (likely(!runs_again(w)) || conn_is_postponed(c)) return;
     }
 }
 

@@ -56,6 +56,11 @@ bool migration_is_stable(const struct worker *w, uint16_t slot)
     return s->map != NULL && s->map->group_of[slot] == s->group && s->state[slot] == SLOT_STABLE;
 }
 
+bool migration_is_adopted(const struct worker *w)
+{
+    return migration__drained(w->map->version);
+}
+
 bool migration__is_ours(const struct migration_worker *s, struct topo_id group)
 {
     return s->group != SLOTMAP_NONE && topo_id_equal(s->map->groups[s->group].id, group);

@@ -13,10 +13,6 @@
 #define NOT_IN_TXN                                                                                 \
     "ERR This command involves all primaries, which a TXN cannot validate. Send it outside of "    \
     "the transaction"
-#define SEARCH_IN_SHARES                                                                           \
-    "CROSSSLOT a search cannot see what a transaction has written on several nodes. Search "       \
-    "before "                                                                                      \
-    "using the second node, or after TXN COMMIT"
 
 static struct txn_place *places_of(const struct proxy_client *p)
 {
@@ -37,7 +33,7 @@ struct txn_place *away__find(const struct proxy_client *p, struct topo_id id)
 
 static bool has_several_shares(const struct conn *c)
 {
-    return count_places(proxy__of(c)) + !txn_is_empty(c) > 1;
+    return count_places(proxy__of(c)) + !txn_is_empty(c) > 1 || places_of(proxy__of(c))->has_joined;
 }
 
 static struct topo_id primary_of(const struct slotmap *m, uint16_t slot)
@@ -74,6 +70,21 @@ static enum proxy_verdict forward(struct conn *c, const struct request *rq, uint
     return PROXY_TAKEN;
 }
 
+bool away__join(struct conn *c, struct topo_id id, uint16_t slot)
+{
+    struct proxy_client *p = proxy__client(c);
+    if (topo_id_equal(id, c->worker->map->nodes[c->worker->map_me].info.id)) return false;
+    if (away__find(p, id) != NULL) return true;
+    upstream__keep_reported(p, id);
+    struct upstream *u = upstream__find(p, id);
+    const struct txn_place place = {.node = id, .tag = u->tag, .slot = slot, .has_joined = true};
+    upstream__report(u, txn_reads_committed(c)
+                            ? BYTES_LIT("*2\r\n$5\r\n@JOIN\r\n$13\r\nREADCOMMITTED\r\n")
+                            : BYTES_LIT("*1\r\n$5\r\n@JOIN\r\n"));
+    buf_add(&p->txn_places, &place, sizeof place);
+    return true;
+}
+
 /* Returns true if this node cannot begin a transaction on that slot, and another can. */
 static bool is_elsewhere(const struct conn *c, const struct request *rq, uint16_t slot)
 {
@@ -83,13 +94,24 @@ static bool is_elsewhere(const struct conn *c, const struct request *rq, uint16_
            !route__is_local(c, (struct whereabouts){.slot = slot}, route__writes(rq));
 }
 
-/* Returns true if the transaction may get a share on the primary of that slot, whatever others it
- * has. A share on a replica could not take part in the commit. */
-static bool may_spread(const struct conn *c, uint16_t slot)
+/* Returns true if the transaction may get shares on any primaries, whatever others it has. A share
+ * on a replica could not take part in the commit. */
+static bool may_span(const struct conn *c)
 {
     const struct worker *w = c->worker;
-    return slot != NO_SLOT && slotmap_owner(w->map, slot) != NULL && !w->map->unconfirmed &&
-           across_is_on(c) && (txn_is_empty(c) || cluster_is_primary(w));
+    return !conn_is_peer(c) && across_is_on(c) && !w->map->unconfirmed &&
+           (txn_is_empty(c) || cluster_is_primary(w));
+}
+
+static bool may_spread(const struct conn *c, uint16_t slot)
+{
+    return slot != NO_SLOT && slotmap_owner(c->worker->map, slot) != NULL && may_span(c);
+}
+
+bool proxy_asks_shares(const struct conn *c, const struct cmd_spec *spec)
+{
+    return (c->flags & CONN_TXN) && ask_is_query(spec) && !route__covers_all_keys(spec) &&
+           may_span(c);
 }
 
 /* Returns true if the client's TXN is already on the node that owns `slot`, or can still be started
@@ -129,6 +151,16 @@ enum proxy_verdict away__route(struct conn *c, const struct request *rq)
     if (txn_is_commit(rq->spec)) return commit(c, rq);
     if (rq->spec->txn == IN_TXN_PLAIN) return PROXY_LOCAL;
     if (!(rq->spec->flags & CMD_PUBSUB)) route__add_keys(w, &keys, rq);
+    if (proxy_asks_shares(c, rq->spec)) {
+        across_note_query(c, rq);
+        return PROXY_LOCAL;
+    }
+    bool lists_all = rq->spec->txn == IN_TXN_LISTING && across_covers(c, rq) &&
+                     route__slot_of_listing(workspace_scope(c), rq) == NO_SLOT;
+    if ((keys.apart || lists_all) && may_span(c)) {
+        if (route__may_start(c, rq, false)) across_run_in_txn(c, rq);
+        return PROXY_TAKEN;
+    }
     if (proxy_is_one_address(c) && route__covers_all_keys(rq->spec) &&
         !route__is_one_group(w->map)) {
         keys.slot = route__slot_of_listing(workspace_scope(c), rq);
@@ -136,8 +168,6 @@ enum proxy_verdict away__route(struct conn *c, const struct request *rq)
     } else if (keys.slot == NO_SLOT && proxy_is_one_address(c) && route__is_one_group(w->map) &&
                rq->spec->txn != IN_TXN_MESSAGE) {
         keys = route__home(w);
-    } else if (ask_is_query(rq->spec) && has_several_shares(c)) {
-        return route__refuse(c, rq, SEARCH_IN_SHARES);
     }
     return by_slot(c, rq, keys.slot);
 }

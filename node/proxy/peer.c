@@ -8,7 +8,8 @@
  *                   its first byte, the database in its second, and then enum session_option.
  *   @TRACK …        sets the client's CLIENT TRACKING (node/pubsub/tracking.h); no reply
  *   @LEARN text     makes a script known by its hash; no reply
- *   @TXN, @ABORT    TXN BEGIN and ABORT, which are never refused; the second has no reply
+ *   @TXN, @JOIN     TXN BEGIN, which is never refused; the second has no reply
+ *   @ABORT          TXN ABORT; no reply
  *   @FLUSHED prefix drops the indexes and dictionaries that go with a flush
  *   @AUDIENCE kind channel   counts the subscribers who hear a message
  *   @PATTERNS       lists the patterns that have subscribers
@@ -21,11 +22,14 @@
  *   @ASK request    sends a search request to all shards and returns their answers
  *   @CLOCK time     the same for one round of TEMPORAL.SNAPSHOT_AT
  *   @SERIES request the same for a time-series query by labels
- *   @LINKS request  the same for the edges that a search follows */
+ *   @LINKS request  the same for the edges that a search follows
+ *
+ * For a query inside a TXN, @ASK, @SERIES and @LINKS have another argument (node/across/txn.c). */
 #include "node/acl/acl.h"
 #include "node/admin/client.h"
 #include "node/catalog/catalog.h"
 #include "node/commands.h"
+#include "node/dispatch/ask_held.h"
 #include "node/dispatch/dispatch.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/channels.h"
@@ -224,7 +228,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- Internal commands, which only other nodes may send. */
 
-static struct cmd_spec commands[18], scope_command;
+static struct cmd_spec commands[19], scope_command;
 
 static void run_unwatch(struct call *call)
 {
@@ -235,6 +239,13 @@ static void run_learn(struct call *call)
 {
     const struct conn *c = call_conn(call);
     script_learn(&c->worker->shard, call->argv[1], workspace_scope(c));
+}
+
+static void run_join(struct call *call)
+{
+    struct call muted = *call;
+    muted.reply = &(struct reply){.muted = true};
+    commands_by_own_name("txn.begin")->run_conn(&muted);
 }
 
 static void run_abort(struct call *call)
@@ -282,6 +293,7 @@ void peer__init(void)
         derive("hello", "@TRACK", -3, tracking_run_for_peer),
         derive("hello", "@LEARN", 2, run_learn),
         derive("hello", "@TXN", -1, commands_by_own_name("txn.begin")->run_conn),
+        derive("hello", "@JOIN", -1, run_join),
         derive("hello", "@ABORT", 1, run_abort),
         derive("hello", "@FLUSHED", 2, catalog_run_flushed),
         derive("hello", "@AUDIENCE", 3, channel_run_audience),
@@ -313,5 +325,6 @@ enum admission proxy_peer_command(struct conn *c, struct request *rq)
     for (uint32_t i = 0; i < COUNT_OF(commands); i++)
         if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
             rq->spec = &commands[i];
-    return rq->spec == NULL ? across_peer_command(c, rq) : ADMISSION_RUN;
+    if (rq->spec == NULL) return across_peer_command(c, rq);
+    return rq->argc == 3 && ask_is_query(rq->spec) ? across_ask_in_txn(c, rq) : ADMISSION_RUN;
 }

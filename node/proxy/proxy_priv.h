@@ -154,8 +154,9 @@ struct upstream {
 
 struct txn_place { /* A node that has a share of a client's TXN. */
     struct topo_id node;
-    uint64_t tag;  /* The tag of the channel that holds the share, or 0 if that is lost. */
-    uint16_t slot; /* The slot of the first key that went there. */
+    uint64_t tag;    /* The tag of the channel that holds the share, or 0 if that is lost. */
+    uint16_t slot;   /* The slot of the first key that went there. */
+    bool has_joined; /* The share began with @JOIN, so the client's node has kept its messages. */
 };
 
 struct proxy_client {
@@ -322,6 +323,8 @@ bool route__is_proxied(const struct conn *c, const struct request *rq);
 bool route__is_one_address(const struct conn *c);
 /* Sets or clears the connection's ACCESS_ONE_ADDRESS bit. */
 void route__note_address(struct conn *c);
+/* Returns true for a flush that must also drop indexes or dictionaries, as on a single node. */
+bool route__drops_indexes(struct bytes scope, const struct request *rq, uint8_t db);
 /* Returns true for KEYS, FLUSHALL and the like. */
 bool route__covers_all_keys(const struct cmd_spec *spec);
 /* For a command about all keys, such as KEYS: returns the one slot to which a workspace or a
@@ -353,6 +356,9 @@ bool transaction__watches(const struct conn *c); /* True if c watches keys, here
 /* ---- Forwarding a TXN to another node (away.c). */
 enum proxy_verdict away__route(struct conn *c, const struct request *rq);
 struct txn_place *away__find(const struct proxy_client *p, struct topo_id id); /* May be NULL. */
+
+/* Gives c's TXN a share on that node, unless it has one. Returns false for this node. */
+bool away__join(struct conn *c, struct topo_id id, uint16_t slot);
 
 /* ---- Subscribers and tracking clients, which need messages from other nodes (listeners.c). */
 /* Returns true if the other nodes must be updated on c's subscriptions. */

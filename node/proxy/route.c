@@ -108,9 +108,7 @@ static bool flushes_first_db(const struct request *rq, uint8_t db)
     return rq->spec->opcode == OP_FLUSHALL || (rq->spec->opcode == OP_FLUSHDB && db == 0);
 }
 
-/* Returns true for a flush that must also drop indexes or dictionaries, as it would on a single
- * node. */
-static bool drops_indexes(struct bytes scope, const struct request *rq, uint8_t db)
+bool route__drops_indexes(struct bytes scope, const struct request *rq, uint8_t db)
 {
     return flushes_first_db(rq, db) && catalog_has_flushable(scope);
 }
@@ -120,7 +118,7 @@ const char *proxy_refuses_call(const struct worker *w, const struct request *rq)
     if (likely(!route__covers_all_keys(rq->spec))) return NULL;
     struct bytes scope = rq->access & ACCESS_SCOPED ? script_host.caller_scope() : BYTES_LIT("");
     uint16_t slot = route__slot_of_listing(scope, rq);
-    if (drops_indexes(scope, rq, rq->key.db)) return FLUSH_ALONE;
+    if (route__drops_indexes(scope, rq, rq->key.db)) return FLUSH_ALONE;
     if (!cluster_has_other_groups(w) || (slot != NO_SLOT && !route__is_migrating(w->map, slot) &&
                                          w->map->group_of[slot] == w->map->nodes[w->map_me].group))
         return NULL;
@@ -386,7 +384,8 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
         flow_postpone(c);
         return PROXY_TAKEN;
     }
-    bool flushes = proxy_is_one_address(c) && drops_indexes(workspace_scope(c), rq, c->session.db);
+    bool flushes =
+        proxy_is_one_address(c) && route__drops_indexes(workspace_scope(c), rq, c->session.db);
     bool is_for_replicas = proxy_is_one_address(c) && (rule->flags & JOB_OWN_NODE) &&
                            w->map->nodes_count > 1 && !(c->flags & CONN_MULTI);
     if (flushes && (c->flags & CONN_MULTI)) return route__refuse(c, rq, FLUSH_ALONE);
@@ -395,9 +394,15 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
     if (rq->spec->proxy == VIA_SCRIPTS_EXIST && proxy_is_one_address(c)) return after_jobs(c, rq);
     if (cluster_is_primary(w) && !cluster_has_other_groups(w) && !flushes && !is_for_replicas)
         return after_jobs(c, rq);
+    bool is_atomic = across_is_on(c) && across_covers(c, rq);
     if (c->flags & CONN_MULTI)
-        return route__is_one_group(w->map) ? PROXY_QUEUE : route__refuse(c, rq, NOT_IN_MULTI);
+        return is_atomic || route__is_one_group(w->map) ? PROXY_QUEUE
+                                                        : route__refuse(c, rq, NOT_IN_MULTI);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    if (is_atomic) {
+        across_start(c, rq);
+        return PROXY_TAKEN;
+    }
     struct proxy_job *j = job__new(c, rule->flags | (flushes ? JOB_FLUSHES : 0), rule->merge);
     bool counts = rule->merge == replies__sum && !workspace_is_bound(c);
     job__add_primaries(j, counts ? &BYTES_LIT("@DBSIZE") : rq->argv, rq->argc);
@@ -485,11 +490,22 @@ void proxy_accepted(struct conn *c)
         proxy__client(c)->on_proxy_port = true;
 }
 
+/* The node that has undone a forwarded script coordinates its run across nodes. */
+static enum proxy_verdict for_peer(struct conn *c, const struct request *rq)
+{
+    if (!peer__admits(c, rq)) return PROXY_TAKEN;
+    if (likely(rq->spec->spread != SPREAD_SCRIPT) || !across_has_undone(c) || !across_is_on(c) ||
+        (c->flags & (CONN_MULTI | CONN_TXN)))
+        return PROXY_LOCAL;
+    if (route__may_start(c, rq, false)) across_start(c, rq);
+    return PROXY_TAKEN;
+}
+
 static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
 {
     const struct rule *rule = &rules[rq->spec->proxy];
     assert(rq->spec->proxy != 0);
-    if (conn_is_peer(c)) return peer__admits(c, rq) ? PROXY_LOCAL : PROXY_TAKEN;
+    if (conn_is_peer(c)) return for_peer(c, rq);
     if (c->flags & CONN_LOCAL) return after_jobs(c, rq);
     if (proxy__of(c) != NULL && !topo_id_is_none(proxy__of(c)->chosen_node) &&
         rq->spec->run_conn != scope__run)

@@ -6,6 +6,8 @@
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/dispatch.h"
 #include "node/proxy/proxy_priv.h"
+#include "node/txn/txn.h"
+#include "shard/db/hidden.h"
 
 struct scatter {
     struct proxy_job *job;
@@ -30,9 +32,9 @@ static const struct engine *engine_of(uint32_t which)
 
 /* ---- Answering a request, on each primary. */
 
-static void reply_parts(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void reply_parts(struct call *c, void *foreign, const struct bytes *parts, uint32_t count)
 {
-    (void)arg;
+    if (foreign != NULL) mem_free(MEM_REPLY, foreign, SLOT_COUNT);
     if (!peer__layout_held(c)) return;
     reply_array(c->reply, count);
     for (uint32_t i = 0; i < count; i++)
@@ -48,8 +50,14 @@ static bool *foreign_for(const struct conn *c)
 
 static void answer(struct call *c, uint32_t which)
 {
-    dispatch_ask_engines(c, engine_of(which), c->argv[1], reply_parts, NULL,
-                         foreign_for(call_conn(c)));
+    bool *foreign = foreign_for(call_conn(c)), hides = false;
+    if (!ask_is_held()) {
+        dispatch_ask_engines(c, engine_of(which), c->argv[1], reply_parts, NULL, foreign);
+        return;
+    }
+    EACH_SHARD (i, shards_all())
+        hides |= db_has_keys_in(node.workers[i]->shard.ks, foreign);
+    ask_held(engine_of(which), c->argv[1], reply_parts, foreign, hides ? foreign : NULL);
 }
 
 void scatter__answer(struct call *c)
@@ -129,11 +137,20 @@ static bool needs_primaries(const struct conn *c, const struct cmd_spec *spec)
             route__is_proxied(c, &(struct request){.spec = spec}));
 }
 
+/* Gives c's TXN a share on every primary, in which the query is checked for conflicts. */
+static void join_all(struct conn *c)
+{
+    const struct slotmap *m = c->worker->map;
+    for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++)
+        if (g->slots_count > 0)
+            (void)away__join(c, m->nodes[g->primary].info.id, m->ranges[g->first_range].first);
+}
+
 void proxy_ask(struct call *c, const struct engine *engine, struct bytes question,
                engine_join *join, void *arg)
 {
     if (unlikely(ask_is_held())) {
-        ask_held(engine, question, join, arg);
+        ask_held(engine, question, join, arg, NULL);
         return;
     }
     struct conn *conn = call_conn(c);
@@ -151,9 +168,12 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
         dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));
         return;
     }
-    const struct bytes argv[] = {bytes_of(scattered[which].command), question};
+    bool is_in_txn = which != CLOCK && proxy_asks_shares(conn, conn->last_spec);
+    const struct bytes argv[] = {bytes_of(scattered[which].command), question,
+                                 is_in_txn ? across_describe_query(conn) : BYTES_LIT("")};
+    if (is_in_txn && !txn_reads_committed(conn)) join_all(conn);
     struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
     *s = (struct scatter){.job = job__new(conn, JOB_SAME_LAYOUT, NULL), .join = join, .arg = arg};
-    job__add_primaries(s->job, argv, COUNT_OF(argv));
+    job__add_primaries(s->job, argv, 2u + is_in_txn);
     worker_ask(c, w->index, submit, join_nodes, s);
 }

@@ -89,7 +89,8 @@ struct survey { /* A summary of the queued commands. */
     bool writes, indivisible;
     bool needs_data; /* A command without keys reads or writes data. */
     bool covers_all_keys, has_query;
-    bool may_roam;       /* A script may name keys of any node. */
+    bool is_partial; /* A command about all keys cannot be part of a transaction across nodes. */
+    bool may_roam;   /* A script may name keys of any node. */
     const char *refusal; /* Why the commands cannot be forwarded, or NULL. */
 };
 
@@ -124,6 +125,7 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     s->job_flags |= peer__user_flags(rq->spec);
     s->writes |= route__writes(rq);
     s->covers_all_keys |= route__covers_all_keys(rq->spec);
+    s->is_partial |= route__covers_all_keys(rq->spec) && !(across_is_on(c) && across_covers(c, rq));
     s->needs_data |= rq->spec->spread == SPREAD_SCRIPT || asks_one_group || s->covers_all_keys;
     if (rq->spec->traits & TRAIT_SELECTS_DB) survey_select(c, rq, s);
     if (!runs_anywhere(rq->spec) && !asks_one_group)
@@ -239,9 +241,10 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     multi_each_of_exec(c, rq, survey_one, &s);
     if (s.keys.slot == NO_SLOT && s.needs_data) s.keys = route__home(c->worker);
     bool aborted = multi__is_aborted(c);
-    bool is_partial = s.covers_all_keys && !route__is_one_group(c->worker->map);
+    bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
     if (!aborted && !is_partial &&
-        (across_watches(c) || ((s.keys.apart || s.may_roam) && across_is_on(c))))
+        (across_watches(c) ||
+         ((s.keys.apart || s.may_roam || s.covers_all_keys) && across_is_on(c))))
         return exec_across(c, rq, &s);
     bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
     if (stays && !aborted && !watches_there && !has_lost_watch && !is_partial) return PROXY_LOCAL;

@@ -161,13 +161,11 @@ static void start(struct transaction *t, const struct request *rq, struct step s
         txn_refused(t->conn, rq->spec);
 }
 
-static void note_conflict(struct transaction *t, const struct reply *reply)
+static void note_conflict(struct transaction *t, struct bytes wire)
 {
-    const struct buf *wire = reply->out;
-    if (wire->len < sizeof CONFLICT || memcmp(wire->data, CONFLICT, sizeof CONFLICT - 1) != 0)
-        return;
+    if (wire.len < sizeof CONFLICT || memcmp(wire.data, CONFLICT, sizeof CONFLICT - 1) != 0) return;
     t->outcome = CONFLICTED;
-    buf_add(&t->conflict, wire->data + 1, wire->len - 3);
+    buf_add(&t->conflict, wire.data + 1, wire.len - 3);
     buf_add(&t->conflict, "", 1);
 }
 
@@ -176,7 +174,7 @@ static void command_step(struct step *s, struct worker *w, struct reply *reply)
     struct transaction *t = (struct transaction *)s;
     (void)w;
     t->step_ok = draft_run(&t->draft, s->shards, &t->rq, reply);
-    if (!t->step_ok && t->refused == 0) note_conflict(t, reply);
+    if (!t->step_ok && t->refused == 0) note_conflict(t, buf_bytes(reply->out));
 }
 
 static void push_step(struct step *s, struct worker *w, struct reply *reply)
@@ -215,7 +213,7 @@ static void search_step(struct step *s, struct worker *w, struct reply *reply)
     if (t->step_ok)
         ask_run_held(t->conn, &t->rq, reply);
     else if (t->refused == 0)
-        note_conflict(t, reply);
+        note_conflict(t, buf_bytes(reply->out));
     draft_withdraw_documents(&t->draft, &t->rq);
 }
 
@@ -243,7 +241,10 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
     struct transaction *t = (struct transaction *)s;
     struct draft *d = &t->draft;
     uint64_t began = clock_ticks();
-    if (txn_fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
+    if (across_threatens(d))
+        reply_error(reply, "TXNCONFLICT a transaction across nodes is changing what this one has "
+                           "listed. Nothing was committed: retry the transaction");
+    if (!reply->errored && txn_fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
         if (d->documents > 1) ask_note_commit();
         /* Publish from a shard that the transaction has written to, so that the messages wait for
          * its WAL as the reply does. */
@@ -252,7 +253,7 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
         t->outcome = COMMITTED;
         reply_ok(reply);
     } else {
-        note_conflict(t, reply);
+        note_conflict(t, buf_bytes(reply->out));
         stat_bump(&w->shard.cmd_stats[t->rq.spec->id].failed, 1);
     }
     draft_discard(d);
@@ -288,8 +289,9 @@ static bool is_served_here(void *arg, const struct db_key *key)
 static bool admit(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
+    bool is_of_coordinator = rq->spec == NULL && conn_is_peer(c); /* That node notes any error. */
     enum admission outcome = admit__request(w, c, rq);
-    bool is_forwarded = outcome == ADMISSION_TAKEN && c->pends_count > 0;
+    bool is_forwarded = outcome == ADMISSION_TAKEN && (c->pends_count > 0 || is_of_coordinator);
     /* A forwarded commit ends the transaction here just as a refused one does. */
     if (outcome != ADMISSION_RUN && outcome != ADMISSION_WAIT &&
         (!is_forwarded || txn_is_commit(rq->spec)))
@@ -390,7 +392,7 @@ static bool watch(struct transaction *t, const struct request *rq)
     if (p.kind != PREDICATE_NAMES && proxy_searches_other_nodes(t->worker)) {
         refuse(t->conn, rq,
                "CROSSSLOT a search reads other nodes, which a transaction cannot validate. Use "
-               "TXN BEGIN READCOMMITTED");
+               "TXN BEGIN READCOMMITTED, or send CLIENT CAPA proxy");
         return false;
     }
     if (!barrier_begin(t->worker)) {
@@ -426,9 +428,7 @@ static bool searches_draft(struct transaction *t, const struct request *rq)
     struct worker *w = t->worker;
     if (!ask_is_query(rq->spec)) return false;
     if (draft_is_hidden_from(&t->draft, rq)) {
-        dispatch__reply_error(t->conn, "ERR this command cannot see the series or graphs that this "
-                                       "transaction has written. Send it before writing them, or "
-                                       "after TXN COMMIT");
+        dispatch__reply_error(t->conn, TXN_HIDDEN_ERROR);
         return true;
     }
     if (rq->spec->preset != PRESET_SEARCH || !draft_changes_search(&t->draft, &w->shard, rq))
@@ -461,6 +461,7 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
         if (rq->spec->spread == SPREAD_SCRIPT)
             step.shards |= links_of_keys(rq->spec, rq->argv, rq->argc, &t->worker->args);
     } else if (rule != IN_TXN_MESSAGE) {
+        if (proxy_asks_shares(t->conn, rq->spec)) return true;
         if (!watch(t, rq) || searches_draft(t, rq)) return false;
         if (rule != IN_TXN_LISTING || t->draft.written == 0) return true;
         step = (struct step){.run = listing_step, .shards = UINT64_MAX >> (64 - node.shards)};
@@ -495,15 +496,24 @@ static enum admission txn_request(struct conn *c, struct request *rq)
     return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
 }
 
+const char *txn_admit_call(const struct conn *c, const struct request *rq)
+{
+    enum cmd_txn rule = rule_of(rq);
+    if (rule == IN_TXN_PLAIN) return NULL;
+    if (rule != IN_TXN_KEYS) return "ERR inside TXN a script may not call this command";
+    if (txn_of(c)->writes.len > (uint64_t)txn_settings.bytes_max) return TOO_LONG;
+    txn_rights_note(&txn_of(c)->writes, c, rq);
+    return NULL;
+}
+
 static const char *txn_refuses_call(struct worker *w, const struct request *rq, bool wrote)
 {
     const struct conn *c = w->running;
     (void)wrote;
     if (c == NULL || !(c->flags & CONN_TXN)) return NULL;
     struct arena *arena = &c->worker->args;
-    enum cmd_txn rule = rule_of(rq);
-    if (rule == IN_TXN_PLAIN) return NULL;
-    if (rule != IN_TXN_KEYS) return "ERR inside TXN a script may not call this command";
+    const char *error = txn_admit_call(c, rq);
+    if (error != NULL || rule_of(rq) == IN_TXN_PLAIN) return error;
     struct arena_mark mark = arena_mark(arena);
     uint32_t *at = arena_alloc(arena, rq->argc * sizeof *at);
     bool declared = true;
@@ -512,8 +522,6 @@ static const char *txn_refuses_call(struct worker *w, const struct request *rq, 
         declared &= draft_is_mounted(&txn_of(c)->draft, &key);
     }
     arena_rewind(arena, mark);
-    if (txn_of(c)->writes.len > (uint64_t)txn_settings.bytes_max) return TOO_LONG;
-    txn_rights_note(&txn_of(c)->writes, c, rq);
     return declared ? NULL : "ERR inside TXN a script may use only the keys that it gets in KEYS";
 }
 
@@ -539,6 +547,26 @@ void txn_send_away(struct conn *c, void (*each)(void *ctx, const struct request 
 const struct draft *txn_draft(const struct conn *c)
 {
     return txn_of(c) != NULL ? &txn_of(c)->draft : NULL;
+}
+
+struct draft *txn_use_draft(struct conn *c)
+{
+    struct transaction *t = txn_of(c);
+    if (t == NULL || t->outcome != ABORTED) return NULL;
+    note_use(t);
+    return &t->draft;
+}
+
+void txn_note_reply(struct conn *c, const struct request *rq, struct bytes reply, bool has_run)
+{
+    struct transaction *t = txn_of(c);
+    if (t == NULL) return;
+    txn_rights_note(&t->writes, c, rq);
+    if (has_run && (reply.data[0] != '-' || (rq->spec->flags & CMD_READONLY)) &&
+        t->writes.len <= (uint64_t)txn_settings.bytes_max)
+        return;
+    if (t->refused == 0 && t->outcome == ABORTED) note_conflict(t, reply);
+    txn_refused(c, rq->spec);
 }
 
 bool txn_hand_over(struct conn *c, struct draft *out, char error[static TXN_ERROR_BYTES])

@@ -23,7 +23,17 @@ void txn_abort(struct conn *c); /* Aborts c's TXN. Does nothing outside a transa
 
 /* ---- For the parts of transactions across nodes. */
 #define TXN_ERROR_BYTES 512u
+#define TXN_HIDDEN_ERROR                                                                           \
+    "ERR this command cannot see the series or graphs that this transaction has written. Send it " \
+    "before writing them, or after TXN COMMIT"
 const struct draft *txn_draft(const struct conn *c); /* Returns NULL outside a transaction. */
+/* The same for a command that another module runs on the draft, which restarts the idle time. Also
+ * returns NULL if the transaction was rolled back. */
+struct draft *txn_use_draft(struct conn *c);
+/* Takes the reply of such a command, whose error may keep the transaction from committing. */
+void txn_note_reply(struct conn *c, const struct request *rq, struct bytes reply, bool has_run);
+/* Returns the error if a script of c's TXN may not make this call, and otherwise NULL. */
+const char *txn_admit_call(const struct conn *c, const struct request *rq);
 /* Ends c's TXN and moves its draft to *out, for a commit that another module runs and counts. If
  * the transaction can no longer commit, it returns false with the reason in `error`. */
 MUST_CHECK bool txn_hand_over(struct conn *c, struct draft *out,

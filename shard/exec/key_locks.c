@@ -6,11 +6,6 @@
 
 #define SLOTS_MIN 16u
 
-struct key_lock {
-    uint64_t hash;
-    uint32_t holders[LOCK_KINDS];
-};
-
 static uint32_t kinds_of(const struct key_lock *k)
 {
     uint32_t kinds = 0;
@@ -31,6 +26,8 @@ static struct key_lock *find(const struct key_locks *l, uint64_t hash)
 static void resize(struct key_locks *l, uint32_t cap)
 {
     struct key_locks old = *l;
+    if (cap < l->cap_min) cap = l->cap_min;
+    if (cap == l->cap) return;
     l->slots = mem_zalloc(MEM_EXEC, cap * sizeof *l->slots);
     l->cap = cap;
     for (uint32_t i = 0; i < old.cap; i++)
@@ -40,7 +37,8 @@ static void resize(struct key_locks *l, uint32_t cap)
 
 void key_locks_add(struct key_locks *l, uint64_t hash, enum key_lock_kind kind)
 {
-    if (2 * l->count >= l->cap) resize(l, l->cap == 0 ? SLOTS_MIN : 2 * l->cap);
+    if (2 * l->count >= l->cap || l->cap < l->cap_min)
+        resize(l, l->cap == 0 ? SLOTS_MIN : 2 * l->cap);
     struct key_lock *k = find(l, hash);
     l->count += kinds_of(k) == 0;
     k->hash = hash;
@@ -66,7 +64,7 @@ void key_locks_remove(struct key_locks *l, uint64_t hash, enum key_lock_kind kin
 
 uint32_t key_locks_kinds(const struct key_locks *l, uint64_t hash)
 {
-    return l->count == 0 ? 0 : kinds_of(find(l, hash));
+    return l->count == 0 ? 0 : kinds_of(find(l, hash)) | (uint32_t)l->claims_all << LOCK_CLAIM;
 }
 
 void key_locks_free(struct key_locks *l)

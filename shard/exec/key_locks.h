@@ -22,16 +22,28 @@ enum key_lock_kind {
     LOCK_KINDS
 };
 
-struct key_lock;
+struct key_lock {
+    uint64_t hash;
+    uint32_t holders[LOCK_KINDS];
+};
 struct key_locks { /* A zeroed struct is an empty table. */
     struct key_lock *slots;
     uint32_t cap, count;
+    uint32_t cap_min; /* A larger table makes key_locks_may_have() return false more often. */
+    bool claims_all;  /* Every key counts as claimed. The table must not be empty meanwhile. */
     uint64_t waiters; /* Mask of the shards whose threads are woken at the next unlock. */
 };
 
 static inline bool key_locks_any(const struct key_locks *l)
 {
     return unlikely(l->count != 0);
+}
+/* A quick test for hot paths. Returns false only if the key has no lock. */
+static inline bool key_locks_may_have(const struct key_locks *l, uint64_t hash)
+{
+    if (!key_locks_any(l)) return false;
+    const uint32_t *holders = l->slots[(uint32_t)hash & (l->cap - 1)].holders;
+    return (holders[LOCK_CLAIM] | holders[LOCK_KEPT] | l->claims_all) != 0;
 }
 /* Locks are counted, so each key_locks_add() needs its own key_locks_remove(). */
 void key_locks_add(struct key_locks *l, uint64_t hash, enum key_lock_kind kind);

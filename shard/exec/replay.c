@@ -324,22 +324,40 @@ size_t shard_load_strings(struct shard *s, struct bytes records, uint32_t max)
     return at;
 }
 
-enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r)
+static enum rc reserve_for(struct shard *s, const struct db_key *key, const struct record *r)
 {
     size_t bytes = exec_value_log_bytes(r) + 2 * key->name.len + EXEC_RESERVE_SLACK;
-    enum rc rc = s->journal == NULL ? RC_OK : journal_reserve(s->journal, bytes);
-    if (rc != RC_OK) return rc;
+    return s->journal == NULL ? RC_OK : journal_reserve(s->journal, bytes);
+}
+
+static bool put(struct shard *s, const struct db_key *key, struct record *r)
+{
     struct reply reply = {.proto = 2, .muted = true};
     struct exec x;
     shard__exec_init(s, &x, &reply);
     x.replay = REPLAY_RECORD | REPLAY_UNSTAMPED;
     x.now_ms = 0;
     struct arena_mark mark = arena_mark(&s->scratch);
-    size_t built_bytes = value_bytes(r);
     bool ok = exec_put_value(&x, *key, r, NOTIFY_GENERIC, NULL);
     arena_rewind(&s->scratch, mark);
+    return ok;
+}
+
+enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r)
+{
+    enum rc rc = reserve_for(s, key, r);
+    if (rc != RC_OK) return rc;
+    size_t built_bytes = value_bytes(r);
+    bool ok = put(s, key, r);
     db_keep_up(s->ks, built_bytes);
     return ok ? RC_OK : RC_NOMEM;
+}
+
+bool shard_put_admitted(struct shard *s, const struct db_key *key, struct record *r)
+{
+    /* If the disk refuses, the records wait in memory like everything already appended. */
+    (void)reserve_for(s, key, r);
+    return put(s, key, r);
 }
 
 /* ---- listeners for WAL progress */

@@ -57,6 +57,8 @@ size_t shard_load_strings(struct shard *s, struct bytes records, uint32_t max);
 /* Stores a value that this thread has built, as if a command had written it. It takes ownership
  * of r, unless the WAL refuses the write (RC_NOSPACE, RC_IO). */
 MUST_CHECK enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r);
+/* The same inside an admitted transaction. Returns false only if the allocator fails. */
+MUST_CHECK bool shard_put_admitted(struct shard *s, const struct db_key *key, struct record *r);
 
 /* `moved` is called when more of the WAL is safe to read. It runs on the thread that holds the
  * shard, in the middle of other work, so it should only call task_wake() and leave the reading to a

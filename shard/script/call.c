@@ -101,6 +101,8 @@ static const char *run_here(struct script *s, const struct request *rq, struct r
     bool ran = here[rq->spec->script] != NULL;
     if (ran)
         here[rq->spec->script](s, rq, reply);
+    else if (s->run->has_undo && host->undo_call(s->shard, rq, reply) == SCRIPT_CALL_DONE)
+        ran = true;
     else
         ran = host->run_here != NULL && host->run_here(s->shard, rq, reply);
     if (ran) {
@@ -252,6 +254,13 @@ static const char *run_across(struct script *s, const struct request *rq, struct
     return NULL;
 }
 
+/* Ends a script that cannot go on here, so that it runs again across nodes. Returns false if its
+ * writes cannot be undone. */
+static bool leaves(struct script *s)
+{
+    return s->run->again = s->run->has_undo && script__host()->undo_all(s->shard);
+}
+
 static const char *confine(struct script *s, struct request *rq)
 {
     return s->run->scope.len == 0 ? NULL : script__host()->confine(s->shard, s->run->scope, rq);
@@ -261,6 +270,26 @@ static const char *confine(struct script *s, struct request *rq)
 static bool needs_shards(const struct cmd_spec *spec)
 {
     return spec->run != NULL || (spec->script == IN_SCRIPT_RUNS && spec->txn == IN_TXN_DATABASE);
+}
+
+static void run_placed(struct script *s, const struct request *rq, struct reply *reply)
+{
+    struct shard *sh = s->shard;
+    struct cross *cross = sh->run.cross;
+    enum script_call how =
+        s->run->has_undo ? script__host()->undo_call(sh, rq, reply) : SCRIPT_CALL_RUNS;
+    if (unlikely(how != SCRIPT_CALL_RUNS)) {
+        if (how == SCRIPT_CALL_LEAVES) (void)leaves(s);
+        return;
+    }
+    sh->run.in_script = true;
+    if (cross == NULL)
+        shard_run(sh, rq, reply);
+    else if (rq->spec->spread >= SPREAD_EVERY_SUM)
+        script__host()->run_spread(cross, rq, reply);
+    else
+        cross_run(cross, rq, reply);
+    sh->run.in_script = false;
 }
 
 /* Returns why the command did not run. Returns NULL if its reply is in s->inner, or if the script
@@ -281,28 +310,20 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
     if (error == NULL && script__is_across(sh)) return run_across(s, &rq, &reply);
     if (error == NULL) error = script__host()->refuse(&rq, r->wrote);
     if (error != NULL) {
-        reply_error(&reply, error);
+        if (rq.spec->spread < SPREAD_EVERY_SUM || !leaves(s)) reply_error(&reply, error);
         return NULL;
     }
     if (needs_shards(rq.spec) && !place(s, &rq, &sh->scratch)) return run_again(r);
     if (waits_for_disk(s, &rq) || !may_commit(s, &rq)) return run_again(r);
     if (rq.spec->run == NULL) return run_here(s, &rq, &reply);
     why = script__host()->refuse_keys(&rq, r->one_slot ? &r->slot : NULL);
-    if (why != NULL) return why;
+    if (why != NULL) return leaves(s) ? NULL : why;
     if ((rq.spec->flags & CMD_WRITE) && !r->wrote) {
         if (shard_is_full(sh) && (rq.spec->flags & CMD_DENYOOM))
             return reject(sh, &rq, "-" ERR_OOM);
         if (!begin_writing(s, &rq, &reply)) return NULL;
     }
-    struct cross *cross = sh->run.cross;
-    sh->run.in_script = true;
-    if (cross == NULL)
-        shard_run(sh, &rq, &reply);
-    else if (rq.spec->spread >= SPREAD_EVERY_SUM)
-        script__host()->run_spread(cross, &rq, &reply);
-    else
-        cross_run(cross, &rq, &reply);
-    sh->run.in_script = false;
+    run_placed(s, &rq, &reply);
     return NULL;
 }
 

@@ -241,6 +241,7 @@ static void collect(struct script *s)
 static void end(struct script *s, struct run *r)
 {
     script__late_over(r);
+    if (r->has_undo) script__host()->undo_ends(s->shard);
     if (r->own_group) shard_tx_end(s->shard);
     lua_sethook(s->lua, NULL, 0, 0);
     lua_settop(s->lua, 0);
@@ -398,6 +399,8 @@ void script__execute(struct exec *x, struct script *s, struct run *r, uint32_t f
     r->confined = (flags & SCRIPT_CONFINED) != 0;
     r->one_slot = (flags & (SCRIPT_HAS_FLAGS | SCRIPT_CROSS_SLOT)) == SCRIPT_HAS_FLAGS;
     r->slot = r->one_slot && r->keys_count > 0 ? slot_of_key(r->keys[0]) : SCRIPT_NO_SLOT;
+    r->has_undo = !r->confined && script__host()->undo_begins != NULL && !script__is_across(sh) &&
+                  script__host()->undo_begins(sh);
     uint64_t ticks = sh->ticks;
     run(s, r);
     /* Restore the start time. The script's commands advanced it, but the script is charged for the

@@ -12,6 +12,11 @@ struct request;
 struct cross;
 
 #define SCRIPT_NO_SLOT UINT16_MAX
+enum script_call {
+    SCRIPT_CALL_RUNS,   /* The command runs as usual. */
+    SCRIPT_CALL_DONE,   /* The host has run the command, and has replied. */
+    SCRIPT_CALL_LEAVES, /* The script cannot go on here. */
+};
 /* The node's callbacks for scripts, such as finding a command by name. They are set once, before
  * any shard runs. */
 struct script_host {
@@ -69,7 +74,16 @@ struct script_host {
      * false if the script must end at once. */
     bool (*call_across)(struct shard *s, const struct request *rq, struct reply *reply);
     bool (*goes_on_across)(struct shard *s);
-    const char *version; /* the value of redis.REDIS_VERSION */
+    /* The next four hooks keep an undo list for a script that may turn out to need another node.
+     * `undo_begins` may be NULL, and returns true if the script gets one. */
+    bool (*undo_begins)(struct shard *s);
+    /* Called before each command runs. After SCRIPT_CALL_LEAVES, `undo_all` must succeed. */
+    enum script_call (*undo_call)(struct shard *s, const struct request *rq, struct reply *reply);
+    /* Takes back all that the script has done, and has it run again across nodes. Returns false if
+     * that is no longer possible. */
+    bool (*undo_all)(struct shard *s);
+    void (*undo_ends)(struct shard *s); /* Called inside the script's atomic group. */
+    const char *version;                /* the value of redis.REDIS_VERSION */
 };
 /* Calls `each` with the source of every function library. Libraries belong to no key, so a snapshot
  * must save them separately. Any thread may call it. */

@@ -1,6 +1,48 @@
 # Read by the driver of Redis's test suite once all its procedures exist. Normally, the first unexpected error from an
 # external server aborts a whole unit. With this file it aborts only one test, or one block of tests.
 
+# In a cluster of several groups, CONFIG, DEBUG and INFO concern one node, and the tests mean the whole server. So the other
+# primaries get settings and switches too, their counters are added to INFO, and DEBUG OBJECT goes to the node that has the key.
+set ::moon_ports {}
+if {[info exists ::env(MOON_SUITE_OTHER_PORTS)]} {set ::moon_ports $::env(MOON_SUITE_OTHER_PORTS)}
+set ::moon_counters {blocked_clients total_blocking_keys total_blocking_keys_on_nokey expired_keys rdb_changes_since_last_save
+    lazyfreed_objects lazyfree_pending_objects used_memory}
+
+proc moon_ask_others {args} {
+    set replies {}
+    foreach port $::moon_ports {
+        set other [redis $::host $port]
+        set id [string range $other [string length ::redis::redisHandle] end]
+        ::redis::moon_dispatch $id select 9
+        if {![catch {::redis::moon_dispatch $id {*}$args} reply]} {lappend replies $reply}
+        $other close
+    }
+    return $replies
+}
+
+proc moon_add_counters {info others} {
+    foreach other $others {
+        foreach name $::moon_counters {
+            if {[regexp "\n$name:(\\d+)" $info _ own] && [regexp "\n$name:(\\d+)" $other _ more]} {
+                regsub "\n$name:\\d+" $info "\n$name:[expr {$own + $more}]" info
+            }
+        }
+    }
+    return $info
+}
+
+rename ::redis::__dispatch__ ::redis::moon_dispatch
+proc ::redis::__dispatch__ {id method args} {
+    if {[llength $::moon_ports] && $method in {config debug info CONFIG DEBUG INFO} && !$::redis::deferred($id)} {
+        switch -regexp [string tolower "$method [lindex $args 0]"] {
+            {^config (set|resetstat)|^debug (set-|pause-cron|quicklist|reload|loadaof)} {moon_ask_others $method {*}$args}
+            {^debug object} {foreach reply [moon_ask_others $method {*}$args] {return $reply}}
+            {^info} {return [moon_add_counters [::redis::moon_dispatch $id $method {*}$args] [moon_ask_others $method {*}$args]]}
+        }
+    }
+    tailcall ::redis::moon_dispatch $id $method {*}$args
+}
+
 # Opens the client for a block of tests, on the database that the suite uses.
 proc moon_client {} {
     set client [redis $::host $::port 0 $::tls]

@@ -1,9 +1,10 @@
 """Requests over the keys of several primaries behave as on one node (docs/operating/proxy.md). test_across_faults.py has the failures."""
 import random
+import struct
 
 import pytest
 
-from moonlib.across import PROXY, apart, counter, is_idle
+from moonlib.across import PROXY, apart, counter, is_idle, slot_of
 from moonlib.admin import start_with_admin
 from moonlib.cluster import soon, start_cluster
 from moonlib.resp import encode
@@ -45,14 +46,15 @@ def any_command(rng):
         ("LRANGE", a, 0, -1), ("ZRANGE", a, 0, -1, "WITHSCORES"), ("SCARD", a), ("TYPE", a), ("SELECT", n % 2), ("ECHO", n),
         ("XADD", a, "7-*", "f", n), ("XGROUP", "CREATE", a, "g", 0), ("XREAD", "COUNT", 2, "STREAMS", a, b, 0, 0),
         ("XREADGROUP", "GROUP", "g", "me", "STREAMS", a, b, ">", ">"), ("EVAL", ROAMS, 1, a), ("EVAL", FAILS, 2, a, b, c),
-        ("FCALL", "swap", 2, a, b), ("JSON.SET", a, "$", n), ("JSON.MGET", a, b, "$"), ("JSON.MSET", a, "$", n, b, "$", n)])
+        ("FCALL", "swap", 2, a, b), ("JSON.SET", a, "$", n), ("JSON.MGET", a, b, "$"), ("JSON.MSET", a, "$", n, b, "$", n),
+        ("DBSIZE",), ("KEYS", a), rng.choice([("FLUSHDB",), ("FLUSHALL",), ("FLUSHDB", "NOW"), *[("EVAL", FAILS, 2, "{k1}", "{k1}2", c)] * 9])])
 
 
 def any_request(rng):
     keys = [f"k{rng.randrange(9)}" for _ in range(3)]
     pop = rng.choice([("BLPOP", *keys, 0.001), ("BZPOPMIN", *keys, 0.001), ("BLMOVE", *keys[:2], "LEFT", "LEFT", 0.001), ("BRPOP", *keys, -1)])
     multi = [("MULTI",), *(any_command(rng) for _ in range(rng.randrange(5))), pop, ("EXEC",)]
-    return rng.choice([[any_command(rng)]] * 8 + [[pop], multi, multi, [("WATCH", *keys[:2]), ("WATCH", keys[2]), ("SET", f"k{rng.randrange(9)}", 1), *multi]])
+    return rng.choice([[any_command(rng)]] * 8 + [[pop], [("SWAPDB", 0, rng.choice([0, 1, 99]))], multi, multi, [("WATCH", *keys[:2]), ("WATCH", keys[2]), ("SET", f"k{rng.randrange(9)}", 1), *multi]])
 
 
 @pytest.mark.parametrize("resp", [2, 3])
@@ -132,7 +134,7 @@ def test_limits_refuse_a_transaction_whole(nodes):
         assert b"too large" in client.pipeline_raw([("MULTI",), ("SET", A, 1), ("LREM", B, 1, "y"), ("EXEC",)])[-1]
         assert "too large" in nodes[0].error("RENAME", B, A)
         assert "too large" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('LTRIM', ARGV[1], 0, 0)", 1, A, B)
-        assert "across nodes" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('KEYS', ARGV[1])", 1, A, "*")
+        assert "across nodes" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('SCAN', ARGV[1])", 1, A, 0)
         assert nodes[0].call("EXISTS", A) == 0
         # The ends of a long list travel without the list.
         assert nodes[0].call("LMOVE", B, A, "LEFT", "LEFT") and nodes[0].call("BRPOP", C, B, 0) and nodes[0].call("LLEN", B) == 2998
@@ -144,7 +146,7 @@ def test_messages_leave_once_and_after_the_commit(nodes):
     with nodes[2].client() as listener:
         listener.call("SUBSCRIBE", "news")
         assert nodes[0].connection.pipeline([("MULTI",), ("SET", A, 1), ("PUBLISH", "news", 1), ("SET", B, 1), ("EXEC",)])[-1] == [b"OK", 1, b"OK"]
-        assert nodes[0].error("EVAL", "redis.call('PUBLISH', 'news', 'never') redis.call('DBSIZE') return redis.call('GET', ARGV[1])", 0, B)
+        assert nodes[0].error("EVAL", "redis.call('PUBLISH', 'news', 'never') redis.call('SCAN', 0) return redis.call('GET', ARGV[1])", 0, B)
         nodes[0].call("EVAL", "redis.call('PUBLISH', 'news', 2) redis.call('SET', ARGV[1], 1)", 0, B)
         assert [listener.read_raw()[-3:-2] for _ in range(2)] == [b"1", b"2"]
 
@@ -164,7 +166,7 @@ def test_requests_wait_for_a_commit_and_never_see_its_record(nodes):
     with front.client() as writer, front.client() as reader, front.client() as flusher:
         writer.send(encode(["MSET", A, 1, B, 1, C, 1]))
         until(lambda: sum(counter(node, "undecided") for node in nodes) == 2)
-        assert [front.call("DBSIZE"), front.call("KEYS", "*"), front.call("RANDOMKEY")] == [0, [], None]
+        assert [front.call("SCAN", 0)[1], front.call("RANDOMKEY")] == [[], None]
         assert b"claimed-keys" in part.call("CLUSTER", "TRANSACTIONS")[0]
         reader.send(encode(["GET", C]))
         front.call("DEBUG", "HOLD-COMMITS", "END")
@@ -220,3 +222,174 @@ def test_the_metrics_have_the_counters():
     with start_with_admin() as node:
         text = node.admin.ask("/metrics").body.decode()
     assert all(f'moon_info_field{{field="txn_across_{name}"}} 0' in text for name in ("undecided", "retries", "waits"))
+
+
+# ---- Scripts that leave their hash tag
+
+TAGGED = [f"{{{key}}}" for key in (A, B, C)]
+# ARGV[1] is a command for KEYS[1], and the script increments ARGV[2] after that.
+LEAVES = """local words = {} for word in string.gmatch(ARGV[1], '%S+') do table.insert(words, word) end
+table.insert(words, 2, KEYS[1]) redis.call(unpack(words)) redis.call('INCR', KEYS[1] .. 'count') redis.call('PUBLISH', 'news', 1)
+return {redis.call('INCR', ARGV[2]), redis.call('GET', KEYS[1] .. 'count')}"""
+
+
+@pytest.mark.parametrize("size", [0, 3, 20_000])
+@pytest.mark.parametrize("events", ["", "KEA"])
+def test_a_tagged_script_that_names_a_foreign_key_runs_whole_and_once(nodes, size, events):
+    key, members = TAGGED[1], list(range(size))
+    values = [(("SET", key, "x" * size), ["APPEND y", "SETBIT 9 1", "DEL", "PEXPIREAT 4398046511104"], ("GET", key)),
+              (("RPUSH", key, *members), ["RPUSH y", "LPOP", "LREM 1 2", "LTRIM 1 1", "SET y"], ("SORT", key, "ALPHA")),
+              (("ZADD", key, *(n for member in members for n in (member, member))), ["ZINCRBY 2 1", "ZPOPMIN", "ZREMRANGEBYSCORE 0 1"],
+               ("ZRANGE", key, 0, -1, "WITHSCORES"))]
+    undos = counter(nodes[1], "undos")
+    with start_moon() as single, single.client() as reference, nodes[2].client() as listener:
+        nodes[1].call("CONFIG", "SET", "notify-keyspace-events", events)
+        listener.pipeline([("SUBSCRIBE", "news"), ("SUBSCRIBE", f"__keyspace@0__:{key}count")])
+        for turn, (fill, command, read) in enumerate((fill, command, read) for fill, commands, read in values for command in commands):
+            request = [("DEL", key), fill, ("EVAL", LEAVES, 1, key, command, C), read, ("PEXPIRETIME", key), ("EVAL", LEAVES, 1, key, command, key + "own"), read]
+            assert nodes[turn % 2].connection.pipeline_raw(request) == reference.pipeline_raw(request), command
+        nodes[1].call("CONFIG", "SET", "notify-keyspace-events", "")
+        nodes[1].call("PUBLISH", "news", "end")
+        heard = list(iter(lambda: listener.read_raw().split(b"\r\n")[-2], b"end"))
+    assert heard.count(b"1") == 24 and heard.count(b"incrby") == (24 if events else 0) and counter(nodes[1], "undos") == undos + 12
+
+
+def test_a_tagged_script_waits_for_a_claimed_key_and_an_exec_stays_whole(nodes):
+    front, owner, _ = nodes
+    other = next(key for key in (f"{{other{n}}}" for n in range(99)) if slot_of(key[1:-1]) * 3 // 16384 == 1)
+    front.call("DEBUG", "HOLD-COMMITS", "APPLY")
+    with front.client() as writer, owner.client() as client:
+        writer.send(encode(["MSET", A, 1, other, 7, C, 1]))
+        until(lambda: counter(owner, "parts") == 1 and sum(counter(node, "undecided") for node in nodes) == 2)
+        client.send(encode(["EVAL", LEAVES, 1, TAGGED[1], "INCR", other]))
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        assert client.read_raw() == b"*2\r\n:8\r\n$1\r\n1\r\n" and writer.read_raw() == b"+OK\r\n"
+        assert client.pipeline([("MULTI",), ("INCR", TAGGED[1]), ("EVAL", LEAVES, 1, TAGGED[1], "INCR", A), ("EXEC",)])[-1] == [2, [2, b"2"]]
+
+
+# ---- Commands about all keys
+
+
+def test_flushes_and_counts_see_every_transaction_whole(nodes):
+    def write(node, name):
+        with node.client() as client:
+            for n in range(60):
+                client.call("MSET", *(word for key in apart(f"{name}{n}:") for word in (key, 1)))
+
+    def read(node):
+        with node.client() as client:
+            for n in range(30):
+                assert client.call("DBSIZE") % 3 == 0 and len(client.call("KEYS", "*")) % 3 == 0
+                if n % 5 == 0:
+                    client.call("FLUSHALL" if n % 2 else "FLUSHDB")
+
+    together(*(lambda i=i: write(nodes[i], i) for i in range(3)), lambda: read(nodes[0]), lambda: read(nodes[2]))
+
+
+def test_a_flush_drops_the_indexes(nodes):
+    nodes[0].call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+    assert "by itself" in nodes[0].error("EVAL", "redis.call('FLUSHALL')", 0)
+    assert nodes[0].call("FLUSHALL") == b"OK" and nodes[1].call("FT._LIST") == []
+
+
+# ---- Batches
+
+
+def test_requests_on_a_hot_key_commit_together_and_fail_alone(nodes):
+    front = nodes[0]
+    front.call("SET", C, "x" * 200_000)
+    batched = counter(front, "batched")
+    clients = [front.client() for _ in range(16)]
+
+    def queue_up(*last):
+        """The first request of each worker waits in its commit, and the others join it."""
+        front.call("DEBUG", "HOLD-COMMITS", "VOTE")
+        for client in clients:
+            client.pipeline([("MULTI",), ("INCR", A), ("INCR", B), *(last if client is clients[-1] else [])])
+        for client in clients:
+            client.send(encode(["EXEC"]))
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        return [client.read_raw() for client in clients]
+
+    replies = []
+    while counter(front, "batched") == batched:
+        replies += queue_up()
+    assert sorted(replies) == sorted(b"*2\r\n:%d\r\n:%d\r\n" % (n + 1, n + 1) for n in range(len(replies)))
+    nodes[2].call("CONFIG", "SET", "txn-max-bytes", 100_000)
+    *others, refused = queue_up(("APPEND", C, "y"))
+    nodes[2].call("CONFIG", "SET", "txn-max-bytes", 64 << 20)
+    assert b"too large" in refused and all(reply.startswith(b"*2") for reply in others)
+    assert front.call("MGET", A, B) == [b"%d" % (len(replies) + len(others))] * 2
+
+
+# ---- Commands and searches inside a TXN
+
+
+def test_a_txn_on_three_groups_answers_as_on_one_node(nodes):
+    rng = random.Random(5)
+    with start_moon() as single, single.client() as reference:
+        reference.call("FUNCTION", "LOAD", LIBRARY)
+        nodes[0].call("FUNCTION", "LOAD", "REPLACE", LIBRARY)
+        for turn in range(5000 if FULL else 300):
+            commands = [any_command(rng) for _ in range(rng.randrange(1, 5))]
+            # One node refuses the undeclared keys of a script.
+            request = [BEGIN, *(c for c in commands if c[0] not in ("EVAL", "SELECT", "FLUSHDB", "FLUSHALL")), COMMIT, ("DBSIZE",)]
+            got, expected = nodes[turn % 3].connection.pipeline_raw(request), reference.pipeline_raw(request)
+            assert got[:-2] == expected[:-2] and got[-2][:10] == expected[-2][:10] and got[-1] == expected[-1], request
+
+
+@pytest.mark.parametrize("begin", [BEGIN, (*BEGIN, "READCOMMITTED")])
+def test_searches_of_a_txn_see_its_writes_on_all_nodes(nodes, begin):
+    def vector(n):
+        return struct.pack("2f", n, 1)
+
+    def document(key, n):
+        return "HSET", key, "n", n, "t", f"word w{n}", "g", f"g{n % 2}", "v", vector(n)
+
+    keys = [f"doc:{n}" for n in range(12)]
+    queries = [("FT.SEARCH", "i", "@n:[2 200]", "SORTBY", "n", "RETURN", 1, "t"), ("FT.SEARCH", "i", "w101"),
+               ("FT.SEARCH", "i", "*=>[KNN 3 @v $v]", "PARAMS", 2, "v", vector(99), "SORTBY", "__v_score", "DIALECT", 2),
+               ("FT.AGGREGATE", "i", "*", "GROUPBY", 1, "@g", "REDUCE", "SUM", 1, "@n", "AS", "sum", "SORTBY", 2, "@g", "ASC"),
+               ("FT.AGGREGATE", "i", "word", "LOAD", 1, "@t", "SORTBY", 2, "@n", "DESC", "MAX", 20)]
+    work = [("FT.CREATE", "i", "PREFIX", 1, "doc:", "SCHEMA", "n", "NUMERIC", "t", "TEXT", "g", "TAG", "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2,
+             "DISTANCE_METRIC", "L2"), *(document(key, n) for n, key in enumerate(keys[:8])),
+            begin, *queries, ("DEL", *keys[:3]), *(document(key, 100 + n) for n, key in enumerate(keys[6:])), ("RENAME", keys[4], "doc:moved"), *queries, COMMIT, *queries]
+    with start_moon() as single, single.client() as reference:
+        assert nodes[1].connection.pipeline(work) == reference.pipeline(work)
+
+
+@pytest.mark.parametrize("read", [("FT.SEARCH", "i", "@n:[1 1]", "LIMIT", 0, 0), ("KEYS", "doc:*"), ("DBSIZE",)])
+def test_searches_and_listings_of_txns_allow_no_phantoms(nodes, read):
+    """A document is added only while there is none."""
+    def add(node, key):
+        with node.client() as client:
+            for _ in range(40):
+                found = client.pipeline([BEGIN, read])[1]
+                is_first = found in (0, [], [0])
+                if client.pipeline([("HSET", key, "n", 1) if is_first else ("DEL", *keys), COMMIT])[-1] == b"OK":
+                    assert client.call("EXISTS", *keys) <= 1
+
+    keys = apart("doc:")
+    nodes[0].call("FT.CREATE", "i", "PREFIX", 1, "doc:", "SCHEMA", "n", "NUMERIC")
+    for key in keys:
+        nodes[0].connection.pipeline([BEGIN, read, ("SET", "other", 1)])
+        nodes[1].call("HSET", key, "n", 1)
+        assert nodes[0].error(*COMMIT).startswith("TXNCONFLICT") and nodes[0].call("DEL", key, "other") == 1
+    together(*(lambda i=i: add(nodes[i], keys[i]) for i in range(3)))
+
+
+def test_writers_of_unrelated_graph_nodes_on_three_groups_do_not_conflict(nodes):
+    for graph in (A, B, C):
+        nodes[0].call("GRAPH.QUERY", graph, "UNWIND range(0, 15) AS i CREATE (:N {id: i, n: 0})")
+    attempts = []
+
+    def write(i):
+        with nodes[i % 3].client() as client:
+            for turn in range(10):
+                work = [("GRAPH.QUERY", graph, f"MATCH (x:N {{id: {i}}}) SET x.n = x.n + 1 CREATE (x)-[:DID]->(:Step)") for graph in (A, B, C) if graph != (A, B, C)[turn % 3]]
+                while attempts.append(i) or client.pipeline([BEGIN, *work, COMMIT])[-1] != b"OK":
+                    pass
+
+    together(*(lambda i=i: write(i) for i in range(16)))
+    assert sum(nodes[0].call("GRAPH.QUERY", graph, "MATCH (x:N)-->(:Step) RETURN count(*)")[1][0][0] for graph in (A, B, C)) == 320
+    assert len(attempts) <= 1.05 * 160

@@ -34,11 +34,11 @@ def stages(node):
     return [part[3].decode() for part in node.call("CLUSTER", "TRANSACTIONS")]
 
 
-def hold_at(step, front, primaries):
-    """Sends a transaction that increments all keys, and holds it before that step. Returns its client."""
+def hold_at(step, front, primaries, commands=tuple(("INCR", key) for key in KEYS)):
+    """Sends a transaction, which by default increments all keys, and holds it before that step. Returns its client."""
     front.call("DEBUG", "HOLD-COMMITS", step)
     client = front.client()
-    assert client.pipeline([("MULTI",), *(("INCR", key) for key in KEYS)])[-1] == b"QUEUED"
+    assert client.pipeline([("MULTI",), *commands])[-1] == b"QUEUED"
     client.send(encode(["EXEC"]))
     until(lambda: " ".join(sorted(stage for node in primaries for stage in stages(node))) == STEPS[step])
     return client
@@ -88,6 +88,44 @@ def test_a_restart_at_any_step(bare, step, victims):
         check_outcome(step, client, front, before)
     soon(lambda: is_idle(bare.nodes))
     bare.wait_ok()
+
+
+@pytest.mark.parametrize("step, victims", [
+    pytest.param(step, victims, marks=[] if (step, victims) == ("APPLY", (0, 1, 2, 3)) else [pytest.mark.full])
+    for step in STEPS for victims in [(3,), (0, 1, 2, 3)]])
+def test_a_restart_within_a_flush(bare, step, victims):
+    *primaries, front = bare.nodes
+    front.call("MSET", *(word for key in KEYS for word in (key, 5)), "other", 1)
+    soon(lambda: is_idle(bare.nodes))
+    client = hold_at(step, front, primaries, [("FLUSHALL",), ("SET", KEYS[1], 1), ("FLUSHDB",), *(("INCR", key) for key in KEYS)])
+    for i in victims:
+        bare.nodes[i].kill()
+    for i in victims:
+        bare.nodes[i].start()
+    client.close()
+    assert (count_of(primaries[0]), primaries[0].call("EXISTS", "other")) == ((1, 0) if step in ("APPLY", "END") else (5, 1))
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+
+
+def test_a_change_of_tag_rules_waits_for_prepared_parts(bare):
+    *primaries, front = bare.nodes
+    front.call("FLUSHALL")
+    soon(lambda: is_idle(bare.nodes))
+    keys = apart("ruled:")
+    client = hold_at("DECIDE", front, primaries, [("INCR", key) for key in keys])
+    home, = (node for node in primaries if stages(node) == ["open"])
+    front.call("DEBUG", "HOLD-COMMITS", "APPLY")
+    until(lambda: stages(home) == ["decided"])
+    home.call("DEL", keys[primaries.index(home)])
+    with home.client() as operator:
+        operator.send(encode(["CLUSTER", "TAGRULES", "ADD", "ruled:"]))
+        until(lambda: front.call("CLUSTER", "TAGRULES", "LIST")[3] == [b"ruled:"])
+        time.sleep(0.3)  # Without the wait, the primaries would adopt the rule in this time.
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        assert b"would change its slot" in operator.read_raw() and client.read_raw() == b"*3\r\n:1\r\n:1\r\n:1\r\n"
+    soon(lambda: not front.error("EXISTS", *keys))
+    assert front.call("DEL", *keys) == 2
 
 
 def test_a_node_that_once_followed_a_primary_keeps_its_records(bare):
@@ -183,6 +221,24 @@ def test_a_failover_at_any_step(replicated, step, victim, replica_lags):
     check_outcome(step, client, front, before)
     soon(lambda: is_idle(replicated.nodes))
     primary.start()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("step", ["DECIDE", "APPLY"])
+@pytest.mark.parametrize("victim", range(3))
+def test_a_failover_within_a_flush(replicated, step, victim):
+    front = replicated.front
+    members = [in_sync(group) for group in replicated.groups]
+    front.call("MSET", *(word for key in KEYS for word in (key, 5)))
+    soon(lambda: is_idle(replicated.nodes))
+    client = hold_at(step, front, [group[0] for group in members], [("FLUSHALL",)])
+    members[victim][0].kill()
+    serving(members[victim][1:])
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    reply = client.read_raw()
+    assert count_of(front) in ({0} if reply.startswith(b"*") else {0, 5}) and (step == "DECIDE" or reply.startswith(b"*"))
+    soon(lambda: is_idle(replicated.nodes))
+    members[victim][0].start()
 
 
 class Bank:

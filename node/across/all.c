@@ -1,0 +1,191 @@
+/* node/across/all.c: the commands about all keys: FLUSHALL, FLUSHDB, SWAPDB, DBSIZE and KEYS. Every
+ * group with slots takes part, and claims all its keys. A request that only reads first tries without
+ * claims, and is valid if no key that it covers has come or gone. */
+#include <limits.h>
+
+#include "node/across/across_priv.h"
+#include "node/commands.h"
+#include "node/migration/migration.h"
+#include "node/workspace/workspace.h"
+#include "shard/db/hidden.h"
+#include "shard/exec/engines.h"
+#include "shard/resp/value.h"
+
+static bool is_flush(const struct cmd_spec *spec)
+{
+    return spec->opcode == OP_FLUSHALL || spec->opcode == OP_FLUSHDB;
+}
+
+/* A workspace is flushed in slices, and a slot that moves key by key has no one owner. */
+bool across_covers(const struct conn *c, const struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    bool is_alone = !(c->flags & CONN_MULTI) && c->last_spec == spec;
+    bool lists = spec->txn == IN_TXN_LISTING && spec->spread != SPREAD_CURSOR;
+    return (lists || is_flush(spec) || (spec->opcode == OP_SWAPDB && is_alone)) &&
+           !workspace_is_bound(c) && c->worker->map->marks_count == 0;
+}
+
+/* ---- The coordinator's side, on its fiber */
+
+static uint16_t first_slot(const struct slotmap *m, uint32_t group)
+{
+    return m->ranges[m->groups[group].first_range].first;
+}
+
+void all__claim(struct attempt *a)
+{
+    uint64_t layout = peer__layout(a->map);
+    const struct bytes argument = bytes_view(&layout, sizeof layout);
+    for (uint32_t g = 0; g < a->map->groups_count; g++)
+        if (a->map->groups[g].slots_count > 0)
+            steps__queue(a, first_slot(a->map, g),
+                         &(struct item){.kind = ITEM_ALL, .argc = 1, .argv = &argument}, NULL,
+                         NULL);
+}
+
+/* Leaves out the keys of slots that the group does not own, which a migration has brought or left. */
+static int64_t add_own_keys(const struct slotmap *m, uint32_t group, struct bytes rest,
+                            struct reply *reply)
+{
+    int64_t count = 0, len;
+    while (rest.len > 0) {
+        size_t head = dispatch_wire_head(rest, &len);
+        if (len < 0 || rest.len < head + (size_t)len + 2) break;
+        struct bytes key = bytes_view(rest.data + head, (size_t)len);
+        rest = bytes_view(key.data + key.len + 2, rest.len - head - key.len - 2);
+        if (m->group_of[slot_of_key(key)] != group) continue;
+        reply_bulk(reply, key);
+        count++;
+    }
+    return count;
+}
+
+static void merge(const struct attempt *a, const struct cmd_spec *spec, struct buf **replies,
+                  struct reply *reply)
+{
+    struct reply_later later = {0};
+    int64_t sum = 0, number;
+    if (spec->spread == SPREAD_EVERY_CONCAT) later = reply_later(reply, '*');
+    for (uint32_t g = 0; g < a->map->groups_count; g++) {
+        if (replies[g] == NULL) continue;
+        size_t head = dispatch_wire_head(buf_bytes(replies[g]), &number);
+        if (spec->spread == SPREAD_EVERY_CONCAT)
+            number = add_own_keys(
+                a->map, g, bytes_view(replies[g]->data + head, replies[g]->len - head), reply);
+        sum += number;
+    }
+    if (spec->spread == SPREAD_EVERY_CONCAT)
+        reply_later_done(reply, later, sum);
+    else if (spec->spread == SPREAD_EVERY_SUM)
+        reply_i64(reply, sum);
+    else
+        reply_ok(reply);
+}
+
+void all__run(struct attempt *a, const struct request *rq, struct reply *reply)
+{
+    const struct item call = {.kind = ITEM_CALL,
+                              .db = rq->key.db,
+                              .proto = reply->proto,
+                              .argc = rq->argc,
+                              .argv = rq->argv};
+    struct buf **replies = arena_alloc(&a->arena, a->map->groups_count * sizeof(struct buf *));
+    all__claim(a);
+    for (uint32_t g = 0; g < a->map->groups_count; g++) {
+        replies[g] = a->map->groups[g].slots_count > 0 ? command__scratch(a) : NULL;
+        if (replies[g] != NULL) steps__queue(a, first_slot(a->map, g), &call, replies[g], NULL);
+    }
+    if (!steps__flush(a)) return;
+    for (uint32_t g = 0; g < a->map->groups_count; g++) {
+        if (replies[g] == NULL || replies[g]->data[0] != '-') continue;
+        reply_raw(reply, buf_bytes(replies[g]));
+        return;
+    }
+    merge(a, rq->spec, replies, reply);
+}
+
+void all__drop_indexes(struct attempt *a)
+{
+    const struct bytes argv[] = {BYTES_LIT("@FLUSHED"), BYTES_LIT("")};
+    struct member own = {.reply.tag = MEM_REPLY};
+    struct proxy_job *j = job__new(a->conn, 0, NULL);
+    struct fragment *f = job__add(j, NO_SLOT);
+    f->node = j->map->nodes[a->worker->map_me].info.id;
+    fragment__add_command(f, argv, COUNT_OF(argv));
+    attempt__await(a, j, &(struct member *){&own});
+    if (own.reply.len > 0) a->reply.len = 0;
+    if (own.reply.len > 0) buf_add_bytes(&a->reply, buf_bytes(&own.reply));
+    buf_free(&own.reply);
+}
+
+/* ---- A group's side, while all its shards are held */
+
+static void list(struct worker *w, const struct draft *d, const struct request *rq,
+                 struct reply *reply)
+{
+    struct buf wire = {.tag = MEM_REPLY};
+    struct reply committed = {.out = &wire, .proto = reply->proto};
+    int64_t keys = 0;
+    if (draft_has_flushed(d, rq->key.db)) {
+        (rq->spec->spread == SPREAD_EVERY_SUM ? reply_i64 : reply_array)(&committed, 0);
+    } else if (rq->spec->spread == SPREAD_EVERY_SUM) {
+        bool *foreign = proxy_foreign_slots(w);
+        EACH_SHARD (i, shards_all())
+            keys += (int64_t)(db_count(d->shard[i]->ks, rq->key.db) -
+                              db_count_in(d->shard[i]->ks, rq->key.db, foreign));
+        mem_free(MEM_REPLY, foreign, SLOT_COUNT);
+        shard_count_call(&w->shard.cmd_stats[rq->spec->id], 0, 0);
+        reply_i64(&committed, keys);
+    } else {
+        dispatch_run_held(&w->cross, rq, &committed);
+    }
+    if (committed.errored || d->written == 0)
+        reply_raw(reply, buf_bytes(&wire));
+    else
+        draft_list_keys(d, rq, buf_bytes(&wire), reply);
+    buf_free(&wire);
+}
+
+static const char *swap(struct draft *d, const struct request *rq)
+{
+    int64_t a, b;
+    if (!num_parse_i64(rq->argv[1], &a) || a < INT_MIN || a > INT_MAX)
+        return "ERR invalid first DB index";
+    if (!num_parse_i64(rq->argv[2], &b) || b < INT_MIN || b > INT_MAX)
+        return "ERR invalid second DB index";
+    if (a < 0 || a >= (int64_t)config.databases || b < 0 || b >= (int64_t)config.databases)
+        return "ERR DB index is out of range";
+    draft_swap(d, (uint8_t)a, (uint8_t)b);
+    return NULL;
+}
+
+static const char *flush(struct draft *d, const struct request *rq)
+{
+    if (rq->argc > 2 ||
+        (rq->argc == 2 && !bytes_is(rq->argv[1], "SYNC") && !bytes_is(rq->argv[1], "ASYNC")))
+        return ERR_SYNTAX;
+    draft_flush(d, rq->spec->opcode == OP_FLUSHALL ? -1 : rq->key.db);
+    return NULL;
+}
+
+bool all__answer(struct worker *w, struct draft *d, const struct request *rq, struct reply *reply)
+{
+    if (!(rq->spec->flags & CMD_WRITE)) {
+        list(w, d, rq, reply);
+        return true;
+    }
+    const char *error = migration_moving[w->index] ? migration_refuses_script(w, rq) : NULL;
+    if (error != NULL) reply_errorf(reply, "ERR %s", error);
+    EACH_SHARD (i, shards_all())
+        if (reply->errored ||
+            (d->shard[i]->engines != NULL && engines_refuse(d->shard[i], rq, reply)))
+            return false;
+    shard_count_call(&w->shard.cmd_stats[rq->spec->id], 0, 0);
+    if ((error = is_flush(rq->spec) ? flush(d, rq) : swap(d, rq)) == NULL) {
+        reply_ok(reply);
+        return true;
+    }
+    reply_error(reply, error);
+    return is_flush(rq->spec); /* The groups can differ in their number of databases. */
+}

@@ -1,0 +1,296 @@
+/* node/across/undo.c: the undo list of a script that runs in place because its declared keys share a
+ * hash tag. If the script then names a key of another node, or a claimed one, all that it has done is
+ * taken back, and it runs again across nodes. This code runs inside the script, on its thread.
+ *
+ * A small value is changed in place, after a copy has been put on the list. A larger one is changed
+ * on a draft, which is applied when the script ends. So no command needs an inverse. */
+#include "node/across/across_priv.h"
+#include "node/dispatch/block.h"
+#include "node/dispatch/forward.h"
+#include "node/dispatch/script.h"
+#include "node/pubsub/channels.h"
+#include "node/txn/txn.h"
+#include "node/workspace/workspace.h"
+#include "shard/exec/cross.h"
+#include "shard/exec/replay.h"
+
+#define SMALL_BYTES 8192u
+#define SEARCHED_MAX 16u /* A longer list is searched through `hashes`. */
+/* Some commands need a whole copy in the draft. Above this size, such copies may take a tenth of the
+ * thread's time, averaged over COPY_WINDOW_NS. A script that would need more gives up its list. */
+#define FREE_COPY_BYTES (64u << 10)
+#define COPY_WINDOW_NS UINT64_C(1000000000)
+#define LEAVERS 256u
+
+struct saved_value {
+    struct db_key key;     /* Its name is in the arena. */
+    struct record *record; /* NULL if the key was absent. */
+};
+
+static _Thread_local struct undo {
+    struct conn *conn; /* NULL while no list is kept. */
+    struct bytes script;
+    struct buf values; /* Each entry is a struct saved_value. */
+    struct key_locks hashes;
+    struct arena names;
+    struct arena_mark start;
+    size_t bytes;
+    struct buf messages; /* What the script has published, as items. */
+    struct draft draft;
+    uint64_t copies_paid_ns; /* When the large copies so far are down to a tenth of the time. */
+} undo;
+
+/* The hashes of scripts that have needed another node. Such a script never gives up its list. */
+static _Atomic uint64_t leavers[LEAVERS];
+
+static struct shard *shard_of(const struct db_key *key)
+{
+    return &node.workers[slot_shard(key->slot, node.shards)]->shard;
+}
+
+static struct saved_value *values(void)
+{
+    return (struct saved_value *)(void *)undo.values.data;
+}
+
+static size_t count_values(void)
+{
+    return undo.values.len / sizeof(struct saved_value);
+}
+
+static bool has_left_before(void)
+{
+    uint64_t hash = hash_bytes(undo.script);
+    return leavers[hash % LEAVERS] == hash;
+}
+
+/* ---- Ending the list */
+
+static void restore(struct saved_value *v)
+{
+    struct shard *s = shard_of(&v->key);
+    uint32_t events = s->events;
+    s->events = 0;
+    /* Only the allocator can fail, and the script's other writes would then stay without this one. */
+    if (v->record != NULL ? !shard_put_admitted(s, &v->key, v->record)
+                          : !store__apply(&v->key, OP_DEL, &v->key.name, 1))
+        mem_die(SMALL_BYTES);
+    s->events = events;
+    v->record = NULL;
+}
+
+static void drop_list(bool undoes)
+{
+    struct slab *own = slab_use(NULL);
+    for (struct saved_value *v = values(); count_values() > 0 && v < values() + count_values();
+         v++) {
+        if (v->record == NULL && !undoes) continue;
+        (void)slab_use(shard_of(&v->key)->slab);
+        if (undoes)
+            restore(v);
+        else
+            record_free(v->record);
+    }
+    (void)slab_use(own);
+    if (count_values() > SEARCHED_MAX) key_locks_free(&undo.hashes);
+    if (count_values() > SEARCHED_MAX) buf_free(&undo.values);
+    arena_rewind(&undo.names, undo.start);
+    undo.values.len = undo.bytes = 0;
+    undo.conn = NULL;
+}
+
+static void drop_draft(void)
+{
+    uint64_t shards = undo.draft.shards;
+    draft_discard(&undo.draft);
+    EACH_SHARD (i, shards)
+        draft_collect(&node.workers[i]->shard);
+}
+
+/* Lets all that the script has done so far take effect for good. */
+static void keep_all(struct shard *s)
+{
+    if (undo.conn == NULL) return;
+    if (unlikely(undo.draft.shards != 0)) {
+        struct slab *own = slab_use(NULL);
+        if (!draft_apply(&undo.draft)) mem_die((size_t)undo.draft.bytes);
+        (void)slab_use(own);
+        drop_draft();
+    }
+    if (unlikely(undo.messages.len > 0)) {
+        scripts__publish(s, buf_bytes(&undo.messages), &undo.names);
+        buf_free(&undo.messages);
+    }
+    drop_list(false);
+}
+
+static bool undo_all(struct shard *s)
+{
+    struct conn *c = undo.conn;
+    uint64_t hash = hash_bytes(undo.script);
+    (void)s;
+    leavers[hash % LEAVERS] = hash;
+    if (c == NULL) return false;
+    drop_draft();
+    buf_free(&undo.messages);
+    drop_list(true);
+    across_stats.undos++;
+    across__conn(c)->has_left = true;
+    worker_self()->script.again = true;
+    conn_postpone(c, WAIT_TURN);
+    return true;
+}
+
+/* ---- Before each command */
+
+static bool is_saved(const struct db_key *key)
+{
+    if (count_values() > SEARCHED_MAX) return key_locks_has(&undo.hashes, key->hash + key->db);
+    for (size_t i = 0; i < count_values(); i++)
+        if (values()[i].key.hash == key->hash && values()[i].key.db == key->db) return true;
+    return false;
+}
+
+/* Returns false if the value is too large to be copied. */
+static bool save(const struct db_key *key)
+{
+    if (is_saved(key)) return true;
+    struct shard *s = shard_of(key);
+    const struct record *r = db_peek(s->ks, key);
+    size_t bytes = r == NULL ? 0 : record_is_cold(r) ? SIZE_MAX : value_bytes(r);
+    if (bytes > SMALL_BYTES || s->events != 0) return false; /* A draft holds events back. */
+    struct saved_value v = {.key = *key};
+    if (r != NULL) {
+        struct slab *own = slab_use(s->slab);
+        v.record = value_try_copy(r, key->name);
+        (void)slab_use(own);
+        if (v.record == NULL) return false;
+    }
+    v.key.name.data =
+        memcpy(arena_alloc(&undo.names, key->name.len + 1), key->name.data, key->name.len);
+    undo.bytes += bytes + key->name.len + sizeof v;
+    buf_add(&undo.values, &v, sizeof v);
+    for (size_t i = undo.hashes.count; count_values() > SEARCHED_MAX && i < count_values(); i++)
+        key_locks_add(&undo.hashes, values()[i].key.hash + values()[i].key.db, LOCK_CLAIM);
+    return true;
+}
+
+static bool fits_in_place(const struct db_key *key, bool writes)
+{
+    return (likely(undo.draft.shards == 0) || !draft_has_key(&undo.draft, key)) &&
+           (!writes || save(key));
+}
+
+static bool runs_in_place(const struct request *rq)
+{
+    bool writes = rq->spec->flags & CMD_WRITE, fits = true;
+    if (!writes && undo.draft.shards == 0) return true;
+    if (rq->spec->flags & CMD_LINKED) return false; /* A draft finds the linked keys. */
+    if (spec_is_simple(rq->spec, rq->argc)) return fits_in_place(&rq->key, writes);
+    struct arena *arena = &worker_self()->args;
+    struct arena_mark mark = arena_mark(arena);
+    uint32_t *at = arena_alloc(arena, rq->argc * sizeof *at);
+    for (uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at); n > 0 && fits; n--) {
+        struct db_key key = db_key(rq->key.db, rq->argv[at[n - 1]]);
+        fits = fits_in_place(&key, writes);
+    }
+    arena_rewind(arena, mark);
+    return fits;
+}
+
+static enum script_call give_up(struct shard *s)
+{
+    if (has_left_before()) return SCRIPT_CALL_LEAVES;
+    keep_all(s);
+    return SCRIPT_CALL_RUNS;
+}
+
+static enum script_call run_on_draft(struct shard *s, const struct request *rq, struct reply *reply)
+{
+    struct worker *w = worker_self();
+    struct draft *d = &undo.draft;
+    uint64_t began_ns = clock_ticks_to_ns(clock_ticks());
+    if (d->shards == 0) *d = txn_empty_draft(w, workspace_scope(undo.conn));
+    bool has_time = undo.copies_paid_ns < began_ns + COPY_WINDOW_NS || has_left_before();
+    int64_t bytes = d->bytes;
+    d->is_part = true;
+    d->has_refused_copy = false;
+    d->copy_bytes_max = has_time ? (size_t)txn_settings.bytes_max / 2 : FREE_COPY_BYTES;
+    struct arena_mark mark = arena_mark(&w->args);
+    uint64_t held = s->run.cross != NULL ? s->run.cross->mask : shard_bit(s->index);
+    uint64_t shards = dispatch__shards_of(w, rq) & held;
+    arena_rewind(&w->args, mark);
+    if (!draft_try(d, shards != 0 ? shards : shard_bit(s->index), rq, reply)) {
+        *reply = (struct reply){.out = reply->out, .proto = reply->proto};
+        reply->out->len = 0;
+        return d->has_refused_copy ? give_up(s) : SCRIPT_CALL_LEAVES;
+    }
+    if (d->bytes - bytes > FREE_COPY_BYTES)
+        undo.copies_paid_ns = (undo.copies_paid_ns > began_ns ? undo.copies_paid_ns : began_ns) +
+                              10 * (clock_ticks_to_ns(clock_ticks()) - began_ns);
+    return SCRIPT_CALL_DONE;
+}
+
+static enum script_call before_call(struct shard *s, const struct request *rq, struct reply *reply)
+{
+    if (undo.conn == NULL) return SCRIPT_CALL_RUNS;
+    if (unlikely(rq->spec->run == NULL)) {
+        if (rq->spec->script != IN_SCRIPT_PUBLISH) return SCRIPT_CALL_RUNS;
+        wire__add_item(&undo.messages, &(struct item){.argc = rq->argc, .argv = rq->argv});
+        reply_i64(reply, (int64_t)channel_count_in_script(rq));
+        if ((int64_t)undo.messages.len > txn_settings.bytes_max) keep_all(s);
+        return SCRIPT_CALL_DONE;
+    }
+    if (unlikely(!spec_is_simple(rq->spec, rq->argc)) && !command__fits_draft(rq))
+        return (rq->spec->flags & CMD_WRITE) || undo.draft.written != 0 ? SCRIPT_CALL_LEAVES
+                                                                        : SCRIPT_CALL_RUNS;
+    if (unlikely((int64_t)(undo.bytes + rq->wire_bytes) + undo.draft.bytes >
+                 txn_settings.bytes_max - txn_settings.bytes_max / 4))
+        return give_up(s);
+    return likely(runs_in_place(rq)) ? SCRIPT_CALL_RUNS : run_on_draft(s, rq, reply);
+}
+
+/* ---- Beginning */
+
+/* All keys of a tagged workspace are in one slot. */
+static bool needs_list(const struct conn *c)
+{
+    return across_is_on(c) && !(workspace_is_bound(c) && scope_is_tagged(workspace_scope(c)));
+}
+
+/* An EXEC with such a script has gone across nodes already, and a TXN has its own draft. */
+static bool begin(struct shard *s)
+{
+    const struct conn *c = worker_self()->running;
+    if (c == NULL || !proxy_is_one_address(c) || s->origin != NULL ||
+        c->last_spec->spread != SPREAD_SCRIPT || !needs_list(c))
+        return false;
+    if (undo.values.tag != MEM_SCRIPT) {
+        undo.values.tag = undo.messages.tag = MEM_SCRIPT;
+        arena_init(&undo.names);
+    }
+    undo.start = arena_mark(&undo.names);
+    undo.conn = c->worker->conns[c->index];
+    undo.script = s->run.argv[1];
+    return true;
+}
+
+static bool may_leave(struct conn *c, const struct request *rq)
+{
+    return needs_list(c) && !script_keeps_to_keys(&c->worker->shard, rq, workspace_scope(c));
+}
+
+void undo__init(void)
+{
+    script_host.undo_begins = begin;
+    script_host.undo_call = before_call;
+    script_host.undo_all = undo_all;
+    script_host.undo_ends = keep_all;
+    script_may_leave = may_leave;
+}
+
+void undo__close(void)
+{
+    buf_free(&undo.values);
+    if (undo.values.tag == MEM_SCRIPT) arena_free(&undo.names);
+}
