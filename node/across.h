@@ -25,9 +25,10 @@ void across_start(struct conn *c, const struct request *rq);
 bool across_takes_blocked(struct conn *c);
 /* Runs a command of c's TXN on the transaction's shares of several nodes, and answers it later. */
 void across_run_in_txn(struct conn *c, const struct request *rq);
-/* Returns the argument with which @ASK and its like tell the primaries about the query of c's TXN. */
+/* Returns the argument with which @ASK and its like tell the primaries about the running query of
+ * c's TXN, or nothing. */
 struct bytes across_describe_query(struct conn *c);
-void across_note_query(struct conn *c, const struct request *rq); /* Call it before each query. */
+void across_note_query(struct conn *c, const struct request *rq); /* For each request of a TXN. */
 admit_step across_ask_in_txn; /* Takes a peer's request that has that argument. */
 /* Returns true if an undecided part on this node could change what the draft has searched or listed.
  * The caller holds the draft's shards. */

@@ -190,8 +190,9 @@ struct attempt {
     uint32_t job_flags;
     struct work_memory memory; /* The copies of the request and the replies count as work. */
     size_t request_bytes, result_bytes;
-    struct buf wanted; /* The names, as chunks, that the next attempt claims before it begins. */
-    uint64_t until_ms; /* When the request stops trying. */
+    struct buf wanted;   /* The names, as chunks, that the next attempt claims before it begins. */
+    uint64_t resumed_ms; /* When its fiber last began to run. */
+    uint64_t until_ms;   /* When the request stops trying. */
     struct buf reply;
     /* The remaining fields belong to the current attempt. */
     struct commit_id id;

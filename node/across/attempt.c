@@ -223,6 +223,7 @@ static void go_on(struct worker *w)
         a->is_ready = false;
         worker_runs_for_nobody(w);
         w->running = a->conn;
+        a->resumed_ms = reactor_mono_ms(&w->shard.reactor);
         fiber_resume(a->runner->fiber);
         w->running = NULL;
         if (a->is_done) end(a);

@@ -7,6 +7,8 @@
 #include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
 
+#define TURN_MS 3u
+
 /* A script whose declared keys share a hash tag is likely to keep to that tag (undo.c). */
 static bool has_one_tag(struct worker *w, const struct request *rq)
 {
@@ -40,9 +42,11 @@ bool across_wants_script(struct conn *c, const struct request *rq)
     return !script_keeps_to_keys(&c->worker->shard, rq, scope);
 }
 
+/* Other clients get a turn while a script computes, since its keys are safe behind their claims. */
 static bool goes_on(struct shard *s)
 {
     struct attempt *a = attempt__of_script(s);
+    if (attempt__now_ms(a) >= a->resumed_ms + TURN_MS) attempt__sleep(a, 0);
     if (attempt__now_ms(a) >= a->until_ms || node.stopping)
         steps__fail(a, FAILED_FINAL,
                     "ERR A script across nodes may run for ten seconds. Nothing was changed. "

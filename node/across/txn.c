@@ -49,6 +49,8 @@ struct asker { /* The start of across_describe_query(). The query follows as an 
 
 void across_note_query(struct conn *c, const struct request *rq)
 {
+    if (across_describe_query(c).len > 0) across__conn(c)->query.len = 0;
+    if (!proxy_asks_shares(c, rq->spec)) return;
     struct buf *out = &across__conn(c)->query;
     struct asker asker;
     memset(&asker, 0, sizeof asker);
@@ -56,14 +58,14 @@ void across_note_query(struct conn *c, const struct request *rq)
     asker.client.id = c->id;
     asker.reads_committed = txn_reads_committed(c);
     asker.client.index = c->index;
-    out->len = 0;
     buf_add(out, &asker, sizeof asker);
     wire__add_item(out, &(struct item){.argc = rq->argc, .argv = rq->argv});
 }
 
 struct bytes across_describe_query(struct conn *c)
 {
-    return buf_bytes(&across__conn(c)->query);
+    const struct across_conn *own = c->part[CONN_PART(across)];
+    return own != NULL && (c->flags & CONN_TXN) ? buf_bytes(&own->query) : BYTES_LIT("");
 }
 
 struct search {

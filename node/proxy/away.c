@@ -148,13 +148,11 @@ enum proxy_verdict away__route(struct conn *c, const struct request *rq)
 {
     struct worker *w = c->worker;
     struct whereabouts keys = NOWHERE;
+    across_note_query(c, rq);
     if (txn_is_commit(rq->spec)) return commit(c, rq);
     if (rq->spec->txn == IN_TXN_PLAIN) return PROXY_LOCAL;
     if (!(rq->spec->flags & CMD_PUBSUB)) route__add_keys(w, &keys, rq);
-    if (proxy_asks_shares(c, rq->spec)) {
-        across_note_query(c, rq);
-        return PROXY_LOCAL;
-    }
+    if (across_describe_query(c).len > 0) return PROXY_LOCAL;
     bool lists_all = rq->spec->txn == IN_TXN_LISTING && across_covers(c, rq) &&
                      route__slot_of_listing(workspace_scope(c), rq) == NO_SLOT;
     if ((keys.apart || lists_all) && may_span(c)) {

@@ -168,9 +168,9 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
         dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));
         return;
     }
-    bool is_in_txn = which != CLOCK && proxy_asks_shares(conn, conn->last_spec);
+    bool is_in_txn = across_describe_query(conn).len > 0;
     const struct bytes argv[] = {bytes_of(scattered[which].command), question,
-                                 is_in_txn ? across_describe_query(conn) : BYTES_LIT("")};
+                                 across_describe_query(conn)};
     if (is_in_txn && !txn_reads_committed(conn)) join_all(conn);
     struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
     *s = (struct scatter){.job = job__new(conn, JOB_SAME_LAYOUT, NULL), .join = join, .arg = arg};

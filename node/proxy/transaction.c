@@ -89,8 +89,9 @@ struct survey { /* A summary of the queued commands. */
     bool writes, indivisible;
     bool needs_data; /* A command without keys reads or writes data. */
     bool covers_all_keys, has_query;
-    bool is_partial; /* A command about all keys cannot be part of a transaction across nodes. */
-    bool may_roam;   /* A script may name keys of any node. */
+    bool is_partial;   /* A command about all keys cannot be part of a transaction across nodes. */
+    bool needs_client; /* A command must run on the client's node. */
+    bool may_roam;     /* A script may name keys of any node. */
     const char *refusal; /* Why the commands cannot be forwarded, or NULL. */
 };
 
@@ -128,7 +129,8 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     s->is_partial |= route__covers_all_keys(rq->spec) && !(across_is_on(c) && across_covers(c, rq));
     s->needs_data |= rq->spec->spread == SPREAD_SCRIPT || asks_one_group || s->covers_all_keys;
     if (rq->spec->traits & TRAIT_SELECTS_DB) survey_select(c, rq, s);
-    if (!runs_anywhere(rq->spec) && !asks_one_group)
+    s->needs_client |= !runs_anywhere(rq->spec) && !asks_one_group;
+    if (s->needs_client)
         s->refusal = "its keys are on another node, so it cannot hold searches or commands about "
                      "the connection or the server";
     if (!acl_may_all(c->session.user) && acl_check(c->session.user, rq).denied != ACL_OK)
@@ -220,7 +222,7 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
                                       const struct survey *s)
 {
     if (s->has_query) {
-        route__refuse(c, rq, "its keys are on several nodes, so it cannot hold searches");
+        route__refuse(c, rq, "its keys are on other nodes, so it cannot hold searches");
         transaction__unwatch(c);
     } else if (route__may_start(c, rq, false)) {
         if (!transaction__watches(c)) across_unwatch(c);
@@ -242,11 +244,10 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     if (s.keys.slot == NO_SLOT && s.needs_data) s.keys = route__home(c->worker);
     bool aborted = multi__is_aborted(c);
     bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
-    if (!aborted && !is_partial &&
-        (across_watches(c) ||
-         ((s.keys.apart || s.may_roam || s.covers_all_keys) && across_is_on(c))))
-        return exec_across(c, rq, &s);
     bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
+    bool spans = s.keys.apart || s.may_roam || s.covers_all_keys || (s.needs_client && !stays);
+    if (!aborted && !is_partial && (across_watches(c) || (spans && across_is_on(c))))
+        return exec_across(c, rq, &s);
     if (stays && !aborted && !watches_there && !has_lost_watch && !is_partial) return PROXY_LOCAL;
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if (aborted)

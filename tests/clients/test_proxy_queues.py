@@ -64,16 +64,17 @@ class Program:
             self.process.wait()
 
 
+@pytest.mark.parametrize("rules", ["bull:*: rq:", ""])
 @pytest.mark.parametrize(("language", "program", "tag"), [("node", "bullmq_jobs.mjs", "bull:mail:"), ("python", "rq_jobs.py", "rq:")])
-def test_no_job_is_lost_with_tag_rules(tmp_path, language, program, tag):
+def test_no_job_is_lost(tmp_path, language, program, tag, rules):
     argv, folder = command(language, program)
-    args = ["--cluster-mode", "proxy", "--cluster-initial-tag-rules", "bull:*: rq:"]
+    args = ["--cluster-mode", "proxy", "--cluster-initial-tag-rules", rules]
     with start_cluster(primaries=3, replicas=1, shards=1, appendonly="yes", args=args) as cluster:
         cluster.wait_ok()
         groups, front = groups_of(cluster), cluster.add()
         for group in groups:
             set_mode(group, "sync")
-        slot = front.call("CLUSTER", "KEYSLOT", "{" + tag + "}")
+        slot = front.call("CLUSTER", "KEYSLOT", tag + ("queue:high" if tag == "rq:" else "wait"))
         home = groups[slot * 3 // 16384]
         other = groups[groups.index(home) - 1]
         adder, worker = (Program(tmp_path / role, [*argv, str(front.port), role], folder) for role in ("add", "work"))

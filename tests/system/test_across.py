@@ -43,7 +43,7 @@ def any_command(rng):
         ("SUNIONSTORE", a, b, c), ("SINTERCARD", 2, a, b), ("SDIFFSTORE", a, a, b), ("ZUNIONSTORE", a, 2, b, c, "WEIGHTS", 2, 3),
         ("ZINTER", 2, a, b, "WITHSCORES"), ("ZRANGESTORE", a, b, 0, -1), ("ZUNIONSTORE", a, 9, b), ("BITOP", "XOR", a, b, c), ("LCS", a, b),
         ("PFMERGE", a, b), ("SORT", a, "ALPHA", "STORE", b), ("LMPOP", 3, a, b, c, "LEFT", "COUNT", 2), ("ZMPOP", 2, a, b, "MAX"),
-        ("LRANGE", a, 0, -1), ("ZRANGE", a, 0, -1, "WITHSCORES"), ("SCARD", a), ("TYPE", a), ("SELECT", n % 2), ("ECHO", n),
+        ("LRANGE", a, 0, -1), ("ZRANGE", a, 0, -1, "WITHSCORES"), ("SCARD", a), ("TYPE", a), ("SELECT", n % 2), ("ECHO", n), ("CLIENT", "GETNAME"),
         ("XADD", a, "7-*", "f", n), ("XGROUP", "CREATE", a, "g", 0), ("XREAD", "COUNT", 2, "STREAMS", a, b, 0, 0),
         ("XREADGROUP", "GROUP", "g", "me", "STREAMS", a, b, ">", ">"), ("EVAL", ROAMS, 1, a), ("EVAL", FAILS, 2, a, b, c),
         ("FCALL", "swap", 2, a, b), ("JSON.SET", a, "$", n), ("JSON.MGET", a, b, "$"), ("JSON.MSET", a, "$", n, b, "$", n),
@@ -265,6 +265,14 @@ def test_a_tagged_script_waits_for_a_claimed_key_and_an_exec_stays_whole(nodes):
         front.call("DEBUG", "HOLD-COMMITS", "NONE")
         assert client.read_raw() == b"*2\r\n:8\r\n$1\r\n1\r\n" and writer.read_raw() == b"+OK\r\n"
         assert client.pipeline([("MULTI",), ("INCR", TAGGED[1]), ("EVAL", LEAVES, 1, TAGGED[1], "INCR", A), ("EXEC",)])[-1] == [2, [2, b"2"]]
+
+
+def test_a_script_across_nodes_that_computes_blocks_nobody(nodes):
+    with nodes[0].client() as client, nodes[0].client() as first, nodes[0].client() as second:
+        client.send(encode(["EVAL", "redis.call('SET', ARGV[1], 1) while true do end", 0, B]))
+        until(lambda: counter(nodes[1], "parts") == 1)
+        assert [first.call("INCR", A), second.call("INCR", A)] == [1, 2] and counter(nodes[1], "parts") == 1
+    assert nodes[0].call("EXISTS", B) == 0
 
 
 # ---- Commands about all keys

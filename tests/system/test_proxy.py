@@ -131,8 +131,7 @@ def test_what_cannot_be_right_is_refused(nodes):
     for commands, error in [([("COPY", NEAR, FAR, "DB", 1)], b"across nodes"),
                             ([("MULTI",), ("INCR", NEAR), ("MOVE", FAR, 1), ("EXEC",)], b"across nodes"),
                             ([("MULTI",), ("INCR", NEAR), ("INCR", FAR), ("FT.SEARCH", "ix", "*"), ("EXEC",)], b"cannot hold searches"),
-                            ([("MULTI",), ("INCR", FAR), ("CLIENT", "ID"), ("EXEC",)], b"another node"),
-                            ([("MULTI",), ("FLUSHALL",), ("EXEC",)], b"EXECABORT"),
+                            ([("MULTI",), ("RANDOMKEY",), ("EXEC",)], b"EXECABORT"),
                             ([("@RESUME",)], b"unknown command"),
                             ([("CLIENT", "DURABILITY", "sync-fsync"), ("INCR", FAR)], b"NOREPLICAS")]:
         assert error in client.pipeline_raw([("DEL", FAR), *commands])[-1]

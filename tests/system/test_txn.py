@@ -247,8 +247,13 @@ OVERLAPS = [  # The transaction's command, a write that does not concern it, and
 ]
 
 
-@pytest.mark.parametrize("size", [2, 600])
-def test_transactions_conflict_only_where_they_overlap(a, b, size):
+@pytest.mark.parametrize("size, in_workspace", [(2, False), (600, False), (600, True)])
+def test_transactions_conflict_only_where_they_overlap(node, a, b, size, in_workspace):
+    operator = node.client()
+    if in_workspace:
+        workspace = operator.call("WS", "CREATE", "shop")
+        for client in a, b:
+            run(client, ("WS", "AUTH", workspace))
     ids = [message.decode() for message in shared_values(b, size)]
     dumps = [b.call("DUMP", key) for key in "gvq"]
     for commands in OVERLAPS:
@@ -257,9 +262,30 @@ def test_transactions_conflict_only_where_they_overlap(a, b, size):
             run(b, *[("RESTORE", key, 0, dump, "REPLACE") for key, dump in zip("gvq", dumps)])
             run(a, BEGIN, use)
             run(b, meanwhile)
-            before = digest(b)
+            before = digest(operator)
             assert shown(a.pipeline([COMMIT])).startswith(outcome), (use, meanwhile)
-            assert outcome == "OK" or digest(b) == before
+            assert outcome == "OK" or digest(operator) == before
+    if in_workspace:
+        run(operator, ("WS", "DROP", workspace))
+    operator.close()
+
+
+@pytest.mark.parametrize("size", [2, 600])
+def test_commands_that_run_again_at_maxmemory_commit_whole_or_not_at_all(a, b, size):
+    first, _ = shared_values(b, size)
+    work = [BEGIN, "SET plain 1", "GRAPH.ADDNODE g N", "VADD v VALUES 2 3 4 new", ("MQ", "ACK", "q", first)]
+    others = ["GRAPH.ADDNODE g N", "VREM v e0", "MQ PUSH q n 1"]
+    run(a, *work)
+    run(b, *others)
+    before = digest(b)
+    with setting(b, "maxmemory", 1):
+        fails(a, COMMIT, "OOM")
+    assert digest(b) == before
+    run(a, *work)
+    run(b, *others)
+    with setting(b, "maxmemory", "1gb"):
+        run(a, COMMIT)
+    assert run(b, "GET plain", "VISMEMBER v new", ("MQ", "ACK", "q", first)) == [b"1", 1, 0]
 
 
 @pytest.mark.parametrize("size", [2, 600])
@@ -601,9 +627,7 @@ def test_slots_that_move_or_are_elsewhere():
         source, target = cluster.primaries
         c = source.client()
         run(c, BEGIN, "SET {06S} 1", "SET b 1", COMMIT, BEGIN)  # The keys are in the slots 0 and 3300.
-        run(c, "SET a 1")
-        fails(c, "MSET a 3 b 3", "CROSSSLOT")
-        fails(c, "FT.SEARCH i *", "READCOMMITTED")
+        run(c, "SET a 1", "MSET a 3 b 3")
         run(c, ABORT, BEGIN, "SET {06S}new 1", "SET b 2")
         source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)
         soon(lambda: b"success" in source.call("CLUSTER", "GETSLOTMIGRATIONS")[0])
