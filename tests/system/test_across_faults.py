@@ -310,24 +310,27 @@ def test_backups_under_load_hold_whole_transactions(bare, tmp_path):
     bare.nodes[3].call("FLUSHALL")
 
 
-@pytest.mark.parametrize("step", [pytest.param(step, marks=[] if step == "APPLY" else [pytest.mark.full]) for step in STEPS])
-def test_a_restore_to_a_time_within_a_commit(bare, tmp_path, step):
+@pytest.mark.parametrize("step, flushes", [
+    pytest.param(step, flushes, marks=[] if (step, flushes) == ("APPLY", False) else [pytest.mark.full]) for step in STEPS for flushes in (False, True)])
+def test_a_restore_to_a_time_within_a_commit(bare, tmp_path, step, flushes):
     *primaries, front = bare.nodes
-    front.call("MSET", *(word for key in KEYS for word in (key, 5)))
+    front.call("MSET", *(word for key in KEYS for word in (key, 5)), *(word for key in apart("other") for word in (key, 1)))
+    sizes = [front.call("DBSIZE")]
     soon(lambda: is_idle(bare.nodes))
     for node in primaries:  # A restore passes the keys of a checkpoint on without building them, unless it must change them.
         node.call("BGREWRITEAOF")
         until(lambda node=node: "aof_rewrite_in_progress:0" in node.text("INFO", "persistence"))
-    client = hold_at(step, front, primaries)
+    client = hold_at(step, front, primaries, [("FLUSHALL",)] * flushes + [("SET", key, 6) for key in KEYS])
     time.sleep(0.1)
     moment = now_text()
     time.sleep(0.1)
     check_outcome(step, client, front, 5)
+    sizes.append(front.call("DBSIZE"))
     done("backup", "create", tmp_path / "store", "-p", primaries[0].port)
     for jobs in (1, 3):
         with start_moon() as target, target.client() as restored:
             done("restore", tmp_path / "store", "--at", moment, "--jobs", jobs, "-p", target.port, "--yes")
-            assert count_of(restored) == (5 if step in ("VOTE", "DECIDE") else 6) and restored.call("DBSIZE") == front.call("DBSIZE")
+            assert (count_of(restored), restored.call("DBSIZE")) == ((5, sizes[0]) if step in ("VOTE", "DECIDE") else (6, sizes[1]))
 
 
 def test_a_restore_to_any_time_under_load(bare, tmp_path):
