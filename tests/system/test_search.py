@@ -325,7 +325,6 @@ def maps_in(reply):
     ("FT.SEARCH i NEAREST", b"d", b"own"),
     ("FT.SEARCH i * RETURN 6 a AS x d AS x", b"x", b"own"),
     ("FT.AGGREGATE i * LOAD * APPLY 1 AS d", b"d", b"1"),
-    ("FT.AGGREGATE i * GROUPBY 2 @a @a REDUCE COUNT 0 AS n", b"n", b"1"),
     ("FT.HYBRID i SEARCH x VSIM @v $q LOAD 2 @a @a PARAMS 2 q AAAA", b"a", b"x"),
 ])
 def test_a_map_has_each_name_once(node, db, query, name, value, more_fields):

@@ -63,13 +63,9 @@ def test_a_tag_is_made_of_words_quoted_texts_and_parameters(c):
         assert "Syntax error" in refusal(c, "FT.SEARCH", "i", "@f:" + query), query
 
 
-def test_two_apostrophes_are_the_empty_tag_only_with_indexempty(c):
-    make(c, "TAG", "''", "", "''s", "other")
-    for query, expected in [("{''}", [0]), ("{ '' | other}", [0, 3]), ("{''*}", [0, 2]), ("{*''}", [0]), ("{''''}", [])]:
-        assert found(c, "@f:" + query) == expected, query
-    c.call("FT.DROPINDEX", "i")
-    make(c, "TAG INDEXEMPTY")
-    for query, expected in [("{''}", [1]), ("{''*}", [0, 2]), (r"{\'\'}", [0]), ("{\"''\"}", [0])]:
+def test_two_apostrophes_are_the_empty_tag(c):
+    make(c, "TAG INDEXEMPTY", "''", "", "''s", "other")
+    for query, expected in [("{''}", [1]), ("{ '' | other}", [1, 3]), ("{''*}", [0, 2]), ("{*''}", [0]), ("{''''}", []), (r"{\'\'}", [0]), ("{\"''\"}", [0])]:
         assert found(c, "@f:" + query) == expected, query
 
 
@@ -162,23 +158,50 @@ def test_control_characters_and_idle_backslashes_separate_words(c):
     assert (found(c, "red\x01moon"), found(c, r"red\moon")) == ([0], [0, 1])
 
 
+def make_notes(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG", "n", "NUMERIC", "e", "TEXT", "INDEXEMPTY", "p", "TEXT", "PHONETIC", "dm:en")
+    c.pipeline([("HSET", 0, "t", "red moon", "g", "crow's", "n", 2), ("HSET", 1, "t", "", "g", "", "n", 1, "e", "", "p", "mune")])
+
+
 def test_queries_that_redisearch_refuses_keep_their_released_answers(c):
-    c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG", "n", "NUMERIC", "e", "TEXT", "INDEXEMPTY")
-    c.pipeline([("HSET", 0, "t", "red moon", "g", "crow's", "n", 2), ("HSET", 1, "t", "", "g", "", "n", 1, "e", "")])
-    for query, expected in [('moon @t:""', [0]), ("@t:(moon '')", [0]), ("@t:$empty", []), ('@g:{crow* | ""}', [0]), ("@e:''", [1]), ("@g:{*w's}", [0]),
-                            ("moon=>{$phonetic: true}", [0]), ("(moon red)=>{$inorder: no}", [0]), ("@n:[(2]", []), ("@n:[$far 3]", [])]:
-        assert found(c, query, "PARAMS", 4, "empty", "", "far", "inf") == expected, query
+    make_notes(c)
+    for query, expected in [("@g:{*w's}", [0]), ("(moon red)=>{$inorder: no}", [0]), ("@n:[$far 3]", [])]:
+        assert found(c, query, "PARAMS", 2, "far", "inf") == expected, query
     assert found(c, "*", "FILTER", "n", "inf", 3) == []
-    assert c.call("FT.SPELLCHECK", "i", "mon", "TERMS", "EXCLUDE", "none") == [[b"TERM", b"mon", [[b"0.5", b"moon"]]]]
+
+
+def test_a_condition_that_the_index_cannot_evaluate_is_refused(c):
+    make_notes(c)
+    for query, words in [('moon @t:""', "INDEXEMPTY"), ("-@t:(moon '')", "INDEXEMPTY"), ("@t|p:$empty", "INDEXEMPTY"), ('@g:{crow* | ""}', "INDEXEMPTY"),
+                         ("-@g:{''}", "INDEXEMPTY"), ("@t:mune=>{$phonetic: true}", "PHONETIC"), ("@t:(red moon)=>{$phonetic: false}", "PHONETIC"),
+                         ("@p:moon=>{$phonetic: yes}", "Invalid value (yes)"), ("@n:[(2]", "Syntax error"), ("moon -@none:the", "Unknown field 'none'")]:
+        for command in ("FT.SEARCH", "FT.AGGREGATE"):
+            assert words in refusal(c, command, "i", query, "PARAMS", 2, "empty", ""), query
+    for query, expected in [("@e:''", [1]), ("@t|e:$empty", [1]), ("@g:{$empty}", []), ("moon=>{$phonetic: true}", [0, 1]), ("@t|p:moon=>{$phonetic: false}", [0])]:
+        assert found(c, query, "PARAMS", 2, "empty", "") == expected, query
+    for way in ("INCLUDE", "EXCLUDE"):
+        assert "Dict does not exist: none" in refused(c, f"FT.SPELLCHECK i mon TERMS {way} none")
 
 
 def test_options_that_are_given_twice_keep_their_released_answers(c):
     make(c, "NUMERIC", 5, 6)
-    assert c.call("FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "f", "SORTBY", "f", "DESC") == [2, b"1", b"0"]
     assert found(c, "@f:[$a $a]", "PARAMS", 4, "a", 5, "a", 6) == found(c, "@f:[$a $a]", "PARAMS", 2, "a", 6, "PARAMS", 2, "a", 5) == [0]
     assert column(c, "SORTBY 1 @f APPLY -@f AS g SORTBY 1 @g") == [b"6", b"5"]
-    assert sorted(column(c, "GROUPBY 2 @f @f REDUCE COUNT 0 REDUCE COUNT 0")) == [b"5", b"6"]
     assert c.call("FT.SEARCH", "i", "@f:[5 5]", "RETURN", 5, "f", "f", "f", "AS", "as")[2] == [b"f", b"5", b"f", b"5", b"as", b"5"]
+
+
+def test_a_repetition_that_would_lose_a_sort_key_or_a_column_is_refused(c):
+    make(c, "NUMERIC", 5, 6)
+    for line in ["FT.SEARCH i * SORTBY f SORTBY f DESC", "FT.AGGREGATE i * SORTBY 1 @f SORTBY 2 @f DESC"]:
+        assert "Multiple SORTBY steps" in refused(c, line), line
+    for steps in ["2 @f @f", "1 @f REDUCE COUNT 0 AS f", "0 REDUCE MIN 1 @f AS x REDUCE MAX 1 @f AS x"]:
+        assert "specified more than once" in refused(c, "FT.AGGREGATE i * GROUPBY " + steps), steps
+
+
+def test_the_empty_last_page_of_a_cursor_has_the_total_0(c):
+    make(c, "NUMERIC", 5, 6)
+    page, cursor = c.call("FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 2)
+    assert page == [2, [], []] and c.call("FT.CURSOR", "READ", "i", cursor) == [[0], 0]
 
 
 def test_wrong_options_are_refused_in_redisearchs_words(c):

@@ -212,19 +212,21 @@ static void reply_whole_row(struct reply *r, const struct aggregate *a, const st
 static void reply_rows(struct reply *r, const struct result *s, struct value *const *rows,
                        uint32_t count)
 {
+    /* Clients recognise the end of a cursor by an empty page whose total is 0. */
+    int64_t total = count == 0 && s->at > 0 ? 0 : (int64_t)s->total;
     if (r->proto == 3) {
         reply_map(r, 5);
         reply_status(r, "attributes");
         reply_array(r, 0);
         reply_status(r, "total_results");
-        reply_i64(r, (int64_t)s->total);
+        reply_i64(r, total);
         reply_status(r, "format");
         reply_status(r, "STRING");
         reply_status(r, "results");
         reply_array(r, count);
     } else {
         reply_array(r, 1 + (int64_t)count * (s->a.find.with_sort_keys + !s->a.find.no_content));
-        reply_i64(r, (int64_t)s->total);
+        reply_i64(r, total);
     }
     for (uint32_t i = 0; i < count; i++, pace())
         reply_whole_row(r, &s->a, rows[i]);

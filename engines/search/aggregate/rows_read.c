@@ -213,6 +213,10 @@ static bool read_sort(struct parser *p, struct args *a)
     struct args keys;
     if (!args_list(a, &keys) || keys.count == 0)
         return refuse(p, "Bad arguments for SORTBY: Expected an argument");
+    /* The first sort would keep its ten first rows, and the second would sort only those. */
+    if (p->sort != NULL && p->sort->next == NULL && !p->sort->has_max)
+        return refuse(
+            p, "Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
     struct step *s = add_step(p, STEP_SORT);
     if (!read_sort_keys(p, keys, &s->keys, &s->keys_count)) return false;
     s->count = 10;
@@ -342,6 +346,19 @@ static bool read_reducer(struct parser *p, struct args *a, struct reducer *r, st
     return !args_word(a, "AS") || args_take(a, name) || refuse(p, "AS needs argument");
 }
 
+/* A later step could read only one of two columns with the same name, and a RESP3 row could show
+ * only one. */
+static bool add_group_column(struct parser *p, struct bytes name)
+{
+    bool is_new = find_column(p->columns, name) == UINT32_MAX;
+    if (is_new)
+        (void)add_column(p, name);
+    else
+        buf_addf(p->why, "Property `%.*s` specified more than once", (int)name.len,
+                 (const char *)name.data);
+    return is_new;
+}
+
 static bool read_group(struct parser *p, struct args *a)
 {
     struct args by;
@@ -364,9 +381,9 @@ static bool read_group(struct parser *p, struct args *a)
     const struct columns *from = p->columns;
     p->columns = s->columns = new_columns(p->arena);
     for (uint32_t i = 0; i < s->keys_count; i++)
-        (void)add_column(p, from->v[s->keys[i].column].name);
+        if (!add_group_column(p, from->v[s->keys[i].column].name)) return false;
     for (uint32_t i = 0; i < count; i++)
-        (void)add_column(p, names[i]);
+        if (!add_group_column(p, names[i])) return false;
     return true;
 }
 

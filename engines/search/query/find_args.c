@@ -123,6 +123,9 @@ bool find_read_limit(struct args *a, uint32_t *offset, uint32_t *count, struct b
 
 static bool read_sort(struct find *f, struct args *a, struct buf *why)
 {
+    if (f->sort_by.len > 0)
+        return refuse(
+            why, "Multiple SORTBY steps are not allowed. FT.AGGREGATE sorts by several fields");
     if (!args_field(a, &f->sort_by)) return refuse(why, "Bad SORTBY arguments");
     f->descending = args_word(a, "DESC");
     if (!f->descending) (void)args_word(a, "ASC");

@@ -80,7 +80,6 @@ bool match__open_leaf(struct match *m, struct node *n, struct buf *why)
         }
     } else if (n->kind == NODE_TAG) {
         const struct field *f = field_of(m, name, FIELD_TAG, &at);
-        if (f != NULL && f->knows_empty && n->may_mean_empty) n->text.len = 0;
         if (f != NULL) n->part = tags_part(ix->stores[at].tags, n->how, n->text);
     } else if (n->kind == NODE_RANGE) {
         if (field_of(m, name, FIELD_NUMERIC, &at) != NULL)
@@ -138,7 +137,6 @@ static bool is_ignored(const struct match *m, const struct node *n)
 static bool open_node(struct match *m, struct node *n, struct buf *why)
 {
     bool had = n->kids != NULL;
-    if (!query_check_fields(m->ix->def, n, why)) return false;
     if (n->kind == NODE_MISSING) return open_missing(m, n, why);
     if (n->kind == NODE_PATH && !m->ix->def->on_json)
         buf_addf(why, "exists() needs an index ON JSON");
@@ -268,7 +266,8 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     ix->readings = &m->reading;
     read_counts(m, counts);
     if (q->plan != NULL) (void)plan_number_nears(q->root, 0);
-    if (!open_node(m, q->root, why) || !open_nearest(m, why)) {
+    if (!query_check_fields(ix->def, q->root, why) || !open_node(m, q->root, why) ||
+        !open_nearest(m, why)) {
         match_close(m);
         return false;
     }

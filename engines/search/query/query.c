@@ -498,10 +498,12 @@ static struct node *read_tag(struct parser *p, struct args fields)
         n->how = TAGS_WILDCARD;
         return read_wildcard(p, &n->text) ? n : NULL;
     }
-    bool has_quotes = is_empty_quotes(p), open = take(p, '*');
+    bool has_apostrophes = is_empty_quotes(p), has_quotes = has_apostrophes || peek(p) == '"';
+    bool open = take(p, '*');
     if (!read_pieces(p, n)) return NULL;
     bool closes = take(p, '*');
-    n->may_mean_empty = has_quotes && n->text.len == 2 && !closes;
+    if (has_apostrophes && n->text.len == 2 && !closes) n->text.len = 0;
+    n->is_empty_literal = has_quotes && n->text.len == 0 && !closes;
     n->how = open && closes ? TAGS_INFIX : open ? TAGS_SUFFIX : closes ? TAGS_PREFIX : TAGS_EXACT;
     return n;
 }
@@ -608,7 +610,8 @@ static struct node *read_range(struct parser *p, struct args fields)
     (void)take(p, ',');
     if (take(p, ']')) {
         n->range.max = n->range.min;
-        return n;
+        /* An excluded bound needs a second one: `[(5]` could never match. */
+        return n->range.above_min ? syntax(p) : n;
     }
     if (!read_bound(p, &n->range.max, &n->range.below_max)) return NULL;
     (void)take(p, ',');
@@ -720,6 +723,7 @@ static bool is_hint(struct bytes name)
 static void set_sound(struct node *n, bool on)
 {
     n->term.no_sound = !on;
+    n->has_phonetic = true;
     for (n = n->kids; n != NULL; n = n->next)
         set_sound(n, on);
 }
@@ -746,7 +750,7 @@ static bool set_attribute(struct parser *p, struct node *n, struct bytes name, s
         n->epsilon = number;
     } else if (bytes_is(name, "phonetic")) {
         set_sound(n, is_true);
-        return true;
+        ok = is_true || bytes_is(value, "false") || bytes_is(value, "0");
     } else if (is_ef(name)) {
         ok = ok && number >= 1 && number <= UINT16_MAX;
         n->ef = ok ? (uint32_t)number : 0;

@@ -50,10 +50,10 @@ struct node {
     uint32_t ef;  /* EF_RUNTIME, from the attributes after KNN. */
     int32_t slop; /* The slop between the words of an AND, or -1 for any. */
     bool has_slop, in_order;
-    bool has_no_fields; /* INFIELDS excludes all of the word's fields, so it matches nothing. */
-    bool has_infields;  /* INFIELDS has set or narrowed `fields`. */
-    bool
-        may_mean_empty; /* The tag is written `''`, which a field with INDEXEMPTY reads as the empty tag. */
+    bool has_no_fields;    /* INFIELDS excludes all of the word's fields, so it matches nothing. */
+    bool has_infields;     /* INFIELDS has set or narrowed `fields`. */
+    bool is_empty_literal; /* The tag is written as two quotes, and not given as a parameter. */
+    bool has_phonetic;     /* The attribute $phonetic applies to the node. */
     /* This node is the user's whole query, and its siblings come from options such as FILTER. */
     bool is_narrowed;
     uint32_t yield;  /* The number of score_as among the named distances, from 1. */

@@ -171,6 +171,16 @@ static void look_up(struct engine_state *e, const struct asked *q, const struct 
     buf_free(&like);
 }
 
+static void check_dicts(struct engine_state *e, const struct asked *q, struct buf *why)
+{
+    struct args a = {.v = q->argv, .count = q->argc, .at = 3};
+    struct bytes name;
+    for (bool includes; why->len == 0 && next_dict(&a, &includes, &name);)
+        if (dicts_find(e, q->db, scope_of(q->argv[1]), name) == NULL)
+            buf_addf(why, "Dict does not exist: %.*s. FT.DICTADD creates a dictionary",
+                     (int)(name.len < 100 ? name.len : 100), (const char *)name.data);
+}
+
 struct spell_job {
     struct spelling s;
     struct asked q;
@@ -269,6 +279,7 @@ bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budg
     struct index *ix = a->cancelled ? NULL : catalog_look(e, j->q.db, j->q.argv[1]);
     if (ix == NULL && j->why.len == 0)
         buf_addf(&j->why, a->cancelled ? ERR_CANCELLED : "Unknown Index name");
+    if (!j->has_begun) check_dicts(e, &j->q, &j->why);
     if (j->why.len == 0 && !search_build(e, ix, until)) return true;
     if (j->why.len == 0 && !j->has_begun) {
         j->has_begun = true;

@@ -22,9 +22,22 @@ static field_bits text_fields(const struct definition *d, const struct args *nam
     return bits;
 }
 
-/* An unknown field is an error. If a mistyped field just matched nothing, its negation would return
- * the very documents that the user meant to exclude. */
-bool query_check_fields(const struct definition *d, const struct node *n, struct buf *why)
+static bool asks_for_empty_text(const struct text_term *term)
+{
+    return term->text.len == 0 &&
+           (term->how == TEXT_PHRASE || term->how == TEXT_WORD || term->how == TEXT_EXACT);
+}
+
+/* Returns the TEXT fields that have the option at this offset of struct field. */
+static field_bits texts_with(const struct definition *d, size_t option)
+{
+    field_bits bits = 0;
+    for (const struct field *f = d->fields; f < d->fields + d->fields_count; f++)
+        if (f->kind == FIELD_TEXT && *((const bool *)f + option)) bits |= field_bit(f->text);
+    return bits;
+}
+
+static bool check_names(const struct definition *d, const struct node *n, struct buf *why)
 {
     /* The names in an INKEYS node are keys, not fields. INFIELDS may name unknown fields. */
     if (n->kind == NODE_KEYS || n->has_infields) return true;
@@ -38,16 +51,51 @@ bool query_check_fields(const struct definition *d, const struct node *n, struct
     return true;
 }
 
+#define ERR_NO_INDEXEMPTY                                                                          \
+    "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
+#define ERR_NO_PHONETIC                                                                            \
+    "The field does not support phonetics: $phonetic needs PHONETIC in the schema"
+
+/* Returns an error if the node needs an option that none of its fields has, or else NULL. */
+static const char *lacking_option(const struct definition *d, const struct node *n)
+{
+    if (n->kind == NODE_TAG && n->is_empty_literal) {
+        const struct field *f = definition_field(d, n->fields.v[0]);
+        return f->kind == FIELD_TAG && !f->knows_empty ? ERR_NO_INDEXEMPTY : NULL;
+    }
+    bool is_empty = asks_for_empty_text(&n->term) && n->fields.count > 0 && !n->has_infields;
+    if (n->kind != NODE_WORD || !(is_empty || n->has_phonetic)) return NULL;
+    field_bits named = n->has_no_fields ? 0 : text_fields(d, &n->fields);
+    if (named == 0) return NULL;
+    if (is_empty && (named & texts_with(d, offsetof(struct field, knows_empty))) == 0)
+        return ERR_NO_INDEXEMPTY;
+    if (n->has_phonetic && (named & texts_with(d, offsetof(struct field, phonetic))) == 0)
+        return ERR_NO_PHONETIC;
+    return NULL;
+}
+
+/* A condition that the index cannot evaluate is an error. If it just matched nothing, its negation
+ * would return the very documents that the user meant to exclude. */
+bool query_check_fields(const struct definition *d, const struct node *n, struct buf *why)
+{
+    if (!check_names(d, n, why)) return false;
+    const char *error = lacking_option(d, n);
+    if (error != NULL) {
+        buf_addf(why, "%s", error);
+        return false;
+    }
+    for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
+        if (!query_check_fields(d, kid, why)) return false;
+    return true;
+}
+
 struct text_term query_term_of(const struct definition *d, const struct node *n)
 {
     struct text_term term = n->term;
     term.fields = n->has_no_fields ? 0 : text_fields(d, &n->fields);
-    if (term.text.len > 0 ||
-        (term.how != TEXT_PHRASE && term.how != TEXT_WORD && term.how != TEXT_EXACT))
-        return term;
-    for (const struct field *f = d->fields; f < d->fields + d->fields_count; f++)
-        if (f->kind == FIELD_TEXT && f->knows_empty && (term.fields >> f->text & 1) != 0)
-            return (struct text_term){.how = TEXT_EXACT, .text = EMPTY_TEXT, .fields = term.fields};
+    if (asks_for_empty_text(&term) &&
+        (term.fields & texts_with(d, offsetof(struct field, knows_empty))) != 0)
+        return (struct text_term){.how = TEXT_EXACT, .text = EMPTY_TEXT, .fields = term.fields};
     return term;
 }
 
