@@ -193,11 +193,22 @@ static const char *word(struct wording *w, uint8_t op, struct bytes in)
     return "BF.RESERVE";
 }
 
+static bool fork_head(struct sketch *s, const struct sketch *origin, bool is_new)
+{
+    struct bloom *b = (struct bloom *)s;
+    size_t bytes = b->chain.layers * sizeof *b->layers;
+    if (!is_new) return true;
+    b->layers = sketch_try_resize(s, NULL, 0, bytes);
+    if (b->layers != NULL) memcpy(b->layers, ((const struct bloom *)origin)->layers, bytes);
+    return b->layers != NULL;
+}
+
 const struct sketch_kind bloom_kind = {.size = sizeof(struct bloom),
                                        .build = build,
                                        .add_head = add_head,
                                        .perform = perform,
                                        .clear = clear,
+                                       .fork_head = fork_head,
                                        .word = word};
 
 /* ---- Redis's RDB format. */

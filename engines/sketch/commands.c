@@ -35,7 +35,7 @@ static const struct cmd_spec rows[] = {
      .summary = "Adds items to a Bloom filter.", .syntax = "key item [item ...]"},
     {.name = "BF.MEXISTS", .run = bf_mexists, .arity = -3, READS(0), FORKS, OF("bf", "1.0.0"), .complexity = "O(K) for each item, K the hashes",
      .summary = "Tells for each item whether a Bloom filter may have it.", .syntax = "key item [item ...]"},
-    {.name = "BF.RESERVE", .run = bf_reserve, .arity = -4, ADDS(0), OF("bf", "1.0.0"), .complexity = "O(1)",
+    {.name = "BF.RESERVE", .run = bf_reserve, .arity = -4, ADDS(0), FORKS, OF("bf", "1.0.0"), .complexity = "O(1)",
      .summary = "Makes an empty Bloom filter.", .syntax = "key error_rate capacity [EXPANSION expansion] [NONSCALING]"},
     {.name = "BF.SCANDUMP", .run = bf_scandump, .arity = 3, READS(0), OF("bf", "1.0.0"), .complexity = "O(N), N the size of the chunk",
      .summary = "Returns the next chunk of a Bloom filter.", .syntax = "key iterator"},
@@ -63,7 +63,7 @@ static const struct cmd_spec rows[] = {
      .summary = "Restores a chunk of a cuckoo filter that CF.SCANDUMP returned.", .syntax = "key iterator data"},
     {.name = "CF.MEXISTS", .run = cf_mexists, .arity = -3, READS(0), FORKS, OF("cf", "1.0.0"), .complexity = "O(T) for each item, T the tables",
      .summary = "Tells for each item whether a cuckoo filter may have it.", .syntax = "key item [item ...]"},
-    {.name = "CF.RESERVE", .run = cf_reserve, .arity = -3, ADDS(0), OF("cf", "1.0.0"), .complexity = "O(1)",
+    {.name = "CF.RESERVE", .run = cf_reserve, .arity = -3, ADDS(0), FORKS, OF("cf", "1.0.0"), .complexity = "O(1)",
      .summary = "Makes an empty cuckoo filter.", .syntax = "key capacity [BUCKETSIZE bucketsize] [MAXITERATIONS maxiterations] [EXPANSION expansion]"},
     {.name = "CF.SCANDUMP", .run = cf_scandump, .arity = 3, READS(0), OF("cf", "1.0.0"), .complexity = "O(N), N the size of the chunk",
      .summary = "Returns the next chunk of a cuckoo filter.", .syntax = "key iterator"},
@@ -71,15 +71,15 @@ static const struct cmd_spec rows[] = {
      .summary = "Increases the counts of items in a count-min sketch.", .syntax = "key item increment [item increment ...]"},
     {.name = "CMS.INFO", .run = cms_info, .arity = 2, READS(CMD_FAST), FORKS, OF("cms", "2.0.0"), .complexity = "O(1)",
      .summary = "Describes a count-min sketch.", .syntax = "key"},
-    {.name = "CMS.INITBYDIM", .run = cms_initbydim, .arity = 4, ADDS(0), OF("cms", "2.0.0"), .complexity = "O(1)",
+    {.name = "CMS.INITBYDIM", .run = cms_initbydim, .arity = 4, ADDS(0), FORKS, OF("cms", "2.0.0"), .complexity = "O(1)",
      .summary = "Makes a count-min sketch of a width and depth.", .syntax = "key width depth"},
-    {.name = "CMS.INITBYPROB", .run = cms_initbyprob, .arity = 4, ADDS(0), OF("cms", "2.0.0"), .complexity = "O(1)",
+    {.name = "CMS.INITBYPROB", .run = cms_initbyprob, .arity = 4, ADDS(0), FORKS, OF("cms", "2.0.0"), .complexity = "O(1)",
      .summary = "Makes a count-min sketch for an error and its probability.", .syntax = "key error probability"},
     {.name = "CMS.MERGE", .run = cms_merge, .arity = -4, MERGES, OF("cms", "2.0.0"), .complexity = "O(N * S), N the sources, S their size",
      .summary = "Replaces a count-min sketch by the weighted sum of others.", .syntax = "destination numkeys key [key ...] [WEIGHTS weight [weight ...]]"},
     {.name = "CMS.QUERY", .run = cms_query, .arity = -3, READS(0), FORKS, OF("cms", "2.0.0"), .complexity = "O(D) for each item, D the depth",
      .summary = "Estimates the counts of items in a count-min sketch.", .syntax = "key item [item ...]"},
-    {.name = "TDIGEST.ADD", .run = td_add, .arity = -3, ADDS(0), OF("tdigest", "2.4.0"), .complexity = "O(C) for each value, C the compression",
+    {.name = "TDIGEST.ADD", .run = td_add, .arity = -3, ADDS(0), FORKS, OF("tdigest", "2.4.0"), .complexity = "O(C) for each value, C the compression",
      .summary = "Adds values to a t-digest.", .syntax = "key value [value ...]"},
     {.name = "TDIGEST.BYRANK", .run = td_byrank, .arity = -3, READS(0), OF("tdigest", "2.4.0"), .complexity = "O(C) for each rank, C the compression",
      .summary = "Estimates the values at ranks, from the smallest.", .syntax = "key rank [rank ...]"},
@@ -87,7 +87,7 @@ static const struct cmd_spec rows[] = {
      .summary = "Estimates the values at ranks, from the largest.", .syntax = "key rank [rank ...]"},
     {.name = "TDIGEST.CDF", .run = td_cdf, .arity = -3, READS(0), OF("tdigest", "2.4.0"), .complexity = "O(C) for each value, C the compression",
      .summary = "Estimates the share of the values that are below each given one.", .syntax = "key value [value ...]"},
-    {.name = "TDIGEST.CREATE", .run = td_create, .arity = -2, ADDS(0), OF("tdigest", "2.4.0"), .complexity = "O(1)",
+    {.name = "TDIGEST.CREATE", .run = td_create, .arity = -2, ADDS(0), FORKS, OF("tdigest", "2.4.0"), .complexity = "O(1)",
      .summary = "Makes an empty t-digest.", .syntax = "key [COMPRESSION compression]"},
     {.name = "TDIGEST.INFO", .run = td_info, .arity = 2, READS(CMD_FAST), OF("tdigest", "2.4.0"), .complexity = "O(1)",
      .summary = "Describes a t-digest.", .syntax = "key"},
@@ -107,21 +107,21 @@ static const struct cmd_spec rows[] = {
      .summary = "Estimates the ranks of values, from the largest.", .syntax = "key value [value ...]"},
     {.name = "TDIGEST.TRIMMED_MEAN", .run = td_trimmed_mean, .arity = 4, READS(0), OF("tdigest", "2.4.0"), .complexity = "O(C), C the compression",
      .summary = "Estimates the mean of the values between two quantiles.", .syntax = "key low_cut_quantile high_cut_quantile"},
-    {.name = "TOPK.ADD", .run = topk_add, .arity = -3, ADDS(0), OF("topk", "2.0.0"), .complexity = "O(K + D) for each item, D the depth",
+    {.name = "TOPK.ADD", .run = topk_add, .arity = -3, ADDS(0), FORKS, OF("topk", "2.0.0"), .complexity = "O(K + D) for each item, D the depth",
      .summary = "Counts items in a top-k list, and returns those that leave it.", .syntax = "key item [item ...]"},
-    {.name = "TOPK.COUNT", .run = topk_count, .arity = -3, READS(0), OF("topk", "2.0.0"), .complexity = "O(K + D) for each item, D the depth",
+    {.name = "TOPK.COUNT", .run = topk_count, .arity = -3, READS(0), FORKS, OF("topk", "2.0.0"), .complexity = "O(K + D) for each item, D the depth",
      .summary = "Estimates the counts of items in a top-k list.", .syntax = "key item [item ...]"},
-    {.name = "TOPK.INCRBY", .run = topk_incrby, .arity = -4, ADDS(0), OF("topk", "2.0.0"), .complexity = "O(K + D) for each item, D the depth",
+    {.name = "TOPK.INCRBY", .run = topk_incrby, .arity = -4, ADDS(0), FORKS, OF("topk", "2.0.0"), .complexity = "O(K + D) for each item, D the depth",
      .summary = "Counts items in a top-k list several times.", .syntax = "key item increment [item increment ...]"},
-    {.name = "TOPK.INFO", .run = topk_info, .arity = 2, READS(CMD_FAST), OF("topk", "2.0.0"), .complexity = "O(1)",
+    {.name = "TOPK.INFO", .run = topk_info, .arity = 2, READS(CMD_FAST), FORKS, OF("topk", "2.0.0"), .complexity = "O(1)",
      .summary = "Describes a top-k list.", .syntax = "key"},
-    {.name = "TOPK.LIST", .run = topk_list, .arity = -2, READS(0), OF("topk", "2.0.0"), .complexity = "O(K log K)",
+    {.name = "TOPK.LIST", .run = topk_list, .arity = -2, READS(0), FORKS, OF("topk", "2.0.0"), .complexity = "O(K log K)",
      .summary = "Returns the most frequent items.", .syntax = "key [WITHCOUNT]"},
-    {.name = "TOPK.QUERY", .run = topk_query, .arity = -3, READS(0), OF("topk", "2.0.0"), .complexity = "O(K) for each item",
+    {.name = "TOPK.QUERY", .run = topk_query, .arity = -3, READS(0), FORKS, OF("topk", "2.0.0"), .complexity = "O(K) for each item",
      .summary = "Tells for each item whether it is among the most frequent.", .syntax = "key item [item ...]"},
-    {.name = "TOPK.REPLAY", .run = topk_replay, .arity = 6, ADDS(0), OF("topk", "1.0.0"), .complexity = "O(K + D), D the depth",
+    {.name = "TOPK.REPLAY", .run = topk_replay, .arity = 6, ADDS(0), FORKS, OF("topk", "1.0.0"), .complexity = "O(K + D), D the depth",
      .summary = "Repeats a TOPK.INCRBY of a change event with the same chances.", .syntax = "key item increment SEED seed"},
-    {.name = "TOPK.RESERVE", .run = topk_reserve, .arity = -3, ADDS(0), OF("topk", "2.0.0"), .complexity = "O(K)",
+    {.name = "TOPK.RESERVE", .run = topk_reserve, .arity = -3, ADDS(0), FORKS, OF("topk", "2.0.0"), .complexity = "O(K)",
      .summary = "Makes an empty top-k list.", .syntax = "key topk [width depth decay]"},
 };
 // clang-format on
@@ -130,8 +130,7 @@ static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 bool sketch_command_names_items(const struct cmd_spec *spec)
 {
     for (uint32_t i = 0; i < COUNT_OF(rows); i++)
-        if (rows[i].run == spec->run)
-            return rows[i].copy == COPIES_NOTHING || strcmp(rows[i].group, "topk") == 0;
+        if (rows[i].run == spec->run) return rows[i].copy == COPIES_NOTHING;
     return false;
 }
 

@@ -177,7 +177,8 @@ void cms_incrby(struct exec *x)
         return;
     }
     if (!edit_open_existing(&e, x, TYPE_COUNTS, ERR_MISSING) ||
-        !sketch_afford(x, count, ROW_STEPS * counts_of(e.s)->head.depth))
+        !sketch_afford(x, count, ROW_STEPS * counts_of(e.s)->head.depth) ||
+        !sketch_afford_hashes(x, counts_of(e.s)->head.depth))
         return;
     for (uint32_t i = 0; i < count; i++)
         if (!exec_arg_range(x, 3 + 2 * i, INT64_MIN, INT64_MAX, "CMS: Cannot parse number",
@@ -203,7 +204,9 @@ void cms_incrby(struct exec *x)
 void cms_query(struct exec *x)
 {
     const struct sketch *s = sketch_read_existing(x, x->argv[1], TYPE_COUNTS, ERR_MISSING);
-    if (s == NULL || !sketch_afford(x, x->argc - 2, ROW_STEPS * counts_of(s)->head.depth)) return;
+    if (s == NULL || !sketch_afford(x, x->argc - 2, ROW_STEPS * counts_of(s)->head.depth) ||
+        !sketch_afford_hashes(x, counts_of(s)->head.depth))
+        return;
     reply_array(x->reply, x->argc - 2);
     for (uint32_t i = 2; i < x->argc; i++)
         reply_i64(x->reply, estimate(counts_of(s), x->argv[i]));

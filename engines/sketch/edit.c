@@ -8,6 +8,10 @@
 /* The step allowance for each item. It is large enough that sketches with typical parameters accept
  * any number of items. */
 #define ITEM_STEPS 1024u
+/* Hashing is free for this many rows, and for items of up to this many bytes. */
+#define FREE_ROWS 32u
+#define FREE_BYTES 32u
+#define HASHED_PER_STEP 4u
 #define SMALL_BYTES (64u << 10)
 
 bool sketch_refuse(struct exec *x, const char *error)
@@ -37,6 +41,16 @@ void sketch_reply_field(struct exec *x, const char *name, uint64_t value)
 bool sketch_afford(struct exec *x, uint64_t items, uint64_t steps_each)
 {
     return steps_each <= ITEM_STEPS || exec_spend(x, items * (steps_each - ITEM_STEPS)) ||
+           sketch_refuse(x, ERR_STEPS);
+}
+
+bool sketch_afford_hashes(struct exec *x, uint64_t rows)
+{
+    uint64_t bytes = 0;
+    if (rows <= FREE_ROWS) return true;
+    for (uint32_t i = 2; i < x->argc; i++)
+        bytes += x->argv[i].len > FREE_BYTES ? x->argv[i].len : 0;
+    return exec_spend(x, (rows - FREE_ROWS) * bytes / HASHED_PER_STEP) ||
            sketch_refuse(x, ERR_STEPS);
 }
 

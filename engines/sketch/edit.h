@@ -51,6 +51,8 @@ bool edit_has_room(struct exec *x, uint64_t bytes);
 
 /* Charges items * steps_each to the command's step budget. Returns false after an error reply. */
 MUST_CHECK bool sketch_afford(struct exec *x, uint64_t items, uint64_t steps_each);
+/* Charges for hashing the command's arguments once for each row. Returns false after an error reply. */
+MUST_CHECK bool sketch_afford_hashes(struct exec *x, uint64_t rows);
 void sketch_reply_field(struct exec *x, const char *name, uint64_t value);
 
 #endif

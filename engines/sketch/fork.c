@@ -1,7 +1,7 @@
-/* Copy-on-write forks of filters and count-min sketches, on which a TXN works. A fork has its own
+/* Copy-on-write forks of filters and sketches, on which a TXN works. A fork has its own
  * header and private copies of the 64-byte lines that it has changed. It reads everything else from
  * the original's planes. If the original changes, the TXN fails with a conflict. */
-#include "engines/sketch/bloom.h"
+#include "engines/sketch/sketch.h"
 #include "shard/base/hash.h"
 #include "shard/ds/table.h"
 
@@ -42,35 +42,28 @@ uint8_t *sketch__in_fork(const struct sketch *s, uint32_t plane, uint64_t at, bo
     return l->data + at % LINE_BYTES;
 }
 
-static void *copy_of(struct sketch *s, const void *from, size_t bytes)
-{
-    s->bytes += bytes;
-    return memcpy(mem_alloc(MEM_ENGINE, bytes), from, bytes);
-}
-
-void sketch_fork(struct engine_value *to, const struct engine_value *origin)
+bool sketch_try_fork(struct engine_value *to, const struct engine_value *origin)
 {
     const size_t from = offsetof(struct sketch, has_head);
     const struct sketch *o = sketch_of(origin);
     struct sketch *s = sketch_of(to);
-    if (s->fork == NULL) {
+    bool is_new = s->fork == NULL;
+    if (is_new) {
         memcpy((uint8_t *)s + from, (const uint8_t *)o + from, s->kind->size - from);
-        s->bytes = 0;
-        s->planes = copy_of(s, o->planes, o->planes_count * sizeof *o->planes);
+        s->bytes = o->planes_count * sizeof *o->planes;
+        if (s->bytes > 0) s->planes = memcpy(mem_alloc(MEM_ENGINE, s->bytes), o->planes, s->bytes);
         s->fork = mem_zalloc(MEM_ENGINE, sizeof *s->fork);
         s->fork->borrowed = o->planes_count;
-        struct bloom *b = s->kind == &bloom_kind ? (struct bloom *)s : NULL;
-        if (b != NULL) b->layers = copy_of(s, b->layers, b->chain.layers * sizeof *b->layers);
     }
     assert(s->fork->borrowed == o->planes_count);
     for (uint32_t i = 0; i < o->planes_count; i++)
         s->planes[i].data = o->planes[i].data;
+    return s->kind->fork_head == NULL || s->kind->fork_head(s, o, is_new);
 }
 
 bool sketch_may_fork(const struct engine_value *v)
 {
-    return (v->type == &sketch_types[TYPE_BLOOM] || v->type == &sketch_types[TYPE_CUCKOO] ||
-            v->type == &sketch_types[TYPE_COUNTS]) &&
+    return v->type->id >= sketch_types[0].id && v->type->id <= sketch_types[SKETCH_TYPES - 1].id &&
            sketch_of(v)->has_head;
 }
 

@@ -57,6 +57,10 @@ struct sketch_kind {
     enum rc (*perform)(struct sketch *s, uint8_t op, struct bytes in);
     /* Frees what the kind has allocated apart from the planes. May be NULL. */
     void (*clear)(struct sketch *s);
+    /* Makes the head of a fork independent of the origin's, of which it starts as a bytewise copy.
+     * It is called again before each use, without `is_new`. Returns false if memory runs out. May
+     * be NULL. */
+    bool (*fork_head)(struct sketch *s, const struct sketch *origin, bool is_new);
     op_wording *word;
 };
 
@@ -91,9 +95,9 @@ void sketch_replace(struct sketch *s, struct sketch *fresh);
 
 bool sketch_may_fork(const struct engine_value *v);
 /* Makes the empty value `to` a copy-on-write fork of `origin`. Call it again before each use,
- * because the origin's planes may have moved. A fork supports only the commands that name items and
- * the info commands. */
-void sketch_fork(struct engine_value *to, const struct engine_value *origin);
+ * because the origin's memory may have moved. A fork supports only the commands that commands.c
+ * marks with FORKS. After a failure, `to` can only be freed. */
+MUST_CHECK bool sketch_try_fork(struct engine_value *to, const struct engine_value *origin);
 uint8_t *sketch__in_fork(const struct sketch *s, uint32_t plane, uint64_t at, bool changes);
 void sketch__end_fork(struct sketch *s);
 /* Returns a pointer for reading a plane at offset `at`. An aligned number of up to 8 bytes is
@@ -109,9 +113,14 @@ static inline const uint8_t *sketch_at(const struct sketch *s, uint32_t plane, u
 extern _Thread_local const struct sketch *sketch__noted;
 void sketch__note_word(uint32_t plane, uint64_t at);
 bool sketch_command_names_items(const struct cmd_spec *spec); /* Defined in commands.c. */
+/* Notes a value that is added to the noted t-digest. */
+void sketch__note_value(double value);
+/* Returns false if adding this many items could merge the centroids of a t-digest. A merge rewrites
+ * the whole digest, and cannot be undone. */
+bool sketch_may_be_noted(const struct engine_value *v, uint64_t items);
 /* Returns true if the effect only adds and removes items. Other changes cannot be noted. */
-bool sketch_effect_may_be_noted(struct bytes effect);
-/* Starts to note the next change. The sketch must have a header, and be no t-digest. */
+bool sketch_effect_may_be_noted(const struct engine_value *v, struct bytes effect);
+/* Starts to note the next change. The sketch must have a header. */
 void sketch_begin_notes(const struct engine_value *v);
 /* Gives the notes of that change. They are valid until sketch_end_notes(). */
 void sketch_notes(struct bytes *head_out, struct bytes *words_out);

@@ -118,6 +118,7 @@ enum rc tdigest_add(struct tdigest *t, double value)
     enum rc rc = tdigest_prepare(t, 1);
     if (rc != RC_OK) return rc;
     sketch_will_change(&t->sketch);
+    if (unlikely(&t->sketch == sketch__noted)) sketch__note_value(value);
     bool is_full = t->count + 1 >= tdigest_capacity(t);
     if (is_full || t->waiting == WAITING_MAX) settle(t);
     if (is_full) merge_if_full(t);
@@ -130,6 +131,34 @@ enum rc tdigest_add(struct tdigest *t, double value)
     t->head.min = value < t->head.min ? value : t->head.min;
     t->head.max = value > t->head.max ? value : t->head.max;
     return RC_OK;
+}
+
+bool tdigest_take_back(struct tdigest *t, double value)
+{
+    uint32_t at = 0;
+    settle(t);
+    /* Among equal means, newer centroids come later, and those that were taken back come last. */
+    for (uint32_t end = t->count; at < end;) {
+        const struct centroid *middle = &t->centroids[(at + end) / 2];
+        if (middle->mean < value || (middle->mean == value && middle->weight > 0))
+            at = (at + end) / 2 + 1;
+        else
+            end = (at + end) / 2;
+    }
+    if (at == 0 || t->centroids[at - 1].mean != value || t->centroids[at - 1].weight != 1)
+        return false;
+    t->centroids[at - 1].weight = 0;
+    t->weight--;
+    return true;
+}
+
+void tdigest_rewind(struct tdigest *t, const struct tdigest_head *head)
+{
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < t->count; i++)
+        if (t->centroids[i].weight > 0) t->centroids[kept++] = t->centroids[i];
+    t->count = kept;
+    t->head = *head;
 }
 
 enum rc tdigest_absorb(struct tdigest *t, const struct tdigest *other)
@@ -295,6 +324,16 @@ static void clear(struct sketch *s)
     sketch_release(s, tdigest_of(s)->centroids, tdigest_of(s)->room * sizeof(struct centroid));
 }
 
+/* A fork can only add values. For that it needs the total weight, but none of the centroids. */
+static bool fork_head(struct sketch *s, const struct sketch *origin, bool is_new)
+{
+    struct tdigest *t = tdigest_of(s);
+    (void)origin;
+    if (is_new) t->centroids = NULL;
+    if (is_new) t->count = t->room = t->waiting = 0;
+    return true;
+}
+
 static const char *word(struct wording *w, uint8_t op, struct bytes in)
 {
     uint64_t compression;
@@ -315,6 +354,7 @@ const struct sketch_kind tdigest_kind = {.size = sizeof(struct tdigest),
                                          .add_head = add_head,
                                          .perform = perform,
                                          .clear = clear,
+                                         .fork_head = fork_head,
                                          .word = word};
 
 /* ---- Redis's RDB format. Redis merges a digest's buffered values before it saves it. */

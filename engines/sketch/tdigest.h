@@ -40,6 +40,10 @@ static inline uint64_t tdigest_capacity(const struct tdigest *t)
 enum rc tdigest_add(struct tdigest *t, double value);
 /* Reserves memory, so that the next `values` calls of tdigest_add() cannot run out of it. */
 enum rc tdigest_prepare(struct tdigest *t, uint64_t values);
+/* To undo additions since which nothing was merged, take back each value, and then rewind to the
+ * old header. In between, the digest is not usable. Returns false if the value is missing. */
+MUST_CHECK bool tdigest_take_back(struct tdigest *t, double value);
+void tdigest_rewind(struct tdigest *t, const struct tdigest_head *head);
 enum rc tdigest_absorb(struct tdigest *t, const struct tdigest *other);
 
 /* The three estimate functions below need a digest that is not empty. Ranks run from 0 to

@@ -44,7 +44,7 @@ uint32_t topk_estimate(const struct topk *t, struct bytes item)
     uint32_t print = murmur32(item, PRINT_SEED), most = 0;
     uint32_t least = find(t, item, print) != NULL ? t->heap[0].count : 0;
     for (uint32_t row = 0; row < t->shape.depth; row++) {
-        const struct bucket *b = (const void *)(t->sketch.planes[0].data + place_of(t, row, item));
+        const struct bucket *b = (const void *)sketch_at(&t->sketch, 0, place_of(t, row, item));
         if (b->print == print && b->count >= least && b->count > most) most = b->count;
     }
     return most;
@@ -128,12 +128,19 @@ static enum rc copy_name(struct topk *t, struct topk_leader *l, struct bytes nam
 {
     if (name.len == 0) return RC_OK;
     if (name.len > TOPK_NAME_BYTES_MAX) return RC_TOOBIG;
-    if (t->sketch.bytes - t->sketch.planes[0].bytes > NAMES_BYTES_MAX) return RC_NOMEM;
+    if (t->names_bytes > NAMES_BYTES_MAX) return RC_NOMEM;
     l->name = sketch_try_resize(&t->sketch, NULL, 0, name.len);
     if (l->name == NULL) return RC_NOMEM;
     memcpy(l->name, name.data, name.len);
     l->len = (uint32_t)name.len;
+    t->names_bytes += name.len;
     return RC_OK;
+}
+
+static void drop_name(struct topk *t, const struct topk_leader *l)
+{
+    t->names_bytes -= l->len;
+    if (l->borrowed == 0) sketch_release(&t->sketch, l->name, l->len);
 }
 
 enum rc topk_increase(struct topk *t, struct bytes item, struct topk_increment inc,
@@ -145,7 +152,7 @@ enum rc topk_increase(struct topk *t, struct bytes item, struct topk_increment i
     if (rc != RC_OK) return rc;
     fresh.count = count_in_rows(t, item, fresh.print, inc);
     if (fresh.count < first->count) {
-        sketch_release(&t->sketch, fresh.name, fresh.len);
+        drop_name(t, &fresh);
         return RC_OK;
     }
     struct topk_leader *place = find(t, item, fresh.print);
@@ -154,7 +161,7 @@ enum rc topk_increase(struct topk *t, struct bytes item, struct topk_increment i
         if (first->len > 0) memcpy((void *)(uintptr_t)expelled_out->data, first->name, first->len);
     }
     if (place == NULL) place = first;
-    sketch_release(&t->sketch, place->name, place->len);
+    drop_name(t, place);
     *place = fresh;
     sink(t, (uint32_t)(place - first));
     return RC_OK;
@@ -228,8 +235,23 @@ static void clear(struct sketch *s)
 {
     struct topk *t = topk_of(s);
     for (uint32_t i = 0; t->heap != NULL && i < t->shape.k; i++)
-        sketch_release(s, t->heap[i].name, t->heap[i].len);
+        drop_name(t, &t->heap[i]);
     sketch_release(s, t->heap, t->shape.k * sizeof *t->heap);
+}
+
+/* A fork has its own heap and borrows the names. Like the search for one item, that takes one pass
+ * over the heap. */
+static bool fork_head(struct sketch *s, const struct sketch *origin, bool is_new)
+{
+    struct topk *t = topk_of(s);
+    const struct topk_leader *from = topk_of(origin)->heap;
+    if (is_new) t->heap = sketch_try_resize(s, NULL, 0, t->shape.k * sizeof *t->heap);
+    for (uint32_t i = 0; t->heap != NULL && i < t->shape.k; i++) {
+        if (is_new) t->heap[i] = from[i];
+        if (is_new) t->heap[i].borrowed = i + 1;
+        if (t->heap[i].borrowed != 0) t->heap[i].name = from[t->heap[i].borrowed - 1].name;
+    }
+    return t->heap != NULL;
 }
 
 static const char *word(struct wording *w, uint8_t op, struct bytes in)
@@ -257,6 +279,7 @@ const struct sketch_kind topk_kind = {.size = sizeof(struct topk),
                                       .add_head = add_head,
                                       .perform = perform,
                                       .clear = clear,
+                                      .fork_head = fork_head,
                                       .word = word};
 
 /* ---- Redis's RDB format: the heap as it is in memory, then each name followed by a NUL. */

@@ -21,6 +21,8 @@ topk_shape { /* This is the payload of SKETCH_CREATE, and the start of the head.
 
 struct topk_leader {
     uint32_t print, count, len;
+    /* In a fork, the position plus 1 of the origin's leader whose name this one shares, or else 0. */
+    uint32_t borrowed;
     uint8_t *name; /* NULL if len is 0. */
 };
 
@@ -28,6 +30,7 @@ struct topk {
     struct sketch sketch;
     struct topk_shape shape;
     struct topk_leader *heap;
+    uint64_t names_bytes; /* The length of all leaders' names. */
 };
 
 /* The start of a SKETCH_ADD payload. The seed gives replicas the same random numbers as the

@@ -67,6 +67,7 @@ static void count_items(struct exec *x, struct counted *all, uint32_t count, con
     if (all == NULL || !edit_open_existing(&e, x, TYPE_TOPK, ERR_MISSING)) return;
     for (uint32_t i = 0; i < count; i++)
         if (!sketch_afford(x, 1, topk_steps((struct topk *)e.s, all[i].inc.by))) return;
+    if (!sketch_afford_hashes(x, ((struct topk *)e.s)->shape.depth)) return;
     for (struct counted *c = all; done < count; c++, done++) {
         if (topk_increase((struct topk *)e.s, c->item, c->inc, x->scratch, &c->expelled) != RC_OK)
             break;
@@ -125,7 +126,9 @@ void topk_query(struct exec *x)
 void topk_count(struct exec *x)
 {
     const struct topk *t = read_topk(x);
-    if (t == NULL || !sketch_afford(x, x->argc - 2, topk_steps(t, 0))) return;
+    if (t == NULL || !sketch_afford(x, x->argc - 2, topk_steps(t, 0)) ||
+        !sketch_afford_hashes(x, t->shape.depth))
+        return;
     reply_array(x->reply, x->argc - 2);
     for (uint32_t i = 2; i < x->argc; i++)
         reply_i64(x->reply, topk_estimate(t, x->argv[i]));

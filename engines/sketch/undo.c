@@ -1,6 +1,7 @@
 /* Notes what a change overwrites in a sketch, so that history need not copy a large one. The notes
- * are the old header and the old content of each word that is written. */
-#include "engines/sketch/sketch.h"
+ * are the old header and the old content of each word that is written. For a t-digest they are the old
+ * header without its centroids, and the values that are added. */
+#include "engines/sketch/tdigest.h"
 
 #define REPEATED_BYTES (64u << 10) /* Beyond this size, the notes have no word a second time. */
 
@@ -22,22 +23,44 @@ static size_t word_bytes(const struct plane *p, uint64_t at)
     return p->bytes - at < 8 ? p->bytes - at : 8;
 }
 
-bool sketch_effect_may_be_noted(struct bytes effect)
+/* Returns NULL for another kind of sketch. */
+static struct tdigest *as_tdigest(const struct engine_value *v)
+{
+    return sketch_of(v)->kind == &tdigest_kind ? (struct tdigest *)sketch_of(v) : NULL;
+}
+
+bool sketch_may_be_noted(const struct engine_value *v, uint64_t items)
+{
+    const struct tdigest *t = as_tdigest(v);
+    return t == NULL || t->count + items < tdigest_capacity(t);
+}
+
+bool sketch_effect_may_be_noted(const struct engine_value *v, struct bytes effect)
 {
     struct bytes payload;
+    uint64_t items = 0;
     uint8_t op;
-    while (effect.len > 0)
+    for (; effect.len > 0; items++)
         if (!op_take(&effect, &op, &payload) || (op != SKETCH_ADD && op != SKETCH_REMOVE))
             return false;
-    return true;
+    return sketch_may_be_noted(v, items);
 }
 
 void sketch_begin_notes(const struct engine_value *v)
 {
+    const struct tdigest *t = as_tdigest(v);
     sketch_end_notes();
     sketch__noted = sketch_of(v);
-    sketch__noted->kind->add_head(sketch__noted, &noted.head);
+    if (t != NULL)
+        buf_add(&noted.head, &t->head, sizeof t->head);
+    else
+        sketch__noted->kind->add_head(sketch__noted, &noted.head);
     noted.planes = sketch__noted->planes_count;
+}
+
+void sketch__note_value(double value)
+{
+    buf_add(&noted.words, &value, sizeof value);
 }
 
 static uint64_t words_before(uint32_t plane)
@@ -88,7 +111,11 @@ void sketch_end_notes(void)
 bool sketch_restore_words(struct engine_value *v, struct bytes words)
 {
     const struct sketch *s = sketch_of(v);
+    struct tdigest *t = as_tdigest(v);
     struct old_word w;
+    for (double value; t != NULL && words.len > 0;)
+        if (!payload_take(&words, &value, sizeof value) || !tdigest_take_back(t, value))
+            return false;
     for (; words.len >= sizeof w; words.len -= sizeof w) {
         memcpy(&w, words.data + words.len - sizeof w, sizeof w);
         if (w.plane >= s->planes_count || w.at >= s->planes[w.plane].bytes) return false;
@@ -97,8 +124,18 @@ bool sketch_restore_words(struct engine_value *v, struct bytes words)
     return words.len == 0;
 }
 
+static bool restore_tdigest_head(struct tdigest *t, struct bytes in)
+{
+    struct tdigest_head head;
+    if (!payload_is(in, &head, sizeof head) || head.compression != t->head.compression)
+        return false;
+    tdigest_rewind(t, &head);
+    return true;
+}
+
 bool sketch_restore_head(struct engine_value *v, struct bytes head)
 {
+    if (as_tdigest(v) != NULL) return restore_tdigest_head(as_tdigest(v), head);
     struct sketch *s = sketch_of(v), *old = sketch_new(s->kind);
     bool ok = s->kind->build(old, NULL, SKETCH_HEAD, head) == RC_OK &&
               old->planes_count <= s->planes_count;

@@ -170,11 +170,13 @@ bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct re
 #define NOTE_SKETCH "s"   /* The old header and words of a sketch. */
 #define NOTE_COUNTERS "c" /* A stream's last ID and counters. */
 #define NOTE_ENTRY "e"    /* An entry that is deleted from a stream. */
-#define NOTE_READER "r"   /* Where a group and its consumer stood before they read. */
+#define NOTE_READER                                                                                \
+    "r" /* Where a group and one of its consumers stood, or that they were missing. */
 
 /* ---- undo_stream.c. `at` is the position after a note's kind. */
 struct stream;
-bool recording_add_stream_undo(struct recording *to, const struct exec *x, const struct stream *s);
+bool recording_add_stream_undo(struct recording *to, const struct exec *x,
+                               const struct record *value);
 MUST_CHECK bool rewind_reader(struct stream *s, const struct entry *e, uint32_t at);
 /* Adds the note to `deleted`, for rewind_stream(). */
 MUST_CHECK bool rewind_entry(struct buf *deleted, const struct entry *e, uint32_t at);

@@ -88,8 +88,7 @@ static bool run_forward(struct rebuild *r, uint32_t end)
 
 static bool is_sketch(const struct record *value)
 {
-    return record_type(value) >= sketch_types[0].id &&
-           record_type(value) <= sketch_types[SKETCH_TYPES - 1].id;
+    return record_is_engine(value) && sketch_may_fork(engine_value_of(value));
 }
 
 static bool run_note(struct rebuild *r, const struct entry *e)

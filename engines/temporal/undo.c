@@ -7,7 +7,6 @@
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
 #include "shard/types/set.h"
-#include "shard/types/stream.h"
 #include "shard/types/zset.h"
 
 #define VALUE_BYTES_MIN 1024u   /* A smaller value is simply copied. */
@@ -88,24 +87,24 @@ static const struct inverse {
 
 static _Thread_local uint64_t noted_key; /* The hash of the key whose sketch is noted, or 0. */
 
-static bool is_sketch_with_planes(const struct record *value)
+static bool is_sketch(const struct record *value)
 {
-    const struct engine_value *v = record_is_engine(value) ? engine_value_of(value) : NULL;
-    return v != NULL &&
-           (sketch_may_fork(v) || (v->type == &sketch_types[TYPE_TOPK] && sketch_of(v)->has_head));
+    return record_is_engine(value) && sketch_may_fork(engine_value_of(value));
 }
 
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value)
 {
-    if (is_sketch_with_planes(value))
-        return argc <= SKETCH_ITEMS_MAX && sketch_command_names_items(spec);
+    if (is_sketch(value))
+        return argc <= SKETCH_ITEMS_MAX && sketch_command_names_items(spec) &&
+               sketch_may_be_noted(engine_value_of(value), argc);
     return spec->temporal >= HISTORY_FIELDS && !(value->flags & RECORD_TIMED);
 }
 
 static bool begin_sketch_undo(const struct exec *x, const struct record *value)
 {
     struct bytes effect = x->argv[x->argc - 1];
-    if (x->replay ? effect.len > 64 * SKETCH_ITEMS_MAX || !sketch_effect_may_be_noted(effect)
+    if (x->replay ? effect.len > 64 * SKETCH_ITEMS_MAX ||
+                        !sketch_effect_may_be_noted(engine_value_of(value), effect)
                   : !undo_is_certain(x->spec, x->argc, value))
         return false;
     sketch_begin_notes(engine_value_of(value));
@@ -142,12 +141,12 @@ static bool add_series_undo(struct recording *to, const struct exec *x, const st
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value)
 {
     if (value_bytes(value) < VALUE_BYTES_MIN || record_is_due(value, x->now_ms)) return false;
-    if (is_sketch_with_planes(value)) return begin_sketch_undo(x, value);
+    if (is_sketch(value)) return begin_sketch_undo(x, value);
     if (record_is_engine(value)) return add_series_undo(to, x, value);
     /* A member of the previous release, which refuses the newer types, cannot read notes either. */
     if (record_type(value) == VALUE_STREAM)
         return engine_type_refusal(&(struct exec){.replay = 0}, ENGINE_TYPE_LAST) == NULL &&
-               recording_add_stream_undo(to, x, stream_of(value));
+               recording_add_stream_undo(to, x, value);
     /* Undo entries cannot restore a key that the command or expiry deletes entirely, nor the TTLs
      * of hash fields. */
     if (value_len(value) <= x->argc || (value->flags & RECORD_TIMED)) return false;

@@ -1,38 +1,60 @@
-/* Undo entries for the common commands of streams. No effect can put an entry back or lower a
+/* Undo entries for the commands of streams. No effect can put an entry back or lower a
  * stream's last ID, so most of them are notes (OP_NOTE), which rewind_stream() applies. */
 #include <stdlib.h>
 
 #include "engines/temporal/history_priv.h"
-#include "shard/cmd/stream_args.h"
-#include "shard/exec/meter.h"
+#include "shard/cmd/stream_reach.h"
 #include "shard/types/value.h"
 
-#define ENTRIES_MAX 1024u   /* A command that deletes more gets a full copy. */
-#define NAME_BYTES_MAX 256u /* Longer names are not repeated for each acknowledged entry. */
+/* Notes cost more for each byte than an image. A command gets a full copy if its notes would take
+ * more than FREE_BYTES plus this share of the stream. */
+#define STREAM_SHARES 8u
+#define FREE_BYTES (64u << 10)
+#define ENTRY_BYTES 48u /* About what an entry takes besides its arguments. */
 
 struct counters {
     struct stream_id last, max_deleted;
     uint64_t added;
 };
 
+enum {
+    HAD_CONSUMER = 1,
+    LACKED_GROUP = 2,
+    /* Without this flag, no entry after the group's last delivered ID was pending. */
+    KEEPS_PENDING = 4,
+};
 struct reader {
     struct stream_id last;
     int64_t read, seen_ms, active_ms;
-    uint64_t is_known; /* The consumer existed. */
+    uint64_t flags;
 };
 
 #define VIEW(value) bytes_view(&(value), sizeof(value))
 
 /* ---- Recording. */
 
-static void note_counters(struct recording *to, const struct stream *s)
+struct noting {
+    struct recording *to; /* NULL in the first pass, which only adds up the size. */
+    const struct exec *x;
+    const struct stream *s;
+    struct stream_reach reach;
+    int64_t room; /* How many more bytes the notes may take. */
+};
+
+static void add(struct noting *n, uint32_t opcode, const struct bytes *args, uint32_t argc)
 {
-    struct counters c = {s->last, s->max_deleted, s->added};
-    recording_add(to, OP_NOTE, (struct bytes[]){BYTES_LIT(NOTE_COUNTERS), VIEW(c)}, 2);
+    if (n->to != NULL) {
+        recording_add(n->to, opcode, args, argc);
+        return;
+    }
+    n->room -= ENTRY_BYTES;
+    for (uint32_t i = 0; i < argc; i++)
+        n->room -= (int64_t)args[i].len;
 }
 
-static void note_entry(struct recording *to, struct arena *scratch, struct stream_iter *it)
+static void note_entry(struct noting *n, struct stream_iter *it)
 {
+    struct arena *scratch = n->x->scratch;
     struct arena_mark mark = arena_mark(scratch);
     uint32_t count = 2 + 2 * it->pairs;
     struct bytes *args = arena_alloc(scratch, count * sizeof *args);
@@ -41,23 +63,15 @@ static void note_entry(struct recording *to, struct arena *scratch, struct strea
     args[1] = VIEW(it->id);
     for (uint32_t i = 2; i < count; i += 2)
         stream_iter_pair(it, numbers[i], numbers[i + 1], &args[i], &args[i + 1]);
-    recording_add(to, OP_NOTE, args, count);
+    add(n, OP_NOTE, args, count);
     arena_rewind(scratch, mark);
 }
 
-/* Returns the most entries that the trimming can delete, after `added` entries are added. */
-static uint64_t count_trimmed(const struct stream *s, const struct stream_trim *how, uint32_t added)
+/* Returns how many entries lie in the first blocks that together have at most `count`. */
+static uint64_t count_in_whole_blocks(const struct stream *s, uint64_t count)
 {
-    uint64_t count = 0, whole = 0;
-    struct stream_iter it;
+    uint64_t whole = 0;
     struct stream_node block;
-    if (how->max_len != UINT64_MAX && s->count + added > how->max_len)
-        count = s->count + added - how->max_len;
-    stream_iter_start(s, STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
-    while (how->max_len == UINT64_MAX && count <= ENTRIES_MAX && stream_iter_next(&it) &&
-           stream_id_compare(it.id, how->min_id) < 0)
-        count++;
-    if (!how->blocks || count > ENTRIES_MAX) return count;
     for (struct idtree_cursor at = idtree_from(&s->blocks, STREAM_ID_MIN); at.leaf != NULL;
          idtree_step(&at, false)) {
         stream_node_at(at, &block);
@@ -67,67 +81,67 @@ static uint64_t count_trimmed(const struct stream *s, const struct stream_trim *
     return whole;
 }
 
-/* XADD and XTRIM. Their trimming options follow the key. */
-static bool undo_trimming(struct recording *to, const struct exec *x, const struct stream *s)
+static void note_trimmed(struct noting *n)
 {
-    struct stream_trim_args trim = {.given = false};
+    const struct stream_trim *how = &n->reach.trim;
+    uint64_t count = stream_reach_trimmed(&n->reach, n->s);
+    bool by_id = how->max_len == UINT64_MAX;
     struct stream_iter it;
-    uint32_t i = 2;
-    for (uint32_t at = 0; i > at && i < x->argc;) {
-        at = i;
-        if (bytes_is(x->argv[i], "IDMP") || bytes_is(x->argv[i], "IDMPAUTO")) return false;
-        if (bytes_is(x->argv[i], "NOMKSTREAM"))
-            i++;
-        else if (stream_trim_option(x, &i, &trim) != NULL)
-            return false;
-    }
-    if (stream_trim_close(x, &trim) != NULL || trim.how.refs != STREAM_KEEPREF) return false;
-    uint64_t count = trim.given ? count_trimmed(s, &trim.how, x->spec->opcode == OP_XADD) : 0;
-    if (count > ENTRIES_MAX) return false;
-    note_counters(to, s);
-    stream_iter_start(s, STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
-    for (; count > 0 && stream_iter_next(&it); count--)
-        note_entry(to, x->scratch, &it);
-    return true;
+    if (how->blocks && !by_id) count = count_in_whole_blocks(n->s, count);
+    stream_iter_start(n->s, STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
+    while (count-- > 0 && n->room >= 0 && stream_iter_next(&it) &&
+           !(by_id && stream_id_compare(it.id, how->min_id) >= 0))
+        note_entry(n, &it);
 }
 
-static bool undo_deletion(struct recording *to, const struct exec *x, const struct stream *s)
+static void note_entries(struct noting *n)
 {
+    struct counters c = {n->s->last, n->s->max_deleted, n->s->added};
     struct stream_iter it;
     struct stream_id id;
-    /* Beyond a few IDs, repeats of a large entry could exceed the size of a copy many times. */
-    if (x->argc > 2 + FREE_REPEATS) return false;
-    note_counters(to, s);
-    for (uint32_t i = 2; i < x->argc && stream_parse_id(x->argv[i], 0, &id); i++) {
-        stream_iter_start(s, id, id, false, &it);
-        if (stream_iter_next(&it)) note_entry(to, x->scratch, &it);
+    add(n, OP_NOTE, (struct bytes[]){BYTES_LIT(NOTE_COUNTERS), VIEW(c)}, 2);
+    if (n->reach.walk == WALK_TRIMMED) note_trimmed(n);
+    for (uint32_t at = 0; n->room >= 0 && stream_reach_next_id(&n->reach, n->x, &at, &id);) {
+        stream_iter_start(n->s, id, id, false, &it);
+        if (stream_iter_next(&it)) note_entry(n, &it);
     }
-    return true;
 }
 
-static bool undo_acknowledgement(struct recording *to, const struct exec *x, const struct stream *s)
+/* Records an effect that makes the entry pending as it is now, or not pending. */
+static void note_pending(struct noting *n, const struct stream_group *g, struct stream_id id)
 {
-    const struct stream_group *g = stream_group_find(s, x->argv[2]);
-    char delivered[NUM_I64_TEXT_MAX], times[NUM_I64_TEXT_MAX];
+    char text[STREAM_ID_TEXT_MAX], delivered[NUM_I64_TEXT_MAX], times[NUM_I64_TEXT_MAX];
+    struct bytes id_text = bytes_view(text, stream_id_text(text, id));
+    const struct stream_nack *nack = idtree_find(&g->pending, id);
+    if (nack == NULL) {
+        if (n->reach.has_consumer)
+            add(n, OP_XACK, (struct bytes[]){stream_group_name(g), id_text}, 2);
+        return;
+    }
+    const struct bytes args[] = {
+        stream_group_name(g),
+        stream_consumer_name(nack->consumer),
+        BYTES_LIT("-1"),
+        id_text,
+        bytes_view(delivered, num_format_i64(delivered, nack->delivered_ms)),
+        bytes_view(times, num_format_i64(times, (int64_t)nack->deliveries))};
+    add(n, OP_XCLAIM, args, COUNT_OF(args));
+}
+
+static void note_named_pendings(struct noting *n, const struct stream_group *g)
+{
     struct stream_id id;
-    if (g == NULL || g->name_len > NAME_BYTES_MAX) return false;
-    for (uint32_t i = 3; i < x->argc && stream_parse_id(x->argv[i], 0, &id); i++) {
-        const struct stream_nack *n = idtree_find(&g->pending, id);
-        if (n != NULL && n->consumer->name_len > NAME_BYTES_MAX) return false;
-    }
-    for (uint32_t i = 3; i < x->argc && stream_parse_id(x->argv[i], 0, &id); i++) {
-        const struct stream_nack *n = idtree_find(&g->pending, id);
-        if (n == NULL) continue;
-        const struct bytes args[] = {
-            x->argv[2],
-            stream_consumer_name(n->consumer),
-            BYTES_LIT("-1"),
-            x->argv[i],
-            bytes_view(delivered, num_format_i64(delivered, n->delivered_ms)),
-            bytes_view(times, num_format_i64(times, (int64_t)n->deliveries))};
-        recording_add(to, OP_XCLAIM, args, COUNT_OF(args));
-    }
-    return true;
+    for (uint32_t at = 0; n->room >= 0 && stream_reach_next_id(&n->reach, n->x, &at, &id);)
+        note_pending(n, g, id);
+}
+
+static void note_walked_pendings(struct noting *n, const struct stream_group *g,
+                                 const struct idtree *pending)
+{
+    uint64_t count = n->reach.count;
+    for (struct idtree_cursor at = idtree_from(pending, n->reach.from);
+         at.leaf != NULL && count-- > 0 && n->room >= 0; idtree_step(&at, false))
+        note_pending(n, g, idtree_at(at)->id);
 }
 
 static bool has_pending_after(const struct stream_group *g, struct stream_id id)
@@ -136,41 +150,75 @@ static bool has_pending_after(const struct stream_group *g, struct stream_id id)
            idtree_from(&g->pending, stream_id_next(id)).leaf != NULL;
 }
 
-/* XREADGROUP of the new entries of one stream. */
-static bool undo_reading(struct recording *to, const struct exec *x, const struct stream *s)
+/* Entries that the group reads as new can be pending already, after XGROUP SETID. */
+static void note_reread_pendings(struct noting *n, const struct stream_group *g)
 {
-    if (x->replay || !bytes_is(x->argv[1], "GROUP") || !bytes_is(x->argv[x->argc - 1], ">") ||
-        !bytes_is(x->argv[x->argc - 3], "STREAMS"))
-        return false;
-    for (uint32_t i = 4; i < x->argc - 3; i++)
-        if (bytes_is(x->argv[i], "CLAIM") || bytes_is(x->argv[i], "GROUP") ||
-            bytes_is(x->argv[i], "STREAMS"))
-            return false;
-    const struct stream_group *g = stream_group_find(s, x->argv[2]);
-    if (g == NULL || has_pending_after(g, g->last)) return false;
-    const struct stream_consumer *c = stream_consumer_find(g, x->argv[3]);
-    struct reader r = {g->last, g->read, c != NULL ? c->seen_ms : 0, c != NULL ? c->active_ms : 0,
-                       c != NULL};
-    recording_add(to, OP_NOTE,
-                  (struct bytes[]){BYTES_LIT(NOTE_READER), VIEW(r), x->argv[2], x->argv[3]}, 4);
-    return true;
+    struct stream_iter it;
+    stream_iter_start(n->s, stream_id_next(g->last), STREAM_ID_MAX, false, &it);
+    for (uint64_t count = n->reach.count; count > 0 && n->room >= 0 && stream_iter_next(&it);
+         count--)
+        note_pending(n, g, it.id);
 }
 
-bool recording_add_stream_undo(struct recording *to, const struct exec *x, const struct stream *s)
+/* Notes the group's place and, unless `consumer` is NULL, that consumer's times. */
+static void note_reader(struct noting *n, const struct stream_group *g,
+                        const struct bytes *consumer)
 {
-    switch (x->spec->opcode) {
-    case OP_XADD:
-    case OP_XTRIM:
-        return undo_trimming(to, x, s);
-    case OP_XDEL:
-        return undo_deletion(to, x, s);
-    case OP_XACK:
-        return undo_acknowledgement(to, x, s);
-    case OP_XREADGROUP:
-        return undo_reading(to, x, s);
-    default:
-        return false;
+    const struct stream_consumer *c =
+        g != NULL && consumer != NULL ? stream_consumer_find(g, *consumer) : NULL;
+    struct reader r = {.flags = LACKED_GROUP};
+    if (g != NULL) r = (struct reader){.last = g->last, .read = g->read};
+    if (g != NULL && has_pending_after(g, g->last)) r.flags |= KEEPS_PENDING;
+    if (c != NULL)
+        r = (struct reader){r.last, r.read, c->seen_ms, c->active_ms, r.flags | HAD_CONSUMER};
+    const struct bytes args[] = {BYTES_LIT(NOTE_READER), VIEW(r), n->reach.group,
+                                 consumer != NULL ? *consumer : BYTES_LIT("")};
+    add(n, OP_NOTE, args, consumer != NULL ? 4 : 3);
+}
+
+/* Undo entries are applied last to first, so a group and its consumers come after their pending
+ * entries. */
+static void note_group(struct noting *n)
+{
+    const struct stream_reach *r = &n->reach;
+    const struct stream_group *g = stream_group_find(n->s, r->group);
+    if (g == NULL) {
+        note_reader(n, NULL, NULL);
+        return;
     }
+    const struct stream_consumer *c = r->has_consumer ? stream_consumer_find(g, r->consumer) : NULL;
+    if (!r->has_all_groups) note_named_pendings(n, g);
+    if (r->walk == WALK_NEW && has_pending_after(g, g->last)) note_reread_pendings(n, g);
+    if (r->walk == WALK_OWNED && c != NULL) note_walked_pendings(n, g, &c->pending);
+    if (r->walk == WALK_PENDING || r->walk == WALK_GROUP) note_walked_pendings(n, g, &g->pending);
+    for (uint64_t i = 0; r->walk == WALK_GROUP && i < g->consumers.count && n->room >= 0; i++) {
+        struct bytes name = stream_consumer_name(stream_names_at(&g->consumers, i));
+        note_reader(n, g, &name);
+    }
+    if (r->has_consumer || r->ids_step == 0)
+        note_reader(n, g, r->has_consumer ? &r->consumer : NULL);
+}
+
+static void note_all(struct noting *n)
+{
+    const struct stream_reach *r = &n->reach;
+    if (r->deletes || !r->has_group) note_entries(n);
+    for (uint64_t i = 0; r->has_all_groups && i < n->s->groups.count; i++)
+        note_named_pendings(n, stream_names_at(&n->s->groups, i));
+    if (r->has_group) note_group(n);
+}
+
+bool recording_add_stream_undo(struct recording *to, const struct exec *x,
+                               const struct record *value)
+{
+    struct noting n = {.x = x, .s = stream_of(value)};
+    if (!stream_reach_of(x, record_key(value), &n.reach)) return false;
+    n.room = (int64_t)(FREE_BYTES + n.s->bytes / STREAM_SHARES);
+    note_all(&n);
+    if (n.room < 0) return false;
+    n.to = to;
+    note_all(&n);
+    return true;
 }
 
 /* ---- Rewinding. */
@@ -183,27 +231,40 @@ static bool copy_argument(const struct entry *e, uint32_t *at, void *out, size_t
     return true;
 }
 
+static bool rewind_consumer(struct stream *s, struct stream_group *g, struct bytes name,
+                            const struct reader *r)
+{
+    struct stream_consumer *c = stream_consumer_find(g, name);
+    if (!(r->flags & HAD_CONSUMER)) {
+        if (c != NULL) stream_consumer_remove(s, g, c);
+        return true;
+    }
+    if (c == NULL) c = stream_consumer_try_new(s, g, name, r->seen_ms);
+    if (c == NULL) return false;
+    c->seen_ms = r->seen_ms;
+    c->active_ms = r->active_ms;
+    return true;
+}
+
 bool rewind_reader(struct stream *s, const struct entry *e, uint32_t at)
 {
     struct reader r;
     struct bytes group, consumer;
-    if (!copy_argument(e, &at, &r, sizeof r) || !entry_next_arg(e, &at, &group) ||
-        !entry_next_arg(e, &at, &consumer))
-        return false;
+    struct record *rest = NULL;
+    if (!copy_argument(e, &at, &r, sizeof r) || !entry_next_arg(e, &at, &group)) return false;
     struct stream_group *g = stream_group_find(s, group);
-    if (g == NULL) return false;
-    while (has_pending_after(g, r.last)) {
-        const struct stream_nack *n =
-            idtree_at(idtree_from(&g->pending, stream_id_next(r.last)))->item;
-        (void)stream_ack(s, g, n->id);
+    if (r.flags & LACKED_GROUP) {
+        if (g != NULL) stream_group_remove(s, g, &rest);
+        if (rest != NULL) record_free(rest);
+        return true;
     }
+    if (g == NULL) g = stream_group_try_new(s, group, r.last, r.read);
+    if (g == NULL) return false;
+    while (!(r.flags & KEEPS_PENDING) && has_pending_after(g, r.last))
+        (void)stream_ack(s, g, idtree_at(idtree_from(&g->pending, stream_id_next(r.last)))->id);
     g->last = r.last;
     g->read = r.read;
-    struct stream_consumer *c = stream_consumer_find(g, consumer);
-    if (c != NULL && !r.is_known) stream_consumer_remove(s, g, c);
-    if (c != NULL && r.is_known) c->seen_ms = r.seen_ms;
-    if (c != NULL && r.is_known) c->active_ms = r.active_ms;
-    return true;
+    return !entry_next_arg(e, &at, &consumer) || rewind_consumer(s, g, consumer, &r);
 }
 
 struct deleted {

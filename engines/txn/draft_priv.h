@@ -167,6 +167,13 @@ void partial__correct(const struct txn_key *k, const struct request *rq, struct 
 /* Returns how many messages the transaction has removed from its partial copy of a queue. */
 int64_t partial__acknowledged(const struct txn_key *k);
 
+/* ---- partial_stream.c */
+struct stream;
+void partial__begin_stream(struct stream *copy, const struct stream *stored);
+/* Adds to k's partial copy what the command can reach. Returns false if it needs the whole stream. */
+bool partial__fetch_stream(struct txn_key *k, const struct stream *stored,
+                           const struct request *rq);
+
 /* ---- predicate.c */
 /* If `change` is NULL, all keys of the database have changed. */
 void predicates__changed(struct engine_state *e, uint8_t db, const struct engine_change *change);

@@ -2,9 +2,9 @@
  *
  *   hash, set, sorted set, vector set   the named elements, and a filler that keeps it non-empty
  *   list, sorted set                    the ends that are popped
- *   stream                              the last ID, the first blocks for trimming, and acknowledged entries
+ *   stream                              the counters, and the entries and groups that are reached (partial_stream.c)
  *   queue                               the acknowledged messages, without their bodies
- *   graph, JSON, series, filter, CMS    a fork, which shares all unchanged blocks
+ *   graph, JSON, series, sketch         a fork, which shares all unchanged blocks
  *   any type                            type and expiry
  *
  * A command spec sets `copy` only if the command's reply and effects are the same on such a copy as
@@ -18,7 +18,6 @@
 #include "engines/timeseries/series.h"
 #include "engines/txn/draft_priv.h"
 #include "engines/vset/vset.h"
-#include "shard/cmd/stream_args.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
 #include "shard/types/set.h"
@@ -27,7 +26,6 @@
 #include "shard/types/zset.h"
 
 #define LIST_END_ELEMENTS 64
-#define STREAM_HEAD_BLOCKS 3u
 /* A dummy element that keeps a partial copy from becoming empty. A command that happens to name it
  * gets a whole copy. */
 #define FILLER BYTES_LIT("\xff txn filler")
@@ -43,19 +41,6 @@ static bool is_blind_set(const struct request *rq)
     return true;
 }
 
-static bool is_stream_id(struct bytes word)
-{
-    return word.len > 0 && (word.data[0] == '*' || (word.data[0] >= '0' && word.data[0] <= '9'));
-}
-
-/* Returns true for "XADD key MAXLEN [~ | =] length id …". */
-static bool adds_with_max_len(const struct request *rq, uint64_t *length_out)
-{
-    if (rq->argc < 7 || !bytes_is(rq->argv[2], "MAXLEN")) return false;
-    uint32_t at = 3u + (bytes_is(rq->argv[3], "~") || bytes_is(rq->argv[3], "="));
-    return num_parse_u64(rq->argv[at], length_out) && is_stream_id(rq->argv[at + 1]);
-}
-
 static enum cmd_copy need_of(const struct request *rq)
 {
     enum cmd_copy need = rq->spec->copy;
@@ -63,8 +48,6 @@ static enum cmd_copy need_of(const struct request *rq)
     if (rq->spec->spread == SPREAD_WAIT && !(rq->spec->flags & CMD_MOVABLE_KEYS))
         return COPIES_ENDS;
     if (need == COPIES_IF_READ) return is_blind_set(rq) ? COPIES_NOTHING : COPIES_VALUE;
-    if (need == COPIES_IF_OPTIONS && adds_with_max_len(rq, &(uint64_t){0})) return COPIES_ENDS;
-    if (need == COPIES_IF_OPTIONS) return is_stream_id(rq->argv[2]) ? COPIES_NOTHING : COPIES_VALUE;
     return need;
 }
 
@@ -117,7 +100,7 @@ static bool begin_copy(struct record **copy, const struct record *stored)
         return *copy != NULL && hash_set(copy, FILLER, FILLER) == HASH_ADDED;
     case VALUE_STREAM:
         *copy = stream_try_new(key, expire_ms);
-        if (*copy != NULL) stream_of(*copy)->last = stream_of(stored)->last;
+        if (*copy != NULL) partial__begin_stream(stream_of(*copy), stream_of(stored));
         return *copy != NULL;
     case VALUE_NONE:
         break;
@@ -205,76 +188,6 @@ static bool fetch_ends(struct txn_key *k, const struct record *stored, uint64_t 
     return low < middle && middle < high && zset_put(&k->copy, FILLER, middle) >= 0;
 }
 
-/* ---- Streams */
-
-/* Copies the first blocks into an empty copy. The copy then counts the other entries as its own, so
- * that trimming by length removes what it would from the whole stream. */
-static bool fetch_stream_head(struct txn_key *k, const struct stream *stored)
-{
-    struct stream *copy = stream_of(k->copy);
-    struct idtree_cursor at = idtree_from(&stored->blocks, STREAM_ID_MIN);
-    struct stream_node block;
-    for (uint32_t i = 0; i < STREAM_HEAD_BLOCKS; i++, idtree_step(&at, false)) {
-        stream_node_at(at, &block);
-        if (stream_try_add_node(copy, &block) != RC_OK) return false;
-    }
-    copy->last = stored->last;
-    copy->count = stored->count;
-    k->partial.omitted = 0;
-    return true;
-}
-
-/* Returns true if an XADD trims only entries that the copy has, and not its last copied block. */
-static bool fetch_trimmed(struct txn_key *k, const struct stream *stored, const struct request *rq)
-{
-    const struct stream *copy = stream_of(k->copy);
-    uint64_t length = copy->count + (uint64_t)k->partial.omitted + 1, max_len;
-    if (!adds_with_max_len(rq, &max_len)) return false;
-    if (length <= max_len) return true;
-    if (stored->blocks.count <= STREAM_HEAD_BLOCKS ||
-        (copy->count == 0 && !fetch_stream_head(k, stored)))
-        return false;
-    struct idtree_cursor last = idtree_from(&stored->blocks, STREAM_ID_MIN);
-    struct stream_iter it;
-    for (uint32_t i = 1; i < STREAM_HEAD_BLOCKS; i++)
-        idtree_step(&last, false);
-    stream_iter_start(copy, STREAM_ID_MIN, stream_id_before(idtree_at(last)->id), false, &it);
-    while (length > max_len && stream_iter_next(&it))
-        length--;
-    return length == max_len;
-}
-
-/* Copies the entries that an XACK names, if they are pending and were not copied before. */
-static bool fetch_pending(struct txn_key *k, const struct stream *stored, const struct request *rq)
-{
-    struct stream *copy = stream_of(k->copy);
-    const struct stream_group *group = stream_group_find(stored, rq->argv[2]);
-    struct stream_group *own = stream_group_find(copy, rq->argv[2]);
-    struct stream_id id;
-    if (group == NULL) return true;
-    if (own == NULL)
-        own = stream_group_try_new(copy, rq->argv[2], group->last, STREAM_READ_UNKNOWN);
-    if (own == NULL) return false;
-    for (uint32_t i = 3; i < rq->argc; i++) {
-        if (!stream_parse_id(rq->argv[i], 0, &id)) return false;
-        if (idtree_find(&group->pending, id) == NULL) continue;
-        const struct {
-            struct stream_id id;
-            const struct stream_group *group;
-        } entry = {id, own};
-        struct bytes name = bytes_view(&entry, sizeof entry);
-        if (k->partial.fetched == NULL)
-            k->partial.fetched = set_try_new(BYTES_LIT(""), name, 0, -1);
-        int added = k->partial.fetched != NULL ? set_add(&k->partial.fetched, name) : -1;
-        if (added == 0) continue;
-        struct stream_consumer *consumer = stream_consumer_find(own, FILLER);
-        if (consumer == NULL) consumer = stream_consumer_try_new(copy, own, FILLER, 0);
-        if (added < 0 || consumer == NULL || stream_try_pend(copy, own, consumer, id, 0) == NULL)
-            return false;
-    }
-    return true;
-}
-
 bool partial__prepare(struct txn_key *k, const struct record *stored, const struct request *rq)
 {
     enum cmd_copy need = need_of(rq);
@@ -285,12 +198,11 @@ bool partial__prepare(struct txn_key *k, const struct record *stored, const stru
         k->stale = false;
         k->partial.omitted = (int64_t)value_len(stored) - (int64_t)value_len(k->copy);
     }
-    if (record_type(stored) == VALUE_STREAM && rq->spec->opcode == OP_XACK)
-        return fetch_pending(k, stream_of(stored), rq);
-    if (record_type(stored) == VALUE_STREAM && need == COPIES_ENDS && rq->spec->opcode == OP_XADD)
-        return fetch_trimmed(k, stream_of(stored), rq);
-    if (record_is_engine(stored) && sketch_may_fork(engine_value_of(stored)))
-        sketch_fork(engine_value_of(k->copy), engine_value_of(stored));
+    if (need == COPIES_IF_OPTIONS && record_type(stored) == VALUE_STREAM)
+        return partial__fetch_stream(k, stream_of(stored), rq);
+    if (record_is_engine(stored) && sketch_may_fork(engine_value_of(stored)) &&
+        !sketch_try_fork(engine_value_of(k->copy), engine_value_of(stored)))
+        return false;
     /* Treat every argument as a possible element name. Copying an element unnecessarily does no
      * harm. */
     for (uint32_t i = 2; need == COPIES_ELEMENTS && i < rq->argc; i++)

@@ -1,7 +1,7 @@
 /* XCLAIM and XAUTOCLAIM transfer pending entries from one consumer to another. */
 #include "shard/cmd/cmd.h"
-#include "shard/cmd/stream_args.h"
 #include "shard/cmd/stream_deliver.h"
+#include "shard/cmd/stream_reach.h"
 #include "shard/exec/log_stream.h"
 #include "shard/exec/meter.h"
 
@@ -56,7 +56,8 @@ static bool begin(struct claim *k, uint64_t entries)
         return false;
     }
     k->consumer->seen_ms = x->now_ms;
-    exec_open(x, x->argv[1], &k->c);
+    bool is_stream = exec_open_as(x, x->argv[1], VALUE_STREAM, &k->c);
+    assert(is_stream);
     log_claims_begin(&k->log, x, &k->c, k->group, x->now_ms);
     return true;
 }
@@ -210,7 +211,7 @@ static void replay_claims(struct exec *x)
         reply_error(x->reply, "ERR no such consumer");
         return;
     }
-    exec_open(x, x->argv[1], &k.c);
+    if (!exec_open_as(x, x->argv[1], VALUE_STREAM, &k.c)) return;
     for (uint32_t i = 5; i + 2 < x->argc; i += 3) {
         struct stream_id id;
         if (!stream_arg_id(x, i, 0, &id) || !exec_arg_i64(x, i + 1, &when) ||
@@ -277,9 +278,6 @@ static void run_xclaim(struct exec *x)
 
 /* ---- XAUTOCLAIM */
 
-/* As in Redis, at most this many entries are examined for each one that is wanted. */
-#define LOOKS_PER_CLAIM 10u
-
 static bool read_autoclaim(struct claim *k, struct stream_id *start, int64_t *count)
 {
     struct exec *x = k->x;
@@ -304,7 +302,8 @@ static bool read_autoclaim(struct claim *k, struct stream_id *start, int64_t *co
 /* Returns the ID at which the next call continues, or 0-0 at the end. */
 static struct stream_id claim_from(struct claim *k, struct stream_id start, uint64_t count)
 {
-    uint64_t looks = count > UINT64_MAX / LOOKS_PER_CLAIM ? UINT64_MAX : count * LOOKS_PER_CLAIM;
+    uint64_t looks =
+        count > UINT64_MAX / STREAM_LOOKS_PER_CLAIM ? UINT64_MAX : count * STREAM_LOOKS_PER_CLAIM;
     struct idtree_cursor at = idtree_from(&k->group->pending, start);
     for (; at.leaf != NULL && looks > 0 && count > 0; looks--) {
         struct stream_nack *n = idtree_at(at)->item;
@@ -352,12 +351,12 @@ static void run_xautoclaim(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "XAUTOCLAIM", .run = run_xautoclaim, .arity = -6, OF_GROUP, .key_flags = KEY_RW | KEY_DELETE, .since = "6.2.0",
+    {.name = "XAUTOCLAIM", .run = run_xautoclaim, .copy = COPIES_IF_OPTIONS, .arity = -6, OF_GROUP, .key_flags = KEY_RW | KEY_DELETE, .since = "6.2.0",
      .complexity = "O(1) for COUNT entries", .tips = "nondeterministic_output", .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .summary = "Transfers entries that have been pending for long to a consumer, starting at an ID.",
      .syntax = "key group consumer min-idle-time start [COUNT count] [JUSTID]",
      .history = "7.0.0:Added an element to the reply array, containing deleted entries the command cleared from the PEL"},
-    {.name = "XCLAIM", .run = run_xclaim, .arity = -6, OF_GROUP, .key_flags = KEY_RW | KEY_UPDATE, .opcode = OP_XCLAIM, .since = "5.0.0",
+    {.name = "XCLAIM", .run = run_xclaim, .copy = COPIES_IF_OPTIONS, .arity = -6, OF_GROUP, .key_flags = KEY_RW | KEY_UPDATE, .opcode = OP_XCLAIM, .since = "5.0.0",
      .complexity = "O(log N) for each ID, N the number of pending entries", .tips = "nondeterministic_output", .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .traits = TRAIT_TIME_OPTION,
      .summary = "Gives a consumer entries that are pending for others.",
      .syntax = "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]"},

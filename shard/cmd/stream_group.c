@@ -273,19 +273,19 @@ static void replay_xgroup(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "CREATE", .run = run_create, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM, OF_GROUP, .key_flags = KEY_RW | KEY_INSERT, .preset = PRESET_DATA,
+    {.name = "CREATE", .run = run_create, .copy = COPIES_IF_OPTIONS, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM, OF_GROUP, .key_flags = KEY_RW | KEY_INSERT, .preset = PRESET_DATA,
      .since = "5.0.0", .complexity = "O(1)", .summary = "Creates a group of consumers.",
      .syntax = "key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]", .history = "7.0.0:Added the `entries_read` named argument."},
-    {.name = "CREATECONSUMER", .run = run_createconsumer, .arity = 5, .flags = CMD_WRITE | CMD_DENYOOM, OF_GROUP, .key_flags = KEY_RW | KEY_INSERT, .preset = PRESET_DATA,
+    {.name = "CREATECONSUMER", .run = run_createconsumer, .copy = COPIES_IF_OPTIONS, .arity = 5, .flags = CMD_WRITE | CMD_DENYOOM, OF_GROUP, .key_flags = KEY_RW | KEY_INSERT, .preset = PRESET_DATA,
      .since = "6.2.0", .complexity = "O(1)", .summary = "Creates a consumer in a group.", .syntax = "key group consumer"},
-    {.name = "DELCONSUMER", .run = run_delconsumer, .arity = 5, .flags = CMD_WRITE, OF_GROUP, .key_flags = KEY_RW | KEY_DELETE,
+    {.name = "DELCONSUMER", .run = run_delconsumer, .copy = COPIES_IF_OPTIONS, .arity = 5, .flags = CMD_WRITE, OF_GROUP, .key_flags = KEY_RW | KEY_DELETE,
      .since = "5.0.0", .complexity = "O(N), N the number of entries pending for it", .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .summary = "Removes a consumer from a group; returns how much was pending for it.", .syntax = "key group consumer"},
-    {.name = "DESTROY", .run = run_destroy, .arity = 4, .flags = CMD_WRITE, OF_GROUP, .key_flags = KEY_RW | KEY_DELETE, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
+    {.name = "DESTROY", .run = run_destroy, .copy = COPIES_IF_OPTIONS, .arity = 4, .flags = CMD_WRITE, OF_GROUP, .key_flags = KEY_RW | KEY_DELETE, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .since = "5.0.0", .complexity = "O(1); what was pending is freed in slices", .summary = "Removes a group.", .syntax = "key group"},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .group = "stream", .since = "5.0.0", .complexity = "O(1)", .summary = "Tells what the subcommands of XGROUP do.", .syntax = ""},
-    {.name = "SETID", .run = run_setid, .arity = -5, .flags = CMD_WRITE, OF_GROUP, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
+    {.name = "SETID", .run = run_setid, .copy = COPIES_IF_OPTIONS, .arity = -5, .flags = CMD_WRITE, OF_GROUP, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .since = "5.0.0", .complexity = "O(1)", .summary = "Sets the entry after which a consumer group continues to read.",
      .syntax = "key group <id | $> [ENTRIESREAD entries-read]", .history = "7.0.0:Added the optional `entries_read` argument."},
 };

@@ -462,7 +462,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(M) for each stream, M the number of entries returned", .preset = PRESET_DATA,
      .summary = "Returns entries after given IDs of several streams; waits until there are some, if asked to.",
      .syntax = "[COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]"},
-    {.name = "XREADGROUP", .run = run_xreadgroup, .arity = -7, .flags = CMD_WRITE | CMD_BLOCKING | CMD_MOVABLE_KEYS,
+    {.name = "XREADGROUP", .run = run_xreadgroup, .copy = COPIES_IF_OPTIONS, .arity = -7, .flags = CMD_WRITE | CMD_BLOCKING | CMD_MOVABLE_KEYS,
      .acl = ACL_STREAM | ACL_BLOCKING, .spread = SPREAD_WAIT_READ, .opcode = OP_XREADGROUP, .group = "stream",
      .key_specs = group_keys, .key_specs_count = COUNT_OF(group_keys), .since = "5.0.0",
      .complexity = "O(M) for each stream, M the number of entries returned", .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,

@@ -140,9 +140,9 @@ static void run_xnack(struct exec *x)
         return;
     }
     if (!read_release(x, &r) ||
-        !exec_reserve(x, 2 * names + 256 + log_pending_bytes(r.count, names)))
+        !exec_reserve(x, 2 * names + 256 + log_pending_bytes(r.count, names)) ||
+        !exec_open_as(x, x->argv[1], VALUE_STREAM, &c))
         return;
-    exec_open(x, x->argv[1], &c);
     exec_log_group_begin(x);
     int64_t done = release_all(x, &c, g, &r);
     exec_log_group_end(x);
@@ -154,7 +154,7 @@ static void run_xnack(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "XNACK", .run = run_xnack, .arity = -7, .flags = CMD_WRITE | CMD_FAST, .acl = ACL_STREAM, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
+    {.name = "XNACK", .run = run_xnack, .copy = COPIES_IF_OPTIONS, .arity = -7, .flags = CMD_WRITE | CMD_FAST, .acl = ACL_STREAM, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .key_flags = KEY_RW | KEY_UPDATE, .group = "stream", .since = "8.8.0", .complexity = "O(log N) for each ID, N the number of pending entries",
      .summary = "Gives entries that are pending for a consumer back to the group. Returns how many were.",
      .syntax = "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]"},

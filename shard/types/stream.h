@@ -256,5 +256,8 @@ void stream_node_at(struct idtree_cursor at, struct stream_node *out); /* *out b
 /* Appends a node. Returns RC_CORRUPT if it is invalid or its IDs are not the highest, or RC_NOMEM.
  * Nothing has changed then. */
 MUST_CHECK enum rc stream_try_add_node(struct stream *s, const struct stream_node *n);
+/* Inserts a copy of another stream's block at its place, without updating the counts of `s`. This
+ * is for a partial copy. The block's IDs must not overlap with those of a block of `s`. */
+MUST_CHECK bool stream_try_insert_block(struct stream *s, struct idtree_cursor from);
 
 #endif

@@ -4,22 +4,62 @@
 #include "shard/ds/listpack.h"
 #include "shard/types/stream_priv.h"
 
-bool stream__try_append_block(struct stream *s, const struct stream_block *head,
-                              const uint8_t *data)
+/* Adds a copy of a block to the tree, and returns it. The caller updates the sums of its leaf. */
+static struct stream_block *try_add_block(struct stream *s, const struct stream_block *head,
+                                          const uint8_t *data)
 {
     size_t bytes = slab_good_size(sizeof *head + head->used);
     struct stream_block *b = slab_try_alloc(bytes);
-    if (b == NULL) return false;
+    if (b == NULL) return NULL;
     *b = *head;
     b->cap = (uint32_t)(bytes - sizeof *b);
     memcpy(b->data, data, head->used);
     if (!idtree_try_add(&s->blocks, b->first, b)) {
         slab_free(b, bytes);
+        return NULL;
+    }
+    s->bytes += bytes;
+    return b;
+}
+
+bool stream__try_append_block(struct stream *s, const struct stream_block *head,
+                              const uint8_t *data)
+{
+    const struct stream_block *b = try_add_block(s, head, data);
+    if (b == NULL) return false;
+    s->blocks.last->sum += b->live;
+    s->blocks.last->sum_bytes += stream__block_bytes(b);
+    return true;
+}
+
+static void recount_leaf(struct idtree_node *leaf)
+{
+    if (leaf == NULL) return;
+    leaf->sum = leaf->sum_bytes = 0;
+    for (uint32_t i = 0; i < leaf->count; i++) {
+        const struct stream_block *b = leaf->entries[i].item;
+        leaf->sum += b->live;
+        leaf->sum_bytes += stream__block_bytes(b);
+    }
+}
+
+bool stream_try_insert_block(struct stream *s, struct idtree_cursor from)
+{
+    const struct stream_block *b = idtree_at(from)->item;
+    struct idtree_node *before = idtree_until(&s->blocks, b->first).leaf,
+                       *after = idtree_from(&s->blocks, b->first).leaf;
+    /* The tree splits a leaf in its middle only if the leaf has no sums. */
+    if (before != NULL) before->sum_bytes = 0;
+    if (after != NULL) after->sum_bytes = 0;
+    if (try_add_block(s, b, b->data) == NULL) {
+        recount_leaf(before);
+        recount_leaf(after);
         return false;
     }
-    s->blocks.last->sum += b->live;
-    s->blocks.last->sum_bytes += bytes;
-    s->bytes += bytes;
+    struct idtree_node *leaf = idtree_from(&s->blocks, b->first).leaf;
+    recount_leaf(leaf->prev);
+    recount_leaf(leaf);
+    recount_leaf(leaf->next);
     return true;
 }
 

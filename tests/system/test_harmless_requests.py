@@ -268,6 +268,9 @@ def test_work_that_need_not_be_repeated_is_not():
         c.pipeline([("CMS.INITBYDIM", "s", 100000, 5), ("CMS.INITBYDIM", "m", 100000, 5), ("CMS.INCRBY", "s", "a", 2), ("TOPK.RESERVE", "t", 1, 1, 5000, 1)])
         assert seconds_of(c, [("CMS.MERGE", "m", 5000, *["s"] * 5000), ("TOPK.INCRBY", "t", "a", 70000, "b", 100000)]) < 0.5
         assert c.call("CMS.QUERY", "m", "a") == [10000] and c.call("TOPK.COUNT", "t", "b") == [30001]
+        c.call("CMS.INITBYDIM", "deep", 10, 1000)
+        for command, key, *more in [("TOPK.ADD", "t"), ("TOPK.COUNT", "t"), ("CMS.INCRBY", "deep", 1), ("CMS.QUERY", "deep")]:
+            assert "too many steps" in str(c.pipeline([(command, key, "x" * 60000, *more)])[0]), command
 
 
 def test_reads_between_additions_do_not_change_a_digest():

@@ -1,0 +1,231 @@
+/* The partial copy of a stream. It has the stream's true counters, and those blocks, groups,
+ * consumers and pending entries that the transaction's commands can reach (stream_reach.h). Each
+ * part is fetched once, so that a part which the transaction has removed does not come back. */
+#include "engines/ops/ops.h"
+#include "engines/txn/draft_priv.h"
+#include "shard/cmd/stream_reach.h"
+#include "shard/types/set.h"
+
+struct fetcher {
+    struct partial *partial;
+    const struct stream *stored;
+    struct stream *copy;
+    bool has_failed; /* Memory ran out, or the copy has outgrown txn-max-bytes. */
+    bool skips_entries;
+    /* The current group in the stored stream, or NULL if it is missing or the transaction has
+     * destroyed it. `rank` is its position among the stored groups. */
+    const struct stream_group *group;
+    struct stream_group *own; /* The current group in the copy, or NULL. */
+    uint64_t rank;
+};
+
+enum part_kind { BLOCK, GROUP, DESTROYED_GROUP, CONSUMER, PENDING };
+
+/* Looks a part up in the set of fetched parts, and adds it if `adds` is set. Returns true if the
+ * part was not in the set. */
+static bool is_new(struct fetcher *f, enum part_kind kind, struct bytes name, bool adds)
+{
+    struct record **set = &f->partial->fetched;
+    struct buf mark = {.tag = MEM_EXEC};
+    f->has_failed |= f->copy->bytes > (uint64_t)txn_settings.bytes_max ||
+                     !buf_try_room(&mark, 1 + sizeof f->rank + name.len);
+    if (f->has_failed) {
+        buf_free(&mark);
+        return false;
+    }
+    buf_add_byte(&mark, (uint8_t)kind);
+    if (kind != BLOCK) buf_add(&mark, &f->rank, sizeof f->rank);
+    buf_add_bytes(&mark, name);
+    if (*set == NULL) *set = set_try_new(BYTES_LIT(""), buf_bytes(&mark), 0, -1);
+    int result = *set == NULL ? -1
+                 : adds       ? set_add(set, buf_bytes(&mark))
+                              : !set_has(*set, buf_bytes(&mark));
+    buf_free(&mark);
+    f->has_failed |= result < 0;
+    return result > 0;
+}
+
+/* ---- Groups */
+
+static struct bytes name_of_group(const void *group)
+{
+    return stream_group_name(group);
+}
+
+static void open_group(struct fetcher *f, struct bytes name)
+{
+    f->group = stream_group_find(f->stored, name);
+    f->own = stream_group_find(f->copy, name);
+    if (f->group == NULL) return;
+    f->rank = bptree_count_keys(&f->stored->groups, name, false, name_of_group);
+    if (is_new(f, GROUP, BYTES_LIT(""), true)) {
+        f->own = stream_group_try_new(f->copy, name, f->group->last, f->group->read);
+        f->has_failed |= f->own == NULL;
+    }
+    if (!is_new(f, DESTROYED_GROUP, BYTES_LIT(""), false)) f->group = NULL;
+}
+
+/* Returns the consumer of the copy, or NULL if it has none of this name. */
+static struct stream_consumer *fetch_consumer(struct fetcher *f, struct bytes name)
+{
+    const struct stream_consumer *stored =
+        f->group != NULL ? stream_consumer_find(f->group, name) : NULL;
+    if (stored == NULL || !is_new(f, CONSUMER, name, true))
+        return f->own != NULL ? stream_consumer_find(f->own, name) : NULL;
+    struct stream_consumer *own = stream_consumer_try_new(f->copy, f->own, name, stored->seen_ms);
+    if (own != NULL) own->active_ms = stored->active_ms;
+    f->has_failed |= own == NULL;
+    return own;
+}
+
+static void fetch_pending(struct fetcher *f, struct stream_id id)
+{
+    const struct stream_nack *stored =
+        f->group != NULL ? idtree_find(&f->group->pending, id) : NULL;
+    if (stored == NULL || !is_new(f, PENDING, PAYLOAD(id), true)) return;
+    struct stream_consumer *owner = fetch_consumer(f, stream_consumer_name(stored->consumer));
+    struct stream_nack *own =
+        owner != NULL ? stream_try_pend(f->copy, f->own, owner, id, stored->delivered_ms) : NULL;
+    if (own != NULL) own->deliveries = stored->deliveries;
+    f->has_failed |= own == NULL;
+}
+
+/* ---- Entries */
+
+static void fetch_block(struct fetcher *f, struct idtree_cursor at)
+{
+    if (at.leaf != NULL && is_new(f, BLOCK, PAYLOAD(idtree_at(at)->id), true))
+        f->has_failed |= !stream_try_insert_block(f->copy, at);
+}
+
+static void fetch_entry(struct fetcher *f, struct stream_id id)
+{
+    if (!f->skips_entries) fetch_block(f, idtree_until(&f->stored->blocks, id));
+}
+
+/* Fetches the entries from `from` on without a gap, each with its pending entry in the current
+ * group. Stops once the copy has more than `count` of them, or one at or above `until`. Returns
+ * false if it has fetched the stream's last block. */
+static bool fetch_entries(struct fetcher *f, struct stream_id from, uint64_t count,
+                          struct stream_id until)
+{
+    struct idtree_cursor at = idtree_until(&f->stored->blocks, from);
+    struct stream_iter it;
+    if (at.leaf == NULL) at = idtree_from(&f->stored->blocks, from);
+    while (at.leaf != NULL && !f->has_failed) {
+        fetch_block(f, at);
+        idtree_step(&at, false);
+        struct stream_id next = at.leaf != NULL ? idtree_at(at)->id : STREAM_ID_MAX;
+        stream_iter_start(f->copy, from, at.leaf != NULL ? stream_id_before(next) : next, false,
+                          &it);
+        while (stream_iter_next(&it)) {
+            fetch_pending(f, it.id);
+            if (count-- == 0 || stream_id_compare(it.id, until) >= 0) return at.leaf != NULL;
+        }
+        from = next;
+    }
+    return false;
+}
+
+/* Fetches pending entries of a stored tree, until the copy's tree `own` has more than `count` of
+ * them. */
+static void fetch_pendings(struct fetcher *f, const struct idtree *stored, const struct idtree *own,
+                           const struct stream_reach *r)
+{
+    uint64_t count = 0;
+    for (struct idtree_cursor at = idtree_from(stored, r->from);
+         at.leaf != NULL && count <= r->count && !f->has_failed; idtree_step(&at, false)) {
+        fetch_pending(f, idtree_at(at)->id);
+        fetch_entry(f, idtree_at(at)->id);
+        count += idtree_find(own, idtree_at(at)->id) != NULL;
+    }
+}
+
+/* XADD appends to the copy's last block, so no stored block may follow that one. Returns false if
+ * the transaction has deleted the last stored block. */
+static bool fetch_tail(struct fetcher *f)
+{
+    struct idtree_cursor tail = idtree_until(&f->stored->blocks, STREAM_ID_MAX);
+    if (f->copy->blocks.count == 0 || tail.leaf == NULL) return true;
+    if (idtree_from(&f->copy->blocks, idtree_at(tail)->id).leaf == NULL) fetch_block(f, tail);
+    return idtree_from(&f->copy->blocks, idtree_at(tail)->id).leaf != NULL;
+}
+
+/* ---- A command */
+
+static void fetch_named(struct fetcher *f, const struct stream_reach *r, const struct exec *x)
+{
+    struct stream_id id;
+    for (uint32_t at = 0; stream_reach_next_id(r, x, &at, &id);) {
+        fetch_pending(f, id);
+        fetch_entry(f, id);
+    }
+}
+
+/* If the first entry is deleted, the copy must find the stream's new first one. */
+static void fetch_next_first(struct fetcher *f, const struct stream_reach *r, const struct exec *x)
+{
+    struct stream_id id;
+    for (uint32_t at = 0; stream_reach_next_id(r, x, &at, &id);) {
+        if (stream_id_compare(id, f->copy->first) != 0) continue;
+        (void)fetch_entries(f, id, x->argc, STREAM_ID_MAX);
+        return;
+    }
+}
+
+/* Entries that the transaction has added may lie in other blocks than they will in the stored
+ * stream. So this returns false if trimming by whole blocks could reach them. */
+static bool fetch_trimmed(struct fetcher *f, const struct stream_reach *r)
+{
+    uint64_t count = stream_reach_trimmed(r, f->copy);
+    struct stream_id until = r->trim.max_len == UINT64_MAX ? r->trim.min_id : STREAM_ID_MAX;
+    return count == 0 || fetch_entries(f, f->copy->first, count, until) || !r->trim.blocks;
+}
+
+static void fetch_walked(struct fetcher *f, const struct stream_reach *r)
+{
+    const struct stream_consumer *own = r->has_consumer ? fetch_consumer(f, r->consumer) : NULL;
+    if (r->walk == WALK_NEW && f->own != NULL && stream_id_compare(f->own->last, STREAM_ID_MAX) < 0)
+        (void)fetch_entries(f, stream_id_next(f->own->last), r->count, STREAM_ID_MAX);
+    if (f->group == NULL) return;
+    if (r->walk == WALK_GROUP) (void)is_new(f, DESTROYED_GROUP, BYTES_LIT(""), true);
+    if (r->walk == WALK_PENDING) fetch_pendings(f, &f->group->pending, &f->own->pending, r);
+    if (r->walk != WALK_OWNED || own == NULL) return;
+    const struct stream_consumer *stored = stream_consumer_find(f->group, r->consumer);
+    if (stored != NULL) fetch_pendings(f, &stored->pending, &own->pending, r);
+}
+
+void partial__begin_stream(struct stream *copy, const struct stream *stored)
+{
+    copy->count = stored->count;
+    copy->added = stored->added;
+    copy->first = stored->first;
+    copy->last = stored->last;
+    copy->max_deleted = stored->max_deleted;
+}
+
+bool partial__fetch_stream(struct txn_key *k, const struct stream *stored, const struct request *rq)
+{
+    struct exec x = k->overlay->shard->run;
+    struct stream_reach r;
+    x.spec = rq->spec;
+    x.argv = rq->argv;
+    x.argc = rq->argc;
+    x.replay = false;
+    if (!stream_reach_of(&x, k->key.name, &r)) return false;
+    struct fetcher f = {.partial = &k->partial,
+                        .stored = stored,
+                        .copy = stream_of(k->copy),
+                        .skips_entries = r.skips_entries};
+    if (r.deletes) fetch_next_first(&f, &r, &x);
+    if (r.walk == WALK_TRIMMED && !fetch_trimmed(&f, &r)) return false;
+    if (r.adds && !fetch_tail(&f)) return false;
+    for (uint64_t i = 0; r.has_all_groups && i < stored->groups.count && !f.has_failed; i++) {
+        open_group(&f, stream_group_name(stream_names_at(&stored->groups, i)));
+        fetch_named(&f, &r, &x);
+    }
+    if (r.has_group) open_group(&f, r.group);
+    fetch_named(&f, &r, &x);
+    if (!f.has_failed) fetch_walked(&f, &r);
+    return !f.has_failed;
+}
