@@ -1,6 +1,7 @@
 """Tests indexes ON JSON against RediSearch's replies, and against a model while documents change."""
 import json
 import random
+import re
 import struct
 
 import pytest
@@ -156,3 +157,26 @@ def test_several_values_follow_changes(c):
         assert keys(c, "*=>[KNN 20 @v $q EF_RUNTIME 500 AS d]", *near, "SORTBY", "d") == nearest[:20]
         assert keys(c, "@g:{c}=>[KNN 5 @v $q AS d]", *near, "SORTBY", "d") == [key for key in nearest if "c" in docs[key]["g"]][:5]
         assert set(keys(c, "@v:[VECTOR_RANGE 90000 $q]", *near)) == {key for key in away if away[key] <= 90000}
+
+
+def fill_one_window(c):
+    """Writes documents into one window of one shard, so that only the evaluation of a path can notice the time."""
+    c.pipeline([("JSON.SET", f"d:{{a}}{i}", "$", json.dumps({"list": list(range(i % 2, 600 + i % 2))})) for i in range(1000)])
+    return "-exists($.list[?(@ < 0)]) exists($.list[?(@ == 600)])"
+
+
+def test_paths_obey_the_timeout_of_their_query(c):
+    query = fill_one_window(c)
+    for command in "FT.SEARCH", "FT.AGGREGATE":
+        assert "Timeout limit was reached" in refusal(c, command, "i", query, "TIMEOUT", 1)
+    assert c.call("FT.SEARCH", "i", query, "LIMIT", 0, 0, "TIMEOUT", 0) == [500]
+
+
+@pytest.mark.full
+def test_a_query_pauses_between_the_paths_of_one_window(c):
+    query = fill_one_window(c)
+    c.call("CONFIG", "RESETSTAT")
+    before = cpu_seconds(c)
+    assert c.call("FT.SEARCH", "i", query, "LIMIT", 0, 0) == [500]
+    seconds = cpu_seconds(c) - before
+    assert max(map(float, re.findall(rb"pass_max_usec=([\d.]+)", c.call("INFO", "everything")))) / 1e6 < seconds / 2

@@ -19,6 +19,9 @@
 #define OVERSHOOT_NS 100000u
 #define AWAITED_MAX 128u  /* This many documents are read from disk together. */
 #define COMPARING_US 500u /* The time for comparing word positions in one evaluation of a window. */
+#define PATHS_US 2000u    /* The time for testing JSON paths in one evaluation of a window. */
+#define STATIC_PATHS_AT_ONCE                                                                       \
+    32u /* This many cheap paths are tested between two reads of the clock. */
 /* How often a KNN is repeated because a hit's vector has changed. After that, such a hit is
  * kept. */
 #define KNN_TRIES_MAX 3u
@@ -133,32 +136,38 @@ static struct path_memo *memo_of(struct match *m, const struct node *n)
     return m->memos = memo;
 }
 
-/* Like document_has(). With a `memo`, results are cached, and an offloaded document is counted in
- * m->awaited instead of being waited for. */
+/* Like document_has(). With a `memo`, results are cached, an offloaded document is counted in
+ * m->awaited instead of being waited for, and the evaluation stops when its time is up. */
 static int has_path(struct match *m, const struct node *n, const struct doc *doc,
                     struct path_memo *memo)
 {
     uint32_t at = doc->number % WINDOW_DOCS;
     if (memo != NULL && memo->stamps[at] == doc->stamp) return memo->has[at];
-    if (memo != NULL && (m->awaited == AWAITED_MAX || !index_prefetch(m->ix, doc))) {
+    if (memo == NULL) return document_has(index_hash(m->ix, doc), n->path, &m->arena, &m->paths);
+    if (m->may_await && (m->awaited == AWAITED_MAX || !index_prefetch(m->ix, doc))) {
         m->awaited += m->awaited < AWAITED_MAX;
         return 0;
     }
+    if (m->paths_tested++ == 0) m->paths_until = slice_until(PATHS_US);
     int has = document_has(index_hash(m->ix, doc), n->path, &m->arena, &m->paths);
-    if (memo != NULL) memo->stamps[at] = doc->stamp;
-    if (memo != NULL) memo->has[at] = has > 0;
+    memo->stamps[at] = doc->stamp;
+    memo->has[at] = has > 0;
+    m->has_stopped = (!n->path->is_static || m->paths_tested % STATIC_PATHS_AT_ONCE == 0) &&
+                     slice_over(m->paths_until);
+    m->awaited += m->has_stopped;
     return has;
 }
 
 static void look_path(struct match *m, const struct node *n, struct doc_window *w)
 {
-    struct path_memo *memo = m->may_await ? memo_of(m, n) : NULL;
+    struct path_memo *memo = m->may_pause ? memo_of(m, n) : NULL;
     struct arena_mark mark = arena_mark(&m->arena);
     look_all(m, w);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
         if (w->among != NULL) w->bits[i] &= w->among[i];
         for (uint64_t bits = w->bits[i]; bits != 0 && !m->too_costly; bits &= bits - 1) {
             uint32_t b = (uint32_t)__builtin_ctzll(bits);
+            if (m->may_pause && m->has_stopped) return;
             const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
             int has = has_path(m, n, doc, memo);
             if (has <= 0) w->bits[i] &= ~(UINT64_C(1) << b);
@@ -341,8 +350,8 @@ static void judge_wanted(struct match *m, struct doc_window *w, int64_t now_ms)
 }
 
 /* Finds the matches of the current window, without reporting any. Returns false if the window must
- * be evaluated again later, because documents are being read from disk or comparing positions ran
- * out of time. */
+ * be evaluated again later, because documents are being read from disk or comparing positions or
+ * testing paths ran out of time. */
 static bool find_in_window(struct match *m, int64_t now_ms)
 {
     struct reading *r = &m->reading;
@@ -351,6 +360,7 @@ static bool find_in_window(struct match *m, int64_t now_ms)
     m->may_pause = true;
     m->awaited = 0;
     m->compares_until = 0;
+    m->paths_tested = 0;
     m->has_stopped = false;
     if (!m->is_resumed) m->judged = m->nears == NULL ? m->ix->stamp : m->began;
     judge_wanted(m, &w, now_ms);

@@ -22,8 +22,8 @@ struct near { /* The state of one VECTOR_RANGE clause. */
     double distance;
 };
 
-/* Caches a JSON path's results for the documents of a window, while other documents of that window
- * are read from disk. */
+/* Caches a JSON path's results for the documents of a window, while the query pauses in that
+ * window. */
 struct path_memo {
     struct path_memo *next;
     const struct node *node;
@@ -50,11 +50,13 @@ struct match {
     bool may_await;
     uint32_t awaited; /* The number of documents skipped in this evaluation of the window. */
     struct path_memo *memos;
-    /* `may_pause`: comparing word positions may stop in mid-window. `is_resumed`: the window is
+    /* `may_pause`: positions and paths may stop in mid-window. `is_resumed`: the window is
      * being evaluated again. */
     bool may_pause, is_resumed;
     uint64_t compares_until;
-    bool has_stopped;       /* Comparing positions has paused in this evaluation of the window. */
+    uint64_t paths_until;
+    uint32_t paths_tested;  /* How many paths this evaluation of the window has tested. */
+    bool has_stopped;       /* Positions or paths have paused this evaluation of the window. */
     struct verdicts *spare; /* Preallocated state for the next phrase that pauses. */
     bool is_plain;          /* A document's score is simply the score of its words. */
     enum stage stage;
