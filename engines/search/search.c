@@ -550,21 +550,55 @@ static void info(const struct engine_state *const *shards, uint32_t count, struc
     search_cache_info(w);
 }
 
-/* A consistency check: the key of each indexed document must exist and hold a type that can be
- * indexed. */
+static void check_documents(const struct engine_state *e, const struct index *ix, struct buf *why)
+{
+    for (uint32_t base = docs_next(&ix->docs, 0); base != NO_DOC;
+         base = docs_next(&ix->docs, base + WINDOW_DOCS))
+        for (uint32_t i = 0; i < WINDOW_DOCS && why->len == 0; i++) {
+            const struct doc *doc = docs_at(&ix->docs, base + i);
+            if (doc == NULL) continue;
+            struct db_key key = db_key(ix->def->db, doc_key(doc));
+            if (!is_document(engine_peek(e->host, &key)))
+                buf_addf(why, "an index has a document without a key: %.*s", (int)doc->len,
+                         (const char *)doc->key);
+        }
+}
+
+struct checking {
+    struct scan scan;
+    struct buf *why;
+};
+
+/* A key with invalid values is rightly absent. Only an attempt to index the key tells whether it
+ * has such values. A hash whose fields expire may be absent too (stand_ins.h). */
+static void check_key(void *ctx, struct record *r)
+{
+    struct checking *c = ctx;
+    struct index *ix = c->scan.ix;
+    if (c->why->len > 0 || (r->flags & RECORD_TIMED) || !is_missing(ix, r)) return;
+    struct db_key key = db_key(ix->def->db, record_key(r));
+    ix->hides_failures = true;
+    scan_key(&c->scan, r);
+    ix->hides_failures = false;
+    const struct doc *doc = docs_find(&ix->docs, &key);
+    if (doc != NULL)
+        buf_addf(c->why, "an index lacked the key %.*s", (int)doc->len, (const char *)doc->key);
+}
+
+/* A consistency check: each document has a key, and each key that a complete index can take has a
+ * document. */
 static bool check(const struct engine_state *e, struct buf *why)
 {
-    for (const struct index *ix = e->indexes; ix != NULL && why->len == 0; ix = ix->next)
-        for (uint32_t base = docs_next(&ix->docs, 0); base != NO_DOC && why->len == 0;
-             base = docs_next(&ix->docs, base + WINDOW_DOCS))
-            for (uint32_t i = 0; i < WINDOW_DOCS; i++) {
-                const struct doc *doc = docs_at(&ix->docs, base + i);
-                if (doc == NULL) continue;
-                struct db_key key = db_key(ix->def->db, doc_key(doc));
-                if (!is_document(engine_find(e->host, &key)))
-                    buf_addf(why, "document without a hash: %.*s", (int)doc->len,
-                             (const char *)doc->key);
-            }
+    for (struct index *ix = e->indexes; ix != NULL && why->len == 0; ix = ix->next) {
+        struct checking c = {{.e = ix->engine, .ix = ix}, why};
+        check_documents(e, ix, why);
+        if (ix->scans || ix->emptying != NULL) continue;
+        uint64_t cursor = 0;
+        do
+            cursor = engine_scan(e->host, ix->def->db, cursor, check_key, &c);
+        while (cursor != 0);
+        count_docs(ix->engine, ix);
+    }
     return why->len == 0;
 }
 

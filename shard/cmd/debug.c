@@ -6,6 +6,7 @@
 
 #include "shard/base/glob.h"
 #include "shard/cmd/cmd.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 #include "shard/rdb/rdb.h"
 #include "shard/types/str.h"
@@ -51,6 +52,16 @@ static void run_stringmatch_len(struct call *c)
     memset(text, 'a', (size_t)len);
     reply_i64(c->reply, glob_match(c->argv[3], bytes_view(text, (size_t)len), false));
     mem_free(MEM_EXEC, text, (size_t)len + 1);
+}
+
+static void run_check(struct exec *x)
+{
+    struct buf why = {.tag = MEM_EXEC};
+    if (engines_check(x->shard, &why))
+        reply_ok(x->reply);
+    else
+        reply_errorf(x->reply, "ERR %.*s", (int)why.len, (const char *)why.data);
+    buf_free(&why);
 }
 
 static void run_set_active_expire(struct exec *x)
@@ -300,6 +311,8 @@ static void run_reload(struct exec *x)
 static const struct cmd_spec subs[] = {
     {.name = "CHANGE-REPL-ID", .run_conn = run_ok, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Accepted without effect.", .syntax = ""},
+    {.name = "CHECK", .run = run_check, .arity = 2, DEBUG_ROW, .spread = SPREAD_EVERY_OK, .complexity = "O(N), N the keys", .preset = PRESET_ADMIN,
+     .summary = "Checks that the search indexes agree with the keys.", .syntax = ""},
     {.name = "DIGEST-VALUE", .run = run_digest_value, .arity = -3, DEBUG_ROW, .keys = {2, -1, 1}, .spread = SPREAD_GATHER,
      .key_flags = KEY_RO | KEY_ACCESS, .complexity = "O(N), N the number of elements of the values", .preset = PRESET_ADMIN, .proxy = VIA_SLOT,
      .summary = "Returns a signature of the value of each key.", .syntax = "key [key ...]"},

@@ -171,6 +171,7 @@ class NodeWorld(World):
             for client in clients:
                 client.check_ledger(*(int(wanted.get(f"{LEDGER_DB}/{key}", {"value": 0})["value"]) for key in client.ledger))
         self.compare_replicas(wanted)
+        assert primary.call("DEBUG", "CHECK") == self.replica.client().call("DEBUG", "CHECK")
         backup = moonctl("backup", "create", self.folder / "backups", "-p", self.node.port).split()[-1]
         self.compare_copies(wanted, LEDGER_DB + 1)
         self.kill()
