@@ -12,6 +12,10 @@
 #define PARENTHESES_MAX 50u
 #define HEAP_KB_MAX 8192u
 #define STEPS_PER_BYTE 100
+/* A call from PCRE2 takes about as long as this many steps, so time limits are checked that much sooner. */
+#define CALLOUT_STEPS 4
+#define COMPILING_STEPS 40 /* What compiling takes for each byte of a pattern. */
+#define GLOB_STEPS_PER_BYTE 16
 
 struct condition {
     enum { EXACT, MATCH, GLOB, RE } kind;
@@ -89,6 +93,7 @@ static int count_step(pcre2_callout_block *at, void *arg)
      * too. */
     size_t read = at->current_position > g->position ? at->current_position - g->position : 0;
     g->position = at->current_position;
+    g->unpolled += CALLOUT_STEPS;
     return spend(g, 1 + (int64_t)(read / 2)) ? 0 : PCRE2_ERROR_CALLOUT;
 }
 
@@ -123,8 +128,12 @@ static bool compile(struct exec *x, struct grep *g, struct condition *c)
 
 static bool compile_all(struct exec *x, struct grep *g)
 {
-    for (uint32_t i = 0; i < g->count; i++)
-        if (g->conditions[i].kind == RE && !compile(x, g, &g->conditions[i])) return false;
+    for (struct condition *c = g->conditions; c < g->conditions + g->count; c++) {
+        if (c->kind != RE) continue;
+        if (!compile(x, g, c)) return false;
+        g->unpolled += COMPILING_STEPS * (int64_t)c->text.len;
+        if (!spend(g, 0)) return array__refuse(x, ERR_STEPS);
+    }
     return true;
 }
 
@@ -145,9 +154,11 @@ static bool contains_nocase(struct grep *g, struct bytes text, struct bytes part
 
 static bool matches_glob(struct grep *g, struct bytes text, struct bytes pattern)
 {
-    int64_t left = g->steps_left;
+    /* One match cannot be interrupted, so it may not use the steps that others have left over. */
+    int64_t most = EXEC_STEPS / 2 + GLOB_STEPS_PER_BYTE * (int64_t)text.len, left = most;
     bool matches = glob_match_steps(pattern, text, g->nocase, &left);
-    return spend(g, g->steps_left - left) && matches;
+    if (left < 0) g->steps_left = -1;
+    return spend(g, most - left) && matches;
 }
 
 static bool holds(struct grep *g, const struct condition *c, struct bytes text)

@@ -228,6 +228,8 @@ void json__run_mget(struct exec *x)
             reply_bulk(x->reply, buf_bytes(&p.text));
         else
             reply_null(x->reply);
+        /* Printing is not counted in steps, so the time limit is checked after each large text. */
+        if (COPY_STEPS(p.text.len) >= EXEC_POLL_STEPS / 4 && exec_must_stop(x)) break;
     }
     buf_free(&p.text);
 }

@@ -20,7 +20,8 @@ PATHS = ("$..*", "$..*..*", "$..*..*..*..text", "$..list[*]", "$.list[*]", "$[" 
          "$.list[" + ",".join(["0:5000"] * 1000) + "]", "$..[?(@..*)]", "$.list[?(@ == $..number)]", "$.list[?($.more == $.more)]", '$..*[?($.text =~ "(a*)*b")]',
          "$.list[?(" + " || ".join(["@ == -1"] * 3000) + ")]", "$.list[?(@ in $.list)]", "$.list[?($.list subsetof $.list)]", "$.list[?(length($.text) == @)]")
 SEARCHES = ("|".join(["w*"] * 500), " ".join(["*w*"] * 500), " ".join(["%%%wxyz%%%"] * 300), "|".join(["@number:[-inf inf]"] * 500), " ".join(["-red"] * 500),
-            "w'" + "*a" * 500 + "b'", "@tag:{" + "|".join(["*t*"] * 500) + "}", '"' + "a " * 1000 + '"', "(" + "a " * 500 + ")=>{$slop: 1000}", "~" * 100 + "red")
+            "w'" + "*a" * 500 + "b'", "@tag:{" + "|".join(["*t*"] * 500) + "}", '"' + "a " * 1000 + '"', "(" + "a " * 500 + ")=>{$slop: 1000}", "~" * 100 + "red",
+            " ".join(["-exists($..none)"] * 500))
 DOUBLED = "WITH {} AS a " + "WITH a + a AS a " * 40 + "RETURN size(a)"
 CYPHER = ("MATCH (a), (b), (c), (d) RETURN count(*)", "MATCH (a), (b), (c) RETURN a, b, c", "MATCH p = (a)-[*]-(b) RETURN collect(p)", "RETURN range(1, 1000000000)",
           "UNWIND range(1, 100000) AS i UNWIND range(1, 100000) AS k CREATE (:N {i: i})", DOUBLED.format("'aa'"), DOUBLED.format("[1]"),

@@ -20,7 +20,7 @@ from moonlib.workspaces import Workspace
 
 SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
 ROUNDS = int(os.environ.get("MOON_AMPLIFY_ROUNDS", "40" if FULL else "1"))  # A round sends each command once.
-SECONDS = float(os.environ.get("MOON_AMPLIFY_SECONDS", "inf"))  # No round begins later than this.
+SECONDS = float(os.environ.get("MOON_AMPLIFY_SECONDS", "inf"))  # No request begins later than this.
 ONLY = os.environ.get("MOON_AMPLIFY_ONLY", "")
 MAXMEMORY_MB, BUDGET_MB, ITERATION_MS = 64, 8, 50
 PATH_MS = 150  # The paths of an index may take 16 steps for each byte of a document.
@@ -138,6 +138,7 @@ class Victim:
             with node.client() as client:
                 return client.call("DEBUG", "DIGEST")
         until(lambda: digest(self.replica) == digest(self.node), pause=0.05)
+        self.admin.call("DEBUG", "CHECK")
         wanted = digest(self.node)
         self.node.stop()
         self.node = self.start(self.folder)
@@ -156,8 +157,7 @@ def test_no_amplified_request_harms_a_node(tmp_path):
     try:
         table = Table(victim.node.client(resp=3))
         names, costliest, end = list(filter(re.compile(ONLY).match, table.names)), {}, time.monotonic() + SECONDS
-        turns = itertools.takewhile(lambda _: time.monotonic() < end, range(ROUNDS))
-        for turn, name in ((turn, name) for turn in turns for name in names):
+        for turn, name in itertools.takewhile(lambda _: time.monotonic() < end, itertools.product(range(ROUNDS), names)):
             draw = Amplifier(table, f"{SEED + turn}/{name}")
             # Most faults need two or three factors at once, so every other round builds on the command's costliest request so far.
             request = draw.changed(name, costliest[name][1]) if turn % 2 and name in costliest else draw.amplified(name)
@@ -175,6 +175,7 @@ def test_no_amplified_request_harms_a_node(tmp_path):
             if harm:
                 findings.append(f"seed {SEED + turn}, {way}: {shown(request)}: {harm}")
                 print(findings[-1], flush=True)
+        print(f"\n{turn * len(names) + names.index(name) + 1} requests")
         assert not findings, f"{len(findings)} requests did harm"
         victim.check_copies()
     finally:
