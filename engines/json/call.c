@@ -160,6 +160,14 @@ static bool must_stop(const void *x)
     return exec_must_stop(x);
 }
 
+bool json__may_go_on(const struct exec *x, uint64_t steps)
+{
+    struct exec_meter *m = exec_meter(x);
+    if ((m->unpolled += steps) < EXEC_POLL_STEPS) return true;
+    m->unpolled = 0;
+    return !exec_must_stop(x);
+}
+
 bool json__follow(const struct json_call *c, json_found *found, void *ctx)
 {
     struct exec_meter *m = exec_meter(c->x);
@@ -167,11 +175,8 @@ bool json__follow(const struct json_call *c, json_found *found, void *ctx)
     struct json_limits limits = {before, m->is_unlimited ? NULL : &m->memory, must_stop, c->x};
     bool whole = json_path_select_within(&c->path, c->root, c->x->scratch, &limits, found, ctx);
     uint64_t steps = whole ? PATH_STEP * (uint64_t)(before - limits.steps_left) : UINT64_MAX;
-    if (!exec_spend(c->x, steps) || !whole) return false;
     /* Many short evaluations add up to a long command too. */
-    if ((m->unpolled += steps) < EXEC_POLL_STEPS) return true;
-    m->unpolled = 0;
-    return !exec_must_stop(c->x);
+    return exec_spend(c->x, steps) && whole && json__may_go_on(c->x, steps);
 }
 
 bool json__select(struct json_call *c)

@@ -52,6 +52,8 @@ void json__allow_steps(struct json_call *c);
 /* Evaluates the path within the command's step budget, and sends no reply. If it returns false, the
  * error is JSON_PATH_TOO_COSTLY. */
 MUST_CHECK bool json__follow(const struct json_call *c, json_found *found, void *ctx);
+/* Counts work that is done, and returns false if exec_must_stop() ends the command. */
+MUST_CHECK bool json__may_go_on(const struct exec *x, uint64_t steps);
 /* Refuses a command that would copy too many bytes by writing one value to many matches. Writing 60
  * KB to each of 12,000 matches would block the shard for half a minute. */
 MUST_CHECK bool json__check_copies(struct exec *x, size_t bytes);

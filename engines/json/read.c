@@ -8,6 +8,7 @@
 
 /* An upper bound on the bytes of JSON text for each byte of a document's memory. */
 #define TEXT_PER_BYTE 6u
+#define PRINT_STEPS 4u /* Printing one byte of numbers takes about as long as this many steps. */
 
 struct printing {
     struct exec *x;
@@ -37,11 +38,16 @@ static const char *why_failed(const struct printing *p)
 static bool print_match(void *ctx, json_ref v, const struct json_trail *trail)
 {
     struct printing *p = ctx;
+    size_t before = p->text.len;
     (void)trail;
     if (p->count++ > 0) buf_add_byte(&p->text, ',');
     p->failed = (p->is_list && !json_print_break(&p->text, p->layout, p->level + 1)) ||
                 !json_print(&p->text, v, p->layout, p->level + p->is_list) ||
                 !may_grow(p, p->text.len);
+    /* A path can match one value many times. Printing is limited by memory and not by steps, but
+     * QUERY KILL and a workspace's time limit end it. */
+    if (p->count > 1 && !p->failed)
+        p->failed = !json__may_go_on(p->x, PRINT_STEPS * (p->text.len - before));
     return p->is_list && !p->failed;
 }
 
@@ -228,8 +234,6 @@ void json__run_mget(struct exec *x)
             reply_bulk(x->reply, buf_bytes(&p.text));
         else
             reply_null(x->reply);
-        /* Printing is not counted in steps, so the time limit is checked after each large text. */
-        if (COPY_STEPS(p.text.len) >= EXEC_POLL_STEPS / 4 && exec_must_stop(x)) break;
     }
     buf_free(&p.text);
 }

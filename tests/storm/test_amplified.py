@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from amplifier import LONG_WORDS, Amplifier, indexes, large_value
+from amplifier import LONG_WORDS, WIDE, Amplifier, indexes, large_value
 from grammar import Table
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
@@ -24,6 +24,8 @@ SECONDS = float(os.environ.get("MOON_AMPLIFY_SECONDS", "inf"))  # No request beg
 ONLY = os.environ.get("MOON_AMPLIFY_ONLY", "")
 MAXMEMORY_MB, BUDGET_MB, ITERATION_MS = 64, 8, 50
 PATH_MS = 150  # The paths of an index may take 16 steps for each byte of a document.
+# limits.md allows a path with wildcards a microsecond for each byte of its value. A TXN needs that, since it makes each edit twice.
+EDITS_MS = len(WIDE) // 1000
 FRESH_MB_MS = 6  # The kernel takes up to this for each megabyte of a large reply.
 # The short form runs concurrently with other tests on unknown machines, so its time limit is relative. The unit is the time that this node
 # currently needs to use up one command's step limit (its meter), about 20 ms on an idle machine.
@@ -130,7 +132,8 @@ class Victim:
         assert self.neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
         if peak_mb > before_mb + BUDGET_MB and peak_mb - self.idle_mb > 1.25 * MAXMEMORY_MB + BUDGET_MB:
             return f"{peak_mb} MB, {longest_ms:.0f} ms, {reply}"
-        more_ms = PATH_MS * (name == "ft.create") + FRESH_MB_MS * max(peak_mb - before_mb, 0)
+        edits_twice = group == "json" and requests[0][0] == "TXN" and any(str(word)[:1] == "$" and re.search(r"[*?:]", word) for word in requests[1][:40])
+        more_ms = PATH_MS * (name == "ft.create") + EDITS_MS * edits_twice + FRESH_MB_MS * max(peak_mb - before_mb, 0)
         return f"{longest_ms:.0f} ms, {reply}" if not may_pause and self.is_too_long(longest_ms, more_ms) else None
 
     def check_copies(self):
