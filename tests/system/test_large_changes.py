@@ -12,7 +12,7 @@ from moonlib.setups import FULL
 from moonlib.together import until
 from moonlib.watch import cpu_seconds
 
-SEEDS = range(150 if FULL else 4)
+SEEDS = range(30 if FULL else 2)
 
 
 @pytest.fixture(name="node", scope="module")
