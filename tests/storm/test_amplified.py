@@ -73,7 +73,7 @@ class Victim:
     def fill(self, request, group):
         wanted = {word for word in request[:40] if isinstance(word, str) and KEY.fullmatch(word)} | {"search": {"indexes", "h:2{a}", "j:2{a}"}, "timeseries": {"e:2{a}"}}.get(group, set())
         for key in sorted(wanted - self.present):
-            commands = indexes("{a}") if key == "indexes" else [("RESTORE", key, 0, self.dumps[key])] if key in self.dumps else large_value(key[0], key) * (key[2] == "2")
+            commands = indexes("{a}") if key == "indexes" else [("RESTORE", key, 0, self.dumps[key], "REPLACE")] if key in self.dumps else large_value(key[0], key) * (key[2] == "2")
             refusals = [reply for reply in self.client.pipeline(commands) if isinstance(reply, ReplyError)]
             assert not refusals, f"{key} cannot be made: {refusals[0]}"
             if commands and key != "indexes" and key not in self.dumps:

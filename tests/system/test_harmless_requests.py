@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from moonlib.cluster import start_cluster
+from moonlib.psync import catch_up, follow
 from moonlib.server import StartFailed, free_port, moon_binary, start_moon
 from moonlib.together import until
 from moonlib.watch import cpu_seconds
@@ -228,6 +229,26 @@ def test_multiplied_work_is_refused(prepare, command):
         before = c.call("DUMP", "k")
         assert "too many steps" in refusal(c, *command)
         assert c.call("DUMP", "k") == before and c.call("DBSIZE") == 1
+
+
+def test_a_replica_gets_long_names_once_for_many_stream_entries():
+    key, group, consumer, ids = "k" * 5000, "g" * 5000, "c" * 5000, range(1, 1001)
+    with start_moon() as node, start_moon() as replica, node.client() as c, replica.client() as r:
+        c.pipeline([*[("XADD", key, i, "f", "v") for i in range(1, 2001)], ("XGROUP", "CREATE", key, group, 0)])
+        follow(r, node.port)
+        for command in [("XREADGROUP", "GROUP", group, consumer, "STREAMS", key, ">"), ("XCLAIM", key, group, consumer + "2", 0, *ids, "JUSTID"),
+                        ("XNACK", key, group, "FAIL", "IDS", 1000, *ids), ("XACKDEL", key, group, "IDS", 1000, *ids), ("XTRIM", key, "DELREF", "MAXLEN", 10)]:
+            before = figure(c, "master_repl_offset")
+            c.call(*command)
+            catch_up(c, r)
+            assert figure(c, "master_repl_offset") - before < 1 << 20, command[0]
+            assert c.call("XPENDING", key, group) == r.call("XPENDING", key, group)
+
+
+def test_a_workspaces_time_limit_ends_the_printing_of_repeated_matches():
+    with start_moon(args=["--busy-reply-threshold", 1]) as node, Workspace(node).client() as tenant:
+        tenant.call("JSON.SET", "k", "$", str([list(range(5000))]))
+        assert "busy-reply-threshold" in refusal(tenant, "JSON.GET", "k", "$[" + "0," * 999 + "0]")
 
 
 LONG_NAME, COSTLY_PATTERN = "a" * 100_000, "*[" + "b" * 100_000 + "]"

@@ -210,21 +210,74 @@ static bool add_hsetex(struct buf *out, const struct effect *e)
 
 /* ---- Translating the effects on streams. */
 
+/* A command that is sent with many IDs at once, so that the names of the key, the group and the
+ * consumer, which can be long, are not repeated for each ID. */
+#define BATCH_IDS_MAX 512u
+struct batch {
+    struct buf *out;
+    const struct bytes *words; /* The words before the IDs. */
+    uint32_t words_count;
+    bool claims; /* The options of XCLAIM follow the IDs. */
+    int64_t time_ms, deliveries;
+    struct buf ids;
+};
+#define BATCH(to, ...)                                                                             \
+    ((struct batch){.out = (to),                                                                   \
+                    .words = (const struct bytes[]){__VA_ARGS__},                                  \
+                    .words_count = sizeof((struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes),   \
+                    .ids.tag = MEM_JOURNAL})
+
+static void batch_send(struct batch *b)
+{
+    struct reply r = {.out = b->out, .proto = 2};
+    const struct stream_id *ids = (const void *)b->ids.data;
+    size_t count = b->ids.len / sizeof *ids;
+    if (count == 0) return;
+    const struct bytes options[] = {WORD("TIME"),          NUMBER(b->time_ms), WORD("RETRYCOUNT"),
+                                    NUMBER(b->deliveries), WORD("FORCE"),      WORD("JUSTID")};
+    reply_array(&r, (int64_t)(b->words_count + count + (b->claims ? COUNT_OF(options) : 0)));
+    for (uint32_t i = 0; i < b->words_count; i++)
+        reply_bulk(&r, b->words[i]);
+    for (size_t i = 0; i < count; i++)
+        stream_reply_id(&r, ids[i]);
+    for (uint32_t i = 0; b->claims && i < COUNT_OF(options); i++)
+        reply_bulk(&r, options[i]);
+    buf_free(&b->ids);
+}
+
+static void batch_add(struct batch *b, struct stream_id id)
+{
+    if (b->ids.len == BATCH_IDS_MAX * sizeof id) batch_send(b);
+    buf_add(&b->ids, &id, sizeof id);
+}
+
+static void batch_add_claim(struct batch *b, struct stream_id id, int64_t time_ms,
+                            int64_t deliveries)
+{
+    if (time_ms != b->time_ms || deliveries != b->deliveries) batch_send(b);
+    b->claims = true;
+    b->time_ms = time_ms;
+    b->deliveries = deliveries;
+    batch_add(b, id);
+}
+
 void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids, bool delref)
 {
     assert(ids.len % sizeof(struct stream_id) == 0);
     const struct stream *s = stream_of(r);
-    struct stream_id id;
-    for (size_t at = 0; at < ids.len; at += sizeof id) {
-        memcpy(&id, ids.data + at, sizeof id);
-        for (uint64_t i = 0; delref && i < s->groups.count; i++)
-            COMMAND(out, WORD("XACK"), record_key(r),
-                    stream_group_name(stream_names_at(&s->groups, i)), ID(id));
-        /* The ACKED option kept an older entry, so XTRIM would not remove this entry. Delete it
-         * with XDEL. */
-        if (s->count > 0 && stream_id_compare(id, s->first) > 0)
-            COMMAND(out, WORD("XDEL"), record_key(r), ID(id));
+    const struct stream_id *first = (const void *)ids.data, *end = first + ids.len / sizeof *first;
+    struct batch deletions = BATCH(out, WORD("XDEL"), record_key(r));
+    for (uint64_t i = 0; delref && i < s->groups.count; i++) {
+        struct bytes group = stream_group_name(stream_names_at(&s->groups, i));
+        struct batch acks = BATCH(out, WORD("XACK"), record_key(r), group);
+        for (const struct stream_id *id = first; id < end; id++)
+            batch_add(&acks, *id);
+        batch_send(&acks);
     }
+    /* If the ACKED option kept an older entry, XTRIM would not remove the later ones. */
+    for (const struct stream_id *id = first; id < end; id++)
+        if (s->count > 0 && stream_id_compare(*id, s->first) > 0) batch_add(&deletions, *id);
+    batch_send(&deletions);
     COMMAND(out, WORD("XTRIM"), record_key(r), WORD("MAXLEN"), NUMBER(s->count));
 }
 
@@ -311,40 +364,35 @@ static bool add_xsetid(struct buf *out, const struct effect *e)
     return true;
 }
 
-/* Appends an XCLAIM for an effect whose arguments begin with key, group and consumer. */
-static void add_claim(struct buf *out, const struct effect *e, struct bytes id, struct bytes time,
-                      struct bytes deliveries)
-{
-    COMMAND(out, WORD("XCLAIM"), e->args[0], e->args[1], e->args[2], WORD("0"), id, WORD("TIME"),
-            time, WORD("RETRYCOUNT"), deliveries, WORD("FORCE"), WORD("JUSTID"));
-}
-
-/* Emulates XNACK, which Redis 7 lacks, by claiming the entry for a consumer with an empty name.
- * A Moon replica skips this, so that it does not create that consumer. */
-static void add_release(struct buf *out, const struct effect *e, const struct bytes *claim)
-{
-    COMMAND(out, NOT_MOON, WORD("XCLAIM"), e->args[0], e->args[1], e->args[2], WORD("0"), claim[0],
-            WORD("TIME"), claim[1], WORD("RETRYCOUNT"), claim[2], WORD("FORCE"), WORD("JUSTID"));
-}
+/* The start of an XCLAIM, for an effect whose arguments begin with key, group and consumer. */
+#define XCLAIM_OF(e) WORD("XCLAIM"), (e)->args[0], (e)->args[1], (e)->args[2], WORD("0")
 
 /* Translates XCLAIM, whose arguments are: key group consumer time { id delivered deliveries } …
  *
  * In Redis, claiming an entry whose message is deleted acknowledges it. When a whole stream is
  * being rebuilt and is still empty, a placeholder message prevents that. Otherwise only XNACK
- * logs such a claim, and Redis leaves that entry with its consumer. */
+ * logs such a claim, and Redis leaves that entry with its consumer.
+ *
+ * Redis 7 lacks XNACK, so it gets a claim for a consumer with an empty name. A Moon replica skips
+ * that claim, so that it does not create that consumer. */
 static bool add_xclaim(struct buf *out, const struct effect *e)
 {
     const struct stream *s = stream_of(record_of(e));
     bool gone = log_claims_are_gone(e->args), all = true;
-    struct stream_id id;
+    struct batch claims = BATCH(out, XCLAIM_OF(e)), releases = BATCH(out, NOT_MOON, XCLAIM_OF(e));
     for (uint32_t i = 4; i + 2 < e->argc; i += 3) {
-        bool releases = log_claim_is_release(e->args, i);
-        bool has_message = gone || (stream_parse_id(e->args[i], 0, &id) && stream_has(s, id));
+        struct stream_id id;
+        int64_t time_ms, deliveries;
+        bool is_release = log_claim_is_release(e->args, i);
+        bool has_message = stream_parse_id(e->args[i], 0, &id) && (gone || stream_has(s, id)) &&
+                           num_parse_i64(e->args[i + 1], &time_ms) &&
+                           num_parse_i64(e->args[i + 2], &deliveries);
         if (gone) COMMAND(out, WORD("XADD"), e->args[0], e->args[i], WORD(""), WORD(""));
-        if (has_message && releases) add_release(out, e, e->args + i);
-        if (has_message && !releases) add_claim(out, e, e->args[i], e->args[i + 1], e->args[i + 2]);
-        all &= has_message && !releases;
+        if (has_message) batch_add_claim(is_release ? &releases : &claims, id, time_ms, deliveries);
+        all &= has_message && !is_release;
     }
+    batch_send(&releases);
+    batch_send(&claims);
     if (gone) {
         COMMAND(out, WORD("XTRIM"), e->args[0], WORD("MAXLEN"), WORD("0"));
         COMMAND(out, WORD("XSETID"), e->args[0], WORD("0-0"));
@@ -366,19 +414,21 @@ static bool add_xreadgroup(struct buf *out, const struct effect *e)
     if (bytes_is(form, "NOACK")) count = 0;
     /* With CLAIM, take all entries of that time: new ones were delivered after the claimed ones. */
     if (bytes_is(form, "CLAIM") || count > g->orders) count = g->orders;
+    struct batch claims = BATCH(out, XCLAIM_OF(e));
     struct stream_id from = {.ms = time_ms, .seq = g->orders - count};
     for (struct idtree_cursor at = idtree_from(&g->times, from); at.leaf != NULL;
          idtree_step(&at, false)) {
         const struct stream_nack *n = idtree_at(at)->item;
         if (n->delivered_ms != (int64_t)time_ms) break;
         if (n->consumer == consumer && stream_has(s, n->id))
-            add_claim(out, e, ID(n->id), e->args[3], NUMBER(n->deliveries));
+            batch_add_claim(&claims, n->id, n->delivered_ms, (int64_t)n->deliveries);
     }
+    batch_send(&claims);
     add_place(out, e->args[0], g);
     return true;
 }
 
-/* If the translation would need more XACK commands than this, it gives up, because a full sync then
+/* If the translation would need more acknowledgements than this, it gives up, because a full sync then
  * costs less memory. */
 #define ACKS_MAX (1u << 18)
 
@@ -395,14 +445,17 @@ static bool add_deletions(struct buf *out, const struct effect *e)
     uint64_t groups = in_all ? s->groups.count : named != NULL;
     struct stream_id id;
     if (in_all && groups * e->argc > ACKS_MAX) return false;
-    for (uint32_t i = 3; i < e->argc; i++) {
-        if (!stream_parse_id(e->args[i], 0, &id)) continue;
-        if (!stream_has(s, id)) COMMAND(out, WORD("XDEL"), e->args[0], ID(id));
-        for (uint64_t k = 0; k < groups; k++) {
-            const struct stream_group *g = in_all ? stream_names_at(&s->groups, k) : named;
-            if (idtree_find(&g->pending, id) == NULL)
-                COMMAND(out, WORD("XACK"), e->args[0], stream_group_name(g), ID(id));
-        }
+    struct batch deletions = BATCH(out, WORD("XDEL"), e->args[0]);
+    for (uint32_t i = 3; i < e->argc; i++)
+        if (stream_parse_id(e->args[i], 0, &id) && !stream_has(s, id)) batch_add(&deletions, id);
+    batch_send(&deletions);
+    for (uint64_t k = 0; k < groups; k++) {
+        const struct stream_group *g = in_all ? stream_names_at(&s->groups, k) : named;
+        struct batch acks = BATCH(out, WORD("XACK"), e->args[0], stream_group_name(g));
+        for (uint32_t i = 3; i < e->argc; i++)
+            if (stream_parse_id(e->args[i], 0, &id) && idtree_find(&g->pending, id) == NULL)
+                batch_add(&acks, id);
+        batch_send(&acks);
     }
     return true;
 }
