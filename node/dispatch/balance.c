@@ -36,7 +36,7 @@
 #define SHRINKS_AT 55u
 /* Added threads are futile if they wait for shards or CPUs, and all threads together get less CPU
  * time for work than this percentage of what they had before. */
-#define GAIN_MIN 130u
+#define GAIN_MIN 125u
 /* If this percentage of the work cannot run in parallel, further threads would mostly wait for each
  * other. No threads are then added for SERIAL_NS, because such loads come in bursts. */
 #define SERIAL_MAX 45u

@@ -13,7 +13,8 @@
  *
  * Pages are touched in order and only when blocks on them are handed out, so a class with one block
  * costs one page, however large its run. Chunks refuse huge pages: one of them would make 2 MiB
- * resident at the first block (batch prefetch hides what they would save).
+ * resident at the first block, and a page fault that first compacts memory would stall the shard.
+ * With ten million keys they would save 5 % of a GET, or 15 % if the hash tables had them too.
  *
  * Each size class keeps a list of its runs that may have free blocks, and allocates from the head.
  * A full head is dropped from the list at the next allocation. The first free into a full run puts
