@@ -307,6 +307,8 @@ bool all__answer(struct worker *w, struct draft *d, const struct request *rq, st
 /* ---- Scripts (script.c, undo.c). */
 void undo__init(void);
 void undo__close(void);
+/* Returns true if the script with this text, hash or name has needed another node before. */
+bool undo__has_left(struct bytes script);
 void scripts__init(void);
 void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
 /* Sends the messages that were kept as items. */

@@ -202,6 +202,7 @@ static void run(struct attempt *a)
         conn_answer(c, a->pend, buf_bytes(&a->reply));
         return;
     }
+    transaction__explain(&a->reply);
     transaction__unwatch(c);
     multi_come_back(c, a->pend, buf_bytes(&a->reply));
 }

@@ -9,13 +9,14 @@
 
 #define TURN_MS 3u
 
-/* A script whose declared keys share a hash tag is likely to keep to that tag (undo.c). */
-static bool has_one_tag(struct worker *w, const struct request *rq)
+/* A script whose declared keys share a hash tag is likely to keep to that tag (undo.c). One
+ * that declares none may only compute. */
+static bool begins_in_place(struct worker *w, const struct request *rq)
 {
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
     uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
-    bool has = count > 0;
+    bool has = count > 0 || !undo__has_left(rq->argv[1]);
     for (uint32_t i = 0; has && i < count; i++) {
         struct bytes key = rq->argv[at[i]];
         has = (slot_has_tag(key) || slot_is_ruled(key)) &&
@@ -37,7 +38,7 @@ bool across_wants_script(struct conn *c, const struct request *rq)
     struct bytes scope = workspace_scope(c);
     if (rq->spec->spread != SPREAD_SCRIPT || !across_is_on(c) || scope_is_tagged(scope))
         return false;
-    if (!(c->flags & CONN_MULTI) && !across_has_undone(c) && has_one_tag(c->worker, rq))
+    if (!(c->flags & CONN_MULTI) && !across_has_undone(c) && begins_in_place(c->worker, rq))
         return false;
     return !script_keeps_to_keys(&c->worker->shard, rq, scope);
 }

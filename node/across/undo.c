@@ -30,6 +30,7 @@ struct saved_value {
 static _Thread_local struct undo {
     struct conn *conn; /* NULL while no list is kept. */
     struct bytes script;
+    bool is_keyless;   /* The script declares no keys, and leaves at its first command on data. */
     struct buf values; /* Each entry is a struct saved_value. */
     struct key_locks hashes;
     struct arena names;
@@ -58,9 +59,9 @@ static size_t count_values(void)
     return undo.values.len / sizeof(struct saved_value);
 }
 
-static bool has_left_before(void)
+bool undo__has_left(struct bytes script)
 {
-    uint64_t hash = hash_bytes(undo.script);
+    uint64_t hash = hash_bytes(script);
     return leavers[hash % LEAVERS] == hash;
 }
 
@@ -131,10 +132,10 @@ static bool undo_all(struct shard *s)
     (void)s;
     leavers[hash % LEAVERS] = hash;
     if (c == NULL) return false;
+    across_stats.undos += count_values() > 0 || undo.draft.written != 0;
     drop_draft();
     buf_free(&undo.messages);
     drop_list(true);
-    across_stats.undos++;
     across__conn(c)->has_left = true;
     worker_self()->script.again = true;
     conn_postpone(c, WAIT_TURN);
@@ -200,7 +201,7 @@ static bool runs_in_place(const struct request *rq)
 
 static enum script_call give_up(struct shard *s)
 {
-    if (has_left_before()) return SCRIPT_CALL_LEAVES;
+    if (undo__has_left(undo.script)) return SCRIPT_CALL_LEAVES;
     keep_all(s);
     return SCRIPT_CALL_RUNS;
 }
@@ -211,7 +212,7 @@ static enum script_call run_on_draft(struct shard *s, const struct request *rq, 
     struct draft *d = &undo.draft;
     uint64_t began_ns = clock_ticks_to_ns(clock_ticks());
     if (d->shards == 0) *d = txn_empty_draft(w, workspace_scope(undo.conn));
-    bool has_time = undo.copies_paid_ns < began_ns + COPY_WINDOW_NS || has_left_before();
+    bool has_time = undo.copies_paid_ns < began_ns + COPY_WINDOW_NS || undo__has_left(undo.script);
     int64_t bytes = d->bytes;
     d->is_part = true;
     d->has_refused_copy = false;
@@ -241,6 +242,7 @@ static enum script_call before_call(struct shard *s, const struct request *rq, s
         if ((int64_t)undo.messages.len > txn_settings.bytes_max) keep_all(s);
         return SCRIPT_CALL_DONE;
     }
+    if (undo.is_keyless) return SCRIPT_CALL_LEAVES;
     if (unlikely(!spec_is_simple(rq->spec, rq->argc)) && !command__fits_draft(rq))
         return (rq->spec->flags & CMD_WRITE) || undo.draft.written != 0 ? SCRIPT_CALL_LEAVES
                                                                         : SCRIPT_CALL_RUNS;
@@ -272,6 +274,7 @@ static bool begin(struct shard *s)
     undo.start = arena_mark(&undo.names);
     undo.conn = c->worker->conns[c->index];
     undo.script = s->run.argv[1];
+    undo.is_keyless = bytes_equal(s->run.argv[2], BYTES_LIT("0"));
     return true;
 }
 

@@ -451,6 +451,7 @@ static void answer(struct conn *c, struct proxy_job *j)
         return;
     }
     struct buf merged = {.tag = MEM_REPLY};
+    if (j->flags & JOB_EXEC) transaction__explain(&j->fragments[0].reply);
     struct bytes error = job__error(j);
     if (error.len == 0) j->merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
     if (j->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");

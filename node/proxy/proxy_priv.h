@@ -88,6 +88,7 @@ enum job_flag {
     JOB_FLUSHES = 1 << 15,
     /* CLIENT UNBLOCK has ended the request, so it must not block again on another node. */
     JOB_UNBLOCKED = 1 << 16,
+    JOB_EXEC = 1 << 17, /* The request is an EXEC with its queued commands. */
 };
 
 /* One forwarded request of a client. */
@@ -350,6 +351,8 @@ enum proxy_verdict scope__to_node(struct conn *c, const struct request *rq);
 enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq);
 /* Unless `may_stay`, a transaction with keys is forwarded even if a replica could serve it. */
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay);
+/* Turns the error with which another node has refused a queued command into the error of EXEC. */
+void transaction__explain(struct buf *reply);
 void transaction__unwatch(struct conn *c);
 bool transaction__watches(const struct conn *c); /* True if c watches keys, here or elsewhere. */
 

@@ -143,6 +143,19 @@ static void add_queued(struct conn *c, const struct request *rq, void *fragment)
     fragment__add_request(fragment, rq);
 }
 
+void transaction__explain(struct buf *reply)
+{
+    static const char *const codes[] = {"-OOM ", "-NOREPLICAS ", "-MISCONF ", "-READONLY "};
+    struct buf whole = {.tag = reply->tag};
+    for (size_t i = 0; i < COUNT_OF(codes) && whole.len == 0; i++)
+        if (proxy__begins(buf_bytes(reply), codes[i]))
+            buf_addf(&whole, "-EXECABORT Transaction discarded because of: %.*s",
+                     (int)reply->len - 1, (const char *)reply->data + 1);
+    if (whole.len == 0) return;
+    buf_free(reply);
+    *reply = whole;
+}
+
 static void take_exec(struct proxy_job *j, struct reply *r)
 {
     struct bytes reply = buf_bytes(&j->fragments[0].reply);
@@ -154,7 +167,7 @@ static void take_exec(struct proxy_job *j, struct reply *r)
 static void forward_exec(struct conn *c, const struct request *rq, const struct survey *s)
 {
     uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
-    struct proxy_job *j = job__new(c, flags | s->job_flags, take_exec);
+    struct proxy_job *j = job__new(c, flags | s->job_flags | JOB_EXEC, take_exec);
     struct fragment *f = job__add_for(j, s->keys);
     j->db = s->session.db;
     f->asking = flags == JOB_WATCHED && j->client->watch.asking;

@@ -67,6 +67,7 @@ void exec_touch_db(struct exec *x, uint8_t db, int32_t with)
     struct watches *ws = &x->shard->watches;
     if (ws->count == 0) return;
     if (ws->hear != NULL) ws->hear(ws->hear_ctx, NULL);
-    struct judge j = {.ks = x->ks, .now_ms = x->now_ms, .with = with};
+    int64_t now_ms = x->replay & REPLAY_COMMIT ? x->shard->run.now_ms : x->now_ms;
+    struct judge j = {.ks = x->ks, .now_ms = now_ms, .with = with};
     watch_check_db(ws, db, check_db, &j);
 }

@@ -11,6 +11,7 @@ instructions  by callgrind: a GET and a SET while 50 transactions have claimed o
 MOON_BIN names the server. The clients run in this process, and share the CPUs with the nodes.
 """
 import argparse
+import binascii
 import glob
 import itertools
 import os
@@ -24,7 +25,7 @@ import tempfile
 import time
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-from moonlib.across import PROXY, counter, slot_of
+from moonlib.across import PROXY, counter
 from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
 from moonlib.groups import groups_of, in_sync
 from moonlib.resp import encode
@@ -37,7 +38,7 @@ UNPROVEN = "if false then redis.call(ARGV[2]) end " + SCRIPT
 
 def keys_of(group, groups, count, name="key:{}"):
     names = (name.format(n) for n in itertools.count())
-    return list(itertools.islice((key for key in names if slot_of(key.strip("{}")) * groups // SLOTS == group), count))
+    return list(itertools.islice((key for key in names if binascii.crc_hqx(key.strip("{}").encode(), 0) % SLOTS * groups // SLOTS == group), count))
 
 
 def cpu_seconds(nodes):
@@ -76,8 +77,8 @@ def multi(*commands):
 
 
 def measure_load(args):
-    rng, keys = random.Random(1), [keys_of(group, 3, 10_000) for group in range(3)]
-    pairs = [[rng.choice(of_group) for of_group in rng.sample(keys, 2)] for _ in range(20_000)]
+    rng, keys = random.Random(1), [keys_of(group, 3, 3000) for group in range(3)]
+    pairs = [[rng.choice(of_group) for of_group in rng.sample(keys, 2)] for _ in range(5000)]
     with start_cluster(primaries=3, replicas=args.replicas, appendonly="yes", args=PROXY) as cluster:
         cluster.wait_ok()
         for group in groups_of(cluster) if args.replicas else ():
@@ -88,7 +89,7 @@ def measure_load(args):
             print(f"MULTI over two nodes: {both:.1f} µs at {rate:.0f}/s; two SETs: {2 * one:.1f} µs; ratio {both / one / 2:.2f}")
         if "hot" in args.tests:
             hot = keys_of(1, 3, 1, "hot:{}")[0]
-            rate, cpu = drive(cluster.nodes, [multi(("INCR", hot), ("SET", rng.choice(keys[n % 2 * 2]), VALUE)) for n in range(20_000)], 6, args)
+            rate, cpu = drive(cluster.nodes, [multi(("INCR", hot), ("SET", rng.choice(keys[n % 2 * 2]), VALUE)) for n in range(5000)], 6, args)
             print(f"one hot key: {rate:.0f} transactions/s from {args.clients} clients, {cpu:.1f} µs each")
 
 

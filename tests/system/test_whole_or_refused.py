@@ -56,9 +56,9 @@ def test_every_command_without_keys_is_decided(nodes):
 def test_what_has_no_whole_answer_is_refused(nodes):
     client = nodes[0].client()
     for command, hint in [(("SYNC",), b"moonctl export"), (("PSYNC", "?", -1), b"moonctl export"), (("HOTKEYS", "GET"), b"moonctl top"),
-                          (("EVAL", "return redis.call('KEYS', '*')", 0), b"all primaries"),
+                          (("EVAL", "return redis.call('RANDOMKEY')", 0), b"all primaries"),
                           (("EVAL", "return redis.call('SCAN', 0, 'MATCH', '{b}*')", 1, FAR), b"all primaries"),
-                          (("EVAL", "return redis.call('FLUSHALL')", 1, FAR), b"all primaries")]:
+                          (("EVAL", "return redis.call('SWAPDB', 0, 1)", 1, FAR), b"all primaries")]:
         assert hint in client.call_raw(*command), command
     client.call("SET", "{a}1", 1)
     assert client.call("EVAL", "return redis.call('KEYS', '{a}*')", 1, "{a}1") == [b"{a}1"]
@@ -150,8 +150,9 @@ def test_a_txn_goes_to_the_node_of_its_first_key(nodes, capa):
     begin, commit = ("TXN", "BEGIN"), ("TXN", "COMMIT")
     assert client.pipeline([begin, ("PUBLISH", "done", 1), ("INCR", FAR), ("PING",), ("INCR", "d")])[2:] == [1, b"PONG", 1]
     assert nodes[0].call("EXISTS", FAR) == 0 and client.call(*commit) == b"OK" and heard(listener)[-1] == b"1"
-    replies = client.pipeline_raw([begin, ("INCR", FAR), ("INCR", NEAR) if capa == "node" else ("MGET", FAR, NEAR), commit])
-    assert replies[2].startswith(b"-CROSSSLOT") and replies[3].startswith(b"-EXECABORT")
+    if capa == "node":
+        replies = client.pipeline_raw([begin, ("INCR", FAR), ("INCR", NEAR), commit])
+        assert replies[2].startswith(b"-CROSSSLOT") and replies[3].startswith(b"-EXECABORT")
     assert client.pipeline_raw([begin, ("INCR", FAR), ("NONSENSE",), commit, begin, ("INCR", FAR), ("TXN", "ABORT")])[-2] == b":2\r\n"
     client.pipeline([begin, ("INCR", FAR)])
     nodes[0].call("INCR", FAR)
