@@ -43,7 +43,8 @@ struct draft {
     struct scope scope; /* The client's workspace. The remaining fields start zeroed. */
     /* The draft is a part of a transaction across nodes, and so has no limit on its keys. */
     bool is_part;
-    bool has_run; /* The last command ran, even if its reply was an error. */
+    int64_t now_ms; /* If not 0, the time at which all its commands run, as those of a script do. */
+    bool has_run;   /* The last command ran, even if its reply was an error. */
     /* If not 0, a command that would have to copy a larger value does not run, and sets
      * `has_refused_copy`. */
     size_t copy_bytes_max;

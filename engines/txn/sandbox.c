@@ -132,7 +132,7 @@ static struct shard *enter(struct draft *d, struct shard *origin)
     b->shared.hll_sparse_max = origin->shared->hll_sparse_max;
     b->shared.script_ms_max = origin->shared->script_ms_max;
     b->shard.events = origin->events;
-    b->shard.reactor.wall_us = origin->run.now_ms * 1000;
+    b->shard.reactor.wall_us = (d->now_ms != 0 ? d->now_ms : origin->run.now_ms) * 1000;
     shard_begin_iteration(&b->shard);
     return &b->shard;
 }

@@ -18,7 +18,7 @@ static_assert((int)COMMIT_PREPARED == PART_PREPARED && (int)COMMIT_APPLIED == PA
               "readers of the WAL must agree on the records");
 
 #define CLAIM_OF_ALL claim_of_slot(SLOT_COUNT + 1)
-#define LOCKS_CAP_MIN 2048u /* Requests for other keys then seldom have to search the table. */
+#define LOCKS_CAP_MIN 8192u /* Requests for other keys then seldom have to search the table. */
 
 /* A record's name is RESERVED_PREFIX, a hash tag and the id. Its value is a version byte, the
  * stage, the peers as a chunk, and for PREPARED an item for each effect. */
@@ -372,6 +372,7 @@ struct part *store__open(struct worker *w, const struct head *h, struct bytes sc
 {
     struct part *p = part_new(w, h->id, h->slot, scope);
     p->peeks = h->flags & HEAD_PEEKS;
+    p->draft.now_ms = w->shard.run.now_ms;
     commit_open(&store.table, &p->commit, p->since_ms);
     return p;
 }

@@ -16,11 +16,11 @@ static inline uint64_t claim_in_doubt(uint64_t hash)
     return ~hash;
 }
 
-/* A quick test before locks__met(), for a request whose keys are on s. */
+/* A quick test before locks__met(), for an admitted request whose keys are on s. */
 static inline bool claims_may_hold(const struct shard *s, const struct request *rq)
 {
     return key_locks_any(&s->locks) &&
-           (key_locks_may_have(&s->locks, rq->key.hash) || !spec_is_simple(rq->spec, rq->argc));
+           (key_locks_may_have(&s->locks, rq->key.hash) || rq->spec->simple_argc.count == 0);
 }
 
 #define CLAIM_IN_DOUBT_ERROR                                                                       \

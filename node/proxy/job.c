@@ -258,12 +258,21 @@ void fragment__not_delivered(struct fragment *f)
     retry(f);
 }
 
+/* A read that was sent again could see the effect of a later request that is already on its way. */
+static bool only_reads_follow(const struct proxy_job *j)
+{
+    while (j != NULL && (j->flags & JOB_READS))
+        j = j->next;
+    return j == NULL;
+}
+
 void fragment__outcome_unknown(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT);
     /* These requests are safe to resend: a JOB_SAME_LAYOUT job only reads, and a TXN has no effect
      * before its commit. */
-    if (((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) ||
+    if (only_reads_follow(f->job) ||
+        ((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) ||
         (f->job->flags & (JOB_IN_TXN | JOB_COMMITS_TXN)) == JOB_IN_TXN) {
         fragment__not_delivered(f);
         return;

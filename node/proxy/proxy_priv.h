@@ -88,7 +88,8 @@ enum job_flag {
     JOB_FLUSHES = 1 << 15,
     /* CLIENT UNBLOCK has ended the request, so it must not block again on another node. */
     JOB_UNBLOCKED = 1 << 16,
-    JOB_EXEC = 1 << 17, /* The request is an EXEC with its queued commands. */
+    JOB_READS = 1 << 17, /* The request changes nothing, so it can be sent again. */
+    JOB_EXEC = 1 << 18,  /* The request is an EXEC with its queued commands. */
 };
 
 /* One forwarded request of a client. */

@@ -196,8 +196,9 @@ static uint32_t flags_of(const struct request *rq, struct whereabouts keys)
 
 static struct proxy_job *job_for(struct conn *c, const struct request *rq, struct whereabouts keys)
 {
-    struct proxy_job *j =
-        job__new(c, flags_of(rq, keys) | peer__user_flags(rq->spec), replies__first);
+    uint32_t flags = flags_of(rq, keys) | peer__user_flags(rq->spec);
+    if (flags == JOB_PIPELINED && (rq->spec->flags & CMD_READONLY)) flags |= JOB_READS;
+    struct proxy_job *j = job__new(c, flags, replies__first);
     fragment__add_request(job__add_for(j, keys), rq);
     return j;
 }

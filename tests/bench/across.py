@@ -6,7 +6,7 @@
 cpu           the CPU time of all nodes for a MULTI of two SETs on two nodes, over that of the two SETs sent one by one (goal: 5)
 hot           such transactions per second when all increment one key (goal: 5,000)
 instructions  by callgrind: a GET and a SET while 50 transactions have claimed other keys (goal: 1 % more), and a script of two
-              keys with and without an undo list (goal: 10 % more)
+              keys with and without an undo list (goal: 10 % more). Only parsing and running the requests count
 
 MOON_BIN names the server. The clients run in this process, and share the CPUs with the nodes.
 """
@@ -33,7 +33,7 @@ from moonlib.resp import encode
 VALUE = "v" * 64
 SCRIPT = "redis.call('INCRBY', KEYS[1], 1) return redis.call('HSET', KEYS[2], 'field', ARGV[1])"
 # A call that is never made keeps Moon from proving that the script uses only its declared keys.
-UNPROVEN = "if false then redis.call(ARGV[2]) end " + SCRIPT
+UNPROVEN = "do " + SCRIPT + " end redis.call(ARGV[2])"
 
 
 def keys_of(group, groups, count, name="key:{}"):
@@ -121,7 +121,8 @@ def measure_instructions():
     slow = [*PROXY, "--activedefrag", "no", "--cluster-lease-time", 30_000, "--cluster-node-timeout", 120_000]
     with tempfile.TemporaryDirectory(prefix="moon-across-") as folder, Cluster(io="epoll", appendonly="yes", args=slow) as cluster:
         front = cluster.add()
-        node = cluster.add(prefix=["valgrind", "-q", "--tool=callgrind", f"--callgrind-out-file={folder}/out"])
+        node = cluster.add(prefix=["valgrind", "-q", "--tool=callgrind", f"--callgrind-out-file={folder}/out",
+                                   "--toggle-collect=conn__fill*", "--toggle-collect=run_queued_conn*"])
         node.call("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS // 2 - 1)
         front.call("CLUSTER", "ADDSLOTSRANGE", SLOTS // 2, SLOTS - 1)
         cluster.wait_ok()

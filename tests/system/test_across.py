@@ -267,6 +267,12 @@ def test_a_tagged_script_waits_for_a_claimed_key_and_an_exec_stays_whole(nodes):
         assert client.pipeline([("MULTI",), ("INCR", TAGGED[1]), ("EVAL", LEAVES, 1, TAGGED[1], "INCR", A), ("EXEC",)])[-1] == [2, [2, b"2"]]
 
 
+def test_no_key_expires_within_a_script_across_nodes(nodes):
+    script = """redis.call('SET', ARGV[1], 1, 'PX', 1) local began = os.clock() while os.clock() < began + 0.02 do end
+    return redis.call('EXISTS', ARGV[1])"""
+    assert nodes[0].call("EVAL", script, 1, A, B) == 1
+
+
 def test_a_script_across_nodes_that_computes_blocks_nobody(nodes):
     with nodes[0].client() as client, nodes[0].client() as first, nodes[0].client() as second:
         client.send(encode(["EVAL", "redis.call('SET', ARGV[1], 1) while true do end", 0, B]))

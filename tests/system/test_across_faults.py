@@ -108,6 +108,20 @@ def test_a_restart_within_a_flush(bare, step, victims):
     bare.wait_ok()
 
 
+def test_a_read_is_sent_again_after_its_node_was_lost(bare):
+    _, owner, _, front = bare.nodes
+    with front.client() as reader, front.client() as operator:
+        operator.call("CLIENT", "CAPA", "node")
+        reader.call("GET", KEYS[1])
+        owner.signal(signal.SIGSTOP)
+        reader.send(encode(["STRLEN", KEYS[1]]))
+        until(lambda: b"cmd=strlen" in operator.call("CLIENT", "LIST"))
+        owner.kill()
+        owner.start()
+        assert not reader.read_raw().startswith(b"-IOERR")
+    bare.wait_ok()
+
+
 def test_a_change_of_tag_rules_waits_for_prepared_parts(bare):
     *primaries, front = bare.nodes
     front.call("FLUSHALL")
