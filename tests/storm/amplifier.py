@@ -130,6 +130,18 @@ class Amplifier(Draw):
                 break
         words[end:end] = [word for item in more for word in item]
 
+    def repeat_key(self, words):
+        """Names the command's last key, as a large value, many more times. The number of keys and the IDs after STREAMS are kept right."""
+        places = [at for at in range(1, min(len(words), 40)) if isinstance(words[at], str) and words[at].endswith(self.tag)]
+        if not places:
+            return
+        at, count = places[-1], self.one(MANY // 10, MANY)
+        before = next(at for at in range(at, -1, -1) if at not in places)
+        if isinstance(words[before], int):
+            words[before] += count
+        words += words[-1:] * count * ("STREAMS" in words)
+        words[at + 1:at + 1] = [words[at][:2] + "2" + self.tag] * count
+
     def replace_one(self, words, fits, choices):
         if places := [at for at in range(1, min(len(words), 40)) if fits(words[at]) and words[at - 1] not in ("BLOCK", "TIMEOUT")]:
             words[self.rng.choice(places)] = self.one(*choices)
@@ -187,6 +199,6 @@ class Amplifier(Draw):
         words = request[at:]
         for _ in range(times if len(words) > 1 else 0):
             changed = list(words)
-            self.one(self.repeat_some, self.enlarge_number, self.widen_range, self.lengthen_word, self.use_language, self.use_language)(changed)
+            self.one(self.repeat_some, self.repeat_key, self.enlarge_number, self.widen_range, self.lengthen_word, self.use_language, self.use_language)(changed)
             words = changed if size_of(changed) <= REQUEST_BYTES else words
         return [*request[:at], *words]
