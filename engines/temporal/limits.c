@@ -8,6 +8,7 @@
 #define WORKSPACE_RULES_MAX 64u
 #define PREFIX_BYTES_MAX 4096u
 #define LARGE_BYTES (1u << 20)
+#define PIECE_BYTES 2048u /* About the smallest piece in which a value is logged. */
 
 bool temporal_rules_fit(struct exec *x, struct bytes scope, const struct bytes *prefixes,
                         uint32_t count)
@@ -76,6 +77,8 @@ bool history_has_room(const struct history *h, const struct record *value, bool 
 {
     uint64_t bytes = value_bytes(value), limit = h->shard->shared->maxmemory,
              process = memory_budget.process_bytes;
+    /* An image is logged in pieces, and each repeats the key. */
+    bytes += record_key(value).len * (bytes / PIECE_BYTES);
     if (bytes < LARGE_BYTES) return true;
     struct memory_use use = budget_use();
     /* Like any write, a small copy may exceed maxmemory a little. The second check counts the copy

@@ -9,7 +9,8 @@
 #include "shard/types/set.h"
 #include "shard/types/zset.h"
 
-#define VALUE_BYTES_MIN 1024u   /* A smaller value is simply copied. */
+#define VALUE_BYTES_MIN 1024u /* A smaller value is simply copied. */
+#define USUAL_KEY_BYTES 256u
 #define SKETCH_ITEMS_MAX 20000u /* A command with more items copies its sketch. */
 
 struct undo {
@@ -92,12 +93,20 @@ static bool is_sketch(const struct record *value)
     return record_is_engine(value) && sketch_may_fork(engine_value_of(value));
 }
 
+/* The WAL record of each undo entry repeats the key. Returns true if that outweighs a copy. */
+static bool is_key_too_long(const struct record *value, uint32_t argc)
+{
+    size_t key_len = record_key(value).len;
+    return key_len > USUAL_KEY_BYTES && key_len * (argc - 2) > value_bytes(value);
+}
+
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value)
 {
     if (is_sketch(value))
         return argc <= SKETCH_ITEMS_MAX && sketch_command_names_items(spec) &&
                sketch_may_be_noted(engine_value_of(value), argc);
-    return spec->temporal >= HISTORY_FIELDS && !(value->flags & RECORD_TIMED);
+    return spec->temporal >= HISTORY_FIELDS && !(value->flags & RECORD_TIMED) &&
+           !is_key_too_long(value, argc);
 }
 
 static bool begin_sketch_undo(const struct exec *x, const struct record *value)
@@ -149,7 +158,9 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
                recording_add_stream_undo(to, x, value);
     /* Undo entries cannot restore a key that the command or expiry deletes entirely, nor the TTLs
      * of hash fields. */
-    if (value_len(value) <= x->argc || (value->flags & RECORD_TIMED)) return false;
+    if (value_len(value) <= x->argc || (value->flags & RECORD_TIMED) ||
+        is_key_too_long(value, x->argc))
+        return false;
     const struct inverse *inverse = &inverses[x->spec->temporal];
     if (inverse->undo == NULL || inverse->type != record_type(value)) return false;
     if (inverse->argc != 0 && inverse->argc != x->argc) return false;

@@ -38,7 +38,8 @@ struct noting {
     const struct exec *x;
     const struct stream *s;
     struct stream_reach reach;
-    int64_t room; /* How many more bytes the notes may take. */
+    size_t key_len; /* The WAL record of each note repeats the key. */
+    int64_t room;   /* How many more bytes the notes may take. */
 };
 
 static void add(struct noting *n, uint32_t opcode, const struct bytes *args, uint32_t argc)
@@ -47,7 +48,7 @@ static void add(struct noting *n, uint32_t opcode, const struct bytes *args, uin
         recording_add(n->to, opcode, args, argc);
         return;
     }
-    n->room -= ENTRY_BYTES;
+    n->room -= (int64_t)(ENTRY_BYTES + n->key_len);
     for (uint32_t i = 0; i < argc; i++)
         n->room -= (int64_t)args[i].len;
 }
@@ -211,7 +212,7 @@ static void note_all(struct noting *n)
 bool recording_add_stream_undo(struct recording *to, const struct exec *x,
                                const struct record *value)
 {
-    struct noting n = {.x = x, .s = stream_of(value)};
+    struct noting n = {.x = x, .s = stream_of(value), .key_len = record_key(value).len};
     if (!stream_reach_of(x, record_key(value), &n.reach)) return false;
     n.room = (int64_t)(FREE_BYTES + n.s->bytes / STREAM_SHARES);
     note_all(&n);

@@ -245,6 +245,20 @@ def test_a_replica_gets_long_names_once_for_many_stream_entries():
             assert c.call("XPENDING", key, group) == r.call("XPENDING", key, group)
 
 
+@pytest.mark.parametrize("fill, change", [
+    (("HSET", *range(8000)), ("HDEL", *range(3000))), (("TDIGEST.CREATE",), ("TDIGEST.ADD", *range(3000))),
+    (("JSON.SET", "$", str([1] * 3000)), ("JSON.NUMINCRBY", "$[*]", 1))], ids=lambda words: words[0])
+def test_a_long_key_is_not_repeated_for_each_element_in_history_or_for_a_replica(fill, change):
+    key = "k" * 30000
+    with start_moon() as node, start_moon() as replica, node.client() as c, replica.client() as r:
+        c.pipeline([(fill[0], key, *fill[1:]), ("TEMPORAL.RETAIN", "k", 100000)])
+        follow(r, node.port)
+        before = figure(c, "master_repl_offset")
+        c.call(change[0], key, *change[1:])
+        catch_up(c, r)
+        assert figure(c, "master_repl_offset") - before < 4 << 20
+
+
 def test_a_workspaces_time_limit_ends_the_printing_of_repeated_matches():
     with start_moon(args=["--busy-reply-threshold", 1]) as node, Workspace(node).client() as tenant:
         tenant.call("JSON.SET", "k", "$", str([list(range(5000))]))

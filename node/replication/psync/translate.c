@@ -13,10 +13,15 @@
 #include "shard/rdb/rdb.h"
 #include "shard/script/library.h"
 #include "shard/types/stream.h"
+#include "shard/types/value.h"
 
 /* The most hash fields in one EVAL-wrapped command. Lua's unpack() handles only a few thousand
  * values. */
 #define TRY_FIELDS_MAX 1024u
+/* What the commands for an engine's effect may take beyond the size of its value: a fixed part, and
+ * a part for each byte of the effect. */
+#define COMMANDS_BYTES (1u << 20)
+#define COMMANDS_PER_BYTE 32u
 
 /* ---- writing commands */
 
@@ -119,23 +124,31 @@ bool translate_value(struct buf *out, struct bytes key, const struct record *r)
 struct for_redis {
     struct engine_commands commands;
     struct buf *out;
+    size_t end; /* No more commands are added once `out` is this long. */
 };
 
 static void add_for_redis(struct engine_commands *to, const struct bytes *words, uint32_t count)
 {
+    const struct for_redis *r = container_of(to, struct for_redis, commands);
     assert(count <= ENGINE_COMMAND_WORDS_MAX);
-    COMMAND_WITH(container_of(to, struct for_redis, commands)->out, words, count, NOT_MOON);
+    if (r->out->len < r->end) COMMAND_WITH(r->out, words, count, NOT_MOON);
 }
 
 /* Sends an engine's effect. Moon applies the record itself; Redis gets the equivalent module
- * commands, if the type has any. */
+ * commands, if the type has any. Each command repeats the key, so if they take far more than the
+ * effect and the value, Redis gets the whole value instead. */
 static bool add_engine_effect(struct buf *out, const struct effect *e)
 {
     const struct engine_type *type = engine_type_by_id(e->args[1].data[0]);
-    struct for_redis to = {{.add = add_for_redis, .key = e->args[0]}, out};
-    bool says = replication_opts.sends_modules && type->as_commands != NULL && !e->restored;
-    if (says && !type->as_commands(e->args[2], &to.commands)) {
-        const struct record *r = record_of(e);
+    if (!replication_opts.sends_modules || type->as_commands == NULL || e->restored)
+        return add_for_moon(out, e);
+    const struct record *r = record_of(e);
+    size_t start = out->len, most = COMMANDS_BYTES + COMMANDS_PER_BYTE * e->args[2].len;
+    struct for_redis to = {{.add = add_for_redis, .key = e->args[0]},
+                           out,
+                           start + most + (r != NULL ? value_bytes(r) : 0)};
+    if (!type->as_commands(e->args[2], &to.commands) || out->len >= to.end) {
+        out->len = start;
         if (r != NULL && rdb_form_of(r) != NULL && !translate_value(out, e->args[0], r))
             return false;
     }
