@@ -147,7 +147,7 @@ static bool contains_nocase(struct grep *g, struct bytes text, struct bytes part
                                                      bytes_view(part.data + same, 1)))
             same++;
         if (same == part.len) return true;
-        (void)spend(g, (int64_t)same);
+        (void)spend(g, 2 * ((int64_t)same + 1));
     }
     return false;
 }

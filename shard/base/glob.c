@@ -16,9 +16,11 @@
 
 #include "shard/base/limits.h"
 
-/* The steps that are not charged, for each byte of the text. A step reads one byte of the
- * pattern. */
+/* The steps that are not charged, for each byte of the text: more for its first USUAL_BYTES, and
+ * fewer for the rest. A step reads one byte of the pattern. */
 #define FREE_STEPS 64
+#define LONG_FREE_STEPS 16
+#define USUAL_BYTES 1024
 
 struct glob {
     const uint8_t *next; /* The next byte of the pattern. */
@@ -85,6 +87,12 @@ static bool match_one(struct glob *g, uint8_t c)
     return same(g, p, c);
 }
 
+/* True if the pattern byte `p` is a whole element, and matches `c` whether or not case counts. */
+static bool is_plain_match(uint8_t p, uint8_t c)
+{
+    return p == '?' || (p == c && p != '*' && p != '[' && p != '\\');
+}
+
 static void skip_stars(struct glob *g)
 {
     while (g->next != g->end && *g->next == '*')
@@ -110,8 +118,9 @@ HOT_INLINE bool match(struct bytes pattern, struct bytes text, bool nocase, int6
             star_next = g.next;
             star_text = t;
         } else if (g.next != g.end && match_one(&g, *t)) {
+            for (t++; t != text_end && g.next != g.end && is_plain_match(*g.next, *t); t++)
+                g.next++;
             *steps_left -= g.next - from;
-            t++;
         } else {
             *steps_left -= g.next - from;
             if (star_next == NULL || *steps_left < 0) return false;
@@ -138,7 +147,8 @@ bool glob_match_steps(struct bytes pattern, struct bytes text, bool nocase, int6
 bool glob_match_within(struct bytes pattern, struct bytes text, int64_t *steps_left)
 {
     if (*steps_left < 0) return false;
-    int64_t left = *steps_left + FREE_STEPS * ((int64_t)text.len + 1);
+    int64_t len = (int64_t)text.len + 1, usual = len < USUAL_BYTES ? len : USUAL_BYTES;
+    int64_t left = *steps_left + FREE_STEPS * usual + LONG_FREE_STEPS * (len - usual);
     bool matches = match(pattern, text, false, &left);
     if (left < *steps_left) *steps_left = left;
     return matches && left >= 0;
