@@ -362,11 +362,22 @@ const char *rules_remove(struct exec *x, struct bytes key, const struct series *
 
 /* ---- RENAME */
 
+/* Returns an error if a client would make a rule between those keys that no write could follow. */
+static const char *refusal_to_join(struct exec *x, struct bytes key, struct bytes other)
+{
+    if (x->replay || exec_is_foreign(x) || links_reach(x, key, other) != LINK_CROSSES_SLOTS)
+        return NULL;
+    return ERR_TSDB "in a cluster both keys of a compaction rule must be in one slot, so nothing "
+                    "was changed. Give them one {hash tag}, or add a tag rule";
+}
+
 const char *rules_may_rename(struct exec *x, const struct engine_value *v, struct bytes key)
 {
     const struct series *s = series_of(v);
-    const char *error =
-        s->has_source ? refusal_to_reach(x, key, linked_key(x->scratch, key, s->source)) : NULL;
+    bool has_links = s->has_source || s->rules_count > 0;
+    const char *error = has_links ? refusal_to_join(x, key, x->argv[2]) : NULL;
+    if (error == NULL && s->has_source)
+        error = refusal_to_reach(x, key, linked_key(x->scratch, key, s->source));
     return error != NULL ? error : refusal_of_destinations(x, key, s);
 }
 
@@ -390,7 +401,7 @@ static void drop_links(struct exec *x, struct bytes key, const struct series *s)
         error = series_change(x, key, SERIES_DROP_RULE, NO_BYTES, s->rules[0].destination, NULL);
 }
 
-/* With a `from` of NULL, `to` is a copy from a foreign log, which keeps no rule. */
+/* With a `from` of NULL, `to` is a copy that is to keep no rule. */
 void rules_follow_rename(struct exec *x, struct bytes from, struct bytes to)
 {
     const struct series *s = series_peek(x, to);
@@ -439,7 +450,7 @@ static const char *refusal_of_rule(struct exec *x, const struct series *source,
     if (source->rules_count == SERIES_RULES_MAX && series_rule(source, scope_strip(to)) == NULL)
         return ERR_TSDB "a series may have 100 rules, those for deleted keys included: remove some "
                         "with TS.DELETERULE";
-    return NULL;
+    return refusal_to_join(x, from, to);
 }
 
 const char *rules_link(struct exec *x, struct bytes from, struct bytes to,

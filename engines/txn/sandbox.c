@@ -275,9 +275,10 @@ static bool mount_beside(struct command *c, const struct txn_key *k, struct byte
 }
 
 /* Mounts the keys that k's value links to, and those that a command would create together with
- * k. */
+ * k. The linked keys of a guest are on its own node. */
 static bool mount_linked(struct command *c, const struct txn_key *k)
 {
+    if (k->is_guest) return true;
     struct arena *arena = &c->sandboxes->home->scratch;
     const struct record *r = db_peek(k->overlay->engine->sandbox->shard.ks, &k->key);
     const struct engine_value *v = r != NULL && record_is_engine(r) ? engine_value_of(r) : NULL;

@@ -440,11 +440,14 @@ static bool copy_options(struct exec *x, uint8_t *db_out, bool *replace_out)
     return true;
 }
 
-/* In Redis the copy of a value has no links to other keys. A `from` of NULL asks for their removal. */
+/* Removes a copy's links to other keys, if the command is from the log of a Redis, whose copies have
+ * none, or if a cluster could not follow them from the copy's slot. A `from` of NULL asks for that. */
 static void unlink_copy(struct exec *x, const struct change *copy)
 {
     const struct record *r = copy->e.record;
     if (!record_is_engine(r) || engine_value_of(r)->type->renamed == NULL || x->replay) return;
+    if (!exec_is_foreign(x) && links_reach(x, copy->key.name, x->argv[1]) != LINK_CROSSES_SLOTS)
+        return;
     uint8_t db = x->key.db;
     x->key.db = copy->key.db;
     engine_value_of(r)->type->renamed(x, bytes_view(NULL, 0), copy->key.name);
@@ -464,7 +467,7 @@ static void copy_to(struct exec *x, const struct record *source, struct db_key k
     log_renamed(x, NULL, &to, replaced);
     exec_notify(x, &to.key, NOTIFY_GENERIC, "copy_to");
     exec_notify_replaced(x, &to.key, was, now);
-    if (exec_is_foreign(x)) unlink_copy(x, &to);
+    unlink_copy(x, &to);
     reply_i64(x->reply, 1);
 }
 
