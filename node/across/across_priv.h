@@ -274,6 +274,12 @@ void steps__end(struct attempt *a);
 /* Drives a round to its end. of[i] is the group of the round's member i. */
 void steps__run_round(struct attempt *a, struct commit_round *r, struct member **of);
 
+/* ---- The outcome of a commit whose home was lost (outcome.c). */
+void outcome__remember(struct commit_id id, enum commit_outcome outcome);
+void outcome__answer(struct conn *c, struct bytes id_bytes); /* Answers @OUTCOME. */
+/* Asks a prepared part until it knows, or the time is up. */
+enum commit_outcome outcome__find(struct attempt *a, struct member *prepared);
+
 /* ---- Running one command in an attempt (command.c). */
 void command__init(void);
 /* Sends what is queued, and completes the replies. Returns false if the attempt has failed. */

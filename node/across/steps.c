@@ -331,6 +331,11 @@ bool steps__commit(struct attempt *a)
     }
     if (r.count > 0) steps__run_round(a, &r, of);
     enum commit_outcome outcome = r.count > 0 ? r.outcome : COMMIT_COMMITTED;
+    for (uint32_t i = r.home + 1; outcome == COMMIT_UNKNOWN && i < r.count; i++) {
+        if (!of[i]->writes) continue;
+        outcome = outcome__find(a, of[i]);
+        break;
+    }
     commit_round_free(&r);
     if (outcome != COMMIT_ABORTED) a->failure = FAILED_NOT;
     if ((a->is_unknown = outcome == COMMIT_UNKNOWN)) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);

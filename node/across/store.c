@@ -304,6 +304,8 @@ static void host_write(struct commit_table *t, struct commit_part *commit, uint3
     if (what & COMMIT_EFFECTS) logs.mask |= p->is_rebuilt ? p->shards : p->draft.written;
     if (what & COMMIT_AFTER_READS) logs.mask |= p->draft.shards;
     set_doubt(p, false);
+    if ((what & COMMIT_ERASE) && commit->stage != COMMIT_DECIDED)
+        outcome__remember(commit->id, what & COMMIT_EFFECTS ? COMMIT_COMMITTED : COMMIT_ABORTED);
     EACH_SHARD (i, logs.mask)
         logs.shard[i] = &node.workers[i]->shard;
     cross_tx_begin(&logs, node_txid(worker_self()));

@@ -117,7 +117,7 @@ def claim_other_keys(front, node):
 
 
 def measure_instructions():
-    keys, (tag,) = keys_of(0, 2, 12_800), keys_of(0, 2, 1, "{{{}}}")
+    keys, (tag,) = keys_of(0, 2, 6400), keys_of(0, 2, 1, "{{{}}}")
     slow = [*PROXY, "--activedefrag", "no", "--cluster-lease-time", 30_000, "--cluster-node-timeout", 120_000]
     with tempfile.TemporaryDirectory(prefix="moon-across-") as folder, Cluster(io="epoll", appendonly="yes", args=slow) as cluster:
         front = cluster.add()

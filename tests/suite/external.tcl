@@ -27,6 +27,7 @@ proc moon_add_counters {info others} {
                 regsub "\n$name:\\d+" $info "\n$name:[expr {$own + $more}]" info
             }
         }
+        append info [join [regexp -all -inline -line {^(?:cmdstat|errorstat)_.*\n} $other] ""]
     }
     return $info
 }

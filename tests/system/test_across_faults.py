@@ -57,8 +57,8 @@ def check_outcome(step, client, front, before):
     """The coordinator has survived, so the reply must tell the truth."""
     front.call("DEBUG", "HOLD-COMMITS", "NONE")
     reply = client.read_raw()
-    allowed = {before + 1} if reply.startswith(b"*") else {before, before + 1} if reply.startswith(b"-IOERR") else {before}
-    assert count_of(front) in allowed and (step in ("VOTE", "DECIDE") or reply.startswith(b"*")), reply
+    assert not reply.startswith(b"-IOERR"), "a prepared part learns the outcome, and so can the coordinator"
+    assert count_of(front) == before + reply.startswith(b"*") and (step in ("VOTE", "DECIDE") or reply.startswith(b"*")), reply
 
 
 @pytest.fixture(scope="module", name="bare")
@@ -104,6 +104,21 @@ def test_a_restart_within_a_flush(bare, step, victims):
         bare.nodes[i].start()
     client.close()
     assert (count_of(primaries[0]), primaries[0].call("EXISTS", "other")) == ((1, 0) if step in ("APPLY", "END") else (5, 1))
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+
+
+def test_the_reply_is_certain_although_the_home_was_lost_in_its_decision(bare):
+    *primaries, front = bare.nodes
+    before = count_of(front)
+    client = hold_at("DECIDE", front, primaries)
+    home, = (node for node in primaries if stages(node) == ["open"])
+    home.signal(signal.SIGSTOP)
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    time.sleep(0.05)  # The decision is sent meanwhile. If not, the test holds as well.
+    home.kill()
+    home.start()
+    check_outcome("DECIDE", client, front, before)
     soon(lambda: is_idle(bare.nodes))
     bare.wait_ok()
 
