@@ -48,12 +48,17 @@ void across_heard(struct proxy_job *j);
 /* Takes a peer's request if it is one of the commands of node/across, and otherwise does nothing. */
 admit_step across_peer_command;
 
-/* ---- Any thread may call the next two functions. */
+/* ---- Any thread may call the next four functions. */
 
 /* Returns true while a transaction keeps the slot from changing its owner. */
 bool across_holds_slot(uint16_t slot);
 /* Returns true if no part on this node waits for its transaction's outcome. */
 bool across_is_settled(void);
+/* Makes this node refuse new commits until across_release(), or for three seconds. Their coordinators
+ * try again. Returns false if a caller with another token holds them. */
+bool across_hold(uint64_t token);
+/* Returns true if the commits were held from the token's first across_hold() until now. */
+bool across_release(uint64_t token);
 
 /* Claims the keys of the stored parts. Worker 0 calls it once the data is loaded. */
 void across_loaded(struct worker *w);

@@ -1,6 +1,7 @@
 /* The cutover, which ends an import. The source pauses writes until the target has all of them and
  * the two were compared. Then the source refuses writes permanently, so that none goes to the old
  * server unnoticed, and the target resumes expiring and evicting keys. */
+#include "cli/copy/commits.h"
 #include "cli/copy/compare.h"
 #include "cli/copy/import.h"
 #include "cli/copy/replay.h"
@@ -121,13 +122,14 @@ static bool refuse_writes(struct import *im)
 static enum cli_exit release_target(struct import *im, struct buf *said)
 {
     feeds_stop(im);
+    bool is_whole = commits_finish(&im->target, im->epoch, said);
     if (im->to.is_kept && !SITE_CHANGE(&im->target, said, "PROMOTE")) {
         buf_addf(said, "the target is still a standby: run `moonctl import cutover --force`\n");
         return CLI_FAILED;
     }
     bool has_quotas = replay_set_quotas(&im->target);
     if (!has_quotas) buf_addf(said, "the quotas of workspaces could not be set: use WS QUOTA\n");
-    if (import_set_mode(&im->target, "no")) return has_quotas ? CLI_OK : CLI_FAILED;
+    if (import_set_mode(&im->target, "no")) return has_quotas && is_whole ? CLI_OK : CLI_FAILED;
     buf_addf(said, "a node of the target is still in import-mode, and expires nothing: run "
                    "`moonctl import cutover --force` when it is back\n");
     return CLI_FAILED;
@@ -189,6 +191,9 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
 enum cli_exit import_break_off(struct import *im, struct buf *said)
 {
     if (im->to.is_kept) site_report_missing(&im->target, said);
+    if (im->feeds.len == 0)
+        buf_addf(said, "WARNING: the import did not end in a cutover, so its last transactions may "
+                       "be in part\n");
     EACH_FEED (f, im) {
         if (!im->to.is_kept && f->follower->state == FOLLOWER_COPIES)
             buf_addf(said, "WARNING: the slots %s were being copied, and are incomplete\n",

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "cli/backup/store.h"
+#include "cli/copy/commits.h"
 #include "cli/copy/definitions.h"
 #include "cli/copy/indexes.h"
 #include "cli/copy/replay.h"
@@ -14,12 +15,16 @@
 
 #define RETRY_S 0.2
 #define POLL_MS 20
+#define GATE_POLL_MS 2 /* The same while a transaction waits for another follower's stream. */
 #define ACK_S 0.1
 /* How long to wait for another follower to hand over a slot that has moved. */
 #define PASS_S 5.0
 /* The source counts as lost after this long without data. A primary pings every ten seconds. */
 #define SILENT_S 70.0
 
+struct span { /* Some bytes, by their offset from the start of a transaction. */
+    size_t at, len;
+};
 struct session {
     struct follower *f;
     struct peer source;
@@ -36,6 +41,9 @@ struct session {
     struct arena args;
     size_t scanned, whole;
     bool in_multi;
+    struct gate gate;
+    /* The landmarks of parts in the transaction that is being scanned. Each is a struct span. */
+    struct buf part_landmarks;
     struct tracker *tracker; /* NULL unless the source's stream reports slot moves (tracker.h). */
     struct slot_set copying; /* The slots of the snapshot that is being read. */
     /* The slots that this follower has reported to the target as incomplete. */
@@ -181,6 +189,7 @@ static bool copy(struct session *s)
     struct buf args = {.tag = MEM_CONN};
     enum rdb_what what = RDB_ABOUT;
     s->f->state = FOLLOWER_COPIES;
+    gate_note_copy(&s->gate);
     s->f->keys = 0;
     s->place.id[0] = 0;
     s->copying = s->tracker != NULL ? (struct slot_set){{0}} : s->f->slots;
@@ -190,6 +199,7 @@ static bool copy(struct session *s)
         take(s, what, &args);
     buf_free(&args);
     bool is_whole = end_copy(s, what == RDB_END, true);
+    gate_note_copy(&s->gate);
     if (is_whole && s->tracker == NULL) note_gaps(s, &(struct slot_set){{0}});
     return is_whole;
 }
@@ -233,6 +243,7 @@ static void catch_up_slots(struct session *s)
     s->f->slots = t->owned;
     (void)pthread_mutex_unlock(&s->f->lock);
     if (has_gaps) s->f->state = FOLLOWER_COPIES;
+    if (s->f->state == FOLLOWER_COPIES) gate_note_copy(&s->gate);
     note_gaps(s, &gaps);
     if (!has_gaps) s->f->state = FOLLOWER_STREAMS;
     if (!has_gaps || t->resume_at != 0) return;
@@ -241,6 +252,23 @@ static void catch_up_slots(struct session *s)
 }
 
 /* ---- Applying the stream of changes. */
+
+/* Gives the gate the landmarks of parts, once their transaction has arrived whole. */
+static void find_parts(struct session *s, struct bytes in, const struct resp_request *c)
+{
+    struct bytes text = c->argc == 2 && bytes_is(c->argv[0], "PING") ? c->argv[1] : BYTES_LIT("");
+    const size_t skip = sizeof LANDMARK_PART - 1;
+    if (text.len > skip && memcmp(text.data, LANDMARK_PART, skip) == 0)
+        buf_add(&s->part_landmarks,
+                &(struct span){(size_t)(text.data - in.data) + skip - s->whole, text.len - skip},
+                sizeof(struct span));
+    if (s->in_multi) return;
+    EACH_IN (const struct span, p, &s->part_landmarks) {
+        gate_add(&s->gate, s->place.offset + s->whole,
+                 bytes_view(in.data + s->whole + p->at, p->len));
+    }
+    s->part_landmarks.len = 0;
+}
 
 static bool scan(struct session *s, struct bytes in)
 {
@@ -253,6 +281,7 @@ static bool scan(struct session *s, struct bytes in)
                              s->source.address, s->parser.error);
         if (c.argc == 1 && (bytes_is(c.argv[0], "MULTI") || bytes_is(c.argv[0], "EXEC")))
             s->in_multi = bytes_is(c.argv[0], "MULTI");
+        if (s->tracker != NULL) find_parts(s, in, &c);
         s->scanned += c.wire_bytes;
         if (!s->in_multi) s->whole = s->scanned;
     }
@@ -265,17 +294,24 @@ static void take_landmark(struct session *s, struct bytes text)
         tracker_take_position(s->tracker, text);
     } else if (fields_skip(&text, LANDMARK_OWNERS) && sink_drain(s->replay.sink)) {
         double end_s = cli_now_s() + PASS_S;
+        if (tracker_take_owners(s->tracker, text, false)) return;
+        gates_give_way(true);
         while (!tracker_take_owners(s->tracker, text, cli_now_s() > end_s || s->f->stops))
             cli_sleep(0.002);
+        gates_give_way(false);
     }
 }
 
-static void apply_whole(struct session *s, struct bytes in)
+/* Applies the whole transactions that have arrived, up to the offset `limit` of the stream. */
+static void apply_whole(struct session *s, uint64_t limit)
 {
     struct resp_parser parser = {.resume_at = 0};
     struct resp_request c;
-    for (size_t at = 0; at < s->whole && resp_parse(&parser, &limits, &s->args, in.data + at,
-                                                    s->whole - at, &c) == RESP_DONE;
+    const uint8_t *in = s->source.link.in.data + s->source.link.used;
+    size_t len = limit - s->place.offset < s->whole ? limit - s->place.offset : s->whole;
+    if (len == 0) return;
+    for (size_t at = 0;
+         at < len && resp_parse(&parser, &limits, &s->args, in + at, len - at, &c) == RESP_DONE;
          at += c.wire_bytes) {
         if (s->tracker != NULL) tracker_reach(s->tracker, s->place.offset + at);
         if (s->tracker != NULL && c.argc == 2 && bytes_is(c.argv[0], "PING"))
@@ -283,11 +319,11 @@ static void apply_whole(struct session *s, struct bytes in)
         if (c.argc > 0) replay_command(&s->replay, c.argv, c.argc);
     }
     if (!sink_drain(s->replay.sink)) return;
-    s->source.link.used += s->whole;
-    s->place.offset += s->whole;
+    s->source.link.used += len;
+    s->place.offset += len;
     s->place.db = s->replay.db;
-    s->scanned -= s->whole;
-    s->whole = 0;
+    s->scanned -= len;
+    s->whole -= len;
 }
 
 static void report_lag(struct session *s)
@@ -312,13 +348,13 @@ static void stream(struct session *s)
     double heard_s = cli_now_s(), acked_s = 0;
     s->replay.db = s->place.db;
     s->parser = (struct resp_parser){.resume_at = 0};
-    s->scanned = s->whole = s->in_multi = 0;
+    s->scanned = s->whole = s->part_landmarks.len = s->in_multi = 0;
     s->f->applied = s->place.offset;
     if (s->tracker == NULL) s->f->state = FOLLOWER_STREAMS;
     do {
         struct bytes in = bytes_view(l->in.data + l->used, l->in.len - l->used);
         if (in.len > s->scanned) heard_s = cli_now_s();
-        if (scan(s, in) && s->whole > 0) apply_whole(s, in);
+        if (scan(s, in)) apply_whole(s, gate_limit(&s->gate, heard_s, *s->f->equal_s));
         arena_rewind(&s->args, empty);
         /* Right after a failover, wait for the new primary's slot owners before copying any
          * slots. */
@@ -334,7 +370,16 @@ static void stream(struct session *s)
         if (!peer_flush(&s->source) || is_redirected(s)) break;
         if (acked_s - heard_s > SILENT_S)
             (void)peer_fail(&s->source, CLI_TIMEOUT, NULL, "%s is silent", s->source.address);
-    } while (goes_on(s) && peer_receive(&s->source, POLL_MS));
+    } while (goes_on(s) && peer_receive(&s->source, s->whole > 0 ? GATE_POLL_MS : POLL_MS));
+    /* Other followers may have gone on because this one's steps have passed the gate. */
+    uint64_t limit = gate_close(&s->gate);
+    if (sink_is_ok(s->replay.sink)) {
+        apply_whole(s, limit);
+    } else if (s->whole > 0) {
+        s->is_exact = false;
+        gate_note_copy(&s->gate);
+    }
+    arena_rewind(&s->args, empty);
 }
 
 /* ---- Connecting and reconnecting */
@@ -404,6 +449,7 @@ static void cross_fork(struct session *s)
         s->place = (struct stream_place){.offset = fork->psync_offset};
         memcpy(s->place.id, fork->psync_id, sizeof fork->psync_id);
         s->forked_at = s->place.offset;
+        gate_note_copy(&s->gate);
     }
     mem_free(MEM_CONN, fork, sizeof *fork);
     peer_forget(&s->source);
@@ -453,7 +499,7 @@ static void *follow(void *follower)
     struct session *s = mem_zalloc(MEM_CONN, sizeof *s);
     s->f = f;
     s->source = PEER("import");
-    s->copied.tag = MEM_CONN;
+    s->copied.tag = s->part_landmarks.tag = MEM_CONN;
     s->tracker = f->is_tracked ? mem_zalloc(MEM_CONN, sizeof *s->tracker) : NULL;
     s->replay = (struct replay){.slots = f->slots,
                                 .from_cluster = f->from_cluster,
@@ -464,6 +510,7 @@ static void *follow(void *follower)
     while (!f->stops && run_session(s) && !f->stops)
         cli_sleep(RETRY_S);
     arena_free(&s->args);
+    buf_free(&s->part_landmarks);
     replay_free(&s->replay);
     if (s->tracker != NULL) {
         tracker_end(s->tracker);

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "cli/copy/commits.h"
 #include "cli/output.h"
 #include "shard/base/num.h"
 #include "shard/base/rng.h"
@@ -218,6 +219,16 @@ static enum cli_exit make_standby(struct import *im)
     return code;
 }
 
+/* Leaves whole transactions behind an import that ends without a cutover. */
+static void finish_commits(struct import *im)
+{
+    struct buf said = {.tag = MEM_CONN};
+    bool is_whole = commits_finish(&im->target, im->epoch, &said);
+    (void)is_whole; /* The import fails anyway, and `said` has the reason. */
+    if (said.len > 0) fprintf(stderr, "%.*s", BYTES_ARG(buf_bytes(&said)));
+    buf_free(&said);
+}
+
 static enum cli_exit follow(struct import *im, bool compares_all)
 {
     struct following w = {.im = im, .members.tag = MEM_CONN};
@@ -244,6 +255,7 @@ static enum cli_exit follow(struct import *im, bool compares_all)
     buf_free(&w.members);
     if (over && im->feeds.len == 0) return code;
     feeds_stop(im);
+    finish_commits(im);
     if (over && im->epoch != 0 && peer_connect(&im->target) &&
         site_of(&im->target).epoch > im->epoch)
         return cli_fail(

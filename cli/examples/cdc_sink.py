@@ -3,11 +3,13 @@
     python cli/examples/cdc_sink.py redis://127.0.0.1:6379 redis://127.0.0.1:6380
 
 Each batch and its cursor are written in one transaction, so after any crash every change is applied exactly once.
-The cursor is the only key that the target has beside the source's.
+A transaction across nodes is held back until all its parts have arrived, so the target never shows half of one.
+The cursor and the held events are the only keys that the target has beside the source's.
 """
 
 import argparse
 import base64
+import collections
 import json
 import sys
 from typing import Any
@@ -15,7 +17,7 @@ from typing import Any
 import redis
 from redis.crc import key_slot
 
-CURSOR_KEY = "cdc-sink:cursor"
+CURSOR_KEY, HELD_KEY = "cdc-sink:cursor", "cdc-sink:held"
 
 
 def call(server: Any, *words: Any) -> Any:
@@ -35,9 +37,42 @@ def word(arg: Any) -> bytes:
     return base64.b64decode(arg["_b64"]) if isinstance(arg, dict) else str(arg).encode()
 
 
-def apply_batch(target: Any, cursor: bytes, events: list[Any]) -> None:
+def split_whole(events: list[Any]) -> tuple[list[Any], list[Any]]:
+    """Returns the events to apply, and those to hold: the transactions that lack a part, and whatever follows them on their keys."""
+    transactions: list[list[Any]] = []
+    for event in events:
+        if event["source"]["seq"] == 1:
+            transactions.append([])
+        transactions[-1].append(event)
+    marks = [event["after"]["args"] for event in events if event["op"] == "m"]
+    arrived = collections.Counter(name for name, _ in marks)
+    waiting = {name for name, parts in marks if arrived[name] < int(parts)}
+    while True:
+        count = len(waiting)
+        ready: list[Any] = []
+        held: list[Any] = []
+        held_keys: set[str] = set()
+        for transaction in transactions:
+            names = {event["after"]["args"][0] for event in transaction if event["op"] == "m"}
+            keys = {json.dumps(key) for event in transaction if event["op"] != "m" for key in keys_of(event["after"])}
+            if names & waiting or keys & held_keys or (held and ("null" in keys or "null" in held_keys)):
+                waiting |= names
+                held_keys |= keys
+                held += transaction
+            else:
+                ready += transaction
+        if len(waiting) == count:
+            return [event for event in ready if event["op"] != "m"], held
+
+
+def keys_of(change: Any) -> list[Any]:
+    """A change of all keys, such as a flush, has the key None."""
+    return change["args"] if change["command"] == "RENAME" else [change["key"]]
+
+
+def apply_batch(target: Any, cursor: bytes, events: list[Any], held: list[Any]) -> None:
     batch = target.pipeline()
-    call(batch, "DEL", CURSOR_KEY)  # Otherwise a SWAPDB in this batch would move the cursor to another database.
+    call(batch, "DEL", CURSOR_KEY, HELD_KEY)  # Otherwise a SWAPDB in this batch would move them to another database.
     db = 0
     written: set[bytes] = set()
     for event in events:
@@ -55,6 +90,8 @@ def apply_batch(target: Any, cursor: bytes, events: list[Any]) -> None:
         call(batch, change["command"], *map(word, change["args"]))
     call(batch, "SELECT", 0)
     call(batch, "SET", CURSOR_KEY, cursor)
+    if held:
+        call(batch, "SET", HELD_KEY, json.dumps(held))
     batch.execute()
 
 
@@ -75,14 +112,16 @@ def follow(source: Any, target: Any, slot: str, once: bool) -> None:
     call(target, "CONFIG", "SET", "import-mode", "yes")
     call(target, "CLIENT", "IMPORT-SOURCE", "ON")
     wait = [] if once else ["BLOCK", 1000]
+    held = json.loads(call(target, "GET", HELD_KEY) or "[]")
     applied = 0
     while True:
         previous = cursor
-        cursor, *events = call(source, "CDC.READ", "*", cursor, "LIMIT", 1000, *wait)
+        cursor, *events = call(source, "CDC.READ", "*", cursor, "LIMIT", 1000, "PARTS", "YES", *wait)
         if cursor != previous:
-            apply_batch(target, cursor, [json.loads(event) for event in events])
+            ready, held = split_whole(held + [json.loads(event) for event in events])
+            apply_batch(target, cursor, ready, held)
+            applied += len(ready)
             call(source, "CDC.SLOT", "ADVANCE", slot, cursor)
-        applied += len(events)
         if once and not events:
             print(f"{applied} changes applied")
             return

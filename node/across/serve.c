@@ -371,7 +371,7 @@ static enum status admit_verb(struct message *m, const struct worker *w)
     bool is_open = m->part != NULL && m->part->commit.stage == COMMIT_OPEN;
     bool begins_writing = is_open && m->part->commit.writes && verb <= COMMIT_DECIDE;
     if (is_open && !commit_has_answer(verb)) return STATUS_YES;
-    if (!is_serving(w) || (begins_writing && (pause_on() || cluster_fence.is_up)))
+    if (!is_serving(w) || (begins_writing && (pause_on() || cluster_fence.is_up || hold__is_on())))
         return STATUS_LATER;
     if (m->part == NULL && w->map->group_of[m->head.slot] != w->map->nodes[w->map_me].group)
         return STATUS_LATER;

@@ -1,9 +1,10 @@
 /* node/backup/apply.c: commands that restore what no ordinary command can express: history
- * entries, the horizons of retention rules and of slots, and effects on engines' values.
+ * entries, the horizons of retention rules and of slots, and effects on keys.
  * BACKUP.APPLY runs on its key's shard, and BACKUP.HORIZON on every shard. */
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
 #include "node/backup/backup.h"
+#include "node/migration/export.h"
 #include "node/migration/migration.h"
 #include "shard/exec/replay.h"
 
@@ -47,8 +48,7 @@ void backup_run_apply(struct exec *x)
         .kind = u.opcode, .slot = u.slot, .db = u.db, .args = args, .argc = u.argc};
     bool of_history = engine == ENGINE_ID(temporal) &&
                       (opcode == TEMPORAL_ENTRY || (opcode == TEMPORAL_FORGET && u.argc == 1));
-    bool of_key =
-        engine == 0 && (opcode == OP_EFFECT || (opcode >= OP_XADD && opcode <= OP_HSETEX));
+    bool of_key = engine == 0 && effect_is_of_key(u.opcode) && opcode != OP_MOVE;
     if (!(of_history || of_key) || !migration_is_well_formed(x->shard, &u))
         reply_error(
             x->reply,

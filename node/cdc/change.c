@@ -4,6 +4,8 @@
  * Cursors count changes, so a record must always produce the same number of them. */
 #include "node/cdc/change.h"
 
+#include <stdio.h>
+
 #include "engines/cdc/group.h"
 #include "engines/cdc/images.h"
 #include "node/commands.h"
@@ -13,6 +15,7 @@
 #include "shard/cmd/stream_args.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/log_stream.h"
+#include "shard/journal/part_record.h"
 
 #define WORD BYTES_LIT
 
@@ -323,12 +326,32 @@ static void add_own_record(struct adding *a, const struct journal_record *u)
         add(a, 0, u->args, 2, NULL, 0);
 }
 
+/* Translates the record that a part logs with its writes. The record's other stages and its deletion
+ * are no changes. */
+static void add_part(struct adding *a, const struct journal_record *u)
+{
+    struct part_record r;
+    uint64_t halves[2];
+    char id[2 * PART_ID_BYTES + 1], count[NUM_I64_TEXT_MAX];
+    a->to->image.len = 0;
+    if (u->opcode != OP_SET || u->argc < 2 || !part_record_of(u->args[0], u->args[1], &r) ||
+        r.stage == PART_PREPARED)
+        return;
+    memcpy(halves, r.id, sizeof halves);
+    (void)snprintf(id, sizeof id, "%016llx%016llx", (unsigned long long)halves[0],
+                   (unsigned long long)halves[1]);
+    a->scope = CHANGE_PART;
+    a->u.db = 0;
+    ADD(a, 0, NULL, 0, WORD("PART"), bytes_of(id),
+        bytes_view(count, num_format_i64(count, part_record_writers(&r))));
+}
+
 enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u)
 {
     struct adding a = {.to = to, .u = *u, .rc = RC_OK};
     uint32_t count = to->count;
     if (u->engine == 0 && u->argc > 0 && key_is_reserved(u->db, u->args[0]))
-        to->image.len = 0;
+        add_part(&a, u);
     else if (u->engine == 0 && u->opcode != OP_TX)
         add_effect(&a, u);
     if (u->engine == cdc_engine.id) add_own_record(&a, u);

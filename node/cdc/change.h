@@ -18,6 +18,8 @@ enum change_scope {
     CHANGE_KEY,
     CHANGE_DATABASES, /* FLUSHDB, FLUSHALL or SWAPDB. */
     CHANGE_FUNCTIONS,
+    /* Says that its transaction is a part of one across nodes. Consumers get it only on request. */
+    CHANGE_PART,
     /* A tick (a position marker; see ticker.h). Its arguments are those of the WAL record. */
     CHANGE_TICK,
     /* Marks that the node was copying hash slots from its primary at this point of the WAL. */

@@ -3,8 +3,10 @@
 #include "node/commands.h"
 
 #include "engines/cdc/group.h"
+#include "node/across.h"
 #include "node/cdc/cdc.h"
 #include "node/cdc/client.h"
+#include "node/cdc/member.h"
 #include "node/cluster/cluster.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/engine_key.h"
@@ -98,6 +100,10 @@ static const char *parse_option(struct bytes name, struct bytes value, struct cd
     if (bytes_is(name, "FORMAT")) {
         rq->view.as_resp = bytes_is(value, "RESP");
         return rq->view.as_resp || bytes_is(value, "JSON") ? NULL : "ERR FORMAT is JSON or RESP";
+    }
+    if (bytes_is(name, "PARTS")) {
+        rq->view.shows_parts = bytes_is(value, "YES");
+        return rq->view.shows_parts || bytes_is(value, "NO") ? NULL : "ERR PARTS is YES or NO";
     }
     if (!bytes_is(name, "MATCH")) return ERR_SYNTAX;
     if (value.len > CDC_PREFIX_MAX) return "ERR MATCH takes a prefix of at most 1024 bytes";
@@ -217,21 +223,39 @@ static void run_list(struct call *c)
     run_slot(c, CDC_SLOT_LIST);
 }
 
-/* ---- CDC.PART verb cursor number [limit protocol resp shard db prefix]; see member.h */
+/* ---- CDC.PART verb cursor number [limit protocol form shard db prefix]; see member.h */
 
 static bool parse_part_view(const struct call *c, struct cdc_request *rq)
 {
-    int64_t proto, as_resp;
+    int64_t proto, form;
     if (c->argc != 10 || !in_range(c->argv[4], 1, INT64_MAX, &rq->limit) ||
-        !in_range(c->argv[5], 2, 3, &proto) || !in_range(c->argv[6], 0, 1, &as_resp) ||
+        !in_range(c->argv[5], 2, 3, &proto) ||
+        !in_range(c->argv[6], 0, PART_AS_RESP | PART_SHOWS_PARTS, &form) ||
         !in_range(c->argv[7], -1, SHARDS_MAX, &rq->view.shard) ||
         !in_range(c->argv[8], -1, DATABASES_MAX, &rq->view.db) || c->argv[9].len > CDC_PREFIX_MAX)
         return false;
     rq->view.proto = (uint8_t)proto;
-    rq->view.as_resp = as_resp != 0;
+    rq->view.as_resp = form & PART_AS_RESP;
+    rq->view.shows_parts = form & PART_SHOWS_PARTS;
     rq->view.prefix_len = c->argv[9].len;
     if (c->argv[9].len > 0) memcpy(rq->view.prefix, c->argv[9].data, c->argv[9].len);
     return true;
+}
+
+/* Answers HOLD and RELEASE, whose number is the coordinator's token. The reply has the form of the
+ * other verbs', and says that there is more while a part is undecided. */
+static void hold_commits(struct call *c, uint64_t token)
+{
+    if (!(bytes_is(c->argv[1], "HOLD") ? across_hold(token) : across_release(token))) {
+        reply_error(c->reply,
+                    "TRYAGAIN another CDC slot is being created, or this one took too long");
+        return;
+    }
+    reply_array(c->reply, 4);
+    reply_bulk(c->reply, c->argv[2]);
+    reply_i64(c->reply, !across_is_settled());
+    reply_i64(c->reply, 0);
+    reply_bulk_text(c->reply, "");
 }
 
 static void run_part(struct call *c)
@@ -242,15 +266,20 @@ static void run_part(struct call *c)
     struct cdc_request rq = {.block_ms = -1, .view.proto = 2};
     uint16_t user = call_conn(c)->session.user;
     int64_t number;
+    bool is_hold = bytes_is(c->argv[1], "HOLD") || bytes_is(c->argv[1], "RELEASE");
     while (rq.verb < COUNT_OF(verbs) &&
            (verbs[rq.verb] == NULL || !bytes_is(c->argv[1], verbs[rq.verb])))
         rq.verb++;
-    if ((user != ACL_PEER && user != ACL_NODE) || rq.verb == COUNT_OF(verbs) ||
+    if ((user != ACL_PEER && user != ACL_NODE) || (rq.verb == COUNT_OF(verbs) && !is_hold) ||
         !cdc_take_cursor(c->argv[2], &rq) || rq.route != CDC_OF_STREAM ||
         !in_range(c->argv[3], 0, INT64_MAX, &number) ||
         (rq.verb == CDC_READ && !parse_part_view(c, &rq))) {
         reply_error(c->reply,
                     "ERR CDC.PART is for the nodes of a cluster: use CDC.READ and CDC.SLOT");
+        return;
+    }
+    if (is_hold) {
+        hold_commits(c, (uint64_t)number);
         return;
     }
     rq.route = CDC_OF_MEMBER;
@@ -378,7 +407,7 @@ static void run_apply(struct exec *x)
 // clang-format off
 #define OF_CDC .group = "cdc", .since = "1.0.0"
 #define ASKS(more) .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_STALE | (more), .spread = SPREAD_CONN, OF_CDC
-#define FILTERS "[FORMAT <JSON | RESP>] [MATCH prefix] [DB index]"
+#define FILTERS "[FORMAT <JSON | RESP>] [MATCH prefix] [DB index] [PARTS <YES | NO>]"
 static const struct cmd_spec slot_subs[] = {
     {.name = "ADVANCE", .run_conn = run_advance, .arity = 4, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Moves a CDC slot forward, which releases the WAL before it.", .syntax = "name cursor"},
     {.name = "CREATE", .run_conn = run_create, .arity = -3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Creates a CDC slot, which retains the WAL from a cursor on (by default 0); with CLUSTER, that of all groups.", .syntax = "name [cursor] [CLUSTER]"},

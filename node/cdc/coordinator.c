@@ -23,6 +23,8 @@
 #define PATIENCE_MS 10000u
 #define REPLY_MS 8000u
 #define POLL_MS 10u
+#define PARTS_LEVEL 3u  /* The feature level of transactions across nodes. */
+#define SETTLE_MS 1000u /* How long they get to finish before a CDC slot begins. */
 #define BATCH_BYTES (4u << 20)
 #define ERR_UNREACHED "TRYAGAIN a member that has some of the changes cannot be reached"
 
@@ -116,8 +118,11 @@ static void hear(void *coordinator, struct bytes wire)
 static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t number)
 {
     const struct cdc_request *rq = &r->job->rq;
+    /* Nodes of an earlier feature level do not know PARTS, and their WALs have none. */
+    int form = (rq->view.as_resp ? PART_AS_RESP : 0) |
+               (rq->view.shows_parts && r->map->level >= PARTS_LEVEL ? PART_SHOWS_PARTS : 0);
     const int64_t numbers[] = {(int64_t)number, rq->limit - (int64_t)r->job->events,
-                               rq->view.proto,  rq->view.as_resp,
+                               rq->view.proto,  form,
                                rq->view.shard,  rq->view.db};
     char texts[COUNT_OF(numbers)][NUM_I64_TEXT_MAX];
     struct bytes words[4 + COUNT_OF(numbers)] = {BYTES_LIT("CDC.PART"), bytes_of(verb)};
@@ -327,6 +332,42 @@ static bool covers_cluster(const struct run *r)
     return count == r->map->slots_count;
 }
 
+static void nap(struct coordinator *k, uint32_t ms)
+{
+    reactor_arm(&k->worker->shard.reactor, &k->nap, ms);
+    fiber_suspend(k->fiber);
+}
+
+/* Sends HOLD or RELEASE to each primary with slots. Returns true if a part is still undecided. */
+static bool ask_about_commits(struct run *r, const char *verb, uint64_t token)
+{
+    r->has_more = false;
+    EACH_GROUP_OF (g, r) {
+        if (g->slots_count == 0 || ask(r, g->primary, verb, token)) continue;
+        take_failure(r, g);
+        /* Of two coordinators, the one that holds the first group must get the others too. */
+        if (strcmp(verb, "HOLD") == 0) break;
+    }
+    bool is_undecided = r->has_more;
+    r->has_more = false;
+    return is_undecided;
+}
+
+/* Holds new commits across nodes back, and waits for those under way. The stream then begins between
+ * two transactions in every group, so it has all parts of each. An answer counts only once all groups
+ * hold. */
+static void settle_commits(struct run *r, uint64_t token)
+{
+    uint64_t until_ms = mono_ms() + SETTLE_MS;
+    (void)ask_about_commits(r, "HOLD", token);
+    while (!r->is_held_up && r->job->error == NULL && ask_about_commits(r, "HOLD", token)) {
+        if (mono_ms() > until_ms)
+            fail(r, "TRYAGAIN a transaction across nodes is undecided: see `moonctl cluster "
+                    "transactions`");
+        nap(r->coordinator, 1);
+    }
+}
+
 static void create_round(struct run *r)
 {
     struct cdc_request *rq = &r->job->rq;
@@ -336,6 +377,13 @@ static void create_round(struct run *r)
     if (!at_cursor) rq->stream.count = 0;
     if (rq->stream.of_cluster && r->map->marks_count > 0)
         fail(r, "TRYAGAIN a hash slot is being moved key by key: finish that first");
+    uint64_t token = 0;
+    if (rq->stream.of_cluster && !at_cursor && r->map->level >= PARTS_LEVEL &&
+        r->job->error == NULL) {
+        rng_secret(&token, sizeof token);
+        token = token >> 1 | 1;
+        settle_commits(r, token);
+    }
     EACH_GROUP_OF (g, r) {
         if (r->job->error != NULL || r->is_held_up || !is_in_stream(r, g) ||
             (rq->stream.of_cluster && g->slots_count == 0 && !at_cursor))
@@ -347,6 +395,7 @@ static void create_round(struct run *r)
         if (ok || may_pass(r)) buf_add(&made, &g->primary, sizeof g->primary);
         if (!ok) take_failure(r, g);
     }
+    if (token != 0) (void)ask_about_commits(r, "RELEASE", token);
     if (rq->stream.of_cluster && !at_cursor && !covers_cluster(r)) r->is_held_up = true;
     for (size_t at = 0; (r->job->error != NULL || r->is_held_up) && at < made.len;
          at += sizeof(uint16_t))
@@ -397,8 +446,7 @@ static void coordinate(struct coordinator *k)
             fail(&r, ERR_UNREACHED);
         if (job->error != NULL || stops || (is_over && !r.is_held_up && !r.has_more)) break;
         if (r.has_more) continue;
-        reactor_arm(&k->worker->shard.reactor, &k->nap, POLL_MS);
-        fiber_suspend(k->fiber);
+        nap(k, POLL_MS);
     }
     buf_free(&r.text);
     buf_free(&r.owned);

@@ -65,6 +65,7 @@ static uint32_t find_ranges(const struct cdc_view *v, const struct cdc_change *c
 static bool passes(const struct cdc_view *v, const struct cdc_change *c)
 {
     if (c->scope >= CHANGE_TICK || (c->is_move && v->hides_moves)) return false;
+    if (c->scope == CHANGE_PART) return v->shows_parts;
     if (c->scope == CHANGE_FUNCTIONS)
         return v->shard <= 0 && v->db < 0 && v->prefix_len == 0 && is_owned(v, 0);
     bool several_dbs = c->opcode == OP_FLUSHALL || c->opcode == OP_SWAPDB || c->opcode == OP_MOVE;
@@ -80,6 +81,7 @@ static const char *op_of(const struct event *e)
 {
     uint8_t opcode = e->change->opcode;
     if (e->at->checkpoint != 0) return "r";
+    if (e->change->scope == CHANGE_PART) return "m";
     if (opcode == OP_DEL || opcode == OP_FLUSHDB || opcode == OP_FLUSHALL) return "d";
     return bytes_equal(e->before, BYTES_LIT("null")) ? "c" : "u";
 }
@@ -230,7 +232,7 @@ uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const stru
     struct event e = {.at = at, .view = view};
     for (size_t i = 0; i < changes->len; i += cdc_change_at(changes, i)->size) {
         struct cdc_change *c = cdc_change_at(changes, i);
-        if (passes(view, c))
+        if (passes(view, c) && (c->scope != CHANGE_PART || at->checkpoint == 0))
             e.total++;
         else
             c->scope = CHANGE_NOTHING;

@@ -219,6 +219,7 @@ static enum progress read_snapshot(struct cdc_job *job, const struct group_slot 
     view.owned = slot->of_cluster ? slot->owned : NULL;
     view.group = rq->group;
     view.only_owned_keys = slot->of_cluster;
+    view.shows_parts = false; /* Another part may be in its group's checkpoint, and so unmarked. */
     for (uint32_t i = 0; rc == RC_OK && i < SLICE_TRANSACTIONS && !is_full(job); i++) {
         if ((rc = cdc_feed_next(job->feed, &changes)) != RC_OK) break;
         if (intervals_tick_of(changes, &tick, NULL) && tick.time == slot->born) {

@@ -14,6 +14,8 @@
 /* Another group's changes must be read first. The error code is followed by that group's number. */
 #define PART_WAITS "WAITS"
 
+enum { PART_AS_RESP = 1, PART_SHOWS_PARTS = 2 }; /* The bits of a READ's argument `form`. */
+
 enum progress cdc_member_run(const struct cdc_log *log, struct cdc_job *job, uint64_t now_ms);
 /* Releases WAL that is no longer needed, marks CDC slots that lag too far as broken, and updates
  * the INFO figures. Returns true if it should be called again at once. */

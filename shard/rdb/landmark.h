@@ -27,6 +27,11 @@ struct landmark_position {
     uint64_t stream, flows, flow, offset;
 };
 
+/* A landmark that gives a step of a transaction across nodes, inside the MULTI that has the step's
+ * writes. It has the slot of the part in two bytes, the transaction's id, and the part's new record
+ * (shard/journal/part_record.h). The record is missing if it was deleted. */
+#define LANDMARK_PART "moon-part:"
+
 /* The reply to SITE FORK: the node's offsets in the former primary's replication streams when it
  * was promoted, and the offset at which its own PSYNC stream begins. */
 struct landmark_fork {

@@ -1,14 +1,19 @@
 """Restores, change streams and the second site hold only whole transactions across nodes."""
+import collections
+import contextlib
+import json
+import runpy
 import time
 
 import pytest
 
 from moonlib.across import PROXY, is_idle
 from moonlib.clocks import fixture_new_clock  # noqa: F401 (a fixture)
-from moonlib.cluster import SLOTS, Cluster, soon
+from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
 from moonlib.copies import Running, ctl, done, now
-from moonlib.server import start_moon
+from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
+from moonlib.together import until
 from test_across_faults import KEYS, Bank, check_outcome, count_of, hold_at, stages
 from test_cdc_cluster import checkpoint
 from test_restore import await_archive
@@ -123,3 +128,110 @@ def test_the_survivors_are_backed_up_while_a_part_is_undecided(skewed, tmp_path)
         done("restore", out.split()[-1], "-p", target.port)
         assert sorted(restored.call("MGET", *KEYS), key=bool) == [None, b"5", b"5"]
     skewed.wait_ok()
+
+
+# ---- Change streams
+
+
+def read_events(node, cursor, *options):
+    cursor, *events = node.call("CDC.READ", "*", cursor, "PARTS", "YES", *options)
+    return cursor, [json.loads(event) for event in events]
+
+
+def test_events_name_their_transaction_on_request(skewed):
+    front = skewed.front
+    front.call("CDC.SLOT", "CREATE", "named", "$", "CLUSTER")
+    set_all(skewed, 7)
+    for options, changes in (((), 3), (("MATCH", KEYS[1]), sum(key.startswith(KEYS[1]) for key in KEYS))):
+        cursor, events = "@named", []
+        while len(events) < 3 + changes:
+            cursor, more = read_events(front, cursor, "BLOCK", 10000, *options)
+            assert more
+            events += more
+        marks = [event for event in events if event["op"] == "m"]
+        assert len({(mark["after"]["command"], *mark["after"]["args"]) for mark in marks}) == 1 and marks[0]["after"]["args"][1] == "3"
+        assert len({mark["source"]["group"] for mark in marks}) == 3 and len(events) == 3 + changes
+    assert len(front.call("CDC.READ", "*", "@named")) == 1 + 3 and "PARTS is" in front.error("CDC.READ", "*", "@named", "PARTS", "maybe")
+    front.call("CDC.SLOT", "DROP", "named")
+
+
+def test_a_slot_does_not_begin_inside_a_transaction(skewed):
+    set_all(skewed, 5)
+    client = hold_at("APPLY", skewed.front, skewed.primaries)
+    assert "undecided" in skewed.primaries[0].error("CDC.SLOT", "CREATE", "early", "$", "CLUSTER")
+    check_outcome("APPLY", client, skewed.front, 5)
+    assert all(node.call("CDC.SLOT", "LIST") == [] for node in skewed.primaries)
+
+
+def test_the_sink_of_the_manual_applies_whole_transactions(skewed):
+    """Slots begin under load. Batches of one interval make the parts arrive in different replies."""
+    split_whole = runpy.run_path(f"{ROOT}/cli/examples/cdc_sink.py")["split_whole"]
+    bank, names = Bank(skewed.front), [f"bank{i}" for i in range(5 if FULL else 2)]
+
+    def begin_slots():
+        for name in names:
+            bank.goes_on()
+            skewed.front.call("CDC.SLOT", "CREATE", name, "$", "CLUSTER")
+        bank.goes_on()
+
+    bank.run(begin_slots)
+    soon(lambda: is_idle(skewed.nodes))
+    for name in names:
+        cursor, held, sums, events = f"@{name}", [], collections.Counter(), True
+        while events:
+            cursor, events = read_events(skewed.front, cursor, "LIMIT", 1)
+            ready, held = split_whole(held + events)
+            for change in (event["after"] for event in ready):
+                sums[change["key"]] += int(change["args"][1]) if change["command"] == "INCRBY" else 1
+            assert sum(sums[account] for account in bank.ACCOUNTS) == 0 and {sums[key] for key in KEYS} == {sums["log"]}
+        assert sums["log"] > 0 and not held
+        skewed.front.call("CDC.SLOT", "DROP", name)
+
+
+# ---- The second site
+
+
+@contextlib.contextmanager
+def two_sites(tmp_path):
+    with start_cluster(primaries=3, shards=2, args=PROXY) as source, start_moon() as site:
+        source.front = source.add()
+        source.settle()
+        source.wait_ok()
+        with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{source.front.port}", "-p", site.port) as follower:
+            until(lambda: "changes follow" in follower.said())
+            yield source, site
+
+
+def force_cutover(source, site):
+    for node in source.nodes:
+        node.kill()
+    code, out, err = ctl("import", "cutover", "--force", "-p", site.port)
+    assert code == 0 and "WARNING" not in out, out + err
+
+
+@pytest.mark.parametrize("step", [pytest.param("DECIDE", marks=pytest.mark.full), "APPLY"])
+def test_a_forced_cutover_finishes_what_was_decided(tmp_path, step):
+    with two_sites(tmp_path) as (source, site), site.client() as client:
+        set_all(source, 5)
+        hold_at(step, source.front, source.primaries)
+        for node, key in zip(source.primaries, KEYS, strict=True):  # These writes follow the steps in each stream.
+            node.call("SET", f"{{{key}}}:after", 1)
+        until(lambda: client.call("DBSIZE") == 6)
+        force_cutover(source, site)
+        assert count_of(client) == (6 if step == "APPLY" else 5)
+
+
+@pytest.mark.parametrize("victim", [pytest.param(i, marks=[] if i == 0 else [pytest.mark.full]) for i in range(3)])
+def test_a_site_whose_streams_end_apart_has_whole_transactions(tmp_path, victim):
+    """One follower loses its link, and the source's other streams go on before the whole source is lost."""
+    with two_sites(tmp_path) as (source, site), site.client() as client, source.primaries[victim].client() as admin:
+        bank = Bank(source.front)
+
+        def cut_one_stream():
+            until(lambda: client.call("LLEN", "log") > 100 and b"site_lag_known:1" in client.call("SITE", "INFO"))
+            admin.pipeline([("CONFIG", "SET", "maxclients", 1), ("CLIENT", "KILL", "TYPE", "replica")])
+            bank.goes_on()
+
+        bank.run(cut_one_stream)
+        force_cutover(source, site)
+        assert bank.check(client)

@@ -8,7 +8,9 @@
 #include "node/replication/psync/translate.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/tap.h"
+#include "shard/journal/part_record.h"
 #include "shard/rdb/form.h"
+#include "shard/rdb/landmark.h"
 
 #define MULTI BYTES_LIT("*1\r\n$5\r\nMULTI\r\n")
 #define EXEC BYTES_LIT("*1\r\n$4\r\nEXEC\r\n")
@@ -98,13 +100,34 @@ static bool is_restored(const struct journal_head *head, const struct bytes *arg
            (head->opcode != OP_XCFGSET || bytes_is(args[1], "NODE"));
 }
 
+/* Only `moonctl import` needs the records of transactions across nodes. */
+COLD static void add_part_landmark(const struct journal_head *head, const struct bytes *args,
+                                   uint32_t argc)
+{
+    struct bytes value = head->opcode == OP_SET && argc > 1 ? args[1] : BYTES_LIT("");
+    backlog_lock();
+    bool is_read = backlog.has_landmarks;
+    backlog_unlock();
+    if (!is_read || head->engine != 0 || args[0].len < PART_ID_BYTES) return;
+    struct buf *out = collect(mine.db);
+    buf_addf(out, "*2\r\n$4\r\nPING\r\n$%zu\r\n" LANDMARK_PART,
+             sizeof LANDMARK_PART - 1 + sizeof head->slot + PART_ID_BYTES + value.len);
+    buf_add(out, &head->slot, sizeof head->slot);
+    buf_add(out, args[0].data + args[0].len - PART_ID_BYTES, PART_ID_BYTES);
+    buf_add_bytes(out, value);
+    buf_addf(out, "\r\n");
+}
+
 static void on_record(struct shard_tap *t, const struct journal_head *head, bool joined,
                       const struct bytes *args, uint32_t argc)
 {
     assert_slow(dispatch_feed != NULL && worker_is_held(node.workers[t - taps]));
     (void)joined;
-    if (is_muted() || is_restored(head, args) || (argc > 0 && key_is_reserved(head->db, args[0])))
+    if (is_muted() || is_restored(head, args)) return;
+    if (argc > 0 && key_is_reserved(head->db, args[0])) {
+        add_part_landmark(head, args, argc);
         return;
+    }
     struct effect e = {&node.workers[t - taps]->shard, head, args, argc, mine.in_engine};
     if (!translate_effect(collect(head->db), &e)) give_up_replicas();
 }

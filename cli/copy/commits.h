@@ -1,0 +1,39 @@
+/* cli/copy/commits.h: keeps the source's transactions across nodes whole in the target, although each
+ * part arrives in the stream of another follower.
+ *
+ * A stream names the steps of its parts in landmarks (shard/rdb/landmark.h). Each follower has a gate
+ * that lets the steps pass in the order of the commit: the home's writes wait until the other parts'
+ * prepared writes have arrived, and the other parts' writes wait for the home's. Wherever the streams
+ * end, the cutover can then finish every transaction that has begun to appear. The gates share one
+ * table, under a lock. */
+#ifndef MOON_CLI_COPY_COMMITS_H
+#define MOON_CLI_COPY_COMMITS_H
+
+#include "cli/copy/sink.h"
+
+struct gate { /* It starts as zero. Only commits.c uses its fields. */
+    struct gate *next;
+    struct gate_step *first, *last;
+    double waits_s; /* Since when the first step has waited, or 0. */
+    double heard_s; /* When the stream last brought anything. */
+};
+
+/* Queues a landmark, which is in the MULTI or command that begins at `offset` of the stream. That
+ * must have been received whole. */
+void gate_add(struct gate *g, uint64_t offset, struct bytes landmark);
+/* Returns the offset up to which the follower must apply its stream, or UINT64_MAX for all that it has
+ * received. The target has all of the source's data as of equal_s. */
+uint64_t gate_limit(struct gate *g, double heard_s, double equal_s);
+/* Returns the last limit, and drops the steps that still wait. */
+uint64_t gate_close(struct gate *g);
+/* Reports that the follower skips a part of its stream, and copies the keys instead. The gates are
+ * then open until all followers have caught up. */
+void gate_note_copy(const struct gate *g);
+/* Opens all gates while a follower waits for another's stream, which might wait at its gate. */
+void gates_give_way(bool on);
+
+/* Applies the prepared parts of the transactions that the target has a part of. Appends a report to
+ * `said`. Call it when all followers have ended. Returns false if the target has failed. */
+MUST_CHECK bool commits_finish(const struct peer *target, uint64_t epoch, struct buf *said);
+
+#endif
