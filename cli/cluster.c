@@ -13,6 +13,8 @@ static const struct cli_verb actions[] = {
     {"vitals", "Show role, place, load and condition of every node", cli_cluster_agent},
     {"events", "Show what has happened", cli_cluster_agent},
     {"tag-rules", "Keep all keys of a prefix on one node", cli_cluster_tag_rules},
+    {"transactions", "Show the transactions across nodes that have not ended",
+     cli_cluster_transactions},
     {"recover", "Go on after most voters were lost for good", cli_cluster_recover},
     {"upgrade", "Show how far an upgrade is, or finish it", cli_cluster_upgrade},
 };
@@ -21,7 +23,7 @@ static void print_usage(FILE *to)
 {
     fputs("usage: moonctl cluster ACTION [OPTION…]\n\nactions:\n", to);
     for (size_t i = 0; i < COUNT_OF(actions); i++)
-        fprintf(to, "  %-10s %s\n", actions[i].name, actions[i].summary);
+        fprintf(to, "  %-12s %s\n", actions[i].name, actions[i].summary);
     fputs("\nexamples:\n"
           "  moonctl cluster set --primaries 3 --replicas 1\n"
           "  moonctl cluster upgrade finish --yes\n"

@@ -88,6 +88,9 @@ void findings_of_node(struct bytes info, struct buf *problems, struct buf *notes
     if (limit > 0 && used >= limit * FULL_SHARE && is(info, "maxmemory_policy", "noeviction"))
         buf_addf(problems, "memory is full and writes are refused: see `moonctl keys big`, or "
                            "raise maxmemory\n");
+    if (fields_number(info, "txn_across_in_doubt") > 0)
+        buf_addf(problems, "transactions across nodes are in doubt, and their keys are refused: "
+                           "see `moonctl cluster transactions`\n");
     find_in_disk(info, problems, notes);
     find_in_backups(info, notes);
     find_in_certificates(info, problems, notes);

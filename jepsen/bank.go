@@ -60,6 +60,9 @@ func transfer(c *client, begin []any, beforeWrites [][]any, commit []any) error 
 				return nil, err
 			}
 		}
+		if err := writeAnchors(c, id); err != nil {
+			return nil, err
+		}
 		reply, err := c.do(commit...)
 		if err == nil && reply == nil || errorCode(err) == "TXNCONFLICT" {
 			err = errDeclined
@@ -68,7 +71,9 @@ func transfer(c *client, begin []any, beforeWrites [][]any, commit []any) error 
 	})
 }
 
-func readBalances(c *client) error { return c.recordCommand(op{Kind: read}, onAccounts(c, "MGET")...) }
+func readBalances(c *client) error {
+	return c.recordCommand(op{Kind: read}, append(onAccounts(c, "MGET"), anchors(c, "")...)...)
+}
 
 // readBank reads the balances, followed by the ledger.
 func readBank(c *client) error {

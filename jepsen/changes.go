@@ -15,6 +15,8 @@ var changes = map[string]func(*round, *rand.Rand) error{
 	"checkpoint":      checkpoint,
 	"replace-node":    replaceNode,
 	"grow-and-shrink": growAndShrink,
+	"backup":          backUp,
+	"cutover":         cutOver,
 }
 
 func (r *round) runChanges(rng *rand.Rand) {

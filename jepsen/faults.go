@@ -81,10 +81,10 @@ func (s scene) killFor(nodes, powerless []*node) {
 	})
 }
 
-// powerLossOfAll cuts the power of all nodes. The mode sync does not promise to survive that, so in that mode the nodes are
-// only killed.
+// powerLossOfAll cuts the power of all nodes. Only the mode sync-fsync promises to survive that. In the others the
+// nodes are only killed, unless the one workload is async, which allows for the loss.
 func powerLossOfAll(s scene) {
-	if s.mode == "sync" {
+	if s.mode == "sync" || s.mode == "async" && len(filter(s.workloads, isAcross)) > 0 {
 		s.killFor(s.members(), nil)
 	} else {
 		s.killFor(s.members(), s.members())

@@ -39,7 +39,7 @@ var modes = map[string]int{"async": 1, "sync": 2, "sync-fsync": 2}
 func (p plan) forSeed() plan {
 	var turns []string
 	suiting := func(mode string) []string {
-		return filter(p.workloads, func(name string) bool { return workloads[name].suits(mode) })
+		return filter(p.workloads, func(name string) bool { return suits(name, mode) })
 	}
 	for _, mode := range p.modes {
 		for i := 0; i < modes[mode] && len(suiting(mode)) > 0; i++ {
@@ -47,10 +47,14 @@ func (p plan) forSeed() plan {
 		}
 	}
 	if len(turns) == 0 {
-		fatal("no workload suits these modes: mode async has the workload async, and the sync modes have all others")
+		fatal("no workload suits these modes: the workload async needs mode async, and all others but across-… need a sync mode")
 	}
 	p.mode = turns[p.seed%int64(len(turns))]
 	p.workloads = suiting(p.mode)
+	// Every other async round has only the workload async, so that all nodes may lose their power.
+	if p.mode == "async" && contains(p.workloads, "async") && p.seed/int64(len(turns))%2 == 0 {
+		p.workloads = []string{"async"}
+	}
 	return p
 }
 

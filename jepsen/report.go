@@ -33,8 +33,8 @@ func (c *counts) add(more counts) {
 }
 
 type totals struct {
-	outcomes, answered, faults, changes, tally, modes counts
-	replicaReads, writesUndone                        int
+	outcomes, answered, faults, changes, tally, modes, copies counts
+	replicaReads, writesUndone, copiesRefused, streamsLost    int
 }
 
 func (t *totals) add(r *round) {
@@ -49,6 +49,9 @@ func (t *totals) add(r *round) {
 	t.tally.add(r.tally)
 	t.modes.add(counts{r.mode: 1})
 	t.replicaReads += int(r.replicaReads.Load())
+	t.copies.add(r.copiesChecked)
+	t.copiesRefused += r.copiesRefused
+	t.streamsLost += int(r.streamsLost.Load())
 	t.writesUndone += r.writesUndone
 }
 
@@ -58,6 +61,7 @@ func (t *totals) print(took time.Duration) {
 	fmt.Printf("            %d lasted, %d began during a change and %d during another fault\n", t.tally["lasting"],
 		t.tally["during a change"], t.tally["during another fault"])
 	fmt.Printf("rounds:     %s; replicas answered %d reads; power losses undid %d disk writes\n", t.modes, t.replicaReads, t.writesUndone)
+	fmt.Printf("copies:     %s; %d moments were refused, and %d streams began again\n", t.copies, t.copiesRefused, t.streamsLost)
 	fmt.Printf("time:       %s; CPU %s in the harness, %s in nodes and tools\n", took.Round(time.Second),
 		cpuTime(syscall.RUSAGE_SELF), cpuTime(syscall.RUSAGE_CHILDREN))
 }

@@ -31,13 +31,16 @@ type round struct {
 	nodes    []*node
 	slots    []string // the slots that have keys; those that must stay together are joined by commas
 	history  history
+	copies   copies
 
 	invitation                        chan struct{}
 	burstUntil, struckAt              atomic.Int64
 	changing, faultsOver, clientsOver atomic.Bool
 	faultsDone, changesDone           counts
 	operator                          sync.Mutex // An operator's change holds this lock, and so does a fault that allows no changes.
-	replicaReads                      atomic.Int64
+	replicaReads, streamsLost         atomic.Int64
+	copiesChecked                     counts
+	copiesRefused                     int
 
 	// These fields belong to the nemesis, which injects the faults.
 	holding      int // the number of faults that are active now
@@ -64,10 +67,11 @@ func runRound(p plan) *round {
 		defer n.close()
 		r.nodes = append(r.nodes, n)
 	}
-	if !r.trouble(r.formCluster()) && !r.trouble(r.prepare()) {
+	if !r.trouble(r.formCluster()) && !r.trouble(r.prepare()) && !(r.hasCopies() && r.trouble(r.startCopies())) {
 		r.stress()
 		r.judge()
 	}
+	r.stopCopies()
 	if r.failed() && r.plant == "" {
 		r.keep()
 	} else {
@@ -139,7 +143,7 @@ func (r *round) prepare() error {
 		}
 		together := strings.Join(slots, ",")
 		r.note("%s is in slot %s", c.key, together)
-		if strings.HasPrefix(c.workload, "across-") { // These keys stay on several groups, and move one by one.
+		if isAcross(c.workload) { // These keys stay on several groups, and move one by one.
 			for _, slot := range slots {
 				r.slots = append(without(r.slots, slot), slot)
 			}
@@ -173,6 +177,9 @@ func (r *round) stress() {
 	go func() { defer close(changesOver); r.runChanges(changesRng) }()
 	r.runFaults(rng)
 	<-changesOver
+	if r.hasCopies() {
+		end(r.copies.archiver)
+	}
 	r.clientsOver.Store(true)
 	clients.Wait()
 }
@@ -209,6 +216,9 @@ func (r *round) judge() {
 				r.anomalies = append(r.anomalies, fmt.Errorf("%s: %w", key, err))
 			}
 		}
+	}
+	if r.hasCopies() {
+		r.judgeCopies()
 	}
 	if !r.failed() && !r.trouble(until("the last recovery", r.healthy)) {
 		r.trouble(until("comparing replicas", r.replicasEqual))

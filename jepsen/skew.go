@@ -31,6 +31,11 @@ func inTxn(c *client, command []any, writes func(replies [][]int) error) (replie
 		}
 		replies = append(replies, reply)
 	}
+	for _, key := range anchors(c, "") {
+		if err := c.prelude("GET", key); err != nil {
+			return nil, err
+		}
+	}
 	if writes != nil {
 		if err := writes(replies); err != nil {
 			return nil, err
@@ -56,6 +61,9 @@ func appendToOneList(c *client) error {
 		lengths, err := inTxn(c, []any{"LLEN"}, func(lengths [][]int) error {
 			time.Sleep(upTo(c.rng, c.round.pace))
 			_, total := entryCounts(lengths)
+			if err := writeAnchors(c, id); err != nil {
+				return err
+			}
 			return c.prelude("RPUSH", c.names[list], total, id)
 		})
 		entries, _ := entryCounts(lengths)

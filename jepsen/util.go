@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"math/rand"
 	"os"
@@ -10,6 +11,8 @@ import (
 
 // Anything that takes longer than this counts as hung, even on a busy machine.
 const patience = 3 * time.Minute
+
+var background = context.Background()
 
 // until repeats try until it succeeds or patience ends.
 func until(what string, try func() error) error { return within(patience, what, try) }

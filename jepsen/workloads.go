@@ -1,6 +1,9 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // A workload is what the clients of one key do, and how their history is checked.
 type workload struct {
@@ -13,7 +16,30 @@ type workload struct {
 	mistake                   mistake
 }
 
-func (w workload) suits(mode string) bool { return (w.checkAsync != nil) == (mode == "async") }
+func isAcross(name string) bool { return strings.HasPrefix(name, "across-") }
+
+func suits(name, mode string) bool {
+	return isAcross(name) || (workloads[name].checkAsync != nil) == (mode == "async")
+}
+
+// anchors returns a key of each lasting group, in slots that never move. In mode async only a transaction over several groups is
+// safe from failovers, and the moves may put all other keys of a workload on one group.
+func anchors(c *client, name any) []any {
+	if c.round.mode != "async" || !isAcross(c.workload) {
+		return nil
+	}
+	return []any{fmt.Sprint("{b}", c.workload, name), fmt.Sprint("{a}", c.workload, name)}
+}
+
+// writeAnchors makes a transaction write in both lasting groups, without a conflict with any other.
+func writeAnchors(c *client, id int) error {
+	for _, key := range anchors(c, id) {
+		if err := c.prelude("SET", key, 1); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 func (w workload) verdict(ops []op, faults []span) error {
 	if w.checkAsync != nil {

@@ -5,7 +5,9 @@ import pytest
 from playwright.sync_api import expect
 
 from driver import attach
+from moonlib.across import PROXY, apart
 from moonlib.cluster import start_cluster
+from moonlib.resp import encode
 from moonlib.server import free_port
 from moonlib.together import until
 
@@ -179,3 +181,22 @@ def test_back_up_and_restore_as_a_user_with_a_password(ui, cluster):
     ui.submit("Restore")
     ui.sees("Restore: done", card="Operation")
     assert everywhere(ui, "DBSIZE") == 500
+
+
+def test_transactions_across_nodes(ui):
+    with start_cluster(primaries=3, shards=1, args=[*ARGS, *PROXY]) as cluster:
+        front = cluster.add(args=[*ARGS, *PROXY, "--admin-port", free_port()])
+        ui.node = attach(front.server)
+        cluster.settle()
+        cluster.wait_ok()
+        ui.open("transactions")
+        ui.sees("No part is waiting")
+        front.call("DEBUG", "HOLD-COMMITS", "DECIDE")
+        with front.client() as client:
+            client.send(encode(["MSET", *(word for key in apart() for word in (key, 1))]))
+            ui.sees("prepared", card="Unfinished parts")
+            ui.audit("transactions-across")
+            front.call("DEBUG", "HOLD-COMMITS", "NONE")
+            client.read_raw()
+        ui.sees("No part is waiting")
+        ui.page.close()

@@ -159,6 +159,8 @@ def test_a_slot_does_not_begin_inside_a_transaction(skewed):
     set_all(skewed, 5)
     client = hold_at("APPLY", skewed.front, skewed.primaries)
     assert "undecided" in skewed.primaries[0].error("CDC.SLOT", "CREATE", "early", "$", "CLUSTER")
+    parts = json.loads(ctl("cluster", "transactions", "-p", skewed.front.port, "-o", "json")[1])["parts"]
+    assert sorted((part["stage"], part["waits_for"].count(":")) for part in parts) == [("decided", 2), ("prepared", 1), ("prepared", 1)]
     check_outcome("APPLY", client, skewed.front, 5)
     assert all(node.call("CDC.SLOT", "LIST") == [] for node in skewed.primaries)
 

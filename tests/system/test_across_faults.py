@@ -3,6 +3,7 @@ import concurrent.futures
 import contextlib
 import datetime
 import itertools
+import json
 import pathlib
 import random
 import signal
@@ -14,7 +15,7 @@ import pytest
 
 from moonlib.across import PROXY, apart, counter, is_idle, slot_of
 from moonlib.cluster import soon, start_cluster
-from moonlib.copies import done, move_slots
+from moonlib.copies import ctl, done, move_slots
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
@@ -211,10 +212,14 @@ def test_keys_in_doubt_are_refused_and_a_lost_group_can_be_replaced():
         front.kill()
         assert other.error("GET", key).startswith("TRYAGAIN") and counter(other, "in_doubt") == 1
         assert other.error("EVAL", "return 1", 1, key).startswith("TRYAGAIN")
+        code, out, err = ctl("cluster", "transactions", "-p", other.port, "-o", "json")
+        assert code == 10 and f"CLUSTER FORGET {home.id}" in err and f"{first}-{last}" in err
+        assert [(part["stage"], part["waits_for"]) for part in json.loads(out)["parts"]] == [("prepared", f"127.0.0.1:{home.port} (down)")] * 2
+        assert "in doubt" in "".join(ctl("health", "-p", other.port)[1:])
         soon(lambda: not other.error("CLUSTER", "FORGET", home.id))
         soon(lambda: not other.error("CLUSTER", "ADDSLOTSRANGE", first, last))
         soon(lambda: is_idle(cluster.nodes))
-        assert count_of(other) == 0
+        assert count_of(other) == 0 and ctl("cluster", "transactions", "-p", other.port)[0] == 0
 
 
 @pytest.fixture(scope="module", name="replicated", params=["async", "sync"])

@@ -154,6 +154,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The trial restore of {{ $labels.instance }} has failed, cannot run or is overdue. See the output of `moonctl backup run`."
+      - alert: MoonTransactionInDoubt
+        expr: moon_txn_across_in_doubt > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A transaction across nodes keeps keys of {{ $labels.instance }} from being used. See `moonctl cluster transactions`."
       - alert: MoonChangeSlotBroken
         expr: moon_cdc_slots_broken > 0
         labels: {severity: warning}

@@ -122,6 +122,13 @@ function ofThisNode(info: Fields): Finding[] {
       "CONFIG GET maxmemory*",
     ],
     [
+      Number(info.txn_across_in_doubt) > 0,
+      "bad",
+      "A transaction across nodes is in doubt on this node.",
+      "Requests for its keys are refused. Start the primary that it waits for, or see moonctl cluster transactions.",
+      "CLUSTER TRANSACTIONS",
+    ],
+    [
       info.master_link_status === "down" && info.cluster_enabled !== "1",
       "warn",
       "This replica has no link to its primary.",

@@ -1,5 +1,5 @@
 import { call } from "../../lib/api";
-import { sumInfo, useNodes } from "../../lib/cluster";
+import { sumInfo, useInCluster, useNodes } from "../../lib/cluster";
 import { count, duration, percent, size } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { num, record } from "../../lib/reply";
@@ -7,11 +7,13 @@ import { href } from "../../lib/route";
 import { Card, Facts, Loaded, Page, Tile } from "../../ui/basics";
 import { NodeChoice, useChosenNode } from "../../ui/nodes";
 import { Clients } from "../activity/Clients";
+import { Across } from "./Across";
 
 const EXAMPLE = "TXN BEGIN\nINCRBY example:stock 3\nGET example:stock\nTXN ABORT";
 
 export default function Transactions() {
   const info = useNodes([["INFO", "txn"]], 1000, useChosenNode());
+  const inCluster = useInCluster();
   const limits = useQuery(async () => record(await call("CONFIG", "GET", "txn-*")));
   return (
     <Page
@@ -26,6 +28,7 @@ export default function Transactions() {
     >
       <Loaded query={info}>{(from) => <Counters info={sumInfo(from)} />}</Loaded>
       <Clients title="Open transactions" flag="X" empty="No transaction is open" />
+      {inCluster && <Across />}
       <Card title="Limits" span={6} actions={<a href={href("settings", { filter: "txn-" })}>Change</a>}>
         <Loaded query={limits}>
           {(all) => (

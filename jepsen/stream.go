@@ -1,0 +1,178 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A stream is a consumer of the cluster's change stream. It keeps a copy of the bank, and applies a transaction across nodes when
+// all its parts have arrived.
+type stream struct {
+	round *round
+	stops atomic.Bool
+	ended chan struct{}
+
+	mu           sync.Mutex
+	slot, cursor string // The cursor is empty until the CDC slot exists.
+	bank         bankCopy
+	held         []transaction
+}
+
+type event struct {
+	Op    string
+	After struct {
+		Command string
+		Args    []any
+	}
+	Source struct{ Seq, Tick int64 }
+}
+
+func (e event) arg(i int) string { return fmt.Sprint(e.After.Args[i]) }
+
+// A transaction has the events of one group's transaction that concern the bank or name a part.
+type transaction []event
+
+func (r *round) followStream() *stream {
+	s := &stream{round: r, ended: make(chan struct{})}
+	go func() {
+		defer close(s.ended)
+		for rng := rand.New(rand.NewSource(r.seed)); !s.stops.Load(); time.Sleep(upTo(rng, 400*time.Millisecond)) {
+			if err := s.step(pick(rng, r.members()), 1+rng.Intn(2)*1000); err != nil {
+				r.note("change stream: %v", err)
+			}
+		}
+	}()
+	return s
+}
+
+func (s *stream) stop() {
+	s.stops.Store(true)
+	<-s.ended
+}
+
+// step reads until it has caught up. The harness removes nodes without waiting for consumers and damages WALs, so the stream may
+// be lost. A new one then begins with a snapshot.
+func (s *stream) step(n *node, limit int) error {
+	if s.cursor == "" {
+		_ = n.do("CDC.SLOT", "DROP", s.slot) // A slot that stays behind harms nothing.
+		s.slot = fmt.Sprint("bank-", s.round.now())
+		if err := n.do("CDC.SLOT", "CREATE", s.slot, 0, "CLUSTER"); err != nil {
+			return err
+		}
+		s.round.note("change stream: %s begins", s.slot)
+		s.cursor = "@" + s.slot
+	}
+	for more := true; more && !s.stops.Load(); {
+		reply, err := n.admin.Do(background, "CDC.READ", "*", s.cursor, "LIMIT", limit, "PARTS", "YES").StringSlice()
+		if errorCode(err) == "CURSORTOOOLD" {
+			s.mu.Lock()
+			s.cursor, s.bank, s.held = "", bankCopy{}, nil
+			s.mu.Unlock()
+			s.round.streamsLost.Add(1)
+		}
+		if err != nil {
+			return err
+		}
+		s.cursor, more = reply[0], len(reply) > 1
+		s.take(reply[1:])
+	}
+	return n.do("CDC.SLOT", "ADVANCE", s.slot, s.cursor)
+}
+
+func (s *stream) take(texts []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isPastSnapshot := len(texts) == 0
+	for _, text := range texts {
+		var e event
+		must(json.Unmarshal([]byte(text), &e))
+		if e.Source.Seq == 1 {
+			s.held = append(s.held, nil)
+		}
+		if e.Op == "m" || len(e.After.Args) > 0 && contains(copiedKeys, e.arg(0)) {
+			s.held[len(s.held)-1] = append(s.held[len(s.held)-1], e)
+		}
+		isPastSnapshot = e.Source.Tick != 0
+	}
+	var ready []transaction
+	ready, s.held = splitWhole(s.held)
+	before := s.bank
+	for _, t := range ready {
+		for _, e := range t {
+			s.apply(e)
+		}
+	}
+	if isPastSnapshot && (before.balances != s.bank.balances || len(before.ledger) != len(s.bank.ledger)) {
+		s.bank.kind, s.bank.origin = "states of the stream", fmt.Sprintf("the change stream at %.3f s", time.Since(s.round.began).Seconds())
+		s.round.copies.add(s.bank)
+	}
+}
+
+// splitWhole holds back the transactions that lack a part, and whatever follows them on their keys.
+func splitWhole(all []transaction) (ready, held []transaction) {
+	missing := map[string]int{}
+	for _, t := range all {
+		for _, e := range filter(t, func(e event) bool { return e.Op == "m" }) {
+			if _, found := missing[e.arg(0)]; !found {
+				missing[e.arg(0)], _ = strconv.Atoi(e.arg(1))
+			}
+			missing[e.arg(0)]--
+		}
+	}
+	for hasSpread := true; hasSpread; {
+		ready, held, hasSpread = nil, nil, false
+		heldKeys := map[string]bool{}
+		for _, t := range all {
+			if len(filter(t, func(e event) bool { return missing[e.arg(0)] > 0 || heldKeys[e.arg(0)] })) == 0 {
+				ready = append(ready, t)
+				continue
+			}
+			held = append(held, t)
+			for _, e := range t {
+				heldKeys[e.arg(0)] = true
+				if e.Op == "m" && missing[e.arg(0)] <= 0 {
+					missing[e.arg(0)], hasSpread = 1, true
+				}
+			}
+		}
+	}
+	return ready, held
+}
+
+func (s *stream) apply(e event) {
+	switch {
+	case e.Op == "m":
+	case e.After.Command == "RPUSH":
+		s.bank.ledger = append(s.bank.ledger, numbersOf(e.After.Args[1:])...)
+	case e.After.Command == "SET":
+		account, _ := strconv.Atoi(strings.TrimPrefix(e.arg(0), "{")[:1])
+		s.bank.balances[account] = numbersOf(e.After.Args[1])[0]
+	case e.After.Command == "DEL" && e.Source.Tick == 0: // A snapshot's WAL deletes the keys of a slot that has left or is copied again.
+		if account, err := strconv.Atoi(e.arg(0)[1:2]); err == nil {
+			s.bank.balances[account] = 0
+		} else {
+			s.bank.ledger = nil
+		}
+	default:
+		s.round.trouble(fmt.Errorf("the change stream has an event that no client caused: %v", e))
+	}
+}
+
+// awaitEnd waits until the consumer's copy equals the final read, which has the balances and then the ledger.
+func (s *stream) awaitEnd(final []int) error {
+	return within(progressLimit, "the change stream", func() error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if !equal(append(s.bank.balances[:], s.bank.ledger...), final) {
+			return fmt.Errorf("it has %v and %d transfers, holds %v, and the cluster has %v and %d", s.bank.balances, len(s.bank.ledger),
+				s.held, final[:accounts], len(final)-accounts)
+		}
+		return nil
+	})
+}
