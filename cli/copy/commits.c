@@ -5,6 +5,7 @@
 
 #include "cli/backup/store.h"
 #include "cli/copy/site.h"
+#include "cli/tag_rules.h"
 #include "shard/journal/part_record.h"
 
 #define BUCKETS 4096u
@@ -14,13 +15,18 @@
 /* A source has finished a decided transaction after this long, even across a failover. */
 #define FINISHED_S 15.0
 
+/* The opcodes of the effects on all keys of a group. A record has them before any others. */
+enum { EFFECT_FLUSHDB = 8, EFFECT_FLUSHALL, EFFECT_SWAPDB };
+
 struct gate_step {
     struct gate_step *next;
     uint64_t offset;
     uint16_t slot;
     struct part_record record; /* Its stage is PART_NAMED if the record was deleted. */
     const struct gate *gate;
-    bool is_stale; /* The step's keys were copied since, so they may have its writes already. */
+    /* The step's effects must not be applied, for example because its keys were copied since. */
+    bool is_stale;
+    struct slot_set *flushed; /* The group's slots, if the step's effects begin with a flush. */
     size_t bytes;
     uint8_t landmark[];
 };
@@ -69,6 +75,7 @@ static void free_steps(struct gate_step *s)
 {
     for (struct gate_step *next; s != NULL; s = next) {
         next = s->next;
+        if (s->flushed != NULL) mem_free(MEM_CONN, s->flushed, sizeof *s->flushed);
         mem_free(MEM_CONN, s, s->bytes);
     }
 }
@@ -108,7 +115,8 @@ static void take_step(struct gate_step *s)
     for (struct gate_step **at = &t->parts; before != NULL; at = &(*at)->next) {
         if (*at != before) continue;
         *at = before->next;
-        mem_free(MEM_CONN, before, before->bytes);
+        before->next = NULL;
+        free_steps(before);
         break;
     }
     if (!is_deletion) {
@@ -184,7 +192,7 @@ static struct gate **find_gate(const struct gate *g)
     return link;
 }
 
-void gate_add(struct gate *g, uint64_t offset, struct bytes landmark)
+void gate_add(struct gate *g, uint64_t offset, const struct slot_set *owned, struct bytes landmark)
 {
     const size_t head = sizeof(uint16_t) + PART_ID_BYTES;
     if (landmark.len < head) return;
@@ -195,6 +203,10 @@ void gate_add(struct gate *g, uint64_t offset, struct bytes landmark)
     if (!part_record_of(bytes_view(s->landmark, head),
                         bytes_view(s->landmark + head, landmark.len - head), &s->record))
         memcpy(s->record.id, s->landmark + sizeof s->slot, PART_ID_BYTES);
+    uint8_t first = s->record.effects.len > 0 ? s->record.effects.data[0] : 0;
+    if (first == EFFECT_FLUSHDB || first == EFFECT_FLUSHALL)
+        s->flushed = memcpy(mem_alloc(MEM_CONN, sizeof *owned), owned, sizeof *owned);
+    s->is_stale = first == EFFECT_SWAPDB; /* The target cannot swap the slots of one group. */
     (void)pthread_mutex_lock(&table.lock);
     *find_gate(g) = g;
     *(g->first != NULL ? &g->last->next : &g->first) = s;
@@ -267,7 +279,18 @@ static bool take_effect(struct bytes *in, struct buf *args, struct wal_record *o
         buf_add(args, &arg, sizeof arg);
     }
     out->args = (const void *)args->data;
-    return out->argc > 0;
+    return out->argc > 0 || out->kind == EFFECT_FLUSHDB || out->kind == EFFECT_FLUSHALL;
+}
+
+struct flush {
+    const struct slot_set *slots;
+    const struct wal_record *effect;
+};
+static bool is_flushed(void *flush, uint32_t db, struct bytes key)
+{
+    const struct flush *f = flush;
+    return (f->effect->kind == EFFECT_FLUSHALL || db == f->effect->db) &&
+           slot_set_has(f->slots, source_slot(key));
 }
 
 static void apply_prepared(struct sink *sink, const struct transaction *t)
@@ -277,7 +300,10 @@ static void apply_prepared(struct sink *sink, const struct transaction *t)
     for (const struct gate_step *p = t->parts; p != NULL; p = p->next) {
         if (p->record.stage != PART_PREPARED || p->is_stale) continue;
         for (struct bytes rest = p->record.effects; take_effect(&rest, &args, &u);)
-            sink_apply(sink, &u);
+            if (u.argc > 0)
+                sink_apply(sink, &u);
+            else if (p->flushed != NULL)
+                (void)sink_scan(sink, BYTES_LIT(""), is_flushed, &(struct flush){p->flushed, &u});
     }
     buf_free(&args);
 }

@@ -19,8 +19,8 @@ struct gate { /* It starts as zero. Only commits.c uses its fields. */
 };
 
 /* Queues a landmark, which is in the MULTI or command that begins at `offset` of the stream. That
- * must have been received whole. */
-void gate_add(struct gate *g, uint64_t offset, struct bytes landmark);
+ * must have been received whole. `owned` has the slots of the stream's group. */
+void gate_add(struct gate *g, uint64_t offset, const struct slot_set *owned, struct bytes landmark);
 /* Returns the offset up to which the follower must apply its stream, or UINT64_MAX for all that it has
  * received. The target has all of the source's data as of equal_s. */
 uint64_t gate_limit(struct gate *g, double heard_s, double equal_s);

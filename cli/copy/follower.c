@@ -213,6 +213,7 @@ static void copy_slots(struct session *s, const struct slot_set *slots)
     s->copying = (struct slot_set){{0}};
     s->f->overwrites = true;
     if (peer_connect(&p)) p.link.interrupted = &s->f->stops;
+    peer_ask_node_only(&p);
     bool is_open = snapshot_open_slots(&part, &p, bytes_view(slots, sizeof *slots)) &&
                    strcmp(part.place.id, s->place.id) == 0;
     while (is_open && goes_on(s) && (what = snapshot_next(&part)) != RDB_END && what != RDB_BAD) {
@@ -264,7 +265,7 @@ static void find_parts(struct session *s, struct bytes in, const struct resp_req
                 sizeof(struct span));
     if (s->in_multi) return;
     EACH_IN (const struct span, p, &s->part_landmarks) {
-        gate_add(&s->gate, s->place.offset + s->whole,
+        gate_add(&s->gate, s->place.offset + s->whole, &s->tracker->owned,
                  bytes_view(in.data + s->whole + p->at, p->len));
     }
     s->part_landmarks.len = 0;
@@ -413,6 +414,8 @@ static void open_links(struct session *s)
     (void)pthread_mutex_unlock(&f->lock);
     s->source.failure = CLI_OK;
     if (sink_drain(sink) && peer_connect(&s->source)) s->source.link.interrupted = &f->stops;
+    /* A node in proxy mode would refuse PSYNC, because it has only a part of the keys. */
+    if (goes_on(s) && f->from_moon && f->from_cluster) peer_ask_node_only(&s->source);
 }
 
 static void report(struct follower *f, enum cli_exit failure, const char *why)

@@ -368,6 +368,10 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
         r->db = (uint32_t)db;
     } else if (bytes_is(argv[0], "FLUSHALL") || bytes_is(argv[0], "FLUSHDB")) {
         flush(r, argv, argc);
+    } else if (r->from_cluster && bytes_is(argv[0], "SWAPDB")) {
+        /* The target cannot swap the slots of one group. After a failure they are copied again. */
+        r->sink->may_pass |= sink_is_ok(r->sink);
+        (void)peer_fail(&r->sink->entry, CLI_FAILED, NULL, "the source has swapped two databases");
     } else if (bytes_is(argv[0], "FUNCTION")) {
         note_wide(r);
         (void)definition_call(r->sink, 0, argv, argc);

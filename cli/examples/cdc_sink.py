@@ -11,6 +11,7 @@ import argparse
 import base64
 import collections
 import json
+import re
 import sys
 from typing import Any
 
@@ -24,13 +25,19 @@ def call(server: Any, *words: Any) -> Any:
     return server.execute_command(*words)
 
 
-def keys_in(target: Any, written: set[bytes], ranges: list[list[int]]) -> list[bytes]:
-    """Returns the target's keys in these slot ranges. In a cluster, a flush affects only the hash slots of one group."""
-    keys, at = set(written), None
-    while at != b"0":
-        at, found = call(target, "SCAN", at or 0, "COUNT", 10000)
-        keys.update(found)
-    return [key for key in keys if any(first <= key_slot(key) <= last for first, last in ranges)]
+def flushed_keys(target: Any, written: set[tuple[int, bytes]], event: Any) -> list[tuple[int, bytes]]:
+    """Returns the databases and names of the keys that a flush deletes. In a cluster, it affects only the hash slots of one group."""
+    keys = set(written)
+    for db in map(int, re.findall(rb"db(\d+):", call(target, "INFO", "keyspace"))):
+        call(target, "SELECT", db)
+        at = None
+        while at != b"0":
+            at, found = call(target, "SCAN", at or 0, "COUNT", 10000)
+            keys.update((db, key) for key in found)
+    call(target, "SELECT", 0)
+    change = event["after"]
+    return [(db, key) for db, key in keys if (change["command"] == "FLUSHALL" or db == event["source"]["db"])
+            and any(first <= key_slot(key) <= last for first, last in change["slots"])]
 
 
 def word(arg: Any) -> bytes:
@@ -74,19 +81,22 @@ def apply_batch(target: Any, cursor: bytes, events: list[Any], held: list[Any]) 
     batch = target.pipeline()
     call(batch, "DEL", CURSOR_KEY, HELD_KEY)  # Otherwise a SWAPDB in this batch would move them to another database.
     db = 0
-    written: set[bytes] = set()
+    written: set[tuple[int, bytes]] = set()
     for event in events:
         change = event["after"]
         if "slots" in change and "group" in event["source"] and change["command"].startswith("FLUSH"):
-            for key in keys_in(target, written, change["slots"]):
+            for db, key in flushed_keys(target, written, event):
+                call(batch, "SELECT", db)
                 call(batch, "DEL", key)
             continue
+        if "slots" in change and "group" in event["source"]:
+            sys.exit("The cluster has swapped two databases. Drop the slot, empty the target and start again.")
         if "slots" in change:
             sys.exit("The source logged this as a replica. Run BGREWRITEAOF there, drop the slot and start again.")
         if event["source"]["db"] != db:
             db = event["source"]["db"]
             call(batch, "SELECT", db)
-        written.add(word(change["key"]))
+        written.add((db, word(change["key"])))
         call(batch, change["command"], *map(word, change["args"]))
     call(batch, "SELECT", 0)
     call(batch, "SET", CURSOR_KEY, cursor)

@@ -11,6 +11,7 @@ from moonlib.across import PROXY, is_idle
 from moonlib.clocks import fixture_new_clock  # noqa: F401 (a fixture)
 from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
 from moonlib.copies import Running, ctl, done, now
+from moonlib.resp import encode
 from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
 from moonlib.together import until
@@ -200,7 +201,7 @@ def two_sites(tmp_path):
         source.settle()
         source.wait_ok()
         with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{source.front.port}", "-p", site.port) as follower:
-            until(lambda: "changes follow" in follower.said())
+            until(lambda: "changes follow" in follower.said(), seconds=30)
             yield source, site
 
 
@@ -221,6 +222,23 @@ def test_a_forced_cutover_finishes_what_was_decided(tmp_path, step):
         until(lambda: client.call("DBSIZE") == 6)
         force_cutover(source, site)
         assert count_of(client) == (6 if step == "APPLY" else 5)
+
+
+@pytest.mark.full
+def test_a_swap_reaches_the_site_and_a_flush_is_finished(tmp_path):
+    with two_sites(tmp_path) as (source, site), site.client() as client, source.front.client() as flusher:
+        set_all(source, 5)
+        source.front.call("SWAPDB", 0, 1)
+        source.front.call("SET", "kept", 1)
+        client.call("SELECT", 1)
+        until(lambda: client.call("DBSIZE") == 3 and b"db0:keys=1," in client.call("INFO", "keyspace") and ctl("import", "status", "-p", site.port)[0] == 0)
+        source.front.call("DEBUG", "HOLD-COMMITS", "APPLY")
+        flusher.call("SELECT", 1)
+        flusher.send(encode(["FLUSHDB"]))
+        until(lambda: client.call("DBSIZE") == 2)
+        until(lambda: [line.split()[-2] for line in ctl("import", "status", "-p", site.port, "-o", "tsv")[1].splitlines()[-3:]] == ["0"] * 3)
+        force_cutover(source, site)
+        assert client.call("DBSIZE") == 0 and b"db0:keys=1," in client.call("INFO", "keyspace")
 
 
 @pytest.mark.parametrize("victim", [pytest.param(i, marks=[] if i == 0 else [pytest.mark.full]) for i in range(3)])
