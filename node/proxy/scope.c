@@ -28,6 +28,7 @@ static const char *const about_a_node[] = {"ping",
                                            "cdc.read",
                                            "cluster|info",
                                            "cluster|nodes",
+                                           "cluster|transactions",
                                            "cluster|getslotmigrations"};
 
 void scope__run(struct call *call)
