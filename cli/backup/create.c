@@ -33,6 +33,9 @@ struct creating {
     uint64_t total_bytes, shared_bytes;
     uint32_t lost_slots;
     bool has_stand_in;
+    bool
+        takes_any_primary; /* A primary without its lease makes the backup partial, instead of a retry. */
+    bool lacks_lease;
 };
 
 /* ---- Fixing the moment of the backup. */
@@ -258,6 +261,11 @@ static bool mark_moment(struct creating *c)
     ask_all(c);
     if ((count > 1 || any) && sources_failed(&c->sources) == NULL)
         fits = mark_in_pause(c, stand_ins, &theirs);
+    /* A primary without its lease may have been replaced, or may have started on an old disk. */
+    for (const struct source *s = c->sources.all; s < c->sources.all + count; s++)
+        c->lacks_lease |= !s->stands_in && s->led_us != INT64_MAX;
+    fits &= !c->lacks_lease || c->takes_any_primary;
+    c->manifest.is_partial |= c->lacks_lease;
     if (sources_failed(&c->sources) == NULL) take_replicas(c, stand_ins, &theirs);
     if (sources_failed(&c->sources) == NULL) describe_moment(c);
     manifest_free(&theirs);
@@ -593,6 +601,7 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
         for (size_t k = 0; k < c.sources.count; k++)
             c.has_stand_in |= c.sources.all[k].stands_in;
         c.manifest.is_partial = c.lost_slots > 0 || c.has_stand_in;
+        c.takes_any_primary = c.manifest.is_partial || (o->token == 0 && i + 1 == TRIES);
         c.sources.max_rate = (double)o->max_rate;
         enum cli_exit code = attempt(&c, &again);
         sources_close(&c.sources);
@@ -600,17 +609,20 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
         buf_free(&c.frames);
         buf_free(&c.file);
         file_check_free(&c.check);
-        if (!again && code == CLI_OK && (c.lost_slots > 0 || c.has_stand_in))
+        if (!again && code == CLI_OK && (c.lost_slots > 0 || c.has_stand_in || c.lacks_lease))
             return cli_fail(
                 CLI_UNHEALTHY,
                 "It is restored only if it is named. Make another when `moonctl health` passes.",
                 "backup: it is partial: %s",
                 c.lost_slots > 0 ? store_path("it lacks %u slots", c.lost_slots).text
-                                 : "a replica stood in for its primary");
+                : c.has_stand_in
+                    ? "a replica stood in for its primary"
+                    : "a primary does not serve, and may lack its group's last writes");
         if (!again) return code;
     }
     return cli_fail(CLI_REFUSED, "Try again when `moonctl health` passes.",
-                    "backup: not made: at each of %u tries, slots or roles changed, or a "
+                    "backup: not made: at each of %u tries, slots or roles changed, a primary did "
+                    "not serve, or a "
                     "transaction across nodes was undecided",
                     TRIES);
 }

@@ -340,6 +340,27 @@ def test_the_last_survivor_can_be_backed_up(restarts, tmp_path):
 # ---- restores
 
 
+@pytest.mark.full
+def test_a_primary_that_does_not_serve_gives_only_a_partial_backup(tmp_path):
+    """After the whole group has stopped, the primary waits for its replica, which may have more."""
+    with start_cluster(2, 0, **OPTIONS) as cluster:
+        primary = cluster.primaries[0]
+        replica = cluster.add(primary)
+        cluster.add()
+        cluster.add()
+        cluster.settle()
+        set_mode([primary, replica], "sync")
+        in_sync([primary, replica])
+        for node in (primary, replica):
+            node.signal(signal.SIGSTOP)
+        for node in (primary, replica):
+            node.kill()
+        primary.start()
+        soon(lambda: not primary.error("BACKUP.STATE", 0))
+        code, _, err = ctl("backup", "create", tmp_path / "b", "-p", cluster.primaries[1].port)
+        assert code == 10 and "a primary does not serve" in err, err
+
+
 def test_replace_replaces_definitions(tmp_path):
     with start_moon(**OPTIONS) as node, node.client() as c:
         workspace, then = define(c)
