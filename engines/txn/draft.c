@@ -40,8 +40,9 @@ struct overlay *draft__overlay(struct draft *d, uint64_t shard)
     o->shard = d->shard[shard];
     o->engine = engine_state_on(o->shard, &txn_engine);
     o->scope = d->scope;
-    o->engine->overlays++;
-    engine_listen(o->engine->host, true);
+    o->listens = !d->is_alone;
+    ++*(o->listens ? &o->engine->overlays : &o->engine->deaf_overlays);
+    if (o->listens) engine_listen(o->engine->host, true);
     draft_collect(o->shard);
     d->shards |= UINT64_C(1) << shard;
     return d->overlay[shard] = o;
@@ -393,8 +394,12 @@ static void free_overlay(struct overlay *o)
     free_saved(&o->events);
     free_saved(&o->pushes);
     predicates__free(o);
-    assert(o->engine->overlays > 0); /* A wrong count would hide conflicts from other drafts. */
-    engine_listen(o->engine->host, --o->engine->overlays > 0);
+    /* A wrong count would hide conflicts from other drafts. */
+    assert((o->listens ? o->engine->overlays : o->engine->deaf_overlays) > 0);
+    if (o->listens)
+        engine_listen(o->engine->host, --o->engine->overlays > 0);
+    else
+        o->engine->deaf_overlays--;
     mem_free(MEM_EXEC, o, sizeof *o);
 }
 
@@ -456,7 +461,7 @@ static void close_engine(struct engine_state *e)
     if (e->sandbox != NULL) sandbox__free(e->sandbox);
     /* If overlays remain, connections on other threads are still closing and point at this state.
      * The process is about to exit, so it is not freed. */
-    if (e->overlays == 0) mem_free(MEM_ENGINE, e, sizeof *e);
+    if (e->overlays + e->deaf_overlays == 0) mem_free(MEM_ENGINE, e, sizeof *e);
 }
 
 static void init(void)

@@ -43,6 +43,8 @@ struct draft {
     struct scope scope; /* The client's workspace. The remaining fields start zeroed. */
     /* The draft is a part of a transaction across nodes, and so has no limit on its keys. */
     bool is_part;
+    /* Nobody else can change its keys, so the writes of other clients need not be watched. */
+    bool is_alone;
     int64_t now_ms; /* If not 0, the time at which all its commands run, as those of a script do. */
     bool has_run;   /* The last command ran, even if its reply was an error. */
     /* If not 0, a command that would have to copy a larger value does not run, and sets

@@ -81,6 +81,7 @@ struct overlay {
     size_t log_bytes;
     struct watched_predicate *predicates;
     uint32_t predicates_count;
+    bool listens; /* It needs the engine to receive changes. */
     /* The databases that the transaction has emptied. All overlays have the same values. */
     bool has_flushed, has_flushed_all;
     uint64_t flushed[DATABASES_MAX / 64];
@@ -92,7 +93,8 @@ struct engine_state {
     struct engine_host *host;
     struct table keys; /* The first txn_key of each name, for all open transactions. */
     struct watched_predicate *predicates;
-    uint32_t overlays;
+    uint32_t overlays; /* The overlays that listen. */
+    uint32_t deaf_overlays;
     struct sandbox *sandbox; /* Created on first use. */
 };
 

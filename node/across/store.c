@@ -374,6 +374,7 @@ struct part *store__open(struct worker *w, const struct head *h, struct bytes sc
 {
     struct part *p = part_new(w, h->id, h->slot, scope);
     p->peeks = h->flags & HEAD_PEEKS;
+    p->draft.is_alone = !p->peeks;
     p->draft.now_ms = w->shard.run.now_ms;
     commit_open(&store.table, &p->commit, p->since_ms);
     return p;

@@ -214,7 +214,7 @@ static enum script_call run_on_draft(struct shard *s, const struct request *rq, 
     if (d->shards == 0) *d = txn_empty_draft(w, workspace_scope(undo.conn));
     bool has_time = undo.copies_paid_ns < began_ns + COPY_WINDOW_NS || undo__has_left(undo.script);
     int64_t bytes = d->bytes;
-    d->is_part = true;
+    d->is_part = d->is_alone = true;
     d->has_refused_copy = false;
     d->copy_bytes_max = has_time ? (size_t)txn_settings.bytes_max / 2 : FREE_COPY_BYTES;
     struct arena_mark mark = arena_mark(&w->args);

@@ -198,9 +198,10 @@ static bool is_over_limit(const struct conn *c, const struct request *rq)
 }
 
 /* As in Redis, a command that could not run now is refused when queued, which aborts the
- * transaction. */
-static bool may_queue(struct worker *w, const struct request *rq, struct reply *reply)
+ * transaction. A peer sends commands that its client has queued already, so reads need no room. */
+static bool may_queue(const struct conn *c, const struct request *rq, struct reply *reply)
 {
+    struct worker *w = c->worker;
     if (rq->spec->flags & CMD_NO_MULTI) {
         reply_error(reply, "ERR Command not allowed inside a transaction");
         return false;
@@ -210,8 +211,8 @@ static bool may_queue(struct worker *w, const struct request *rq, struct reply *
                            "channel gets its own reply. Queue one command per channel");
         return false;
     }
-    if (shard_admit(&w->shard, rq->spec->flags | CMD_DENYOOM, shard_log_bytes(rq), reply))
-        return true;
+    uint32_t flags = rq->spec->flags | (conn_is_peer(c) ? 0 : CMD_DENYOOM);
+    if (shard_admit(&w->shard, flags, shard_log_bytes(rq), reply)) return true;
     stat_bump(&w->shard.cmd_stats[rq->spec->id].rejected, 1);
     return false;
 }
@@ -239,7 +240,7 @@ void multi__queue(struct conn *c, const struct request *rq)
     }
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
-    if (may_queue(w, rq, &reply) && fits_budget(c, rq, &reply)) {
+    if (may_queue(c, rq, &reply) && fits_budget(c, rq, &reply)) {
         if (!m->aborted) {
             m->keys |= shards_of(w, rq);
             append(m, rq);

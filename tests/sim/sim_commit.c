@@ -490,11 +490,11 @@ static void pass_time(void)
     }
 }
 
-/* The target of a migration is durable, and the replicas of the source may lag. */
+/* The target of a migration is durable, and the replicas of the source may lag. A backup that sees
+ * slots move begins again, so none moves during its pause here. */
 static void move_slot(void)
 {
-    if (w.frozen < 0 && w.moves > 0 && w.backed_up == 0 && draw(8) == 0)
-        w.frozen = (int)draw(SLOTS);
+    if (w.frozen < 0 && w.moves > 0 && !w.is_paused && draw(8) == 0) w.frozen = (int)draw(SLOTS);
     if (w.frozen < 0) return;
     uint16_t slot = (uint16_t)w.frozen;
     struct primary *from = w.primary[w.owner[slot]];
@@ -691,8 +691,8 @@ static const char *run_seed(uint64_t seed)
 #define RULE_TEXT(name, text) text,
 static const char *const rule_text[] = {COMMIT_RULES(RULE_TEXT)};
 /* For each rule, a seed that fails without it. If it no longer does, the search goes on from there. */
-static const uint64_t missed_at[COMMIT_RULE_COUNT] = {0,  55, 725, 2, 3, 81, 81, 73,
-                                                      14, 47, 41,  4, 5, 2,  47};
+static const uint64_t missed_at[COMMIT_RULE_COUNT] = {0,  55, 1020, 2, 3, 81, 81, 73,
+                                                      14, 47, 41,   4, 5, 2,  47};
 
 static bool is_needed(uint32_t rule)
 {
