@@ -188,7 +188,14 @@ static bool fetch_ends(struct txn_key *k, const struct record *stored, uint64_t 
     return low < middle && middle < high && zset_put(&k->copy, FILLER, middle) >= 0;
 }
 
-bool partial__prepare(struct txn_key *k, const struct record *stored, const struct request *rq)
+bool partial__may_grow(struct draft *d, const struct txn_key *k, size_t bytes)
+{
+    return (int64_t)bytes <= k->bytes ||
+           draft__fits(d, bytes - (size_t)k->bytes, &(struct reply){.muted = true});
+}
+
+bool partial__prepare(struct draft *d, struct txn_key *k, const struct record *stored,
+                      const struct request *rq)
 {
     enum cmd_copy need = need_of(rq);
     if (need == COPIES_VALUE || record_is_due(stored, k->overlay->shard->run.now_ms)) return false;
@@ -199,9 +206,10 @@ bool partial__prepare(struct txn_key *k, const struct record *stored, const stru
         k->partial.omitted = (int64_t)value_len(stored) - (int64_t)value_len(k->copy);
     }
     if (need == COPIES_IF_OPTIONS && record_type(stored) == VALUE_STREAM)
-        return partial__fetch_stream(k, stream_of(stored), rq);
+        return partial__fetch_stream(d, k, stream_of(stored), rq);
     if (record_is_engine(stored) && sketch_may_fork(engine_value_of(stored)) &&
-        !sketch_try_fork(engine_value_of(k->copy), engine_value_of(stored)))
+        !(sketch_try_fork(engine_value_of(k->copy), engine_value_of(stored)) &&
+          partial__may_grow(d, k, value_bytes(k->copy))))
         return false;
     /* Treat every argument as a possible element name. Copying an element unnecessarily does no
      * harm. */

@@ -7,10 +7,11 @@
 #include "shard/types/set.h"
 
 struct fetcher {
-    struct partial *partial;
+    struct draft *draft;
+    struct txn_key *key;
     const struct stream *stored;
     struct stream *copy;
-    bool has_failed; /* Memory ran out, or the copy has outgrown txn-max-bytes. */
+    bool has_failed; /* Memory ran out, or the copy may not grow further. */
     bool skips_entries;
     /* The current group in the stored stream, or NULL if it is missing or the transaction has
      * destroyed it. `rank` is its position among the stored groups. */
@@ -25,9 +26,9 @@ enum part_kind { BLOCK, GROUP, DESTROYED_GROUP, CONSUMER, PENDING };
  * part was not in the set. */
 static bool is_new(struct fetcher *f, enum part_kind kind, struct bytes name, bool adds)
 {
-    struct record **set = &f->partial->fetched;
+    struct record **set = &f->key->partial.fetched;
     struct buf mark = {.tag = MEM_EXEC};
-    f->has_failed |= f->copy->bytes > (uint64_t)txn_settings.bytes_max ||
+    f->has_failed |= !partial__may_grow(f->draft, f->key, f->copy->bytes) ||
                      !buf_try_room(&mark, 1 + sizeof f->rank + name.len);
     if (f->has_failed) {
         buf_free(&mark);
@@ -204,7 +205,8 @@ void partial__begin_stream(struct stream *copy, const struct stream *stored)
     copy->max_deleted = stored->max_deleted;
 }
 
-bool partial__fetch_stream(struct txn_key *k, const struct stream *stored, const struct request *rq)
+bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stream *stored,
+                           const struct request *rq)
 {
     struct exec x = k->overlay->shard->run;
     struct stream_reach r;
@@ -213,7 +215,8 @@ bool partial__fetch_stream(struct txn_key *k, const struct stream *stored, const
     x.argc = rq->argc;
     x.replay = false;
     if (!stream_reach_of(&x, k->key.name, &r)) return false;
-    struct fetcher f = {.partial = &k->partial,
+    struct fetcher f = {.draft = d,
+                        .key = k,
                         .stored = stored,
                         .copy = stream_of(k->copy),
                         .skips_entries = r.skips_entries};

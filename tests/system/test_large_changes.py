@@ -26,7 +26,7 @@ def fixture_client(node):
     with node.client(timeout=120) as c:
         yield c
     with node.client() as c:
-        c.pipeline([("CONFIG", "SET", "txn-max-bytes", "64mb", "stream-node-max-entries", 100), ("TEMPORAL.RETAIN", "k", 0), ("FLUSHALL",)])
+        c.pipeline([("CONFIG", "SET", "txn-max-bytes", "64mb", "stream-node-max-entries", 100, "maxmemory-work", 0), ("TEMPORAL.RETAIN", "k", 0), ("FLUSHALL",)])
         until(lambda: history_bytes(c) == 0)
 
 
@@ -146,6 +146,12 @@ def test_the_memory_for_small_changes_does_not_grow_with_the_value(c, kind, scal
     for lines in ["TXN BEGIN", *CHANGES[kind], "TXN COMMIT"], CHANGES[kind]:
         assert not [reply for reply in run(c, "k", lines) if re.match("[A-Z]{3}", reply)]
     assert history_bytes(c) < 30000
+
+
+@pytest.mark.parametrize("command", ["XTRIM k MAXLEN 1", "XREADGROUP GROUP g a STREAMS k >"])
+def test_a_partial_copy_stays_within_the_work_budget(c, command):
+    c.pipeline([("XGROUP", "CREATE", "k", "g", 0, "MKSTREAM"), *[("XADD", "k", "*", "f", "v" * 10000)] * 400, ("CONFIG", "SET", "maxmemory-work", "1mb")])
+    assert run(c, "k", ["TXN BEGIN", command, "TXN ABORT"])[1].startswith("OOM")
 
 
 @pytest.mark.full
