@@ -191,12 +191,15 @@ def test_transactions_across_nodes(ui):
         cluster.wait_ok()
         ui.open("transactions")
         ui.sees("No part is waiting")
-        front.call("DEBUG", "HOLD-COMMITS", "DECIDE")
+        for node in cluster.nodes:
+            node.call("DEBUG", "HOLD-COMMITS", "APPLY" if node is front else "ASK")
         with front.client() as client:
             client.send(encode(["MSET", *(word for key in apart() for word in (key, 1))]))
             ui.sees("prepared", card="Unfinished parts")
+            ui.sees("shows the way out", card="Unfinished parts")
             ui.audit("transactions-across")
-            front.call("DEBUG", "HOLD-COMMITS", "NONE")
+            for node in cluster.nodes:
+                node.call("DEBUG", "HOLD-COMMITS", "NONE")
             client.read_raw()
         ui.sees("No part is waiting")
         ui.page.close()

@@ -40,6 +40,12 @@ def set_all(cluster, value):
     soon(lambda: is_idle(cluster.nodes))
 
 
+def hold_recoveries(primaries, step):
+    """Otherwise the parts of a held commit finish it by themselves after some seconds."""
+    for node in primaries:
+        node.call("DEBUG", "HOLD-COMMITS", step)
+
+
 def moment_at(seconds):
     return time.strftime("%FT%T", time.gmtime(seconds)) + f".{int(seconds % 1 * 1000):03}Z"
 
@@ -64,6 +70,7 @@ def test_clocks_that_straddle_a_commit_do_not_halve_it(skewed, tmp_path):
     assert [restored_count(tmp_path / "store", "--at", moment_at(at)) for at in (before - 0.15, before + 0.15, after + 0.4)] == [5, 5, 6]
 
 
+@pytest.mark.full
 def test_a_commit_that_only_a_checkpoint_has_is_not_halved(skewed, tmp_path):
     """The slowest clock's WAL begins after the commit, and the fastest one has not reached it at the moment."""
     set_all(skewed, 5)
@@ -81,12 +88,13 @@ def test_a_commit_that_only_a_checkpoint_has_is_not_halved(skewed, tmp_path):
     assert restored_count(tmp_path / "store", "--at", moment_at(after + 0.4)) == 6
 
 
+@pytest.mark.full
 def test_any_moment_under_load_is_whole(skewed, tmp_path):
     bank, moments = Bank(skewed.front), []
 
     def note_moments():
         time.sleep(0.8)  # By then all clocks are past the bank's opening.
-        for _ in range(20 if FULL else 2):
+        for _ in range(20):
             bank.goes_on()
             moments.append(now())
         time.sleep(0.8)
@@ -105,6 +113,7 @@ def test_the_end_of_an_archive_under_load_is_whole(skewed, tmp_path):
 
     def archive():
         for store in stores:
+            bank.goes_on()
             with Running(tmp_path / "run.log", "backup", "run", store, "--interval", "20ms", "--prove-every", 0, "-p", skewed.front.port):
                 await_archive(store, now())
                 bank.goes_on()
@@ -116,6 +125,7 @@ def test_the_end_of_an_archive_under_load_is_whole(skewed, tmp_path):
             assert bank.check(client)
 
 
+@pytest.mark.full
 def test_the_survivors_are_backed_up_while_a_part_is_undecided(skewed, tmp_path):
     set_all(skewed, 5)
     client = hold_at("DECIDE", skewed.front, skewed.primaries)
@@ -158,10 +168,12 @@ def test_events_name_their_transaction_on_request(skewed):
 
 def test_a_slot_does_not_begin_inside_a_transaction(skewed):
     set_all(skewed, 5)
+    hold_recoveries(skewed.primaries, "ASK")
     client = hold_at("APPLY", skewed.front, skewed.primaries)
     assert "undecided" in skewed.primaries[0].error("CDC.SLOT", "CREATE", "early", "$", "CLUSTER")
     parts = json.loads(ctl("cluster", "transactions", "-p", skewed.front.port, "-o", "json")[1])["parts"]
     assert sorted((part["stage"], part["waits_for"].count(":")) for part in parts) == [("decided", 2), ("prepared", 1), ("prepared", 1)]
+    hold_recoveries(skewed.primaries, "NONE")
     check_outcome("APPLY", client, skewed.front, 5)
     assert all(node.call("CDC.SLOT", "LIST") == [] for node in skewed.primaries)
 
@@ -174,7 +186,7 @@ def test_the_sink_of_the_manual_applies_whole_transactions(skewed):
     def begin_slots():
         for name in names:
             bank.goes_on()
-            skewed.front.call("CDC.SLOT", "CREATE", name, "$", "CLUSTER")
+            soon(lambda name=name: not skewed.front.error("CDC.SLOT", "CREATE", name, "$", "CLUSTER"))
         bank.goes_on()
 
     bank.run(begin_slots)
