@@ -184,6 +184,7 @@ struct attempt {
     /* The line that it leads, waits in or runs (batch.c), or NULL. */
     struct line *line;
     struct attempt *next_in_batch;
+    bool is_in_batch;     /* A batch is running its commands. */
     bool was_batched;     /* A batch has written its reply. */
     struct buf **replies; /* For an EXEC: the reply of each command, in the current attempt. */
     struct draft *draft;  /* For a TXN: its share on this node, until a part has adopted that. */
@@ -231,7 +232,8 @@ MUST_CHECK bool attempt__fits(struct attempt *a);
 void attempt__forget(struct conn *c);
 uint64_t attempt__now_ms(const struct attempt *a);
 void attempt__sleep(struct attempt *a, uint32_t ms);
-void attempt__wake(struct attempt *a); /* Ends its sleep. */
+void attempt__suspend(struct attempt *a); /* Sleeps without a time limit. */
+void attempt__wake(struct attempt *a);    /* Ends its sleep. */
 /* Submits the job, and suspends the fiber until it is done or the client has gone. The reply of
  * fragment i is then in asked[i]->reply. */
 void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const *asked);
@@ -314,8 +316,6 @@ bool all__answer(struct worker *w, struct draft *d, const struct request *rq, st
 /* ---- Scripts (script.c, undo.c). */
 void undo__init(void);
 void undo__close(void);
-/* Returns true if the script with this text, hash or name has needed another node before. */
-bool undo__has_left(struct bytes script);
 void scripts__init(void);
 void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
 /* Sends the messages that were kept as items. */

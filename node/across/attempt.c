@@ -178,6 +178,11 @@ void attempt__sleep(struct attempt *a, uint32_t ms)
     fiber_suspend(a->runner->fiber);
 }
 
+void attempt__suspend(struct attempt *a)
+{
+    fiber_suspend(a->runner->fiber);
+}
+
 static void take_replies(struct proxy_job *j)
 {
     struct attempt *a = j->owner;

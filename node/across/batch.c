@@ -77,6 +77,7 @@ static struct attempt *take_batch(struct line *l)
     for (size_t bytes = 0; *end != NULL && bytes < BATCH_BYTES_MAX; end = &(*end)->next_in_batch) {
         bytes += (*end)->request_bytes + 64;
         (*end)->line = NULL;
+        (*end)->is_in_batch = true;
         timer_cancel((*end)->worker->shard.reactor.timers, &(*end)->timer);
     }
     l->first = *end;
@@ -92,6 +93,7 @@ static void run_line(struct attempt *a)
         struct attempt *batch = take_batch(l);
         bool is_committed = request__try_batch(a, batch);
         for (struct attempt *member = batch; member != NULL; member = member->next_in_batch) {
+            member->is_in_batch = false;
             member->was_batched = is_committed || a->is_unknown;
             if (!is_committed) member->reply.len = 0;
             if (a->is_unknown) buf_add_bytes(&member->reply, buf_bytes(&a->error));
@@ -113,6 +115,9 @@ static bool wait_in_line(struct attempt *a, struct line *l)
     *l->tail = a;
     l->tail = &a->next_in_batch;
     attempt__sleep(a, WAIT_MS_MAX);
+    /* The line may have taken the request between the end of its wait and its turn to run. */
+    while (a->is_in_batch)
+        attempt__suspend(a);
     if (a->line == NULL) return a->was_batched;
     struct attempt **link = &l->first;
     while (*link != a)

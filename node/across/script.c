@@ -16,7 +16,7 @@ static bool begins_in_place(struct worker *w, const struct request *rq)
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
     uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
-    bool has = count > 0 || !undo__has_left(rq->argv[1]);
+    bool has = true;
     for (uint32_t i = 0; has && i < count; i++) {
         struct bytes key = rq->argv[at[i]];
         has = (slot_has_tag(key) || slot_is_ruled(key)) &&

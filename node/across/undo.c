@@ -11,6 +11,7 @@
 #include "node/pubsub/channels.h"
 #include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
+#include "shard/base/log.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/replay.h"
 
@@ -59,9 +60,9 @@ static size_t count_values(void)
     return undo.values.len / sizeof(struct saved_value);
 }
 
-bool undo__has_left(struct bytes script)
+static bool has_left_before(void)
 {
-    uint64_t hash = hash_bytes(script);
+    uint64_t hash = hash_bytes(undo.script);
     return leavers[hash % LEAVERS] == hash;
 }
 
@@ -72,10 +73,9 @@ static void restore(struct saved_value *v)
     struct shard *s = shard_of(&v->key);
     uint32_t events = s->events;
     s->events = 0;
-    /* Only the allocator can fail, and the script's other writes would then stay without this one. */
     if (v->record != NULL ? !shard_put_admitted(s, &v->key, v->record)
                           : !store__apply(&v->key, OP_DEL, &v->key.name, 1))
-        mem_die(SMALL_BYTES);
+        log_warning("script", "a script was undone in part: the allocator refused a value");
     s->events = events;
     v->record = NULL;
 }
@@ -114,7 +114,8 @@ static void keep_all(struct shard *s)
     if (undo.conn == NULL) return;
     if (unlikely(undo.draft.shards != 0)) {
         struct slab *own = slab_use(NULL);
-        if (!draft_apply(&undo.draft)) mem_die((size_t)undo.draft.bytes);
+        if (!draft_apply(&undo.draft))
+            log_warning("script", "a script was applied in part: the allocator refused a value");
         (void)slab_use(own);
         drop_draft();
     }
@@ -130,7 +131,7 @@ static bool undo_all(struct shard *s)
     struct conn *c = undo.conn;
     uint64_t hash = hash_bytes(undo.script);
     (void)s;
-    leavers[hash % LEAVERS] = hash;
+    if (!undo.is_keyless) leavers[hash % LEAVERS] = hash;
     if (c == NULL) return false;
     across_stats.undos += count_values() > 0 || undo.draft.written != 0;
     drop_draft();
@@ -201,7 +202,7 @@ static bool runs_in_place(const struct request *rq)
 
 static enum script_call give_up(struct shard *s)
 {
-    if (undo__has_left(undo.script)) return SCRIPT_CALL_LEAVES;
+    if (has_left_before()) return SCRIPT_CALL_LEAVES;
     keep_all(s);
     return SCRIPT_CALL_RUNS;
 }
@@ -212,7 +213,7 @@ static enum script_call run_on_draft(struct shard *s, const struct request *rq, 
     struct draft *d = &undo.draft;
     uint64_t began_ns = clock_ticks_to_ns(clock_ticks());
     if (d->shards == 0) *d = txn_empty_draft(w, workspace_scope(undo.conn));
-    bool has_time = undo.copies_paid_ns < began_ns + COPY_WINDOW_NS || undo__has_left(undo.script);
+    bool has_time = undo.copies_paid_ns < began_ns + COPY_WINDOW_NS || has_left_before();
     int64_t bytes = d->bytes;
     d->is_part = d->is_alone = true;
     d->has_refused_copy = false;

@@ -215,8 +215,9 @@ void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct
 void proxy_announce(struct call *c, size_t start)
 {
     struct conn *conn = call_conn(c);
-    if (!proxy_needs_shares(c) || conn_is_peer(conn) || conn->session.reply_mode != REPLY_ON)
-        return;
-    if (listeners__review(conn))
+    if (!proxy_needs_shares(c) || conn_is_peer(conn)) return;
+    if (conn->session.reply_mode != REPLY_ON)
+        listeners__cron(conn); /* There is no reply that could wait, so the nodes are only told. */
+    else if (listeners__review(conn))
         proxy_add_shares(c, start, MERGE_SUCCESS, BYTES_LIT("*1\r\n$4\r\n@NOP\r\n"));
 }

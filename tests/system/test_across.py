@@ -1,6 +1,7 @@
 """Requests over the keys of several primaries behave as on one node (docs/operating/proxy.md). test_across_faults.py has the failures."""
 import random
 import struct
+import time
 
 import pytest
 
@@ -254,6 +255,22 @@ def test_a_tagged_script_that_names_a_foreign_key_runs_whole_and_once(nodes, siz
     assert heard.count(b"1") == 24 and heard.count(b"incrby") == (24 if events else 0) and counter(nodes[1], "undos") == undos + 12
 
 
+def test_an_undone_script_leaves_all_shards_and_the_wal_as_they_were():
+    script = "for i = 1, 40 do redis.call('INCR', ARGV[1] .. i) redis.call('HSET', KEYS[1], i, ARGV[1]) end return redis.call('INCR', ARGV[2])"
+    with start_cluster(primaries=2, shards=3, appendonly="yes", args=PROXY) as cluster:
+        cluster.wait_ok()
+        own, _ = cluster.nodes
+        names = [f"{{{key}}}" for key in (f"k{n}" for n in range(20)) if slot_of(key) < 8192]
+        for name in names:
+            assert own.call("EVAL", script, 1, names[0], name, C)
+        digest = own.call("DEBUG", "DIGEST")
+        own.kill()
+        own.start()
+        cluster.wait_ok()
+        assert own.call("DEBUG", "DIGEST") == digest and own.call("GET", C) == b"%d" % len(names)
+        assert set(own.call("MGET", *(f"{name}{i + 1}" for name in names for i in range(40)))) == {b"1"}
+
+
 def test_a_tagged_script_waits_for_a_claimed_key_and_an_exec_stays_whole(nodes):
     front, owner, _ = nodes
     other = next(key for key in (f"{{other{n}}}" for n in range(99)) if slot_of(key[1:-1]) * 3 // 16384 == 1)
@@ -275,9 +292,11 @@ def test_no_key_expires_within_a_script_across_nodes(nodes):
 
 def test_a_script_across_nodes_that_computes_blocks_nobody(nodes):
     with nodes[0].client() as client, nodes[0].client() as first, nodes[0].client() as second:
+        me = client.call("CLIENT", "ID")
         client.send(encode(["EVAL", "redis.call('SET', ARGV[1], 1) while true do end", 0, B]))
         until(lambda: counter(nodes[1], "parts") == 1)
         assert [first.call("INCR", A), second.call("INCR", A)] == [1, 2] and counter(nodes[1], "parts") == 1
+        nodes[0].call("CLIENT", "KILL", "ID", me)
     assert nodes[0].call("EXISTS", B) == 0
 
 
@@ -298,6 +317,16 @@ def test_flushes_and_counts_see_every_transaction_whole(nodes):
                     client.call("FLUSHALL" if n % 2 else "FLUSHDB")
 
     together(*(lambda i=i: write(nodes[i], i) for i in range(3)), lambda: read(nodes[0]), lambda: read(nodes[2]))
+
+
+def test_a_flush_and_a_deletion_work_at_maxmemory(nodes):
+    nodes[0].call("MSET", A, 1, B, 1, C, 1)
+    for node in nodes:
+        node.call("CONFIG", "SET", "maxmemory", 1)
+    replies = nodes[0].connection.pipeline_raw([("DBSIZE",), ("DEL", A, B), ("FLUSHALL",), ("DBSIZE",), ("MSET", A, 1, B, 1)])
+    for node in nodes:
+        node.call("CONFIG", "SET", "maxmemory", 0)
+    assert [reply[:4] for reply in replies] == [b":3\r\n", b":2\r\n", b"+OK\r", b":0\r\n", b"-OOM"]
 
 
 def test_a_flush_drops_the_indexes(nodes):
@@ -334,6 +363,23 @@ def test_requests_on_a_hot_key_commit_together_and_fail_alone(nodes):
     nodes[2].call("CONFIG", "SET", "txn-max-bytes", 64 << 20)
     assert b"too large" in refused and all(reply.startswith(b"*2") for reply in others)
     assert front.call("MGET", A, B) == [b"%d" % (len(replies) + len(others))] * 2
+
+
+def test_requests_that_leave_a_slow_line_run_once(nodes):
+    """A request waits in a line for 100 ms, and the commits here take about that long."""
+    def write():
+        with nodes[0].client() as client:
+            for _ in range(4):
+                client.pipeline([("MULTI",), ("INCR", A), ("INCR", B), ("EXEC",)])
+
+    def delay():
+        for pause in range(96, 104, 2):
+            nodes[0].call("DEBUG", "HOLD-COMMITS", "APPLY")
+            time.sleep(pause / 1000)
+            nodes[0].call("DEBUG", "HOLD-COMMITS", "NONE")
+
+    together(delay, *[write] * 12)
+    assert nodes[0].call("MGET", A, B) == [b"48", b"48"]
 
 
 # ---- Commands and searches inside a TXN
