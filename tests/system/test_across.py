@@ -222,7 +222,7 @@ def test_txns_allow_no_write_skew(nodes):
 def test_the_metrics_have_the_counters():
     with start_with_admin() as node:
         text = node.admin.ask("/metrics").body.decode()
-    assert all(f'moon_info_field{{field="txn_across_{name}"}} 0' in text for name in ("undecided", "retries", "waits"))
+    assert all(f"moon_txn_across_{name} 0" in text for name in ("undecided", "retries_total", "waits_total"))
 
 
 # ---- Scripts that leave their hash tag
