@@ -3,6 +3,8 @@ import collections
 import contextlib
 import json
 import runpy
+import subprocess
+import sys
 import time
 
 import pytest
@@ -201,6 +203,20 @@ def test_the_sink_of_the_manual_applies_whole_transactions(skewed):
             assert sum(sums[account] for account in bank.ACCOUNTS) == 0 and {sums[key] for key in KEYS} == {sums["log"]}
         assert sums["log"] > 0 and not held
         skewed.front.call("CDC.SLOT", "DROP", name)
+
+
+@pytest.mark.full
+def test_the_sink_of_the_manual_flushes_only_the_flushed_database(skewed):
+    skewed.front.call("FLUSHALL")
+    with start_moon() as copy, copy.client() as copied, skewed.front.client() as client:
+        sink = [sys.executable, f"{ROOT}/cli/examples/cdc_sink.py", *(f"redis://127.0.0.1:{node.port}" for node in (skewed.front, copy)), "--once"]
+        for db in (0, 1, 2):
+            client.pipeline([("SELECT", db), ("MSET", *(word for key in KEYS for word in (key, db)))])
+        subprocess.run(sink, check=True, capture_output=True)
+        client.pipeline([("SELECT", 1), ("FLUSHDB",)])
+        subprocess.run(sink, check=True, capture_output=True)
+        assert [copied.pipeline([("SELECT", db), ("EXISTS", *KEYS)])[1] for db in (0, 1, 2)] == [3, 0, 3]
+    skewed.front.call("CDC.SLOT", "DROP", "sink")
 
 
 # ---- The second site
