@@ -96,7 +96,7 @@ extern struct across_store {
 } store;
 
 struct part *store__open(struct worker *w, const struct head *h, struct bytes scope);
-/* Returns true if somebody other than p, which may be NULL, has locked the key. */
+/* Returns true if the key has a lock that is not a claim of p, which may be NULL. */
 bool store__is_locked(const struct part *p, const struct db_key *key);
 void store__claim(struct part *p, const struct db_key *key);
 void store__claim_all(struct part *p); /* All shards are held, and there is no other part. */

@@ -271,6 +271,21 @@ def test_an_undone_script_leaves_all_shards_and_the_wal_as_they_were():
         assert set(own.call("MGET", *(f"{name}{i + 1}" for name in names for i in range(40)))) == {b"1"}
 
 
+def test_a_tagged_script_goes_on_without_its_undo_list_until_it_has_needed_another_node(nodes):
+    script = "redis.call('INCR', KEYS[1] .. 'count') redis.call('LREM', KEYS[1], 1, 'y') return redis.call('INCR', ARGV[1])"
+    key = TAGGED[1]
+    nodes[1].call("RPUSH", key, *["x" * 100] * 3000, "y")
+    nodes[1].call("CONFIG", "SET", "txn-max-bytes", 100_000)
+    try:
+        assert nodes[1].call("EVAL", script, 1, key, key + "own") == 1 and nodes[1].call("LLEN", key) == 3000
+        assert nodes[1].error("EVAL", script, 1, key, C)
+        count = nodes[1].call("GET", key + "count")
+        assert "too large" in nodes[1].error("EVAL", script, 1, key, C)
+        assert nodes[1].call("MGET", key + "count", C) == [count, None]
+    finally:
+        nodes[1].call("CONFIG", "SET", "txn-max-bytes", 64 << 20)
+
+
 def test_a_tagged_script_waits_for_a_claimed_key_and_an_exec_stays_whole(nodes):
     front, owner, _ = nodes
     other = next(key for key in (f"{{other{n}}}" for n in range(99)) if slot_of(key[1:-1]) * 3 // 16384 == 1)
