@@ -168,8 +168,10 @@ static bool holds(struct grep *g, const struct condition *c, struct bytes text)
     if (c->kind == EXACT) return (g->nocase ? bytes_equal_nocase : bytes_equal)(text, c->text);
     if (c->kind == GLOB) return matches_glob(g, text, c->text);
     if (c->kind == MATCH && g->nocase) return contains_nocase(g, text, c->text);
+    /* With a repetitive needle, memmem() takes about a step for each byte. */
     if (c->kind == MATCH)
-        return c->text.len == 0 || memmem(text.data, text.len, c->text.data, c->text.len) != NULL;
+        return c->text.len == 0 || (spend(g, (int64_t)text.len) &&
+                                    memmem(text.data, text.len, c->text.data, c->text.len) != NULL);
     g->position = 0;
     int rc = pcre2_match(c->code, text.data, text.len, 0, 0, g->data, g->matching);
     /* PCRE2 hit one of its own limits. */
