@@ -18,6 +18,11 @@
 #include "shard/journal/part_record.h"
 
 #define WORD BYTES_LIT
+/* Some records become a change for each element, which repeats the names of the key, the group and
+ * the consumer. Changes of over LONG_BYTES may take SPARE_BYTES plus a multiple of their records. */
+#define LONG_BYTES 1024u
+#define SPARE_BYTES (64 << 20)
+#define SPARE_PER_BYTE 8
 
 struct adding {
     struct cdc_changes *to;
@@ -54,6 +59,10 @@ static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uin
     size_t size = sizeof(struct cdc_change) + words_bytes(&a->first_word, 1) +
                   words_bytes(words, count) + words_bytes(rest, rest_count);
     size = (size + 7) & ~(size_t)7;
+    if (size > LONG_BYTES && (a->to->spare_bytes -= (int64_t)size) < 0) {
+        a->rc = RC_TOOBIG;
+        return;
+    }
     if (!buf_try_room(all, size)) {
         a->rc = RC_NOMEM;
         return;
@@ -350,6 +359,8 @@ enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u)
 {
     struct adding a = {.to = to, .u = *u, .rc = RC_OK};
     uint32_t count = to->count;
+    if (to->all.len == 0) to->spare_bytes = SPARE_BYTES;
+    to->spare_bytes += (int64_t)(SPARE_PER_BYTE * words_bytes(u->args, u->argc) + to->image.len);
     if (u->engine == 0 && u->argc > 0 && key_is_reserved(u->db, u->args[0]))
         add_part(&a, u);
     else if (u->engine == 0 && u->opcode != OP_TX)

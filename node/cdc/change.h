@@ -58,7 +58,8 @@ struct cdc_changes {
     struct buf all;
     struct buf image; /* The key's previous value (before-image), for the next effect. */
     uint32_t count;
-    uint64_t lsn; /* LSN of the first change. Each later change counts up by one. */
+    uint64_t lsn;        /* LSN of the first change. Each later change counts up by one. */
+    int64_t spare_bytes; /* How many more bytes of long changes `all` may take. */
     bool in_move;
     bool after_entries; /* The previous effect held packed stream entries. */
 };

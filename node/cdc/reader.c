@@ -103,6 +103,9 @@ enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc)
             "CURSORTOOOLD before change capture was used, a key outside your filter was renamed "
             "into it: run BGREWRITEAOF, empty your copy and read again from cursor 0");
     log_warning("cdc", "the WAL cannot be read: %s{error}", rc_text(rc));
+    if (rc == RC_TOOBIG)
+        return end_with(job, "CURSORTOOOLD a change repeats a very long name in too many events: "
+                             "run BGREWRITEAOF, empty your copy and read again from cursor 0");
     if (rc == RC_NOMEM) return end_with(job, "OOM there is no memory to read the WAL: try again");
     return end_with(job, "IOERR the WAL cannot be read at that cursor: try again; if that fails "
                          "too, run BGREWRITEAOF and read from cursor 0");

@@ -117,18 +117,34 @@ void stream_deliver_new(struct stream_delivery *d, int64_t idle_ms)
 
 /* ---- Delivering pending entries again. */
 
+/* Moves `it` to the entry `id`, and returns false if that entry is gone. Pending entries mostly follow
+ * each other, so the next entry is tried before the block is searched from its start. */
+static bool reach(const struct stream *s, struct stream_iter *it, bool *is_open,
+                  struct stream_id id)
+{
+    if (*is_open && stream_iter_next(it) && stream_id_compare(it->id, id) == 0) return true;
+    stream_iter_start(s, id, STREAM_ID_MAX, false, it);
+    *is_open = stream_iter_next(it);
+    return *is_open && stream_id_compare(it->id, id) == 0;
+}
+
 static uint64_t give_again(struct stream_delivery *d, uint64_t max, struct stream_id after)
 {
     struct stream *s = stream_in(d);
     uint64_t count = 0;
+    struct stream_iter it;
+    bool is_open = false;
     struct idtree_cursor at = idtree_from(&d->consumer->pending, stream_id_next(after));
     for (; at.leaf != NULL && has_room(d, count, max); idtree_step(&at, false), count++) {
         struct stream_nack *n = idtree_at(at)->item;
-        stream_reply_entry_of(d->x->reply, s, n->id);
+        bool exists = reach(s, &it, &is_open, n->id);
+        if (exists)
+            stream_reply_entry(d->x->reply, &it);
+        else
+            stream_reply_entry_of(d->x->reply, s, n->id);
         stream_budget_spend(d->budget);
         /* If memory runs out, the entry keeps its delivery time. */
-        if (stream_has(s, n->id) &&
-            stream_try_pend(s, d->group, d->consumer, n->id, d->when_ms) != NULL)
+        if (exists && stream_try_pend(s, d->group, d->consumer, n->id, d->when_ms) != NULL)
             stream_nack_again(n);
     }
     return count;

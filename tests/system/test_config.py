@@ -35,7 +35,7 @@ KNOWN = {
     "tls-replication": (("yes", "YES"), "certificates are read when the link is made"),
 }
 # CONFIG GET shows these only if they are asked for by name.
-HIDDEN = ("cluster-ping-interval", "key-load-delay", "log-discard-after",
+HIDDEN = ("cluster-ping-interval", "key-load-delay", "list-commits-since", "log-discard-after",
           "loading-process-events-interval-bytes", "lua-enable-deprecated-api",
           "rdb-key-save-delay", "replay-for-restore", "use-exit-on-panic", "watchdog-period")
 OTHER_PRESETS = {

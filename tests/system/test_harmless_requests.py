@@ -259,6 +259,32 @@ def test_a_long_key_is_not_repeated_for_each_element_in_history_or_for_a_replica
         assert figure(c, "master_repl_offset") - before < 4 << 20
 
 
+def test_a_long_key_is_not_repeated_for_each_field_with_a_ttl():
+    key, fields = "k" * 30000, range(3000)
+    with start_moon() as node, start_moon() as replica, node.client() as c, replica.client() as r:
+        c.call("HSETEX", key, "EX", 9000, "FIELDS", len(fields), *(word for field in fields for word in (field, 1)))
+        c.call("HEXPIRE", key, 8000, "FIELDS", 1, 7)
+        follow(r, node.port)
+        for value in (1, 2):  # The first round checks the full sync.
+            catch_up(c, r)
+            assert figure(c, "master_repl_offset") < 4 << 20 and r.call("HGET", key, 5) == b"%d" % value
+            assert r.call("HPEXPIRETIME", key, "FIELDS", 9, *fields[:9]) == c.call("HPEXPIRETIME", key, "FIELDS", 9, *fields[:9])
+            c.call("HSETEX", key, "KEEPTTL", "FIELDS", len(fields), *(word for field in fields for word in (field, 2)))
+
+
+def test_change_capture_refuses_to_repeat_a_long_key_without_bound():
+    key = "k" * 100_000
+    with start_moon(appendonly="yes") as node, node.client() as c:
+        c.pipeline([("EVAL", "for i = 1, 2000 do redis.call('XADD', 'k', i, 'f', 1) end", 0), ("RENAME", "k", key),
+                    ("XGROUP", "CREATE", key, "g", 0), ("XREADGROUP", "GROUP", "g", "a", "STREAMS", key, ">")])
+        cursor = c.call("CDC.READ", "*", "$")[0]
+        c.call("XAUTOCLAIM", key, "g", "b", 0, 0, "COUNT", 20, "JUSTID")
+        cursor, *events = c.call("CDC.READ", "*", cursor, "BLOCK", 0)
+        assert len(events) >= 20
+        c.call("XAUTOCLAIM", key, "g", "a", 0, 0, "COUNT", 2000, "JUSTID")
+        assert "very long name" in refusal(c, "CDC.READ", "*", cursor, "BLOCK", 0)
+
+
 def test_a_workspaces_time_limit_ends_the_printing_of_repeated_matches():
     with start_moon(args=["--busy-reply-threshold", 1]) as node, Workspace(node).client() as tenant:
         tenant.call("JSON.SET", "k", "$", str([list(range(5000))]))

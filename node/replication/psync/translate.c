@@ -101,22 +101,29 @@ void translate_publish(struct buf *out, bool sharded, struct bytes channel, stru
     COMMAND(out, bytes_of(sharded ? "SPUBLISH" : "PUBLISH"), channel, message);
 }
 
-bool translate_value(struct buf *out, struct bytes key, const struct record *r)
+/* Adds a RESTORE. If `script` is not empty, that script runs it. */
+static bool add_restore(struct buf *out, struct bytes key, const struct record *r,
+                        struct bytes script)
 {
     struct buf payload;
     int64_t expire_ms = record_expire_ms(r);
-    if (record_is_engine(r) && !replication_opts.sends_modules) return true;
     buf_init(&payload, MEM_JOURNAL);
     bool ok = rdb_try_dump(&payload, r);
     const struct bytes words[] = {
         WORD("RESTORE"), key,           NUMBER(expire_ms < 0 ? 0 : expire_ms), buf_bytes(&payload),
         WORD("REPLACE"), WORD("ABSTTL")};
-    if (ok && record_is_engine(r))
-        COMMAND_WITH(out, words, COUNT_OF(words), NOT_MOON);
+    if (ok && script.len > 0)
+        COMMAND_WITH(out, words, COUNT_OF(words), WORD("EVAL"), script, WORD("0"));
     else if (ok)
         add_command(out, words, COUNT_OF(words), NULL, 0);
     buf_free(&payload);
     return ok;
+}
+
+bool translate_value(struct buf *out, struct bytes key, const struct record *r)
+{
+    if (!record_is_engine(r)) return add_restore(out, key, r, WORD(""));
+    return !replication_opts.sends_modules || add_restore(out, key, r, WORD(NOT_MOON_SCRIPT));
 }
 
 /* ---- Translating the effects on engines' values. */
@@ -182,9 +189,19 @@ static void add_times(struct buf *out, struct bytes key, struct bytes time,
                  NUMBER(count));
 }
 
+/* Sends a whole hash with its TTLs, if a command for each of `count` fields would repeat a long key
+ * for far more bytes than the hash has. Returns false if those commands are needed. */
+static bool sends_hash_instead(struct buf *out, const struct record *hash, uint64_t count)
+{
+    struct bytes key = record_key(hash);
+    return count * key.len > COMMANDS_BYTES + COMMANDS_PER_BYTE * value_bytes(hash) &&
+           add_restore(out, key, hash, WORD(TRY_SCRIPT));
+}
+
 void translate_field_times(struct buf *out, const struct record *hash)
 {
     assert(record_type(hash) == VALUE_HASH);
+    if (sends_hash_instead(out, hash, hash_times(hash))) return;
     struct hash_times_iter it;
     struct bytes field;
     int64_t time_ms;
@@ -214,7 +231,8 @@ static bool add_hsetex(struct buf *out, const struct effect *e)
 {
     const struct record *hash = record_of(e);
     COMMAND_WITH(out, e->args + 4, e->argc - 4, WORD("HSET"), e->args[0]);
-    for (uint32_t i = 4; hash != NULL && i < e->argc; i += 2) {
+    if (hash == NULL || sends_hash_instead(out, hash, (e->argc - 4) / 2)) return true;
+    for (uint32_t i = 4; i < e->argc; i += 2) {
         int64_t time_ms = hash_time(hash, e->args[i]);
         if (time_ms >= 0) add_times(out, e->args[0], NUMBER(time_ms), &e->args[i], 1);
     }
