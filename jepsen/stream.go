@@ -19,7 +19,8 @@ type stream struct {
 	ended chan struct{}
 
 	mu           sync.Mutex
-	slot, cursor string // The cursor is empty until the CDC slot exists.
+	slot, cursor string  // The cursor is empty until the CDC slot exists.
+	keySlots     []int64 // The hash slots of copiedKeys.
 	bank         bankCopy
 	held         []transaction
 }
@@ -29,6 +30,7 @@ type event struct {
 	After struct {
 		Command string
 		Args    []any
+		Slots   [][2]int64 // The ranges of hash slots that a flush covers, or none for all slots.
 	}
 	Source struct{ Seq, Tick int64 }
 }
@@ -59,6 +61,13 @@ func (s *stream) stop() {
 // step reads until it has caught up. The harness removes nodes without waiting for consumers and damages WALs, so the stream may
 // be lost. A new one then begins with a snapshot.
 func (s *stream) step(n *node, limit int) error {
+	for len(s.keySlots) < len(copiedKeys) {
+		slot, err := n.admin.Do(background, "CLUSTER", "KEYSLOT", copiedKeys[len(s.keySlots)]).Int64()
+		if err != nil {
+			return err
+		}
+		s.keySlots = append(s.keySlots, slot)
+	}
 	if s.cursor == "" {
 		_ = n.do("CDC.SLOT", "DROP", s.slot) // A slot that stays behind harms nothing.
 		s.slot = fmt.Sprint("bank-", s.round.now())
@@ -98,6 +107,9 @@ func (s *stream) take(texts []string) {
 		if e.Op == "m" || len(e.After.Args) > 0 && contains(copiedKeys, e.arg(0)) {
 			s.held[len(s.held)-1] = append(s.held[len(s.held)-1], e)
 		}
+		if e.After.Command == "FLUSHALL" {
+			s.held[len(s.held)-1] = append(s.held[len(s.held)-1], s.deletionsOf(e)...)
+		}
 		isPastSnapshot = e.Source.Tick != 0
 	}
 	var ready []transaction
@@ -112,6 +124,19 @@ func (s *stream) take(texts []string) {
 		s.bank.kind, s.bank.origin = "states of the stream", fmt.Sprintf("the change stream at %.3f s", time.Since(s.round.began).Seconds())
 		s.round.copies.add(s.bank)
 	}
+}
+
+// deletionsOf returns a DEL for each key of the bank that a flush covers. A snapshot has a flush for each full sync in its WAL.
+func (s *stream) deletionsOf(flush event) (deletions []event) {
+	for i, slot := range s.keySlots {
+		ranges := flush.After.Slots
+		if len(ranges) == 0 || len(filter(ranges, func(r [2]int64) bool { return r[0] <= slot && slot <= r[1] })) > 0 {
+			deletion := flush
+			deletion.After.Command, deletion.After.Args = "DEL", []any{copiedKeys[i]}
+			deletions = append(deletions, deletion)
+		}
+	}
+	return deletions
 }
 
 // splitWhole holds back the transactions that lack a part, and whatever follows them on their keys.
