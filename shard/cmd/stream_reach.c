@@ -127,14 +127,17 @@ static bool reach_of_group(const struct exec *x, struct stream_reach *r)
     return true;
 }
 
-/* The commands whose effects have another command's opcode. */
+/* The commands whose effects have another command's opcode. Their functions cannot tell them apart,
+ * because a workspace's rows have other functions. */
 static bool reach_by_name(const struct exec *x, struct stream_reach *r)
 {
     const struct cmd_spec *spec = x->spec;
     if (!(spec->acl & ACL_STREAM)) return false;
     if (spec->keys.first == 2) return reach_of_group(x, r);
-    if (strcmp(spec->name, "XAUTOCLAIM") == 0) return reach_of_autoclaim(x, r);
-    if (strcmp(spec->name, "XNACK") != 0) return false;
+    if (strcmp(spec->name, "XAUTOCLAIM") == 0) /* lint: allow command-names, its own syntax */
+        return reach_of_autoclaim(x, r);
+    if (strcmp(spec->name, "XNACK") != 0) /* lint: allow command-names, its own syntax */
+        return false;
     set_consumer(r, x->argv[2], BYTES_LIT(""));
     return set_ids(r, 6, 1);
 }
