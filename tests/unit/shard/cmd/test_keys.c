@@ -443,7 +443,7 @@ static void test_debug(void **state)
     expect(f, ":1\r\n", "DEBUG", "STRINGMATCH-LEN", "50000", "a*a");
     expect(f, ":0\r\n", "DEBUG", "STRINGMATCH-LEN", "40", "a*a*a*a*a*a*a*b");
     expect(f, NOT_INT, "DEBUG", "STRINGMATCH-LEN", "-1", "a");
-    assert_memory_equal(run(f, "DEBUG", "HELP").data, "*23\r\n+DEBUG <subcommand>", 22);
+    assert_memory_equal(run(f, "DEBUG", "HELP").data, "*25\r\n+DEBUG <subcommand>", 22);
     fixture_free(f);
 }
 
