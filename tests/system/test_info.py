@@ -110,7 +110,8 @@ def test_a_call_over_several_shards_is_one_call():
     pairs = [word for key in keys for word in (key, "v")]
     seen = []
     for shards in (1, 2, 4):
-        with start_moon(shards=shards) as node, node.client() as c:
+        # A command that is preempted for 10 ms would add fields of the slow log to its statistics.
+        with start_moon(shards=shards, args=["--slowlog-log-slower-than", -1]) as node, node.client() as c:
             c.call("CONFIG", "RESETSTAT")
             c.pipeline([["MSET", *pairs], ["MGET", *keys], ["EXISTS", *keys], ["MSETNX", *pairs], ["KEYS", "*"], ["DBSIZE"],
                         ["FLUSHALL", "NONSENSE"], ["SUNION", *keys], ["FLUSHALL"]])
