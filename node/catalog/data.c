@@ -66,8 +66,11 @@ bool data__takes_commands(void)
 
 bool catalog_lags(const struct worker *w)
 {
-    return !is_current && w->map->level >= CATALOG_LEVEL && !node.stopping &&
-           role_of(w) == ROLE_APPLIES;
+    if (is_current || w->map->level < CATALOG_LEVEL || node.stopping) return false;
+    /* A group's only member serves at once, although its role waits until worker 0 has started
+     * replication. */
+    bool is_starting = flow_alone[w->index] && !node_loading() && !flow_may_write(w);
+    return is_starting || role_of(w) == ROLE_APPLIES;
 }
 
 static void forget(void)

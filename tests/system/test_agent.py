@@ -399,8 +399,9 @@ def test_a_running_node_grows_into_a_cluster(tmp_path, shards):
             soon(lambda: again.client().call_raw("MGET", *(f"count{i}" for i in range(4))) == expected)
 
 
-def test_a_flush_at_the_one_address_drops_the_indexes_of_a_node_that_has_just_become_a_cluster(tmp_path):
-    with start_moon(shards=2, folder=str(tmp_path)) as node, node.client() as client:
+@pytest.mark.parametrize("threads", ["load", "all"])
+def test_a_flush_at_the_one_address_drops_the_indexes_of_a_node_that_has_just_become_a_cluster(tmp_path, threads):
+    with start_moon(shards=2, folder=str(tmp_path), args=["--shard-threads", threads]) as node, node.client() as client:
         client.call("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
         assert client.pipeline([("CLUSTER", "ENABLE"), ("FLUSHALL",), ("FT._LIST",)]) == [b"OK", b"OK", []]
 
