@@ -544,6 +544,7 @@ enum rc rl_open(const struct rl_opts *opts, struct rl **out, char *why_out, size
     rl__io_init(rl);
     rl__fsm_init(rl);
     rl__reset_timer(rl);
+    rl->leader_until_ms = rl->now_ms + rl->opts.election_ms;
     /* Keep rl__pump() from running before libraft has started, which an immediate disk failure
      * would otherwise cause. */
     rl->in_pump = true;

@@ -18,8 +18,23 @@ void rl__reset_timer(struct rl *rl)
 void rl__heard_leader(struct rl *rl, uint64_t id)
 {
     rl->leader = id;
+    rl->heard.term = rl->term;
     rl->leader_until_ms = rl->now_ms + rl->opts.election_ms;
     rl__reset_timer(rl);
+}
+
+void rl__heard_commit(struct rl *rl, const struct wire_append *a)
+{
+    if (a->commit > rl->heard.commit_index) rl->heard.commit_index = a->commit;
+    if (a->prev_index <= a->commit && a->prev_term > rl->heard.commit_term)
+        rl->heard.commit_term = a->prev_term;
+}
+
+/* True if a log that ends with this entry lacks entries that a leader has called committed. */
+static bool lacks_committed(const struct rl *rl, uint64_t last, uint64_t last_term)
+{
+    return guard_on(GUARD_LOST_PROMISES) &&
+           (last < rl->heard.commit_index || last_term < rl->heard.commit_term);
 }
 
 /* Treats the leader as silent from now on, so this member may vote, and starts an election after a
@@ -80,6 +95,8 @@ void rl__election_tick(struct rl *rl)
         return;
     }
     if (rl->now_ms < rl->stand_ms || rl->installing) return;
+    uint64_t last = rl__last_index(rl);
+    if (lacks_committed(rl, last, rl__term_of(rl, last))) return;
     /* Do not start an election while entries are being written, because it would advertise a log
      * that is not on disk yet. */
     if (!guard_on(GUARD_BUSY) || !rl__disk_appends(rl)) stand(rl);
@@ -92,9 +109,20 @@ static bool may_vote_for(const struct rl *rl, const struct raft_request_vote *v)
     return v->pre_vote || v->term > rl->term || rl->vote == 0 || rl->vote == v->candidate_id;
 }
 
+/* True if granting the request could break a promise that a rolled-back disk has forgotten. Just
+ * after a start that holds for every request, because a living leader has not been heard yet. */
+static bool may_break_promise(const struct rl *rl, const struct raft_request_vote *v)
+{
+    if (!guard_on(GUARD_LOST_PROMISES)) return false;
+    if (rl->heard.term == 0 && rl->now_ms < rl->leader_until_ms) return true;
+    return (!v->pre_vote && v->term == rl->heard.term) ||
+           lacks_committed(rl, v->last_log_index, v->last_log_term);
+}
+
 void rl__receive_vote(struct rl *rl, struct raft_message *m)
 {
     struct raft_request_vote *v = &m->request_vote;
+    if (may_break_promise(rl, v)) return;
     if (guard_on(GUARD_ONE_VOTE) && v->term == rl->term && !may_vote_for(rl, v)) return;
     /* libraft refuses votes while it knows a leader, and forgets that leader only when it becomes a
      * candidate itself. */

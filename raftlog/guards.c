@@ -76,6 +76,7 @@ static void give_entries(struct rl *rl, const struct wire_append *a, uint32_t co
 bool rl__receive_append(struct rl *rl, struct wire_append a)
 {
     uint64_t last = a.prev_index + a.count;
+    rl__heard_commit(rl, &a);
     if (guard_on(GUARD_STALE_RESULT) && rl__disk_other_term(rl, a.term)) return false;
     if (guard_on(GUARD_OVERLAP) && a.term >= rl->term) skip_applied(rl, &a);
     uint64_t conflict = first_conflict(rl, &a);
@@ -139,6 +140,35 @@ struct follower *rl__follower(struct rl *rl, uint64_t id)
     return vacant;
 }
 
+/* Sends a follower the entries after `prev`, or the snapshot if they are compacted. The follower
+ * has rejected an entry that it had confirmed, so either its disk was rolled back, or the rejection
+ * is late and the entries do no harm. libraft never sends confirmed entries again. */
+static void send_again(struct rl *rl, const struct follower *f, uint64_t prev)
+{
+    struct raft_entry entries[RAFT_BATCH_ENTRIES_MAX];
+    struct raft_message m = {.type = RAFT_APPEND_ENTRIES,
+                             .server_id = f->id,
+                             .append_entries = {.term = rl->term,
+                                                .prev_log_index = prev,
+                                                .prev_log_term = rl__term_of(rl, prev),
+                                                .leader_commit = rl->applied,
+                                                .entries = entries}};
+    struct raft_append_entries *a = &m.append_entries;
+    if (rl__entry(rl, prev + 1) == NULL || (prev > 0 && a->prev_log_term == 0)) {
+        rl__pieces_send(rl, f->id);
+        return;
+    }
+    while (a->n_entries < COUNT_OF(entries) && prev + a->n_entries < f->stored) {
+        const struct store_entry *e = rl__entry(rl, prev + a->n_entries + 1);
+        entries[a->n_entries++] = (struct raft_entry){
+            .term = e->term,
+            .type = e->type,
+            .buf = {.base = (void *)(uintptr_t)e->payload.data, .len = e->payload.len}};
+    }
+    rl__amend_append(a);
+    rl__send(rl, &m);
+}
+
 bool rl__receive_result(struct rl *rl, struct raft_message *m)
 {
     struct raft_append_entries_result *r = &m->append_entries_result;
@@ -150,6 +180,9 @@ bool rl__receive_result(struct rl *rl, struct raft_message *m)
         if (r->rejected == 0 && r->last_log_index > f->stored)
             f->stored =
                 r->last_log_index < rl__last_index(rl) ? r->last_log_index : rl__last_index(rl);
+        if (guard_on(GUARD_LOST_ENTRIES) && r->rejected != 0 && r->rejected <= f->stored &&
+            r->last_log_index < r->rejected)
+            send_again(rl, f, r->last_log_index);
         /* A late rejection must not send libraft back below what the follower has confirmed. */
         if (guard_on(GUARD_LATE_REJECTION) && r->rejected != 0 && r->last_log_index < f->stored) {
             r->last_log_index = f->stored;

@@ -30,6 +30,8 @@ enum rl_guard {
     GUARD_ONE_VOTE = 13,
     GUARD_LONE_TERM = 14,
     GUARD_NEW_VOTER = 15,
+    GUARD_LOST_ENTRIES = 16,
+    GUARD_LOST_PROMISES = 17,
 };
 #ifdef MOON_TEST
 #define guard_on(g) ((rl_guards_off >> (g)&1u) == 0)
@@ -168,6 +170,13 @@ struct rl {
     /* Until this time the leader counts as alive, and candidates get no vote. */
     uint64_t leader_until_ms;
     uint64_t stand_ms, ticked_ms;
+    /* What leaders have said since this member started. Its own disk may have been rolled back, and
+     * so know less than the member once promised. */
+    struct {
+        uint64_t term; /* The latest term that is known to have a leader, or 0. */
+        /* A log that has all committed entries ends at this index and term, or later. */
+        uint64_t commit_index, commit_term;
+    } heard;
     /* How far libraft's clock has been put ahead of the real one. */
     uint64_t skew_ms;
     /* The vote request that libraft is currently answering. */
@@ -279,6 +288,7 @@ void rl__send_ready(struct rl *rl);
 void rl__election_tick(struct rl *rl);
 void rl__reset_timer(struct rl *rl);
 void rl__heard_leader(struct rl *rl, uint64_t id);
+void rl__heard_commit(struct rl *rl, const struct wire_append *a);
 void rl__lone_term(struct rl *rl);
 void rl__receive_vote(struct rl *rl, struct raft_message *m);
 void rl__amend_vote(struct rl *rl, struct raft_request_vote_result *result);

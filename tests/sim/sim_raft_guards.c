@@ -604,7 +604,7 @@ static void timeout_now(struct net *n)
 static enum net_verdict b_to_d_only(struct rules *r, const struct seen *m)
 {
     (void)r;
-    return is_append(m) && m->from == B && m->to != D ? NET_DROP : NET_PASS;
+    return m->type == WIRE_APPEND && m->from == B && m->to != D ? NET_DROP : NET_PASS;
 }
 
 static void change_rules(struct net *n)
@@ -725,6 +725,104 @@ static void old_copy(struct net *n)
     reunite(n);
 }
 
+/* ---- A voter whose disk is rolled back */
+
+static struct io_sim *copy_disk(struct net *n, uint32_t place)
+{
+    return io_sim_crash_copy(net_disk(n, place), n->seed);
+}
+
+static void roll_back(struct net *n, uint32_t place, struct io_sim *copy)
+{
+    struct node *node = &n->node[place];
+    net_crash(n, place);
+    io_free(node->io);
+    io_sim_free(node->sim);
+    node->sim = copy;
+    node->io = io_sim_open(copy);
+    net_start(n, place);
+}
+
+/* The leader stays the same, and so remembers what B had confirmed. */
+static void lost_entries(struct net *n)
+{
+    struct io_sim *old = copy_disk(n, B);
+    must_elect(n, A);
+    for (uint32_t i = 0; i < 10; i++)
+        propose_some(n, A, 1 + 30 * i, 30);
+    if (!applied(n, B, last_index(n, A), 1000)) net_fail(n, "B is behind");
+    roll_back(n, B, old);
+    propose_some(n, A, 301, 3);
+    if (!applied(n, B, last_index(n, A), 2000)) net_fail(n, "B does not catch up");
+    if (change(n, A, RL_REMOVE, C, RL_SPARE) != RC_OK) net_fail(n, "the change is refused");
+    if (!net_run_until(n, admin_over, NULL, 1000)) net_fail(n, "the change does not end");
+}
+
+/* Commits entries on A and B alone, and then takes them from B, which gets no entries from now
+ * on. */
+static void leave_entries_to_a(struct net *n, struct rules *r)
+{
+    must_elect(n, A);
+    net_run_ms(n, 300);
+    struct io_sim *old = copy_disk(n, B);
+    n->cut[A][C] = n->cut[C][A] = true;
+    propose_some(n, A, 1, 5);
+    if (!applied(n, A, last_index(n, A), 500)) net_fail(n, "A does not commit");
+    rule(n, r, no_appends_at_all);
+    roll_back(n, B, old);
+}
+
+static void vote_while_behind(struct net *n)
+{
+    struct rules r = {0};
+    leave_entries_to_a(n, &r);
+    net_run_ms(n, 300);
+    net_isolate(n, A, true);
+    (void)elect(n, C);
+    (void)elect(n, B);
+    reunite(n);
+}
+
+static void vote_at_start(struct net *n)
+{
+    struct rules r = {0};
+    leave_entries_to_a(n, &r);
+    n->cut[A][B] = true; /* The link from the leader takes a moment to come up. */
+    net_no_ticks(n, C, false);
+    net_rl(n, C)->stand_ms = 0;
+    net_run_ms(n, 300);
+    reunite(n);
+}
+
+static enum net_verdict keep_ballots_of_c(struct rules *r, const struct seen *m)
+{
+    bool is_real = net_rl(r->net, C)->vote == net_id(r->net, C);
+    if (m->type == WIRE_VOTE && m->from == C && is_real) return m->to == B ? NET_KEEP : NET_DROP;
+    return is_append(m) || (m->from == A && m->to == C) ? NET_DROP : NET_PASS;
+}
+
+/* A and C stand in one term. B votes for A, forgets that, and then gets the request of C. */
+static void second_vote(struct net *n)
+{
+    struct rules r = {0};
+    struct io_sim *old = copy_disk(n, B);
+    rule(n, &r, keep_ballots_of_c);
+    for (uint32_t i = A; i <= C; i++) {
+        net_no_ticks(n, i, i != C);
+        forget(n, i);
+    }
+    net_rl(n, C)->stand_ms = 0;
+    net_run_ms(n, 60);
+    must_elect(n, A);
+    if (net_rl(n, C)->term != net_rl(n, A)->term) net_fail(n, "C stands in another term");
+    roll_back(n, B, old);
+    net_run_ms(n, 300);
+    forget(n, B);
+    net_release(n);
+    net_run_ms(n, 50);
+    reunite(n);
+}
+
 /* ---- Late votes, which violate nothing and must not alarm the checker */
 
 static enum net_verdict keep_votes_of_b(struct rules *r, const struct seen *m)
@@ -747,6 +845,8 @@ static void late_leader(struct net *n)
     rule(n, &r, keep_votes_of_b);
     net_no_ticks(n, A, true);
     net_no_ticks(n, C, true);
+    forget(n, A);
+    forget(n, C);
     net_rl(n, B)->stand_ms = 0;
     net_run_ms(n, 100);
     if (net_rl(n, B)->state != RAFT_CANDIDATE) net_fail(n, "B does not stand");
@@ -788,6 +888,11 @@ static const struct scenario scenarios[] = {
     {GUARD_ONE_VOTE, V15, "transfer vote", 3, 0, transfer_vote, 0, 0},
     {GUARD_LONE_TERM, BOTH, "lone term", 1, 1, lone_term, 0, 0},
     {GUARD_NEW_VOTER, BOTH, "old copy of the members", 1, 1, old_copy, 0, 0},
+    {GUARD_LOST_ENTRIES, BOTH, "lost entries", 3, 0, lost_entries, 0, 0},
+    {GUARD_LOST_ENTRIES, BOTH, "lost compacted entries", 3, 0, lost_entries, 40, 5},
+    {GUARD_LOST_PROMISES, BOTH, "vote while behind", 3, 0, vote_while_behind, 0, 0},
+    {GUARD_LOST_PROMISES, BOTH, "vote at a start", 3, 0, vote_at_start, 0, 0},
+    {GUARD_LOST_PROMISES, BOTH, "second vote", 3, 0, second_vote, 0, 0},
     /* These schedules have no guard to switch off, and must simply pass. */
     {0, 0, "fail-stop", 3, 0, fail_stop, 0, 0},
     {0, 0, "one batch", 3, 0, one_batch, 0, 0},
