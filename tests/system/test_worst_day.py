@@ -63,6 +63,27 @@ def test_a_damaged_primary_does_not_win(mode, damage, victim_first, tmp_path):
         assert [node.call("DBSIZE") for node in in_sync(cluster.nodes)] == [400] * 3
 
 
+def test_a_voter_with_a_rolled_back_disk_catches_up_under_the_same_leader(tmp_path):
+    def applied(node):
+        return int(node.text("CLUSTER", "INFO").split("cluster_raft_applied_index:")[1].split()[0])
+
+    with start_cluster(primaries=1, replicas=2, appendonly="yes") as cluster:
+        in_sync(cluster.nodes)
+        leader = cluster.leader()
+        victim = next(node for node in reversed(cluster.nodes) if node is not leader)
+        victim.kill()
+        shutil.copytree(victim.folder, tmp_path / "old")
+        victim.start()
+        leader.call("ACL", "SETUSER", "late")
+        index = applied(leader)
+        soon(lambda: applied(victim) >= index)
+        victim.kill()
+        shutil.rmtree(victim.folder)
+        shutil.copytree(tmp_path / "old", victim.folder)
+        victim.start()
+        soon(lambda: applied(victim) >= index)
+
+
 def test_a_lone_primary_without_its_wal_waits_for_the_disk_or_for_consent(tmp_path):
     def advice():
         code, out, err = ctl("health", "-p", node.port)
