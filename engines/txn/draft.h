@@ -45,6 +45,8 @@ struct draft {
     bool is_part;
     /* Nobody else can change its keys, so the writes of other clients need not be watched. */
     bool is_alone;
+    /* The next command is called by a script, and that script has the flag allow-oom. */
+    bool is_in_script, allows_oom;
     int64_t now_ms; /* If not 0, the time at which all its commands run, as those of a script do. */
     bool has_run;   /* The last command ran, even if its reply was an error. */
     /* If not 0, a command that would have to copy a larger value does not run, and sets

@@ -134,6 +134,7 @@ static struct shard *enter(struct draft *d, struct shard *origin)
     b->shard.events = origin->events;
     b->shard.reactor.wall_us = (d->now_ms != 0 ? d->now_ms : origin->run.now_ms) * 1000;
     shard_begin_iteration(&b->shard);
+    b->shard.run.in_script = d->is_in_script;
     return &b->shard;
 }
 
@@ -243,9 +244,9 @@ static void note_mounted(struct command *c, struct txn_key *k)
     c->keys[c->count++] = k;
 }
 
-static bool mount(struct command *c, struct bytes name)
+static bool mount(struct command *c, uint8_t db, struct bytes name)
 {
-    struct db_key key = db_key(c->rq->key.db, name);
+    struct db_key key = db_key(db, name);
     struct txn_key *k = draft__key(c->draft, &key, c->reply);
     struct record *stored = NULL;
     if (k == NULL || k->mounted) return k != NULL;
@@ -271,7 +272,8 @@ static bool mount_beside(struct command *c, const struct txn_key *k, struct byte
 {
     uint16_t slot = slot_of_key(name);
     if (links_need_one_slot != NULL && *links_need_one_slot && slot != k->key.slot) return true;
-    return !(c->sandboxes->mask >> slot_shard(slot, c->sandboxes->count) & 1) || mount(c, name);
+    return !(c->sandboxes->mask >> slot_shard(slot, c->sandboxes->count) & 1) ||
+           mount(c, k->key.db, name);
 }
 
 /* Mounts the keys that k's value links to, and those that a command would create together with
@@ -323,6 +325,18 @@ static bool may_be_kept(const struct command *c)
            (c->keys[0]->was_absent || c->keys[0]->type_before > VALUE_STREAM);
 }
 
+/* Returns the database that a MOVE or COPY writes to. For any other command, and for a number that the
+ * command will refuse, it returns the request's own. */
+static uint8_t target_db_of(const struct request *rq, uint32_t databases)
+{
+    uint32_t at = rq->spec->traits & TRAIT_DB_ARGUMENT ? 2 : 0;
+    int64_t db;
+    for (uint32_t i = 3; (rq->spec->traits & TRAIT_DB_OPTION) && i + 1 < rq->argc; i++)
+        if (bytes_is(rq->argv[i], "DB")) at = ++i;
+    bool is_valid = at != 0 && num_parse_i64(rq->argv[at], &db) && db >= 0 && db < databases;
+    return is_valid ? (uint8_t)db : rq->key.db;
+}
+
 /* Returns false if the command did not run. */
 static bool run_mounted(struct command c)
 {
@@ -331,9 +345,11 @@ static bool run_mounted(struct command c)
     struct request rq = *c.rq;
     uint32_t *at = arena_alloc(&home->scratch, rq.argc * sizeof *at);
     uint32_t count = spec_key_positions(rq.spec, rq.argv, rq.argc, at);
+    uint8_t target_db = target_db_of(&rq, home->databases);
     bool ok = true;
     for (uint32_t i = 0; ok && i < count; i++)
-        ok = mount(&c, rq.argv[at[i]]);
+        ok = mount(&c, i == 0 ? rq.key.db : target_db, rq.argv[at[i]]);
+    if (ok && (rq.spec->traits & TRAIT_DB_ARGUMENT)) ok = mount(&c, target_db, rq.argv[1]);
     bool follows =
         rq.spec->spread == SPREAD_SCRIPT || links_are_followed(rq.spec, rq.argv, rq.argc);
     for (uint32_t i = 0, named = c.count; ok && follows && i < named; i++)
@@ -382,15 +398,16 @@ static bool run(struct draft *d, uint64_t shards, const struct request *rq,
         sandboxes.home->run.now_ms = earlier->now_ms;
         *rng = earlier->rng;
     }
-    bool ran = draft__fits(d, rq->wire_bytes, reply) &&
-               shard_admit(first, rq->spec->flags & CMD_DENYOOM, 0, reply) && run_mounted(c);
+    uint32_t grows = d->allows_oom ? 0 : rq->spec->flags & CMD_DENYOOM;
+    bool ran = draft__fits(d, rq->wire_bytes, reply) && shard_admit(first, grows, 0, reply) &&
+               run_mounted(c);
     if (earlier != NULL) *rng = live_rng;
     bool stayed = true;
     sandboxes.home->run.cross = NULL;
     EACH_SHARD (i, sandboxes.mask)
         stayed &= leave(sandboxes.shard[i]);
     (void)slab_use(own);
-    d->flags |= rq->spec->spread == SPREAD_SCRIPT ? CMD_DENYOOM : rq->spec->flags & CMD_DENYOOM;
+    d->flags |= rq->spec->spread == SPREAD_SCRIPT ? CMD_DENYOOM : grows;
     d->has_run = ran && stayed && d->bytes <= txn_settings.bytes_max;
     if (stayed && d->bytes <= txn_settings.bytes_max) return ran && !(writes && reply->errored);
     reply->out->len = start;

@@ -46,8 +46,16 @@ enum item_kind {
     ITEM_ALL,
     ITEM_KINDS
 };
+/* What a script means for its calls. On the wire these bits share a byte with the protocol. */
+enum item_flag {
+    ITEM_IN_SCRIPT = 1 << 2,
+    ITEM_ALLOWS_OOM = 1 << 3,
+    ITEM_DECLARES_WRITES = 1 << 4, /* The script's flags say that it writes. */
+    /* Nothing is written yet, so a refusal for lack of memory is a reply like any other. */
+    ITEM_MAY_BE_REFUSED = 1 << 5,
+};
 struct item {
-    uint8_t kind, db, proto;
+    uint8_t kind, db, proto, flags;
     uint32_t argc;
     const struct bytes *argv;
 };
@@ -189,6 +197,7 @@ struct attempt {
     struct buf **replies; /* For an EXEC: the reply of each command, in the current attempt. */
     struct draft *draft;  /* For a TXN: its share on this node, until a part has adopted that. */
     uint32_t job_flags;
+    uint8_t item_flags;        /* The enum item_flag bits of the items that are queued now. */
     struct work_memory memory; /* The copies of the request and the replies count as work. */
     size_t request_bytes, result_bytes;
     struct buf wanted;   /* The names, as chunks, that the next attempt claims before it begins. */
@@ -270,6 +279,7 @@ struct member *steps__member(struct attempt *a, uint16_t slot);
  * `second`, of which as many are set as it has results. */
 void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, struct buf *first,
                   struct buf *second);
+bool steps__have_written(const struct attempt *a);
 bool steps__flush(struct attempt *a); /* Returns false if the attempt has failed. */
 /* Commits the attempt, or aborts it after a failure. Returns true if it is committed. */
 bool steps__commit(struct attempt *a);
@@ -305,6 +315,9 @@ struct bytes command__text(const struct buf *reply); /* Returns the content of a
 /* Returns an empty buffer. command__free_scratch() frees those made since a->scratch was `until`. */
 struct buf *command__scratch(struct attempt *a);
 void command__free_scratch(struct attempt *a, const struct scratch *until);
+
+/* ---- SORT with patterns (sort.c). */
+void sort__run(struct attempt *a, const struct request *rq, struct reply *reply);
 
 /* ---- Commands about all keys (all.c). */
 void all__claim(struct attempt *a);

@@ -1,5 +1,5 @@
-/* node/across/all.c: the commands about all keys: FLUSHALL, FLUSHDB, SWAPDB, DBSIZE and KEYS. Every
- * group with slots takes part, and claims all its keys. A request that only reads first tries without
+/* node/across/all.c: the commands about all keys: FLUSHALL, FLUSHDB, SWAPDB, DBSIZE, KEYS and
+ * RANDOMKEY. Every group with slots takes part, and claims all its keys. A request that only reads first tries without
  * claims, and is valid if no key that it covers has come or gone. */
 #include <limits.h>
 
@@ -11,6 +11,8 @@
 #include "shard/exec/engines.h"
 #include "shard/resp/value.h"
 
+#define DRAWS_MAX 64u
+
 static bool is_flush(const struct cmd_spec *spec)
 {
     return spec->opcode == OP_FLUSHALL || spec->opcode == OP_FLUSHDB;
@@ -20,8 +22,9 @@ static bool is_flush(const struct cmd_spec *spec)
 bool across_covers(const struct conn *c, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
-    bool is_alone = !(c->flags & CONN_MULTI) && c->last_spec == spec;
-    bool lists = spec->txn == IN_TXN_LISTING && spec->spread != SPREAD_CURSOR;
+    bool is_alone = !(c->flags & (CONN_MULTI | CONN_TXN)) && c->last_spec == spec;
+    bool lists = (spec->txn == IN_TXN_LISTING && spec->spread != SPREAD_CURSOR) ||
+                 (spec->spread == SPREAD_ANY && !is_alone);
     return (lists || is_flush(spec) || (spec->opcode == OP_SWAPDB && is_alone)) &&
            !workspace_is_bound(c) && c->worker->map->marks_count == 0;
 }
@@ -83,6 +86,19 @@ static void merge(const struct attempt *a, const struct cmd_spec *spec, struct b
         reply_ok(reply);
 }
 
+static void pick_reply(struct attempt *a, struct buf **replies, struct reply *reply)
+{
+    const struct buf *picked = NULL;
+    for (uint32_t g = 0, found = 0; g < a->map->groups_count; g++)
+        if (replies[g] != NULL && !command__is_null(replies[g]) &&
+            rng_below(&a->worker->shard.rng, ++found) == 0)
+            picked = replies[g];
+    if (picked != NULL)
+        reply_raw(reply, buf_bytes(picked));
+    else
+        reply_null(reply);
+}
+
 void all__run(struct attempt *a, const struct request *rq, struct reply *reply)
 {
     const struct item call = {.kind = ITEM_CALL,
@@ -102,7 +118,10 @@ void all__run(struct attempt *a, const struct request *rq, struct reply *reply)
         reply_raw(reply, buf_bytes(replies[g]));
         return;
     }
-    merge(a, rq->spec, replies, reply);
+    if (rq->spec->spread == SPREAD_ANY)
+        pick_reply(a, replies, reply);
+    else
+        merge(a, rq->spec, replies, reply);
 }
 
 void all__drop_indexes(struct attempt *a)
@@ -147,6 +166,61 @@ static void list(struct worker *w, const struct draft *d, const struct request *
     buf_free(&wire);
 }
 
+static bool is_own(const struct worker *w, struct bytes key)
+{
+    return w->map->group_of[slot_of_key(key)] == w->map->nodes[w->map_me].group;
+}
+
+/* Draws committed keys, and replies the first that the draft has left alone. Returns false if there
+ * are too few of those, and has then replied nothing. */
+static bool draw_key(struct worker *w, const struct draft *d, const struct request *rq,
+                     struct reply *reply)
+{
+    struct buf wire = {.tag = MEM_REPLY};
+    uint64_t keys = 0;
+    bool has_drawn = false;
+    EACH_SHARD (i, draft_has_flushed(d, rq->key.db) ? 0 : shards_all())
+        keys += db_count(d->shard[i]->ks, rq->key.db);
+    for (uint32_t i = 0; !has_drawn && i < DRAWS_MAX && keys > 4 * (uint64_t)d->keys; i++) {
+        wire.len = 0;
+        dispatch_run_held(&w->cross, rq, &(struct reply){.out = &wire, .proto = 2});
+        if (command__is_null(&wire)) break;
+        struct db_key key = db_key(rq->key.db, command__text(&wire));
+        has_drawn = is_own(w, key.name) && !draft_has_written(d, &key);
+        if (has_drawn) reply_bulk(reply, key.name);
+    }
+    buf_free(&wire);
+    return has_drawn;
+}
+
+/* Replies a random one of all the keys that the draft sees. */
+static void pick_from_list(struct worker *w, const struct draft *d, const struct request *rq,
+                           struct reply *reply)
+{
+    const struct bytes argv[] = {BYTES_LIT("KEYS"), BYTES_LIT("*")};
+    struct request keys = *rq;
+    struct buf wire = {.tag = MEM_REPLY};
+    struct bytes picked = {0};
+    int64_t count = 0, len;
+    keys.spec = commands_by_own_name("keys");
+    keys.argv = argv;
+    keys.argc = COUNT_OF(argv);
+    list(w, d, &keys, &(struct reply){.out = &wire, .proto = 2});
+    size_t at = wire.data[0] == '-' ? 0 : dispatch_wire_head(buf_bytes(&wire), &count);
+    for (uint64_t found = 0; count-- > 0; at += (size_t)len + 2) {
+        at += dispatch_wire_head(bytes_view(wire.data + at, wire.len - at), &len);
+        struct bytes key = bytes_view(wire.data + at, (size_t)len);
+        if (is_own(w, key) && rng_below(&w->shard.rng, ++found) == 0) picked = key;
+    }
+    if (wire.data[0] == '-')
+        reply_raw(reply, buf_bytes(&wire));
+    else if (picked.data != NULL)
+        reply_bulk(reply, picked);
+    else
+        reply_null(reply);
+    buf_free(&wire);
+}
+
 static const char *swap(struct draft *d, const struct request *rq)
 {
     int64_t a, b;
@@ -171,6 +245,10 @@ static const char *flush(struct draft *d, const struct request *rq)
 
 bool all__answer(struct worker *w, struct draft *d, const struct request *rq, struct reply *reply)
 {
+    if (rq->spec->spread == SPREAD_ANY) {
+        if (!draw_key(w, d, rq, reply)) pick_from_list(w, d, rq, reply);
+        return true;
+    }
     if (!(rq->spec->flags & CMD_WRITE)) {
         list(w, d, rq, reply);
         return true;

@@ -6,6 +6,7 @@
 
 #include "node/across/across_priv.h"
 #include "node/commands.h"
+#include "shard/cmd/sort.h"
 #include "shard/resp/value.h"
 
 struct scratch {
@@ -442,12 +443,16 @@ static void run_apart(struct command *c)
         run_with_guests(c);
 }
 
+static bool names_database(const struct request *rq)
+{
+    return (rq->spec->traits & TRAIT_DB_ARGUMENT) ||
+           ((rq->spec->traits & TRAIT_DB_OPTION) && rq->argc > 4);
+}
+
 bool command__fits_draft(const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
-    if (spec->any_key != NULL && spec->any_key(rq->argv, rq->argc)) return false;
-    if ((spec->traits & TRAIT_DB_ARGUMENT) || ((spec->traits & TRAIT_DB_OPTION) && rq->argc > 4))
-        return false;
+    if (sort_has_patterns(spec, rq->argv, rq->argc) || names_database(rq)) return false;
     return spec->txn == IN_TXN_KEYS || spec->spread == SPREAD_WAIT ||
            spec->spread == SPREAD_WAIT_MOVE;
 }
@@ -457,6 +462,16 @@ static void run_keyless(struct command *c)
 {
     struct shard *s = &c->attempt->worker->shard;
     shard_run(s, c->rq, &c->reply);
+}
+
+static void run_whole(struct command *c)
+{
+    struct attempt *a = c->attempt;
+    uint8_t flags = a->item_flags;
+    if ((flags & ITEM_IN_SCRIPT) && !a->is_exec && !a->is_in_txn && !steps__have_written(a))
+        a->item_flags |= ITEM_MAY_BE_REFUSED;
+    command__queue(a, c->rq, c->reply.proto, c->reply.out, c->at[0], c->rq->argv, c->rq->argc);
+    a->item_flags = flags;
 }
 
 /* The indexes that go with a flush are dropped after the commit, and only for a flush by itself. */
@@ -491,7 +506,9 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
         steps__fail(a, FAILED_FINAL,
                     "ERR This command involves all primaries, and cannot be part of a script "
                     "across nodes. Nothing was changed. Send it by itself");
-    } else if (!has_keys || !command__fits_draft(rq)) {
+    } else if (sort_has_patterns(rq->spec, rq->argv, rq->argc)) {
+        sort__run(a, rq, &c.reply);
+    } else if (!has_keys || !(command__fits_draft(rq) || names_database(rq))) {
         (void)snprintf(error, sizeof error,
                        "ERR This use of '%s' cannot be part of a transaction or script across "
                        "nodes, so nothing "
@@ -503,7 +520,7 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     } else if (is_apart) {
         run_apart(&c);
     } else {
-        command__queue(a, rq, proto, out, at[0], rq->argv, rq->argc);
+        run_whole(&c);
     }
     if (a->splits != NULL && a->splits != splits) return;
     command__free_scratch(a, scratch);

@@ -113,7 +113,12 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     /* A watched key may have changed, and then the script must not even start. */
     if (a->is_exec && !command__finish(a)) return;
     x.scratch = &x.shard->scratch;
+    a->item_flags = ITEM_IN_SCRIPT | (script_allows_oom(rq) ? ITEM_ALLOWS_OOM : 0) |
+                    (script_says_writes(rq) ? ITEM_DECLARES_WRITES : 0);
     commands_by_id(rq->spec->id)->run(&x);
+    a->item_flags = 0;
+    if (reply.errored && a->failure == FAILED_NOT)
+        stat_bump(&a->worker->shard.cmd_stats[rq->spec->id].failed, 1);
     /* After SCRIPT FLUSH, the other nodes have forgotten the scripts that they were sent too. */
     for (struct upstream *u = reply.errored && a->conn != NULL ? proxy__of(a->conn)->upstreams
                                                                : NULL;

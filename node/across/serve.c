@@ -11,6 +11,7 @@
 #include "node/migration/migration.h"
 #include "node/replication/group/client.h"
 #include "node/replication/group/flow.h"
+#include "node/replication/role.h"
 #include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/planted.h"
@@ -32,6 +33,7 @@ struct message {
     struct conn *txn;    /* With HEAD_IN_TXN: the connection that has the TXN, or NULL. */
     uint64_t layout;     /* The argument of ITEM_ALL, or 0 if there is no such item. */
     bool follows_links;
+    uint8_t item_flags; /* The flags of the item that is running. */
     enum status status;
     struct buf results;
 };
@@ -122,7 +124,13 @@ static void run(struct message *m, const struct request *rq, uint8_t proto, bool
     struct buf wire = {.tag = MEM_REPLY};
     struct reply reply = {.out = &wire, .proto = proto};
     if (m->status != STATUS_YES) return;
-    if (!try_command(m, rq, &reply) || (reply.errored && !is_result))
+    bool goes_on = try_command(m, rq, &reply);
+    if (!goes_on && (m->item_flags & ITEM_MAY_BE_REFUSED) &&
+        proxy__begins(buf_bytes(&wire), "-" ERR_OOM)) {
+        stat_bump(&m->conn->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
+        goes_on = true;
+    }
+    if (!goes_on || (reply.errored && !is_result))
         refuse(m, buf_bytes(&wire));
     else if (is_result && (int64_t)(m->results.len + wire.len) > txn_settings.bytes_max)
         refuse_with(m, ACROSS_TOO_LARGE);
@@ -147,6 +155,8 @@ static void call(struct message *m, const struct item *item)
         request_of(m, wire__command(item->argv, item->argc), item, &rq)
             ? (rq.spec->opcode == OP_SWAPDB ? NULL : cluster_refuses(&rq))
             : "ERR A command of this transaction is unknown to the node of its keys";
+    if (error == NULL && (item->flags & ITEM_DECLARES_WRITES))
+        error = role_script_refusal(true, false);
     if (error == NULL) error = part_steps.admit_call[CALL_ROLE](w, &rq, false);
     if (error != NULL) {
         refuse_with(m, error);
@@ -268,12 +278,16 @@ static void adopt(struct message *m, const struct item *item)
 
 static void run_item(struct message *m, const struct item *item)
 {
+    m->item_flags = item->flags;
+    m->draft->is_in_script = item->flags & ITEM_IN_SCRIPT;
+    m->draft->allows_oom = item->flags & ITEM_ALLOWS_OOM;
     if (item->kind == ITEM_CALL) call(m, item);
     if (item->kind == ITEM_FETCH || item->kind == ITEM_RETURN) fetch(m, item);
     if (item->kind == ITEM_GUEST) add_guest(m, item);
     if (item->kind == ITEM_DISMISS) draft_drop_guests(m->draft);
     if (item->kind == ITEM_WATCH) check_watch(m, item);
     if (item->kind == ITEM_ADOPT) adopt(m, item);
+    m->draft->is_in_script = m->draft->allows_oom = false;
 }
 
 static bool claims_all(const struct message *m)

@@ -99,11 +99,20 @@ void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, str
 {
     struct member *m = steps__member(a, slot);
     if (a->failure != FAILED_NOT) return;
-    wire__add_item(&m->items, item);
+    struct item flagged = *item;
+    flagged.flags |= a->item_flags;
+    wire__add_item(&m->items, &flagged);
     if (first != NULL) buf_add(&m->targets, &first, sizeof(struct buf *));
     if (second != NULL) buf_add(&m->targets, &second, sizeof(struct buf *));
     if ((int64_t)m->items.len > txn_settings.bytes_max)
         steps__fail(a, FAILED_FINAL, ACROSS_TOO_LARGE);
+}
+
+bool steps__have_written(const struct attempt *a)
+{
+    for (uint32_t i = 0; i < count_of(a); i++)
+        if (members_of(a)[i]->writes) return true;
+    return false;
 }
 
 /* ---- Sending */

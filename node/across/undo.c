@@ -215,7 +215,7 @@ static enum script_call run_on_draft(struct shard *s, const struct request *rq, 
     if (d->shards == 0) *d = txn_empty_draft(w, workspace_scope(undo.conn));
     bool has_time = undo.copies_paid_ns < began_ns + COPY_WINDOW_NS || has_left_before();
     int64_t bytes = d->bytes;
-    d->is_part = d->is_alone = true;
+    d->is_part = d->is_alone = d->is_in_script = true;
     d->has_refused_copy = false;
     d->copy_bytes_max = has_time ? (size_t)txn_settings.bytes_max / 2 : FREE_COPY_BYTES;
     struct arena_mark mark = arena_mark(&w->args);

@@ -31,7 +31,7 @@ bool wire__take_chunk(struct bytes *in, struct bytes *out)
 
 void wire__add_item(struct buf *out, const struct item *item)
 {
-    const uint8_t head[] = {item->kind, item->db, item->proto};
+    const uint8_t head[] = {item->kind, item->db, item->proto | item->flags};
     buf_add(out, head, sizeof head);
     buf_add(out, &item->argc, sizeof item->argc);
     for (uint32_t i = 0; i < item->argc; i++)
@@ -49,8 +49,12 @@ bool wire__take_item(struct bytes *in, struct arena *arena, struct item *out)
     struct bytes *argv = arena_alloc(arena, (argc + 1) * sizeof *argv);
     for (uint32_t i = 0; i < argc; i++)
         if (!wire__take_chunk(&rest, &argv[i])) return false;
-    *out =
-        (struct item){.kind = head[0], .db = head[1], .proto = head[2], .argc = argc, .argv = argv};
+    *out = (struct item){.kind = head[0],
+                         .db = head[1],
+                         .proto = head[2] & 3,
+                         .flags = head[2] & 0xfc,
+                         .argc = argc,
+                         .argv = argv};
     *in = rest;
     return true;
 }

@@ -134,7 +134,7 @@ static void run_info(struct call *c)
     if (proxy_needs_shares(c) && proxy_searches_other_nodes(call_conn(c)->worker) &&
         wanted(c, &(struct part){.section = "Keyspace", .by_default = true}))
         proxy_add_shares(c, start, MERGE_KEYSPACE,
-                         BYTES_LIT("*2\r\n$4\r\nINFO\r\n$8\r\nkeyspace\r\n"));
+                         BYTES_LIT("*2\r\n$4\r\ninfo\r\n$8\r\nkeyspace\r\n"));
 }
 
 // clang-format off

@@ -153,7 +153,7 @@ enum proxy_verdict away__route(struct conn *c, const struct request *rq)
     if (rq->spec->txn == IN_TXN_PLAIN) return PROXY_LOCAL;
     if (!(rq->spec->flags & CMD_PUBSUB)) route__add_keys(w, &keys, rq);
     if (across_describe_query(c).len > 0) return PROXY_LOCAL;
-    bool lists_all = rq->spec->txn == IN_TXN_LISTING && across_covers(c, rq) &&
+    bool lists_all = !(rq->spec->flags & CMD_WRITE) && across_covers(c, rq) &&
                      route__slot_of_listing(workspace_scope(c), rq) == NO_SLOT;
     if ((keys.apart || lists_all) && may_span(c)) {
         if (route__may_start(c, rq, false)) across_run_in_txn(c, rq);

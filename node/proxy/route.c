@@ -226,7 +226,7 @@ static enum proxy_verdict refuse_apart(struct conn *c, const struct request *rq)
 /* Returns true if the request is to run as a transaction across nodes. */
 static bool goes_across(struct conn *c, const struct request *rq, struct whereabouts keys)
 {
-    if (!keys.apart) return across_wants_script(c, rq);
+    if (!keys.apart) return across_wants_script(c, rq) || across_wants_sort(c, rq);
     return across_is_on(c) && rq->spec->run != NULL &&
            !(cluster_opts.proxy_splits_keys && split__is_possible(rq));
 }
@@ -240,10 +240,11 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     if (keys.marked && (rq->spec->traits & TRAIT_SENDS_KEYS)) return after_jobs(c, rq);
     if (c->flags & CONN_MULTI) {
         if (keys.apart && !across_is_on(c)) return refuse_apart(c, rq);
-        const char *error = cluster_refuses(rq);
+        const char *error = across_wants_sort(c, rq) ? NULL : cluster_refuses(rq);
         return error != NULL ? route__refuse(c, rq, error) : PROXY_QUEUE;
     }
-    if (unlikely(keys.apart || rq->spec->spread == SPREAD_SCRIPT) && goes_across(c, rq, keys)) {
+    if (unlikely(keys.apart || rq->spec->spread == SPREAD_SCRIPT || rq->spec->any_key != NULL) &&
+        goes_across(c, rq, keys)) {
         if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
         /* A cache's MGET is no reason to put all its keys on one node. */
         if (keys.apart && !split__is_possible(rq)) note_apart(c, rq);

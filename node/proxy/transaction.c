@@ -91,7 +91,7 @@ struct survey { /* A summary of the queued commands. */
     bool covers_all_keys, has_query;
     bool is_partial;   /* A command about all keys cannot be part of a transaction across nodes. */
     bool needs_client; /* A command must run on the client's node. */
-    bool may_roam;     /* A script may name keys of any node. */
+    bool may_roam;     /* A script or SORT may name keys of any node. */
     const char *refusal; /* Why the commands cannot be forwarded, or NULL. */
 };
 
@@ -121,7 +121,7 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     }
     s->commands++;
     s->has_query |= ask_is_query(rq->spec);
-    s->may_roam |= across_wants_script(c, rq);
+    s->may_roam |= across_wants_script(c, rq) || across_wants_sort(c, rq);
     s->indivisible |= own.several;
     s->job_flags |= peer__user_flags(rq->spec);
     s->writes |= route__writes(rq);

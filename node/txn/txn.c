@@ -23,6 +23,7 @@
 #include "node/pubsub/channels.h"
 #include "node/txn/rights.h"
 #include "node/workspace/workspace.h"
+#include "shard/cmd/sort.h"
 #include "shard/exec/block.h"
 #include "shard/exec/links.h"
 
@@ -408,7 +409,7 @@ static bool watch(struct transaction *t, const struct request *rq)
 static bool has_refused_option(const struct request *rq)
 {
     if (rq->spec->spread == SPREAD_WAIT_READ) return block_read_place(rq) != 0;
-    if (rq->spec->any_key != NULL) return rq->spec->any_key(rq->argv, rq->argc);
+    if (rq->spec->any_key != NULL) return sort_has_patterns(rq->spec, rq->argv, rq->argc);
     return rq->argc > 4 && (rq->spec->traits & TRAIT_DB_OPTION);
 }
 

@@ -516,7 +516,11 @@ static void move_to(struct exec *x, struct change *from, struct change *to)
     db_move_bytes(x->ks, &from->key, -bytes);
     remove_open(x, from);
     x->move = NULL;
-    exec_log_same(x, from);
+    /* Each effect of a transaction's draft must concern one key in one database. */
+    if (x->shard->origin != NULL)
+        log_renamed(x, from, to, false);
+    else
+        exec_log_same(x, from);
     exec_notify(x, &to->key, NOTIFY_NEW, "new");
     exec_notify(x, &from->key, NOTIFY_GENERIC, "move_from");
     exec_notify(x, &to->key, NOTIFY_GENERIC, "move_to");

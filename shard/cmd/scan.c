@@ -7,6 +7,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
 #include "shard/db/hidden.h"
+#include "shard/db/reserved.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
@@ -214,7 +215,8 @@ static uint64_t flush(struct exec *x, uint8_t db)
     uint64_t before = db_count(x->ks, db);
     if (x->replay) {
         struct db_garbage *g = db_detach_slots(x->ks, db, owns_slot, x);
-        if (!(x->replay & REPLAY_FREES))
+        /* The record of a flush across nodes must not be counted among the clients' freed keys. */
+        if (!(x->replay & REPLAY_FREES) && !(db == RESERVED_DB && before == 1))
             shard_free_garbage(x->shard, g);
         else
             while (g != NULL && !db_garbage_free_slice(g, UINT32_MAX))

@@ -87,7 +87,7 @@ static uint32_t find_one_key(const struct bytes *argv, uint32_t argc, uint32_t *
     return argc > 1;
 }
 
-static bool is_pattern(struct bytes text)
+bool sort_is_pattern(struct bytes text)
 {
     return text.len > 0 && memchr(text.data, '*', text.len) != NULL;
 }
@@ -108,7 +108,7 @@ static bool any_key(const struct bytes *argv, uint32_t argc)
     char what;
     for (uint32_t i = 2; i < argc; i++) {
         uint32_t args = option_args(argv, argc, i, &what);
-        if ((what == 'B' || what == 'G') && is_pattern(argv[i + 1]) &&
+        if ((what == 'B' || what == 'G') && sort_is_pattern(argv[i + 1]) &&
             is_elsewhere(argv[i + 1], argv[1]))
             return true;
         i += args;
@@ -124,7 +124,7 @@ static bool parse_option(struct sort *s, uint32_t i, char what, bool stores)
         return exec_arg_i64(x, i + 1, &s->offset) && exec_arg_i64(x, i + 2, &s->count);
     case 'B':
         s->by = x->argv[i + 1];
-        s->as_they_come = !is_pattern(s->by);
+        s->as_they_come = !sort_is_pattern(s->by);
         return true;
     case 'G':
         if (s->gets++ == 0) s->first_get = i;
@@ -166,10 +166,9 @@ static struct bytes copy(struct exec *x, struct bytes v)
     return bytes_view(own, v.len);
 }
 
-/* Builds a key's name from "pre*post->field", where the element replaces the star. An arrow names a
- * field only after the star. */
-static struct bytes name_of(struct exec *x, struct bytes pattern, struct bytes element,
-                            struct bytes *field_out)
+/* An arrow names a field only after the star. */
+struct bytes sort_name_of(struct exec *x, struct bytes pattern, struct bytes element,
+                          struct bytes *field_out)
 {
     const uint8_t *star = memchr(pattern.data, '*', pattern.len), *end = pattern.data + pattern.len;
     size_t before = (size_t)(star - pattern.data);
@@ -197,9 +196,9 @@ static bool value_of(const struct sort *s, struct bytes pattern, struct bytes el
     struct bytes field;
     *out = element;
     if (bytes_equal(pattern, BYTES_LIT("#"))) return true;
-    if (!is_pattern(pattern)) return false;
+    if (!sort_is_pattern(pattern)) return false;
     struct arena_mark mark = arena_mark(x->scratch);
-    struct bytes name = name_of(x, pattern, element, &field);
+    struct bytes name = sort_name_of(x, pattern, element, &field);
     const struct record *r = s->ahead != NULL ? s->ahead->peek(s->ahead, name) : exec_read(x, name);
     if (s->ahead == NULL && x->events == NULL) arena_rewind(x->scratch, mark);
     if (r == NULL) return false;
@@ -302,25 +301,32 @@ static bool to_number(struct exec *x, struct bytes text, double *out)
     return *end == 0 && !isnan(*out);
 }
 
+/* Makes an item sort by `v`, whose data is NULL for a missing value. Returns false after an error
+ * reply. */
+static bool set_weight(const struct sort *s, struct item *item, struct bytes v)
+{
+    if (s->alpha) {
+        item->text = v;
+    } else if (v.data == NULL) {
+        item->number = 0;
+    } else if (!to_number(s->x, v, &item->number)) {
+        reply_error(s->x->reply, "ERR One or more scores can't be converted into double");
+        return false;
+    }
+    return true;
+}
+
 /* Finds the value by which each item is sorted. Returns false after an error reply. */
 static bool weigh(struct sort *s, struct items *items)
 {
-    struct exec *x = s->x;
     for (uint64_t i = 0; i < items->count; i++) {
         struct item *item = &items->at[i];
         struct bytes v = item->element;
         char tmp[NUM_I64_TEXT_MAX];
-        bool there = s->by.data == NULL || value_of(s, s->by, item->element, tmp, &v);
-        if (s->alpha) {
-            item->text = !there                           ? bytes_view(NULL, 0)
-                         : v.data == (const uint8_t *)tmp ? copy(x, v)
-                                                          : v;
-        } else if (!there) {
-            item->number = 0;
-        } else if (!to_number(x, v, &item->number)) {
-            reply_error(x->reply, "ERR One or more scores can't be converted into double");
-            return false;
-        }
+        if (s->by.data != NULL && !value_of(s, s->by, item->element, tmp, &v))
+            v = bytes_view(NULL, 0);
+        if (s->alpha && v.data == (const uint8_t *)tmp) v = copy(s->x, v);
+        if (!set_weight(s, item, v)) return false;
     }
     return true;
 }
@@ -516,8 +522,11 @@ static void sort(struct exec *x, bool stores)
 
 bool sort_has_patterns(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)
 {
-    for (uint32_t i = 3; spec->any_key == any_key && i < argc; i++)
-        if (is_pattern(argv[i])) return true;
+    for (uint32_t i = 2, args; spec->any_key == any_key && i < argc; i += 1 + args) {
+        char what;
+        args = option_args(argv, argc, i, &what);
+        if ((what == 'B' || what == 'G') && sort_is_pattern(argv[i + 1])) return true;
+    }
     return false;
 }
 
@@ -556,6 +565,51 @@ void sort_look_ahead(const struct bytes *argv, uint32_t argc, const struct recor
     struct sort s = {.x = &x, .count = -1, .ahead = ahead};
     if (is_sortable(r) && parse(&s, true)) look_ahead(&s, r);
     buf_free(&errors);
+}
+
+/* ---- The steps of a SORT whose keys are on several nodes */
+
+bool sort_plan(struct exec *x, struct sort_plan *out)
+{
+    struct sort s = {.x = x, .count = -1};
+    if (!parse(&s, x->spec->flags & CMD_WRITE)) return false;
+    struct bytes *argv = arena_alloc(x->scratch, (x->argc + 2) * sizeof *argv);
+    struct bytes *gets = arena_alloc(x->scratch, (s.gets + 1) * sizeof *gets);
+    *out = (struct sort_plan){.argv = argv, .gets = gets};
+    if (!s.as_they_come) out->by = s.by;
+    if (s.store_arg != 0) out->store = x->argv[s.store_arg];
+    argv[out->argc++] = BYTES_LIT("SORT_RO");
+    argv[out->argc++] = x->argv[1];
+    if (s.by.data != NULL) {
+        argv[out->argc++] = BYTES_LIT("BY");
+        argv[out->argc++] = BYTES_LIT("-");
+    }
+    for (uint32_t i = 2, args; i < x->argc; i += 1 + args) {
+        char what;
+        args = option_args(x->argv, x->argc, i, &what);
+        if (what == 'G') gets[out->gets_count++] = x->argv[i + 1];
+        for (uint32_t k = 0; out->by.data == NULL && (what == 0 || what == 'L') && k <= args; k++)
+            argv[out->argc++] = x->argv[i + k];
+    }
+    if (s.gets == 0) gets[out->gets_count++] = BYTES_LIT("#");
+    return true;
+}
+
+bool sort_by_values(struct exec *x, struct bytes *elements, const struct bytes *values,
+                    uint64_t *count)
+{
+    struct sort s = {.x = x, .count = -1};
+    struct items items = {.at = arena_alloc(x->scratch, (*count + 1) * sizeof *items.at),
+                          .count = *count};
+    if (!parse(&s, true)) return false;
+    for (uint64_t i = 0; i < items.count; i++) {
+        items.at[i].element = elements[i];
+        if (!set_weight(&s, &items.at[i], values[i])) return false;
+    }
+    arrange(&s, &items);
+    for (*count = 0; *count < items.count; ++*count)
+        elements[*count] = items.at[*count].element;
+    return true;
 }
 
 static void run_sort(struct exec *x)

@@ -310,7 +310,8 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
     if (error == NULL && script__is_across(sh)) return run_across(s, &rq, &reply);
     if (error == NULL) error = script__host()->refuse(&rq, r->wrote);
     if (error != NULL) {
-        if (rq.spec->spread < SPREAD_EVERY_SUM || !leaves(s)) reply_error(&reply, error);
+        bool may_need_others = rq.spec->spread >= SPREAD_EVERY_SUM || rq.spec->any_key != NULL;
+        if (!may_need_others || !leaves(s)) reply_error(&reply, error);
         return NULL;
     }
     if (needs_shards(rq.spec) && !place(s, &rq, &sh->scratch)) return run_again(r);

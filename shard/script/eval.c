@@ -363,6 +363,11 @@ bool script_says_writes(const struct request *rq)
     return (flags_of(rq) & (SCRIPT_HAS_FLAGS | SCRIPT_NO_WRITES)) == SCRIPT_HAS_FLAGS;
 }
 
+bool script_allows_oom(const struct request *rq)
+{
+    return flags_of(rq) & SCRIPT_ALLOW_OOM;
+}
+
 bool script__take_args(const struct exec *x, struct run *r, const char *not_a_number)
 {
     int64_t n;

@@ -104,6 +104,7 @@ void script_close(struct shard *s);
 bool script_says_no_writes(const struct request *rq);
 /* Returns true if the script has flags, and no-writes is not among them. */
 bool script_says_writes(const struct request *rq);
+bool script_allows_oom(const struct request *rq); /* True if the script has the flag allow-oom. */
 /* Returns true if the script's text proves that it uses only its declared keys, or does not compile. */
 bool script_keeps_to_keys(struct shard *s, const struct request *rq, struct bytes scope);
 /* Does what FUNCTION FLUSH does. No shard may be running a script. */

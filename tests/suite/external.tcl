@@ -6,7 +6,7 @@
 set ::moon_ports {}
 if {[info exists ::env(MOON_SUITE_OTHER_PORTS)]} {set ::moon_ports $::env(MOON_SUITE_OTHER_PORTS)}
 set ::moon_counters {blocked_clients total_blocking_keys total_blocking_keys_on_nokey expired_keys rdb_changes_since_last_save
-    lazyfreed_objects lazyfree_pending_objects used_memory}
+    lazyfreed_objects lazyfree_pending_objects used_memory total_error_replies}
 
 proc moon_ask_others {args} {
     set replies {}

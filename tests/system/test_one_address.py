@@ -86,7 +86,7 @@ def test_a_setting_brings_back_crossslot(two):
         with reader(two.nodes[0]) as direct:
             assert direct.call_raw("MGET", "b", "c").startswith(b"-CROSSSLOT") == (setting == "no")
             assert direct.call_raw("MGET", "b", "a").startswith(b"-CROSSSLOT")
-    assert "SORT denied" in two.nodes[0].error("SORT", "b", "BY", "w*")
+            assert b"SORT denied" in direct.call_raw("SORT", "b", "BY", "w*")
     assert b"only in database 0" in client.pipeline_raw([("SELECT", 1), ("FT.CREATE", "ix", "SCHEMA", "n", "TAG")])[1]
 
 

@@ -128,10 +128,8 @@ def test_scripts_and_functions_are_loaded_everywhere(nodes):
 
 def test_what_cannot_be_right_is_refused(nodes):
     client = connect(nodes[0])
-    for commands, error in [([("COPY", NEAR, FAR, "DB", 1)], b"across nodes"),
-                            ([("MULTI",), ("INCR", NEAR), ("MOVE", FAR, 1), ("EXEC",)], b"across nodes"),
-                            ([("MULTI",), ("INCR", NEAR), ("INCR", FAR), ("FT.SEARCH", "ix", "*"), ("EXEC",)], b"cannot hold searches"),
-                            ([("MULTI",), ("RANDOMKEY",), ("EXEC",)], b"EXECABORT"),
+    for commands, error in [([("MULTI",), ("INCR", NEAR), ("INCR", FAR), ("FT.SEARCH", "ix", "*"), ("EXEC",)], b"cannot hold searches"),
+                            ([("MULTI",), ("SCAN", 0), ("EXEC",)], b"EXECABORT"),
                             ([("@RESUME",)], b"unknown command"),
                             ([("CLIENT", "DURABILITY", "sync-fsync"), ("INCR", FAR)], b"NOREPLICAS")]:
         assert error in client.pipeline_raw([("DEL", FAR), *commands])[-1]
