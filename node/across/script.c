@@ -99,6 +99,17 @@ void scripts__init(void)
     script_host.goes_on_across = goes_on;
 }
 
+/* Moves the counts of the errors that pcall has caught to the shard that INFO reads. */
+static void count_errors(struct shard *from, struct shard *to)
+{
+    for (struct shard_error_count *e = from->errors; e < from->errors + from->errors_used; e++) {
+        char wire[1 + sizeof e->prefix] = "-";
+        memcpy(wire + 1, e->prefix, sizeof e->prefix);
+        for (; e->count > 0; e->count--)
+            shard_count_error(to, (const uint8_t *)wire, strlen(wire));
+    }
+}
+
 void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out)
 {
     struct reply reply = {.out = out, .proto = proto};
@@ -117,6 +128,7 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
                     (script_says_writes(rq) ? ITEM_DECLARES_WRITES : 0);
     commands_by_id(rq->spec->id)->run(&x);
     a->item_flags = 0;
+    count_errors(x.shard, &a->worker->shard);
     if (reply.errored && a->failure == FAILED_NOT)
         stat_bump(&a->worker->shard.cmd_stats[rq->spec->id].failed, 1);
     /* After SCRIPT FLUSH, the other nodes have forgotten the scripts that they were sent too. */

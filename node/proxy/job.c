@@ -509,5 +509,6 @@ void jobs__advance(struct proxy_client *p)
 bool proxy_blocks(const struct conn *c)
 {
     const struct proxy_client *p = proxy__of(c);
-    return p != NULL && p->jobs != NULL && (p->jobs->flags & JOB_BLOCKS);
+    return p != NULL && p->jobs != NULL && (p->jobs->flags & JOB_BLOCKS) &&
+           p->jobs->done < p->jobs->count;
 }

@@ -28,11 +28,21 @@ static bool tracks_prefixes(const struct conn *c)
     return tracking_of(c) != NULL && (tracking_of(c)->how & TRACKING_BCAST);
 }
 
+/* True if another node still tracks keys by the client's earlier options. */
+static bool has_old_tracking(const struct conn *c)
+{
+    uint64_t version = tracking_of(c) != NULL ? tracking_of(c)->version : 0;
+    for (const struct upstream *u = proxy__of(c) != NULL ? proxy__of(c)->upstreams : NULL;
+         u != NULL; u = u->next)
+        if (u->tracking != 0 && u->tracking != version) return true;
+    return false;
+}
+
 bool listeners__review(struct conn *c)
 {
     bool begins = channel_any(c) && !proxy__client(c)->listens;
     if (begins) proxy__of(c)->listens = true;
-    return begins || tracks_prefixes(c);
+    return begins || tracks_prefixes(c) || has_old_tracking(c);
 }
 
 /* Keeps a subscriber's channels to all nodes open. This covers nodes that have joined or come back,

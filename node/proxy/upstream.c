@@ -78,7 +78,8 @@ static void upstream_close(struct upstream *u)
 /* ---- Sending fragments. */
 
 /* Makes the other node track keys with the client's CLIENT TRACKING options. `is_late` means that
- * changes may already have gone unnoticed. */
+ * changes may already have gone unnoticed. That matters only for BCAST, since a read brings the
+ * options along. */
 static void write_tracking(struct upstream *u, bool is_late, struct buf *out)
 {
     const struct conn *c = u->client->conn;
@@ -89,7 +90,7 @@ static void write_tracking(struct upstream *u, bool is_late, struct buf *out)
     if (likely(u->tracking == (t != NULL ? t->version : 0))) return;
     u->tracking = t != NULL ? t->version : 0;
     u->session.is_set = false;
-    tracking_write_for_peer(c, t, is_late, out);
+    tracking_write_for_peer(c, t, is_late && t != NULL && (t->how & TRACKING_BCAST), out);
 }
 
 static bool has_script(const struct upstream *u, const uint8_t *sha)

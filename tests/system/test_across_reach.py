@@ -1,6 +1,7 @@
 """Commands that reach beyond the keys that they name, or beyond their database, are whole across nodes: SORT with patterns, MOVE, COPY with
 DB, and RANDOMKEY (docs/operating/proxy.md)."""
 import random
+import time
 
 import pytest
 
@@ -129,3 +130,14 @@ def test_a_script_across_nodes_meets_maxmemory_as_on_one_node(nodes):
         assert nodes[0].call("EVAL", "#!lua flags=allow-oom\n" + writes, 1, A, A, C) == 1 and nodes[0].call("EXISTS", A, C) == 2
     finally:
         nodes[2].call("CONFIG", "SET", "maxmemory", 0)
+
+
+def test_a_subscriber_that_tracks_keys_keeps_its_cache(nodes):
+    with nodes[0].client(resp=3) as client, nodes[1].client() as other:
+        client.call_raw("SUBSCRIBE", "news")
+        assert client.pipeline([("CLIENT", "TRACKING", "ON")]) == [b"OK"]
+        client.call_raw("SUBSCRIBE", "more")
+        time.sleep(1.2)  # The node renews a subscriber's channels every second, which must invalidate nothing.
+        assert client.call("GET", B) is None
+        other.call("SET", B, 1)
+        assert B.encode() in client.read_raw()
