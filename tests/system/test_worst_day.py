@@ -65,10 +65,11 @@ def test_a_damaged_primary_does_not_win(mode, damage, victim_first, tmp_path):
 
 def test_a_voter_with_a_rolled_back_disk_catches_up_under_the_same_leader(tmp_path):
     def applied(node):
-        return int(node.text("CLUSTER", "INFO").split("cluster_raft_applied_index:")[1].split()[0])
+        return int(node.info()["raft_applied_index"])
 
     with start_cluster(primaries=1, replicas=2, appendonly="yes") as cluster:
         in_sync(cluster.nodes)
+        cluster.settle()
         leader = cluster.leader()
         victim = next(node for node in reversed(cluster.nodes) if node is not leader)
         victim.kill()
