@@ -172,6 +172,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     size_t at = 0;
     bool changed = false, is_edit = false;
     if (!is_document(c->record) && !document_is_type(c->type_before)) return;
+    /* Another shard may have read the saved postings of this key. */
+    if (unlikely(e->loads)) segments_notice(e, NOTICE_IN_CHANGE);
     for (const struct covered *by = coverage_find(&e->coverage, c->key); by != NULL;
          by = by->next) {
         struct index *ix = by->index;
@@ -465,7 +467,7 @@ static bool work(struct engine_state *e, uint32_t budget_us)
     bool has_time = true;
     /* Subscribe to key changes if there are indexes. After startup, that has not happened yet. */
     engine_listen(e->host, e->indexes != NULL);
-    if (e->loads) segments_notice(e, false);
+    if (e->loads) segments_notice(e, NOTICE_EARLY);
     for (const struct index *ix = e->busy; ix != NULL; ix = ix->next_busy)
         if (is_worn(ix)) renumber(e, ix);
     graphs_work(e);
@@ -518,7 +520,7 @@ static void close_state(struct engine_state *e)
     past_free(e);
     words_stop_saving(e);
     catalog_free(e);
-    segments_notice(e, true);
+    segments_notice(e, NOTICE_LAST);
     for (uint32_t i = 0; i < SAVED_KEYS; i++) {
         buf_free(&e->saved[i].key);
         buf_free(&e->saved[i].values);

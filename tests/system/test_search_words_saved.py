@@ -132,8 +132,7 @@ def test_changes_after_the_checkpoint(folder, shards):
         c.pipeline([("HSET", f"d{i}", "n", 15, "g", "g1") for i in range(100, 200)])
         c.pipeline([("HSET", "d200", "n", "invalid"), ("RENAME", "d201", "dmoved"), ("SET", "d202", "text"), ("FT.SYNUPDATE", "i", "s", "zebra", "w7")])
     with start(folder, shards) as node, node.client() as c:
-        # With another number of shards, a shard that starts late may miss what another has read for it.
-        assert restored(c) == DOCS - 103 or (shards == 5 and restored(c) > 0)
+        assert restored(c) == DOCS - 103
         assert counts(c, "i")[::3] == [DOCS - 2, 1]
         assert_as_if_built(c)
         assert c.call("FT.SEARCH", "i", "zebra", "LIMIT", 0, 0) == c.call("FT.SEARCH", "i", "w7", "LIMIT", 0, 0) != [0]
@@ -342,9 +341,7 @@ def test_an_old_dump(tmp_path, shards):
     """If this fails because documents are split into other words, raise ANALYSIS_VERSION in engines/search/text/saved.c."""
     shutil.copy(FIXTURES / "words-v1/dump.rdb", tmp_path)
     with start(tmp_path, shards, ["--save", ""], appendonly="no") as node, node.client() as c:
-        # With another number of shards, a shard that starts late may miss what another has read for it, and indexes its keys anew.
-        is_restored = restored(c) == 300 or (shards == 3 and restored(c) > 0)
-        assert is_restored or "another version" in log_of(tmp_path) or "another stemmer" in log_of(tmp_path)
+        assert restored(c) == 300 or "another version" in log_of(tmp_path) or "another stemmer" in log_of(tmp_path)
         assert order(c)[0] == 300
         assert_as_if_built(c)
 

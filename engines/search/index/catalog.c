@@ -193,6 +193,7 @@ static enum rc change(struct engine_state *e, const struct engine_record *u, uin
         buf_free(&why);
         if (def == NULL) return RC_UNSUPPORTED;
         define(e, def);
+        e->segments_seen = 0; /* A faster shard may have read segments of this index already. */
         /* With SKIPINITIALSCAN no scan will find later keys, so subscribe to key changes now. */
         if (def->skips_scan) engine_listen(e->host, true);
     } else if (u->kind == RECORD_DROP) {

@@ -56,12 +56,12 @@ static void report(const struct index *ix, const char *why)
 
 /* ---- Waiting for the keys */
 
-static void begin(struct index *ix)
+static void begin(struct index *ix, bool may_scan)
 {
     struct engine_state *e = ix->engine;
     /* Finish the index's initial scan now, while few keys are loaded. That avoids a long scan after
      * the load. */
-    if (e->loads && db_count(engine_shard(ix->host)->ks, ix->def->db) < FEW_KEYS)
+    if (may_scan && e->loads && db_count(engine_shard(ix->host)->ks, ix->def->db) < FEW_KEYS)
         (void)search_build(e, ix, UINT64_MAX);
     ix->restore = mem_zalloc(MEM_ENGINE, sizeof *ix->restore);
     ix->restore->must_scan = ix->scans;
@@ -72,9 +72,9 @@ static void begin(struct index *ix)
     engine_listen(ix->host, true);
 }
 
-void restore_add(struct index *ix, struct segment *g)
+void restore_add(struct index *ix, struct segment *g, bool may_scan)
 {
-    if (ix->restore == NULL) begin(ix);
+    if (ix->restore == NULL) begin(ix, may_scan);
     struct source **link = &ix->restore->sources;
     while (*link != NULL)
         link = &(*link)->next;
@@ -155,7 +155,7 @@ void search_set_loading(struct shard *s, bool on)
     if (e == NULL) return;
     e->loads = on;
     if (on) return;
-    segments_notice(e, true);
+    segments_notice(e, NOTICE_LAST);
     for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         if (restore_waits(ix)) start(ix, &budget_bytes);
     graphs_end_loading(e);

@@ -77,8 +77,13 @@ struct segment {
 };
 /* Adds the piece in a WAL record to its segment. */
 void segments_apply(struct engine_state *e, const struct engine_record *u);
-/* Gives the segments that have arrived to their indexes. With `is_last`, no more will come. */
-void segments_notice(struct engine_state *e, bool is_last);
+enum notice {
+    NOTICE_EARLY,
+    NOTICE_IN_CHANGE, /* A key's change is being reported, so no index may scan the keys now. */
+    NOTICE_LAST,      /* No more segments will come. */
+};
+/* Gives the segments that have arrived to their indexes. */
+void segments_notice(struct engine_state *e, enum notice when);
 /* Returns true if the segment has all its pieces. It is immutable from then on. */
 bool segment_is_whole(const struct segment *g);
 /* Returns true if no other shard still reads the segment, so that its pieces may be freed. */
@@ -102,8 +107,8 @@ MUST_CHECK bool saved_doc_take(struct bytes *from, uint64_t *behind, struct save
                                struct bytes *key);
 
 /* Gives a saved segment to the index. Until the node has loaded, the index then only records the
- * names of arriving keys, without indexing them. */
-void restore_add(struct index *ix, struct segment *g);
+ * names of arriving keys, without indexing them. With `may_scan` it may scan the keys at once. */
+void restore_add(struct index *ix, struct segment *g, bool may_scan);
 /* `ix` replaces `old`, and takes over its restore if that is still waiting for the load to end. */
 void restore_inherit(struct index *ix, struct index *old);
 bool restore_waits(const struct index *ix);

@@ -118,7 +118,7 @@ void segments_apply(struct engine_state *e, const struct engine_record *u)
     if (begun != NULL) publish(begun, engine_shard(e->host));
     pthread_mutex_unlock(&lock);
     buf_free(&body);
-    segments_notice(e, false);
+    segments_notice(e, NOTICE_EARLY);
 }
 
 /* ---- Pieces that are collected outside the shards */
@@ -214,8 +214,9 @@ static struct index *index_for(const struct engine_state *e, const struct segmen
     return ix->def->skips_scan && !ix->scans && ix->def->version > g->head.catalog ? NULL : ix;
 }
 
-void segments_notice(struct engine_state *e, bool is_last)
+void segments_notice(struct engine_state *e, enum notice when)
 {
+    bool is_last = when == NOTICE_LAST;
     const struct shard *s = engine_shard(e->host);
     uint64_t me = UINT64_C(1) << s->index;
     struct buf taken = {.tag = MEM_ENGINE};
@@ -235,7 +236,7 @@ void segments_notice(struct engine_state *e, bool is_last)
         struct index *ix = index_for(e, g);
         bool is_useful =
             ix != NULL && (ix->restore != NULL ? restore_waits(ix) : !is_last || ix->scans);
-        if (is_useful) restore_add(ix, g);
+        if (is_useful) restore_add(ix, g, when != NOTICE_IN_CHANGE);
         while (!is_useful && segment_release(g, s))
             continue;
     }
