@@ -170,6 +170,7 @@ bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct re
 #define NOTE_SKETCH "s"   /* The old header and words of a sketch. */
 #define NOTE_COUNTERS "c" /* A stream's last ID and counters. */
 #define NOTE_ENTRY "e"    /* An entry that is deleted from a stream. */
+#define NOTE_TOP "t"      /* A stream had no entry above this ID. */
 #define NOTE_READER                                                                                \
     "r" /* Where a group and one of its consumers stood, or that they were missing. */
 
@@ -177,9 +178,9 @@ bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct re
 struct stream;
 bool recording_add_stream_undo(struct recording *to, const struct exec *x,
                                const struct record *value);
-MUST_CHECK bool rewind_reader(struct stream *s, const struct entry *e, uint32_t at);
-/* Adds the note to `deleted`, for rewind_stream(). */
-MUST_CHECK bool rewind_entry(struct buf *deleted, const struct entry *e, uint32_t at);
+/* Applies a note. Those about entries are only added to `deleted`, for rewind_stream(). */
+MUST_CHECK bool rewind_note(struct stream *s, struct bytes kind, const struct entry *e, uint32_t at,
+                            struct buf *deleted);
 /* Restores the entries and counters in one pass, given the oldest note of counters. */
 MUST_CHECK bool rewind_stream(struct record *value, const struct entry *counters, uint32_t at,
                               struct buf *deleted);

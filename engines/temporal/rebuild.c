@@ -102,9 +102,8 @@ static bool run_note(struct rebuild *r, const struct entry *e)
         return is_sketch(value) && entry_next_arg(e, &at, &head) &&
                entry_next_arg(e, &at, &words) &&
                sketch_restore_words(engine_value_of(value), words);
-    if (record_type(value) != VALUE_STREAM) return false;
-    if (bytes_is(kind, NOTE_ENTRY)) return rewind_entry(&r->deleted, e, at);
-    return bytes_is(kind, NOTE_READER) ? rewind_reader(stream_of(value), e, at) : r->oldest == e;
+    return record_type(value) == VALUE_STREAM &&
+           rewind_note(stream_of(value), kind, e, at, &r->deleted);
 }
 
 static bool finish_notes(struct rebuild *r, struct record *value)

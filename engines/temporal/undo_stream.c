@@ -1,5 +1,6 @@
 /* Undo entries for the commands of streams. No effect can put an entry back or lower a
- * stream's last ID, so most of them are notes (OP_NOTE), which rewind_stream() applies. */
+ * stream's last ID, so most of them are notes (OP_NOTE), which rewind_stream() applies. The IDs of
+ * idempotent producers need none, because neither TEMPORAL.GET nor its DUMP shows them. */
 #include <stdlib.h>
 
 #include "engines/temporal/history_priv.h"
@@ -82,32 +83,6 @@ static uint64_t count_in_whole_blocks(const struct stream *s, uint64_t count)
     return whole;
 }
 
-static void note_trimmed(struct noting *n)
-{
-    const struct stream_trim *how = &n->reach.trim;
-    uint64_t count = stream_reach_trimmed(&n->reach, n->s);
-    bool by_id = how->max_len == UINT64_MAX;
-    struct stream_iter it;
-    if (how->blocks && !by_id) count = count_in_whole_blocks(n->s, count);
-    stream_iter_start(n->s, STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
-    while (count-- > 0 && n->room >= 0 && stream_iter_next(&it) &&
-           !(by_id && stream_id_compare(it.id, how->min_id) >= 0))
-        note_entry(n, &it);
-}
-
-static void note_entries(struct noting *n)
-{
-    struct counters c = {n->s->last, n->s->max_deleted, n->s->added};
-    struct stream_iter it;
-    struct stream_id id;
-    add(n, OP_NOTE, (struct bytes[]){BYTES_LIT(NOTE_COUNTERS), VIEW(c)}, 2);
-    if (n->reach.walk == WALK_TRIMMED) note_trimmed(n);
-    for (uint32_t at = 0; n->room >= 0 && stream_reach_next_id(&n->reach, n->x, &at, &id);) {
-        stream_iter_start(n->s, id, id, false, &it);
-        if (stream_iter_next(&it)) note_entry(n, &it);
-    }
-}
-
 /* Records an effect that makes the entry pending as it is now, or not pending. */
 static void note_pending(struct noting *n, const struct stream_group *g, struct stream_id id)
 {
@@ -129,6 +104,59 @@ static void note_pending(struct noting *n, const struct stream_group *g, struct 
     add(n, OP_XCLAIM, args, COUNT_OF(args));
 }
 
+/* Notes the pending entries of all groups from the stream's first entry up to and including `to`. */
+static void note_references(struct noting *n, struct stream_id to)
+{
+    for (uint64_t i = 0; i < n->s->groups.count; i++) {
+        const struct stream_group *g = stream_names_at(&n->s->groups, i);
+        for (struct idtree_cursor at = idtree_from(&g->pending, n->s->first);
+             at.leaf != NULL && stream_id_compare(idtree_at(at)->id, to) <= 0 && n->room >= 0;
+             idtree_step(&at, false))
+            note_pending(n, g, idtree_at(at)->id);
+    }
+}
+
+static void note_trimmed(struct noting *n)
+{
+    const struct stream_trim *how = &n->reach.trim;
+    uint64_t count = stream_reach_trimmed(&n->reach, n->s);
+    bool by_id = how->max_len == UINT64_MAX, only_acked = how->refs == STREAM_ACKED;
+    bool trims_added = n->reach.adds && (by_id || how->max_len == 0);
+    struct stream_id top = STREAM_ID_MIN;
+    struct stream_iter it;
+    if (how->blocks && !by_id && !only_acked) count = count_in_whole_blocks(n->s, count);
+    stream_iter_start(n->s, STREAM_ID_MIN, only_acked ? stream_read_by_all(n->s) : STREAM_ID_MAX,
+                      false, &it);
+    while (count > 0 && n->room >= 0 && stream_iter_next(&it) &&
+           !(by_id && stream_id_compare(it.id, how->min_id) >= 0)) {
+        if (only_acked && stream_is_wanted(n->s, it.id)) continue;
+        note_entry(n, &it);
+        top = it.id;
+        count--;
+    }
+    /* After XSETID, the ID of the entry that XADD adds and trims can be pending already. */
+    if (trims_added && stream_id_compare(top, stream_last_entry(n->s)) == 0) top = STREAM_ID_MAX;
+    if (how->refs == STREAM_DELREF) note_references(n, top);
+}
+
+static void note_entries(struct noting *n)
+{
+    struct counters c = {n->s->last, n->s->max_deleted, n->s->added};
+    struct stream_iter it;
+    struct stream_id id;
+    add(n, OP_NOTE, (struct bytes[]){BYTES_LIT(NOTE_COUNTERS), VIEW(c)}, 2);
+    if (n->reach.walk == WALK_TRIMMED) note_trimmed(n);
+    if (n->reach.sets_last) {
+        id = stream_last_entry(n->s);
+        add(n, OP_NOTE, (struct bytes[]){BYTES_LIT(NOTE_TOP), VIEW(id)}, 2);
+    }
+    for (uint32_t at = 0;
+         n->reach.deletes && n->room >= 0 && stream_reach_next_id(&n->reach, n->x, &at, &id);) {
+        stream_iter_start(n->s, id, id, false, &it);
+        if (stream_iter_next(&it)) note_entry(n, &it);
+    }
+}
+
 static void note_named_pendings(struct noting *n, const struct stream_group *g)
 {
     struct stream_id id;
@@ -143,6 +171,19 @@ static void note_walked_pendings(struct noting *n, const struct stream_group *g,
     for (struct idtree_cursor at = idtree_from(pending, n->reach.from);
          at.leaf != NULL && count-- > 0 && n->room >= 0; idtree_step(&at, false))
         note_pending(n, g, idtree_at(at)->id);
+}
+
+static void note_idle_pendings(struct noting *n, const struct stream_group *g)
+{
+    uint64_t count = n->reach.count;
+    for (struct idtree_cursor at = idtree_from(&g->times, STREAM_ID_MIN);
+         at.leaf != NULL && count > 0 && n->room >= 0; idtree_step(&at, false)) {
+        const struct stream_nack *nack = idtree_at(at)->item;
+        if (nack->delivered_ms > n->x->now_ms - n->reach.idle_ms) return;
+        if (!stream_has(n->s, nack->id)) continue;
+        note_pending(n, g, nack->id);
+        count--;
+    }
 }
 
 static bool has_pending_after(const struct stream_group *g, struct stream_id id)
@@ -172,7 +213,8 @@ static void note_reader(struct noting *n, const struct stream_group *g,
     if (g != NULL && has_pending_after(g, g->last)) r.flags |= KEEPS_PENDING;
     if (c != NULL)
         r = (struct reader){r.last, r.read, c->seen_ms, c->active_ms, r.flags | HAD_CONSUMER};
-    const struct bytes args[] = {BYTES_LIT(NOTE_READER), VIEW(r), n->reach.group,
+    const struct bytes args[] = {BYTES_LIT(NOTE_READER), VIEW(r),
+                                 g != NULL ? stream_group_name(g) : n->reach.group,
                                  consumer != NULL ? *consumer : BYTES_LIT("")};
     add(n, OP_NOTE, args, consumer != NULL ? 4 : 3);
 }
@@ -190,6 +232,7 @@ static void note_group(struct noting *n)
     const struct stream_consumer *c = r->has_consumer ? stream_consumer_find(g, r->consumer) : NULL;
     if (!r->has_all_groups) note_named_pendings(n, g);
     if (r->walk == WALK_NEW && has_pending_after(g, g->last)) note_reread_pendings(n, g);
+    if (r->walk == WALK_NEW && r->idle_ms >= 0) note_idle_pendings(n, g);
     if (r->walk == WALK_OWNED && c != NULL) note_walked_pendings(n, g, &c->pending);
     if (r->walk == WALK_PENDING || r->walk == WALK_GROUP) note_walked_pendings(n, g, &g->pending);
     for (uint64_t i = 0; r->walk == WALK_GROUP && i < g->consumers.count && n->room >= 0; i++) {
@@ -202,11 +245,17 @@ static void note_group(struct noting *n)
 
 static void note_all(struct noting *n)
 {
-    const struct stream_reach *r = &n->reach;
+    struct stream_reach *r = &n->reach, first_walk = *r;
     if (r->deletes || !r->has_group) note_entries(n);
+    for (uint64_t i = 0; r->added != UINT64_MAX && i < n->s->groups.count; i++) {
+        const struct stream_group *g = stream_names_at(&n->s->groups, i);
+        if (g->read > 0 && (uint64_t)g->read > r->added) note_reader(n, g, NULL);
+    }
     for (uint64_t i = 0; r->has_all_groups && i < n->s->groups.count; i++)
         note_named_pendings(n, stream_names_at(&n->s->groups, i));
-    if (r->has_group) note_group(n);
+    for (bool more = r->has_group; more; more = stream_reach_next_walk(r, n->x))
+        note_group(n);
+    *r = first_walk;
 }
 
 bool recording_add_stream_undo(struct recording *to, const struct exec *x,
@@ -247,7 +296,7 @@ static bool rewind_consumer(struct stream *s, struct stream_group *g, struct byt
     return true;
 }
 
-bool rewind_reader(struct stream *s, const struct entry *e, uint32_t at)
+static bool rewind_reader(struct stream *s, const struct entry *e, uint32_t at)
 {
     struct reader r;
     struct bytes group, consumer;
@@ -270,16 +319,35 @@ bool rewind_reader(struct stream *s, const struct entry *e, uint32_t at)
 
 struct deleted {
     struct stream_id id;
-    const struct entry *note;
-    uint32_t at; /* Where the fields and values begin in the note. */
+    const struct entry *note; /* NULL for a NOTE_TOP. */
+    uint32_t at;              /* Where the fields and values begin in the note. */
 };
 
-bool rewind_entry(struct buf *deleted, const struct entry *e, uint32_t at)
+bool rewind_note(struct stream *s, struct bytes kind, const struct entry *e, uint32_t at,
+                 struct buf *deleted)
 {
-    struct deleted d = {.note = e, .at = at};
+    struct deleted d = {.note = bytes_is(kind, NOTE_ENTRY) ? e : NULL, .at = at};
+    if (bytes_is(kind, NOTE_COUNTERS)) return true;
+    if (bytes_is(kind, NOTE_READER)) return rewind_reader(s, e, at);
     if (!copy_argument(e, &d.at, &d.id, sizeof d.id)) return false;
     buf_add(deleted, &d, sizeof d);
-    return true;
+    return d.note != NULL || bytes_is(kind, NOTE_TOP);
+}
+
+/* XSETID can lower the last ID, so that later entries get IDs below `last`. This removes those from
+ * `deleted`, which has the newest note first, and returns the ID above which the current entries are
+ * all later ones. */
+static struct stream_id drop_later_entries(struct buf *deleted, struct stream_id last)
+{
+    struct deleted *d = (void *)deleted->data;
+    size_t count = deleted->len / sizeof *d;
+    for (size_t i = count; i-- > 0;) {
+        bool is_later = stream_id_compare(d[i].id, last) > 0;
+        if (d[i].note == NULL && !is_later) last = d[i].id;
+        if (d[i].note == NULL || is_later) d[i] = d[--count];
+    }
+    deleted->len = count * sizeof *d;
+    return last;
 }
 
 static int by_id(const void *a, const void *b)
@@ -310,7 +378,7 @@ static bool add_kept(struct stream *to, struct stream_iter *it, struct buf *room
     return stream_try_add(to, it->id, pairs, it->pairs);
 }
 
-/* Adds the entries of `from` and the deleted ones up to the ID `last`, in order. */
+/* Adds the entries of `from` up to the ID `last`, and all deleted ones, in order. */
 static bool merge(struct stream *to, const struct stream *from, struct buf *deleted,
                   struct stream_id last)
 {
@@ -323,7 +391,7 @@ static bool merge(struct stream *to, const struct stream *from, struct buf *dele
     bool ok = true;
     for (bool more = true; ok && more;) {
         more = stream_iter_next(&it);
-        for (; ok && i < count && stream_id_compare(d[i].id, more ? it.id : last) <= 0; i++)
+        for (; ok && i < count && (!more || stream_id_compare(d[i].id, it.id) <= 0); i++)
             ok = add_deleted(to, &d[i], &room);
         ok = ok && (!more || add_kept(to, &it, &room));
     }
@@ -344,7 +412,7 @@ bool rewind_stream(struct record *value, const struct entry *counters, uint32_t 
     (void)stream_trim(s, &(struct stream_trim){.max_len = 0}, &rest);
     if (rest != NULL) record_free(rest);
     s->last = STREAM_ID_MIN;
-    bool ok = merge(s, stream_of(copy), deleted, c.last);
+    bool ok = merge(s, stream_of(copy), deleted, drop_later_entries(deleted, c.last));
     record_free(copy);
     s->last = c.last;
     s->max_deleted = c.max_deleted;

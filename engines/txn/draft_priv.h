@@ -162,7 +162,7 @@ void redo__offer_ids(const struct exec *x, struct bytes name, struct graph_txn *
 /* ---- partial.c */
 /* Makes or extends k's partial copy for this command. Returns false if it needs the whole value. */
 bool partial__prepare(struct draft *d, struct txn_key *k, const struct record *stored,
-                      const struct request *rq);
+                      const struct request *rq, int64_t now_ms);
 /* Checks that k's copy may take this many bytes in all, within txn-max-bytes and the work budget. */
 bool partial__may_grow(struct draft *d, const struct txn_key *k, size_t bytes);
 /* Call after the command. If it replied with the length of the partial copy, corrects that to the
@@ -177,7 +177,7 @@ struct stream;
 void partial__begin_stream(struct stream *copy, const struct stream *stored);
 /* Adds to k's partial copy what the command can reach. Returns false if it needs the whole stream. */
 bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stream *stored,
-                           const struct request *rq);
+                           const struct request *rq, int64_t now_ms);
 
 /* ---- predicate.c */
 /* If `change` is NULL, all keys of the database have changed. */

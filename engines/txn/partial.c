@@ -195,7 +195,7 @@ bool partial__may_grow(struct draft *d, const struct txn_key *k, size_t bytes)
 }
 
 bool partial__prepare(struct draft *d, struct txn_key *k, const struct record *stored,
-                      const struct request *rq)
+                      const struct request *rq, int64_t now_ms)
 {
     enum cmd_copy need = need_of(rq);
     if (need == COPIES_VALUE || record_is_due(stored, k->overlay->shard->run.now_ms)) return false;
@@ -206,7 +206,7 @@ bool partial__prepare(struct draft *d, struct txn_key *k, const struct record *s
         k->partial.omitted = (int64_t)value_len(stored) - (int64_t)value_len(k->copy);
     }
     if (need == COPIES_IF_OPTIONS && record_type(stored) == VALUE_STREAM)
-        return partial__fetch_stream(d, k, stream_of(stored), rq);
+        return partial__fetch_stream(d, k, stream_of(stored), rq, now_ms);
     if (record_is_engine(stored) && sketch_may_fork(engine_value_of(stored)) &&
         !(sketch_try_fork(engine_value_of(k->copy), engine_value_of(stored)) &&
           partial__may_grow(d, k, value_bytes(k->copy))))

@@ -1,5 +1,5 @@
 /* The partial copy of a stream. It has the stream's true counters, and those blocks, groups,
- * consumers and pending entries that the transaction's commands can reach (stream_reach.h). Each
+ * consumers, pending entries and producers that the transaction's commands can reach (stream_reach.h). Each
  * part is fetched once, so that a part which the transaction has removed does not come back. */
 #include "engines/ops/ops.h"
 #include "engines/txn/draft_priv.h"
@@ -20,7 +20,8 @@ struct fetcher {
     uint64_t rank;
 };
 
-enum part_kind { BLOCK, GROUP, DESTROYED_GROUP, CONSUMER, PENDING };
+/* The kinds from GROUP on belong to the current group. */
+enum part_kind { BLOCK, PRODUCER, FORGOTTEN_PRODUCERS, GROUP, DESTROYED_GROUP, CONSUMER, PENDING };
 
 /* Looks a part up in the set of fetched parts, and adds it if `adds` is set. Returns true if the
  * part was not in the set. */
@@ -35,7 +36,7 @@ static bool is_new(struct fetcher *f, enum part_kind kind, struct bytes name, bo
         return false;
     }
     buf_add_byte(&mark, (uint8_t)kind);
-    if (kind != BLOCK) buf_add(&mark, &f->rank, sizeof f->rank);
+    if (kind >= GROUP) buf_add(&mark, &f->rank, sizeof f->rank);
     buf_add_bytes(&mark, name);
     if (*set == NULL) *set = set_try_new(BYTES_LIT(""), buf_bytes(&mark), 0, -1);
     int result = *set == NULL ? -1
@@ -61,9 +62,15 @@ static void open_group(struct fetcher *f, struct bytes name)
     f->rank = bptree_count_keys(&f->stored->groups, name, false, name_of_group);
     if (is_new(f, GROUP, BYTES_LIT(""), true)) {
         f->own = stream_group_try_new(f->copy, name, f->group->last, f->group->read);
+        if (f->own != NULL) f->own->orders = f->group->orders;
         f->has_failed |= f->own == NULL;
     }
     if (!is_new(f, DESTROYED_GROUP, BYTES_LIT(""), false)) f->group = NULL;
+}
+
+static void open_group_at(struct fetcher *f, uint64_t rank)
+{
+    open_group(f, stream_group_name(stream_names_at(&f->stored->groups, rank)));
 }
 
 /* Returns the consumer of the copy, or NULL if it has none of this name. */
@@ -85,10 +92,47 @@ static void fetch_pending(struct fetcher *f, struct stream_id id)
         f->group != NULL ? idtree_find(&f->group->pending, id) : NULL;
     if (stored == NULL || !is_new(f, PENDING, PAYLOAD(id), true)) return;
     struct stream_consumer *owner = fetch_consumer(f, stream_consumer_name(stored->consumer));
-    struct stream_nack *own =
-        owner != NULL ? stream_try_pend(f->copy, f->own, owner, id, stored->delivered_ms) : NULL;
-    if (own != NULL) own->deliveries = stored->deliveries;
-    f->has_failed |= own == NULL;
+    f->has_failed |= owner == NULL || !stream_try_copy_nack(f->copy, f->own, owner, stored);
+}
+
+/* Fetches the pending entries of all groups from `from` up to and including `to`. */
+static void fetch_references(struct fetcher *f, struct stream_id from, struct stream_id to)
+{
+    for (uint64_t i = 0; i < f->stored->groups.count && !f->has_failed; i++) {
+        const struct stream_group *g = stream_names_at(&f->stored->groups, i);
+        struct idtree_cursor at = idtree_from(&g->pending, from);
+        for (bool is_open = false; at.leaf != NULL && stream_id_compare(idtree_at(at)->id, to) <= 0;
+             idtree_step(&at, false), is_open = true) {
+            if (!is_open) open_group_at(f, i);
+            fetch_pending(f, idtree_at(at)->id);
+        }
+    }
+    f->group = NULL;
+}
+
+/* ---- Idempotent producers */
+
+/* Once the copy has other settings, the transaction has forgotten all stored producers. This must
+ * run before each XCFGSET too, which may restore the settings. */
+static void fetch_settings(struct fetcher *f)
+{
+    const struct stream_idmp *stored = f->stored->idmp, *own = f->copy->idmp;
+    if (own == NULL)
+        f->has_failed |= !stream_idmp_try_set(f->copy, stored->duration_s, stored->max_size);
+    else if (own->duration_s != stored->duration_s || own->max_size != stored->max_size)
+        (void)is_new(f, FORGOTTEN_PRODUCERS, BYTES_LIT(""), true);
+}
+
+static void fetch_producer(struct fetcher *f, struct bytes name)
+{
+    const struct stream_producer *p = stream_producer_find(f->stored, name);
+    if (p == NULL || !is_new(f, FORGOTTEN_PRODUCERS, BYTES_LIT(""), false) ||
+        !is_new(f, PRODUCER, name, true))
+        return;
+    for (const struct stream_iid *i = p->oldest; i != NULL && !f->has_failed; i = i->newer)
+        f->has_failed =
+            !partial__may_grow(f->draft, f->key, f->copy->bytes) ||
+            !stream_idmp_try_add(f->copy, name, bytes_view(i->name, i->name_len), i->id);
 }
 
 /* ---- Entries */
@@ -142,14 +186,32 @@ static void fetch_pendings(struct fetcher *f, const struct idtree *stored, const
     }
 }
 
-/* XADD appends to the copy's last block, so no stored block may follow that one. Returns false if
- * the transaction has deleted the last stored block. */
-static bool fetch_tail(struct fetcher *f)
+/* Fetches the entries that have been pending since `until_ms`, the oldest first, until the copy has
+ * more than `count` that exist and that the transaction has not delivered again. */
+static void fetch_idle(struct fetcher *f, int64_t until_ms, uint64_t count)
 {
-    struct idtree_cursor tail = idtree_until(&f->stored->blocks, STREAM_ID_MAX);
-    if (f->copy->blocks.count == 0 || tail.leaf == NULL) return true;
-    if (idtree_from(&f->copy->blocks, idtree_at(tail)->id).leaf == NULL) fetch_block(f, tail);
-    return idtree_from(&f->copy->blocks, idtree_at(tail)->id).leaf != NULL;
+    for (struct idtree_cursor at = idtree_from(&f->group->times, STREAM_ID_MIN);
+         at.leaf != NULL && !f->has_failed; idtree_step(&at, false)) {
+        const struct stream_nack *n = idtree_at(at)->item;
+        if (n->delivered_ms > until_ms) return;
+        fetch_pending(f, n->id);
+        fetch_entry(f, n->id);
+        if (idtree_find(&f->own->times, idtree_at(at)->id) != NULL && stream_has(f->copy, n->id) &&
+            count-- == 0)
+            return;
+    }
+}
+
+/* Fetches stored blocks from the end, until the copy's last block is the stream's last. XADD appends
+ * to that block, and XSETID looks at its last entry. */
+static void fetch_tail(struct fetcher *f)
+{
+    for (struct idtree_cursor at = idtree_until(&f->stored->blocks, STREAM_ID_MAX);
+         at.leaf != NULL && !f->has_failed; idtree_step(&at, true)) {
+        const struct idtree *own = &f->copy->blocks;
+        if (idtree_from(own, idtree_at(at)->id).leaf == NULL) fetch_block(f, at);
+        if (idtree_from(own, idtree_at(at)->id).leaf != NULL) return;
+    }
 }
 
 /* ---- A command */
@@ -174,21 +236,52 @@ static void fetch_next_first(struct fetcher *f, const struct stream_reach *r, co
     }
 }
 
+/* Fetches the oldest entries with their pending entries in all groups, up to the first one that
+ * trimming with DELREF or ACKED cannot reach. Returns false if it has fetched the last block. */
+static bool fetch_referenced(struct fetcher *f, enum stream_refs refs, uint64_t count,
+                             struct stream_id until)
+{
+    struct stream_id from = f->copy->first;
+    struct idtree_cursor at = idtree_until(&f->stored->blocks, from);
+    struct stream_iter it;
+    for (uint64_t i = 0; i < f->stored->groups.count && !f->has_failed; i++)
+        open_group_at(f, i);
+    struct stream_id read = refs == STREAM_ACKED ? stream_read_by_all(f->copy) : STREAM_ID_MAX;
+    if (at.leaf == NULL) at = idtree_from(&f->stored->blocks, from);
+    do {
+        fetch_block(f, at);
+        if (at.leaf != NULL) idtree_step(&at, false);
+        struct stream_id to = at.leaf != NULL ? stream_id_before(idtree_at(at)->id) : STREAM_ID_MAX;
+        fetch_references(f, from, to);
+        stream_iter_start(f->copy, from, to, false, &it);
+        while (stream_iter_next(&it))
+            if (stream_id_compare(it.id, until) >= 0 || stream_id_compare(it.id, read) > 0 ||
+                ((refs != STREAM_ACKED || !stream_is_wanted(f->copy, it.id)) && count-- == 0))
+                return at.leaf != NULL;
+        if (at.leaf != NULL) from = idtree_at(at)->id;
+    } while (at.leaf != NULL && !f->has_failed);
+    return false;
+}
+
 /* Entries that the transaction has added may lie in other blocks than they will in the stored
  * stream. So this returns false if trimming by whole blocks could reach them. */
 static bool fetch_trimmed(struct fetcher *f, const struct stream_reach *r)
 {
     uint64_t count = stream_reach_trimmed(r, f->copy);
     struct stream_id until = r->trim.max_len == UINT64_MAX ? r->trim.min_id : STREAM_ID_MAX;
-    return count == 0 || fetch_entries(f, f->copy->first, count, until) || !r->trim.blocks;
+    if (count == 0) return true;
+    bool is_inside = stream_reach_trims_refs(r) ? fetch_referenced(f, r->trim.refs, count, until)
+                                                : fetch_entries(f, f->copy->first, count, until);
+    return is_inside || !r->trim.blocks;
 }
 
-static void fetch_walked(struct fetcher *f, const struct stream_reach *r)
+static void fetch_walked(struct fetcher *f, const struct stream_reach *r, int64_t now_ms)
 {
     const struct stream_consumer *own = r->has_consumer ? fetch_consumer(f, r->consumer) : NULL;
     if (r->walk == WALK_NEW && f->own != NULL && stream_id_compare(f->own->last, STREAM_ID_MAX) < 0)
         (void)fetch_entries(f, stream_id_next(f->own->last), r->count, STREAM_ID_MAX);
     if (f->group == NULL) return;
+    if (r->walk == WALK_NEW && r->idle_ms >= 0) fetch_idle(f, now_ms - r->idle_ms, r->count);
     if (r->walk == WALK_GROUP) (void)is_new(f, DESTROYED_GROUP, BYTES_LIT(""), true);
     if (r->walk == WALK_PENDING) fetch_pendings(f, &f->group->pending, &f->own->pending, r);
     if (r->walk != WALK_OWNED || own == NULL) return;
@@ -206,7 +299,7 @@ void partial__begin_stream(struct stream *copy, const struct stream *stored)
 }
 
 bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stream *stored,
-                           const struct request *rq)
+                           const struct request *rq, int64_t now_ms)
 {
     struct exec x = k->overlay->shard->run;
     struct stream_reach r;
@@ -222,13 +315,20 @@ bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stre
                         .skips_entries = r.skips_entries};
     if (r.deletes) fetch_next_first(&f, &r, &x);
     if (r.walk == WALK_TRIMMED && !fetch_trimmed(&f, &r)) return false;
-    if (r.adds && !fetch_tail(&f)) return false;
+    if (r.sets_last || (r.adds && f.copy->blocks.count > 0)) fetch_tail(&f);
+    if (stored->idmp != NULL && (r.sets_idmp || r.has_producer)) fetch_settings(&f);
+    if (r.has_producer && !f.has_failed) fetch_producer(&f, r.producer);
+    for (uint64_t i = 0; r.added != UINT64_MAX && i < stored->groups.count; i++) {
+        const struct stream_group *g = stream_names_at(&stored->groups, i);
+        if (g->read > 0 && (uint64_t)g->read > r.added) open_group_at(&f, i);
+    }
     for (uint64_t i = 0; r.has_all_groups && i < stored->groups.count && !f.has_failed; i++) {
-        open_group(&f, stream_group_name(stream_names_at(&stored->groups, i)));
+        open_group_at(&f, i);
         fetch_named(&f, &r, &x);
     }
     if (r.has_group) open_group(&f, r.group);
     fetch_named(&f, &r, &x);
-    if (!f.has_failed) fetch_walked(&f, &r);
+    for (bool more = true; more && !f.has_failed; more = stream_reach_next_walk(&r, &x))
+        fetch_walked(&f, &r, now_ms);
     return !f.has_failed;
 }

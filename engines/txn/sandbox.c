@@ -230,7 +230,8 @@ static bool copy(const struct command *c, struct txn_key *k, const struct record
     if (stored == NULL || (value_bytes(stored) <= SMALL_BYTES && !needs_none))
         return copy_whole(c, k, stored);
     if (k->kind == COPY_NONE && (c->rq->spec->flags & CMD_READONLY)) return true;
-    return partial__prepare(c->draft, k, stored, c->rq) || copy_whole(c, k, stored);
+    return partial__prepare(c->draft, k, stored, c->rq, c->sandboxes->home->run.now_ms) ||
+           copy_whole(c, k, stored);
 }
 
 static void note_mounted(struct command *c, struct txn_key *k)

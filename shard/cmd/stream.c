@@ -492,7 +492,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(N), N the number of entries returned", .preset = PRESET_DATA,
      .summary = "Returns the entries of a stream between two IDs, the last one first.", .syntax = "key end start [COUNT count]",
      .history = "6.2.0:Added exclusive ranges."},
-    {.name = "XSETID", .run = run_xsetid, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, OF_STREAM,
+    {.name = "XSETID", .run = run_xsetid, .copy = COPIES_IF_OPTIONS, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, OF_STREAM,
      .opcode = OP_XSETID, .key_flags = KEY_RW | KEY_UPDATE, .since = "5.0.0", .complexity = "O(1)", .preset = PRESET_DATA,
      .summary = "Sets the last ID of a stream. For replication.", .syntax = "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
      .history = "7.0.0:Added the `entries_added` and `max_deleted_entry_id` arguments."},

@@ -146,7 +146,7 @@ static void run_xidmprecord(struct exec *x)
 
 #define OF_STREAM                                                                                  \
     .acl = ACL_STREAM, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "stream",                 \
-    .key_flags = KEY_RW | KEY_UPDATE
+    .key_flags = KEY_RW | KEY_UPDATE, .copy = COPIES_IF_OPTIONS
 
 // clang-format off
 static const struct cmd_spec rows[] = {

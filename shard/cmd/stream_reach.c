@@ -1,5 +1,7 @@
 #include "shard/cmd/stream_reach.h"
 
+#include "shard/exec/meter.h"
+
 static void set_consumer(struct stream_reach *r, struct bytes group, struct bytes consumer)
 {
     r->group = group;
@@ -23,6 +25,12 @@ static bool start_after(struct stream_reach *r, struct bytes text)
     return true;
 }
 
+static void set_producer(struct stream_reach *r, struct bytes producer)
+{
+    r->has_producer = true;
+    r->producer = producer;
+}
+
 /* XADD and XTRIM. Their trimming options follow the key. */
 static bool reach_of_trimming(const struct exec *x, struct stream_reach *r)
 {
@@ -30,17 +38,45 @@ static bool reach_of_trimming(const struct exec *x, struct stream_reach *r)
     uint32_t i = 2;
     for (uint32_t at = 0; i > at && i < x->argc;) {
         at = i;
-        if (bytes_is(x->argv[i], "IDMP") || bytes_is(x->argv[i], "IDMPAUTO")) return false;
-        if (bytes_is(x->argv[i], "NOMKSTREAM"))
+        bool by_hash = bytes_is(x->argv[i], "IDMPAUTO");
+        if ((by_hash || bytes_is(x->argv[i], "IDMP")) && i + 3 < x->argc) {
+            set_producer(r, x->argv[i + 1]);
+            i += by_hash ? 2 : 3;
+        } else if (bytes_is(x->argv[i], "NOMKSTREAM")) {
             i++;
-        else if (stream_trim_option(x, &i, &trim) != NULL)
+        } else if (stream_trim_option(x, &i, &trim) != NULL) {
             return false;
+        }
     }
     if (stream_trim_close(x, &trim) != NULL) return false;
     r->adds = x->spec->opcode == OP_XADD;
     r->walk = trim.given ? WALK_TRIMMED : WALK_NOTHING;
     r->trim = trim.how;
-    return trim.how.refs == STREAM_KEEPREF;
+    return true;
+}
+
+static bool reach_of_setting_id(const struct exec *x, struct stream_reach *r)
+{
+    r->sets_last = true;
+    for (uint32_t i = 3; i + 1 < x->argc; i += 2)
+        if (bytes_is(x->argv[i], "ENTRIESADDED") && !num_parse_u64(x->argv[i + 1], &r->added))
+            return false;
+    return true;
+}
+
+/* XIDMPRECORD and its effect. They have "producer iid id" from argv[at] on. */
+static bool reach_of_recording(const struct exec *x, uint32_t at, struct stream_reach *r)
+{
+    set_producer(r, x->argv[at]);
+    return x->argc == at + 3 && set_ids(r, at + 2, 1);
+}
+
+/* XCFGSET. Its effect can also record a message, or add a block of entries. */
+static bool reach_of_configuring(const struct exec *x, struct stream_reach *r)
+{
+    if (x->argc > 3 && bytes_is(x->argv[2], "RECORD")) return reach_of_recording(x, 3, r);
+    r->sets_idmp = true;
+    return x->argc < 3 || !bytes_is(x->argv[2], "NODE");
 }
 
 /* XDELEX and XACKDEL. Their options start at argv[at]. */
@@ -77,6 +113,8 @@ static uint32_t read_reading(const struct exec *x, struct stream_reach *r)
             i--;
         } else if (bytes_is(word, "COUNT") || bytes_is(word, "MAXCOUNT")) {
             if (!num_parse_u64(x->argv[i + 1], bytes_is(word, "COUNT") ? &count : &most)) return 0;
+        } else if (bytes_is(word, "CLAIM")) {
+            if (!num_parse_i64(x->argv[i + 1], &r->idle_ms)) return 0;
         } else if (!bytes_is(word, "BLOCK") && !bytes_is(word, "MAXSIZE")) {
             return 0;
         }
@@ -85,17 +123,30 @@ static uint32_t read_reading(const struct exec *x, struct stream_reach *r)
     return i + 2 < x->argc && r->has_group ? i + 1 : 0;
 }
 
+/* Describes the walk for the next place after r->key_at where XREADGROUP names the key. */
+static bool find_reading(const struct exec *x, struct bytes key, struct stream_reach *r)
+{
+    while (++r->key_at < r->ids_from && !bytes_equal(x->argv[r->key_at], key))
+        continue;
+    if (r->key_at >= r->ids_from) return false;
+    /* Besides ">", the highest ID reads new entries. An invalid ID makes the command fail. */
+    bool is_history = start_after(r, x->argv[r->key_at + x->argc - r->ids_from]);
+    r->walk = is_history ? WALK_OWNED : WALK_NEW;
+    return true;
+}
+
 static bool reach_of_reading(const struct exec *x, struct bytes key, struct stream_reach *r)
 {
-    uint32_t first = read_reading(x, r), keys = (x->argc - first) / 2, id_at = 0;
-    for (uint32_t i = first; first > 0 && i < first + keys; i++) {
-        if (!bytes_equal(x->argv[i], key)) continue;
-        if (id_at > 0) return false;
-        id_at = i + keys;
-    }
-    if (id_at == 0) return false;
-    r->walk = bytes_is(x->argv[id_at], ">") ? WALK_NEW : WALK_OWNED;
-    return r->walk == WALK_NEW || start_after(r, x->argv[id_at]);
+    uint32_t first = read_reading(x, r), times = 0;
+    if (first == 0 || (x->argc - first) % 2 != 0) return false;
+    r->key_at = first - 1;
+    r->ids_from = first + (x->argc - first) / 2;
+    for (uint32_t i = first; i < r->ids_from; i++)
+        times += bytes_equal(x->argv[i], key);
+    /* Each reading of the key continues where the previous one has ended. */
+    if (__builtin_mul_overflow(r->count, times, &r->count)) r->count = UINT64_MAX;
+    /* The meter refuses a large stream that is named more often. */
+    return times <= FREE_REPEATS && find_reading(x, key, r);
 }
 
 static bool reach_of_autoclaim(const struct exec *x, struct stream_reach *r)
@@ -136,6 +187,8 @@ static bool reach_by_name(const struct exec *x, struct stream_reach *r)
     if (spec->keys.first == 2) return reach_of_group(x, r);
     if (strcmp(spec->name, "XAUTOCLAIM") == 0) /* lint: allow command-names, its own syntax */
         return reach_of_autoclaim(x, r);
+    if (strcmp(spec->name, "XIDMPRECORD") == 0) /* lint: allow command-names, its own syntax */
+        return reach_of_recording(x, 2, r);
     if (strcmp(spec->name, "XNACK") != 0) /* lint: allow command-names, its own syntax */
         return false;
     set_consumer(r, x->argv[2], BYTES_LIT(""));
@@ -144,11 +197,15 @@ static bool reach_by_name(const struct exec *x, struct stream_reach *r)
 
 bool stream_reach_of(const struct exec *x, struct bytes key, struct stream_reach *out)
 {
-    *out = (struct stream_reach){.walk = WALK_NOTHING};
+    *out = (struct stream_reach){.walk = WALK_NOTHING, .idle_ms = -1, .added = UINT64_MAX};
     switch (x->spec->opcode) {
     case OP_XADD:
     case OP_XTRIM:
         return reach_of_trimming(x, out);
+    case OP_XSETID:
+        return reach_of_setting_id(x, out);
+    case OP_XCFGSET:
+        return reach_of_configuring(x, out);
     case OP_XDEL:
         out->deletes = true;
         return set_ids(out, 2, 1);
@@ -170,6 +227,11 @@ bool stream_reach_of(const struct exec *x, struct bytes key, struct stream_reach
     default:
         return reach_by_name(x, out);
     }
+}
+
+bool stream_reach_next_walk(struct stream_reach *r, const struct exec *x)
+{
+    return r->key_at > 0 && find_reading(x, x->argv[r->key_at], r);
 }
 
 bool stream_reach_next_id(const struct stream_reach *r, const struct exec *x, uint32_t *at,

@@ -28,16 +28,37 @@ struct stream_reach {
     struct stream_id from;
     uint64_t count;
     struct stream_trim trim;
+    /* With WALK_NEW, the command also takes up to `count` entries that have been pending this long.
+     * It is -1 without CLAIM. */
+    int64_t idle_ms;
+    /* Where XREADGROUP names the key for this walk, and where its keys end and its IDs begin. */
+    uint32_t key_at, ids_from;
+
+    bool sets_last; /* XSETID */
+    uint64_t added; /* The new count of added entries, or UINT64_MAX. No group has read more. */
+
+    bool has_producer; /* The command looks up or remembers a message of `producer`. */
+    struct bytes producer;
+    bool sets_idmp; /* XCFGSET, which forgets all messages if a setting changes. */
 };
 
 /* Describes what the command, or the effect that `x` replays, can do to the stream `key`. The result
  * may include more than the command touches. Returns false if the command can reach anything. */
 MUST_CHECK bool stream_reach_of(const struct exec *x, struct bytes key, struct stream_reach *out);
+/* XREADGROUP can name a key several times, each with its own walk. This changes `r` to the next one,
+ * or returns false. */
+MUST_CHECK bool stream_reach_next_walk(struct stream_reach *r, const struct exec *x);
 /* Gives the next ID that the command names. *at must start at 0. */
 MUST_CHECK bool stream_reach_next_id(const struct stream_reach *r, const struct exec *x,
                                      uint32_t *at, struct stream_id *out);
 /* Returns the most entries that trimming removes by their count. A MINID may stop it earlier. */
 uint64_t stream_reach_trimmed(const struct stream_reach *r, const struct stream *s);
+
+/* Returns true if trimming depends on the groups or changes them, as with DELREF and ACKED. */
+static inline bool stream_reach_trims_refs(const struct stream_reach *r)
+{
+    return r->walk == WALK_TRIMMED && r->trim.refs != STREAM_KEEPREF;
+}
 
 /* As in Redis, XAUTOCLAIM examines at most this many entries for each one that is wanted. */
 #define STREAM_LOOKS_PER_CLAIM 10u

@@ -472,16 +472,6 @@ struct acked_search {
     bool in_last_block;
 };
 
-static struct acked_search acked_search_of(const struct stream *s)
-{
-    struct acked_search a = {.read = STREAM_ID_MAX, .block = STREAM_ID_MIN};
-    for (uint64_t i = 0; i < s->groups.count; i++) {
-        const struct stream_group *g = stream_names_at(&s->groups, i);
-        if (stream_id_compare(g->last, a.read) < 0) a.read = g->last;
-    }
-    return a;
-}
-
 /* Returns true when the search must stop. As in Redis, MAXLEN ~ stops after the first block that
  * holds more entries than remain to be trimmed. */
 static bool acked_search_ends(struct acked_search *a, const struct stream *s,
@@ -502,8 +492,8 @@ static void cut_entries(struct stream *s, const struct stream_trim *how, uint64_
 {
     struct stream_iter it;
     struct stream_id from = STREAM_ID_MIN;
-    struct acked_search search =
-        how->refs == STREAM_ACKED ? acked_search_of(s) : (struct acked_search){0};
+    struct acked_search search = {.block = STREAM_ID_MIN};
+    if (how->refs == STREAM_ACKED) search.read = stream_read_by_all(s);
     for (bool again = true; again;) {
         again = false;
         stream_iter_start(s, from, STREAM_ID_MAX, false, &it);

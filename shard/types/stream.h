@@ -174,6 +174,12 @@ MUST_CHECK bool stream_has_pending(const struct stream *s, const struct stream_g
 struct stream_nack *stream_oldest_pending(struct stream *s, struct stream_group *g,
                                           int64_t until_ms);
 bool stream_ack(struct stream *s, struct stream_group *g, struct stream_id id);
+/* Adds a pending entry of another stream's group, with its delivery count and its place among equal
+ * delivery times. This is for a partial copy, whose group has taken over that group's `orders`. */
+MUST_CHECK bool stream_try_copy_nack(struct stream *s, struct stream_group *g,
+                                     struct stream_consumer *c, const struct stream_nack *from);
+/* Returns the lowest last-delivered ID of all groups, or STREAM_ID_MAX if there is no group. */
+struct stream_id stream_read_by_all(const struct stream *s);
 /* Returns true if the entry is pending in any group, or some group has yet to read it. */
 bool stream_is_wanted(const struct stream *s, struct stream_id id);
 /* Removes the entry from all groups' pending lists. */
@@ -225,6 +231,7 @@ MUST_CHECK bool stream_idmp_try_add(struct stream *s, struct bytes producer, str
                                     struct stream_id id);
 /* Forgets the producer's newest message, when there was no memory to add its entry. */
 void stream_idmp_forget(struct stream *s, struct bytes producer);
+const struct stream_producer *stream_producer_find(const struct stream *s, struct bytes name);
 /* Changes the settings, and forgets all messages. */
 MUST_CHECK bool stream_idmp_try_set(struct stream *s, uint32_t duration_s, uint32_t max_size);
 

@@ -307,6 +307,17 @@ struct stream_nack *stream_try_pend(struct stream *s, struct stream_group *g,
     return n;
 }
 
+bool stream_try_copy_nack(struct stream *s, struct stream_group *g, struct stream_consumer *c,
+                          const struct stream_nack *from)
+{
+    uint64_t orders = g->orders;
+    g->orders = from->order;
+    struct stream_nack *n = stream_try_pend(s, g, c, from->id, from->delivered_ms);
+    g->orders = orders;
+    if (n != NULL) n->deliveries = from->deliveries;
+    return n != NULL;
+}
+
 bool stream_nack_is_timed(const struct stream_group *g, const struct stream_nack *n)
 {
     return idtree_find(&g->times, time_key(n)) == n;
@@ -345,6 +356,16 @@ bool stream_ack(struct stream *s, struct stream_group *g, struct stream_id id)
     drop_nack(g, n);
     count_since(s, g, before);
     return true;
+}
+
+struct stream_id stream_read_by_all(const struct stream *s)
+{
+    struct stream_id read = STREAM_ID_MAX;
+    for (uint64_t i = 0; i < s->groups.count; i++) {
+        const struct stream_group *g = stream_names_at(&s->groups, i);
+        if (stream_id_compare(g->last, read) < 0) read = g->last;
+    }
+    return read;
 }
 
 bool stream_is_wanted(const struct stream *s, struct stream_id id)

@@ -36,12 +36,15 @@ static bool is_over(const struct stream_idmp *m, const struct stream_iid *i, uin
     return now_ms > i->id.ms && now_ms - i->id.ms > m->duration_s * UINT64_C(1000);
 }
 
+const struct stream_producer *stream_producer_find(const struct stream *s, struct bytes name)
+{
+    return s->idmp != NULL ? stream__name_find(&s->idmp->producers, name, producer_key) : NULL;
+}
+
 bool stream_idmp_find(const struct stream *s, struct bytes producer, struct bytes iid,
                       int64_t now_ms, struct stream_id *id_out)
 {
-    if (s->idmp == NULL) return false;
-    const struct stream_producer *p =
-        stream__name_find(&s->idmp->producers, producer, producer_key);
+    const struct stream_producer *p = stream_producer_find(s, producer);
     const struct stream_iid *i = p == NULL ? NULL : stream__name_find(&p->iids, iid, iid_key);
     if (i == NULL || is_over(s->idmp, i, (uint64_t)now_ms)) return false;
     *id_out = i->id;
