@@ -153,9 +153,9 @@ void search_set_loading(struct shard *s, bool on)
     struct engine_state *e = engine_state_on(s, &search_engine);
     uint64_t budget_bytes = AT_ONCE_BYTES;
     if (e == NULL) return;
+    if (!on) segments_notice(e, NOTICE_LAST);
     e->loads = on;
     if (on) return;
-    segments_notice(e, NOTICE_LAST);
     for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         if (restore_waits(ix)) start(ix, &budget_bytes);
     graphs_end_loading(e);

@@ -234,8 +234,10 @@ void segments_notice(struct engine_state *e, enum notice when)
     for (size_t i = taken.len / sizeof(struct segment *); i-- > 0;) {
         struct segment *g = ((struct segment **)(void *)taken.data)[i];
         struct index *ix = index_for(e, g);
+        /* A shard may have indexed its keys before a slower one read their segment. It uses the
+         * segment anyway, so that the order of equal hits does not depend on that race. */
         bool is_useful =
-            ix != NULL && (ix->restore != NULL ? restore_waits(ix) : !is_last || ix->scans);
+            ix != NULL && (ix->restore != NULL ? restore_waits(ix) : e->loads || ix->scans);
         if (is_useful) restore_add(ix, g, when != NOTICE_IN_CHANGE);
         while (!is_useful && segment_release(g, s))
             continue;
