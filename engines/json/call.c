@@ -284,10 +284,7 @@ bool json__commit(struct json_call *c, const char *event, int64_t expire_ms)
 {
     if (c->effect.len == 0) return true;
     if (!prepare_key(c, expire_ms)) return json__give_up(c);
-    for (struct bytes rest = buf_bytes(&c->effect); rest.len > 0;) {
-        struct json_edit e = json_take_edit(&rest);
-        json_apply_edit(c->key.value, &e);
-    }
+    (void)json_apply_edits(c->key.value, json_edits_of(buf_bytes(&c->effect), true));
     bool ok = expire_ms != 0 ? commit_with_time(c, event, expire_ms)
                              : engine_key_commit(c->x, &c->key, buf_bytes(&c->effect), event);
     buf_free(&c->effect);

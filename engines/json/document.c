@@ -156,11 +156,12 @@ bool json_may_apply(size_t effect_bytes)
     return json_can_allocate(2 * effect_bytes);
 }
 
-void json_apply_edit(struct engine_value *document, const struct json_edit *e)
+bool json_apply_edits(struct engine_value *document, struct json_edits all)
 {
     uint8_t root[JSON_PACKED_MAX];
-    struct document *d = document_of(document);
-    set_root(d, bytes_view(root, json_edit_apply(json_root(document), e, root)));
+    for (size_t len; (len = json_edits_apply(json_root(document), &all, root)) > 0;)
+        set_root(document_of(document), bytes_view(root, len));
+    return !all.is_damaged;
 }
 
 static size_t count_bytes(const struct engine_value *v)
@@ -174,10 +175,7 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
 {
     if (count_bytes(v) + GROWTH_MAX * effect.len > UINT32_MAX) return RC_CORRUPT;
     if (!json_may_apply(effect.len)) return RC_NOMEM;
-    for (struct json_edit e; effect.len > 0; json_apply_edit(v, &e))
-        if (!json_take_checked_edit(&effect, &e) || !json_edit_fits(json_root(v), &e))
-            return RC_CORRUPT;
-    return RC_OK;
+    return json_apply_edits(v, json_edits_of(effect, false)) ? RC_OK : RC_CORRUPT;
 }
 
 /* ---- Saving a document. */

@@ -8,8 +8,8 @@
 
 /* Returns true if there is memory for an effect of this size. */
 bool json_may_apply(size_t effect_bytes);
-/* Applies an edit without validating it. The edit must have been planned for this document. */
-void json_apply_edit(struct engine_value *document, const struct json_edit *e);
+/* Returns false if the edits end in a damaged one. Those before it are applied. */
+bool json_apply_edits(struct engine_value *document, struct json_edits all);
 
 extern const struct rdb_form json_form;
 bool json_as_commands(struct bytes effect, struct engine_commands *to);

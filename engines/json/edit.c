@@ -379,30 +379,32 @@ static size_t insert(json_ref v, uint32_t rank, json_ref more, uint8_t *out)
     return close_large(&l, out);
 }
 
-static size_t edit(json_ref v, struct bytes place, const struct json_edit *e, uint8_t *out);
+/* ---- Descending to the edits. Successive edits below one value share the way to it. */
+
+static size_t edit(json_ref v, struct bytes place, struct json_edits *all, uint8_t *out);
 
 static size_t edit_child(json_ref v, struct json_step step, struct bytes place,
-                         const struct json_edit *e, uint8_t *out)
+                         struct json_edits *all, uint8_t *out)
 {
-    uint32_t count = json_count(v), rank = step.name.data != NULL ? count : step.index;
-    json_ref child =
-        step.name.data != NULL ? json_member(v, step.name, &rank) : json_element(v, step.index);
-    if (place.len == 0 && (e->verb == EDIT_DELETE || e->verb == EDIT_UNSET))
+    uint32_t count = json_count(v), rank = step.index;
+    if (step.name.data != NULL && json_member(v, step.name, &rank) == NULL) rank = count;
+    if (place.len == 0 && (all->now.verb == EDIT_DELETE || all->now.verb == EDIT_UNSET))
         return remove_child(v, rank, out);
     struct large l;
     size_t len;
-    if (child == NULL) rank = count;
+    json_ref child = NULL;
     if (json_is_large(v)) {
         l = open_large(v);
-        if (child != NULL) child = tree_own(&l.of.items, rank);
+        if (rank < count) child = tree_own(&l.of.items, rank);
         if (child != NULL && l.is_object) {
             (void)json_varint(&child);
             (void)json_take_name(&child);
         }
-        len = edit(child, place, e, out);
+        len = edit(child, place, all, out);
     } else {
+        if (rank < count) child = json_child(v, step);
         struct bytes old = child != NULL ? json_bytes(child) : bytes_view(json_skip(v), 0);
-        len = edit(child, place, e, out);
+        len = edit(child, place, all, out);
         size_t whole = json_is_large(out)
                            ? 0
                            : rewrite(v, old, child == NULL ? step.name : nothing,
@@ -428,7 +430,7 @@ static size_t append_members(json_ref v, json_ref more, uint8_t *out)
     }
     memcpy(out, v, len);
     JSON_EACH (it, more) {
-        struct json_edit set = {.verb = EDIT_SET, .value = it.value};
+        struct json_edits set = {.now = {.verb = EDIT_SET, .value = it.value}};
         len = edit_child(memcpy(now, out, len), (struct json_step){it.name, 0}, nothing, &set, out);
     }
     return len;
@@ -452,13 +454,55 @@ static size_t append_text(json_ref v, struct bytes more, uint8_t *out)
     return put_large(out, TAG_LARGE_STRING, &text);
 }
 
-/* Applies the edit at `place` below v. v is NULL if the edit creates the value. */
-static size_t edit(json_ref v, struct bytes place, const struct json_edit *e, uint8_t *out)
+/* Reads the edit after the current one. Its verb is 0 at the end, or if it is malformed. */
+static void read_ahead(struct json_edits *all)
 {
-    if (place.len > 0) {
+    struct bytes rest = all->rest;
+    struct json_edit next = {.verb = 0};
+    if (rest.len > 0 && all->is_trusted) next = json_take_edit(&rest);
+    all->is_damaged = rest.len > 0 && !all->is_trusted && !json_take_checked_edit(&rest, &next);
+    all->next = all->is_damaged ? (struct json_edit){.verb = 0} : next;
+    all->rest = rest;
+    struct bytes a = all->now.place, b = all->next.place;
+    size_t shared = 0;
+    while (shared < a.len && shared < b.len && a.data[shared] == b.data[shared])
+        shared++;
+    all->shared_bytes = shared;
+}
+
+/* Makes the next edit the current one, if it fits v, which the first `above` bytes of its place lead
+ * to. */
+static bool advance(struct json_edits *all, json_ref v, size_t above)
+{
+    struct json_edit below = all->next;
+    if (above > 0) below.place = bytes_view(below.place.data + above, below.place.len - above);
+    assert_slow(!all->is_trusted || json_edit_fits(v, &below));
+    if (!all->is_trusted && !json_edit_fits(v, &below)) return false;
+    all->now = all->next;
+    read_ahead(all);
+    return true;
+}
+
+/* Applies the current edit, and those that follow it and are below v too. */
+static size_t edit_children(json_ref v, struct bytes place, struct json_edits *all, uint8_t *out)
+{
+    uint8_t now[JSON_PACKED_MAX] UNINITIALIZED;
+    size_t above = all->now.place.len - place.len;
+    for (;;) {
         struct json_step step = json_take_step(&place);
-        return edit_child(v, step, place, e, out);
+        size_t len = edit_child(v, step, place, all, out);
+        if (all->shared_bytes < above || all->next.place.len <= above || !advance(all, out, above))
+            return len;
+        v = memcpy(now, out, len);
+        place = bytes_view(all->now.place.data + above, all->now.place.len - above);
     }
+}
+
+/* Applies the current edit at `place` below v. v is NULL if the edit creates the value. */
+static size_t edit(json_ref v, struct bytes place, struct json_edits *all, uint8_t *out)
+{
+    const struct json_edit *e = &all->now;
+    if (place.len > 0) return edit_children(v, place, all, out);
     if (e->verb == EDIT_SET) {
         if (v != NULL) tree_release(v, NULL);
         return adopt(e->value, out);
@@ -470,9 +514,17 @@ static size_t edit(json_ref v, struct bytes place, const struct json_edit *e, ui
     return insert(v, e->verb == EDIT_INSERT ? e->from : json_count(v), e->value, out);
 }
 
-size_t json_edit_apply(json_ref root, const struct json_edit *e,
-                       uint8_t out[static JSON_PACKED_MAX])
+struct json_edits json_edits_of(struct bytes effect, bool is_trusted)
 {
-    assert_slow(json_edit_fits(root, e));
-    return edit(root, e->place, e, out);
+    struct json_edits all = {.rest = effect, .is_trusted = is_trusted};
+    read_ahead(&all);
+    return all;
+}
+
+size_t json_edits_apply(json_ref root, struct json_edits *all, uint8_t out[static JSON_PACKED_MAX])
+{
+    if (all->next.verb == 0) return 0;
+    if (advance(all, root, 0)) return edit(root, all->now.place, all, out);
+    all->is_damaged = true;
+    return 0;
 }

@@ -51,9 +51,17 @@ MUST_CHECK bool json_take_checked_edit(struct bytes *effect, struct json_edit *o
  * yet. */
 bool json_edit_fits(json_ref root, const struct json_edit *e);
 
-/* Applies an edit for which json_edit_fits() is true. Writes the new root to `out` and returns its
- * length. The new root takes over the old root's tree references. */
-size_t json_edit_apply(json_ref root, const struct json_edit *e,
-                       uint8_t out[static JSON_PACKED_MAX]);
+/* A position in a series of edits. */
+struct json_edits {
+    struct json_edit now, next;
+    size_t shared_bytes; /* The length of the common beginning of their places. */
+    struct bytes rest;   /* The encoded edits after `next`. */
+    bool is_trusted;     /* The edits were planned for the document, and need no checks. */
+    bool is_damaged;     /* The next edit is malformed, or does not fit the document. */
+};
+struct json_edits json_edits_of(struct bytes effect, bool is_trusted);
+/* Applies the next edits, at least one. Writes the new root to `out` and returns its length, or 0 if
+ * no edit can be applied. The new root takes over the old root's tree references. */
+size_t json_edits_apply(json_ref root, struct json_edits *all, uint8_t out[static JSON_PACKED_MAX]);
 
 #endif

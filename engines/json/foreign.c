@@ -17,7 +17,9 @@ static bool load_text(struct rdb_in *in, struct bytes text, struct engine_value 
     arena_init(&arena);
     struct json_parsed parsed = json_parse(text, &arena);
     if (parsed.value != NULL)
-        json_apply_edit(document, &(struct json_edit){.verb = EDIT_SET, .value = parsed.value});
+        json_apply_edits(document,
+                         (struct json_edits){.next = {.verb = EDIT_SET, .value = parsed.value},
+                                             .is_trusted = true});
     else
         (void)rdb_fail(in, parsed.error == json_no_memory ? RC_NOMEM : RC_CORRUPT,
                        "a JSON document cannot be read: %s", parsed.error);
