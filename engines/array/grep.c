@@ -11,6 +11,8 @@
 #define PATTERN_BYTES_MAX 2048u
 #define PARENTHESES_MAX 50u
 #define HEAP_KB_MAX 8192u
+/* Each condition may read an element once. All conditions share the steps for backtracking. */
+#define PASS_STEPS_PER_BYTE 8
 #define STEPS_PER_BYTE 100
 /* A call from PCRE2 takes about as long as this many steps, so time limits are checked that much sooner. */
 #define CALLOUT_STEPS 4
@@ -163,7 +165,7 @@ static bool matches_glob(struct grep *g, struct bytes text, struct bytes pattern
 
 static bool holds(struct grep *g, const struct condition *c, struct bytes text)
 {
-    g->steps_left += STEPS_PER_BYTE * ((int64_t)text.len + 1);
+    g->steps_left += PASS_STEPS_PER_BYTE * ((int64_t)text.len + 1);
     if (!spend(g, 4 + (int64_t)text.len / 8)) return false;
     if (c->kind == EXACT) return (g->nocase ? bytes_equal_nocase : bytes_equal)(text, c->text);
     if (c->kind == GLOB) return matches_glob(g, text, c->text);
@@ -181,6 +183,7 @@ static bool holds(struct grep *g, const struct condition *c, struct bytes text)
 
 static bool matches(struct grep *g, struct bytes text)
 {
+    g->steps_left += STEPS_PER_BYTE * ((int64_t)text.len + 1);
     for (uint32_t i = 0; i < g->count && g->steps_left >= 0; i++)
         if (holds(g, &g->conditions[i], text) != g->all) return !g->all;
     return g->all;

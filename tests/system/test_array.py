@@ -117,6 +117,13 @@ def test_a_pattern_that_backtracks_is_given_up(c):
         c.call("ARGREP", "k", "-", "+", "GLOB", "*" + "a" * 2000 + "b")
 
 
+def test_conditions_share_the_steps_for_backtracking_but_each_may_read_the_array(c):
+    c.call("ARSET", "k", 0, *["a" * 1000] * 100)
+    assert c.call("ARGREP", "k", "-", "+", *["MATCH", "b"] * 250) == c.call("ARGREP", "k", "-", "+", "MATCH", "a" * 30 + "b", "NOCASE") == []
+    with pytest.raises(ReplyError, match="too many steps"):
+        c.call("ARGREP", "k", "-", "+", *["MATCH", "a" * 30 + "b"] * 20, "NOCASE")
+
+
 def test_arrays_are_offloaded():
     with start_moon(shards=2, args=offload.ALL_COLD) as node:
         c = node.client()
