@@ -149,17 +149,32 @@ const struct cmd_spec engine__effect_spec = {
 struct logging {
     struct exec *x;
     const struct change *change;
+    struct buf
+        joined; /* Pieces wait here until they outweigh the key, which each record repeats. */
 };
+
+static void log_joined(struct logging *l)
+{
+    if (l->joined.len > 0) log_effect(l->x, l->change, buf_bytes(&l->joined));
+    l->joined.len = 0;
+}
 
 static bool log_piece(void *ctx, struct bytes effect)
 {
-    const struct logging *l = ctx;
-    log_effect(l->x, l->change, effect);
+    struct logging *l = ctx;
+    size_t key_len = l->change->key.name.len;
+    bool waits =
+        key_len > ENGINE_PIECE_BYTES && effect.len > 0 && buf_try_room(&l->joined, effect.len);
+    if (waits) buf_add_bytes(&l->joined, effect);
+    if (!waits || l->joined.len >= key_len) log_joined(l);
+    if (!waits) log_effect(l->x, l->change, effect);
     return true;
 }
 
 void engine__log_value(struct exec *x, const struct change *c)
 {
-    struct logging l = {.x = x, .change = c};
+    struct logging l = {.x = x, .change = c, .joined.tag = MEM_EXEC};
     (void)engine_value_save(engine_value_of(c->e.record), log_piece, &l);
+    log_joined(&l);
+    buf_free(&l.joined);
 }

@@ -12,15 +12,22 @@
 #define CHUNK_ARGS 128u
 #define CHUNK_BYTES (64u << 10)
 #define STRING_PIECE_BYTES (256u << 10)
+#define KEY_BYTES_PER_ARG 8u
+
+/* Each record repeats the key, so the records of a long key are larger than `usual`. */
+static size_t piece_size(size_t usual, size_t for_key)
+{
+    return for_key > usual ? for_key : usual;
+}
 
 /* The arguments collected for one WAL record. Numbers are formatted into scratch memory. */
 struct chunk {
     struct exec *x;
     const struct change *c;
     enum opcode op;
-    struct bytes args[CHUNK_ARGS + 3];
-    uint32_t argc;
-    size_t bytes;
+    struct bytes *args; /* Room for args_max + 3. */
+    uint32_t argc, args_max;
+    size_t bytes, bytes_max;
     struct arena_mark mark; /* Scratch memory is rewound to this mark after each record. */
 };
 
@@ -45,7 +52,7 @@ static void chunk_add(struct chunk *k, struct bytes v, bool copy)
 
 static bool chunk_full(const struct chunk *k)
 {
-    return k->argc >= CHUNK_ARGS || k->bytes >= CHUNK_BYTES;
+    return k->argc >= k->args_max || k->bytes >= k->bytes_max;
 }
 
 /* True if v is a packed integer formatted into tmp, which the next element overwrites. */
@@ -60,12 +67,13 @@ static bool log_string(struct chunk *k, const struct record *r, struct value_pie
 {
     char tmp[NUM_I64_TEXT_MAX], offset[NUM_I64_TEXT_MAX];
     struct bytes v = str_view(r, tmp);
-    if (!p->begun && v.len <= STRING_PIECE_BYTES) {
+    size_t piece = piece_size(STRING_PIECE_BYTES, k->args[0].len);
+    if (!p->begun && v.len <= piece) {
         chunk_add(k, v, in_tmp(v, tmp));
         return false;
     }
     if (!p->begun) p->at.string = v.len;
-    size_t at = (p->at.string - 1) / STRING_PIECE_BYTES * STRING_PIECE_BYTES;
+    size_t at = (p->at.string - 1) / piece * piece;
     k->op = OP_SETRANGE;
     chunk_add(k, bytes_view(offset, num_format_i64(offset, (int64_t)at)), true);
     chunk_add(k, bytes_view(v.data + at, p->at.string - at), false);
@@ -173,7 +181,17 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
     const struct record *r = c->e.record;
     bool more = false;
     /* Left uninitialized, because zeroing would write 2 KiB for each key of a checkpoint. */
+    struct bytes usual_args[CHUNK_ARGS + 3] UNINITIALIZED;
     struct chunk k UNINITIALIZED;
+    struct arena_mark mark = arena_mark(x->scratch);
+    k.args_max = (uint32_t)piece_size(CHUNK_ARGS, c->key.name.len / KEY_BYTES_PER_ARG);
+    k.bytes_max = piece_size(CHUNK_BYTES, c->key.name.len);
+    /* The longest record that a value can fill has two arguments for each element. */
+    if (unlikely(k.args_max > CHUNK_ARGS) && k.args_max > 2 * value_len(r) + CHUNK_ARGS)
+        k.args_max = (uint32_t)(2 * value_len(r) + CHUNK_ARGS);
+    k.args = likely(k.args_max == CHUNK_ARGS)
+                 ? usual_args
+                 : arena_alloc(x->scratch, (k.args_max + 3) * sizeof *k.args);
     k.x = x;
     k.c = c;
     k.args[0] = c->key.name;
@@ -210,6 +228,7 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
         engine__log_value(x, c);
     }
     chunk_flush(&k);
+    arena_rewind(x->scratch, mark);
     p->begun = true;
     if (!more) log_expiry(x, c);
     return more;
@@ -276,14 +295,18 @@ bool exec_put_value(struct exec *x, struct db_key key, struct record *fresh, enu
 size_t exec_value_log_bytes_as(const struct record *r, struct bytes key)
 {
     if (record_type(r) == VALUE_STREAM) return exec__stream_log_bytes(r, key);
-    if (record_is_engine(r)) /* Allow for the value's pieces, plus the expiry. */
-        return engine_value_saved_bytes(engine_value_of(r), key.len + 64) + key.len + 64 +
-               EXEC_RESERVE_SLACK;
+    /* Allow for an engine's pieces, plus the expiry. Pieces are joined up to the key's length. */
+    if (record_is_engine(r))
+        return engine_value_saved_bytes(
+                   engine_value_of(r),
+                   (key.len < ENGINE_PIECE_BYTES ? key.len : ENGINE_PIECE_BYTES) + 64) +
+               2 * (key.len + 64) + EXEC_RESERVE_SLACK;
     uint64_t elements = record_type(r) == VALUE_STRING ? 1 : value_len(r);
     size_t bytes = value_bytes(r);
     /* A record ends when it has enough arguments or bytes. Allow three more, for the last one
      * and the expiry. */
-    size_t records = elements / (CHUNK_ARGS / 2) + bytes / CHUNK_BYTES + 3;
+    size_t records = elements / (piece_size(CHUNK_ARGS, key.len / KEY_BYTES_PER_ARG) / 2) +
+                     bytes / piece_size(CHUNK_BYTES, key.len) + 3;
     /* Each expiry time may need its own record, which repeats the field's name. */
     if (record_type(r) == VALUE_HASH && hash_times(r) > 0) {
         records += hash_times(r);

@@ -10,6 +10,8 @@
 #define RECORD_BYTES (64u << 10)
 /* A value with more pieces than this is read in several steps instead of at once. */
 #define PIECES_AT_ONCE 4u
+/* Each record repeats the key. With a longer key, records are joined until they outweigh it. */
+#define USUAL_KEY_BYTES 512u
 
 /* ---- keys */
 
@@ -21,13 +23,67 @@ static void save_record(const struct snap_held *h, enum opcode op, const struct 
     out->record(out, &head, false, args, argc);
 }
 
+static enum opcode opcode_of(const struct value_walk *w)
+{
+    static const enum opcode ops[] = {
+        [VALUE_SET] = OP_SADD, [VALUE_HASH] = OP_HSET, [VALUE_ZSET] = OP_ZADD};
+    return value_walk_is_engine(w) ? OP_EFFECT : ops[w->type];
+}
+
+static void save_effect(const struct snap_held *h, struct bytes effect)
+{
+    uint8_t type = (uint8_t)h->walk.type;
+    save_record(h, OP_EFFECT, (struct bytes[]){buf_bytes(&h->bytes), bytes_view(&type, 1), effect},
+                3);
+}
+
+/* h->joined has an engine's effects, or else arguments that each follow their length. */
+static void save_joined(struct snap_held *h)
+{
+    struct buf args = {.tag = MEM_JOURNAL};
+    struct bytes arg = buf_bytes(&h->bytes);
+    if (h->joined.len == 0) return;
+    if (value_walk_is_engine(&h->walk)) {
+        save_effect(h, buf_bytes(&h->joined));
+    } else {
+        buf_add(&args, &arg, sizeof arg);
+        for (size_t at = 0; at < h->joined.len; at += sizeof arg.len + arg.len) {
+            memcpy(&arg.len, h->joined.data + at, sizeof arg.len);
+            arg.data = h->joined.data + at + sizeof arg.len;
+            buf_add(&args, &arg, sizeof arg);
+        }
+        save_record(h, opcode_of(&h->walk), (const void *)args.data,
+                    (uint32_t)(args.len / sizeof arg));
+    }
+    buf_free(&args);
+    h->joined.len = 0;
+}
+
+/* Saves the arguments after the key, or one effect, now or joined with later ones. */
+static void save_part(struct snap_held *h, const struct bytes *args, uint32_t argc)
+{
+    bool is_effect = value_walk_is_engine(&h->walk);
+    size_t bytes = 0;
+    for (uint32_t i = 1; i < argc; i++)
+        bytes += sizeof args[i].len + args[i].len;
+    if (h->bytes.len <= USUAL_KEY_BYTES || bytes >= h->bytes.len ||
+        !buf_try_room(&h->joined, bytes)) {
+        save_joined(h);
+        is_effect ? save_effect(h, args[1]) : save_record(h, opcode_of(&h->walk), args, argc);
+        return;
+    }
+    for (uint32_t i = 1; i < argc; i++) {
+        if (!is_effect) buf_add(&h->joined, &args[i].len, sizeof args[i].len);
+        buf_add_bytes(&h->joined, args[i]);
+    }
+    if (h->joined.len >= 2 * h->bytes.len) save_joined(h);
+}
+
 /* Turns the visited elements of a large value into effects, in the same form as
  * exec_log_piece(). */
 static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count)
 {
-    static const enum opcode ops[] = {
-        [VALUE_SET] = OP_SADD, [VALUE_HASH] = OP_HSET, [VALUE_ZSET] = OP_ZADD};
-    const struct snap_held *h = container_of(w, struct snap_held, walk);
+    struct snap_held *h = container_of(w, struct snap_held, walk);
     char scores[VALUE_WALK_NODES][NUM_DOUBLE_TEXT_MAX];
     struct bytes args[1 + 2 * VALUE_WALK_NODES] = {buf_bytes(&h->bytes)};
     uint32_t argc = 1;
@@ -40,7 +96,7 @@ static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count
         if (w->type == VALUE_HASH) args[argc++] = e.value;
         bytes += e.name.len + e.value.len;
         if (bytes < RECORD_BYTES && i + 1 < count) continue;
-        save_record(h, ops[w->type], args, argc);
+        save_part(h, args, argc);
         argc = 1;
         bytes = 0;
     }
@@ -48,19 +104,17 @@ static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count
 
 static void on_effects(struct value_walk *w, void *const *nodes, uint32_t count)
 {
-    const struct snap_held *h = container_of(w, struct snap_held, walk);
-    uint8_t type = (uint8_t)w->type;
-    for (uint32_t i = 0; i < count; i++) {
-        const struct bytes args[] = {buf_bytes(&h->bytes), bytes_view(&type, 1),
-                                     value_walk_element(w, nodes[i]).name};
-        save_record(h, OP_EFFECT, args, COUNT_OF(args));
-    }
+    struct snap_held *h = container_of(w, struct snap_held, walk);
+    for (uint32_t i = 0; i < count; i++)
+        save_part(h, (struct bytes[]){buf_bytes(&h->bytes), value_walk_element(w, nodes[i]).name},
+                  2);
 }
 
 static bool save_walked(struct snap_held *h, uint32_t buckets)
 {
     char when[NUM_I64_TEXT_MAX];
     if (value_walk_step(&h->walk, buckets)) return true;
+    if (!h->walk.quiet) save_joined(h);
     if (h->expire_ms < 0 || h->walk.quiet) return false;
     const struct bytes args[] = {buf_bytes(&h->bytes),
                                  bytes_view(when, num_format_i64(when, h->expire_ms))};

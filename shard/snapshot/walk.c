@@ -40,6 +40,7 @@ static void drop(struct snap_held *h)
     *(h->next != NULL ? &h->next->link : &w->held_end) = h->link;
     w->held_count--;
     buf_free(&h->bytes);
+    buf_free(&h->joined);
     free_copy(w->shard->ks, h->copy);
     mem_free(MEM_JOURNAL, h, sizeof *h);
 }
@@ -70,6 +71,7 @@ struct snap_held *snap_hold(struct snap_walk *w, const struct record *r)
     h->walks = h->detached = false;
     h->copy = NULL;
     buf_init(&h->bytes, MEM_JOURNAL);
+    buf_init(&h->joined, MEM_JOURNAL);
     *w->held_end = h;
     w->held_end = &h->next;
     w->held_count++;

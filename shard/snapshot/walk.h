@@ -21,12 +21,12 @@ struct snap_held {
     struct record *copy;
     struct list_iter *list_at;
 
-    /* The remaining fields belong to the code that writes the value. `bytes` is freed with the
-     * struct. */
+    /* The remaining fields belong to the code that writes the value. The buffers are freed with
+     * the struct. */
     uint16_t slot;
     uint8_t db;
     int64_t expire_ms;
-    struct buf bytes;
+    struct buf bytes, joined;
     union {
         struct value_pieces pieces;
         struct snap_key key;

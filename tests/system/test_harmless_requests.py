@@ -15,6 +15,7 @@ from moonlib.server import StartFailed, free_port, moon_binary, start_moon
 from moonlib.together import until
 from moonlib.watch import cpu_seconds
 from moonlib.workspaces import Workspace, refusal
+from test_search_saved import checkpoint
 
 
 def peak_mb(node):
@@ -283,6 +284,32 @@ def test_change_capture_refuses_to_repeat_a_long_key_without_bound():
         assert len(events) >= 20
         c.call("XAUTOCLAIM", key, "g", "a", 0, 0, "COUNT", 2000, "JUSTID")
         assert "very long name" in refusal(c, "CDC.READ", "*", cursor, "BLOCK", 0)
+
+
+LARGE_VALUES = {
+    "string": [("SETRANGE", 4 << 20, "x")], "list": [("RPUSH", *range(20000))], "set": [("SADD", *(f"m{i}" for i in range(20000)))], "hash": [("HSET", *range(40000))],
+    "sorted set": [("ZADD", *range(40000))], "document": [("JSON.SET", "$", str(list(range(200000))))], "filter": [("BF.INSERT", "CAPACITY", 500000, "ITEMS", *range(20000))]}
+
+
+@pytest.mark.parametrize("kind", LARGE_VALUES)
+def test_a_long_key_is_not_repeated_for_every_few_elements_in_the_wal_or_a_checkpoint(tmp_path, kind):
+    key = "k" * 1_000_000
+
+    def start():
+        return start_moon(shards=1, folder=tmp_path, appendonly="yes", args=["--enable-debug-command", "yes", "--save", ""])
+
+    with start() as node, node.client() as c:
+        c.pipeline([(words[0], "k", *words[1:]) for words in LARGE_VALUES[kind]])
+        most, before = 3 * c.call("MEMORY", "USAGE", "k", "SAMPLES", 0) + 5 * len(key), figure(c, "aof_current_size")
+        c.pipeline([("COPY", "k", key), ("DEL", "k"), ("WAITAOF", 1, 0, 0)])
+        assert figure(c, "aof_current_size") - before < most
+        digest = c.call("DEBUG", "DIGEST")
+    with start() as node, node.client() as c:
+        assert c.call("DEBUG", "DIGEST") == digest
+        checkpoint(c)
+        assert len(key) < figure(c, "aof_base_size") < most
+    with start() as node, node.client() as c:
+        assert c.call("DEBUG", "DIGEST") == digest
 
 
 def test_a_workspaces_time_limit_ends_the_printing_of_repeated_matches():
