@@ -177,7 +177,7 @@ void cms_incrby(struct exec *x)
         return;
     }
     if (!edit_open_existing(&e, x, TYPE_COUNTS, ERR_MISSING) ||
-        !sketch_afford(x, count, ROW_STEPS * counts_of(e.s)->head.depth) ||
+        !sketch_afford(x, count, sketch_steps(e.s, ROW_STEPS) * counts_of(e.s)->head.depth) ||
         !sketch_afford_hashes(x, counts_of(e.s)->head.depth))
         return;
     for (uint32_t i = 0; i < count; i++)
@@ -204,7 +204,8 @@ void cms_incrby(struct exec *x)
 void cms_query(struct exec *x)
 {
     const struct sketch *s = sketch_read_existing(x, x->argv[1], TYPE_COUNTS, ERR_MISSING);
-    if (s == NULL || !sketch_afford(x, x->argc - 2, ROW_STEPS * counts_of(s)->head.depth) ||
+    if (s == NULL ||
+        !sketch_afford(x, x->argc - 2, sketch_steps(s, ROW_STEPS) * counts_of(s)->head.depth) ||
         !sketch_afford_hashes(x, counts_of(s)->head.depth))
         return;
     reply_array(x->reply, x->argc - 2);

@@ -40,14 +40,30 @@ static uint64_t bucket_start(const struct cuckoo *c, uint32_t table, uint64_t ha
 static uint64_t find_in_bucket(const struct cuckoo *c, uint32_t table, uint64_t hash, uint8_t byte)
 {
     uint64_t start = bucket_start(c, table, hash);
-    if (unlikely(c->head.bucket_size > SMALL_BUCKET) && c->sketch.fork == NULL) {
-        const uint8_t *data = c->sketch.planes[table].data;
-        const uint8_t *found = memchr(data + start, byte, c->head.bucket_size);
-        return found != NULL ? (uint64_t)(found - data) : NO_PLACE;
+    uint64_t end = start + c->head.bucket_size;
+    if (unlikely(c->head.bucket_size > SMALL_BUCKET || c->sketch.fork != NULL)) {
+        for (struct bytes run; start < end; start += run.len) {
+            run = sketch_run_at(&c->sketch, table, start, end);
+            const uint8_t *found = memchr(run.data, byte, run.len);
+            if (found != NULL) return start + (uint64_t)(found - run.data);
+        }
+        return NO_PLACE;
     }
-    for (uint64_t at = start; at < start + c->head.bucket_size; at++)
+    for (uint64_t at = start; at < end; at++)
         if (*sketch_at(&c->sketch, table, at) == byte) return at;
     return NO_PLACE;
+}
+
+static uint64_t count_in_bucket(const struct cuckoo *c, uint32_t table, uint64_t start,
+                                uint8_t byte)
+{
+    uint64_t count = 0, end = start + c->head.bucket_size;
+    for (struct bytes run; start < end; start += run.len) {
+        run = sketch_run_at(&c->sketch, table, start, end);
+        for (size_t i = 0; i < run.len; i++)
+            count += run.data[i] == byte;
+    }
+    return count;
 }
 
 /* Replaces the first fingerprint equal to `from` with `to`, in the item's two buckets of one
@@ -76,9 +92,8 @@ uint64_t cuckoo_count(const struct cuckoo *c, struct bytes item)
     for (uint32_t table = 0; table < c->sketch.planes_count; table++) {
         uint64_t one = bucket_start(c, table, p.hash),
                  other = bucket_start(c, table, other_hash(p));
-        for (uint32_t i = 0; i < c->head.bucket_size; i++)
-            count += (uint64_t)(*sketch_at(&c->sketch, table, one + i) == p.byte) +
-                     (other != one && *sketch_at(&c->sketch, table, other + i) == p.byte);
+        count += count_in_bucket(c, table, one, p.byte);
+        if (other != one) count += count_in_bucket(c, table, other, p.byte);
     }
     return count;
 }
@@ -101,7 +116,8 @@ static bool push_in(struct cuckoo *c, struct exec *x, uint32_t table, struct pri
     for (uint32_t move = 0; move < c->head.max_moves; move++) {
         /* If the step budget runs out, finish this item anyway. The command then stops before the
          * next item. */
-        if (x != NULL && move >= FREE_MOVES && !exec_spend(x, 4u + c->head.bucket_size / 2u))
+        if (x != NULL && move >= FREE_MOVES &&
+            !exec_spend(x, sketch_steps(&c->sketch, 4) + c->head.bucket_size / 2u))
             x = NULL;
         swap_with_place(c, table, &p, move);
         p.hash = other_hash(p);

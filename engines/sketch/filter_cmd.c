@@ -130,14 +130,16 @@ static bool afford_items(struct exec *x, enum sketch_type type, const struct ske
 {
     uint64_t planes = s->planes_count;
     if (type == TYPE_CUCKOO)
-        return sketch_afford(x, items,
-                             planes * (LAYER_STEPS + ((const struct cuckoo *)s)->head.bucket_size));
+        return sketch_afford(
+            x, items,
+            planes * (sketch_steps(s, LAYER_STEPS) + ((const struct cuckoo *)s)->head.bucket_size));
     const struct bloom *b = (const struct bloom *)s;
     const struct bloom_layer *last = &b->layers[b->chain.layers - 1];
     if (adds && b->chain.expansion == 1 && !(b->chain.options & BLOOM_FIXED))
         planes += items / last->capacity / 2;
     return sketch_afford(x, items,
-                         LAYER_STEPS * (planes < SKETCH_PLANES_MAX ? planes : SKETCH_PLANES_MAX) +
+                         sketch_steps(s, LAYER_STEPS) *
+                                 (planes < SKETCH_PLANES_MAX ? planes : SKETCH_PLANES_MAX) +
                              2 * (uint64_t)last->hashes);
 }
 

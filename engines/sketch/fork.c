@@ -5,8 +5,6 @@
 #include "shard/base/hash.h"
 #include "shard/ds/table.h"
 
-#define LINE_BYTES 64u
-
 struct sketch_fork {
     struct table lines;
     uint32_t borrowed; /* The number of leading planes that belong to the original sketch. */
@@ -14,7 +12,7 @@ struct sketch_fork {
 
 struct line {
     uint64_t place; /* Identifies the line by its plane and its index in that plane. */
-    uint8_t data[LINE_BYTES];
+    uint8_t data[SKETCH_LINE_BYTES];
 };
 
 static struct bytes name_of(const void *line)
@@ -30,16 +28,18 @@ static uint64_t hash_of(const void *line)
 uint8_t *sketch__in_fork(const struct sketch *s, uint32_t plane, uint64_t at, bool changes)
 {
     const struct plane *p = &s->planes[plane];
-    uint64_t start = at - at % LINE_BYTES, place = start / LINE_BYTES * SKETCH_PLANES_MAX + plane;
+    uint64_t start = at - at % SKETCH_LINE_BYTES,
+             place = start / SKETCH_LINE_BYTES * SKETCH_PLANES_MAX + plane;
     if (plane >= s->fork->borrowed) return p->data + at;
     struct line *l = table_find(&s->fork->lines, hash_of(&place), name_of(&place), name_of, NULL);
-    if (l != NULL || !changes) return l != NULL ? l->data + at % LINE_BYTES : p->data + at;
+    if (l != NULL || !changes) return l != NULL ? l->data + at % SKETCH_LINE_BYTES : p->data + at;
     l = mem_alloc(MEM_ENGINE, sizeof *l);
     l->place = place;
-    memcpy(l->data, p->data + start, p->bytes - start < LINE_BYTES ? p->bytes - start : LINE_BYTES);
+    memcpy(l->data, p->data + start,
+           p->bytes - start < SKETCH_LINE_BYTES ? p->bytes - start : SKETCH_LINE_BYTES);
     if (!table_insert(&s->fork->lines, hash_of(l), l, hash_of, NULL)) mem_die(sizeof *l);
     sketch_of(&s->value)->bytes += sizeof *l;
-    return l->data + at % LINE_BYTES;
+    return l->data + at % SKETCH_LINE_BYTES;
 }
 
 bool sketch_try_fork(struct engine_value *to, const struct engine_value *origin)

@@ -107,6 +107,20 @@ static inline const uint8_t *sketch_at(const struct sketch *s, uint32_t plane, u
     return likely(s->fork == NULL) ? s->planes[plane].data + at
                                    : sketch__in_fork(s, plane, at, false);
 }
+#define SKETCH_LINE_BYTES 64u /* A fork copies a plane in lines of this size. */
+/* Returns the bytes from `at` up to `end`, or as many of them as are contiguous in a fork. */
+static inline struct bytes sketch_run_at(const struct sketch *s, uint32_t plane, uint64_t at,
+                                         uint64_t end)
+{
+    uint64_t in_line = SKETCH_LINE_BYTES - at % SKETCH_LINE_BYTES;
+    return bytes_view(sketch_at(s, plane, at),
+                      s->fork != NULL && in_line < end - at ? in_line : end - at);
+}
+/* Returns the steps for an access that usually takes `steps`. A fork looks each line up in a table. */
+static inline uint64_t sketch_steps(const struct sketch *s, uint64_t steps)
+{
+    return s != NULL && s->fork != NULL ? 4 * steps : steps;
+}
 
 /* ---- undo.c: what a change overwrites, for history. One sketch of a thread is noted at a time. */
 

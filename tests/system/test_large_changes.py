@@ -176,6 +176,17 @@ def test_a_partial_copy_stays_within_the_work_budget(c, command):
 
 
 @pytest.mark.full
+def test_a_crowded_cuckoo_filter_costs_a_transaction_about_what_it_costs_outside(c):
+    def insert(*around):
+        run(c, "k", ["DEL k", "CF.RESERVE k 100000 BUCKETSIZE 255 MAXITERATIONS 65535"])
+        before = cpu_seconds(c)
+        return run(c, "k", [*around[:1], "CF.INSERT k ITEMS" + " a" * 600, "CF.COUNT k a", *around[1:]]), cpu_seconds(c) - before
+
+    (plain, plain_seconds), (inside, seconds) = insert(), insert("TXN BEGIN", "TXN ABORT")
+    assert inside[1:-1] == plain and seconds < 15 * plain_seconds
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("kind", CHANGES)
 def test_the_time_of_a_transaction_does_not_grow_with_the_value(c, kind):
     def seconds(scale):
