@@ -141,3 +141,15 @@ def test_a_subscriber_that_tracks_keys_keeps_its_cache(nodes):
         assert client.call("GET", B) is None
         other.call("SET", B, 1)
         assert B.encode() in client.read_raw()
+
+
+@pytest.mark.parametrize("makes, reads", [
+    (("RPUSH", *range(5000)), ("LRANGE", 0, -1)), (("JSON.SET", "$", '{"a":[1]}'), ("JSON.GET",)), (("XADD", "1-1", "f", "v"), ("XRANGE", "-", "+")),
+    (("HSETEX", "PXAT", 2 ** 42, "FIELDS", 1, "f", "v"), ("HPEXPIRETIME", "FIELDS", 1, "f")), (("TS.ADD", 5, 7), ("TS.GET",)),
+    (("VADD", "VALUES", 2, 1, 0, "e"), ("VCARD",)), (("BF.ADD", "e"), ("BF.EXISTS", "e"))], ids=lambda words: words[0])
+def test_values_of_any_type_change_their_database(nodes, makes, reads):
+    with nodes[0].client() as client:
+        client.call(makes[0], B, *makes[1:])
+        value = client.call(reads[0], B, *reads[1:])
+        assert client.pipeline([("MULTI",), ("COPY", B, C, "DB", 2), ("MOVE", B, 1), ("EXISTS", B, C), ("EXEC",)])[-1] == [1, 1, 0]
+        assert client.pipeline([("SELECT", 1), (reads[0], B, *reads[1:]), ("SELECT", 2), (reads[0], C, *reads[1:])])[1::2] == [value, value]
