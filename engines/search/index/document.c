@@ -175,11 +175,16 @@ struct bytes document_field(const struct field *f, const struct record *r, struc
     return r != NULL && record_type(r) == VALUE_HASH ? of_hash(r, f->path, arena) : absent;
 }
 
+/* Indexing a document cannot be interrupted as a query can, so its paths get only the last million of
+ * a meter's base steps. Those take about as long as one command may. */
+#define WITHHELD_STEPS (3 << 20)
+
 void document_fields(const struct definition *d, const struct record *r, struct arena *arena,
                      struct bytes *out)
 {
     size_t bytes = 0, content = 0;
-    struct json_meter shared = {.used = 0}, *meter = d->json_overlap == 0 ? &shared : NULL;
+    struct json_meter shared = {.used = WITHHELD_STEPS},
+                      *meter = d->json_overlap == 0 ? &shared : NULL;
     bool is_full = false;
     for (uint32_t i = 0; i < d->fields_count; i++) {
         const struct field *f = &d->fields[i];
