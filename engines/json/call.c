@@ -3,6 +3,8 @@
 
 #include <stdlib.h>
 
+#include "shard/base/planted.h"
+
 #define ERR_TOO_LARGE "ERR a JSON document may take at most 512 MB: spread it over several keys"
 #define COPIES_BYTES_MAX (64u << 20)
 #define ERR_TOO_MANY_COPIES                                                                        \
@@ -109,8 +111,8 @@ static uint8_t *put_trail(uint8_t *to, const struct json_trail *trail)
 static bool make_room(struct json_call *c)
 {
     size_t cap = c->cap == 0 ? 1 : 2 * (size_t)c->cap, bytes = cap * sizeof *c->matches;
-    if (bytes > 4 * (size_t)JSON_BYTES_MAX || !exec_take_memory(c->x, bytes) ||
-        !json_can_allocate(2 * bytes))
+    if (bytes > 4 * (size_t)JSON_BYTES_MAX ||
+        (!planted(MATCHES_FREE) && !exec_take_memory(c->x, bytes)) || !json_can_allocate(2 * bytes))
         return false;
     struct json_match *more = arena_alloc(c->x->scratch, bytes);
     if (c->count > 0) memcpy(more, c->matches, c->count * sizeof *more);

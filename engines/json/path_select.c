@@ -2,6 +2,7 @@
  * $..*..*..* cannot block a shard for long. */
 #include "engines/json/path_priv.h"
 #include "shard/base/clock.h"
+#include "shard/base/planted.h"
 
 #define STEPS_MIN (4 << 20)
 #define STEPS_PER_BYTE 16
@@ -158,6 +159,7 @@ bool json_path_select(const struct json_path *path, json_ref root, struct arena 
                                      path->is_static ? STEPS_MIN : STEPS_MIN - meter->used,
                                  .must_stop = is_late,
                                  .arg = meter};
+    if (planted(INDEX_PATHS_FREE)) limits.steps_left = INT64_MAX / 2;
     bool whole = json_path_select_within(path, root, arena, &limits, found, ctx);
     if (!path->is_static) meter->used = STEPS_MIN - limits.steps_left;
     return whole;

@@ -31,7 +31,11 @@
     X(WATCH_UNCHECKED, "watch-unchecked", "EXEC runs whatever became of the watched keys") \
     X(LAST_WAITER_FIRST, "last-waiter-first", "who came last to a key is served first") \
     X(CUT_LARGE, "cut-large", "the WAL refuses writes inside a transaction once 32 MiB wait for the disk") \
-    X(STREAM_BLOCKS, "stream-blocks", "a stream that is logged in blocks does not reach a Redis replica")
+    X(STREAM_BLOCKS, "stream-blocks", "a stream that is logged in blocks does not reach a Redis replica") \
+    X(REPEATS_FREE, "repeats-free", "a large value that a command names many times costs no steps") \
+    X(REPLIES_FREE, "replies-free", "a reply may grow beyond the work budget") \
+    X(MATCHES_FREE, "matches-free", "the matches of a JSON path are not charged to the work budget") \
+    X(INDEX_PATHS_FREE, "index-paths-free", "the JSON paths of an index may take any number of steps")
 // clang-format on
 
 enum plant {

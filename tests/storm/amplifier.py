@@ -13,6 +13,7 @@ REQUEST_BYTES, MANY, ELEMENTS = 200_000, 3000, 5000
 NUMBERS = (1000, 32_000, 10 ** 6, 10 ** 8, 2 ** 31 - 1, 2 ** 32 - 1, 2 ** 40, 2 ** 62, 2 ** 63 - 1, -10 ** 6, -10 ** 8, -2 ** 62, 1e-300, 0.999999999, 1e300)
 LONG_WORDS = ("a" * 60_000, "a " * 20_000, " ".join(f"w{i}" for i in range(8000)), ",".join(map(str, range(8000))), "*a" * 2000 + "b", "*" + "a" * 3000 + "b",
               "*[" + "b" * 20_000 + "]", "(a*)*b", "(a|aa)+$b", "(.*){50}b", "9" * 4000)
+LONG_KEY = "k" * 45_000  # This follows the kind and the number of a long key.
 DEEP = '{"a":' * 100 + json.dumps({"text": "word " * 4000, "number": 1, "list": list(range(300))}) + "}" * 100
 WIDE = json.dumps({"text": "a" * 20_000, "tag": [f"t{i}" for i in range(1000)], "number": 3, "list": list(range(ELEMENTS)),
                    "more": {f"k{i}": {"number": i} for i in range(1000)}, "deep": json.loads(DEEP), "vector": [1, 2, 3, 4]})
@@ -57,12 +58,13 @@ def large_value(kind, key):
     return {
         "s": lambda: [("SET", key, "a" * 200_000)],
         "p": lambda: [("PFADD", key, *range(ELEMENTS))],
-        "h": lambda: [("HSET", key, "text", "a w1 red " * 5000, "tag", long, "f", long, "number", 1, "vector", vector(1), *pairs(lambda i: (i, i)))],
+        "h": lambda: [("HSET", key, "text", "a w1 red " * 5000, "tag", long, "f", long, LONG_WORDS[0], 1, "number", 1, "vector", vector(1), *pairs(lambda i: (i, i)))],
         "l": lambda: [("RPUSH", key, long, *range(ELEMENTS), long)],
         "t": lambda: [("SADD", key, long, "a", *range(ELEMENTS))],
         "z": lambda: [("ZADD", key, 0, long, 1, "a", *pairs(lambda i: (i % 5, i)))],
         "g": lambda: [("GEOADD", key, 13.3, 38.1, "a", *pairs(lambda i: (13 + i / 9000, 38, i)))],
         "x": lambda: [*[("XADD", key, f"{i + 1}-0", "f", i if i > 11 else long[:20_000]) for i in range(ELEMENTS)], ("XGROUP", "CREATE", key, "g", 0),
+                      ("XGROUP", "CREATE", key, LONG_WORDS[0], 0), ("XREADGROUP", "GROUP", LONG_WORDS[0], "ann", "COUNT", 1000, "STREAMS", key, ">"),
                       *[("XGROUP", "CREATE", key, i, 0) for i in range(300)], ("XREADGROUP", "GROUP", "g", "ann", "COUNT", 2000, "STREAMS", key, ">")],
         "v": lambda: [("VADD", key, "FP32", vector(i), i or "a", "EF", 10, "SETATTR", json.dumps({"year": i, "text": "" if i else long})) for i in range(500)],
         "n": lambda: [("GRAPH.QUERY", key, "UNWIND range(0, 499) AS i CREATE (:Person {name: toString(i), age: i})"),
@@ -157,6 +159,15 @@ class Amplifier(Draw):
     def lengthen_word(self, words):
         self.replace_one(words, lambda word: isinstance(word, (str, bytes)) and not word.isupper() and self.tag not in str(word), LONG_WORDS)
 
+    def lengthen_name(self, words):
+        """Replaces a name by the long one that the large values have as a field and as a group."""
+        self.replace_one(words, lambda word: isinstance(word, str) and word.islower() and self.tag not in word, LONG_WORDS[:1])
+
+    def lengthen_key(self, words):
+        if places := [at for at in range(1, min(len(words), 40)) if isinstance(words[at], str) and words[at].endswith(self.tag)]:
+            at = self.rng.choice(places)
+            words[at] = words[at][:3] + LONG_KEY + self.tag
+
     def use_language(self, words):
         """Amplifies the arguments that have their own syntax, such as JSON paths and queries, in ways specific to that syntax."""
         if words[0] == "FT.CREATE" and self.chance(0.5):
@@ -188,6 +199,8 @@ class Amplifier(Draw):
         self.group = text_of(docs, b"group")
         by_recipe = name in RECIPES and self.chance(0.6)
         words = [name.upper().split("|")[-1], *(RECIPES[name](self) if by_recipe else self.sequence(docs.get(b"arguments", [])))]
+        if name == "ft.create":  # The storm's names are taken by indexes().
+            words[1] = "third"
         if (name in HAS_LANGUAGE or self.group == "json") and self.chance(0.7):
             self.use_language(words)
         times = self.one(0, 1, 1, 2, 3) if len(words) > 100 else self.one(1, 1, 2, 3)
@@ -199,6 +212,7 @@ class Amplifier(Draw):
         words = request[at:]
         for _ in range(times if len(words) > 1 else 0):
             changed = list(words)
-            self.one(self.repeat_some, self.repeat_key, self.enlarge_number, self.widen_range, self.lengthen_word, self.use_language, self.use_language)(changed)
+            self.one(self.repeat_some, self.repeat_key, self.enlarge_number, self.widen_range, self.lengthen_word, self.lengthen_name, self.lengthen_key,
+                     self.use_language, self.use_language)(changed)
             words = changed if size_of(changed) <= REQUEST_BYTES else words
         return [*request[:at], *words]

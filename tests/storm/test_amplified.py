@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from amplifier import LONG_WORDS, WIDE, Amplifier, indexes, large_value
+from amplifier import LONG_WORDS, Amplifier, indexes, large_value
 from grammar import Table
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
@@ -24,8 +24,6 @@ SECONDS = float(os.environ.get("MOON_AMPLIFY_SECONDS", "inf"))  # No request beg
 ONLY = os.environ.get("MOON_AMPLIFY_ONLY", "")
 MAXMEMORY_MB, BUDGET_MB, ITERATION_MS = 64, 8, 50
 PATH_MS = 150  # The paths of an index may take 16 steps for each byte of a document.
-# limits.md allows a path with wildcards a microsecond for each byte of its value. A TXN needs that, since it makes each edit twice.
-EDITS_MS = len(WIDE) // 1000
 FRESH_MB_MS = 6  # The kernel takes up to this for each megabyte of a large reply.
 # The short form runs concurrently with other tests on unknown machines, so its time limit is relative. The unit is the time that this node
 # currently needs to use up one command's step limit (its meter), about 20 ms on an idle machine.
@@ -37,7 +35,7 @@ PATIENCE_SECONDS, STALL_SECONDS = 0.3, 20  # A client that is blocked, or whose 
 NEIGHBOURS_KEYS = 300
 # docs/reference/limits.md lists these, and searches and graph queries inside MULTI or a TXN, as work that pauses a shard.
 MAY_PAUSE = {"lcs", "ts.madd", "eval", "eval_ro", "srandmember", "hrandfield", "zrandmember"}
-KEY = re.compile(r"[a-z]:[12]\{a\}")
+KEY = re.compile(r"[a-z]:[12]k*\{a\}")
 
 
 def shown(request):
@@ -53,10 +51,11 @@ def resident_mb(node, field):
 class Victim:
     """A node with a replica and two tenants: one sends the requests, and the other must stay unharmed."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, prefix):
         folder.mkdir()
-        self.folder, self.node = folder, self.start(folder)
-        self.replica = start_moon(args=[*SETTINGS, "--replicaof", "127.0.0.1", self.node.port], prefix=CAPPED)
+        self.folder, self.prefix = folder, prefix
+        self.node = self.start()
+        self.replica = start_moon(args=[*SETTINGS, "--replicaof", "127.0.0.1", self.node.port], prefix=prefix)
         self.admin, self.tenant = self.node.client(timeout=STALL_SECONDS), Workspace(self.node, "BYTES", "16mb")
         self.neighbour, self.client = Workspace(self.node, "BYTES", "1mb").client(), self.tenant.client()
         self.neighbour.call("MSET", *(i // 2 for i in range(2 * NEIGHBOURS_KEYS)))
@@ -66,18 +65,27 @@ class Victim:
         self.listener = self.tenant.client()  # It makes PUBLISH and PUBSUB meet long patterns and channels.
         self.listener.pipeline([(name, word) for name in ("PSUBSCRIBE", "SUBSCRIBE") for word in LONG_WORDS])
 
-    @staticmethod
-    def start(folder):
-        return start_moon(shards=2, folder=folder, appendonly="yes", args=SETTINGS, prefix=CAPPED)
+    def start(self):
+        return start_moon(shards=2, folder=self.folder, appendonly="yes", args=SETTINGS, prefix=self.prefix)
+
+    def make(self, commands):
+        refusals = [reply for reply in self.client.pipeline(commands) if isinstance(reply, ReplyError)]
+        assert not refusals, f"{shown(commands[0][:2])} is refused: {refusals[0]}"
+
+    def dump_of(self, kind):
+        """Returns the DUMP of the large value of this kind, or None if there is none."""
+        if kind not in self.dumps:
+            self.make(large_value(kind, "model{a}"))
+            self.dumps[kind] = self.client.pipeline([("DUMP", "model{a}"), ("DEL", "model{a}")])[0]
+        return self.dumps[kind]
 
     def fill(self, request, group):
         wanted = {word for word in request[:40] if isinstance(word, str) and KEY.fullmatch(word)} | {"search": {"indexes", "h:2{a}", "j:2{a}"}, "timeseries": {"e:2{a}"}}.get(group, set())
         for key in sorted(wanted - self.present):
-            commands = indexes("{a}") if key == "indexes" else [("RESTORE", key, 0, self.dumps[key], "REPLACE")] if key in self.dumps else large_value(key[0], key) * (key[2] == "2")
-            refusals = [reply for reply in self.client.pipeline(commands) if isinstance(reply, ReplyError)]
-            assert not refusals, f"{key} cannot be made: {refusals[0]}"
-            if commands and key != "indexes" and key not in self.dumps:
-                self.dumps[key] = self.client.call("DUMP", key)
+            if key == "indexes":
+                self.make(indexes("{a}"))
+            elif key[2] == "2" and (dump := self.dump_of(key[0])):
+                self.make([("RESTORE", key, 0, dump, "REPLACE")])
         self.present |= wanted
 
     def empty(self):
@@ -132,8 +140,7 @@ class Victim:
         assert self.neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
         if peak_mb > before_mb + BUDGET_MB and peak_mb - self.idle_mb > 1.25 * MAXMEMORY_MB + BUDGET_MB:
             return f"{peak_mb} MB, {longest_ms:.0f} ms, {reply}"
-        edits_twice = group == "json" and requests[0][0] == "TXN" and any(str(word)[:1] == "$" and re.search(r"[*?:]", word) for word in requests[1][:40])
-        more_ms = PATH_MS * (name == "ft.create") + EDITS_MS * edits_twice + FRESH_MB_MS * max(peak_mb - before_mb, 0)
+        more_ms = PATH_MS * (name == "ft.create") + FRESH_MB_MS * max(peak_mb - before_mb, 0)
         return f"{longest_ms:.0f} ms, {reply}" if not may_pause and self.is_too_long(longest_ms, more_ms) else None
 
     def check_copies(self):
@@ -144,7 +151,7 @@ class Victim:
         self.admin.call("DEBUG", "CHECK")
         wanted = digest(self.node)
         self.node.stop()
-        self.node = self.start(self.folder)
+        self.node = self.start()
         assert digest(self.node) == wanted
 
     def end(self):
@@ -152,16 +159,15 @@ class Victim:
         self.replica.kill()
 
 
-@pytest.mark.timeout(7200)
-def test_no_amplified_request_harms_a_node(tmp_path):
-    """A request that was too slow is measured again before it fails the test, because a page fault or another process can add to its
-    time."""
-    victim, findings = Victim(tmp_path / "0"), []
+def harms_of(folder, only=ONLY, rounds=ROUNDS, seconds=SECONDS, prefix=CAPPED):
+    """Yields a description of each request that does harm. A request that was too slow is measured again first, because a page fault or
+    another process can add to its time."""
+    victim, harms, sent = Victim(folder / "0", prefix), 0, 0
     try:
         table = Table(victim.node.client(resp=3))
-        names, costliest, end = list(filter(re.compile(ONLY).match, table.names)), {}, time.monotonic() + SECONDS
-        for turn, name in itertools.takewhile(lambda _: time.monotonic() < end, itertools.product(range(ROUNDS), names)):
-            draw = Amplifier(table, f"{SEED + turn}/{name}")
+        names, costliest, end = list(filter(re.compile(only).match, table.names)), {}, time.monotonic() + seconds
+        for turn, name in itertools.takewhile(lambda _: time.monotonic() < end, itertools.product(range(rounds), names)):
+            draw, sent = Amplifier(table, f"{SEED + turn}/{name}"), sent + 1
             # Most faults need two or three factors at once, so every other round builds on the command's costliest request so far.
             request = draw.changed(name, costliest[name][1]) if turn % 2 and name in costliest else draw.amplified(name)
             way = draw.one(*["plain"] * 6, "MULTI", "TXN")
@@ -172,14 +178,23 @@ def test_no_amplified_request_harms_a_node(tmp_path):
             except (AssertionError, Disconnected, OSError, ReplyError) as error:
                 harm = f"{error!s:.200}; the log ends: {victim.node.log_tail()[-200:]}"
                 victim.end()
-                victim = Victim(tmp_path / str(len(findings) + 1))
+                victim = Victim(folder / str(harms + 1), prefix)
             if not harm and victim.cost >= costliest.get(name, (0,))[0]:
                 costliest[name] = victim.cost, request
             if harm:
-                findings.append(f"seed {SEED + turn}, {way}: {shown(request)}: {harm}")
-                print(findings[-1], flush=True)
-        print(f"\n{turn * len(names) + names.index(name) + 1} requests")
-        assert not findings, f"{len(findings)} requests did harm"
-        victim.check_copies()
+                harms += 1
+                yield f"seed {SEED + turn}, {way}: {shown(request)}: {harm}"
+        print(f"\n{sent} requests")
+        if not harms:
+            victim.check_copies()
     finally:
         victim.end()
+
+
+@pytest.mark.timeout(7200)
+def test_no_amplified_request_harms_a_node(tmp_path):
+    harms = []
+    for harm in harms_of(tmp_path):
+        print(harm, flush=True)
+        harms.append(harm)
+    assert not harms, f"{len(harms)} requests did harm"

@@ -1,9 +1,11 @@
-"""Checks that storms find bugs that Moon once had, when they are planted in a node (shard/base/planted.h)."""
+"""Checks that storms and the amplifier find bugs that Moon once had, when they are planted in a node (shard/base/planted.h)."""
+import contextlib
 import re
 
 import pytest
 
 from moonlib.planted import fixture_plant  # noqa: F401
+from test_amplified import SEED, harms_of
 from test_storm import storm
 from worlds import NodeWorld
 
@@ -30,3 +32,28 @@ def test_a_planted_fault_is_found(plant, tmp_path, fault, settings, events, comp
                 raise
             return
     pytest.fail(f"{STORMS_MAX} storms did not find {fault}")
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("fault, commands, complaint", [
+    ("repeats-free", "[sz]union$", r": \d{4,} ms|timed out"),
+    ("replies-free", "h?mget$", r": \d{3,} MB"),
+    ("index-paths-free", "ft.create$", r": \d{4,} ms|timed out"),
+    ("matches-free", "json.(set|del|clear|type)$", r": \d{3,} MB|work budget"),
+])
+def test_the_amplifier_finds_a_planted_fault(plant, tmp_path, monkeypatch, fault, commands, complaint):
+    """Only the ASan node has planted faults. It is slow and cannot run under a cap on its address space, so the harm must be gross: seconds,
+    or hundreds of megabytes. The same requests must do no such harm without the fault."""
+    def first_gross_harm(name, rounds):
+        (tmp_path / name).mkdir()
+        monkeypatch.setenv("ASAN_OPTIONS", "detect_leaks=0:quarantine_size_mb=1")
+        with contextlib.closing(harms_of(tmp_path / name, commands, rounds, prefix=[])) as harms:
+            return next((harm for harm in harms if re.search(complaint, harm)), None)
+
+    plant(fault)
+    harm = first_gross_harm("planted", 200)
+    assert harm, f"200 rounds did not find {fault}"
+    print(harm)
+    monkeypatch.delenv("MOON_PLANT")
+    assert not first_gross_harm("mended", int(re.match(r"seed (\d+)", harm)[1]) - SEED + 1)
