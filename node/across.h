@@ -25,6 +25,8 @@ void across_start(struct conn *c, const struct request *rq);
 /* The same for the request in which c is blocked, after a slot of its keys has left. Returns false if
  * memory runs out. */
 bool across_takes_blocked(struct conn *c);
+/* The same for a blocking command that c had forwarded, and whose reply has the place `pend`. */
+bool across_takes_parted(struct conn *c, const struct bytes *argv, uint32_t argc, uint32_t pend);
 /* Runs a command of c's TXN on the transaction's shares of several nodes, and answers it later. */
 void across_run_in_txn(struct conn *c, const struct request *rq);
 /* Returns the argument with which @ASK and its like tell the primaries about the running query of

@@ -187,8 +187,9 @@ struct attempt {
     bool awaits_first;  /* The first answer of the job ends the waits of its other fragments. */
     bool was_unblocked; /* CLIENT UNBLOCK has ended the wait. */
     bool has_checked_watch;
-    bool is_in_txn; /* The request is one command of an open TXN. */
-    bool wants_all; /* The next attempt claims all keys before it begins. */
+    bool has_receipt; /* Another node has forwarded the request with a ticket. */
+    bool is_in_txn;   /* The request is one command of an open TXN. */
+    bool wants_all;   /* The next attempt claims all keys before it begins. */
     /* The line that it leads, waits in or runs (batch.c), or NULL. */
     struct line *line;
     struct attempt *next_in_batch;
@@ -333,6 +334,19 @@ void scripts__init(void);
 void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
 /* Sends the messages that were kept as items. */
 void scripts__publish(struct shard *s, struct bytes messages, struct arena *arena);
+
+/* ---- The inverses of a script's changes to large lists and sorted sets (inverse.c). */
+void inverse__init(void);
+bool inverse__exists(const struct cmd_spec *spec);
+/* Call this function before a key's first change, since an emptied key loses its expiry time. */
+void inverse__keep_expiry(const struct db_key *key, const struct record *r);
+/* Notes the inverses of the changes to that key, until inverse__pause(). */
+void inverse__follow(const struct db_key *key);
+void inverse__pause(void);
+size_t inverse__bytes(void);
+/* Passes the inverses to `apply`, unless that is NULL, and forgets them. */
+void inverse__end(void (*apply)(const struct db_key *key, const struct item *effect),
+                  struct arena *arena);
 
 /* ---- WATCH (watch.c). */
 /* Queues the claims and checks of the watched keys. Returns false if the client watches none. */

@@ -184,12 +184,27 @@ static void try_until_served(struct attempt *a)
     buf_free(&ends);
 }
 
+/* A forwarded request that goes on across nodes writes on other groups, which give it no receipt. So
+ * the replicas must first know that it may have run. Returns false after replying an error. */
+static bool awaits_receipt(struct attempt *a)
+{
+    struct member own = {.reply.tag = MEM_REPLY};
+    struct proxy_job *j = job__new(a->conn, 0, NULL);
+    (void)job__add_for_node(j, a->worker->map_me, BYTES_LIT("*1\r\n$8\r\n@RECEIPT\r\n"));
+    attempt__await(a, j, &(struct member *){&own});
+    bool ok = a->conn != NULL && proxy__begins(buf_bytes(&own.reply), ":");
+    if (!ok) reply_error(&(struct reply){.out = &a->reply, .proto = 2}, RESEND_ERROR);
+    if (!ok && a->conn != NULL) proxy__of(a->conn)->peer.fenced = true;
+    buf_free(&own.reply);
+    return ok;
+}
+
 static void run(struct attempt *a)
 {
     if (a->conn == NULL) return;
     if (a->is_blocking)
         try_until_served(a);
-    else
+    else if (!a->has_receipt || awaits_receipt(a))
         try_until_done(a, NULL);
     if (a->conn != NULL && !a->is_exec && a->reply.data[0] == '+' &&
         route__drops_indexes(BYTES_LIT(""), &calls_of(a)->rq, calls_of(a)->rq.key.db))
@@ -259,7 +274,11 @@ struct attempt *request__take(struct conn *c, const struct request *rq,
 
 void across_start(struct conn *c, const struct request *rq)
 {
-    (void)request__take(c, rq, run);
+    struct ticket ticket = receipt_ticket(c, CMD_WRITE);
+    struct attempt *a = request__take(c, rq, run);
+    if (a == NULL || ticket.channel == 0) return;
+    receipt_hooks.issue(ticket, shard_bit(c->worker->index), BYTES_LIT(""));
+    a->has_receipt = true;
 }
 
 bool across_takes_blocked(struct conn *c)
@@ -273,6 +292,23 @@ bool across_takes_blocked(struct conn *c)
     }
     a->is_blocking = true;
     a->pend = conn_pend(c);
+    conn_wait(c, WAIT_ORDER);
+    return true;
+}
+
+bool across_takes_parted(struct conn *c, const struct bytes *argv, uint32_t argc, uint32_t pend)
+{
+    struct request rq = {.spec = wire__command(argv, argc),
+                         .argv = argv,
+                         .argc = argc,
+                         .key.db = c->session.db,
+                         .access = c->session.access};
+    struct attempt *a = rq.spec != NULL ? attempt__new(c, run) : NULL;
+    if (a == NULL) return false;
+    if (request_has_key(&rq)) rq.key = db_key(rq.key.db, argv[rq.spec->keys.first]);
+    add_call(a, &rq, c->session.proto, NULL);
+    a->is_blocking = true;
+    a->pend = pend;
     conn_wait(c, WAIT_ORDER);
     return true;
 }

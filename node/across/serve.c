@@ -432,12 +432,16 @@ static void run_in_part(struct message *m, struct worker *w)
 static void run_step(struct step *s, struct worker *w, struct reply *reply)
 {
     struct message *m = (struct message *)s;
+    const struct part *decided = m->head.verb == COMMIT_DECIDE ? find_part(m) : NULL;
+    uint64_t logs = decided != NULL ? decided->draft.written | decided->draft.shards : 0;
     (m->head.flags & HEAD_IN_TXN ? run_in_txn : run_in_part)(m, w);
     uint8_t *out = reply_bulk_space(reply, 2 + m->results.len);
     if (out == NULL) return;
     out[0] = (uint8_t)m->status;
     out[1] = m->part != NULL && m->part->commit.writes;
     if (m->results.len > 0) memcpy(out + 2, m->results.data, m->results.len);
+    if (logs != 0 && m->status == STATUS_YES)
+        receipt_issue(receipt_ticket(m->conn, CMD_WRITE), logs, reply->out, 0);
 }
 
 /* Makes the step wait for its keys, if the order of the groups allows that. */

@@ -293,6 +293,8 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
         if (m.verb != COMMIT_NOTHING && !commit_has_answer(m.verb)) tell(a, of[i], m.verb);
         if (!commit_has_answer(m.verb)) continue;
         if (j == NULL) j = job__new(a->conn, a->job_flags, NULL);
+        /* Without a prepared part to ask, only a receipt can tell how a lost decision has ended. */
+        if (m.verb == COMMIT_DECIDE && m.peers.len == 0) j->flags |= JOB_HAS_RECEIPT;
         asked[count++] = of[i];
         add_message(j, of[i], &(struct head){m.id, m.slot, (uint8_t)m.verb, flags, 0}, m.peers);
     }

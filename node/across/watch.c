@@ -77,7 +77,7 @@ static void add_watch(struct proxy_job *j, const struct request *rq, uint32_t fi
 void across_watch(struct conn *c, const struct request *rq, bool is_first)
 {
     if (is_first) across_unwatch(c);
-    struct proxy_job *j = job__new(c, 0, reply_watching);
+    struct proxy_job *j = job__new(c, JOB_READS, reply_watching);
     for (uint32_t i = 1; i < rq->argc; i++) {
         uint16_t group = j->map->group_of[slot_of_key(rq->argv[i])];
         uint32_t k = 0;

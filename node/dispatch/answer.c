@@ -115,7 +115,8 @@ COLD static void give_back(struct worker *w, const struct queued *q, struct shar
                                  .block = q->block,
                                  .block_bytes = q->block_bytes,
                                  .slot = q->rq.key.slot,
-                                 .user = q->user}};
+                                 .user = q->user,
+                                 .ticket = message__ticket(q)}};
     if (q->block == NULL) message__write_args((uint8_t *)(r + 1), q->rq.argv, q->rq.argc);
     struct msg_answer a = {.conn_id = q->conn_id,
                            .conn_index = q->conn_index,

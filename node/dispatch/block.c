@@ -62,6 +62,7 @@ struct blocked {
     uint64_t conn_id;
     uint32_t conn_index, home, pend;
     uint16_t user;
+    struct ticket ticket;
     struct timer timer;
     /* The keys in argv that are still to be tried. Only the shard that is being tried uses these
      * fields. */
@@ -132,6 +133,7 @@ static struct blocked *blocked_try_new(struct conn *c, const struct request *rq,
     b->conn_id = c->id;
     b->conn_index = c->index;
     b->user = c->session.user;
+    b->ticket = receipt_ticket(c, rq->spec->flags);
     b->from = first;
     b->end = end;
     b->home_note.of = b;
@@ -387,6 +389,7 @@ static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint6
     struct block_work *work = block_work(w);
     struct commit_wait wait UNINITIALIZED;
     wait.shards = 0;
+    if (shards != 0) receipt_issue(b->ticket, shards, reply, 0);
     EACH_SHARD (i, shards)
         commit_wait_add(&wait, &node.workers[i]->shard);
     if (wait.shards != 0)
@@ -691,6 +694,7 @@ static void run_or_wait(struct worker *w, struct conn *c, const struct request *
         if (b != NULL) release(b);
         reply_error(&reply, ERR_WAIT_NOMEM);
     }
+    receipt_issue(receipt_ticket(c, rq->spec->flags), shard_bit(w->index), reply.out, begin);
     dispatch__reply_end(c, &w->shard, &reply, begin);
 }
 
@@ -802,6 +806,7 @@ static void run_held(struct worker *w, struct conn *c, struct request *rq, bool 
         return;
     }
     if (run.waits) reply_error(&reply, ERR_WAIT_NOMEM);
+    receipt_issue(receipt_ticket(c, rq->spec->flags), shards, reply.out, begin);
     cross__reply(w, c, &reply, begin);
 }
 

@@ -224,6 +224,7 @@ void cross__dispatch(struct worker *w, struct conn *c, struct request *rq, uint6
     if (writes) cross__tx_begin(w, rq->spec->spread == SPREAD_SCRIPT);
     dispatch_run_held(&w->cross, rq, &reply);
     if (writes) cross__tx_end(w);
+    receipt_issue(receipt_ticket(c, rq->spec->flags), w->cross.mask, reply.out, start);
     cross__reply(w, c, &reply, start);
 }
 

@@ -14,6 +14,7 @@
 #include "shard/exec/links.h"
 
 const struct effect_feed *dispatch_feed;
+struct receipt_hooks receipt_hooks;
 
 /* ---- Running a request of one of this worker's connections */
 
@@ -57,26 +58,29 @@ void dispatch_conn_closes(struct conn *c)
     c->returned_count = 0;
 }
 
-HOT_INLINE void run_and_reply(struct conn *c, const struct request *rq, struct shard *s)
+HOT_INLINE void run_and_reply(struct conn *c, const struct request *rq, struct shard *s,
+                              bool may_be_forwarded)
 {
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     shard_run(s, rq, &reply);
+    if (may_be_forwarded)
+        receipt_issue(receipt_ticket(c, rq->spec->flags), shard_bit(s->index), reply.out, start);
     dispatch__reply_end(c, s, &reply, start);
     if (shard_has_ready(s)) shard_serve_waiters(s);
 }
 
 /* Runs a request on this worker's shard or on a borrowed one. None of its keys is locked. */
 HOT_INLINE void run_in_place(struct worker *w, struct conn *c, const struct request *rq,
-                             struct worker *owner)
+                             struct worker *owner, bool may_be_forwarded)
 {
     assert_slow(worker_is_self(w) && worker_is_held(owner) && !w->hold.on);
     if (likely(owner == w)) {
-        run_and_reply(c, rq, &w->shard);
+        run_and_reply(c, rq, &w->shard, may_be_forwarded);
         return;
     }
     struct slab *own = borrow__enter(w, owner);
-    run_and_reply(c, rq, &owner->shard);
+    run_and_reply(c, rq, &owner->shard, may_be_forwarded);
     borrow__leave(w, owner, own);
     if (unlikely(owner->shard.awaits_commit)) borrow__keep(w);
 }
@@ -142,7 +146,7 @@ static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_
     if (!is_here)
         message__send_request(c, rq, shard);
     else if (!claims_may_hold(&owner->shard, rq) || !locks__postpone(c, locks__met(w, rq)))
-        run_in_place(w, c, rq, owner);
+        run_in_place(w, c, rq, owner, true);
 }
 
 /* ---- Finding the shards of a request */
@@ -396,7 +400,8 @@ __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct q
 HOT_INLINE bool is_unhindered(const struct worker *w, const struct conn *c,
                               const struct request *rq)
 {
-    const uint32_t special = CONN_STOPS | CONN_MULTI | CONN_TXN | CONN_INSPECTED | CONN_OFFLOADS;
+    const uint32_t special =
+        CONN_STOPS | CONN_MULTI | CONN_TXN | CONN_INSPECTED | CONN_OFFLOADS | CONN_PEER;
     return admit__is_open(w, c) && ((c->flags & special) | c->pends_count | c->waits) == 0 &&
            rq->spec != NULL && spec_is_simple(rq->spec, rq->argc) &&
            conn_output_bytes(c) <= c->output_fits &&
@@ -419,7 +424,7 @@ HOT_INLINE bool run_unhindered(struct worker *w, struct conn *c, struct queued *
     w->running = c;
     q->rq.key.db = c->session.db;
     q->rq.access = c->session.access;
-    run_in_place(w, c, &q->rq, owner);
+    run_in_place(w, c, &q->rq, owner, false);
     c->consumed = q->end;
     return true;
 }
@@ -432,10 +437,12 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     if (answer__gave_back(w, q)) return;
     struct reply reply = {.out = &w->part_reply, .proto = q->proto};
     worker_runs_for(w, asker_of(q));
-    if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT))
-        script__run_peer(w, &q->rq, &reply);
-    else
+    if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT)) {
+        script__run_peer(w, &q->rq, message__ticket(q), &reply);
+    } else {
         shard_run(&w->shard, &q->rq, &reply);
+        receipt_issue(message__ticket(q), shard_bit(w->index), reply.out, 0);
+    }
     worker_runs_for_nobody(w);
     if (unlikely(reply.errored))
         shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);

@@ -8,6 +8,7 @@
 #include "node/dispatch/commit_wait.h"
 #include "node/dispatch/forward.h"
 #include "node/dispatch/hold.h"
+#include "node/dispatch/receipt.h"
 
 enum msg_kind {
     MSG_REQUEST,
@@ -35,7 +36,13 @@ struct msg_request {
         uint64_t taken; /* Bytes of this shard's large answers that the connection has received. */
         struct everywhere *everywhere;
     };
+    struct ticket ticket;
 };
+/* A request from another worker keeps its ticket in the arena, right before its argv. */
+static inline struct ticket message__ticket(const struct queued *q)
+{
+    return ((const struct ticket *)(const void *)q->rq.argv)[-1];
+}
 enum answer_kind {
     ANSWER_REPLY,
     ANSWER_RETURNED,
@@ -202,7 +209,8 @@ void cross__begin_inside(struct worker *w, struct shard *home);
 /* ---- Choosing and taking the shards of a script (script.c) */
 /* Runs a script of c on the shards of its declared keys, or sends it there. */
 void script__place(struct worker *w, struct conn *c, struct request *rq);
-void script__run_peer(struct worker *w, const struct request *rq, struct reply *reply);
+void script__run_peer(struct worker *w, const struct request *rq, struct ticket ticket,
+                      struct reply *reply);
 /* Takes the right to roam (to wait for more shards in mid-script) in advance, for a script that
  * cannot be restarted. Call it between two commands; other threads may work on w's shard
  * meanwhile. It gives up and returns false after some tens of microseconds. */

@@ -89,7 +89,8 @@ void message__send_request(struct conn *c, const struct request *rq, uint32_t to
                             .hash = rq->key.hash,
                             .slot = rq->key.slot,
                             .user = c->session.user,
-                            .spec = rq->spec};
+                            .spec = rq->spec,
+                            .ticket = receipt_ticket(c, rq->spec->flags)};
     if (is_alone) c->pends_shard = (uint8_t)to;
     if (bytes > REQUEST_INLINE_MAX) m.block = mem_alloc(MEM_REPLY, m.block_bytes = bytes);
     uint8_t *args = message__send(c, to, &m, m.block == NULL ? bytes : 0);
@@ -116,7 +117,9 @@ static void take_request(struct worker *w, uint32_t from, const struct msg_reque
         .rq = {.spec = m->spec, .argc = m->argc, .wire_bytes = m->wire_bytes, .access = m->access},
     };
     const uint8_t *lengths = m->block != NULL ? m->block : (const uint8_t *)(m + 1);
-    struct bytes *argv = arena_alloc(&w->args, m->argc * sizeof *argv);
+    struct ticket *ticket = arena_alloc(&w->args, sizeof *ticket + m->argc * sizeof(struct bytes));
+    struct bytes *argv = (struct bytes *)(void *)(ticket + 1);
+    *ticket = m->ticket;
     message__read_args(lengths, argv, m->argc);
     q->rq.argv = argv;
     q->rq.key = (struct db_key){.hash = m->hash, .slot = m->slot, .db = m->db};

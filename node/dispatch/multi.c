@@ -624,6 +624,9 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
     size_t start = reply->out->len;
     bool joins = b->count > b->data_count;
     run_body(c, m, joins ? &apart : reply);
+    /* With connection commands to follow, the reply is not written yet, and the receipt lacks it. */
+    receipt_issue(receipt_ticket(c, b->flags),
+                  w->cross.mask != 0 ? w->cross.mask : shard_bit(w->index), reply->out, start);
     /* After an error, or if a watched key has changed, the connection commands do not run. */
     struct join *j = joins && out.data[0] == '*' && out.data[1] != '-' ? join_new(&m->queue) : NULL;
     uint64_t shards = w->cross.mask | m->watched;

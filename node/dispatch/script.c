@@ -102,13 +102,21 @@ static bool script_widen(struct shard *s, uint64_t shards, bool may_repeat)
 
 /* ---- Before and after a script that begins on one shard */
 
+/* Ends the transaction of a script that has taken further shards, and issues any script's receipt. */
+static void end_writes(struct worker *w, const struct shard *s, struct ticket ticket,
+                       const struct reply *reply, size_t start)
+{
+    if (unlikely(w->script.widened)) cross__tx_end(w);
+    receipt_issue(ticket, w->script.widened ? w->cross.mask : shard_bit(s->index), reply->out,
+                  start);
+}
+
 /* Releases the shards of a script that began on one shard and has taken others. Its reply waits for
  * their WALs, as in cross__end(). */
 static void end_widened(struct worker *w, struct conn *c, size_t from)
 {
-    assert(w->hold.on && w->cross.inside && w->cross.in_tx);
+    assert(w->hold.on && w->cross.inside);
     w->script.widened = false;
-    cross__tx_end(w);
     cross__end(w, c, c != NULL ? w->cross.mask : 0, from);
 }
 
@@ -153,7 +161,8 @@ static bool runs_again(struct worker *w)
     return again;
 }
 
-void script__run_peer(struct worker *w, const struct request *rq, struct reply *reply)
+void script__run_peer(struct worker *w, const struct request *rq, struct ticket ticket,
+                      struct reply *reply)
 {
     assert(!w->script.again && !w->script.widened);
     struct conn *interrupted = placing;
@@ -161,6 +170,7 @@ void script__run_peer(struct worker *w, const struct request *rq, struct reply *
     if (unlikely(is_monitored())) take_right(w);
     for (;;) {
         shard_run(&w->shard, rq, reply);
+        end_writes(w, &w->shard, ticket, reply, 0);
         if (unlikely(w->script.widened)) {
             end_widened(w, NULL, 0);
             borrow__give_back(w);
@@ -183,6 +193,7 @@ static void run_in_place(struct worker *w, struct conn *c, struct request *rq, s
     struct slab *own = borrow__enter(w, owner);
     shard_run(s, rq, &reply);
     bool widened = w->script.widened, published = owner != w && push_waits(owner);
+    end_writes(w, s, receipt_ticket(c, rq->spec->flags), &reply, start);
     if (likely(!w->script.again) && !widened) dispatch__reply_end(c, s, &reply, start);
     if (!widened && shard_has_ready(s)) shard_serve_waiters(s);
     borrow__leave(w, owner, own);

@@ -122,6 +122,7 @@ static void cron(struct worker *w, int64_t now_ms)
 static bool init(void)
 {
     peer__init();
+    inquiry__init();
     cluster_proxy = (struct cluster_proxy){route__takes_request, route__takes_blocked,
                                            txn_reply_not_here, txn_fence, suggest__reply};
     engine_set_ask(proxy_ask);

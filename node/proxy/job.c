@@ -1,6 +1,6 @@
 /* node/proxy/job.c: the queue of a client's forwarded requests (jobs), on its worker. A fragment is
- * the part of a job that goes to one node. It is resent only if it is known not to have run, or if
- * it only reads. While a fragment awaits a retry, the client starts nothing new and the queue is
+ * the part of a job that goes to one node. It is resent only if it is known not to have run
+ * (inquiry.c), or if it only reads. While a fragment awaits a retry, the client starts nothing new and the queue is
  * sent one job at a time, so a redirect never reorders requests. */
 #include <stdio.h>
 
@@ -45,6 +45,7 @@ static void drop_fragments(struct proxy_job *j)
     for (uint32_t i = 0; i < j->count; i++) {
         assert(j->fragments[i].state != FRAGMENT_SENT);
         j->client->unsent -= j->fragments[i].state == FRAGMENT_UNSENT;
+        inquiry__end(&j->fragments[i]);
     }
     j->count = j->done = 0;
 }
@@ -141,6 +142,18 @@ void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_
     f->commands++;
 }
 
+struct resp_request fragment__parse(const struct fragment *f)
+{
+    const struct resp_limits limits = {
+        .multibulk_max = INT32_MAX, .bulk_max = INT64_MAX, .authenticated = true};
+    struct resp_request parsed;
+    enum resp_result result =
+        resp_parse(&(struct resp_parser){.resume_at = 0}, &limits, &f->job->client->worker->args,
+                   f->request.data, f->request.len, &parsed);
+    assert(result == RESP_DONE);
+    return parsed;
+}
+
 void fragment__add_request(struct fragment *f, const struct request *rq)
 {
     struct proxy_job *j = f->job;
@@ -210,13 +223,15 @@ static void finish(struct fragment *f)
     assert(f->state != FRAGMENT_DONE && f->job->done < f->job->count);
     f->state = FRAGMENT_DONE;
     f->job->done++;
+    if (unlikely(f->inquires)) inquiry__end(f);
     if (unlikely(f->job->owner != NULL)) across_heard(f->job);
 }
 
 static void set_error(struct fragment *f, const char *code, const char *what)
 {
+    struct topo_id id = f->inquires ? f->question.primary.node : f->node;
     f->reply.len = 0;
-    buf_addf(&f->reply, "-%s Node %s %s\r\n", code, topo_id_hex(f->node).text, what);
+    buf_addf(&f->reply, "-%s Node %s %s\r\n", code, topo_id_hex(id).text, what);
 }
 
 /* Schedules the fragment to be sent again. If the retry time is used up, the error in f->reply
@@ -226,7 +241,7 @@ static void retry(struct fragment *f)
     assert(f->state != FRAGMENT_DONE && f->reply.len > 0);
     struct proxy_client *p = f->job->client;
     if (p->waited_ms >= RETRY_MS_MAX || node.stopping || f->is_optional ||
-        f->job->deliver != NULL || (f->job->flags & JOB_UNBLOCKED)) {
+        (f->job->deliver != NULL && !f->inquires) || (f->job->flags & JOB_UNBLOCKED)) {
         finish(f);
         return;
     }
@@ -247,8 +262,20 @@ static void lose_txn(struct fragment *f)
     finish(f);
 }
 
+/* Asks the successor, if there may be one, until the retry time is used up. */
+static void lose_outcome(struct fragment *f, bool may_ask)
+{
+    may_ask = may_ask && inquiry__begin(f);
+    set_error(f, "IOERR", "was lost before it answered: the outcome of this command is unknown");
+    (may_ask ? retry : finish)(f);
+}
+
 void fragment__not_delivered(struct fragment *f)
 {
+    if (unlikely(f->inquires)) {
+        lose_outcome(f, true);
+        return;
+    }
     if (f->job->flags & JOB_IN_TXN) {
         lose_txn(f);
         return;
@@ -277,8 +304,7 @@ void fragment__outcome_unknown(struct fragment *f)
         fragment__not_delivered(f);
         return;
     }
-    set_error(f, "IOERR", "was lost before it answered: the outcome of this command is unknown");
-    finish(f);
+    lose_outcome(f, true);
 }
 
 static bool is_redirect(const struct fragment *f, const char *kind)
@@ -310,12 +336,29 @@ static bool was_parted(const struct fragment *f)
            across_is_on(c);
 }
 
+/* Handles a successor's answer. Returns true if that was the reply of the request itself. */
+static bool take_finding(struct fragment *f)
+{
+    enum inquiry_answer answer = inquiry__read(f);
+    if (answer == INQUIRY_LATER || answer == INQUIRY_UNKNOWN) {
+        lose_outcome(f, answer == INQUIRY_LATER);
+        return false;
+    }
+    inquiry__end(f);
+    f->job->client->waited_ms = 0;
+    if (answer == INQUIRY_NOT_RUN) fragment__not_delivered(f);
+    return answer == INQUIRY_REPLY;
+}
+
 void fragment__answered(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT && f->replies_due == 0 && f->reply.len > 0);
+    if (unlikely(f->inquires) && !take_finding(f)) return;
     if (!has_not_run(f)) {
-        if (was_parted(f))
+        if (was_parted(f)) {
             set_error(f, "TRYAGAIN", "cannot run this command while its slots are moving");
+            f->job->flags |= JOB_PARTED;
+        }
         f->job->client->waited_ms = 0;
         finish(f);
         return;
@@ -365,23 +408,28 @@ static void send_fragment(struct fragment *f)
     assert(f->state == FRAGMENT_UNSENT && f->job->client->unsent > 0 && f->commands > 0);
     const struct slotmap *m = f->job->map;
     struct reply r = {.out = &f->reply, .proto = f->job->client->conn->session.proto};
-    uint16_t group = f->slot != NO_SLOT ? group_for(f) : SLOTMAP_NONE;
+    uint16_t group = f->inquires          ? slotmap_group_find(m, f->lost_group)
+                     : f->slot != NO_SLOT ? group_for(f)
+                                          : SLOTMAP_NONE;
     uint16_t index =
         group != SLOTMAP_NONE ? m->groups[group].primary : slotmap_node_find(m, f->node);
     if (group != SLOTMAP_NONE) f->node = m->nodes[index].info.id;
     f->job->client->unsent--;
     f->reply.len = 0;
-    if (f->slot != NO_SLOT && group == SLOTMAP_NONE) {
+    if (f->inquires && group == SLOTMAP_NONE) {
+        lose_outcome(f, false);
+    } else if (f->slot != NO_SLOT && group == SLOTMAP_NONE) {
         reply_error(&r, "CLUSTERDOWN Hash slot not served");
         finish(f);
-    } else if ((f->job->flags & JOB_WATCHED) && !use_watch(f)) {
+    } else if ((f->job->flags & JOB_WATCHED) && !f->inquires && !use_watch(f)) {
         reply_null_array(&r);
         finish(f);
     } else if (has_lost_txn(f)) {
         lose_txn(f);
+    } else if (index == SLOTMAP_NONE || m->nodes[index].down) {
+        fragment__not_delivered(f);
     } else {
-        (index == SLOTMAP_NONE || m->nodes[index].down ? fragment__not_delivered
-                                                       : upstream__send)(f);
+        upstream__send(f, inquiry__has_successor(m, m->nodes[index].group));
     }
 }
 
@@ -400,7 +448,8 @@ static bool may_follow(const struct proxy_job *before, const struct proxy_job *j
 {
     const struct slotmap *m = before->map;
     const struct fragment *sent = before->fragments, *next = j->fragments;
-    if (!(before->flags & j->flags & JOB_PIPELINED) || j->map != m) return false;
+    if (!(before->flags & j->flags & JOB_PIPELINED) || j->map != m || j->client->inquiries > 0)
+        return false;
     return sent->state != FRAGMENT_UNSENT && !sent->asking && !next->asking &&
            (!config.strict_order || m->group_of[sent->slot] == m->group_of[next->slot]);
 }
@@ -452,9 +501,22 @@ struct bytes job__error(const struct proxy_job *j)
     return bytes_view(NULL, 0);
 }
 
+/* Lets a blocking command whose keys were parted wait across nodes. Returns false if it cannot. */
+static bool blocks_across(struct conn *c, struct proxy_job *j)
+{
+    struct arena_mark mark = arena_mark(&c->worker->args);
+    struct resp_request parsed = fragment__parse(j->fragments);
+    bool goes_on = across_takes_parted(c, parsed.argv, parsed.argc, j->pend);
+    arena_rewind(&c->worker->args, mark);
+    return goes_on;
+}
+
 static void answer(struct conn *c, struct proxy_job *j)
 {
     assert(j->ask == NULL && j->done == j->count);
+    if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
+        blocks_across(c, j))
+        return;
     if (j->count == 1 && j->merge == replies__first) {
         conn_answer(c, j->pend, buf_bytes(&j->fragments[0].reply));
         return;

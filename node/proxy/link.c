@@ -84,6 +84,8 @@ static struct proxy_link *link_new(struct worker *w, struct topo_id id, enum lin
                              .ends.tag = MEM_CONN,
                              .free_channels.tag = MEM_CONN,
                              .last_frame = NO_FRAME};
+    rng_secret(&l->first_channel, sizeof l->first_channel);
+    l->first_channel |= 1;
     return pw->links = l;
 }
 

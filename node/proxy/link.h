@@ -33,7 +33,10 @@ struct proxy_link {
     struct worker *worker;
     struct topo_id node;
     enum link_kind kind;
-    uint64_t tag;             /* Identifies the link in a dial request. */
+    uint64_t tag; /* Identifies the link in a dial request. */
+    /* For tickets: a random odd number from which the channels are named, and the highest serial
+     * number that any of them has used. */
+    uint64_t first_channel, serial;
     uint32_t dial_s;          /* Seconds for which the link has been dialling. */
     struct flow_link *socket; /* NULL while dialling, and for a link from this node to itself. */
     /* For a link from this node to itself: its other end. Otherwise NULL. */

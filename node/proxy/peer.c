@@ -13,6 +13,7 @@
  *   @FLUSHED prefix drops the indexes and dictionaries that go with a flush
  *   @AUDIENCE kind channel   counts the subscribers who hear a message
  *   @PATTERNS       lists the patterns that have subscribers
+ *   @TICKET, @RECEIPT   see inquiry.c
  *   @NOP            replies OK
  *   @RESUME         lifts the fence; no reply
  *   @UNWATCH        UNWATCH without an ACL check; no reply
@@ -228,7 +229,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- Internal commands, which only other nodes may send. */
 
-static struct cmd_spec commands[19], scope_command;
+static struct cmd_spec commands[21], scope_command;
 
 static void run_unwatch(struct call *call)
 {
@@ -298,6 +299,8 @@ void peer__init(void)
         derive("hello", "@FLUSHED", 2, catalog_run_flushed),
         derive("hello", "@AUDIENCE", 3, channel_run_audience),
         derive("hello", "@PATTERNS", 1, channel_run_patterns),
+        derive("hello", "@TICKET", 2, inquiry__run_ticket),
+        derive("hello", "@RECEIPT", -1, inquiry__run_receipt),
         derive("hello", "@NOP", 1, run_nop),
         derive("hello", "@ASKING", 1, commands_by_own_name("asking")->run_conn),
         derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize),

@@ -8,6 +8,7 @@
 #include "cluster/topology/slotmap.h"
 #include "node/across.h"
 #include "node/cluster/cluster.h"
+#include "node/dispatch/receipt.h"
 #include "node/one_address.h"
 #include "node/replication/group/link.h"
 #include "shard/engine.h"
@@ -35,6 +36,11 @@ struct whereabouts {
 };
 #define NOWHERE ((struct whereabouts){.slot = NO_SLOT})
 
+struct question { /* Asks a successor about a request that was sent to `primary`. */
+    struct ticket ticket;
+    struct topo_member primary;
+};
+
 /* A fragment holds the commands that are sent to one node for a forwarded request (a job). Its
  * reply is the first error among their replies, or else the last reply. */
 struct fragment {
@@ -46,13 +52,19 @@ struct fragment {
     struct topo_id node; /* The node that the fragment was last sent to. */
     /* The fragment is not retried or waited for long, and its failure does not fail the request. */
     bool is_optional;
-    bool asking; /* Send the fragment with ASKING to the node that imports the slot. */
+    bool asking;      /* Send the fragment with ASKING to the node that imports the slot. */
+    bool was_written; /* The fragment's channel was still open when it was sent. */
     uint32_t commands, replies_due;
     /* While a command is being split: the number of keys that are still to be added to this
      * fragment. */
     uint32_t keys;
     struct buf request, reply;
     size_t merged; /* Bytes of the reply that the merge has consumed. */
+    /* The fragment's primary was lost, and `question` is sent in place of the request (inquiry.c). */
+    bool inquires;
+    struct question question;
+    struct topo_id lost_group;
+    uint64_t lost_slots; /* A checksum of that group's slots when the request was sent. */
 };
 
 /* Merges the replies of the nodes (one per fragment) into the client's reply. It is called only if
@@ -90,6 +102,10 @@ enum job_flag {
     JOB_UNBLOCKED = 1 << 16,
     JOB_READS = 1 << 17, /* The request changes nothing, so it can be sent again. */
     JOB_EXEC = 1 << 18,  /* The request is an EXEC with its queued commands. */
+    /* If the request writes, it leaves a receipt (node/dispatch/receipt.h). Each of its commands must
+     * have a reply. */
+    JOB_HAS_RECEIPT = 1 << 19,
+    JOB_PARTED = 1 << 20, /* The request has not run, because a slot move has parted its keys. */
 };
 
 /* One forwarded request of a client. */
@@ -105,9 +121,7 @@ struct proxy_job {
     /* The spec of the command that was split across nodes, or NULL. */
     const struct cmd_spec *split;
     uint8_t db;
-    /* For SCAN: a hash of the slot assignment and the primaries when the job was created
-     * (scan.c). */
-    uint64_t cursor_tag;
+    uint64_t cursor; /* For SCAN: the cursor at which this call begins (scan.c). */
     job_merge *merge;
     struct buf scripts; /* The SHA1 hashes of the scripts that the request calls by hash. */
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
@@ -143,6 +157,10 @@ struct upstream {
     /* The other node has returned an error, and may refuse all requests until @RESUME. */
     bool fenced;
     uint32_t silent_s;
+    /* At least the serial number that the other node has given the last command. With `is_numbered`
+     * it is exactly that number. */
+    uint64_t serial;
+    bool is_numbered;
     struct buf in; /* Replies that are still to be read. */
     /* The session that the last @SESSION command sent to the other node. */
     struct peer_session session;
@@ -183,6 +201,7 @@ struct proxy_client {
     uint32_t jobs_count;
     /* The numbers of fragments that are not yet sent, and sent but unanswered. */
     uint32_t unsent, in_flight;
+    uint32_t inquiries; /* While a fragment inquires, the jobs are sent one at a time. */
     struct upstream *upstreams;
     struct timer retry;
     struct timer linger;   /* Ends the time in which replies wait for later ones (CONN_LINGERS). */
@@ -198,11 +217,13 @@ struct proxy_client {
     struct buf txn_places;
     struct { /* State for a connection over which another node forwards a client's requests. */
         bool fenced, denied, listens;
+        bool has_foreign_keys; /* A queued command has a key of another group. */
         /* CLIENT UNBLOCK has arrived, and the request that it is for has yet to block. */
         bool unblocks, unblocks_by_error;
         /* The checksum of the slot assignment (peer__layout()) that requests require, or 0 for
          * any. */
         uint64_t layout;
+        struct ticket ticket; /* Adding conn.commands to its serial gives the request's ticket. */
     } peer;
 };
 
@@ -269,6 +290,8 @@ void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_
 /* Adds a client's command to the fragment. If it is a script, both this node and the other will
  * then know it by its hash. */
 void fragment__add_request(struct fragment *f, const struct request *rq);
+/* Returns the fragment's first command. Its argv is in the worker's arena. */
+struct resp_request fragment__parse(const struct fragment *f);
 /* A fragment that was sent ends with exactly one of these three calls. */
 void fragment__answered(struct fragment *f);
 void fragment__not_delivered(struct fragment *f);
@@ -276,7 +299,8 @@ void fragment__outcome_unknown(struct fragment *f);
 
 /* ---- A client's channels to other nodes (upstream.c). */
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id);
-void upstream__send(struct fragment *f); /* Sends the fragment to f->node. */
+/* Sends the fragment to f->node. `has_successor` says that a replica could take its place. */
+void upstream__send(struct fragment *f, bool has_successor);
 /* Sends a command that has no reply. Accepts NULL. */
 void upstream__report(struct upstream *u, struct bytes command);
 /* Opens a channel to that node if there is none, and brings its session up to date. */
@@ -288,6 +312,20 @@ void upstream__lose(struct upstream *u, bool was_delivered);
 bool upstreams__unblock(struct conn *c, struct bytes error);
 void upstreams__poll(struct proxy_client *p);
 void upstreams__cron(struct proxy_client *p);
+
+/* ---- Asking a lost primary's successor what became of a request (inquiry.c). */
+void inquiry__init(void);
+bool inquiry__has_successor(const struct slotmap *m, uint16_t group);
+/* Gives a ticket to the fragment, which must be written to the channel next. */
+void inquiry__number(struct upstream *u, struct fragment *f);
+/* Returns false if nobody can know the outcome of the lost fragment. */
+bool inquiry__begin(struct fragment *f);
+void inquiry__write(const struct fragment *f, struct buf *out);
+enum inquiry_answer { INQUIRY_LATER, INQUIRY_UNKNOWN, INQUIRY_NOT_RUN, INQUIRY_REPLY };
+/* Reads the successor's answer. With INQUIRY_REPLY, f->reply becomes the request's own reply. */
+enum inquiry_answer inquiry__read(struct fragment *f);
+void inquiry__end(struct fragment *f);
+cmd_run_conn inquiry__run_ticket, inquiry__run_receipt;
 
 /* ---- Serving requests that other nodes forward here (peer.c). */
 void peer__init(void);
@@ -332,6 +370,8 @@ bool route__covers_all_keys(const struct cmd_spec *spec);
 /* For a command about all keys, such as KEYS: returns the one slot to which a workspace or a
  * pattern confines it, or NO_SLOT. */
 uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq);
+/* Returns JOB_HAS_RECEIPT if the command runs in one step on shards, and otherwise 0. */
+uint32_t route__receipt_flag(const struct cmd_spec *spec);
 bool route__may_block(const struct request *rq);
 bool route__writes(const struct request *rq);
 /* The next functions implement struct cluster_proxy. */
@@ -352,6 +392,8 @@ enum proxy_verdict scope__to_node(struct conn *c, const struct request *rq);
 enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq);
 /* Unless `may_stay`, a transaction with keys is forwarded even if a replica could serve it. */
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay);
+/* Takes a peer's EXEC if a slot move has parted its keys. */
+enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request *rq);
 /* Turns the error with which another node has refused a queued command into the error of EXEC. */
 void transaction__explain(struct buf *reply);
 void transaction__unwatch(struct conn *c);
@@ -377,7 +419,7 @@ struct kinship { /* The common prefix of a set of keys. Initialize it to zero. *
     size_t len, keys;
 };
 void suggest__add_keys(struct conn *c, const struct request *rq, void *kinship);
-/* Records that a request with these keys was refused with CROSSSLOT. */
+/* Records that a request with these keys needed several nodes. */
 void suggest__note(const struct kinship *k);
 void suggest__reply(struct reply *r);
 

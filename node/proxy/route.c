@@ -149,7 +149,8 @@ static bool may_overlap(const struct conn *c)
     const struct slotmap *m = c->worker->map;
     if (p == NULL || p->jobs == NULL) return false;
     return (p->last_job->flags & JOB_PIPELINED) && p->jobs->map == m && p->last_job->map == m &&
-           (config.strict_order || p->unsent == 0) && p->jobs_count < PIPELINED_JOBS_MAX;
+           (config.strict_order || p->unsent + p->inquiries == 0) &&
+           p->jobs_count < PIPELINED_JOBS_MAX;
 }
 
 static void await_earlier(struct conn *c)
@@ -194,11 +195,17 @@ static uint32_t flags_of(const struct request *rq, struct whereabouts keys)
     return route__may_block(rq) ? JOB_BLOCKS : keys.marked ? 0 : JOB_PIPELINED;
 }
 
+uint32_t route__receipt_flag(const struct cmd_spec *spec)
+{
+    return spec->spread != SPREAD_CONN && spec->spread != SPREAD_JOB ? JOB_HAS_RECEIPT : 0;
+}
+
 static struct proxy_job *job_for(struct conn *c, const struct request *rq, struct whereabouts keys)
 {
     uint32_t flags = flags_of(rq, keys) | peer__user_flags(rq->spec);
-    if (flags == JOB_PIPELINED && (rq->spec->flags & CMD_READONLY)) flags |= JOB_READS;
-    struct proxy_job *j = job__new(c, flags, replies__first);
+    if ((flags == JOB_PIPELINED || flags == JOB_BLOCKS) && (rq->spec->flags & CMD_READONLY))
+        flags |= JOB_READS;
+    struct proxy_job *j = job__new(c, flags | route__receipt_flag(rq->spec), replies__first);
     fragment__add_request(job__add_for(j, keys), rq);
     return j;
 }
@@ -492,12 +499,37 @@ void proxy_accepted(struct conn *c)
         proxy__client(c)->on_proxy_port = true;
 }
 
-/* The node that has undone a forwarded script coordinates its run across nodes. */
+/* Queues a forwarded command whose keys have left this group, and lets EXEC decide where it runs. */
+static enum proxy_verdict queue_for_peer(struct conn *c, const struct request *rq)
+{
+    const struct worker *w = c->worker;
+    struct whereabouts keys = NOWHERE;
+    if (rq->spec->proxy == VIA_EXEC) return transaction__exec_parted(c, rq);
+    if (rq->spec->run == NULL || w->map->marks_count > 0) return PROXY_LOCAL;
+    route__add_keys(c->worker, &keys, rq);
+    if (keys.slot == NO_SLOT ||
+        (!keys.apart && w->map->group_of[keys.slot] == w->map->nodes[w->map_me].group) ||
+        !across_is_on(c))
+        return PROXY_LOCAL;
+    proxy__of(c)->peer.has_foreign_keys = true;
+    return PROXY_QUEUE;
+}
+
+/* A forwarded request that turns out to need other nodes runs across them from here: a script that
+ * was undone, or a request whose keys a slot move has parted. A blocking one is refused, and its
+ * client's node takes it back (job.c). */
 static enum proxy_verdict for_peer(struct conn *c, const struct request *rq)
 {
+    struct whereabouts keys = NOWHERE;
     if (!peer__admits(c, rq)) return PROXY_TAKEN;
-    if (likely(rq->spec->spread != SPREAD_SCRIPT) || !across_has_undone(c) || !across_is_on(c) ||
-        (c->flags & (CONN_MULTI | CONN_TXN)))
+    if (c->flags & CONN_MULTI) return queue_for_peer(c, rq);
+    if (likely(spec_is_simple(rq->spec, rq->argc)) || rq->spec->run == NULL ||
+        (c->flags & CONN_TXN))
+        return PROXY_LOCAL;
+    if (c->worker->map->marks_count == 0 && !route__may_block(rq))
+        route__add_keys(c->worker, &keys, rq);
+    if (!(keys.apart || (rq->spec->spread == SPREAD_SCRIPT && across_has_undone(c))) ||
+        !across_is_on(c))
         return PROXY_LOCAL;
     if (route__may_start(c, rq, false)) across_start(c, rq);
     return PROXY_TAKEN;

@@ -1,6 +1,6 @@
 /* node/proxy/scan.c: SCAN over all primaries, one group after another, on the client's worker.
  * The client's cursor encodes the group, that node's own cursor and a tag of the slot layout. If
- * slots move or a primary changes, the tag no longer matches and the scan starts over: SCAN may
+ * slots move, or the primary of a half-scanned group changes, the tag no longer matches and the scan starts over: SCAN may
  * repeat keys but must not miss any. */
 #include "node/proxy/proxy_priv.h"
 #include "shard/base/crc.h"
@@ -13,13 +13,20 @@ struct place {
     uint64_t at; /* The position within the node: slot << 32 | position (shard/db/cursor.h). */
 };
 
-/* Returns a tag of the slot layout and the primaries' incarnations. It is never 0. */
-static uint64_t tag_of(const struct slotmap *m)
+/* Returns a tag of all that a place depends on. It is never 0. Before an upgrade is finished, the tag
+ * covers every primary, because a client may take its cursor to an older node. */
+static uint64_t tag_of(const struct slotmap *m, struct place p)
 {
-    uint64_t sum = peer__layout(m);
+    bool is_old = m->level < ONE_ADDRESS_LEVEL;
+    uint64_t sum = is_old ? peer__layout(m) : m->groups_count;
     for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
-        const uint64_t life[] = {g->epoch, m->nodes[g->primary].info.incarnation};
-        sum = crc64(sum, life, sizeof life);
+        const struct topo_node_info *primary = &m->nodes[g->primary].info;
+        const uint64_t life[] = {is_old ? g->epoch : 0, primary->incarnation};
+        bool is_begun = p.at != 0 && g == m->groups + p.group;
+        if (is_old || is_begun) sum = crc64(sum, life, sizeof life);
+        if (is_old) continue;
+        sum = crc64(sum, is_begun ? &primary->id : &g->id, sizeof g->id);
+        sum = crc64(sum, m->ranges + g->first_range, g->ranges_count * sizeof *m->ranges);
     }
     return sum % (TAGS - 1) + 1;
 }
@@ -34,16 +41,16 @@ static uint64_t for_node(struct place p)
 static uint64_t encode(const struct slotmap *m, struct place p)
 {
     uint64_t upper = cursor_mirror(p.at) * m->groups_count + p.group;
-    return (upper * SLOT_COUNT + db_scan_slot(p.at)) * TAGS + tag_of(m);
+    return (upper * SLOT_COUNT + db_scan_slot(p.at)) * TAGS + tag_of(m, p);
 }
 
 static struct place decode(const struct slotmap *m, uint64_t cursor)
 {
-    if (cursor % TAGS != tag_of(m)) return (struct place){.group = 0};
     uint64_t upper = cursor / TAGS / SLOT_COUNT;
-    return (struct place){.group = (uint32_t)(upper % m->groups_count),
-                          .at = db_scan_from_slot((uint16_t)(cursor / TAGS % SLOT_COUNT)) |
-                                cursor_mirror(upper / m->groups_count)};
+    struct place p = {.group = (uint32_t)(upper % m->groups_count),
+                      .at = db_scan_from_slot((uint16_t)(cursor / TAGS % SLOT_COUNT)) |
+                            cursor_mirror(upper / m->groups_count)};
+    return cursor % TAGS == tag_of(m, p) ? p : (struct place){.group = 0};
 }
 
 static uint32_t group_with_slots(const struct slotmap *m, uint32_t from)
@@ -57,7 +64,7 @@ uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor)
 {
     const struct slotmap *m = j->map;
     struct place p = {.group = m->group_of[j->fragments[0].slot], .at = cursor_place(node_cursor)};
-    if (j->cursor_tag != tag_of(m)) return j->cursor_tag;
+    if (encode(m, decode(m, j->cursor)) != j->cursor) return encode(m, (struct place){.group = 0});
     if (p.at == 0) p.group = group_with_slots(m, p.group + 1);
     return p.group == m->groups_count ? 0 : encode(m, p);
 }
@@ -78,7 +85,7 @@ enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
     memcpy(argv, rq->argv, rq->argc * sizeof *argv);
     argv[1] = bytes_view(text, num_format_u64(text, for_node(p)));
     struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT, replies__scan);
-    j->cursor_tag = tag_of(m);
+    j->cursor = encode(m, p);
     fragment__add_command(job__add(j, m->ranges[m->groups[p.group].first_range].first), argv,
                           rq->argc);
     job__submit(j);

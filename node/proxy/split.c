@@ -114,7 +114,7 @@ void split__start(struct conn *c, const struct request *rq)
         (void)route__refuse(c, rq, error);
         return;
     }
-    struct proxy_job *j = job__new(c, 0, merge_of(rq->spec));
+    struct proxy_job *j = job__new(c, JOB_HAS_RECEIPT, merge_of(rq->spec));
     j->split = rq->spec;
     j->keys = words / step;
     j->fragment_of = mem_alloc(MEM_REPLY, j->keys * sizeof *j->fragment_of);
@@ -129,12 +129,7 @@ static void split_by_slot(struct proxy_job *j, uint32_t index)
     struct arena_mark mark = arena_mark(arena);
     struct fragment *f = &j->fragments[index];
     struct buf request = f->request;
-    const struct resp_limits limits = {
-        .multibulk_max = INT32_MAX, .bulk_max = INT64_MAX, .authenticated = true};
-    struct resp_request parsed;
-    enum resp_result result = resp_parse(&(struct resp_parser){.resume_at = 0}, &limits, arena,
-                                         request.data, request.len, &parsed);
-    assert(result == RESP_DONE);
+    struct resp_request parsed = fragment__parse(f);
     buf_init(&f->request, MEM_REPLY);
     f->commands = 0;
     f->several = false;
@@ -151,7 +146,7 @@ void split__again(struct proxy_job *j)
 {
     for (uint32_t i = 0, count = j->count; i < count; i++) {
         const struct fragment *f = &j->fragments[i];
-        if (f->several && f->state == FRAGMENT_UNSENT &&
+        if (f->several && f->state == FRAGMENT_UNSENT && !f->inquires &&
             proxy__begins(buf_bytes(&f->reply), "-TRYAGAIN"))
             split_by_slot(j, i);
     }

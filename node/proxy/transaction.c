@@ -73,7 +73,7 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
     if (!is_here && !route__may_start(c, rq, false)) return PROXY_TAKEN;
     across_note_watch(c, rq, !transaction__watches(c), is_here);
     if (is_here) return PROXY_LOCAL;
-    struct proxy_job *j = job__new(c, is_first ? JOB_UNWATCH : 0, note_watch);
+    struct proxy_job *j = job__new(c, JOB_READS | (is_first ? JOB_UNWATCH : 0), note_watch);
     fragment__add_command(job__add_for(j, keys), rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
@@ -92,6 +92,7 @@ struct survey { /* A summary of the queued commands. */
     bool is_partial;   /* A command about all keys cannot be part of a transaction across nodes. */
     bool needs_client; /* A command must run on the client's node. */
     bool may_roam;     /* A script or SORT may name keys of any node. */
+    bool publishes;    /* A command is PUBLISH or SPUBLISH. */
     const char *refusal; /* Why the commands cannot be forwarded, or NULL. */
 };
 
@@ -120,6 +121,7 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
         route__add_keys(c->worker, &s->keys, rq);
     }
     s->commands++;
+    s->publishes |= (rq->spec->flags & CMD_PUBSUB) != 0;
     s->has_query |= ask_is_query(rq->spec);
     s->may_roam |= across_wants_script(c, rq) || across_wants_sort(c, rq);
     s->indivisible |= own.several;
@@ -167,7 +169,7 @@ static void take_exec(struct proxy_job *j, struct reply *r)
 static void forward_exec(struct conn *c, const struct request *rq, const struct survey *s)
 {
     uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
-    struct proxy_job *j = job__new(c, flags | s->job_flags | JOB_EXEC, take_exec);
+    struct proxy_job *j = job__new(c, flags | s->job_flags | JOB_EXEC | JOB_HAS_RECEIPT, take_exec);
     struct fragment *f = job__add_for(j, s->keys);
     j->db = s->session.db;
     f->asking = flags == JOB_WATCHED && j->client->watch.asking;
@@ -246,6 +248,18 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
     return PROXY_TAKEN;
 }
 
+enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request *rq)
+{
+    struct survey s = {.keys = NOWHERE, .session = c->session};
+    if (likely(!proxy__of(c)->peer.has_foreign_keys)) return PROXY_LOCAL;
+    multi_each_of_exec(c, rq, survey_one, &s);
+    /* With a WATCH, the transaction across nodes replies that a watched key has changed. */
+    enum proxy_verdict verdict =
+        s.keys.apart && !s.is_partial && across_is_on(c) ? exec_across(c, rq, &s) : PROXY_LOCAL;
+    proxy__of(c)->peer.has_foreign_keys = conn_is_postponed(c);
+    return verdict;
+}
+
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay)
 {
     if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
@@ -258,6 +272,9 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     bool aborted = multi__is_aborted(c);
     bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
     bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
+    /* A receipt lacks the reply of a PUBLISH, so where a failover is possible that runs here. */
+    s.needs_client |= s.publishes && !stays &&
+                      inquiry__has_successor(c->worker->map, c->worker->map->group_of[s.keys.slot]);
     bool spans = s.keys.apart || s.may_roam || s.covers_all_keys || (s.needs_client && !stays);
     if (!aborted && !is_partial && (across_watches(c) || (spans && across_is_on(c))))
         return exec_across(c, rq, &s);

@@ -65,7 +65,8 @@ static void upstream_close(struct upstream *u)
      * delivered. */
     was_delivered |= u->link != NULL && u->link->kind == LINK_SHARED;
     while (u->sent != NULL)
-        (was_delivered ? fragment__outcome_unknown : fragment__not_delivered)(take_oldest(u));
+        (was_delivered && u->sent->was_written ? fragment__outcome_unknown
+                                               : fragment__not_delivered)(take_oldest(u));
     struct conn *c = u->client->conn;
     if (was_delivered && u->tracking != 0 && c != NULL && tracking_of(c) != NULL)
         tracking_report(c, bytes_view(NULL, 0));
@@ -136,7 +137,12 @@ static void write_preamble(struct upstream *u, const struct fragment *f, struct 
 
 void upstream__report(struct upstream *u, struct bytes command)
 {
-    if (u != NULL && u->link != NULL && command.len > 0) link__write(u->link, u->channel, command);
+    if (u == NULL || u->link == NULL || command.len == 0) return;
+    link__write(u->link, u->channel, command);
+    /* The number of commands is unknown here, and cannot exceed that of their bytes. */
+    u->is_numbered = false;
+    u->serial += command.len;
+    if (u->serial > u->link->serial) u->link->serial = u->serial;
 }
 
 void upstream__keep_reported(struct proxy_client *p, struct topo_id id)
@@ -151,24 +157,36 @@ void upstream__keep_reported(struct proxy_client *p, struct topo_id id)
     upstream__report(u, buf_bytes(commands));
 }
 
-void upstream__send(struct fragment *f)
+static void write_fragment(struct upstream *u, struct fragment *f, bool has_successor)
+{
+    struct buf *preamble = &((struct proxy_worker *)part_state(u->client->worker, proxy))->scratch;
+    preamble->len = 0;
+    write_preamble(u, f, preamble);
+    if (unlikely(f->inquires)) inquiry__write(f, preamble);
+    upstream__report(u, buf_bytes(preamble));
+    if (unlikely(f->inquires)) return;
+    if (has_successor && (f->job->flags & JOB_HAS_RECEIPT) && f->job->map->marks_count == 0) {
+        inquiry__number(u, f);
+        link__write(u->link, u->channel, buf_bytes(&f->request));
+    } else {
+        upstream__report(u, buf_bytes(&f->request));
+    }
+    u->link->quick_unsent += (f->job->flags & JOB_PIPELINED) != 0;
+}
+
+void upstream__send(struct fragment *f, bool has_successor)
 {
     assert(f->state == FRAGMENT_UNSENT);
     struct proxy_client *p = f->job->client;
-    struct buf *preamble = &((struct proxy_worker *)part_state(p->worker, proxy))->scratch;
     struct upstream *u = upstream__find(p, f->node);
     if (u == NULL) u = upstream_open(p, f->node);
     if (u->lost && u->sent == NULL) u->was_delivered = false;
-    if (u->link != NULL) {
-        preamble->len = 0;
-        write_preamble(u, f, preamble);
-        upstream__report(u, buf_bytes(preamble));
-        upstream__report(u, buf_bytes(&f->request));
-        u->link->quick_unsent += (f->job->flags & JOB_PIPELINED) != 0;
-    }
+    if (!f->inquires) f->question.ticket.channel = 0;
+    f->was_written = u->link != NULL;
+    if (f->was_written) write_fragment(u, f, has_successor);
     if (f->job->flags & JOB_BEGINS_TXN) away__find(p, f->node)->tag = u->tag;
     f->state = FRAGMENT_SENT;
-    f->replies_due = f->commands + f->asking;
+    f->replies_due = f->inquires ? 1 : f->commands + f->asking;
     f->reply.len = 0;
     f->next_sent = NULL;
     *u->sent_tail = f;

@@ -211,6 +211,9 @@ static void apply_group(struct flow_worker *fw, uint32_t flow, const struct flow
     for (size_t at = 0; at < g->bytes; at += u.bytes) {
         if (at > 0 && journal_record_decode(data + at, g->bytes - at, &u) != RC_OK) return;
         if (u.slot != JOURNAL_SLOT_ALL && slot_shard(u.slot, s->count) != s->index) continue;
+        if (unlikely(u.opcode == OP_TX) && u.engine == 0 && u.args.len > 0 &&
+            flow__take_receipt(s->index, flow, u.args))
+            continue;
         if (live && is_superseded(flow, &u, end)) continue;
         apply_record(s, flow, &u);
         const struct journal_head head = {

@@ -152,6 +152,9 @@ static void on_record(struct shard_tap *t, const struct journal_head *head, bool
     stat_set(&fw->applied[flow], backlog->end);
     fw->moved = true;
     fw->records++;
+    fw->last.txid = head->txid;
+    fw->last.slot = head->slot;
+    fw->last.is_open = true;
     flow__want_output(fw);
 }
 
@@ -205,6 +208,7 @@ static void take_orders(struct worker *w)
         topo_id_equal(before.group, flows.lineage.group))
         flow__lineage_release(true);
     flows.orders = next_orders;
+    flow__receipts_obey();
     flow__primary_obey(&before);
     assert(!flows.leads || o->role != GROUP_REPLICA);
     bool primary = o->role == GROUP_PRIMARY;
@@ -352,6 +356,7 @@ static bool output(struct task *t, uint32_t budget_us)
     struct flow_worker *fw = container_of(t, struct flow_worker, output);
     assert_slow(worker_is_self(fw->worker));
     if (fw->stopped) return false;
+    fw->last.is_open = false;
     bool durable_rose = flow__fsync_step(fw);
     if (durable_rose) flow__commit(fw);
     if (!flows.leads) flow__replica_output(fw, durable_rose);
@@ -421,6 +426,11 @@ static void stop(struct worker *w)
     flow__clients_stop(w);
 }
 
+static void close_part(struct worker *w)
+{
+    flow__receipts_free(w->index);
+}
+
 const struct worker_part flow_part = {.state_bytes = sizeof(struct flow_worker),
                                       .cluster_only = true,
                                       .open = open_part,
@@ -431,5 +441,6 @@ const struct worker_part flow_part = {.state_bytes = sizeof(struct flow_worker),
                                       .conn_closed = flow__client_closed,
                                       .has_pending_work = has_pending_work,
                                       .close_files = stop,
+                                      .close = close_part,
                                       .conn_reset = flow_reset_client,
                                       .checkpoint = flow_restate};

@@ -60,6 +60,11 @@ struct flow_worker {
     struct timer gather;
     uint64_t records, counted_ms;
     bool is_dense;
+    struct { /* The last record that a primary has added to this flow. */
+        uint64_t txid;
+        uint16_t slot;
+        bool is_open; /* No replica has been sent the record, so a receipt may join its group. */
+    } last;
     /* When the `tick` timer was last armed, by group_clock_ms(). The control thread reads it. */
     uint64_t ticked_ms;
     uint64_t stop_ms; /* During shutdown, the deadline of the wait for replicas. */
@@ -203,6 +208,15 @@ void flow__clients_stop(struct worker *w);
 void flow__clients_iteration(struct worker *w);
 bool flow__clients_wait(const struct worker *w);
 void flow__client_closed(struct conn *c);
+
+/* ---- The receipts of forwarded writes (receipts.c). */
+/* Tells the replicas which writes this primary has run so far. Call it with the workers paused. */
+void flow__restate_ledgers(void);
+/* Takes the arguments of an OP_TX record on a replica. Returns false unless they hold receipts. */
+bool flow__take_receipt(uint32_t shard, uint32_t flow, struct bytes args);
+/* Follows a change of role. Call it in a pause, before a promoted node begins its own stream. */
+void flow__receipts_obey(void);
+void flow__receipts_free(uint32_t shard);
 
 /* ---- Reports for the control thread, ROLE, WAIT and INFO (report.c). */
 void flow__report_open(void);

@@ -94,6 +94,7 @@ static void reset_sources(void)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct flow_source *source = &flow_primary.sources[i];
         byte_window_reset(&source->backlog, FLOW_BEGIN);
+        flow__worker(i)->last.is_open = false;
         source->backlog_bytes = 0;
         source->committed = source->committed_durable = FLOW_BEGIN;
     }
@@ -189,6 +190,7 @@ static void begin_plan(struct flow_feed *feed, struct flow_plan *plan)
         lane->planned = true;
     }
     if (plan->kind != FLOW_CONTINUE) flow__snapshot_begin(feed, plan);
+    flow__restate_ledgers();
     join(feed, &feed->lanes[0]);
     flow_link_put(feed->lanes[0].link, FLOW_PLAN, plan, sizeof *plan);
     log_notice("flow", "replica %s{replica}: %s{kind}, %u{slots} slots are copied",
