@@ -153,7 +153,7 @@ bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct 
 
 bool draft__fits(struct draft *d, size_t bytes, struct reply *reply)
 {
-    if (d->bytes + (int64_t)bytes <= txn_settings.bytes_max) {
+    if (d->has_no_limit || d->bytes + (int64_t)bytes <= txn_settings.bytes_max) {
         if (d->memory.held == 0) d->memory = work_memory_for(scope_bytes(&d->scope));
         if (work_memory_resize(&d->memory, (size_t)d->bytes + bytes)) return true;
         reply_error(reply, ERR_BUDGET);

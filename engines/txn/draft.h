@@ -49,10 +49,7 @@ struct draft {
     bool is_in_script, allows_oom;
     int64_t now_ms; /* If not 0, the time at which all its commands run, as those of a script do. */
     bool has_run;   /* The last command ran, even if its reply was an error. */
-    /* If not 0, a command that would have to copy a larger value does not run, and sets
-     * `has_refused_copy`. */
-    size_t copy_bytes_max;
-    bool has_refused_copy;
+    bool has_no_limit; /* Only the work budget limits its size, and txn-max-bytes does not. */
     struct overlay *overlay[SHARDS_MAX];
     /* Bit sets of shards: those on which the transaction has state (an overlay), and those with
      * writes to commit. */

@@ -195,10 +195,7 @@ static bool copy_whole(const struct command *c, struct txn_key *k, const struct 
     recount(c->draft, k);
     k->kind = COPY_WHOLE;
     if (stored == NULL) return true;
-    c->draft->has_refused_copy =
-        c->draft->copy_bytes_max > 0 && value_bytes(stored) > c->draft->copy_bytes_max;
-    if (c->draft->has_refused_copy || !draft__fits(c->draft, value_bytes(stored), c->reply))
-        return false;
+    if (!draft__fits(c->draft, value_bytes(stored), c->reply)) return false;
     k->copy = value_try_copy(stored, k->key.name);
     bool ok = k->copy != NULL && (!k->written || repeat_effects(c->draft, k));
     recount(c->draft, k);
@@ -409,8 +406,9 @@ static bool run(struct draft *d, uint64_t shards, const struct request *rq,
         stayed &= leave(sandboxes.shard[i]);
     (void)slab_use(own);
     d->flags |= rq->spec->spread == SPREAD_SCRIPT ? CMD_DENYOOM : grows;
-    d->has_run = ran && stayed && d->bytes <= txn_settings.bytes_max;
-    if (stayed && d->bytes <= txn_settings.bytes_max) return ran && !(writes && reply->errored);
+    bool fits = d->has_no_limit || d->bytes <= txn_settings.bytes_max;
+    d->has_run = ran && stayed && fits;
+    if (stayed && fits) return ran && !(writes && reply->errored);
     reply->out->len = start;
     if (draft__fits(d, 0, reply))
         reply_error(reply, "ERR inside TXN a command may write only the keys that it names");

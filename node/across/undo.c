@@ -2,8 +2,9 @@
  * hash tag. If the script then names a key of another node, or a claimed one, all that it has done is
  * taken back, and it runs again across nodes. This code runs inside the script, on its thread.
  *
- * A small value is changed in place, after a copy has been put on the list. A larger one is changed
- * on a draft, which is applied when the script ends. So no command needs an inverse. */
+ * A small value is changed in place, after a copy has been put on the list. So is a large list or
+ * sorted set, whose changes have inverses (inverse.c). Any other change is made on a draft, which is
+ * applied when the script ends. A list that outgrows the work budget makes the script leave too. */
 #include "node/across/across_priv.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/forward.h"
@@ -17,11 +18,6 @@
 
 #define SMALL_BYTES 8192u
 #define SEARCHED_MAX 16u /* A longer list is searched through `hashes`. */
-/* Some commands need a whole copy in the draft. Above this size, such copies may take a tenth of the
- * thread's time, averaged over COPY_WINDOW_NS. A script that would need more gives up its list. */
-#define FREE_COPY_BYTES (64u << 10)
-#define COPY_WINDOW_NS UINT64_C(1000000000)
-#define LEAVERS 256u
 
 struct saved_value {
     struct db_key key;     /* Its name is in the arena. */
@@ -30,20 +26,17 @@ struct saved_value {
 
 static _Thread_local struct undo {
     struct conn *conn; /* NULL while no list is kept. */
-    struct bytes script;
     bool is_keyless;   /* The script declares no keys, and leaves at its first command on data. */
     struct buf values; /* Each entry is a struct saved_value. */
     struct key_locks hashes;
+    struct key_locks inverted; /* The hashes of the keys whose changes have inverses. */
     struct arena names;
     struct arena_mark start;
     size_t bytes;
     struct buf messages; /* What the script has published, as items. */
     struct draft draft;
-    uint64_t copies_paid_ns; /* When the large copies so far are down to a tenth of the time. */
+    struct work_memory memory;
 } undo;
-
-/* The hashes of scripts that have needed another node. Such a script never gives up its list. */
-static _Atomic uint64_t leavers[LEAVERS];
 
 static struct shard *shard_of(const struct db_key *key)
 {
@@ -60,12 +53,6 @@ static size_t count_values(void)
     return undo.values.len / sizeof(struct saved_value);
 }
 
-static bool has_left_before(void)
-{
-    uint64_t hash = hash_bytes(undo.script);
-    return leavers[hash % LEAVERS] == hash;
-}
-
 /* ---- Ending the list */
 
 static void restore(struct saved_value *v)
@@ -80,9 +67,21 @@ static void restore(struct saved_value *v)
     v->record = NULL;
 }
 
+static void apply_inverse(const struct db_key *key, const struct item *effect)
+{
+    if (!store__apply(key, effect->kind, effect->argv, effect->argc))
+        log_warning("script", "a script was undone in part: the allocator refused an element");
+}
+
 static void drop_list(bool undoes)
 {
     struct slab *own = slab_use(NULL);
+    if (unlikely(undo.inverted.count > 0)) {
+        inverse__pause();
+        inverse__end(undoes ? apply_inverse : NULL, &undo.names);
+        key_locks_free(&undo.inverted);
+    }
+    if (unlikely(undo.memory.held > 0)) work_memory_release(&undo.memory);
     for (struct saved_value *v = values(); count_values() > 0 && v < values() + count_values();
          v++) {
         if (v->record == NULL && !undoes) continue;
@@ -113,6 +112,7 @@ static void keep_all(struct shard *s)
 {
     if (undo.conn == NULL) return;
     if (unlikely(undo.draft.shards != 0)) {
+        inverse__pause();
         struct slab *own = slab_use(NULL);
         if (!draft_apply(&undo.draft))
             log_warning("script", "a script was applied in part: the allocator refused a value");
@@ -129,11 +129,9 @@ static void keep_all(struct shard *s)
 static bool undo_all(struct shard *s)
 {
     struct conn *c = undo.conn;
-    uint64_t hash = hash_bytes(undo.script);
     (void)s;
-    if (!undo.is_keyless) leavers[hash % LEAVERS] = hash;
     if (c == NULL) return false;
-    across_stats.undos += count_values() > 0 || undo.draft.written != 0;
+    across_stats.undos += count_values() > 0 || undo.inverted.count > 0 || undo.draft.written != 0;
     drop_draft();
     buf_free(&undo.messages);
     drop_list(true);
@@ -153,14 +151,34 @@ static bool is_saved(const struct db_key *key)
     return false;
 }
 
-/* Returns false if the value is too large to be copied. */
-static bool save(const struct db_key *key)
+static bool is_inverted(const struct db_key *key)
+{
+    return unlikely(undo.inverted.count > 0) && key_locks_has(&undo.inverted, key->hash + key->db);
+}
+
+/* Makes the command's changes of that large value leave inverses. Returns false if they have none. */
+static bool invert(const struct db_key *key, const struct record *r, const struct cmd_spec *spec)
+{
+    if (!inverse__exists(spec)) return false;
+    if (!is_inverted(key)) {
+        if (record_is_cold(r) || (record_type(r) != VALUE_LIST && record_type(r) != VALUE_ZSET))
+            return false;
+        key_locks_add(&undo.inverted, key->hash + key->db, LOCK_CLAIM);
+        inverse__keep_expiry(key, r);
+    }
+    inverse__follow(key);
+    return true;
+}
+
+/* Prepares a key for a change in place. Returns false if that could not be taken back. */
+static bool save(const struct db_key *key, const struct cmd_spec *spec)
 {
     if (is_saved(key)) return true;
     struct shard *s = shard_of(key);
     const struct record *r = db_peek(s->ks, key);
     size_t bytes = r == NULL ? 0 : record_is_cold(r) ? SIZE_MAX : value_bytes(r);
-    if (bytes > SMALL_BYTES || s->events != 0) return false; /* A draft holds events back. */
+    if (s->events != 0) return false; /* A draft holds events back. */
+    if (bytes > SMALL_BYTES || is_inverted(key)) return invert(key, r, spec);
     struct saved_value v = {.key = *key};
     if (r != NULL) {
         struct slab *own = slab_use(s->slab);
@@ -177,10 +195,10 @@ static bool save(const struct db_key *key)
     return true;
 }
 
-static bool fits_in_place(const struct db_key *key, bool writes)
+static bool fits_in_place(const struct db_key *key, const struct cmd_spec *spec)
 {
     return (likely(undo.draft.shards == 0) || !draft_has_key(&undo.draft, key)) &&
-           (!writes || save(key));
+           (!(spec->flags & CMD_WRITE) || save(key, spec));
 }
 
 static bool runs_in_place(const struct request *rq)
@@ -188,36 +206,25 @@ static bool runs_in_place(const struct request *rq)
     bool writes = rq->spec->flags & CMD_WRITE, fits = true;
     if (!writes && undo.draft.shards == 0) return true;
     if (rq->spec->flags & CMD_LINKED) return false; /* A draft finds the linked keys. */
-    if (spec_is_simple(rq->spec, rq->argc)) return fits_in_place(&rq->key, writes);
+    if (spec_is_simple(rq->spec, rq->argc)) return fits_in_place(&rq->key, rq->spec);
     struct arena *arena = &worker_self()->args;
     struct arena_mark mark = arena_mark(arena);
     uint32_t *at = arena_alloc(arena, rq->argc * sizeof *at);
     for (uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at); n > 0 && fits; n--) {
         struct db_key key = db_key(rq->key.db, rq->argv[at[n - 1]]);
-        fits = fits_in_place(&key, writes);
+        fits = fits_in_place(&key, rq->spec);
     }
     arena_rewind(arena, mark);
     return fits;
-}
-
-static enum script_call give_up(struct shard *s)
-{
-    if (has_left_before()) return SCRIPT_CALL_LEAVES;
-    keep_all(s);
-    return SCRIPT_CALL_RUNS;
 }
 
 static enum script_call run_on_draft(struct shard *s, const struct request *rq, struct reply *reply)
 {
     struct worker *w = worker_self();
     struct draft *d = &undo.draft;
-    uint64_t began_ns = clock_ticks_to_ns(clock_ticks());
+    inverse__pause();
     if (d->shards == 0) *d = txn_empty_draft(w, workspace_scope(undo.conn));
-    bool has_time = undo.copies_paid_ns < began_ns + COPY_WINDOW_NS || has_left_before();
-    int64_t bytes = d->bytes;
-    d->is_part = d->is_alone = d->is_in_script = true;
-    d->has_refused_copy = false;
-    d->copy_bytes_max = has_time ? (size_t)txn_settings.bytes_max / 2 : FREE_COPY_BYTES;
+    d->is_part = d->is_alone = d->is_in_script = d->has_no_limit = true;
     struct arena_mark mark = arena_mark(&w->args);
     uint64_t held = s->run.cross != NULL ? s->run.cross->mask : shard_bit(s->index);
     uint64_t shards = dispatch__shards_of(w, rq) & held;
@@ -225,31 +232,35 @@ static enum script_call run_on_draft(struct shard *s, const struct request *rq, 
     if (!draft_try(d, shards != 0 ? shards : shard_bit(s->index), rq, reply)) {
         *reply = (struct reply){.out = reply->out, .proto = reply->proto};
         reply->out->len = 0;
-        return d->has_refused_copy ? give_up(s) : SCRIPT_CALL_LEAVES;
+        return SCRIPT_CALL_LEAVES;
     }
-    if (d->bytes - bytes > FREE_COPY_BYTES)
-        undo.copies_paid_ns = (undo.copies_paid_ns > began_ns ? undo.copies_paid_ns : began_ns) +
-                              10 * (clock_ticks_to_ns(clock_ticks()) - began_ns);
     return SCRIPT_CALL_DONE;
+}
+
+static bool fits_budget(void)
+{
+    size_t bytes =
+        undo.bytes + undo.messages.len + (undo.inverted.count > 0 ? inverse__bytes() : 0);
+    if (likely(bytes < WORK_STEP_BYTES)) return true;
+    if (undo.memory.held == 0) undo.memory = work_memory_for(workspace_scope(undo.conn));
+    return work_memory_resize(&undo.memory, bytes);
 }
 
 static enum script_call before_call(struct shard *s, const struct request *rq, struct reply *reply)
 {
     if (undo.conn == NULL) return SCRIPT_CALL_RUNS;
+    if (unlikely(undo.inverted.count > 0)) inverse__pause();
+    if (unlikely(!fits_budget())) return SCRIPT_CALL_LEAVES;
     if (unlikely(rq->spec->run == NULL)) {
         if (rq->spec->script != IN_SCRIPT_PUBLISH) return SCRIPT_CALL_RUNS;
         wire__add_item(&undo.messages, &(struct item){.argc = rq->argc, .argv = rq->argv});
         reply_i64(reply, (int64_t)channel_count_in_script(rq));
-        if ((int64_t)undo.messages.len > txn_settings.bytes_max) keep_all(s);
         return SCRIPT_CALL_DONE;
     }
     if (undo.is_keyless) return SCRIPT_CALL_LEAVES;
     if (unlikely(!spec_is_simple(rq->spec, rq->argc)) && !command__fits_draft(rq))
         return (rq->spec->flags & CMD_WRITE) || undo.draft.written != 0 ? SCRIPT_CALL_LEAVES
                                                                         : SCRIPT_CALL_RUNS;
-    if (unlikely((int64_t)(undo.bytes + rq->wire_bytes) + undo.draft.bytes >
-                 txn_settings.bytes_max - txn_settings.bytes_max / 4))
-        return give_up(s);
     return likely(runs_in_place(rq)) ? SCRIPT_CALL_RUNS : run_on_draft(s, rq, reply);
 }
 
@@ -274,7 +285,6 @@ static bool begin(struct shard *s)
     }
     undo.start = arena_mark(&undo.names);
     undo.conn = c->worker->conns[c->index];
-    undo.script = s->run.argv[1];
     undo.is_keyless = bytes_equal(s->run.argv[2], BYTES_LIT("0"));
     return true;
 }
@@ -286,6 +296,7 @@ static bool may_leave(struct conn *c, const struct request *rq)
 
 void undo__init(void)
 {
+    inverse__init();
     script_host.undo_begins = begin;
     script_host.undo_call = before_call;
     script_host.undo_all = undo_all;

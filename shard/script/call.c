@@ -94,14 +94,24 @@ static void (*const here[IN_SCRIPT_KINDS])(struct script *, const struct request
                                                               [IN_SCRIPT_TIME] = call_time,
                                                               [IN_SCRIPT_SELECT] = call_select};
 
+/* Ends a script that cannot go on here, so that it runs again across nodes. Returns false if its
+ * writes cannot be undone. */
+static bool leaves(struct script *s)
+{
+    return s->run->again = s->run->has_undo && script__host()->undo_all(s->shard);
+}
+
 static const char *run_here(struct script *s, const struct request *rq, struct reply *reply)
 {
     struct shard_cmd_stats *stats = &s->shard->cmd_stats[rq->spec->id];
     const struct script_host *host = script__host();
     bool ran = here[rq->spec->script] != NULL;
+    enum script_call how =
+        !ran && s->run->has_undo ? host->undo_call(s->shard, rq, reply) : SCRIPT_CALL_RUNS;
+    if (how == SCRIPT_CALL_LEAVES && leaves(s)) return NULL;
     if (ran)
         here[rq->spec->script](s, rq, reply);
-    else if (s->run->has_undo && host->undo_call(s->shard, rq, reply) == SCRIPT_CALL_DONE)
+    else if (how == SCRIPT_CALL_DONE)
         ran = true;
     else
         ran = host->run_here != NULL && host->run_here(s->shard, rq, reply);
@@ -252,13 +262,6 @@ static const char *run_across(struct script *s, const struct request *rq, struct
     if (!script__host()->call_across(s->shard, rq, reply)) return run_here(s, rq, reply);
     s->run->again = !script__host()->goes_on_across(s->shard);
     return NULL;
-}
-
-/* Ends a script that cannot go on here, so that it runs again across nodes. Returns false if its
- * writes cannot be undone. */
-static bool leaves(struct script *s)
-{
-    return s->run->again = s->run->has_undo && script__host()->undo_all(s->shard);
 }
 
 static const char *confine(struct script *s, struct request *rq)

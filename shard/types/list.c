@@ -8,6 +8,7 @@
 #include "shard/ds/compact.h"
 #include "shard/ds/quicklist.h"
 #include "shard/types/packed_priv.h"
+#include "shard/types/trail.h"
 #include "shard/types/types_priv.h"
 #include "shard/types/value.h"
 
@@ -158,8 +159,11 @@ uint64_t list_len(const struct record *r)
     return is_full(r) ? list_full(r)->count : lp_count(record_blob(r));
 }
 
+_Thread_local const struct value_trail *value_trail;
+
 bool list_try_push(struct record **r, enum list_end end, struct bytes element)
 {
+    if (unlikely(value_trail != NULL)) value_trail->list_grows(*r, end);
     if (!try_grow(r, element.len)) return false;
     struct lp_item item;
     lp_item_text(element, &item);
@@ -203,6 +207,7 @@ void list_drop(struct record **r, enum list_end end, uint64_t count)
     uint64_t len = list_len(*r);
     assert(count <= len);
     if (count == 0) return;
+    if (unlikely(value_trail != NULL)) value_trail->list_shrinks(*r, end, count);
     if (is_full(*r)) {
         quicklist_drop(list_full(*r), end == LIST_HEAD, count);
         shrink(r);
@@ -271,6 +276,7 @@ bool list_try_set(struct record **r, int64_t index, struct bytes element)
 {
     if (index < 0) index += (int64_t)list_len(*r);
     assert(index >= 0);
+    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, index);
     if (!try_grow(r, element.len)) return false;
     struct lp_item item;
     lp_item_text(element, &item);

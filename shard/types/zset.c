@@ -5,6 +5,7 @@
 #include "shard/types/zset.h"
 
 #include "shard/types/packed_priv.h"
+#include "shard/types/trail.h"
 #include "shard/types/value.h"
 #include "shard/types/zset_priv.h"
 
@@ -194,6 +195,7 @@ bool zset_score(const struct record *r, struct bytes member, double *out)
 
 enum zset_result zset_update(struct record **r, struct bytes member, uint32_t how, double *score)
 {
+    if (unlikely(value_trail != NULL)) value_trail->member_changes(*r, member);
     return is_full(*r) ? zset_full_update(zset_full(*r), member, how, score)
                        : packed_update(r, member, how, score);
 }
@@ -206,6 +208,7 @@ int zset_put(struct record **r, struct bytes member, double score)
 
 bool zset_remove(struct record **r, struct bytes member)
 {
+    if (unlikely(value_trail != NULL)) value_trail->member_changes(*r, member);
     if (is_full(*r)) return zset_full_remove(zset_full(*r), member);
     const uint8_t *pair = find_packed(*r, member);
     if (pair == NULL) return false;
@@ -261,6 +264,7 @@ void zset_remove_ranks(struct record **r, uint64_t first, uint64_t count)
 {
     assert(first <= zset_len(*r));
     assert(count <= zset_len(*r) - first);
+    if (unlikely(value_trail != NULL)) value_trail->ranks_go(*r, first, count);
     if (is_full(*r)) {
         for (; count > 0; count--)
             zset_full_remove_at(zset_full(*r), first);

@@ -1,4 +1,5 @@
 """Requests over the keys of several primaries behave as on one node (docs/operating/proxy.md). test_across_faults.py has the failures."""
+import json
 import random
 import struct
 import time
@@ -271,19 +272,58 @@ def test_an_undone_script_leaves_all_shards_and_the_wal_as_they_were():
         assert set(own.call("MGET", *(f"{name}{i + 1}" for name in names for i in range(40)))) == {b"1"}
 
 
-def test_a_tagged_script_goes_on_without_its_undo_list_until_it_has_needed_another_node(nodes):
+def test_a_tagged_script_beyond_the_limits_runs_whole_or_not_at_all(nodes):
     script = "redis.call('INCR', KEYS[1] .. 'count') redis.call('LREM', KEYS[1], 1, 'y') return redis.call('INCR', ARGV[1])"
     key = TAGGED[1]
-    nodes[1].call("RPUSH", key, *["x" * 100] * 3000, "y")
+    nodes[1].call("RPUSH", key, *["x" * 100] * 3000, "y", "y")
     nodes[1].call("CONFIG", "SET", "txn-max-bytes", 100_000)
     try:
-        assert nodes[1].call("EVAL", script, 1, key, key + "own") == 1 and nodes[1].call("LLEN", key) == 3000
-        assert nodes[1].error("EVAL", script, 1, key, C)
-        count = nodes[1].call("GET", key + "count")
-        assert "too large" in nodes[1].error("EVAL", script, 1, key, C)
-        assert nodes[1].call("MGET", key + "count", C) == [count, None]
+        for _ in range(2):
+            before = nodes[1].call("MGET", key + "count", C), nodes[1].call("LLEN", key)
+            assert "too large" in nodes[1].error("EVAL", script, 1, key, C)
+            assert (nodes[1].call("MGET", key + "count", C), nodes[1].call("LLEN", key)) == before
+            assert nodes[1].call("EVAL", script, 1, key, key + "own") and nodes[1].call("LLEN", key) == before[1] - 1
     finally:
         nodes[1].call("CONFIG", "SET", "txn-max-bytes", 64 << 20)
+
+
+def change_of_large_value(rng, lists, zsets):
+    one, other, zset = rng.choice(lists), rng.choice(lists), rng.choice(zsets)
+    n, end = rng.choice([0, 1, 2, 70, 5000]), lambda: rng.choice(["LEFT", "RIGHT"])
+    return rng.choice([
+        ["LPUSH", one, n, "x"], ["RPUSH", one, n], ["LPUSHX", one, n], ["RPUSHX", one, ""], ["LPOP", one], ["RPOP", one, n], ["RPOPLPUSH", one, other],
+        ["LMOVE", one, other, end(), end()], ["LTRIM", one, n, -2], ["LSET", one, -n, "set"], ["LRANGE", one, 0, 3], ["LREM", one, 1, n],
+        ["ZADD", zset, 0.1, n, "-inf", "new"], ["ZADD", zset, "GT", "CH", 50, n], ["ZINCRBY", zset, 1e-9, n], ["ZREM", zset, n, "new"],
+        ["ZPOPMIN", zset, n], ["ZPOPMAX", zset], ["ZREMRANGEBYRANK", zset, 0, n], ["ZREMRANGEBYSCORE", zset, "-inf", n], ["ZRANGE", zset, 0, 3],
+        ["ZADD", one, 1, "x"], ["PERSIST", rng.choice([one, zset])]])
+
+
+@pytest.mark.parametrize("seed", range(40 if FULL else 2))
+def test_an_undone_script_leaves_large_lists_and_sorted_sets_as_they_were(nodes, seed):
+    script = """local replies = {} for i, words in ipairs(cjson.decode(ARGV[1])) do replies[i] = redis.pcall(unpack(words)) end
+    redis.call('INCR', ARGV[2]) return replies"""
+    rng, tag = random.Random(seed), TAGGED[1]
+    lists, zsets = [tag + "large", tag + "expiring", tag + "small"], [tag + "scores", tag + "absent"]
+    fill = [("DEL", *lists, *zsets), ("RPUSH", lists[0], *range(4000)), ("RPUSH", lists[1], *range(4000)), ("RPUSH", lists[2], 1),
+            ("ZADD", zsets[0], *(word for n in range(400) for word in (n / 3, n))), *(("PEXPIREAT", key, 1 << 42) for key in (lists[1], zsets[0]))]
+    reads = [*(("LRANGE", key, 0, -1) for key in lists), *(("ZRANGE", key, 0, -1, "WITHSCORES") for key in zsets + lists),
+             *(("PEXPIRETIME", key) for key in lists + zsets)]
+    with start_moon() as single, single.client() as reference:
+        for turn in range(10):
+            commands = json.dumps([list(map(str, change_of_large_value(rng, lists, zsets))) for _ in range(rng.randrange(1, 25))])
+            request = [*fill, ("EVAL", script, 1, tag, commands, C if turn else tag + "own"), *reads]
+            assert nodes[1].connection.pipeline_raw(request)[1:] == reference.pipeline_raw(request)[1:], commands
+
+
+def test_a_tagged_script_copies_no_large_sorted_set(nodes):
+    """A copy would not fit into the work budget, and the script would then be refused."""
+    script = "redis.call('ZADD', ARGV[1], -1, 'new') redis.call('ZREMRANGEBYSCORE', ARGV[1], 0, 1) return redis.call('ZRANGE', ARGV[1], 0, 1)"
+    nodes[1].connection.pipeline([("ZADD", TAGGED[1], *(word for n in range(at, at + 1000) for word in (n, f"{n:0200}"))) for at in range(0, 30_000, 1000)])
+    nodes[1].call("CONFIG", "SET", "maxmemory-work", "4mb")
+    try:
+        assert nodes[1].call("EVAL", script, 1, TAGGED[1], TAGGED[1]) == [b"new", b"%0200d" % 2]
+    finally:
+        nodes[1].call("CONFIG", "SET", "maxmemory-work", 0)
 
 
 def test_a_tagged_script_waits_for_a_claimed_key_and_an_exec_stays_whole(nodes):
