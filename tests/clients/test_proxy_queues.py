@@ -1,5 +1,7 @@
 """Job queues and other frameworks without cluster support connect to one node of a three-node cluster. Those that store JSON also run with
 a cluster client."""
+import concurrent.futures
+import itertools
 import os
 import re
 import subprocess
@@ -30,8 +32,8 @@ class OneAddress(Served):
 
 
 class OwnPort(Served):
-    def __init__(self, cluster, certs):
-        self.kind, self.certs, self.port, self.tls_port, self.cluster = "cluster", certs, cluster.nodes[0].port, 0, cluster.nodes[0]
+    def __init__(self, node, certs):
+        self.kind, self.certs, self.port, self.tls_port, self.cluster = "cluster", certs, node.port, 0, node
 
 
 @pytest.mark.parametrize(("language", "program", "word"), [("python", "frameworks.py", "celery"), ("ruby", "sidekiq_work.rb", "sidekiq")])
@@ -42,21 +44,45 @@ def test_queue(certs, language, program, word):
         assert "txn_across_commits:0" not in cluster.nodes[0].text("INFO", "txn")
 
 
+def test_sidekiq_while_primaries_are_killed(certs):
+    argv, folder = command("ruby", "sidekiq_work.rb")
+    with start_cluster(primaries=3, replicas=1, appendonly="yes", args=["--cluster-mode", "proxy"]) as cluster:
+        cluster.wait_ok()
+        groups, front = groups_of(cluster), cluster.add()
+        for group in groups:
+            set_mode(group, "sync")
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            work = pool.submit(OwnPort(front, certs).passes, argv, cwd=folder)
+            for group in itertools.takewhile(lambda _: not work.done(), itertools.cycle(groups)):
+                kill_primary(group)
+            work.result()
+
+
+def kill_primary(group):
+    killed = in_sync(group)[0]
+    killed.kill()
+    serving(group)
+    killed.start()
+    in_sync(group)
+
+
 class Program:
-    """A producer or worker of a job queue. It prints `added N` or `done N` for each job. If it exits it is restarted, as a supervisor would
-    do."""
+    """A producer or worker of a job queue. It prints `added N` or `done N` for each job, and `error …` for each error."""
 
     def __init__(self, path, argv, folder):
         self.path, self.argv, self.folder, self.process = path, argv, folder, None
 
     def numbers(self, word):
-        if self.process is None or self.process.poll() is not None:
+        if self.process is None:
             with open(self.path, "ab") as log:
                 self.process = subprocess.Popen(self.argv, cwd=self.folder, stdout=log, stderr=log)
+        assert self.process.poll() is None, self.path.read_text()[-2000:]
         return self.said(word)
 
     def said(self, word):
-        return {int(number) for number in re.findall(rf"^{word} (\d+)$", self.path.read_text(), re.MULTILINE)}
+        output = self.path.read_text()
+        assert not re.findall("^error .*", output, re.MULTILINE)
+        return [int(number) for number in re.findall(rf"^{word} (\d+)$", output, re.MULTILINE)]
 
     def stop(self):
         if self.process is not None:
@@ -66,7 +92,7 @@ class Program:
 
 @pytest.mark.parametrize("rules", ["bull:*: rq:", ""])
 @pytest.mark.parametrize(("language", "program", "tag"), [("node", "bullmq_jobs.mjs", "bull:mail:"), ("python", "rq_jobs.py", "rq:")])
-def test_no_job_is_lost(tmp_path, language, program, tag, rules):
+def test_each_job_runs_once(tmp_path, language, program, tag, rules):
     argv, folder = command(language, program)
     args = ["--cluster-mode", "proxy", "--cluster-initial-tag-rules", rules]
     with start_cluster(primaries=3, replicas=1, shards=1, appendonly="yes", args=args) as cluster:
@@ -89,29 +115,17 @@ def test_no_job_is_lost(tmp_path, language, program, tag, rules):
             go_on()
             move_slots(in_sync(home)[0], in_sync(other)[0], slot, slot)
             go_on()
-            killed = in_sync(other)[0]
-            killed.kill()
-            serving(other)
-            go_on()
-            killed.start()
+            for group in groups:
+                kill_primary(group)
+                go_on()
             move_slots(in_sync(other)[0], in_sync(home)[0], slot, slot)
             go_on()
             adder.stop()
-            # If a worker lost the reply that gave it a job, the job must still be registered in the queue. It runs again when its lock
-            # expires.
-            soon(lambda: all(is_registered(front, tag, number) for number in adder.said("added") - worker.numbers("done")))
-            print(len(adder.said("added")), "added,", len(adder.said("added") - worker.said("done")), "await their lock")
+            soon(lambda: set(adder.said("added")) <= set(worker.numbers("done")))
+            assert len(worker.said("done")) == len(set(worker.said("done")))
         finally:
             adder.stop()
             worker.stop()
-
-
-def is_registered(node, tag, number):
-    if tag != "rq:":
-        return False  # BullMQ's locks expire in time for this test.
-    held = {name.split(b":")[0] for queue in ("high", "low")
-            for name in node.call("ZRANGE", f"rq:wip:{queue}", 0, -1) + node.call("LRANGE", f"rq:queue:{queue}:intermediate", 0, -1)}
-    return any(node.call("HGET", b"rq:job:" + name, "description") == b"rq_jobs.job(%d)" % number for name in held)
 
 
 def test_frameworks_that_keep_documents(certs):
@@ -124,5 +138,5 @@ def test_frameworks_that_keep_documents(certs):
 def test_frameworks_that_keep_documents_with_a_cluster_client(certs):
     argv, folder = command("python", "documents.py")
     with start_cluster(primaries=3, shards=2) as cluster:
-        OwnPort(cluster, certs).passes(argv, cwd=folder, env={**os.environ, "NATIVE_CLUSTER": "1"})
+        OwnPort(cluster.nodes[0], certs).passes(argv, cwd=folder, env={**os.environ, "NATIVE_CLUSTER": "1"})
         assert all("cmdstat_json.set" in node.text("INFO", "commandstats") for node in cluster.nodes)

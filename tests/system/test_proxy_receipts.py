@@ -125,7 +125,7 @@ def test_no_write_runs_twice_under_load(nodes, mode):
     """Each client appends rising numbers to a list of its own, in a different way."""
     front, group = nodes
     set_mode(group, mode)
-    stop, unknown = threading.Event(), []
+    stop = threading.Event()
     ways = [lambda key, n: [("RPUSH", key, n)],
             lambda key, n: [("RPUSH", key, n + i) for i in range(10)],
             lambda key, n: [("MULTI",), ("RPUSH", key, n), ("SET", FAR[0], n), ("EXEC",)],
@@ -138,7 +138,8 @@ def test_no_write_runs_twice_under_load(nodes, mode):
         while not stop.is_set():
             commands = way(key, len(sent))
             sent += range(len(sent), len(sent) + (len(commands) if commands[0][0] == "RPUSH" else 1))
-            unknown.extend(reply for reply in client.pipeline(commands) if isinstance(reply, ReplyError))
+            replies = client.pipeline(commands)
+            assert not any(isinstance(reply, ReplyError) for reply in replies), replies
         found = list(map(int, client.call("LRANGE", key, 0, -1)))
         assert found == (sent if mode == "sync" else sorted(set(found)))
 
@@ -152,7 +153,6 @@ def test_no_write_runs_twice_under_load(nodes, mode):
             stop.set()
         for writer in writers:
             writer.result()
-    assert not unknown
 
 
 def test_requests_whose_keys_a_slot_move_parts_go_on_across_nodes():

@@ -292,14 +292,16 @@ def test_the_one_address_serves_through_an_upgrade_from_level_2():
         load = Load(cluster.nodes)
         news = [("SELECT", 1), ("MSETNX", "b", 1, "c", 1), ("CLUSTER", "TAGRULES", "ADD", "rq:"), ("CLIENT", "TRACKING", "ON")]
         usual = [("MSET", "x", 1, "y", 2), ("WATCH", "a"), ("MULTI",), ("SET", "a", 1), ("EXEC",), ("EVAL", "return 1", 1, "a"), ("MGET", "x", "y")]
+        split = [("CONFIG", "SET", "cluster-proxy-split-multi", "yes"), ("MULTI",), ("SET", "a", 1), ("SET", "b", 1), ("EXEC",)]
         for node in cluster.nodes:
             replace(node, None, groups)
             load.goes_on()
             for each in cluster.nodes:  # Old and new nodes forward to each other.
+                soon(lambda each=each: each.client().pipeline(split)[-1] == [b"OK", b"OK"])
                 soon(lambda each=each: each.client().pipeline(usual)[-3:] == [[b"OK"], 1, [b"1", b"2"]])
                 assert all(reply.startswith(b"-") for reply in each.client().pipeline_raw(news))
         front, listener = cluster.nodes[0].client(), cluster.nodes[3].client()
-        front.pipeline([("CONFIG", "SET", "notify-keyspace-events", "E$"), ("GET", "a"), ("GET", "b")])
+        front.pipeline([("DEL", "b"), ("CONFIG", "SET", "notify-keyspace-events", "E$"), ("GET", "a"), ("GET", "b")])
         listener.call("SUBSCRIBE", "__keyevent@1__:set")
         assert json.loads(upgrade(cluster.nodes[0], "finish", "--yes", "-o", "json").stdout)["level"] == 3
         soon(lambda: all(node.info()["feature_level"] == "3" for node in cluster.nodes))
