@@ -11,7 +11,8 @@
 #include "shard/script/script.h"
 
 #define RETRY_PAUSE_MS_MAX 100u
-#define RETRY_MS_MAX 5000u /* Total retry time, long enough for a failover. */
+#define RETRY_MS_MAX 5000u    /* Total retry time, long enough for a failover. */
+#define INQUIRY_MS_MAX 10000u /* An unknown outcome is worse than a longer wait. */
 
 /* Limits on the freed jobs that a worker keeps for reuse, with their buffers. Most jobs have one
  * short fragment. */
@@ -240,8 +241,9 @@ static void retry(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->reply.len > 0);
     struct proxy_client *p = f->job->client;
-    if (p->waited_ms >= RETRY_MS_MAX || node.stopping || f->is_optional ||
-        (f->job->deliver != NULL && !f->inquires) || (f->job->flags & JOB_UNBLOCKED)) {
+    if (p->waited_ms >= (f->inquires ? INQUIRY_MS_MAX : RETRY_MS_MAX) || node.stopping ||
+        f->is_optional || (f->job->deliver != NULL && !f->inquires) ||
+        (f->job->flags & JOB_UNBLOCKED)) {
         finish(f);
         return;
     }

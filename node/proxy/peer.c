@@ -202,6 +202,13 @@ static void run_resume(struct call *call)
     proxy__of(call_conn(call))->peer.fenced = false;
 }
 
+/* Returns true if another member serves this node's slots, or soon will, while this one restarts. */
+static bool is_replaced(const struct worker *w)
+{
+    uint16_t group = w->map->nodes[w->map_me].group;
+    return group != SLOTMAP_NONE && w->map->groups[group].members_count > 1;
+}
+
 bool peer__admits(struct conn *c, const struct request *rq)
 {
     const struct proxy_client *p = proxy__of(c);
@@ -210,7 +217,9 @@ bool peer__admits(struct conn *c, const struct request *rq)
     if (p->peer.fenced || (p->peer.layout != 0 && p->peer.layout != peer__layout(c->worker->map)))
         dispatch_refuse(c, rq, RESEND_ERROR);
     else if (node_loading())
-        dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
+        dispatch_refuse(c, rq,
+                        is_replaced(c->worker) ? RESEND_ERROR
+                                               : "LOADING Redis is loading the dataset in memory");
     else if (c->session.db >= config.databases)
         dispatch_refuse(c, rq,
                         "ERR This command runs on another node, which lacks the selected database. "

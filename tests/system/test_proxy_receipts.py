@@ -111,10 +111,11 @@ def replace_in_order(group):
     soon(lambda: serving(group) is replica)
 
 
-def kill_and_restart(group):
+def kill_and_restart(group, at_once):
     primary = in_sync(group)[0]
     primary.kill()
-    serving(group)
+    if not at_once:
+        serving(group)
     primary.start()
 
 
@@ -147,7 +148,10 @@ def test_no_write_runs_twice_under_load(nodes, mode):
         writers = [pool.submit(write, key, way) for key, way in zip(FAR[1:], ways)]
         try:
             for turn in range(8):
-                (replace_in_order if turn % 4 == 1 else kill_and_restart)(group)
+                if turn % 4 == 1:
+                    replace_in_order(group)
+                else:
+                    kill_and_restart(group, at_once=turn % 4 == 2)
             in_sync(group)
         finally:
             stop.set()
