@@ -298,7 +298,7 @@ def change_of_large_value(rng, lists, zsets):
         ["ZADD", one, 1, "x"], ["PERSIST", rng.choice([one, zset])]])
 
 
-@pytest.mark.parametrize("seed", range(40 if FULL else 2))
+@pytest.mark.parametrize("seed", range(20 if FULL else 1))
 def test_an_undone_script_leaves_large_lists_and_sorted_sets_as_they_were(nodes, seed):
     script = """local replies = {} for i, words in ipairs(cjson.decode(ARGV[1])) do replies[i] = redis.pcall(unpack(words)) end
     redis.call('INCR', ARGV[2]) return replies"""

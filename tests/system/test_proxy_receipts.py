@@ -75,6 +75,9 @@ def fixture_nodes():
 def test_the_successor_knows_what_has_run(nodes):
     front, group = nodes
     primary, _, slow = in_sync(group)
+    known = [f"known{n}" for n in range(20)]
+    front.call("MSET", *(word for key in known for word in (key, 1)))
+    cursor, scanned = front.call("SCAN", 0, "MATCH", "known*", "COUNT", 1000)
     served = block(front, primary)
     slow.signal(signal.SIGSTOP)  # The primary now runs writes, but holds their replies back.
     pusher = front.client()
@@ -86,6 +89,8 @@ def test_the_successor_knows_what_has_run(nodes):
     check_replies(clients)
     assert (pusher.read_raw(), served.read_raw()) == (b":2\r\n", encode([FAR[0], "one"]))
     assert front.call("LRANGE", FAR[0], 0, -1) == [b"two"]
+    cursor, rest = front.call("SCAN", cursor, "MATCH", "known*", "COUNT", 1000)
+    assert (cursor, sorted(scanned + rest)) == (b"0", sorted(key.encode() for key in known)), "a scan between two groups goes on"
 
     # The next primary dies before it has read the requests. One client has been blocked since before a replica restarted.
     front.call("FLUSHALL")
