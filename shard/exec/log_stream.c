@@ -13,6 +13,8 @@
 #define ID_TEXT_MAX (2 * NUM_I64_TEXT_MAX)
 #define RECORD_BYTES 128u /* Allowance for a WAL record's header, keywords, numbers and one ID. */
 #define PIECE_BYTES (64u << 10)
+/* With longer names in each record, the estimate of WAL space counts the records of pending entries. */
+#define USUAL_NAMES_BYTES 1024u
 
 struct bytes log_number(struct exec *x, int64_t v)
 {
@@ -290,6 +292,40 @@ bool exec__log_stream(struct exec *x, const struct change *c, struct stream_piec
 
 /* ---- WAL space estimate */
 
+/* Counts the runs of one consumer's entries in a tree of pending entries. */
+static uint64_t count_runs(const struct idtree *pending)
+{
+    const struct stream_consumer *last = NULL;
+    uint64_t runs = 0;
+    for (struct idtree_cursor at = idtree_from(pending, STREAM_ID_MIN); at.leaf != NULL;
+         idtree_step(&at, false)) {
+        const struct stream_nack *n = idtree_at(at)->item;
+        runs += n->consumer != last;
+        last = n->consumer;
+    }
+    return runs;
+}
+
+/* `head` is the size of a record without the consumer's name. */
+static size_t consumers_log_bytes(const struct stream_group *g, size_t head)
+{
+    size_t names = 0, worst = 0, longest = 0;
+    for (uint64_t k = 0; k < g->consumers.count; k++) {
+        const struct stream_consumer *c = stream_names_at(&g->consumers, k);
+        names += head + c->name_len;
+        /* In the worst case, each pending entry needs its own WAL record. */
+        worst += c->pending.count * (head + c->name_len);
+        if (c->pending.count > 0 && c->name_len > longest) longest = c->name_len;
+    }
+    if (head + longest > USUAL_NAMES_BYTES) {
+        /* A record ends with a run, when it is full, or with a batch of either pass. */
+        uint64_t records = count_runs(&g->pending) + count_runs(&g->times) +
+                           2 * (g->pending.count / LOG_PENDING_MAX);
+        if (records * (head + longest) < worst) worst = records * (head + longest);
+    }
+    return names + worst + g->pending.count * RECORD_BYTES;
+}
+
 size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
 {
     const struct stream *s = stream_of(r);
@@ -297,12 +333,8 @@ size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
            bytes = 4 * record + s->bytes + s->blocks.count * record;
     for (uint64_t i = 0; i < s->groups.count; i++) {
         const struct stream_group *g = stream_names_at(&s->groups, i);
-        bytes += 2 * (record + g->name_len);
-        for (uint64_t k = 0; k < g->consumers.count; k++) {
-            const struct stream_consumer *c = stream_names_at(&g->consumers, k);
-            /* In the worst case, each pending entry needs its own WAL record. */
-            bytes += (1 + c->pending.count) * (record + g->name_len + c->name_len + RECORD_BYTES);
-        }
+        size_t head = record + g->name_len;
+        bytes += (g->read > 0 ? 2 : 1) * head + consumers_log_bytes(g, head);
     }
     for (uint64_t k = 0; s->idmp != NULL && k < s->idmp->producers.count; k++) {
         const struct stream_producer *p = stream_names_at(&s->idmp->producers, k);
