@@ -9,13 +9,14 @@
 struct trimmed {
     uint64_t count;
     struct record *rest; /* The trimmed part, which is freed in the background. */
-    struct buf ids;      /* The trimmed IDs, for taps. */
-    bool delref;
+    struct buf ids;      /* What stream_trim.ids_out receives, for taps. */
+    bool delref, by_groups;
 };
 
 static struct trimmed trim(const struct exec *x, const struct change *c, struct stream_trim how)
 {
     struct trimmed t = {.ids.tag = MEM_EXEC, .delref = how.refs == STREAM_DELREF};
+    t.by_groups = how.refs != STREAM_KEEPREF && stream_of(c->e.record)->groups.count > 0;
     if (x->shard->taps.first != NULL) how.ids_out = &t.ids;
     t.count = stream_trim(stream_of(c->e.record), &how, &t.rest);
     return t;
@@ -25,7 +26,7 @@ static struct trimmed trim(const struct exec *x, const struct change *c, struct 
 static void finish_trim(struct exec *x, struct change *c, struct trimmed *t)
 {
     for (const struct shard_tap *tap = x->shard->taps.first; tap != NULL; tap = tap->next)
-        if (t->ids.len > 0 && tap->trimmed != NULL)
+        if (t->by_groups && tap->trimmed != NULL)
             tap->trimmed(&c->key, c->e.record, buf_bytes(&t->ids), t->delref);
     buf_free(&t->ids);
     if (t->rest != NULL) exec_free_replaced(x, c, t->rest);

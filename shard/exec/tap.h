@@ -26,7 +26,7 @@ struct shard_tap {
      * count. */
     void (*fields_expire)(const struct db_key *key, const struct bytes *fields, uint32_t count);
     /* Called after a record that trims a stream with DELREF or ACKED while it has consumer
-     * groups. `ids` holds the removed entries as struct stream_id. */
+     * groups. `ids` is what stream_trim.ids_out has received. */
     void (*trimmed)(const struct db_key *key, const struct record *r, struct bytes ids,
                     bool delref);
     /* One tap per shard may set this instead of `record`, and that tap may be added at any time. It

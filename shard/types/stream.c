@@ -422,20 +422,21 @@ static void cut_leaves(struct stream *s, const struct stream_trim *how, uint64_t
 }
 
 /* Updates the groups for an entry that is about to be trimmed. */
-static void forget_entry(struct stream *s, const struct stream_trim *how, struct stream_id id)
-{
-    if (how->refs == STREAM_KEEPREF || s->groups.count == 0) return;
-    if (how->refs == STREAM_DELREF) stream_forget(s, id);
-    if (how->ids_out != NULL) buf_add(how->ids_out, &id, sizeof id);
-}
-
-static void forget_block(struct stream *s, const struct stream_trim *how,
-                         const struct stream_block *b)
+/* Removes the entries from `from` up to and including `to` from all groups' pending entries. */
+static void forget_entries(struct stream *s, const struct stream_trim *how, struct stream_id from,
+                           struct stream_id to)
 {
     struct stream_iter it;
-    stream_iter_start(s, b->first, STREAM_ID_MAX, false, &it);
-    while (stream_iter_next(&it) && block_at(it.at) == b)
-        forget_entry(s, how, it.id);
+    for (uint64_t i = 0; i < s->groups.count; i++) {
+        struct stream_group *g = stream_names_at(&s->groups, i);
+        struct idtree_cursor at = idtree_from(&g->pending, from);
+        if (at.leaf == NULL || stream_id_compare(idtree_at(at)->id, to) > 0) continue;
+        stream_iter_start(s, idtree_at(at)->id, to, false, &it);
+        while (stream_iter_next(&it))
+            if (stream_ack(s, g, it.id) && how->ids_out != NULL)
+                buf_add(how->ids_out, &(struct stream_reference){i, it.id},
+                        sizeof(struct stream_reference));
+    }
 }
 
 static void cut_blocks(struct stream *s, const struct stream_trim *how, uint64_t *gone)
@@ -447,7 +448,7 @@ static void cut_blocks(struct stream *s, const struct stream_trim *how, uint64_t
         bool all = how->max_len != UINT64_MAX ? s->count - live >= how->max_len
                                               : stream_id_compare(last_id(b), how->min_id) < 0;
         if (!all || !within_limit(how, *gone, live)) break;
-        if (how->refs == STREAM_DELREF) forget_block(s, how, b);
+        if (how->refs == STREAM_DELREF) forget_entries(s, how, b->first, last_id(b));
         drop_block(s, at);
         *gone += live;
     }
@@ -500,7 +501,9 @@ static void cut_entries(struct stream *s, const struct stream_trim *how, uint64_
         while (!again && stream_iter_next(&it) && !is_done(s, how, *gone, it.id)) {
             if (how->refs == STREAM_ACKED && acked_search_ends(&search, s, how, &it)) return;
             if (how->refs == STREAM_ACKED && stream_is_wanted(s, it.id)) continue;
-            forget_entry(s, how, it.id);
+            if (how->refs == STREAM_DELREF) forget_entries(s, how, it.id, it.id);
+            if (how->refs == STREAM_ACKED && s->groups.count > 0 && how->ids_out != NULL)
+                buf_add(how->ids_out, &it.id, sizeof it.id);
             /* Deleting a block's last entry invalidates the iterator. */
             again = block_at(it.at)->live == 1;
             from = it.id;

@@ -88,9 +88,13 @@ struct stream_trim {
     uint64_t limit;          /* The most entries to remove, or 0 for no limit. */
     bool blocks;             /* Remove only whole blocks. */
     enum stream_refs refs;
-    /* If not NULL, it receives the removed IDs whenever the choice of entries depends on the
-     * groups' state. */
+    /* If not NULL, it receives the IDs that ACKED removes from a stream with groups, or a struct
+     * stream_reference for each pending entry that DELREF removes. */
     struct buf *ids_out;
+};
+struct stream_reference {
+    uint64_t group; /* The group's rank. */
+    struct stream_id id;
 };
 /* Returns the number of removed entries. If they are slow to free, *rest_out is a record that holds
  * them, for value_free_slice(). Otherwise it is NULL. */

@@ -37,9 +37,9 @@ def test_a_planted_fault_is_found(plant, tmp_path, fault, settings, events, comp
 @pytest.mark.full
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("fault, commands, complaint", [
-    ("repeats-free", "[sz]union$", r": \d{4,} ms|timed out"),
+    ("repeats-free", "[sz]union$", r": \d{4,} ms|the log ends"),
     ("replies-free", "h?mget$", r": \d{3,} MB"),
-    ("index-paths-free", "ft.create$", r": \d{4,} ms|timed out"),
+    ("index-paths-free", "ft.create$", "the log ends"),  # The node stalls.
     ("matches-free", "json.(set|del|clear|type)$", r": \d{3,} MB|work budget"),
 ])
 def test_the_amplifier_finds_a_planted_fault(plant, tmp_path, monkeypatch, fault, commands, complaint):

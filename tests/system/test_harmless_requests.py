@@ -286,6 +286,17 @@ def test_change_capture_refuses_to_repeat_a_long_key_without_bound():
         assert "very long name" in refusal(c, "CDC.READ", "*", cursor, "BLOCK", 0)
 
 
+def test_trimming_with_delref_sends_a_replica_only_the_references_that_existed():
+    with start_moon() as node, start_moon() as replica, node.client() as c, replica.client() as r:
+        c.pipeline([*(("XADD", "k", i + 1, "f", "v") for i in range(1000)), *(("XGROUP", "CREATE", "k", i, 0) for i in range(300)),
+                    ("XREADGROUP", "GROUP", 7, "a", "COUNT", 950, "STREAMS", "k", ">")])
+        follow(r, node.port)
+        before = figure(c, "master_repl_offset")
+        assert c.call("XTRIM", "k", "DELREF", "MINID", 931) == 930
+        catch_up(c, r)
+        assert figure(c, "master_repl_offset") - before < 20000 and c.call("XPENDING", "k", 7)[0] == r.call("XPENDING", "k", 7)[0] == 20
+
+
 LARGE_VALUES = {
     "string": [("SETRANGE", 4 << 20, "x")], "list": [("RPUSH", *range(20000))], "set": [("SADD", *(f"m{i}" for i in range(20000)))], "hash": [("HSET", *range(40000))],
     "sorted set": [("ZADD", *range(40000))], "document": [("JSON.SET", "$", str(list(range(200000))))], "filter": [("BF.INSERT", "CAPACITY", 500000, "ITEMS", *range(20000))]}

@@ -3,6 +3,8 @@
  * new value. */
 #include "node/replication/psync/translate.h"
 
+#include <stdlib.h>
+
 #include "engines/engines.h"
 #include "node/replication/options.h"
 #include "shard/base/planted.h"
@@ -292,22 +294,36 @@ static void batch_add_claim(struct batch *b, struct stream_id id, int64_t time_m
     batch_add(b, id);
 }
 
-void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids, bool delref)
+static int by_group(const void *left, const void *right)
 {
-    assert(ids.len % sizeof(struct stream_id) == 0);
-    const struct stream *s = stream_of(r);
-    const struct stream_id *first = (const void *)ids.data, *end = first + ids.len / sizeof *first;
-    struct batch deletions = BATCH(out, WORD("XDEL"), record_key(r));
-    for (uint64_t i = 0; delref && i < s->groups.count; i++) {
-        struct bytes group = stream_group_name(stream_names_at(&s->groups, i));
+    const struct stream_reference *a = left, *b = right;
+    return (a->group > b->group) - (a->group < b->group);
+}
+
+static void add_acks(struct buf *out, const struct record *r, struct bytes references)
+{
+    size_t count = references.len / sizeof(struct stream_reference);
+    struct stream_reference *all = (void *)(uintptr_t)references.data;
+    if (count > 1) qsort(all, count, sizeof *all, by_group);
+    for (size_t i = 0; i < count;) {
+        uint64_t rank = all[i].group;
+        struct bytes group = stream_group_name(stream_names_at(&stream_of(r)->groups, rank));
         struct batch acks = BATCH(out, WORD("XACK"), record_key(r), group);
-        for (const struct stream_id *id = first; id < end; id++)
-            batch_add(&acks, *id);
+        for (; i < count && all[i].group == rank; i++)
+            batch_add(&acks, all[i].id);
         batch_send(&acks);
     }
+}
+
+void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids, bool delref)
+{
+    const struct stream *s = stream_of(r);
+    const struct stream_id *id = (const void *)ids.data;
+    struct batch deletions = BATCH(out, WORD("XDEL"), record_key(r));
+    if (delref) add_acks(out, r, ids);
     /* If the ACKED option kept an older entry, XTRIM would not remove the later ones. */
-    for (const struct stream_id *id = first; id < end; id++)
-        if (s->count > 0 && stream_id_compare(*id, s->first) > 0) batch_add(&deletions, *id);
+    for (size_t i = 0; !delref && i < ids.len / sizeof *id; i++)
+        if (s->count > 0 && stream_id_compare(id[i], s->first) > 0) batch_add(&deletions, id[i]);
     batch_send(&deletions);
     COMMAND(out, WORD("XTRIM"), record_key(r), WORD("MAXLEN"), NUMBER(s->count));
 }
@@ -390,8 +406,10 @@ static bool add_xsetid(struct buf *out, const struct effect *e)
         COMMAND(out, WORD("XGROUP"), WORD("DESTROY"), e->args[0], WORD("moon-mkstream"));
     }
     (void)add_as_it_is(out, e);
-    for (uint64_t i = 0; i < s->groups.count; i++)
-        add_place(out, e->args[0], stream_names_at(&s->groups, i));
+    for (uint64_t i = 0; i < s->groups.count; i++) {
+        const struct stream_group *g = stream_names_at(&s->groups, i);
+        if (g->read == (int64_t)s->added) add_place(out, e->args[0], g);
+    }
     return true;
 }
 
@@ -460,7 +478,7 @@ static bool add_xreadgroup(struct buf *out, const struct effect *e)
 }
 
 /* If the translation would need more acknowledgements than this, it gives up, because a full sync then
- * costs less memory. */
+ * costs less memory. The key, which each group's command repeats, counts as several of them. */
 #define ACKS_MAX (1u << 18)
 
 /* Translates XDELEX and XACKDEL by sending the resulting state of each ID. Another argument that
@@ -475,7 +493,7 @@ static bool add_deletions(struct buf *out, const struct effect *e)
     const struct stream_group *named = stream_group_find(s, e->args[1]);
     uint64_t groups = in_all ? s->groups.count : named != NULL;
     struct stream_id id;
-    if (in_all && groups * e->argc > ACKS_MAX) return false;
+    if (in_all && groups * (e->argc + e->args[0].len / sizeof id) > ACKS_MAX) return false;
     struct batch deletions = BATCH(out, WORD("XDEL"), e->args[0]);
     for (uint32_t i = 3; i < e->argc; i++)
         if (stream_parse_id(e->args[i], 0, &id) && !stream_has(s, id)) batch_add(&deletions, id);
