@@ -5,6 +5,7 @@
 
 #include "engines/temporal/history_priv.h"
 #include "shard/cmd/stream_reach.h"
+#include "shard/exec/meter.h"
 #include "shard/types/value.h"
 
 /* Notes cost more for each byte than an image. A command gets a full copy if its notes would take
@@ -251,8 +252,10 @@ static void note_all(struct noting *n)
         const struct stream_group *g = stream_names_at(&n->s->groups, i);
         if (g->read > 0 && (uint64_t)g->read > r->added) note_reader(n, g, NULL);
     }
-    for (uint64_t i = 0; r->has_all_groups && i < n->s->groups.count; i++)
-        note_named_pendings(n, stream_names_at(&n->s->groups, i));
+    for (uint64_t i = 0; r->has_all_groups && i < n->s->groups.count; i++) {
+        const struct stream_group *g = stream_names_at(&n->s->groups, i);
+        if (g->pending.count > 0) note_named_pendings(n, g);
+    }
     for (bool more = r->has_group; more; more = stream_reach_next_walk(r, n->x))
         note_group(n);
     *r = first_walk;
@@ -262,7 +265,9 @@ bool recording_add_stream_undo(struct recording *to, const struct exec *x,
                                const struct record *value)
 {
     struct noting n = {.x = x, .s = stream_of(value), .key_len = record_key(value).len};
-    if (!stream_reach_of(x, record_key(value), &n.reach)) return false;
+    if (!stream_reach_of(x, record_key(value), &n.reach) ||
+        (n.reach.has_all_groups && stream_refs_steps(n.s, x->argc) > EXEC_STEPS))
+        return false;
     n.room = (int64_t)(FREE_BYTES + n.s->bytes / STREAM_SHARES);
     note_all(&n);
     if (n.room < 0) return false;

@@ -4,6 +4,7 @@
 #include "engines/ops/ops.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/cmd/stream_reach.h"
+#include "shard/exec/meter.h"
 #include "shard/types/set.h"
 
 struct fetcher {
@@ -216,13 +217,20 @@ static void fetch_tail(struct fetcher *f)
 
 /* ---- A command */
 
-static void fetch_named(struct fetcher *f, const struct stream_reach *r, const struct exec *x)
+static void fetch_named_entries(struct fetcher *f, const struct stream_reach *r,
+                                const struct exec *x)
 {
     struct stream_id id;
-    for (uint32_t at = 0; stream_reach_next_id(r, x, &at, &id);) {
-        fetch_pending(f, id);
+    for (uint32_t at = 0; stream_reach_next_id(r, x, &at, &id);)
         fetch_entry(f, id);
-    }
+}
+
+static void fetch_named_pendings(struct fetcher *f, const struct stream_reach *r,
+                                 const struct exec *x)
+{
+    struct stream_id id;
+    for (uint32_t at = 0; stream_reach_next_id(r, x, &at, &id);)
+        fetch_pending(f, id);
 }
 
 /* If the first entry is deleted, the copy must find the stream's new first one. */
@@ -307,7 +315,9 @@ bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stre
     x.argv = rq->argv;
     x.argc = rq->argc;
     x.replay = false;
-    if (!stream_reach_of(&x, k->key.name, &r)) return false;
+    if (!stream_reach_of(&x, k->key.name, &r) ||
+        (r.has_all_groups && stream_refs_steps(stored, x.argc) > EXEC_STEPS))
+        return false;
     struct fetcher f = {.draft = d,
                         .key = k,
                         .stored = stored,
@@ -324,10 +334,11 @@ bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stre
     }
     for (uint64_t i = 0; r.has_all_groups && i < stored->groups.count && !f.has_failed; i++) {
         open_group_at(&f, i);
-        fetch_named(&f, &r, &x);
+        if (f.group != NULL && f.group->pending.count > 0) fetch_named_pendings(&f, &r, &x);
     }
     if (r.has_group) open_group(&f, r.group);
-    fetch_named(&f, &r, &x);
+    fetch_named_pendings(&f, &r, &x);
+    fetch_named_entries(&f, &r, &x);
     for (bool more = true; more && !f.has_failed; more = stream_reach_next_walk(&r, &x))
         fetch_walked(&f, &r, now_ms);
     return !f.has_failed;

@@ -438,7 +438,7 @@ static void run_xdelex(struct exec *x)
         stream_reply_all_absent(x->reply, a.count);
         return;
     }
-    if (!stream_ids_read(x, &a)) return;
+    if (!stream_ids_read(x, stream_of(c.e.record), &a)) return;
     struct stream *s = stream_of(c.e.record);
     uint64_t bytes = s->bytes, count = s->count;
     reply_array(x->reply, a.count);

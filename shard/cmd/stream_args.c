@@ -1,7 +1,10 @@
 #include "shard/cmd/stream_args.h"
 
 #include "shard/exec/foreign.h"
+#include "shard/exec/meter.h"
 #include "shard/types/value.h"
+
+#define GROUP_STEPS 6u /* The steps for looking an ID up in one group. */
 
 #define ERR_ID "ERR Invalid stream ID specified as stream command argument"
 
@@ -134,8 +137,18 @@ bool stream_ids_parse(struct exec *x, uint32_t i, struct stream_ids_args *a)
     return error == NULL;
 }
 
-bool stream_ids_read(struct exec *x, struct stream_ids_args *a)
+uint64_t stream_refs_steps(const struct stream *s, uint64_t ids)
 {
+    return s->groups.count > FREE_REPEATS ? (s->groups.count - FREE_REPEATS) * ids * GROUP_STEPS
+                                          : 0;
+}
+
+bool stream_ids_read(struct exec *x, const struct stream *s, struct stream_ids_args *a)
+{
+    if (a->refs != STREAM_KEEPREF && !exec_spend(x, stream_refs_steps(s, a->count))) {
+        reply_error(x->reply, ERR_STEPS);
+        return false;
+    }
     a->ids = arena_alloc(x->scratch, a->count * sizeof *a->ids);
     for (uint32_t i = 0; i < a->count; i++)
         if (!stream_arg_id(x, a->first + i, 0, &a->ids[i])) return false;

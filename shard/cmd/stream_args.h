@@ -30,7 +30,10 @@ struct stream_ids_args {
     struct stream_id *ids;
 };
 MUST_CHECK bool stream_ids_parse(struct exec *x, uint32_t i, struct stream_ids_args *a);
-MUST_CHECK bool stream_ids_read(struct exec *x, struct stream_ids_args *a);
+/* Returns the meter's steps for looking that many IDs up in all groups, as DELREF and ACKED do. */
+uint64_t stream_refs_steps(const struct stream *s, uint64_t ids);
+/* Parses the IDs, and charges those steps. */
+MUST_CHECK bool stream_ids_read(struct exec *x, const struct stream *s, struct stream_ids_args *a);
 /* Replies "no such entry" for each of `count` IDs. */
 void stream_reply_all_absent(struct reply *r, uint32_t count);
 

@@ -52,7 +52,7 @@ static void run_xackdel(struct exec *x)
         stream_reply_all_absent(x->reply, a.count);
         return;
     }
-    if (!stream_ids_read(x, &a)) return;
+    if (!stream_ids_read(x, stream_of(c.e.record), &a)) return;
     uint64_t before = stream_of(c.e.record)->count;
     reply_array(x->reply, a.count);
     for (uint32_t i = 0; i < a.count; i++) {

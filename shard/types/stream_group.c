@@ -368,19 +368,28 @@ struct stream_id stream_read_by_all(const struct stream *s)
     return read;
 }
 
+static struct stream_group *next_group(struct bptree_cursor *at)
+{
+    void *group;
+    double score;
+    return bptree_next(at, 1, &score, &group) ? group : NULL;
+}
+
 bool stream_is_wanted(const struct stream *s, struct stream_id id)
 {
-    for (uint64_t i = 0; i < s->groups.count; i++) {
-        const struct stream_group *g = stream_names_at(&s->groups, i);
+    struct bptree_cursor at;
+    bptree_seek(&s->groups, 0, 1, &at);
+    for (const struct stream_group *g; (g = next_group(&at)) != NULL;)
         if (stream_id_compare(g->last, id) < 0 || idtree_find(&g->pending, id) != NULL) return true;
-    }
     return false;
 }
 
 void stream_forget(struct stream *s, struct stream_id id)
 {
-    for (uint64_t i = 0; i < s->groups.count; i++)
-        (void)stream_ack(s, stream_names_at(&s->groups, i), id);
+    struct bptree_cursor at;
+    bptree_seek(&s->groups, 0, 1, &at);
+    for (struct stream_group *g; (g = next_group(&at)) != NULL;)
+        if (g->pending.count > 0) (void)stream_ack(s, g, id);
 }
 
 enum stream_deleted stream_delete_by(struct stream *s, struct stream_id id, enum stream_refs refs)

@@ -297,6 +297,13 @@ def test_trimming_with_delref_sends_a_replica_only_the_references_that_existed()
         assert figure(c, "master_repl_offset") - before < 20000 and c.call("XPENDING", "k", 7)[0] == r.call("XPENDING", "k", 7)[0] == 20
 
 
+def test_ids_times_groups_count_as_steps():
+    with start_moon() as node, node.client() as c:
+        c.pipeline([("XADD", "k", 1, "f", "v"), *(("XGROUP", "CREATE", "k", i, 0) for i in range(300))])
+        assert "too many steps" in refusal(c, "XDELEX", "k", "DELREF", "IDS", 9000, *range(9000)) and c.call("XLEN", "k") == 1
+        assert c.call("XDELEX", "k", "DELREF", "IDS", 2000, *range(2000))[:3] == [-1, 1, -1]
+
+
 LARGE_VALUES = {
     "string": [("SETRANGE", 4 << 20, "x")], "list": [("RPUSH", *range(20000))], "set": [("SADD", *(f"m{i}" for i in range(20000)))], "hash": [("HSET", *range(40000))],
     "sorted set": [("ZADD", *range(40000))], "document": [("JSON.SET", "$", str(list(range(200000))))], "filter": [("BF.INSERT", "CAPACITY", 500000, "ITEMS", *range(20000))]}
