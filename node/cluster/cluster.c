@@ -35,6 +35,12 @@ static struct {
 
 /* ---- Publishing slot maps and taking them up. */
 
+void cluster__raise_version(void)
+{
+    part_use(PART_cluster);
+    atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
+}
+
 void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
 {
     (void)ctx;
@@ -49,7 +55,7 @@ void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
     newest.me = me;
     (void)pthread_mutex_unlock(&newest.lock);
     slotmap_release(old);
-    atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
+    cluster__raise_version();
     migration_wake();
 }
 
@@ -63,7 +69,7 @@ void cluster__drop_map(void)
 
 void cluster__notify_worker0(void)
 {
-    atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
+    cluster__raise_version();
     struct io *io = node.workers[0]->shard.io;
     io->ops->wake(io); /* The next event-loop iteration sees the new version. */
 }

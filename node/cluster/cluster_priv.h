@@ -10,6 +10,8 @@ void cluster__drop_map(void); /* Releases the newest slot map, which no worker h
 void cluster__show_links(struct reply *r);
 void cluster__reply_usage(struct call *c);
 /* Wakes worker 0 to handle the control thread's answers. Any thread may call it. */
+/* Raises cluster_map_version. Workers begin to watch it with the first call. */
+void cluster__raise_version(void);
 void cluster__notify_worker0(void);
 void cluster__take_answers(struct worker *w);
 /* Takes the newest slot map at the start of an event-loop iteration. */

@@ -410,7 +410,8 @@ static bool hand_over(const sigset_t *signals, const char *signal_name)
 }
 
 /* This part is not cluster_only, because a single node takes the control thread's answers too. */
-const struct worker_part cluster_part = {.open = open_part,
+const struct worker_part cluster_part = {.on_demand = true,
+                                         .open = open_part,
                                          .iteration_begin = cluster__begin_iteration,
                                          .cron = cron,
                                          .close_files = close_files,

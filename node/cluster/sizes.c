@@ -1,7 +1,7 @@
 /* node/cluster/sizes.c: measures the slots of each shard on its own thread (see sizes.h). */
 #include "node/cluster/sizes.h"
 
-#include "node/cluster/cluster.h"
+#include "node/cluster/cluster_priv.h"
 
 static _Atomic uint64_t asked, answered[SHARDS_MAX];
 static struct {
@@ -11,7 +11,7 @@ static struct {
 uint64_t sizes_ask(void)
 {
     uint64_t ticket = ++asked;
-    atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
+    cluster__raise_version();
     for (uint32_t i = 0; i < node.shards; i++)
         reactor_wake(&node.workers[i]->shard.reactor);
     return ticket;
