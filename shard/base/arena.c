@@ -77,7 +77,7 @@ __attribute__((noinline)) void *arena_alloc_slow(struct arena *a, size_t bytes)
     return block_start(b);
 }
 
-__attribute__((noinline)) static void rewind_blocks(struct arena *a, struct arena_mark mark)
+void arena_rewind_slow(struct arena *a, struct arena_mark mark)
 {
     /* A mark taken on an empty arena has no block. It means the position before the first block. */
 #ifndef MOON_SANITIZE
@@ -97,13 +97,4 @@ __attribute__((noinline)) static void rewind_blocks(struct arena *a, struct aren
     }
     a->next = mark.next;
     a->end = mark.head != NULL ? block_end(mark.head) : NULL;
-}
-
-/* Runs after every command. Most commands allocate nothing, so that case is the fast path. */
-void arena_rewind(struct arena *a, struct arena_mark mark)
-{
-    if (likely(a->head == mark.head))
-        a->next = mark.next;
-    else
-        rewind_blocks(a, mark);
 }

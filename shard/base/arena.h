@@ -41,7 +41,14 @@ static inline struct arena_mark arena_mark(const struct arena *a)
 {
     return (struct arena_mark){.head = a->head, .next = a->next};
 }
+void arena_rewind_slow(struct arena *a, struct arena_mark mark);
 /* Frees everything that was allocated since the mark. Keeps at most one spare block. */
-void arena_rewind(struct arena *a, struct arena_mark mark);
+static inline void arena_rewind(struct arena *a, struct arena_mark mark)
+{
+    if (likely(a->head == mark.head))
+        a->next = mark.next;
+    else
+        arena_rewind_slow(a, mark);
+}
 
 #endif
