@@ -345,7 +345,8 @@ static bool ask_about_commits(struct run *r, const char *verb, uint64_t token)
     EACH_GROUP_OF (g, r) {
         if (g->slots_count == 0 || ask(r, g->primary, verb, token)) continue;
         take_failure(r, g);
-        /* Of two coordinators, the one that holds the first group must get the others too. */
+        /* A coordinator that cannot hold one group asks no later group, so that two coordinators
+         * never hold a part each. */
         if (strcmp(verb, "HOLD") == 0) break;
     }
     bool is_undecided = r->has_more;
