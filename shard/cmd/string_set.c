@@ -404,7 +404,7 @@ static bool check_pairs(struct exec *x)
     return false;
 }
 
-static bool store_pairs(struct exec *x)
+__attribute__((flatten)) static bool store_pairs(struct exec *x)
 {
     struct exec_keys keys;
     exec_keys_begin(&keys, 1, 2);
