@@ -356,6 +356,10 @@ void fragment__answered(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT && f->replies_due == 0 && f->reply.len > 0);
     if (unlikely(f->inquires) && !take_finding(f)) return;
+    /* A command of a TXN cannot go to another member, so its client learns why it has not run. */
+    if (unlikely(f->job->flags & JOB_IN_TXN) &&
+        proxy__begins(buf_bytes(&f->reply), "-" RESEND_ERROR))
+        set_error(f, "LOADING", "is needed for this transaction, and is loading its data");
     if (!has_not_run(f)) {
         if (was_parted(f)) {
             set_error(f, "TRYAGAIN", "cannot run this command while its slots are moving");

@@ -10,7 +10,7 @@ from moonlib.across import PROXY, slot_of
 from moonlib.cluster import SLOTS, soon, start_cluster
 from moonlib.copies import move_slots
 from moonlib.groups import hand_over, in_sync, serving, set_mode
-from moonlib.resp import ReplyError, encode
+from moonlib.resp import Client, ReplyError, encode
 from moonlib.together import until
 
 FAR = [key for n in range(200) if slot_of(key := f"key{n}") >= SLOTS // 2]
@@ -108,6 +108,25 @@ def test_the_successor_knows_what_has_run(nodes):
     primary.kill()
     check_replies(clients)
     assert front.call("RPUSH", FAR[0], "late") == 1 and waiter.read_raw() == encode([FAR[0], "late"])
+
+
+def test_a_txn_that_meets_a_loading_member_is_told_so():
+    def code():
+        return str(client.pipeline([("TXN", "BEGIN"), ("GET", FAR[0]), ("TXN", "ABORT")])[1]).split()[0]
+
+    with start_cluster(primaries=2, replicas=1, appendonly="yes", args=PROXY) as cluster, cluster.primaries[0].client() as client:
+        far = cluster.primaries[1]
+        client.call("MSET", *(word for key in FAR for word in (key, 1)))
+        for node in (*cluster.replicas_of(far), far):
+            node.kill()
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            restart = pool.submit(far.start, args=[*PROXY, "--key-load-delay", 500_000])
+            try:
+                assert soon(lambda: (found := code()) != "TXNCONFLICT" and found) == "LOADING"
+            finally:
+                with Client(far.port) as operator:
+                    operator.call("CONFIG", "SET", "key-load-delay", 0)
+            restart.result()
 
 
 def replace_in_order(group):
