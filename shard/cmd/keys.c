@@ -6,6 +6,7 @@
 #include "shard/exec/foreign.h"
 #include "shard/exec/job.h"
 #include "shard/exec/links.h"
+#include "shard/exec/meter.h"
 #include "shard/exec/rename.h"
 #include "shard/exec/shard.h"
 #include "shard/types/engine_value.h"
@@ -357,7 +358,9 @@ static bool rename_record(struct exec *x, const struct record *source, const str
     struct change from = {.key = exec_key(x, x->argv[1])}, to = {.key = exec_key(x, x->argv[2])};
     bool by_names = rename_logs_names(x, source, &from.key, &to.key);
     size_t names_bytes = 2 * (from.key.name.len + to.key.name.len + 64);
-    if (!exec_reserve(x, by_names ? names_bytes : renamed_log_bytes(x, source))) return false;
+    if (!exec_afford_key_of(x, source, to.key.name) ||
+        !exec_reserve(x, by_names ? names_bytes : renamed_log_bytes(x, source)))
+        return false;
     struct exec_move move = {.from = &from.key, .to = &to.key};
     bool replaces;
     x->move = &move;
@@ -457,7 +460,8 @@ static void unlink_copy(struct exec *x, const struct change *copy)
 static void copy_to(struct exec *x, const struct record *source, struct db_key key)
 {
     enum value_type was = exec_peek_type(x, &key), now = record_type(source);
-    if (!links_are_allowed(x, source, key.name) || !exec_reserve(x, renamed_log_bytes(x, source)))
+    if (!links_are_allowed(x, source, key.name) || !exec_afford_key_of(x, source, key.name) ||
+        !exec_reserve(x, renamed_log_bytes(x, source)))
         return;
     struct change to;
     bool replaced;

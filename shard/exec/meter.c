@@ -12,6 +12,9 @@
 #include "shard/types/value.h"
 
 #define ELEMENT_STEPS 24u
+/* A value's WAL records may take this many times its memory, and 16 bytes for each step beyond. */
+#define FREE_LOG_FACTOR 32u
+#define LOG_BYTES_PER_STEP 16u
 
 _Thread_local struct exec_meter exec__meter;
 static _Thread_local struct running_query listed;
@@ -140,6 +143,18 @@ uint64_t exec_cost_of_key(struct exec *x, struct bytes name, const void *unused)
 bool exec_afford_keys(struct exec *x, uint32_t first, uint32_t count)
 {
     return exec_afford_repeats(x, x->argv + first, count, exec_cost_of_key, NULL);
+}
+
+bool exec_afford_key_of(struct exec *x, const struct record *r, struct bytes key)
+{
+    if (record_type(r) != VALUE_STREAM && record_type(r) != VALUE_HASH) return true;
+    size_t bytes = exec_value_log_bytes_as(r, key);
+    size_t free_bytes = FREE_LOG_FACTOR * value_bytes(r) + FREE_REPEATS * key.len;
+    if (bytes <= free_bytes || exec_spend(x, (bytes - free_bytes) / LOG_BYTES_PER_STEP))
+        return true;
+    reply_error(x->reply, "ERR the names are too long for this value: the log would repeat them "
+                          "for each of its parts. Use a shorter key");
+    return false;
 }
 
 void exec__meter_close(void)

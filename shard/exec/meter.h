@@ -56,6 +56,11 @@ MUST_CHECK bool exec_afford_repeats(struct exec *x, const struct bytes *names, u
                                     exec_cost *cost, const void *ctx);
 /* Like exec_afford_repeats(), for the `count` keys from argv[first] on. */
 MUST_CHECK bool exec_afford_keys(struct exec *x, uint32_t first, uint32_t count);
+/* The WAL repeats a key for each part of a stream, and for each expiry time of a hash's fields. This
+ * function refuses to store `r` under `key` if those repeats would dwarf the value. It returns false
+ * after an error reply. */
+struct record;
+MUST_CHECK bool exec_afford_key_of(struct exec *x, const struct record *r, struct bytes key);
 /* The cost in steps of copying `bytes` bytes into newly allocated memory. */
 #define COPY_STEPS(bytes) ((uint64_t)(bytes) / 2)
 

@@ -330,6 +330,17 @@ def test_a_long_key_is_not_repeated_for_every_few_elements_in_the_wal_or_a_check
         assert c.call("DEBUG", "DIGEST") == digest
 
 
+@pytest.mark.parametrize("parts", [[("HSETEX", "k", "EX", 100000 + i, "FIELDS", 1, i, 1) for i in range(1000)],
+                                   [("XGROUP", "CREATE", "k", i, 0, "MKSTREAM") for i in range(1000)]], ids=["expiry times", "groups"])
+def test_a_value_of_many_parts_is_refused_a_key_that_the_wal_would_repeat_for_each(parts):
+    key = "k" * 200_000
+    with start_moon(shards=2, appendonly="yes") as node, node.client() as c:
+        c.pipeline(parts)
+        for command in [("COPY", "k", key), ("RENAME", "k", key), ("RENAME", "k", "{k}" + key), ("RESTORE", key, 0, c.call("DUMP", "k"))]:
+            assert "Use a shorter key" in refusal(c, *command), command[0]
+        assert c.call("KEYS", "*") == [b"k"] and c.call("COPY", "k", key[:10_000]) == 1
+
+
 def test_a_workspaces_time_limit_ends_the_printing_of_repeated_matches():
     with start_moon(args=["--busy-reply-threshold", 1]) as node, Workspace(node).client() as tenant:
         tenant.call("JSON.SET", "k", "$", str([list(range(5000))]))
