@@ -122,7 +122,7 @@ def test_a_txn_that_meets_a_loading_member_is_told_so():
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
             restart = pool.submit(far.start, args=[*PROXY, "--key-load-delay", 500_000])
             try:
-                assert soon(lambda: (found := code()) != "TXNCONFLICT" and found) == "LOADING"
+                assert soon(lambda: (found := code()) in ("LOADING", "RESEND") and found) == "LOADING"
             finally:
                 with Client(far.port) as operator:
                     operator.call("CONFIG", "SET", "key-load-delay", 0)
