@@ -19,6 +19,7 @@
 #include "udf_runtime.h"
 
 #define WATCH_US 2000
+#define SIGNAL_STACK_BYTES (128u << 10)
 #define READ_BYTES 65536u
 
 /* JavaScriptCore's C API. All its references are opaque pointers. */
@@ -92,15 +93,18 @@ static void watch(int signal_number)
     if (private_pages() > watched.pages_max) _exit(UDF_EXIT_MEMORY);
 }
 
-/* The timer counts CPU time, so an idle process does not wake up. */
+/* The timer counts CPU time, so an idle process does not wake up. Its handler needs a stack of its
+ * own, because JavaScriptCore's interpreter at times keeps values below the stack pointer. */
 static bool confine(uint64_t bytes)
 {
     const struct itimerval timer = {.it_interval.tv_usec = WATCH_US, .it_value.tv_usec = WATCH_US};
-    const struct sigaction action = {.sa_handler = watch, .sa_flags = SA_RESTART};
+    const struct sigaction action = {.sa_handler = watch, .sa_flags = SA_RESTART | SA_ONSTACK};
+    static uint8_t signal_stack[SIGNAL_STACK_BYTES];
+    const stack_t stack = {.ss_sp = signal_stack, .ss_size = sizeof signal_stack};
     watched.statm = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
     watched.pages_max = private_pages() + bytes / (uint64_t)sysconf(_SC_PAGESIZE);
-    return watched.statm >= 0 && sigaction(SIGPROF, &action, NULL) == 0 &&
-           setitimer(ITIMER_PROF, &timer, NULL) == 0 &&
+    return watched.statm >= 0 && sigaltstack(&stack, NULL) == 0 &&
+           sigaction(SIGPROF, &action, NULL) == 0 && setitimer(ITIMER_PROF, &timer, NULL) == 0 &&
            setrlimit(RLIMIT_NOFILE, &(struct rlimit){0}) == 0;
 }
 
