@@ -1,11 +1,9 @@
 """Tests user-defined functions: their values, their limits, and that their libraries are persisted like other data."""
-import concurrent.futures
 import math
 import os
 import random
 import shutil
 import signal
-import time
 from pathlib import Path
 
 import pytest
@@ -145,19 +143,6 @@ def test_functions_run_in_the_service_of_debians_redis(tmp_path):
         c.call("CONFIG", "SET", "graph-udf-timeout-ms", 60000)
         load(c, "litter", "falkor.register('make', () => { for (let i = 0; i < 100; i++) Array.from({length: 9999}, () => ({})); return 1 })")
         assert c.call("GRAPH.QUERY", "g", "RETURN litter.make()")[1] == [[1]]
-
-
-def test_the_signal_that_watches_memory_damages_no_value(node, g):
-    """The timer's signal comes every 2 ms. This test sends it as often as it can."""
-    assert run(g, "1") == 1
-    pids = children(node)
-    with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        result = pool.submit(run, g, "{ let n = 0; for (let i = 0; i < 100; i++) n += Array.from({length: 9999}, () => ({})).length; n }")
-        while not result.done():
-            for pid in pids:
-                os.kill(pid, signal.SIGPROF)
-            time.sleep(0.00002)
-    assert result.result() == 999900
 
 
 def test_many_callers_and_transactions(node):

@@ -94,7 +94,7 @@ static void watch(int signal_number)
 }
 
 /* The timer counts CPU time, so an idle process does not wake up. Its handler needs a stack of its
- * own, because JavaScriptCore's interpreter at times keeps values below the stack pointer. */
+ * own, because a signal's frame on the interpreter's stack can end up in a JavaScript value. */
 static bool confine(uint64_t bytes)
 {
     const struct itimerval timer = {.it_interval.tv_usec = WATCH_US, .it_value.tv_usec = WATCH_US};
