@@ -191,6 +191,7 @@ def harms_of(folder, only=ONLY, rounds=ROUNDS, seconds=SECONDS, prefix=CAPPED):
         victim.end()
 
 
+@pytest.mark.speed
 @pytest.mark.timeout(7200)
 def test_no_amplified_request_harms_a_node(tmp_path):
     harms = []
