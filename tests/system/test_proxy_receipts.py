@@ -158,6 +158,13 @@ def test_no_write_runs_twice_under_load(nodes, mode):
             lambda key, n: [("EVAL", "return redis.call('RPUSH', KEYS[1], ARGV[1])", 1, key, n)],
             lambda key, n: [("EVAL", "return redis.call('RPUSH', ARGV[2], ARGV[1])", 1, key, n, key)]]
 
+    rounds = dict.fromkeys(FAR[1:1 + len(ways)], 0)
+
+    def await_writers():
+        """A successor has only its predecessor's receipts, so the next fault must wait until all clients have asked it."""
+        before = dict(rounds)
+        until(lambda: any(writer.done() for writer in writers) or all(rounds[key] > before[key] + 1 for key in rounds))
+
     def write(key, way):
         client, sent = front.client(), []
         while not stop.is_set():
@@ -165,6 +172,7 @@ def test_no_write_runs_twice_under_load(nodes, mode):
             sent += range(len(sent), len(sent) + (len(commands) if commands[0][0] == "RPUSH" else 1))
             replies = client.pipeline(commands)
             assert not any(isinstance(reply, ReplyError) for reply in replies), replies
+            rounds[key] += 1
         found = list(map(int, client.call("LRANGE", key, 0, -1)))
         assert found == (sent if mode == "sync" else sorted(set(found)))
 
@@ -172,6 +180,7 @@ def test_no_write_runs_twice_under_load(nodes, mode):
         writers = [pool.submit(write, key, way) for key, way in zip(FAR[1:], ways)]
         try:
             for turn in range(8):
+                await_writers()
                 if turn % 4 == 1:
                     replace_in_order(group)
                 else:
