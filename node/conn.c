@@ -428,6 +428,12 @@ void conn__hear_end(struct conn *c)
     on_close(&c->stream, 0);
 }
 
+/* Computes a key's hash and slot without a call, which every request would pay for. */
+__attribute__((flatten)) static inline struct db_key address(uint8_t db, struct bytes name)
+{
+    return db_key(db, name);
+}
+
 /* Finds a request's command and addresses its first key. */
 HOT_INLINE void prepare(struct worker *w, const struct conn *c, struct request *rq,
                         const struct resp_request *in)
@@ -446,7 +452,7 @@ HOT_INLINE void prepare(struct worker *w, const struct conn *c, struct request *
         rq->key.slot = 0;
         return;
     }
-    rq->key = db_key(c->session.db, in->argv[spec->keys.first]);
+    rq->key = address(c->session.db, in->argv[spec->keys.first]);
     if (worker_shard_of(w, rq->key.slot) == w->index) db_prefetch_slot(w->shard.ks, &rq->key);
 }
 
