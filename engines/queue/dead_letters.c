@@ -6,6 +6,7 @@
 #include "shard/base/scope.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
+#include "shard/exec/long_names.h"
 
 #define SUFFIX "::mq:dlq"
 /* Extra WAL space for a move: the headers of two records, ids and small effects. */
@@ -95,6 +96,7 @@ static bool append(struct exec *x, struct db_key dead, const struct message *m)
     if (c.e.record == NULL) c.e.record = stream_try_new(dead.name, -1);
     if (c.e.record == NULL || record_type(c.e.record) != VALUE_STREAM) return false;
     struct stream *s = stream_of(c.e.record);
+    if (!exec_afford_stream(x, dead.name, s, (struct stream_growth){.records = 1})) return false;
     struct stream_id id = queue_id_split(m->head.id);
     if (stream_id_compare(id, s->last) <= 0) id = stream_id_next(s->last);
     if (stream_id_is_zero(id) || !stream_try_add(s, id, args + 2, count / 2)) {

@@ -1,6 +1,7 @@
 /* The chain of history entries that is kept for each changed key. */
 #include "engines/temporal/history_priv.h"
 #include "engines/workspace/workspace.h"
+#include "shard/exec/long_names.h"
 
 #define FREED_AT_ONCE 256u
 
@@ -36,6 +37,17 @@ static void count_bytes(struct history *h, const struct chain *c, uint64_t bytes
 {
     stat_bump(&h->stats.bytes, bytes);
     workspace_count_history(h->shard, name_of(c), (int64_t)bytes);
+}
+
+/* Counts an entry that is added (1) or removed (-1). A checkpoint repeats the key for each entry, so
+ * a long key counts toward its workspace's quota each time. */
+static void count_entry(struct history *h, const struct chain *c, const struct entry *e,
+                        int64_t sign)
+{
+    count_bytes(h, c, (uint64_t)sign * entry_bytes(e->args_bytes));
+    stat_bump(&h->stats.entries, (uint64_t)sign);
+    if (unlikely(c->key_len > USUAL_NAME_BYTES))
+        workspace_count_history(h->shard, name_of(c), sign * (int64_t)name_excess(c->key_len));
 }
 
 static struct chain *chain_new(struct history *h, const struct db_key *key)
@@ -112,8 +124,7 @@ struct chain *chain_append(struct history *h, struct chain *c, const struct db_k
     if (!(e->flags & (ENTRY_BASE | ENTRY_IMAGE))) c->change_bytes += entry_bytes(e->args_bytes);
     if (e->time_ms > h->newest_ms) h->newest_ms = e->time_ms;
     h->late_entries += e->time_ms <= h->watched_ms && !(e->flags & ENTRY_IMAGE);
-    count_bytes(h, c, entry_bytes(e->args_bytes));
-    stat_bump(&h->stats.entries, 1);
+    count_entry(h, c, e, 1);
     return c;
 }
 
@@ -135,8 +146,7 @@ bool chain_trim(struct history *h, struct chain *c, uint32_t end)
     for (uint32_t n = 0; c->first < end; n++) {
         if (n == FREED_AT_ONCE) return true;
         struct entry *e = c->entries[c->first++];
-        count_bytes(h, c, -entry_bytes(e->args_bytes));
-        stat_bump(&h->stats.entries, UINT64_MAX);
+        count_entry(h, c, e, -1);
         entry_free(e);
     }
     if (c->end - c->first < c->cap / 4) resize(h, c);

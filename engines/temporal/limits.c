@@ -3,12 +3,14 @@
 #include "shard/base/budget.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
+#include "shard/exec/long_names.h"
 
 #define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
 #define WORKSPACE_RULES_MAX 64u
 #define PREFIX_BYTES_MAX 4096u
 #define LARGE_BYTES (1u << 20)
-#define PIECE_BYTES 2048u /* About the smallest piece in which a value is logged. */
+#define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
+#define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
 
 bool temporal_rules_fit(struct exec *x, struct bytes scope, const struct bytes *prefixes,
                         uint32_t count)
@@ -111,6 +113,27 @@ static bool lacks_room_for_image(const struct history *h, const struct request *
     return false;
 }
 
+/* Returns true if the command changes a long key on this shard that a checkpoint already repeats too
+ * often, once for each entry of its history. Deleting the key is always allowed. */
+static bool repeats_key_too_often(const struct history *h, const struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    if (spec->keys.first <= 0 || spec->temporal == HISTORY_NONE || (spec->key_flags & KEY_RM) ||
+        (rq->access & ACCESS_FOREIGN))
+        return false;
+    /* A command with several keys may already have run on another shard. */
+    if (h->shard->runs_to_end && spec->keys.last != spec->keys.first) return false;
+    int32_t last = spec->keys.last < 0 ? (int32_t)rq->argc + spec->keys.last : spec->keys.last;
+    for (int32_t i = spec->keys.first; i <= last && (uint32_t)i < rq->argc; i += spec->keys.step) {
+        if (likely(rq->argv[i].len <= USUAL_NAME_BYTES)) continue;
+        struct db_key key = db_key(rq->key.db, rq->argv[i]);
+        const struct chain *c = chain_find(h, &key);
+        if (c != NULL && (c->end - c->first) * name_excess(c->key_len) > KEY_EXCESS_BYTES_MAX)
+            return true;
+    }
+    return false;
+}
+
 const char *history_refusal(struct engine_state *e, const struct request *rq)
 {
     const struct history *h = history_from(e);
@@ -119,6 +142,9 @@ const char *history_refusal(struct engine_state *e, const struct request *rq)
         return "ERR with disk offload, this would load all retained values into memory as history: "
                "first remove what TEMPORAL.RULES lists, with TEMPORAL.RETAIN prefix 0 or "
                "FT.DROPINDEX";
+    if (repeats_key_too_often(h, rq))
+        return "ERR the key is too long for its history: the log would repeat it for each change. "
+               "Use a shorter key, or shorten TEMPORAL.RETAIN";
     if (lacks_room_for_image(h, rq))
         return "OOM there is no room for the copy of this value that its history needs: raise "
                "maxmemory, or end its "

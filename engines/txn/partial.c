@@ -18,6 +18,7 @@
 #include "engines/timeseries/series.h"
 #include "engines/txn/draft_priv.h"
 #include "engines/vset/vset.h"
+#include "shard/exec/long_names.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
 #include "shard/types/set.h"
@@ -194,11 +195,27 @@ bool partial__may_grow(struct draft *d, const struct txn_key *k, size_t bytes)
            draft__fits(d, bytes - (size_t)k->bytes, &(struct reply){.muted = true});
 }
 
+/* Returns true if the command may have to count how often the log repeats a long name. Only the
+ * whole value shows that. */
+static bool may_count_names(const struct record *stored, const struct request *rq)
+{
+    bool is_long = record_key(stored).len > USUAL_NAME_BYTES;
+    if (record_type(stored) == VALUE_HASH) return is_long && hash_times(stored) > 0;
+    if (record_type(stored) != VALUE_STREAM) return false;
+    /* Of XADD's arguments, only the one after IDMP or IDMPAUTO is a name. */
+    for (uint32_t i = 2; i < rq->argc && !is_long; i++)
+        is_long = rq->argv[i].len > USUAL_NAME_BYTES &&
+                  (rq->spec->opcode != OP_XADD || bytes_is(rq->argv[i - 1], "IDMP") ||
+                   bytes_is(rq->argv[i - 1], "IDMPAUTO"));
+    return is_long;
+}
+
 bool partial__prepare(struct draft *d, struct txn_key *k, const struct record *stored,
                       const struct request *rq, int64_t now_ms)
 {
     enum cmd_copy need = need_of(rq);
     if (need == COPIES_VALUE || record_is_due(stored, k->overlay->shard->run.now_ms)) return false;
+    if (need != COPIES_NOTHING && may_count_names(stored, rq)) return false;
     if (k->kind == COPY_NONE) {
         if (!begin_copy(&k->copy, stored)) return false;
         k->kind = COPY_PARTIAL;

@@ -4,6 +4,7 @@
  * set. */
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/long_names.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
@@ -232,6 +233,13 @@ static bool is_past(const struct exec *x, int64_t time_ms)
     return !x->replay && time_ms <= exec_passed_ms(x);
 }
 
+/* Returns false after an error reply if the key is too long for one more expiry time. */
+static bool afford_time(const struct done *d, const struct fields *f)
+{
+    return f->time_ms == -1 || is_past(d->x, f->time_ms) ||
+           exec_afford_field_time(d->x, d->c.key.name, d->c.e.record);
+}
+
 /* ---- HEXPIRE and its relatives */
 
 enum { NO_FIELD = -2, NO_TIME = -1, REFUSED = 0, GIVEN = 1, GONE = 2 };
@@ -281,7 +289,7 @@ static void expire(struct exec *x, int64_t unit_ms, bool absolute)
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
     if (!exec_open_fields(x, &d.c) || !parse_time(x, 2, unit_ms, absolute, &f.time_ms) ||
-        !parse(x, &form, &f))
+        !parse(x, &form, &f) || !afford_time(&d, &f))
         return;
     int8_t *codes = arena_alloc(x->scratch, f.count);
     begin(&d, &f);
@@ -448,7 +456,7 @@ static void run_hgetex(struct exec *x)
         .both = "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified"};
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
-    if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f) ||
+    if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f) || !afford_time(&d, &f) ||
         !exec_afford_repeats(x, x->argv + f.first, f.count, cost_of_field, d.c.e.record))
         return;
     bool past = is_past(x, f.time_ms);
@@ -564,7 +572,7 @@ static void run_hsetex(struct exec *x)
         .both = "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"};
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
-    if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f)) return;
+    if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f) || !afford_time(&d, &f)) return;
     begin(&d, &f);
     if (!all_hold(&d, &f))
         reply_i64(x->reply, 0);

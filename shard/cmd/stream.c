@@ -1,6 +1,7 @@
 /* The commands that add, read, delete and trim the entries of a stream. */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/exec/long_names.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
 
@@ -237,6 +238,9 @@ static void run_xadd(struct exec *x)
     }
     if (a.by_hash) a.iid = hash_pairs(x, x->argv + a.place + 1, (x->argc - a.place - 1) / 2);
     if (unlikely(a.idempotent) && is_known(x, &c, &a)) return;
+    struct stream_growth more = {.producer = a.producer, .records = 1u + a.idempotent};
+    if (c.e.record != NULL && !exec_afford_stream(x, c.key.name, stream_of(c.e.record), more))
+        return;
     if (c.e.record == NULL) c.e.record = stream_try_new(c.key.name, -1);
     if (unlikely(c.e.record == NULL)) {
         exec_abandon(x, &c);

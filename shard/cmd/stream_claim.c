@@ -3,11 +3,13 @@
 #include "shard/cmd/stream_deliver.h"
 #include "shard/cmd/stream_reach.h"
 #include "shard/exec/log_stream.h"
+#include "shard/exec/long_names.h"
 #include "shard/exec/meter.h"
 
 struct claim {
     struct exec *x;
     struct change c;
+    const struct stream *stream;
     struct stream_group *group;
     struct stream_consumer *consumer;
     int64_t min_idle;
@@ -32,19 +34,25 @@ static struct stream *stream_in(const struct claim *k)
 static bool find_group(struct claim *k)
 {
     struct exec *x = k->x;
-    const struct stream *s;
-    if (!stream_read(x, 1, &s)) return false;
-    if (s != NULL) k->group = stream_group_find(s, x->argv[2]);
+    if (!stream_read(x, 1, &k->stream)) return false;
+    if (k->stream != NULL) k->group = stream_group_find(k->stream, x->argv[2]);
     if (k->group == NULL) stream_reply_no_group(x, x->argv[1], x->argv[2], "");
     return k->group != NULL;
 }
 
 /* Prepares a claim of at most this many entries. Returns false after an error reply. */
-static bool begin(struct claim *k, uint64_t entries)
+static bool begin(struct claim *k, uint64_t entries, bool are_adjacent)
 {
     struct exec *x = k->x;
     size_t names = x->argv[1].len + x->argv[2].len + x->argv[3].len;
-    if (!exec_reserve(x, 3 * names + 512 + log_pending_bytes(entries, names))) return false;
+    struct stream_growth more = {.group = k->group,
+                                 .consumer = x->argv[3],
+                                 .pending = entries,
+                                 .records = are_adjacent ? log_adjacent_claims(entries)
+                                                         : log_scattered_claims(entries)};
+    if (!exec_afford_stream(x, x->argv[1], k->stream, more) ||
+        !exec_reserve(x, 3 * names + 512 + log_pending_bytes(entries, names)))
+        return false;
     k->taken = arena_alloc(x->scratch, (entries + 1) * sizeof *k->taken);
     k->gone = arena_alloc(x->scratch, (entries + 1) * sizeof *k->gone);
     exec_log_group_begin(x);
@@ -267,7 +275,7 @@ static void run_xclaim(struct exec *x)
         return;
     }
     if (!find_group(&k) || !read_min_idle(&k, "ERR Invalid min-idle-time argument for XCLAIM") ||
-        !read_claim(&k, &o) || !afford_ids(&k, &o) || !begin(&k, o.count))
+        !read_claim(&k, &o) || !afford_ids(&k, &o) || !begin(&k, o.count, false))
         return;
     advance_group(&k, o.last);
     for (uint32_t i = 0; i < o.count; i++)
@@ -332,7 +340,7 @@ static void run_xautoclaim(struct exec *x)
     int64_t count = 100;
     if (!read_autoclaim(&k, &start, &count) || !find_group(&k)) return;
     uint64_t pending = k.group->pending.count, most = (uint64_t)count;
-    if (!begin(&k, most < pending ? most : pending)) return;
+    if (!begin(&k, most < pending ? most : pending, k.min_idle <= 0)) return;
     struct stream_id next = claim_from(&k, start, most);
     reply_array(x->reply, 3);
     stream_reply_id(x->reply, next);

@@ -4,6 +4,7 @@
 #include "shard/cmd/stream_args.h"
 #include "shard/cmd/stream_deliver.h"
 #include "shard/exec/log_stream.h"
+#include "shard/exec/long_names.h"
 
 /* ---- Helpers of the subcommands. */
 
@@ -131,6 +132,9 @@ static void run_create(struct exec *x)
         reply_error(x->reply, "BUSYGROUP Consumer Group name already exists");
         return;
     }
+    struct stream_growth more = {.records = 1};
+    if (c.e.record != NULL && !exec_afford_stream(x, c.key.name, stream_of(c.e.record), more))
+        return;
     g = make_group(x, &c, x->argv[3], &p);
     if (g == NULL) return;
     log_place(x, &c, "CREATE", g);
@@ -183,6 +187,8 @@ static void run_createconsumer(struct exec *x)
     struct stream_group *g;
     if (!open_known_group(x, &c, &g)) return;
     bool is_new = stream_consumer_find(g, x->argv[4]) == NULL;
+    struct stream_growth more = {.group = g, .records = 1};
+    if (is_new && !exec_afford_stream(x, c.key.name, stream_of(c.e.record), more)) return;
     if (!is_new || stream_make_consumer(x, x->argv[2], g, x->argv[4]) != NULL)
         reply_i64(x->reply, is_new);
 }

@@ -2,6 +2,7 @@
  * files. */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/exec/long_names.h"
 
 /* ---- XCFGSET. In the WAL it also carries the parts of a stream's state that no other command can
  * set. */
@@ -132,6 +133,8 @@ static void run_xidmprecord(struct exec *x)
     }
     struct stream *s = stream_of(c.e.record);
     bool is_known = stream_idmp_find(s, x->argv[2], x->argv[3], x->now_ms, &known);
+    struct stream_growth more = {.producer = x->argv[2], .records = 1};
+    if (!is_known && !exec_afford_stream(x, c.key.name, s, more)) return;
     if (!is_known && !stream_idmp_try_add(s, x->argv[2], x->argv[3], id)) {
         exec_abandon(x, &c);
         return;

@@ -11,6 +11,7 @@
 #include "shard/db/cold.h"
 #include "shard/exec/block.h"
 #include "shard/exec/log_stream.h"
+#include "shard/exec/long_names.h"
 #include "shard/exec/meter.h"
 
 struct reading {
@@ -321,6 +322,37 @@ static uint64_t count_idle(const struct exec *x, const struct reading *a, const 
     return count;
 }
 
+/* Counts the new entries that become pending when a stream is read. */
+static uint64_t count_new(const struct reading *a, const struct source *s)
+{
+    if (a->noack || s->history || !s->serves) return 0;
+    struct stream_iter it;
+    uint64_t count = 0;
+    stream_iter_start(s->stream, stream_id_next(s->group->last), STREAM_ID_MAX, false, &it);
+    while ((a->max == 0 || count < a->max) && stream_iter_next(&it))
+        count++;
+    return count;
+}
+
+/* Returns false after an error reply if the log would repeat a long name too often. */
+static bool afford_names(struct exec *x, const struct reading *a, const struct source *s)
+{
+    bool are_usual = a->group.len <= USUAL_NAME_BYTES && a->consumer.len <= USUAL_NAME_BYTES;
+    for (uint32_t i = a->from; i < a->until; i++) {
+        struct bytes key = x->argv[a->first + i];
+        if (likely(are_usual && key.len <= USUAL_NAME_BYTES)) continue;
+        uint64_t fresh = count_new(a, &s[i]), idle = a->idle >= 0 ? count_idle(x, a, s, i) : 0;
+        if (fresh + idle == 0 && s[i].consumer != NULL) continue;
+        struct stream_growth more = {.group = s[i].group,
+                                     .consumer = a->consumer,
+                                     .pending = fresh + idle,
+                                     .records = log_adjacent_claims(fresh) +
+                                                (idle > 0 ? log_scattered_claims(idle) : 0)};
+        if (!exec_afford_stream(x, key, s[i].stream, more)) return false;
+    }
+    return true;
+}
+
 /* Reserves WAL space for every stream's records. The request's own reservation covers only one. */
 static bool reserve(struct exec *x, const struct reading *a, const struct source *s)
 {
@@ -425,7 +457,7 @@ static void run_xreadgroup(struct exec *x)
     }
     if (!parse(x, &a) || !exec_afford_keys(x, a.first, a.keys)) return;
     struct source *s = arena_alloc(x->scratch, a.keys * sizeof *s);
-    if (!find_group_sources(x, &a, s, &serving)) return;
+    if (!find_group_sources(x, &a, s, &serving) || !afford_names(x, &a, s)) return;
     bool several = a.until - a.from > 1 || a.idle >= 0 || s[a.from].consumer == NULL;
     if (several && !reserve(x, &a, s)) return;
     if (serving > 0 && !exec_claim(x)) return;

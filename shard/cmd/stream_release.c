@@ -3,6 +3,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
+#include "shard/exec/long_names.h"
 
 enum mode { SILENT, FAIL, FATAL }; /* How the release changes an entry's delivery count. */
 
@@ -139,7 +140,9 @@ static void run_xnack(struct exec *x)
         stream_reply_no_group(x, x->argv[1], x->argv[2], "");
         return;
     }
-    if (!read_release(x, &r) ||
+    if (!read_release(x, &r)) return;
+    struct stream_growth more = {.group = g, .records = log_scattered_claims(r.count)};
+    if (!exec_afford_stream(x, x->argv[1], s, more) ||
         !exec_reserve(x, 2 * names + 256 + log_pending_bytes(r.count, names)) ||
         !exec_open_as(x, x->argv[1], VALUE_STREAM, &c))
         return;

@@ -306,6 +306,13 @@ static uint64_t count_runs(const struct idtree *pending)
     return runs;
 }
 
+/* A record ends with a run, when it is full, or with a batch of either pass. */
+uint64_t log_claims_count(const struct stream_group *g)
+{
+    return count_runs(&g->pending) + count_runs(&g->times) +
+           2 * (g->pending.count / LOG_PENDING_MAX);
+}
+
 /* `head` is the size of a record without the consumer's name. */
 static size_t consumers_log_bytes(const struct stream_group *g, size_t head)
 {
@@ -318,9 +325,7 @@ static size_t consumers_log_bytes(const struct stream_group *g, size_t head)
         if (c->pending.count > 0 && c->name_len > longest) longest = c->name_len;
     }
     if (head + longest > USUAL_NAMES_BYTES) {
-        /* A record ends with a run, when it is full, or with a batch of either pass. */
-        uint64_t records = count_runs(&g->pending) + count_runs(&g->times) +
-                           2 * (g->pending.count / LOG_PENDING_MAX);
+        uint64_t records = log_claims_count(g);
         if (records * (head + longest) < worst) worst = records * (head + longest);
     }
     return names + worst + g->pending.count * RECORD_BYTES;

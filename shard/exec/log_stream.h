@@ -11,6 +11,19 @@
 /* Returns the WAL space for that many pending entries. names_len is the total length of the
  * names that each record repeats. */
 size_t log_pending_bytes(uint64_t entries, size_t names_len);
+/* Returns an upper bound on the records in which a group's pending entries are logged. It walks
+ * them. */
+uint64_t log_claims_count(const struct stream_group *g);
+/* These two return how many records a claim of that many entries can add to that bound, with one
+ * for a new consumer. A claim from the middle of another consumer's run splits that run. */
+static inline uint64_t log_adjacent_claims(uint64_t entries)
+{
+    return 5 + 2 * (entries / LOG_PENDING_MAX);
+}
+static inline uint64_t log_scattered_claims(uint64_t entries)
+{
+    return log_adjacent_claims(entries) + 2 * entries;
+}
 
 /* A special `time` in an XCLAIM effect, for pending entries whose messages were deleted. When a
  * whole stream is logged, such effects precede its entries. */

@@ -6,6 +6,7 @@
 
 #include "shard/base/glob.h"
 #include "shard/base/planted.h"
+#include "shard/exec/long_names.h"
 #include "shard/exec/running.h"
 #include "shard/exec/shard.h"
 #include "shard/types/engine_value.h"
@@ -148,12 +149,12 @@ bool exec_afford_keys(struct exec *x, uint32_t first, uint32_t count)
 bool exec_afford_key_of(struct exec *x, const struct record *r, struct bytes key)
 {
     if (record_type(r) != VALUE_STREAM && record_type(r) != VALUE_HASH) return true;
+    if (!exec_afford_tenants_value(x, key, r)) return false;
     size_t bytes = exec_value_log_bytes_as(r, key);
     size_t free_bytes = FREE_LOG_FACTOR * value_bytes(r) + FREE_REPEATS * key.len;
     if (bytes <= free_bytes || exec_spend(x, (bytes - free_bytes) / LOG_BYTES_PER_STEP))
         return true;
-    reply_error(x->reply, "ERR the names are too long for this value: the log would repeat them "
-                          "for each of its parts. Use a shorter key");
+    reply_error(x->reply, ERR_LONG_NAMES);
     return false;
 }
 

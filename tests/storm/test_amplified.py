@@ -68,15 +68,17 @@ class Victim:
     def start(self):
         return start_moon(shards=2, folder=self.folder, appendonly="yes", args=SETTINGS, prefix=self.prefix)
 
-    def make(self, commands):
-        refusals = [reply for reply in self.client.pipeline(commands) if isinstance(reply, ReplyError)]
+    def make(self, commands, client=None):
+        refusals = [reply for reply in (client or self.client).pipeline(commands) if isinstance(reply, ReplyError)]
         assert not refusals, f"{shown(commands[0][:2])} is refused: {refusals[0]}"
 
     def dump_of(self, kind):
         """Returns the DUMP of the large value of this kind, or None if there is none."""
         if kind not in self.dumps:
-            self.make(large_value(kind, "model{a}"))
-            self.dumps[kind] = self.client.pipeline([("DUMP", "model{a}"), ("DEL", "model{a}")])[0]
+            # A tenant may not repeat long names as often as the large stream does, so the operator makes and restores that value.
+            maker = self.admin if kind == "x" else self.client
+            self.make(large_value(kind, "model{a}"), maker)
+            self.dumps[kind] = maker.pipeline([("DUMP", "model{a}"), ("DEL", "model{a}")])[0]
         return self.dumps[kind]
 
     def fill(self, request, group):
@@ -85,7 +87,8 @@ class Victim:
             if key == "indexes":
                 self.make(indexes("{a}"))
             elif key[2] == "2" and (dump := self.dump_of(key[0])):
-                self.make([("RESTORE", key, 0, dump, "REPLACE")])
+                maker, name = (self.admin, self.tenant.prefix + key.encode()) if key[0] == "x" else (self.client, key)
+                self.make([("RESTORE", name, 0, dump, "REPLACE")], maker)
         self.present |= wanted
 
     def empty(self):
