@@ -73,14 +73,15 @@ def start_drawn_moon(settings, folder):
 
 class Campaign:
     """Runs laps of random clients against a server. `start(settings, folder)` starts the server, `settings(rng)` picks its settings, and
-    `beside(server)` is a context manager around each lap."""
+    `beside(server)` is a context manager around each lap. With `is_cluster`, the server may refuse commands once it is told to stop."""
 
     def __init__(self, seed, folder, places, start=start_drawn_moon, settings=draw_settings, lap_seconds=(0.1, 1.3),
-                 endings=("kill", "kill", "kill when quiet", "stop at work", "stop", "stay"), beside=contextlib.nullcontext):
+                 endings=("kill", "kill", "kill when quiet", "stop at work", "stop", "stay"), beside=contextlib.nullcontext, is_cluster=False):
         self.seed, self.folder, self.places = seed, str(folder), places
         os.makedirs(self.folder, exist_ok=True)
         self.start, self.settings, self.lap_seconds, self.endings = start, settings, lap_seconds, endings
-        self.beside = beside
+        self.beside, self.is_cluster = beside, is_cluster
+        self.is_stopping = driver.FORK.RawValue("b")  # The clients' processes share this flag.
         self.rng = random.Random(f"campaign {seed}")
         self.server, self.drawn, self.number, self.starts = None, None, 0, 0
         self.counts, self.operations = collections.Counter(), collections.Counter()
@@ -139,10 +140,11 @@ class Campaign:
                  f"appendfsync {self.drawn.fsync} setup {setup} ending {ending}")
         kinds = draw_kinds(self.rng, self.places)
         at_work = ending in AT_WORK
+        self.is_stopping.value = False
         with self.beside(self.server):
             histories, lost, failures = driver.play(
                 self.server.port, groups, kinds, self.seed, self.number, seconds + (60 if at_work else 0), setup,
-                lambda _: self.end_in(seconds, ending) if at_work else None)
+                lambda _: self.end_in(seconds, ending) if at_work else None, lambda: self.is_cluster and self.is_stopping.value)
         if failures or (lost and not at_work):
             raise Violation(f"{where}: connections lost: {lost}, failures: {failures[:TOLD_MAX]}; its log ends:\n{self.server.log_tail()}")
         self.end(ending)
@@ -170,6 +172,7 @@ class Campaign:
         if "kill" in ending:
             self.server.kill()
             return
+        self.is_stopping.value = True
         status = self.server.stop()
         if status != 0:
             raise Violation(f"a clean stop ended with status {status}; its log ends:\n{self.server.log_tail()}")

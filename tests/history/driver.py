@@ -20,6 +20,8 @@ RECV_BYTES = 1 << 16
 SILENT_SECONDS_MAX = 60.0
 PROCESS_SECONDS_MAX = 120.0
 STOPS = "the server is shutting down"
+# A member of a cluster that is stopping retries nothing, and gives these errors (docs/operating/proxy.md).
+DID_NOT_RUN, MAY_HAVE_RUN = ("TRYAGAIN ", "CLUSTERDOWN "), "IOERR "
 FORK = multiprocessing.get_context("fork")
 
 
@@ -68,8 +70,9 @@ def parse(raw, at):
 class Connection:
     """One client connection, which is replaced by a new one when it disconnects in the middle of a pipeline."""
 
-    def __init__(self, port, session):
+    def __init__(self, port, session, may_refuse=lambda: False):
         self.port, self.history, self.failure = port, [], None
+        self.may_refuse, self.was_refused = may_refuse, False
         self.open(session)
 
     def open(self, session):
@@ -118,6 +121,8 @@ class Connection:
                 self.take(value, now)
         except Incomplete:
             return False
+        if self.was_refused:  # A refusal may have left a WATCH behind, which the model knows nothing of.
+            raise ConnectionResetError("refused by a member that is stopping")
         self.answered = now
         return True
 
@@ -133,7 +138,12 @@ class Connection:
         value = shape(step.command, value)
         self.replies.append(value)
         if isinstance(value, Err) and STOPS in value.text:
-            return  # A refused command is not part of the history.
+            return  # A refused command is not part of the history, so any effect that it had is a violation.
+        if isinstance(value, Err) and value.text.startswith((*DID_NOT_RUN, MAY_HAVE_RUN)) and self.may_refuse():
+            self.was_refused = True
+            if value.text.startswith(MAY_HAVE_RUN) and step.group is not None:
+                self.history.append((step.group, Op(self.conn, self.sent, None, step.command, None)))
+            return
         if step.group is not None:
             self.history.append((step.group, Op(self.conn, self.sent, now, step.command, value, step.since)))
         elif value != "OK":
@@ -194,10 +204,10 @@ def serve(connections, deadline):
     return lost
 
 
-def client_process(pipe, port, sessions, seconds):
+def client_process(pipe, port, sessions, seconds, may_refuse):
     gc.disable()  # Histories only grow, so collecting garbage would be wasted.
     try:
-        connections = [Connection(port, session) for session in sessions]
+        connections = [Connection(port, session, may_refuse) for session in sessions]
     except OSError:  # The process was already killed.
         pipe.send(([], True, []))
         return
@@ -213,16 +223,17 @@ def client_process(pipe, port, sessions, seconds):
             connection.socket.close()
 
 
-def play(port, groups, kinds, seed, lap, seconds, setup, during=None):
+def play(port, groups, kinds, seed, lap, seconds, setup, during=None, may_refuse=lambda: False):
     """Runs one lap. `kinds` selects the groups to use, and `setup` is (processes, connections per process, pipeline depth).
-    `during(seconds)` runs in this process meanwhile. Returns (a list of operations per group, whether connections were lost, failures)."""
+    `during(seconds)` runs in this process meanwhile. `may_refuse()` tells the clients whether the errors of a member that is stopping are allowed now.
+    Returns (a list of operations per group, whether connections were lost, failures)."""
     processes, each, depth = setup
     clients = processes * each
     children = []
     for number in range(processes):
         sessions = [Session(seed, groups, number * each + i, clients, lap, depth, kinds) for i in range(each)]
         mine, theirs = FORK.Pipe(False)
-        child = FORK.Process(target=client_process, args=(theirs, port, sessions, seconds), daemon=True)
+        child = FORK.Process(target=client_process, args=(theirs, port, sessions, seconds, may_refuse), daemon=True)
         child.start()
         theirs.close()
         children.append((child, mine))

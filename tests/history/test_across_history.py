@@ -10,9 +10,6 @@ from moonlib.cluster import start_cluster
 from test_history import SEED, places, run
 
 SECONDS = float(os.environ.get("MOON_HISTORY_SECONDS", "60"))
-# No lap ends with a stop under load. One node would finish its requests then, but a member refuses those that need further steps on
-# other nodes (docs/operating/proxy.md).
-ENDINGS = ("kill", "kill", "kill when quiet", "stop", "stay")
 
 
 class Groups:
@@ -58,4 +55,4 @@ class Groups:
 @pytest.mark.timeout(SECONDS + 300)
 def test_histories_of_three_groups(tmp_path):
     with contextlib.ExitStack() as stack:
-        run(Campaign(SEED, tmp_path / "data", places(), Groups(stack).start, endings=ENDINGS), SECONDS)
+        run(Campaign(SEED, tmp_path / "data", places(), Groups(stack).start, is_cluster=True), SECONDS)

@@ -1,15 +1,17 @@
 """Tests the checkers: each bug planted in a fake server must be found, and a server without a bug must pass."""
 import itertools
 import random
+import socket
 
 import pytest
 
+import driver
 import fake
 import linear
 import model
 from campaign import judge
 from moonlib.setups import FULL
-from workload import EVERYTHING, make_groups
+from workload import EVERYTHING, Session, Step, make_groups
 
 SEEDS_MAX = 40
 EVENTS = 600
@@ -49,6 +51,20 @@ def test_a_right_server_raises_no_alarm(kind):
     for seed in range(2):
         found = [text for text in laps(seed, {kind}, None) if text]
         assert not found, f"seed {seed}: " + "\n\n".join(found)
+
+
+@pytest.mark.parametrize("code", ["TRYAGAIN", "CLUSTERDOWN"])
+def test_a_refusal_is_allowed_only_during_a_stop_and_only_without_an_effect(code):
+    def verdict(is_stopping, final):
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            connection = driver.Connection(listener.getsockname()[1], Session(1, [], 0, 1, 0, 1), lambda: is_stopping)
+            connection.batch, connection.replies, connection.sent = [Step(0, ("SET", b"g:s0", b"1"))], [], 1
+            connection.take(model.Err(f"{code} The command did not run"), 2)
+            connection.end()
+        return judge(("register", [b"g:s0"], {}, [op for _, op in connection.history], final))
+
+    assert not verdict(True, {})
+    assert verdict(True, {b"g:s0": b"1"}) and verdict(False, {})
 
 
 # ---- The search, compared with one that tries every order
