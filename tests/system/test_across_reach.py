@@ -1,7 +1,6 @@
 """Commands that reach beyond the keys that they name, or beyond their database, are whole across nodes: SORT with patterns, MOVE, COPY with
 DB, and RANDOMKEY (docs/operating/proxy.md)."""
 import random
-import time
 
 import pytest
 
@@ -9,7 +8,7 @@ from moonlib.across import PROXY, apart, is_idle
 from moonlib.cluster import soon, start_cluster
 from moonlib.server import start_moon
 from moonlib.setups import FULL
-from moonlib.together import client_of, together
+from moonlib.together import client_of, together, until
 
 A, B, C = apart()
 CALLS = "redis.call('INCR', KEYS[1]) return redis.pcall(unpack(ARGV))"
@@ -137,7 +136,9 @@ def test_a_subscriber_that_tracks_keys_keeps_its_cache(nodes):
         client.call_raw("SUBSCRIBE", "news")
         assert client.pipeline([("CLIENT", "TRACKING", "ON")]) == [b"OK"]
         client.call_raw("SUBSCRIBE", "more")
-        time.sleep(1.2)  # The node renews a subscriber's channels every second, which must invalidate nothing.
+        # The node renews a subscriber's channels every second, which must invalidate nothing. Only that renewal tells the other nodes
+        # of the tracking, since the client has sent them no read.
+        until(lambda: all("\ntracking_clients:1\r" in node.text("INFO", "clients") for node in nodes[1:]))
         assert client.call("GET", B) is None
         other.call("SET", B, 1)
         assert B.encode() in client.read_raw()
