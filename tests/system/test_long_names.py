@@ -10,6 +10,7 @@ from test_search_saved import checkpoint
 
 LONG, STEPS = "k" * 20_000, range(1, 121)
 CHECKPOINT_BYTES_MAX = 50 * len(LONG)
+FUTURE_MS = 2 ** 45  # A producer's ID for an entry of this time does not expire during the test.
 
 
 def stream(key="k", group="g"):
@@ -32,7 +33,7 @@ KINDS = {
     "claims": (READ, lambda i: ("XCLAIM", LONG, "g", "b", 0, 2 * i, "JUSTID")),
     "autoclaims": (READ, lambda i: ("XAUTOCLAIM", LONG, "g", "b", 0, 2 * i, "COUNT", 1, "JUSTID")),
     "releases": (READ, lambda i: ("XNACK", LONG, "g", "FAIL", "IDS", 1, 2 * i)),
-    "recorded IDs": (stream(LONG), lambda i: ("XIDMPRECORD", LONG, i, i, i)),
+    "recorded IDs": ([*stream(LONG), ("XADD", LONG, FUTURE_MS, "f", "v")], lambda i: ("XIDMPRECORD", LONG, i, i, FUTURE_MS)),
     "long group": (stream(group=LONG), lambda i: ("XGROUP", "CREATECONSUMER", "k", LONG, i)),
     "long consumer": (stream(), lambda i: ("XREADGROUP", "GROUP", "g", LONG if i % 2 else "b", "COUNT", 1, "STREAMS", "k", ">")),
     "long producer": (stream(), lambda i: ("XADD", "k", "IDMP", LONG, i, "*", "f", "v")),
@@ -41,7 +42,7 @@ KINDS = {
 
 @pytest.fixture(scope="module", name="node")
 def fixture_node():
-    with start_moon(shards=2, appendonly="yes", args=["--save", ""]) as node:
+    with start_moon(shards=2, appendonly="yes", args=["--save", "", "--auto-aof-rewrite-percentage", 0]) as node:
         yield node
 
 
