@@ -329,8 +329,8 @@ void db__deadlines_swap_slot(struct database *a, struct database *b, uint16_t sl
     raise_slot(db, slot, earliest);
 }
 
-void db__deadline_add(struct keyspace *ks, struct database *db, uint16_t slot, uint32_t home,
-                      int64_t expire_ms)
+__attribute__((noinline)) void db__deadline_add(struct keyspace *ks, struct database *db,
+                                                uint16_t slot, uint32_t home, int64_t expire_ms)
 {
     if (unlikely(ks->epoch_ms == -1)) ks->epoch_ms = expire_ms - EPOCH_LEAD_UNITS * UNIT_MS;
     if (unlikely(db->deadlines == NULL)) db->deadlines = deadlines_new();
@@ -408,7 +408,9 @@ static void follow_merge(struct deadlines *d, uint16_t slot, uint32_t after)
     }
 }
 
-void db__deadlines_follow(struct database *db, uint16_t slot, uint32_t before)
+/* The flattened write commands would each contain several copies of this function if it were inlined. */
+__attribute__((noinline)) void db__deadlines_follow(struct database *db, uint16_t slot,
+                                                    uint32_t before)
 {
     struct deadlines *d = db->deadlines;
     const struct table *t = db__table(db, slot);

@@ -409,7 +409,7 @@ static void pour_end(struct pour *p, struct table *t)
 }
 
 /* Grows the table by one bucket, unless there is no memory for it. */
-static void split(struct table *t, table_hash_fn hash_of)
+__attribute__((noinline)) static void split(struct table *t, table_hash_fn hash_of)
 {
     uint32_t n = t->buckets;
     if (unlikely(n >= BUCKETS_MAX) || !bucket_add(t)) return;
@@ -434,7 +434,7 @@ static uint32_t chain_count(const struct table_bucket *b)
 
 /* Shrinks the table by merging the last bucket into the one that it was split from. Buckets with
  * different walk marks stay apart, because a snapshot has saved one and not the other. */
-static void merge(struct table *t)
+__attribute__((noinline)) static void merge(struct table *t)
 {
     uint32_t n = t->buckets - 1;
     struct table_bucket *target = table__bucket(t, table_split_source(n)),

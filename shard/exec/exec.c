@@ -585,7 +585,8 @@ static inline enum engine_why why_deleted(enum notify_class cls)
     return cls == NOTIFY_EVICTED ? ENGINE_EVICTED : ENGINE_DELETED;
 }
 
-void exec_delete(struct exec *x, struct change *c, enum notify_class cls, const char *event)
+__attribute__((noinline)) void exec_delete(struct exec *x, struct change *c, enum notify_class cls,
+                                           const char *event)
 {
     struct record *r = c->e.record;
     assert(r != NULL);
