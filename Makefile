@@ -47,7 +47,8 @@ endif
 
 # The sources of a module: its folder and two levels below, except those of another module nested inside it.
 room_all = $(filter-out $(foreach r,$(filter $1/%,$(ROOMS)),$r/%),$(sort $(wildcard $1/*.c $1/*/*.c $1/*/*/*.c)))
-room_srcs = $(filter-out node/main.c cli/main.c,$(call room_all,$1))
+$(foreach r,$(ROOMS),$(eval SRCS_$r := $(filter-out node/main.c cli/main.c,$(call room_all,$r))))
+room_srcs = $(SRCS_$1)
 room_of = $(lastword $(sort $(foreach r,$(ROOMS),$(if $(filter $r $r/%,$1),$r))))
 lib_of = $(OUT)/lib$(subst /,_,$1).a
 # The objects that protoc-c generates from a module's *.proto files. They are in build/, and never committed.
