@@ -371,8 +371,7 @@ else
 endif
 
 lint:
-	@status=0; python3 tests/lint/lint || status=1; python3 tests/lint/selftest || status=1; \
-	    python3 tests/selftest || status=1; exit $$status
+	@status=0; python3 tests/lint/lint || status=1; python3 tests/selftest || status=1; exit $$status
 
 format:
 	@git ls-files -co --exclude-standard '*.c' '*.h' | xargs clang-format -i

@@ -10,7 +10,7 @@ import pytest
 import compare
 import families
 import generators
-from moonlib.setups import crossing
+from moonlib.setups import crossing, usually
 from pair import Pair, name_of
 from test_differential import SEED
 
@@ -194,7 +194,7 @@ def same_in_script(name, oracle, moon):
     return compare.same_reply(name, oracle, moon) or (bare[0] != bare[1] and compare.same_reply(name, *bare))
 
 
-@pytest.mark.parametrize("shards, resp", crossing((1, 4), (2, 3)))
+@pytest.mark.parametrize("shards, resp", usually((4, 3), of=crossing((1, 4), (2, 3))))
 def test_drawn_commands_in_scripts(oracle, moons, full, shards, resp):
     """Runs random commands inside scripts, with and without declared keys. On several shards, a script that uses undeclared keys is run
     again with all shards."""

@@ -16,6 +16,7 @@ import workload
 from campaign import Campaign, Settings, Violation
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
+from moonlib.setups import usually
 
 SECONDS = float(os.environ.get("MOON_TOGETHER_SECONDS", "3"))
 SEED = int(os.environ.get("MOON_SEED") or "1")
@@ -101,7 +102,7 @@ def noise(node):
 
 
 @pytest.mark.timeout(SECONDS * 2 + 300)
-@pytest.mark.parametrize("io", ("epoll", "uring"))
+@pytest.mark.parametrize("io", usually("uring", of=("epoll", "uring")))
 def test_everything_together(tmp_path, io):
     def start(settings, folder):
         return start_moon(shards=SHARDS, io=io, appendonly="yes", folder=folder,

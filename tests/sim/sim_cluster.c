@@ -559,7 +559,8 @@ static void lose_all_primaries(uint32_t count)
 
 static uint32_t run_fixed_seeds(void)
 {
-    static const uint32_t sizes[] = {40, CLUSTER_SMALL_NODES_MAX, 20, 100};
+    static const uint32_t sizes[] = {CLUSTER_SMALL_NODES_MAX + 2, CLUSTER_SMALL_NODES_MAX, 20, 100,
+                                     40};
     uint32_t runs = getenv("MOON_TEST_FULL") != NULL ? 5 : 1;
     lose_all_primaries(6);
     lose_all_primaries(CLUSTER_SMALL_NODES_MAX + 2);

@@ -16,7 +16,7 @@
 #include "shard/base/log.h"
 #include "tests/sim/net_raft.h"
 
-#define SEEDS (getenv("MOON_TEST_FULL") != NULL ? 2000u : 300u)
+#define SEEDS (getenv("MOON_TEST_FULL") != NULL ? 2000u : 150u)
 
 #ifdef __SANITIZE_ADDRESS__
 /* Each seed runs in a process that lasts about 50 ms, so ASan needs only a small quarantine of

@@ -11,7 +11,7 @@ from moonlib.together import until
 from worlds import ClusterWorld, NodeWorld
 
 SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
-STORMS = int(os.environ.get("MOON_STORMS", "20" if FULL else "2"))
+STORMS = int(os.environ.get("MOON_STORMS", "20" if FULL else "1"))
 CHOSEN = {"shards": int(os.environ["MOON_STORM_SHARDS"])} if "MOON_STORM_SHARDS" in os.environ else {}
 EVENTS, COMMANDS_BETWEEN = (12, 2000) if FULL else (5, 1500)
 

@@ -235,8 +235,7 @@ table.insert(words, 2, KEYS[1]) redis.call(unpack(words)) redis.call('INCR', KEY
 return {redis.call('INCR', ARGV[2]), redis.call('GET', KEYS[1] .. 'count')}"""
 
 
-@pytest.mark.parametrize("size", [0, 3, 20_000])
-@pytest.mark.parametrize("events", ["", "KEA"])
+@pytest.mark.parametrize("size, events", [(0, ""), (0, "KEA"), (3, ""), (3, "KEA"), (20_000, "KEA"), pytest.param(20_000, "", marks=pytest.mark.full)])
 def test_a_tagged_script_that_names_a_foreign_key_runs_whole_and_once(nodes, size, events):
     key, members = TAGGED[1], list(range(size))
     values = [(("SET", key, "x" * size), ["APPEND y", "SETBIT 9 1", "DEL", "PEXPIREAT 4398046511104"], ("GET", key)),

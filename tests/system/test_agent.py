@@ -15,6 +15,7 @@ from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.groups import NOT_NOW, ask, group_info, groups_of, in_sync, set_mode
 from moonlib.resp import Disconnected, ReplyError
 from moonlib.server import ROOT, moonctl_binary, start_moon
+from moonlib.setups import usually
 
 QUICK = ["--cluster-node-timeout", "1500", "--enable-debug-command", "yes"]
 
@@ -227,7 +228,7 @@ def test_a_cluster_expects_its_replicas_before_it_serves_and_forms_without_warni
             soon(lambda node=node: b"cluster_connections:5\r" in node.call("INFO", "clients"))
 
 
-@pytest.mark.parametrize("joined", [5, 6])
+@pytest.mark.parametrize("joined", usually(6, of=[5, 6]))
 def test_the_first_layout_ends_although_a_node_loses_its_disk(joined):
     """With five nodes the layout has not begun. The sixth node is the first to get a role, so the layout is then in progress."""
     with Cluster() as cluster:

@@ -9,6 +9,7 @@ from moonlib import offload
 from moonlib.psync import assert_equal, follow
 from moonlib.resp import ReplyError
 from moonlib.server import ROOT, start_moon
+from moonlib.setups import FULL
 
 DEBUG = ["--enable-debug-command", "yes"]
 FIXTURE = Path(ROOT, "tests/fixtures/array-redis")
@@ -69,8 +70,8 @@ def test_a_large_array_equals_its_model_in_every_copy(tmp_path):
     model = Model()
     with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node, start_moon(shards=3, args=DEBUG) as second:
         c, replica = node.client(), second.client()
-        for turn in range(20):
-            if turn == 10:
+        for turn in range(20 if FULL else 8):
+            if turn == 4:
                 follow(replica, node.port)
             model.run(c, 60, ("BGREWRITEAOF",))
         before = content(c, "k")

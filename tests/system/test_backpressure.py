@@ -7,7 +7,7 @@ import pytest
 
 from moonlib.resp import encode
 from moonlib.server import start_moon
-from moonlib.setups import FULL, IOS, crossing
+from moonlib.setups import FULL, IOS, crossing, usually
 from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
 
@@ -143,7 +143,7 @@ def test_a_silent_pipeline_ends_with_its_connection(io):
         until(lambda: c.call("DBSIZE") == 400 and len(c.call("CLIENT", "LIST").splitlines()) == 1, pause=0.02)
 
 
-@pytest.mark.parametrize("shards, fsync", crossing((1, 2), ("everysec", "always")))
+@pytest.mark.parametrize("shards, fsync", usually((2, "always"), of=crossing((1, 2), ("everysec", "always"))))
 def test_large_values_at_once_wait_for_the_log_and_are_not_refused(shards, fsync):
     with start_moon(shards=shards, appendonly="yes", args=["--appendfsync", fsync]) as node:
         value, clients = b"v" * (12 << 20), 10

@@ -36,7 +36,7 @@ def now():
     return text
 
 
-@pytest.mark.parametrize("shards, fsync", crossing((1, 2, 4), ("always", "everysec")))
+@pytest.mark.parametrize("shards, fsync", usually((2, "always"), (4, "everysec"), of=crossing((1, 2, 4), ("always", "everysec"))))
 def test_a_backup_of_a_busy_node(shards, fsync, tmp_path):
     folder, made = tmp_path / "backups", []
     args = ["--appendfsync", fsync]

@@ -11,7 +11,7 @@ import redis
 
 from moonlib.resp import Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import DRAW_SECONDS, FULL, IOS, alternating, crossing
+from moonlib.setups import DRAW_SECONDS, FULL, IOS, alternating, crossing, usually
 from moonlib.slots import key_on
 from moonlib.together import until
 from moonlib.watch import Stopwatch
@@ -81,7 +81,7 @@ def test_timeouts_are_kept(nodes, shards, io):
     assert info(node.client(), "blocked_clients") == 0
 
 
-@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("shards", usually(4, of=SHARDS))
 def test_a_thousand_wait_in_order(nodes, shards):
     node = nodes.get(shards, "epoll")
     control = node.client()

@@ -11,7 +11,7 @@ import pytest
 from moonlib.pair import DEBUG
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
-from moonlib.setups import FULL, IOS, crossing
+from moonlib.setups import FULL, IOS, crossing, usually
 from moonlib.together import until
 from moonlib.watch import Stopwatch
 from test_disk_faults import fill, fixture_small_disk  # noqa: F401 (a fixture)
@@ -46,7 +46,7 @@ def wait_rewritten(client, count, seconds=60):
     return until(lambda: (f := facts(client))["aof_rewrite_in_progress"] == "0" and int(f["aof_rewrites"]) >= count and f, seconds, pause=0.01)
 
 
-@pytest.mark.parametrize("shards, io", crossing(SHARDS, IOS))
+@pytest.mark.parametrize("shards, io", usually((4, "uring"), of=crossing(SHARDS, IOS)))
 def test_overwritten_keys_leave_the_disk_bounded(shards, io, tmp_path):
     args = ["--auto-aof-rewrite-min-size", "4mb"]
     value, keys, rounds = "v" * 20000, 100, 60
@@ -137,7 +137,7 @@ def end_movers(movers):
         mover.join(60)
 
 
-@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("shards", usually(4, of=SHARDS))
 def test_no_transaction_is_split(shards, tmp_path):
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
         c = node.client()
@@ -183,7 +183,7 @@ def content(c):
     return [c.call("DEBUG", "DIGEST-VALUE", name) for name in NAMES], c.call("LLEN", "list"), c.call("ZCARD", "zset"), c.call("STRLEN", "string")
 
 
-@pytest.mark.parametrize("shards", (1, 2))
+@pytest.mark.parametrize("shards", usually(2, of=(1, 2)))
 def test_large_values_while_they_change(shards, tmp_path):
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
         c = node.client()
@@ -269,7 +269,7 @@ def test_a_full_disk(small_disk):
         assert c.call("STRLEN", "k0") == len(value)
 
 
-@pytest.mark.parametrize("shards, fsync", crossing(SHARDS, ("always", "everysec")))
+@pytest.mark.parametrize("shards, fsync", usually((4, "everysec"), of=crossing(SHARDS, ("always", "everysec"))))
 def test_a_log_that_is_switched_on_late(shards, fsync, tmp_path):
     """A WAL that is switched on at run time includes the keys from before. Until it is complete, a restart still finds the directory's old
     data."""
@@ -300,7 +300,7 @@ def until_enabled(c, value):
     until(lambda: facts(c)["aof_enabled"] == value, pause=0.05)
 
 
-@pytest.mark.parametrize("shards, fsync", crossing((1, 3), ("always", "everysec")))
+@pytest.mark.parametrize("shards, fsync", usually((3, "everysec"), of=crossing((1, 3), ("always", "everysec"))))
 def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
     """After the WAL is switched off, its data is in the dump, which the next start reads whatever `appendonly` says."""
     options = {"shards": shards, "folder": str(tmp_path)}

@@ -5,7 +5,7 @@ import pytest
 
 from moonlib.drift import DriftingCache
 from moonlib.server import start_moon
-from moonlib.setups import FULL
+from moonlib.setups import FULL, usually
 from moonlib.together import until
 
 DEBUG = ["--enable-debug-command", "yes"]
@@ -84,7 +84,7 @@ def test_a_cache_whose_sizes_drift_keeps_near_its_limit(documents):
         assert cache.evicted_for_reads == 0
 
 
-@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "volatile-ttl", "allkeys-random"])
+@pytest.mark.parametrize("policy", usually("allkeys-lru", "volatile-ttl", of=["allkeys-lru", "allkeys-lfu", "volatile-ttl", "allkeys-random"]))
 def test_eviction_frees_whole_pages_and_spares_the_useful_keys_in_them(policy):
     """Every twentieth key is in use, so it is stored among keys that get evicted."""
     with start_moon(args=[*DEBUG, "--maxmemory-policy", policy, "--lfu-log-factor", 0, "--lfu-decay-time", 0]) as node, node.client() as c:

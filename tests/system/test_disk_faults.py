@@ -13,7 +13,7 @@ from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtur
 from moonlib.pair import has_reply
 from moonlib.resp import encode, reply_end
 from moonlib.server import moon_binary, start_moon
-from moonlib.setups import IOS, crossing, meeting
+from moonlib.setups import IOS, crossing, meeting, usually
 from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
 from moonlib.watch import Stopwatch
@@ -273,7 +273,7 @@ def commands_of(keys, number):
     return found
 
 
-@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("shards", usually(2, of=SHARDS))
 def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
     """Under `appendfsync always`, the WAL of shard 0 gets EIO while replies of all kinds wait for it, on connections of every shard."""
     f = faulty(shards, "always")
@@ -379,7 +379,7 @@ def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
         assert {value.rstrip(b"!") for value in c.call("MGET", *keys)} in ({b"before"}, {b"after"})
 
 
-@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("shards", usually(2, of=SHARDS))
 def test_a_failed_sync_under_everysec(faulty, shards):
     """Under `everysec` no reply is held back, so only later writes get an error."""
     f = faulty(shards, "everysec")

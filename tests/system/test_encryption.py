@@ -7,7 +7,7 @@ import pytest
 
 from moonlib.resp import encode
 from moonlib.server import ROOT, StartFailed, start_moon, start_oracle
-from moonlib.setups import crossing
+from moonlib.setups import crossing, usually
 from test_backup import MOONCTL, create, ctl, now
 from test_checkpoint import STARTED, wait_rewritten
 
@@ -41,7 +41,7 @@ def check(c, word, count=300):
     assert c.call("GET", f"{word}-large") == SECRET.encode() * 150_000
 
 
-@pytest.mark.parametrize("shards, fsync", crossing((1, 3), ("always", "everysec")))
+@pytest.mark.parametrize("shards, fsync", usually((3, "everysec"), of=crossing((1, 3), ("always", "everysec"))))
 def test_nothing_can_be_read(shards, fsync, tmp_path, keys):
     data = tmp_path / "data"
     data.mkdir()

@@ -12,7 +12,7 @@ import pytest
 from moonlib.contents import contents
 from moonlib.resp import encode
 from moonlib.server import ROOT, Server, StartFailed, free_port, moon_binary, start_moon, start_oracle
-from moonlib.setups import FULL, IOS, crossing, seconds
+from moonlib.setups import FULL, IOS, crossing, seconds, usually
 from moonlib.together import until
 
 SAMPLES = os.environ.get("MOON_SAMPLES") or os.path.join(ROOT, "..", "shared", "samples", "rdb")
@@ -117,7 +117,7 @@ def fixture_dump(tmp_path_factory):
         return folder / "dump.rdb", contents(c)
 
 
-@pytest.mark.parametrize("shards, io", crossing((1, 2, 4), IOS))
+@pytest.mark.parametrize("shards, io", usually((4, "uring"), of=crossing((1, 2, 4), IOS)))
 def test_a_dump_is_taken_over_once(dump, tmp_path, shards, io):
     path, held = dump
     shutil.copy(path, tmp_path)
@@ -220,7 +220,7 @@ def fixture_log(tmp_path_factory):
     return folder / "appendonlydir", held
 
 
-@pytest.mark.parametrize("shards, io", crossing((1, 2, 4), IOS))
+@pytest.mark.parametrize("shards, io", usually((4, "uring"), of=crossing((1, 2, 4), IOS)))
 def test_a_log_is_taken_over_once(log, tmp_path, shards, io):
     source, held = log
     shutil.copytree(source, tmp_path / "appendonlydir")

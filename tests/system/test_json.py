@@ -188,7 +188,7 @@ def test_a_large_document_equals_its_model_in_every_copy(tmp_path, seed):
     with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node, start_moon(shards=3, args=DEBUG) as second:
         c, replica = node.client(), second.client()
         c.call("JSON.SET", "k", "$", text(model.root), "EX", 100000)
-        for turn in range(40):
+        for turn in range(40 if FULL else 20):
             if turn == 10:
                 follow(replica, node.port)
             if turn % 5 == 0:

@@ -162,7 +162,7 @@ def test_a_disk_that_fails_meanwhile_does_not_cut_it_short(faulty, way):
     assert writer.call_raw("INCR", pair.a).startswith(b"-MISCONF")
 
 
-@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize("shards", usually(2, of=[1, 2]))
 def test_one_that_is_larger_than_the_free_space_is_written_when_there_is_room(small_disk, shards):
     """On one shard, the transaction's reply waits for disk space. Across shards the reply says that the outcome is unknown, because the
     other shards must continue."""

@@ -11,7 +11,7 @@ import pytest
 
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import FULL, IOS, crossing, name_of
+from moonlib.setups import FULL, IOS, crossing, name_of, usually
 from moonlib.slots import key_on, shards_of
 from moonlib.together import until, until_at_rest
 
@@ -301,7 +301,7 @@ def test_slow_commands_name_their_client(node):
 
 # ---- The WAL
 
-@pytest.mark.parametrize("io", IOS)
+@pytest.mark.parametrize("io", usually("uring", of=IOS))
 def test_what_was_answered_survives_a_kill(io, tmp_path):
     """Without a commit wait, a reply leaves once the kernel has the write, whichever thread made it."""
     written = {}

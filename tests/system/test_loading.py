@@ -164,7 +164,7 @@ def facts_of_a_load(node):
     return seen
 
 
-@pytest.mark.parametrize("shards", (1, 2, 3))
+@pytest.mark.parametrize("shards", usually(2, of=(1, 2, 3)))
 def test_info_tells_how_far_it_is(data, tmp_path, shards):
     for seconds in (3, 3, 10, 10, 30):  # A test that is held up misses the start of the load.
         before = time.time()
@@ -298,7 +298,7 @@ def test_a_new_node_is_never_shown_as_loading(tmp_path):
         server.stop()
 
 
-@pytest.mark.parametrize("io", IOS)
+@pytest.mark.parametrize("io", usually("uring", of=IOS))
 def test_memory_is_bounded_while_it_loads(data, tmp_path, io):
     """Clients send requests continuously, and some of them never read the replies."""
     with Loading(data, tmp_path, io=io) as node, node.client() as c:

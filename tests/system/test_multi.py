@@ -9,7 +9,7 @@ import redis
 
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
-from moonlib.setups import FULL, alternating, name_of
+from moonlib.setups import FULL, alternating, name_of, usually
 from moonlib.slots import key_on, shards_of, tags
 from moonlib.together import until
 
@@ -304,7 +304,7 @@ def test_queue_is_bounded(shards):
             assert again.call("DBSIZE") == 0
 
 
-@pytest.mark.parametrize("shards", [1, 2, 4])
+@pytest.mark.parametrize("shards", usually(1, 4, of=[1, 2, 4]))
 def test_always_holds_the_reply_until_the_logs_have_it(tmp_path, shards):
     """The transactions span one shard or all, with and without a connection command."""
     server = start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=["--appendfsync", "always"])

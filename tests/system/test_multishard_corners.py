@@ -9,7 +9,7 @@ import pytest
 from moonlib.pair import DEBUG, NAP, Pair, has_reply, shard_of_conn
 from moonlib.resp import encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import FULL, IOS, crossing
+from moonlib.setups import FULL, IOS, crossing, usually
 from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
 from moonlib.watch import Stopwatch, cpu_seconds, used_memory
@@ -358,7 +358,7 @@ def test_who_waits_for_everything_to_himself_is_not_forgotten_behind_others():
             thread.join(60)
 
 
-@pytest.mark.parametrize("io, fsync", crossing(IOS, ["everysec", "no"]))
+@pytest.mark.parametrize("io, fsync", usually(("epoll", "everysec"), of=crossing(IOS, ["everysec", "no"])))
 def test_exec_on_one_shard_with_a_watched_key_of_another_outlives_a_kill(tmp_path, io, fsync):
     """The EXEC runs while the other shard is paused at the start of an iteration, which then takes a long time."""
     options = {"shards": 2, "io": io, "folder": str(tmp_path), "appendonly": "yes", "args": (*DEBUG, "--appendfsync", fsync)}
@@ -413,7 +413,7 @@ def until_all_go_on(counters):
     until(lambda: all(b >= a + 3 for a, b in zip(before, counters)), pause=0.02)
 
 
-@pytest.mark.parametrize("shards", [2, 4])
+@pytest.mark.parametrize("shards", usually(4, of=[2, 4]))
 def test_readers_that_do_not_read_stop_no_transaction_of_others(shards):
     """Transactions that are often refused take turns. The turn of a client that reads no replies is not waited for, and a client that
     leaves before its turn does not advance the next one."""

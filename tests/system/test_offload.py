@@ -12,6 +12,7 @@ from moonlib.cluster import start_cluster
 from moonlib.offload import ALL_COLD, ON, chill, count, limit_memory, number, until_cold
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import StartFailed, start_moon
+from moonlib.setups import usually
 from moonlib.together import client_of, together, until
 from moonlib.workspaces import Workspace
 from test_cdc import checkpoint, end, read_all
@@ -214,7 +215,7 @@ def test_a_cold_stream_serves_its_waiting_readers_and_remembers_their_visits():
         assert b"news" in reader.read_raw()
 
 
-@pytest.mark.parametrize("shards", [1, 3])
+@pytest.mark.parametrize("shards", usually(3, of=[1, 3]))
 def test_it_is_switched_on_and_off_while_the_node_runs(tmp_path, shards):
     with start_moon(shards) as node, node.client() as c:
         limit = limit_memory(c, 6 * MB)
@@ -237,7 +238,7 @@ def test_it_is_switched_on_and_off_while_the_node_runs(tmp_path, shards):
         until(lambda: count(c, "cold_keys") == 0)
 
 
-@pytest.mark.parametrize("io", ["epoll", None])
+@pytest.mark.parametrize("io", usually(None, of=["epoll", None]))
 def test_the_file_shrinks_when_values_go(io):
     with start_moon(1, io, args=ALL_COLD) as node, node.client() as c:
         def space():

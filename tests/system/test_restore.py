@@ -24,6 +24,7 @@ from moonlib.released import LEVEL_1, LEVEL_2, released_binary
 from moonlib.resp import ReplyError, encode
 from moonlib.s3 import KEY_ID, S3, SECRET, weed_binary
 from moonlib.server import ROOT, StartFailed, free_port, start_moon, start_oracle
+from moonlib.setups import usually
 from test_checkpoint import STARTED, wait_rewritten
 
 EVERY_TYPE = {"string", "list", "set", "zset", "hash", "stream", "ReJSON-RL", "array", "MBbloom--", "MBbloomCF", "CMSk-TYPE", "TopK-TYPE", "TDIS-TYPE",
@@ -583,7 +584,7 @@ def small_values(name):
             ("HSET", f"{name}:hash", "z", 1, "a", ""), ("ZADD", f"{name}:zset", "-inf", "a", 0.1, 7, 1e300, "c")]
 
 
-@pytest.mark.parametrize("shards", [1, 3])
+@pytest.mark.parametrize("shards", usually(3, of=[1, 3]))
 def test_keys_that_only_the_checkpoint_names_bypass_the_replay(shards, tmp_path):
     """A key that any kind of later WAL record touches must not bypass the replay, or the restore would have its old value from the
     checkpoint."""

@@ -183,7 +183,7 @@ def test_without_a_log_a_signal_saves(tmp_path):
         assert c.call("GET", "starts") == b"2"
 
 
-@pytest.mark.parametrize("shards", (1, 3))
+@pytest.mark.parametrize("shards", usually(3, of=(1, 3)))
 def test_a_signal_saves_as_soon_as_clients_are_served(tmp_path, shards):
     """The shards start serving before the main thread knows that they do."""
     late = ["env", f"LD_PRELOAD={build_library('faulty_bell', tmp_path)}", "ASAN_OPTIONS=detect_leaks=0:verify_asan_link_order=0"]

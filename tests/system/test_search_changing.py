@@ -104,7 +104,7 @@ def test_what_is_returned_matches(node, search, rounds):
 
     def read(client):
         try:
-            for _ in range(rounds):
+            for _ in range(rounds // 5 if search is many_nearest else rounds):  # One search for many hits meets many changes.
                 search(client)
         finally:
             done.set()

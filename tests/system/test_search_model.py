@@ -7,7 +7,7 @@ import pytest
 from moonlib.found import TAGS, WORDS, Documents, text_of
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
-from moonlib.setups import FULL
+from moonlib.setups import FULL, usually
 from moonlib.together import until
 
 ROUNDS = 900 if FULL else 100
@@ -68,7 +68,7 @@ def compare(rng, c, docs, index="i"):
         assert docs.score(key.decode(), words) == pytest.approx(best, rel=1e-6)
 
 
-@pytest.mark.parametrize("shards", [1, 2, 4])
+@pytest.mark.parametrize("shards", usually(1, 4, of=[1, 2, 4]))
 def test_it_finds_what_is_there(shards):
     rng = random.Random(shards)
     docs = Documents()

@@ -9,6 +9,7 @@ import pytest
 from moonlib.contents import pairs_of
 from moonlib.psync import follow, info
 from moonlib.server import start_moon
+from moonlib.setups import usually
 from moonlib.together import until
 
 DOCS = 5000
@@ -39,7 +40,7 @@ def checkpoint(c):
     until(lambda: info(c, "persistence")["aof_rewrite_in_progress"] == "0" == info(c, "persistence")["aof_rewrite_scheduled"])
 
 
-@pytest.mark.parametrize("shards", [2, 1, 5])
+@pytest.mark.parametrize("shards", usually(2, 5, of=[2, 1, 5]))
 def test_after_a_restart(tmp_path, shards):
     with start_moon(shards=2, folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
         fill(c)

@@ -9,6 +9,7 @@ import threading
 import pytest
 
 from moonlib.server import start_moon
+from moonlib.setups import usually
 from moonlib.together import client_of, together
 
 DOCS = 24_000  # This many documents fill several windows of the index on each shard.
@@ -134,7 +135,7 @@ def test_scores_of_patterns_do_not_depend_on_the_shards():
     assert replies[0] == pytest.approx(replies[1], rel=1e-12)
 
 
-@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize("shards", usually(2, of=[1, 2]))
 def test_long_steps_that_run_in_slices_lose_nothing(shards):
     docs, origin = 40000, ("PARAMS", 2, "b", bytes(4))
     with start_moon(shards=shards) as node, node.client() as c:

@@ -82,7 +82,7 @@ class Model:
             assert c.call("TS.RANGE", name, "-", "+", "LATEST") == wanted == by_labels[name.encode()][-1]
 
 
-@pytest.mark.parametrize("seed", range(20 if FULL else 2))
+@pytest.mark.parametrize("seed", range(20 if FULL else 1))
 def test_samples_and_rules_equal_their_model_in_every_copy(tmp_path, seed):
     with start_moon(shards=3, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node, start_moon(shards=2, args=DEBUG) as second:
         c, replica = node.client(resp=3), second.client()

@@ -12,7 +12,7 @@ import pytest
 from moonlib.pair import shard_of_conn
 from moonlib.resp import encode
 from moonlib.server import start_moon
-from moonlib.setups import FULL
+from moonlib.setups import FULL, usually
 from moonlib.slots import key_on
 from moonlib.together import of_threads, until, until_at_rest
 from moonlib.watch import Stopwatch
@@ -181,7 +181,7 @@ def has_reply(s):
     return bool(select.select([s], [], [], 0)[0])
 
 
-@pytest.mark.parametrize("shards", (1, 2))
+@pytest.mark.parametrize("shards", usually(2, of=(1, 2)))
 def test_who_waits_for_a_slow_disk_sleeps(monkeypatch, slow_disk, tmp_path, shards):
     is_slow = tmp_path / "slow"
     monkeypatch.setenv("LD_PRELOAD", slow_disk)

@@ -9,6 +9,7 @@ import pytest
 
 from moonlib.resp import encode
 from moonlib.server import start_moon
+from moonlib.setups import usually
 from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
 from moonlib.watch import Stopwatch
@@ -148,7 +149,7 @@ def test_replies_behind_a_backlog_do_not_gather_in_one_buffer():
                 reader.result()
 
 
-@pytest.mark.parametrize("shards", (1, 2))
+@pytest.mark.parametrize("shards", usually(2, of=(1, 2)))
 def test_of_little_memory_those_who_do_not_read_get_no_more_than_a_share(shards):
     """Clients that do not read get at most a quarter of the process's memory limit. They wait while others continue, and each is served
     completely once it reads."""

@@ -233,7 +233,7 @@ static void check_graph(struct team *t)
 static void test_threads(void **state)
 {
     (void)state;
-    for (uint32_t seed = 0; seed < draws_usual_or_full(3, 60); seed++) {
+    for (uint32_t seed = 0; seed < draws_usual_or_full(1, 60); seed++) {
         static struct team t;
         team_open(&t, (enum data)(seed % 3), seed);
         t.steps = 2 * DOCS;

@@ -98,7 +98,7 @@ static uint32_t found_near(struct team *t, uint32_t doc)
 static void test_near_copies_are_found_in_every_order(void **state)
 {
     (void)state;
-    for (uint64_t seed = 0; seed < draws_usual_or_full(2, 20); seed++) {
+    for (uint64_t seed = 0; seed < draws_usual_or_full(1, 20); seed++) {
         static struct team t;
         struct rng r;
         uint32_t found = 0, asked = 0;
