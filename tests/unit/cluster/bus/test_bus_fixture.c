@@ -258,7 +258,7 @@ static void test_what_is_understood(void **state)
     bus_talk_dial(&t, &dialler_self, dialler_nonce, acceptor_self.node, false);
     hear(&t, buf_bytes(&golden), &says, &told);
     buf_add_byte(&told, 0);
-    assert_string_equal(told.data,
+    assert_string_equal((const char *)told.data,
                         "dialled node acceptor-acceptor-1 cluster cluster-of-test life "
                         "102030405060708 meta 300 version 1 at 10.0.0.2:16379\nup\n" MORE);
     bus_talk_free(&t);
@@ -268,7 +268,7 @@ static void test_what_is_understood(void **state)
     bus_talk_accept(&t, &acceptor_self, acceptor_nonce, &says);
     hear(&t, buf_bytes(&golden), &says, &told);
     buf_add_byte(&told, 0);
-    assert_string_equal(told.data,
+    assert_string_equal((const char *)told.data,
                         "accepted node dialler-dialler-dia cluster cluster-of-test life 7 "
                         "meta 299 version 1 at [fd00::1]:16379\nup\n" MORE);
     assert_true(t.pong_due);
@@ -279,7 +279,7 @@ static void test_what_is_understood(void **state)
     bus_talk_dial(&t, &dialler_self, dialler_nonce, acceptor_self.node, false);
     hear(&t, buf_bytes(&golden), &says, &told);
     buf_add_byte(&told, 0);
-    assert_string_equal(told.data,
+    assert_string_equal((const char *)told.data,
                         "refused-by-peer: the other end refuses us: it belongs to cluster "
                         "636c75737465722d6f662d7465737400, we to "
                         "616e6f746865722d636c757374657200\n");
