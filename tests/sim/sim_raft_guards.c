@@ -475,6 +475,7 @@ static enum net_verdict copy_rejection(struct rules *r, const struct seen *m)
     return is_rejection && r->hits++ == 0 ? NET_COPY : NET_PASS;
 }
 
+/* The rejected entries must be compacted by then, or GUARD_LOST_ENTRIES would hide the fault. */
 static void late_rejection(struct net *n)
 {
     struct rules r = {0};
@@ -881,7 +882,7 @@ static const struct scenario scenarios[] = {
     {GUARD_SAVE_MEMBERS, V15, "members in a snapshot", 5, 1, save_members, 20, 15},
     {GUARD_BUSY, V15, "busy disk", 3, 1, busy, 0, 0},
     {GUARD_OVERLAP, BOTH, "overlap", 3, 1, overlap, 20, 1},
-    {GUARD_LATE_REJECTION, V22, "late rejection", 3, 0, late_rejection, 0, 0},
+    {GUARD_LATE_REJECTION, V22, "late rejection", 3, 0, late_rejection, 3, 1},
     {GUARD_SIZE, BOTH, "size", 3, 0, size, 0, 0},
     {GUARD_PRE_VOTE, BOTH, "pre-vote", 3, 0, pre_vote, 0, 0},
     {GUARD_CHANGE, BOTH, "change rules", 4, 0, change_rules, 0, 0},
