@@ -122,7 +122,7 @@ shared = $(if $(CROSS_ROOT),$(patsubst %,-l:lib%.a,$1),$(addprefix -l,$1))
 LIBS_shard/base := $(if $(filter release debug,$(MODE)),$(call shared,jemalloc)) $(call shared,crypto xxhash) -lpthread -lm
 LIBS_shard/rt := $(call shared,uring ssl)
 LIBS_shard/offload := $(call shared,lz4)
-LIBS_shard/script := $(OUT)/lua/liblua5.4.a -Wl,@shard/script/lua51.wrap
+LIBS_shard/script := -l:liblua5.4.a -Wl,@shard/script/lua51.wrap
 LIBS_engines/search/text := $(call shared,stemmer utf8proc)
 LIBS_engines := $(call shared,pcre2-8)
 LIBS_cluster := $(call shared,protobuf-c)
@@ -260,12 +260,6 @@ $(OUT)/console_files.o: node/http/embed $(CONSOLE_FILES)
 	$(Q)sh $< node/console/dist $(OUT)/console $(if $(filter release,$(MODE)),11,4) $(CONSOLE_FILES) >$(@:.o=.s)
 	$(Q)$(CC) -c -o $@ $(@:.o=.s)
 $(call lib_of,node): $(OUT)/console_files.o
-
-# Redirect fmod() inside Lua's archive only: Lua's % must follow the rule of Lua 5.1, while the rest of the program needs C's.
-$(OUT)/lua/liblua5.4.a: $(wildcard $(if $(CROSS_ROOT),$(CROSS_ROOT)/usr/lib/$(CROSS:-=)/liblua5.4.a,$(shell gcc -print-file-name=liblua5.4.a)))
-	@mkdir -p $(@D)
-	$(Q)$(CROSS)objcopy --redefine-sym fmod=script__modulo $< $@
-$(call lib_of,shard/script): $(OUT)/lua/liblua5.4.a
 
 define archive_rule
 $(call lib_of,$1): $(call objs_of,$(call room_srcs,$1)) $(call protos_of,$1) $(OUT)/.sources
@@ -412,7 +406,7 @@ install-service: install
 deb: $(BINARIES)
 	@rm -rf build/deb
 	@$(MAKE) -s install-service DESTDIR=build/deb/root PREFIX=/usr UNIT_DIR=/lib/systemd/system
-	$(Q)sh deploy/deb/build build/deb/root $(VERSION) $(notdir $(filter %.a,$(call third_party,$(ROOMS))))
+	$(Q)sh deploy/deb/build build/deb/root $(VERSION) $(patsubst -l:%,%,$(filter %.a,$(call third_party,$(ROOMS))))
 
 dist: deb
 	$(Q)sh deploy/dist $(VERSION)

@@ -7,8 +7,9 @@
  *   luaO_tostring      A number is formatted with %.14g, without ".0".
  *   luaL_checkinteger, A float argument is truncated, not refused.
  *   luaL_optinteger
- *   fmod               a % b is a - floor(a/b)*b, so 1 % 0.1 is 0. The Makefile renames fmod
- *                      in a copy of the archive.
+ *   luaK_finish,       a % b is a - floor(a/b)*b, so 1 % 0.1 is 0.
+ *   luaT_trybin…TM,
+ *   luaV_modf
  *   luaS_hash          A state's hash seed is 0, so pairs() has the same order on every shard
  *                      and after every start. Scripts that build keys with cjson.encode()
  *                      rely on that.
@@ -45,6 +46,20 @@ struct expression {
     int if_true, if_false;
 };
 enum { EXPRESSION_FLOAT = 5, EXPRESSION_INT = 6 };
+struct prototype {
+    void *next;
+    uint8_t flags[5];
+    int sizes_and_lines[9];
+    struct tvalue *constants;
+    uint32_t *code;
+};
+struct function_state {
+    struct prototype *prototype;
+    void *enclosing, *lexer, *block;
+    int instructions;
+};
+/* An instruction has its opcode in bits 0 to 6, its target A in 7 to 14, and B in 16 to 23. */
+enum { LUA_OP_MOVE = 0, LUA_OP_MODK = 25, LUA_OP_MOD = 37, EVENT_MOD = 9 };
 #define STRING_HEAD 24 /* the size of a Lua string's header */
 /* The offset in a Lua string's header of its reserved-word number, which is 0 for an ordinary
  * name. */
@@ -57,13 +72,23 @@ const char *__real_luaO_pushvfstring(lua_State *l, const char *format, va_list a
 const char *__real_luaO_pushfstring(lua_State *l, const char *format, ...);
 void __real_luaK_indexed(void *function, struct expression *table, struct expression *key);
 int __real_lua_resume(lua_State *l, lua_State *from, int given, int *results);
+void __real_luaK_finish(struct function_state *f);
+void __real_luaT_trybinTM(lua_State *l, const struct tvalue *a, const struct tvalue *b,
+                          struct tvalue *out, int event);
+void __real_luaT_trybinassocTM(lua_State *l, const struct tvalue *a, const struct tvalue *b,
+                               int flip, struct tvalue *out, int event);
 
 size_t __wrap_luaO_str2num(const char *text, struct tvalue *out);
 void __wrap_lua_pushinteger(lua_State *l, lua_Integer n);
 void __wrap_luaO_tostring(lua_State *l, struct tvalue *o);
 lua_Integer __wrap_luaL_checkinteger(lua_State *l, int at);
 lua_Integer __wrap_luaL_optinteger(lua_State *l, int at, lua_Integer otherwise);
-double script__modulo(double a, double b);
+double __wrap_luaV_modf(lua_State *l, double a, double b);
+void __wrap_luaK_finish(struct function_state *f);
+void __wrap_luaT_trybinTM(lua_State *l, const struct tvalue *a, const struct tvalue *b,
+                          struct tvalue *out, int event);
+void __wrap_luaT_trybinassocTM(lua_State *l, const struct tvalue *a, const struct tvalue *b,
+                               int flip, struct tvalue *out, int event);
 int __wrap_lua_resume(lua_State *l, lua_State *from, int given, int *results);
 unsigned __wrap_luaS_hash(const char *text, size_t len, unsigned seed);
 void __wrap_luaK_indexed(void *function, struct expression *table, struct expression *key);
@@ -71,6 +96,11 @@ const char *__wrap_luaO_pushvfstring(lua_State *l, const char *format, va_list a
 const char *__wrap_luaO_pushfstring(lua_State *l, const char *format, ...);
 
 /* ---- Numbers */
+
+static double number_of(const struct tvalue *o)
+{
+    return o->tag == TAG_INT ? (double)o->v.i : o->v.n;
+}
 
 static bool is_space(char c)
 {
@@ -122,7 +152,7 @@ void __wrap_luaO_tostring(lua_State *l, struct tvalue *o)
 {
     /* At 40 bytes or less, the result is always what Lua calls a short string. */
     char text[SCRIPT_NUMBER_TEXT];
-    size_t len = script__number_text(text, o->tag == TAG_INT ? (double)o->v.i : o->v.n);
+    size_t len = script__number_text(text, number_of(o));
     *o = (struct tvalue){.v.gc = luaS_newlstr(l, text, len), .tag = TAG_SHORT_STRING};
 }
 
@@ -148,10 +178,59 @@ lua_Integer __wrap_luaL_optinteger(lua_State *l, int at, lua_Integer otherwise)
     return lua_isnoneornil(l, at) ? otherwise : __wrap_luaL_checkinteger(l, at);
 }
 
-double script__modulo(double a, double b)
+/* ---- The operator %
+ *
+ * The interpreter has the rule of Lua 5.4 inlined, and Debian 13's build does not even call fmod(). But each of its
+ * instructions for % is followed by one that calls a metamethod, and that call can be wrapped. */
+
+/* Lua calls this function to fold constants, and for operands that are strings. */
+double __wrap_luaV_modf(lua_State *l, double a, double b)
 {
+    (void)l;
     return a - floor(a / b) * b;
 }
+
+/* Replaces each % of a compiled function with a move of its target to itself, so that the call of the metamethod always follows. */
+void __wrap_luaK_finish(struct function_state *f)
+{
+    __real_luaK_finish(f);
+    uint32_t *code = f->prototype->code;
+    for (int i = 0; i < f->instructions; i++) {
+        uint32_t opcode = code[i] & 0x7f, target = code[i] >> 7 & 0xff;
+        if (opcode == LUA_OP_MOD || opcode == LUA_OP_MODK)
+            code[i] = LUA_OP_MOVE | target << 7 | target << 16;
+    }
+}
+
+static bool is_number(const struct tvalue *o)
+{
+    return o->tag == TAG_FLOAT || o->tag == TAG_INT;
+}
+
+/* Returns false unless both operands are numbers. */
+static bool try_modulo(const struct tvalue *a, const struct tvalue *b, struct tvalue *out)
+{
+    if (!is_number(a) || !is_number(b)) return false;
+    out->v.n = __wrap_luaV_modf(NULL, number_of(a), number_of(b));
+    out->tag = TAG_FLOAT;
+    return true;
+}
+
+void __wrap_luaT_trybinTM(lua_State *l, const struct tvalue *a, const struct tvalue *b,
+                          struct tvalue *out, int event)
+{
+    if (event != EVENT_MOD || !try_modulo(a, b, out)) __real_luaT_trybinTM(l, a, b, out, event);
+}
+
+/* Here `b` is a constant. Lua flips only the operands of commutative operators. */
+void __wrap_luaT_trybinassocTM(lua_State *l, const struct tvalue *a, const struct tvalue *b,
+                               int flip, struct tvalue *out, int event)
+{
+    if (event != EVENT_MOD || !try_modulo(a, b, out))
+        __real_luaT_trybinassocTM(l, a, b, flip, out, event);
+}
+
+/* ---- Tables */
 
 /* Makes the state's hash seed 0. Outside its string code, Lua calls luaS_hash only to compute that
  * seed. */
