@@ -6,7 +6,11 @@ import time
 
 from moonlib.server import dying_with_us
 
-CPUS, CPUS_AT_BOOT = 16, 2  # The other CPUs stay offline until a test needs them.
+CPU_MODEL = "Nehalem"  # This is the oldest CPU that Moon is built for (x86-64-v2).
+# Fixed addresses let QEMU reuse its translation of a program, which then starts twice as fast.
+# The other options of the second line turn off kernel hardening and self-tests, which are slow to emulate.
+KERNEL_OPTIONS = ("root=/dev/vda rw console=ttyS0 quiet panic=1 tsc=reliable systemd.mask=getty.target "
+                  "norandmaps mitigations=off init_on_alloc=0 cryptomgr.notests")
 SILENT_SECONDS_MAX = 900
 
 
@@ -19,13 +23,12 @@ class Machine:
         subprocess.run(["mkfs.ext4", "-q", "-d", files, folder / "files", "256M"], check=True, capture_output=True)
         self.power_on()
 
-    def power_on(self):
+    def power_on(self, cpus=1):
         self.port, far = socket.socketpair()
-        options = f"root=/dev/vda rw console=ttyS0 quiet maxcpus={CPUS_AT_BOOT} panic=1 systemd.mask=serial-getty@ttyS0.service"
         with far:
             self.process = subprocess.Popen(dying_with_us([
-                "nice", "qemu-system-x86_64", "-nodefaults", "-display", "none", "-nic", "none", "-no-reboot", "-accel", "tcg", "-cpu", "max",
-                "-smp", CPUS, "-m", "3G", "-kernel", self.system / "kernel", "-initrd", self.system / "initrd", "-append", options,
+                "qemu-system-x86_64", "-nodefaults", "-display", "none", "-nic", "none", "-no-reboot", "-accel", "tcg", "-cpu", CPU_MODEL,
+                "-smp", cpus, "-m", "3G", "-kernel", self.system / "kernel", "-initrd", self.system / "initrd", "-append", KERNEL_OPTIONS,
                 "-drive", f"file={self.folder}/disk,format=raw,if=virtio", "-drive", f"file={self.folder}/files,format=raw,if=virtio,readonly=on",
                 "-serial", f"file:{self.folder}/console.log", "-chardev", f"socket,id=tests,fd={far.fileno()}", "-serial", "chardev:tests",
             ]), stdin=subprocess.DEVNULL, pass_fds=[far.fileno()])

@@ -1,4 +1,5 @@
 """The package under the real systemd, on the kernels of Debian 12 and 13. The tests of one Debian share an emulated machine."""
+import binascii
 import json
 import os
 import shlex
@@ -7,7 +8,7 @@ import subprocess
 
 import debian
 import pytest
-from machine import CPUS, Machine
+from machine import Machine
 
 from moonlib.certs import Certificates, run
 from moonlib.server import ROOT
@@ -15,6 +16,9 @@ from moonlib.together import until
 
 pytestmark = pytest.mark.timeout(3600)
 KEYS = 200
+# The keys are sorted by slot, because `redis-cli -c` makes a new connection at each redirect, and an emulated TLS handshake takes a second.
+NUMBERS = sorted(map(str, range(1, KEYS + 1)), key=lambda number: binascii.crc_hqx(f"key{number}".encode(), 0) % 16384)
+OK = {"status": "OK"}
 MEMBERS = (7001, 7002, 7003, 7004)
 FUNCTION = "falkor.register('sum', n => Array.from({length: n}, (_, i) => ({i})).reduce((sum, each) => sum + each.i, 0))"
 
@@ -61,28 +65,36 @@ def start(m, settings_by_port):
         m.sh(f"""echo {shlex.quote(text)} >/etc/moon/{port}.conf; rm -rf /var/lib/moon-{port}
                  sed -E 's/moon.conf/{port}.conf/; s/^(State|Runtime)Directory=moon/&-{port}/' /lib/systemd/system/moon.service \
                      >/etc/systemd/system/moon-{port}.service""")
-    m.sh("systemctl daemon-reload; systemctl start " + " ".join(f"moon-{port}" for port in settings_by_port))
+    m.sh("systemctl start " + " ".join(f"moon-{port}" for port in settings_by_port))
 
 
 def fill(m, cli):
-    m.sh(f"seq {KEYS} | sed 's/.*/SET key& &/' | {cli} >/dev/null")
+    m.sh(f"printf '%s\\n' {' '.join(NUMBERS)} | sed 's/.*/SET key& &/' | {cli} >/dev/null")
 
 
 def assert_filled(m, cli):
-    values = m.sh(f"seq {KEYS} | sed 's/^/GET key/' | {cli} | grep -v Redirected").split()
-    assert values == [str(n + 1) for n in range(KEYS)]
+    assert m.sh(f"printf 'GET key%s\\n' {' '.join(NUMBERS)} | {cli} | grep -v Redirected").split() == NUMBERS
+
+
+def ask(m, curl, route, method="GET", **request):
+    """Sends a request as the console does, and returns the answer. `curl` ends with the admin port's URL."""
+    body = f"--json {shlex.quote(json.dumps(request))}" if request else ""
+    return json.loads(m.sh(f"{curl}/api/v1/{route} -sS --fail-with-body -X {method} {body}"))
+
+
+def command(m, curl, *words):
+    return ask(m, curl, "command", "POST", command=words)["reply"]
+
+
+def ended(m, curl, operation):
+    if operation["state"] != "running":
+        return operation
+    return until(lambda: (now := ask(m, curl, "operation")["operation"])["state"] != "running" and now, seconds=600, pause=1)
 
 
 def operate(m, curl, **request):
-    """Runs an operation of the console to its end, and returns its output. `curl` ends with the admin port's URL."""
-    def ask(options=""):
-        answer = json.loads(m.sh(f"{curl}/api/v1/operation -sS {options}"))
-        assert "operation" in answer, answer
-        return answer["operation"]
-
-    operation = ask(f"--json {shlex.quote(json.dumps(request))}")
-    if operation["state"] == "running":
-        operation = until(lambda: (now := ask())["state"] != "running" and now, seconds=600, pause=1)
+    """Runs an operation of the console to its end, and returns its output."""
+    operation = ended(m, curl, ask(m, curl, "operation", "POST", **request)["operation"])
     assert operation["state"] == "done", operation["output"] + operation["messages"]
     return operation["output"]
 
@@ -94,13 +106,14 @@ def back_up_and_restore(m, curl, cli):
     m.sh(f"{cli} SET key1 lost")
     operate(m, curl, action="restore", backup=name, existing="replace")
     assert_filled(m, cli)
+    return name
 
 
 def serve_all_roles(m, port):
     """Makes a node that holds the keys start each kind of thread and process."""
     cli = f"redis-cli -p {port}"
     start(m, {7101: f"replicaof localhost {port}"})
-    m.until(f"redis-cli -p 7101 GET key{KEYS} | grep -x {KEYS}")
+    m.until(f"redis-cli -p 7101 DBSIZE | grep -x {KEYS}")
     assert_filled(m, "redis-cli -p 7101")
     m.sh(f"systemctl stop moon-7101; rm -rf /tmp/backups; moonctl backup create /tmp/backups -p {port} --timeout 2m")
     assert "key" in m.sh(f"{cli} CDC.READ 0 0")
@@ -117,7 +130,9 @@ def test_the_package_is_installed_and_upgraded(machine):
     m, curl = machine, "curl http://localhost:9100"
     m.sh("dpkg --purge moon; rm -rf /var/lib/moon; dpkg -i /mnt/new.deb; moonctl health --wait 2m")
     assert "process_supervised:systemd" in m.sh("redis-cli INFO server")
-    m.sh("dpkg --purge moon; ! systemctl is-active moon; rm -r /var/lib/moon; dpkg -i /mnt/old.deb; moonctl health --wait 2m")
+    m.sh("dpkg --purge moon")
+    assert m.attempt("systemctl is-active moon")[1] == "inactive"
+    m.sh("rm -r /var/lib/moon; dpkg -i /mnt/old.deb; moonctl health --wait 2m")
     assert "moon_version:0.1.0" in m.sh("redis-cli INFO server")
     fill(m, "redis-cli")
     m.sh("moonctl config set maxmemory 100mb --rewrite; systemctl enable --now moon-backup")
@@ -129,7 +144,11 @@ def test_the_package_is_installed_and_upgraded(machine):
     assert_filled(m, "redis-cli")
     m.sh("systemctl disable --now moon-backup; redis-cli FLUSHALL; moonctl restore /var/lib/moon-backup --yes --timeout 2m")
     assert_filled(m, "redis-cli")
-    back_up_and_restore(m, curl, "redis-cli")
+    backup = back_up_and_restore(m, curl, "redis-cli")
+    m.sh("redis-cli CLIENT PAUSE 3600000 WRITE")  # The pause keeps the restore running until it is cancelled.
+    ask(m, curl, "operation", "POST", action="restore", backup=backup, existing="merge")
+    assert ended(m, curl, ask(m, curl, "operation", "DELETE")["operation"])["state"] == "cancelled"
+    m.sh("redis-cli CLIENT UNPAUSE")
     m.sh("systemctl reload moon; systemctl disable --now moon")
 
 
@@ -142,12 +161,16 @@ def test_a_node_does_all_its_work_under_the_shipped_unit(m):
 
 
 def test_a_node_does_all_its_work_under_debians_unit_for_redis(m):
-    """The unit and redis.conf are Debian's, unchanged."""
+    """The unit and redis.conf are Debian's, unchanged. Only the console's operations need the addition that the manual names."""
     m.sh("rm /usr/bin/redis-server; cp /usr/bin/moon /usr/bin/redis-server; systemctl start redis-server")
     assert "moon_version" in m.sh("redis-cli INFO server")
     fill(m, "redis-cli")
     assert m.sh("redis-cli CONFIG REWRITE") == "OK"
     serve_all_roles(m, 6379)
+    m.sh("""mkdir /etc/systemd/system/redis-server.service.d
+            printf '[Service]\\nExecPaths=/usr/bin/moonctl /usr/bin/moon\\n' >/etc/systemd/system/redis-server.service.d/override.conf
+            systemctl daemon-reload; systemctl restart redis-server; moonctl health --wait 2m""")
+    back_up_and_restore(m, "curl http://localhost:9100", "redis-cli -c")
 
 
 def test_the_console_runs_a_cluster_that_speaks_only_tls(m):
@@ -177,7 +200,16 @@ def test_the_console_runs_a_cluster_that_speaks_only_tls(m):
     assert operate(m, curl("renewed"), action="rebalance", dry_run=True)
     operate(m, curl("renewed"), action="rebalance")
     operate(m, curl("renewed"), action="remove", node=replica)
-    m.until(f"! {cli} CLUSTER NODES | grep {replica}")
+    until(lambda: replica not in m.sh(f"{cli} CLUSTER NODES"), seconds=300, pause=1)
+    assert_filled(m, cli)
+
+    assert command(m, curl("renewed"), "CLUSTER", "AGENT", "SHAPE", "PRIMARIES", 1, "REPLICAS", 2) == OK
+    m.until(f"test $({cli} CLUSTER NODES | grep -c slave) = 2")
+    lost = others("slave")[0]
+    m.sh(f"systemctl stop moon-$({cli} CLUSTER NODES | awk -F '[:@]' '/^{lost}/ {{print $2}}')")
+    m.until(f"{cli} CLUSTER NODES | grep '^{lost} .*fail '")
+    assert command(m, curl("renewed"), "CLUSTER", "FORGET", lost) == OK
+    until(lambda: lost not in m.sh(f"{cli} CLUSTER NODES"), seconds=300, pause=1)
     assert_filled(m, cli)
 
 
@@ -193,12 +225,11 @@ def test_a_power_cut_takes_no_acknowledged_write(m):
 
 
 def test_a_storm_on_sixteen_cpus(m):
-    m.sh("for cpu in /sys/devices/system/cpu/cpu*/online; do echo 1 >$cpu; done")
-    try:
-        assert m.sh("taskset -c 0-63 nproc") == str(CPUS)
-        m.sh("""cp -r /mnt/tests /tmp; cd /tmp; ln -sf /usr/bin/redis-check-rdb redis-server
-                export MOON_BIN=/usr/bin/moon MOONCTL_BIN=/usr/bin/moonctl MOON_REFERENCE_BIN=/tmp/redis-server
-                export MOON_STORM_SHARDS=16 MOON_STORM_SEED=2 MOON_STORMS=1
-                taskset -c 0-63 python3 -m pytest -q -s tests/storm/test_storm.py -k test_a_node""")
-    finally:
-        m.sh("for cpu in /sys/devices/system/cpu/cpu[2-9]/online /sys/devices/system/cpu/cpu1?/online; do echo 0 >$cpu; done")
+    m.sh("sync")
+    m.cut_power()
+    m.power_on(cpus=16)
+    assert m.sh("nproc") == "16"
+    m.sh("""cp -r /mnt/tests /tmp; cd /tmp; ln -sf /usr/bin/redis-check-rdb redis-server
+            export MOON_BIN=/usr/bin/moon MOONCTL_BIN=/usr/bin/moonctl MOON_REFERENCE_BIN=/tmp/redis-server
+            export MOON_STORM_SHARDS=16 MOON_STORM_SEED=2 MOON_STORMS=1
+            python3 -m pytest -q -s tests/storm/test_storm.py -k test_a_node""")
