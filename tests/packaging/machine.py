@@ -11,6 +11,10 @@ CPU_MODEL = "Nehalem"  # This is the oldest CPU that Moon is built for (x86-64-v
 # The other options of the second line turn off kernel hardening and self-tests, which are slow to emulate.
 KERNEL_OPTIONS = ("root=/dev/vda rw console=ttyS0 quiet panic=1 tsc=reliable systemd.mask=getty.target "
                   "norandmaps mitigations=off init_on_alloc=0 cryptomgr.notests")
+# The guest's clock advances by a nanosecond per instruction, so that its timeouts do not depend on the speed or the load of the host.
+# By the host's clock, four emulated nodes need longer for their TLS handshakes than the cluster bus allows.
+# A guest with several CPUs uses the host's clock, because only then do its CPUs run in parallel.
+OWN_CLOCK = ("-icount", "shift=0,sleep=on")
 SILENT_SECONDS_MAX = 900
 
 
@@ -28,7 +32,8 @@ class Machine:
         with far:
             self.process = subprocess.Popen(dying_with_us([
                 "qemu-system-x86_64", "-nodefaults", "-display", "none", "-nic", "none", "-no-reboot", "-accel", "tcg", "-cpu", CPU_MODEL,
-                "-smp", cpus, "-m", "3G", "-kernel", self.system / "kernel", "-initrd", self.system / "initrd", "-append", KERNEL_OPTIONS,
+                *(OWN_CLOCK if cpus == 1 else ()), "-smp", cpus, "-m", "3G",
+                "-kernel", self.system / "kernel", "-initrd", self.system / "initrd", "-append", KERNEL_OPTIONS,
                 "-drive", f"file={self.folder}/disk,format=raw,if=virtio", "-drive", f"file={self.folder}/files,format=raw,if=virtio,readonly=on",
                 "-serial", f"file:{self.folder}/console.log", "-chardev", f"socket,id=tests,fd={far.fileno()}", "-serial", "chardev:tests",
             ]), stdin=subprocess.DEVNULL, pass_fds=[far.fileno()])
