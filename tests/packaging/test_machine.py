@@ -1,5 +1,6 @@
 """The package under the real systemd, on the kernels of Debian 12 and 13. The tests of one Debian share an emulated machine."""
 import binascii
+import importlib.util
 import json
 import os
 import shlex
@@ -34,6 +35,14 @@ def make_certificates(folder):
         file.chmod(0o644)
 
 
+def copy_storm(folder):
+    """Copies the storm and its CDC sink, with the redis-py of the tests. Before Python 3.11.3, redis-py needs async_timeout."""
+    sources = ["tests/conftest.py", "tests/pytest.ini", "tests/moonlib", "tests/storm", "cli/examples/cdc_sink.py"]
+    subprocess.run(["cp", "-a", "--parents", *sources, folder], cwd=ROOT, check=True)
+    for library in filter(None, map(importlib.util.find_spec, ("redis", "async_timeout"))):
+        shutil.copytree(os.path.dirname(library.origin), folder / "libraries" / library.name)
+
+
 @pytest.fixture(scope="module", name="machine", params=debian.SUITES)
 def fixture_machine(request, programs, tmp_path_factory):
     folder = tmp_path_factory.mktemp(request.param)
@@ -41,7 +50,7 @@ def fixture_machine(request, programs, tmp_path_factory):
     files.mkdir()
     packages = [shutil.copy(debian.package(request.param, programs), files / "new.deb"), shutil.copy(debian.released_package(), files / "old.deb")]
     make_certificates(files / "tls")
-    subprocess.run(["cp", "-r", "--parents", "tests/conftest.py", "tests/pytest.ini", "tests/moonlib", "tests/storm", files], cwd=ROOT, check=True)
+    copy_storm(files)
     machine = Machine(debian.guest_system(request.param, packages), files, folder)
     yield machine
     machine.cut_power()
@@ -229,7 +238,7 @@ def test_a_storm_on_sixteen_cpus(m):
     m.cut_power()
     m.power_on(cpus=16)
     assert m.sh("nproc") == "16"
-    m.sh("""cp -r /mnt/tests /tmp; cd /tmp; ln -sf /usr/bin/redis-check-rdb redis-server
+    m.sh("""cp -a /mnt/tests /mnt/cli /tmp; cd /tmp; ln -sf /usr/bin/redis-check-rdb redis-server
             export MOON_BIN=/usr/bin/moon MOONCTL_BIN=/usr/bin/moonctl MOON_REFERENCE_BIN=/tmp/redis-server
-            export MOON_STORM_SHARDS=16 MOON_STORM_SEED=2 MOON_STORMS=1
+            export MOON_STORM_SHARDS=16 MOON_STORM_SEED=2 MOON_STORMS=1 PYTHONPATH=/mnt/libraries
             python3 -m pytest -q -s tests/storm/test_storm.py -k test_a_node""")
