@@ -21,6 +21,7 @@ from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.together import until
+from test_cdc_cluster import checkpoint
 
 KEYS = apart()
 # The stages of the parts while the coordinator waits before each step.
@@ -171,8 +172,7 @@ def test_a_node_that_once_followed_a_primary_keeps_its_records(bare):
         for node in primaries:
             node.start()
         for node in primaries:
-            node.call("BGREWRITEAOF")
-            until(lambda node=node: "aof_rewrite_in_progress:0" in node.text("INFO", "persistence"))
+            checkpoint(node)
     check_outcome("APPLY", client, front, before)
     soon(lambda: is_idle(bare.nodes))
     bare.wait_ok()
@@ -352,8 +352,7 @@ def test_a_restore_to_a_time_within_a_commit(bare, tmp_path, step, flushes):
     sizes = [front.call("DBSIZE")]
     soon(lambda: is_idle(bare.nodes))
     for node in primaries:  # A restore passes the keys of a checkpoint on without building them, unless it must change them.
-        node.call("BGREWRITEAOF")
-        until(lambda node=node: "aof_rewrite_in_progress:0" in node.text("INFO", "persistence"))
+        checkpoint(node)
     client = hold_at(step, front, primaries, [("FLUSHALL",)] * flushes + [("SET", key, 6) for key in KEYS])
     time.sleep(0.1)
     moment = now_text()
