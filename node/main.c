@@ -254,7 +254,8 @@ static void log_ready(void)
                : config.appendfsync == JOURNAL_EVERYSEC ? "appendfsync everysec"
                                                         : "appendfsync no",
                node.dir);
-    log_notice("start", "Ready to accept connections on port %u{port}", config.port);
+    log_notice("start", "Ready to accept connections on port %u{port}",
+               config.port != 0 ? config.port : config.tls_port);
     config_unlock();
     notify_service("READY=1\nSTATUS=Ready to accept connections");
 }

@@ -13,7 +13,7 @@ import redis
 
 from moonlib.certs import Certificates, run
 from moonlib.resp import Client, Disconnected, ReplyError, encode
-from moonlib.server import StartFailed, free_port, start_moon
+from moonlib.server import Server, StartFailed, free_port, moon_binary, start_moon
 from moonlib.setups import FULL, crossing
 from moonlib.slots import key_on
 from moonlib.together import together, until
@@ -265,6 +265,13 @@ def test_only_tls(certs, pair):
         assert f"tcp_port:{port}\r".encode() in c.call("INFO", "server")
         with pytest.raises(OSError):
             node.client()
+
+
+def test_a_node_with_only_tls_logs_that_port(certs, pair, tmp_path):
+    port = free_port()
+    argv = [moon_binary(), "--bind", "127.0.0.1", "--port", 0, "--admin-port", 0, "--shards", 1, "--tls-port", port, *certs.args(pair)]
+    with Server(argv, port, tmp_path, own_folder=False) as node:
+        until(lambda: f"Ready to accept connections on port {port}" in node.log_tail())
 
 
 @pytest.mark.parametrize("args, said", [
