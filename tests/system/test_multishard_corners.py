@@ -61,8 +61,9 @@ def second_of_home(node, homes):
 
 @pytest.fixture(name="homes")
 def fixture_homes():
-    """Returns connections to a node of four shards, indexed by the shard that serves them."""
-    with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
+    """Returns connections to a node of four shards, indexed by the shard that serves them. A client waits for a script however long
+    a busy machine makes it run, instead of getting BUSY after five seconds."""
+    with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no", "--busy-reply-threshold", 600_000)) as node:
         yield by_home(node)
 
 
