@@ -336,7 +336,9 @@ static void index_scanned(void *ctx, struct record *r)
     values_read(&s->e->now, def, r);
     s->ix->loads = true;
     s->ix->built_docs++;
+    s->ix->hides_failures = docs_find(&s->ix->failed, &key) != NULL;
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
+    s->ix->hides_failures = false;
     if (unlikely(r->flags & RECORD_TIMED)) stand_ins_watch(s->ix, &key, r);
 }
 

@@ -138,6 +138,24 @@ def test_changes_after_the_checkpoint(folder, shards):
         assert c.call("FT.SEARCH", "i", "zebra", "LIMIT", 0, 0) == c.call("FT.SEARCH", "i", "w7", "LIMIT", 0, 0) != [0]
 
 
+@pytest.mark.parametrize("saves_words", ["yes", "no"])
+def test_a_restart_counts_an_invalid_document_once(folder, saves_words):
+    """With another number of shards, a shard may index its keys before another one has read their words. It then scans them again."""
+    with start(folder, args=["--search-save-words", saves_words]) as node, node.client() as c:
+        c.pipeline([("SET", i, i) for i in range(20000)] + [("HSET", f"d{i}", "n", "invalid") for i in range(50)])
+        checkpoint(c)
+        c.pipeline([("HSET", f"d{i}", "n", "invalid") for i in range(50, 100)])
+    for shards in (2, 5):
+        with start(folder, shards) as node, node.client() as c:
+            assert (order(c)[0], counts(c, "i")[3]) == (DOCS - 100, 100)
+
+
+def test_a_scan_does_not_count_a_failed_write_again(tmp_path):
+    with start(tmp_path) as node, node.client() as c:
+        c.pipeline([("MULTI",), ("FT.CREATE", "i", *SPREAD), *[("HSET", f"d{i}", "n", "invalid") for i in range(5000)], ("EXEC",)])
+        assert (order(c)[0], counts(c, "i")[3]) == (0, 5000)
+
+
 @pytest.mark.parametrize("kind, kept", [("TAG", DOCS), ("TEXT", 0)])
 def test_a_field_that_was_added_after_the_checkpoint(folder, kind, kept):
     with start(folder) as node, node.client() as c:

@@ -324,7 +324,7 @@ static void free_failures(struct index *ix)
 bool index_free_some(struct index *ix)
 {
     assert(ix->readings == NULL);
-    if (restore_free_some(ix)) return true;
+    if (restore_free_some(ix) || docs_free_some(&ix->failed, FREED_DOCS)) return true;
     if (ix->text != NULL) {
         if (!text_free_some(ix->text)) ix->text = NULL;
         return true;
@@ -508,6 +508,10 @@ static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, st
                          const char *why)
 {
     if (ix->hides_failures) return;
+    if (ix->scans) {
+        struct db_key key = db_key(ix->def->db, doc_key(doc));
+        if (docs_find(&ix->failed, &key) == NULL) (void)docs_add(&ix->failed, &key);
+    }
     ix->failures++;
     ix->error.len = ix->error_key.len = 0;
     buf_add_bytes(&ix->error_key, scope_remove(ix->def->scope, doc_key(doc)));
@@ -733,6 +737,7 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r)
 bool index_work(struct index *ix, uint32_t budget_us)
 {
     bool more = ix->text != NULL && text_work(ix->text, budget_us);
+    if (ix->failed.count > 0 && !ix->scans) more |= docs_free_some(&ix->failed, FREED_DOCS);
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         if (ix->def->fields[i].kind == FIELD_VECTOR)
             more |= vectors_work(ix->stores[i].vectors, budget_us) ||
@@ -760,6 +765,7 @@ uint64_t index_idle_ms(const struct index *ix)
 uint64_t index_bytes(const struct index *ix)
 {
     uint64_t bytes = sizeof *ix + definition_bytes(ix->def) + docs_bytes(&ix->docs);
+    bytes += docs_bytes(&ix->failed);
     bytes += lexicon_bytes(&ix->synonyms.by_word) + lexicon_bytes(&ix->synonyms.by_group);
     if (ix->text != NULL) bytes += text_bytes(ix->text);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {

@@ -75,6 +75,8 @@ struct index {
     uint64_t failures;               /* The number of documents that could not be indexed. */
     struct buf error, error_key;     /* The last indexing error, and the key that caused it. */
     struct failures *field_failures; /* Indexing failures by field, or NULL if there were none. */
+    /* The keys that have failed while `scans` is set. The scan does not count them again. */
+    struct docs failed;
     uint64_t uses;
     uint64_t indexings,
         indexing_ns;  /* The number of calls of index_change(), and their estimated total time. */

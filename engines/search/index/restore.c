@@ -36,8 +36,6 @@ struct restore {
     enum stage stage;
     bool must_scan; /* The noted keys are incomplete, so a full scan must follow. */
     struct pieces noted;
-    /* Keys that failed to index. A key can be noted many times, but counts as one failure. */
-    struct docs failed;
     uint64_t noted_count, noted_bytes;
     struct source *sources, *source;
     struct piece *piece; /* The current piece of `source`. */
@@ -386,11 +384,8 @@ static bool catch_up(struct index *ix, bool may_wait)
     for (uint32_t i = 0; i < seen; i++)
         if (docs_find(&ix->docs, &keys[i]) == NULL) keys[count++] = keys[i];
     if (!fetch_keys(ix, keys, count, may_wait)) return false;
-    for (uint32_t i = 0; i < count; i++) {
-        uint64_t failures = ix->failures;
-        if (docs_find(&r->failed, &keys[i]) == NULL) search_index_key(ix, &keys[i]);
-        if (ix->failures != failures) (void)docs_add(&r->failed, &keys[i]);
-    }
+    for (uint32_t i = 0; i < count; i++)
+        search_index_key(ix, &keys[i]);
     r->at = at < names->len ? at : 0;
     if (r->at == 0) pieces_drop_first(&r->noted);
     return true;
@@ -405,7 +400,7 @@ bool restore_free_some(struct index *ix)
         if (!text_free_some(r->old_text)) r->old_text = NULL;
     } else if (r->noted.first != NULL) {
         pieces_drop_first(&r->noted);
-    } else if (!docs_free_some(&r->failed, BATCH_KEYS)) {
+    } else {
         mem_free(MEM_ENGINE, r, sizeof *r);
         ix->restore = NULL;
     }
