@@ -287,14 +287,16 @@ void upstream_run(struct upstream *u)
         wait_ms = run_connection(u) || wait_ms == 0 ? RETRY_MS_MIN : 2 * wait_ms;
         if (wait_ms > RETRY_MS_MAX) wait_ms = RETRY_MS_MAX;
         link_close(&u->link);
-        if (upstream_goes_on(u) && strcmp(u->error, u->logged) != 0)
+        bool is_new_error = strcmp(u->error, u->logged) != 0;
+        memcpy(u->logged, u->error, sizeof u->logged);
+        u->error[0] = 0;
+        /* This comes before the warning, so that INFO agrees with the log. */
+        if (!upstream_call(u, link_down, NULL)) return;
+        if (is_new_error && upstream_goes_on(u))
             log_warning("replication", "primary %s{host}:%u{port}: %s{error}; %s{next}", u->host,
-                        u->port, u->error,
+                        u->port, u->logged,
                         atomic_load(&u->is_stopped) ? "this replica has STOPPED. REPLICAOF starts "
                                                       "a full sync, and " IMPORT_NEXT_STEP
                                                     : "trying again");
-        memcpy(u->logged, u->error, sizeof u->logged);
-        u->error[0] = 0;
-        if (!upstream_call(u, link_down, NULL)) return;
     }
 }
