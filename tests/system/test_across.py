@@ -495,6 +495,8 @@ def test_searches_and_listings_of_txns_allow_no_phantoms(nodes, read):
 def test_writers_of_unrelated_graph_nodes_on_three_groups_do_not_conflict(nodes):
     for graph in (A, B, C):
         nodes[0].call("GRAPH.QUERY", graph, "UNWIND range(0, 15) AS i CREATE (:N {id: i, n: 0})")
+        # The label exists beforehand, because only one transaction may be answered "Labels added: 1".
+        nodes[0].call("GRAPH.QUERY", graph, "CREATE (:Step)-[:DID]->(:Step)")
     attempts = []
 
     def write(i):
@@ -506,4 +508,4 @@ def test_writers_of_unrelated_graph_nodes_on_three_groups_do_not_conflict(nodes)
 
     together(*(lambda i=i: write(i) for i in range(16)))
     assert sum(nodes[0].call("GRAPH.QUERY", graph, "MATCH (x:N)-->(:Step) RETURN count(*)")[1][0][0] for graph in (A, B, C)) == 320
-    assert len(attempts) <= 1.05 * 160
+    assert len(attempts) == 160
