@@ -185,6 +185,7 @@ def start_cluster(primaries=3, replicas=0, **options):
         for primary in cluster.primaries * replicas:
             cluster.add(primary)
         cluster.settle()
+        cluster.wait_ok()  # A node that has just joined serves no keys until the Raft log has confirmed it.
     except BaseException:
         cluster.close(show_logs=True)
         raise
