@@ -140,6 +140,10 @@ MUST_CHECK bool ctl_propose(struct ctl *c, struct ctl_call *call, uint32_t type,
 MUST_CHECK bool ctl_observe_entries(struct ctl *c, const struct ctl_delta *deltas, uint32_t count);
 void ctl_observe_snapshot(struct ctl *c, struct bytes snapshot);
 
+/* Returns true if the node would start with at least this version of the topology, even without a
+ * majority. Otherwise it saves the topology without the usual pause; ask again in the next turn. */
+bool ctl_store(struct ctl *c, uint64_t version);
+
 /* ---- Joining and leaving clusters. The functions with why_out run the event loop until they
  * finish, so do not call them from a callback. */
 

@@ -115,6 +115,7 @@ void ctl__save_copy(struct ctl *c)
         c->saved = 0;
         c->save_at_ms = c->now_ms + SAVE_RETRY_MS;
     }
+    c->stored = c->saved;
     if (c->saved == topology_version(c->t) || (c->now_ms < c->save_at_ms && !c->ending)) return;
     struct member m = ctl__member(c);
     c->saved = topology_version(c->t);
@@ -122,4 +123,12 @@ void ctl__save_copy(struct ctl *c)
     if (cluster_is_large(c->t))
         c->save_at_ms += (uint64_t)topology_nodes(c->t) * SAVE_REST_MS_PER_NODE;
     member_file_save(&c->file, &m);
+}
+
+bool ctl_store(struct ctl *c, uint64_t version)
+{
+    if (!c->is_member) return true; /* A node that is alone applies its whole log at its start. */
+    if (c->saved != 0 && c->saved < version) c->save_at_ms = 0;
+    ctl__save_copy(c);
+    return c->stored >= version;
 }

@@ -56,8 +56,9 @@ struct ctl {
     struct topology *t;       /* The topology in use: `applied`, or a newer copy of it. */
     bool is_member;           /* The node has a member file. */
     struct member_file file;
-    /* The topology version in the member file, and the earliest time of the next save. */
-    uint64_t saved, save_at_ms;
+    /* The topology version of the last save that began (0 if it failed), that of the last save
+     * that ended, and the earliest time of the next one. */
+    uint64_t saved, stored, save_at_ms;
     uint64_t life;      /* For a member: the incarnation that the topology should list for it. */
     const char *frozen; /* Why proposals are refused for now, or NULL. */
     char found_ip[TOPOLOGY_ADDRESS_BYTES_MAX + 1];

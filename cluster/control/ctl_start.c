@@ -176,7 +176,7 @@ static enum rc open_as_member(struct ctl *c, const struct member *m, char *why, 
 {
     ctl__set_copy(c, m->topology);
     c->is_member = true;
-    c->saved = topology_version(c->t);
+    c->saved = c->stored = topology_version(c->t);
     const struct topo_node *node = topology_node_find(c->t, m->node);
     if (node == NULL) {
         (void)snprintf(why, why_bytes, "%s: its topology lacks this node", c->file.path);
@@ -282,6 +282,7 @@ enum rc ctl_become_member(struct ctl *c, char *why_out, size_t why_bytes)
     if (c->is_member) return RC_OK;
     struct member m = ctl__member(c);
     enum rc rc = disk_result(c, member_file_commit(&c->file, &m), why_out, why_bytes);
+    c->saved = c->stored = topology_version(c->t);
     c->life = ctl_listed_incarnation(c);
     c->is_member = rc == RC_OK;
     return rc;

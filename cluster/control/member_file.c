@@ -1,5 +1,5 @@
 /* cluster/control/member_file.c: reads and replaces the files `member` and `incarnation`, on the
- * ctl's thread. Each is written to a temporary file, synced and renamed. */
+ * ctl's thread. */
 #include "cluster/control/member_file.h"
 
 #include <errno.h>
@@ -70,7 +70,7 @@ enum rc member_file_read(const struct member_file *f, struct member *out, char *
     return rc;
 }
 
-/* ---- Replacing a file: open a temporary file, write and sync it, rename it. */
+/* ---- Replacing a file: write and sync a temporary file, rename it, sync the directory. */
 
 static void finish(struct member_file *f, int error)
 {
@@ -81,11 +81,25 @@ static void finish(struct member_file *f, int error)
     buf_free(&f->bytes);
 }
 
+static void dir_synced(struct io_op *op, int32_t result)
+{
+    finish(container_of(op, struct member_file, op), result);
+}
+
 static void written(struct io_op *op, int32_t result)
 {
     struct member_file *f = container_of(op, struct member_file, op);
     if (result >= 0 && (size_t)result != f->bytes.len) result = -ENOSPC;
-    finish(f, result < 0 ? result : f->io->ops->file_rename(f->io, f->temporary, f->path));
+    if (result >= 0) result = f->io->ops->file_rename(f->io, f->temporary, f->path);
+    if (result >= 0) result = f->io->ops->file_open(f->io, f->dir, O_RDONLY | O_DIRECTORY, 0);
+    if (result < 0) {
+        finish(f, result);
+        return;
+    }
+    (void)f->io->ops->file_close(f->io, f->fd);
+    f->fd = result;
+    op->done = dir_synced;
+    f->io->ops->fsync(f->io, op, f->fd);
 }
 
 static void opened(struct io_op *op, int32_t result)
@@ -134,7 +148,7 @@ int member_file_commit(struct member_file *f, const struct member *m)
     member_file_wait(f);
     member_file_save(f, m);
     member_file_wait(f);
-    return f->error < 0 ? f->error : rl_sync_dir(f->io, f->dir);
+    return f->error;
 }
 
 int member_file_remove(struct member_file *f)
@@ -161,5 +175,5 @@ int member_claim_incarnation(struct io *io, const char *dir, uint64_t *incarnati
     buf_add(&f.bytes, next, sizeof next);
     replace(&f);
     member_file_wait(&f);
-    return f.error < 0 ? f.error : rl_sync_dir(io, dir);
+    return f.error;
 }

@@ -38,10 +38,9 @@ void member_file_init(struct member_file *f, struct io *io, const char *dir);
  * The caller frees out->topology. */
 MUST_CHECK enum rc member_file_read(const struct member_file *f, struct member *out, char *why_out,
                                     size_t why_bytes);
-/* Replaces the file in the background. Do not call it while f->busy. The directory is not
- * synced, so a power loss may bring back the previous file. */
+/* Replaces the file durably, in the background. Do not call it while f->busy. */
 void member_file_save(struct member_file *f, const struct member *m);
-/* Replaces the file durably, running the event loop until that is done. Returns 0 or -errno. */
+/* Replaces the file, running the event loop until that is done. Returns 0 or -errno. */
 MUST_CHECK int member_file_commit(struct member_file *f, const struct member *m);
 void member_file_wait(struct member_file *f); /* Runs the event loop until no save is in flight. */
 MUST_CHECK int member_file_remove(struct member_file *f);

@@ -116,6 +116,13 @@ static bool has_applied(uint64_t generation, bool is_data)
            (is_data ? own.data : own.node) >= generation;
 }
 
+/* A node starts with the users and settings of its member file, and serves them before it has
+ * reached a majority. So it confirms their changes only when that file has them. */
+static bool may_confirm(struct loop *l, uint64_t generation, bool is_data)
+{
+    return has_applied(generation, is_data) && (is_data || ctl_store(loop_ctl(l), generation));
+}
+
 static enum answer own_answer(void)
 {
     if (own.data_follows) return ANSWER_FOLLOWS;
@@ -141,7 +148,7 @@ static void answer_questions(struct loop *l)
     struct question *all = (void *)questions.data;
     size_t kept = 0;
     for (size_t i = 0; i < questions.len / sizeof *all; i++) {
-        if (has_applied(all[i].generation, all[i].is_data))
+        if (may_confirm(l, all[i].generation, all[i].is_data))
             send_message(l, all[i].node, META_HAS_APPLIED, all[i].generation,
                          (uint8_t)own_answer());
         else
@@ -262,7 +269,7 @@ static void confirm(struct loop *l)
 {
     struct proposal *p = run.proposal;
     if (loop_now_ms(l) >= run.ask_at_ms) ask_nodes(l);
-    if (has_applied(p->generation, p->is_data)) take_answer(ctl_me(loop_ctl(l)), own_answer());
+    if (may_confirm(l, p->generation, p->is_data)) take_answer(ctl_me(loop_ctl(l)), own_answer());
     if (p->is_data) await_promoted(ctl_topology(loop_ctl(l)));
     if (run.awaited.len > 0) return;
     const struct topo_group *missing =
@@ -276,6 +283,15 @@ static void confirm(struct loop *l)
             topo_id_hex(missing->primary).text);
     }
     end_proposal();
+}
+
+/* A change that no client waits for needs no confirmations. But when it ends, the node notes that
+ * the cluster has its edited users, so the member file must have them first. */
+static void await_own_store(struct loop *l)
+{
+    const struct proposal *p = run.proposal;
+    if (p->is_data || ctl_store(loop_ctl(l), p->generation) || loop_now_ms(l) >= run.until_ms)
+        end_proposal();
 }
 
 static void begin_confirming(struct loop *l)
@@ -325,10 +341,12 @@ static void entry_done(struct ctl_call *call, const struct ctl_result *result)
         publish(run.loop);
         p->outcome = PROPOSAL_APPLIED;
         p->generation = result->value != 0 ? result->value : newest->generation;
-        if (p->confirms && loop_bus(run.loop) != NULL)
+        if (loop_bus(run.loop) == NULL)
+            end_proposal();
+        else if (p->confirms)
             begin_confirming(run.loop);
         else
-            end_proposal();
+            run.until_ms = loop_now_ms(run.loop) + CONFIRM_MS;
     }
 }
 
@@ -429,7 +447,11 @@ static void open_part(struct loop *l)
 static void on_turn(struct loop *l)
 {
     if (questions.len > 0) answer_questions(l);
-    if (run.until_ms != 0) confirm(l);
+    if (run.until_ms == 0) return;
+    if (run.proposal->confirms)
+        confirm(l);
+    else
+        await_own_store(l);
 }
 
 static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,

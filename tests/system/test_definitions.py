@@ -5,6 +5,7 @@ import hashlib
 import itertools
 import json
 import os
+import pathlib
 import random
 import select
 import shutil
@@ -534,6 +535,47 @@ def test_passwords_and_the_secret_rotate_while_a_node_is_down():
             for name in names:
                 with open(os.path.join(folder, name), "rb") as file:
                     assert b"brand-new" not in file.read(), name
+
+
+def crash_together(*nodes):
+    """Kills the nodes in the order given, before any of them can save more. One that then starts alone has no majority to learn from."""
+    for node in nodes:
+        node.signal(signal.SIGSTOP)
+    for node in nodes:
+        node.kill()
+
+
+def test_answered_changes_of_users_and_settings_survive_a_crash_of_all_nodes():
+    with start_cluster(primaries=3, args=["--requirepass", "old"], login=("old",)) as cluster:
+        first = cluster.nodes[0]
+        first.call("ACL", "SETUSER", "gone", "on", ">pw")
+        first.call("CONFIG", "SET", "requirepass", "brand-new")
+        first.call("CONFIG", "SET", "slowlog-max-len", 77, "CLUSTER")
+        first.call("ACL", "DELUSER", "gone")
+        crash_together(*cluster.nodes)
+        for node in cluster.nodes:
+            node.start(login=("brand-new",))
+            assert not logs_in(node, "old") and not logs_in(node, "gone", "pw")
+            soon(lambda node=node: setting(node, "slowlog-max-len") == "77")
+            node.kill()
+
+
+def test_a_user_that_was_edited_in_a_file_survives_a_crash_of_all_nodes(tmp_path):
+    """The node crashes just after it has noted in its file `definitions` that the cluster has the edit."""
+    users = tmp_path / "users.acl"
+    users.write_text("user app on >old\n")
+    with start_cluster(primaries=3, args=["--aclfile", users]) as cluster:
+        node = cluster.nodes[-1]
+        noted = pathlib.Path(node.folder, "definitions")
+        soon(lambda: is_ready(node))
+        node.stop()
+        before = noted.read_bytes()
+        users.write_text("user app on >new\n")
+        node.start()
+        until(lambda: noted.read_bytes() != before, pause=0.001)
+        crash_together(*reversed(cluster.nodes))
+        node.start()
+        assert logs_in(node, "app", "new") and not logs_in(node, "app", "old")
 
 
 def test_a_rolling_restart_rotates_the_password():
