@@ -281,8 +281,8 @@ enum rc ctl_become_member(struct ctl *c, char *why_out, size_t why_bytes)
 {
     if (c->is_member) return RC_OK;
     struct member m = ctl__member(c);
-    enum rc rc = disk_result(c, member_file_commit(&c->file, &m), why_out, why_bytes);
     c->saved = c->stored = topology_version(c->t);
+    enum rc rc = disk_result(c, member_file_commit(&c->file, &m), why_out, why_bytes);
     c->life = ctl_listed_incarnation(c);
     c->is_member = rc == RC_OK;
     return rc;
