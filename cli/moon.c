@@ -77,6 +77,10 @@ static enum cli_exit run(const char *const *options, const int *pipe_fds, char *
                 break;
             out[used + (size_t)n] = 0;
         }
+        /* Read what does not fit too, or the program would fail at its next write. */
+        char rest[512];
+        while ((n = read(pipe_fds[0], rest, sizeof rest)) > 0 || (n < 0 && errno == EINTR)) {
+        }
         (void)close(pipe_fds[0]);
     }
     int status = 0;
