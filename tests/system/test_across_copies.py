@@ -3,6 +3,7 @@ import collections
 import contextlib
 import json
 import runpy
+import shutil
 import subprocess
 import sys
 import time
@@ -14,7 +15,7 @@ from moonlib.clocks import fixture_new_clock  # noqa: F401 (a fixture)
 from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
 from moonlib.copies import Running, ctl, done, now
 from moonlib.resp import encode
-from moonlib.server import ROOT, start_moon
+from moonlib.server import ROOT, moon_binary, moonctl_binary, start_moon
 from moonlib.setups import FULL
 from moonlib.together import until
 from test_across_faults import KEYS, Bank, check_outcome, count_of, hold_at, stages
@@ -109,7 +110,15 @@ def test_any_moment_under_load_is_whole(skewed, tmp_path):
             bank.check(client)
 
 
-def test_the_end_of_an_archive_under_load_is_whole(skewed, tmp_path):
+def make_moon_warn(folder, monkeypatch):
+    """Makes the `moon` that moonctl asks for the transactions of a WAL print a warning, and pause before it prints more."""
+    moon = folder / "moon"
+    moon.write_text(f'#!/bin/sh\ncase "$*" in *--list-commits-since*) echo "a warning comes first"; sleep 0.1;; esac\nexec "{moon_binary()}" "$@"\n')
+    moon.chmod(0o755)
+    monkeypatch.setenv("MOONCTL_BIN", shutil.copy(moonctl_binary(), folder))
+
+
+def test_the_end_of_an_archive_under_load_is_whole(skewed, tmp_path, monkeypatch):
     bank = Bank(skewed.front)
     stores = [tmp_path / str(i) for i in range(10 if FULL else 1)]
 
@@ -121,6 +130,7 @@ def test_the_end_of_an_archive_under_load_is_whole(skewed, tmp_path):
                 bank.goes_on()
 
     bank.run(archive)
+    make_moon_warn(tmp_path, monkeypatch)
     for store in stores:
         with start_moon() as target, target.client() as client:
             done("restore", store, "-p", target.port, "--yes")
