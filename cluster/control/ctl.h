@@ -143,6 +143,8 @@ void ctl_observe_snapshot(struct ctl *c, struct bytes snapshot);
 /* Returns true if the node would start with at least this version of the topology, even without a
  * majority. Otherwise it saves the topology without the usual pause; ask again in the next turn. */
 bool ctl_store(struct ctl *c, uint64_t version);
+/* Returns true while a save of the topology waits for the disk. */
+bool ctl_is_storing(const struct ctl *c);
 
 /* ---- Joining and leaving clusters. The functions with why_out run the event loop until they
  * finish, so do not call them from a callback. */

@@ -132,3 +132,8 @@ bool ctl_store(struct ctl *c, uint64_t version)
     ctl__save_copy(c);
     return c->stored >= version;
 }
+
+bool ctl_is_storing(const struct ctl *c)
+{
+    return c->file.busy;
+}

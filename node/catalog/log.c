@@ -129,9 +129,10 @@ static enum answer own_answer(void)
     return own.data_failed ? ANSWER_UNABLE : ANSWER_APPLIED;
 }
 
-static bool is_applying(uint64_t generation, bool is_data)
+static bool is_applying(struct loop *l, uint64_t generation, bool is_data)
 {
-    return !has_applied(generation, is_data) && !(is_data && own.data_waits);
+    if (is_data) return !has_applied(generation, true) && !own.data_waits;
+    return !has_applied(generation, false) || ctl_is_storing(loop_ctl(l));
 }
 
 static void send_message(struct loop *l, struct topo_id to, uint8_t type, uint64_t generation,
@@ -165,7 +166,7 @@ static void take_question(struct loop *l, struct question q)
     for (size_t i = 0; i < questions.len / sizeof q; i++) {
         if (!topo_id_equal(all[i].node, q.node)) continue;
         all[i] = q;
-        if (is_applying(q.generation, q.is_data) && loop_link(l, q.node))
+        if (is_applying(l, q.generation, q.is_data) && loop_link(l, q.node))
             (void)bus_send(loop_bus(l), q.node, BUS_META, META_IS_APPLYING, BYTES_LIT(""));
         return;
     }
@@ -245,7 +246,7 @@ static void ask_nodes(struct loop *l)
             stop_awaiting(i, ANSWER_UNABLE);
         else if (!topo_id_equal(all[i], ctl_me(loop_ctl(l))))
             send_message(l, all[i], META_ASK_APPLIED, p->generation, p->is_data);
-        else if (is_applying(p->generation, p->is_data))
+        else if (is_applying(l, p->generation, p->is_data))
             wait_longer(l);
     }
 }
@@ -290,6 +291,7 @@ static void confirm(struct loop *l)
 static void await_own_store(struct loop *l)
 {
     const struct proposal *p = run.proposal;
+    if (ctl_is_storing(loop_ctl(l))) wait_longer(l);
     if (p->is_data || ctl_store(loop_ctl(l), p->generation) || loop_now_ms(l) >= run.until_ms)
         end_proposal();
 }
@@ -300,7 +302,6 @@ static void begin_confirming(struct loop *l)
     for (uint32_t i = 0; i < topology_nodes(t); i++)
         buf_add(&run.awaited, &topology_node_at(t, i)->info.id, sizeof(struct topo_id));
     run.ask_at_ms = 0;
-    run.latest_ms = loop_now_ms(l) + CONFIRM_SLOW_MS;
     run.until_ms = loop_now_ms(l) + (run.proposal->destroys ? CONFIRM_DELETE_MS : CONFIRM_MS);
 }
 
@@ -341,6 +342,7 @@ static void entry_done(struct ctl_call *call, const struct ctl_result *result)
         publish(run.loop);
         p->outcome = PROPOSAL_APPLIED;
         p->generation = result->value != 0 ? result->value : newest->generation;
+        run.latest_ms = loop_now_ms(run.loop) + CONFIRM_SLOW_MS;
         if (loop_bus(run.loop) == NULL)
             end_proposal();
         else if (p->confirms)

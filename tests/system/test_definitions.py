@@ -17,6 +17,7 @@ import pytest
 
 from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.definitions import all_agree, defined, draw_definition, is_ready, library, moonctl
+from moonlib.faulty import build_library
 from moonlib.groups import hand_over, in_sync
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import ROOT, start_moon
@@ -558,6 +559,26 @@ def test_answered_changes_of_users_and_settings_survive_a_crash_of_all_nodes():
             assert not logs_in(node, "old") and not logs_in(node, "gone", "pw")
             soon(lambda node=node: setting(node, "slowlog-max-len") == "77")
             node.kill()
+
+
+@pytest.mark.parametrize("slow_role, in_multi", [("leader", False), ("observer", True), pytest.param("follower", False, marks=pytest.mark.full)])
+def test_a_change_of_users_waits_for_a_slow_disk(tmp_path, slow_role, in_multi):
+    """A node that is still saving is busy, not silent, so the reply waits for it longer than three seconds."""
+    order = tmp_path / "order"
+    faulty = ["env", f"LD_PRELOAD={build_library('faulty_disk', tmp_path)}", f"MOON_FAULT={order}", "ASAN_OPTIONS=verify_asan_link_order=0"]
+    with start_cluster(primaries=6, io="epoll", prefix=faulty) as cluster:
+        asked, slow = cluster.leader(), cluster.with_role(slow_role)[0]
+        asked.call("ACL", "SETUSER", "gone", "on", ">pw")
+        order.write_text(f"hang {slow.folder}/raft/member\n")
+        with asked.client() as client:
+            if in_multi:
+                client.pipeline([("MULTI",), ("ACL", "DELUSER", "gone")])
+            client.send(encode(("EXEC",) if in_multi else ("ACL", "DELUSER", "gone")))
+            assert not select.select([client.socket], [], [], 4.5)[0]
+            order.unlink()
+            assert client.read_raw() == (b"*1\r\n:1\r\n" if in_multi else b":1\r\n")
+        crash_together(slow, *(node for node in cluster.nodes if node is not slow))
+        assert not logs_in(slow.start(), "gone", "pw")
 
 
 def test_a_user_that_was_edited_in_a_file_survives_a_crash_of_all_nodes(tmp_path):
