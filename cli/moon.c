@@ -57,6 +57,19 @@ static void become(const char *path, const char *const *options, int out_fd)
     _exit(127);
 }
 
+/* Reads to the end, or the program would fail at its next write. `out` gets as much as fits. */
+static void read_all(int fd, char *out, size_t size)
+{
+    char rest[512];
+    for (size_t used = 0;;) {
+        size_t room = size - 1 - used;
+        ssize_t n = room > 0 ? read(fd, out + used, room) : read(fd, rest, sizeof rest);
+        if (n == 0 || (n < 0 && errno != EINTR)) return;
+        if (n > 0 && room > 0) used += (size_t)n;
+        out[used] = 0;
+    }
+}
+
 static enum cli_exit run(const char *const *options, const int *pipe_fds, char *out, size_t size)
 {
     char path[PATH_MAX];
@@ -68,19 +81,7 @@ static enum cli_exit run(const char *const *options, const int *pipe_fds, char *
     if (pid == 0) become(path, options, pipe_fds == NULL ? -1 : pipe_fds[1]);
     if (pipe_fds != NULL) {
         (void)close(pipe_fds[1]);
-        ssize_t n;
-        for (size_t used = 0; used + 1 < size; used += (size_t)n) {
-            n = read(pipe_fds[0], out + used, size - 1 - used);
-            if (n < 0 && errno == EINTR)
-                n = 0;
-            else if (n <= 0)
-                break;
-            out[used + (size_t)n] = 0;
-        }
-        /* Read what does not fit too, or the program would fail at its next write. */
-        char rest[512];
-        while ((n = read(pipe_fds[0], rest, sizeof rest)) > 0 || (n < 0 && errno == EINTR)) {
-        }
+        read_all(pipe_fds[0], out, size);
         (void)close(pipe_fds[0]);
     }
     int status = 0;
