@@ -137,7 +137,7 @@ def restores_by_the_console(lab, password):
     assert pod.inside(subprocess.run, ["test", "-w", "/tmp"], check=False).returncode == 1
     admin, login = Admin(9100, pod.address, lab.certificates.context()), {"headers": basic("default", password), "password": password}
     assert (made := admin.operate(action="backup", **login))["state"] == "done", made
-    lab.moonctl("shell", "SET", "k0", "lost")
+    lab.moonctl("shell", input="SET k0 lost\n")
     assert (restored := admin.operate(action="restore", backup=admin.newest_backup(login["headers"]), existing="replace", **login))["state"] == "done", restored
 
 
