@@ -1,6 +1,6 @@
 # Moon's whole build. `make help` lists the targets, and tests/README.md explains how tests are found.
 #
-# MODE=release|debug|asan|tsan|fuzz   each in its own build/<mode>/
+# MODE=release|dev|debug|asan|tsan|fuzz   each in its own build/<mode>/; dev is for editing and testing
 # WERROR=1 (or CI=1)                  warnings are errors
 # T=<name>                            check, check-tsan, sim, fuzz, bench: only this one
 # LTO= HARDEN=                        release without link-time optimisation, without run-time hardening
@@ -14,8 +14,8 @@ VERSION := 0.2.0
 PREFIX ?= /usr/local
 OUT := build/$(MODE)
 
-ifneq ($(filter-out release debug asan tsan fuzz,$(MODE)),)
-$(error MODE is one of release debug asan tsan fuzz, not $(MODE))
+ifneq ($(filter-out release dev debug asan tsan fuzz,$(MODE)),)
+$(error MODE is one of release dev debug asan tsan fuzz, not $(MODE))
 endif
 
 MAKEFLAGS += --no-builtin-rules --no-print-directory
@@ -84,6 +84,7 @@ WARN := -Wall -Wextra -Wshadow -Wconversion -Wvla -Walloca -Wformat=2 -Wundef -W
 # Sanitizers insert checks into the paths that these warnings analyse, which causes false warnings.
 WARN_asan := -Wno-null-dereference -Wno-maybe-uninitialized -Wno-stringop-overread
 WARN_tsan := $(WARN_asan)
+WARN_dev = $(NO_GUESSES)
 # clang reports every use of NAN or INFINITY as the promotion of a float.
 WARN_fuzz := -Wno-unknown-warning-option -Wno-double-promotion -Wthread-safety
 
@@ -99,6 +100,8 @@ ARCH := $(if $(filter x86_64-%,$(shell $(CC) -dumpmachine)),-march=x86-64-v2,-ff
 DEBUG := $(if $(filter debug,$(MODE)),-g,-g1) "-fdebug-prefix-map=$(CURDIR)=."
 CODE := -pipe -std=gnu17 -D_GNU_SOURCE $(DEBUG) -fno-omit-frame-pointer -fno-strict-aliasing -fno-common $(ARCH)
 CODE_release := -O2 -ffunction-sections -fdata-sections $(HARDEN)
+# The dev build behaves as a release does, but compiles and links much faster.
+CODE_dev := -O1 $(HARDEN)
 CODE_debug := -Og -DMOON_TEST $(HARDEN)
 # Leave out the UBSan checks whose important cases ASan catches anyway. They cost a third of the build time.
 SAN_asan := -fsanitize=address,undefined -fno-sanitize=null,alignment,object-size,pointer-overflow -fno-sanitize-recover=all
@@ -113,13 +116,14 @@ COMPILE = $(CC) $(CODE) $(CODE_$(MODE)) $(WARN) $(WARN_$(MODE)) -I. -I$(OUT) $(C
 LINK_release := -O2 $(if $(LTO),$(LTO)=auto) -Wl,--gc-sections
 # The unit tests are a few hundred programs. If mold is installed, it links them several times as fast.
 LINK_asan := $(if $(shell command -v mold),-fuse-ld=mold -Xlinker --no-threads)
+LINK_dev := $(LINK_asan)
 LINK = $(CC) $(DEBUG) $(ARCH) $(LINK_$(MODE)) $(SAN_$(MODE)) $(LDFLAGS) $(PROFILE_$(PROFILE))
 
 # Third-party libraries, listed by the module that is allowed to use them (floors.txt). They are linked dynamically, so that a
 # system upgrade brings their fixes. Lua is linked statically, because Moon replaces functions in its archive. A cross build
 # has only static archives. Sanitizers bring their own allocator.
 shared = $(if $(CROSS_ROOT),$(patsubst %,-l:lib%.a,$1),$(addprefix -l,$1))
-LIBS_shard/base := $(if $(filter release debug,$(MODE)),$(call shared,jemalloc)) $(call shared,crypto xxhash) -lpthread -lm
+LIBS_shard/base := $(if $(filter release dev debug,$(MODE)),$(call shared,jemalloc)) $(call shared,crypto xxhash) -lpthread -lm
 LIBS_shard/rt := $(call shared,uring ssl)
 LIBS_shard/offload := $(call shared,lz4)
 LIBS_shard/script := -l:liblua5.4.a -Wl,@shard/script/lua51.wrap
@@ -156,22 +160,24 @@ one = $(if $(T),$(filter %/$(T).c tests/unit/$(T).c,$1),$1)
 bins = $(patsubst %.c,$(OUT)/%,$(call one,$1))
 none_named = $(if $(and $(T),$(if $(call one,$1),,x)),$(error no test named $(T)))
 
-.PHONY: all run test check check-tsan unit-programs tsan-programs sim sim-programs fuzz fuzz-programs \
+.PHONY: all dev run test pytest check check-tsan unit-programs tsan-programs sim sim-programs fuzz fuzz-programs \
     bench bench-programs proc-programs headers lint format tuned install install-service deb dist version docs kustomize clean help FORCE
 
 all: $(PROGRAMS) $(call libs_of,$(ROOMS))
 
 help:
 	@echo 'make [MODE=debug|asan]   moon and moonctl in build/<mode>/ (release)'
+	@echo 'make dev                 the same in build/dev/, where Python tests look: quick to build, not for measuring'
 	@echo 'make run                 what is missing, build, one node in the foreground'
 	@echo 'make test                what is missing, build, all tests, one summary'
+	@echo 'make pytest T=tests/system/node/txn   make dev, then these Python tests'
 	@echo 'make check [T=shard/ds/test_table]   unit tests under ASan and UBSan'
 	@echo 'make check-tsan [T=…]    the unit tests with threads under TSan'
 	@echo 'make sim [T=…]           simulations with their fixed seeds'
 	@echo 'make fuzz [T=…] [FUZZ_SECONDS=10]    every fuzz target for some seconds'
 	@echo 'make bench [BENCH=--quick]   moon beside redis-server; tests/bench/README.md'
 	@echo 'make bench T=bench_resp  one microbenchmark of tests/bench, release build'
-	@echo 'make lint                the rules of the tree; make format rewrites by .clang-format'
+	@echo 'make lint                the rules of the tree alone; make format rewrites by .clang-format'
 	@echo 'make install [PREFIX=/usr/local] [DESTDIR=…]'
 	@echo 'make install-service                         also the unit for systemd, and /etc/moon/moon.conf'
 	@echo 'make tuned               build/tuned/, optimised by a profile; install and deb take it with BIN=build/tuned'
@@ -320,6 +326,13 @@ run:
 test:
 	@sh deploy/setup test
 
+dev:
+	@$(MAKE) -s MODE=dev all build/dev/tests/proc/proc_raft
+
+pytest: dev
+	@sh deploy/setup venv
+	build/venv/bin/pytest $(or $(T),$(error name the tests, as in T=tests/system/node/txn))
+
 unit-programs: $(call bins,$(UNIT_SRCS))
 tsan-programs: $(call bins,$(TSAN_SRCS))
 sim-programs: $(call bins,$(SIM_SRCS))
@@ -365,7 +378,8 @@ else
 endif
 
 lint:
-	@status=0; python3 tests/lint/lint || status=1; python3 tests/selftest || status=1; exit $$status
+	@sh deploy/setup venv lint
+	@python3 tests/lint/lint
 
 format:
 	@git ls-files -co --exclude-standard '*.c' '*.h' | xargs clang-format -i
@@ -421,7 +435,7 @@ kustomize:
 	helm template moon deploy/helm --no-hooks --set auth.existingSecret=moon >deploy/kustomize/moon.yaml
 
 clean:
-	rm -rf build/release build/tuned build/aarch64 build/debug build/asan build/tsan build/fuzz build/deb build/dist build/lint build/test-logs
+	rm -rf build/release build/dev build/tuned build/aarch64 build/debug build/asan build/tsan build/fuzz build/deb build/dist build/lint build/test-logs
 
 -include $(patsubst %.c,$(OUT)/%.d,$(foreach r,$(ROOMS),$(call room_all,$r)) \
     $(HELP_SRCS) $(UNIT_SRCS) $(SIM_SRCS) $(SIM_CLUSTER_SRCS) $(SIM_GROUP_SRCS) $(FUZZ_SRCS) $(BENCH_SRCS) $(PROC_SRCS) \

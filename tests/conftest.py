@@ -1,5 +1,9 @@
 """Shared by all Python tests. It puts this folder on the import path for moonlib, and adds `--full`, which selects the long form."""
+import os
+
 from moonlib import setups
+
+os.environ.setdefault("MOON_BUILD", "dev")
 
 
 def pytest_addoption(parser):

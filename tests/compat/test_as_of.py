@@ -2,7 +2,6 @@
 is checked on the primary, on a replica, and after kill -9, a checkpoint and a dump with other numbers of shards."""
 import datetime
 import functools
-import os
 import random
 import subprocess
 
@@ -11,12 +10,12 @@ import pytest
 from moonlib.offload import ALL_COLD
 from moonlib.psync import catch_up, follow, info
 from moonlib.resp import parse, to_python
-from moonlib.server import ROOT, start_moon
+from moonlib.server import moonctl_binary, start_moon
 from moonlib.setups import FULL
 from moonlib.together import until
 from test_replicated import write
 
-MOONCTL = os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
+MOONCTL = moonctl_binary()
 DATABASES = (0, 1, 3)
 READS = {b"string": ("GET",), b"list": ("LRANGE", 0, -1), b"set": ("SMEMBERS",), b"hash": ("HGETALL",),
          b"zset": ("ZRANGE", 0, -1, "WITHSCORES"), b"stream": ("XRANGE", "-", "+")}

@@ -1,5 +1,5 @@
 """Compares XREAD and XREADGROUP with BLOCK against redis-server, with several clients in a scripted order (stage.py).
-tests/system/test_streams.py tests the cases in which Redis 7.0 differs from later versions."""
+tests/system/shard/cmd/test_streams.py tests the cases in which Redis 7.0 differs from later versions."""
 import pytest
 
 from moonlib.setups import crossing

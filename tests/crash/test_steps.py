@@ -16,9 +16,9 @@ from test_kill9 import Rewriter, State, Writer
 
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.resp import Client, Disconnected
-from moonlib.server import ROOT, StartFailed, start_moon
+from moonlib.server import StartFailed, moonctl_binary, start_moon
 
-MOONCTL = os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
+MOONCTL = moonctl_binary()
 FULL = os.environ.get("MOON_TEST_FULL") == "1"
 ROUNDS = int(os.environ.get("MOON_STEP_ROUNDS", "200" if FULL else "6"))
 SEED = int(os.environ.get("MOON_SEED", "1"))

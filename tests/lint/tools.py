@@ -17,7 +17,7 @@ import shutil
 import subprocess
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-VENV = os.path.join(HERE, "../../build/venv/bin")  # deploy/setup creates this virtual environment, with the tools of tests/requirements.txt.
+VENV = os.path.join(HERE, "../../build/lint/venv/bin")  # deploy/setup creates this virtual environment, with the tools of tests/lint/requirements.txt.
 # The lint's cache is next to the compiler's, so that a fresh clone can use it too.
 KNOWN = os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "moon-lint")
 KNOWN_MAX = 20000

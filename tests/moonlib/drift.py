@@ -1,4 +1,4 @@
-"""The load of a cache whose value sizes drift, for tests/system/test_compaction.py and tests/bench/drift.py.
+"""The load of a cache whose value sizes drift, for tests/system/shard/db/test_compaction.py and tests/bench/drift.py.
 
 Each round writes up to a megabyte of one size, and deletes and touches older keys. The usual size changes every hundred rounds."""
 import json

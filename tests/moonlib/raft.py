@@ -13,9 +13,9 @@ import threading
 import time
 
 from moonlib.resp import HANG_SECONDS
-from moonlib.server import ROOT, dying_with_us, free_port
+from moonlib.server import BUILD, dying_with_us, free_port
 
-PROGRAM = os.path.join(ROOT, "build", "release", "tests", "proc", "proc_raft")
+PROGRAM = os.path.join(BUILD, "tests", "proc", "proc_raft")
 CLUSTER = "c1" * 16 + "0" * 8
 
 

@@ -21,6 +21,8 @@ from moonlib import setups
 from moonlib.resp import HANG_SECONDS, Client, Disconnected, ReplyError
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+MODE = os.environ.get("MOON_BUILD", "release")  # Benchmarks keep this default, and conftest.py changes it for the tests.
+BUILD = os.path.join(ROOT, "build", MODE)
 LOG_TAIL_BYTES = 4000
 SANITIZERS_SAY = re.compile(r"(WARNING: ThreadSanitizer|ERROR: AddressSanitizer|runtime error:).*", re.DOTALL)
 PORTS_FIRST, PORTS_COUNT = map(int, os.environ.get("MOON_TEST_PORTS", "11000 10000").split())
@@ -38,11 +40,11 @@ class StartFailed(Exception):
 
 
 def moon_binary():
-    return os.environ.get("MOON_BIN") or os.path.join(ROOT, "build", "release", "moon")
+    return os.environ.get("MOON_BIN") or os.path.join(BUILD, "moon")
 
 
 def moonctl_binary():
-    return os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
+    return os.environ.get("MOONCTL_BIN") or os.path.join(BUILD, "moonctl")
 
 
 def reference_binary():

@@ -1,4 +1,4 @@
-"""The graph commands. tests/system/test_graph.py compares them with their documented replies."""
+"""The graph commands. tests/system/engines/graph/test_graph.py compares them with their documented replies."""
 
 NOT_IN_REFERENCE = {
     **{f"GRAPH.{name}": "FalkorDB" for name in "BULK CONSTRAINT COPY DELETE EXPLAIN MEMORY PROFILE QUERY RO_QUERY SLOWLOG".split()},

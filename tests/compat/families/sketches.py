@@ -1,4 +1,4 @@
-"""Filters, sketches and time series. tests/system/test_sketches.py and test_timeseries.py compare them with recorded replies of Redis."""
+"""Filters, sketches and time series. tests/system/engines/test_sketches.py and test_timeseries.py compare them with recorded replies of Redis."""
 
 FAMILIES = {
     "BF": "ADD CARD DEBUG EXISTS INFO INSERT LOADCHUNK MADD MEXISTS RESERVE SCANDUMP",

@@ -1,5 +1,5 @@
 """Generators for the stream commands. IDs are explicit and never "*", because the two servers run a command at different times.
-tests/system/test_streams.py tests what Redis 7.0 lacks."""
+tests/system/shard/cmd/test_streams.py tests what Redis 7.0 lacks."""
 from compare import KnownDifference, known
 from moonlib.resp import Node
 
@@ -125,7 +125,7 @@ BLOCKING = {"XREAD", "XREADGROUP"}
 
 NOT_IN_REFERENCE = {"XACKDEL": "8.2", "XCFGSET": "8.6", "XDELEX": "8.2", "XIDMPRECORD": "8.6", "XNACK": "8.8"}
 
-# XINFO fields that Redis 7.0 lacks, that describe its radix tree, or that it counts less exactly after XTRIM. tests/system/test_streams.py
+# XINFO fields that Redis 7.0 lacks, that describe its radix tree, or that it counts less exactly after XTRIM. tests/system/shard/cmd/test_streams.py
 # tests them. Redis 7.0 also omits some consumers without pending entries.
 LEFT_OUT = {b"radix-tree-nodes", b"active-time", b"inactive", b"idmp-duration", b"idmp-maxsize", b"pids-tracked", b"iids-tracked", b"iids-added",
             b"iids-duplicates", b"nacked-count", b"lag", b"entries-read"}

@@ -1,4 +1,4 @@
-"""Vector sets. tests/system/test_vset.py compares them with recorded replies of Redis 8.2."""
+"""Vector sets. tests/system/engines/test_vset.py compares them with recorded replies of Redis 8.2."""
 
 NOT_IN_REFERENCE = {
     **dict.fromkeys("VADD VCARD VDIM VEMB VGETATTR VINFO VLINKS VRANDMEMBER VREM VSETATTR VSIM".split(), "8.0"),

@@ -1,5 +1,5 @@
 /* Tests streams and consumer groups: their WAL records, keyspace events and replay. tests/compat
- * compares the replies with redis-server's, and tests/system/test_streams.py covers those that
+ * compares the replies with redis-server's, and tests/system/shard/cmd/test_streams.py covers those that
  * Redis 7.0 lacks. */
 #include "shard/cmd/cmd.h"
 

@@ -1,0 +1,422 @@
+"""No failure halves a transaction across nodes, or loses one that was acknowledged (docs/guarantees.md)."""
+import concurrent.futures
+import contextlib
+import datetime
+import itertools
+import json
+import pathlib
+import random
+import signal
+import tarfile
+import threading
+import time
+
+import pytest
+
+from moonlib.across import PROXY, apart, counter, is_idle, slot_of
+from moonlib.cluster import soon, start_cluster
+from moonlib.copies import ctl, done, move_slots
+from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
+from moonlib.resp import ReplyError, encode
+from moonlib.server import ROOT, start_moon
+from moonlib.setups import FULL
+from moonlib.together import until
+from system.node.cdc.test_cdc_cluster import checkpoint
+
+KEYS = apart()
+# The stages of the parts while the coordinator waits before each step.
+STEPS = {"VOTE": "open open open", "DECIDE": "open prepared prepared", "APPLY": "decided prepared prepared", "END": "applied applied decided"}
+
+
+def now_text():
+    return datetime.datetime.now(datetime.timezone.utc).strftime("%FT%T.%f")[:-3] + "Z"
+
+
+def stages(node):
+    return [part[3].decode() for part in node.call("CLUSTER", "TRANSACTIONS")]
+
+
+def hold_at(step, front, primaries, commands=tuple(("INCR", key) for key in KEYS)):
+    """Sends a transaction, which by default increments all keys, and holds it before that step. Returns its client."""
+    front.call("DEBUG", "HOLD-COMMITS", step)
+    client = front.client()
+    assert client.pipeline([("MULTI",), *commands])[-1] == b"QUEUED"
+    client.send(encode(["EXEC"]))
+    until(lambda: " ".join(sorted(stage for node in primaries for stage in stages(node))) == STEPS[step])
+    return client
+
+
+def count_of(node):
+    """Returns the value that all keys have."""
+    def values():
+        with contextlib.suppress(ReplyError):
+            return node.call("MGET", *KEYS)
+    value, = set(soon(values))
+    return int(value or 0)
+
+
+def check_outcome(step, client, front, before):
+    """The coordinator has survived, so the reply must tell the truth."""
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    reply = client.read_raw()
+    assert not reply.startswith(b"-IOERR"), "a prepared part learns the outcome, and so can the coordinator"
+    assert count_of(front) == before + reply.startswith(b"*") and (step in ("VOTE", "DECIDE") or reply.startswith(b"*")), reply
+
+
+@pytest.fixture(scope="module", name="bare")
+def fixture_bare():
+    """Three primaries without replicas, and a node without slots that coordinates."""
+    with start_cluster(primaries=3, shards=2, appendonly="yes", args=PROXY) as cluster:
+        cluster.add()
+        cluster.settle()
+        cluster.wait_ok()
+        yield cluster
+
+
+@pytest.mark.parametrize("step, victims", [
+    pytest.param(step, victims, marks=[] if (step, victims) in {("APPLY", (0, 1, 2)), ("DECIDE", (3,)), ("APPLY", (3,))} else [pytest.mark.full])
+    for step in STEPS for victims in [(0,), (1,), (2,), (3,), (0, 1, 2)]])
+def test_a_restart_at_any_step(bare, step, victims):
+    *primaries, front = bare.nodes
+    before = count_of(front)
+    client = hold_at(step, front, primaries)
+    for i in victims:
+        bare.nodes[i].kill()
+    for i in victims:
+        bare.nodes[i].start()
+    if victims == (3,):
+        assert count_of(primaries[0]) == before + (step in ("APPLY", "END"))
+    else:
+        check_outcome(step, client, front, before)
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+
+
+@pytest.mark.parametrize("step, victims", [
+    pytest.param(step, victims, marks=[] if (step, victims) == ("APPLY", (0, 1, 2, 3)) else [pytest.mark.full])
+    for step in STEPS for victims in [(3,), (0, 1, 2, 3)]])
+def test_a_restart_within_a_flush(bare, step, victims):
+    *primaries, front = bare.nodes
+    front.call("MSET", *(word for key in KEYS for word in (key, 5)), "other", 1)
+    soon(lambda: is_idle(bare.nodes))
+    client = hold_at(step, front, primaries, [("FLUSHALL",), ("SET", KEYS[1], 1), ("FLUSHDB",), *(("INCR", key) for key in KEYS)])
+    for i in victims:
+        bare.nodes[i].kill()
+    for i in victims:
+        bare.nodes[i].start()
+    client.close()
+    assert (count_of(primaries[0]), primaries[0].call("EXISTS", "other")) == ((1, 0) if step in ("APPLY", "END") else (5, 1))
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+
+
+def test_the_reply_is_certain_although_the_home_was_lost_in_its_decision(bare):
+    *primaries, front = bare.nodes
+    before = count_of(front)
+    client = hold_at("DECIDE", front, primaries)
+    home, = (node for node in primaries if stages(node) == ["open"])
+    home.signal(signal.SIGSTOP)
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    time.sleep(0.05)  # The decision is sent meanwhile. If not, the test holds as well.
+    home.kill()
+    home.start()
+    check_outcome("DECIDE", client, front, before)
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+
+
+def test_a_read_is_sent_again_after_its_node_was_lost(bare):
+    _, owner, _, front = bare.nodes
+    with front.client() as reader, front.client() as operator:
+        operator.call("CLIENT", "CAPA", "node")
+        reader.call("GET", KEYS[1])
+        owner.signal(signal.SIGSTOP)
+        reader.send(encode(["STRLEN", KEYS[1]]))
+        until(lambda: b"cmd=strlen" in operator.call("CLIENT", "LIST"))
+        owner.kill()
+        owner.start()
+        assert not reader.read_raw().startswith(b"-IOERR")
+    bare.wait_ok()
+
+
+def test_a_change_of_tag_rules_waits_for_prepared_parts(bare):
+    *primaries, front = bare.nodes
+    front.call("FLUSHALL")
+    soon(lambda: is_idle(bare.nodes))
+    keys = apart("ruled:")
+    client = hold_at("DECIDE", front, primaries, [("INCR", key) for key in keys])
+    home, = (node for node in primaries if stages(node) == ["open"])
+    front.call("DEBUG", "HOLD-COMMITS", "APPLY")
+    until(lambda: stages(home) == ["decided"])
+    home.call("DEL", keys[primaries.index(home)])
+    with home.client() as operator:
+        operator.send(encode(["CLUSTER", "TAGRULES", "ADD", "ruled:"]))
+        until(lambda: front.call("CLUSTER", "TAGRULES", "LIST")[3] == [b"ruled:"])
+        time.sleep(0.3)  # Without the wait, the primaries would adopt the rule in this time.
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        assert b"would change its slot" in operator.read_raw() and client.read_raw() == b"*3\r\n:1\r\n:1\r\n:1\r\n"
+    soon(lambda: not front.error("EXISTS", *keys))
+    assert front.call("DEL", *keys) == 2
+
+
+def test_a_node_that_once_followed_a_primary_keeps_its_records(bare):
+    """Its start drops what a full sync may have left in the databases from 128 on."""
+    *primaries, front = bare.nodes
+    before = count_of(front)
+    client = hold_at("APPLY", front, primaries)
+    for node in primaries:
+        pathlib.Path(node.folder, "REPLICA").touch()
+    for _ in range(2):
+        for node in primaries:
+            node.kill()
+        for node in primaries:
+            node.start()
+        for node in primaries:
+            checkpoint(node)
+    check_outcome("APPLY", client, front, before)
+    soon(lambda: is_idle(bare.nodes))
+    bare.wait_ok()
+
+
+def test_a_slot_waits_for_its_transaction_and_records_stay_hidden(bare):
+    *primaries, front = bare.nodes
+    before, slot = count_of(front), slot_of(KEYS[1])
+    cursors = [node.call("CDC.READ", "*", "$")[0] for node in primaries]
+    client = hold_at("APPLY", front, primaries)
+    primaries[1].call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", primaries[0].id)
+    soon(lambda: b"switch" in str(primaries[1].call("CLUSTER", "MIGRATION", "STATUS", "ALL")).lower().encode()
+         or b"pause" in str(primaries[1].call("CLUSTER", "GETSLOTMIGRATIONS")).lower().encode())
+    check_outcome("APPLY", client, front, before)
+    soon(lambda: primaries[0].call("CLUSTER", "COUNTKEYSINSLOT", slot) == 1 and front.info()["migrations_active"] == "0")
+    move_slots(primaries[0], primaries[1], slot, slot)
+    for node, cursor in zip(primaries, cursors, strict=True):
+        changes = str(node.call("CDC.READ", "*", cursor, "FORMAT", "RESP"))
+        assert "moon part" not in changes and "key" in changes
+
+
+@pytest.mark.full
+def test_keys_in_doubt_are_refused_and_a_lost_group_can_be_replaced():
+    with start_cluster(primaries=3, args=PROXY) as cluster:
+        front = cluster.add()
+        cluster.add()
+        cluster.settle()
+        cluster.wait_ok()
+        for node in cluster.nodes:
+            node.call("CONFIG", "SET", "cluster-require-full-coverage", "no")
+        hold_at("DECIDE", front, cluster.primaries)
+        home, = (node for node in cluster.primaries if stages(node) == ["open"])
+        other = next(node for node in cluster.primaries if node is not home)
+        key, first = KEYS[cluster.primaries.index(other)], cluster.primaries.index(home) * 16384 // 3
+        last = (cluster.primaries.index(home) + 1) * 16384 // 3 - 1
+        home.kill()
+        front.kill()
+        assert other.error("GET", key).startswith("TRYAGAIN") and counter(other, "in_doubt") == 1
+        assert other.error("EVAL", "return 1", 1, key).startswith("TRYAGAIN")
+        code, out, err = ctl("cluster", "transactions", "-p", other.port, "-o", "json")
+        assert code == 10 and f"CLUSTER FORGET {home.id}" in err and f"{first}-{last}" in err
+        assert [(part["stage"], part["waits_for"]) for part in json.loads(out)["parts"]] == [("prepared", f"127.0.0.1:{home.port} (down)")] * 2
+        assert "in doubt" in "".join(ctl("health", "-p", other.port)[1:])
+        soon(lambda: not other.error("CLUSTER", "FORGET", home.id))
+        soon(lambda: not other.error("CLUSTER", "ADDSLOTSRANGE", first, last))
+        soon(lambda: is_idle(cluster.nodes))
+        assert count_of(other) == 0 and ctl("cluster", "transactions", "-p", other.port)[0] == 0
+
+
+@pytest.fixture(scope="module", name="replicated", params=["async", "sync"])
+def fixture_replicated(request):
+    with start_cluster(primaries=3, replicas=1, shards=2, appendonly="yes", args=PROXY) as cluster:
+        cluster.groups = groups_of(cluster)
+        cluster.front = cluster.add()
+        cluster.settle()
+        for group in cluster.groups:
+            set_mode(group, request.param)
+        yield cluster
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("step", STEPS)
+@pytest.mark.parametrize("victim", range(3))
+@pytest.mark.parametrize("replica_lags", [False, True])
+def test_a_failover_at_any_step(replicated, step, victim, replica_lags):
+    """If the replica lags, the step is sent, and the primary dies while its answer waits for that replica."""
+    front = replicated.front
+    members = [in_sync(group) for group in replicated.groups]
+    primary, replica = members[victim]
+    before = count_of(front)
+    client = hold_at(step, front, [group[0] for group in members])
+    if replica_lags:
+        replica.signal(signal.SIGSTOP)
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        stages(primary)
+    primary.kill()
+    replica.signal(signal.SIGCONT)
+    if not replica_lags:
+        serving([replica])
+    check_outcome(step, client, front, before)
+    soon(lambda: is_idle(replicated.nodes))
+    primary.start()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("step", ["DECIDE", "APPLY"])
+@pytest.mark.parametrize("victim", range(3))
+def test_a_failover_within_a_flush(replicated, step, victim):
+    front = replicated.front
+    members = [in_sync(group) for group in replicated.groups]
+    front.call("MSET", *(word for key in KEYS for word in (key, 5)))
+    soon(lambda: is_idle(replicated.nodes))
+    client = hold_at(step, front, [group[0] for group in members], [("FLUSHALL",)])
+    members[victim][0].kill()
+    serving(members[victim][1:])
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    reply = client.read_raw()
+    assert count_of(front) in ({0} if reply.startswith(b"*") else {0, 5}) and (step == "DECIDE" or reply.startswith(b"*"))
+    soon(lambda: is_idle(replicated.nodes))
+    members[victim][0].start()
+
+
+class Bank:
+    """Clients move money between accounts and jobs between lists, and check the totals as they go."""
+    ACCOUNTS = tuple(f"account{i}" for i in range(12))
+    MOVE = "redis.call('DECRBY', KEYS[1], 3) redis.call('INCRBY', ARGV[1], 3) redis.call('RPUSH', ARGV[2], ARGV[3])"
+
+    def __init__(self, front):
+        self.front, self.is_over, self.numbers = front, threading.Event(), itertools.count()
+        self.acknowledged, self.refused = set(), set()
+        front.call("FLUSHALL")
+        front.call("MSET", *(word for account in self.ACCOUNTS for word in (account, 0)))
+
+    def work(self):
+        rng = random.Random()
+        with self.front.client() as client:
+            while not self.is_over.is_set():
+                (source, target), number = rng.sample(self.ACCOUNTS, 2), next(self.numbers)
+                # A key of each group takes part, so that no transfer is a write of one group, which async mode may lose.
+                rest = [("INCR", key) for key in KEYS]
+                move = rng.choice([[("DECR", source), ("INCR", target), ("RPUSH", "log", number)], [("EVAL", self.MOVE, 1, source, target, "log", number)]])
+                reply = client.pipeline([("MULTI",), *move, *rest, ("EXEC",)])[-1]
+                if not isinstance(reply, ReplyError):
+                    self.acknowledged.add(number)
+                elif not reply.text.startswith(b"IOERR"):
+                    self.refused.add(number)
+                with contextlib.suppress(ReplyError):
+                    assert sum(map(int, client.call("MGET", *self.ACCOUNTS))) == 0
+
+    def check(self, client):
+        log = [int(number) for number in client.call("LRANGE", "log", 0, -1)]
+        assert sum(map(int, client.call("MGET", *self.ACCOUNTS))) == 0 and len(log) == len(set(log))
+        assert {int(count or 0) for count in client.call("MGET", *KEYS)} == {len(log)}
+        return set(log)
+
+    def run(self, faults):
+        """The faults run on this thread, because a node ends with the thread that has started it."""
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            clients = [pool.submit(self.work) for _ in range(4)]
+            try:
+                faults()
+            finally:
+                self.is_over.set()
+        for client in clients:
+            client.result()
+        count_of(self.front)
+        log = self.check(self.front)
+        assert self.acknowledged <= log and not self.refused & log and self.acknowledged
+
+    def goes_on(self):
+        count = len(self.acknowledged)
+        until(lambda: len(self.acknowledged) > count + 20)
+
+
+def test_backups_under_load_hold_whole_transactions(bare, tmp_path):
+    bank = Bank(bare.nodes[3])
+    stores = [tmp_path / str(i) for i in range(10 if FULL else 2)]
+
+    def back_up():
+        for store in stores:
+            bank.goes_on()
+            done("backup", "create", store, "-p", bare.nodes[0].port)
+
+    bank.run(back_up)
+    for store in stores:
+        with start_moon(args=["--databases", 256]) as target, target.client() as client:
+            done("restore", store, "-p", target.port, "--yes")
+            assert bank.check(client) and b"db255" not in client.call("INFO", "keyspace")
+    bare.nodes[3].call("FLUSHALL")
+
+
+@pytest.mark.parametrize("step, flushes", [
+    pytest.param(step, flushes, marks=[] if (step, flushes) == ("APPLY", False) else [pytest.mark.full]) for step in STEPS for flushes in (False, True)])
+def test_a_restore_to_a_time_within_a_commit(bare, tmp_path, step, flushes):
+    *primaries, front = bare.nodes
+    front.call("MSET", *(word for key in KEYS for word in (key, 5)), *(word for key in apart("other") for word in (key, 1)))
+    sizes = [front.call("DBSIZE")]
+    soon(lambda: is_idle(bare.nodes))
+    for node in primaries:  # A restore passes the keys of a checkpoint on without building them, unless it must change them.
+        checkpoint(node)
+    client = hold_at(step, front, primaries, [("FLUSHALL",)] * flushes + [("SET", key, 6) for key in KEYS])
+    time.sleep(0.1)
+    moment = now_text()
+    time.sleep(0.1)
+    check_outcome(step, client, front, 5)
+    sizes.append(front.call("DBSIZE"))
+    done("backup", "create", tmp_path / "store", "-p", primaries[0].port)
+    for jobs in (1, 3):
+        with start_moon() as target, target.client() as restored:
+            done("restore", tmp_path / "store", "--at", moment, "--jobs", jobs, "-p", target.port, "--yes")
+            assert (count_of(restored), restored.call("DBSIZE")) == ((5, sizes[0]) if step in ("VOTE", "DECIDE") else (6, sizes[1]))
+
+
+def test_a_restore_to_any_time_under_load(bare, tmp_path):
+    bank, moments = Bank(bare.nodes[3]), []
+
+    def note_moments():
+        for _ in range(20 if FULL else 2):
+            bank.goes_on()
+            moments.append(now_text())
+        bank.goes_on()
+
+    bank.run(note_moments)
+    done("backup", "create", tmp_path / "store", "-p", bare.nodes[0].port)
+    for i, moment in enumerate(moments):
+        with start_moon() as target, target.client() as client:
+            done("restore", tmp_path / "store", "--at", moment, "--jobs", 1 + i % 3, "-p", target.port, "--yes")
+            assert bank.check(client)
+    bare.nodes[3].call("FLUSHALL")
+
+
+@pytest.mark.full
+def test_a_bank_through_failovers_handovers_and_slot_moves(replicated):
+    bank, rng = Bank(replicated.front), random.Random(1)
+
+    def faults():
+        for turn in range(18):
+            bank.goes_on()
+            (primary, replica), (target, _) = (in_sync(group) for group in rng.sample(replicated.groups, 2))
+            slot = slot_of(rng.choice(bank.ACCOUNTS))
+            if turn % 3 == 0:
+                primary.kill()
+                serving([replica])
+                primary.start()
+            elif turn % 3 == 1:
+                hand_over(replica)
+            else:
+                owner = next(node[2] for first, last, node, *_ in target.call("CLUSTER", "SLOTS") if first <= slot <= last)
+                source, = (node for node in replicated.nodes if node.id == owner.decode())
+                if source is not target:
+                    move_slots(source, target, slot, slot)
+
+    bank.run(faults)
+    soon(lambda: is_idle(replicated.nodes))
+
+
+def test_the_records_of_version_1_are_read(tmp_path):
+    """The fixture has the WALs of three primaries, killed once one had decided to raise KEYS from 5 to 6."""
+    with tarfile.open(pathlib.Path(ROOT) / "tests/fixtures/parts-v1/primaries.tar.gz") as archive:
+        archive.extractall(tmp_path)
+    with contextlib.ExitStack() as stack:
+        nodes = [stack.enter_context(start_moon(folder=str(tmp_path / str(i)), appendonly="yes")) for i in range(3)]
+        clients = [stack.enter_context(node.client()) for node in nodes]
+        decided, prepared = zip(*(client.call("BACKUP.FINISH", "") for client in clients), strict=True)
+        assert sorted(prepared) == [0, 1, 1] and len(b"".join(decided)) == 16
+        for client, key in zip(clients, KEYS, strict=True):
+            assert client.call("BACKUP.FINISH", b"".join(decided))[1] == 0 and client.call("GET", key) == b"6"
