@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   podSelector:
     matchLabels:
@@ -32,7 +32,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -48,7 +48,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 data:
   moon.conf: |
     dir /data
@@ -76,7 +76,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   selector:
     app.kubernetes.io/name: moon
@@ -95,7 +95,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/component: members
 spec:
   clusterIP: None
@@ -117,7 +117,7 @@ metadata:
   labels:
     app.kubernetes.io/name: moon
     app.kubernetes.io/instance: "moon"
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   serviceName: moon-headless
   replicas: 6
@@ -132,7 +132,7 @@ spec:
       labels:
         app.kubernetes.io/name: moon
         app.kubernetes.io/instance: "moon"
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
       annotations:
         checksum/config: 0b9f2a3592ada781ac4538d8a65bbf4f2db5e953782900393b285ba3733700af
     spec:
@@ -170,7 +170,7 @@ spec:
               app.kubernetes.io/instance: "moon"
       containers:
         - name: moon
-          image: "moon:0.2.0"
+          image: "moon:0.3.0"
           imagePullPolicy: IfNotPresent
           args: [/etc/moon/moon.conf, --include, /etc/moon/shape.conf]
           env:
