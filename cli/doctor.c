@@ -154,6 +154,17 @@ static void check_cluster(struct bytes info, const struct resp_value *s)
             fields_number(info, "cluster_definitions_aside"));
 }
 
+static void check_identity(const struct resp_value *s)
+{
+    if (!is(s, "cluster-proxy-identity", "cluster") ||
+        (is(s, "cluster-proxy-port", "0") && is(s, "cluster-proxy-tls-port", "0")))
+        return;
+    doctor_report("identity", VERDICT_WARNING,
+                  "Unless cluster clients use it: moonctl config set cluster-proxy-identity "
+                  "standalone --all",
+                  "the proxy port calls itself a cluster, so some libraries leave it");
+}
+
 static void check_settings(const struct resp_value *settings, struct bytes info)
 {
     bool unlimited = is(settings, "maxmemory", "0");
@@ -230,6 +241,7 @@ static void check_agent(struct peer *node)
 
 static enum cli_exit examine(struct peer *node, bool strict)
 {
+    peer_ask_node_only(node);
     struct bytes info = peer_info(node);
     const struct resp_value *settings = PEER_CALL(node, "CONFIG", "GET", "*");
     if (node->failure != CLI_OK) return peer_check(node);
@@ -245,6 +257,7 @@ static enum cli_exit examine(struct peer *node, bool strict)
     check_node(info);
     check_access(node, settings);
     check_cluster(info, settings);
+    if (members.cluster) check_identity(settings);
     check_settings(settings, info);
     doctor_check_host(info, cli_keep(fields_get(settings, "dir")->text));
     output_end();

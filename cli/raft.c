@@ -1,7 +1,7 @@
 /* moonctl raft status shows the state of a node's Raft log, from its CLUSTER INFO. */
 #include <stdio.h>
 
-#include "cli/peer.h"
+#include "cli/members.h"
 #include "shard/resp/to_json.h"
 
 #define USAGE "moonctl raft status [OPTION…]"
@@ -117,6 +117,7 @@ enum cli_exit cli_raft(int argc, char **argv)
     if (code != CLI_OK || helped) return code;
     code = peer_open(&r.node);
     if (code != CLI_OK) return code;
+    peer_ask_node_only(&r.node);
     struct bytes info = PEER_CALL(&r.node, "CLUSTER", "INFO")->text;
     if (r.node.failure == CLI_REFUSED)
         r.node.next_step = "A node has one with `cluster-enabled yes`.";

@@ -16,6 +16,12 @@ static inline bool proxy_is_one_address(const struct conn *c)
 }
 /* Returns true if c has asked for proxy mode, by its port or with CLIENT CAPA. */
 bool proxy_is_asked_for(const struct conn *c);
+/* The setting cluster-proxy-identity. */
+enum { IDENTITY_CLUSTER, IDENTITY_STANDALONE };
+extern uint32_t proxy_identity;
+/* Returns true if INFO, HELLO, ROLE and CLUSTER must answer c as a single primary does. c may be
+ * NULL. */
+bool proxy_is_standalone(const struct conn *c);
 /* Returns the error for a command that a proxy-mode client's script may not call, or NULL. */
 const char *proxy_refuses_call(const struct worker *w, const struct request *rq);
 /* Returns true for a query of c's TXN that every primary answers from its share. */

@@ -10,6 +10,7 @@ cluster:
   replicas: 1 # replicas of each primary
   mode: any # async, sync or sync-fsync; any: keep what CLUSTER GROUP MODE has set, initially async
   minInSync: 1 # copies that a write needs in the sync modes, including the primary's
+  identity: auto # what port 6380 calls itself: standalone or cluster; auto: standalone in a new release, and unchanged by an upgrade
   tagRules: [] # tag rules for a new cluster, such as ["bull:*:"]; change them later with moonctl cluster tag-rules
   replaceAfterSeconds: 300
   zoneFromPodLabel: auto # auto, true or false; Kubernetes 1.35 and later copies each node's zone label to its pods

@@ -60,6 +60,7 @@ data:
     tls-cluster no
     cluster-enabled yes
     cluster-proxy-port 6380
+    cluster-proxy-identity standalone
     cluster-preferred-endpoint-type hostname
   # A change of shape.conf restarts no pod. New pods and the Helm hook apply it to the cluster.
   shape.conf: |
@@ -134,7 +135,7 @@ spec:
         app.kubernetes.io/instance: "moon"
         app.kubernetes.io/version: "0.3.0"
       annotations:
-        checksum/config: 0b9f2a3592ada781ac4538d8a65bbf4f2db5e953782900393b285ba3733700af
+        checksum/config: 0d26150a97032f392e06e81c3d3f2d6ac20940cd78bf12c9bacd7dc52165d536
     spec:
       enableServiceLinks: false # the MOON_… variables of service links would be read as settings
       automountServiceAccountToken: false

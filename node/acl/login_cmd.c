@@ -4,6 +4,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/node.h"
+#include "node/one_address.h"
 #include "node/sentinel_port.h"
 #include "node/text.h"
 
@@ -26,7 +27,16 @@ static void run_auth(struct call *c)
 static void reply_hello(struct call *c)
 {
     struct conn *conn = call_conn(c);
-    reply_map(c->reply, 7);
+    bool is_alone = proxy_is_standalone(conn);
+    /* moonctl asks for the mode with a bare HELLO after HELLO 3, and takes the first field of that
+     * name in any case. It must learn of the cluster, or it would back up one node only. */
+    bool may_be_moonctl =
+        is_alone && c->argc == 1 && conn->session.proto == 3 && conn->session.lib_name == NULL;
+    reply_map(c->reply, 7 + may_be_moonctl);
+    if (may_be_moonctl) {
+        reply_bulk_text(c->reply, "MODE");
+        reply_bulk_text(c->reply, "cluster");
+    }
     reply_bulk_text(c->reply, "server");
     reply_bulk_text(c->reply, "redis");
     reply_bulk_text(c->reply, "version");
@@ -38,7 +48,7 @@ static void reply_hello(struct call *c)
     reply_bulk_text(c->reply, "mode");
     reply_bulk_text(c->reply, sentinel_mode_for(conn));
     reply_bulk_text(c->reply, "role");
-    reply_bulk_text(c->reply, role_is_replica() ? "replica" : "master");
+    reply_bulk_text(c->reply, role_is_replica() && !is_alone ? "replica" : "master");
     reply_bulk_text(c->reply, "modules");
     reply_array(c->reply, 0);
 }

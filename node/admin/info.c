@@ -76,6 +76,11 @@ static const struct part {
 #undef X
 };
 
+bool info_is_standalone(void)
+{
+    return worker_self() != NULL && proxy_is_standalone(worker_self()->running);
+}
+
 static bool wanted(const struct call *c, const struct part *p)
 {
     if (c->argc == 1) return p->by_default;

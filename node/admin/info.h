@@ -21,4 +21,7 @@ typedef void info_part(struct info_writer *w, const struct info_sums *t);
 #include "node/admin/sections.def"
 #undef X
 
+/* Returns true if the client of the running INFO must see a single primary without replicas. */
+bool info_is_standalone(void);
+
 #endif

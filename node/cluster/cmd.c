@@ -13,6 +13,7 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/migration/migration.h"
+#include "node/one_address.h"
 #include "node/text.h"
 #include "shard/rt/sock.h"
 
@@ -52,12 +53,22 @@ static bool is_replica(const struct call *c, const struct slotmap_node *n)
     return n->group != SLOTMAP_NONE && &map_of(c)->nodes[group_at(c, n)->primary] != n;
 }
 
-/* Without cluster mode, replies with an error and returns false. */
-static bool is_on(struct call *c)
+static bool is_off(struct call *c)
 {
-    if (map_of(c) != NULL) return true;
     reply_error(c->reply, "ERR This instance has cluster support disabled");
     return false;
+}
+
+bool cluster_is_on(struct call *c)
+{
+    return map_of(c) != NULL || is_off(c);
+}
+
+/* Clients probe with Redis's subcommands, so an address that passes for one Redis refuses those.
+ * Moon's own, such as TAGRULES, work there too. */
+static bool is_on(struct call *c)
+{
+    return proxy_is_standalone(call_conn(c)) ? is_off(c) : cluster_is_on(c);
 }
 
 /* ---- read-only subcommands */
@@ -665,11 +676,6 @@ static void run_replicate(struct call *c)
         cluster_change(c, &(struct cluster_change){.type = TOPO_REPLICA_ADD, .replica = add});
 }
 
-bool cluster_is_on(struct call *c)
-{
-    return is_on(c);
-}
-
 void cluster__reply_usage(struct call *c)
 {
     reply_usage(c);
@@ -679,7 +685,7 @@ void cluster__reply_usage(struct call *c)
 
 static void run_readwrite(struct call *c)
 {
-    if (!is_on(c)) return;
+    if (!cluster_is_on(c)) return;
     call_conn(c)->session.readonly = false;
     reply_ok(c->reply);
 }
@@ -778,7 +784,7 @@ static void run_help(struct call *c)
 void cluster_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    info_i64(w, "cluster_enabled", config.cluster_enabled);
+    info_i64(w, "cluster_enabled", config.cluster_enabled && !info_is_standalone());
 }
 
 // clang-format off

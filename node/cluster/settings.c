@@ -5,10 +5,13 @@
 #include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
 #include "node/config/rows.h"
+#include "node/one_address.h"
 
 struct cluster_opts cluster_opts;
+uint32_t proxy_identity;
 
 NAMES(mode_names, {"redirect", CLUSTER_MODE_REDIRECT}, {"proxy", CLUSTER_MODE_PROXY});
+NAMES(identity_names, {"cluster", IDENTITY_CLUSTER}, {"standalone", IDENTITY_STANDALONE});
 NAMES(endpoint_names, {"ip", CLUSTER_BY_IP}, {"hostname", CLUSTER_BY_HOSTNAME},
       {"unknown-endpoint", CLUSTER_BY_NOTHING});
 
@@ -117,6 +120,7 @@ static const struct directive rows[] = {
     ENUM("cluster-mode", cluster_opts.mode, mode_names, "redirect", LIVE),
     U32("cluster-proxy-port", config.proxy_port, "0", 0, 65535, START),
     U32("cluster-proxy-tls-port", config.proxy_tls_port, "0", 0, 65535, START),
+    ENUM("cluster-proxy-identity", proxy_identity, identity_names, "cluster", LIVE),
     BOOL("cluster-allow-cross-slot", cluster_opts.cross_slot, "yes", LIVE, .shared = true),
     BOOL("cluster-proxy-split-keys", cluster_opts.proxy_splits_keys, "no", LIVE),
     BOOL("cluster-proxy-split-multi", cluster_opts.proxy_splits_multi, "no", LIVE),

@@ -482,6 +482,14 @@ bool route__is_one_address(const struct conn *c)
            wants_forwarding(c) && !wants_own_node(c) && c->worker->map->level >= ONE_ADDRESS_LEVEL;
 }
 
+/* A client that sends CLIENT CAPA proxy knows of the cluster, and may route by its slots. */
+bool proxy_is_standalone(const struct conn *c)
+{
+    return proxy_identity == IDENTITY_STANDALONE && c != NULL && c->worker->map != NULL &&
+           !conn_is_peer(c) && !c->session.wants_proxy && route__is_one_address(c) &&
+           (proxy_is_asked_for(c) || cluster_opts.mode == CLUSTER_MODE_PROXY);
+}
+
 void route__note_address(struct conn *c)
 {
     if (conn_is_peer(c)) return;

@@ -2,6 +2,7 @@
  * IMPORT-SOURCE. They run on the client's worker. */
 #include "node/admin/client.h"
 #include "node/commands.h"
+#include "node/one_address.h"
 #include "node/replication/options.h"
 #include "node/replication/psync/failover_cmd.h"
 #include "node/replication/psync/follow.h"
@@ -36,7 +37,8 @@ static void run_role(struct call *c)
         sentinel_reply_role(c->reply);
         return;
     }
-    if (role_is_replica()) {
+    bool is_alone = proxy_is_standalone(call_conn(c));
+    if (role_is_replica() && !is_alone) {
         struct role_primary p;
         (void)role_primary(&p);
         assert((size_t)p.link < COUNT_OF(links));
@@ -53,7 +55,7 @@ static void run_role(struct call *c)
     reply_bulk_text(c->reply, "master");
     reply_i64(c->reply, (int64_t)role_offset());
     struct reply_later list = reply_later(c->reply, '*');
-    role_each_replica(list_replica, &l);
+    if (!is_alone) role_each_replica(list_replica, &l);
     reply_later_done(c->reply, list, l.count);
 }
 

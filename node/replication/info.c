@@ -71,11 +71,15 @@ static void write_replicas(struct info_writer *w)
 
 void replication_info(struct info_writer *w, const struct info_sums *t)
 {
-    bool replica = role_is_replica();
+    bool is_alone = info_is_standalone(), replica = role_is_replica() && !is_alone;
     (void)t;
     info_str(w, "role", replica ? "slave" : "master");
     if (replica) write_primary(w);
-    write_replicas(w);
+    /* A client that is told of replicas may connect to them, past the one address. */
+    if (is_alone)
+        info_u64(w, "connected_slaves", 0);
+    else
+        write_replicas(w);
     uint64_t offset = role_offset();
     info_str(w, "master_failover_state", failover_state());
     backlog_lock();

@@ -282,7 +282,7 @@ static void conn_opened(struct conn *c)
 const char *sentinel_mode_for(const struct conn *c)
 {
     if (c != NULL && (c->flags & CONN_SENTINEL_PORT)) return "sentinel";
-    return config.cluster_enabled ? "cluster" : "standalone";
+    return config.cluster_enabled && !proxy_is_standalone(c) ? "cluster" : "standalone";
 }
 
 bool sentinel_admits(struct conn *c, const struct request *rq)

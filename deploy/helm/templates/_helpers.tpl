@@ -41,6 +41,13 @@ primaries {{ int .primaries }} replicas {{ int .replicas }} mode {{ dig "mode" "
 {{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "moon.name" .) | dig "spec" "replicas" 0 }}
 {{- end }}
 
+{{/* What the proxy port calls itself. With auto, a new release says standalone and an upgraded one keeps its answer. */}}
+{{- define "moon.identity" -}}
+{{- $given := dig "identity" "auto" .Values.cluster -}}
+{{- $before := lookup "v1" "ConfigMap" .Release.Namespace (include "moon.name" .) | dig "data" "moon.conf" "" -}}
+{{ ternary (ternary "standalone" "cluster" (or .Release.IsInstall (contains "cluster-proxy-identity standalone" $before))) $given (eq $given "auto") }}
+{{- end }}
+
 {{/* The password from the values or from the existing Secret. A generated one is left out, because it never changes. */}}
 {{- define "moon.givenPassword" -}}
 {{- if .Values.auth.existingSecret -}}

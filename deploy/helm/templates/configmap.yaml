@@ -24,6 +24,9 @@
     tls-cluster {{ ternary "no" "yes" (empty .Values.tls.existingSecret) }}
     cluster-enabled yes
     cluster-proxy{{ if .Values.tls.existingSecret }}-tls{{ end }}-port 6380
+    {{- if eq (include "moon.identity" .) "standalone" }}
+    cluster-proxy-identity standalone
+    {{- end }}
     cluster-preferred-endpoint-type hostname
     {{- end }}
     {{- with .Values.config }}
