@@ -123,15 +123,14 @@ static void check_cluster(struct bytes info, const struct resp_value *s)
     struct bytes admission = fields_text(info, "cluster_admission");
     bool has_own_bind = fields_get(s, "cluster-bus-bind")->text.len > 0;
     bool is_exposed = binds_beyond_loopback(s, has_own_bind ? "cluster-bus-bind" : "bind");
-    bool is_open = bytes_is(admission, "anybody"),
-         is_old = fields_number(info, "cluster_feature_level") == 1;
+    bool is_open = bytes_is(admission, "anybody");
+    bool is_old =
+        fields_number(info, "cluster_feature_level") < fields_number(info, "cluster_newest_level");
     if (admission.len == 0) return; /* The node is not in a cluster, or runs an older version. */
     if (is_open)
         doctor_report("joining", is_exposed ? VERDICT_PROBLEM : VERDICT_OK,
-                      is_old ? "A node that joins can read all data: set masterauth on all nodes, "
-                               "or finish the upgrade."
-                             : "A node that joins can read all data: give every user who may run "
-                               "CLUSTER MEET a password.",
+                      "A node that joins can read all data: give every user who may run "
+                      "CLUSTER MEET a password.",
                       "any node %s can join the cluster",
                       is_exposed ? "that reaches the bus port" : "on this machine");
     else
@@ -140,7 +139,7 @@ static void check_cluster(struct bytes info, const struct resp_value *s)
     if (is_old)
         doctor_report("upgrade", VERDICT_WARNING,
                       "When all nodes run this program: moonctl cluster upgrade finish",
-                      "users, functions and settings are still kept by each node alone");
+                      "the cluster still works at the feature level of an earlier release");
     if (fields_number(info, "cluster_definitions_awaited") > 0)
         doctor_report("password", VERDICT_WARNING,
                       "Restart them with the new one, or end it now: CONFIG SET requirepass NEW",

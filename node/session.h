@@ -28,8 +28,7 @@ static inline bool acl_may_all(uint16_t user)
 }
 
 /* A bit of session.access, in addition to those of enum exec_access. The client is in proxy mode
- * and sees the cluster as one server. The bit is set only at feature level ONE_ADDRESS_LEVEL or
- * higher. */
+ * and sees the cluster as one server. */
 #define ACCESS_ONE_ADDRESS 4u
 
 enum reply_mode { REPLY_ON, REPLY_OFF, REPLY_SKIP_NEXT, REPLY_SKIP_THIS };

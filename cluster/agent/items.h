@@ -7,7 +7,6 @@
 
 #include "cluster/topology/topology.h"
 
-#define AGENT_LEVEL 2u /* The cluster feature level that the agent's items need. */
 #define AGENT_JOBS_KEPT 64u
 #define AGENT_REPLACE_AFTER_S 300u
 

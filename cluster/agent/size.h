@@ -5,9 +5,6 @@
 
 #include <stdint.h>
 
-/* Programs of this feature level or later measure the size of the slots that they move. */
-#define SIZES_LEVEL 3u
-
 struct slot_size {
     uint64_t bytes, keys;
 };

@@ -85,8 +85,7 @@ static const struct bus_secret *key_of(const struct bus_talk *t, struct answers 
 static struct answers own_answers(const struct bus_self *self, const struct bus_challenge *c)
 {
     struct answers a = {.count = 0};
-    uint32_t most = c->version_max >= 2 && self->version_max >= 2 ? BUS_PROOFS_MAX : 1;
-    for (; a.count == 0 || (a.count < self->keys.count && a.count < most); a.count++)
+    for (; a.count == 0 || (a.count < self->keys.count && a.count < BUS_PROOFS_MAX); a.count++)
         a.at[a.count] = answer_to(&self->keys.at[a.count], c->nonce, BUS_HELLO, self->node);
     return a;
 }
@@ -247,6 +246,16 @@ static uint32_t version_of_both(const struct bus_self *self, uint32_t min, uint3
     return version >= min && version >= self->version_min ? version : 0;
 }
 
+static const char *say_versions(struct bus_talk *t, uint32_t min, uint32_t max)
+{
+    if (max < BUS_VERSION_MIN)
+        return "Moon 0.1 and this release cannot share a cluster: restart all members with the "
+               "newer one, or go through 0.2";
+    (void)snprintf(t->why, sizeof t->why, "it speaks versions %u to %u, we %u to %u", min, max,
+                   t->self->version_min, t->self->version_max);
+    return t->why;
+}
+
 static bool take_address(struct bus_node *node, struct bytes address)
 {
     if (address.len >= sizeof node->address) return false;
@@ -328,17 +337,13 @@ static bool on_challenge(struct feed *f, struct bytes body)
     struct bus_challenge c;
     if (t->phase != BUS_WAITS_CHALLENGE || !decode(&bus_challenge_wire, body, &c))
         return unreadable(f);
-    if (version_of_both(self, c.version_min, c.version_max) == 0) {
-        (void)snprintf(t->why, sizeof t->why, "it speaks versions %u to %u, we %u to %u",
-                       c.version_min, c.version_max, self->version_min, self->version_max);
-        return refuse(f, BUS_REFUSED_VERSION, t->why);
-    }
+    if (version_of_both(self, c.version_min, c.version_max) == 0)
+        return refuse(f, BUS_REFUSED_VERSION, say_versions(t, c.version_min, c.version_max));
     struct answers a = own_answers(self, &c);
     const struct bus_nonce salt[] = {c.nonce, t->nonce};
     size_t room =
         strlen(self->address) <= SHORT_ADDRESS_BYTES ? BUS_SEALED_BYTES : BUS_SEALED_BYTES / 2;
-    if (c.version_max >= 3 && self->version_max >= 3)
-        a.sealed_bytes = bus_vault_seal(&self->keys, bytes_view(salt, sizeof salt), room, a.sealed);
+    a.sealed_bytes = bus_vault_seal(&self->keys, bytes_view(salt, sizeof salt), room, a.sealed);
     const struct bus_hello hello = {.answer = a.at[0],
                                     .proofs = bytes_view(a.at + 1, (a.count - 1) * sizeof *a.at),
                                     .passwords = bytes_view(a.sealed, a.sealed_bytes),
@@ -362,11 +367,8 @@ static bool check_hello(struct feed *f, const struct bus_hello *h)
     struct bus_talk *t = f->t;
     const struct bus_self *self = t->self;
     t->node.version = version_of_both(self, h->version_min, h->version_max);
-    if (t->node.version == 0) {
-        (void)snprintf(t->why, sizeof t->why, "it speaks versions %u to %u, we %u to %u",
-                       h->version_min, h->version_max, self->version_min, self->version_max);
-        return reject(f, BUS_REFUSED_VERSION, t->why);
-    }
+    if (t->node.version == 0)
+        return reject(f, BUS_REFUSED_VERSION, say_versions(t, h->version_min, h->version_max));
     t->kind = h->kind;
     if (h->kind != BUS_KIND_CONTROL && !(self->takes_bulk && bus_kind_is_bulk(h->kind) && !h->meet))
         return reject(f, BUS_REFUSED_VERSION, "a kind of connection that is not known here");

@@ -6,8 +6,8 @@
 
 #include "cluster/bus/frame.h"
 
-#define BUS_VERSION_MIN 1u /* The oldest protocol version that this program speaks. */
-/* Version 2 lets a hello carry proofs for several keys, and version 3 passwords. */
+/* The protocol versions that this program speaks. Those before 3 belong to Moon 0.1. */
+#define BUS_VERSION_MIN 3u
 #define BUS_VERSION_MAX 3u
 #define BUS_NONCE_BYTES 16u
 #define BUS_KIND_CONTROL 0u

@@ -42,7 +42,7 @@ void ctl__show_map(struct ctl *c)
     }
     /* If the topology does not list our id, CLUSTER RESET HARD has changed it. */
     if (topology_node_find(c->t, c->me) == NULL) c->me = ctl__find_me(c);
-    map->unconfirmed = ctl_listed_incarnation(c) == 0;
+    map->unconfirmed = ctl_listed_incarnation(c) == 0 || map->level < LEVEL_0_2;
     c->shown = slotmap_changed(c->t);
     c->opts.on_map(c->opts.ctx, map, slotmap_node_find(map, c->me));
 }
@@ -396,6 +396,28 @@ static void look_at_self(struct ctl *c)
     c->updating = ctl_propose(c, &c->update, TOPO_NODE_UPDATE, &update, &why);
 }
 
+/* A refusal means that another member was first. */
+static void raise_done(struct ctl_call *call, const struct ctl_result *result)
+{
+    struct ctl *c = container_of(call, struct ctl, update);
+    c->updating = false;
+    if (result->outcome != CTL_APPLIED) c->update_at_ms = c->now_ms + UPDATE_REST_MS;
+}
+
+/* Raises a cluster of an early release to the lowest level at which this program serves. */
+static void look_at_level(struct ctl *c)
+{
+    const char *why;
+    if (topology_level(c->t) >= LEVEL_0_2 || c->updating || c->now_ms < c->update_at_ms ||
+        ctl_failure(c) != NULL || !is_registered(c))
+        return;
+    for (uint32_t i = 0; i < topology_nodes(c->t); i++)
+        if (topology_node_at(c->t, i)->info.level < LEVEL_0_2) return;
+    c->update.done = raise_done;
+    c->updating = ctl_propose(c, &c->update, TOPO_FEATURE_LEVEL,
+                              &(struct topo_feature_level){LEVEL_0_2}, &why);
+}
+
 /* ---- Creating, running and closing a ctl. */
 
 struct ctl *ctl__new(const struct ctl_opts *opts)
@@ -417,6 +439,7 @@ void ctl_tick(struct ctl *c, uint64_t now_ms)
     ctl__show_map(c);
     ctl__look_at_calls(c);
     look_at_self(c);
+    look_at_level(c);
     ctl__save_copy(c);
 }
 

@@ -79,14 +79,9 @@ bool group__hears(const struct group *g, const struct peer *p)
     return p->heard_ms != 0 && g->in.now_ms - p->heard_ms <= tenths(g, SUSPECT_TENTHS);
 }
 
-static bool keeps_lineage(const struct group *g, const struct peer *p)
+bool group__knows_lineage(const struct peer *p)
 {
-    return topology_node_find(g->in.topology, p->who.node)->info.level >= LINEAGE_LEVEL;
-}
-
-bool group__knows_lineage(const struct group *g, const struct peer *p)
-{
-    return p->heard_ms != 0 && (p->heartbeat.has_lineage || !keeps_lineage(g, p));
+    return p->heard_ms != 0 && p->heartbeat.has_lineage;
 }
 
 static struct topo_member present_incarnation(const struct group *g, struct topo_id node)
@@ -148,8 +143,7 @@ static void send_heartbeat(struct group *g, const struct peer *to)
     struct group_heartbeat h = g->heartbeat;
     /* Send our lineage (the origin of our data) to a member that asks for it. A member that we have
      * not heard from yet would ask, so send it at once and save the round trip. */
-    bool wanted = to->heard_ms == 0 || (to->heartbeat.flags & HEARTBEAT_ASKS_LINEAGE) != 0;
-    h.has_lineage = wanted && keeps_lineage(g, to);
+    h.has_lineage = to->heard_ms == 0 || (to->heartbeat.flags & HEARTBEAT_ASKS_LINEAGE) != 0;
     g->out.send(g->out.ctx, to->who.node, &h);
 }
 

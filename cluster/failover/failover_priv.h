@@ -186,7 +186,7 @@ uint64_t group__since(const struct group *g, uint64_t then_ms);
 bool group__hears(const struct group *g, const struct peer *p);
 /* Returns true if the peer's last heartbeat included its lineage (lineage.h), or if its program is
  * too old to send one. */
-bool group__knows_lineage(const struct group *g, const struct peer *p);
+bool group__knows_lineage(const struct peer *p);
 /* Returns true if the data plane follows the orders (orders.h) that it was last given. */
 bool group__obeyed(const struct group *g);
 /* Proposes an entry. Returns false if that is not possible now; a later step will see the same

@@ -9,8 +9,6 @@
 #include "cluster/topology/entry.h"
 #include "shard/base/limits.h"
 
-#define LINEAGE_LEVEL 3u /* Only programs of this feature level or later are sent a lineage. */
-
 /* The numbers are stored on disk and sent to other nodes, so they must not change. */
 enum lineage_flag {
     LINEAGE_BLANK = 1, /* The node started without keys and without a lineage. */

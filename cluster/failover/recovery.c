@@ -54,7 +54,7 @@ static bool is_replaced(const struct group *g, const struct peer *p)
 
 static bool has_reported(const struct group *g, const struct peer *p)
 {
-    return group__hears(g, p) && p->heartbeat.epoch == g->topo->epoch && group__knows_lineage(g, p);
+    return group__hears(g, p) && p->heartbeat.epoch == g->topo->epoch && group__knows_lineage(p);
 }
 
 /* Returns true if the recovery must wait for this member. A member outside the in-sync set cannot

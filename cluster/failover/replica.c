@@ -39,12 +39,12 @@ static enum claim own_claim(const struct group *g)
 }
 
 /* Returns true if this node was the primary of some slots and has come back without its WAL. It is
- * then promoted only on request. This needs LINEAGE_LEVEL: older programs stored no lineage in the
- * WAL, so during an upgrade a WAL without one may simply belong to an empty group. */
+ * then promoted only on request. Moon 0.1 stored no lineage in the WAL, so in a cluster that it ran
+ * last, a WAL without one may simply belong to an empty group. */
 static bool has_lost_wal(const struct group *g)
 {
     return g->heartbeat.claim == CLAIM_EMPTY && g->in.report->persistent &&
-           g->topo->slots_count > 0 && topology_level(g->in.topology) >= LINEAGE_LEVEL;
+           g->topo->slots_count > 0 && topology_level(g->in.topology) >= LEVEL_0_2;
 }
 
 static bool is_better(const struct group *g, const struct peer *p)
@@ -211,16 +211,14 @@ static void grant(struct group *g, const struct peer *primary)
     g->promised_ms = later(g->promised_ms, g->in.now_ms + grace_ms(from->lease_ms));
 }
 
-/* Records the lineage of the primary's data. An older program does not send one, and may have been
- * promoted without its WAL, so its promotion counts as a recovery. */
+/* Records the lineage of the primary's data. */
 static void note_source(struct group *g, const struct peer *primary)
 {
     struct tenure *t = &g->tenure;
-    if (t->source.known || primary == NULL || !group__knows_lineage(g, primary)) return;
+    if (t->source.known || primary == NULL || !group__knows_lineage(primary)) return;
     t->source.known = true;
-    t->source.recovered =
-        !primary->heartbeat.has_lineage || (primary->heartbeat.flags & HEARTBEAT_RECOVERED) != 0;
-    if (primary->heartbeat.has_lineage) t->source.fork = primary->heartbeat.lineage;
+    t->source.recovered = (primary->heartbeat.flags & HEARTBEAT_RECOVERED) != 0;
+    t->source.fork = primary->heartbeat.lineage;
 }
 
 void group__follow(struct group *g)

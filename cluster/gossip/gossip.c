@@ -148,7 +148,7 @@ static struct source *find_source(struct gossip *g, struct topo_id node)
 
 static bool takes_part(const struct gossip *g, const struct topo_node *n)
 {
-    return n != NULL && !n->down && n->info.level >= GOSSIP_LEVEL && !is_me(g, n->info.id);
+    return n != NULL && !n->down && !is_me(g, n->info.id);
 }
 
 static bool is_suspected(const struct gossip *g, struct topo_id node)

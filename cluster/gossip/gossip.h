@@ -9,7 +9,6 @@
 
 #include "cluster/topology/topology.h"
 
-#define GOSSIP_LEVEL 2u /* Only programs of this feature level or later take part. */
 #define VITALS_MACHINE_BYTES_MAX 63u
 /* A node that is blocked for this share of the time counts as slow. */
 #define VITALS_SLOW_PERCENT 50u

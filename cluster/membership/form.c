@@ -85,8 +85,7 @@ static void spread(struct seat *seats, uint32_t count, uint32_t primaries)
 static bool is_ready(const struct loop *l, const struct topo_node *node)
 {
     if (!loop__is_me(l, node->info.id) && !peers__is_linked(l, node->info.id)) return false;
-    return topology_level(loop__topology(l)) < GOSSIP_LEVEL ||
-           gossip_vitals(l->gossip, node->info.id) != NULL;
+    return gossip_vitals(l->gossip, node->info.id) != NULL;
 }
 
 static uint32_t primaries_among(const struct loop *l, uint32_t count)

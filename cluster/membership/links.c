@@ -11,14 +11,12 @@
 
 #define SWEEP_MS 1000u
 
-/* Decides whether links are opened on demand. Programs of feature level 1 expect a link to every
- * node. A node that knows no voter yet dials all nodes, because it may have a new address, at which
- * the voters cannot find it. */
+/* Decides whether links are opened on demand. A node that knows no voter yet dials all nodes,
+ * because it may have a new address, at which the voters cannot find it. */
 void links__choose_mode(struct loop *l)
 {
     const struct topology *t = loop__topology(l);
-    bool on_demand =
-        cluster_is_large(t) && topology_level(t) >= GOSSIP_LEVEL && l->quorum.voters_count > 0;
+    bool on_demand = cluster_is_large(t) && l->quorum.voters_count > 0;
     if (on_demand == l->on_demand) return;
     l->on_demand = on_demand;
     bus_set_on_demand(l->bus, on_demand);

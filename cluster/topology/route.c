@@ -15,8 +15,7 @@ enum route route_slots(const struct slotmap *m, uint16_t me, const struct route_
     uint16_t group = m->group_of[slots[0]];
     if (group == SLOTMAP_NONE) return ROUTE_UNSERVED;
     for (uint32_t i = 1; i < count; i++)
-        if (slots[i] != slots[0] &&
-            (m->group_of[slots[i]] != group || !route_crosses_slots(m, rules)))
+        if (slots[i] != slots[0] && (m->group_of[slots[i]] != group || !rules->cross_slot))
             return ROUTE_CROSSSLOT;
     if (unlikely(!is_up(m, rules))) {
         if (!rules->reads_when_down) return ROUTE_DOWN;
@@ -40,7 +39,7 @@ void route_reply(enum route route, const struct slotmap *m, uint16_t slot,
         reply_error(r, "CROSSSLOT Keys in request don't hash to the same slot");
         return;
     case ROUTE_DOWN:
-        reply_error(r, "CLUSTERDOWN The cluster is down");
+        reply_error(r, m->level < LEVEL_0_2 ? ROUTE_TOO_OLD : "CLUSTERDOWN The cluster is down");
         return;
     case ROUTE_DOWN_WRITE:
         reply_error(r, "CLUSTERDOWN The cluster is down and only accepts read commands");

@@ -10,7 +10,7 @@
 enum route {
     ROUTE_HERE,
     ROUTE_UNSERVED,   /* No group owns the slot. */
-    ROUTE_CROSSSLOT,  /* The keys are in different groups, or slots (route_crosses_slots()). */
+    ROUTE_CROSSSLOT,  /* The keys are in different groups, or slots (see cross_slot). */
     ROUTE_DOWN,       /* The cluster is down: slots are unserved, or the map is unconfirmed. */
     ROUTE_DOWN_WRITE, /* The cluster is down and allows reads, but this is a write. */
     ROUTE_MOVED,      /* The slot belongs to another node. */
@@ -22,13 +22,9 @@ struct route_rules {
     bool cross_slot;      /* The setting cluster-allow-cross-slot. */
 };
 
-/* From this feature level on, a cluster has numbered databases, and a request may use any keys of
- * one group. */
-#define ONE_ADDRESS_LEVEL 3u
-static inline bool route_crosses_slots(const struct slotmap *m, const struct route_rules *rules)
-{
-    return rules->cross_slot && m->level >= ONE_ADDRESS_LEVEL;
-}
+#define ROUTE_TOO_OLD                                                                              \
+    "CLUSTERDOWN This cluster was last run by Moon 0.1, which this release cannot run beside. "    \
+    "Start all members with this release, or upgrade node by node to 0.2 first"
 
 /* Routes a request whose keys hash to slots[0] to slots[count - 1]. `me` is this node's index in
  * the map. */

@@ -402,6 +402,7 @@ void cluster_show_info(const struct cluster_view *v, struct reply *r)
     buf_addf(&b, "cluster_my_epoch:%" PRIu64 "\r\n", mine == NULL ? 0 : mine->epoch);
     add_messages(v, &b);
     add_control(&v->control, &b);
+    buf_addf(&b, "cluster_newest_level:%u\r\n", TOPOLOGY_LEVEL);
     buf_addf(&b, "cluster_feature_level:%u\r\n", v->map->level);
     reply_verbatim(r, "txt", buf_bytes(&b));
     buf_free(&b);

@@ -88,21 +88,6 @@ uint64_t read_total(struct reader *r)
     return total;
 }
 
-bool totals_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
-                   uint32_t count)
-{
-    if (answers_failed(c, parts_out, parts, count)) return true;
-    for (uint32_t i = 0; i < count; i++) {
-        struct reader r = {parts_out[i].data, parts_out[i].data + parts_out[i].len};
-        (void)read_u64(&r);
-        if (read_double(&r) <= 0) continue;
-        reply_error(c->reply, "TRYAGAIN the index is being built on a node of an older version. "
-                              "Retry when percent_indexed of FT.INFO is 1");
-        return true;
-    }
-    return false;
-}
-
 struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool copies,
                              struct arena *arena)
 {

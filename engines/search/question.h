@@ -86,15 +86,11 @@ struct build_wait {
 bool wait_for_index(struct engine_state *e, struct index *ix, const struct engine_answer *a,
                     struct build_wait *w, uint64_t until, struct buf *why);
 
-/* Answers to ASK_FIND and ASK_ROWS begin with their total count and the share of the keys not yet
- * indexed. That share is 0, except from an older node, which answers while it is still indexing. A
- * share of -1 marks an answer that TIMEOUT has cut short. */
+/* Answers to ASK_FIND and ASK_ROWS begin with their total count and a number that is 0, or -1
+ * in an answer that TIMEOUT has cut short. */
 void write_total(struct buf *out, uint64_t total, bool is_partial);
 bool total_is_partial(struct reader r);
 uint64_t read_total(struct reader *r);
-/* Like answers_failed(), for answers that begin with write_total(). */
-bool totals_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
-                   uint32_t count);
 
 /* ---- FT.PROFILE (profile.c): the times of the shard requests, the query nodes and the pipeline
  * stages */

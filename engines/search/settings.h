@@ -25,8 +25,6 @@ struct search_settings {
     /* Whether a flush drops indexes. Fixed at startup, so that all shards agree. */
     bool flush_drops;
     bool saves_words;
-    /* The node sets this while a member of its cluster runs the previous release. */
-    _Atomic bool has_older_member;
     /* The node sets these. On a replica or in a cluster, the primary or the cluster decides which
      * indexes exist, so a flush drops none. */
     _Atomic bool is_replica, in_cluster;

@@ -41,7 +41,5 @@ bool search_is_building(struct shard *s, const struct request *rq);
 void search_show_uncommitted(struct shard *s, const struct request *rq, const struct db_key *key,
                              const struct record *r);
 void search_withdraw_uncommitted(struct shard *s, const struct request *rq);
-/* True if the request changes indexes in a way that the previous release cannot follow. */
-bool search_is_new_change(const struct shard *s, const struct request *rq);
 
 #endif

@@ -152,10 +152,7 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
     if (value_bytes(value) < VALUE_BYTES_MIN || record_is_due(value, x->now_ms)) return false;
     if (is_sketch(value)) return begin_sketch_undo(x, value);
     if (record_is_engine(value)) return add_series_undo(to, x, value);
-    /* A member of the previous release, which refuses the newer types, cannot read notes either. */
-    if (record_type(value) == VALUE_STREAM)
-        return engine_type_refusal(&(struct exec){.replay = 0}, ENGINE_TYPE_LAST) == NULL &&
-               recording_add_stream_undo(to, x, value);
+    if (record_type(value) == VALUE_STREAM) return recording_add_stream_undo(to, x, value);
     /* Undo entries cannot restore a key that the command or expiry deletes entirely, nor the TTLs
      * of hash fields. */
     if (value_len(value) <= x->argc || (value->flags & RECORD_TIMED) ||

@@ -56,9 +56,7 @@ const char *series_change(struct exec *x, struct bytes key, uint8_t op, struct b
     }
     ok = ok && engine_key_commit(x, &k, buf_bytes(&effect), event);
     x->reply = reply;
-    if (ok) return NULL;
-    const char *refusal = engine_type_refusal(x, series_type.id);
-    return refusal != NULL ? refusal : ERR_NO_MEMORY;
+    return ok ? NULL : ERR_NO_MEMORY;
 }
 
 size_t series_log_bytes(const struct series *s, struct bytes key)

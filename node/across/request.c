@@ -13,7 +13,7 @@
 bool across_is_on(const struct conn *c)
 {
     const struct slotmap *m = c->worker->map;
-    return proxy_is_one_address(c) && cluster_crosses_slots(m) && !route__is_one_group(m) &&
+    return proxy_is_one_address(c) && cluster_crosses_slots() && !route__is_one_group(m) &&
            config.databases <= RESERVED_DB;
 }
 

@@ -41,16 +41,11 @@ static void run_quit(struct call *c)
     conn_close_after_reply(call_conn(c));
 }
 
-static bool has_one_database(const struct call *c)
-{
-    const struct slotmap *map = call_conn(c)->worker->map;
-    return map != NULL && map->level < ONE_ADDRESS_LEVEL;
-}
-
 static void follow_select(struct call *c, struct session *s)
 {
-    int64_t db, databases = has_one_database(c) ? 1 : (int64_t)config.databases;
-    if (num_parse_i64(c->argv[1], &db) && db >= 0 && db < databases) s->db = (uint8_t)db;
+    int64_t db;
+    if (num_parse_i64(c->argv[1], &db) && db >= 0 && db < (int64_t)config.databases)
+        s->db = (uint8_t)db;
 }
 
 static void run_select(struct call *c)
@@ -61,8 +56,6 @@ static void run_select(struct call *c)
         error = ERR_NOT_INT;
     else if (db < INT_MIN || db > INT_MAX)
         error = "ERR value is out of range, value must between -2147483648 and 2147483647";
-    else if (has_one_database(c) && db != 0)
-        error = "ERR SELECT is not allowed in cluster mode";
     else if (db < 0 || db >= (int64_t)config.databases)
         error = "ERR DB index is out of range";
     if (error != NULL) {
@@ -87,8 +80,8 @@ static void run_reset(struct call *c)
 {
     struct session *s = &call_conn(c)->session;
     multi_reset(call_conn(c));
-    FOR_PARTS(p, conn_reset)
-    p->conn_reset(call_conn(c));
+    FOR_PARTS (p, conn_reset)
+        p->conn_reset(call_conn(c));
     set_text(&s->name, bytes_view("", 0));
     s->db = 0;
     s->proto = 2;

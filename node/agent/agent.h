@@ -14,8 +14,7 @@ static inline const struct topology *agent_topology(struct loop *l)
 }
 static inline bool agent_leads(struct loop *l)
 {
-    return topo_id_equal(loop_leader(l), ctl_me(loop_ctl(l))) &&
-           topology_level(agent_topology(l)) >= AGENT_LEVEL;
+    return topo_id_equal(loop_leader(l), ctl_me(loop_ctl(l)));
 }
 
 /* ---- Observing the cluster (vitals.c). */

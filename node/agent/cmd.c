@@ -38,17 +38,9 @@ static void decided(struct ctl_call *call, const struct ctl_result *result)
            result->outcome == CTL_APPLIED ? NULL : result->text);
 }
 
-static bool has_level(struct agent_command *a, struct loop *l)
-{
-    if (topology_level(agent_topology(l)) >= AGENT_LEVEL) return true;
-    finish(a, "The agent needs a finished upgrade: run `moonctl cluster upgrade finish` first");
-    return false;
-}
-
 static void declare(struct agent_command *a, struct loop *l)
 {
     struct agent_shape shape;
-    if (!has_level(a, l)) return;
     const char *why = agent_change_shape(&a->shape, l, &shape);
     if (why != NULL || !agent_put_shape(l, &a->call, &shape, &why)) finish(a, why);
 }

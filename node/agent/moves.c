@@ -23,7 +23,7 @@ static struct {
 
 bool agent_weighs_slots(const struct agent_step *step)
 {
-    return step->source != NULL && step->source->primary->topo->info.level >= SIZES_LEVEL;
+    return step->source != NULL;
 }
 
 bool agent_keeps_slots(struct loop *l)

@@ -59,8 +59,7 @@ static void report_open_migration(const struct agent_view *v, const struct topo_
 static void report_wait(struct agent_node *n, struct buf *out)
 {
     static const struct node_vitals started = {.flags = VITALS_PERSISTENT};
-    bool starts = n->topo->info.level >= GOSSIP_LEVEL &&
-                  (n->vitals == NULL || (n->vitals->flags & VITALS_LOADING) != 0);
+    bool starts = n->vitals == NULL || (n->vitals->flags & VITALS_LOADING) != 0;
     if (!starts && (n->in_sync || n->group == NULL || agent_is_stranded(n->group))) return;
     buf_addf(out, "wait until %s %s\n", agent_address_of(&n->topo->info).text,
              starts ? "has started" : "is in sync");

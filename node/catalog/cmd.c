@@ -98,14 +98,6 @@ static void discard_aside(struct plan *p)
 
 /* ---- The command handlers. */
 
-static void send_change(struct call *c, const struct change_kind *kind)
-{
-    if (kind->only_reads || call_conn(c)->worker->map->level >= CATALOG_LEVEL)
-        change__send(c, kind);
-    else
-        reply_error(c->reply, CLUSTER_UNFINISHED_UPGRADE);
-}
-
 static void run_definitions(struct call *c)
 {
     static const struct {
@@ -122,7 +114,7 @@ static void run_definitions(struct call *c)
     if (!cluster_is_on(c)) return;
     for (size_t i = 0; i < COUNT_OF(actions); i++) {
         if (!bytes_is(c->argv[2], actions[i].word) || c->argc != actions[i].argc) continue;
-        send_change(c, &actions[i].kind);
+        change__send(c, &actions[i].kind);
         return;
     }
     reply_error(c->reply,
@@ -132,7 +124,7 @@ static void run_definitions(struct call *c)
 static void run_rotate_secret(struct call *c)
 {
     static const struct change_kind kind = {.plan = secret__rotate};
-    if (cluster_is_on(c)) send_change(c, &kind);
+    if (cluster_is_on(c)) change__send(c, &kind);
 }
 
 // clang-format off

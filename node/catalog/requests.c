@@ -83,7 +83,7 @@ static bool is_own(const struct conn *c)
 bool catalog_takes(const struct conn *c, const struct request *rq)
 {
     const struct rule *rule = rule_for(rq->spec);
-    if (likely(rule == NULL) || c->worker->map->level < CATALOG_LEVEL || is_own(c)) return false;
+    if (likely(rule == NULL) || is_own(c)) return false;
     return rule->kind.plan != settings__set || settings__are_shared(rq);
 }
 

@@ -77,7 +77,7 @@ static void add_all(const struct defs *list, struct bus_keys *out)
     char hash[SHA256_TEXT];
     sha256_text(password, admins.password_hash);
     acl_each_admin_password(add_admin, &admins);
-    /* The first key must be the one that nodes at feature level 1 use, since they know no other. */
+    /* A cluster at feature level 1 has no secret yet, and its members share only this key. */
     if (shared.len > 0)
         add_key(out, bus_secret_of(shared));
     else if (list->level < CATALOG_LEVEL || (password.len > 0 && admins.has_password))

@@ -45,13 +45,13 @@ static bool has_adopted; /* This node has adopted the wanted rules. */
 static struct state state_of(const struct defs *list)
 {
     const struct def *d = defs_find(list, def_key(DEF_TAGS, BYTES_LIT("")));
-    struct state s = {.is_defined = d != NULL && list->level >= ONE_ADDRESS_LEVEL};
+    struct state s = {.is_defined = d != NULL && list->level >= LEVEL_0_2};
     if (s.is_defined) {
         (void)tag_rules_parse(def_word(d, ACTIVE), &s.active);
         (void)tag_rules_parse(def_word(d, WANTED), &s.wanted);
         s.awaited = def_word(d, AWAITED);
         s.obstacle = def_word(d, OBSTACLE);
-    } else if (list->level >= ONE_ADDRESS_LEVEL) {
+    } else if (list->level >= LEVEL_0_2) {
         /* Without configured rules, keep those that came with the data, such as a restored
          * directory. */
         (void)tag_rules_parse(bytes_of(initial_text), &s.wanted);
@@ -367,8 +367,6 @@ void tags__run(struct call *c)
         list(c);
     else if (c->argc != 4 || !(o.adds || bytes_is(c->argv[2], "del")))
         reply_error(c->reply, "ERR Try CLUSTER TAGRULES ADD rule, DEL rule or LIST");
-    else if (call_conn(c)->worker->map->level < ONE_ADDRESS_LEVEL)
-        reply_error(c->reply, CLUSTER_UNFINISHED_UPGRADE);
     else if (!tag_rules_change(&o.rule, c->argv[3], true))
         reply_error(c->reply, BAD_RULE);
     else

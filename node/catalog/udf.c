@@ -309,13 +309,7 @@ static bool may_send(struct call *call, const char *verb)
 
 static void send_change(struct call *call, enum udf_verb verb, struct bytes name, struct bytes code)
 {
-    const struct slotmap *map = call_conn(call)->worker->map;
     if (!may_send(call, verb > UDF_REPLACE ? "DELETE" : "LOAD")) return;
-    if (map != NULL && map->level < CATALOG_LEVEL) {
-        reply_error(call->reply, "ERR A cluster gets user-defined functions when its upgrade is "
-                                 "finished: moonctl cluster upgrade finish");
-        return;
-    }
     struct udf_change *c = mem_alloc(MEM_NODE, sizeof *c);
     const struct buf empty = {.tag = MEM_NODE};
     *c = (struct udf_change){

@@ -16,8 +16,6 @@
 
 #define LIMIT_DEFAULT 256
 #define CREDIT_DEFAULT 4096
-/* The cluster feature level from which CDC slots belong to groups instead of single nodes. */
-#define STREAM_LEVEL 2u
 #define LIMIT_MAX 10000
 #define DEL_BYTES 64u /* WAL bytes to reserve for a DEL, in addition to its key. */
 #define ERR_CURSOR                                                                                 \
@@ -42,7 +40,7 @@ static const char *parse_name(struct bytes name, struct cdc_request *rq)
 static void route_to_slot(struct cdc_request *rq)
 {
     const struct worker *w = worker_self();
-    if (w->map == NULL || w->map->level < STREAM_LEVEL) return;
+    if (w->map == NULL) return;
     uint16_t group = w->map->nodes[w->map_me].group;
     cdc_group_lock();
     const struct group_slot *s = cdc_group_find(rq->slot);
@@ -175,10 +173,7 @@ static void run_unsubscribe(struct call *c)
  * unless it starts at a node cursor or is created on a replica. */
 static const char *route_new_slot(struct cdc_request *rq, bool of_cluster)
 {
-    const struct slotmap *map = worker_self()->map;
-    bool at_cursor = rq->start == CDC_FROM_CURSOR,
-         has_groups = map != NULL && map->level >= STREAM_LEVEL;
-    if (of_cluster && map != NULL && !has_groups) return CLUSTER_UNFINISHED_UPGRADE;
+    bool at_cursor = rq->start == CDC_FROM_CURSOR, has_groups = worker_self()->map != NULL;
     if (of_cluster && has_groups && at_cursor &&
         !(rq->route == CDC_OF_STREAM && rq->stream.of_cluster))
         return "ERR a slot of the cluster begins at 0, at $, or at a cursor of the cluster's "

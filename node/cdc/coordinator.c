@@ -23,7 +23,6 @@
 #define PATIENCE_MS 10000u
 #define REPLY_MS 8000u
 #define POLL_MS 10u
-#define PARTS_LEVEL 3u  /* The feature level of transactions across nodes. */
 #define SETTLE_MS 1000u /* How long they get to finish before a CDC slot begins. */
 #define BATCH_BYTES (4u << 20)
 #define ERR_UNREACHED "TRYAGAIN a member that has some of the changes cannot be reached"
@@ -118,9 +117,8 @@ static void hear(void *coordinator, struct bytes wire)
 static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t number)
 {
     const struct cdc_request *rq = &r->job->rq;
-    /* Nodes of an earlier feature level do not know PARTS, and their WALs have none. */
-    int form = (rq->view.as_resp ? PART_AS_RESP : 0) |
-               (rq->view.shows_parts && r->map->level >= PARTS_LEVEL ? PART_SHOWS_PARTS : 0);
+    int form =
+        (rq->view.as_resp ? PART_AS_RESP : 0) | (rq->view.shows_parts ? PART_SHOWS_PARTS : 0);
     const int64_t numbers[] = {(int64_t)number, rq->limit - (int64_t)r->job->events,
                                rq->view.proto,  form,
                                rq->view.shard,  rq->view.db};
@@ -379,8 +377,7 @@ static void create_round(struct run *r)
     if (rq->stream.of_cluster && r->map->marks_count > 0)
         fail(r, "TRYAGAIN a hash slot is being moved key by key: finish that first");
     uint64_t token = 0;
-    if (rq->stream.of_cluster && !at_cursor && r->map->level >= PARTS_LEVEL &&
-        r->job->error == NULL) {
+    if (rq->stream.of_cluster && !at_cursor && r->job->error == NULL) {
         rng_secret(&token, sizeof token);
         token = token >> 1 | 1;
         settle_commits(r, token);

@@ -5,8 +5,6 @@
 
 #include <stdio.h>
 
-#include "engines/search/settings.h"
-#include "engines/search/version.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/fence.h"
@@ -19,7 +17,6 @@
 #include "node/one_address.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/log.h"
-#include "shard/exec/engine_key.h"
 #include "shard/script/script.h"
 
 _Atomic uint64_t cluster_map_version;
@@ -74,13 +71,6 @@ void cluster__notify_worker0(void)
     io->ops->wake(io); /* The next event-loop iteration sees the new version. */
 }
 
-static bool has_older_member(const struct slotmap *map)
-{
-    for (uint32_t i = 0; map != NULL && map->level < 2 && i < map->nodes_count; i++)
-        if (map->nodes[i].info.level < 2) return true;
-    return false;
-}
-
 static void take_map(struct worker *w)
 {
     slotmap_release(w->map);
@@ -90,8 +80,6 @@ static void take_map(struct worker *w)
     w->map_me = newest.me;
     (void)pthread_mutex_unlock(&newest.lock);
     sizes__measure(w);
-    if (w->index == 0) engine_withhold_new_types(has_older_member(w->map));
-    if (w->index == 0) search_settings.has_older_member = has_older_member(w->map);
     /* A version change may also mean that the control thread has answers for worker 0, since both
      * use the same counter. */
     if (w->index == 0) cluster__take_answers(w);
@@ -169,13 +157,12 @@ struct route_rules cluster_rules(void)
 {
     return (struct route_rules){.full_coverage = cluster_opts.full_coverage,
                                 .reads_when_down = cluster_opts.reads_when_down,
-                                .cross_slot = cluster_opts.cross_slot};
+                                .cross_slot = cluster_crosses_slots()};
 }
 
-bool cluster_crosses_slots(const struct slotmap *m)
+bool cluster_crosses_slots(void)
 {
-    struct route_rules rules = cluster_rules();
-    return route_crosses_slots(m, &rules);
+    return cluster_opts.cross_slot || cluster_opts.proxy_splits_multi;
 }
 
 bool cluster_is_primary(const struct worker *w)
@@ -191,68 +178,25 @@ bool cluster_has_other_groups(const struct worker *w)
            w->map->slots_count > (group != SLOTMAP_NONE ? w->map->groups[group].slots_count : 0u);
 }
 
-/* Returns true for a COPY whose DB option names a database other than 0. Invalid arguments give
- * false, because Redis reports those errors first. */
-static bool copies_elsewhere(const struct request *rq)
-{
-    bool elsewhere = false;
-    for (uint32_t i = 3; i < rq->argc; i++) {
-        int64_t db;
-        if (bytes_is(rq->argv[i], "replace")) continue;
-        if (!bytes_is(rq->argv[i], "db") || i + 1 == rq->argc) return false;
-        if (!num_parse_i64(rq->argv[++i], &db) || db < 0 || db >= (int64_t)config.databases)
-            return false;
-        elsewhere = db != 0;
-    }
-    return elsewhere;
-}
-
-/* Returns the error for a command that needs a database other than 0 at a lower feature level, or
- * NULL. */
-static const char *refused_database(const struct request *rq)
-{
-    if (rq->spec->opcode == OP_SWAPDB) return "ERR SWAPDB is not allowed in cluster mode";
-    if (rq->spec->traits & TRAIT_DB_ARGUMENT) return "ERR MOVE is not allowed in cluster mode";
-    if ((rq->spec->traits & TRAIT_DB_OPTION) && copies_elsewhere(rq))
-        return "ERR Copying to another database is not allowed in cluster mode";
-    return NULL;
-}
-
-static const char *refused_change(const struct worker *w, const struct request *rq)
-{
-    if (unlikely(rq->spec->proxy == VIA_CATALOG) && has_older_member(w->map) &&
-        search_is_new_change(&w->shard, rq))
-        return "ERR this command or one of its options cannot be used while a member of the "
-               "cluster runs the previous release, which could not follow it. Upgrade the nodes "
-               "that `moonctl cluster upgrade status` names";
-    if (unlikely(w->map->level < ONE_ADDRESS_LEVEL)) return refused_database(rq);
-    return rq->spec->opcode == OP_SWAPDB && cluster_has_other_groups(w)
-               ? "ERR SWAPDB is not allowed in a cluster of several primaries, which cannot all "
-                 "swap at one moment"
-               : NULL;
-}
-
 /* Returns why this node may not run a request although it owns the request's keys, or NULL if it
  * may. */
 static const char *refused(struct worker *w, const struct request *rq)
 {
     if (unlikely(cluster_fence.is_up) && fence_holds(w, rq)) return FENCE_ERROR;
     if (unlikely(rq->spec->any_key != NULL) && rq->spec->any_key(rq->argv, rq->argc) &&
-        (cluster_has_other_groups(w) || !cluster_opts.cross_slot))
+        (cluster_has_other_groups(w) || !cluster_crosses_slots()))
         return "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may "
                "be in different slots, and so is GET";
-    return (rq->spec->flags & CMD_WRITE) != 0 ? refused_change(w, rq) : NULL;
+    if (unlikely(rq->spec->opcode == OP_SWAPDB) && cluster_has_other_groups(w))
+        return "ERR SWAPDB is not allowed in a cluster of several primaries, which cannot all "
+               "swap at one moment";
+    return NULL;
 }
 
 const char *cluster_refuses(const struct request *rq)
 {
     struct worker *w = worker_self();
-    int64_t db;
-    if (w->map == NULL) return NULL;
-    if ((rq->spec->traits & TRAIT_SELECTS_DB) && w->map->level < ONE_ADDRESS_LEVEL &&
-        num_parse_i64(rq->argv[1], &db) && db != 0)
-        return "ERR SELECT is not allowed in cluster mode";
-    return refused(w, rq);
+    return w->map != NULL ? refused(w, rq) : NULL;
 }
 
 static enum route route(struct worker *w, const struct request *rq, uint16_t *slot_out)
@@ -298,8 +242,7 @@ struct cluster_client cluster_client_of(const struct conn *c)
 void cluster_reply_route(const struct conn *c, enum route r, uint16_t slot, struct reply *reply)
 {
     const struct slotmap *m = c->worker->map;
-    if ((c->flags & CONN_TXN) && (r == ROUTE_MOVED || r == ROUTE_ASK) &&
-        m->level >= ONE_ADDRESS_LEVEL)
+    if ((c->flags & CONN_TXN) && (r == ROUTE_MOVED || r == ROUTE_ASK))
         cluster_proxy.reply_in_txn(c, slot, reply);
     else
         route_reply(r, m, slot, cluster_client_of(c), reply);
@@ -368,7 +311,7 @@ const char *cluster_refuses_script(const struct request *rq, uint16_t *slot)
     case ROUTE_MOVED:
         return "Script attempted to access a non local key in a cluster node";
     }
-    if (slot == NULL || own == SLOTMAP_NONE || cluster_crosses_slots(w->map)) return NULL;
+    if (slot == NULL || own == SLOTMAP_NONE || cluster_crosses_slots()) return NULL;
     if (*slot == SCRIPT_NO_SLOT) *slot = own;
     return *slot == own ? NULL
                         : "Script attempted to access keys that do not hash to the same slot";
@@ -391,7 +334,7 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
     }
     if (!has_slots(c, rq->spec)) return true;
     enum route r = route_inside(w, rq, &own);
-    if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot && !cluster_crosses_slots(w->map))
+    if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot && !cluster_crosses_slots())
         r = ROUTE_CROSSSLOT;
     if (r != ROUTE_HERE) {
         cluster_reply_route(c, r, own, reply);

@@ -51,12 +51,6 @@ extern struct cluster_definitions {
     /* The credential that a node needs to join: "anybody" (none), "password" or "certificate". */
     const char *_Atomic admission;
 } cluster_definitions;
-#define CLUSTER_UNFINISHED_UPGRADE                                                                 \
-    "ERR This needs the upgrade of the cluster to be finished: moonctl cluster upgrade finish"
-/* Returns the error for moving slots to a primary that has none yet, or NULL if that is allowed.
- * At feature level 1, nothing would give such a primary the indexes, functions and workspaces
- * that this node has. */
-const char *cluster_refuses_first_slots(const struct worker *w);
 
 /* If set, the control thread calls this function with each new slot map before any worker gets the
  * map. */
@@ -112,7 +106,7 @@ bool cluster_has_other_groups(const struct worker *w);
 /* Returns true if the slot map shows this node as a primary, or as in no group. */
 bool cluster_is_primary(const struct worker *w);
 /* Returns true if a request may use keys in several slots of one group. */
-bool cluster_crosses_slots(const struct slotmap *m);
+bool cluster_crosses_slots(void);
 /* node/proxy sets these functions. */
 extern struct cluster_proxy {
     /* For a proxy-mode client, takes_request() and takes_blocked() forward a request that would get

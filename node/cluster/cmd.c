@@ -464,7 +464,6 @@ static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
 {
     bool mine = map_of(c)->group_of[slot] == me_of(c)->group;
     uint16_t peer = find_node(c, c->argv[4]);
-    const char *refusal = cluster_refuses_first_slots(call_conn(c)->worker);
     if (migrating && !mine)
         reply_errorf(c->reply, "ERR I'm not the owner of hash slot %u", slot);
     else if (!migrating && mine)
@@ -478,8 +477,6 @@ static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
         reply_error(c->reply, "ERR The cluster has a change stream (CDC.SLOT LIST), which cannot "
                               "follow a move key by key: use "
                               "CLUSTER MIGRATESLOTS or `moonctl slots move`");
-    else if (migrating && refusal != NULL && group_at(c, &map_of(c)->nodes[peer])->slots_count == 0)
-        reply_error(c->reply, refusal);
     else
         mark_slot(c, slot, migrating ? TOPO_MIGRATING : TOPO_IMPORTING,
                   group_at(c, &map_of(c)->nodes[peer])->id);

@@ -72,8 +72,7 @@ static bool primary_needs_lease(struct loop *l, const struct group_orders *o)
     const struct topology *t = ctl_topology(loop_ctl(l));
     const struct topo_group *g = topology_group_find(t, o->group);
     const struct topo_node *primary = topology_node_find(t, o->primary.node);
-    if (g == NULL || primary == NULL || primary->info.level < 2 || o->role != GROUP_REPLICA)
-        return false;
+    if (g == NULL || primary == NULL || o->role != GROUP_REPLICA) return false;
     for (uint32_t i = 0; i < g->members_count; i++)
         if (topo_id_equal(g->members[i].node, o->me.node) && g->members[i].standing != TOPO_IN_SYNC)
             return false;

@@ -342,23 +342,6 @@ static bool may_serve_restored_log(const struct worker *w)
     return false;
 }
 
-/* Returns false if there are keys in a database other than 0, which cluster mode cannot serve at
- * this feature level. */
-static bool may_serve_databases(const struct worker *w)
-{
-    for (uint32_t i = 0; w->map->level < ONE_ADDRESS_LEVEL && i < node.shards; i++)
-        for (uint32_t db = 1; db < config.databases; db++) {
-            if (db_count(node.workers[i]->shard.ks, (uint8_t)db) == 0) continue;
-            log_warning("start",
-                        "there are keys in database %u{db}, which cluster mode lacks at this "
-                        "node's feature level. Start without cluster-enabled, and send CLUSTER "
-                        "ENABLE",
-                        db);
-            return false;
-        }
-    return true;
-}
-
 bool cluster_claim_slots(struct worker *w)
 {
     if (config.cluster_enabled) cluster__begin_iteration(w);
@@ -367,7 +350,7 @@ bool cluster_claim_slots(struct worker *w)
     /* A node that knows other nodes claims no slots on its own, because its slot map may be
      * stale. */
     bool alone = w->map->nodes_count == 1 && w->map->groups_count == 1;
-    if (alone && !(may_serve_databases(w) && claim_slots(w))) return false;
+    if (alone && !claim_slots(w)) return false;
     loop_post(control.loop, &loaded);
     return true;
 }
@@ -389,7 +372,7 @@ static bool init(void)
 static const char *admit_call(struct worker *w, const struct request *rq, bool wrote)
 {
     (void)wrote;
-    if (unlikely(rq->spec->proxy == VIA_CATALOG) && w->map != NULL && w->map->level >= 2)
+    if (unlikely(rq->spec->proxy == VIA_CATALOG) && w->map != NULL)
         return "ERR A script cannot change indexes or dictionaries in a cluster, where they belong "
                "to all nodes. Send this command by itself";
     const char *error = rq->access & ACCESS_ONE_ADDRESS ? proxy_refuses_call(w, rq) : NULL;

@@ -1,34 +1,9 @@
 /* node/cluster/upgrade_cmd.c: CLUSTER UPGRADE shows and raises the feature level of the cluster.
  * It runs on the connection's worker and reads that worker's slot map. Raising the level is a
  * Raft entry, which checks all nodes once more. */
-#include "engines/engines.h"
-#include "engines/search/records.h"
-#include "engines/temporal/temporal.h"
-#include "engines/workspace/records.h"
 #include "node/cluster/change.h"
-#include "shard/exec/engines.h"
-#include "shard/script/script.h"
 
 #define NAMED_MAX 8u /* An error names at most this many nodes. */
-
-static void note_definition(void *found, uint8_t engine, const struct engine_record *u)
-{
-    *(bool *)found |= (engine == ENGINE_ID(search) && u->kind != RECORD_DROP) ||
-                      (engine == ENGINE_ID(workspace) && u->kind == WORKSPACE_RECORD_DEFINE) ||
-                      (engine == ENGINE_ID(temporal) && u->kind == TEMPORAL_RULE);
-}
-
-const char *cluster_refuses_first_slots(const struct worker *w)
-{
-    struct script_counts counts;
-    if (w->map->level >= 2) return NULL;
-    script_count(&counts);
-    bool found = counts.libraries > 0;
-    engines_restate(&w->shard, note_definition, &found);
-    return found ? "ERR A primary without slots gets indexes, functions and workspaces only when "
-                   "the upgrade is finished: moonctl cluster upgrade finish"
-                 : NULL;
-}
 
 static void add_address(struct buf *to, const struct topo_node_info *info)
 {
@@ -95,8 +70,7 @@ static bool refuse_older_nodes(struct reply *r, const struct slotmap *map, uint3
     return count > 0;
 }
 
-/* Refuses to finish the upgrade while a node is down. That node would miss the cluster secret,
- * and its definitions could not be compared. */
+/* Refuses to finish the upgrade while a node is down, since it may have to go back. */
 static bool refuse_failed_node(struct reply *r, const struct slotmap *map)
 {
     for (const struct slotmap_node *n = map->nodes; n < map->nodes + map->nodes_count; n++) {

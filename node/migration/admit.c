@@ -200,7 +200,7 @@ enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
     if (k.undeclared && s->freezes) return hold(c, rq);
     if (k.count == 0 && counts_keys(rq) && !migration__ready(s->map->version)) return hold(c, rq);
     if (k.count == 0 && scans_frozen_slot(s, rq)) return hold(c, rq);
-    if (k.count == 0 || (k.cross_slot && !cluster_crosses_slots(s->map))) return MIGRATION_ROUTE;
+    if (k.count == 0 || (k.cross_slot && !cluster_crosses_slots())) return MIGRATION_ROUTE;
     if (k.frozen) return hold(c, rq);
     /* This node can tell whether it has all of a request's keys only if they are in one slot and
      * one database. */

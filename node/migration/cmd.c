@@ -277,8 +277,6 @@ static void run_migration(struct call *c)
 static void run_importslots(struct call *c)
 {
     if (!is_primary(c)) return;
-    /* A source at feature level 1 sends definitions that are meant for this node only. */
-    call_conn(c)->flags |= CONN_LOCAL;
     migration__run_import(c);
 }
 

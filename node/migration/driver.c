@@ -197,10 +197,6 @@ static bool sync_target(struct driver *d)
 /* Asks the target whether the slots fit into its memory, before it gets any of them. */
 static bool ask_for_room(struct driver *d)
 {
-    const struct slotmap *map = slot_export.map;
-    const struct slotmap_group *target =
-        &map->groups[slotmap_group_find(map, d->migration->target)];
-    if (map->nodes[target->primary].info.level < SIZES_LEVEL) return true;
     struct slot_size *sizes = mem_alloc(MEM_CLUSTER, SLOT_COUNT * sizeof *sizes);
     struct move_size move = {0};
     char bytes[NUM_I64_TEXT_MAX];

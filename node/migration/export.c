@@ -164,10 +164,6 @@ static void start(const struct migration_worker *s)
     /* On the target of a migration, a driver thread is started only to abort it. */
     if (fault == NULL && !migration__is_ours(s, m->source)) return;
     if (fault == NULL && m->state != TOPO_MIG_PLANNED) fault = "the source was restarted";
-    if (fault == NULL && s->map->groups[slotmap_group_find(s->map, m->target)].slots_count == 0) {
-        const char *refusal = cluster_refuses_first_slots(worker_self());
-        if (refusal != NULL) fault = refusal + strlen("ERR ");
-    }
     e->map = slotmap_hold(s->map);
     e->migration = m;
     memset(e->slots, 0, sizeof e->slots);

@@ -26,10 +26,6 @@ bool renames_may_log_names(const struct shard *s, const struct db_key *from,
     if (s->journal != NULL && journal_awaits_holds(node.journal_set)) return false;
     /* The history of a key is rebuilt from that key's effects alone, so it needs the value. */
     if (temporal_records(s, from) || temporal_records(s, to)) return false;
-    if (!config.cluster_enabled) return true;
-    /* A cluster copies and moves slots separately, so both keys must be in one slot. At feature
-     * level 1 a node may still be downgraded to the previous release, which cannot read the
-     * record. */
-    const struct slotmap *map = worker_self()->map;
-    return from->slot == to->slot && map != NULL && map->level >= 2;
+    /* A cluster copies and moves slots separately, so both keys must be in one slot. */
+    return !config.cluster_enabled || from->slot == to->slot;
 }

@@ -141,7 +141,7 @@ void dial__start(struct proxy_link *l)
     struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
     *d = (struct dial){.post.run = queue_dial,
                        .repeated = repeated,
-                       .kind = l->kind == LINK_PLAIN ? BUS_KIND_PROXY : BUS_KIND_LINK + w->index,
+                       .kind = BUS_KIND_LINK + w->index,
                        .node = l->node,
                        .tag = l->tag};
     if (!node.stopping && cluster_post(&d->post)) return;

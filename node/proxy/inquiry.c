@@ -22,8 +22,7 @@ static const struct slotmap_group *group_of_node(const struct slotmap *m, struct
 
 bool inquiry__has_successor(const struct slotmap *m, uint16_t group)
 {
-    return group != SLOTMAP_NONE && m->groups[group].members_count > 1 &&
-           m->level >= ONE_ADDRESS_LEVEL;
+    return group != SLOTMAP_NONE && m->groups[group].members_count > 1;
 }
 
 void inquiry__number(struct upstream *u, struct fragment *f)

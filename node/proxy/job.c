@@ -159,8 +159,7 @@ void fragment__add_request(struct fragment *f, const struct request *rq)
 {
     struct proxy_job *j = f->job;
     fragment__add_command(f, rq->argv, rq->argc);
-    if (likely(rq->spec->spread != SPREAD_SCRIPT) || (rq->spec->traits & TRAIT_CALLS_FUNCTION) ||
-        j->map->level < ONE_ADDRESS_LEVEL)
+    if (likely(rq->spec->spread != SPREAD_SCRIPT) || (rq->spec->traits & TRAIT_CALLS_FUNCTION))
         return;
     if (!script_is_by_hash(rq->spec))
         script_learn(&j->client->worker->shard, rq->argv[1], workspace_scope(j->client->conn));

@@ -8,10 +8,7 @@
  *
  * A socket write costs as much as many requests. So while a node with low latency is working on
  * many requests, the links collect the next ones until it has answered. All clients' pipelines then
- * advance in common rounds.
- *
- * Below feature level ONE_ADDRESS_LEVEL, every upstream has a plain link of its own, without
- * frames. */
+ * advance in common rounds. */
 #include "node/proxy/link.h"
 
 #include "shard/rt/sock.h"
@@ -119,10 +116,9 @@ static struct proxy_link *link_to(struct worker *w, struct topo_id id)
 {
     const struct proxy_worker *pw = part_state(w, proxy);
     bool is_self = topo_id_equal(id, w->map->nodes[w->map_me].info.id);
-    bool is_shared = is_self || w->map->level >= ONE_ADDRESS_LEVEL;
-    for (struct proxy_link *l = pw->links; is_shared && l != NULL; l = l->next)
+    for (struct proxy_link *l = pw->links; l != NULL; l = l->next)
         if (l->kind == LINK_SHARED && !l->is_lost && topo_id_equal(l->node, id)) return l;
-    struct proxy_link *l = link_new(w, id, is_shared ? LINK_SHARED : LINK_PLAIN);
+    struct proxy_link *l = link_new(w, id, LINK_SHARED);
     if (is_self) {
         l->twin = link_new(w, id, LINK_ACCEPTED);
         l->twin->twin = l;
@@ -150,7 +146,7 @@ static void want_flush(struct proxy_link *l)
 
 void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type)
 {
-    if (l->is_lost || l->kind == LINK_PLAIN) return;
+    if (l->is_lost) return;
     put_head(l, channel, type, 0);
     want_flush(l);
 }
@@ -174,8 +170,7 @@ void link__write(struct proxy_link *l, uint32_t channel, struct bytes data)
     want_flush(l);
     for (size_t at = 0, len; at < data.len; at += len) {
         len = data.len - at < DATA_BYTES_MAX ? data.len - at : DATA_BYTES_MAX;
-        if (l->kind != LINK_PLAIN && !extend_frame(l, channel, len))
-            put_head(l, channel, FRAME_DATA, len);
+        if (!extend_frame(l, channel, len)) put_head(l, channel, FRAME_DATA, len);
         buf_add(output_of(l), data.data + at, len);
     }
 }
@@ -222,9 +217,6 @@ void link__detach(struct upstream *u)
     if (l == NULL) return;
     *link__end(l, u->channel) = NULL;
     link__signal(l, u->channel, FRAME_CLOSE);
-    if (l->kind != LINK_PLAIN) return;
-    l->is_lost = true;
-    link__wake(l);
 }
 
 /* ---- Reading frames. */
@@ -266,7 +258,6 @@ static void read_frames(struct proxy_link *l)
     while (l->taken < in->len && !l->is_lost) {
         size_t len = in->len - l->taken;
         const uint8_t *at = in->data + l->taken;
-        if (l->kind == LINK_PLAIN) l->frame_left = len;
         if (l->frame_left > 0) {
             if (len > l->frame_left) len = l->frame_left;
             l->taken += len;
@@ -452,9 +443,9 @@ void links__cron(struct worker *w)
         } else if (!l->was_up && l->twin == NULL && !l->is_lost) {
             dial__start(l); /* Dial again, because the bus does not report a failed dial. */
         }
-        size_t keep = l->kind == LINK_PLAIN ? 0 : KEEP_BYTES;
-        if (input_of(l)->len == 0) buf_shrink(input_of(l), keep);
-        if (output_of(l)->len == 0) buf_shrink(output_of(l), keep);
-        if (l->socket != NULL && !flow_link_busy(l->socket)) buf_shrink(&l->socket->wire, keep);
+        if (input_of(l)->len == 0) buf_shrink(input_of(l), KEEP_BYTES);
+        if (output_of(l)->len == 0) buf_shrink(output_of(l), KEEP_BYTES);
+        if (l->socket != NULL && !flow_link_busy(l->socket))
+            buf_shrink(&l->socket->wire, KEEP_BYTES);
     }
 }

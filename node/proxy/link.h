@@ -20,7 +20,6 @@ enum link_kind {
     /* This node has dialled the link. Its channels belong to this node's clients (struct
      * upstream). */
     LINK_SHARED,
-    LINK_PLAIN, /* The link carries a single channel, without frames. */
     /* Another node has dialled the link. Its channels end in connections on this node ("peers"). */
     LINK_ACCEPTED,
 };

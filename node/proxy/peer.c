@@ -19,7 +19,6 @@
  *   @UNWATCH        UNWATCH without an ACL check; no reply
  *   @ASKING         ASKING without an ACL check
  *   @DBSIZE         counts the keys in this node's own slots
- *   @DEFINITIONS    sent by a node at feature level 1 before it gets its first slot
  *   @ASK request    sends a search request to all shards and returns their answers
  *   @CLOCK time     the same for one round of TEMPORAL.SNAPSHOT_AT
  *   @SERIES request the same for a time-series query by labels
@@ -238,7 +237,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- Internal commands, which only other nodes may send. */
 
-static struct cmd_spec commands[21], scope_command;
+static struct cmd_spec commands[20], scope_command;
 
 static void run_unwatch(struct call *call)
 {
@@ -266,15 +265,6 @@ static void run_abort(struct call *call)
 static void run_nop(struct call *call)
 {
     reply_ok(call->reply);
-}
-
-static void run_definitions(struct call *call)
-{
-    const char *refusal = cluster_refuses_first_slots(call_conn(call)->worker);
-    if (refusal != NULL)
-        reply_error(call->reply, refusal);
-    else
-        reply_array(call->reply, 0);
 }
 
 /* Builds the command spec of an internal command, which is admitted and counted like the public
@@ -313,7 +303,6 @@ void peer__init(void)
         derive("hello", "@NOP", 1, run_nop),
         derive("hello", "@ASKING", 1, commands_by_own_name("asking")->run_conn),
         derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize),
-        derive("dbsize", "@DEFINITIONS", 1, run_definitions),
         derive("ft.search", "@ASK", 2, scatter__answer),
         derive("ft.search", "@LINKS", 2, scatter__answer_links),
         derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer_clock),

@@ -431,11 +431,6 @@ uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor);
 void foreign__run_dbsize(struct call *c);
 
 /* ---- Splitting a multi-key command (split.c). */
-/* Assigns element k of the reply to the fragment for `slot`, creating it if necessary, and
- * returns that fragment. */
-struct fragment *split__distribute(struct proxy_job *j, uint32_t k, uint16_t slot);
-/* Resets the scratch table. Call it after the last split__distribute(). */
-void split__distributed(struct proxy_job *j);
 bool split__is_possible(const struct request *rq);
 void split__start(struct conn *c, const struct request *rq);
 /* Splits each fragment that a node has refused into one fragment per slot. No fragment may be in

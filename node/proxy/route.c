@@ -29,7 +29,7 @@ void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t
     keys->marked |= route__is_migrating(m, slot);
     if (slot == keys->slot) return;
     keys->several = true;
-    keys->apart |= m->group_of[slot] != m->group_of[keys->slot] || !cluster_crosses_slots(m);
+    keys->apart |= m->group_of[slot] != m->group_of[keys->slot] || !cluster_crosses_slots();
 }
 
 void route__add_keys(struct worker *w, struct whereabouts *keys, const struct request *rq)
@@ -324,14 +324,6 @@ static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *
     return PROXY_TAKEN;
 }
 
-static enum proxy_verdict tracking(struct conn *c, const struct request *rq)
-{
-    if (bytes_is(rq->argv[2], "off") || proxy_is_one_address(c)) return after_jobs(c, rq);
-    return route__refuse(c, rq,
-                         "ERR CLIENT TRACKING would miss changes on other nodes. It needs the "
-                         "upgrade of the cluster to be finished: moonctl cluster upgrade finish");
-}
-
 static enum proxy_verdict in_one_group(struct conn *c, const struct request *rq)
 {
     const struct worker *w = c->worker;
@@ -368,10 +360,9 @@ static const struct rule {
     [VIA_ALL_PICK] = {NULL, replies__any, JOB_SAME_LAYOUT},
     [VIA_SCRIPTS] = {NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
     [VIA_SCRIPTS_EXIST] = {NULL, replies__all_true, JOB_SLOTLESS | JOB_OWN_NODE},
-    /* The next two rules apply only at cluster feature level 1. At later levels the catalog
-     * handles their commands. */
-    [VIA_FUNCTIONS] = {NULL, replies__first, JOB_SLOTLESS},
-    [VIA_CATALOG] = {NULL, replies__first, JOB_SLOTLESS | JOB_CATALOG},
+    /* The catalog takes the commands of the next two rules, unless the node itself sends them. */
+    [VIA_FUNCTIONS] = {.route = after_jobs},
+    [VIA_CATALOG] = {.route = after_jobs},
     [VIA_CATALOG_SUM] = {NULL, replies__workspace, JOB_SLOTLESS | JOB_CATALOG},
     [VIA_SCAN] = {.route = cluster_scan__route},
     [VIA_WATCH] = {.route = transaction__watch},
@@ -380,7 +371,7 @@ static const struct rule {
     [VIA_DISCARD] = {.route = end_watch},
     [VIA_RESET] = {.route = end_watch},
     [VIA_WAIT] = {.route = wait_for_copies},
-    [VIA_TRACKING] = {.route = tracking},
+    [VIA_TRACKING] = {.route = after_jobs},
     [VIA_ONE_GROUP] = {.route = in_one_group},
 };
 
@@ -479,7 +470,7 @@ bool route__is_proxied(const struct conn *c, const struct request *rq)
 bool route__is_one_address(const struct conn *c)
 {
     return !(c->flags & (CONN_LOCAL | CONN_ADMIN_PORT | CONN_SENTINEL_PORT)) &&
-           wants_forwarding(c) && !wants_own_node(c) && c->worker->map->level >= ONE_ADDRESS_LEVEL;
+           wants_forwarding(c) && !wants_own_node(c);
 }
 
 /* A client that sends CLIENT CAPA proxy knows of the cluster, and may route by its slots. */
@@ -552,8 +543,7 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
     if (proxy__of(c) != NULL && !topo_id_is_none(proxy__of(c)->chosen_node) &&
         rq->spec->run_conn != scope__run)
         return scope__to_node(c, rq);
-    if ((c->flags & CONN_TXN) && c->worker->map->level >= ONE_ADDRESS_LEVEL)
-        return away__route(c, rq);
+    if ((c->flags & CONN_TXN)) return away__route(c, rq);
     note_ruled(c, rq);
     bool in_any_mode = (rule->flags & JOB_CATALOG) && cluster_is_primary(c->worker);
     if (!in_any_mode && !route__is_proxied(c, rq)) return after_jobs(c, rq);

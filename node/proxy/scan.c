@@ -13,29 +13,19 @@ struct place {
     uint64_t at; /* The position within the node: slot << 32 | position (shard/db/cursor.h). */
 };
 
-/* Returns a tag of all that a place depends on. It is never 0. Before an upgrade is finished, the tag
- * covers every primary, because a client may take its cursor to an older node. */
+/* Returns a tag of all that a place depends on. It is never 0. */
 static uint64_t tag_of(const struct slotmap *m, struct place p)
 {
-    bool is_old = m->level < ONE_ADDRESS_LEVEL;
-    uint64_t sum = is_old ? peer__layout(m) : m->groups_count;
+    uint64_t sum = m->groups_count;
     for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
         const struct topo_node_info *primary = &m->nodes[g->primary].info;
-        const uint64_t life[] = {is_old ? g->epoch : 0, primary->incarnation};
+        const uint64_t life[] = {0, primary->incarnation};
         bool is_begun = p.at != 0 && g == m->groups + p.group;
-        if (is_old || is_begun) sum = crc64(sum, life, sizeof life);
-        if (is_old) continue;
+        if (is_begun) sum = crc64(sum, life, sizeof life);
         sum = crc64(sum, is_begun ? &primary->id : &g->id, sizeof g->id);
         sum = crc64(sum, m->ranges + g->first_range, g->ranges_count * sizeof *m->ranges);
     }
     return sum % (TAGS - 1) + 1;
-}
-
-/* Returns the cursor to send to a node. Older nodes accept only raw positions. Newer nodes
- * accept them too, except in slot 0, where they need the cursor form that they returned. */
-static uint64_t for_node(struct place p)
-{
-    return db_scan_slot(p.at) > 0 ? p.at : cursor_of_place(p.at);
 }
 
 static uint64_t encode(const struct slotmap *m, struct place p)
@@ -83,7 +73,7 @@ enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     struct bytes *argv = arena_alloc(&c->worker->args, rq->argc * sizeof *argv);
     memcpy(argv, rq->argv, rq->argc * sizeof *argv);
-    argv[1] = bytes_view(text, num_format_u64(text, for_node(p)));
+    argv[1] = bytes_view(text, num_format_u64(text, cursor_of_place(p.at)));
     struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT, replies__scan);
     j->cursor = encode(m, p);
     fragment__add_command(job__add(j, m->ranges[m->groups[p.group].first_range].first), argv,

@@ -161,8 +161,7 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
         which++;
     /* Only the graph requests of searches go to all primaries. GRAPH.LIST uses the same engine, but
      * has its own routing rule. */
-    if (which == LINKS && (c->spec->preset != PRESET_SEARCH || w->map->level < ONE_ADDRESS_LEVEL))
-        which = SCATTERED;
+    if (which == LINKS && c->spec->preset != PRESET_SEARCH) which = SCATTERED;
     if (w->map == NULL || which == SCATTERED || (conn->flags & CONN_CLOSING) ||
         (conn_is_peer(conn) && !(conn->flags & CONN_TXN)) || !needs_primaries(conn, c->spec)) {
         dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));

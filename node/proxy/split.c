@@ -46,16 +46,7 @@ static uint32_t fragment_for(struct proxy_job *j, uint16_t slot, bool by_group)
     return *entry - 1u;
 }
 
-struct fragment *split__distribute(struct proxy_job *j, uint32_t k, uint16_t slot)
-{
-    assert(k < j->keys && slot < SLOT_COUNT);
-    if (j->fragment_of == NULL)
-        j->fragment_of = mem_alloc(MEM_REPLY, j->keys * sizeof *j->fragment_of);
-    j->fragment_of[k] = fragment_for(j, slot, false);
-    return &j->fragments[j->fragment_of[k]];
-}
-
-void split__distributed(struct proxy_job *j)
+static void reset_table(struct proxy_job *j)
 {
     uint16_t *table = table_of(j);
     for (const struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
@@ -90,7 +81,7 @@ static void deal(struct proxy_job *j, const struct bytes *argv, uint32_t argc, b
         owners_out[k] = fragment_for(j, slot_of_key(argv[1 + k * step]), by_group);
         j->fragments[owners_out[k]].keys++;
     }
-    split__distributed(j);
+    reset_table(j);
     for (uint32_t k = 0; k < keys; k++) {
         struct fragment *f = &j->fragments[owners_out[k]];
         if (f->commands == 0) {
@@ -118,7 +109,7 @@ void split__start(struct conn *c, const struct request *rq)
     j->split = rq->spec;
     j->keys = words / step;
     j->fragment_of = mem_alloc(MEM_REPLY, j->keys * sizeof *j->fragment_of);
-    deal(j, rq->argv, rq->argc, cluster_crosses_slots(j->map), j->fragment_of);
+    deal(j, rq->argv, rq->argc, cluster_crosses_slots(), j->fragment_of);
     job__submit(j);
 }
 

@@ -83,10 +83,9 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
 
 struct survey { /* A summary of the queued commands. */
     struct whereabouts keys;
-    uint32_t commands;
     uint32_t job_flags;     /* Bits of enum job_flag. */
     struct session session; /* The session as the commands will leave it. */
-    bool writes, indivisible;
+    bool writes;
     bool needs_data; /* A command without keys reads or writes data. */
     bool covers_all_keys, has_query;
     bool is_partial;   /* A command about all keys cannot be part of a transaction across nodes. */
@@ -106,25 +105,18 @@ static void survey_select(struct conn *c, const struct request *rq, struct surve
 {
     struct call call = {.spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .conn = c};
     rq->spec->follow(&call, &s->session);
-    if (s->session.db == c->session.db) return;
-    s->job_flags |= JOB_SELECTS;
-    s->indivisible = true;
+    if (s->session.db != c->session.db) s->job_flags |= JOB_SELECTS;
 }
 
 static void survey_one(struct conn *c, const struct request *rq, void *ctx)
 {
     struct survey *s = ctx;
-    struct whereabouts own = NOWHERE;
     bool asks_one_group = ask_is_query(rq->spec) && route__is_one_group(c->worker->map);
-    if (!(rq->spec->flags & CMD_PUBSUB) || !proxy_is_one_address(c)) {
-        route__add_keys(c->worker, &own, rq);
+    if (!(rq->spec->flags & CMD_PUBSUB) || !proxy_is_one_address(c))
         route__add_keys(c->worker, &s->keys, rq);
-    }
-    s->commands++;
     s->publishes |= (rq->spec->flags & CMD_PUBSUB) != 0;
     s->has_query |= ask_is_query(rq->spec);
     s->may_roam |= across_wants_script(c, rq) || across_wants_sort(c, rq);
-    s->indivisible |= own.several;
     s->job_flags |= peer__user_flags(rq->spec);
     s->writes |= route__writes(rq);
     s->covers_all_keys |= route__covers_all_keys(rq->spec);
@@ -176,38 +168,6 @@ static void forward_exec(struct conn *c, const struct request *rq, const struct 
     add_word(f, "MULTI");
     multi_each_of_exec(c, rq, add_queued, f);
     add_word(f, "EXEC");
-    j->client->wrote |= s->writes;
-    job__submit(j);
-}
-
-struct dealer {
-    struct proxy_job *job;
-    uint32_t dealt;
-    /* The last slot seen. A command without keys, such as PUBLISH, goes to the same slot as the
-     * command before it. */
-    uint16_t slot;
-};
-
-static void distribute_queued(struct conn *c, const struct request *rq, void *ctx)
-{
-    struct dealer *d = ctx;
-    struct whereabouts keys = NOWHERE;
-    route__add_keys(c->worker, &keys, rq);
-    if (keys.slot != NO_SLOT) d->slot = keys.slot;
-    struct fragment *f = split__distribute(d->job, d->dealt++, d->slot);
-    if (f->commands == 0) add_word(f, "MULTI");
-    fragment__add_request(f, rq);
-}
-
-/* Runs one transaction per slot, as cluster-proxy-split-multi allows. */
-static void split_exec(struct conn *c, const struct request *rq, const struct survey *s)
-{
-    struct proxy_job *j = job__new(c, JOB_UNWATCH | s->job_flags, replies__by_key);
-    j->keys = s->commands;
-    multi_each_of_exec(c, rq, distribute_queued, &(struct dealer){.job = j, .slot = s->keys.slot});
-    split__distributed(j);
-    for (uint32_t i = 0; i < j->count; i++)
-        add_word(&j->fragments[i], "EXEC");
     j->client->wrote |= s->writes;
     job__submit(j);
 }
@@ -264,7 +224,7 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
 {
     if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
     struct survey s = {.keys = watched_by(c), .session = c->session};
-    bool watches = s.keys.slot != NO_SLOT, watches_here = multi_watched(c) > 0;
+    bool watches_here = multi_watched(c) > 0;
     bool watches_there = proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT;
     bool has_lost_watch = watches_here && (watches_there || !route__is_local(c, s.keys, true));
     multi_each_of_exec(c, rq, survey_one, &s);
@@ -284,15 +244,12 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
         dispatch__reply_error(c, "EXECABORT Transaction discarded because of previous errors.");
     else if (is_partial)
         dispatch_refuse(c, rq, NOT_IN_MULTI);
-    else if (s.keys.apart && !has_lost_watch &&
-             (!cluster_opts.proxy_splits_multi || watches || s.indivisible))
+    else if (s.keys.apart && !has_lost_watch)
         refuse_apart(c, rq);
     else if (watches_here)
         reply_changed(c);
     else if (s.refusal != NULL)
         dispatch_refuse(c, rq, s.refusal);
-    else if (s.keys.apart)
-        split_exec(c, rq, &s);
     else
         forward_exec(c, rq, &s);
     multi_reset(c);

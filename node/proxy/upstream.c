@@ -199,7 +199,7 @@ bool upstreams__unblock(struct conn *c, struct bytes error)
     bool sent = false;
     if (!proxy_blocks(c)) return false;
     for (struct upstream *u = proxy__of(c)->upstreams; u != NULL; u = u->next) {
-        if (u->sent == NULL || u->link == NULL || u->link->kind == LINK_PLAIN) continue;
+        if (u->sent == NULL || u->link == NULL) continue;
         link__signal(u->link, u->channel, error.len > 0 ? FRAME_UNBLOCK_ERROR : FRAME_UNBLOCK);
         proxy__of(c)->jobs->flags |= JOB_UNBLOCKED;
         sent = true;

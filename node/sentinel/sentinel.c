@@ -396,13 +396,10 @@ static void tick(struct loop *l)
 {
     static uint64_t report_at_ms;
     const struct topology *t = ctl_topology(loop_ctl(l));
-    if ((!was_asked && config.sentinel_port == 0) || loop_now_ms(l) < report_at_ms ||
-        topology_level(t) < 2)
-        return;
+    if ((!was_asked && config.sentinel_port == 0) || loop_now_ms(l) < report_at_ms) return;
     const struct topo_group *g = topology_owner(t, 0);
     uint16_t port = (uint16_t)config.sentinel_port;
-    struct bytes body =
-        bytes_view(&port, port != 0 && topology_level(t) >= ONE_ADDRESS_LEVEL ? sizeof port : 0);
+    struct bytes body = bytes_view(&port, port != 0 ? sizeof port : 0);
     report_at_ms = loop_now_ms(l) + REPORT_MS;
     for (uint32_t i = 0; g != NULL && i < g->members_count; i++)
         if (loop_link(l, g->members[i].node))

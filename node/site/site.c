@@ -58,7 +58,7 @@ void site_observe(const struct topology *t)
 {
     (void)pthread_mutex_lock(&lock);
     (void)site_read(t, &site.record);
-    site.level = config.cluster_enabled || topology_level(t) < 2 ? topology_level(t) : SITE_LEVEL;
+    site.level = topology_level(t);
     uint64_t now = site.record.flags, changed = atomic_exchange(&flags, now) ^ now;
     bool is_new = atomic_exchange(&epoch, site.record.epoch) != site.record.epoch;
     if (changed & SITE_STANDBY) {
@@ -168,7 +168,7 @@ void site_describe(struct buf *out)
     (void)pthread_mutex_lock(&lock);
     add_state(out);
     buf_addf(out, "site_supported:%d\r\nsite_lag_known:%d\r\nsite_peer:%s\r\nsite_name:",
-             site.level >= SITE_LEVEL, site.has_report, site.record.peer);
+             site.level >= LEVEL_0_2, site.has_report, site.record.peer);
     for (size_t i = 0; i < sizeof site.record.name.bytes; i++)
         buf_addf(out, "%02x", site.record.name.bytes[i]);
     if (!config.cluster_enabled && node.journal_set != NULL)

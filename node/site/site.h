@@ -8,7 +8,6 @@
 #include "node/worker.h"
 
 #define SITE_ITEM "site"
-#define SITE_LEVEL 3u
 #define SITE_NAME_BYTES 48u
 #define ERR_SITE_CLOSED                                                                            \
     "NOREPLICAS Another site has taken over, so this one refuses writes. SITE OPEN ends that."

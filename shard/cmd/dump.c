@@ -110,13 +110,10 @@ static struct record *build(struct exec *x, struct rdb_in *in, uint8_t type, str
     else if (!ok)
         reply_error(x->reply, "ERR Bad data format");
     if (!ok) return NULL;
-    const char *refusal = engine_type_refusal(x, (uint8_t)record_type(r));
-    if (refusal == NULL && outgrows_limits(x, r, in->size))
-        refusal = "OOM the payload describes a value far larger than itself, for which maxmemory "
-                  "or the workspace has no room";
-    if (refusal == NULL) return r;
+    if (!outgrows_limits(x, r, in->size)) return r;
     exec_free_record(x, r);
-    reply_error(x->reply, refusal);
+    reply_error(x->reply, "OOM the payload describes a value far larger than itself, for which "
+                          "maxmemory or the workspace has no room");
     return NULL;
 }
 

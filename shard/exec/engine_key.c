@@ -23,34 +23,9 @@ bool engine_key_open(struct exec *x, struct bytes key, const struct engine_type 
     return true;
 }
 
-/* Key types with a number below this one are known to the previous release. */
-#define FIRST_NEW_TYPE 9u
-
-static atomic_bool new_types_withheld;
-
-void engine_withhold_new_types(bool on)
-{
-    atomic_store_explicit(&new_types_withheld, on, memory_order_relaxed);
-}
-
-const char *engine_type_refusal(const struct exec *x, uint8_t type)
-{
-    if (likely(!atomic_load_explicit(&new_types_withheld, memory_order_relaxed)) || x->replay ||
-        type < FIRST_NEW_TYPE)
-        return NULL;
-    return "ERR this type of key cannot be created while a member of the cluster runs the previous "
-           "release, which could not hold it. Upgrade the nodes that `moonctl cluster upgrade "
-           "status` names";
-}
-
 bool engine_key_create(struct exec *x, struct engine_key *k)
 {
     if (k->value != NULL) return true;
-    const char *refusal = engine_type_refusal(x, k->type->id);
-    if (refusal != NULL) {
-        reply_error(x->reply, refusal);
-        return false;
-    }
     k->change.e.record = engine_record_try_new(k->type, k->change.key.name, -1);
     if (k->change.e.record == NULL) {
         exec_reply_nomem(x);

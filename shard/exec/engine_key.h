@@ -57,10 +57,4 @@ void engine__log_value(struct exec *x, const struct change *c);
 /* Calls the type's `committed` and schedules its `work`. Defined in engine.c. */
 COLD void engine__committed(const struct exec *x, const struct change *c);
 
-/* Switches a restriction on or off: while it is on, commands cannot create keys of types that the
- * previous release does not know. Any thread may call it. */
-void engine_withhold_new_types(bool on);
-/* Returns the error for a new key of that type, or NULL if it may be created. Replies nothing. */
-const char *engine_type_refusal(const struct exec *x, uint8_t type);
-
 #endif

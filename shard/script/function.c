@@ -80,17 +80,8 @@ static void say_exists(struct bytes name, struct buf *why)
     buf_addf(why, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
 }
 
-static struct library *make_javascript_library(const struct exec *x, struct bytes text,
-                                               bool replace, struct buf *why)
+static struct library *make_javascript_library(struct bytes text, bool replace, struct buf *why)
 {
-    /* During a rolling upgrade, JavaScript libraries are refused for as long as the newest key type
-     * is. */
-    if (engine_type_refusal(x, UINT8_MAX) != NULL) {
-        buf_addf(why, "ERR JavaScript cannot be loaded while a member of the cluster runs the "
-                      "previous release, which could not hold it. Upgrade the nodes that `moonctl "
-                      "cluster upgrade status` names");
-        return NULL;
-    }
     struct library *l = library_of_javascript(text, why);
     if (l == NULL || replace || !libraries_have(buf_bytes(&l->name))) return l;
     say_exists(buf_bytes(&l->name), why);
@@ -102,7 +93,7 @@ static struct library *make_javascript_library(const struct exec *x, struct byte
 static struct library *make_library(struct exec *x, struct bytes text, bool replace,
                                     struct buf *why)
 {
-    if (rdb_library_is_javascript(text)) return make_javascript_library(x, text, replace, why);
+    if (rdb_library_is_javascript(text)) return make_javascript_library(text, replace, why);
     struct script *s = script__state(x->shard);
     struct library *l = NULL;
     struct buf name;

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from moonlib.server import ROOT
 
-LEVEL_1, LEVEL_2 = "ec9329dc", "7e8e0f1b"  # The releases, by their feature levels. The second is 0.1.0.
+LEVEL_1, LEVEL_2 = "ec9329dc", "7e8e0f1b"  # The two releases called 0.1.0, by their feature levels. Their data still opens.
+PREVIOUS = "ded2f5aa"  # 0.2.0, from which a cluster upgrades node by node.
 
 
 def released_binary(commit):
@@ -30,4 +31,4 @@ def released_binary(commit):
 
 
 if __name__ == "__main__":
-    print(released_binary(LEVEL_1), released_binary(LEVEL_2))
+    print(*map(released_binary, (LEVEL_1, LEVEL_2, PREVIOUS)))

@@ -11,7 +11,7 @@ import zipfile
 import pytest
 import yaml
 
-from moonlib.released import LEVEL_1, released_binary
+from moonlib.released import PREVIOUS, released_binary
 from moonlib.server import ROOT
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.usefixtures("tools")]
@@ -121,6 +121,6 @@ def test_its_backup_pod_outlasts_a_kill(tmp_path):
 
 
 def test_a_released_cluster_is_upgraded(tmp_path):
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", LEVEL_1, "deploy/helm"])
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", PREVIOUS, "deploy/helm"])
     subprocess.run(["tar", "-x", "-C", tmp_path], input=archive, check=True)
-    in_lab(tmp_path, "upgrades", tmp_path / "deploy/helm", os.path.dirname(released_binary(LEVEL_1)))
+    in_lab(tmp_path, "upgrades", tmp_path / "deploy/helm", os.path.dirname(released_binary(PREVIOUS)))

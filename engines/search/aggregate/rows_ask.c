@@ -460,7 +460,7 @@ static void join_changed(struct call *c, void *arg, const struct bytes *parts, u
     struct page *p = arg;
     struct result *s = p->result;
     struct bytes part[ANSWER_PARTS_MAX];
-    bool ok = c->conn != NULL && !totals_failed(c, part, parts, count);
+    bool ok = c->conn != NULL && !answers_failed(c, part, parts, count);
     for (uint32_t i = 0; ok && i < count; i++) {
         struct bytes kept = copy_bytes(part[i], &p->arena);
         struct reader r = {kept.data, kept.data + kept.len};
@@ -758,7 +758,7 @@ static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint
 {
     struct result *s = arg;
     struct bytes part[ANSWER_PARTS_MAX];
-    if (c->conn == NULL || totals_failed(c, part, parts, count)) {
+    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
         result_free(s);
         return;
     }

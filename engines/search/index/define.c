@@ -44,20 +44,6 @@ static bool take_choice(struct args *a, const struct choice *choices, uint32_t c
     return false;
 }
 
-/* Sets has_new_words if the previous release does not know this option (see released.c). */
-static void note_if_new(struct definition *d, struct bytes word)
-{
-    // clang-format off
-    static const char *const words[] = {
-        "INDEXALL", "LANGUAGE_FIELD", "MINSTEMSIZE", "NOSCOREIDX", "NOSTOPWORDS", "PAYLOAD_FIELD",
-        "PUNCTUATION", "SCORE_FIELD", "TEMPORARY", "WITHOFFSETS", "GEOSHAPE", "NOSUFFIXTRIE",
-        "COMPRESSION", "CONSTRUCTION_WINDOW_SIZE", "GRAPH_MAX_DEGREE", "REDUCE",
-        "SEARCH_WINDOW_SIZE", "SVS-VAMANA", "TRAINING_THRESHOLD"};
-    // clang-format on
-    d->has_new_words |=
-        args_any_word(&(struct args){.v = &word, .count = 1}, words, COUNT_OF(words));
-}
-
 /* ---- Options of VECTOR fields */
 
 static const struct choice vector_types[] = {
@@ -329,9 +315,8 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
         continue;
     if (why->len > 0) return false;
     for (uint32_t i = type_at; i < a->at; i++)
-        note_if_new(d, a->v[i]);
-    /* Sortable JSON fields keep their case, as in RediSearch. */
-    f->keeps_case |= d->on_json && f->sortable;
+        /* Sortable JSON fields keep their case, as in RediSearch. */
+        f->keeps_case |= d->on_json && f->sortable;
     if (f->knows_missing && d->missing_count < 64)
         f->missing_bit = UINT64_C(1) << d->missing_count++;
     if (f->kind == FIELD_TEXT) f->text = d->texts_count++;
@@ -549,11 +534,8 @@ static bool read_all(struct definition *d, struct buf *why)
             buf_addf(why, "No schema found");
             return false;
         }
-        note_if_new(d, a.v[a.at]);
         if (!read_option(d, &a, why)) return false;
     }
-    /* The previous release knows no_stem only as an option of a field, not of the index. */
-    d->has_new_words |= d->no_stem;
     if (d->score_text.data != NULL &&
         !(num_parse_double(d->score_text, &d->score) && d->score >= 0 && d->score <= 1)) {
         buf_addf(why, ERR_SCORE);

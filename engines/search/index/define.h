@@ -57,7 +57,6 @@ struct definition {
     struct args prefixes, stop_words;
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
     bool no_stem, on_json, has_many_texts;
-    bool has_new_words; /* The definition uses an option that the previous release does not know. */
     uint32_t stemmed_bytes_min;
     struct bytes language, language_field, score_text, score_field, payload_field;
     double score, k1, b;

@@ -52,16 +52,11 @@ void words_stop_saving(struct engine_state *e)
     e->saving.ix = NULL;
 }
 
-static bool may_save(void)
-{
-    return search_settings.saves_words && !search_settings.has_older_member;
-}
-
 void words_note_built(struct index *ix)
 {
     const struct shard *s = engine_shard(ix->host);
     uint64_t unsaved = ix->lacks_checkpoint ? ix->docs.count : ix->built_docs;
-    if (ix->text != NULL && unsaved * s->count >= UNSAVED_DOCS && may_save() &&
+    if (ix->text != NULL && unsaved * s->count >= UNSAVED_DOCS && search_settings.saves_words &&
         db_tier(s->ks) == NULL)
         ix->engine->wants_checkpoint = true;
     ix->lacks_checkpoint = false;
@@ -93,7 +88,7 @@ void search_note_checkpoint(struct shard *s)
 void words_freeze(struct engine_state *e, bool on)
 {
     words_stop_saving(e);
-    on = on && may_save();
+    on = on && search_settings.saves_words;
     for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         ix->saves_words = on && ix->text != NULL;
 }

@@ -527,7 +527,7 @@ static void join_find(struct call *c, void *arg, const struct bytes *parts, uint
     struct asking *a = arg;
     struct bytes part[ANSWER_PARTS_MAX];
     profile_note(&a->profile, "Matching time");
-    if (c->conn == NULL || totals_failed(c, part, parts, count)) {
+    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
         give_up(c, a);
         return;
     }

@@ -256,7 +256,6 @@ def upgrades(lab, released_chart, released_programs):
             client.pipeline_raw([("AUTH", "first"), ("CLUSTER", "GROUP", "MODE", "sync")])
     with Load(lab):
         lab.upgrade("image.tag=new")
-        assert lab.upgrade("cluster.primaries=2", check=False) != 0, "nothing can drain the pods before the upgrade is finished"
         lab.moonctl("cluster", "upgrade", "finish", "--yes")
         lab.assert_shape(3)
         lab.upgrade("cluster.primaries=2")

@@ -15,7 +15,6 @@ from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import Anywhere, Running, Writer, ctl, done, everything, move_slots
 from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
-from moonlib.released import LEVEL_2, released_binary
 from moonlib.resp import ReplyError
 from moonlib.server import free_port, start_moon
 
@@ -286,43 +285,3 @@ def test_over_to_the_second_site_and_back(trips, tmp_path):
                 assert any("NOREPLICAS" in node.error("SET", "k", 1) for node in source.nodes)
                 assert everything(source.nodes) == promoted and has_reached(target, appender.lengths())
             option = "--replace-live" if forced else "--replace"
-
-
-@pytest.mark.full
-@pytest.mark.timeout(1800)  # The test may have to build the release.
-def test_a_cluster_of_the_previous_version_upgrades_node_by_node():
-    with start_cluster(primaries=1, replicas=2, appendonly="yes", binary=released_binary(LEVEL_2)) as cluster:
-        set_mode(cluster.nodes, "sync")
-        for step, node in enumerate(cluster.nodes):
-            fill(cluster.nodes, f"step{step}:")
-            node.stop()
-            node.start(binary=None)
-            in_sync(cluster.nodes)
-        done("cluster", "upgrade", "finish", "--yes", "-p", cluster.nodes[0].port)
-        for node in cluster.nodes:
-            node.kill()
-        for node in cluster.nodes:
-            node.start()
-        assert [node.call("DBSIZE") for node in in_sync(cluster.nodes)] == [600] * 3
-        assert cluster.nodes[0].info()["feature_level"] == "3"
-
-
-@pytest.mark.full
-@pytest.mark.timeout(1800)
-def test_an_upgraded_replica_keeps_its_files_when_an_emptied_primary_of_the_previous_version_wins():
-    with start_cluster(primaries=1, replicas=1, appendonly="yes", binary=released_binary(LEVEL_2)) as cluster:
-        primary, replica = in_sync(cluster.nodes)
-        fill(cluster.nodes, "k")
-        replica.stop()
-        replica.start(binary=None)
-        assert in_sync(cluster.nodes) == [primary, replica]
-        soon(lambda: replica.call("DBSIZE") == 200)
-        replica.stop()
-        primary.kill()
-        shutil.rmtree(os.path.join(primary.folder, "log"))
-        primary.start()
-        replica.start()
-        assert in_sync(cluster.nodes)[0] is primary and replica.call("DBSIZE") == 0
-        name, = os.listdir(os.path.join(replica.folder, "aside"))
-        done("data", "restore", replica.folder, name, "-p", primary.port, "--yes")
-        assert primary.call("DBSIZE") == 200

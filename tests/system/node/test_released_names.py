@@ -10,7 +10,7 @@ def released(commit, what):
     return set(pathlib.Path(ROOT, f"tests/fixtures/released-{commit}", f"{what}.txt").read_bytes().split())
 
 
-@pytest.mark.parametrize("commit", ["5717f2e", "ec9329dc", "7e8e0f1b"])
+@pytest.mark.parametrize("commit", ["5717f2e", "ec9329dc", "7e8e0f1b", "ded2f5aa"])
 def test_no_name_is_gone(commit):
     with start_moon() as node, node.client() as c:
         assert released(commit, "commands") - set(c.call("COMMAND", "LIST")) == set()

@@ -104,8 +104,7 @@ def test_proxy_ports_beside_the_cluster_port(tmp_path):
             front.call("CONFIG", "SET", "cluster-allow-cross-slot", "no")
             assert plain.pipeline_raw(both)[-1].startswith(b"-CROSSSLOT")
             front.call("CONFIG", "SET", "cluster-proxy-split-multi", "yes")
-            assert plain.pipeline_raw([("WATCH", "a"), *both])[-1].startswith(b"-CROSSSLOT")
-            assert [line[:5] for line in plain.pipeline_raw(both)[-1].splitlines()] == [b"*5", b"+PONG", b":1", b":1", b"-WRON", b":2"]
+            assert [line[:5] for line in plain.pipeline_raw([("WATCH", "a"), *both])[-1].splitlines()] == [b"*5", b"+PONG", b":1", b":1", b"-WRON", b":2"]
             assert front.error("GET", "a").startswith("MOVED") and (front.call("DBSIZE"), plain.call("DBSIZE")) == (0, 2)
             long_line = ("EVAL", "return {ok = string.rep('x', 200000)}", 1, "b")
             front.call("CONFIG", "SET", "cluster-allow-cross-slot", "yes")

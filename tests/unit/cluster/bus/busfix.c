@@ -246,8 +246,8 @@ struct bus_hello raw_hello(struct busfix *f, int fd, uint32_t n)
     wire_pool_free(&pool);
     return (struct bus_hello){.answer = challenge.nonce,
                               .nonce = {{7}},
-                              .version_min = 1,
-                              .version_max = 1,
+                              .version_min = BUS_VERSION_MIN,
+                              .version_max = BUS_VERSION_MAX,
                               .cluster = {{1}},
                               .node = f->at[n].id,
                               .incarnation = 1};

@@ -332,7 +332,7 @@ static void test_what_takes_nothing_is_closed(void **state)
     for (uint32_t i = 0; i < 3000 && f.at[0].downs == 0; i++) {
         struct buf pong;
         buf_init(&pong, MEM_TEST);
-        bus_frame_put(&pong, &(struct bus_head){.version = 1, .type = BUS_PONG},
+        bus_frame_put(&pong, &(struct bus_head){.version = BUS_VERSION_MAX, .type = BUS_PONG},
                       bytes_view(NULL, 0));
         /* The peer keeps sending, but does not read. */
         if (i % 100 == 0) raw_send(fd, pong.data, pong.len);

@@ -122,8 +122,8 @@ static void test_no_version_in_common(void **state)
     struct bus_hello h = raw_hello(&f, fd, 1);
     h.version_min = 5;
     h.version_max = 9;
-    expect_rejected(&f, say_hello(&h, fd), "it speaks versions 5 to 9, we 1 to 3");
-    end(&f, BUS_REFUSED_VERSION, "it speaks versions 5 to 9, we 1 to 3");
+    expect_rejected(&f, say_hello(&h, fd), "it speaks versions 5 to 9, we 3 to 3");
+    end(&f, BUS_REFUSED_VERSION, "it speaks versions 5 to 9, we 3 to 3");
 }
 
 static void send_head(int fd, struct bus_head head, uint32_t length)
@@ -164,7 +164,7 @@ static void test_oversized_frame_of_a_node(void **state)
     struct busfix f;
     begin(&f);
     int fd = raw_link(&f, 1);
-    send_head(fd, (struct bus_head){.version = 1, .type = 1, .channel = BUS_RAFT},
+    send_head(fd, (struct bus_head){.version = BUS_VERSION_MAX, .type = 1, .channel = BUS_RAFT},
               BUS_BODY_BYTES_MAX + 1);
     expect_closed(&f, fd);
     assert_int_equal(f.at[0].downs, 1);
@@ -183,7 +183,9 @@ static void test_oversized_message_of_a_node(void **state)
         struct buf out;
         buf_init(&out, MEM_TEST);
         bus_frame_put(
-            &out, &(struct bus_head){.version = 1, .type = 1, .flags = flags, .channel = BUS_META},
+            &out,
+            &(struct bus_head){
+                .version = BUS_VERSION_MAX, .type = 1, .flags = flags, .channel = BUS_META},
             bytes_view(body, BUS_BODY_BYTES_MAX));
         raw_send_buf(fd, &out);
         flags |= BUS_FLAG_CONTINUED;
@@ -411,7 +413,8 @@ static void test_half_messages_of_many_nodes(void **state)
                 uint16_t flags = part == 0 ? BUS_FLAG_MORE : BUS_FLAG_MORE | BUS_FLAG_CONTINUED;
                 bus_frame_put(
                     &out,
-                    &(struct bus_head){.version = 1, .type = 1, .flags = flags, .channel = channel},
+                    &(struct bus_head){
+                        .version = BUS_VERSION_MAX, .type = 1, .flags = flags, .channel = channel},
                     bytes_view(body, BUS_BODY_BYTES_MAX));
                 if (busfix_refused(&f, 0, BUS_REFUSED_MEMORY) == 0)
                     raw_send_buf(fds[i], &out);
