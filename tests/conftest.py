@@ -1,9 +1,11 @@
 """Shared by all Python tests. It puts this folder on the import path for moonlib, and adds `--full`, which selects the long form."""
+import gc
 import os
 
 from moonlib import setups
 
 os.environ.setdefault("MOON_BUILD", "dev")
+gc.set_threshold(100_000)  # Tests build large lists of requests and replies. At the default of 700, Python keeps searching them for cycles.
 
 
 def pytest_addoption(parser):

@@ -20,7 +20,7 @@ from moonlib.cluster import SLOTS, Cluster, Node, soon, start_cluster
 from moonlib.group_replication import reader
 from moonlib.groups import groups_of, in_sync, serving, set_mode
 from moonlib.server import dying_with_us, free_port, start_oracle
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1500)]  # The clients may have to be built first.
 
@@ -68,9 +68,12 @@ def stalled(writers, seconds):
     """Returns the names of the clients that do not write to every key within `seconds`."""
     goals = {writer: len(writer.writes) + KEYS + 1 for writer in writers}
     deadline = time.monotonic() + seconds
-    while (behind := {w.name for w in writers if len(w.writes) < goals[w]}) and time.monotonic() < deadline:
-        time.sleep(0.1)
-    return behind
+
+    def behind():
+        return {w.name for w in writers if len(w.writes) < goals[w]}
+
+    until(lambda: not behind() or time.monotonic() > deadline, seconds=2 * seconds, pause=0.1)
+    return behind()
 
 
 # Each event is a generator that yields while the former primary is unavailable.
@@ -110,7 +113,7 @@ def go_through_events(writers, groups, wait_in_sync):
     must work."""
     for event, group in ((planned, 1), (sigterm, 0), (sigkill_and_restart, 2), (sigkill, 1), (sigstop, 2)):
         members = wait_in_sync(groups[group])  # Group 0 has the only node whose address the clients were given.
-        time.sleep(CALM_SECONDS)
+        let_pass(CALM_SECONDS, "the load runs")
         last = {writer: len(writer.writes) - 1 for writer in writers}
         for writer in writers:
             writer.errors.clear()

@@ -1,7 +1,6 @@
 """Compares transactions with redis-server. It draws MULTI … EXEC blocks with errors, DISCARD and WATCH, while a second connection changes
 keys in between. Every reply must agree, and afterwards all stored data. The keys are on one shard and on several."""
 import random
-import time
 
 import pytest
 
@@ -10,6 +9,7 @@ import families
 import generators
 from moonlib.resp import reply_end
 from moonlib.setups import crossing
+from moonlib.together import let_pass
 from pair import Pair, name_of
 from test_differential import SEED
 
@@ -187,7 +187,7 @@ def test_watched_key_that_expires(oracle, moons, shards, was_late, ask):
 
 
 def sleep_past(both, life_ms):
-    time.sleep(life_ms / 1000 + 0.04)
+    let_pass(life_ms / 1000 + 0.04, "the key expires")
     assert both.log
 
 

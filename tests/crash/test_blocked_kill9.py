@@ -3,12 +3,11 @@ still be there. Only one element per consumer may be lost in flight, and none is
 import os
 import random
 import threading
-import time
 
 from moonlib.resp import Client, Disconnected
 from moonlib.server import start_moon
 from moonlib.setups import FULL
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 ROUNDS = int(os.environ.get("MOON_CRASH_ROUNDS", "12"))
 SEED = int(os.environ.get("MOON_SEED", "1"))
@@ -44,7 +43,7 @@ class Producer(Worker):
         client.call("RPUSH", self.rng.choice(QUEUES), *items)
         self.acked += items
         if self.rng.random() < 0.3:
-            time.sleep(0.001)
+            let_pass(0.001, "paces the load")
 
 
 class Consumer(Worker):
@@ -80,7 +79,7 @@ def test_each_element_is_given_to_one_or_kept(tmp_path):
             workers = [*producers, *consumers, *[Mover(server.port, draw()) for _ in range(MOVERS)]]
             for worker in workers:
                 worker.start()
-            time.sleep(rng.uniform(0.1, 0.5) * (1 if FULL else 0.4))
+            let_pass(rng.uniform(0.1, 0.5) * (1 if FULL else 0.4), "the kill comes at a random moment")
             at_work(consumers)
             server.kill()
             for worker in workers:

@@ -2,7 +2,6 @@
 no client may have seen any of it, and it must stay dropped however often the node is killed again."""
 import contextlib
 import select
-import time
 
 import pytest
 
@@ -11,7 +10,7 @@ from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.planted import fixture_plant  # noqa: F401 (fixture)
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.slots import key_on
-from moonlib.together import of_threads, until, until_at_rest
+from moonlib.together import let_pass, of_threads, until, until_at_rest
 
 POLICIES = ("always", "everysec")
 BY_MESSAGE = (*DEBUG, "--shard-lending", "no")
@@ -152,7 +151,7 @@ def stands_between(f, pair, writer, log, new):
     if log == 0:
         until_logs_have(f, new, [1])
     until_one_stands(f.node)
-    time.sleep(SOON)
+    let_pass(SOON, "the other WAL may get its half")
     if logs_with(f, new) == ([1] if log == 0 else []):
         return True
     f.heal()
@@ -169,7 +168,7 @@ def test_a_thread_that_is_killed_between_two_logs(faulty, log):
     assert any(stands_between(f, pair, writer, log, b"new%d" % i) for i in range(10)), "the other shard never sleeps"
     for reader, key in zip(readers, (pair.a, pair.b)):
         reader.send(encode(["GET", key]))
-    time.sleep(SOON)
+    let_pass(SOON, "no reply may come")
     assert not any(map(has_reply, [writer, *readers]))
     f.node.kill()
     f.heal()

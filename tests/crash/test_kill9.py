@@ -15,7 +15,7 @@ import pytest
 from moonlib.resp import Client, Disconnected
 from moonlib.server import Server, free_port, moon_binary, start_moon
 from moonlib.setups import FULL, IOS, crossing
-from moonlib.together import until
+from moonlib.together import let_pass, until, until_at_rest
 
 ROUNDS = int(os.environ.get("MOON_CRASH_ROUNDS", "12"))
 SEED = int(os.environ.get("MOON_SEED", "1"))
@@ -118,7 +118,7 @@ class Rewriter(threading.Thread):
             with Client(self.port) as client:
                 while True:
                     self.begun += client.call_raw("BGREWRITEAOF").startswith(b"+")
-                    time.sleep(self.rng.choice([0, 0.002, 0.02]))
+                    let_pass(self.rng.choice([0, 0.002, 0.02]), "paces the load")
         except (Disconnected, OSError, EOFError, TimeoutError):
             pass  # The server was killed.
 
@@ -164,7 +164,7 @@ def kill_while_loading(folder, shards, seconds):
     argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), "--shards", str(shards),
             "--key-load-delay", "200"]
     server = Server(argv, port, str(folder), False)
-    time.sleep(seconds)
+    let_pass(seconds, "the kill comes at a random moment")
     server.kill()
 
 
@@ -203,7 +203,7 @@ def test_no_acknowledged_write_is_missing(tmp_path):
             if rng.random() < 0.7:
                 writers.append(Rewriter(server.port, rng.random()))
             set_to_work(writers, states)
-            time.sleep(rng.uniform(0.05, 0.5) * (1 if FULL else 0.4))
+            let_pass(rng.uniform(0.05, 0.5) * (1 if FULL else 0.4), "the kill comes at a random moment")
             server.kill()
             for writer in writers:
                 writer.join(60)
@@ -231,7 +231,7 @@ def test_clean_stop_and_start_keeps_everything(tmp_path, shards):
         client.call("RPUSH", "list", *range(1000))
         client.call("SADD", "set", *range(1000))
     server.stop()
-    time.sleep(0.05)
+    let_pass(0.05, "the key expires")
     with start_moon(shards=3, appendonly="yes", folder=str(tmp_path)) as again:
         with again.client() as client:
             assert client.call("DBSIZE") in (502, 503)
@@ -259,7 +259,7 @@ def test_killed_after_the_policy_was_always(tmp_path, io, fsync):
             c = node.client()
             c.call("SET", "k", "always")
             c.call("CONFIG", "SET", "appendfsync", fsync)
-            time.sleep(0.05)
+            until_at_rest(node.pid)
             for value in range(last + 1):
                 assert c.call("SET", "k", value) == b"OK"
             node.kill()

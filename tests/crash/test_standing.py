@@ -1,6 +1,5 @@
 """A thread that pauses for another may do so in the middle of its batch, with effects that it has not written yet. Another thread may
 reveal those effects only once the kernel has them, so that kill -9 loses nothing that a client has seen."""
-import time
 
 import pytest
 from test_halves import until_one_stands
@@ -9,7 +8,7 @@ from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtur
 from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.resp import encode
 from moonlib.setups import FULL
-from moonlib.together import until_at_rest
+from moonlib.together import let_pass, until_at_rest
 
 NAP = 0.4 if FULL else 0.2
 
@@ -51,7 +50,7 @@ def test_a_move_that_fails_tells_of_its_target(faulty):
     until_at_rest(f.node.pid)
     come_to_stand(f, pair, writer)
     pusher.send(encode(["LPUSH", pair.a, "element"]))
-    time.sleep(2 * NAP)
+    let_pass(2 * NAP, "a reply may come")
     told = has_reply(waiter)
     if told:
         assert waiter.read_raw().startswith(b"-WRONGTYPE")
@@ -74,5 +73,5 @@ def test_a_read_over_several_shards(faulty, how):
         assert [reader.call(*c) for c in (("MULTI",), ("GET", pair.a), ("GET", pair.b))] == [b"OK", b"QUEUED", b"QUEUED"]
     come_to_stand(f, pair, writer)
     reader.send(encode(READERS[how](pair.a, pair.b)))
-    time.sleep(2 * NAP)
+    let_pass(2 * NAP, "a reply may come")
     check(f, pair, has_reply(reader))

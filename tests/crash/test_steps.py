@@ -5,6 +5,7 @@ A random kill rarely hits the short steps (a rename, an unlink), so the faulty d
 (moonlib/faulty_disk.c). MOON_STEP_ROUNDS sets the number of rounds (6; `full` runs 200), and MOON_SEED repeats the random choices.
 """
 import collections
+import contextlib
 import os
 import random
 import subprocess
@@ -17,6 +18,7 @@ from test_kill9 import Rewriter, State, Writer
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.resp import Client, Disconnected
 from moonlib.server import StartFailed, moonctl_binary, start_moon
+from moonlib.together import let_pass
 
 MOONCTL = moonctl_binary()
 FULL = os.environ.get("MOON_TEST_FULL") == "1"
@@ -43,7 +45,7 @@ class Saver(threading.Thread):
             with Client(self.port) as client:
                 while True:
                     client.call_raw("BGSAVE", "SCHEDULE")
-                    time.sleep(0.05)
+                    let_pass(0.05, "paces the load")
         except (Disconnected, OSError, EOFError, TimeoutError):
             pass  # The node was killed.
 
@@ -121,9 +123,8 @@ def test_killed_at_any_step(faulty, monkeypatch, library, tmp_path):
         for thread in threads:
             thread.start()
         # On a busy machine the chosen operation may come late. If too many rounds have already missed it, wait for it.
-        until = time.monotonic() + (RUN_SECONDS if drawn["work: not met"] < ROUNDS // 2 else 60)
-        while node.is_alive() and time.monotonic() < until:
-            time.sleep(0.005)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            node.process.wait(RUN_SECONDS if drawn["work: not met"] < ROUNDS // 2 else 60)
         drawn[f"work: {word}" if not node.is_alive() else "work: not met"] += 1
         node.kill()
         copies.ends = True

@@ -21,6 +21,7 @@ from moonlib.groups import NOT_NOW, ask, group_info, groups_of, hand_over, in_sy
 from moonlib.network import network
 from moonlib.resp import Client, Disconnected, ReplyError
 from moonlib.slots import crc16
+from moonlib.together import let_pass
 
 KEYS = 4  # Each group gets this many keys in a round.
 
@@ -69,7 +70,7 @@ class Load:
                 while not self.over.is_set():
                     if writes and random.random() < 0.2:
                         client.pipeline_raw(other_work(random.choice(keys), next(self.numbers)))
-                    time.sleep(0.004 if self.one(node, client, random.choice(keys), writes) else 0.02)
+                    let_pass(0.004 if self.one(node, client, random.choice(keys), writes) else 0.02, "paces the load")
 
     def one(self, node, client, key, writes):
         number = next(self.numbers)
@@ -295,7 +296,7 @@ def test_async_loses_only_the_tail_that_info_names():
                     c.net.isolate(primary.server.host)
                 client.call("RPUSH", "list", b"%01000d" % n)  # The node accepts writes until its lease ends.
                 acknowledged.append(n)
-                time.sleep(0.005)
+                let_pass(0.005, "paces the load")
         kept = [int(n) for n in ask(members[1:], "LRANGE", "list", 0, -1)]
         c.net.heal()
         named, lost = lost_bytes(in_sync(members)[0]), len(acknowledged) - len(kept)

@@ -8,7 +8,6 @@ import contextlib
 import os
 import random
 import threading
-import time
 
 import pytest
 
@@ -17,6 +16,7 @@ from campaign import Campaign, Settings, Violation
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import usually
+from moonlib.together import let_pass
 
 SECONDS = float(os.environ.get("MOON_TOGETHER_SECONDS", "3"))
 SEED = int(os.environ.get("MOON_SEED") or "1")
@@ -70,7 +70,7 @@ def noise(node):
             with node.client() as control:
                 while not over.is_set():
                     step(control, rng)
-                    time.sleep(PAUSE)
+                    let_pass(PAUSE, "paces the load")
         except (Disconnected, OSError):
             pass  # The connection was closed.
         except ReplyError as error:

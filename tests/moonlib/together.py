@@ -33,13 +33,22 @@ def client_of(node, work, timeout=HANG_SECONDS):
     return run
 
 
-def until(happens, seconds=HANG_SECONDS, pause=0.002):
-    """Polls until happens() is true, however busy the machine is. `seconds` only detects a hang."""
-    end = time.monotonic() + seconds
+def until(happens, seconds=HANG_SECONDS, pause=0.002, tell=lambda: "it does not happen"):
+    """Polls until happens() is true, however busy the machine is. `seconds` only detects a hang, which tell() then describes. The pause
+    grows during a long wait, so that polling takes little CPU time."""
+    began = time.monotonic()
     while not (found := happens()):
-        assert time.monotonic() < end, "it does not happen"
-        time.sleep(pause)
+        waited = time.monotonic() - began
+        assert waited < seconds, tell()
+        time.sleep(max(pause, min(waited / 20, 0.025)))
     return found
+
+
+def let_pass(seconds, why):
+    """Sleeps. This is only for tests in which time itself matters: a key expires, nothing may happen for a while, a load is paced. `why`
+    says which. To wait for something to happen, use until()."""
+    assert why
+    time.sleep(seconds)
 
 
 def of_threads(pid, *names):

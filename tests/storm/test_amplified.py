@@ -14,7 +14,7 @@ from grammar import Table
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.watch import cpu_seconds
 from moonlib.workspaces import Workspace
 
@@ -132,7 +132,7 @@ class Victim:
         Path(f"/proc/{self.node.pid}/clear_refs").write_text("5", "ascii")
         before_mb, before_seconds, reply = resident_mb(self.node, "VmRSS"), cpu_seconds(self.admin), self.send(requests)
         if name == "ft.create":  # The keys are indexed after the reply.
-            time.sleep(0.05)
+            let_pass(0.05, "indexing runs")
         longest_ms, peak_mb = self.longest_ms(), resident_mb(self.node, "VmHWM")
         longest_ms = min(longest_ms, 1000 * (cpu_seconds(self.admin) - before_seconds))  # An iteration may have waited for a CPU.
         self.cost = (longest_ms + peak_mb - before_mb) * (reply is None or not reply.startswith(b"-") or 0.2)

@@ -10,7 +10,6 @@ import random
 import re
 import shutil
 import subprocess
-import time
 import traceback
 
 import pytest
@@ -20,7 +19,7 @@ from grammar import Draw, Table, text_of
 from moonlib.psync import catch_up, follow, info
 from moonlib.resp import Disconnected, ReplyError
 from moonlib.server import StartFailed, dying_with_us, moonctl_binary, start_moon
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from peers import start_peer, values
 
 FIRST_SEED, SEEDS = int(os.environ.get("MOON_STORM_SEED", "1")), int(os.environ.get("MOON_STORMS", "200"))
@@ -164,7 +163,7 @@ class Ways:
             follow(client, self.source.port)
         with self.importing() as tool:
             self.s.pipeline(list(commands(draw, deletes_samples)))
-            time.sleep(SHORT_TIMES_SECONDS)
+            let_pass(SHORT_TIMES_SECONDS, "short-lived keys expire")
             wanted = values(self.s)  # Reading deletes what has expired.
             self.s.call("SET", "mark", mark := str(draw.rng.random()).encode())
             until(lambda: self.r.call("GET", "mark") == mark or info(self.r)["replica_stopped"] == "1")

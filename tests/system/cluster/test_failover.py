@@ -11,6 +11,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.groups import ask, group_info, hand_over, in_sync, lost_bytes, serving, set_mode
 from moonlib.resp import Disconnected, ReplyError
 from moonlib.server import Server
+from moonlib.together import let_pass
 
 
 def one_group(members=2, others=1, appendonly="yes", args=()):
@@ -175,7 +176,7 @@ def test_the_lease_time_can_be_raised_node_by_node():
     with one_group(args=["--cluster-lease-time", "5000"]) as cluster:
         primary, replica = in_sync(cluster.group)
         primary.call("CONFIG", "SET", "cluster-lease-time", 600000)
-        time.sleep(4)  # This is longer than the replica tolerates silence.
+        let_pass(4, "longer than the replica tolerates silence")
         assert group_info(replica)["state"] == "following"
 
 

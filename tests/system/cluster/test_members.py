@@ -18,7 +18,7 @@ from moonlib.faulty import build_library
 from moonlib.groups import ask, group_info, in_sync
 from moonlib.resp import Client, encode, parse, to_python
 from moonlib.server import ROOT, StartFailed, free_port, moon_binary, start_moon
-from moonlib.together import together
+from moonlib.together import let_pass, together, until_at_rest
 
 FIRST, LAST = "b", "a"  # These keys are in the slots 3300 and 15495.
 IMPATIENT = ["--cluster-node-timeout", 300]
@@ -165,10 +165,10 @@ def test_a_replica_that_catches_up_while_it_is_forgotten():
         soon(lambda: str(group_info(primary)).count("standing=in-sync") == 1)
         leader.signal(signal.SIGSTOP)
         replica.signal(signal.SIGCONT)
-        time.sleep(0.3)
+        let_pass(0.3, "the replica catches up, which nobody shows while the leader is frozen")
         with primary.client() as c:
             c.send(encode(["CLUSTER", "FORGET", replica.id]))
-            time.sleep(0.1)
+            until_at_rest(primary.server.pid)
             leader.signal(signal.SIGCONT)
             assert c.read_raw() == b"+OK\r\n"
         assert replica.id not in primary.view()
@@ -463,7 +463,7 @@ def test_a_kill_at_any_moment_of_joining_or_leaving():
 
     def interrupt(node, *words):
         node.connection.send(encode(("CLUSTER", *words)))
-        time.sleep(rng.random() * 0.25)
+        let_pass(rng.random() * 0.25, "the kill comes at a random moment")
         node.kill()
         node.start()
 
@@ -501,7 +501,7 @@ def test_a_large_cluster_is_quiet_and_outlives_its_leader():
 
         def messages_in_a_second():
             before = int(observer.info()["stats_messages_sent"])
-            time.sleep(1)
+            let_pass(1, "messages are counted")
             return int(observer.info()["stats_messages_sent"]) - before
 
         soon(lambda: messages_in_a_second() < 40)  # Sending a status to every node would take 140 messages a second.

@@ -17,6 +17,7 @@ from moonlib.copies import Anywhere, Running, Writer, ctl, done, everything, mov
 from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
 from moonlib.resp import ReplyError
 from moonlib.server import free_port, start_moon
+from moonlib.together import let_pass
 
 
 def fill(servers, name, count=200):
@@ -221,7 +222,7 @@ class Appender(threading.Thread):
         with Anywhere(self.site.nodes, not_now=(b"MOVED", b"TRYAGAIN")) as client, contextlib.suppress(ReplyError):
             for key in itertools.takewhile(lambda _: not self.ends, itertools.cycle(self.LISTS)):
                 self.acknowledged.append((key, client.call("RPUSH", key, time.monotonic_ns())))
-                time.sleep(0.001)
+                let_pass(0.001, "paces the load")
 
     def go_on(self):
         goal = len(self.acknowledged) + 50

@@ -9,7 +9,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing, usually
 from moonlib.slots import key_on
-from moonlib.together import until, until_at_rest
+from moonlib.together import let_pass, until, until_at_rest
 
 SLOW_ITEMS = 4000
 
@@ -56,7 +56,7 @@ def flood(port, command, conns, seconds, enough=lambda replies: True):
                 replies[i] += data.count(b"\n")
             except BlockingIOError:
                 pass
-        time.sleep(0.001)
+        let_pass(0.001, "the socket is full or empty")
     return socks, sent, replies
 
 
@@ -111,7 +111,7 @@ def test_a_connection_that_reads_late_is_served_to_its_end(io):
                     at += s.send(data[at:at + (1 << 16)])
                     idle_since = time.monotonic()
                 except BlockingIOError:
-                    time.sleep(0.01)
+                    let_pass(0.01, "the socket is full or empty")
             got, tail = 0, b""
             expected = count * (len(b"$1000\r\n\r\n") + 1000) + len(b"+PONG\r\n")
             end = time.monotonic() + 60
@@ -127,7 +127,7 @@ def test_a_connection_that_reads_late_is_served_to_its_end(io):
                     got += len(piece)
                     tail = (tail + piece)[-7:]
                 except BlockingIOError:
-                    time.sleep(0.001)
+                    let_pass(0.001, "the socket is full or empty")
             assert (got, tail) == (expected, b"+PONG\r\n")
 
 

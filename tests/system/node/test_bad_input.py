@@ -13,6 +13,7 @@ import pytest
 from moonlib.resp import Client, Disconnected, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import FULL, name_of, usually
+from moonlib.together import let_pass, until, until_at_rest
 from moonlib.watch import Watch
 
 SETUPS = usually((1, "epoll"), (2, "uring"), of=[(1, "epoll"), (2, "uring"), (4, "epoll"), (1, "uring")])
@@ -52,18 +53,13 @@ class Calm:
         self.settles()
 
     def settles(self):
-        deadline = time.monotonic() + SETTLE_SECONDS_MAX
+        def grown():
+            return int(facts(c)["used_memory"]) - self.before
+
         with self.node.client() as c:
             c.call("FLUSHALL")
-            while True:
-                now = facts(c)
-                clients, grown = int(now["connected_clients"]), int(now["used_memory"]) - self.before
-                if clients == 1 and grown < SLACK_BYTES * (1 + self.shards):
-                    return
-                assert time.monotonic() < deadline, (
-                    f"{SETTLE_SECONDS_MAX} s later: {clients} clients, used_memory {grown:+}\n"
-                    + c.call("CLIENT", "LIST").decode())
-                time.sleep(0.1)
+            until(lambda: int(facts(c)["connected_clients"]) == 1 and grown() < SLACK_BYTES * (1 + self.shards), SETTLE_SECONDS_MAX,
+                  tell=lambda: f"used_memory {grown():+}\n" + c.call("CLIENT", "LIST").decode())
 
 
 @pytest.fixture(name="calm", params=SETUPS, ids=name_of)
@@ -200,7 +196,7 @@ def test_announced_and_never_sent(node):
     with many(node.port, 100) as clients:
         for i, c in enumerate(clients):
             c.send(half[i % len(half)])
-        time.sleep(0.3)
+        until_at_rest(node.pid)
         assert rss_bytes(node) - rss < 32 * MB
         for c in clients:
             with pytest.raises(Disconnected, match="no answer"):
@@ -309,7 +305,7 @@ def test_a_hundred_thousand_requests_before_the_first_reply_is_read(node):
             try:
                 sent += c.socket.send(data[sent:])
             except BlockingIOError:
-                time.sleep(0.02)
+                let_pass(0.02, "the socket is full or empty")
                 with contextlib.suppress(BlockingIOError):
                     received += len(c.socket.recv(1 << 20))
         c.socket.setblocking(True)
@@ -338,7 +334,7 @@ def test_big_replies_not_read(calm):
         forget_peak(node)
         before = rss_bytes(node)
         greedy.send(b"".join(encode(["GET", f"big:{i % keys}"]) for i in range(30)))
-        time.sleep(0.5)
+        until_at_rest(node.pid)
         assert c.call("PING") == b"PONG"
         assert read_bytes(greedy, 30 * (len(value) + len(b"$10485760\r\n\r\n"))) == b"xxxxxxxx\r\n"
         assert greedy.call("PING") == b"PONG"
@@ -360,7 +356,7 @@ def test_input_goes_on_after_a_long_stop(node):
             try:
                 sent += c.socket.send(requests[sent:])
             except BlockingIOError:
-                time.sleep(0.01)
+                let_pass(0.01, "the socket is full or empty")
         c.socket.setblocking(True)
         assert len(c.read_raw()) > len(value)
         c.send(requests[sent:])
@@ -390,7 +386,7 @@ def test_half_closed_before_reading(node):
         with node.client() as c:
             c.send(encode(["GET", "big"]) * 3)
             c.socket.shutdown(socket.SHUT_WR)
-            time.sleep(0.05)
+            until_at_rest(node.pid)
             assert len(c.read_all()) == 3 * (len(value) + len(b"$3145728\r\n\r\n"))
 
 
@@ -416,6 +412,6 @@ def test_strangers_get_little():
                 with contextlib.suppress(Disconnected):
                     c.send(STRANGE[i % 5])
                     c.send(b"x" * 60000)
-            time.sleep(0.2)
+            until_at_rest(moon.pid)
             assert rss_bytes(moon) - rss < 64 * MB
         watch.check()

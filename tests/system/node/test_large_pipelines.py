@@ -2,7 +2,6 @@
 import re
 import resource
 import socket
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -11,7 +10,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import usually
 from moonlib.slots import key_on
-from moonlib.together import until, until_at_rest
+from moonlib.together import let_pass, until, until_at_rest
 from moonlib.watch import Stopwatch
 
 SHARDS = (1, 2, 4)
@@ -140,7 +139,7 @@ def test_replies_behind_a_backlog_do_not_gather_in_one_buffer():
         c.call("SET", "big", value)
         socks = [write_all(node, encode(["GET", "big"]) * count) for _ in range(2)]
         until(lambda: used_by_clients(c) > 90 << 20)
-        time.sleep(0.9)  # Once a second the node resumes clients whose buffers have drained. That must happen while they read.
+        let_pass(0.9, "the node resumes drained clients once a second, which must happen while they read")
         with ThreadPoolExecutor() as pool:
             readers = [pool.submit(discard, s, len(bulk(value)) * count) for s in socks]
             while not all(reader.done() for reader in readers):
@@ -161,7 +160,7 @@ def test_of_little_memory_those_who_do_not_read_get_no_more_than_a_share(shards)
         until(lambda: used_by_clients(c) > 90 << 20)
         for _ in range(50):
             c.call("SET", "small", "1")
-            time.sleep(0.01)
+            let_pass(0.01, "paces the load")
         assert 90 << 20 < used_by_clients(c) < 160 << 20
         with ThreadPoolExecutor() as pool:
             for reader in [pool.submit(read_all, s, bulk(value), count) for s in socks]:

@@ -7,14 +7,13 @@ import shutil
 import signal
 import socket
 import subprocess
-import time
 
 import pytest
 
 from moonlib.resp import Client
 from moonlib.server import ROOT, moon_binary, start_moon
 from moonlib.service import FORBIDDEN, Notified, filtered
-from moonlib.together import of_threads, until
+from moonlib.together import let_pass, of_threads, until
 
 MIB = 1 << 20
 DEPLOY = pathlib.Path(ROOT) / "deploy"
@@ -215,7 +214,7 @@ def test_idle_shards_do_not_wait_for_disks():
         for _ in range(50):
             with open("/proc/stat", encoding="ascii") as f:
                 looks.append(next(int(line.split()[1]) for line in f if line.startswith("procs_blocked")))
-            time.sleep(0.01)
+            let_pass(0.01, "the count is sampled")
         return min(looks)
 
     before = waiting()

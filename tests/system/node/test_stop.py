@@ -14,7 +14,7 @@ from moonlib.resp import Client, Disconnected, ReplyError, encode, reply_end, va
 from moonlib.server import moon_binary, start_moon
 from moonlib.setups import FULL, IOS, crossing, meeting
 from moonlib.slots import key_on
-from moonlib.together import until, until_at_rest
+from moonlib.together import let_pass, until, until_at_rest
 from moonlib.watch import Stopwatch
 
 SEND_SECONDS = 2  # This is STOP_SEND_MS. A client that has not read its replies by then is disconnected.
@@ -170,7 +170,7 @@ def read_through_a_stop(io, shards):
             until_answers(s)
             begin = time.monotonic()
             node.signal(signal.SIGTERM)
-            time.sleep(0.05)
+            let_pass(0.05, "the client reads late")
             got = bytearray()
             s.settimeout(60)
             try:
@@ -226,7 +226,7 @@ def test_a_slow_reader_gets_every_reply(io):
         c = owed_at_a_stop(node, 400)
         for _ in range(400):
             assert len(c.read_raw()) > 100_000
-            time.sleep(1.5 * SEND_SECONDS / 400)
+            let_pass(1.5 * SEND_SECONDS / 400, "the client reads slowly")
         assert node.process.wait(60) == 0 and "did not read" not in node.log_tail()
 
 
@@ -269,7 +269,7 @@ def test_requests_that_a_shard_gave_back_are_run_and_kept_or_not_run(tmp_path, i
         until_at_rest(node.pid)  # The requests that they have sent so far are run.
         begin = time.monotonic()
         node.signal(signal.SIGTERM)
-        time.sleep(0.1)
+        let_pass(0.1, "the clients read late")
         if reads:
             with ThreadPoolExecutor() as pool:
                 ends = list(pool.map(read_to_the_end, socks))
@@ -342,7 +342,7 @@ def test_no_connection_is_served_once_the_stop_began(tmp_path):
             until_answers(s)
             node.signal(signal.SIGTERM)
             assert c.read_all() == b""  # The stop has begun.
-            time.sleep(0.2)
+            let_pass(0.2, "the connection arrives well into the stop")
             try:
                 with Client(node.port, timeout=3) as late:
                     with pytest.raises((Disconnected, ReplyError)):

@@ -12,7 +12,7 @@ from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import IOS
 from moonlib.slots import key_on
-from moonlib.together import client_of, of_threads, together, until, until_at_rest
+from moonlib.together import client_of, let_pass, of_threads, together, until, until_at_rest
 
 SPIN = "while true do end"
 
@@ -61,7 +61,7 @@ def test_distant_ttls_do_not_wake_a_thread_ten_times_a_second():
     with node_of(4, "load") as node, node.client() as c:
         def is_calm():
             begun, before = time.monotonic(), by_shard(c, "sleeps")[3]
-            time.sleep(1)
+            let_pass(1, "wake-ups are counted")
             return by_shard(c, "sleeps")[3] - before <= 2 + 3 * (time.monotonic() - begun)
 
         c.call("SET", key, "v", "EX", 10000)
@@ -145,7 +145,7 @@ def test_a_thread_that_gets_no_cpu_of_its_own_is_dropped():
             try:
                 for _ in range(200):
                     seen.append(active(c))
-                    time.sleep(0.02)
+                    let_pass(0.02, "the threads are sampled")
             finally:
                 done.set()
 

@@ -13,6 +13,7 @@ from moonlib.certs import Certificates
 from moonlib.network import network
 from moonlib.raft import PROGRAM, RaftCluster, Writers
 from moonlib.setups import FULL
+from moonlib.together import let_pass
 
 ROUNDS = int(os.environ.get("MOON_RAFT_ROUNDS", "0"))
 LEADER_SECONDS_P99 = 1.5
@@ -65,7 +66,7 @@ def one_round(cluster, rng, took):
         victim.pause()
     if victim is leader:
         wait_for_leader(cluster, victim, took)
-    time.sleep(rng.random() * 0.3)
+    let_pass(rng.random() * 0.3, "the member is away")
     if kill:
         victim.start()
     else:
@@ -104,7 +105,7 @@ def test_all_at_once(tmp_path):
         cluster.begin()
         writers = begin_writers(cluster, 7)
         for _ in range(ROUNDS // 20 or 2):
-            time.sleep(0.4)
+            let_pass(0.4, "the load runs")
             for m in cluster.members:
                 m.kill()
             for m in cluster.members:
@@ -128,9 +129,9 @@ def test_link_cuts(tmp_path):
                 net.isolate(net.hosts[victim.number - 1])
                 if victim is leader:
                     wait_for_leader(cluster, victim, took)
-                time.sleep(0.3 + rng.random())
+                let_pass(0.3 + rng.random(), "the link is cut")
                 net.heal()
-                time.sleep(0.2)
+                let_pass(0.2, "the load runs")
             report.append(f"link cuts: new leader {[round(t, 3) for t in took]} s")
             check_all(cluster, writers, report)
 

@@ -17,6 +17,7 @@ from moonlib.psync import info
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import ReplyError
 from moonlib.server import ROOT, start_moon
+from moonlib.together import let_pass
 from system.cli.backup.test_restore import age, await_archive, create, define, definitions_of, fill, listed, restore
 from system.node.cdc.test_cdc_cluster import checkpoint
 
@@ -47,9 +48,9 @@ def test_one_wrong_clock_mislabels_nothing(whose, new_clock, tmp_path):
                 call(node, "SET", "k", f"before {i}")
                 clock.set(seconds)
                 call(node, "SET", "k", i)
-                time.sleep(0.01)
+                let_pass(0.01, "the moment differs from that of any write")
                 moments.append(now())
-                time.sleep(0.01)
+                let_pass(0.01, "the moment differs from that of any write")
                 call(node, "SET", "k", "later")
                 await_archive(url, now())
             assert run.stop() == 0
@@ -110,9 +111,9 @@ def test_a_clock_that_leaps_makes_no_backup_old_or_new(new_clock, tmp_path):
 def test_history_outlasts_a_wrong_clock(seconds, new_clock):
     def set_and_tell(value):
         c.call("SET", "k", value)
-        time.sleep(0.003)
+        let_pass(0.003, "the moment differs from that of any write")
         moment = int(time.time() * 1000)
-        time.sleep(0.003)
+        let_pass(0.003, "the moment differs from that of any write")
         return moment
 
     clock = new_clock()
@@ -136,9 +137,9 @@ def test_history_and_pitr_after_a_restart_with_the_clock_set(seconds, new_clock,
     """Each moment is named as the node's clock showed it. It gives its own value, or is refused if the clock has shown it twice."""
     def set_and_tell(value, offset):
         call(node, "SET", "k", value)
-        time.sleep(0.003)
+        let_pass(0.003, "the moment differs from that of any write")
         moments.append(shifted(now(), offset))
-        time.sleep(0.003)
+        let_pass(0.003, "the moment differs from that of any write")
 
     def rewound(moment):
         target = tmp_path / f"at{moments.index(moment)}"
@@ -225,10 +226,10 @@ def test_a_moment_that_only_an_async_replica_has_is_exact_or_refused(tmp_path):
         replica.signal(signal.SIGSTOP)
         primary.call("SET", "k", "acknowledged")
         moment = now()
-        time.sleep(0.01)
+        let_pass(0.01, "the replica gets the write later than the moment")
         replica.signal(signal.SIGCONT)
         primary.call("WAIT", 1, 0)
-        time.sleep(0.002)
+        let_pass(0.002, "the moment differs from that of any write")
         quiet = now()
         soon(lambda: "1 of them read from a replica" in (out := done("backup", "create", tmp_path, "-p", primary.port)) and out)
         backup = f"{tmp_path}/{listed(tmp_path)[-1]['name']}"
@@ -246,7 +247,7 @@ def test_a_replica_that_is_promoted_before_it_catches_up_gives_no_moment_of_its_
         replica.signal(signal.SIGSTOP)
         primary.call("SET", "b", "acknowledged")
         moment = now()
-        time.sleep(0.5)
+        let_pass(0.5, "the primary dies well after the moment")
         primary.kill()
         replica.signal(signal.SIGCONT)
         soon(lambda: ctl("backup", "create", tmp_path, "-p", replica.port)[0] == 0)

@@ -17,6 +17,7 @@ from moonlib.cluster import Cluster, soon
 from moonlib.copies import OPTIONS, Anywhere, Running, call, ctl, now
 from moonlib.groups import hand_over
 from moonlib.server import start_moon
+from moonlib.together import let_pass
 from system.cli.backup.test_restore import await_archive, listed
 from system.node.cdc.test_cdc_cluster import Consumer, checkpoint
 
@@ -37,7 +38,7 @@ class Ledger(threading.Thread):
                 self.sent.append(time.time())
                 client.call("SET", KEYS[len(self.acknowledged) % len(KEYS)], len(self.acknowledged))
                 self.acknowledged.append(time.time())
-                time.sleep(0.015)
+                let_pass(0.015, "paces the load")
 
     def allows(self, moment, values, lag_s=0):
         found = sorted(int(value) for value in values if value is not None)
@@ -75,13 +76,13 @@ class World:
     def restart(self, role):
         node = self.pick(role)
         node.kill()
-        time.sleep(self.rng.choice([0, 3]))
+        let_pass(self.rng.choice([0, 3]), "the node is down")
         node.start()
 
     def stall(self, role):
         node = self.pick(role)
         node.signal(signal.SIGSTOP)
-        time.sleep(3)
+        let_pass(3, "the node is frozen")
         node.signal(signal.SIGCONT)
 
     def new_disk(self, role):
@@ -135,7 +136,7 @@ def test_every_moment_restores_and_the_stream_goes_on(mode, new_clock, tmp_path)
                 for name, *words in rng.sample(FAULTS * count, count):
                     if rng.random() < 0.4:
                         world.set_a_clock()
-                    time.sleep(rng.uniform(0.2, 1.5))
+                    let_pass(rng.uniform(0.2, 1.5), "the load runs")
                     moments.append((time.time(), f"before {name} {words}"))
                     print(now(), name, *words, flush=True)
                     getattr(world, name)(*words)

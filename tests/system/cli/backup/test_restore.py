@@ -25,6 +25,7 @@ from moonlib.resp import ReplyError, encode
 from moonlib.s3 import KEY_ID, S3, SECRET, weed_binary
 from moonlib.server import ROOT, StartFailed, free_port, start_moon, start_oracle
 from moonlib.setups import usually
+from moonlib.together import let_pass
 from system.node.persistence.test_checkpoint import STARTED, wait_rewritten
 
 EVERY_TYPE = {"string", "list", "set", "zset", "hash", "stream", "ReJSON-RL", "array", "MBbloom--", "MBbloomCF", "CMSk-TYPE", "TopK-TYPE", "TDIS-TYPE",
@@ -71,12 +72,12 @@ def define(client):
     workspace = client.call("WS", "CREATE", "acme", "TOKEN", "t", "KEYS", 3).decode()
     for i in range(3):
         client.call("SET", f"{{{workspace.replace('-', '')}}}:k{i}", i)
-    time.sleep(0.005)
+    let_pass(0.005, "the moment differs from that of any write")
     client.call("SET", "price:tea", 1)
     client.call("SET", "price:still", 7)
-    time.sleep(0.005)
+    let_pass(0.005, "the moment differs from that of any write")
     then = int(time.time() * 1000)
-    time.sleep(0.005)
+    let_pass(0.005, "the moment differs from that of any write")
     client.call("SET", "price:tea", 2)
     client.call("SET", "price:new", 3)
     return workspace, then
@@ -519,10 +520,10 @@ def test_a_slot_with_a_short_history_does_not_shorten_that_of_others(tmp_path):
         c.call("TEMPORAL.RETAIN", "p:", 3600000)
         for value in ("early", "late"):
             then = old.call("TEMPORAL.SNAPSHOT_AT")
-            time.sleep(0.005)
+            let_pass(0.005, "the moment differs from that of any write")
             for key in ("p:{a}", "p:{b}"):
                 c.call("SET", key, value)
-            time.sleep(0.005)
+            let_pass(0.005, "the moment differs from that of any write")
         slot = old.call("CLUSTER", "KEYSLOT", "b")
         new.call("CLUSTER", "SETSLOT", slot, "IMPORTING", old.id)
         old.call("CLUSTER", "SETSLOT", slot, "MIGRATING", new.id)

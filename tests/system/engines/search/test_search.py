@@ -16,7 +16,7 @@ from redis.commands.search.query import Query
 from moonlib.resp import encode, parse
 from moonlib.server import start_moon
 from moonlib.setups import seconds
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 FRUIT = {"kiwi": (3, "green,small", "13.4,52.5"), "melon": (9, "green,big", "2.35,48.85"), "plum": (4, "blue,small", "13.5,52.4")}
 
@@ -438,7 +438,7 @@ def test_expired_documents_are_not_counted_before_they_are_removed(db):
     db.hset("f:a", "t", "war again")  # The rewritten document gets a second document number in the index.
     db.pexpire("f:b", 600_000)
     db.pexpire("f:c", 1)
-    time.sleep(0.005)
+    let_pass(0.005, "the key expires")
     assert db.ft("films").search(Query("war").paging(0, 0)).total == 2
     for only, want in (("*", ["f:b", "f:d"]), ("war", ["f:b", "f:a"])):
         assert ids(db.ft("films").search(Query(f"({only})=>[KNN 2 @v $b]").no_content(), {"b": vector(3.1, 0)})) == want

@@ -5,7 +5,7 @@ from moonlib.cluster import start_cluster
 from moonlib.contents import pairs_of
 from moonlib.psync import follow
 from moonlib.server import start_moon
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.workspaces import refusal
 
 
@@ -51,7 +51,7 @@ def test_a_write_on_any_node_keeps_an_index():
                 break
             assert stays
             written = before
-            time.sleep(0.1)
+            let_pass(0.1, "paces the load")
         else:
             assert pairs_of(first.call("FT.INFO", "busy"))["idle_ms"] <= (time.monotonic() - written) * 1000
         until(lambda: [node.call("FT._LIST") for node in cluster.nodes] == [[], []])

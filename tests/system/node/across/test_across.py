@@ -2,7 +2,6 @@
 import json
 import random
 import struct
-import time
 
 import pytest
 
@@ -12,7 +11,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL
-from moonlib.together import together, until
+from moonlib.together import let_pass, together, until
 
 A, B, C = apart()
 ROAMS = "local to = redis.call('LPOP', KEYS[1]) if to then return {to, redis.pcall('INCR', 'k' .. to), redis.call('EXISTS', 'k1', 'k2', 'k3')} end"
@@ -429,7 +428,7 @@ def test_requests_that_leave_a_slow_line_run_once(nodes):
     def delay():
         for pause in range(96, 104, 2):
             nodes[0].call("DEBUG", "HOLD-COMMITS", "APPLY")
-            time.sleep(pause / 1000)
+            let_pass(pause / 1000, "the commit is held for this long")
             nodes[0].call("DEBUG", "HOLD-COMMITS", "NONE")
 
     together(delay, *[write] * 12)

@@ -17,7 +17,7 @@ from moonlib.copies import Running, ctl, done, now
 from moonlib.resp import encode
 from moonlib.server import ROOT, moon_binary, moonctl_binary, start_moon
 from moonlib.setups import FULL
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from system.cli.backup.test_restore import await_archive
 from system.node.across.test_faults import KEYS, Bank, check_outcome, count_of, hold_at, stages
 from system.node.cdc.test_cdc_cluster import checkpoint
@@ -64,11 +64,11 @@ def restored_count(store, *options):
 
 def test_clocks_that_straddle_a_commit_do_not_halve_it(skewed, tmp_path):
     set_all(skewed, 5)
-    time.sleep(0.8)
+    let_pass(0.8, "all clocks pass the last write")
     before = time.time()
     set_all(skewed, 6)
     after = time.time()
-    time.sleep(0.8)
+    let_pass(0.8, "all clocks pass the last write")
     done("backup", "create", tmp_path / "store", "-p", skewed.front.port)
     assert [restored_count(tmp_path / "store", "--at", moment_at(at)) for at in (before - 0.15, before + 0.15, after + 0.4)] == [5, 5, 6]
 
@@ -77,12 +77,12 @@ def test_clocks_that_straddle_a_commit_do_not_halve_it(skewed, tmp_path):
 def test_a_commit_that_only_a_checkpoint_has_is_not_halved(skewed, tmp_path):
     """The slowest clock's WAL begins after the commit, and the fastest one has not reached it at the moment."""
     set_all(skewed, 5)
-    time.sleep(0.8)
+    let_pass(0.8, "all clocks pass the last write")
     before = time.time()
     set_all(skewed, 6)
     checkpoint(skewed.primaries[0])
     after = time.time()
-    time.sleep(0.8)
+    let_pass(0.8, "all clocks pass the last write")
     done("backup", "create", tmp_path / "store", "-p", skewed.front.port)
     with start_moon() as target, target.client() as client:
         code, _, err = ctl("restore", tmp_path / "store", "--at", moment_at(before + 0.25), "-p", target.port)
@@ -96,11 +96,11 @@ def test_any_moment_under_load_is_whole(skewed, tmp_path):
     bank, moments = Bank(skewed.front), []
 
     def note_moments():
-        time.sleep(0.8)  # By then all clocks are past the bank's opening.
+        let_pass(0.8, "all clocks pass the bank's opening")
         for _ in range(20):
             bank.goes_on()
             moments.append(now())
-        time.sleep(0.8)
+        let_pass(0.8, "all clocks pass the last moment")
 
     bank.run(note_moments)
     done("backup", "create", tmp_path / "store", "-p", skewed.front.port)

@@ -9,7 +9,6 @@ import random
 import signal
 import tarfile
 import threading
-import time
 
 import pytest
 
@@ -20,7 +19,7 @@ from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
-from moonlib.together import until
+from moonlib.together import let_pass, until, until_at_rest
 from system.node.cdc.test_cdc_cluster import checkpoint
 
 KEYS = apart()
@@ -117,7 +116,7 @@ def test_the_reply_is_certain_although_the_home_was_lost_in_its_decision(bare):
     home, = (node for node in primaries if stages(node) == ["open"])
     home.signal(signal.SIGSTOP)
     front.call("DEBUG", "HOLD-COMMITS", "NONE")
-    time.sleep(0.05)  # The decision is sent meanwhile. If not, the test holds as well.
+    until_at_rest(front.server.pid)  # The decision is sent.
     home.kill()
     home.start()
     check_outcome("DECIDE", client, front, before)
@@ -152,7 +151,7 @@ def test_a_change_of_tag_rules_waits_for_prepared_parts(bare):
     with home.client() as operator:
         operator.send(encode(["CLUSTER", "TAGRULES", "ADD", "ruled:"]))
         until(lambda: front.call("CLUSTER", "TAGRULES", "LIST")[3] == [b"ruled:"])
-        time.sleep(0.3)  # Without the wait, the primaries would adopt the rule in this time.
+        let_pass(0.3, "the primaries would adopt the rule now if they did not wait")
         front.call("DEBUG", "HOLD-COMMITS", "NONE")
         assert b"would change its slot" in operator.read_raw() and client.read_raw() == b"*3\r\n:1\r\n:1\r\n:1\r\n"
     soon(lambda: not front.error("EXISTS", *keys))
@@ -354,9 +353,9 @@ def test_a_restore_to_a_time_within_a_commit(bare, tmp_path, step, flushes):
     for node in primaries:  # A restore passes the keys of a checkpoint on without building them, unless it must change them.
         checkpoint(node)
     client = hold_at(step, front, primaries, [("FLUSHALL",)] * flushes + [("SET", key, 6) for key in KEYS])
-    time.sleep(0.1)
+    let_pass(0.1, "the moment differs from that of any write")
     moment = now_text()
-    time.sleep(0.1)
+    let_pass(0.1, "the moment differs from that of any write")
     check_outcome(step, client, front, 5)
     sizes.append(front.call("DBSIZE"))
     done("backup", "create", tmp_path / "store", "-p", primaries[0].port)

@@ -11,7 +11,7 @@ from moonlib.pair import DEBUG, Pair
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.slots import key_on, shards_of
-from moonlib.together import of_threads, until, until_at_rest
+from moonlib.together import let_pass, of_threads, until, until_at_rest
 
 SHARDS = [1, 2, 4]
 # The upper edges of the histogram's buckets for long calls: 67633, 135266, and so on.
@@ -118,15 +118,15 @@ def test_who_left_is_nobody(moon, client):
     for _ in range(50):
         others = [moon.client() for _ in range(shards_of(moon))]
         sleeper.send(encode(["DEBUG", "SLEEP", "0.3"]))
-        time.sleep(0.05)
+        until_at_rest(moon.pid)
         for other in others:
             other.send(b"".join(encode(["SET", key_on(shard, shards_of(moon)), "v"]) for shard in range(shards_of(moon))))
-        time.sleep(0.1)
+        until_at_rest(moon.pid)
         for other in others:
             other.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             other.close()
         sleeper.read_raw()
-        time.sleep(0.05)
+        until_at_rest(moon.pid)
         senders = {(entry[4], entry[5]) for entry in client.call("SLOWLOG", "GET", "-1") if entry[3][0] == b"SET"}
         if (b"", b"") in senders:
             break
@@ -381,7 +381,7 @@ def test_a_wait_whose_time_is_over_before_its_shard_has_looked_is_logged():
         waiter, sleeper = pair.on(0), pair.on(1)
         everything(waiter)
         sleeper.send(encode(["DEBUG", "SLEEP", "0.3"]))
-        time.sleep(0.05)
+        until_at_rest(node.pid)
         assert waiter.call("BLPOP", pair.b, "0.01") is None
         assert [words[0] for words in arguments(waiter.call("SLOWLOG", "GET", "-1"))].count(b"BLPOP") == 1
 
@@ -467,7 +467,7 @@ def test_a_shard_that_waits_for_the_disk_of_another_sleeps(faulty):
 
     def rests():
         before = busy_seconds(f.node, waiting_too=True)
-        time.sleep(0.2)
+        let_pass(0.2, "CPU time is measured")
         return busy_seconds(f.node, waiting_too=True) - before < 0.1
 
     until(rests)

@@ -4,13 +4,12 @@ import datetime
 import json
 import os
 import subprocess
-import time
 
 import pytest
 
 from moonlib.server import free_port, moonctl_binary, start_moon
 from moonlib.setups import FULL, crossing, usually
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from system.node.persistence.test_checkpoint import STARTED, Mover, end_movers, wait_rewritten
 from system.node.persistence.test_disk_faults import fill, fixture_small_disk  # noqa: F401 (a fixture)
 
@@ -30,9 +29,9 @@ def create(node, folder):
 
 def now():
     """Returns a time that is after every earlier reply and before every later request."""
-    time.sleep(0.002)
+    let_pass(0.002, "the moment differs from that of any write")
     text = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-    time.sleep(0.002)
+    let_pass(0.002, "the moment differs from that of any write")
     return text
 
 

@@ -8,7 +8,6 @@ import shutil
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -20,6 +19,7 @@ from moonlib.psync import info
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import ROOT, start_moon
 from moonlib.slots import crc16
+from moonlib.together import let_pass
 
 
 class Consumer(threading.Thread):
@@ -73,7 +73,7 @@ class Consumer(threading.Thread):
         try:
             while not self.ends:
                 self.step()
-                time.sleep(0.02)
+                let_pass(0.02, "paces the load")
         except (ReplyError, AssertionError) as error:
             self.error = error
 
@@ -182,7 +182,7 @@ def test_a_promoted_replica_of_one_shard_has_the_changes_that_it_applied_togethe
         with primary.client() as client:
             for i in range(3000):
                 client.send(encode(["RPUSH", "list", i]))
-                time.sleep(0.0003)
+                let_pass(0.0003, "paces the load")
             for _ in range(3000):
                 client.read_raw()
         in_sync(members)

@@ -5,14 +5,13 @@ import os
 import re
 import signal
 import subprocess
-import time
 
 import pytest
 
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import StartFailed, moon_binary, moonctl_binary, start_moon, start_oracle
 from moonlib.setups import FULL, IOS, crossing
-from moonlib.together import of_threads, until
+from moonlib.together import let_pass, of_threads, until
 
 MOONCTL = moonctl_binary()
 
@@ -419,7 +418,7 @@ def test_scan_of_the_cluster(moons):
         assert set(c.pipeline([("SET", name, 1) for name in names])) == {b"OK"}
         c.call("SADD", "{k1}set", 1)
         c.call("SET", "{k1}expired", 1, "PX", 1)
-        time.sleep(0.01)
+        let_pass(0.01, "the key expires")
         assert sorted(scanned(c)) == sorted([*names, b"{k1}set"])
         assert scanned(c, "TYPE", "set") == scanned(c, "MATCH", "*set", "COUNT", 1000) == [b"{k1}set"]
         slot = c.call("CLUSTER", "KEYSLOT", "k2")

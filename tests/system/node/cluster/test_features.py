@@ -1,11 +1,11 @@
 """Tests features in a cluster: durability modes with moving slots, a hung primary, dead letters, and tenants behind a proxy."""
-import time
 
 import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import group_info, groups_of, in_sync, set_mode
 from moonlib.resp import ReplyError, encode
+from moonlib.together import let_pass
 from moonlib.workspaces import refusal
 
 SLOT = 3300  # This is the slot of {b}, which the first primary owns.
@@ -86,7 +86,7 @@ def test_a_hung_primary_keeps_its_replica_in_sync_and_is_replaced_by_force():
         primary.call("SET", "k", "acknowledged")
         with primary.client() as sleeper:
             sleeper.send(encode(["SET", "other", "under way"]) + encode(["DEBUG", "SLEEP", 600]))
-            time.sleep(2)  # This is twice the lag at which a replica leaves the in-sync set.
+            let_pass(2, "twice the lag at which a replica leaves the in-sync set")
             assert heir.error("CLUSTER", "FAILOVER", "FORCE") == ""
         assert soon(lambda: heir.error("GET", "k") == "") and heir.call("GET", "k") == b"acknowledged"
 

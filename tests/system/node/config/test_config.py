@@ -13,7 +13,7 @@ import pytest
 from moonlib.resp import Client, Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import StartFailed, free_port, moon_binary, start_moon, start_oracle
 from moonlib.setups import FULL, IOS, crossing
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 
 VALUES = ("", "abc", "-1", "0", "1", "2", "3", "yes", "no", "YES", "99999999999999999999", "1gb", "1.5", "a b", "50%",
           "101%", "-100", "1 2", "1001", "70000", "true")
@@ -252,7 +252,7 @@ def test_what_has_no_effect_is_told_once(tmp_path):
         assert "rdbcompression" not in log and "syslog" not in log
         c.call("CONFIG", "SET", "aof-load-truncated", "yes", "rdbcompression", "yes")
         c.call("CONFIG", "SET", "aof-load-truncated", "yes")  # This is already its value.
-        time.sleep(0.1)
+        until_at_rest(node.pid)
         assert node.log_tail().count("CONFIG SET: 'aof-load-truncated' is accepted but has no effect here") == 1
         assert "rdbcompression" not in node.log_tail()
 
@@ -282,8 +282,7 @@ def test_timeout_spares_those_who_wait_for_the_node():
         idle.call("CLIENT", "PAUSE", 10 ** 6, "WRITE")
         for client, words in zip(others, waiting, strict=True):
             client.send(encode(words))
-        while idle.call("CLIENT", "LIST").count(b"flags=N") > 1:
-            time.sleep(0.01)
+        until(lambda: idle.call("CLIENT", "LIST").count(b"flags=N") <= 1)
         idle.call("CONFIG", "SET", "timeout", 1)
         with pytest.raises(Disconnected, match="closed by the server"):
             idle.fill(time.monotonic() + 60)
@@ -394,7 +393,7 @@ def test_logs_change_while_it_runs():
             before = len(node.log_tail())
             c.call("CONFIG", "SET", "aof-load-truncated", "no")
             c.call("CONFIG", "SET", "aof-load-truncated", "yes")
-            time.sleep(0.05)
+            until_at_rest(node.pid)
             return node.log_tail()[before:]
 
         assert "\n{" in "\n" + lines_of("log-format", "json")

@@ -4,7 +4,6 @@ import contextlib
 import os
 import signal
 import subprocess
-import time
 
 import pytest
 
@@ -133,14 +132,12 @@ def test_renamed_commands(tmp_path):
     for binary in (reference_binary(), moon_binary()):
         port = free_port()
         with subprocess.Popen([binary, *words, "--port", str(port)], stdout=subprocess.DEVNULL) as process:
-            deadline, replies = time.monotonic() + 60, None
-            while replies is None:
-                assert process.poll() is None and time.monotonic() < deadline
-                time.sleep(0.01)
+            def replies(process=process, port=port):
+                assert process.poll() is None
                 with contextlib.suppress(OSError), Client(port) as c:
-                    if c.call_raw("ping") == b"+PONG\r\n":
-                        replies = [c.call_raw(*request) for request in asked]
-            found.append(replies)
+                    return c.call_raw("ping") == b"+PONG\r\n" and [c.call_raw(*request) for request in asked]
+
+            found.append(until(replies))
             process.kill()
     assert [sorted(raw.split(b"\r\n")) for raw in found[0]] == [sorted(raw.split(b"\r\n")) for raw in found[1]]
     with start_moon(folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
@@ -169,21 +166,19 @@ def shown(client):
 
 def settings_of(port, process):
     """Returns the server's settings, or None if it did not start."""
-    deadline = time.monotonic() + 60
-    while process.poll() is None:
-        assert time.monotonic() < deadline, "neither up nor gone"
-        try:
-            with Client(port) as c:
-                said = c.call_raw("PING")
-                if said.startswith(b"-LOADING"):
-                    continue
-                if said == b"+PONG\r\n":
-                    return shown(c)
-                found = [word for word in PASSWORDS if c.call_raw("AUTH", word) == b"+OK\r\n"]
-                return {**shown(c), "requirepass": found[0]}
-        except (OSError, Disconnected):  # The server is not listening yet, or this is the listener of a killed one.
-            time.sleep(0.01)
-    return None
+    def settings():
+        # The server may not be listening yet, or this is the listener of a killed one.
+        with contextlib.suppress(OSError, Disconnected), Client(port) as c:
+            said = c.call_raw("PING")
+            if said.startswith(b"-LOADING"):
+                return None
+            if said == b"+PONG\r\n":
+                return shown(c)
+            found = [word for word in PASSWORDS if c.call_raw("AUTH", word) == b"+OK\r\n"]
+            return {**shown(c), "requirepass": found[0]}
+
+    found = until(lambda: process.poll() is not None or settings())
+    return None if found is True else found
 
 
 def start_both(folder, text="", words=(), stdin="", env=None):

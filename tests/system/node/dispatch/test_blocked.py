@@ -13,7 +13,7 @@ from moonlib.resp import Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import DRAW_SECONDS, FULL, IOS, alternating, crossing, usually
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import let_pass, until, until_at_rest
 from moonlib.watch import Stopwatch
 
 SHARDS = (1, 2, 4)
@@ -152,7 +152,7 @@ def test_what_is_sent_while_waiting_runs_after_it(nodes, shards, io):
     client.send(encode(["BLPOP", "k", 0]))
     until_blocked(control, 1)
     client.send(b"".join(encode(["SET", f"big{i}", big]) for i in range(8)) + encode(["RESET"]) + encode(["BLPOP", "j", 0.01]) + encode(["PING"]))
-    time.sleep(0.05)
+    until_at_rest(node.pid)
     assert control.call("EXISTS", *[f"big{i}" for i in range(8)]) == 0
     control.call("RPUSH", "k", "v")
     assert client.read_raw() == b"*2\r\n$1\r\nk\r\n$1\r\nv\r\n"
@@ -193,7 +193,7 @@ def test_moves_keep_every_element(shards, appendonly):
             pushed += 1
             if pushed % 3 == 0:
                 popped += [item for item in [client.call("LPOP", random.choice(keys))] if item is not None]
-            time.sleep(0.002)
+            let_pass(0.002, "paces the load")
         for mover in movers:
             mover.stop = True
         for mover in movers:
@@ -247,7 +247,7 @@ def test_a_move_gives_to_who_waits_where_it_pushes(pair):
         sleeper = pair.stop(0)
         waiter.send(encode(["BLPOP", pair.a, pair.b, 0]))
         other.send(encode(["MSET", pair.a2, 1, pair.b2, 1]))
-        time.sleep(0.05)
+        until_at_rest(pair.node.pid)
         mover.send(encode(["LMOVE", pair.b, pair.a, "LEFT", "RIGHT"]))  # Only this LMOVE waits for the MSET.
         answers = [to_python(parse(c.read_raw())) for c in (waiter, mover, other, sleeper)]
         assert answers[:2] in ([[pair.a.encode(), b"first"], b"first"], [[pair.b.encode(), b"first"], b"second"]), answers
@@ -286,7 +286,7 @@ def test_moves_that_cross(shards, io):
                     else:
                         leaver = node.client()
                         leaver.send(encode(["BLMOVE", x, y, *ends, 0]))
-                        time.sleep(rng.choice([0, 0.001]))
+                        let_pass(rng.choice([0, 0.001]), "the client leaves at a random moment")
                         leaver.close()
 
         failures = []
@@ -304,7 +304,7 @@ def test_moves_that_cross(shards, io):
             while goes_on(stop, enough=pushed[0] > 10):
                 client.call("RPUSH", random.choice([a, b]), pushed[0])
                 pushed[0] += 1
-                time.sleep(0.001)
+                let_pass(0.001, "paces the load")
             for thread in threads:
                 thread.join(60)
             assert not failures, failures
@@ -390,7 +390,7 @@ def test_each_element_goes_to_one(nodes, shards, io):
             commands.append(("CLIENT", "UNBLOCK", victim, rng.choice(["ERROR", "TIMEOUT"])))
         assert not [r for r in producer.pipeline(commands) if isinstance(r, ReplyError)]
         if rng.random() < 0.5:
-            time.sleep(rng.choice([0.0005, 0.003]))
+            let_pass(rng.choice([0.0005, 0.003]), "paces the load")
     for consumer in consumers:
         consumer.stop = True
     for consumer in consumers:
@@ -441,7 +441,7 @@ def test_what_is_there_is_given_however_short_the_time(io):
                 asker.call("RPUSH", key, "x")
             for key in keys:
                 sleeper.send(encode(["DEBUG", "SLEEP", "0.15"]))
-                time.sleep(0.03)
+                until_at_rest(node.pid)
                 assert asker.call("BLPOP", key, "0.01") == [key.encode() if isinstance(key, str) else key, b"x"]
                 assert asker.call("BLPOP", key, "0.01") is None
                 assert sleeper.read_raw() == b"+OK\r\n"

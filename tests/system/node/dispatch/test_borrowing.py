@@ -13,7 +13,7 @@ from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing, name_of, usually
 from moonlib.slots import key_on, shards_of
-from moonlib.together import until, until_at_rest
+from moonlib.together import let_pass, until, until_at_rest
 
 SETUPS = [*[(2, io) for io in IOS], (4, "epoll")]  # Each backend puts a shard to sleep in its own way.
 
@@ -40,10 +40,6 @@ def read(client):
 
 def freed_objects(client):
     return int(re.search(rb"lazyfreed_objects:(\d+)", client.call("INFO", "memory"))[1])
-
-
-def settle():
-    time.sleep(0.05)  # The shards fall asleep.
 
 
 def assert_lent(client, work, lends, wakes=math.inf):
@@ -94,7 +90,7 @@ def test_the_switch(node):
 
     with node.client() as c:
         c.call("CONFIG", "SET", "shard-lending", "no")
-        settle()
+        until_at_rest(c.pid)
         before = counters(c)
         work()
         assert spent(c, before)["lends"] == 0
@@ -155,7 +151,7 @@ def test_they_are_counted_once(node):
     shards = shards_of(node)
     keys = [key_on(s, shards, "count") for s in range(shards)]
     with node.client() as c:
-        settle()
+        until_at_rest(c.pid)
         c.call("CONFIG", "RESETSTAT")
         for _ in range(20):
             c.call("MSETNX", *(x for key in keys for x in (key, "v")))
@@ -167,7 +163,7 @@ def test_they_are_counted_once(node):
         def slow_log_entries():
             c.call("SLOWLOG", "RESET")
             c.call("CONFIG", "SET", "slowlog-log-slower-than", "0")
-            settle()
+            until_at_rest(c.pid)
             c.call("MGET", *keys)
             c.call("CONFIG", "SET", "slowlog-log-slower-than", "10000")
             entries = [e for e in c.call("SLOWLOG", "GET", "100") if e[3][0] == b"MGET"]
@@ -204,7 +200,7 @@ def test_a_watched_key_is_seen_to_change(node):
         for key in keys:
             for change in ("MSET", "UNLINK"):
                 assert c.call("WATCH", key) == b"OK"
-                settle()
+                until_at_rest(c.pid)
                 assert other.call(change, *(keys if change == "UNLINK" else (x for k in keys for x in (k, "v")))) in (b"OK", shards)
                 assert [c.call("MULTI"), c.call("PING"), c.call("EXEC")] == [b"OK", b"QUEUED", None]
 
@@ -218,7 +214,7 @@ def test_a_part_that_went_by_message_comes_first(node):
         for i in range(60 if FULL else 21):
             settle_every = i % 10 == 0
             if settle_every:
-                settle()
+                until_at_rest(c.pid)
             wanted, batch = [], b""
             for s, key in enumerate(keys):
                 batch += encode(("SET", key, f"{i}-{s}"))
@@ -240,7 +236,7 @@ def test_time_is_brought_along(node):
         for s in range(shards):
             key = key_on(s, shards, "due")
             assert c.call("SET", key, "v", "PX", "30") == b"OK"
-            settle()
+            let_pass(0.05, "the key expires")
             assert c.call("GET", key) is None
             began = time.monotonic()
             assert c.call("SET", key, "v", "PX", "60000") == b"OK"
@@ -252,7 +248,7 @@ def unlinked(c, keys, often):
     """Unlinks keys. For the first `often` that were unlinked by borrowing a sleeping shard, returns whether its thread was woken."""
     woken = []
     for key in keys:
-        settle()
+        until_at_rest(c.pid)
         until_at_rest(c.pid)
         before = counters(c)
         assert c.call("UNLINK", key) == 1
@@ -287,10 +283,10 @@ def test_slow_commands_name_their_client(node):
         keys = [key_on(s, shards, "slow") for s in range(shards)]
         for key in keys:
             c.call("SET", key, "v")
-        settle()
+        until_at_rest(c.pid)
         c.call("SLOWLOG", "RESET")
         c.call("CONFIG", "SET", "slowlog-log-slower-than", "0")
-        settle()
+        until_at_rest(c.pid)
         for key in keys:
             c.call("GET", key)
         c.call("CONFIG", "SET", "slowlog-log-slower-than", "10000")
@@ -312,7 +308,7 @@ def test_what_was_answered_survives_a_kill(io, tmp_path):
             assert c.call("SET", key, value) == b"OK"
             written[key] = value
             if i % 50 == 0:
-                settle()
+                until_at_rest(c.pid)
 
     for _ in range(3 if FULL else 2):
         node = start_moon(shards=3, io=io, appendonly="yes", folder=str(tmp_path))
@@ -337,7 +333,7 @@ def test_gated_shards_are_not_lent(io, tmp_path):
 
     node = start_moon(shards=2, io=io, appendonly="yes", folder=str(tmp_path), args=["--appendfsync", "always"])
     with node.client() as c:
-        settle()
+        until_at_rest(c.pid)
         before = counters(c)
         for i in range(50):
             assert c.call("SET", f"k{i}", str(i)) == b"OK"
@@ -393,7 +389,7 @@ class Talker(threading.Thread):
                     assert got == wanted, (request, got, wanted)
                 self.done += len(drawn)
                 if self.rng.randrange(3) == 0:
-                    time.sleep(self.rng.choice((0.0002, 0.001, 0.004, 0.02)))
+                    let_pass(self.rng.choice((0.0002, 0.001, 0.004, 0.02)), "paces the load")
         except Exception as error:  # The test reports this error.
             self.error = error
 
@@ -422,7 +418,7 @@ def test_sleep_and_work_alternate(shards, io, tmp_path, request):
                 assert c.call("CONFIG", "SET", "appendfsync", ("no", "everysec")[rounds % 2]) == b"OK"
             c.call("SCAN", "0")
             c.call("DBSIZE")
-            time.sleep(0.01)
+            let_pass(0.01, "paces the load")
         stop.set()
         for t in talkers:
             t.join(60)

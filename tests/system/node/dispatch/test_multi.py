@@ -11,7 +11,7 @@ from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL, alternating, name_of, usually
 from moonlib.slots import key_on, shards_of, tags
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 
 @pytest.fixture(name="node", params=alternating(1, 2, 4, first="uring"), ids=name_of)
@@ -131,7 +131,7 @@ def test_watched_key_of_another_shard_that_expires(node):
         for asked in (False, True):
             # Retry until the key was watched before it expired.
             until(lambda: c.pipeline([("UNWATCH",), ("SET", b, 1, "PX", 500), ("WATCH", b), ("EXISTS", b)])[-1] == 1)
-            time.sleep(0.55)
+            let_pass(0.55, "the key expires")
             if asked:
                 assert c.call("GET", b) is None
             assert c.pipeline([("MULTI",), ("SET", a, 1), ("EXEC",)])[-1] is None
@@ -235,7 +235,7 @@ def test_two_want_the_barrier_at_once(node):
         assert all(len(set(reply)) == 1 for reply in replies[len(keys) + 1::len(keys) + 3]), replies
 
     loops = [Loop(node, step) for _ in range(5)]
-    time.sleep(1 if FULL else 0.4)
+    let_pass(1 if FULL else 0.4, "the load runs")
     until(lambda: all(loop.rounds or not loop.is_alive() for loop in loops))  # Otherwise nothing has overlapped, and the test proves nothing.
     for loop in loops:
         loop.stop()

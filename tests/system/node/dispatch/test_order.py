@@ -13,7 +13,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing, meeting, name_of
 from moonlib.slots import key_on, shards_of
-from moonlib.together import together, until
+from moonlib.together import let_pass, together, until, until_at_rest
 
 SETUPS = crossing((1, 2, 4), IOS)
 SEEDS = range(4)
@@ -219,7 +219,7 @@ def test_pipelines_are_answered_as_by_one_thread(nodes, shards, seed, io):
         assert time.monotonic() < end, [(t.seen, len(t.wanted)) for t in talkers]
         reads = rng.random() < 0.5
         if not any([t.step(reads or not t.unsent) for t in talkers if not t.is_done]):
-            time.sleep(0.001)
+            let_pass(0.001, "the socket is full or empty")
     for t in talkers:
         t.socket.close()
 
@@ -280,9 +280,9 @@ def test_what_waits_for_all_earlier_ones(by_shard, order, name):
     # This repeats if the machine was so busy that the observer looked too late. It would never end unless the observer is on shard 0.
     while not slept:
         sleeper.send(encode(["DEBUG", "SLEEP", "0.6"]))
-        time.sleep(0.1)
+        until_at_rest(sleeper.pid)
         asker.send(b"".join(map(encode, requests)))
-        time.sleep(0.1)
+        until_at_rest(sleeper.pid)
         observer.call("PING")  # A shard that was paused may read the observer's request before the asker's.
         ran = observer.call("EXISTS", here) == 1
         observer.call("PING")  # The shard may also answer the observer first.
@@ -364,7 +364,7 @@ def test_connections_that_end_with_large_answers_under_way_leave_nothing(node):
         for wait in (0, 0, 0.001, 0.01, 0.05) * (4 if FULL else 2):
             s = socket.create_connection(("127.0.0.1", node.port))
             s.sendall(b"".join(encode(["GET", key]) for _ in range(40) for key in keys))
-            time.sleep(wait)
+            let_pass(wait, "the client leaves after this long")
             s.close()
         wait_until_alone(c)
         assert c.call("MGET", *keys) == [b"v" * BIG] * shards

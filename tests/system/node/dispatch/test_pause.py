@@ -5,7 +5,7 @@ import pytest
 
 from moonlib.resp import Disconnected, encode
 from moonlib.setups import crossing
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 SETUPS = crossing((1, 4), ("epoll", "uring"))
 LONG_MS = 600000
@@ -74,7 +74,7 @@ def test_nothing_runs_out_meanwhile(node):
         c.call("CLIENT", "PAUSE", LONG_MS, "WRITE")
         before = info(c, "expired_keys")
         c.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
-        time.sleep(0.3)
+        let_pass(0.3, "nothing may expire")
         assert c.call("GET", "k") is None
         assert c.call("RANDOMKEY") in (None, b"k")
         assert info(c, "expired_keys") == before

@@ -11,7 +11,7 @@ from moonlib.resp import Client, Disconnected, ReplyError, encode, parse, to_pyt
 from moonlib.server import start_moon
 from moonlib.setups import DRAW_SECONDS, FULL, IOS, alternating, crossing, name_of
 from moonlib.slots import key_on
-from moonlib.together import client_of, together, until, until_at_rest
+from moonlib.together import client_of, let_pass, together, until, until_at_rest
 from moonlib.watch import used_at_rest
 
 # Values of these sizes travel in the answer message itself, in the mailbox's spare capacity, or as a separate block.
@@ -59,7 +59,7 @@ def ending(done, enough):
     """Signals the other functions of together() to stop after their time, or later on a busy machine, once they have done enough."""
     def run():
         try:
-            time.sleep(DRAW_SECONDS)
+            let_pass(DRAW_SECONDS, "the load runs")
             until(enough, pause=0.05)
         finally:
             done.set()
@@ -84,7 +84,7 @@ def fill(c):
                  ["MSET", *[w for k in rng.sample(some_keys(), 12) for w in (k, "in 1")]], ["SELECT", 0]]
     for reply in c.pipeline(commands):
         assert not isinstance(reply, ReplyError), reply
-    time.sleep(0.005)
+    let_pass(0.005, "paces the load")
 
 
 def drawn_reads(rng, count):
@@ -369,7 +369,7 @@ def test_what_expired_before_is_merely_absent(node):
         for c in conns:
             for _ in range(5):
                 c.pipeline([["SET", k, "v", "PX", 1] for k in keys[::2]] + [["SET", k, "v"] for k in keys[1::2]])
-                time.sleep(0.004)
+                let_pass(0.004, "the keys expire")
                 assert c.pipeline([["MGET", *keys], ["EXISTS", *keys]]) == [[None, b"v"] * (len(keys) // 2), len(keys) // 2]
     finally:
         conns[0].call("DEBUG", "SET-ACTIVE-EXPIRE", "1")
@@ -398,7 +398,7 @@ def test_flushes_swaps_scripts_and_transactions_are_whole(node):
         while time.monotonic() < end:
             assert c.call("FLUSHALL") == b"OK"
             assert c.call("SWAPDB", "0", "1") == b"OK"
-            time.sleep(0.005)
+            let_pass(0.005, "paces the load")
 
     def read(c):
         while time.monotonic() < end:
@@ -468,7 +468,7 @@ def test_clients_that_leave_in_the_middle(node, how):
                 number = c.call("CLIENT", "ID")
                 c.send(encode(["MGET", *keys]) * 60 + encode(["EXISTS", *keys]) * 60)
                 if i % 2:
-                    time.sleep(0.002)
+                    let_pass(0.002, "the client leaves a little later")
                 if how == "kill":
                     assert killer.call("CLIENT", "KILL", "ID", number) == 1
                 if how == "reset":

@@ -14,7 +14,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL, usually
 from moonlib.slots import key_on
-from moonlib.together import of_threads, until, until_at_rest
+from moonlib.together import let_pass, of_threads, until, until_at_rest
 from moonlib.watch import Stopwatch
 
 IOS = ("epoll", "uring")
@@ -86,9 +86,9 @@ def test_who_waits_for_a_busy_shard_sleeps(io, bytes_each):
         on_one.send(encode(["DEBUG", "SLEEP", "1.5"]))
         until_at_rest(node.pid)
         on_zero.send(encode(["SET", key_on(1, 2), b"v" * bytes_each]) * count)
-        time.sleep(0.2)
+        until_at_rest(node.pid)
         before, since = cpu_seconds(node.pid, "shard-0"), time.monotonic()
-        time.sleep(1)
+        let_pass(1, "CPU time is measured")
         spent, passed = cpu_seconds(node.pid, "shard-0") - before, time.monotonic() - since
         assert spent < 0.2 * passed, spent
         assert on_one.read_raw() == b"+OK\r\n"
@@ -159,7 +159,7 @@ def test_large_requests_for_a_busy_shard_are_not_gathered(io):
             if time.monotonic() >= sleeps_until:  # Memory that the allocator keeps afterwards does not count.
                 break
             most = max(most, grown)
-            time.sleep(0.01)
+            let_pass(0.01, "memory is sampled")
         assert most < 80 << 20, most
         thread = reader(on_zero, count, errors)
         sender.join()
@@ -203,10 +203,10 @@ def test_who_waits_for_a_slow_disk_sleeps(monkeypatch, slow_disk, tmp_path, shar
         for t in senders:
             t.start()
         until(lambda: any(map(has_reply, socks)))
-        time.sleep(1)
+        let_pass(1, "the senders fill all buffers")
         until_at_rest(node.pid)  # The node is busy reading input before it begins to wait.
         before, since = sum(cpu_seconds(node.pid, f"shard-{i}") for i in range(shards)), time.monotonic()
-        time.sleep(2)
+        let_pass(2, "CPU time is measured")
         spent = sum(cpu_seconds(node.pid, f"shard-{i}") for i in range(shards)) - before
         assert spent < 0.2 * (time.monotonic() - since), spent
         answered = sum(s.recv(1000, socket.MSG_PEEK | socket.MSG_DONTWAIT).count(b"OK") for s in socks if has_reply(s))

@@ -1,7 +1,6 @@
 """Tests MIGRATE from and to both redis-server and Moon."""
 import socket
 import threading
-import time
 
 import pytest
 
@@ -10,6 +9,7 @@ from moonlib.pair import has_reply
 from moonlib.resp import ReplyError
 from moonlib.server import free_port, start_moon, start_oracle
 from moonlib.setups import IOS, crossing
+from moonlib.together import let_pass
 from system.node.persistence.test_import import fill
 
 MAKE = {"redis-server": start_oracle, "Moon": lambda: start_moon(shards=2)}
@@ -85,7 +85,7 @@ def test_no_write_is_lost(shards, io, tmp_path):
                     while not stop.is_set():
                         writer.call("INCR", key)
                         counted[0] += 1
-                        time.sleep(0.0005)
+                        let_pass(0.0005, "paces the load")
 
                 c.call("SET", key, 0)
                 thread = threading.Thread(target=count)

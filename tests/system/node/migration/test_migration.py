@@ -5,7 +5,6 @@ import random
 import socket
 import subprocess
 import threading
-import time
 
 import pytest
 
@@ -15,7 +14,7 @@ from moonlib.groups import in_sync, set_mode
 from moonlib.resp import Client, encode
 from moonlib.server import moonctl_binary, start_oracle
 from moonlib.slots import crc16
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 FULL = os.environ.get("MOON_TEST_FULL") == "1"
 MOONCTL = moonctl_binary()
@@ -394,7 +393,7 @@ if FULL:
             source.connection.pipeline(writes)
             begin(source, target, 3300, 3300)
             assert outcome(source) == outcome(target) == b"success"
-            time.sleep(2.5)  # A node checks once a second.
+            let_pass(2.5, "no checkpoint may begin, and a node checks once a second")
             assert "aof_rewrites:0" in target.text("INFO", "persistence")
             target.connection.pipeline(writes * 2)
             soon(lambda: "aof_rewrites:0" not in target.text("INFO", "persistence"))
@@ -462,6 +461,6 @@ def test_a_migration_waits_for_the_disk_of_its_target(tmp_path, monkeypatch):
         begin(source, target, 15495, 15495)
         until(lambda: count_in(target, 15495) > 0)
         order.write_text("hang log-\n")
-        time.sleep(10)
+        let_pass(10, "the disk hangs")
         order.unlink()
         assert outcome(source) == b"success" and count_in(target, 15495) == 5000

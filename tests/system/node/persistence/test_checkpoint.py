@@ -12,7 +12,7 @@ from moonlib.pair import DEBUG
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing, usually
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.watch import Stopwatch
 from system.node.persistence.test_disk_faults import fill, fixture_small_disk  # noqa: F401 (a fixture)
 
@@ -56,7 +56,7 @@ def test_overwritten_keys_leave_the_disk_bounded(shards, io, tmp_path):
         for i in range(rounds):
             c.pipeline([("SET", f"k{k}", f"{i}:{value}") for k in range(keys)])
             if i % 10 == 0:
-                time.sleep(0.4)  # The node checks the sizes once a second.
+                let_pass(0.4, "the node checks the sizes once a second")
                 size = int(facts(c)["aof_current_size"])
                 most = max(most, size)
                 until(lambda: int(facts(c)["aof_current_size"]) <= written // 3, pause=0.02)  # Waiting avoids a race with a busy disk.
@@ -126,7 +126,7 @@ class Mover(threading.Thread):
             self.client.pipeline([("MULTI",), ("DECRBY", a, i), ("INCRBY", b, i), ("EXEC",),
                                   ("MSET", f"p{i % 20}", i, f"q{i % 20}", i)])
             self.moved += 1
-            time.sleep(self.pause)
+            let_pass(self.pause, "paces the load")
 
 
 def end_movers(movers):
@@ -192,7 +192,7 @@ def test_large_values_while_they_change(shards, tmp_path):
         for count in range(1, 5 if FULL else 3):
             assert c.call("BGREWRITEAOF") == STARTED
             if count % 2 == 0:  # By now a part of each value is saved.
-                time.sleep(0.002 * count)
+                let_pass(0.002 * count, "a part of each value is saved")
                 c.pipeline([("LPOP", "list"), ("RPUSH", "list", f"n{count}"), ("SREM", "set", f"m{count}"), ("HINCRBY", "hash", "f7", 1),
                             ("ZREMRANGEBYRANK", "zset", 5, 9), ("SETRANGE", "string", 1000 * count, "xyz"), ("RENAME", "set", "set'"),
                             ("RENAME", "set'", "set")])

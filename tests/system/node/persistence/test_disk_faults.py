@@ -15,7 +15,7 @@ from moonlib.resp import encode, reply_end
 from moonlib.server import moon_binary, start_moon
 from moonlib.setups import IOS, crossing, meeting, usually
 from moonlib.slots import key_on
-from moonlib.together import until, until_at_rest
+from moonlib.together import let_pass, until, until_at_rest
 from moonlib.watch import Stopwatch
 
 POLICIES = ("always", "everysec", "no")
@@ -319,7 +319,7 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
         assert seen["journal_refusing_shards"] == "1"
         assert b"errorstat_IOERR:count=" in c.call("INFO", "errorstats")
     f.heal()
-    time.sleep(1.2)  # The next tick retries nothing, because the kernel may have dropped the pages.
+    let_pass(1.2, "the next tick may retry nothing, because the kernel may have dropped the pages")
     with f.node.client() as c:
         assert c.call_raw("SET", keys[-1], "x").startswith(b"-MISCONF")
     for asker in askers:
@@ -387,7 +387,7 @@ def test_a_failed_sync_under_everysec(faulty, shards):
     with f.node.client() as c:
         for key in keys:
             assert c.call("SET", key, "safe") == b"OK"
-        time.sleep(1.2)
+        let_pass(1.2, "everysec syncs the writes")
         f.tell("fail", log=shards - 1)
         raw = until(lambda: (said := c.call_raw("SET", keys[-1], "lost?")) != b"+OK\r\n" and said, pause=0.02)
         assert raw.startswith(b"-MISCONF Errors writing to the log: input/output error")

@@ -5,7 +5,6 @@ import os
 import random
 import shutil
 import string
-import time
 
 import pytest
 
@@ -13,7 +12,7 @@ from moonlib.contents import contents
 from moonlib.resp import encode
 from moonlib.server import ROOT, Server, StartFailed, free_port, moon_binary, start_moon, start_oracle
 from moonlib.setups import FULL, IOS, crossing, seconds, usually
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 SAMPLES = os.environ.get("MOON_SAMPLES") or os.path.join(ROOT, "..", "shared", "samples", "rdb")
 LATE_MS = 4102444800000
@@ -181,7 +180,7 @@ def test_an_import_that_was_killed_begins_anew(dump, tmp_path, shards):
                 "--key-load-delay", "2000000"]
         node = Server(argv, port, str(tmp_path), False)
         until(lambda: mark.exists() and mark.read_text().startswith("begun"))
-        time.sleep(wait)
+        let_pass(wait, "the kill comes this far into the import")
         node.kill()
         assert mark.read_text() == "begun dump.rdb\n"
     with start_moon(folder=str(tmp_path), appendonly="yes", shards=shards) as node, node.client() as c:

@@ -14,7 +14,7 @@ from moonlib.faulty import build_library
 from moonlib.resp import ReplyError, encode
 from moonlib.server import Server, free_port, moon_binary, start_moon, start_oracle
 from moonlib.setups import FULL, IOS, meeting, usually
-from moonlib.together import client_of, together, until, until_at_rest
+from moonlib.together import client_of, let_pass, together, until, until_at_rest
 from moonlib.watch import Stopwatch, used_memory
 from system.engines.search.test_saved import checkpoint
 
@@ -157,7 +157,7 @@ def facts_of_a_load(node):
     with node.client() as c:
         while (f := facts(c))["loading"] == "1":
             seen.append({**f, "asked_until": time.time()})
-            time.sleep(0.02)
+            let_pass(0.02, "progress is sampled")
         assert f["loading"] == "0"
         assert not [name for name in f if name.startswith("loading_")]
         assert c.call("DBSIZE") == KEYS
@@ -235,7 +235,7 @@ def test_a_large_log_is_left_at_once_while_it_is_checked(tmp_path):
         server = Server(argv, port, folder, False)
         try:
             until_it_minds(server.pid, signal.SIGTERM)
-            time.sleep(wait)
+            let_pass(wait, "the signal comes this far into the start")
             watch = Stopwatch(server.pid)
             server.signal(signal.SIGTERM)
             assert watch.seconds_to_end(server.process) < 1
@@ -279,8 +279,9 @@ def test_little_data_is_never_shown_as_loading(tmp_path):
         begin, server = time.monotonic(), Server(argv, port, folder, False)
         try:
             with connect(server) as c:
-                while (raw := c.call_raw("GET", "k")) == LOADING and begin + QUIET_SECONDS < time.monotonic() < begin + 60:
-                    time.sleep(0.01)  # The machine is so busy that even a little data takes long.
+                raw = c.call_raw("GET", "k")
+                if raw == LOADING and time.monotonic() > begin + QUIET_SECONDS:  # The machine is so busy that even a little data takes long.
+                    raw = until(lambda: (said := c.call_raw("GET", "k")) != LOADING and said)
                 assert raw == b"$1\r\nv\r\n"
         finally:
             server.stop()
@@ -357,7 +358,7 @@ def ask_while_it_replays(much, tmp_path, shards):
                 raw = c.call_raw("PING")
                 slowest, asked = max(slowest, watch.seconds() - begin), asked + 1
                 assert time.monotonic() < end
-                time.sleep(0.001)
+                let_pass(0.001, "paces the load")
             assert c.call("DBSIZE") == MANY
         return asked, slowest
     finally:

@@ -11,7 +11,7 @@ from moonlib.pair import DEBUG
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import IOS, crossing, usually
-from moonlib.together import client_of, together, until, until_at_rest
+from moonlib.together import client_of, let_pass, together, until, until_at_rest
 from system.node.persistence.test_checkpoint import STARTED, Mover, end_movers, facts
 
 SHARDS = (1, 2, 4)
@@ -38,7 +38,7 @@ def test_redis_reads_it(shards, io, tmp_path):
     with start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path)) as node:
         c = node.client()
         fill_all_types(c)
-        time.sleep(0.01)
+        let_pass(0.01, "short-lived keys expire")
         before = int(time.time())
         assert c.call("BGSAVE") == BEGUN
         f = wait_saved(c, 1)
@@ -137,13 +137,13 @@ def test_replies(tmp_path):
 def test_save_points(tmp_path):
     with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=["--save", "1 10"]) as node, node.client() as c:
         c.pipeline([("SET", f"k{i}", i) for i in range(9)])
-        time.sleep(2.5)
+        let_pass(2.5, "no save may begin")
         assert facts(c)["rdb_saves"] == "0"
         c.call("SET", "one", "more")
         wait_saved(c, 1)
         c.call("CONFIG", "SET", "save", "")
         c.pipeline([("SET", f"k{i}", i) for i in range(90)])
-        time.sleep(2.5)
+        let_pass(2.5, "no save may begin")
         assert facts(c)["rdb_saves"] == "1"
 
 
@@ -202,11 +202,10 @@ def test_the_last_dump_has_every_write_that_was_answered(tmp_path, how):
         with pytest.raises(Disconnected):
             while True:
                 counted[key] = b"%d" % c.call("INCR", key)
-                time.sleep(0.001)
+                let_pass(0.001, "paces the load")
 
     def stop(c):
-        while len(counted) < len(keys):
-            time.sleep(0.01)
+        until(lambda: len(counted) == len(keys))
         if how == "signal":
             node.signal(signal.SIGTERM)
         else:
@@ -228,8 +227,7 @@ def test_what_was_deleted_does_not_come_back_from_a_dump(tmp_path):
         assert c.call("SAVE") == b"OK"
         c.call("FLUSHALL")
         assert c.call("BGREWRITEAOF") == STARTED
-        while facts(c)["aof_rewrite_in_progress"] != "0":
-            time.sleep(0.01)
+        until(lambda: facts(c)["aof_rewrite_in_progress"] == "0")
         node.kill()
     with start_moon(appendonly="yes", folder=str(tmp_path)) as node, node.client() as c:
         assert c.call("DBSIZE") == 0

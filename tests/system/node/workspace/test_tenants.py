@@ -7,7 +7,7 @@ import pytest
 
 from moonlib.resp import encode
 from moonlib.server import start_moon
-from moonlib.together import together, until
+from moonlib.together import let_pass, together, until
 from moonlib.watch import used_at_rest
 from moonlib.workspaces import MODES, Workspace, refusal
 
@@ -204,7 +204,7 @@ def test_short_scripts_get_their_share_beside_a_light_neighbour():
             def read():
                 while not took:
                     light.call("GET", "k")
-                    time.sleep(0.0005)
+                    let_pass(0.0005, "paces the load")
             together(run_scripts, read)
             return took[0]
     assert seconds() < 3 * seconds("--workspace-protect-latency", "no")

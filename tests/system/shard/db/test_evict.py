@@ -10,7 +10,7 @@ import pytest
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import usually
-from moonlib.together import until
+from moonlib.together import let_pass, until
 
 MIB = 1 << 20
 SLACK = 1 << 16  # This allows for the reply that is being written.
@@ -200,7 +200,7 @@ def test_use_is_told():
         c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         began = time.monotonic()
         c.call("SET", "k", "v")
-        time.sleep(2.1)
+        let_pass(2.1, "the key is idle")
         assert 2 <= c.call("OBJECT", "IDLETIME", "k") <= time.monotonic() - began + 1
         c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lrm")
         c.call("GET", "k")  # Under allkeys-lrm a read does not reset the idle time, because it does not modify the key.

@@ -7,7 +7,7 @@ import pytest
 from moonlib.resp import encode, parse, to_python
 from moonlib.setups import FULL, alternating, name_of
 from moonlib.slots import key_on, shards_of
-from moonlib.together import until
+from moonlib.together import let_pass, until, until_at_rest
 
 
 def read(client):
@@ -77,9 +77,9 @@ def test_time_does_not_go_back(pair):
     late, writer = pair.on(0), pair.on(1)
     shown = 0
     for _ in range(20):
-        time.sleep(0.05)  # The shards fall asleep.
+        until_at_rest(pair.node.pid)  # The shards fall asleep.
         late.send(encode(["DEBUG", "SLEEP", "0.3"]) + encode(["GET", pair.b2]) + encode(["PTTL", pair.b]))
-        time.sleep(0.15)
+        let_pass(0.15, "the sleeper's time falls behind")
         assert writer.pipeline([["SET", pair.b, "v", "PX", LIFE], ["SET", pair.b2, "seen"]]) == [b"OK"] * 2
         ok, seen, left = (read(late) for _ in range(3))
         assert ok == b"OK" and seen in (b"seen", None) and left <= LIFE

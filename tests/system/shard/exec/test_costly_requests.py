@@ -4,7 +4,6 @@ import random
 import secrets
 import stat
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
@@ -12,7 +11,7 @@ import pytest
 from moonlib.cluster import start_cluster
 from moonlib.psync import catch_up, follow
 from moonlib.server import StartFailed, free_port, moon_binary, start_moon
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.watch import cpu_seconds
 from moonlib.workspaces import Workspace, refusal
 from system.engines.search.test_saved import checkpoint
@@ -422,7 +421,7 @@ def test_a_command_on_named_fields_leaves_other_expired_ones(tmp_path):
     with start_moon(folder=tmp_path, appendonly="yes", args=["--enable-debug-command", "yes"]) as node, node.client() as c:
         fields = [f"f{i:04}" for i in range(9000)]
         c.pipeline([("DEBUG", "SET-ACTIVE-EXPIRE", 0), ("HSET", "h", "stays", 1), ("HSETEX", "h", "PX", 50, "FIELDS", 9000, *[w for f in fields for w in (f, 7)])])
-        time.sleep(0.06)
+        let_pass(0.06, "the fields expire")
         assert c.pipeline([("HGET", "h", "stays"), ("HGET", "h", "f8999"), ("EXISTS", "h"), ("HSET", "h", "f8998", 1), ("HINCRBY", "h", "f8997", 1),
                            ("HSETNX", "h", "f8996", 1), ("HDEL", "h", "f8995"), ("HEXPIRE", "h", 99, "FIELDS", 1, "f8994"),
                            ("HPERSIST", "h", "FIELDS", 1, "f8993")]) == [b"1", None, 1, 1, 1, 1, 0, [-2], [-2]]

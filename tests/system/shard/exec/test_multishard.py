@@ -14,7 +14,7 @@ from moonlib.resp import encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import DRAW_SECONDS, FULL, alternating, name_of
 from moonlib.slots import key_on
-from moonlib.together import client_of, together, until_at_rest
+from moonlib.together import client_of, let_pass, together, until_at_rest
 from moonlib.watch import used_at_rest
 
 SOON = NAP / 3
@@ -227,7 +227,7 @@ def test_clients_that_leave_while_others_wait(node):
             c.send(commands)
             node.clients.remove(c)
             c.close()
-            time.sleep(0.001)
+            let_pass(0.001, "paces the load")
 
     together(*[client_of(node, stay)] * 4, client_of(node, leave))
 

@@ -2,7 +2,6 @@
 import socket
 import struct
 import threading
-import time
 
 import pytest
 
@@ -11,7 +10,7 @@ from moonlib.resp import encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing, usually
 from moonlib.slots import key_on
-from moonlib.together import until, until_at_rest
+from moonlib.together import let_pass, until, until_at_rest
 from moonlib.watch import Stopwatch, cpu_seconds, used_memory
 
 SHARDS = 4
@@ -203,7 +202,7 @@ def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, h
         homes[home].call("WATCH", watched)
         homes[home].pipeline([["MULTI"], ["EVAL", "return redis.call('incr', ARGV[1])", 1, own, own]])
         homes[0].send(encode(["EVAL", script, 1, key_on(0, SHARDS), watched, own]))
-        time.sleep(0.05 * (1 + late - shown))
+        let_pass(0.05 * (1 + late - shown), "the EXEC arrives while the script runs")
         replies = homes[home].call("EXEC"), homes[0].read_raw()
         assert replies in ((None, b":0\r\n"), ([1], b":1\r\n"))  # In the second case the script ran late, and saw the result of EXEC.
         assert homes[home].call("GET", own) is None
@@ -349,7 +348,7 @@ def test_who_waits_for_everything_to_himself_is_not_forgotten_behind_others():
             c.socket.settimeout(60)
             c.send(encode(["DEBUG", "SLEEP", "0.001"]) * naps)
         threads = [repeat(stop, c, [["MSET", pair.a, "1", pair.b, "1"]]) for c in writers]
-        time.sleep(0.3)
+        let_pass(0.3, "the load runs")
         renamer.send(encode(["RENAME", pair.a2, pair.b2]))
         assert renamer.read_raw() == b"+OK\r\n"
         left = sum(not has_reply(c) or len(c.socket.recv(1 << 20, socket.MSG_PEEK)) < naps * 5 for c in sleepers)
@@ -401,7 +400,7 @@ class LazyReaders:
         s.connect(("127.0.0.1", self.node.port))
         while self.unsent(s) < 290_000:
             s.sendall(encode(["GET", "filling"]))
-            time.sleep(0.003)
+            let_pass(0.003, "paces the load")
         return s
 
     def close(self):
@@ -437,7 +436,7 @@ def test_readers_that_do_not_read_stop_no_transaction_of_others(shards):
             until_all_go_on(done)
             for s in lazy.sockets:
                 s.sendall(encode(mset) + b"".join(encode(["GET", "{%s}" % key]) * 20 for key in keys))
-            time.sleep(1 if FULL else 0.3)
+            let_pass(1 if FULL else 0.3, "the load runs")
             until_all_go_on(done)
             lazy.close()
             until_all_go_on(done)
@@ -495,7 +494,7 @@ def test_randomkey_looks_past_a_shard_whose_keys_have_expired(pair):
     c.call("SET", pair.a, "v")
     for wrap in (lambda words: [words], lambda words: [["MULTI"], words, ["EXEC"]]):
         c.pipeline([["SET", f"{{{pair.b}}}{i}", "v", "PX", 1] for i in range(200)])
-        time.sleep(0.01)
+        let_pass(0.01, "the keys expire")
         assert c.pipeline(wrap(["RANDOMKEY"]))[-1] in (pair.a.encode(), [pair.a.encode()])
         assert c.call("DBSIZE") == 1
     c.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)

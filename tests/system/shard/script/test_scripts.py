@@ -16,7 +16,7 @@ from moonlib.resp import Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, alternating, crossing, name_of, usually
 from moonlib.slots import key_on, shards_of, tags
-from moonlib.together import client_of, of_threads, together, until, until_at_rest
+from moonlib.together import client_of, let_pass, of_threads, together, until, until_at_rest
 
 
 @pytest.fixture(name="node", params=alternating(1, 2, 4), ids=name_of)
@@ -91,7 +91,7 @@ def test_flush_beside_scripts(node):
     with node.client() as c:
         for _ in range(100 if FULL else 40):
             c.call("SCRIPT", "FLUSH")
-            time.sleep(0.005)
+            let_pass(0.005, "paces the load")
     stop.set()
     for thread in threads:
         thread.join(60)
@@ -245,7 +245,7 @@ def test_sums_are_kept(node):
         threads = [threading.Thread(target=run, args=(n,)) for n in range(4)]
         for thread in threads:
             thread.start()
-        time.sleep(1 if FULL else 0.4)
+        let_pass(1 if FULL else 0.4, "the load runs")
         try:
             until(lambda: failures or len(done) > 100)
         finally:
@@ -274,7 +274,7 @@ def test_time_stands_still_when_other_shards_are_made_to_stand(node):
     def ping(c):
         while not stop.is_set():
             c.call("PING")
-            time.sleep(0.001)
+            let_pass(0.001, "paces the load")
 
     def run(c):
         try:
