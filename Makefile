@@ -211,6 +211,11 @@ TIER_release_cold := -O1 $(NO_GUESSES)
 # ones.
 PROFILE_count := -fprofile-generate -w
 PROFILE_use := -fprofile-use -fprofile-partial-training -fprofile-correction -Wno-coverage-mismatch -w
+# Under ASan, most files take longer to compile than their tests take to run. They are not optimised, and each check is a call
+# instead of inline code. That finds the same faults, and compiles a third faster. The exceptions are listed here.
+LONG_RUNNING := $(HOT) engines/search/vector/% cluster/% raftlog/% tests/sim/%
+QUICK_asan := -O0 --param asan-instrumentation-with-call-threshold=0
+flags_of = $(TIER_$(MODE)_$(call tier_of,$1)) $(if $(filter $(LONG_RUNNING),$1),,$(QUICK_$(MODE)))
 
 # Parsing the same system headers for each file takes an eighth of a first build, so they are precompiled, once for each tier.
 # With ccache they are not, because ccache cannot share such objects and saves the time in its own way.
@@ -221,9 +226,8 @@ $(OUT)/%.h.gch: $(OUT)/.flags
 	$(Q)$(COMPILE) $(TIER_$(MODE)_$*) -o $@ $(@:.gch=)
 
 $(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h $(PRECOMPILED)
-	@mkdir -p $(@D)
-	$(if $(V),,@echo '  CC   $(OUT)/$*.o')
-	$(Q)$(CCACHE) $(COMPILE) $(TIER_$(MODE)_$(call tier_of,$<)) $(if $(PRECOMPILED),-include $(OUT)/$(call tier_of,$<).h) \
+	$(if $(V),,$(info $()  CC   $@))
+	$(Q)[ -d $(@D) ] || mkdir -p $(@D); exec $(CCACHE) $(COMPILE) $(call flags_of,$<) $(if $(PRECOMPILED),-include $(OUT)/$(call tier_of,$<).h) \
 	    $(if $(WERROR),-Werror) -MMD -MP -c -o $@ $<
 
 # -w: warnings in generated code are not ours to fix. On Debian 13 protoc-c advises using protoc, which would be another
@@ -327,7 +331,7 @@ test:
 	@sh deploy/setup test
 
 dev:
-	@$(MAKE) -s MODE=dev all build/dev/tests/proc/proc_raft
+	@$(MAKE) -s $(if $(filter -j%,$(MAKEFLAGS)),,-j$$(nproc)) MODE=dev all build/dev/tests/proc/proc_raft
 
 pytest: dev
 	@sh deploy/setup venv
