@@ -57,6 +57,13 @@ static void write_message(struct buf *wire, const struct page *p, const struct d
     reply_raw(&reply, d->payload);
 }
 
+static bool is_among(const struct conn *c, enum hearers by)
+{
+    if (by == HEARD_PLAIN || by == HEARD_OVER_TLS)
+        return ((c->flags & CONN_TLS) != 0) == (by == HEARD_OVER_TLS);
+    return proxy_is_one_address(c) == (by == HEARD_AT_ONE_ADDRESS);
+}
+
 /* Sends the message to the subscribers of one channel or pattern. Only the message's first byte
  * depends on the protocol. */
 static void report_page(void *delivery, const struct page *p)
@@ -69,8 +76,7 @@ static void report_page(void *delivery, const struct page *p)
     wire->len = 0;
     for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
         struct conn *c = w->conns[e->with];
-        if (d->by != HEARD_BY_ALL && proxy_is_one_address(c) != (d->by == HEARD_AT_ONE_ADDRESS))
-            continue;
+        if (d->by != HEARD_BY_ALL && !is_among(c, d->by)) continue;
         if (wire->len == 0 || bound != workspace_is_bound(c)) {
             bound = workspace_is_bound(c);
             write_message(wire, p, d, bound);
@@ -150,6 +156,12 @@ uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes 
                          struct bytes message)
 {
     return publish(w, kind, HEARD_BY_ALL, channel, message);
+}
+
+void channel_publish_by_transport(struct worker *w, bool tls, struct bytes channel,
+                                  struct bytes message)
+{
+    (void)publish(w, CHANNEL_PLAIN, tls ? HEARD_OVER_TLS : HEARD_PLAIN, channel, message);
 }
 
 void channel__publish_event(struct worker *w, enum hearers by, struct bytes channel,

@@ -10,6 +10,9 @@
  * it costs only a lookup. */
 uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes channel,
                          struct bytes message);
+/* Like channel_publish(), but only for the subscribers that use TLS, or only for the others. */
+void channel_publish_by_transport(struct worker *w, bool tls, struct bytes channel,
+                                  struct bytes message);
 /* Like channel_publish(), and also sends it to replicas and to the other nodes of a cluster.
  * Their subscribers are not counted. */
 uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,

@@ -17,8 +17,15 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
                      struct bytes message);
 
 /* Which subscribers get a keyspace event. A proxy-mode client gets the events of the primaries of
- * all groups. Any other client gets those of its own node. */
-enum hearers { HEARD_BY_ALL, HEARD_AT_ONE_ADDRESS, HEARD_AT_THIS_NODE };
+ * all groups. Any other client gets those of its own node. The last two values are for
+ * channel_publish_by_transport(). */
+enum hearers {
+    HEARD_BY_ALL,
+    HEARD_AT_ONE_ADDRESS,
+    HEARD_AT_THIS_NODE,
+    HEARD_PLAIN,
+    HEARD_OVER_TLS
+};
 void channel__publish_event(struct worker *w, enum hearers by, struct bytes channel,
                             struct bytes message);
 

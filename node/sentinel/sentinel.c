@@ -329,7 +329,8 @@ static bool init(void)
 struct sentinel {
     uint64_t map_version;
     struct topo_id primary; /* The zero ID if no single group has all slots. */
-    struct address address;
+    struct address
+        address[2]; /* The primary's address for plain clients, and for those with TLS. */
 };
 
 static void note_switch_channel(void *found, struct bytes name)
@@ -356,11 +357,12 @@ static void disconnect(struct conn *c, void *unused)
     if (!may_stay(c)) conn_close_after_reply(c);
 }
 
-static void announce(struct worker *w, const struct address *from, const struct address *to)
+static void announce(struct worker *w, bool tls, const struct address *from,
+                     const struct address *to)
 {
     struct buf text = {.tag = MEM_CLUSTER};
     buf_addf(&text, "%s %s %u %s %u", master_name, from->host, from->port, to->host, to->port);
-    (void)channel_publish(w, CHANNEL_PLAIN, BYTES_LIT("+switch-master"), buf_bytes(&text));
+    channel_publish_by_transport(w, tls, BYTES_LIT("+switch-master"), buf_bytes(&text));
     buf_free(&text);
 }
 
@@ -373,12 +375,13 @@ static void go_on(struct worker *w)
     *s = (struct sentinel){.map_version = w->map_version};
     if (g == NULL) return;
     const struct topo_node_info *primary = &w->map->nodes[g->primary].info;
-    const struct cluster_client client = {.endpoint = (enum cluster_endpoint)cluster_opts.endpoint,
-                                          .tls = primary->port == 0};
+    enum cluster_endpoint endpoint = (enum cluster_endpoint)cluster_opts.endpoint;
     s->primary = primary->id;
-    s->address = address_of(primary, client);
+    for (int tls = 0; tls < 2; tls++)
+        s->address[tls] = address_of(primary, (struct cluster_client){endpoint, tls});
     if (topo_id_is_none(before.primary) || topo_id_equal(before.primary, s->primary)) return;
-    if (w->index == 0) announce(w, &before.address, &s->address);
+    for (int tls = 0; tls < 2 && w->index == 0; tls++)
+        announce(w, tls, &before.address[tls], &s->address[tls]);
     if (is_in_use && topo_id_equal(before.primary, w->map->nodes[w->map_me].info.id))
         worker_each_conn(w, disconnect, NULL);
 }

@@ -2,7 +2,8 @@
 import pytest
 import redis
 
-from moonlib.cluster import soon, start_cluster
+from moonlib.certs import Certificates
+from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.groups import groups_of, hand_over, in_sync, serving
 from moonlib.resp import Client
 from moonlib.server import free_port
@@ -44,6 +45,23 @@ def test_a_sentinel_client_follows_failovers(mode):
         assert retried(lambda: client.get("n")) == b"2"
         heir.call("CONFIG", "SET", "cluster-sentinel-name", "cache")
         assert sentinel.discover_master("cache") == ("127.0.0.1", heir.port)
+
+
+def test_a_switch_names_the_ports_of_the_subscribers_transport(tmp_path):
+    certs, ports = Certificates(tmp_path), [free_port(), free_port()]
+    pair = certs.make("node", "IP:127.0.0.1")
+    args = [*certs.args(pair), "--tls-cluster", "no", "--tls-port"]
+    with Cluster() as cluster:
+        first = cluster.add(args=[*args, ports[0]])
+        first.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        second = in_sync([first, cluster.add(first, args=[*args, ports[1]])])[1]
+        plain, secure = second.client(), Client(ports[1], tls=certs.context(pair))
+        for listener in plain, secure:
+            listener.call("SUBSCRIBE", "+switch-master")
+        hand_over(second)
+        for listener, (old, new) in (plain, (first.port, second.port)), (secure, ports):
+            assert f"mymaster 127.0.0.1 {old} 127.0.0.1 {new}".encode() in listener.read_raw()
+            assert b"pong" in listener.call_raw("PING"), "it hears of the switch once"
 
 
 @pytest.fixture(scope="module")
