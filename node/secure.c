@@ -62,17 +62,26 @@ bool secure_load(void)
     return false;
 }
 
+/* Returns the context of any listener with TLS, or NULL. They all show the same certificate. */
+static const struct tls_context *context_in_use(void)
+{
+    for (enum certificates_use use = 0; use < CERTIFICATES_USES; use++)
+        if (certificates_of(use) != NULL && (use != CERTIFICATES_CLIENTS || has_port()))
+            return certificates_of(use);
+    return NULL;
+}
+
 bool secure_ca_seconds_left(int64_t *out)
 {
-    const struct tls_context *context = certificates_of(CERTIFICATES_CLIENTS);
+    const struct tls_context *context = context_in_use();
     return context != NULL && tls_ca_seconds_left(context, out);
 }
 
 bool secure_seconds_left(int64_t *out)
 {
-    if (!has_port() || certificates_of(CERTIFICATES_CLIENTS) == NULL) return false;
-    *out = tls_seconds_left(certificates_of(CERTIFICATES_CLIENTS));
-    return true;
+    const struct tls_context *context = context_in_use();
+    if (context != NULL) *out = tls_seconds_left(context);
+    return context != NULL;
 }
 
 /* ---- The lists of connections that are still in the handshake */

@@ -10,6 +10,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <openssl/bio.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
@@ -21,16 +22,23 @@
 #include <sys/stat.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/clock.h"
 #include "shard/base/glob.h"
 #include "shard/base/text_file.h"
 #include "shard/base/xxh3.h"
 
 #define PIECE_BYTES 16384 /* the most plaintext that a TLS record holds */
 #define PEM_BYTES_MAX (64u << 20)
+#define CHAIN_DEPTH_MAX 100 /* as in OpenSSL */
+#define NOT_ALL_PEM                                                                                \
+    "a part of it is not PEM, and may be a revocation list. Convert a list with `openssl crl`, "   \
+    "and "                                                                                         \
+    "begin each line at the left margin"
 
 struct tls_context {
     SSL_CTX *server, *client; /* `client` is NULL if the context only accepts connections. */
     X509 *known;              /* the certificate from tls_files.known_cert, or NULL */
+    time_t ca_ends; /* when the first CA of the server's certificate expires; 0 if none is known */
 };
 /* Guards the fields of all contexts against tls_context_replace(). */
 static pthread_rwlock_t replacing = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
@@ -46,7 +54,9 @@ struct tls {
 
 static const char *last_error(void)
 {
-    unsigned long e = ERR_peek_last_error();
+    const char *own = NULL;
+    unsigned long e = ERR_peek_last_error_data(&own, NULL);
+    if (ERR_GET_LIB(e) == ERR_LIB_USER) return own;
     const char *text = e != 0 ? ERR_reason_error_string(e) : NULL;
     return text != NULL ? text : "unknown error of OpenSSL";
 }
@@ -134,21 +144,89 @@ static bool use_key(SSL_CTX *ctx, BIO *pem, const char *pass)
     return ok;
 }
 
+/* An SSL_CTX keeps its revocation lists at this index of its ex_data, and not in its store. OpenSSL
+ * would apply only one list of each CA, and no delta or indirect list. */
+static int lists_index;
+
+static void free_lists(void *ctx, void *lists, CRYPTO_EX_DATA *data, int index, long number,
+                       void *arg)
+{
+    (void)ctx, (void)data, (void)index, (void)number, (void)arg;
+    sk_X509_CRL_pop_free(lists, X509_CRL_free);
+}
+
+static void choose_lists_index(void)
+{
+    lists_index = SSL_CTX_get_ex_new_index(0, NULL, NULL, NULL, free_lists);
+}
+
+static STACK_OF(X509_CRL) * lists_of(const SSL_CTX *ctx)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    (void)pthread_once(&once, choose_lists_index);
+    return SSL_CTX_get_ex_data(ctx, lists_index);
+}
+
+/* Takes the list out of `read`. */
+static bool keep_list(SSL_CTX *ctx, X509_INFO *read)
+{
+    if (lists_of(ctx) == NULL && SSL_CTX_set_ex_data(ctx, lists_index, sk_X509_CRL_new_null()) != 1)
+        return false;
+    /* The first lookup would sort the entries, when threads already share them. */
+    sk_X509_REVOKED_sort(X509_CRL_get_REVOKED(read->crl));
+    if (lists_of(ctx) == NULL || sk_X509_CRL_push(lists_of(ctx), read->crl) <= 0) return false;
+    read->crl = NULL;
+    return true;
+}
+
+/* The lists come from the same files as the CAs, so they are trusted like them, whatever their
+ * dates: a list that was not renewed in time must neither lock all peers out nor let revoked ones
+ * in. */
+static bool is_revoked(const SSL_CTX *ctx, X509 *cert)
+{
+    STACK_OF(X509_CRL) *lists = lists_of(ctx);
+    X509_REVOKED *entry;
+    for (int i = 0; i < sk_X509_CRL_num(lists); i++)
+        if (X509_CRL_get0_by_cert(sk_X509_CRL_value(lists, i), &entry, cert) == 1) return true;
+    return false;
+}
+
+/* OpenSSL skips whatever is not PEM. Returns false if that may have been a revocation list: bytes
+ * of DER or UTF-16, or more lists than the `lists` that it has read. */
+static bool has_read_all_lists(struct bytes text, int lists)
+{
+    static const char edge[] = "CRL-----"; /* It ends a list's first and last line. */
+    int edges = 0;
+    for (size_t i = 0; i < text.len; i++) {
+        if (text.data[i] < '\t') return false;
+        edges += text.len - i >= strlen(edge) && memcmp(text.data + i, edge, strlen(edge)) == 0;
+    }
+    return edges <= 2 * lists;
+}
+
 static bool use_authorities(SSL_CTX *ctx, BIO *pem, const char *pass)
 {
     (void)pass;
+    char *start = NULL;
+    long len = BIO_get_mem_data(pem, &start);
     X509_STORE *store = SSL_CTX_get_cert_store(ctx);
     STACK_OF(X509_INFO) *all = PEM_X509_INFO_read_bio(pem, NULL, give_pass, NULL);
     if (all == NULL) return false;
     bool ok = true, any = false;
+    int lists = 0;
     for (int i = 0; ok && i < sk_X509_INFO_num(all); i++) {
-        const X509_INFO *one = sk_X509_INFO_value(all, i);
+        X509_INFO *one = sk_X509_INFO_value(all, i);
         decode_extensions(one->x509);
         any |= one->x509 != NULL || one->crl != NULL;
+        lists += one->crl != NULL;
         ok = (one->x509 == NULL || X509_STORE_add_cert(store, one->x509) == 1) &&
-             (one->crl == NULL || X509_STORE_add_crl(store, one->crl) == 1);
+             (one->crl == NULL || keep_list(ctx, one));
     }
     sk_X509_INFO_pop_free(all, X509_INFO_free);
+    if (ok && any && !has_read_all_lists(bytes_view(start, (size_t)len), lists)) {
+        ERR_raise_data(ERR_LIB_USER, ERR_R_UNSUPPORTED, "%s", NOT_ALL_PEM);
+        return false;
+    }
     if (!any) ERR_raise(ERR_LIB_X509, X509_R_NO_CERTIFICATE_OR_CRL_FOUND);
     return ok && any;
 }
@@ -163,17 +241,26 @@ static enum rc load_pair(SSL_CTX *ctx, const char *cert, const char *key, const 
     return rc;
 }
 
-/* Checks that the CA directory is readable. OpenSSL would open it only when a peer connects, and
- * would then report just "unknown CA". */
-static enum rc check_dir(const char *path, char *why_out, size_t why_bytes)
+/* Reads the revocation lists of a CA directory, which `openssl rehash` names HASH.rN. This also
+ * checks that the directory is readable. OpenSSL would open it only when a peer connects, and would
+ * then report just "unknown CA". */
+static enum rc load_dir_lists(SSL_CTX *ctx, const char *dir, char *why_out, size_t why_bytes)
 {
-    DIR *d = opendir(path);
-    if (d != NULL) {
-        (void)closedir(d);
-        return RC_OK;
+    DIR *d = opendir(dir);
+    if (d == NULL) {
+        (void)snprintf(why_out, why_bytes, "tls-ca-cert-dir %s: %s", dir, strerror(errno));
+        return RC_INVALID;
     }
-    (void)snprintf(why_out, why_bytes, "tls-ca-cert-dir %s: %s", path, strerror(errno));
-    return RC_INVALID;
+    enum rc rc = RC_OK;
+    for (const struct dirent *e; rc == RC_OK && (e = readdir(d)) != NULL;) {
+        char path[PATH_MAX];
+        if (strspn(e->d_name, "0123456789abcdef") != 8 || strncmp(e->d_name + 8, ".r", 2) != 0)
+            continue;
+        (void)snprintf(path, sizeof path, "%s/%s", dir, e->d_name);
+        rc = load_pem(ctx, use_authorities, "revocation list", path, NULL, why_out, why_bytes);
+    }
+    (void)closedir(d);
+    return rc;
 }
 
 static enum rc load_authorities(SSL_CTX *ctx, const struct tls_files *f, char *why_out,
@@ -188,7 +275,7 @@ static enum rc load_authorities(SSL_CTX *ctx, const struct tls_files *f, char *w
     }
     if (SSL_CTX_load_verify_dir(ctx, dir) != 1)
         return fail_file("CA certificates", dir, why_out, why_bytes);
-    return check_dir(dir, why_out, why_bytes);
+    return load_dir_lists(ctx, dir, why_out, why_bytes);
 }
 
 static bool shows_known(const struct tls *t, const X509 *shown)
@@ -196,27 +283,75 @@ static bool shows_known(const struct tls *t, const X509 *shown)
     return t->known != NULL && shown != NULL && X509_cmp(shown, t->known) == 0;
 }
 
-/* OpenSSL requires a current revocation list from every CA. This callback accepts a missing list,
- * and still applies an expired one: a list that was not renewed in time must neither lock all peers
- * out nor let revoked ones in. */
+/* OpenSSL calls this for each fault of a chain, and for each certificate that it has accepted. */
 static int on_verify(int ok, X509_STORE_CTX *chain)
 {
-    if (ok) return 1;
     const SSL *ssl = X509_STORE_CTX_get_ex_data(chain, SSL_get_ex_data_X509_STORE_CTX_idx());
-    int error = X509_STORE_CTX_get_error(chain);
-    bool passes =
-        error == X509_V_ERR_UNABLE_TO_GET_CRL || error == X509_V_ERR_DIFFERENT_CRL_SCOPE ||
-        error == X509_V_ERR_CRL_HAS_EXPIRED || error == X509_V_ERR_CRL_NOT_YET_VALID ||
-        (ssl != NULL && shows_known(SSL_get_app_data(ssl), X509_STORE_CTX_get0_cert(chain)));
-    if (passes) X509_STORE_CTX_set_error(chain, X509_V_OK);
-    return passes;
+    if (ssl == NULL) return ok;
+    if (shows_known(SSL_get_app_data(ssl), X509_STORE_CTX_get0_cert(chain))) {
+        X509_STORE_CTX_set_error(chain, X509_V_OK);
+        return 1;
+    }
+    if (!ok || !is_revoked(SSL_get_SSL_CTX(ssl), X509_STORE_CTX_get_current_cert(chain))) return ok;
+    X509_STORE_CTX_set_error(chain, X509_V_ERR_CERT_REVOKED);
+    return 0;
 }
+
+/* ---- When the CAs of a context's own certificate expire */
+
+static time_t end_of(const X509 *certificate)
+{
+    struct tm end = {0};
+    (void)ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end);
+    return timegm(&end);
+}
+
+static void note_end(struct tls_context *c, const X509 *ca)
+{
+    if (c->ca_ends == 0 || end_of(ca) < c->ca_ends) c->ca_ends = end_of(ca);
+}
+
+/* Notes the issuer of `cert` and up to `depth` CAs above it. If the store holds both the old and the
+ * new certificate of a CA, the later expiry counts. */
+static void note_issuers(struct tls_context *c, X509_STORE_CTX *store, const X509 *cert, int depth)
+{
+    STACK_OF(X509) *cas = X509_STORE_CTX_get1_certs(store, X509_get_issuer_name(cert));
+    X509 *last = NULL;
+    for (int i = 0; i < sk_X509_num(cas); i++)
+        if (last == NULL || end_of(sk_X509_value(cas, i)) > end_of(last))
+            last = sk_X509_value(cas, i);
+    if (last != NULL) note_end(c, last);
+    if (last != NULL && depth > 0 && X509_self_signed(last, 0) != 1)
+        note_issuers(c, store, last, depth - 1);
+    sk_X509_pop_free(cas, X509_free);
+}
+
+/* Sets c->ca_ends. The CAs are read apart, because a listener that asks for no certificates has not
+ * loaded them, and works without them. */
+static void note_authorities(struct tls_context *c, const struct tls_files *files)
+{
+    char why[1];
+    STACK_OF(X509) *chain = NULL;
+    const X509 *top = SSL_CTX_get0_certificate(c->server);
+    (void)SSL_CTX_get0_chain_certs(c->server, &chain);
+    for (int i = 0; i < sk_X509_num(chain); i++)
+        note_end(c, top = sk_X509_value(chain, i));
+    SSL_CTX *apart = SSL_CTX_new(TLS_server_method());
+    X509_STORE_CTX *store = X509_STORE_CTX_new();
+    if (apart != NULL && store != NULL &&
+        load_authorities(apart, files, why, sizeof why) == RC_OK &&
+        X509_STORE_CTX_init(store, SSL_CTX_get_cert_store(apart), NULL, NULL) == 1)
+        note_issuers(c, store, top, CHAIN_DEPTH_MAX);
+    X509_STORE_CTX_free(store);
+    SSL_CTX_free(apart);
+    ERR_clear_error();
+}
+
+/* ---- Contexts for links between nodes */
 
 /* Applies the settings that hold for nodes and clients alike. */
 static enum rc set_common(SSL_CTX *ctx, const struct tls_files *f, char *why_out, size_t why_bytes)
 {
-    (void)X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(ctx),
-                                      X509_V_FLAG_CRL_CHECK | X509_V_FLAG_CRL_CHECK_ALL);
     (void)SSL_CTX_set_mode(ctx, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_AUTO_RETRY);
     (void)SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
     if (is_set(f->ciphersuites) && SSL_CTX_set_ciphersuites(ctx, f->ciphersuites) != 1)
@@ -266,6 +401,7 @@ enum rc tls_context_new(const struct tls_files *files, struct tls_context **out,
                        own ? files->client_key : files->key,
                        own ? files->client_key_pass : files->key_pass, why_out, why_bytes);
     if (rc != RC_OK) goto out_free;
+    note_authorities(c, files);
     *out = c;
     return RC_OK;
 out_free:
@@ -381,11 +517,13 @@ enum rc tls_clients_new(const struct tls_files *files, const struct tls_clients 
     if (c->server != NULL) rc = set_client_rules(c->server, files, rules, why_out, why_bytes);
     if (rc == RC_OK)
         rc = load_pair(c->server, files->cert, files->key, files->key_pass, why_out, why_bytes);
-    if (rc == RC_OK)
-        *out = c;
-    else
+    if (rc != RC_OK) {
         tls_context_free(c);
-    return rc;
+        return rc;
+    }
+    note_authorities(c, files);
+    *out = c;
+    return RC_OK;
 }
 
 static bool use_known(SSL_CTX *ctx, BIO *pem, const char *pass)
@@ -485,35 +623,13 @@ void tls_context_replace(struct tls_context *c, struct tls_context *fresh)
     tls_context_free(fresh);
 }
 
-static int64_t seconds_left(const X509 *certificate)
-{
-    int days = 0, seconds = 0;
-    (void)ASN1_TIME_diff(&days, &seconds, NULL, X509_get0_notAfter(certificate));
-    return (int64_t)days * 86400 + seconds;
-}
-
-/* If the store holds both the old and the new certificate of a CA, the later expiry counts. */
 bool tls_ca_seconds_left(const struct tls_context *c, int64_t *out)
 {
-    X509 *own = SSL_CTX_get0_certificate(c->server);
-    STACK_OF(X509) *cas = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(c->server));
-    STACK_OF(X509) *chain = NULL;
-    bool found = false;
-    (void)SSL_CTX_get0_chain_certs(c->server, &chain);
-    X509 *top = sk_X509_num(chain) > 0 ? sk_X509_value(chain, sk_X509_num(chain) - 1) : own;
-    for (int i = 0; i < sk_X509_num(cas); i++) {
-        X509 *ca = sk_X509_value(cas, i);
-        if (X509_NAME_cmp(X509_get_subject_name(ca), X509_get_issuer_name(top)) != 0) continue;
-        if (!found || seconds_left(ca) > *out) *out = seconds_left(ca);
-        found = true;
-    }
-    for (int i = 0; i < sk_X509_num(chain); i++) {
-        int64_t left = seconds_left(sk_X509_value(chain, i));
-        if (!found || left < *out) *out = left;
-        found = true;
-    }
-    sk_X509_pop_free(cas, X509_free);
-    return found;
+    (void)pthread_rwlock_rdlock(&replacing);
+    time_t ends = c->ca_ends;
+    (void)pthread_rwlock_unlock(&replacing);
+    *out = ends - clock_wall_us(&clock_real) / 1000000;
+    return ends != 0;
 }
 
 void tls_context_free(struct tls_context *c)

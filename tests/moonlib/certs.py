@@ -12,22 +12,23 @@ def run(*argv):
 class Certificates:
     """A CA and the certificates that it signs."""
 
-    def __init__(self, folder, issuer=None):
+    def __init__(self, folder, issuer=None, days=2):
         self.folder, self.ca, self.intermediates = folder, folder / "ca.pem", ""
         signed = ["-CA", issuer.ca, "-CAkey", issuer.folder / "ca.key"] if issuer else []
-        run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2",
+        run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", str(days),
             "-subj", f"/CN={folder.name}", "-keyout", folder / "ca.key", "-out", self.ca, *signed)
         if issuer:
             self.intermediates = self.ca.read_text() + issuer.intermediates
 
-    def subordinate(self):
+    def subordinate(self, days=2):
         """An intermediate authority. The certificates that it makes come with their chain."""
-        return Certificates(pathlib.Path(tempfile.mkdtemp(dir=self.folder)), self)
+        return Certificates(pathlib.Path(tempfile.mkdtemp(dir=self.folder)), self, days)
 
-    def revoke(self, *certificates, outdated=False):
-        """Returns the text of a revocation list with these certificates."""
+    def revoke(self, *certificates, outdated=False, extension=""):
+        """Returns the text of a revocation list with these certificates. `extension` is a line of OpenSSL's configuration."""
         (self.folder / "index").write_text("")
-        (self.folder / "ca.cnf").write_text(f"[ca]\ndefault_ca=own\n[own]\ndatabase={self.folder}/index\ndefault_md=sha256\ndefault_crl_days=1\n")
+        (self.folder / "ca.cnf").write_text(f"[ca]\ndefault_ca=own\n[own]\ndatabase={self.folder}/index\ndefault_md=sha256\ndefault_crl_days=1\n"
+                                            + (f"crl_extensions=more\n[more]\n{extension}\n" if extension else ""))
         ca = ["openssl", "ca", "-config", self.folder / "ca.cnf", "-cert", self.ca, "-keyfile", self.folder / "ca.key"]
         for certificate in certificates:
             run(*ca, "-revoke", certificate)

@@ -1,9 +1,12 @@
 """Tests certificates as they are deployed: long chains, revocation lists, renewed files, and names without an address."""
+import base64
 import contextlib
 import os
+import re
 import shutil
 import socket
 import ssl
+import textwrap
 
 import pytest
 
@@ -66,6 +69,38 @@ def test_a_revocation_takes_effect_by_itself(certs, tmp_path, setting):
         until(lambda: "certificates were reloaded" in node.log_tail(), pause=0.05)
         until(lambda: served() == [True, False, False, True], pause=0.05)
         assert "certificate revoked" in node.log_tail()
+
+
+def test_every_revocation_list_counts(certs, tmp_path):
+    own, *stolen = (certs.make(f"pair{n}", "DNS:x") for n in range(4))
+    lists = [certs.revoke(), certs.revoke(stolen[0][0], outdated=True), certs.revoke(stolen[1][0]),
+             certs.revoke(stolen[2][0], extension="2.5.29.27=critical,ASN1:INTEGER:1"), certs.revoke()]  # That is a delta list.
+    (tmp_path / "trusted.pem").write_text(certs.ca.read_text() + "".join(lists))
+    with start_moon(args=["--tls-port", port := free_port(), *certs.args(own), "--tls-ca-cert-file", tmp_path / "trusted.pem"]) as node:
+        assert [is_served(port, certs.context(pair)) for pair in (own, *stolen)] == [True, False, False, False]
+        text = lists[2]
+        for unread in base64.b64decode("".join(text.splitlines()[1:-1])), text.encode("utf-16"), textwrap.indent(text, "  ").encode():
+            (tmp_path / "odd.pem").write_bytes(certs.ca.read_bytes() + unread)
+            assert node.client().call_raw("CONFIG", "SET", "tls-ca-cert-file", str(tmp_path / "odd.pem")).startswith(b"-ERR")
+        until(lambda: node.log_tail().count("may be a revocation list") == 3)
+
+
+@pytest.mark.parametrize("setup", ["clients show none", "a directory", "only the bus"])
+def test_the_first_authority_to_expire_is_reported(certs, tmp_path, setup):
+    team = certs.subordinate(days=9)
+    team.intermediates = ""
+    own, trusted = team.make("own", "DNS:own", days=5), tmp_path / "trusted"
+    trusted.mkdir()
+    for name, issuer in ("root.pem", certs), ("team.pem", team):
+        shutil.copy(issuer.ca, trusted / name)
+    run("openssl", "rehash", trusted)
+    (tmp_path / "both.pem").write_text(certs.ca.read_text() + team.ca.read_text())
+    args = {"clients show none": ["--tls-port", free_port(), "--tls-auth-clients", "no", "--tls-ca-cert-file", tmp_path / "both.pem"],
+            "a directory": ["--tls-port", free_port(), "--tls-ca-cert-dir", trusted],
+            "only the bus": ["--cluster-enabled", "yes", "--cluster-port", free_port(), "--tls-ca-cert-file", tmp_path / "both.pem"]}[setup]
+    with start_moon(args=[*certs.args(own)[:4], *args]) as node:
+        left = re.findall(rb"tls_(\w+)_expires_in_seconds:(\d+)", node.client().call("INFO", "server"))
+        assert {name: round(int(seconds) / 86400) for name, seconds in left} == {b"certificate": 5, b"ca": 2}
 
 
 def test_the_bus_and_a_replica_refuse_a_revoked_certificate(certs, tmp_path):
