@@ -267,6 +267,11 @@ def test_waitaof_after_the_replicas_log_went_off_and_on(two):
         until(lambda count=count: two.p.pipeline([("INCR", "n"), ("WAITAOF", 0, 1, 3000)])[1] == [0, count])
 
 
+def test_min_replicas_hold_from_the_first_request():
+    with start_moon(args=["--min-replicas-to-write", 1]) as node:
+        assert refused(node.client(), "SET", "k", 1).startswith("NOREPLICAS")
+
+
 def test_min_replicas_and_stale_data(two):
     p, r = two.p, two.r
     p.call("CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 1000)
