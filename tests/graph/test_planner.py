@@ -25,6 +25,22 @@ def most_rows(g, query):
     return max(int(re.search(rb"Records produced: (\d+)", line)[1]) for line in lines)
 
 
+@pytest.mark.parametrize("match", [
+    "(t:T {state: 'new'}) WITH t", "(t:T) WHERE t.state IN ['old', 'new'] WITH t", "(t:T) WHERE t.state STARTS WITH 'n' WITH t",
+    "(t:T) WHERE t.state > 'a' OR t.state = 'b' WITH t", "()-[t:E {state: 'new'}]->() WITH t"])
+def test_a_limit_ends_the_read_of_an_index(g, match):
+    """The ids of all matches would not fit into the query's memory."""
+    g.rows("CREATE INDEX FOR (t:T) ON (t.state)")
+    g.rows("CREATE INDEX FOR ()-[e:E]-() ON (e.state)")
+    g.rows("UNWIND range(1, 20000) AS i CREATE " + ("()-[:E {state: 'new'}]->()" if ":E" in match else "(:T {state: 'new'})"))
+    before = g.client.call("GRAPH.CONFIG", "GET", "QUERY_MEM_CAPACITY")[1]
+    g.client.call("GRAPH.CONFIG", "SET", "QUERY_MEM_CAPACITY", 150000)
+    try:
+        assert g.rows(f"MATCH {match} LIMIT 2 SET t.state = 'done' RETURN count(t)") == [[2]]
+    finally:
+        g.client.call("GRAPH.CONFIG", "SET", "QUERY_MEM_CAPACITY", before)
+
+
 @pytest.mark.parametrize("query", [
     "MATCH (p:P) WHERE p.born > 7 RETURN p.born ORDER BY p.born DESC LIMIT 10",
     "MATCH (p:P) WHERE p.born >= 7 AND p.born < 300 RETURN p.born AS b, p.id ORDER BY b DESC, p.id SKIP 5 LIMIT 10",

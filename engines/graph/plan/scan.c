@@ -59,27 +59,30 @@ static struct graph_index_key index_of(const struct run *r, const struct seek *s
     return (struct graph_index_key){s->edges, run_name(r, s->label), run_name(r, s->key)};
 }
 
+static bool emit_sought(struct graph_walk *walk, uint32_t id)
+{
+    const struct seeking *k = (const struct seeking *)walk;
+    struct gctx *c = k->r->c;
+    /* For IN, recheck the value here. The plan has no Filter for it, which would search the list
+     * for every row. */
+    if (k->seek->among != NULL) {
+        struct gvalue v;
+        if (!graph_property(c, walk->index.edges ? gv_edge(id) : gv_node(id), walk->index.key, &v))
+            return false;
+        v = gv_compare(c, GV_EQ, v, walk->low);
+        if (v.type != GV_BOOL || !v.b) return true;
+    }
+    return emit_once(k->r, k->op, id, k->seen);
+}
+
+/* Emits each entry as it is read, so that a LIMIT ends the walk. The index cannot change meanwhile,
+ * because an Eager operator precedes later writes. */
 static bool seek_range(const struct seeking *k, struct gvalue low, struct gvalue high)
 {
-    struct run *r = k->r;
-    struct graph_index_key index = index_of(r, k->seek);
-    const uint32_t *ids;
-    uint32_t count;
-    if (!graph_index_seek(r->c, index, low, high, &ids, &count)) return false;
-    for (uint32_t i = 0; i < count; i++) {
-        /* For IN, recheck the value here. The plan has no Filter for it, which would search the
-         * list for every row. */
-        if (k->seek->among != NULL) {
-            struct gvalue v;
-            if (!graph_property(r->c, index.edges ? gv_edge(ids[i]) : gv_node(ids[i]), index.key,
-                                &v))
-                return false;
-            v = gv_compare(r->c, GV_EQ, v, low);
-            if (v.type != GV_BOOL || !v.b) continue;
-        }
-        if (!emit_once(r, k->op, ids[i], k->seen)) return false;
-    }
-    return true;
+    struct seeking range = *k;
+    range.walk = (struct graph_walk){
+        .index = index_of(k->r, k->seek), .low = low, .high = high, .visit = emit_sought};
+    return graph_index_walk(k->r->c, &range.walk);
 }
 
 /* Converts a value to an entity id. Returns GRAPH_NONE if no entity has that id. */

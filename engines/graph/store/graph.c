@@ -269,6 +269,12 @@ static bool free_index(union gslot *slot, int64_t *budget)
     return true;
 }
 
+static bool free_size(union gslot *slot, int64_t *budget)
+{
+    (void)slot, (void)budget;
+    return true;
+}
+
 static bool free_version(struct gversion *v, int64_t budget)
 {
     for (uint32_t i = 0; i < COUNT_OF(v->names); i++)
@@ -278,6 +284,7 @@ static bool free_version(struct gversion *v, int64_t budget)
     return gslots_free_slice(&v->entities[0], &budget, free_node) &&
            gslots_free_slice(&v->entities[1], &budget, free_edge) &&
            gslots_free_slice(&v->indexes, &budget, free_index) &&
+           gslots_free_slice(&v->index_sizes, &budget, free_size) &&
            gtree_free_slice(&v->labelled, &budget);
 }
 

@@ -117,6 +117,20 @@ static size_t net_bytes(const struct graph_txn *t)
     return t->heap.fresh_bytes - t->heap.retired_bytes;
 }
 
+static uint64_t size_of(const struct graph_txn *t, uint32_t id)
+{
+    const union gslot *slot = gslots_find(&t->now.index_sizes, id);
+    return slot != NULL ? slot->in_use : 0;
+}
+
+static void set_size(struct graph_txn *t, uint32_t id, uint64_t size)
+{
+    if (size > 0)
+        gslots_open(&t->heap, &t->now.index_sizes, id)->in_use = size;
+    else if (size_of(t, id) > 0)
+        gslots_remove(&t->heap, &t->now.index_sizes, id);
+}
+
 static void update(struct graph_txn *t, uint32_t index_id, uint32_t id, bool add)
 {
     const struct graph_index *index = index_at(t, index_id);
@@ -134,6 +148,7 @@ static void update(struct graph_txn *t, uint32_t index_id, uint32_t id, bool add
     aim_at_entity(&p, id);
     (add ? gtree_insert : gtree_remove)(
         &t->heap, &gslots_open(&t->heap, &t->now.indexes, index_id)->index.entries, &p.tree);
+    set_size(t, index_id, add ? size_of(t, index_id) + 1 : size_of(t, index_id) - 1);
     t->now.index_bytes += net_bytes(t) - before;
     gctx_free(&scratch);
 }
@@ -273,6 +288,7 @@ void graph__remove_index(struct graph_txn *t, uint32_t id)
     size_t before = net_bytes(t);
     graph__log_index(t, d, false);
     gtree_retire(&t->heap, slot->index.entries);
+    set_size(t, id, 0);
     t->now.index_bytes += net_bytes(t) - before;
     gheap_retire(&t->heap, &d->head, sizeof *d + d->options_len);
     gslots_remove(&t->heap, &t->now.indexes, id);
@@ -355,6 +371,7 @@ bool graph_has_unique(const struct graph_txn *t, struct graph_index_key index)
 /* A range of index entries, between two search keys. */
 struct span {
     const struct gtree *entries;
+    uint32_t id;
     struct gctx scratch;
     struct probe first, last;
 };
@@ -367,6 +384,7 @@ static bool span_open(struct gctx *c, struct graph_index_key index, struct gvalu
     s->scratch = (struct gctx){.pool = NULL};
     if (id == GRAPH_NONE)
         return gctx_fail(c, "SemanticError: the statement dropped an index that it reads");
+    s->id = id;
     s->entries = entries_at(c->txn, id);
     s->first = s->last =
         (struct probe){.txn = c->txn, .index = index_at(c->txn, id), .scratch = &s->scratch};
@@ -458,14 +476,7 @@ bool graph_index_walk(struct gctx *c, struct graph_walk *w)
 uint64_t graph_index_count(struct gctx *c, struct graph_index_key index)
 {
     struct span s;
-    struct gtree_cursor at;
-    uint64_t count = 0;
-    if (!span_open(c, index, gv_null(), gv_null(), &s)) return 0;
-    gtree_seek(s.entries, NULL, &at);
-    do
-        count += at.at != NULL ? (uint64_t)(at.end - at.at) : 0;
-    while (gctx_work(c, 4) && gtree_next_leaf(&at));
-    return count;
+    return span_open(c, index, gv_null(), gv_null(), &s) ? size_of(c->txn, s.id) : 0;
 }
 
 bool graph__check_index(const struct graph_txn *t, uint32_t id)
@@ -487,5 +498,5 @@ bool graph__check_index(const struct graph_txn *t, uint32_t id)
     }
     for (gtree_seek(entries_at(t, id), NULL, &at); gtree_next(&at, GTREE_KEY_MAX) != NULL;)
         found++;
-    return found == expected;
+    return found == expected && found == size_of(t, id);
 }

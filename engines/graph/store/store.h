@@ -81,8 +81,7 @@ struct graph_walk {
     bool (*visit)(struct graph_walk *w, uint32_t id);
 };
 bool graph_index_walk(struct gctx *c, struct graph_walk *w);
-/* Returns how many entities have a value in the index. It costs about a fiftieth of visiting them
- * all. */
+/* Returns how many entities have a value in the index. */
 uint64_t graph_index_count(struct gctx *c, struct graph_index_key index);
 
 /* ---- Writing. The entities passed must exist. The store copies values, rejects those that cannot

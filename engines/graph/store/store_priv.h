@@ -30,6 +30,7 @@ struct gdefinition {
 struct gversion {
     struct gslots entities[2]; /* The nodes and the edges. */
     struct gslots names[3], indexes;
+    struct gslots index_sizes; /* `in_use` is the number of entries of the index with that id. */
     struct gtree *names_by_hash[3];
     struct gtree *labelled; /* A tree of (label, node). */
     /* Higher than the serial numbers of all the version's blocks, and than the previous
