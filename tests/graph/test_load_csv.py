@@ -36,6 +36,15 @@ def test_files_as_people_save_them(site, start, end):
     assert load(site, start + text.encode(), MAPS) == load(site, start + (text + end * 2).encode(), MAPS) == wanted
 
 
+@pytest.mark.parametrize("header", [b" name ,\tborn\xc2\xa0", b'"name ", "born"', b",\n\nname,born\n,", b"sep=,\nname,born"])
+def test_padding_and_empty_rows_do_not_hide_the_columns(site, header):
+    assert load(site, header + b"\nAda,1815\n", MAPS) == [{"name": "Ada", "born": "1815"}]
+
+
+def test_row_numbers_need_no_name(site):
+    assert load(site, b",name\n0,Ada\n", MAPS) == [{"name": "Ada"}]
+
+
 def test_lists_and_separators(site):
     assert load(site, b"a,1;;b\n", LISTS.replace("RETURN", "FIELDTERMINATOR ';' RETURN")) == [["a,1", None, "b"]]
     assert load(site, b"a\tb\n", LISTS.replace("RETURN", "FIELDTERMINATOR '\\t' RETURN")) == [["a", "b"]]
@@ -63,7 +72,8 @@ def test_random_bytes_give_rows_or_an_error(site):
 
 @pytest.mark.parametrize("data, says", [
     (b'a\n"x\ny"\n"open\n', "line 4 lacks a closing quote"), (b'a\n"x"y\n', "line 2 has text after"), (b"a\n1,2\n", "more fields than the header"),
-    (b"a,a\n", "column twice"), (b"a\nK\xe4the\n", "line 2 is not UTF-8"), ("a\n1\n".encode("utf-16"), "UTF-16"), (b"," * 5000, "4096 fields"),
+    (b"People,\n,\nname,born\nAda,1815\n", "line 3 .* line 1: remove any title"), (b"Saved,May,\na,b,c\n", "not named by the header"),
+    (b"People\nname,born\n", "line 2 .* any title"), (b"a,a\n", "column twice"), (b"a\nK\xe4the\n", "line 2 is not UTF-8"), ("a\n1\n".encode("utf-16"), "UTF-16"), (b"," * 5000, "4096 fields"),
     (b'a\n1\n"' + b"x" * (17 << 20), "line 3 is longer than 16 MiB")], ids=lambda one: one if isinstance(one, str) else "")
 def test_a_bad_file_loads_nothing(site, data, says):
     with pytest.raises(ReplyError, match=says):

@@ -24,6 +24,7 @@
 #define RECORD_BYTES_MAX (16u << 20)
 #define FIELDS_MAX 4096u
 #define END (-1)
+#define NO_BREAK_SPACE "\xC2\xA0"
 
 struct csv {
     struct gctx *c;
@@ -40,6 +41,8 @@ struct csv {
     struct gvalue *fields;
     uint32_t count;
     struct gvalue header; /* The list of column names, or null. */
+    uint64_t header_line;
+    bool may_be_title; /* The header leaves so many columns unnamed that it may be a title. */
 };
 
 static bool refuse(struct csv *f, const char *what)
@@ -206,11 +209,49 @@ static bool read_record(struct csv *f)
 
 /* ---- Making rows. */
 
+/* Spreadsheets write an empty row as separators alone. */
+static bool is_blank(const struct csv *f)
+{
+    for (uint32_t i = 0; i < f->count; i++)
+        if (f->fields[i].type != GV_NULL) return false;
+    return true;
+}
+
+/* True for the line `sep=;`, which names the separator for Excel. */
+static bool names_separator(const struct csv *f)
+{
+    return f->count == 2 && f->fields[1].type == GV_NULL && f->fields[0].type == GV_STRING &&
+           bytes_is(gv_bytes(f->fields[0]), "sep=");
+}
+
+/* Strips the spaces around a column's name, and the quotes that leading spaces have hidden. */
+static struct bytes without_padding(struct bytes name)
+{
+    size_t len = name.len;
+    while (fields_skip(&name, " ") || fields_skip(&name, "\t") ||
+           fields_skip(&name, NO_BREAK_SPACE))
+        continue;
+    bool was_indented = name.len < len;
+    for (;;) {
+        if (name.len >= 1 && (name.data[name.len - 1] == ' ' || name.data[name.len - 1] == '\t'))
+            name.len--;
+        else if (name.len >= 2 && memcmp(name.data + name.len - 2, NO_BREAK_SPACE, 2) == 0)
+            name.len -= 2;
+        else
+            break;
+    }
+    bool has_quotes = name.len >= 2 && name.data[0] == '"' && name.data[name.len - 1] == '"';
+    return was_indented && has_quotes ? bytes_view(name.data + 1, name.len - 2) : name;
+}
+
 /* A column without a name is left out of the rows. */
 static bool read_header(struct csv *f)
 {
     bool is_quoted = peek(f) == '"';
-    if (!read_record(f)) return !f->c->failed;
+    uint32_t named = 0;
+    do {
+        if (!read_record(f)) return !f->c->failed;
+    } while (is_blank(f) || names_separator(f));
     if (f->count == 1 && !is_quoted && f->separator == ',' && f->fields[0].type == GV_STRING) {
         struct bytes name = gv_bytes(f->fields[0]);
         if (memchr(name.data, ';', name.len) != NULL)
@@ -220,20 +261,35 @@ static bool read_header(struct csv *f)
     }
     for (uint32_t i = 0; i < f->count; i++) {
         if (!gctx_work(f->c, i)) return false;
+        if (f->fields[i].len > 0) f->fields[i] = gv_string(without_padding(gv_bytes(f->fields[i])));
+        named += f->fields[i].len > 0;
         for (uint32_t j = 0; j < i && f->fields[i].len > 0; j++)
             if (bytes_equal(gv_bytes(f->fields[i]), gv_bytes(f->fields[j])))
                 return refuse(f, "names a column twice");
     }
+    f->header_line = f->line;
+    f->may_be_title = named <= 2 || named <= f->count / 2;
     f->header = gv_list(f->fields, f->count);
     return gv_nest(f->c, &f->header) && gv_copy(f->c, &f->pool, &f->header);
 }
 
+static bool refuse_unnamed(struct csv *f, const char *what)
+{
+    return gctx_fail(f->c,
+                     "ArgumentError: LOAD CSV: the record in line %llu %s the header in line %llu: "
+                     "remove any title above the header, and name each column",
+                     (unsigned long long)f->line, what, (unsigned long long)f->header_line);
+}
+
+/* The first column may always lack a name, as the row numbers of pandas and R do. */
 static bool make_row(struct csv *f, struct gv_entry *entries, struct gvalue *out)
 {
     uint32_t count = 0;
     for (uint32_t i = 0; f->header.type == GV_LIST && i < f->count; i++) {
         if (f->fields[i].type == GV_NULL) continue;
-        if (i >= f->header.len) return refuse(f, "has more fields than the header");
+        if (i >= f->header.len) return refuse_unnamed(f, "has more fields than");
+        if (i > 0 && f->may_be_title && f->header.items[i].len == 0 && f->fields[i].len > 0)
+            return refuse_unnamed(f, "has a value in a column that is not named by");
         if (f->header.items[i].len > 0)
             entries[count++] = (struct gv_entry){gv_bytes(f->header.items[i]), f->fields[i]};
     }
@@ -250,6 +306,7 @@ static bool emit_rows(struct run *r, const struct op *op, struct csv *f)
     if (f->c->failed || !skip_byte_order_mark(f)) return false;
     if (op->clause->csv.has_header && !read_header(f)) return false;
     while (read_record(f)) {
+        if (f->header.type == GV_LIST && is_blank(f)) continue;
         struct run_mark mark = run_mark(r);
         struct gvalue *row = run_columns(r, op->clause);
         /* Copy the row into the scratch pool, because later operators may keep it and can keep only
