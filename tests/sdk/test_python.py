@@ -50,6 +50,7 @@ def test_recommend_and_navigate(docs):
     assert numbers(docs.vector.recommend("docs", ["doc:4", "doc:6"], k=1)) == [5]
     assert numbers(docs.vector.recommend("docs", "doc:10", "doc:4", k=1)) == [8]
     assert [(hit.key, hit.graph_hops) for hit in docs.vector.navigate("docs", [0, 0], 2, links="links")] == [("doc:0", 0), ("doc:19", 1)]
+    assert numbers(docs.vector.navigate("docs", [0, 0], 2)) == [0, 1], "there is no graph yet"
 
 
 def test_dropping_an_index_keeps_its_documents(docs):

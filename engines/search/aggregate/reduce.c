@@ -165,7 +165,7 @@ static struct value without_noise(double v)
 static struct value finish_sum(FINISH)
 {
     UNUSED;
-    return without_noise(a->sum);
+    return without_noise(a->count == 0 ? (double)NAN : a->sum);
 }
 
 static struct value finish_average(FINISH)

@@ -155,13 +155,12 @@ static void join_graphs(struct call *c, void *arg, const struct bytes *parts, ui
     for (uint32_t hop = 0; ok && hop <= n->hops; hop++)
         for (uint32_t i = 0; i < count; i++)
             any_graph |= reach_part(n, keys, part[i], hop) > 0;
-    if (any_graph) {
+    /* "All graphs" may be none, but a graph that is named must exist. */
+    if (any_graph || (ok && n->graph.data == NULL)) {
         lookup_ask_present(c, n->reply, n->frontier, join_present, n);
         return;
     }
-    if (ok)
-        reply_errorf(c->reply, "ERR graph not found: GRAPH.LIST names the graphs%s",
-                     n->expands ? "" : "; to follow keys in a TAG field, write LINKS field");
+    if (ok) reply_error(c->reply, "ERR graph not found: GRAPH.LIST names the graphs");
     end(c, n, false);
 }
 

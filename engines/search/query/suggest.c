@@ -11,6 +11,8 @@
 #include "shard/rdb/form.h"
 #include "shard/types/zset.h"
 
+#define MISSES_PER_SEEK 8u /* A seek costs about as much as reading this many members. */
+
 struct suggestion {
     struct bytes folded, text, payload;
     double weight;
@@ -33,9 +35,17 @@ static bool read_member(struct bytes member, struct suggestion *out)
     return !isnan(out->weight);
 }
 
-static void write_key(struct bytes text, struct buf *out)
+/* Fills `out` with the folded text. Releases up to 0.2.0 stored it with the dot of İ. */
+static void fold(struct bytes text, bool keeps_dots, struct buf *out)
 {
+    out->len = 0;
     text_fold(text, out);
+    if (!keeps_dots) out->len = text_drop_dots(out->data, out->len);
+}
+
+static void write_key(struct bytes text, bool keeps_dots, struct buf *out)
+{
+    fold(text, keeps_dots, out);
     buf_add_byte(out, 0);
     buf_add_bytes(out, text);
     buf_add_byte(out, 0);
@@ -50,13 +60,23 @@ static void iterate(const struct record *r, struct bytes start, struct zset_iter
     zset_iter_start(r, first, 1, it);
 }
 
-static bool find(const struct record *r, struct bytes key, struct bytes *member_out)
+/* Returns the member that holds the text, or nothing. `key` is scratch space. */
+static struct bytes find(const struct record *r, struct bytes text, struct buf *key)
 {
     struct zset_iter it;
     char tmp[NUM_I64_TEXT_MAX];
+    struct bytes member;
     double score;
-    iterate(r, key, &it);
-    return zset_iter_next(&it, tmp, member_out, &score) && begins_with(*member_out, key);
+    size_t tried = 0;
+    for (int keeps_dots = 0; r != NULL && keeps_dots < 2; keeps_dots++) {
+        write_key(text, keeps_dots, key);
+        if (key->len == tried) break;
+        tried = key->len;
+        iterate(r, buf_bytes(key), &it);
+        if (zset_iter_next(&it, tmp, &member, &score) && begins_with(member, buf_bytes(key)))
+            return member;
+    }
+    return BYTES_LIT("");
 }
 
 /* True if the sorted set holds suggestions. Checks only the first member, because all have the same
@@ -166,11 +186,10 @@ void search__run_sug_add(struct exec *x)
     struct record *r;
     if (!read_adding(x, &a) || !read_key(x, &r)) return;
     struct buf member, was;
-    struct bytes old;
     buf_init(&member, MEM_EXEC);
     buf_init(&was, MEM_EXEC);
-    write_key(x->argv[2], &member);
-    if (r != NULL && find(r, buf_bytes(&member), &old)) buf_add_bytes(&was, old);
+    buf_add_bytes(&was, find(r, x->argv[2], &member));
+    write_key(x->argv[2], false, &member);
     write_rest(&a, buf_bytes(&was), &member);
     if (exec_reserve(x, was.len + member.len + 2 * x->argv[1].len + 64)) {
         int64_t len;
@@ -184,17 +203,13 @@ void search__run_sug_add(struct exec *x)
 void search__run_sug_del(struct exec *x)
 {
     struct record *r;
-    struct bytes old;
     struct buf key;
     if (!read_key(x, &r)) return;
     buf_init(&key, MEM_EXEC);
-    write_key(x->argv[2], &key);
-    bool found = r != NULL && find(r, buf_bytes(&key), &old);
-    if (found) {
-        key.len = 0;
-        buf_add_bytes(&key, old); /* Copy the member, because the record is about to change. */
-    }
-    if (!found) {
+    struct bytes old = find(r, x->argv[2], &key);
+    key.len = 0;
+    buf_add_bytes(&key, old); /* Copy the member, because the record is about to change. */
+    if (old.len == 0) {
         reply_i64(x->reply, 0);
     } else if (exec_reserve(x, key.len + x->argv[1].len + 64)) {
         struct change c;
@@ -223,8 +238,7 @@ static bool load_member(struct rdb_in *in, struct buf *member)
     if (!rdb_module_take_text(in, RDB_PASSING, &text) || text.len == 0 ||
         memchr(text.data, 0, --text.len) != NULL)
         return false;
-    member->len = 0;
-    write_key(text, member);
+    write_key(text, false, member);
     if (!rdb_module_take_double(in, &weight) || isnan(weight) ||
         !rdb_module_take_text(in, RDB_PASSING, &text))
         return false;
@@ -320,48 +334,125 @@ static int compare(const void *a, const void *b)
     return (x->place > y->place) - (x->place < y->place);
 }
 
-/* Returns true if the text begins with what was typed, except for one added, missing or changed
- * character. */
-static bool begins_almost(struct bytes text, struct bytes typed)
+static size_t common_prefix(struct bytes a, struct bytes b)
 {
     size_t same = 0;
-    while (same < text.len && same < typed.len && text.data[same] == typed.data[same])
+    while (same < a.len && same < b.len && a.data[same] == b.data[same])
         same++;
-    while (same > 0 && same < typed.len && (typed.data[same] & 0xc0) == 0x80)
-        same--; /* Go back to the start of the character. */
-    struct bytes t = bytes_view(text.data + same, text.len - same);
-    struct bytes p = bytes_view(typed.data + same, typed.len - same);
-    size_t in_t = t.len > 0, in_p = p.len > 0;
-    while (in_t < t.len && (t.data[in_t] & 0xc0) == 0x80)
-        in_t++;
-    while (in_p < p.len && (p.data[in_p] & 0xc0) == 0x80)
-        in_p++;
-    struct bytes next_t = bytes_view(t.data + in_t, t.len - in_t);
-    struct bytes next_p = bytes_view(p.data + in_p, p.len - in_p);
-    return begins_with(t, next_p) || begins_with(next_t, p) || begins_with(next_t, next_p);
+    return same;
 }
 
-/* Collects the proposals in the order of their texts. */
-static uint32_t propose(const struct record *r, struct bytes typed, bool fuzzy, struct buf *out)
+static struct bytes after(struct bytes text, size_t len)
+{
+    return bytes_view(text.data + len, text.len - len);
+}
+
+static size_t first_char_bytes(struct bytes text)
+{
+    size_t len = text.len > 0;
+    while (len < text.len && (text.data[len] & 0xc0) == 0x80)
+        len++;
+    return len;
+}
+
+/* Returns 0 if the text begins with what was typed, except for one added, missing or changed
+ * character. Otherwise returns how many of its first bytes rule that out, counting its end as one. */
+static size_t bytes_against(struct bytes text, struct bytes typed)
+{
+    size_t same = common_prefix(text, typed), against = 0;
+    while (same > 0 && same < typed.len && (typed.data[same] & 0xc0) == 0x80)
+        same--; /* Go back to the start of the character. */
+    size_t next_t = same + first_char_bytes(after(text, same)),
+           next_p = same + first_char_bytes(after(typed, same));
+    const size_t resumes[][2] = {{same, next_p}, {next_t, same}, {next_t, next_p}};
+    for (size_t i = 0; i < COUNT_OF(resumes); i++) {
+        size_t more = common_prefix(after(text, resumes[i][0]), after(typed, resumes[i][1]));
+        if (resumes[i][1] + more == typed.len) return 0;
+        if (resumes[i][0] + more >= against) against = resumes[i][0] + more + 1;
+    }
+    return against;
+}
+
+/* The best proposals so far. Up to twice as many as wanted are kept between two sorts. */
+struct best {
+    struct buf kept;
+    uint32_t max, seen;
+    bool is_full; /* `max` proposals score `least` or more. */
+    float least;
+    struct bytes offered; /* Unless its data is NULL, texts that begin so were offered already. */
+};
+
+static uint32_t sort_best(struct best *b)
+{
+    struct proposed *v = (void *)b->kept.data;
+    size_t count = b->kept.len / sizeof *v;
+    if (count > 1) qsort(v, count, sizeof *v, compare);
+    if (count < b->max) return (uint32_t)count;
+    b->kept.len = b->max * sizeof *v;
+    b->is_full = true;
+    b->least = v[b->max - 1].score;
+    return b->max;
+}
+
+static void offer(struct best *b, const struct proposed *p)
+{
+    if (b->is_full && p->score <= b->least) return;
+    buf_add(&b->kept, p, sizeof *p);
+    if (b->kept.len / sizeof *p >= 2 * (size_t)b->max + 16) (void)sort_best(b);
+}
+
+/* Moves behind the members that begin with `prefix`. Returns false if none can follow. */
+static bool skip_prefix(const struct record *r, struct bytes prefix, struct zset_iter *it)
+{
+    struct buf next = {.tag = MEM_EXEC};
+    while (prefix.len > 0 && prefix.data[prefix.len - 1] == UINT8_MAX)
+        prefix.len--;
+    if (prefix.len == 0) return false;
+    buf_add_bytes(&next, prefix);
+    next.data[next.len - 1]++;
+    iterate(r, buf_bytes(&next), it);
+    buf_free(&next);
+    return true;
+}
+
+static bool has_one_score(const struct record *r)
+{
+    struct zset_iter it;
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes last;
+    double score;
+    zset_iter_start(r, zset_len(r) - 1, 1, &it);
+    return zset_iter_next(&it, tmp, &last, &score) && score == 0;
+}
+
+/* Offers the matches in the order of their texts. */
+static void propose(const struct record *r, struct bytes typed, bool fuzzy, struct best *b)
 {
     struct zset_iter it;
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes member;
     double zero;
-    uint32_t count = 0, typed_chars = chars_of(typed);
+    uint32_t typed_chars = chars_of(typed), misses = 0;
+    /* Members with other scores, as ZADD can add, are out of order, so a seek might go back. */
+    bool may_seek = fuzzy && has_one_score(r);
     iterate(r, fuzzy ? BYTES_LIT("") : typed, &it);
     while (zset_iter_next(&it, tmp, &member, &zero)) {
-        struct proposed p = {.place = count};
+        struct proposed p = {.place = b->seen++};
         /* Skip members that are not suggestions, such as one added by ZADD. */
         if (!read_member(member, &p.s)) continue;
         bool same = begins_with(p.s.folded, typed);
         if (!same && !fuzzy) break;
-        if (!same && !begins_almost(p.s.folded, typed)) continue;
-        p.score = score(&p.s, typed, typed_chars, same);
-        buf_add(out, &p, sizeof p);
-        count++;
+        size_t against = same ? 0 : bytes_against(p.s.folded, typed);
+        if (against == 0 && b->offered.data != NULL && begins_with(p.s.folded, b->offered))
+            continue;
+        if (against == 0) {
+            p.score = score(&p.s, typed, typed_chars, same);
+            offer(b, &p);
+        } else if (may_seek && ++misses % MISSES_PER_SEEK == 0 &&
+                   !skip_prefix(r, bytes_view(member.data, against), &it)) {
+            break;
+        }
     }
-    return count;
 }
 
 static void reply_proposed(struct exec *x, const struct getting *g, const struct proposed *v,
@@ -388,14 +479,17 @@ void search__run_sug_get(struct exec *x)
         reply_array(x->reply, 0);
         return;
     }
-    struct buf typed, found;
-    buf_init(&typed, MEM_EXEC);
-    buf_init(&found, MEM_EXEC);
-    text_fold(x->argv[2], &typed);
-    uint32_t count = propose(r, buf_bytes(&typed), g.fuzzy, &found);
-    struct proposed *v = (void *)found.data;
-    if (count > 1) qsort(v, count, sizeof *v, compare);
-    reply_proposed(x, &g, v, count < g.max ? count : g.max);
+    struct buf typed = {.tag = MEM_EXEC}, dotted = {.tag = MEM_EXEC};
+    struct best best = {.kept.tag = MEM_EXEC, .max = g.max};
+    fold(x->argv[2], false, &typed);
+    fold(x->argv[2], true, &dotted);
+    propose(r, buf_bytes(&typed), g.fuzzy, &best);
+    best.offered = buf_bytes(&typed);
+    /* A fuzzy search takes a stored dot for the one added character. */
+    if (dotted.len != typed.len && !g.fuzzy) propose(r, buf_bytes(&dotted), false, &best);
+    uint32_t count = sort_best(&best);
+    reply_proposed(x, &g, (const void *)best.kept.data, count);
     buf_free(&typed);
-    buf_free(&found);
+    buf_free(&dotted);
+    buf_free(&best.kept);
 }

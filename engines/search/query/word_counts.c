@@ -37,15 +37,33 @@ static field_bits texts_with(const struct definition *d, size_t option)
     return bits;
 }
 
+/* The type of field that each kind of condition needs. */
+static const struct {
+    enum field_kind kind;
+    const char *name;
+} needs[] = {[NODE_WORD] = {FIELD_TEXT, "TEXT"},        [NODE_TAG] = {FIELD_TAG, "TAG"},
+             [NODE_RANGE] = {FIELD_NUMERIC, "NUMERIC"}, [NODE_PLACE] = {FIELD_GEO, "GEO"},
+             [NODE_SHAPE] = {FIELD_SHAPE, "GEOSHAPE"},  [NODE_NEAR] = {FIELD_VECTOR, "VECTOR"}};
+
 static bool check_names(const struct definition *d, const struct node *n, struct buf *why)
 {
     /* The names in an INKEYS node are keys, not fields. INFIELDS may name unknown fields. */
     if (n->kind == NODE_KEYS || n->has_infields) return true;
+    const char *needed = n->kind < COUNT_OF(needs) ? needs[n->kind].name : NULL;
     for (const struct bytes *name = n->fields.v;
          name != NULL && name < n->fields.v + n->fields.count; name++) {
-        if (definition_field(d, *name) != NULL) continue;
-        buf_addf(why, "Unknown field '%.*s': the index has no such field. FT.INFO lists its fields",
-                 (int)(name->len < 100 ? name->len : 100), (const char *)name->data);
+        const struct field *f = definition_field(d, *name);
+        int len = (int)(name->len < 100 ? name->len : 100);
+        if (f != NULL && (needed == NULL || f->kind == needs[n->kind].kind)) continue;
+        if (f == NULL)
+            buf_addf(why,
+                     "Unknown field '%.*s': the index has no such field. FT.INFO lists its fields",
+                     len, (const char *)name->data);
+        else
+            buf_addf(why,
+                     "Syntax error: Expected a %s field, but '%.*s' has another type. Write "
+                     "@text:word, @tag:{tag} or @number:[from to]",
+                     needed, len, (const char *)name->data);
         return false;
     }
     return true;

@@ -16,7 +16,7 @@
 
 /* Raise this whenever indexing a document yields different words, phonetic codes, frequencies or
  * positions. */
-#define ANALYSIS_VERSION 1u
+#define ANALYSIS_VERSION 2u
 
 #define NAMES_AT_ONCE 128u
 #define SAVED_BYTES 16000u /* A step of saving ends after writing this many bytes. */

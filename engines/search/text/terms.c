@@ -132,7 +132,7 @@ struct term *text__sound(struct text *t, struct bytes word, bool makes)
 }
 
 /* Restores the Turkish i and ı for the stemmer. Case folding turns I into i, although in Turkish it
- * is the capital of ı, and turns İ into i with an extra dot. So each of these letters is respelled
+ * is the capital of ı, and also turns İ into i. So each of these letters is respelled
  * by vowel harmony. The final stem has i for all of them. `out` must hold twice the word's
  * length. */
 static struct bytes spell_turkish(struct bytes word, uint8_t *out)
@@ -147,13 +147,12 @@ static struct bytes spell_turkish(struct bytes word, uint8_t *out)
         struct bytes two = bytes_view(word.data + i, word.len - i > 1 ? 2 : 1);
         uint8_t c = word.data[i];
         bool is_dotless = bytes_equal(two, BYTES_LIT("ı"));
-        bool is_dot = bytes_equal(two, BYTES_LIT("\xcc\x87"));
         if (memchr("aoue\xb6\xbc", c, 6) != NULL) is_back = memchr("aou", c, 3) != NULL;
         if (is_dotless || c == 'i')
             to = is_back ? mempcpy(to, "ı", 2) : mempcpy(to, "i", 1);
-        else if (!is_dot)
+        else
             *to++ = c;
-        i += is_dotless || is_dot;
+        i += is_dotless;
     }
     return bytes_view(out, (size_t)(to - out));
 }

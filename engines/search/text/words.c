@@ -92,7 +92,7 @@ static uint32_t cut(const uint8_t *s, size_t len, uint32_t max)
     return (s[n] & 0xc0) == 0x80 ? max : n;
 }
 
-uint32_t word_fold(struct bytes raw, uint8_t *out)
+static uint32_t fold_as_unicode(struct bytes raw, uint8_t *out)
 {
     /* Normalization can expand one character into 18. */
     UNINITIALIZED utf8proc_int32_t wide[WORD_BYTES_MAX * 18 + 1];
@@ -113,6 +113,21 @@ uint32_t word_fold(struct bytes raw, uint8_t *out)
         out[i] = fold_of[c] > WIDE ? fold_of[c] : c;
     }
     return len;
+}
+
+size_t text_drop_dots(uint8_t *folded, size_t len)
+{
+    size_t kept = 0;
+    for (size_t at = 0; at < len; at++) {
+        folded[kept++] = folded[at];
+        if (len - at >= 3 && memcmp(folded + at, "i\xcc\x87", 3) == 0) at += 2;
+    }
+    return kept;
+}
+
+uint32_t word_fold(struct bytes raw, uint8_t *out)
+{
+    return (uint32_t)text_drop_dots(out, fold_as_unicode(raw, out));
 }
 
 bool word_is_ideograph(struct bytes word)
@@ -151,7 +166,7 @@ void text_fold(struct bytes raw, struct buf *out)
         } else {
             uint8_t folded[WORD_BYTES_MAX];
             (void)wide_kind(raw, at, &len);
-            buf_add(out, folded, word_fold(bytes_view(raw.data + at, len), folded));
+            buf_add(out, folded, fold_as_unicode(bytes_view(raw.data + at, len), folded));
         }
         at += len;
     }

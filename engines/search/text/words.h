@@ -45,6 +45,9 @@ uint32_t word_fold(struct bytes raw, uint8_t *out);
  * a prefix after folding. */
 struct buf;
 void text_fold(struct bytes raw, struct buf *out);
+/* Unicode folds İ to an i and a combining dot, which nobody types. This removes such dots in place
+ * and returns the new length. word_fold() does so by itself, and text_fold() does not. */
+size_t text_drop_dots(uint8_t *folded, size_t len);
 
 /* text_change_case() appends the text in upper or lower case. text_fold_case() appends the
  * lowercase form that is used to match tags and sort texts. Bytes that are not UTF-8 are copied

@@ -20,12 +20,20 @@ def test_a_condition_on_a_field_that_the_index_lacks_is_refused(c, query, dialec
         assert "Unknown field 'no'" in refusal(c, command, "i", query, "DIALECT", dialect)
 
 
+@pytest.mark.parametrize("dialect", [1, 2])
+@pytest.mark.parametrize("query", ["word -@g:x", "-@n:1", "-@t|g:(x|y*)", '-@g:"x"', "-@t:{word}", "-@n:{1}", "-@g:[0 1]", "-@t:[0 0 1 km]"])
+def test_a_condition_for_another_type_of_field_is_refused(c, query, dialect):
+    for command in "FT.SEARCH", "FT.AGGREGATE":
+        assert "has another type" in refusal(c, command, "i", query, "DIALECT", dialect)
+
+
 def test_infields_may_name_such_a_field(c):
     assert c.call("FT.SEARCH", "i", "word", "INFIELDS", 2, "t", "no", "NOCONTENT") == [1, b"k"]
 
 
-def test_the_average_of_no_values_is_nan(c):
-    assert c.call("FT.AGGREGATE", "i", "*", "GROUPBY", 1, "@g", "REDUCE", "AVG", 1, "@n", "AS", "mean")[1][-1] == b"nan"
+@pytest.mark.parametrize("reducer", ["AVG", "SUM"])
+def test_the_average_and_the_sum_of_no_values_are_nan(c, reducer):
+    assert c.call("FT.AGGREGATE", "i", "*", "GROUPBY", 1, "@g", "REDUCE", reducer, 1, "@n", "AS", "mean")[1][-1] == b"nan"
 
 
 def test_a_missing_dictionary_has_no_suggestions(c):

@@ -217,7 +217,7 @@ def test_errors_name_their_cause(c):
         "FT.CACHESEARCH i c: KNN PARAMS 2 q 12345678": "THRESHOLD is missing",
         "FT.CACHESEARCH i c: words THRESHOLD 1": "invalid KNN query syntax",
         "FT.CACHESEARCH i c: KNN THRESHOLD 1 PARAMS 2 q 123": "blob size",
-        "FT.NAVIGATE i KNN HOPS 1 PARAMS 2 q 12345678": "LINKS field",
+        "FT.NAVIGATE i KNN HOPS 1 GRAPH none PARAMS 2 q 12345678": "graph not found",
         "FT.SEARCH i * EXPAND GRAPH d:1 2": "graph not found",
         "FT.SEARCH i * EXPAND GRAPH 6": "1 to 5",
         "FT.NAVIGATE i KNN LINKS t PARAMS 2 q 12345678": "no TAG field `t`",

@@ -1,4 +1,7 @@
 """Tests highlighting and summaries, spelling and suggestions, as redis-py uses them."""
+import random
+import struct
+
 import pytest
 import redis
 from redis.commands.search.field import TagField, TextField
@@ -186,6 +189,32 @@ def test_after_a_restart(tmp_path):
         assert len(ft.dict_dump("names")) == 199
         assert ft.syndump() == {"one": ["group"], "two": ["group"]}
         assert [g.string for g in ft.sugget("s", "hel")] == ["hello", "help"]
+
+
+def test_the_best_of_many_suggestions(db):
+    def is_near(text, typed):
+        return text.startswith(typed) or any(text[:i] == typed[:i] and text[i + a:].startswith(typed[i + b:])
+                                             for i in range(len(typed)) for a, b in ((0, 1), (1, 0), (1, 1)))
+
+    rng, pipe = random.Random(1), db.pipeline(transaction=False)
+    texts = {"".join(rng.choices("abcé", k=rng.randrange(1, 8))) for _ in range(1500)}
+    for text in texts:
+        pipe.execute_command("FT.SUGADD", "many", text, rng.randrange(-2, 9))
+    pipe.execute()
+    for typed in "a", "éb", "cabé", "béaca":
+        everything = [g.string for g in db.ft().sugget("many", typed, fuzzy=True, num=9999)]
+        assert sorted(everything) == sorted(text for text in texts if is_near(text, typed))
+        assert [g.string for g in db.ft().sugget("many", typed, fuzzy=True, num=7)] == everything[:7]
+
+
+def test_a_capital_i_with_a_dot_is_an_i(db):
+    db.execute_command("FT.CREATE", "cities", "PREFIX", 1, "city", "SCHEMA", "t", "TEXT", "NOSTEM")
+    db.hset("city", "t", "İstanbul")
+    assert [db.ft("cities").search(word).total for word in ("istanbul", "İSTANBUL", "ist*", "İst*")] == [1] * 4
+    db.zadd("names", {"i\u0307zmit\0İzmit\0".encode() + struct.pack("<d", 1): 0})  # Release 0.2.0 stored a suggestion like this.
+    db.ft().sugadd("names", Suggestion("İzmir", 2))
+    assert [[g.string for g in db.ft().sugget("names", typed)] for typed in ("izmir", "İ", "İz")] == [["İzmir"], *[["İzmir", "İzmit"]] * 2]
+    assert db.ft().sugdel("names", "İzmit") == db.ft().sugdel("names", "İzmir") == 1
 
 
 def test_replacing_the_only_suggestion_keeps_the_ttl(tmp_path):
