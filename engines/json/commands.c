@@ -50,7 +50,7 @@ static const struct cmd_spec rows[] = {
     {.name = "JSON.RESP", .run = json__run_resp, .arity = -2, READS, ONE_KEY, OF_JSON("1.0.0"),
      .complexity = "O(M), M the size of the reply", .summary = "Returns the values at a path as nested replies.", .syntax = "key [path]"},
     {.name = "JSON.SET", .run = json__run_set, .arity = -4, GROWS, .traits = TRAIT_TTL_OPTIONS, ONE_KEY, OF_JSON("1.0.0"),
-     .complexity = "O(M + log N), M the size of the value", .summary = "Sets the values at a path.", .syntax = "key path value [NX | XX] [MKPATH] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds] [FPHA <FP16 | BF16 | FP32 | FP64>]"},
+     .complexity = "O(M + log N), M the size of the value", .summary = "Sets the values at a path.", .syntax = "key path value [NX | XX] [MKPATH] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds] [FORMAT <JSON | STRING>] [FPHA <FP16 | BF16 | FP32 | FP64>]"},
     {.name = "JSON.STRAPPEND", .run = json__run_strappend, .arity = -3, GROWS, ONE_KEY, OF_JSON("1.0.0"),
      .complexity = "O(M), M the size of the value", .summary = "Appends to the strings at a path.", .syntax = "key [path] value"},
     {.name = "JSON.STRLEN", .run = json__run_strlen, .arity = -2, READS, ONE_KEY, OF_JSON("1.0.0"),

@@ -147,6 +147,11 @@ static bool read_set_options(struct exec *x, struct set_options *o)
             o->makes_parents = true;
         } else if (i + 1 == x->argc) {
             return json__refuse(x, ERR_SYNTAX);
+        } else if (bytes_is(x->argv[i], "FORMAT")) {
+            if (bytes_is(x->argv[++i], "BSON"))
+                return json__refuse(x, "ERR FORMAT BSON is not supported: send JSON text");
+            if (!bytes_is(x->argv[i], "JSON") && !bytes_is(x->argv[i], "STRING"))
+                return json__refuse(x, "ERR wrong format: FORMAT takes JSON or STRING");
         } else if (bytes_is(x->argv[i++], "FPHA")) {
             o->precision = NULL;
             for (size_t k = 0; k < COUNT_OF(precisions); k++)

@@ -4,6 +4,7 @@
 #include "engines/sketch/commands.h"
 #include "engines/sketch/edit.h"
 #include "engines/sketch/topk.h"
+#include "shard/exec/foreign.h"
 
 #define ERR_MISSING "TopK: key does not exist"
 #define ERR_INCREMENT                                                                              \
@@ -91,12 +92,26 @@ void topk_add(struct exec *x)
     count_items(x, take_items(x, 1, x->argc - 2), x->argc - 2, "topk.add");
 }
 
+/* Redis counts the items before the first bad increment, and logs the whole command. */
+static uint32_t items_that_redis_counted(const struct exec *x)
+{
+    uint32_t count = 0;
+    int64_t by;
+    while (2 * count + 3 < x->argc && num_parse_i64(x->argv[2 * count + 3], &by) && by >= 0 &&
+           by <= TOPK_INCREMENT_MAX)
+        count++;
+    return count;
+}
+
 void topk_incrby(struct exec *x)
 {
+    uint32_t count = exec_is_foreign(x) ? items_that_redis_counted(x) : x->argc / 2 - 1;
     if (x->argc % 2 != 0)
         exec_reply_arity(x);
+    else if (count == 0)
+        reply_array(x->reply, 0);
     else
-        count_items(x, take_items(x, 2, x->argc / 2 - 1), x->argc / 2 - 1, "topk.incrby");
+        count_items(x, take_items(x, 2, count), count, "topk.incrby");
 }
 
 void topk_replay(struct exec *x)

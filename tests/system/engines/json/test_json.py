@@ -75,6 +75,9 @@ def test_numbers_come_back_exactly(c):
     c.call("JSON.SET", "k", "$", "[[1.1,2,0.1234567891],[1,2]]", "FPHA", "FP32")
     assert c.call("JSON.GET", "k") == b"[[1.1,2.0,0.12345679],[1,2]]"
     assert "out of range" in refusal(c, "JSON.SET", "k", "$", "[1e5]", "FPHA", "FP16")
+    for name in "JSON", "STRING":
+        assert c.call("JSON.SET", name, "$", "[1]", "FORMAT", name, "NX") == b"OK" and c.call("JSON.GET", name) == b"[1]"
+    assert "wrong format" in refusal(c, "JSON.SET", "k", "$", 1, "FORMAT", "x") and "send JSON" in refusal(c, "JSON.SET", "k", "$", 1, "FORMAT", "BSON")
     c.call("JSON.SET", "k", "$", 2 ** 63 - 1)
     assert "overflow" in refusal(c, "JSON.NUMINCRBY", "k", "$", 1)
 

@@ -153,7 +153,9 @@ def test_commands_run_by_the_rules_of_redis(take):
     began_ms = time.time() * 1000
     c, _ = take(b"REDIS0011" + ENDING, [
         "TS.INCRBY now 1", f"TS.ADD ahead {2 ** 50} 5", "TS.DECRBY ahead 1", "BF.RESERVE full 0.001 1 NONSCALING", "BF.ADD full a", "BF.ADD full b",
-        "TS.CREATE raw RETENTION 5 unknown", "TS.CREATE means", "TS.CREATERULE raw means AGGREGATION avg 10", "TS.MADD raw 1 1 raw 11 1", "TS.ADD raw 8 3"])
+        "TS.CREATE raw RETENTION 5 unknown", "TS.CREATE means", "TS.CREATERULE raw means AGGREGATION avg 10", "TS.MADD raw 1 1 raw 11 1", "TS.ADD raw 8 3",
+        "TOPK.RESERVE top 5", "TOPK.INCRBY top a 2 b 100001 c 1", "TOPK.INCRBY top d x", "JSON.SET doc $ 1 FORMAT JSON"])
+    assert c.call("TOPK.LIST", "top", "WITHCOUNT") == [b"a", 2] and c.call("JSON.GET", "doc") == b"1"
     assert c.call("TS.GET", "now")[0] >= began_ms - 1 and c.call("TS.GET", "ahead") == [2 ** 50, b"4"]
     assert c.call("BF.CARD", "full") == 1 and c.call("TS.RANGE", "raw", "-", "+") == [[8, b"3"], [11, b"1"]]
 
