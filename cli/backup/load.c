@@ -4,11 +4,11 @@
 
 #include "cli/backup/store.h"
 #include "cli/copy/definitions.h"
+#include "cli/copy/replay.h"
 #include "cli/output.h"
 #include "shard/base/clock.h"
 #include "shard/base/num.h"
 #include "shard/base/scope.h"
-#include "shard/rdb/form.h"
 #include "shard/rdb/types.h"
 
 #define TURN_KEYS 2048u
@@ -53,27 +53,16 @@ void load_free(struct load *l)
 
 /* ---- Loading one part of a backup */
 
-/* Warns if a time series is the destination of a compaction rule from another slot. In its RDB
- * value, the source's name follows its own name and eight numbers. */
 static void report_of_crossing_rule(struct load *l, const struct snapshot *s)
 {
-    struct rdb_in in;
-    struct bytes source;
-    uint64_t number = 0;
-    double value;
-    rdb_in_init(&in, s->value);
-    bool ok = rdb_take_length(&in, &number) && rdb_module_take_text(&in, RDB_PASSING, &source);
-    for (int i = 0; ok && i < 8; i++)
-        ok = i == 4 ? rdb_module_take_double(&in, &value) : rdb_module_take_unsigned(&in, &number);
-    l->has_crossing_rule = ok && number != 0 && rdb_module_take_text(&in, RDB_PASSING, &source) &&
-                           slot_of_key(source) != slot_of_key(s->file.key);
+    struct output_name source;
+    l->has_crossing_rule = series_has_far_source(s->file.key, s->value, &source);
     if (l->has_crossing_rule)
         fprintf(
             stderr,
             "the series %s, and perhaps others, will refuse samples: a compaction rule leads "
             "to another slot. Remove it with TS.DELETERULE, and give both keys one {hash tag}\n",
-            output_name(source).text);
-    rdb_in_free(&in);
+            source.text);
 }
 
 static void take_key(struct load *l, const struct load_part *p, int64_t begun_ms)

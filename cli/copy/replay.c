@@ -7,7 +7,9 @@
 #include "cli/copy/definitions.h"
 #include "cli/copy/indexes.h"
 #include "shard/base/num.h"
+#include "shard/base/scope.h"
 #include "shard/base/xxh3.h"
+#include "shard/rdb/form.h"
 
 /* The wrapper commands that a Moon source puts in its stream
  * (node/replication/psync/translate.h). */
@@ -16,6 +18,9 @@
 #define RECORD_PREFIX "moon-unit:"
 #define KEEP_EMPTY "KEEPEMPTY" /* See shard/exec/foreign.h. */
 
+#define ERR_RULE "ERR a compaction rule would lead to another slot. Give both keys one {hash tag}"
+/* How the DUMP of a time series begins: the type of modules, and the name TSDB-TYPE. */
+#define SERIES_PAYLOAD "\x07\x81\x4d\x20\xc1\xf9\x36\x0f"
 #define BORROWED_KEY "{moonctl-import}:%zu"
 
 struct shape { /* A command's key positions, as the target's COMMAND INFO gives them. */
@@ -269,6 +274,8 @@ static void send_across(struct replay *r, const struct bytes *argv, uint32_t arg
 {
     /* MSETNX is replicated only if it succeeded, so it is treated as MSET. */
     bool sets = bytes_is(argv[0], "MSET") || bytes_is(argv[0], "MSETNX");
+    /* It was reported as refused. On copies, the rule would join their temporary names. */
+    if (bytes_is(argv[0], "TS.CREATERULE")) return;
     if (!sets && !bytes_is(argv[0], "DEL") && !bytes_is(argv[0], "UNLINK")) {
         run_on_copies(r, argv, argc);
         return;
@@ -281,6 +288,54 @@ static void send_across(struct replay *r, const struct bytes *argv, uint32_t arg
                 2u + sets);
 }
 
+/* ---- Compaction rules that would lead from one slot to another */
+
+/* In the value, the source's name follows the series' own name and eight numbers. */
+bool series_has_far_source(struct bytes key, struct bytes value, struct output_name *source_out)
+{
+    struct rdb_in in;
+    struct bytes source;
+    uint64_t number = 0;
+    double unused;
+    rdb_in_init(&in, value);
+    bool ok = rdb_take_length(&in, &number) && rdb_module_take_text(&in, RDB_PASSING, &source);
+    for (int i = 0; ok && i < 8; i++)
+        ok = i == 4 ? rdb_module_take_double(&in, &unused) : rdb_module_take_unsigned(&in, &number);
+    ok = ok && number != 0 && rdb_module_take_text(&in, RDB_PASSING, &source) &&
+         slot_of_key(source) != slot_of_key(key);
+    if (ok) *source_out = output_name(source);
+    rdb_in_free(&in);
+    return ok;
+}
+
+static bool splits_rule(struct replay *r, const struct bytes *argv, uint32_t argc)
+{
+    struct output_name source;
+    if (argc < 3) return false;
+    if (argc > 3 && bytes_is(argv[0], "RESTORE")) {
+        struct bytes rest = argv[3];
+        return fields_skip(&rest, SERIES_PAYLOAD) && scope_of(argv[1]).len == 0 &&
+               series_has_far_source(argv[1], bytes_view(argv[3].data + 1, argv[3].len - 1),
+                                     &source);
+    }
+    bool renames = bytes_is(argv[0], "RENAME") || bytes_is(argv[0], "RENAMENX");
+    if (!renames && !bytes_is(argv[0], "TS.CREATERULE")) return false;
+    if (slot_of_key(argv[1]) == slot_of_key(argv[2])) return false;
+    if (!renames) return true;
+    const struct resp_value *info =
+        SINK_CALL(r->sink, sink_lane(r->sink, argv[1]), r->db, BYTES_LIT("TS.INFO"), argv[1]);
+    return fields_get(info, "rules")->count > 0 || fields_get(info, "sourceKey")->text.len > 0;
+}
+
+/* A cluster takes such a rule from an import, but then refuses new samples. So it counts as refused
+ * now, as it would have at the start. */
+static void check_rules(struct replay *r, const struct bytes *argv, uint32_t argc)
+{
+    if (r->sink->members.cluster && splits_rule(r, argv, argc) && is_wanted(r, argv[1]))
+        sink_expect(r->sink, &(struct resp_value){.type = RESP_ERROR, .text = BYTES_LIT(ERR_RULE)},
+                    argv[1]);
+}
+
 static void send_with_keys(struct replay *r, const struct bytes *argv, uint32_t argc)
 {
     struct sink *s = r->sink;
@@ -288,6 +343,7 @@ static void send_with_keys(struct replay *r, const struct bytes *argv, uint32_t 
         sink_send(s, r->db, argv[argc > 1], argv, argc);
         return;
     }
+    check_rules(r, argv, argc);
     size_t count = find_keys(r, argv, argc);
     const uint32_t *at = (const void *)r->keys.data;
     bool across = false;
@@ -356,7 +412,10 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
     bool is_script = argc > 3 && bytes_is(argv[0], "EVAL");
     struct bytes second = argv[argc > 1];
     uint64_t db;
-    if (is_script && bytes_is(second, NOT_MOON_SCRIPT)) return;
+    if (is_script && bytes_is(second, NOT_MOON_SCRIPT)) {
+        check_rules(r, argv + 3, argc - 3);
+        return;
+    }
     if (is_script && bytes_is(second, TRY_SCRIPT) && bytes_is(argv[3], "FUNCTION")) {
         note_wide(r);
         (void)definition_call(r->sink, 0, argv + 3, argc - 3);

@@ -119,6 +119,17 @@ def test_commands_over_several_slots_reach_a_cluster(tmp_path):
             c.call("SET", "late", 1)
 
 
+def test_a_later_rule_between_two_slots_is_named(tmp_path):
+    with start_moon() as source, source.client() as c, start_cluster(1, **OPTIONS) as target:
+        c.pipeline([*(("TS.CREATE", key) for key in ("raw", "means", "{t}raw", "{t}means")), ("SET", "plain", 1)])
+        with follow(tmp_path, source, target.nodes[0], "--skip-refused") as run:
+            await_following(run, target.nodes[0])
+            c.pipeline([("TS.CREATERULE", "raw", "means", "AGGREGATION", "avg", 10), ("TS.CREATERULE", "{t}raw", "{t}means", "AGGREGATION", "avg", 10),
+                        ("RENAME", "{t}means", "elsewhere"), ("RENAME", "plain", "done")])
+            soon(lambda: target.nodes[0].call("EXISTS", "done"))
+            assert re.findall(r"skipped (\S+): ERR a compaction rule", run.said()) == ["raw", "elsewhere"]
+
+
 def test_a_cluster_of_moon_is_followed_through_failovers_and_moves(tmp_path):
     with start_cluster(2, 1, shards=2, **OPTIONS) as source, start_cluster(1, 1, **OPTIONS) as target, Anywhere(source.nodes) as c:
         groups, theirs = [in_sync(members) for members in groups_of(source)], in_sync(target.nodes)
@@ -246,6 +257,14 @@ def test_the_indexes_of_redis_come_along_or_are_named_first(tmp_path):
             assert "FT.CREATE odd of the source does not come along" in run.said()
         assert sorted(c.call("FT._LIST")) == [b"a", b"b", b"c", b"i"] and c.call("FT.SEARCH", "live", "kiwi @n:[3 3]", "NOCONTENT") == [1, b"doc:1"]
         assert b"boy" in c.call("FT.SYNDUMP", "al") and c.call("FT.DICTDUMP", "words") == [b"kiwi"] and c.call("FT.SUGLEN", "sug") == 3
+
+
+@pytest.mark.parametrize("command", ["TS.CREATERULE {t}raw means AGGREGATION max 10", "RENAME {t}raw elsewhere"])
+def test_a_rule_of_redis_between_two_slots_stops_the_import(tmp_path, command):
+    stream = ["TS.CREATE {t}raw", "TS.CREATE {t}means", "TS.CREATE means", "TS.CREATERULE {t}raw {t}means AGGREGATION avg 10", command]
+    with start_oracle() as oracle, redis_with_search(oracle, stream) as source, start_cluster(1, **OPTIONS) as target:
+        with follow(tmp_path, source, target.nodes[0]) as run:
+            assert run.process.wait(60) != 0 and "refuses {t}raw: ERR a compaction rule" in run.said()
 
 
 def test_suggestions_of_redis_pass_the_comparison_of_a_cutover(tmp_path):
