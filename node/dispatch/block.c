@@ -435,7 +435,7 @@ static void on_served(struct shard *shard, struct waiter_part *wp, struct buf *r
     release(b);
 }
 
-/* ---- Blocking moves (BLMOVE) between two shards */
+/* ---- Blocked commands that run on several held shards, such as BLMOVE */
 
 static void run_apart(struct worker *w, uint64_t shards, const struct request *rq,
                       struct block_run *run, struct reply *reply)
@@ -469,9 +469,13 @@ static void on_apart(struct shard *shard, struct waiter_part *wp)
     struct reply reply = {.out = &out, .proto = b->waiter.proto};
     rq.key = db_key(rq.key.db, rq.argv[1]);
     run_apart(w, shards, &rq, &run, &reply);
-    /* The move cannot block again: the source has an element, and both keys are locked for it or
-     * free. */
-    assert(!run.waits);
+    arena_rewind(&w->args, mark);
+    if (run.waits) {
+        /* Other commands always succeed once a key has a value of their type. */
+        assert(rq.spec->spread == SPREAD_WAIT_READ);
+        buf_free(&out);
+        return;
+    }
     shard_unwait(shard, wp);
     p->registered = false;
     if (!run.lost) {
@@ -479,7 +483,6 @@ static void on_apart(struct shard *shard, struct waiter_part *wp)
         answer(owner, b, &out, shards);
     }
     buf_free(&out);
-    arena_rewind(&w->args, mark);
     release(b);
 }
 

@@ -4,7 +4,8 @@
  *
  *   - A key that would change is locked by another request (LOCK_CLAIM in key_locks.h).
  *   - The blocked command also changes a key on another shard (BLMOVE), or completes a copy
- *     from one, so both shards must be held.
+ *     from one, so both shards must be held. The same holds if several of its keys may have
+ *     become ready together: it then runs on all of them, as in Redis.
  *   - The WAL refuses writes.
  *
  * In the first two cases the key is locked until its waiters have been served. The lock belongs to
@@ -74,13 +75,14 @@ static bool may_write(struct shard *s, const struct request *rq)
 
 enum outcome { ANSWERED, WAITS, ALL_WAIT };
 
-/* Runs p's command again, with only the key at argv[place]. Another thread may have claimed the
- * waiter meanwhile. */
+/* Runs p's command again, with only the key at argv[place] unless `on_all_keys`. Another thread may
+ * have claimed the waiter meanwhile. */
 static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place,
-                          const struct db_key *key)
+                          const struct db_key *key, bool on_all_keys)
 {
     const struct request *rq = &p->waiter->rq;
-    struct block_run run = {.waiter = p->waiter, .from = place, .until = place + 1};
+    struct block_run run = {
+        .waiter = p->waiter, .from = place, .until = on_all_keys ? 0 : place + 1};
     struct reply reply = {.out = &s->served, .proto = p->waiter->proto};
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec *x = &s->run;
@@ -126,7 +128,7 @@ static enum served serve_with_both(struct shard *s, const struct db_key *key, st
     uint32_t shard = slot_shard(to.slot, s->count);
     if (shard == s->index) {
         if (is_claimed(s, s, to.hash)) return KEPT;
-        (void)serve(s, p, place, key);
+        (void)serve(s, p, place, key, false);
         return SERVED;
     }
     if (s->serves_cross == NULL || !(s->serves_cross->held >> shard & 1)) {
@@ -154,6 +156,93 @@ static enum served move(struct shard *s, struct wait_key *k, const struct db_key
     return serve_with_both(s, key, p, 1);
 }
 
+/* ---- Serving a waiter of several keys, which one transaction may all have filled */
+
+/* Returns the held shards on which keys wait to be served, apart from the one just taken. */
+static uint64_t shards_with_more(const struct shard *s)
+{
+    const struct cross *cross = s->serves_cross;
+    uint64_t more = 0;
+    for (uint64_t left = cross != NULL ? cross->held : UINT64_C(1) << s->index; left != 0;
+         left &= left - 1) {
+        const struct shard *at = cross != NULL ? cross->shard[__builtin_ctzll(left)] : s;
+        if (shard_has_ready(at) || at->serving.keys != NULL) more |= UINT64_C(1) << at->index;
+    }
+    return more;
+}
+
+/* Returns the first waiter that wants what the key holds now, or NULL. */
+static struct waiting *first_waiter(struct shard *s, const struct wait_key *k,
+                                    const struct db_key *key, uint32_t *place_out)
+{
+    s->run.key = *key;
+    const struct record *r = exec__peek_outside(&s->run, key);
+    return waiters_first(k, r == NULL ? VALUE_NONE : record_type(r), place_out);
+}
+
+/* Returns the command's keys, in scratch memory. */
+static struct db_key *keys_of(struct shard *s, const struct request *rq, uint32_t *count_out)
+{
+    uint32_t *at = arena_alloc(&s->scratch, rq->argc * sizeof *at);
+    *count_out = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
+    struct db_key *keys = arena_alloc(&s->scratch, *count_out * sizeof *keys);
+    for (uint32_t i = 0; i < *count_out; i++)
+        keys[i] = db_key(rq->key.db, rq->argv[at[i]]);
+    return keys;
+}
+
+/* Returns the shards of all the command's keys, or 0 if it need only read the key that woke it. */
+static uint64_t shards_to_read(struct shard *s, const struct request *rq)
+{
+    uint64_t more = shards_with_more(s), shards = 0;
+    if (likely(more == 0) || rq->spec->spread == SPREAD_JOB) return 0;
+    struct arena_mark mark = arena_mark(&s->scratch);
+    uint32_t count;
+    const struct db_key *keys = keys_of(s, rq, &count);
+    for (uint32_t i = 0; i < count; i++)
+        shards |= UINT64_C(1) << slot_shard(keys[i].slot, s->count);
+    arena_rewind(&s->scratch, mark);
+    return count > 1 && (shards & more) != 0 ? shards : 0;
+}
+
+/* Returns SERVED if the command may change all its keys now. Their shards are held. */
+static enum served admit_all_keys(struct shard *s, const struct request *rq)
+{
+    struct arena_mark mark = arena_mark(&s->scratch);
+    enum served verdict = SERVED;
+    uint32_t count;
+    const struct db_key *keys = keys_of(s, rq, &count);
+    for (uint32_t i = 0; i < count && verdict == SERVED; i++) {
+        uint32_t shard = slot_shard(keys[i].slot, s->count);
+        struct shard *at = shard == s->index ? s : s->serves_cross->shard[shard];
+        verdict = !may_write(at, rq) ? NOT_NOW : is_claimed(s, at, keys[i].hash) ? KEPT : SERVED;
+    }
+    arena_rewind(&s->scratch, mark);
+    return verdict;
+}
+
+static enum served serve_on_all_keys(struct shard *s, struct wait_key *k, struct waiter_part *p,
+                                     uint32_t place, uint64_t shards)
+{
+    uint64_t others = shards & ~(UINT64_C(1) << s->index);
+    if ((others & ~(s->serves_cross != NULL ? s->serves_cross->held : 0)) != 0) {
+        for (; others != 0; others &= others - 1)
+            s->on_kept(s, (uint32_t)__builtin_ctzll(others));
+        return KEPT;
+    }
+    enum served verdict = admit_all_keys(s, &p->waiter->rq);
+    if (verdict != SERVED) return verdict;
+    struct db_key key = waiters_address(k);
+    uintptr_t served = (uintptr_t)&p->in; /* An answer frees p. */
+    if (others != 0)
+        s->on_apart(s, p);
+    else
+        (void)serve(s, p, place, &key, true);
+    const struct waiting *next = first_waiter(s, k, &key, &place);
+    if ((uintptr_t)next == served) waiters_pass(k, next);
+    return SERVED;
+}
+
 static enum served serve_next(struct shard *s, struct wait_key *k, const struct db_key *key,
                               struct waiter_part *p, uint32_t place)
 {
@@ -169,7 +258,9 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
     if (rq->spec->spread == SPREAD_WAIT_MOVE) return move(s, k, key, p);
     if (p->waiter->job != NULL && p->waiter->job->needs_source)
         return serve_with_both(s, key, p, place);
-    enum outcome outcome = serve(s, p, place, key);
+    uint64_t shards = shards_to_read(s, rq);
+    if (shards != 0) return serve_on_all_keys(s, k, p, place, shards);
+    enum outcome outcome = serve(s, p, place, key, false);
     if (outcome == ALL_WAIT && waiters_are_alike(k)) return DRAINED;
     if (outcome != ANSWERED) waiters_pass(k, &p->in);
     return SERVED;
@@ -181,10 +272,8 @@ static enum served serve_key(struct shard *sh, struct wait_key *k)
 {
     struct db_key key = waiters_address(k);
     for (;;) {
-        sh->run.key = key;
-        const struct record *r = exec__peek_outside(&sh->run, &key);
         uint32_t place;
-        struct waiting *who = waiters_first(k, r == NULL ? VALUE_NONE : record_type(r), &place);
+        struct waiting *who = first_waiter(sh, k, &key, &place);
         if (who == NULL) return SERVED;
         struct waiter_part *p = container_of(who, struct waiter_part, in);
         enum served s = serve_next(sh, k, &key, p, place);
