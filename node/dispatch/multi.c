@@ -198,7 +198,7 @@ static bool is_over_limit(const struct conn *c, const struct request *rq)
 }
 
 /* As in Redis, a command that could not run now is refused when queued, which aborts the
- * transaction. A peer sends commands that its client has queued already, so reads need no room. */
+ * transaction. Reads and deletions need no free memory: the work budget bounds the queue. */
 static bool may_queue(const struct conn *c, const struct request *rq, struct reply *reply)
 {
     struct worker *w = c->worker;
@@ -211,8 +211,7 @@ static bool may_queue(const struct conn *c, const struct request *rq, struct rep
                            "channel gets its own reply. Queue one command per channel");
         return false;
     }
-    uint32_t flags = rq->spec->flags | (conn_is_peer(c) ? 0 : CMD_DENYOOM);
-    if (shard_admit(&w->shard, flags, shard_log_bytes(rq), reply)) return true;
+    if (shard_admit(&w->shard, rq->spec->flags, shard_log_bytes(rq), reply)) return true;
     stat_bump(&w->shard.cmd_stats[rq->spec->id].rejected, 1);
     return false;
 }
@@ -789,8 +788,8 @@ static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
     }
     bool served = true;
     if (unlikely(c->worker->map != NULL)) {
-        FOR_PARTS(p, admit_exec)
-        served = served && is_served_here(p, c, m, reply);
+        FOR_PARTS (p, admit_exec)
+            served = served && is_served_here(p, c, m, reply);
     }
     if (!served) {
         give_up(c);
