@@ -1,9 +1,10 @@
-/* node/config/foreign.c: settings of the original Moon, written in Rust. They are accepted with
- * a warning so that its files and command lines work, but have no effect. They are parsed at
- * startup and by CONFIG SET. */
+/* node/config/foreign.c: settings for the internals of other servers. They are accepted so that
+ * files, command lines and tools work, but have no effect. Those of the original Moon, written in
+ * Rust, cause a warning. They are parsed at startup and by CONFIG SET. */
 #include "node/config/rows.h"
 
 #define FOREIGN ADVICE("it describes the storage of another server")
+#define ANY(name, preset) WORDS(name, preset, .several = true, .or_none = true)
 
 NAMES(on_off_auto, {"auto", 0}, {"on", 0}, {"off", 0});
 NAMES(fpi_names, {"enable", 0}, {"disable", 0});
@@ -59,6 +60,47 @@ static const struct directive rows[] = {
     BYTES("client-query-buffer-limit-preauth", "65536", I64, ADVICE("requests before the login have a fixed limit")),
     FLAG("unsafe-multishard-aof", "no", FOREIGN, .or_none = true),
     FLAG("experimental-per-shard-rewrite", "no", FOREIGN, .or_none = true),
+    /* Settings of Redis 8 */
+    ANY("aof-load-corrupt-tail-max-size", "0"),
+    ANY("array-slice-size", "4096"),
+    ANY("array-sparse-kmax", "10"),
+    ANY("array-sparse-kmin", "5"),
+    ANY("cluster-compatibility-sample-ratio", "0"),
+    ANY("cluster-slot-migration-handoff-max-lag-bytes", "1048576"),
+    ANY("cluster-slot-migration-max-archived-tasks", "32"),
+    ANY("cluster-slot-migration-sync-buffer-drain-timeout", "60000"),
+    ANY("cluster-slot-migration-write-pause-timeout", "10000"),
+    ANY("key-memory-histograms", "no"),
+    ANY("lazyexpire-nested-arbitrary-keys", "yes"),
+    ANY("lookahead", "16"),
+    ANY("repl-rdb-channel", "yes"),
+    ANY("replica-full-sync-buffer-limit", "0"),
+    ANY("stream-idmp-duration", "100"),
+    ANY("stream-idmp-maxsize", "100"),
+    ANY("vset-force-single-threaded-execution", "no"),
+    /* Settings of Valkey 8 and 9 */
+    ANY("active-defrag-cycle-us", "500"),
+    ANY("cluster-announce-client-port", "0"),
+    ANY("cluster-announce-client-tls-port", "0"),
+    ANY("cluster-config-save-behavior", "sync"),
+    ANY("cluster-manual-failover-timeout", "5000"),
+    ANY("cluster-message-gossip-perc", "10"),
+    ANY("cluster-slot-migration-log-max-len", "1000"),
+    ANY("debug-context", ""),
+    ANY("enable-debug-assert", "no"),
+    ANY("hash-seed", ""),
+    ANY("io-threads-always-active", "no"),
+    ANY("lua-enable-insecure-api", "no"),
+    ANY("min-io-threads-avoid-copy-reply", "7"),
+    ANY("min-string-size-avoid-copy-reply", "16384"),
+    ANY("min-string-size-avoid-copy-reply-threaded", "65536"),
+    ANY("mptcp", "no"),
+    ANY("rdb-version-check", "strict"),
+    ANY("rdma-completion-vector", "-1"),
+    ANY("rdma-rx-size", "1048576"),
+    ANY("repl-mptcp", "no"),
+    ANY("slot-migration-max-failover-repl-bytes", "0"),
+    ANY("tls-auto-reload-interval", "0"),
 };
 // clang-format on
 

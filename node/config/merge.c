@@ -156,29 +156,10 @@ static const struct {
      "modules written for other servers cannot be loaded, their commands are unknown"},
 };
 
-/* These tune the internals of other servers. They are ignored silently, and CONFIG GET does not
- * show them. */
-static const char *const ignored_words[] = {
-    /* Settings of Redis 8. */
-    "aof-load-corrupt-tail-max-size", "array-slice-size", "array-sparse-kmax", "array-sparse-kmin",
-    "cluster-compatibility-sample-ratio", "cluster-slot-migration-handoff-max-lag-bytes",
-    "cluster-slot-migration-max-archived-tasks", "cluster-slot-migration-sync-buffer-drain-timeout",
-    "cluster-slot-migration-write-pause-timeout", "key-memory-histograms",
-    "lazyexpire-nested-arbitrary-keys", "lookahead", "repl-rdb-channel",
-    "replica-full-sync-buffer-limit", "slowlog-entry-max-argc", "slowlog-entry-max-string-len",
-    "stream-idmp-duration", "stream-idmp-maxsize", "tls-auth-clients-user",
-    "vset-force-single-threaded-execution",
-    /* Settings of Valkey 8 and 9. */
-    "active-defrag-cycle-us", "cluster-announce-client-port", "cluster-announce-client-tls-port",
-    "cluster-config-save-behavior", "cluster-manual-failover-timeout",
-    "cluster-message-gossip-perc", "cluster-slot-migration-log-max-len", "debug-context",
-    "enable-debug-assert", "hash-seed", "io-threads-always-active", "lua-enable-insecure-api",
-    "min-io-threads-avoid-copy-reply", "min-string-size-avoid-copy-reply",
-    "min-string-size-avoid-copy-reply-threaded", "mptcp", "rdb-version-check",
-    "rdma-completion-vector", "rdma-rx-size", "repl-mptcp",
-    "slot-migration-max-failover-repl-bytes", "tcp-keepalive-probes", "tls-auto-reload-interval",
-    /* Obsolete settings, which redis-server also ignores */
-    "list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"};
+/* Obsolete settings. They are ignored silently, as by redis-server, and CONFIG GET does not show
+ * them. */
+static const char *const ignored_words[] = {"list-max-ziplist-entries", "list-max-ziplist-value",
+                                            "lua-replicate-commands", "tcp-keepalive-probes"};
 
 /* Tells whether a name looks like a setting of a module, including the modules that come with
  * Redis 8. */

@@ -170,7 +170,7 @@ static const struct directive rows[] = {
     NUMBER("client-default-resp", "2", 2, 3, ADVICE("clients ask for RESP3 by HELLO 3")),
     NUMBER("max-new-connections-per-cycle", "10", 1, 1000, NONE),
     NUMBER("max-new-tls-connections-per-cycle", "1", 1, 1000, NONE),
-    NUMBER("io-threads", "1", 1, 256, FIXED, ADVICE("shards do that work: see shards")),
+    NUMBER("io-threads", "1", 1, 256, ADVICE("shards do that work: see shards")),
     FLAG("io-threads-do-reads", "no", FIXED),
     NUMBER("prefetch-batch-max-size", "16", 0, 128, NONE),
     NUMBER("events-per-io-thread", "2", I32, NONE),

@@ -57,7 +57,7 @@ static bool check_title(struct bytes text, const char **error_out)
 /* ---- shutdown-on-sigint and shutdown-on-sigterm take words in any order. They have no effect,
  * because a stop always flushes the WAL. */
 
-static const char *const shutdown_words[] = {"save", "nosave", "now", "force"};
+static const char *const shutdown_words[] = {"save", "nosave", "now", "force", "safe", "failover"};
 static uint32_t on_sigint, on_sigterm; /* One bit for each of shutdown_words. 0 means "default". */
 
 static bool parse_shutdown(struct bytes text, bool apply, uint32_t *to, const char **error_out)
@@ -65,7 +65,8 @@ static bool parse_shutdown(struct bytes text, bool apply, uint32_t *to, const ch
     struct bytes words[8];
     uint32_t bits = 0;
     int n = config__words(text, words, 8);
-    *error_out = "argument(s) must be one of the following: default, save, nosave, now, force";
+    *error_out = "argument(s) must be one of the following: default, save, nosave, now, force, "
+                 "safe, failover";
     if (n <= 0) return false;
     for (int i = 0; i < n; i++) {
         uint32_t k = 0;

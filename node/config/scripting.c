@@ -13,7 +13,7 @@ static void apply_script_limit(void)
 // clang-format off
 static const struct directive rows[] = {
     {.name = "busy-reply-threshold", .type = CONFIG_I64, LIVE, .preset = "5000", .target = &busy_ms, .min = 0, .max = INT64_MAX, .applied = apply_script_limit, ALSO("lua-time-limit")},
-    FLAG("lua-enable-deprecated-api", "no", FIXED, .hidden = true),
+    FLAG("lua-enable-deprecated-api", "no", .hidden = true),
 };
 // clang-format on
 

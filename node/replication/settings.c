@@ -9,7 +9,7 @@
 struct replication_opts replication_opts;
 
 NAMES(diskless_names, {"disabled", LOAD_DISABLED}, {"on-empty-db", LOAD_ON_EMPTY},
-      {"swapdb", LOAD_SWAPDB});
+      {"swapdb", LOAD_SWAPDB}, {"flushdb", LOAD_DISABLED}, {"flush-before-load", LOAD_DISABLED});
 /* The values of propagation-error-behavior, which are accepted for compatibility and have no
  * effect. */
 NAMES(propagation_names, {"ignore", 0}, {"panic", 0}, {"panic-on-replicas", 0});
