@@ -172,7 +172,7 @@ static const struct cmd_spec subs[] = {
      .complexity = "O(N), N the number of commands asked for", .summary = "Returns the cumulative distribution of the latencies of commands.", .syntax = "[command [command ...]]"},
     {.name = "HISTORY", .run_conn = latency_run_history, .arity = 3, SUB, READS, .preset = PRESET_ADMIN, .summary = "Returns the samples of a latency event.", .syntax = "event"},
     {.name = "LATEST", .run_conn = latency_run_latest, .arity = 2, SUB, READS, .preset = PRESET_ADMIN, .summary = "Returns the newest sample of each latency event.", .syntax = ""},
-    {.name = "RESET", .run_conn = latency_run_reset, .arity = -2, SUB, .preset = PRESET_ADMIN, .summary = "Forgets the samples of latency events.", .syntax = "[event [event ...]]", .tips = "request_policy:all_nodes response_policy:all_succeeded"},
+    {.name = "RESET", .run_conn = latency_run_reset, .arity = -2, SUB, .preset = PRESET_ADMIN, .summary = "Forgets the samples of latency events.", .syntax = "[event [event ...]]", .tips = "request_policy:all_nodes response_policy:agg_sum"},
     {.name = "TIMELINE", .run_conn = latency_run_timeline, .arity = -2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE, .group = "server", .since = "1.0.0", READS, .preset = PRESET_ADMIN,
      .complexity = "O(N), N the samples, at most 4,320", .summary = "Returns commands, errors and latency for each five seconds of the last six hours.", .syntax = "[after-unix-time-milliseconds]"},
 };

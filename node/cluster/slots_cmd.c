@@ -432,7 +432,7 @@ static void run_slot_stats(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "SLOT-STATS", .run_conn = run_slot_stats, .arity = -4, .flags = CMD_STALE | CMD_LOADING, .group = "cluster", .since = "8.0.0",
+    {.name = "SLOT-STATS", .run_conn = run_slot_stats, .arity = -4, .flags = CMD_STALE | CMD_LOADING, .group = "cluster", .since = "8.2.0",
      .complexity = "O(N), N the number of slots; with ORDERBY O(N log N)", .tips = "nondeterministic_output request_policy:all_shards", .preset = PRESET_ADMIN,
      .summary = "Returns how many keys the slots of this node have.", .syntax = "<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>"},
 };

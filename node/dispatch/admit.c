@@ -27,9 +27,9 @@ static void reply_unknown(struct conn *c, const struct request *rq)
         buf_addf(&args, "'%.*s' ", (int)len, (const char *)rq->argv[i].data);
     }
     size_t name = rq->argv[0].len < 128 ? rq->argv[0].len : 128;
-    reply_errorf(&reply, "ERR unknown command '%.*s', with args beginning with: %.*s", (int)name,
-                 (const char *)rq->argv[0].data, (int)args.len,
-                 args.len > 0 ? (const char *)args.data : "");
+    reply_errorf(&reply, "ERR unknown command '%.*s'%s%.*s", (int)name,
+                 (const char *)rq->argv[0].data, args.len > 0 ? ", with args beginning with: " : "",
+                 (int)args.len, args.len > 0 ? (const char *)args.data : "");
     buf_free(&args);
     dispatch__refusal_end(c, &reply, start);
 }

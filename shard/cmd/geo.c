@@ -39,24 +39,11 @@ void geo_reply_distance(struct exec *x, double distance)
     reply_bulk(x->reply, bytes_view(text, (size_t)len));
 }
 
-/* Replies with as many digits as Redis shows for a long double. */
-static void reply_degrees(struct exec *x, double v)
-{
-    char text[64] = ",";
-    size_t len = num_format_ldouble(text + 1, sizeof text - 3, v) + 1;
-    if (x->reply->proto == 2) {
-        reply_bulk(x->reply, bytes_view(text + 1, len - 1));
-        return;
-    }
-    memcpy(text + len, "\r\n", 2);
-    reply_raw(x->reply, bytes_view(text, len + 2));
-}
-
 void geo_reply_point(struct exec *x, struct geo_point p)
 {
     reply_array(x->reply, 2);
-    reply_degrees(x, p.lon);
-    reply_degrees(x, p.lat);
+    reply_double(x->reply, p.lon);
+    reply_double(x->reply, p.lat);
 }
 
 /* ---- GEOADD, which runs as a ZADD. */

@@ -249,10 +249,6 @@ static void run_sdiffstore(struct exec *x)
 #define INTER_COST "O(N*M), N the members of the smallest set, M the number of sets"
 #define ALL_COST "O(N), N the members of all sets"
 
-static const struct cmd_key_spec update_specs[] = {
-    {.flags = KEY_RW | KEY_UPDATE, .begin_index = 1, .step = 1},
-    {.flags = KEY_RO | KEY_ACCESS, .begin_index = 2, .last_key = -1, .step = 1},
-};
 static const struct cmd_key_spec overwrite_specs[] = {
     {.flags = KEY_OW | KEY_UPDATE, .begin_index = 1, .step = 1},
     {.flags = KEY_RO | KEY_ACCESS, .begin_index = 2, .last_key = -1, .step = 1},
@@ -276,7 +272,7 @@ static const struct cmd_spec rows[] = {
     {.name = "SINTERCARD", .run = run_sintercard, .arity = -3, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, .acl = ACL_SET, .spread = SPREAD_KEY,
      .key_specs = counted_specs, .key_specs_count = COUNT_OF(counted_specs), .group = "set", .since = "7.0.0", .complexity = INTER_COST, .preset = PRESET_DATA,
      .summary = "Counts the members that all of the sets have, up to a limit.", .syntax = "numkeys key [key ...] [LIMIT limit]"},
-    {.name = "SINTERSTORE", .run = run_sinterstore, .arity = -3, STORES, .key_specs = update_specs, .since = "1.0.0", .complexity = INTER_COST, .preset = PRESET_DATA,
+    {.name = "SINTERSTORE", .run = run_sinterstore, .arity = -3, STORES, .key_specs = overwrite_specs, .since = "1.0.0", .complexity = INTER_COST, .preset = PRESET_DATA,
      .summary = "Stores the members that all of the sets have."},
     {.name = "SUNION", .run = run_sunion, .arity = -2, READS, .since = "1.0.0", .complexity = ALL_COST, .preset = PRESET_DATA,
      .summary = "Returns the members that any of the sets has."},

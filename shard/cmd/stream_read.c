@@ -50,8 +50,8 @@ static const char *read_streams(const struct exec *x, uint32_t i, struct reading
     if (n % 2 == 0) return NULL;
     return a->of_group ? "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID "
                          "or '>' must be specified."
-                       : "ERR Unbalanced 'xread' list of streams: for each stream key an ID or "
-                         "'$' must be specified.";
+                       : "ERR Unbalanced 'xread' list of streams: for each stream key an ID, "
+                         "'+', or '$' must be specified.";
 }
 
 static const char *read_idle(struct bytes text, struct reading *a)

@@ -321,7 +321,7 @@ static const struct cmd_spec rows[] = {
      .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE | KEY_VARIABLE, .group = "string", .since = "1.0.0", .complexity = "O(1)", .preset = PRESET_DATA, .copy = COPIES_IF_READ, .traits = TRAIT_TTL_OPTIONS, .call_key_flags = flags_of_set,
      .summary = "Sets the string value of a key, whatever it held before.",
      .syntax = "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
-     .history = "2.6.12:Added the `EX`, `PX`, `NX` and `XX` options.\n6.0.0:Added the `KEEPTTL` option.\n6.2.0:Added the `GET`, `EXAT` and `PXAT` option.\n7.0.0:Allowed the `NX` and `GET` options to be used together."},
+     .history = "2.6.12:Added the `EX`, `PX`, `NX` and `XX` options.\n6.0.0:Added the `KEEPTTL` option.\n6.2.0:Added the `GET`, `EXAT` and `PXAT` option.\n7.0.0:Allowed the `NX` and `GET` options to be used together.\n8.4.0:Added 'IFEQ', 'IFNE', 'IFDEQ', 'IFDNE' options."},
     {.name = "SETEX", .run = string_run_setex, .arity = 4, .flags = CMD_NO_VALUE | CMD_WRITE | CMD_DENYOOM, .acl = ACL_STRING, ONE_KEY,
      .key_flags = KEY_OW | KEY_UPDATE, .group = "string", .since = "2.0.0", .complexity = "O(1)", .preset = PRESET_DATA, .copy = COPIES_NOTHING, .traits = TRAIT_FROM_NOW,
      .summary = "Sets the string value of a key and its expiration in seconds.", .syntax = "key seconds value"},

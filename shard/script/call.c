@@ -9,20 +9,17 @@
 #include "shard/exec/links.h"
 #include "shard/script/script_priv.h"
 
-#define NUMBER_TEXT_MAX 40u
-
 /* ---- Arguments */
 
-/* Formats a Lua number as Redis does, with %.17g, which writes whole numbers without a decimal
- * point. */
+/* Formats a Lua number as Redis does: whole numbers with all their digits, and others in their
+ * shortest form. */
 static struct bytes number_text(lua_State *l, int at, struct arena *arena)
 {
-    char *text = arena_alloc(arena, NUMBER_TEXT_MAX);
+    char *text = arena_alloc(arena, NUM_DOUBLE_TEXT_MAX);
     if (lua_isinteger(l, at)) return bytes_view(text, num_format_i64(text, lua_tointeger(l, at)));
     double n = lua_tonumber(l, at);
-    if (fabs(n) < 1e17 && n == (double)(int64_t)n && (n != 0 || !signbit(n)))
-        return bytes_view(text, num_format_i64(text, (int64_t)n));
-    return bytes_view(text, (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.17g", n));
+    if (isnan(n)) return signbit(n) ? BYTES_LIT("-nan") : BYTES_LIT("nan");
+    return bytes_view(text, num_format_double(text, n == 0 ? 0 : n));
 }
 
 /* Returns the arguments, which point into strings on the Lua stack. Returns NULL if one is neither

@@ -81,7 +81,7 @@ static int write_log(lua_State *l)
     if (n < 2) return raise(l, "redis.log() requires two arguments or more.");
     if (!lua_isnumber(l, 1)) return raise(l, "First argument must be a number (log level).");
     lua_Integer level = luaL_checkinteger(l, 1);
-    if (level < 0 || level > 3) return raise(l, "Invalid debug level.");
+    if (level < 0 || level > 3) return raise(l, "Invalid log level.");
     char text[512];
     size_t at = 0;
     for (int i = 2; i <= n; i++) {
@@ -122,7 +122,7 @@ static int replicate_commands(lua_State *l)
 
 static int set_repl(lua_State *l)
 {
-    if (lua_gettop(l) != 1) return raise(l, "redis.set_repl() requires two arguments.");
+    if (lua_gettop(l) != 1) return raise(l, "redis.set_repl() requires one argument.");
     int64_t flags = script__to_i64(lua_tonumber(l, 1));
     if ((flags & ~3) != 0)
         return raise(

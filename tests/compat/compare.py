@@ -1,14 +1,16 @@
 """Decides when two replies count as the same. They must be equal byte for byte, unless the command's family (families/) has an entry in
 RULES or DIFFERENCES.
 
-The reference is Debian's redis-server 7.0.15, but Moon follows 7.4. Each change between those versions that shows in replies is an entry
-of DIFFERENCES, with its reason. An entry that never occurs in a full run is an error, so the list cannot go stale.
+Moon follows Redis 8.8. An entry of DIFFERENCES is either a KnownDifference, which Moon has on purpose, or a Change, which counts only
+against an older reference (moonlib/reference.py). An entry that never occurs in a full run is an error, so the list cannot go stale.
 """
 import collections
 import contextlib
+import functools
 import time
 
 import families
+from moonlib.reference import CHANGES, NEWEST, SINCE, in_newest_words, reference_lacks, reference_version
 from moonlib.resp import parse
 
 TIME_SLACK_SECONDS = 2
@@ -31,13 +33,31 @@ class Lag:
 # ---- known differences
 
 class KnownDifference:
-    def __init__(self, name, reason, applies):
-        self.name, self.reason, self.applies = name, reason, applies
+    """A difference from Redis 8.8. With `is_new`, older versions of Redis behave as Moon does."""
+
+    def __init__(self, name, reason, applies, is_new=False):
+        self.name, self.reason, self.applies, self.is_new = name, reason, applies, is_new
         self.hits = 0
+
+    def counts(self):
+        return not self.is_new or reference_version() >= NEWEST
+
+
+class Change(KnownDifference):
+    def __init__(self, name, applies):
+        super().__init__(name, "in newer versions " + CHANGES[SINCE[name]][name], applies)
+
+    def counts(self):
+        return reference_lacks(self.name)
+
+
+@functools.cache
+def differences():
+    return [difference for difference in families.listing("DIFFERENCES") if difference.counts()]
 
 
 def known(fact, oracle, moon):
-    for difference in families.listing("DIFFERENCES"):
+    for difference in differences():
         if difference.applies(fact, oracle, moon):
             difference.hits += 1
             return True
@@ -81,7 +101,7 @@ def same_time(slack, per_second=1):
 
 
 def same_reply(name, oracle_raw, moon_raw):
-    if oracle_raw == moon_raw:
+    if oracle_raw == moon_raw or in_newest_words(oracle_raw) == moon_raw:
         return True
     oracle, moon = parse(oracle_raw), parse(moon_raw)
     rule = families.mapping("RULES").get(name)
@@ -96,8 +116,8 @@ def same_encoding(type_name, oracle, moon):
 
 
 def unused_differences():
-    return [difference for difference in families.listing("DIFFERENCES") if difference.hits == 0]
+    return [difference for difference in differences() if difference.hits == 0]
 
 
 def differences_report():
-    return "\n".join(f"  {d.hits:7} × {d.name}: {d.reason}" for d in families.listing("DIFFERENCES"))
+    return "\n".join(f"  {d.hits:7} × {d.name}: {d.reason}" for d in differences())

@@ -47,5 +47,5 @@ def moons():
 
 def pytest_terminal_summary(terminalreporter):
     if any(difference.hits for difference in families.listing("DIFFERENCES")):
-        terminalreporter.write_line("known differences from redis-server 7.0.15, and how often they were met:")
+        terminalreporter.write_line("known differences from the reference, and how often they were met:")
         terminalreporter.write_line(compare.differences_report())

@@ -246,7 +246,7 @@ CONTENTS = {
     b"string": ("GET",), b"hash": ("HGETALL",), b"list": ("LRANGE", 0, -1), b"set": ("SMEMBERS",),
     b"zset": ("ZRANGE", 0, -1, "WITHSCORES"), b"stream": ("XRANGE", "-", "+"),
 }
-ORDERED_ENCODINGS = {b"listpack", b"intset"}  # Hashes and sets in these encodings are ordered, by insertion or by value.
+ORDERED_ENCODINGS = {(b"hash", b"listpack"), (b"set", b"intset")}  # These are ordered, by insertion or by value.
 
 Stored = collections.namedtuple("Stored", "type encoding pttl content")
 
@@ -280,7 +280,7 @@ def compare_key(oracle, moon):
     if oracle.content == moon.content:
         return None
     theirs, ours = parse(oracle.content), parse(moon.content)
-    ordered = oracle.encoding == moon.encoding and oracle.encoding in ORDERED_ENCODINGS
+    ordered = oracle.encoding == moon.encoding and (oracle.type, oracle.encoding) in ORDERED_ENCODINGS
     if ordered or oracle.type not in (b"hash", b"set"):
         same = compare.same_tree(theirs, ours)
     else:

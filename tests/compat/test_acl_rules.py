@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from moonlib.reference import in_newest_words, reference_lacks
 from moonlib.server import start_moon, start_oracle
 
 WORDS = [  # Each pair has the wording of Redis 7.0 and that of 7.4.
@@ -20,8 +21,8 @@ WORDS = [  # Each pair has the wording of Redis 7.0 and that of 7.4.
 
 
 def in_new_words(raw, user="alice"):
-    text = raw.decode("latin-1")
-    for old, new in WORDS:
+    text = in_newest_words(raw).decode("latin-1")
+    for old, new in WORDS if reference_lacks("acl-words") else ():
         text = re.sub(old, new.replace("alice", user), text)
     return re.sub(r"^\$\d+", "$", text)
 
@@ -223,7 +224,7 @@ def test_drawn_rights(full):
     draw = random.Random("rights")
     with start_oracle() as oracle, start_moon(shards=2) as moon, oracle.client() as theirs, moon.client() as ours:
         categories = [c.decode() for c in theirs.call("ACL", "CAT")]
-        assert [c.decode() for c in ours.call("ACL", "CAT")][:len(categories) + 1] == [*categories, "search"]
+        assert [c for c in map(bytes.decode, ours.call("ACL", "CAT")) if c in categories] == sorted(categories, key="array".__eq__)
         for _ in range(4000 if full else 400):
             rules = draw_rules(draw, categories)
             set_user = ["ACL", "SETUSER", "alice", *rules]

@@ -1,8 +1,11 @@
 """Compares blocking commands with redis-server. Several clients act in a scripted order, and each must get the same replies."""
+import contextlib
 import random
 
 import pytest
 
+from moonlib.reference import reference_lacks
+from moonlib.resp import parse, to_python
 from moonlib.setups import crossing
 from pair import Pair
 from stage import Stage
@@ -132,7 +135,7 @@ SCRIPTS = {
         ("unblock", 2, "ERROR"), ("unblock", 2, "error"), (3, "RPUSH", "k", "a"), (3, "RPUSH", T + "k", "a")],
     "unblocked, the next one gets it": [(0, "BLPOP", "k", 0), (1, "BLPOP", "k", 0), ("unblock", 0, "ERROR"), (3, "RPUSH", "k", "a", "b")],
     "after EXEC, in the order of the writes": [
-        (0, "BLPOP", T + "1", T + "2", 0), (1, "BLPOP", T + "1", 0),
+        (0, "BLPOP", T + "2", T + "1", 0), (1, "BLPOP", T + "1", 0),
         (3, ("MULTI",), ("RPUSH", T + "2", "x"), ("RPUSH", T + "1", "y", "z"), ("LLEN", T + "2"), ("EXEC",))],
     "what EXEC takes away again": [
         (0, "BLPOP", "k", 0), (3, ("MULTI",), ("RPUSH", "k", "x"), ("LPOP", "k"), ("EXEC",)),
@@ -165,6 +168,41 @@ SCRIPTS = {
 @pytest.mark.parametrize("shards, resp", crossing(SHARDS, (2, 3)))
 def test_scripts(oracle, moons, shards, resp, name):
     both(oracle, moons.get(shards), 4, resp, SCRIPTS[name])
+
+
+def in_multi(*commands):
+    return (3, ("MULTI",), *commands, ("EXEC",))
+
+
+def entries(*keys):
+    return [[key.encode(), [[b"1-1", [b"f", b"v"]]]] for key in keys]
+
+
+# Each has a script, and what its waiting clients get.
+TOGETHER = {
+    "lists": ([(0, "BRPOP", "a", "b", "c", "d", 0), (1, "BLMPOP", 0, 3, "e", "c", "b", "LEFT"), (2, "BLPOP", "d", "e", 0),
+               in_multi(("LPUSH", "d", 4), ("LPUSH", "b", 2), ("LPUSH", "c", 3), ("LPUSH", "a", 1))],
+              [[b"a", b"1"], [b"c", [b"3"]], [b"d", b"4"]]),
+    "sorted sets, by a script": ([(0, "BZPOPMIN", "a", "b", "c", 0), (3, "EVAL", "for _, k in ipairs(KEYS) do redis.call('ZADD', k, 1, 'm') end", 2, "c", "b")],
+                                 [[b"b", b"m", b"1"]]),
+    "streams": ([(0, "XREAD", "BLOCK", 0, "STREAMS", "a", "b", "c", "d", 0, 0, 0, 0), (1, "XREAD", "BLOCK", 0, "STREAMS", "c", "a", 5, 5),
+                 in_multi(("XADD", "c", "1-1", "f", "v"), ("XADD", "a", "1-1", "f", "v"))], [entries("a", "c")]),
+    "groups": ([*((3, "XGROUP", "CREATE", key, "g", 0, "MKSTREAM") for key in "abc"),
+                *((i, "XREADGROUP", "GROUP", "g", i, "BLOCK", 0, "STREAMS", "a", "b", "c", ">", ">", ">") for i in range(2)),
+                in_multi(("XADD", "c", "1-1", "f", "v"), ("XADD", "b", "1-1", "f", "v"))], [entries("b", "c")]),
+}
+
+
+@pytest.mark.parametrize("name", TOGETHER)
+@pytest.mark.parametrize("shards", SHARDS)
+def test_a_woken_client_looks_at_all_its_keys(oracle, moons, shards, name):
+    script, wanted = TOGETHER[name]
+    for server in [moons.get(shards)] + [oracle] * (not reference_lacks("woken-reads-all-keys")):
+        with contextlib.closing(Stage(server, 4)) as stage:
+            for step in script[:-1]:
+                play(stage, step)
+            came = play(stage, script[-1], least=len(wanted) + (len(script[-1]) - 1 if isinstance(script[-1][1], tuple) else 1))
+            assert [to_python(parse(raw)) for index, raw in came if index != 3] == wanted
 
 
 class Play:

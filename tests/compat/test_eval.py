@@ -10,6 +10,8 @@ import pytest
 import compare
 import families
 import generators
+from moonlib.reference import reference_lacks
+from moonlib.resp import parse
 from moonlib.setups import crossing, usually
 from pair import Pair, name_of
 from test_differential import SEED
@@ -160,7 +162,7 @@ def pair(oracle, moons, request):
 def test_table(pair):
     failures = []
     for text in SCRIPTS:
-        if text in DIFFERENT:
+        if text in DIFFERENT or (text == "return redis.call('echo', -0.0)" and reference_lacks("lua-number-digits")):
             continue
         for words in (["EVAL", text, 0], ["EVAL", text, 2, "s", "l", "x", "5"], ["EVALSHA", digest(text), 1, "k"], ["EVAL_RO", text, 0]):
             (oracle,), (moon,) = pair.both([words])
@@ -181,10 +183,15 @@ def test_what_differs(moons, text):
 
 BLOCKS = 3000
 UNFIT = {*families.mapping("ALONE"), *families.mapping("COMING"), *families.listing("NOT_NESTED"),
-         *(name.upper() for name, what in families.mapping("INFO_DIFFERENCES") if what == "flags")}
+         "MIGRATE",
+         *(families.listing("BLOCKING") if reference_lacks("blocking-in-scripts") else ())}
 NAMES = [name for name in generators.GENERATORS if name not in UNFIT]
 CALLERS = ["return redis.call(unpack(ARGV))", "return redis.pcall(unpack(ARGV))", "local r = redis.call(unpack(ARGV)) return r",
            "local ok, r = pcall(redis.call, unpack(ARGV)) return r"]
+
+
+def may_block(command):
+    return generators.is_blocking(name_of(command)) or name_of(command).startswith("XREAD")
 
 
 def same_in_script(name, oracle, moon):
@@ -204,10 +211,10 @@ def test_drawn_commands_in_scripts(oracle, moons, full, shards, resp):
     pair.reset()
     failures = []
     for command in commands:
-        if name_of(command).startswith("XREAD") and any(str(word).upper() == "BLOCK" for word in command):
-            continue  # Since Redis 7.2, scripts may call this command, and it does not block.
+        if name_of(command).startswith("XREAD") and any(str(word).upper() == "BLOCK" for word in command) and reference_lacks("blocking-in-scripts"):
+            continue
         text = rng.choice(CALLERS)
-        words = ["EVAL", text, 0, *command] if rng.random() < 0.9 else [*command]
+        words = ["EVAL", text, 0, *command] if rng.random() < 0.9 or may_block(command) else [*command]
         if rng.random() < 0.05:
             words = ["EVAL_RO", *words[1:]] if words[0] == "EVAL" else words
         (a,), (b,) = pair.both([words])
@@ -443,6 +450,15 @@ def draw_expression(rng, depth):
     return f"({draw_expression(rng, depth - 1)}{rng.choice('+-*/%^')}{draw_expression(rng, depth - 1)})"
 
 
+def is_same_number(oracle, moon):
+    """Returns whether the reference has written Moon's number with 17 digits."""
+    try:
+        number = float(parse(moon).held)
+        return parse(oracle).held in (b"%.17g" % number, b"-0" if number == 0 else None)
+    except (TypeError, ValueError):
+        return False
+
+
 def test_drawn_expressions(oracle, moons, full):
     rng = random.Random(f"{SEED} expressions")
     pair = Pair(oracle, moons.get(1), 2)
@@ -452,7 +468,7 @@ def test_drawn_expressions(oracle, moons, full):
         use, expression = rng.choice(USES), draw_expression(rng, rng.randrange(4))
         text = "local t,s,s2={4,5,6},'abcdef','2.50' " + use.replace("%s", expression, 1).replace("(%s)", f"({expression})").replace("%%", "%")
         (a,), (b,) = pair.both([["EVAL", text, "0"]])
-        if a != b and ARITHMETIC not in a + b:
+        if a != b and ARITHMETIC not in a + b and not (reference_lacks("lua-number-digits") and is_same_number(a, b)):
             failures.append(f"{text}\n  redis {a[:200]!r}\n  moon  {b[:200]!r}")
     pair.close()
     assert not failures, f"{len(failures)}\n" + "\n".join(failures[:10])

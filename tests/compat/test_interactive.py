@@ -6,7 +6,7 @@ from moonlib.resp import ReplyError
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 
-DATA = [name for family, names in FAMILIES.items() for name in names if family not in ("server", "users", "pubsub", "search", "functions")]
+DATA = [name for family, names in FAMILIES.items() for name in names if family not in ("server", "pubsub", "search", "functions")]
 BY_CHANCE = {"SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "RANDOMKEY", "SELECT"}
 # The replies of these commands depend on the clock or on the order of a hash table.
 NOT_COMPARED = {"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "SCAN", "HSCAN", "SSCAN", "ZSCAN", "XINFO", "XPENDING", "OBJECT", "DUMP", "SORT", "SORT_RO"}

@@ -8,6 +8,7 @@ import compare
 import families
 import generators
 from moonlib.resp import reply_end
+from moonlib.reference import reference_lacks
 from moonlib.setups import crossing
 from moonlib.together import let_pass
 from pair import Pair, name_of
@@ -203,10 +204,20 @@ def test_exec_is_aborted_where_memory_or_log_refuse(oracle, moons, shards):
         a.call("EXEC")
         a.call("MULTI")
         a.call("SET", "k", "1")
-        a.call("GET", "k")
+        if not reference_lacks("queueing-when-full"):
+            a.call("GET", "k")
         a.call("EXEC")
     finally:
         b.call("CONFIG", "SET", "maxmemory", "0")
     a.call("GET", "k")
     first.close()
     second.close()
+
+
+@pytest.mark.parametrize("shards", SHARDS)
+def test_a_full_node_reads_and_deletes_in_a_transaction(oracle, moons, shards):
+    for server in [moons.get(shards)] + [oracle] * (not reference_lacks("queueing-when-full")):
+        with server.client() as c:
+            replies = c.pipeline([("FLUSHALL",), ("MSET", "a", 1, "b", 2), ("CONFIG", "SET", "maxmemory", 1), ("MULTI",), ("GET", "a"), ("DEL", "a"),
+                                  ("UNLINK", "b"), ("PING",), ("EXEC",), ("CONFIG", "SET", "maxmemory", 0)])
+            assert replies[-2] == [b"1", 1, 1, b"PONG"]

@@ -7,6 +7,7 @@ import socket
 
 import pytest
 
+from moonlib.reference import NEWEST, in_newest_words, reference_version
 from moonlib.resp import Client, encode
 from moonlib.server import start_moon, start_oracle
 
@@ -47,7 +48,7 @@ def answer(port, data, half_close=True):
 
 def check(oracle, moon, data, **more):
     expected, said = answer(oracle.port, data, **more), answer(moon.port, data, **more)
-    assert said == expected, f"to {data[:300]!r}"
+    assert said == in_newest_words(expected), f"to {data[:300]!r}"
 
 
 @pytest.fixture(scope="module")
@@ -74,9 +75,10 @@ def test_lines_without_end_are_refused_and_closed(oracle, moons, data):
                 if at + 16000 >= 65536:
                     break
             return c.read_all()
-    expected, said = slowly(oracle.port), slowly(moons.get(1).port)
-    assert b"too big" in expected
-    assert said == expected
+    said = slowly(moons.get(1).port)
+    assert b"too big" in said
+    if reference_version() < NEWEST or not data.startswith(b"*1\r\n"):  # Redis 8.8 goes on waiting for the end of such a length.
+        assert said == slowly(oracle.port)
 
 
 @pytest.mark.parametrize("data", STRANGERS, ids=lambda d: repr(d[:16]))

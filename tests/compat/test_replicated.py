@@ -12,7 +12,7 @@ from moonlib.server import start_moon, start_oracle
 from moonlib.setups import FULL
 
 ROUNDS = 30 if FULL else 3
-DATA = [name for family, names in FAMILIES.items() for name in names if family not in ("server", "users", "pubsub", "search")]
+DATA = [name for family, names in FAMILIES.items() for name in names if family not in ("server", "pubsub", "search")]
 LATER_MS = 4102444800000
 
 
@@ -34,8 +34,6 @@ def write(client, seed, exclude=()):
     rng = random.Random(seed)
     commands = [("SELECT", rng.choice([0, 0, 3]))]
     drawn = draw_sequence(seed, 500, DATA, exclude) + draw_sequence(seed, 120, FAMILIES["stream"])
-    # Redis 8 and Valkey cut the index of LSET to 32 bits, where Redis 7.0 and Moon refuse it.
-    drawn = [words for words in drawn if words[0].upper() != "LSET" or all(len(str(index)) < 10 for index in words[2:3])]
     for at in range(0, len(drawn), 4):
         some = drawn[at:at + 4]
         together = rng.random() < 0.1 or any(is_blocking(words[0].upper()) for words in some)

@@ -236,9 +236,9 @@ def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="n
     return start(argv, folder, port, host)
 
 
-def start_oracle(args=(), folder=None, port=None):
+def start_oracle(args=(), folder=None, port=None, binary=None):
     """Starts redis-server without persistence."""
-    binary = reference_binary()
+    binary = binary or reference_binary()
 
     def argv(chosen, where):
         return [binary, "--port", str(chosen), "--bind", "127.0.0.1", "--dir", where, "--save", "",

@@ -4,7 +4,7 @@ any of these:
 GENERATORS        command → functions that generate its arguments from the pools of draw.py. Subcommands with keys go by
                   their full name, as COMMAND LIST gives it: OBJECT|ENCODING. **Every data command needs one**, or a line in
                   one of the next three
-NOT_IN_REFERENCE  command → the version that added it: redis-server 7.0 does not know it, tests/system tests it
+NOT_IN_REFERENCE  command → the version that added it: Debian 12's Redis does not know it, tests/system tests it
 TESTED_ELSEWHERE  command → where, and why not here
 COMING            command → the feature that will bring it: Moon still lacks it. Remove the line when you add it
 BESIDE            commands of other families that give this one's something to work on
@@ -16,8 +16,8 @@ RULES             command → when two replies are the same, if not byte for byt
 ALONE             command → the check of a reply that is random or comes in batches (pair.py)
 NOT_REPLACED      commands whose arguments are never replaced by junk, because the reference goes wrong on it
 NOT_NESTED        commands that are not compared inside of EXEC and scripts
-DIFFERENCES       between 7.0 and the 7.4 that Moon follows, each with its reason; one that is never met is an error
-INFO_DIFFERENCES  (command in lower case, a field of COMMAND INFO) → why 7.0 reports it differently
+DIFFERENCES       from Redis 8.8, or between it and an older reference (compare.py); one that is never met is an error
+INFO_DIFFERENCES  (command in lower case, a field of COMMAND INFO) → why Redis 8.8 reports it differently
 """
 import functools
 import importlib

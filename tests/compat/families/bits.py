@@ -1,5 +1,5 @@
 """Generators for the bitmap commands and BITFIELD."""
-from compare import KnownDifference
+from compare import Change
 
 
 def at(d):
@@ -69,10 +69,10 @@ WEIGHTS = {"SETBIT": 3, "BITFIELD": 2}
 SPREAD_FREELY = {"BITOP"}
 
 DIFFERENCES = [
-    KnownDifference("bit-range-checked", "7.2 and later check the range of BITCOUNT and BITPOS first, 7.0 looks first whether the key is there",
-                    lambda fact, oracle, moon: fact in ("bitcount", "bitpos") and
-                    (oracle.held in (0, -1) or str(oracle.held).startswith("b'WRONGTYPE")) and
-                    moon.held in (b"ERR value is not an integer or out of range", b"ERR syntax error")),
+    Change("bit-range-checked",
+           lambda fact, oracle, moon: fact in ("bitcount", "bitpos") and
+           (oracle.held in (0, -1) or str(oracle.held).startswith("b'WRONGTYPE")) and
+           moon.held in (b"ERR value is not an integer or out of range", b"ERR syntax error")),
 ]
 
 

@@ -43,7 +43,7 @@ def payload(d):
         lambda: b"\x05" + bytes([len(words)]) + b"".join(text(w) + struct.pack("<d", d.below(100) / 8) for w in words),
     )()
     if d.chance(0.03):
-        return d.one(b"", "abc", sealed(b"\x00", 10), sealed(b"\x30\x01", 10), body + bytes(10))
+        return d.one(b"", "abc", sealed(b"\x00", 10), sealed(b"\x30\x01", 10), body + b"\x0a\0" + b"no check")
     return sealed(body, d.one(6, 9, 10, 10, 10, 10, 99) if d.chance(0.2) else 10)
 
 

@@ -1,5 +1,5 @@
 """Generators for the commands on keys of any type, and on whole databases."""
-from compare import TIME_SLACK_MS, TIME_SLACK_SECONDS, KnownDifference, known, same_bag, same_encoding, same_reply, same_time
+from compare import TIME_SLACK_MS, TIME_SLACK_SECONDS, Change, KnownDifference, known, same_bag, same_encoding, same_reply, same_time
 from draw import scan_cursor, scan_options
 from moonlib.resp import encode_one, parse
 from pair import LISTPACK_BYTES_MAX, LISTPACK_ENTRIES_MAX, drawn_from, scan_of, shapes_differ
@@ -94,8 +94,10 @@ DIFFERENCES = [
     KnownDifference("shared-integers", "Redis shares the objects of integers below 10000 between keys, but for copies: their OBJECT "
                     "REFCOUNT and IDLETIME are those of the shared object. Moon shares none",
                     lambda fact, oracle, moon: fact == "small integer" and oracle.kind == moon.kind == ":"),
-    KnownDifference("scan-cursor", "7.4 refuses cursors that are empty or negative, 7.0 reads them with strtoul",
-                    lambda fact, oracle, moon: fact == "lax cursor" and moon.held == b"ERR invalid cursor"),
+    KnownDifference("embedded-strings", "Redis calls a string embstr only if it fits into one cache line with its key. Moon does up to 44 bytes",
+                    lambda fact, oracle, moon: fact == "string encoding" and (oracle, moon) == (b"raw", b"embstr"), is_new=True),
+    Change("scan-cursor",
+           lambda fact, oracle, moon: fact == "lax cursor" and moon.held == b"ERR invalid cursor"),
 ]
 
 TESTED_ELSEWHERE = {

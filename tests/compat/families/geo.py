@@ -1,6 +1,6 @@
 """Generators for the geo commands. Members are found in a different order than in Redis, which promises none. test_geo.py tests ASC, DESC
 and ANY."""
-from compare import same_bag
+from compare import Change, same_bag, same_tree
 
 EDGES = [("180.1", "0"), ("0", "85.06"), ("abc", "0"), ("0", ""), ("nan", "1"), ("inf", "1")]
 NAMES = [f"place{i}" for i in range(30)]
@@ -63,4 +63,22 @@ GENERATORS = {
 WEIGHTS = {"GEOADD": 8, "GEOSEARCHSTORE": 0.4}
 
 
-RULES = dict.fromkeys(["GEORADIUS", "GEORADIUSBYMEMBER", "GEORADIUSBYMEMBER_RO", "GEORADIUS_RO", "GEOSEARCH"], same_bag)
+def same_places(oracle, moon):
+    def by_name(node):
+        return sorted(node.held, key=lambda place: place.held[0].held if place.is_aggregate else place.held)
+
+    if not oracle.is_aggregate or not moon.is_aggregate or len(oracle.held) != len(moon.held):
+        return same_bag(oracle, moon)
+    return oracle.kind == moon.kind and all(map(same_tree, by_name(oracle), by_name(moon)))
+
+
+def has_17_decimals(oracle, moon):
+    """Returns whether the reference's text is Moon's coordinate, rounded to 17 decimals."""
+    try:
+        return oracle.kind == moon.kind and oracle.kind in "$," and (b"%.17f" % float(moon.held)).rstrip(b"0") == oracle.held
+    except (TypeError, ValueError):
+        return False
+
+
+RULES = dict.fromkeys(["GEORADIUS", "GEORADIUSBYMEMBER", "GEORADIUSBYMEMBER_RO", "GEORADIUS_RO", "GEOSEARCH"], same_places)
+DIFFERENCES = [Change("geo-digits", lambda fact, oracle, moon: fact == "leaf" and has_17_decimals(oracle, moon))]

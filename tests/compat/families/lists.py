@@ -1,10 +1,16 @@
 """Generators for the list commands."""
-from compare import KnownDifference, known
+from compare import Change, known
 from draw import timeout
 
 
 def end(d):
     return d.one("LEFT", "RIGHT", "LEFT", "RIGHT", "left", "MIDDLE") if d.chance(0.95) else d.value()
+
+
+def short_index(d):
+    """Redis 8 cuts the index of LSET to 32 bits, and then overwrites another element. Moon refuses it."""
+    index = d.index()
+    return index if len(str(index)) < 10 else 2 ** 31 - 1
 
 
 GENERATORS = {
@@ -24,7 +30,7 @@ GENERATORS = {
     "LPUSHX": [lambda d: [d.key("l"), *d.several(d.member, 1, 2)]],
     "LRANGE": [lambda d: [d.key("l"), d.index(), d.index()], lambda d: [d.key("l"), 0, -1]],
     "LREM": [lambda d: [d.key("l"), d.index(), d.member()]],
-    "LSET": [lambda d: [d.key("l"), d.index(), d.one(d.member(), d.value())]],
+    "LSET": [lambda d: [d.key("l"), short_index(d), d.one(d.member(), d.value())]],
     "LTRIM": [lambda d: [d.key("l"), d.index(), d.index()], lambda d: [d.key("l"), d.one(0, 1), d.one(-1, -2)]],
     "RPOP": [lambda d: [d.key("l"), *d.maybe(0.5, d.count)]],
     "RPOPLPUSH": [lambda d: [d.key("l"), d.key("l")]],
@@ -38,18 +44,18 @@ WEIGHTS = {
     "BLMPOP": 0.15, "BLPOP": 0.15, "BRPOP": 0.15, "BRPOPLPUSH": 0.15,
 }
 
+NOT_REPLACED = {"LSET"}
 BLOCKING = {"BLMOVE", "BLMPOP", "BLPOP", "BRPOP", "BRPOPLPUSH"}
-INFO_DIFFERENCES = {(name, "flags"): "scripts may call it since 7.2" for name in ("blmove", "blpop", "brpop", "brpoplpush")}
 
 RULES = {"LPOS": lambda oracle, moon: known("lpos", oracle, moon)}
 
 DIFFERENCES = [
-    KnownDifference("list-listpack", "7.2 and later keep small lists in one listpack, 7.0 in a quicklist of one node",
-                    lambda fact, oracle, moon: fact == "list encoding" and (oracle, moon) == (b"quicklist", b"listpack")),
-    KnownDifference("lpos-rank", "7.2 and later refuse LPOS RANK -9223372036854775808, which cannot be negated; 7.0 takes it as it is",
-                    lambda fact, oracle, moon: fact == "lpos" and moon.held == b"ERR value is out of range, value must between "
-                    b"-9223372036854775807 and 9223372036854775807"),
-    KnownDifference("endless-timeout", "7.2 and later say that a blocking command's timeout is out of range, 7.0 that it is negative",
-                    lambda fact, oracle, moon: fact == "leaf" and moon.is_error and moon.held.startswith(b"ERR timeout is out of range") and
-                    oracle.held.startswith(b"ERR timeout is negative")),
+    Change("list-listpack",
+           lambda fact, oracle, moon: fact == "list encoding" and (oracle, moon) == (b"quicklist", b"listpack")),
+    Change("lpos-rank",
+           lambda fact, oracle, moon: fact == "lpos" and moon.held == b"ERR value is out of range, value must between "
+           b"-9223372036854775807 and 9223372036854775807"),
+    Change("endless-timeout",
+           lambda fact, oracle, moon: fact == "leaf" and moon.is_error and moon.held.startswith(b"ERR timeout is out of range") and
+           oracle.held.startswith(b"ERR timeout is negative")),
 ]

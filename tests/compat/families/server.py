@@ -1,13 +1,12 @@
 """The server commands."""
 
 INFO_DIFFERENCES = {
-    ("command|getkeys", "arity"): "-3 since 7.2: a command may have no arguments",
-    ("command|getkeysandflags", "arity"): "-3 since 7.2: a command may have no arguments",
-    ("config|resetstat", "tips"): "told to all nodes since 7.2",
-    ("config|rewrite", "tips"): "told to all nodes since 7.2",
     ("readonly", "arity"): "Moon takes MAXLAG and AFTER",
-    ("wait", "flags"): "scripts may call it since 7.2",
-    ("wait", "acl categories"): "it blocks since 7.2",
+    ("cluster|migration", "arity"): "its STATUS needs no further word",
+    ("cluster|migration", "flags"): "scripts may not call it",
+    **{(f"cluster|{name}", "flags"): "it waits until the node has loaded its data"
+       for name in "count-failure-reports info keyslot links myid myshardid nodes replicas shards slaves slots".split()},
+    **{(name, "flags"): "clients may subscribe at maxmemory" for name in ("psubscribe", "ssubscribe", "subscribe")},
 }
 
 

@@ -1,5 +1,5 @@
 """Generators for the set commands."""
-from compare import KnownDifference, same_bag
+from compare import Change, same_bag
 from draw import scan_cursor, scan_options
 from moonlib.resp import parse
 from pair import drawn_from, elements, is_positive, scan_of, shapes_differ
@@ -62,6 +62,6 @@ def check_srandmember(pair, command, oracle_raw, moon_raw):
 ALONE = {"SPOP": check_spop, "SRANDMEMBER": check_srandmember, "SSCAN": scan_of("members")}
 
 DIFFERENCES = [
-    KnownDifference("set-listpack", "7.2 and later keep small sets of strings in a listpack, 7.0 in a hash table",
-                    lambda fact, oracle, moon: fact == "set encoding" and (oracle, moon) == (b"hashtable", b"listpack")),
+    Change("set-listpack",
+           lambda fact, oracle, moon: fact == "set encoding" and (oracle, moon) == (b"hashtable", b"listpack")),
 ]

@@ -1,6 +1,7 @@
 """Generators for SORT."""
 from collections import Counter
 
+from compare import KnownDifference, known
 from moonlib.resp import encode_one, parse
 
 # Weights and the values for GET are in other keys, on any shard. Unless all of them are numbers, most sorts would be refused.
@@ -60,9 +61,27 @@ def has_no_order(pair, command, words):
     return oracle != moon and texts(oracle) == texts(moon)
 
 
+def has_lax_number(pair, command):
+    """Returns whether the sorted elements or some weights include an empty string, or one that begins with a space."""
+    words = [encode_one(word) for word in command]
+    by = next((words[at + 1] for at in range(len(words) - 2, 1, -1) if words[at].upper() == b"BY"), b"#")
+    return any(text is not None and text[:1] in (b"", b" ") for text in pair.o.call("SORT_RO", command[1], "BY", "nosort", "GET", by))
+
+
+def store_as_moon(pair, command):
+    """Gives the reference the result that only Moon has stored."""
+    words = [encode_one(word).upper() for word in command]
+    if b"STORE" in words[2:]:
+        key = command[words.index(b"STORE", 2) + 1]
+        stored = pair.m.call("LRANGE", key, 0, -1)
+        pair.o.pipeline([("DEL", key), *([("RPUSH", key, *stored)] if stored else [])])
+
+
 def check_sort(pair, command, oracle_raw, moon_raw):
     if oracle_raw.startswith(b"-ERR One or more scores") and not moon_raw.startswith(b"-"):
         oracle_raw = again(pair, command)
+    if oracle_raw.startswith(b"-ERR One or more scores") and not moon_raw.startswith(b"-") and known("sort", pair, command):
+        return store_as_moon(pair, command)
     if len(command) > 1 and not oracle_raw.startswith(b"+QUEUED"):
         pack_again(pair, command[1])
     if oracle_raw == moon_raw:
@@ -78,5 +97,7 @@ def check_sort(pair, command, oracle_raw, moon_raw):
     return "replies differ"
 
 
+DIFFERENCES = [KnownDifference("sort-lax-numbers", "Redis refuses to sort by an empty string, which Moon and older versions read as 0",
+                               lambda fact, pair, command: fact == "sort" and has_lax_number(pair, command), is_new=True)]
 ALONE = {"SORT": check_sort, "SORT_RO": check_sort}
 NOT_NESTED = {"SORT", "SORT_RO"}

@@ -1,6 +1,6 @@
 """Generators for the stream commands. IDs are explicit and never "*", because the two servers run a command at different times.
 tests/system/shard/cmd/test_streams.py tests what Redis 7.0 lacks."""
-from compare import KnownDifference, known
+from compare import Change, known
 from moonlib.resp import Node
 
 
@@ -168,8 +168,8 @@ def begins(node, begin):
 
 
 DIFFERENCES = [
-    KnownDifference("claiming-consumer", "7.2 and later make the consumer of XCLAIM and XAUTOCLAIM also if there is nothing for it",
-                    lambda fact, oracle, moon: fact == "xgroup" and (oracle.held, moon.held) == (1, 0)),
-    KnownDifference("xread-unbalanced", "7.4 names the command and \"+\" where keys and IDs are not as many",
-                    lambda fact, oracle, moon: begins(oracle, b"ERR Unbalanced XREAD") and begins(moon, b"ERR Unbalanced")),
+    Change("claiming-consumer",
+           lambda fact, oracle, moon: fact == "xgroup" and (oracle.held, moon.held) == (1, 0)),
+    Change("xread-unbalanced",
+           lambda fact, oracle, moon: begins(oracle, b"ERR Unbalanced XREAD") and begins(moon, b"ERR Unbalanced")),
 ]

@@ -46,5 +46,3 @@ GENERATORS = {
 WEIGHTS = {"GETDEL": 0.2, "SET": 5, "MSET": 2, "MSETNX": 0.5}
 
 SPREAD_FREELY = {"MGET", "MSET", "MSETNX"}
-
-INFO_DIFFERENCES = {("msetnx", "tips"): "7.2 took them away: it cannot be split over shards"}

@@ -1,7 +1,7 @@
 """Generators for the sorted-set commands."""
 import re
 
-from compare import KnownDifference
+from compare import Change
 from draw import scan_cursor, scan_options, timeout
 from moonlib.resp import parse
 from pair import drawn_from, elements, is_positive, pairs_drawn, scan_of, shapes_differ
@@ -173,15 +173,9 @@ def is_score_text(oracle, moon):
 
 
 DIFFERENCES = [
-    KnownDifference("score-digits", "7.2 and later print doubles as the shortest text that reads back equal and integers up to 2^62 "
-                    "in full, 7.0 with 17 digits",
-                    lambda fact, oracle, moon: fact == "leaf" and is_score_text(oracle, moon)),
-    KnownDifference("rank-withscore", "7.2 and later take a word after ZRANK's member: WITHSCORE, or a syntax error",
-                    lambda fact, oracle, moon: fact == "leaf" and moon.held == b"ERR syntax error" and
-                    oracle.held in (b"ERR wrong number of arguments for 'zrank' command", b"ERR wrong number of arguments for 'zrevrank' command")),
+    Change("score-digits",
+           lambda fact, oracle, moon: fact == "leaf" and is_score_text(oracle, moon)),
+    Change("rank-withscore",
+           lambda fact, oracle, moon: fact == "leaf" and moon.held == b"ERR syntax error" and
+           oracle.held in (b"ERR wrong number of arguments for 'zrank' command", b"ERR wrong number of arguments for 'zrevrank' command")),
 ]
-
-INFO_DIFFERENCES = {
-    ("zrank", "arity"): "WITHSCORE since 7.2", ("zrevrank", "arity"): "WITHSCORE since 7.2",
-    ("bzpopmax", "flags"): "scripts may call it since 7.2", ("bzpopmin", "flags"): "scripts may call it since 7.2",
-}

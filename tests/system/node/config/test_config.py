@@ -7,11 +7,13 @@ import stat
 import subprocess
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
+from moonlib.reference import PEERS, newest, reference_lacks
 from moonlib.resp import Client, Disconnected, ReplyError, encode, parse, to_python
-from moonlib.server import StartFailed, free_port, moon_binary, start_moon, start_oracle
+from moonlib.server import ROOT, StartFailed, free_port, moon_binary, start_moon, start_oracle
 from moonlib.setups import FULL, IOS, crossing
 from moonlib.together import until, until_at_rest
 
@@ -23,10 +25,10 @@ RANGE = "a larger value would not be kept: sizes end at 2^63"
 KNOWN = {
     "activedefrag": (("yes", "YES"), "Debian's redis-server cannot"),
     "cluster-announce-ip": (("a b", "1 2"), "it stands in lines of words"),
-    "cluster-link-sendbuf-limit": (("99999999999999999999",), RANGE),
     "maxmemory": (("99999999999999999999",), RANGE),
     "maxmemory-clients": (("99999999999999999999", "101%"), RANGE),
     "maxmemory-policy": (None, "knows `…-lrm`, as Redis 8"),
+    "repl-diskless-load": (None, "knows the names of both Redis 8.8 and Valkey 9.1"),
     "loglevel": (None, "knows `nothing`, as 7.4"),
     "maxclients": (("70000",), "other descriptors are kept back"),
     "notify-keyspace-events": (("no",), "o is a class of events, of Redis 8.2"),
@@ -34,6 +36,9 @@ KNOWN = {
     "tls-cluster": (None, "is read at the start"),
     "tls-replication": (("yes", "YES"), "certificates are read when the link is made"),
 }
+# These have no effect, and take the values of both Redis and Valkey, or any value. Their replies are compared only where Redis accepts a value.
+LENIENT = {"cluster-announce-human-nodename", "cluster-link-sendbuf-limit", "cluster-slot-stats-enabled", "io-threads", "shutdown-on-sigint",
+           "shutdown-on-sigterm", *re.findall(r'ANY\("([\w-]+)"', Path(ROOT, "node/config/foreign.c").read_text())}
 # CONFIG GET shows these only if they are asked for by name.
 HIDDEN = ("cluster-ping-interval", "key-load-delay", "list-commits-since", "log-discard-after",
           "loading-process-events-interval-bytes", "lua-enable-deprecated-api",
@@ -98,13 +103,38 @@ def test_values_are_taken_and_refused_as_by_redis():
         presets = {n: (theirs[n], ours[n]) for n in theirs if theirs[n] != ours[n] and n not in OTHER_PRESETS}
         assert not presets
         wanted, got = answers(oracle, theirs), answers(moon, theirs)
-        differs = {key: (got[key], wanted[key]) for key in wanted if got[key] != wanted[key]}
+        differs = {key: (got[key], wanted[key]) for key in wanted if got[key] != wanted[key]
+                   and not (key[0] in LENIENT and (wanted[key][1] is None or got[key][1] is not None))}
         surprising = {(name, value): pair for (name, value), pair in differs.items()
                       if name not in KNOWN or (KNOWN[name][0] is not None and value not in KNOWN[name][0])}
         assert not surprising
         assert len(wanted) > 3000
         stale = {name for name in KNOWN if name in theirs and not any(n == name for n, _ in differs)}
-        assert not stale
+        assert not stale or not reference_lacks("geo-digits")
+
+
+def test_values_that_newer_servers_have_added():
+    with start_moon(args=["--shutdown-on-sigterm", "failover", "safe", "--cluster-slot-stats-enabled", "cpu", "net"]) as node, node.client() as c:
+        c.call("CONFIG", "SET", "repl-diskless-load", "flush-before-load", "repl-rdb-channel", "no", "io-threads", 4, "cluster-announce-client-port", 1)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("peer", PEERS)
+def test_ignored_settings_take_all_that_the_newest_servers_take(peer):
+    """The values come from the server itself: the choices and bounds that its errors name."""
+    ignored, refused = {name for name, note in rows().items() if note == "(accepted, no effect)"}, []
+    with start_oracle(binary=newest(peer)) as server, server.client() as theirs, start_moon() as moon, moon.client() as ours:
+        presets = settings(theirs)
+        assert not set(presets) - set(settings(ours)) - set(HIDDEN)
+        for name in sorted(ignored & set(presets)):
+            errors = "".join(theirs.call_raw("CONFIG", "SET", name, value).decode() for value in ("?? ?", -2 ** 63 + 1))
+            choices = [word for listed in re.findall(r"following: (.*)\r", errors) for word in listed.split(", ")]
+            bounds = [bound for pair in re.findall(r"between (\S+) and (\S+)", errors) for bound in pair]
+            for value in {*VALUES, *choices, *map(" ".join, zip(choices, choices[1:])), *bounds, presets[name]}:
+                if theirs.call_raw("CONFIG", "SET", name, value) == b"+OK\r\n" != ours.call_raw("CONFIG", "SET", name, value):
+                    refused.append((name, value))
+            theirs.call_raw("CONFIG", "SET", name, presets[name])
+    assert not refused
 
 
 ERRORS = [

@@ -122,7 +122,7 @@ class Model:
         return self.bulk(text)
 
     def do_nosuch(self):
-        return b"-ERR unknown command 'NOSUCH', with args beginning with: \r\n"
+        return b"-ERR unknown command 'NOSUCH'\r\n"
 
     def do_get_nothing(self):
         return b"-ERR wrong number of arguments for 'get' command\r\n"

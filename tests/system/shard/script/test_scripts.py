@@ -541,7 +541,7 @@ def test_effects_are_what_is_logged(tmp_path, shards):
 @pytest.mark.parametrize("number", ["2^32 + 3", "1e300", "-1e300", "0/0"])
 def test_a_number_that_fits_no_int_is_no_log_level_and_no_replication_flag(node, number):
     with node.client() as c:
-        assert c.call_raw("EVAL", f"redis.log({number}, 'x')", 0).startswith(b"-ERR Invalid debug level")
+        assert c.call_raw("EVAL", f"redis.log({number}, 'x')", 0).startswith(b"-ERR Invalid log level")
         assert c.call_raw("EVAL", f"redis.set_repl({number})", 0).startswith(b"-ERR Invalid replication flags")
 
 

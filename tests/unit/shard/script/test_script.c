@@ -151,7 +151,7 @@ static void test_values_to_replies(void **state)
 static void test_arguments(void **state)
 {
     (void)state;
-    expect(f, "$43\r\n1|1.5|x|5|1e+20|-3|0.10000000000000001|inf|\r\n", "EVAL",
+    expect(f, "$27\r\n1|1.5|x|5|1e+20|-3|0.1|inf|\r\n", "EVAL",
            "return redis.call('args',1,1.5,'x',5.0,1e20,-3,0.1,1/0,'')", "0");
 }
 
