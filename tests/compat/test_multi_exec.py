@@ -7,8 +7,8 @@ import pytest
 import compare
 import families
 import generators
-from moonlib.resp import reply_end
 from moonlib.reference import reference_lacks
+from moonlib.resp import reply_end
 from moonlib.setups import crossing
 from moonlib.together import let_pass
 from pair import Pair, name_of
