@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from moonlib.reference import in_newest_words, reference_lacks
+from moonlib.reference import NEWEST, in_newest_words, reference_lacks, reference_version
 from moonlib.server import start_moon, start_oracle
 
 WORDS = [  # Each pair has the wording of Redis 7.0 and that of 7.4.
@@ -18,6 +18,9 @@ WORDS = [  # Each pair has the wording of Redis 7.0 and that of 7.4.
     (r"Prints this help", "Print this help"),
     (r"This user has no permissions to (run|access)", r"User alice has no permissions to \1"),
 ]
+
+NO_LONGER = ("-NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer "
+             "allowed for the following reason: no permission to ")
 
 
 def in_new_words(raw, user="alice"):
@@ -176,6 +179,8 @@ def test_the_same_script(shards, resp):
     with start_oracle() as oracle, start_moon(shards=shards) as moon:
         lines = SCRIPT.strip().splitlines()
         for line, theirs, ours in zip(lines, play(oracle, resp), play(moon, resp)):
+            if reference_version() >= NEWEST and line == "alice EXEC":  # Redis 8.8 still reads a key that the user has lost since MULTI.
+                theirs = theirs.replace("*3\r\n$-1\r\n", f"*3\r\n{NO_LONGER}touch the specified keys\r\n")
             assert ours == theirs, line
 
 

@@ -76,7 +76,7 @@ def test_options_reach_every_group_and_attributes_go_first(c):
                                      ("(red apples)=>{$slop: 2}", "SLOP 0", [0, 1, 2, 4]), ("(red apples)=>{$inorder: true}", "SLOP 0", [0, 4]),
                                      ("(red apples)=>{$slop: 0}", "INORDER", [0, 4]), ("red apples", "SLOP 0 VERBATIM", [0, 1]), ("red apples", "SLOP -1", [0, 1, 2, 3, 4]),
                                      ("@t:apples @u:red", "SLOP 0", [3]), ("(red | @n:[2 2]) apples", "SLOP 0", [0, 1, 2, 3, 4]),
-                                     ("(re* | @g:{none}) app*", "SLOP 0", [0, 1, 4]), ("r* ~sweet -blue apples", "SLOP 0 INORDER", [0, 4]),
+                                     ("(re* | @t:x) app*", "SLOP 0", [0, 1, 4]), ("r* ~sweet -blue apples", "SLOP 0 INORDER", [0, 4]),
                                      ("((sweet @n:[0 1]) | red) apples", "SLOP 0", [0, 1, 4]), ("(red ripe)=>{$slop: 0} apples", "SLOP 1", [2])]:
         assert found(c, query, options) == expected, (query, options)
     c.call("FT.SYNUPDATE", "i", "colours", "red", "crimson")
