@@ -62,7 +62,10 @@ def locked():
 def test_random_streams(oracle, moons, full, shards):
     draw = random.Random(f"streams {shards}")
     for _ in range(STREAMS * (20 if full else 1)):
-        check(oracle, moons.get(shards), b"".join(draw.choice(PIECES) for _ in range(draw.randint(1, 14))))
+        data = b"".join(draw.choice(PIECES) for _ in range(draw.randint(1, 14)))
+        if reference_version() >= NEWEST and b"*" in data:  # Only Redis 8.8 looks past a NUL in the line before an argument.
+            data = data.replace(b"\0", b"\1")
+        check(oracle, moons.get(shards), data)
 
 
 @pytest.mark.parametrize("data", LONG, ids=lambda d: repr(d[:8]))

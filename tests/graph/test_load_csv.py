@@ -36,7 +36,7 @@ def test_files_as_people_save_them(site, start, end):
     assert load(site, start + text.encode(), MAPS) == load(site, start + (text + end * 2).encode(), MAPS) == wanted
 
 
-@pytest.mark.parametrize("header", [b" name ,\tborn\xc2\xa0", b'"name ", "born"', b",\n\nname,born\n,", b"sep=,\nname,born"])
+@pytest.mark.parametrize("header", [b" name ,\tborn\xc2\xa0", b'"name ", "born"', b",\n \nname,born\n,\n \t", b"sep=,\nname,born"])
 def test_padding_and_empty_rows_do_not_hide_the_columns(site, header):
     assert load(site, header + b"\nAda,1815\n", MAPS) == [{"name": "Ada", "born": "1815"}]
 

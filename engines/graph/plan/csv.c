@@ -209,14 +209,6 @@ static bool read_record(struct csv *f)
 
 /* ---- Making rows. */
 
-/* Spreadsheets write an empty row as separators alone. */
-static bool is_blank(const struct csv *f)
-{
-    for (uint32_t i = 0; i < f->count; i++)
-        if (f->fields[i].type != GV_NULL) return false;
-    return true;
-}
-
 /* True for the line `sep=;`, which names the separator for Excel. */
 static bool names_separator(const struct csv *f)
 {
@@ -242,6 +234,16 @@ static struct bytes without_padding(struct bytes name)
     }
     bool has_quotes = name.len >= 2 && name.data[0] == '"' && name.data[name.len - 1] == '"';
     return was_indented && has_quotes ? bytes_view(name.data + 1, name.len - 2) : name;
+}
+
+/* Spreadsheets write an empty row as separators alone, and editors leave spaces in one. */
+static bool is_blank(const struct csv *f)
+{
+    for (uint32_t i = 0; i < f->count; i++)
+        if (f->fields[i].type != GV_NULL &&
+            (f->fields[i].len == 0 || without_padding(gv_bytes(f->fields[i])).len > 0))
+            return false;
+    return true;
 }
 
 /* A column without a name is left out of the rows. */
