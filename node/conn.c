@@ -90,8 +90,8 @@ bool conn_is_local(const struct conn *c)
 struct conn_traits conn_traits(const struct conn *c)
 {
     struct conn_traits t = {.user = ""};
-    FOR_PARTS(p, conn_describe)
-    p->conn_describe(c, &t);
+    FOR_PARTS (p, conn_describe)
+        p->conn_describe(c, &t);
     return t;
 }
 
@@ -149,8 +149,8 @@ static void begin_service(struct conn *c)
 {
     enlist(c);
     if (c->flags & CONN_TLS) secure_open(c);
-    FOR_PARTS(p, conn_opened)
-    p->conn_opened(c);
+    FOR_PARTS (p, conn_opened)
+        p->conn_opened(c);
     conn_review(c);
     if (tier_settings.in_use) c->flags |= CONN_OFFLOADS;
 }
@@ -261,7 +261,7 @@ void conn_close_now(struct conn *c)
     dispatch_conn_closes(c);
     /* The worker may be walking its ready list or its batch, so c stays in them. Both walks skip a
      * closing connection, and settle() in worker.c unlinks it. */
-    c->flags = (c->flags & (CONN_READY | CONN_UNIX)) | CONN_CLOSING;
+    c->flags = (c->flags & (CONN_READY | CONN_UNIX | CONN_FIN)) | CONN_CLOSING;
     for (part_conn *const *closed = part_steps.conn_closed; *closed != NULL; closed++)
         (*closed)(c);
     c->pends_count = c->waits = 0;
@@ -279,8 +279,8 @@ void conn_close_after_reply(struct conn *c)
 size_t conn_memory_bytes(const struct conn *c)
 {
     size_t of_parts = 0;
-    FOR_PARTS(p, conn_bytes)
-    of_parts += p->conn_bytes(c);
+    FOR_PARTS (p, conn_bytes)
+        of_parts += p->conn_bytes(c);
     return sizeof *c + c->in.cap + c->out.cap + c->sending.cap + c->pieces_bytes + c->held.cap +
            c->pends_cap * sizeof *c->pends + of_parts;
 }
@@ -396,24 +396,41 @@ void conn__hear(struct conn *c, struct bytes text)
     on_data(&c->stream, text.data, text.len);
 }
 
+void conn__recall(struct conn *c)
+{
+    if (!conn_traits(c).blocks_elsewhere) return;
+    FOR_PARTS (p, conn_unblock)
+        (void)p->conn_unblock(c, BYTES_LIT("-UNBLOCKED the connection closes\r\n"));
+}
+
 /* After EOF, the requests already received still run and are answered, as in Redis. Then the
- * connection closes. */
+ * connection closes. A blocked client that has left must not be served an element. */
 void conn__close_if_drained(struct conn *c)
 {
     if (block_outlasts_eof(c)) return;
-    if ((c->waits & (WAIT_BLOCKED | WAIT_PAUSE)) || conn_traits(c).blocks_elsewhere)
-        conn_close_now(c); /* A blocked client that has left must not be served an element. */
+    conn__recall(c);
+    if (c->waits & (WAIT_BLOCKED | WAIT_PAUSE))
+        conn_close_now(c);
     else if (!(c->flags & CONN_READY) && c->waits == 0)
         conn_close_after_reply(c);
+}
+
+/* Handles a failed socket. A client that closes without reading causes that with the first reply,
+ * while its later requests may still be waiting. Returns false if c is closed. */
+static bool outlasts_socket(struct conn *c)
+{
+    struct conn_traits t = conn_traits(c);
+    if ((conn_input(c).len > 0 || t.runs_elsewhere) && !t.replica && !t.change_feed)
+        c->flags |= CONN_GONE;
+    else
+        conn_close_now(c);
+    return !(c->flags & CONN_CLOSING);
 }
 
 static void on_close(struct io_stream *s, int32_t err)
 {
     struct conn *c = container_of(s, struct conn, stream);
-    if (err != 0) {
-        conn_close_now(c);
-        return;
-    }
+    if (err != 0 && !outlasts_socket(c)) return;
     c->flags |= CONN_EOF;
     conn__close_if_drained(c);
 }
@@ -877,10 +894,7 @@ static void on_sent(struct io_stream *s, int32_t err)
     c->flags &= ~(uint32_t)CONN_SENDING;
     if (unlikely(c->flags & CONN_TLS) && err == 0 && secure_go_on(c)) return;
     c->sending.len = 0;
-    if (err != 0) {
-        conn_close_now(c);
-        return;
-    }
+    if (err != 0 && !outlasts_socket(c)) return;
     c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
     if (unlikely(c->on_sent != NULL)) c->on_sent(c);
     if (c->sending.cap > OUT_RESUME_BYTES) buf_shrink(&c->sending, 0);

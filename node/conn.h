@@ -81,6 +81,9 @@ enum conn_flag {
     CONN_PARSES_FEW = 1 << 20,
     CONN_SENTINEL_PORT = 1 << 21, /* The client has connected to cluster-sentinel-port. */
     CONN_ASKS_SENTINEL = 1 << 22, /* The client has sent a SENTINEL command. */
+    /* The socket has failed. The requests that had arrived still run, and nobody gets the replies. */
+    CONN_GONE = 1 << 23,
+    CONN_WROTE = 1 << 24, /* In a cluster: the client may have written on this node's own group. */
 };
 /* The reasons for which a connection's requests wait. Input is not parsed while any is set. */
 enum wait_reason {
@@ -216,7 +219,9 @@ void conn_resume(struct conn *c, uint32_t reasons);
 /* Describes how features use a connection. Each module fills in its own fields. */
 struct conn_traits {
     const char *user;
-    bool monitor, replica, change_feed, blocks_elsewhere;
+    bool monitor, replica, change_feed;
+    /* A request of the client is under way on other nodes, and in the second case may block there. */
+    bool runs_elsewhere, blocks_elsewhere;
     bool tracks, tracks_prefixes, tracking_broken;
     uint64_t tracking_target;
     bool subscriber;
@@ -304,6 +309,8 @@ void conn__settle(struct conn *c);
 void conn__throttle(struct conn *c);
 /* After EOF from the client: closes c once none of its requests is left to run. */
 void conn__close_if_drained(struct conn *c);
+/* For a connection that is to close: makes other nodes end its request if that blocks there. */
+void conn__recall(struct conn *c);
 void conn_flush(struct conn *c); /* Starts sending the output that is allowed to leave. */
 /* Returns a writer for c's next reply, placed so that replies stay in order. Finish it with
  * conn_reply_end(). */

@@ -100,7 +100,7 @@ bool conn__memory_is_short(const struct conn *c)
 
 static bool has_just_read(const struct conn *c)
 {
-    return c->last_spec != NULL && (c->last_spec->flags & CMD_READONLY) && !(c->flags & CONN_PEER);
+    return c->last_spec != NULL && (c->last_spec->flags & CMD_READONLY);
 }
 
 /* Charges c's unread output to the work budget, and returns false if it does not fit. A client

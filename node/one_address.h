@@ -6,6 +6,9 @@
 
 #include "node/worker.h"
 
+/* A bit of request.access during admission: the request will run on other nodes. */
+#define ACCESS_FORWARDED 8u
+
 /* Returns true if a search on this node must also query other nodes. */
 bool proxy_searches_other_nodes(const struct worker *w);
 /* Returns true if c is a proxy-mode client that sees the cluster as one server, or is the

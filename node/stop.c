@@ -1,7 +1,7 @@
 /* Shutdown of a worker. All workers take the same steps on their own threads, and counters in
  * `node` show when the last one has finished a step:
  *
- *   1 stop input        Close the listeners and stop parsing.
+ *   1 stop input        Close the listeners, let the requests on other nodes end, and stop parsing.
  *   2 finish requests   Answer the requests in flight between shards, and send replies.
  *   3 close the WALs    Flush and close each WAL. The last worker releases the directory.
  *   4 disconnect        Send the remaining output and a FIN, and drain input for a moment.
@@ -25,7 +25,8 @@
 #include "shard/rt/sock.h"
 
 #define TICK_MS 5
-#define LAST_TURNS 10 /* Final I/O polls, so that the closes reach the kernel. */
+#define FORWARDED_MS_MAX 2000u /* Enough for a failover on the other side. */
+#define LAST_TURNS 10          /* Final I/O polls, so that the closes reach the kernel. */
 
 struct ending { /* Shutdown state of one worker, on its stack. */
     struct worker *worker;
@@ -134,9 +135,33 @@ static void report(const struct worker *w, const struct unanswered *u)
 
 /* ---- step 1: stop input */
 
+static void recall(struct conn *c, void *any)
+{
+    conn__recall(c);
+    *(bool *)any |= conn_traits(c).runs_elsewhere;
+}
+
+/* The proxy starts no further request. Those under way may need this node's peers, and so its input. */
+static void finish_forwarded(struct worker *w)
+{
+    struct reactor *r = &w->shard.reactor;
+    uint64_t until_ms = reactor_mono_ms(r) + FORWARDED_MS_MAX;
+    while (w->map != NULL && reactor_mono_ms(r) < until_ms) {
+        bool any = false;
+        worker_each_conn(w, recall, &any);
+        if (!any) return;
+        reactor_turn(r, true);
+    }
+}
+
 static void hush(struct conn *c, void *ctx)
 {
     (void)ctx;
+    /* An error would reach the application, while every library copes with a closed connection. */
+    if (conn_traits(c).runs_elsewhere) {
+        conn_close_now(c);
+        return;
+    }
     if (c->in.len > 0) c->flags |= CONN_UNHEARD;
     /* Ends a blocking command, unless its answer is already on the way. */
     (void)block_let_go(c, bytes_view(NULL, 0));
@@ -241,8 +266,8 @@ static void close_log(struct worker *w)
     bool last =
         atomic_fetch_add_explicit(&node.stop_logs, 1, memory_order_acq_rel) + 1 == node.shards;
     if (last && node.journal_set != NULL) {
-        FOR_PARTS(p, release_log)
-        p->release_log();
+        FOR_PARTS (p, release_log)
+            p->release_log();
         journal_set_close(node.journal_set);
         node.journal_set = NULL;
     }
@@ -299,6 +324,7 @@ static void say_farewell(struct worker *w)
     struct unanswered u = {0};
     worker_each_conn(w, give_up_on, &u);
     report(w, &u);
+    PARTS_RUN(replies_sent, w); /* Other nodes learn how their channels have ended. */
     for (uint32_t i = 0; i < LAST_TURNS; i++)
         (void)io_turn(w->shard.io, 0);
 }
@@ -308,6 +334,7 @@ void worker__stop(struct worker *w)
     struct ending e = {.worker = w, .tick = {.fire = on_tick}};
     reactor_arm(&w->shard.reactor, &e.tick, TICK_MS);
     if (w->index == 0) listen__close(w);
+    finish_forwarded(w);
     w->stage = WORKER_STOPS;
     worker_each_conn(w, hush, NULL);
     finish_answers(w);

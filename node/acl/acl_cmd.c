@@ -81,8 +81,6 @@ static bool has_lost_its_right(const struct conn *c, const struct acl_user *u)
                  block_request(c) != NULL;
     if (!waits) return false;
     if (!scope_holds(scope_bytes(&u->workspace), workspace_scope(c))) return true;
-    /* The blocked request is on another node and cannot be checked again. */
-    if (t.blocks_elsewhere && c->active_ms <= u->rights_changed_ms) return true;
     return (t.monitor && !may_command(u, "MONITOR")) ||
            (t.channels > 0 && !may_command(u, "SUBSCRIBE")) ||
            (t.patterns > 0 && !may_command(u, "PSUBSCRIBE")) ||

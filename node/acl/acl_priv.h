@@ -94,8 +94,6 @@ void rights__print_databases(const struct acl_rights *r, struct buf *out);
 struct acl_user {
     uint16_t id;
     bool on, no_password, skip_sanitize;
-    /* When the user's rights or workspace last changed, by the wall clock. */
-    int64_t rights_changed_ms;
     struct scope workspace; /* The workspace that the user's connections are bound to, if any. */
     struct buf passwords;   /* A list of password hashes in hex. */
     struct acl_rights rights;

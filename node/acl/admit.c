@@ -27,8 +27,18 @@ static const char *forbids_sent(struct conn *c, const struct request *rq)
     return forbids(c, c->session.user, rq, c->flags & CONN_MULTI ? ACL_MULTI : ACL_TOPLEVEL);
 }
 
+/* Another node's own commands serve a request that it has admitted. It has also queued a MULTI already,
+ * and EXEC checks those commands again. */
+static bool was_admitted(const struct conn *c, const struct request *rq)
+{
+    return conn_is_peer(c) &&
+           (rq->argv[0].data[0] == '@' || (rq->spec->traits & TRAIT_BEGINS_MULTI) ||
+            ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)));
+}
+
 static enum admission is_allowed(struct conn *c, struct request *rq)
 {
+    if (unlikely(was_admitted(c, rq))) return ADMISSION_RUN;
     /* The default user may have become passwordless since the connection was opened. */
     if (!c->session.authenticated) acl_begin_session(&c->session);
     /* A user with the rule workspace=id is bound to that workspace first. The request is then

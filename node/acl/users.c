@@ -95,32 +95,11 @@ static bool may_all(const struct acl_user *u)
     return false;
 }
 
-static void print_rights(const struct acl_user *u, struct buf *out)
-{
-    buf_add_bytes(out, scope_bytes(&u->workspace));
-    for (const struct acl_rights *r = &u->rights; r != NULL; r = r->next)
-        rights__print(r, out);
-}
-
-static bool have_same_rights(const struct acl_user *a, const struct acl_user *b)
-{
-    struct buf of_a = {.tag = MEM_EXEC}, of_b = {.tag = MEM_EXEC};
-    print_rights(a, &of_a);
-    print_rights(b, &of_b);
-    bool same = bytes_equal(buf_bytes(&of_a), buf_bytes(&of_b));
-    buf_free(&of_a);
-    buf_free(&of_b);
-    return same;
-}
-
 bool acl__put(struct acl_user *u)
 {
     const struct acl_user *old = users__find(&acl__users, user_name(u));
     if (old == NULL && acl__users.count == USERS_COUNT_MAX) return false;
     u->id = old != NULL ? old->id : new_id(user_name(u));
-    u->rights_changed_ms = old != NULL && have_same_rights(old, u)
-                               ? old->rights_changed_ms
-                               : clock_wall_us(&clock_real) / 1000;
     by_id[u->id] = u;
     acl_free[u->id] = may_all(u);
     return users__put(&acl__users, u);

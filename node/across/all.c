@@ -23,7 +23,9 @@ bool across_covers(const struct conn *c, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     bool is_alone = !(c->flags & (CONN_MULTI | CONN_TXN)) && c->last_spec == spec;
-    bool lists = (spec->txn == IN_TXN_LISTING && spec->spread != SPREAD_CURSOR) ||
+    bool scans =
+        !is_alone && !(c->flags & (CONN_MULTI | CONN_TXN)) && c->worker->map->level >= LEVEL_0_3;
+    bool lists = (spec->txn == IN_TXN_LISTING && (spec->spread != SPREAD_CURSOR || scans)) ||
                  (spec->spread == SPREAD_ANY && !is_alone);
     return (lists || is_flush(spec) || (spec->opcode == OP_SWAPDB && is_alone)) &&
            !workspace_is_bound(c) && c->worker->map->marks_count == 0;
@@ -99,8 +101,50 @@ static void pick_reply(struct attempt *a, struct buf **replies, struct reply *re
         reply_null(reply);
 }
 
+/* Runs a script's SCAN. With a hash tag in its pattern, the script may also run in place, and so has
+ * the cursors of that one node. */
+static void scan(struct attempt *a, const struct request *rq, struct reply *reply)
+{
+    struct scan_step step = {.slot = route__slot_of_listing(BYTES_LIT(""), rq)};
+    struct buf *page = command__scratch(a);
+    bool is_whole = step.slot == NO_SLOT;
+    const char *error = is_whole ? cluster_scan__step(a->map, rq, &a->arena, &step) : NULL;
+    uint64_t cursor = 0;
+    int64_t len;
+    if (error != NULL) {
+        reply_error(reply, error);
+        return;
+    }
+    all__claim(a);
+    steps__queue(a, step.slot,
+                 &(struct item){.kind = ITEM_CALL,
+                                .db = rq->key.db,
+                                .proto = 2,
+                                .argc = rq->argc,
+                                .argv = is_whole ? step.argv : rq->argv},
+                 page, NULL);
+    if (!steps__flush(a)) return;
+    if (!is_whole || page->data[0] == '-') {
+        reply_raw(reply, buf_bytes(page));
+        return;
+    }
+    buf_consume(page, dispatch_wire_head(buf_bytes(page), &len));
+    if (!num_parse_u64(command__text(page), &cursor)) cursor = 0;
+    buf_consume(page, dispatch_wire_head(buf_bytes(page), &len) + command__text(page).len + 2);
+    buf_consume(page, dispatch_wire_head(buf_bytes(page), &len));
+    reply_array(reply, 2);
+    reply_bulk_i64(reply, (int64_t)cluster_scan__next(a->map, step, cursor));
+    struct reply_later later = reply_later(reply, '*');
+    reply_later_done(reply, later,
+                     add_own_keys(a->map, a->map->group_of[step.slot], buf_bytes(page), reply));
+}
+
 void all__run(struct attempt *a, const struct request *rq, struct reply *reply)
 {
+    if (rq->spec->spread == SPREAD_CURSOR) {
+        scan(a, rq, reply);
+        return;
+    }
     const struct item call = {.kind = ITEM_CALL,
                               .db = rq->key.db,
                               .proto = reply->proto,
@@ -147,6 +191,8 @@ static void list(struct worker *w, const struct draft *d, const struct request *
     struct reply committed = {.out = &wire, .proto = reply->proto};
     int64_t keys = 0;
     if (draft_has_flushed(d, rq->key.db)) {
+        if (rq->spec->spread == SPREAD_CURSOR)
+            reply_raw(&committed, BYTES_LIT("*2\r\n$1\r\n0\r\n"));
         (rq->spec->spread == SPREAD_EVERY_SUM ? reply_i64 : reply_array)(&committed, 0);
     } else if (rq->spec->spread == SPREAD_EVERY_SUM) {
         bool *foreign = proxy_foreign_slots(w);

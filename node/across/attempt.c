@@ -269,6 +269,7 @@ static bool conn_may_move(struct conn *c)
 static void describe(const struct conn *c, struct conn_traits *t)
 {
     const struct across_conn *own = c->part[CONN_PART(across)];
+    t->runs_elsewhere |= own != NULL && own->attempt != NULL;
     t->blocks_elsewhere |= own != NULL && own->attempt != NULL && own->attempt->is_blocking;
 }
 

@@ -89,6 +89,7 @@ static struct attempt *take_batch(struct line *l)
 static void run_line(struct attempt *a)
 {
     struct line *l = a->line;
+    if (a->conn != NULL) proxy__of(a->conn)->writes = true;
     while (l->first != NULL && a->conn != NULL) {
         struct attempt *batch = take_batch(l);
         bool is_committed = request__try_batch(a, batch);
@@ -97,6 +98,11 @@ static void run_line(struct attempt *a)
             member->was_batched = is_committed || a->is_unknown;
             if (!is_committed) member->reply.len = 0;
             if (a->is_unknown) buf_add_bytes(&member->reply, buf_bytes(&a->error));
+            const struct buf *groups = a->conn != NULL ? &proxy__of(a->conn)->written : NULL;
+            for (size_t at = 0; groups != NULL && member->conn != NULL && at < groups->len;
+                 at += sizeof(struct topo_id))
+                proxy__note_write(proxy__of(member->conn),
+                                  *(const struct topo_id *)(groups->data + at));
             across_stats.commits += is_committed;
             across_stats.batched += is_committed;
             attempt__wake(member);

@@ -7,6 +7,7 @@
 #include "node/across/across_priv.h"
 #include "node/commands.h"
 #include "shard/cmd/sort.h"
+#include "shard/cmd/stream_args.h"
 #include "shard/resp/value.h"
 
 struct scratch {
@@ -262,20 +263,40 @@ static void run_pop(struct command *c)
     }
 }
 
-/* An error on any stream must leave all unread, so XREADGROUP first tries IDs that deliver nothing. */
+/* Returns the first stream on which XREADGROUP would fail, or the number of streams. */
+static uint32_t find_bad_stream(struct command *c, const struct bytes *ids, struct buf **replies)
+{
+    const struct bytes *group = c->rq->argv + 1;
+    while (group + 2 < ids && !bytes_is(*group, "GROUP"))
+        group++;
+    for (uint32_t k = 0; k < c->keys; k++)
+        COMMAND_QUEUE(c->attempt, c->rq, 2, replies[k] = command__scratch(c->attempt),
+                      BYTES_LIT("XPENDING"), key_of(c, k), group[1], BYTES_LIT("-"), BYTES_LIT("+"),
+                      BYTES_LIT("0"));
+    (void)steps__flush(c->attempt);
+    uint32_t k = 0;
+    while (k < c->keys && !is(replies[k], "-") &&
+           (bytes_is(ids[k], ">") || stream_parse_id(ids[k], 0, &(struct stream_id){0})))
+        k++;
+    return k;
+}
+
+/* An error on any stream must leave all unread and without a new consumer. So that stream alone is
+ * asked, for its error. */
 static void run_read(struct command *c)
 {
     const struct bytes *ids = c->rq->argv + c->at[c->keys - 1] + 1;
-    const struct bytes beyond = BYTES_LIT("18446744073709551615-18446744073709551613");
     struct buf **replies = arena_alloc(&c->attempt->arena, c->keys * sizeof(struct buf *));
+    uint32_t bad = c->rq->spec->flags & CMD_WRITE ? find_bad_stream(c, ids, replies) : c->keys;
     int64_t found = 0;
-    for (int is_real = !(c->rq->spec->flags & CMD_WRITE); is_real < 2; is_real++) {
-        for (uint32_t k = 0; k < c->keys; k++)
-            replies[k] = queue_one(c, k, is_real || !bytes_is(ids[k], ">") ? &ids[k] : &beyond, 1);
-        if (!steps__flush(c->attempt)) return;
-        for (uint32_t k = 0; k < c->keys; k++)
-            if (passes_error(c, replies[k])) return;
-    }
+    for (uint32_t k = 0; k < c->keys; k++)
+        replies[k] =
+            bad == c->keys || bad == k ? queue_one(c, k, &ids[k], 1) : command__scratch(c->attempt);
+    if (!steps__flush(c->attempt)) return;
+    for (uint32_t k = 0; k < c->keys; k++)
+        if (passes_error(c, replies[k])) return;
+    if (bad < c->keys) reply_error(&c->reply, ERR_SYNTAX);
+    if (bad < c->keys) return;
     for (uint32_t k = 0; k < c->keys; k++)
         found += !command__is_null(replies[k]);
     if (found == 0)
@@ -506,6 +527,8 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
         steps__fail(a, FAILED_FINAL,
                     "ERR This command involves all primaries, and cannot be part of a script "
                     "across nodes. Nothing was changed. Send it by itself");
+    } else if (route__loads_script(rq->spec) || rq->spec->proxy == VIA_SCRIPTS_EXIST) {
+        run_keyless(&c);
     } else if (sort_has_patterns(rq->spec, rq->argv, rq->argc)) {
         sort__run(a, rq, &c.reply);
     } else if (!has_keys || !(command__fits_draft(rq) || names_database(rq))) {

@@ -54,7 +54,7 @@ enum commit_outcome outcome__find(struct attempt *a, struct member *prepared)
 {
     uint64_t until_ms = attempt__now_ms(a) + ACROSS_PATIENCE_MS;
     enum commit_outcome outcome = COMMIT_UNKNOWN;
-    while (outcome == COMMIT_UNKNOWN && attempt__now_ms(a) < until_ms && !node.stopping) {
+    while (outcome == COMMIT_UNKNOWN && attempt__now_ms(a) < until_ms && a->conn != NULL) {
         attempt__sleep(a, POLL_MS);
         if (a->conn == NULL) break;
         outcome = ask(a, prepared);

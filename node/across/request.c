@@ -1,6 +1,7 @@
 /* node/across/request.c: runs a client's request as a transaction across nodes. It starts on the
  * client's worker and goes on there on a fiber, which makes attempts until one commits, the request
  * is refused, or its time is up. */
+#include "node/acl/acl.h"
 #include "node/across/across_priv.h"
 #include "node/dispatch/block.h"
 #include "node/workspace/workspace.h"
@@ -144,7 +145,7 @@ static void try_until_done(struct attempt *a, struct buf *ends)
     bool is_committed = try_once(a, a, ends);
     batch__hand_over(a);
     for (uint32_t tries = 0; !is_committed; tries++) {
-        if (a->failure == FAILED_FINAL || attempt__now_ms(a) >= a->until_ms || node.stopping) {
+        if (a->failure == FAILED_FINAL || attempt__now_ms(a) >= a->until_ms) {
             give_up(a);
             return;
         }
@@ -157,6 +158,19 @@ static void try_until_done(struct attempt *a, struct buf *ends)
     across_stats.commits++;
 }
 
+/* Returns false if the user of a blocked client has lost its right, which is then the reply. */
+static bool may_go_on(struct attempt *a, const struct request *rq)
+{
+    if (a->conn == NULL || acl_may_all(a->conn->session.user)) return true;
+    struct acl_verdict v = acl_check(a->conn->session.user, rq);
+    if (v.denied == ACL_OK) return true;
+    acl_note(a->conn, NULL, v, rq, ACL_TOPLEVEL);
+    a->reply.len = 0;
+    reply_error(&(struct reply){.out = &a->reply, .proto = 2},
+                acl_why(a->conn->session.user, v, rq, ACL_TOPLEVEL));
+    return false;
+}
+
 /* Between its attempts a blocked client holds nothing. It waits for a wake-up, never for a pop. */
 static void try_until_served(struct attempt *a)
 {
@@ -167,14 +181,14 @@ static void try_until_served(struct attempt *a)
         block_timeout_of(rq, reactor_now_ms(&a->worker->shard.reactor), &timeout_ms);
     uint64_t until_ms = timeout_ms > 0 ? attempt__now_ms(a) + (uint64_t)timeout_ms : UINT64_MAX;
     if (error != NULL) reply_error(&(struct reply){.out = &a->reply, .proto = 2}, error);
-    for (uint32_t futile = 0; error == NULL;) {
+    for (uint32_t futile = 0; error == NULL && may_go_on(a, rq);) {
         try_until_done(a, &ends);
         uint64_t now_ms = attempt__now_ms(a);
         if (a->conn == NULL || !command__is_null(&a->reply)) break;
         /* Without the wait, a move replies as it does inside MULTI. */
         a->reply.len = 0;
         reply_null_array(&(struct reply){.out = &a->reply, .proto = calls_of(a)->proto});
-        if (now_ms >= until_ms || node.stopping) break;
+        if (now_ms >= until_ms) break;
         uint32_t ms = until_ms - now_ms < WAKE_MS_MAX ? (uint32_t)(until_ms - now_ms) : WAKE_MS_MAX;
         if (!wake__await(a, rq, buf_bytes(&ends), ms) || attempt__now_ms(a) >= until_ms) break;
         futile = attempt__now_ms(a) <= now_ms + 1 ? futile + 1 : 0;

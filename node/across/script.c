@@ -48,7 +48,6 @@ static bool goes_on(struct shard *s)
 {
     struct attempt *a = attempt__of_script(s);
     if (attempt__now_ms(a) >= a->resumed_ms + TURN_MS) attempt__sleep(a, 0);
-    if (node.stopping) steps__fail(a, FAILED_FINAL, STOPS_ERROR);
     if (attempt__now_ms(a) >= a->until_ms)
         steps__fail(a, FAILED_FINAL,
                     "ERR A script across nodes may run for ten seconds. Nothing was changed. "

@@ -170,7 +170,8 @@ static void queue_shares(struct attempt *a)
     const struct txn_place *places = (const void *)proxy__of(a->conn)->txn_places.data;
     for (size_t i = 0; i < proxy__of(a->conn)->txn_places.len / sizeof *places; i++)
         queue_share(a, places[i], BYTES_LIT(""));
-    struct txn_place here = {.node = w->map->nodes[w->map_me].info.id, .slot = route__home(w).slot};
+    struct txn_place here = {.node = w->map->nodes[w->map_me].info.id,
+                             .slot = route__home(w, BYTES_LIT("")).slot};
     const struct for_conn client = {.id = a->conn->id, .index = a->conn->index};
     (void)draft_each_key(a->draft, take_slot, &here.slot);
     if (a->draft->shards != 0)
@@ -214,7 +215,8 @@ void across_commit_txn(struct conn *c, const struct request *rq)
     bool is_handed_over = txn_hand_over(c, a->draft, error);
     assert(is_handed_over); /* TXN COMMIT has just made the same checks. */
     p->txn_places.len = places;
-    a->job_flags = JOB_SCRIPT; /* Each share checks the user's rights again. */
+    /* Each share checks the user's rights again. */
+    a->job_flags = acl_may_all(c->session.user) ? 0 : JOB_AS_USER;
     a->pend = conn_pend(c);
     conn_wait(c, WAIT_ORDER);
 }

@@ -117,7 +117,7 @@ bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends,
         (void)steps__member(a, slot_of_key(rq->argv[at[k]]));
     struct member **members = (struct member **)(void *)a->members.data;
     size_t count = a->members.len / sizeof(struct member *);
-    struct proxy_job *j = job__new(a->conn, JOB_BLOCKS, NULL);
+    struct proxy_job *j = job__new(a->conn, JOB_BLOCKS | JOB_AS_NODE, NULL);
     for (size_t i = 0; i < count; i++) {
         struct fragment *f = job__add(j, NO_SLOT);
         f->node = members[i]->node;

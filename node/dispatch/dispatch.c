@@ -365,16 +365,30 @@ HOT_INLINE bool may_not_run(struct queued *q)
 /* With one of these flags, a connection's remaining requests in the batch are skipped. */
 #define CONN_STOPS (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)
 
+static bool is_passed_over(const struct queued *q)
+{
+    struct conn *c = q->conn;
+    const struct cmd_spec *spec = q->rq.spec;
+    if ((c->flags & CONN_STOPS) || c->waits != 0) {
+        /* Skip c's remaining requests in this batch, even if its wait ends before the batch
+         * does. */
+        conn_postpone(c, WAIT_TURN);
+        return true;
+    }
+    /* A client that is gone has no use for a read. A peer's requests are numbered, so it skips none. */
+    if (spec == NULL || (spec->flags & (CMD_READONLY | CMD_BLOCKING)) != CMD_READONLY ||
+        (c->flags & (CONN_MULTI | CONN_TXN | CONN_PEER)))
+        return false;
+    c->consumed = q->end;
+    return true;
+}
+
 __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct queued *q)
 {
     struct conn *c = q->conn;
     const struct cmd_spec *spec = q->rq.spec;
-    if (unlikely((c->flags & CONN_STOPS) || c->waits != 0)) {
-        /* Skip c's remaining requests in this batch, even if its wait ends before the batch
-         * does. */
-        conn_postpone(c, WAIT_TURN);
+    if (unlikely((c->flags & (CONN_STOPS | CONN_GONE)) || c->waits != 0) && is_passed_over(q))
         return;
-    }
     if (unlikely(may_not_run(q))) return;
     if (spec != NULL && unlikely(backpressure__behind(w)) && may_write(c, spec)) {
         backpressure__postpone(c, WAIT_LOG, 0);
@@ -401,7 +415,7 @@ HOT_INLINE bool is_unhindered(const struct worker *w, const struct conn *c,
                               const struct request *rq)
 {
     const uint32_t special =
-        CONN_STOPS | CONN_MULTI | CONN_TXN | CONN_INSPECTED | CONN_OFFLOADS | CONN_PEER;
+        CONN_STOPS | CONN_GONE | CONN_MULTI | CONN_TXN | CONN_INSPECTED | CONN_OFFLOADS | CONN_PEER;
     return admit__is_open(w, c) && ((c->flags & special) | c->pends_count | c->waits) == 0 &&
            rq->spec != NULL && spec_is_simple(rq->spec, rq->argc) &&
            conn_output_bytes(c) <= c->output_fits &&

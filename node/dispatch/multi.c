@@ -21,7 +21,7 @@
 #include "node/dispatch/multi_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
-#include "shard/resp/value.h"
+#include "shard/resp/scan.h"
 
 #define KEEP_BYTES 4096u /* A queue buffer up to this size is kept for the next transaction. */
 #define ABORTED "EXECABORT Transaction discarded because of"
@@ -51,6 +51,7 @@ struct entry {
     /* The entry is a data command, or a query (such as a search) that runs in order with the data
      * commands. */
     bool is_data;
+    bool runs_twice; /* It changes the session, here and on the node that runs the data commands. */
 };
 static_assert(sizeof(struct body) % 8 == 0 && sizeof(struct entry) % 8 == 0,
               "what lies behind is aligned");
@@ -559,10 +560,10 @@ static void join_replies(struct conn *c, uint32_t number, struct join *j, struct
     for (uint32_t i = 0; i < j->count; i++) {
         const struct entry *e = entry_at(&j->body, from);
         from += e->bytes;
-        if (!e->is_data) continue;
-        int64_t len = resp_value_skip(wire.data + at, wire.len - at);
+        if (!e->is_data && !e->runs_twice) continue;
+        int64_t len = resp_scan(&RESP_SCAN_ONE, bytes_view(wire.data + at, wire.len - at));
         assert(len > 0);
-        buf_add(&j->element[i], wire.data + at, (size_t)len);
+        if (e->is_data) buf_add(&j->element[i], wire.data + at, (size_t)len);
         at += (size_t)len;
     }
     assert_slow(at == wire.len);
@@ -664,7 +665,19 @@ static bool is_served_here(const struct worker_part *by, struct conn *c, struct 
     return served;
 }
 
-/* ---- An EXEC whose data commands run on several nodes */
+/* ---- An EXEC whose data commands run on other nodes */
+
+void multi_aim_at_one_node(struct conn *c)
+{
+    struct buf *queue = &multi_of(c)->queue;
+    for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
+        struct entry *e = entry_at(queue, at);
+        bool needs_data = !e->is_data && (ask_is_query(e->spec) || e->spec->proxy == VIA_WAIT);
+        body_of(queue)->data_count += needs_data;
+        e->is_data |= needs_data;
+        e->runs_twice = e->spec->follow != NULL;
+    }
+}
 
 uint32_t multi_send_away(struct conn *c, multi_taker *each, void *ctx)
 {
@@ -676,7 +689,7 @@ uint32_t multi_send_away(struct conn *c, multi_taker *each, void *ctx)
         const struct entry *e = entry_at(&m->queue, at);
         struct arena_mark mark = arena_mark(&c->worker->args);
         struct request rq = request_of(c->worker, e);
-        if (e->is_data) each(ctx, &rq, e->proto, e->denied);
+        if (e->is_data || e->runs_twice) each(ctx, &rq, e->proto, e->denied);
         arena_rewind(&c->worker->args, mark);
     }
     if (b->count > b->data_count) conn_pend_at(c, number)->join = join_new(&m->queue);

@@ -54,7 +54,7 @@ static enum proxy_verdict forward(struct conn *c, const struct request *rq, uint
     struct topo_id to = slot != NO_SLOT ? primary_of(c->worker->map, slot) : places_of(p)->node;
     bool commits = txn_is_commit(rq->spec), begins = away__find(p, to) == NULL;
     uint32_t step = begins ? JOB_BEGINS_TXN : commits ? JOB_COMMITS_TXN : 0;
-    struct proxy_job *j = job__new(c, JOB_IN_TXN | JOB_SCRIPT | step, replies__first);
+    struct proxy_job *j = job__new(c, JOB_IN_TXN | step, replies__first);
     struct fragment *f = job__add(j, NO_SLOT);
     if (begins) {
         const struct bytes begin[] = {BYTES_LIT("@TXN"), BYTES_LIT("READCOMMITTED")};
@@ -149,6 +149,7 @@ enum proxy_verdict away__route(struct conn *c, const struct request *rq)
     struct worker *w = c->worker;
     struct whereabouts keys = NOWHERE;
     across_note_query(c, rq);
+    if (!txn_is_empty(c)) c->flags |= CONN_WROTE;
     if (txn_is_commit(rq->spec)) return commit(c, rq);
     if (rq->spec->txn == IN_TXN_PLAIN) return PROXY_LOCAL;
     if (!(rq->spec->flags & CMD_PUBSUB)) route__add_keys(w, &keys, rq);
@@ -165,7 +166,7 @@ enum proxy_verdict away__route(struct conn *c, const struct request *rq)
         if (!may_list(c, rq, keys.slot)) return route__refuse(c, rq, NOT_IN_TXN);
     } else if (keys.slot == NO_SLOT && proxy_is_one_address(c) && route__is_one_group(w->map) &&
                rq->spec->txn != IN_TXN_MESSAGE) {
-        keys = route__home(w);
+        keys = route__home(c->worker, workspace_scope(c));
     }
     return by_slot(c, rq, keys.slot);
 }

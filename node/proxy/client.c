@@ -59,9 +59,17 @@ struct proxy_client *proxy__client(struct conn *c)
                                .retry.fire = on_retry,
                                .linger.fire = on_linger,
                                .txn_places.tag = MEM_CONN,
+                               .written.tag = MEM_CONN,
                                .watch.keys = NOWHERE};
     c->part[CONN_PART(proxy)] = p;
     return p;
+}
+
+void proxy__note_write(struct proxy_client *p, struct topo_id group)
+{
+    for (size_t at = 0; at < p->written.len; at += sizeof group)
+        if (memcmp(p->written.data + at, &group, sizeof group) == 0) return;
+    buf_add(&p->written, &group, sizeof group);
 }
 
 void proxy__forget(struct conn *c)
@@ -87,12 +95,14 @@ static void go_on(struct worker *w)
         if (unlikely(p->peer.unblocks) && p->conn != NULL) peer__try_unblock(p);
         upstreams__poll(p);
         jobs__advance(p);
+        upstreams__give_credit(p);
         if (p->jobs == NULL || p->has_lingered) end_linger(p->conn);
         if (p->conn != NULL || p->ready) continue;
         assert(p->jobs == NULL && p->upstreams == NULL && p->in_flight == 0 && p->unsent == 0);
         timer_cancel(w->shard.reactor.timers, &p->retry);
         timer_cancel(w->shard.reactor.timers, &p->linger);
         buf_free(&p->txn_places);
+        buf_free(&p->written);
         mem_free(MEM_CONN, p, sizeof *p);
     }
 }
@@ -152,6 +162,7 @@ static void close_part(struct worker *w)
 
 static void describe(const struct conn *c, struct conn_traits *t)
 {
+    t->runs_elsewhere = proxy__of(c) != NULL && proxy__of(c)->jobs != NULL;
     t->blocks_elsewhere = proxy_blocks(c);
 }
 

@@ -144,7 +144,7 @@ void dial__start(struct proxy_link *l)
                        .kind = BUS_KIND_LINK + w->index,
                        .node = l->node,
                        .tag = l->tag};
-    if (!node.stopping && cluster_post(&d->post)) return;
+    if (w->stage == WORKER_RUNS && cluster_post(&d->post)) return;
     mem_free(MEM_CLUSTER, d, sizeof *d);
     link__connected(l, &(struct bus_bulk){.fd = -1});
 }

@@ -5,7 +5,10 @@
 #include <stdio.h>
 
 #include "node/across.h"
-#include "node/proxy/proxy_priv.h"
+#include "node/commands.h"
+#include "node/proxy/link.h"
+#include "node/pubsub/tracking.h"
+#include "node/queue/trigger.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/sha.h"
 #include "shard/script/script.h"
@@ -13,6 +16,11 @@
 #define RETRY_PAUSE_MS_MAX 100u
 #define RETRY_MS_MAX 5000u    /* Total retry time, long enough for a failover. */
 #define INQUIRY_MS_MAX 10000u /* An unknown outcome is worse than a longer wait. */
+
+/* The window: the bytes of a client's requests that may be unanswered. Small ones count as JOB_BYTES_MIN,
+ * because a successor keeps only so many replies (inquiry.c). */
+#define WINDOW_BYTES (256u << 10)
+#define JOB_BYTES_MIN (4u << 10)
 
 /* Limits on the freed jobs that a worker keeps for reuse, with their buffers. Most jobs have one
  * short fragment. */
@@ -30,6 +38,8 @@ struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
     } else {
         j = mem_alloc(MEM_REPLY, sizeof *j);
     }
+    if (unlikely(tracking_of(c) != NULL) && !tracking_of(c)->keeps) flags |= JOB_UNTRACKED;
+    if (proxy__client(c)->writes) flags |= JOB_WRITES;
     *j = (struct proxy_job){.client = proxy__client(c),
                             .map = slotmap_hold(c->worker->map),
                             .flags = flags,
@@ -155,10 +165,21 @@ struct resp_request fragment__parse(const struct fragment *f)
     return parsed;
 }
 
+/* Returns true if a member of 0.2 would run more than this node has checked, or check no more. */
+static bool needs_user(const struct proxy_job *j, const struct request *rq)
+{
+    return commands_by_id(rq->spec->id)->run == queue_run_trigger ||
+           (!acl_may_all(j->client->conn->session.user) &&
+            ((j->flags & (JOB_SCRIPT | JOB_BLOCKS | JOB_EXEC | JOB_IN_TXN)) ||
+             (rq->spec->flags & CMD_LINKED)));
+}
+
 void fragment__add_request(struct fragment *f, const struct request *rq)
 {
     struct proxy_job *j = f->job;
     fragment__add_command(f, rq->argv, rq->argc);
+    if (rq->spec->spread == SPREAD_SCRIPT) j->flags |= JOB_SCRIPT;
+    if (unlikely(j->map->level < LEVEL_0_3) && needs_user(j, rq)) j->flags |= JOB_AS_USER;
     if (likely(rq->spec->spread != SPREAD_SCRIPT) || (rq->spec->traits & TRAIT_CALLS_FUNCTION))
         return;
     if (!script_is_by_hash(rq->spec))
@@ -218,9 +239,22 @@ static void take_newest_map(struct proxy_job *j)
 
 /* ---- Handling a fragment's reply or failure. */
 
+/* A connection that is to close has recalled its blocking request (conn__recall()). If that had to
+ * wait, the connection ends here without a reply, as in Redis. */
+static void close_if_recalled(const struct fragment *f)
+{
+    struct conn *c = f->job->client->conn;
+    if (c == NULL || c->pends_count == 0 || !(node.stopping || (c->flags & CONN_EOF)) ||
+        !proxy__begins(buf_bytes(&f->reply), node.stopping ? "-" : "-UNBLOCKED"))
+        return;
+    conn_pend_at(c, c->pends_head)->muted = true;
+    conn_close_after_reply(c);
+}
+
 static void finish(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->job->done < f->job->count);
+    if (unlikely(f->job->flags & JOB_UNBLOCKED)) close_if_recalled(f);
     f->state = FRAGMENT_DONE;
     f->job->done++;
     if (unlikely(f->inquires)) inquiry__end(f);
@@ -240,9 +274,8 @@ static void retry(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->reply.len > 0);
     struct proxy_client *p = f->job->client;
-    if (p->waited_ms >= (f->inquires ? INQUIRY_MS_MAX : RETRY_MS_MAX) || node.stopping ||
-        f->is_optional || (f->job->deliver != NULL && !f->inquires) ||
-        (f->job->flags & JOB_UNBLOCKED)) {
+    if (p->waited_ms >= (f->inquires ? INQUIRY_MS_MAX : RETRY_MS_MAX) || f->is_optional ||
+        (f->job->deliver != NULL && !f->inquires) || (f->job->flags & JOB_UNBLOCKED)) {
         finish(f);
         return;
     }
@@ -297,6 +330,8 @@ static bool only_reads_follow(const struct proxy_job *j)
 void fragment__outcome_unknown(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT);
+    /* Nothing can follow half a reply. */
+    if (f->merged > 0 && f->job->client->conn != NULL) conn_close_now(f->job->client->conn);
     /* These requests are safe to resend: a JOB_SAME_LAYOUT job only reads, and a TXN has no effect
      * before its commit. */
     if (only_reads_follow(f->job) ||
@@ -468,30 +503,32 @@ static void send_run(struct proxy_client *p)
         send_job(j = j->next);
 }
 
+bool jobs__have_room(const struct proxy_client *p)
+{
+    return p->jobs_bytes < WINDOW_BYTES;
+}
+
 void job__submit(struct proxy_job *j)
 {
     assert(j->client->unsent >= j->count - j->done &&
-           (j->client->jobs == NULL) == (j->client->jobs_count == 0));
+           (j->client->jobs == NULL) == (j->client->jobs_bytes == 0));
     struct proxy_client *p = j->client;
     bool has_place = j->ask == NULL && j->deliver == NULL;
-    if (has_place) j->pend = conn_pend(p->conn);
+    if (has_place && !(j->flags & JOB_EXEC)) j->pend = conn_pend(p->conn);
     if (has_place && !(j->flags & JOB_BLOCKS) && (p->jobs != NULL || p->conn->out.len > 0))
         proxy__linger(p);
     bool is_held = p->jobs != NULL && (j->flags & JOB_PIPELINED) && !may_follow(p->last_job, j);
     *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
     p->last_job = j;
-    p->jobs_count++;
+    size_t bytes = j->count > 0 ? j->fragments->request.len : 0;
+    j->bytes = bytes < JOB_BYTES_MIN  ? JOB_BYTES_MIN
+               : bytes < WINDOW_BYTES ? (uint32_t)bytes
+                                      : WINDOW_BYTES;
+    p->jobs_bytes += j->bytes;
     if (!is_held && p->unsent == j->count - j->done) send_job(j);
 }
 
 /* ---- Answering the client. */
-
-static bool was_done_before(const struct proxy_job *j, struct bytes error)
-{
-    return (j->flags & JOB_CATALOG) && (proxy__begins(error, "-Unknown Index name") ||
-                                        proxy__begins(error, "-ERR workspace not found") ||
-                                        proxy__begins(error, "-Alias does not exist"));
-}
 
 struct bytes job__error(const struct proxy_job *j)
 {
@@ -501,7 +538,9 @@ struct bytes job__error(const struct proxy_job *j)
     for (uint32_t i = 0; i < j->count; i++) {
         struct bytes reply = buf_bytes(&j->fragments[i].reply);
         if (reply.data[0] != '-' || j->fragments[i].is_optional) continue;
-        if (!was_done_before(j, reply) || ++excused == j->count) return reply;
+        if (!(j->flags & JOB_CATALOG) || !proxy__begins(reply, "-ERR workspace not found") ||
+            ++excused == j->count)
+            return reply;
     }
     return bytes_view(NULL, 0);
 }
@@ -523,11 +562,13 @@ static void answer(struct conn *c, struct proxy_job *j)
         blocks_across(c, j))
         return;
     if (j->count == 1 && j->merge == replies__first) {
-        conn_answer(c, j->pend, buf_bytes(&j->fragments[0].reply));
+        struct fragment *f = j->fragments;
+        if (unlikely(j->flags & JOB_EXEC)) transaction__explain(&f->reply);
+        (j->flags & JOB_EXEC ? multi_come_back : conn_answer)(
+            c, j->pend, bytes_view(f->reply.data + f->merged, f->reply.len - f->merged));
         return;
     }
     struct buf merged = {.tag = MEM_REPLY};
-    if (j->flags & JOB_EXEC) transaction__explain(&j->fragments[0].reply);
     struct bytes error = job__error(j);
     if (error.len == 0) j->merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
     if (j->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
@@ -549,19 +590,33 @@ static void follow_flush(struct proxy_job *j)
     send_job(j);
 }
 
+/* Passes a long reply on while it arrives, so that only the client's own limits on output apply. Its
+ * first byte stays, to show that it is no error. */
+static void pass_on(struct conn *c, const struct proxy_job *j)
+{
+    struct fragment *f = j->fragments;
+    if (j->count != 1 || f->state != FRAGMENT_SENT ||
+        f->reply.len < (f->merged > 0 ? 2 : CHANNEL_CREDIT_BYTES) || f->reply.data[0] == '-' ||
+        j->merge != replies__first || (j->flags & (JOB_BLOCKS | JOB_FLUSHES)) || j->ask != NULL ||
+        f->inquires || !conn_is_next(c, j->pend) || conn_pend_at(c, j->pend)->join != NULL)
+        return;
+    buf_add(&c->out, f->reply.data + f->merged, f->reply.len - f->merged);
+    conn__dirty(c);
+    f->reply.len = f->merged = 1;
+}
+
 void jobs__advance(struct proxy_client *p)
 {
     assert(worker_is_self(p->worker));
     while (p->jobs != NULL &&
            (p->jobs->done == p->jobs->count || (p->conn == NULL && p->in_flight == 0))) {
         struct proxy_job *j = p->jobs;
-        assert(p->jobs_count > 0);
         if (unlikely(j->flags & JOB_FLUSHES) && p->conn != NULL && job__error(j).len == 0) {
             follow_flush(j);
             continue;
         }
         p->jobs = j->next;
-        if (--p->jobs_count == 0) p->waited_ms = 0;
+        if ((p->jobs_bytes -= j->bytes) == 0) p->waited_ms = 0;
         if (j->ask != NULL)
             worker_answer(p->worker, j->ask);
         else if (unlikely(j->deliver != NULL))
@@ -570,6 +625,7 @@ void jobs__advance(struct proxy_client *p)
             answer(p->conn, j);
         job__free(j);
     }
+    if (p->jobs != NULL && p->conn != NULL) pass_on(p->conn, p->jobs);
     if (p->jobs != NULL && p->in_flight == 0 && !timer_armed(&p->retry)) send_run(p);
 }
 

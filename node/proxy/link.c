@@ -144,10 +144,10 @@ static void want_flush(struct proxy_link *l)
     work_of(l)->links_are_due = true;
 }
 
-void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type)
+void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type, size_t credit)
 {
     if (l->is_lost) return;
-    put_head(l, channel, type, 0);
+    put_head(l, channel, type, credit);
     want_flush(l);
 }
 
@@ -208,7 +208,8 @@ void link__attach(struct upstream *u)
         add_channel(l);
     }
     *link__end(l, u->channel) = u;
-    link__signal(l, u->channel, FRAME_OPEN);
+    u->has_credit = l->worker->map->level >= LEVEL_0_3;
+    link__signal(l, u->channel, FRAME_OPEN, u->has_credit ? CHANNEL_CREDIT_BYTES : 0);
 }
 
 void link__detach(struct upstream *u)
@@ -216,7 +217,7 @@ void link__detach(struct upstream *u)
     struct proxy_link *l = u->link;
     if (l == NULL) return;
     *link__end(l, u->channel) = NULL;
-    link__signal(l, u->channel, FRAME_CLOSE);
+    link__signal(l, u->channel, FRAME_CLOSE, 0);
 }
 
 /* ---- Reading frames. */
@@ -241,7 +242,8 @@ static bool take_head(struct proxy_link *l, struct frame_head head)
     l->channel = head.channel;
     l->frame_left = type == FRAME_DATA ? head.type_and_length : 0;
     if (type == FRAME_DATA) return true;
-    if (l->kind == LINK_ACCEPTED) return carried__take_signal(l, head.channel, type);
+    if (l->kind == LINK_ACCEPTED)
+        return carried__take_signal(l, head.channel, type, head.type_and_length & ~(15u << 28));
     if (type != FRAME_CLOSE && type != FRAME_REFUSE) return false;
     if (*end != NULL) upstream__lose(*end, type == FRAME_CLOSE);
     *end = NULL;

@@ -8,14 +8,16 @@
 /* The kinds of frame on a link. The numbers are part of the protocol. */
 enum frame_type {
     FRAME_DATA,
-    FRAME_OPEN,
+    FRAME_OPEN, /* Its length is the credit for the replies, or 0 for no limit. */
     FRAME_CLOSE,
-    /* Ends a channel like FRAME_CLOSE, and also reports that none of the channel's requests has
-     * run. */
+    /* Ends a channel like FRAME_CLOSE, and also reports that no unanswered request has run. */
     FRAME_REFUSE,
     FRAME_UNBLOCK, /* Applies CLIENT UNBLOCK to the connection at the far end of the channel. */
     FRAME_UNBLOCK_ERROR,
+    FRAME_CREDIT, /* The far end may send as many more bytes as its length says. */
 };
+#define CHANNEL_CREDIT_BYTES (1u << 20)
+
 enum link_kind {
     /* This node has dialled the link. Its channels belong to this node's clients (struct
      * upstream). */
@@ -70,7 +72,7 @@ struct proxy_link {
 void link__attach(struct upstream *u);
 void link__detach(struct upstream *u);
 void link__write(struct proxy_link *l, uint32_t channel, struct bytes data);
-void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type);
+void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type, size_t credit);
 void **link__end(struct proxy_link *l, uint32_t channel);
 size_t link__unsent_bytes(const struct proxy_link *l);
 void link__wake(struct proxy_link *l);
@@ -88,8 +90,10 @@ void links__close(struct worker *w);
 extern const struct io_ops carried__ops;
 void carried__hear(struct conn *c, struct bytes data);
 /* Returns false if the frame breaks the protocol. */
-bool carried__take_signal(struct proxy_link *l, uint32_t channel, enum frame_type type);
-void carried__finish(struct proxy_link *l); /* Reports the sends and closes that are complete. */
+bool carried__take_signal(struct proxy_link *l, uint32_t channel, enum frame_type type,
+                          uint32_t credit);
+/* Sends further pieces of long replies, and reports the sends and closes that are complete. */
+void carried__finish(struct proxy_link *l);
 /* Returns true if some connection on the link is waiting for carried__finish(). */
 bool carried__is_due(const struct proxy_link *l);
 

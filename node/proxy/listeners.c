@@ -6,6 +6,7 @@
  * For a client with CLIENT TRACKING, its connections on other nodes (peers) track the keys, and
  * send invalidations back on the channels. Whenever one may have been lost, the client is told to
  * drop its whole cache. */
+#include "engines/search/aggregate/cursors.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
@@ -76,4 +77,5 @@ void listeners__follow_map(struct worker *w)
     if (layout != pw->layout && tracking_clients > 0) worker_each_conn(w, drop_cache, NULL);
     pw->map_version = w->map_version;
     pw->layout = layout;
+    search_cursor_origin = route__cursor_origin(w->map->nodes[w->map_me].info.id);
 }

@@ -1,11 +1,14 @@
 /* node/proxy/peer.c: the far end of an upstream, on the worker that accepted it. A peer is an
- * ordinary connection whose requests are never forwarded again. Once it has refused a request it
+ * ordinary connection that stands in for the client: it has the same user, workspace, options, name and
+ * address, so its requests are admitted, run and logged like the client's own. Once it has refused a request it
  * is fenced: it refuses all later ones until @RESUME, so that a pipeline cannot run out of
  * order. It has these extra commands:
  *
  *   @SESSION proto options durability layout user rules [workspace prefix]
  *                   sets how the following requests run; no reply. `options` has session.access in
  *                   its first byte, the database in its second, and then enum session_option.
+ *                   Only a member of 0.2 reads `rules`, a digest of the user.
+ *   @CALLER address name   sets the client's address and name; no reply
  *   @TRACK …        sets the client's CLIENT TRACKING (node/pubsub/tracking.h); no reply
  *   @LEARN text     makes a script known by its hash; no reply
  *   @TXN, @JOIN     TXN BEGIN, which is never refused; the second has no reply
@@ -25,6 +28,8 @@
  *   @LINKS request  the same for the edges that a search follows
  *
  * For a query inside a TXN, @ASK, @SERIES and @LINKS have another argument (node/across/txn.c). */
+#include <stdio.h>
+
 #include "node/acl/acl.h"
 #include "node/admin/client.h"
 #include "node/catalog/catalog.h"
@@ -34,7 +39,6 @@
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/tracking.h"
-#include "node/queue/trigger.h"
 #include "node/replication/group/client.h"
 #include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
@@ -94,16 +98,6 @@ void peer__try_unblock(struct proxy_client *p)
 /* ---- @SESSION, which passes the client's user and options to its connection on the other node
  * (the peer). */
 
-/* The client's own node has already checked the request's ACL. Only the commands of a script or
- * trigger must be checked where they run. */
-uint32_t peer__user_flags(const struct cmd_spec *spec)
-{
-    if (spec->spread == SPREAD_SCRIPT) return JOB_SCRIPT;
-    /* Compare the original spec: a workspace with a quota uses a copy with another `run`
-     * function. */
-    return commands_by_id(spec->id)->run == queue_run_trigger ? JOB_AS_USER : 0;
-}
-
 enum session_option {
     OPTION_LISTENS = 1 << 16, /* The client is a subscriber (listeners.c). */
     /* The client will not cache the keys that it reads next, so they need no tracking. */
@@ -116,36 +110,44 @@ static uint32_t options_of(const struct proxy_job *j)
     uint32_t access = ACCESS_NO_TOUCH | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
     uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8;
     if (j->client->listens) options |= OPTION_LISTENS;
-    if (tracking_of(c) != NULL && !tracking_of(c)->keeps) options |= OPTION_UNTRACKED;
+    if (j->flags & JOB_UNTRACKED) options |= OPTION_UNTRACKED;
     return options;
 }
 
 static bool is_known_to_peer(const struct peer_session *s, const struct peer_session *told)
 {
-    /* A session that runs as the client's user is always sent again, because the user's ACL rules
-     * may have changed. */
-    return told->is_set && !s->as_user && !told->as_user && s->is_scoped == told->is_scoped &&
+    return told->is_set && s->user == told->user && s->is_scoped == told->is_scoped &&
            s->proto == told->proto && s->options == told->options &&
            s->durability == told->durability && s->layout == told->layout;
 }
 
-void peer__write_session(const struct proxy_job *j, struct peer_session *told, struct buf *out)
+static void write_caller(const struct conn *c, struct upstream *u, struct buf *out)
+{
+    struct bytes name = bytes_of(c->session.name != NULL ? c->session.name : "");
+    uint64_t hash = name.len > 0 ? hash_bytes(name) | 2 : 1;
+    if (likely(u->name == hash) || c->peer[0] == 0 || c->worker->map->level < LEVEL_0_3) return;
+    u->name = hash;
+    proxy_write_command(out, (struct bytes[]){BYTES_LIT("@CALLER"), bytes_of(c->peer), name}, 3);
+}
+
+void peer__write_session(const struct proxy_job *j, struct upstream *u, struct buf *out)
 {
     const struct conn *c = j->client->conn;
     const struct flow_client *fc = c->part[CONN_PART(flow)];
     const struct peer_session s = {.is_set = true,
-                                   .as_user =
-                                       (j->flags & JOB_AS_USER) ||
-                                       ((j->flags & JOB_SCRIPT) && !acl_may_all(c->session.user)),
+                                   .user = j->flags & JOB_AS_NODE ? ACL_NODE : c->session.user,
                                    .is_scoped = workspace_is_bound(c),
                                    .proto = c->session.proto,
                                    .options = options_of(j),
                                    .durability = fc != NULL ? (uint8_t)fc->durability : 0,
                                    .layout = j->flags & JOB_SAME_LAYOUT ? peer__layout(j->map) : 0};
-    if (is_known_to_peer(&s, told)) return;
-    *told = s;
+    bool has_rules = (j->flags & JOB_AS_USER) && j->map->level < LEVEL_0_3;
+    write_caller(c, u, out);
+    if (!has_rules && is_known_to_peer(&s, &u->session)) return;
+    u->session = s;
+    u->session.is_set = !has_rules;
     char rules[SHA256_TEXT + 1] = "";
-    if (s.as_user) acl_digest(c->session.user, rules);
+    if (has_rules) acl_digest(s.user, rules);
     struct reply r = {.out = out, .proto = 2};
     reply_array(&r, 7 + s.is_scoped);
     reply_bulk_text(&r, "@SESSION");
@@ -153,7 +155,7 @@ void peer__write_session(const struct proxy_job *j, struct peer_session *told, s
     reply_bulk_i64(&r, s.options);
     reply_bulk_i64(&r, s.durability);
     reply_bulk_i64(&r, (int64_t)s.layout);
-    reply_bulk_text(&r, s.as_user ? acl_user_name(c->session.user) : "");
+    reply_bulk_text(&r, acl_user_name(s.user));
     reply_bulk_text(&r, rules);
     if (workspace_is_bound(c)) reply_bulk(&r, workspace_scope(c));
 }
@@ -164,13 +166,12 @@ static uint64_t number_at(const struct call *call, uint32_t i)
     return num_parse_u64(call->argv[i], &value) ? value : 0;
 }
 
-static bool become_same_user(struct session *s, struct bytes name, struct bytes rules)
+static void run_caller(struct call *call)
 {
-    char own[SHA256_TEXT + 1] = "";
-    uint16_t user;
-    if (!acl_find_user(name, &user)) return false;
-    acl_digest(user, own);
-    return bytes_equal(rules, bytes_of(own)) && acl_become(s, name);
+    struct conn *c = call_conn(call);
+    (void)snprintf(c->peer, sizeof c->peer, "%.*s", (int)call->argv[1].len,
+                   (const char *)call->argv[1].data);
+    client_set_name(&c->session, call->argv[2]);
 }
 
 static void run_session(struct call *call)
@@ -183,14 +184,13 @@ static void run_session(struct call *call)
                                   (c->session.access & ACCESS_SCOPED));
     c->session.db = (uint8_t)(options >> 8);
     listeners__set_peer(p, options & OPTION_LISTENS);
-    if (tracking_of(c) != NULL) tracking_of(c)->keeps = !(options & OPTION_UNTRACKED);
+    tracking_set_keeps(c, !(options & OPTION_UNTRACKED));
     c->session.user = ACL_PEER;
     if (durability <= TOPO_SYNC_FSYNC) flow__client(c)->durability = (enum topo_mode)durability;
     p->peer.layout = number_at(call, 4);
-    p->peer.denied =
-        call->argv[6].len > 0 && !become_same_user(&c->session, call->argv[5], call->argv[6]);
-    if (call->argc > 7 && !workspace_is_bound(c))
-        p->peer.denied |= workspace_bind(c, call->argv[7]) != NULL;
+    /* Users are the cluster's. One that has been switched off keeps its connections, as in Redis. */
+    p->peer.lacks_user = call->argv[5].len > 0 && !acl_find_user(call->argv[5], &c->session.user);
+    if (call->argc > 7) (void)workspace_bind(c, call->argv[7]);
 }
 
 /* ---- Fencing: after one refusal, a forwarded connection (a peer) refuses all requests until
@@ -213,7 +213,8 @@ bool peer__admits(struct conn *c, const struct request *rq)
     const struct proxy_client *p = proxy__of(c);
     /* Commands about the connection itself always run. */
     if (rq->spec->flags & CMD_NO_AUTH) return true;
-    if (p->peer.fenced || (p->peer.layout != 0 && p->peer.layout != peer__layout(c->worker->map)))
+    if (p->peer.fenced || p->peer.lacks_user ||
+        (p->peer.layout != 0 && p->peer.layout != peer__layout(c->worker->map)))
         dispatch_refuse(c, rq, RESEND_ERROR);
     else if (node_loading())
         dispatch_refuse(c, rq,
@@ -223,10 +224,6 @@ bool peer__admits(struct conn *c, const struct request *rq)
         dispatch_refuse(c, rq,
                         "ERR This command runs on another node, which lacks the selected database. "
                         "Set `databases` alike on all nodes");
-    else if (p->peer.denied)
-        dispatch_refuse(c, rq,
-                        "NOPERM This command runs on another node, where your user is missing or "
-                        "has other rules. Define the user alike on all nodes");
     else
         return true;
     /* Refuse all later requests too: if the refused command was MULTI, the commands after it must
@@ -237,7 +234,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- Internal commands, which only other nodes may send. */
 
-static struct cmd_spec commands[20], scope_command;
+static struct cmd_spec commands[21], scope_command;
 
 static void run_unwatch(struct call *call)
 {
@@ -288,6 +285,7 @@ void peer__init(void)
 {
     const struct cmd_spec all[] = {
         derive("hello", "@SESSION", -7, run_session),
+        derive("hello", "@CALLER", 3, run_caller),
         derive("hello", "@RESUME", 1, run_resume),
         derive("hello", "@UNWATCH", 1, run_unwatch),
         derive("hello", "@TRACK", -3, tracking_run_for_peer),

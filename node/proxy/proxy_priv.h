@@ -12,6 +12,7 @@
 #include "node/one_address.h"
 #include "node/replication/group/link.h"
 #include "shard/engine.h"
+#include "shard/resp/scan.h"
 
 enum proxy_verdict {
     PROXY_LOCAL, /* This node runs or refuses the request as usual. */
@@ -59,7 +60,7 @@ struct fragment {
      * fragment. */
     uint32_t keys;
     struct buf request, reply;
-    size_t merged; /* Bytes of the reply that the merge has consumed. */
+    size_t merged; /* Bytes of the reply that a merge, or the client, has consumed. */
     /* The fragment's primary was lost, and `question` is sent in place of the request (inquiry.c). */
     bool inquires;
     struct question question;
@@ -75,22 +76,20 @@ enum job_flag {
     /* The request may be in flight together with the client's other forwarded requests. */
     JOB_PIPELINED = 1 << 0,
     JOB_BLOCKS = 1 << 1, /* The request may block indefinitely. */
-    /* The request runs a script, whose commands this node cannot check. */
-    JOB_SCRIPT = 1 << 2,
+    JOB_SCRIPT = 1 << 2, /* The request runs a script, which may use any key of its group. */
     /* The request is an EXEC that is valid only on the channel that carried its WATCH. */
     JOB_WATCHED = 1 << 3,
     JOB_SAME_LAYOUT = 1 << 4, /* All nodes must agree with `map` about who owns each slot. */
     JOB_SLOTLESS = 1 << 5,    /* The request also goes to primaries without slots. */
-    /* The request concerns indexes or workspaces, so "not found" from only some nodes is not an
-     * error. */
+    /* The request concerns a workspace, so "not found" from only some nodes is not an error. */
     JOB_CATALOG = 1 << 6,
     JOB_UNWATCH = 1 << 7, /* The other node first drops the client's earlier WATCH. */
     /* The request also runs on this node, and on the other replicas that answer. */
     JOB_OWN_NODE = 1 << 8,
-    /* The other node must run the request as the client's user, even an unrestricted one. */
+    /* Even a member of 0.2, which trusts this node's checks, must run the request as the client's user. */
     JOB_AS_USER = 1 << 9,
-    /* The request is an EXEC that changes the selected database to `db`. */
-    JOB_SELECTS = 1 << 10,
+    JOB_AS_NODE =
+        1 << 10, /* The commands are this node's own, and need none of the user's rights. */
     JOB_ONE_NODE_EACH = 1 << 11, /* Each node answers only for itself, and asks no other node. */
     /* The request is valid only on the channel that carries the client's TXN. */
     JOB_IN_TXN = 1 << 12,
@@ -105,7 +104,9 @@ enum job_flag {
     /* If the request writes, it leaves a receipt (node/dispatch/receipt.h). Each of its commands must
      * have a reply. */
     JOB_HAS_RECEIPT = 1 << 19,
-    JOB_PARTED = 1 << 20, /* The request has not run, because a slot move has parted its keys. */
+    JOB_PARTED = 1 << 20,    /* The request has not run, because a slot move has parted its keys. */
+    JOB_UNTRACKED = 1 << 21, /* The client tracks keys, but will not cache this reply. */
+    JOB_WRITES = 1 << 22,
 };
 
 /* One forwarded request of a client. */
@@ -120,14 +121,14 @@ struct proxy_job {
     uint32_t *fragment_of, keys;
     /* The spec of the command that was split across nodes, or NULL. */
     const struct cmd_spec *split;
-    uint8_t db;
     uint64_t cursor; /* For SCAN: the cursor at which this call begins (scan.c). */
     job_merge *merge;
     struct buf scripts; /* The SHA1 hashes of the scripts that the request calls by hash. */
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
      * instead of the merged reply. */
     bool malformed;
-    uint32_t pend; /* The job's place in the connection's reply order. */
+    uint32_t bytes; /* Its share of the client's window. */
+    uint32_t pend;  /* The job's place in the connection's reply order. */
     /* If set, the result goes to this engine request to all primaries (scatter.c), and `merge` and
      * `pend` are not used. */
     struct everywhere *ask;
@@ -138,8 +139,9 @@ struct proxy_job {
 
 /* The options with which another node runs a client's forwarded requests. */
 struct peer_session {
-    bool is_set, as_user, is_scoped;
+    bool is_set, is_scoped;
     uint8_t proto, durability;
+    uint16_t user;
     uint32_t options; /* The `options` argument of @SESSION; see peer.c. */
     uint64_t layout;
 };
@@ -161,15 +163,21 @@ struct upstream {
      * it is exactly that number. */
     uint64_t serial;
     bool is_numbered;
-    struct buf in; /* Replies that are still to be read. */
+    bool has_heard, has_written;
+    bool has_credit;   /* The other node sends no more than CHANNEL_CREDIT_BYTES ahead. */
+    size_t heard;      /* The bytes for which it has not been given new credit yet. */
+    struct buf in;     /* The start of a line whose end has not arrived. */
+    struct buf push;   /* The start of a push message. */
+    struct buf *value; /* Where the value that is arriving goes, or NULL if it is dropped. */
+    struct resp_scan scan;
+    bool is_error; /* That value is an error. */
+    uint64_t name; /* The hash of the client name that the other node has, or 0. */
     /* The session that the last @SESSION command sent to the other node. */
     struct peer_session session;
     /* The version of the client's CLIENT TRACKING options that the other node has, or 0. */
     uint64_t tracking;
     struct buf scripts; /* The hashes of the scripts that were sent to the other node. */
     struct fragment *sent, **sent_tail;
-    size_t scanned;      /* Bytes of an incomplete reply that were already scanned. */
-    uint64_t values_due; /* RESP values that the incomplete reply still lacks. */
 };
 
 struct txn_place { /* A node that has a share of a client's TXN. */
@@ -184,7 +192,9 @@ struct proxy_client {
     /* NULL once closed; the struct is then freed in the next event-loop iteration. */
     struct conn *conn;
     struct proxy_client *next_ready;
-    bool ready, wrote, saw_eof;
+    bool ready, saw_eof;
+    bool writes;        /* The request that is being started may write. */
+    struct buf written; /* The ids of the groups to which it has sent writes, for WAIT. */
     /* The buffered replies have waited long enough for later ones, and must be sent. */
     bool has_lingered;
     bool on_proxy_port;
@@ -198,7 +208,7 @@ struct proxy_client {
     /* An enum catalog_followers: which commands the client's MULTI may still queue. */
     uint8_t followers;
     struct proxy_job *jobs, *last_job;
-    uint32_t jobs_count;
+    size_t jobs_bytes;
     /* The numbers of fragments that are not yet sent, and sent but unanswered. */
     uint32_t unsent, in_flight;
     uint32_t inquiries; /* While a fragment inquires, the jobs are sent one at a time. */
@@ -216,7 +226,7 @@ struct proxy_client {
     /* The other nodes on which the client's TXN runs. Each entry is a struct txn_place. */
     struct buf txn_places;
     struct { /* State for a connection over which another node forwards a client's requests. */
-        bool fenced, denied, listens;
+        bool fenced, lacks_user, listens;
         bool has_foreign_keys; /* A queued command has a key of another group. */
         /* CLIENT UNBLOCK has arrived, and the request that it is for has yet to block. */
         bool unblocks, unblocks_by_error;
@@ -264,6 +274,8 @@ static inline bool proxy__begins(struct bytes text, const char *start)
 /* Returns the connection's proxy state, creating it on first use. */
 struct proxy_client *proxy__client(struct conn *c);
 void proxy__forget(struct conn *c); /* Ends that state, when the connection closes. */
+/* Notes that the client has written to that group. */
+void proxy__note_write(struct proxy_client *p, struct topo_id group);
 /* Schedules the client for the next event-loop iteration. */
 void proxy__wake(struct proxy_client *p);
 /* Lets the client's earlier replies wait a moment for the replies of its forwarded requests, to
@@ -286,6 +298,8 @@ void jobs__free_spares(struct worker *w);
 /* Returns the job's error in RESP, or empty bytes if there is none. */
 struct bytes job__error(const struct proxy_job *j);
 void jobs__advance(struct proxy_client *p);
+/* Returns true if the client's forwarded requests leave room for another. */
+bool jobs__have_room(const struct proxy_client *p);
 void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc);
 /* Adds a client's command to the fragment. If it is a script, both this node and the other will
  * then know it by its hash. */
@@ -311,6 +325,7 @@ void upstream__hear(struct upstream *u, struct bytes data);
 void upstream__lose(struct upstream *u, bool was_delivered);
 bool upstreams__unblock(struct conn *c, struct bytes error);
 void upstreams__poll(struct proxy_client *p);
+void upstreams__give_credit(struct proxy_client *p);
 void upstreams__cron(struct proxy_client *p);
 
 /* ---- Asking a lost primary's successor what became of a request (inquiry.c). */
@@ -335,13 +350,11 @@ bool peer__open(struct worker *w, const struct bus_bulk *bulk);
 void peer__try_unblock(struct proxy_client *p);
 /* Marks a new connection as a peer: one over which another node forwards a client's requests. */
 void peer__begin(struct conn *c);
-/* Writes the @SESSION command that a job needs, unless *told, the session sent last, is the
- * same. */
-void peer__write_session(const struct proxy_job *j, struct peer_session *told, struct buf *out);
+/* Writes the commands that make u's peer stand in for the job's client, unless it does already. */
+void peer__write_session(const struct proxy_job *j, struct upstream *u, struct buf *out);
 /* Returns true if the assignment of slots to primaries is still the one that `c` requires.
  * Otherwise it replies with RESEND_ERROR. */
 bool peer__layout_held(struct call *c);
-uint32_t peer__user_flags(const struct cmd_spec *spec); /* Returns JOB_SCRIPT, JOB_AS_USER or 0. */
 bool peer__admits(struct conn *c, const struct request *rq);
 /* Returns the layout: a checksum of which primary owns which slots. */
 uint64_t peer__layout(const struct slotmap *m);
@@ -349,9 +362,9 @@ uint64_t peer__layout(const struct slotmap *m);
 /* ---- Deciding whether a request runs here or is forwarded (route.c). */
 void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t slot);
 void route__add_keys(struct worker *w, struct whereabouts *keys, const struct request *rq);
-/* Chooses where a request runs that names no key but needs data: on this node's group, or on
- * another if this one has no slots. */
-struct whereabouts route__home(const struct worker *w);
+/* Chooses where a request runs that names no key but needs data: at the slot of a tagged
+ * workspace, on this node's group, or on another if this one has no slots. */
+struct whereabouts route__home(const struct worker *w, struct bytes scope);
 /* Returns true if CLUSTER SETSLOT has marked the slot to move key by key. */
 bool route__is_migrating(const struct slotmap *m, uint16_t slot);
 /* Returns true if this node serves those keys to c: as their primary, or after READONLY as a
@@ -372,6 +385,7 @@ bool route__covers_all_keys(const struct cmd_spec *spec);
 uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq);
 /* Returns JOB_HAS_RECEIPT if the command runs in one step on shards, and otherwise 0. */
 uint32_t route__receipt_flag(const struct cmd_spec *spec);
+bool route__loads_script(const struct cmd_spec *spec);
 bool route__may_block(const struct request *rq);
 bool route__writes(const struct request *rq);
 /* The next functions implement struct cluster_proxy. */
@@ -380,6 +394,8 @@ bool route__takes_blocked(struct conn *c);
 /* Returns false if the request must wait for earlier requests or for the end of a pause, or if
  * it was refused. */
 bool route__may_start(struct conn *c, const struct request *rq, bool overlaps);
+enum proxy_verdict route__to_node(struct conn *c, const struct request *rq, struct topo_id id);
+uint32_t route__cursor_origin(struct topo_id id); /* What that node's search cursors begin with. */
 enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const char *error);
 
 /* ---- Choosing where the commands of an admin-port connection run (scope.c). */
@@ -425,7 +441,15 @@ void suggest__reply(struct reply *r);
 
 /* ---- SCAN over all primaries (scan.c). */
 enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq);
-uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor);
+struct scan_step {      /* One call of a SCAN, which goes to one group. */
+    uint64_t cursor;    /* The client's cursor, or that of the start if it is outdated. */
+    uint16_t slot;      /* A slot of the group. */
+    struct bytes *argv; /* The command with the node's own cursor. */
+};
+/* Returns NULL, or the error. */
+const char *cluster_scan__step(const struct slotmap *m, const struct request *rq,
+                               struct arena *arena, struct scan_step *out);
+uint64_t cluster_scan__next(const struct slotmap *m, struct scan_step step, uint64_t node_cursor);
 
 /* ---- Leaving out keys that this node holds but does not own (foreign.c). */
 void foreign__run_dbsize(struct call *c);

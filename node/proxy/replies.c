@@ -134,17 +134,7 @@ void replies__by_key(struct proxy_job *j, struct reply *r)
     for (uint32_t i = 0; i < j->keys; i++) {
         struct fragment *f = &j->fragments[j->fragment_of[i]];
         if (f->merged == 0) (void)fragment__next_count(f);
-        struct bytes element = unmerged(f);
-        if (element.len == 0) note_malformed(f);
-        int64_t len = resp_value_skip(element.data, element.len);
-        if (len <= 0) { /* A script inside a transaction can return a reply of any shape. */
-            reply_error(r, "ERR The command has run, but a reply in its transaction is too deep or "
-                           "has too long a line to be forwarded");
-            continue;
-        }
-        element.len = (size_t)len;
-        f->merged += element.len;
-        reply_raw(r, element);
+        reply_raw(r, fragment__next_value(f));
     }
 }
 
@@ -217,6 +207,7 @@ void replies__scan(struct proxy_job *j, struct reply *r)
         return;
     }
     reply_array(r, 2);
-    reply_bulk_i64(r, (int64_t)cluster_scan__next(j, cursor));
+    reply_bulk_i64(r, (int64_t)cluster_scan__next(
+                          j->map, (struct scan_step){j->cursor, j->fragments->slot, NULL}, cursor));
     replies__keys(j, r);
 }

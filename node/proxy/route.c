@@ -1,5 +1,6 @@
 /* node/proxy/route.c: decides, on the client's worker, whether a request runs here or is
  * forwarded, to which nodes, and when it may start. */
+#include "engines/search/aggregate/cursors.h"
 #include "node/acl/acl.h"
 #include "node/catalog/catalog.h"
 #include "node/cluster/cluster.h"
@@ -12,13 +13,11 @@
 #include "node/replication/group/flow.h"
 #include "node/sentinel_port.h"
 #include "node/workspace/workspace.h"
+#include "shard/base/crc.h"
 #include "shard/base/scope.h"
 #include "shard/rt/sock.h"
 #include "shard/script/script.h"
 
-/* The most forwarded requests that a client may have in flight. This bounds the memory for a client
- * that does not read its replies. */
-#define PIPELINED_JOBS_MAX 64u
 #define FLUSH_ALONE                                                                                \
     "ERR In a cluster, a flush inside a script or MULTI cannot drop the indexes. Send it by "      \
     "itself"
@@ -47,10 +46,11 @@ void route__add_keys(struct worker *w, struct whereabouts *keys, const struct re
     arena_rewind(&w->args, mark);
 }
 
-struct whereabouts route__home(const struct worker *w)
+struct whereabouts route__home(const struct worker *w, struct bytes scope)
 {
     const struct slotmap *m = w->map;
     uint16_t group = m->nodes[w->map_me].group;
+    if (scope_is_tagged(scope)) return (struct whereabouts){.slot = slot_of_key(scope)};
     if (group != SLOTMAP_NONE && m->groups[group].slots_count > 0)
         return (struct whereabouts){.slot = m->ranges[m->groups[group].first_range].first};
     return m->ranges_count > 0 ? (struct whereabouts){.slot = m->ranges[0].first} : NOWHERE;
@@ -125,6 +125,11 @@ const char *proxy_refuses_call(const struct worker *w, const struct request *rq)
     return "ERR This command involves all primaries, and a script runs on one. Send it by itself";
 }
 
+bool route__loads_script(const struct cmd_spec *spec)
+{
+    return spec->proxy == VIA_SCRIPTS && spec->arity == 3; /* The other one is SCRIPT FLUSH. */
+}
+
 /* A script without flags may write, so it goes to the primary. */
 bool route__writes(const struct request *rq)
 {
@@ -149,8 +154,7 @@ static bool may_overlap(const struct conn *c)
     const struct slotmap *m = c->worker->map;
     if (p == NULL || p->jobs == NULL) return false;
     return (p->last_job->flags & JOB_PIPELINED) && p->jobs->map == m && p->last_job->map == m &&
-           (config.strict_order || p->unsent + p->inquiries == 0) &&
-           p->jobs_count < PIPELINED_JOBS_MAX;
+           (config.strict_order || p->unsent + p->inquiries == 0) && jobs__have_room(p);
 }
 
 static void await_earlier(struct conn *c)
@@ -165,11 +169,15 @@ bool route__may_start(struct conn *c, const struct request *rq, bool overlaps)
         await_earlier(c);
         return false;
     }
-    /* Pass a copy; these admission steps do not rewrite the request. */
+    if (unlikely(node.stopping)) {
+        conn_postpone(c, WAIT_PAUSE); /* The shutdown closes the connection. */
+        return false;
+    }
+    proxy__client(c)->writes = rq->spec->flags & MAY_WRITE;
+    if (likely(!(c->flags & CONN_INSPECTED))) return true;
     struct request inspected = *rq;
-    if ((c->flags & CONN_INSPECTED) && admit_inspect(c, &inspected) != ADMISSION_RUN) return false;
-    proxy__client(c)->wrote |= (rq->spec->flags & MAY_WRITE) != 0;
-    return true;
+    inspected.access |= ACCESS_FORWARDED;
+    return admit_inspect(c, &inspected) == ADMISSION_RUN;
 }
 
 /* Lets a request run on this node, but only after the client's forwarded requests have finished. */
@@ -202,19 +210,21 @@ uint32_t route__receipt_flag(const struct cmd_spec *spec)
 
 static struct proxy_job *job_for(struct conn *c, const struct request *rq, struct whereabouts keys)
 {
-    uint32_t flags = flags_of(rq, keys) | peer__user_flags(rq->spec);
-    if ((flags == JOB_PIPELINED || flags == JOB_BLOCKS) && (rq->spec->flags & CMD_READONLY))
+    uint32_t flags = flags_of(rq, keys);
+    if (flags != 0 && (rq->spec->flags & CMD_READONLY) && rq->spec->spread != SPREAD_SCRIPT)
         flags |= JOB_READS;
     struct proxy_job *j = job__new(c, flags | route__receipt_flag(rq->spec), replies__first);
     fragment__add_request(job__add_for(j, keys), rq);
     return j;
 }
 
-static struct whereabouts keys_of(struct worker *w, const struct request *rq)
+static struct whereabouts keys_of(struct conn *c, const struct request *rq)
 {
     struct whereabouts keys = NOWHERE;
-    route__add_keys(w, &keys, rq);
-    return keys.slot == NO_SLOT && rq->spec->spread == SPREAD_SCRIPT ? route__home(w) : keys;
+    route__add_keys(c->worker, &keys, rq);
+    return keys.slot == NO_SLOT && rq->spec->spread == SPREAD_SCRIPT
+               ? route__home(c->worker, workspace_scope(c))
+               : keys;
 }
 
 static void note_apart(struct conn *c, const struct request *rq)
@@ -240,7 +250,7 @@ static bool goes_across(struct conn *c, const struct request *rq, struct whereab
 
 static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
 {
-    struct whereabouts keys = keys_of(c->worker, rq);
+    struct whereabouts keys = keys_of(c, rq);
     if (keys.slot == NO_SLOT || (unlikely(rq->spec->flags & CMD_PUBSUB) && proxy_is_one_address(c)))
         return after_jobs(c, rq);
     /* Do not forward MIGRATE: resharding tools send it to the node that must run it. */
@@ -258,7 +268,8 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
         across_start(c, rq);
         return PROXY_TAKEN;
     }
-    if (keys.several && (keys.apart || keys.marked) && split__is_possible(rq)) {
+    if (keys.several && (keys.apart || keys.marked) && split__is_possible(rq) &&
+        (cluster_crosses_slots() || cluster_opts.proxy_splits_keys)) {
         if (route__may_start(c, rq, false)) split__start(c, rq);
         return PROXY_TAKEN;
     }
@@ -275,7 +286,7 @@ bool route__takes_request(struct conn *c, const struct request *rq)
 {
     if (!route__is_proxied(c, rq)) return false;
     if (rq->spec->proxy == VIA_EXEC) return transaction__exec(c, rq, false) == PROXY_TAKEN;
-    struct whereabouts keys = keys_of(c->worker, rq);
+    struct whereabouts keys = keys_of(c, rq);
     if (keys.slot == NO_SLOT || (c->flags & CONN_MULTI)) return false;
     if (route__may_start(c, rq, false)) job__submit(job_for(c, rq, keys));
     return true;
@@ -285,8 +296,8 @@ bool route__takes_blocked(struct conn *c)
 {
     const struct request *rq = block_request(c);
     if (!route__is_proxied(c, rq)) return false;
-    if (keys_of(c->worker, rq).apart && across_is_on(c)) return across_takes_blocked(c);
-    struct proxy_job *j = job_for(c, rq, keys_of(c->worker, rq));
+    if (keys_of(c, rq).apart && across_is_on(c)) return across_takes_blocked(c);
+    struct proxy_job *j = job_for(c, rq, keys_of(c, rq));
     j->flags &= ~(uint32_t)JOB_PIPELINED;
     if (block_let_go(c, BYTES_LIT("")) && !(c->flags & CONN_CLOSING))
         job__submit(j);
@@ -310,16 +321,52 @@ static enum proxy_verdict exec(struct conn *c, const struct request *rq)
     return transaction__exec(c, rq, true);
 }
 
-/* Routes WAIT and WAITAOF. Each primary waits for all writes that it has acknowledged, and the
- * reply is the smallest count. */
+/* Routes WAIT and WAITAOF to the groups to which the client has written. Each primary waits for all
+ * writes that it has acknowledged, and the reply is the smallest count. */
 static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *rq)
 {
-    bool wrote_elsewhere = proxy__of(c) != NULL && proxy__of(c)->wrote;
-    if ((cluster_is_primary(c->worker) && !wrote_elsewhere) || (c->flags & CONN_MULTI))
+    const struct slotmap *m = c->worker->map;
+    struct proxy_client *p = proxy__client(c);
+    uint16_t own = m->nodes[c->worker->map_me].group;
+    if ((cluster_is_primary(c->worker) && p->written.len == 0) || (c->flags & CONN_MULTI))
         return after_jobs(c, rq);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    if ((c->flags & CONN_WROTE) && own != SLOTMAP_NONE) proxy__note_write(p, m->groups[own].id);
     struct proxy_job *j = job__new(c, JOB_BLOCKS, replies__least);
-    job__add_primaries(j, rq->argv, rq->argc);
+    for (size_t at = 0; at < p->written.len; at += sizeof(struct topo_id)) {
+        uint16_t g = slotmap_group_find(m, *(const struct topo_id *)(p->written.data + at));
+        if (g != SLOTMAP_NONE && m->groups[g].slots_count > 0)
+            fragment__add_request(job__add(j, m->ranges[m->groups[g].first_range].first), rq);
+    }
+    if (j->count == 0) job__add_primaries(j, rq->argv, rq->argc);
+    job__submit(j);
+    return PROXY_TAKEN;
+}
+
+/* A command that is not about keys runs here, except that a cursor is read where it was made. */
+static enum proxy_verdict here_or_at_cursor(struct conn *c, const struct request *rq)
+{
+    const struct slotmap *m = c->worker->map;
+    uint64_t origin = c->flags & CONN_MULTI ? 0 : search_cursor_origin_of(rq);
+    for (uint32_t i = 0; origin != 0 && i < m->nodes_count; i++) {
+        if (i == c->worker->map_me || route__cursor_origin(m->nodes[i].info.id) != origin) continue;
+        return route__to_node(c, rq, m->nodes[i].info.id);
+    }
+    return after_jobs(c, rq);
+}
+
+uint32_t route__cursor_origin(struct topo_id id)
+{
+    return crc32c(0, &id, sizeof id) >> (32 - SEARCH_CURSOR_ORIGIN_BITS) | 1;
+}
+
+enum proxy_verdict route__to_node(struct conn *c, const struct request *rq, struct topo_id id)
+{
+    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    struct proxy_job *j = job__new(c, JOB_AS_USER, replies__first);
+    struct fragment *f = job__add(j, NO_SLOT);
+    f->node = id;
+    fragment__add_command(f, rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
 }
@@ -328,7 +375,7 @@ static enum proxy_verdict in_one_group(struct conn *c, const struct request *rq)
 {
     const struct worker *w = c->worker;
     bool is_stream = rq->spec->traits & TRAIT_BREAKS_REPLIES;
-    struct whereabouts home = route__home(w);
+    struct whereabouts home = route__home(c->worker, workspace_scope(c));
     if (!proxy_is_one_address(c) ||
         (!cluster_has_other_groups(w) && (is_stream || cluster_is_primary(w))))
         return after_jobs(c, rq);
@@ -352,7 +399,7 @@ static const struct rule {
     uint32_t flags;
 } rules[VIA_KINDS] = {
     [VIA_SLOT] = {.route = by_keys},
-    [VIA_LOCAL] = {.route = after_jobs},
+    [VIA_LOCAL] = {.route = here_or_at_cursor},
     [VIA_ANY_NODE] = {.route = by_keys},
     [VIA_ALL] = {NULL, replies__first, 0},
     [VIA_ALL_SUM] = {NULL, replies__sum, JOB_SAME_LAYOUT},
@@ -396,8 +443,9 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
         return after_jobs(c, rq);
     bool is_atomic = across_is_on(c) && across_covers(c, rq);
     if (c->flags & CONN_MULTI)
-        return is_atomic || route__is_one_group(w->map) ? PROXY_QUEUE
-                                                        : route__refuse(c, rq, NOT_IN_MULTI);
+        return is_atomic || route__is_one_group(w->map) || route__loads_script(rq->spec)
+                   ? PROXY_QUEUE
+                   : route__refuse(c, rq, NOT_IN_MULTI);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if (is_atomic) {
         across_start(c, rq);
@@ -608,17 +656,21 @@ enum admission proxy_admit(struct conn *c, struct request *rq)
                   !(c->flags & (CONN_ADMIN_PORT | CONN_TXN | CONN_SENTINEL_PORT)) &&
                   !c->session.wants_proxy && !has_ruled_key(c->worker, rq);
     if (unlikely(cluster_fence.is_up) && fence_holds(c->worker, rq)) return meet_fence(c, rq);
-    if (direct)
+    if (direct) {
         c->session.access &= (uint8_t)~ACCESS_ONE_ADDRESS;
-    else
+        c->flags |= CONN_WROTE;
+    } else {
         route__note_address(c);
-    if (unlikely(c->flags & CONN_SENTINEL_PORT) && !sentinel_admits(c, rq))
-        return ADMISSION_REFUSED;
-    if (!direct && catalog_takes(c, rq)) return admit_definition(c, rq);
-    if (!direct && !may_follow_definitions(c, rq)) return admit_stopped(c);
-    enum proxy_verdict verdict = direct ? PROXY_LOCAL : proxy__route(c, rq);
-    if (verdict == PROXY_QUEUE) return ADMISSION_RUN;
-    if (verdict != PROXY_LOCAL) return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
+        if (unlikely(c->flags & CONN_SENTINEL_PORT) && !sentinel_admits(c, rq))
+            return ADMISSION_REFUSED;
+        if (catalog_takes(c, rq)) return admit_definition(c, rq);
+        if (!may_follow_definitions(c, rq)) return admit_stopped(c);
+        enum proxy_verdict verdict = proxy__route(c, rq);
+        if (verdict == PROXY_QUEUE)
+            return c->flags & CONN_INSPECTED ? admit_inspect(c, rq) : ADMISSION_RUN;
+        if (verdict != PROXY_LOCAL) return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
+        if ((rq->spec->flags & MAY_WRITE) || rq->spec->proxy == VIA_EXEC) c->flags |= CONN_WROTE;
+    }
     if (unlikely(rq->spec->traits & TRAIT_CALLS_FUNCTION) && catalog_lags(c->worker)) {
         flow_postpone(c);
         return admit_stopped(c);

@@ -50,34 +50,42 @@ static uint32_t group_with_slots(const struct slotmap *m, uint32_t from)
     return from;
 }
 
-uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor)
+uint64_t cluster_scan__next(const struct slotmap *m, struct scan_step step, uint64_t node_cursor)
 {
-    const struct slotmap *m = j->map;
-    struct place p = {.group = m->group_of[j->fragments[0].slot], .at = cursor_place(node_cursor)};
-    if (encode(m, decode(m, j->cursor)) != j->cursor) return encode(m, (struct place){.group = 0});
+    struct place p = {.group = m->group_of[step.slot], .at = cursor_place(node_cursor)};
+    if (encode(m, decode(m, step.cursor)) != step.cursor)
+        return encode(m, (struct place){.group = 0});
     if (p.at == 0) p.group = group_with_slots(m, p.group + 1);
     return p.group == m->groups_count ? 0 : encode(m, p);
 }
 
-enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
+const char *cluster_scan__step(const struct slotmap *m, const struct request *rq,
+                               struct arena *arena, struct scan_step *out)
 {
-    const struct slotmap *m = c->worker->map;
     uint64_t cursor;
-    char text[NUM_I64_TEXT_MAX];
-    if (c->flags & CONN_MULTI) return route__refuse(c, rq, NOT_IN_MULTI);
-    if (m->slots_count == 0) return route__refuse(c, rq, "CLUSTERDOWN Hash slot not served");
+    if (m->slots_count == 0) return "CLUSTERDOWN Hash slot not served";
     bool is_number = num_parse_u64(rq->argv[1], &cursor);
     struct place p = decode(m, is_number ? cursor : 0);
     p.group = group_with_slots(m, p.group);
-    if (!is_number || p.group == m->groups_count) return route__refuse(c, rq, "ERR invalid cursor");
+    if (!is_number || p.group == m->groups_count) return "ERR invalid cursor";
+    char *text = arena_alloc(arena, NUM_I64_TEXT_MAX);
+    *out = (struct scan_step){encode(m, p), m->ranges[m->groups[p.group].first_range].first,
+                              arena_alloc(arena, rq->argc * sizeof *rq->argv)};
+    memcpy(out->argv, rq->argv, rq->argc * sizeof *rq->argv);
+    out->argv[1] = bytes_view(text, num_format_u64(text, cursor_of_place(p.at)));
+    return NULL;
+}
+
+enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
+{
+    struct scan_step step;
+    if (c->flags & CONN_MULTI) return route__refuse(c, rq, NOT_IN_MULTI);
+    const char *error = cluster_scan__step(c->worker->map, rq, &c->worker->args, &step);
+    if (error != NULL) return route__refuse(c, rq, error);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
-    struct bytes *argv = arena_alloc(&c->worker->args, rq->argc * sizeof *argv);
-    memcpy(argv, rq->argv, rq->argc * sizeof *argv);
-    argv[1] = bytes_view(text, num_format_u64(text, cursor_of_place(p.at)));
     struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT, replies__scan);
-    j->cursor = encode(m, p);
-    fragment__add_command(job__add(j, m->ranges[m->groups[p.group].first_range].first), argv,
-                          rq->argc);
+    j->cursor = step.cursor;
+    fragment__add_command(job__add(j, step.slot), step.argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
 }

@@ -13,6 +13,7 @@ struct scatter {
     struct proxy_job *job;
     engine_join *join;
     void *arg;
+    uint64_t begin_ticks;
 };
 
 /* The engines whose requests go to all primaries, and the internal command that carries each. */
@@ -102,6 +103,8 @@ static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint
     struct bytes error = job__error(s->job);
     (void)none;
     (void)zero;
+    /* For the slow log, the time of the primaries is the command's. */
+    worker_answer_took(s->job->ask, clock_ticks() - s->begin_ticks);
     for (uint32_t i = 0; error.len == 0 && i < s->job->count; i++)
         add_parts(&parts, &s->job->fragments[i]);
     if (s->job->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
@@ -163,7 +166,7 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
      * has its own routing rule. */
     if (which == LINKS && c->spec->preset != PRESET_SEARCH) which = SCATTERED;
     if (w->map == NULL || which == SCATTERED || (conn->flags & CONN_CLOSING) ||
-        (conn_is_peer(conn) && !(conn->flags & CONN_TXN)) || !needs_primaries(conn, c->spec)) {
+        !needs_primaries(conn, c->spec)) {
         dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));
         return;
     }
@@ -172,7 +175,10 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
                                  across_describe_query(conn)};
     if (is_in_txn && !txn_reads_committed(conn)) join_all(conn);
     struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
-    *s = (struct scatter){.job = job__new(conn, JOB_SAME_LAYOUT, NULL), .join = join, .arg = arg};
+    *s = (struct scatter){.job = job__new(conn, JOB_SAME_LAYOUT, NULL),
+                          .join = join,
+                          .arg = arg,
+                          .begin_ticks = clock_ticks()};
     job__add_primaries(s->job, argv, 2u + is_in_txn);
     worker_ask(c, w->index, submit, join_nodes, s);
 }

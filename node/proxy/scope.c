@@ -75,11 +75,5 @@ enum proxy_verdict scope__to_node(struct conn *c, const struct request *rq)
                              "ERR With a node as its scope, a request takes only commands about "
                              "that node, such as INFO, SLOWLOG and CONFIG");
     if (topo_id_equal(id, w->map->nodes[w->map_me].info.id)) return PROXY_LOCAL;
-    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
-    struct proxy_job *j = job__new(c, JOB_AS_USER, replies__first);
-    struct fragment *f = job__add(j, NO_SLOT);
-    f->node = id;
-    fragment__add_command(f, rq->argv, rq->argc);
-    job__submit(j);
-    return PROXY_TAKEN;
+    return route__to_node(c, rq, id);
 }

@@ -1,15 +1,17 @@
 /* node/proxy/transaction.c: forwards transactions, on the client's worker. MULTI queues commands
- * on the client's node, and EXEC sends them all to the primary of their keys. WATCH is forwarded
+ * on the client's node, and EXEC sends the data commands to the primary of their keys. The others,
+ * such as PUBLISH, then run here, as they run after the data commands on one node. WATCH is forwarded
  * at once. If its connection is lost or a slot moves, EXEC replies as if a watched key had
  * changed. */
-#include "node/acl/acl.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
-#include "shard/resp/value.h"
+#include "node/workspace/workspace.h"
+#include "shard/script/script.h"
 
 /* A tag that matches no channel, so that EXEC finds the WATCH lost. */
 #define WATCH_LOST UINT64_MAX
+#define NO_SEARCHES "its keys are on other nodes, so it cannot hold searches"
 
 static void add_word(struct fragment *f, const char *command)
 {
@@ -83,57 +85,47 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
 
 struct survey { /* A summary of the queued commands. */
     struct whereabouts keys;
-    uint32_t job_flags;     /* Bits of enum job_flag. */
-    struct session session; /* The session as the commands will leave it. */
     bool writes;
     bool needs_data; /* A command without keys reads or writes data. */
     bool covers_all_keys, has_query;
-    bool is_partial;   /* A command about all keys cannot be part of a transaction across nodes. */
-    bool needs_client; /* A command must run on the client's node. */
-    bool may_roam;     /* A script or SORT may name keys of any node. */
-    bool publishes;    /* A command is PUBLISH or SPUBLISH. */
-    const char *refusal; /* Why the commands cannot be forwarded, or NULL. */
+    bool is_partial; /* A command about all keys cannot be part of a transaction across nodes. */
+    bool may_roam;   /* A script or SORT may name keys of any node. */
 };
 
-static bool runs_anywhere(const struct cmd_spec *spec)
+/* SCRIPT LOAD runs where its transaction does, and the other members get the text from here. */
+static void spread_script(struct conn *c, struct bytes text)
 {
-    return spec->spread != SPREAD_CONN || spec->proxy == VIA_ANY_NODE ||
-           spec->proxy == VIA_UNWATCH || spec->proxy == VIA_WAIT;
-}
-
-static void survey_select(struct conn *c, const struct request *rq, struct survey *s)
-{
-    struct call call = {.spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .conn = c};
-    rq->spec->follow(&call, &s->session);
-    if (s->session.db != c->session.db) s->job_flags |= JOB_SELECTS;
+    const struct slotmap *m = c->worker->map;
+    struct buf command = {.tag = MEM_CONN};
+    script_learn(&c->worker->shard, text, workspace_scope(c));
+    proxy_write_command(&command, (struct bytes[]){BYTES_LIT("@LEARN"), text}, 2);
+    for (uint32_t i = 0; i < m->nodes_count; i++) {
+        if (i == c->worker->map_me || m->nodes[i].down) continue;
+        upstream__keep_reported(proxy__client(c), m->nodes[i].info.id);
+        upstream__report(upstream__find(proxy__of(c), m->nodes[i].info.id), buf_bytes(&command));
+    }
+    buf_free(&command);
 }
 
 static void survey_one(struct conn *c, const struct request *rq, void *ctx)
 {
     struct survey *s = ctx;
-    bool asks_one_group = ask_is_query(rq->spec) && route__is_one_group(c->worker->map);
+    bool is_one_group = route__is_one_group(c->worker->map);
     if (!(rq->spec->flags & CMD_PUBSUB) || !proxy_is_one_address(c))
         route__add_keys(c->worker, &s->keys, rq);
-    s->publishes |= (rq->spec->flags & CMD_PUBSUB) != 0;
-    s->has_query |= ask_is_query(rq->spec);
+    if (route__loads_script(rq->spec) && !conn_is_peer(c)) spread_script(c, rq->argv[2]);
+    s->has_query |= ask_is_query(rq->spec) && !is_one_group;
     s->may_roam |= across_wants_script(c, rq) || across_wants_sort(c, rq);
-    s->job_flags |= peer__user_flags(rq->spec);
     s->writes |= route__writes(rq);
     s->covers_all_keys |= route__covers_all_keys(rq->spec);
     s->is_partial |= route__covers_all_keys(rq->spec) && !(across_is_on(c) && across_covers(c, rq));
-    s->needs_data |= rq->spec->spread == SPREAD_SCRIPT || asks_one_group || s->covers_all_keys;
-    if (rq->spec->traits & TRAIT_SELECTS_DB) survey_select(c, rq, s);
-    s->needs_client |= !runs_anywhere(rq->spec) && !asks_one_group;
-    if (s->needs_client)
-        s->refusal = "its keys are on another node, so it cannot hold searches or commands about "
-                     "the connection or the server";
-    if (!acl_may_all(c->session.user) && acl_check(c->session.user, rq).denied != ACL_OK)
-        s->refusal = "NOPERM ACL rules were changed after its commands were queued";
+    s->needs_data |= rq->spec->spread == SPREAD_SCRIPT || s->covers_all_keys ||
+                     (ask_is_query(rq->spec) && is_one_group);
 }
 
-static void add_queued(struct conn *c, const struct request *rq, void *fragment)
+static void add_queued(void *fragment, const struct request *rq, uint8_t proto, const char *denied)
 {
-    (void)c;
+    (void)proto, (void)denied; /* The owner finds out both for itself. */
     fragment__add_request(fragment, rq);
 }
 
@@ -150,25 +142,18 @@ void transaction__explain(struct buf *reply)
     *reply = whole;
 }
 
-static void take_exec(struct proxy_job *j, struct reply *r)
-{
-    struct bytes reply = buf_bytes(&j->fragments[0].reply);
-    bool has_run = reply.data[0] == RESP_ARRAY && !proxy__begins(reply, "*-1");
-    if ((j->flags & JOB_SELECTS) && has_run) j->client->conn->session.db = j->db;
-    replies__first(j, r);
-}
-
-static void forward_exec(struct conn *c, const struct request *rq, const struct survey *s)
+static void forward_exec(struct conn *c, const struct survey *s)
 {
     uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
-    struct proxy_job *j = job__new(c, flags | s->job_flags | JOB_EXEC | JOB_HAS_RECEIPT, take_exec);
+    proxy__of(c)->writes = s->writes;
+    struct proxy_job *j = job__new(c, flags | JOB_EXEC | JOB_HAS_RECEIPT, replies__first);
     struct fragment *f = job__add_for(j, s->keys);
-    j->db = s->session.db;
     f->asking = flags == JOB_WATCHED && j->client->watch.asking;
     add_word(f, "MULTI");
-    multi_each_of_exec(c, rq, add_queued, f);
+    multi_aim_at_one_node(c);
+    j->pend = multi_send_away(c, add_queued, f);
     add_word(f, "EXEC");
-    j->client->wrote |= s->writes;
+    conn_wait(c, WAIT_ORDER); /* A queued SELECT or AUTH decides how later requests are admitted. */
     job__submit(j);
 }
 
@@ -197,11 +182,11 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
                                       const struct survey *s)
 {
     if (s->has_query) {
-        route__refuse(c, rq, "its keys are on other nodes, so it cannot hold searches");
+        route__refuse(c, rq, NO_SEARCHES);
         transaction__unwatch(c);
     } else if (route__may_start(c, rq, false)) {
         if (!transaction__watches(c)) across_unwatch(c);
-        proxy__of(c)->wrote |= s->writes;
+        proxy__of(c)->writes = s->writes;
         if (s->keys.apart) note_apart(c, rq);
         across_start(c, rq);
     }
@@ -210,7 +195,7 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
 
 enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request *rq)
 {
-    struct survey s = {.keys = NOWHERE, .session = c->session};
+    struct survey s = {.keys = NOWHERE};
     if (likely(!proxy__of(c)->peer.has_foreign_keys)) return PROXY_LOCAL;
     multi_each_of_exec(c, rq, survey_one, &s);
     /* With a WATCH, the transaction across nodes replies that a watched key has changed. */
@@ -223,19 +208,16 @@ enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay)
 {
     if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
-    struct survey s = {.keys = watched_by(c), .session = c->session};
+    struct survey s = {.keys = watched_by(c)};
     bool watches_here = multi_watched(c) > 0;
     bool watches_there = proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT;
     bool has_lost_watch = watches_here && (watches_there || !route__is_local(c, s.keys, true));
     multi_each_of_exec(c, rq, survey_one, &s);
-    if (s.keys.slot == NO_SLOT && s.needs_data) s.keys = route__home(c->worker);
+    if (s.keys.slot == NO_SLOT && s.needs_data) s.keys = route__home(c->worker, workspace_scope(c));
     bool aborted = multi__is_aborted(c);
     bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
     bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
-    /* A receipt lacks the reply of a PUBLISH, so where a failover is possible that runs here. */
-    s.needs_client |= s.publishes && !stays &&
-                      inquiry__has_successor(c->worker->map, c->worker->map->group_of[s.keys.slot]);
-    bool spans = s.keys.apart || s.may_roam || s.covers_all_keys || (s.needs_client && !stays);
+    bool spans = s.keys.apart || s.may_roam || s.covers_all_keys;
     if (!aborted && !is_partial && (across_watches(c) || (spans && across_is_on(c))))
         return exec_across(c, rq, &s);
     if (stays && !aborted && !watches_there && !has_lost_watch && !is_partial) return PROXY_LOCAL;
@@ -248,10 +230,10 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
         refuse_apart(c, rq);
     else if (watches_here)
         reply_changed(c);
-    else if (s.refusal != NULL)
-        dispatch_refuse(c, rq, s.refusal);
+    else if (s.has_query)
+        dispatch_refuse(c, rq, NO_SEARCHES);
     else
-        forward_exec(c, rq, &s);
+        forward_exec(c, &s);
     multi_reset(c);
     transaction__unwatch(c);
     return PROXY_TAKEN;

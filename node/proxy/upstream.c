@@ -32,6 +32,7 @@ static struct upstream *upstream_open(struct proxy_client *p, struct topo_id id)
                            .node = id,
                            .tag = ++pw->upstreams,
                            .in.tag = MEM_CONN,
+                           .push.tag = MEM_CONN,
                            .scripts.tag = MEM_CONN,
                            .sent_tail = &u->sent};
     p->upstreams = u;
@@ -41,7 +42,7 @@ static struct upstream *upstream_open(struct proxy_client *p, struct topo_id id)
 
 void upstream__lose(struct upstream *u, bool was_delivered)
 {
-    if (!was_delivered && u->sent != NULL) u->client->waited_ms += u->silent_s * 1000;
+    if (!u->link->was_up && u->sent != NULL) u->client->waited_ms += u->silent_s * 1000;
     u->link = NULL;
     u->lost = true;
     u->was_delivered = was_delivered;
@@ -68,11 +69,12 @@ static void upstream_close(struct upstream *u)
         (was_delivered && u->sent->was_written ? fragment__outcome_unknown
                                                : fragment__not_delivered)(take_oldest(u));
     struct conn *c = u->client->conn;
-    if (was_delivered && u->tracking != 0 && c != NULL && tracking_of(c) != NULL)
+    if ((was_delivered || u->has_heard) && u->tracking != 0 && c != NULL && tracking_of(c) != NULL)
         tracking_report(c, bytes_view(NULL, 0));
     link__detach(u);
     buf_free(&u->scripts);
     buf_free(&u->in);
+    buf_free(&u->push);
     mem_free(MEM_CONN, u, sizeof *u);
 }
 
@@ -81,7 +83,8 @@ static void upstream_close(struct upstream *u)
 /* Makes the other node track keys with the client's CLIENT TRACKING options. `is_late` means that
  * changes may already have gone unnoticed. That matters only for BCAST, since a read brings the
  * options along. */
-static void write_tracking(struct upstream *u, bool is_late, struct buf *out)
+static void write_tracking(struct upstream *u, const struct proxy_job *j, bool is_late,
+                           struct buf *out)
 {
     const struct conn *c = u->client->conn;
     const struct tracking *t = proxy_is_one_address(c) ? tracking_of(c) : NULL;
@@ -90,6 +93,7 @@ static void write_tracking(struct upstream *u, bool is_late, struct buf *out)
     if (t != NULL && (t->how & TRACKING_BCAST) && u->link->twin != NULL) t = NULL;
     if (likely(u->tracking == (t != NULL ? t->version : 0))) return;
     u->tracking = t != NULL ? t->version : 0;
+    if (t != NULL) peer__write_session(j, u, out); /* A member of 0.2 binds no workspace later. */
     u->session.is_set = false;
     tracking_write_for_peer(c, t, is_late && t != NULL && (t->how & TRACKING_BCAST), out);
 }
@@ -128,10 +132,14 @@ static void write_preamble(struct upstream *u, const struct fragment *f, struct 
         u->scripts.len = 0;
     }
     if (f->job->flags & JOB_UNWATCH) buf_add_bytes(out, BYTES_LIT("*1\r\n$8\r\n@UNWATCH\r\n"));
-    write_tracking(u, false, out);
-    peer__write_session(f->job, &u->session, out);
+    write_tracking(u, f->job, false, out);
+    peer__write_session(f->job, u, out);
     write_scripts(u, f->job, out);
-    if (f->job->flags & JOB_SELECTS) u->session.is_set = false;
+    /* The EXEC may have a SELECT or HELLO. */
+    if ((f->job->flags & JOB_EXEC) && conn_pend_at(u->client->conn, f->job->pend)->join != NULL) {
+        u->session.is_set = false;
+        u->name = 0;
+    }
     if (f->asking) buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@ASKING\r\n"));
 }
 
@@ -152,8 +160,9 @@ void upstream__keep_reported(struct proxy_client *p, struct topo_id id)
     if (u == NULL) u = upstream_open(p, id);
     if (u->link == NULL || u->sent != NULL) return;
     commands->len = 0;
-    write_tracking(u, true, commands);
-    peer__write_session(&(struct proxy_job){.client = p}, &u->session, commands);
+    const struct proxy_job none = {.client = p, .map = p->worker->map};
+    write_tracking(u, &none, true, commands);
+    peer__write_session(&none, u, commands);
     upstream__report(u, buf_bytes(commands));
 }
 
@@ -174,6 +183,13 @@ static void write_fragment(struct upstream *u, struct fragment *f, bool has_succ
     u->link->quick_unsent += (f->job->flags & JOB_PIPELINED) != 0;
 }
 
+static void note_write(struct upstream *u, const struct slotmap *m)
+{
+    uint16_t group = m->nodes[slotmap_node_find(m, u->node)].group;
+    u->has_written = true;
+    if (group != SLOTMAP_NONE) proxy__note_write(u->client, m->groups[group].id);
+}
+
 void upstream__send(struct fragment *f, bool has_successor)
 {
     assert(f->state == FRAGMENT_UNSENT);
@@ -192,15 +208,18 @@ void upstream__send(struct fragment *f, bool has_successor)
     *u->sent_tail = f;
     u->sent_tail = &f->next_sent;
     p->in_flight++;
+    if (unlikely(!u->has_written) && (f->job->flags & JOB_WRITES)) note_write(u, f->job->map);
+    if (unlikely(f->job->flags & JOB_BLOCKS) && (p->conn->flags & CONN_EOF)) proxy__wake(p);
 }
 
 bool upstreams__unblock(struct conn *c, struct bytes error)
 {
     bool sent = false;
     if (!proxy_blocks(c)) return false;
+    if (proxy__of(c)->jobs->flags & JOB_UNBLOCKED) return true;
     for (struct upstream *u = proxy__of(c)->upstreams; u != NULL; u = u->next) {
         if (u->sent == NULL || u->link == NULL) continue;
-        link__signal(u->link, u->channel, error.len > 0 ? FRAME_UNBLOCK_ERROR : FRAME_UNBLOCK);
+        link__signal(u->link, u->channel, error.len > 0 ? FRAME_UNBLOCK_ERROR : FRAME_UNBLOCK, 0);
         proxy__of(c)->jobs->flags |= JOB_UNBLOCKED;
         sent = true;
     }
@@ -209,73 +228,48 @@ bool upstreams__unblock(struct conn *c, struct bytes error)
 
 /* ---- Receiving replies. */
 
-/* Returns the length of the next RESP value, not counting an aggregate's elements. A script
- * controls the text of a status, error or big number, so those may have any length. */
-static int64_t token_length(struct bytes in, int64_t *count_out)
+/* Chooses where a value goes. A fragment keeps its first error, or else its last reply. */
+static void begin_value(struct upstream *u, uint8_t type)
 {
-    const uint8_t *line_end = memchr(in.data, '\n', in.len);
-    uint8_t type = in.data[0];
-    if (line_end == NULL) return 0;
-    if (type == RESP_SIMPLE || type == RESP_ERROR || type == RESP_BIGNUM)
-        return line_end + 1 - in.data;
-    if (type == RESP_ARRAY || type == RESP_SET || type == RESP_MAP || type == RESP_PUSH)
-        return (int64_t)dispatch_wire_head(in, count_out);
-    return resp_value_skip(in.data, in.len);
-}
-
-/* Works like resp_value_skip(), but resumes where the last call stopped, because a long reply
- * arrives in many pieces. */
-static int64_t reply_length(struct upstream *u, struct bytes in)
-{
-    assert(u->scanned <= in.len);
-    if (u->scanned == 0) u->values_due = 1;
-    while (u->values_due > 0) {
-        struct bytes rest = bytes_view(in.data + u->scanned, in.len - u->scanned);
-        if (rest.len == 0) return 0;
-        uint8_t type = rest.data[0];
-        int64_t count = 0, used = token_length(rest, &count);
-        if (used <= 0) return used;
-        u->scanned += (size_t)used;
-        u->values_due -= type != RESP_ATTRIBUTE;
-        if (count > 0) u->values_due += (uint64_t)count * (type == RESP_MAP ? 2 : 1);
-    }
-    int64_t length = (int64_t)u->scanned;
-    u->scanned = 0;
-    return length;
-}
-
-static void take_reply(struct upstream *u, struct bytes wire)
-{
-    assert(u->sent->replies_due > 0 && wire.len > 0);
     struct fragment *f = u->sent;
-    bool error = wire.data[0] == '-', last = --f->replies_due == 0;
-    u->fenced |= error;
-    u->silent_s = 0;
-    if (f->reply.len == 0 && (error || last)) buf_add_bytes(&f->reply, wire);
-    if (last) fragment__answered(take_oldest(u));
+    u->scan = RESP_SCAN_ONE;
+    u->is_error = type == RESP_ERROR;
+    u->lost |= type != RESP_PUSH && f == NULL;
+    if (type == RESP_PUSH || f == NULL)
+        u->value = &u->push;
+    else
+        u->value = f->reply.len == 0 && (u->is_error || f->replies_due == 1) ? &f->reply : NULL;
 }
 
-/* Passes an invalidation from another node on to the client. The push message holds the array of
- * the changed keys, or nothing if all may have changed. */
-static void take_invalidation(struct upstream *u, struct bytes wire)
+/* A push message is an invalidation: the array of the changed keys, or nothing if all may have changed.
+ * It reaches the client after the replies that are under way (conn_push_here()). */
+static void end_value(struct upstream *u)
 {
-    size_t head = dispatch_wire_head(wire, &(int64_t){0});
-    if (tracking_of(u->client->conn) != NULL)
-        tracking_report(u->client->conn, bytes_view(wire.data + head, wire.len - head));
+    struct conn *c = u->client->conn;
+    if (u->value != &u->push) {
+        u->fenced |= u->is_error;
+        if (--u->sent->replies_due == 0) fragment__answered(take_oldest(u));
+        return;
+    }
+    size_t head = dispatch_wire_head(buf_bytes(&u->push), &(int64_t){0});
+    if (tracking_of(c) != NULL)
+        tracking_report(c, bytes_view(u->push.data + head, u->push.len - head));
+    buf_free(&u->push);
 }
 
-/* Returns the length of the whole replies at the start of `in`. */
-static size_t read_replies(struct upstream *u, struct bytes in)
+/* Returns the bytes of `in` that it has used. */
+static size_t read_values(struct upstream *u, struct bytes in)
 {
     size_t at = 0;
     while (at < in.len) {
-        struct bytes rest = bytes_view(in.data + at, in.len - at);
-        bool is_push = rest.data[0] == RESP_PUSH;
-        int64_t length = u->sent != NULL || is_push ? reply_length(u, rest) : -1;
-        u->lost |= length < 0;
-        if (length <= 0) break;
-        (is_push ? take_invalidation : take_reply)(u, bytes_view(rest.data, (size_t)length));
-        at += (size_t)length;
+        if (resp_scan_is_done(&u->scan)) begin_value(u, in.data[at]);
+        int64_t len = resp_scan(&u->scan, bytes_view(in.data + at, in.len - at));
+        if ((u->lost |= len < 0)) break;
+        if (u->value != NULL && len > 0) buf_add(u->value, in.data + at, (size_t)len);
+        if (u->value != &u->push) u->silent_s = 0;
+        at += (size_t)len;
+        if (!resp_scan_is_done(&u->scan)) break;
+        end_value(u);
     }
     return at;
 }
@@ -284,14 +278,50 @@ void upstream__hear(struct upstream *u, struct bytes data)
 {
     proxy__wake(u->client);
     if (u->lost || u->client->conn == NULL) return;
+    u->has_heard = true;
+    u->heard += data.len;
     if (u->in.len == 0) {
-        size_t taken = read_replies(u, data);
+        size_t taken = read_values(u, data);
         if (taken < data.len) buf_add(&u->in, data.data + taken, data.len - taken);
         return;
     }
     buf_add_bytes(&u->in, data);
-    size_t taken = read_replies(u, buf_bytes(&u->in));
+    size_t taken = read_values(u, buf_bytes(&u->in));
     if (taken > 0) buf_consume(&u->in, taken);
+}
+
+/* ---- Credit. */
+
+static void wake_reader(const struct conn *c)
+{
+    if (proxy__of(c) != NULL) proxy__wake(proxy__of(c));
+}
+
+/* Returns true if what arrives on u would only pile up here. What this node needs for itself, and
+ * invalidations, never wait. */
+static bool must_wait(const struct upstream *u)
+{
+    const struct proxy_client *p = u->client;
+    struct conn *c = p->conn;
+    if (u->sent == NULL || u->sent->job->ask != NULL || u->sent->job->deliver != NULL) return false;
+    if (u->sent->job != p->jobs && p->unsent == 0) return true;
+    if (conn_takes_output(c)) return false;
+    /* The client may write its whole pipeline before it reads, so its socket is still read. */
+    conn_wait(c, WAIT_OUTPUT);
+    conn__throttle(c);
+    c->on_sent = wake_reader;
+    return true;
+}
+
+void upstreams__give_credit(struct proxy_client *p)
+{
+    for (struct upstream *u = p->upstreams; u != NULL && p->conn != NULL; u = u->next) {
+        if (likely(u->heard < CHANNEL_CREDIT_BYTES / 4) || !u->has_credit || u->link == NULL ||
+            must_wait(u))
+            continue;
+        link__signal(u->link, u->channel, FRAME_CREDIT, u->heard);
+        u->heard = 0;
+    }
 }
 
 void upstreams__poll(struct proxy_client *p)
@@ -305,6 +335,7 @@ void upstreams__poll(struct proxy_client *p)
             at = &u->next;
         }
     }
+    if (p->conn != NULL && unlikely(p->conn->flags & CONN_EOF)) conn__recall(p->conn);
 }
 
 /* ---- Timeouts, checked once a second. */
@@ -312,17 +343,20 @@ void upstreams__poll(struct proxy_client *p)
 static bool is_hopeless(const struct upstream *u)
 {
     if (u->sent != NULL && u->sent->is_optional && u->silent_s > OPTIONAL_SILENT_S_MAX) return true;
-    return node.stopping || (u->silent_s > SILENT_S_MAX && !proxy_blocks(u->client->conn));
+    return u->silent_s > SILENT_S_MAX && !proxy_blocks(u->client->conn);
 }
 
 void upstreams__cron(struct proxy_client *p)
 {
     /* As on a single node, cancel a search one second after its client has closed its sending
-     * side. */
-    bool cancelled = p->saw_eof && p->jobs != NULL && p->jobs->ask != NULL;
+     * side. A recalled request gets as long for its answer. */
+    bool cancelled =
+        p->saw_eof && p->jobs != NULL && (p->jobs->ask != NULL || (p->jobs->flags & JOB_UNBLOCKED));
     p->saw_eof = (p->conn->flags & CONN_EOF) != 0;
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
-        u->silent_s += u->sent != NULL;
+        bool lacks_credit = u->has_credit && u->heard >= CHANNEL_CREDIT_BYTES;
+        u->silent_s += u->sent != NULL && !lacks_credit;
+        if (lacks_credit) proxy__wake(p); /* Other clients may have freed memory. */
         if (cancelled || is_hopeless(u)) {
             u->lost = true;
             proxy__wake(p);

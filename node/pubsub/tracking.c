@@ -10,6 +10,7 @@
 #include "node/cluster/cluster.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
+#include "node/one_address.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracked.h"
 #include "node/push.h"
@@ -444,6 +445,14 @@ static void set_reader(struct conn *c, bool reads)
     (void)pthread_mutex_unlock(&readers_lock);
 }
 
+void tracking_set_keeps(struct conn *c, bool keeps)
+{
+    struct tracking *t = tracking_of(c);
+    if (t == NULL) return;
+    t->keeps = keeps;
+    set_reader(c, keeps && !(t->how & TRACKING_BCAST));
+}
+
 /* True if CLIENT CACHING applies to this request. It applies to the next one that is not a
  * CLIENT subcommand, or to a whole transaction. */
 static bool caching_counts(const struct conn *c, struct tracking *t, const struct request *rq)
@@ -494,6 +503,7 @@ static enum admission admit(struct conn *c, struct request *rq)
     if (t->how & TRACKING_BCAST) return ADMISSION_RUN;
     bool keeps = conn_is_peer(c) ? t->keeps : may_keep(c, t, rq);
     t->keeps = keeps;
+    if (rq->access & ACCESS_FORWARDED) return ADMISSION_RUN; /* The owner records the reads. */
     /* A queued command is recorded at EXEC. */
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return ADMISSION_RUN;
     bool runs_others = rq->spec->spread == SPREAD_SCRIPT || (c->flags & CONN_MULTI);

@@ -45,6 +45,8 @@ void tracking_report(struct conn *c, struct bytes keys);
 void tracking_write_for_peer(const struct conn *c, const struct tracking *t, bool is_late,
                              struct buf *out);
 cmd_run_conn tracking_run_for_peer; /* Runs @TRACK, which has no reply. */
+/* Says whether the client of the peer c caches what it reads next. No request may be under way. */
+void tracking_set_keeps(struct conn *c, bool keeps);
 
 /* An invalidation from tracked.c. It is followed by one struct entry for each of the `readers`, and
  * then by the key. */

@@ -33,8 +33,9 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
 {
     if (workspace_is_bound(c)) return WORKSPACE_BOUND;
     struct conn_traits t = conn_traits(c);
-    if ((c->flags & (CONN_MULTI | CONN_TXN)) || multi_watched(c) > 0 || t.subscriber || t.tracks ||
-        t.monitor || t.change_feed)
+    /* A peer follows its client, and is told only later to drop what that has left behind. */
+    if (!conn_is_peer(c) && ((c->flags & (CONN_MULTI | CONN_TXN)) || multi_watched(c) > 0 ||
+                             t.subscriber || t.tracks || t.monitor || t.change_feed))
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";
     /* Other nodes and Unix sockets, which queue triggers use, do not count toward the limit. */
@@ -154,10 +155,11 @@ static const char *rewrite(struct conn *c, struct request *rq)
     }
     workspace__binding(c)->waits = false;
     if (!(c->flags & CONN_MULTI)) workspace__binding(c)->defining = 0;
-    /* For a forwarded request, the client's own node has already done the checks and the
-     * rewriting. */
+    /* What sets up a peer must not wait, because a commit that holds claims may follow it. */
+    bool is_setup = conn_is_peer(c) && (rq->spec->flags & CMD_NO_AUTH);
+    if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
+    /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
-        if (!workspace__has_turn(c, ws)) return NULL;
         const char *error = confine(rq, scope, &w->args);
         if (error == NULL) error = refuse_definition(c, ws, rq);
         if (error == NULL) error = charge(c, ws, rq->spec);
@@ -165,6 +167,20 @@ static const char *rewrite(struct conn *c, struct request *rq)
     }
     rq->spec = workspace__spec(ws, rq->spec);
     return NULL;
+}
+
+bool workspace_has_turn(struct conn *c)
+{
+    struct workspace *ws =
+        workspace_is_bound(c) ? workspace_active(&c->worker->shard, workspace_scope(c)) : NULL;
+    return ws == NULL || workspace__has_turn(c, ws);
+}
+
+const struct cmd_spec *workspace_spec(const struct conn *c, const struct cmd_spec *spec)
+{
+    const struct workspace *ws =
+        workspace_is_bound(c) ? workspace_active(&c->worker->shard, workspace_scope(c)) : NULL;
+    return ws != NULL ? workspace__spec(ws, spec) : spec;
 }
 
 static enum admission admit(struct conn *c, struct request *rq)

@@ -7,6 +7,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
+#include "shard/resp/scan.h"
 #include "shard/resp/value.h"
 
 /* Checks a value and its elements, and returns the number of values. */
@@ -28,6 +29,16 @@ static size_t check_value(const struct resp_value *v, const uint8_t *in, size_t 
     return total;
 }
 
+/* Returns what resp_scan() takes of the input if that arrives in two pieces, or -1. */
+static int64_t scan_in_pieces(const uint8_t *in, size_t len, size_t cut)
+{
+    struct resp_scan s = RESP_SCAN_ONE;
+    int64_t first = resp_scan(&s, bytes_view(in, cut));
+    if (first < 0) return -1;
+    int64_t second = resp_scan(&s, bytes_view(in + first, len - (size_t)first));
+    return second < 0 ? -1 : first + second;
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -41,6 +52,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     int got = resp_value_parse(&arena, in, size, &v, &used);
     int64_t skipped = resp_value_skip(in, size);
     assert(got == 1 ? skipped == (int64_t)used : skipped == got);
+    int64_t scanned = scan_in_pieces(in, size, 0);
+    assert(scanned <= (int64_t)size && scanned == scan_in_pieces(in, size, size / 2));
     if (got == 1) {
         assert(used > 0);
         assert(used <= size);

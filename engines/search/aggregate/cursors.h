@@ -8,4 +8,12 @@
 void search_sweep_cursors(void);             /* Ends the cursors that were idle for too long. */
 void search_end_cursors(struct bytes scope); /* Ends all cursors of one workspace. */
 
+/* In a cluster, a cursor's id begins with a number for its node, so that any member finds it. Ids stay
+ * below 2^53, which JavaScript holds exactly. */
+#define SEARCH_CURSOR_ORIGIN_BITS 29u
+extern _Atomic uint32_t search_cursor_origin;
+/* Returns that number for the cursor that the request continues or deletes, or 0. */
+struct request;
+uint64_t search_cursor_origin_of(const struct request *rq);
+
 #endif

@@ -62,6 +62,10 @@ static void result_free(struct result *s)
  * short-lived. */
 
 #define CURSORS_MAX 128u /* The most cursors of one index. */
+#define SERIAL_BITS (53u - SEARCH_CURSOR_ORIGIN_BITS)
+#define SERIAL_MAX ((1u << SERIAL_BITS) - 1)
+
+_Atomic uint32_t search_cursor_origin;
 static struct {
     pthread_mutex_t lock;
     struct result *all;
@@ -131,7 +135,8 @@ static uint32_t count_cursors(uint8_t db, struct bytes index, uint32_t *all_out)
 static uint64_t put_cursor(struct result *s)
 {
     (void)pthread_mutex_lock(&cursors.lock);
-    if (s->id == 0) s->id = ++cursors.last;
+    if (s->id == 0)
+        s->id = (uint64_t)search_cursor_origin << SERIAL_BITS | (cursors.last++ % SERIAL_MAX + 1);
     uint64_t id = s->id;
     s->until_ms = now_ms() + s->a.cursor_idle_ms;
     s->next = cursors.all;
@@ -961,6 +966,14 @@ static void read_cursor(struct call *c, struct result *s)
     if (args_word(&a, "COUNT") && !args_u32(&a, FIND_RESULTS_MAX, &r->count))
         r->count = s->a.cursor_count;
     ask_info(c, c->argv[2], join_cursor, r);
+}
+
+uint64_t search_cursor_origin_of(const struct request *rq)
+{
+    uint64_t id;
+    return rq->spec->run_conn == search__run_cursor && num_parse_u64(rq->argv[3], &id)
+               ? id >> SERIAL_BITS
+               : 0;
 }
 
 void search__run_cursor(struct call *c)

@@ -135,7 +135,7 @@ def test_limits_refuse_a_transaction_whole(nodes):
         assert b"too large" in client.pipeline_raw([("MULTI",), ("SET", A, 1), ("LREM", B, 1, "y"), ("EXEC",)])[-1]
         assert "too large" in nodes[0].error("RENAME", B, A)
         assert "too large" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('LTRIM', ARGV[1], 0, 0)", 1, A, B)
-        assert "across nodes" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('SCAN', ARGV[1])", 1, A, 0)
+        assert "across nodes" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('SWAPDB', ARGV[1], 1)", 1, A, 0)
         assert nodes[0].call("EXISTS", A) == 0
         # The ends of a long list travel without the list.
         assert nodes[0].call("LMOVE", B, A, "LEFT", "LEFT") and nodes[0].call("BRPOP", C, B, 0) and nodes[0].call("LLEN", B) == 2998
@@ -147,7 +147,7 @@ def test_messages_leave_once_and_after_the_commit(nodes):
     with nodes[2].client() as listener:
         listener.call("SUBSCRIBE", "news")
         assert nodes[0].connection.pipeline([("MULTI",), ("SET", A, 1), ("PUBLISH", "news", 1), ("SET", B, 1), ("EXEC",)])[-1] == [b"OK", 1, b"OK"]
-        assert nodes[0].error("EVAL", "redis.call('PUBLISH', 'news', 'never') redis.call('SCAN', 0) return redis.call('GET', ARGV[1])", 0, B)
+        assert nodes[0].error("EVAL", "redis.call('PUBLISH', 'news', 'never') redis.call('SWAPDB', 0, 1) return redis.call('GET', ARGV[1])", 0, B)
         nodes[0].call("EVAL", "redis.call('PUBLISH', 'news', 2) redis.call('SET', ARGV[1], 1)", 0, B)
         assert [listener.read_raw()[-3:-2] for _ in range(2)] == [b"1", b"2"]
 

@@ -56,7 +56,6 @@ def test_every_command_without_keys_is_decided(nodes):
 def test_what_has_no_whole_answer_is_refused(nodes):
     client = nodes[0].client()
     for command, hint in [(("SYNC",), b"moonctl export"), (("PSYNC", "?", -1), b"moonctl export"), (("HOTKEYS", "GET"), b"moonctl top"),
-                          (("EVAL", "return redis.call('SCAN', 0, 'MATCH', '{b}*')", 1, FAR), b"all primaries"),
                           (("EVAL", "return redis.call('SWAPDB', 0, 1)", 1, FAR), b"all primaries")]:
         assert hint in client.call_raw(*command), command
     client.call("SET", "{a}1", 1)

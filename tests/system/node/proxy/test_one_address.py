@@ -83,6 +83,8 @@ def test_a_setting_brings_back_crossslot(two):
         for node in two.nodes:
             for commands in both:
                 assert node.client().pipeline_raw(commands)[-1].startswith(b"-CROSSSLOT") == (setting == "no")
+            for split in (("MSET", "a", 1, "b", 1), ("MGET", "b", "c"), ("DEL", "a", "b")):
+                assert node.client().call_raw(*split).startswith(b"-CROSSSLOT") == (setting == "no")
         with reader(two.nodes[0]) as direct:
             assert direct.call_raw("MGET", "b", "c").startswith(b"-CROSSSLOT") == (setting == "no")
             assert direct.call_raw("MGET", "b", "a").startswith(b"-CROSSSLOT")

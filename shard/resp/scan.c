@@ -1,0 +1,33 @@
+/* shard/resp/scan.c: finds the end of a RESP value. Any thread may use it. */
+#include "shard/resp/scan.h"
+
+#include <string.h>
+
+#include "shard/base/num.h"
+#include "shard/resp/value.h"
+
+int64_t resp_scan(struct resp_scan *s, struct bytes in)
+{
+    size_t at = 0;
+    for (;;) {
+        size_t text = in.len - at < s->text_due ? in.len - at : s->text_due;
+        at += text;
+        s->text_due -= text;
+        const uint8_t *end = s->values_due > 0 ? memchr(in.data + at, '\n', in.len - at) : NULL;
+        if (end == NULL) return (int64_t)at;
+        size_t len = (size_t)(end - in.data) + 1 - at;
+        uint8_t type = in.data[at];
+        bool is_string = type == RESP_BULK || type == RESP_VERBATIM || type == RESP_BLOB_ERROR;
+        bool has_pairs = type == RESP_MAP || type == RESP_ATTRIBUTE;
+        int64_t count = -1;
+        if (is_string || has_pairs || type == RESP_ARRAY || type == RESP_SET || type == RESP_PUSH
+                ? len < 4 || !num_parse_i64(bytes_view(in.data + at + 1, len - 3), &count)
+                : type == 0 || strchr("+-:_#,(", type) == NULL)
+            return -1;
+        if (count > INT32_MAX && !is_string) return -1;
+        at += len;
+        s->values_due -= type != RESP_ATTRIBUTE;
+        if (count >= 0 && is_string) s->text_due = (uint64_t)count + 2;
+        if (count > 0 && !is_string) s->values_due += (uint64_t)count << has_pairs;
+    }
+}

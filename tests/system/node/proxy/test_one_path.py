@@ -1,0 +1,326 @@
+"""A forwarded request is the same request: its rights, logs, invalidations, messages and limits are those of one node, and so are closing
+and stopping (docs/operating/proxy.md)."""
+import hashlib
+import signal
+import socket
+import struct
+
+import pytest
+
+from moonlib.cluster import soon, start_cluster
+from moonlib.group_replication import STEADY
+from moonlib.groups import in_sync
+from moonlib.resp import Disconnected, encode, value_of
+from moonlib.server import start_moon
+from moonlib.together import until_at_rest
+
+PROXY = ["--cluster-mode", "proxy", *STEADY]
+NEAR, FAR = "{b}", "{a}"  # These tags belong to the first and the second primary.
+MULTI, EXEC = ("MULTI",), ("EXEC",)
+
+
+@pytest.fixture(scope="module", name="shared")
+def fixture_shared():
+    with start_cluster(primaries=2, shards=2, args=PROXY) as cluster, start_moon() as alone:
+        in_sync([cluster.nodes[0], cluster.add(cluster.nodes[0])])
+        cluster.settle()
+        cluster.wait_ok()
+        yield cluster.nodes, alone
+
+
+@pytest.fixture(name="nodes")
+def fixture_nodes(shared):
+    """The two primaries, and a replica of the first."""
+    for node in (shared[0][0], shared[1]):
+        node.client().pipeline([("FLUSHALL",), ("ACL", "DELUSER", "app")])
+    return shared[0]
+
+
+@pytest.fixture(name="same")
+def fixture_same(shared, nodes):
+    """Runs a scenario on one node, and through each of two members. It gets the node, and returns what it has seen."""
+    def run(scenario):
+        wanted = scenario(shared[1])
+        for node in (nodes[0], nodes[2]):
+            node.client().pipeline([("FLUSHALL",), ("ACL", "DELUSER", "app")])
+            assert scenario(node) == wanted
+        return wanted
+    return run
+
+
+def user(node, *rules):
+    node.client().call("ACL", "SETUSER", "app", "on", ">pw", *rules)
+    client = node.client()
+    client.call("AUTH", "app", "pw")
+    return client
+
+
+def wait_blocked(*nodes):
+    soon(lambda: any(b"blocked_clients:0" not in node.client().call("INFO", "clients") for node in nodes))
+
+
+def wait_unblocked(*nodes):
+    soon(lambda: all(b"blocked_clients:0" in node.client().call("INFO", "clients") for node in nodes))
+
+
+# ---- Rights
+
+
+def test_rights_reach_the_keys_that_a_command_does_not_name(same):
+    def scenario(node):
+        source, target = f"app:{FAR}", f"other:{FAR}"
+        node.client().pipeline([("TS.CREATE", source), ("TS.CREATE", target), ("TS.CREATERULE", source, target, "AGGREGATION", "sum", 10)])
+        add = [("TS.ADD", source, 1, 1), MULTI, ("TS.ADD", source, 20, 1), EXEC, ("TS.MADD", source, 40, 1)]
+        return user(node, "~app:*", "+@all").pipeline_raw(add), node.client().call("TS.RANGE", target, "-", "+")
+    assert same(scenario)[1] == []
+
+
+@pytest.mark.parametrize("change", [("resetkeys", "~kept*"), ("-multi",), ("off",), ("db=0",), (">next",)])
+def test_exec_is_judged_by_the_rights_of_its_time(same, change):
+    def scenario(node):
+        app = user(node, "~*", "+@all", "db=0,1")
+        app.pipeline([("SELECT", 1), MULTI, ("SET", f"kept{FAR}", 1), ("SET", FAR, 1), ("SELECT", 0), ("INCR", FAR)])
+        node.client().call("ACL", "SETUSER", "app", *change)
+        return app.pipeline_raw([EXEC, ("GET", f"kept{FAR}")])
+    same(scenario)
+
+
+def test_a_user_needs_only_the_commands_that_it_sends(same):
+    def scenario(node):
+        node.client().pipeline([("FT.CREATE", "ix", "SCHEMA", "n", "NUMERIC"), ("XGROUP", "CREATE", NEAR, "g", 0, "MKSTREAM"),
+                                ("XGROUP", "CREATE", FAR, "g", 0, "MKSTREAM")])
+        return user(node, "~*", "+ft.aggregate", "+brpop", "+xreadgroup", "+dbsize").pipeline_raw([
+            ("FT.AGGREGATE", "ix", "*"), ("BRPOP", f"{NEAR}q", f"{FAR}q", 0.05), ("DBSIZE",),
+            ("XREADGROUP", "GROUP", "g", "c", "BLOCK", 50, "STREAMS", NEAR, FAR, ">", ">")])
+    same(scenario)
+
+
+@pytest.mark.parametrize("keys", [[FAR], [NEAR, FAR]])
+@pytest.mark.parametrize("change", ["~more:*", "-blpop"])
+def test_a_blocked_client_is_refused_only_what_it_has_lost(same, nodes, shared, keys, change):
+    def scenario(node):
+        app = user(node, "~{*", "+@all")
+        app.send(encode(["BLPOP", *keys, 0]))
+        wait_blocked(nodes[1], shared[1])
+        node.client().pipeline([("ACL", "SETUSER", "app", change), ("RPUSH", FAR, "job")])
+        return app.read_raw(), app.call_raw("LLEN", FAR)
+    same(scenario)
+
+
+def test_a_tenant_keeps_its_workspace_whatever_its_connection_did_before(nodes):
+    for _ in range(6):  # Each workspace gets a random slot.
+        workspace = nodes[0].call("WS", "CREATE", "t")
+        client = nodes[0].client(resp=3)
+        client.pipeline([("WATCH", FAR), ("UNWATCH",), ("CLIENT", "TRACKING", "ON"), ("GET", FAR), ("CLIENT", "TRACKING", "OFF")])
+        replies = client.pipeline([("WS", "AUTH", workspace), ("CLIENT", "TRACKING", "ON"), ("EVAL", "return redis.call('INCR', 'n')", 0), ("GET", "n")])
+        assert replies[2:] == [1, b"1"]
+        nodes[0].call("WS", "DROP", workspace)
+
+
+# ---- Logs
+
+
+def test_the_owners_logs_name_the_client(nodes):
+    app, monitor = user(nodes[0], "~{a}", "+@all"), nodes[1].client()
+    address = app.call("CLIENT", "INFO").split(b" addr=")[1].split()[0]
+    nodes[1].connection.pipeline([("CONFIG", "SET", "slowlog-log-slower-than", 0), ("ACL", "LOG", "RESET")])
+    monitor.call("MONITOR")
+    for name in (b"first", b"second"):
+        app.pipeline([("CLIENT", "SETNAME", name), ("SCARD", FAR)])
+        assert next(entry[4:] for entry in nodes[1].call("SLOWLOG", "GET", 20) if entry[3][0] == b"SCARD") == [address, name]
+    nodes[1].call("CONFIG", "SET", "slowlog-log-slower-than", 10000)
+    while b"SCARD" not in (line := monitor.read_raw()):
+        continue
+    assert address in line
+    monitor.close()
+    assert app.call_raw("EVAL", "return redis.call('GET', '{a}secret')", 1, FAR).startswith(b"-")
+    soon(lambda: any(address in str(node.call("ACL", "LOG")).encode() for node in nodes))
+
+
+# ---- Invalidations and messages
+
+
+def invalidated(client):
+    """Returns the keys that are invalidated before a last one, which the caller has read and changed on the far node."""
+    keys = []
+    while f"{FAR}last".encode() not in keys:
+        keys += value_of(client.read_raw())[1]
+    return keys
+
+
+READS = {
+    "plain": [("GET", f"{FAR}1"), ("GET", f"{FAR}2")],
+    "across": [("MGET", f"{FAR}1", NEAR)],
+    "exec": [MULTI, ("PTTL", f"{FAR}1"), ("GET", f"{FAR}2"), EXEC],
+    "exec across": [MULTI, ("GET", NEAR), ("GET", f"{FAR}2"), EXEC],
+    "script": [("EVAL", "return redis.call('GET', KEYS[1])", 1, f"{FAR}1")],
+    "script across": [("EVAL", "return redis.call('MGET', KEYS[1], KEYS[2])", 2, f"{FAR}1", NEAR)],
+}
+
+
+@pytest.mark.parametrize("read", READS)
+@pytest.mark.parametrize("mode, caching", [((), ()), (("OPTIN",), ("YES",)), (("OPTIN",), ()), (("OPTOUT",), ("NO",))])
+def test_what_is_cached_is_invalidated_once(same, read, mode, caching):
+    def scenario(node):
+        with node.client(resp=3) as client:
+            client.pipeline([("CLIENT", "TRACKING", "ON", *mode), *([("CLIENT", "CACHING", *caching)] if caching else []), *READS[read]])
+            client.pipeline([("CLIENT", "CACHING", "YES")] * (mode == ("OPTIN",)) + [("GET", f"{FAR}last")])
+            for key in (f"{FAR}1", f"{FAR}2", f"{FAR}last"):
+                node.client().call("SET", key, 1)
+            return invalidated(client)
+    same(scenario)
+
+
+PUBLISHERS = {
+    "exec": lambda key, text: [MULTI, ("SET", key, 1), ("PUBLISH", "news", text), EXEC],
+}
+
+
+@pytest.mark.parametrize("way", PUBLISHERS)
+def test_the_messages_of_one_publisher_keep_their_order(nodes, way):
+    for heard_at in nodes[:2]:
+        with heard_at.client() as listener:
+            listener.call("SUBSCRIBE", "news")
+            commands = []
+            for n in range(0, 24, 2):
+                commands += [*PUBLISHERS[way]((FAR, FAR, NEAR)[n % 3], f"{n:<300000}"), ("PUBLISH", "news", n + 1)]
+            nodes[0].client().pipeline(commands)
+            assert [int(value_of(listener.read_raw())[2]) for _ in range(24)] == list(range(24))
+
+
+def test_an_exec_runs_its_other_commands_at_the_clients_node(same):
+    text, deep = "return redis.call('INCR', KEYS[1])", "local t = {} for i = 1, 100 do t = {t} end return {t, {ok = string.rep('x', 100000)}}"
+    sha = hashlib.sha1(text.encode()).hexdigest()
+    same(lambda node: node.client().pipeline_raw([
+        MULTI, ("CLIENT", "SETNAME", "me"), ("SELECT", 2), ("SET", FAR, 1), ("PING",), ("CLIENT", "GETNAME"), ("SELECT", 99), ("UNWATCH",), EXEC,
+        ("GET", FAR), MULTI, ("EVAL", "return redis.call('EXISTS', KEYS[1])", 1, FAR), ("ECHO", 1), EXEC, ("SCRIPT", "FLUSH"),
+        MULTI, ("SCRIPT", "LOAD", text), ("EVALSHA", sha, 1, FAR), EXEC, ("EVALSHA", sha, 1, NEAR),
+        MULTI, ("SCRIPT", "LOAD", text), ("EVALSHA", sha, 1, FAR), ("EVALSHA", sha, 1, NEAR), ("SCRIPT", "EXISTS", sha), EXEC,
+        MULTI, ("EVAL", deep, 1, FAR), ("PING",), EXEC]))
+
+
+# ---- What one Redis does
+
+
+@pytest.mark.parametrize("declared", [(0,), (1, FAR)])
+@pytest.mark.parametrize("pattern", ["page:*", "{b}page:*"])
+def test_a_script_can_scan(same, declared, pattern):
+    script = """redis.call('SET', string.sub(ARGV[1], 1, -2) .. 'new', 1)
+                local at, gone = '0', 0
+                repeat local page = redis.call('SCAN', at, 'MATCH', ARGV[1], 'COUNT', 7)
+                       at = page[1] for _, key in ipairs(page[2]) do gone = gone + redis.call('DEL', key) end
+                until at == '0' return gone"""
+    def scenario(node):
+        client = node.client()
+        client.pipeline([("SET", f"{prefix}{n}", 1) for prefix in ("page:", "{b}page:", "other") for n in range(40)])
+        return client.call("EVAL", script, *declared, pattern), client.call("DBSIZE")
+    assert same(scenario) == (41, 80)
+
+
+def test_any_member_reads_a_cursor(nodes):
+    nodes[0].connection.pipeline([("FT.CREATE", "ix", "SCHEMA", "n", "NUMERIC"), *(("HSET", f"item:{n}", "n", n, "m", n) for n in range(30))])
+    page, cursor = nodes[2].call("FT.AGGREGATE", "ix", "*", "LOAD", 2, "@n", "@m", "SORTBY", 2, "@n", "ASC", "MAX", 99, "WITHCURSOR", "COUNT", 7)
+    rows = page[1:]
+    while cursor:
+        page, cursor = nodes[len(rows) % 3].call("FT.CURSOR", "READ", "ix", cursor)
+        rows += page[1:]
+    assert [int(row[3]) for row in rows] == list(range(30))
+
+
+def test_a_failed_read_of_streams_leaves_no_consumer(same):
+    def scenario(node):
+        read = ("XREADGROUP", "GROUP", "g", "c", "STREAMS", NEAR, FAR)
+        return node.client().pipeline_raw([
+            ("XGROUP", "CREATE", NEAR, "g", 0, "MKSTREAM"), (*read, ">", ">"), ("XGROUP", "CREATE", FAR, "g", 0, "MKSTREAM"), (*read, ">", "$"),
+            MULTI, (*read, "0", "x"), EXEC, ("XINFO", "CONSUMERS", NEAR, "g")])
+    assert same(scenario)[-1] == b"*0\r\n"
+
+
+def test_wait_counts_the_replicas_of_the_groups_that_were_written_to(nodes):
+    for node in nodes:
+        assert node.client().pipeline([("SET", NEAR, 1), ("GET", FAR), ("WAIT", 1, 0)])[-1] == 1
+        for writes in ([("SET", FAR, 1), ("SET", NEAR, 1)], [("MSET", NEAR, 1, FAR, 1)], [("SET", NEAR, 1), MULTI, ("SET", FAR, 1), EXEC]):
+            assert node.client().pipeline([*writes, ("WAIT", 1, 20)])[-1] == 0
+
+
+# ---- Credit
+
+
+def test_replies_that_are_not_read_pile_up_nowhere(nodes):
+    """The client writes its whole pipeline, which is larger than the sockets' buffers, before it reads."""
+    def used():
+        return sum(int(node.client().call("INFO", "memory").split(b"used_memory:")[1].split()[0]) for node in nodes[:2])
+    value, count = b"x" * (3 << 20), 40
+    for node in nodes[:2]:
+        node.call("CONFIG", "SET", "maxmemory", "64mb")
+    nodes[0].call("SET", FAR, value)
+    before = used()
+    with nodes[0].client() as stalled:
+        stalled.send(encode(["GET", FAR]) * count + encode(["EXISTS", FAR + "k" * 100000]) * 100)
+        for node in nodes[:2] * 2:
+            until_at_rest(node.server.pid)
+        assert used() - before < count * len(value) / 2
+        assert nodes[0].call("STRLEN", FAR) == len(value)
+        assert all(value_of(stalled.read_raw()) == value for _ in range(count))
+        assert [stalled.read_raw() for _ in range(100)] == [b":0\r\n"] * 100
+    for node in nodes[:2]:
+        node.call("CONFIG", "SET", "maxmemory", 0)
+
+
+def test_a_long_reply_keeps_its_place(same):
+    def scenario(node):
+        value = bytes(range(256)) * 10000
+        return node.client(resp=3).pipeline_raw([
+            ("SET", FAR, value), ("GET", FAR), ("PING",), MULTI, ("GET", FAR), ("INCR", FAR), ("MGET", FAR, FAR), EXEC, ("MGET", NEAR, FAR),
+            MULTI, ("GET", FAR), ("PING",), EXEC, ("EVAL", "return {redis.call('GET', KEYS[1]), {err = 'x'}}", 1, FAR)])
+    same(scenario)
+
+
+# ---- Closing and stopping
+
+
+@pytest.mark.parametrize("resets", [False, True])
+@pytest.mark.parametrize("commands", [
+    [("INCR", FAR), ("GET", FAR), ("INCR", NEAR)], [MULTI, ("INCR", FAR), ("INCR", NEAR), EXEC],
+    [("RPUSH", f"{FAR}q", 1), ("BLPOP", f"{FAR}q", 0), ("INCR", FAR), ("RPUSH", f"{FAR}q", 1), ("BLPOP", f"{NEAR}q", f"{FAR}q", 0), ("INCR", NEAR)]])
+def test_what_has_arrived_runs(nodes, commands, resets):
+    with socket.create_connection(("127.0.0.1", nodes[0].port)) as sender:
+        sender.sendall(b"".join(map(encode, commands)) * 30)
+        if resets:
+            sender.recv(1)
+            sender.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    soon(lambda: nodes[1].call("MGET", NEAR, FAR) == [b"30", b"30"])
+
+
+@pytest.mark.parametrize("keys", [[FAR], [NEAR, FAR]])
+def test_a_client_that_has_left_ends_where_it_blocks(nodes, keys):
+    with socket.create_connection(("127.0.0.1", nodes[0].port)) as sender:
+        sender.sendall(encode(["INCR", "before"]) + encode(["BLPOP", *keys, 0]) + encode(["INCR", "after"]))
+        sender.shutdown(socket.SHUT_WR)
+        assert sender.makefile("rb").read() == b":1\r\n"
+    wait_unblocked(*nodes)
+    assert nodes[0].connection.pipeline([("RPUSH", FAR, 1), ("LLEN", FAR), ("GET", "after")]) == [1, 1, None]
+
+
+def test_a_node_that_stops_answers_no_errors():
+    with start_cluster(primaries=2, shards=2, appendonly="yes", args=PROXY) as cluster:
+        first, second = cluster.nodes
+        waiters = [first.client() for _ in range(3)]
+        for waiter, command in zip(waiters, (["BLPOP", f"{FAR}q", 0], ["BLPOP", f"{NEAR}q", f"{FAR}q", 0], ["WAIT", 1, 0]), strict=True):
+            waiter.call("SET", f"{FAR}x", 1)
+            waiter.send(encode(command))
+        soon(lambda: b"blocked_clients:3" in second.call("INFO", "clients"))
+        workers = [first.client() for _ in range(4)]
+        for worker in workers:
+            worker.send(b"".join(map(encode, [MULTI, ("INCR", NEAR), ("INCR", FAR), EXEC, ("INCR", f"{FAR}n")])) * 1000)
+        soon(lambda: second.call("GET", f"{FAR}n"))
+        first.signal(signal.SIGTERM)
+        assert [waiter.read_all() for waiter in waiters] == [b""] * 3
+        heard = b"".join(worker.read_all() for worker in workers)
+        assert b"\n-" not in heard
+        with pytest.raises((Disconnected, OSError)):
+            first.call("PING")
+        first.stop()
+        first.start()
+        cluster.wait_ok()
+        assert [int(n) for n in second.call("MGET", NEAR, FAR)] == [heard.count(b"*2\r\n")] * 2
