@@ -22,6 +22,8 @@ struct shell {
     char role[48]; /* The role, such as "primary" or "cluster replica". */
     struct shell_command typed;
     bool interactive, yes, raw, pretty, in_multi, in_txn, in_workspace, done;
+    bool in_cluster, watches;
+    bool proxies, keeps_proxy; /* The shell, or else its user, has sent CLIENT CAPA proxy. */
     double reply_timeout_s;
 };
 
@@ -48,14 +50,15 @@ static const struct resp_value *docs_of(struct shell *sh)
 static void learn_role(struct shell *sh)
 {
     const struct resp_value *hello = PEER_TRY(&sh->node, "HELLO");
-    snprintf(sh->role, sizeof sh->role, "%s%s",
-             bytes_is(fields_get(hello, "mode")->text, "cluster") ? "cluster " : "",
+    sh->in_cluster = bytes_is(fields_get(hello, "mode")->text, "cluster");
+    snprintf(sh->role, sizeof sh->role, "%s%s", sh->in_cluster ? "cluster " : "",
              bytes_is(fields_get(hello, "role")->text, "master") ? "primary" : "replica");
 }
 
 static bool reconnect(struct shell *sh)
 {
-    sh->in_multi = sh->in_txn = sh->in_workspace = false;
+    sh->in_multi = sh->in_txn = sh->in_workspace = sh->watches = sh->proxies = sh->keeps_proxy =
+        false;
     if (peer_connect(&sh->node)) learn_role(sh);
     return sh->node.failure == CLI_OK;
 }
@@ -131,11 +134,29 @@ static bool follow_redirect(struct shell *sh, const struct resp_value *reply)
     return true;
 }
 
+/* Makes the node forward what it cannot serve, or stop that. Outside a transaction the shell stays with
+ * redirects, so that FLUSHALL and its like concern the node that the prompt names. */
+static bool use_proxy(struct shell *sh, bool on)
+{
+    if (!sh->in_cluster || sh->keeps_proxy || sh->proxies == on || sh->in_multi || sh->in_txn)
+        return false;
+    link_add(&sh->node.link,
+             (struct bytes[]){BYTES_LIT("CLIENT"), BYTES_LIT("CAPA"),
+                              bytes_of(on ? "proxy" : "noproxy")},
+             3);
+    const struct resp_value *reply = peer_read(&sh->node);
+    for (; reply->type == RESP_PUSH; reply = peer_read(&sh->node))
+        print_reply(sh, BYTES_LIT(""), reply);
+    if (reply->type != RESP_ERROR) sh->proxies = on;
+    return reply->type != RESP_ERROR;
+}
+
 /* Tracks the session state that the prompt shows, and that must be restored after a reconnect. */
 static void note_state(struct shell *sh, const struct resp_request *command, bool succeeded)
 {
     struct bytes name = command->argv[0], last = command->argv[command->argc - 1];
-    if (shell_is_one_of(name, "EXEC DISCARD RESET")) sh->in_multi = false;
+    if (shell_is_one_of(name, "EXEC DISCARD RESET")) sh->in_multi = sh->watches = false;
+    if (bytes_is(name, "RESET")) sh->proxies = sh->keeps_proxy = false;
     struct bytes verb =
         bytes_is(name, "TXN") && command->argc > 1 ? command->argv[1] : BYTES_LIT("-");
     if (shell_is_one_of(name, "TXN.COMMIT TXN.ABORT RESET") ||
@@ -144,6 +165,9 @@ static void note_state(struct shell *sh, const struct resp_request *command, boo
     if (!succeeded || sh->in_multi) return;
     sh->in_txn |= bytes_is(name, "TXN.BEGIN") || bytes_is(verb, "BEGIN");
     sh->in_multi = bytes_is(name, "MULTI");
+    if (shell_is_one_of(name, "WATCH UNWATCH")) sh->watches = bytes_is(name, "WATCH");
+    /* After CLIENT REPLY, the shell's own command might get no reply. */
+    sh->keeps_proxy |= bytes_is(name, "CLIENT") && shell_is_one_of(command->argv[1], "CAPA REPLY");
     sh->in_workspace |=
         bytes_is(name, "WS") && command->argc > 1 && bytes_is(command->argv[1], "AUTH");
     if (shell_is_one_of(name, "SELECT RESET"))
@@ -168,7 +192,13 @@ static void print_until_interrupted(struct shell *sh)
 
 static enum cli_exit send_command(struct shell *sh, const struct resp_request *command)
 {
+    (void)use_proxy(sh,
+                    sh->watches || shell_is_one_of(command->argv[0], "MULTI WATCH TXN TXN.BEGIN"));
     const struct resp_value *reply = ask(sh, command);
+    if (reply->type == RESP_ERROR &&
+        fields_skip(&(struct bytes){reply->text.data, reply->text.len}, "CROSSSLOT") &&
+        use_proxy(sh, true))
+        reply = ask(sh, command);
     for (int i = 0; i < REDIRECTS_MAX && follow_redirect(sh, reply); i++)
         reply = ask(sh, command);
     if (sh->node.failure == CLI_FAILED && bytes_is(command->argv[0], "SHUTDOWN"))
@@ -202,8 +232,10 @@ static enum cli_exit run_command(struct shell *sh, const struct resp_request *co
                                                               .argc = command->argc - 1});
     if (!sh->yes && shell_is_one_of(name, "FLUSHALL FLUSHDB SHUTDOWN")) {
         char question[400];
+        bool covers_all =
+            sh->proxies && (sh->in_multi || sh->watches) && !bytes_is(name, "SHUTDOWN");
         snprintf(question, sizeof question, "Run %.*s on %s (%s)?", BYTES_ARG(name),
-                 sh->node.address, sh->role);
+                 covers_all ? "all primaries through the node" : sh->node.address, sh->role);
         if (!cli_confirm(question)) return CLI_REFUSED;
     }
     return send_command(sh, command);

@@ -196,6 +196,7 @@ static void run_capa(struct call *c)
     for (uint32_t i = 2; i < c->argc; i++) {
         if (bytes_is(c->argv[i], "redirect")) call_conn(c)->session.takes_redirects = true;
         if (bytes_is(c->argv[i], "proxy")) call_conn(c)->session.wants_proxy = true;
+        if (bytes_is(c->argv[i], "noproxy")) call_conn(c)->session.wants_proxy = false;
         if (bytes_is(c->argv[i], "node")) call_conn(c)->session.wants_node = true;
     }
     reply_ok(c->reply);

@@ -243,3 +243,32 @@ def test_a_write_whose_reply_is_lost_is_not_sent_again(plain, cluster):
     plain.delete("{a}stream")
     with MoonClient.from_url(url_of(node), **OPTIONS) as client:  # A read is retried.
         assert "{a}stream" in str(cut_when_blocked("xread", lambda: client.xread({"{a}stream": 0}, block=60_000)))
+
+
+def test_the_options_of_a_connection_hold_on_every_node(plain, cluster):
+    for tag in TAGS:
+        plain.set(tag, "first")
+    for db, select in ((1, plain.select), (2, lambda db: plain.pipeline(transaction=False).select(db).execute())):
+        select(db)
+        if db == 2:
+            plain.close()  # The next commands connect again.
+        assert [plain.set(tag, db, get=True) for tag in TAGS] == [None] * 3
+        assert plain.dbsize() == 3
+    with pytest.raises(redis.ResponseError):
+        plain.select(99)
+    plain.execute_command("CLIENT", "DURABILITY", "sync-fsync")
+    for tag in TAGS:
+        with pytest.raises(redis.ResponseError, match="NOREPLICAS"):
+            plain.set(tag, "unsafe")
+
+
+def test_wait_covers_the_writes_of_all_connections():
+    with start_cluster(2) as cluster:
+        home = cluster.primaries[0]
+        in_sync([home, cluster.add(home)])
+        with MoonClient.from_url(url_of(home), **OPTIONS) as client:
+            assert client.pipeline(transaction=False).set("{b}", 1).wait(1, 0).execute()[1] == 1
+            client.set("{a}", 1)
+            assert client.wait(1, 50) == 0
+            in_sync([cluster.primaries[1], cluster.add(cluster.primaries[1])])
+            assert client.wait(1, 0) == 1

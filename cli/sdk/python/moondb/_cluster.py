@@ -35,7 +35,9 @@ _CONNECT_SECONDS = 2.0
 _AVOID_SECONDS_MAX = 300.0
 _SCRIPTS = {"eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"}
 _WHOLE_CLUSTER = {"scan", "keys", "dbsize", "randomkey", "flushdb", "flushall", "graph.list"}
-_STATEFUL = {"auth", "multi", "watch", "readonly", "txn.begin", "txn begin", "ws auth"}
+_STATEFUL = {"auth", "multi", "watch", "readonly", "reset", "txn.begin", "txn begin", "ws auth"}
+# These commands set an option of a connection, so the router repeats them on all of its connections.
+_OPTIONS = {"select", "client durability", "client no-touch", "client no-evict", "client setname"}
 # These commands are safe to run twice, although they are not marked read-only.
 _REPEATABLE = {"ping", "info", "cdc.read", "cdc.slot|advance", "cdc.slot|list", "mq|pop", "mq|extend", "temporal.snapshot_at"}
 
@@ -106,10 +108,15 @@ def _text(word: Any) -> str:
     return word.decode(errors="replace") if isinstance(word, bytes) else str(word)
 
 
+def _name_of(args: Sequence[Any]) -> str:
+    """Returns a command's name in lower case, with the subcommand of TXN, WS and CLIENT. redis-py may pass both as one argument."""
+    words = [*_text(args[0]).lower().split(), *args[1:2]]
+    return f"{words[0]} {_text(words[1]).lower()}" if len(words) > 1 and words[0] in ("txn", "ws", "client") else "".join(words[:1])
+
+
 def sets_connection_state(args: Sequence[Any]) -> bool:
     """Tells whether later commands depend on running on the same connection as this one."""
-    name = _text(args[0]).lower()
-    return (f"{name} {_text(args[1]).lower()}" if name in ("txn", "ws") and len(args) > 1 else name) in _STATEFUL
+    return _name_of(args) in _STATEFUL
 
 
 def parse_address(address: str) -> Address:
@@ -155,6 +162,8 @@ class Router:
         self._denied_until = 0.0
         self._map_expires = 0.0
         self._pools: dict[Address, Any] = {}
+        self._wait_pools: dict[Address, Any] = {}  # A connection that never writes gets the count of its own node from WAIT.
+        self.options: dict[str, Sequence[Any]] = {}  # The last command of each kind in _OPTIONS. A change replaces the dictionary.
         # For each failed node: until when it is avoided, and the length of that backoff.
         self._avoided: dict[Address, tuple[float, float]] = {}
         self._specs: dict[str, _Spec] = {}
@@ -167,7 +176,7 @@ class Router:
         return asyncio.sleep(seconds) if is_async(self.pool) else time.sleep(seconds)
 
     def close(self) -> Flow[None]:
-        for pool in list(self._pools.values()):
+        for pool in [*self._pools.values(), *self._wait_pools.values()]:
             yield pool.disconnect()
 
     # ---- The topology
@@ -280,6 +289,7 @@ class Router:
         self._learned = {slot: owner for slot, owner in list(self._learned.items()) if owner != address}
 
     def _ask_for_proxy(self, connection: Any) -> Flow[None]:
+        connection._moon_options = {}
         try:
             yield from ask(connection, "CLIENT", "CAPA", "proxy")
             self._proxies = True
@@ -287,9 +297,24 @@ class Router:
             self._proxies = self._guide is not None  # Nodes always forward a workspace's commands, even without CLIENT CAPA.
         except redis.ResponseError:
             pass
+        yield from self._send_options(connection)
 
-    def _connect_to(self, address: Address) -> Flow[Any]:
-        if address not in self._pools:
+    def _send_options(self, connection: Any) -> Flow[None]:
+        options = self.options
+        for name, args in options.items():
+            if connection._moon_options.get(name) is not args:
+                yield from ask(connection, *args)
+        connection._moon_options = options
+
+    def keep_option(self, args: Sequence[Any]) -> None:
+        """Call it for each command that has succeeded."""
+        name = _name_of(args)
+        if self.clustered and name in _OPTIONS and len(_text(args[0]).split()) + len(args) - 1 > len(name.split()):
+            self.options = {**self.options, name: tuple(args)}
+
+    def _connect_to(self, address: Address, *, waits: bool = False) -> Flow[Any]:
+        pools = self._wait_pools if waits else self._pools
+        if address not in pools:
             # redis-py must not retry: it would send a write twice, and to the node that has just failed.
             retry = (redis.asyncio.retry.Retry if is_async(self.pool) else Retry)(NoBackoff(), 0)
             changes: dict[str, Any] = {"retry": retry, "retry_on_error": [], "retry_on_timeout": False}
@@ -298,9 +323,14 @@ class Router:
                     raise redis.ConnectionError("a client on a Unix socket cannot reach the other nodes")
                 limit = min(self.pool.connection_kwargs.get("socket_connect_timeout") or _CONNECT_SECONDS, _CONNECT_SECONDS)
                 changes.update(host=address[0], port=address[1], socket_connect_timeout=limit)
-            self._pools.setdefault(address, pool_like(self.pool, self._ask_for_proxy, **changes))
+            pools.setdefault(address, pool_like(self.pool, self._ask_for_proxy, **changes))
         try:
-            connection = yield from self._take(self._pools[address], address)
+            connection = yield from self._take(pools[address], address)
+            try:
+                yield from self._send_options(connection)
+            except BaseException:
+                yield from self.release(connection)
+                raise
         except LOST as error:
             if not isinstance(error, redis.AuthenticationError):
                 self.avoid(address)
@@ -337,8 +367,23 @@ class Router:
     # ---- Commands
 
     def execute(self, talk: Talk, args: Sequence[Any]) -> Flow[Any]:
+        if _name_of(args) in ("wait", "waitaof"):
+            return (yield from self._wait_everywhere(talk))
         slot, repeatable = yield from self.describe(args)
-        return (yield from self.run(talk, slot, repeatable=repeatable))
+        result = yield from self.run(talk, slot, repeatable=repeatable)
+        self.keep_option(args)
+        return result
+
+    def _wait_everywhere(self, talk: Talk) -> Flow[Any]:
+        """Any connection may have written to any primary, so WAIT asks each in turn, and returns the least count."""
+        self._map_expires = 0.0
+        yield from self.refresh()
+        if not self._owners:
+            raise exceptions.NoPermissionError("WAIT would cover one node only: give the user the right +cluster|slots")
+        counts = []
+        for address in dict.fromkeys(filter(None, self._owners)):
+            counts.append((yield from self._attempt((yield from self._connect_to(address, waits=True)), talk, None, False)))
+        return [min(column) for column in zip(*counts, strict=True)] if isinstance(counts[0], list) else min(counts)
 
     def run(self, talk: Talk, slot: int | None = None, *, repeatable: bool = False, pins: bool = False) -> Flow[Any]:
         """Runs `talk` on a connection, and retries until the timeout for as long as retrying is safe.

@@ -35,7 +35,10 @@ def _execute(client: Any, plain: Callable[..., Any], args: tuple[Any, ...], opti
     if client._router.clustered is not False and sets_connection_state(args):
         # Stop routing. After a command that sets connection state, the program expects the same connection again, which routing would
         # silently break.
+        kept = client._router.options.values()
         client._router = _router_for(client.connection_pool, follow_cluster=False)
+        for option in kept:
+            yield plain(*option)
     router: Router = client._router
     if not (yield from router.detect()):
         try:

@@ -1,7 +1,7 @@
 """client.pipeline(): redis-py's pipelines with Moon's namespaces. execute() gives each method's usual result."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, cast
 
 import redis
 import redis.asyncio
@@ -59,8 +59,11 @@ class _Operations(Namespaces[Queued]):
         return [item if place in self._waiting else _decoded(item, connection.encoder) for place, item in enumerate(reply)]
 
     def _finish(self, plain: Callable[[bool], Any], raise_on_error: bool) -> Flow[list[Any]]:
-        waiting = self._waiting
+        waiting, commands = self._waiting, [args for args, _ in cast(Any, self).command_stack]
         results: list[Any] = yield plain(raise_on_error)
+        for args, result in zip(commands, results, strict=False):
+            if not isinstance(result, Exception):
+                self._client.router.keep_option(args)
         for place, steps in waiting.items():
             if isinstance(results[place], Exception):
                 continue

@@ -11,7 +11,9 @@ use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ErrorKind, Pipeline, Value, cmd};
 
 use crate::hits::Vectors;
-use crate::topology::{Address, SlotMap, Spec, WHOLE_CLUSTER, key_slot, redirect, sets_connection_state, words};
+use crate::topology::{
+    Address, SlotMap, Spec, WHOLE_CLUSTER, key_slot, redirect, sets_connection_state, sets_option, waits_for_copies, words,
+};
 use crate::{Error, Result};
 
 const IDLE_MAX: usize = 16;
@@ -22,7 +24,8 @@ const AVOID_MAX: Duration = Duration::from_secs(300);
 /// been quiet for this long is pinged before it carries a write.
 const QUIET: Duration = Duration::from_millis(50);
 const ONE_CONNECTION: &str = "this command would hold on one of a cluster's connections only: \
-    use pipe().atomic(), txn(), in_workspace(), a password in the URL, or follow_cluster: false";
+    use pipe().atomic(), txn(), in_workspace(), a password or database in the URL, or follow_cluster: false";
+const WAIT_ALONE: &str = "in a cluster, WAIT knows only the writes of its own connection: put it in a pipe() after them";
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -336,8 +339,11 @@ impl Router {
     /// Runs a command. `block` is how long it may wait on the server, with zero meaning forever. A blocking command gets its own
     /// connection.
     pub(crate) async fn execute(&self, command: &Cmd, block: Option<Duration>) -> Result<Value> {
-        if self.clustered && sets_connection_state(command) {
+        if self.clustered && (sets_connection_state(command) || sets_option(command)) {
             return Err((ErrorKind::Client, ONE_CONNECTION).into());
+        }
+        if self.clustered && waits_for_copies(command) {
+            return Err((ErrorKind::Client, WAIT_ALONE).into());
         }
         let (slot, repeatable) = if self.clustered { self.describe(command).await? } else { (None, false) };
         self.send(command, slot, repeatable, block).await
@@ -410,7 +416,9 @@ impl Router {
             _ => None,
         };
         self.refresh(None).await;
-        let mut lease = self.reach(self.owner(slot), false, Use::Write).await?;
+        // An option must end with its pipeline, so that gets a connection which is closed afterwards.
+        let usage = if self.clustered && pipeline.cmd_iter().any(sets_option) { Use::Alone } else { Use::Write };
+        let mut lease = self.reach(self.owner(slot), false, usage).await?;
         let outcome = lease.connection.req_packed_commands(pipeline, offset, count).await;
         self.note(&lease.address, &outcome);
         outcome

@@ -103,6 +103,21 @@ pub(crate) fn sets_connection_state(command: &Cmd) -> bool {
     }
 }
 
+/// Whether the command sets an option that the client's other connections would lack.
+pub(crate) fn sets_option(command: &Cmd) -> bool {
+    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    match words(command)[..] {
+        [name, verb, _, ..] if is(name, "client") => is(verb, "durability") || is(verb, "no-touch"),
+        [name, ..] => is(name, "select") || is(name, "reset"),
+        [] => false,
+    }
+}
+
+/// Whether the command counts the copies of its own connection's writes.
+pub(crate) fn waits_for_copies(command: &Cmd) -> bool {
+    words(command).first().is_some_and(|name| name.eq_ignore_ascii_case(b"wait") || name.eq_ignore_ascii_case(b"waitaof"))
+}
+
 /// What COMMAND INFO says about a command.
 #[derive(Default)]
 pub(crate) struct Spec {

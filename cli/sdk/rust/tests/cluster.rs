@@ -30,6 +30,10 @@ async fn keys_and_pipelines(client: &mut MoonClient) -> Result<()> {
     assert_eq!(client.cache().invalidate_prefix("k").await?, 50);
     assert_eq!(pipe().atomic().incr("{a}1", 1).incr("{a}2", 2).query_async::<(u8, u8)>(client).await?, (1, 2));
     assert!(client.run::<()>(&cmd("MULTI")).await.unwrap_err().to_string().contains("pipe().atomic()"));
+    assert!(client.run::<()>(cmd("SELECT").arg(1)).await.unwrap_err().to_string().contains("database in the URL"));
+    assert!(client.run::<()>(cmd("WAIT").arg((1, 1))).await.unwrap_err().to_string().contains("pipe()"));
+    pipe().cmd("SELECT").arg(1).set("{a}1", 7).exec_async(client).await?;
+    assert_eq!(pipe().cmd("PING").ignore().get("{a}1").query_async::<(u8,)>(client).await?, (1,));
     let redirected = only(&variable("MOON_URL")).await?.get("a").await;
     assert_eq!(redirected.unwrap_err().code(), Some("MOVED"));
 

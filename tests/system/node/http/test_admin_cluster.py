@@ -55,6 +55,9 @@ def test_a_node_as_the_scope(cluster):
     admin = cluster.admin
     for node in cluster.nodes:
         assert f"tcp_port:{node.port}\r" in admin.call("INFO", "server", scope=node.id)
+        with node.client() as listener:
+            listener.call("SUBSCRIBE", node.id)
+            assert admin.call("PUBSUB", "CHANNELS", node.id[:8] + "*", scope=node.id) == [node.id]
         for command in ["GET", "a"], ["FLUSHALL"], ["SHUTDOWN"], ["MULTI"], ["CLUSTER", "RESET"]:
             assert "only commands about that node" in admin.call(*command, scope=node.id)["error"]
     for scope in "0" * 40, "everywhere", 7:
