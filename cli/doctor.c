@@ -184,9 +184,10 @@ static double clock_skew_s(struct peer *node)
                        : fmax(before - theirs, theirs - (double)clock_wall_us(&clock_real)) / 1e6;
 }
 
-static void check_member(const struct members *members, struct member *m, struct bytes own_version)
+static void check_member(const struct members *members, struct member *m, struct bytes info,
+                         struct bytes own_version)
 {
-    struct bytes info = peer_info(member_peer(m)), version = fields_text(info, "moon_version");
+    struct bytes version = fields_text(info, "moon_version");
     struct buf reasons;
     buf_init(&reasons, MEM_BASE);
     if (m->peer->failure != CLI_OK) buf_addf(&reasons, "%s", m->peer->why);
@@ -229,7 +230,8 @@ static void check_agent(struct peer *node)
         const struct resp_value *row = &problems->items[i];
         struct bytes kind = fields_get(row, "kind")->text,
                      advice = fields_get(row, "problem")->text;
-        bool is_outage = bytes_is(kind, "unserved") || bytes_is(kind, "hangs");
+        bool is_outage =
+            bytes_is(kind, "unserved") || bytes_is(kind, "hangs") || bytes_is(kind, "refuses");
         struct bytes fact = fields_cut(&advice, ':');
         if (advice.len > 0) advice = bytes_view(advice.data + 1, advice.len - 1);
         doctor_report(cli_keep(kind), is_outage ? VERDICT_PROBLEM : VERDICT_WARNING,
@@ -248,9 +250,12 @@ static enum cli_exit examine(struct peer *node, bool strict)
     output_begin("doctor");
     output_table("findings", output_format == OUTPUT_TABLE ? "result check finding"
                                                            : "result check finding advice");
-    EACH_MEMBER (m, &members) {
-        check_member(&members, m, fields_text(info, "moon_version"));
+    struct bytes *infos = arena_alloc(&node->arena, members.count * sizeof *infos);
+    for (size_t i = 0; i < members.count; i++) {
+        infos[i] = peer_info(member_peer(&members.all[i]));
+        check_member(&members, &members.all[i], infos[i], fields_text(info, "moon_version"));
     }
+    if (members.cluster) doctor_check_zones(&members, infos);
     if (members.cluster) check_agent(node);
     if (members.cluster) tag_rules_examine(&members);
     check_node(info);

@@ -1,4 +1,4 @@
-/* cli/doctor.h: declarations shared by doctor.c and doctor_host.c. */
+/* cli/doctor.h: declarations shared by doctor.c, doctor_host.c and doctor_zones.c. */
 #ifndef MOON_CLI_DOCTOR_H
 #define MOON_CLI_DOCTOR_H
 
@@ -18,5 +18,9 @@ static inline enum verdict warn_if(bool bad)
 /* Checks the kernel, limits and disk, if the node with this INFO and data directory runs on this
  * machine (doctor_host.c). */
 void doctor_check_host(struct bytes info, const char *dir);
+/* Checks whether the cluster would survive the loss of each zone. `infos` has each member's INFO
+ * (doctor_zones.c). */
+struct members;
+void doctor_check_zones(const struct members *members, const struct bytes *infos);
 
 #endif

@@ -96,14 +96,31 @@ void findings_of_node(struct bytes info, struct buf *problems, struct buf *notes
     find_in_certificates(info, problems, notes);
 }
 
-void findings_of_votes(struct bytes info, struct buf *problems)
+/* `cluster recover` beside a running majority would found a second cluster. So it is suggested only
+ * if enough nodes are known not to run. Silence may be the fault of the network. */
+static const char *why_no_leader(struct bytes info, const struct findings_census *census)
+{
+    if (census->has_leader)
+        return "the others have a Raft leader, but this node is cut off from them or was "
+               "forgotten: "
+               "check its network, and its log for refused links";
+    if (2 * (double)census->stopped >= fields_number(info, "cluster_raft_members") &&
+        census->stopped > 0 && census->silent == 0)
+        return "the Raft log has no leader, so no failover can happen: start the nodes that are "
+               "down (`moonctl raft status`). If most are lost for good, run `moonctl cluster "
+               "recover`";
+    return "the Raft log has no leader, as far as can be seen from here: check the network between "
+           "the nodes, and ask from another machine. The manual's page on the agent says what to "
+           "do "
+           "after a lost majority";
+}
+
+void findings_of_votes(struct bytes info, const struct findings_census *census,
+                       struct buf *problems)
 {
     if (fields_text(info, "cluster_raft_role").len == 0) return;
     if (fields_text(info, "cluster_raft_leader").len == 0)
-        buf_addf(problems,
-                 "the Raft log has no leader, so no failover can happen: start the nodes that are "
-                 "down (`moonctl raft status`). If most are lost for good, run `moonctl cluster "
-                 "recover`\n");
+        buf_addf(problems, "%s\n", why_no_leader(info, census));
     else if (is(info, "cluster_raft_vote_to_spare", "0") &&
              fields_number(info, "cluster_known_nodes") >= 3)
         buf_addf(problems,

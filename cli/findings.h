@@ -7,8 +7,15 @@
 
 /* Appends problems, which make a node unhealthy, and notes, which do not. */
 void findings_of_node(struct bytes info, struct buf *problems, struct buf *notes);
+/* What moonctl has learnt from all members together. */
+struct findings_census {
+    size_t silent;   /* Members that gave no answer for an unknown reason, and may be running. */
+    size_t stopped;  /* Their machines refuse the connection, so they are known not to run. */
+    bool has_leader; /* Some member knows a Raft leader. */
+};
 /* Appends the problem of the Raft log as this node sees it, if there is one. */
-void findings_of_votes(struct bytes info, struct buf *problems);
+void findings_of_votes(struct bytes info, const struct findings_census *census,
+                       struct buf *problems);
 
 struct certificate_kind {
     const char *field, *name, *remedy;

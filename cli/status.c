@@ -1,4 +1,5 @@
 /* moonctl status, health and ping: the state of the nodes, for people and for scripts. */
+#include <errno.h>
 #include <math.h>
 #include <stdio.h>
 
@@ -13,7 +14,8 @@ struct survey {
     struct members members;
     struct bytes *infos;        /* Each member's INFO, or empty if it does not answer. */
     struct buf problems, notes; /* Each line has an address, a tab and a sentence. */
-    bool votes_reported;        /* All nodes see the same Raft log, so one finding is enough. */
+    struct findings_census census;
+    bool votes_reported; /* All nodes see the same Raft log, so one finding is enough. */
 };
 
 static void add_lines(struct buf *to, const struct member *m, struct buf *lines)
@@ -38,10 +40,21 @@ static void find_problems(struct survey *s, struct member *m, struct bytes info,
     fields_why_not_ready(info, &found);
     if (!readiness_only) findings_of_node(info, &found, &notes);
     size_t before = found.len;
-    if (!readiness_only && !s->votes_reported) findings_of_votes(info, &found);
-    s->votes_reported |= found.len > before;
+    bool is_apart = s->census.has_leader && fields_text(info, "cluster_raft_leader").len == 0;
+    if (!readiness_only && (is_apart || !s->votes_reported))
+        findings_of_votes(info, &s->census, &found);
+    s->votes_reported |= found.len > before && !is_apart;
     add_lines(&s->problems, m, &found);
     add_lines(&s->notes, m, &notes);
+}
+
+static void count_member(struct findings_census *census, const struct peer *p, struct bytes info)
+{
+    census->has_leader |= fields_text(info, "cluster_raft_leader").len > 0;
+    if (p->failure == CLI_OK) return;
+    bool is_refused = strstr(p->why, strerrordesc_np(ECONNREFUSED)) != NULL;
+    census->stopped += is_refused;
+    census->silent += !is_refused;
 }
 
 static struct survey take_survey(struct peer *node, bool local)
@@ -51,8 +64,10 @@ static struct survey take_survey(struct peer *node, bool local)
     s.infos = arena_alloc(&node->arena, s.members.count * sizeof *s.infos);
     for (size_t i = 0; i < s.members.count; i++) {
         s.infos[i] = peer_info(member_peer(&s.members.all[i]));
-        find_problems(&s, &s.members.all[i], s.infos[i], local);
+        count_member(&s.census, s.members.all[i].peer, s.infos[i]);
     }
+    for (size_t i = 0; i < s.members.count; i++)
+        find_problems(&s, &s.members.all[i], s.infos[i], local);
     const struct resp_value *problems = s.members.cluster && !local ? agent_problems(node) : NULL;
     for (uint32_t i = 0; problems != NULL && i < problems->count; i++)
         buf_addf(&s.problems, "%.*s\t%.*s\n",

@@ -224,12 +224,16 @@ static struct agent_step revive_groups(const struct agent_view *v)
 
 /* ---- Rules for nodes that are leaving or surplus. */
 
+static bool may_inherit(const struct agent_node *n)
+{
+    return !is_primary(n) && agent_stays(n) && n->fit && n->in_sync &&
+           (n->topo->info.flags & TOPO_NODE_NOFAILOVER) == 0;
+}
+
 static struct agent_node *heir_of(const struct agent_group *g)
 {
     EACH_MEMBER_OF (m, g) {
-        if (m != g->primary && agent_stays(m) && m->fit && m->in_sync &&
-            (m->topo->info.flags & TOPO_NODE_NOFAILOVER) == 0)
-            return m;
+        if (may_inherit(m)) return m;
     }
     return NULL;
 }
@@ -411,6 +415,74 @@ static struct agent_step spread_groups(const struct agent_view *v)
     return NOTHING;
 }
 
+/* ---- The rule that spreads the primaries over the zones. */
+
+#define ZONES_MAX 32u /* Primaries in further zones are left where they are. */
+
+struct zones {
+    uint32_t count, id[ZONES_MAX], primaries[ZONES_MAX];
+    /* A replica in the second zone whose primary is in the first, or NULL. */
+    struct agent_node *heir[ZONES_MAX][ZONES_MAX];
+};
+
+/* Returns ZONES_MAX for a node without a zone. */
+static uint32_t zone_index(struct zones *z, const struct agent_node *n)
+{
+    uint32_t i = 0;
+    if (n->place.zone == 0) return ZONES_MAX;
+    while (i < z->count && z->id[i] != n->place.zone)
+        i++;
+    if (i == z->count && i < ZONES_MAX) z->id[z->count++] = n->place.zone;
+    return i;
+}
+
+static bool is_well_placed(const struct agent_node *n)
+{
+    return !agent_says(n, VITALS_UNFIT) && n->vitals->bad_links == 0 &&
+           n->vitals->blocked_percent < VITALS_SLOW_PERCENT;
+}
+
+/* Searches for a chain of handovers that leads from zone `from` to one with at least two primaries
+ * fewer. Returns the last heir of the shortest chain. Each handover leaves a shorter chain. */
+static struct agent_node *last_heir(const struct zones *z, uint32_t from)
+{
+    uint32_t queue[ZONES_MAX] = {from}, queued = 1;
+    bool seen[ZONES_MAX] = {0};
+    seen[from] = true;
+    for (uint32_t at = 0; at < queued; at++) {
+        for (uint32_t to = 0; to < z->count; to++) {
+            if (seen[to] || z->heir[queue[at]][to] == NULL) continue;
+            if (z->primaries[to] + 2 <= z->primaries[from]) return z->heir[queue[at]][to];
+            seen[to] = true;
+            if (z->primaries[to] + 1 == z->primaries[from]) queue[queued++] = to;
+        }
+    }
+    return NULL;
+}
+
+static struct agent_step spread_primaries(const struct agent_view *v)
+{
+    if (!v->several_zones || v->roles_are_new) return NOTHING;
+    struct zones z = {0};
+    EACH_GROUP (g, v) {
+        if (g->moving || (g->wanted && !is_calm(g))) return NOTHING;
+        uint32_t from = g->slots > 0 ? zone_index(&z, g->primary) : ZONES_MAX;
+        if (from == ZONES_MAX) continue;
+        z.primaries[from]++;
+        EACH_MEMBER_OF (m, g) {
+            uint32_t to = may_inherit(m) && is_well_placed(m) ? zone_index(&z, m) : ZONES_MAX;
+            if (to != ZONES_MAX) z.heir[from][to] = m;
+        }
+    }
+    for (uint32_t from = 0; from < z.count; from++) {
+        struct agent_node *n = last_heir(&z, from);
+        if (n != NULL)
+            return node_step(AGENT_PROMOTE, n, n->group,
+                             "the zones have unequal numbers of primaries");
+    }
+    return NOTHING;
+}
+
 struct agent_step agent_plan(const struct agent_view *v)
 {
     static const struct {
@@ -418,7 +490,7 @@ struct agent_step agent_plan(const struct agent_view *v)
         bool repairs;
     } rules[] = {{revive_groups, true},  {forget_the_gone, true},      {fill_groups, true},
                  {set_modes, false},     {relieve_the_leaving, false}, {trim_groups, false},
-                 {spread_groups, false}, {agent_plan_slots, false}};
+                 {spread_groups, false}, {agent_plan_slots, false},    {spread_primaries, false}};
     struct agent_step step = NOTHING;
     for (size_t i = 0; i < COUNT_OF(rules) && step.action == AGENT_WAIT; i++)
         if (rules[i].repairs || !only_repairs(v)) step = rules[i].next(v);

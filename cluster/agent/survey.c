@@ -32,6 +32,29 @@ static void report(struct survey *s, const struct agent_node *about, const char 
              about != NULL ? agent_address_of(&about->topo->info).text : "cluster", kind, text);
 }
 
+/* Both ends may name the same link, which is then reported once. */
+static void survey_links(struct survey *s, const struct agent_node *n)
+{
+    const struct node_vitals *v = n->vitals;
+    if (v == NULL || v->bad_links == 0 || v->suspected || n->topo->down) return;
+    const struct agent_node *other = agent_view_node(s->view, v->worst_link);
+    if (other == NULL) return;
+    s->counts.nodes_with_bad_links++;
+    const struct node_vitals *theirs = other->vitals;
+    if (v->bad_links == 1 && theirs != NULL && !theirs->suspected && !other->topo->down &&
+        topo_id_equal(theirs->worst_link, v->node) && (theirs->bad_links > 1 || other < n))
+        return;
+    char state[64] = "cut", more[48] = "";
+    if (v->worst_link_ms != 0)
+        (void)snprintf(state, sizeof state, "slow, at %u ms for a round trip", v->worst_link_ms);
+    if (v->bad_links > 1)
+        (void)snprintf(more, sizeof more, ", and %u more are bad", v->bad_links - 1);
+    report(s, n, "link",
+           "its link to %s is %s%s: check the network and the firewalls between their bus ports. "
+           "INFO links shows each link",
+           agent_address_of(&other->topo->info).text, state, more);
+}
+
 static void survey_node(struct survey *s, const struct agent_node *n)
 {
     const struct node_vitals *v = n->vitals;
@@ -45,6 +68,11 @@ static void survey_node(struct survey *s, const struct agent_node *n)
     if (hangs)
         report(s, n, "hangs", "%s makes no progress: see its log, and restart it if that lasts",
                (v->flags & VITALS_DISK_HANGS) != 0 ? "its disk" : "one of its shards");
+    else if ((v->flags & VITALS_STALLS) != 0)
+        report(s, n, "stalls",
+               "it is paused or waits for its disk %u %% of the time: look for a CPU limit, a "
+               "crowded host, swapping or a slow disk there",
+               v->blocked_percent);
     else if (v->blocked_percent >= VITALS_SLOW_PERCENT)
         report(
             s, n, "slow",
@@ -150,6 +178,34 @@ static void survey_stranded(struct survey *s, const struct agent_group *g)
         revives ? ". The agent gives them up after replace-after" : "");
 }
 
+static void survey_refusals(struct survey *s, const struct agent_group *g)
+{
+    const struct agent_node *without_wal = NULL;
+    EACH_MEMBER_OF (m, g) {
+        if (g->mode == TOPO_SYNC_FSYNC && m->in_sync && m->alive && m->vitals != NULL &&
+            (m->vitals->flags & (VITALS_PERSISTENT | VITALS_LOADING)) == 0)
+            without_wal = m;
+    }
+    if (!g->primary->alive) return;
+    if (g->isr < g->min_isr)
+        report(
+            s, g->primary, "refuses",
+            "its group refuses writes with %u members in sync of the %u that it needs: start its "
+            "replicas, or lower MIN-IN-SYNC",
+            g->isr, g->min_isr);
+    else if (without_wal != NULL)
+        report(s, without_wal, "refuses",
+               "its group refuses writes, because sync-fsync needs a WAL on this node: set "
+               "appendonly yes, or choose another mode");
+    else if (agent_says(g->primary, VITALS_FEW_REPLICAS))
+        report(s, g->primary, "refuses",
+               "it refuses writes because of min-replicas-to-write: start its replicas, or lower "
+               "that setting");
+    else
+        return;
+    s->counts.groups_refusing++;
+}
+
 static void survey_group(struct survey *s, const struct agent_group *g)
 {
     const struct agent_shape *shape = &s->view->shape;
@@ -157,6 +213,7 @@ static void survey_group(struct survey *s, const struct agent_group *g)
     if (agent_is_stranded(g)) survey_stranded(s, g);
     if (awaits_recovery(g)) survey_recovery(s, g);
     survey_copies(s, g);
+    survey_refusals(s, g);
     s->counts.groups_in_one_place += place != NULL;
     if (place != NULL)
         report(s, g->primary, "placement",
@@ -205,6 +262,7 @@ struct cluster_health agent_survey(const struct agent_view *v, struct buf *lines
         .view = v, .lines = lines, .counts.copies_min = v->serving > 0 ? UINT32_MAX : 0};
     EACH_NODE (n, v) {
         survey_node(&s, n);
+        survey_links(&s, n);
     }
     EACH_GROUP (g, v) {
         if (g->slots > 0) survey_group(&s, g);

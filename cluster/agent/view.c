@@ -310,6 +310,7 @@ void agent_view_build(struct agent_view *v, const struct topology *t,
                              .nodes_count = topology_nodes(t),
                              .groups_count = topology_groups(t),
                              .groups_room = topology_groups(t) + topology_nodes(t) + 1,
+                             .roles_are_new = senses->roles_are_new,
                              .unowned_slots = SLOT_COUNT};
     v->has_shape = agent_shape_of(t, &v->shape);
     if (!v->has_shape) v->shape.replicas = usual_replicas(t);

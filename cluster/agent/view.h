@@ -67,6 +67,7 @@ struct agent_view {
     uint32_t serving, wanted;
     uint32_t unowned_slots;
     bool several_zones, several_machines;
+    bool roles_are_new; /* See agent_senses. */
 };
 #define EACH_NODE(n, v)                                                                            \
     for (struct agent_node *n = (v)->nodes; n < (v)->nodes + (v)->nodes_count; n++)
@@ -79,6 +80,8 @@ struct agent_senses {
     void *ctx;
     uint64_t now_us;                 /* The wall-clock time. */
     const struct agent_shape *shape; /* A shape to try instead of the declared one, or NULL. */
+    /* A promotion that the agent did not ask for is so recent that it should not be undone. */
+    bool roles_are_new;
 };
 
 /* Builds a view. It points into the topology and the vitals, and must be freed before either

@@ -456,9 +456,7 @@ static uint32_t count_strangers(const struct bus *b, struct bus_link **oldest_ou
     return count;
 }
 
-/* Returns true if an added peer has the IP address of `name`. Such connections are exempt from
- * the limit on accepts per tick. */
-static bool is_of_peer(const struct bus *b, const char *name)
+bool bus__is_of_peer(const struct bus *b, const char *name)
 {
     const char *colon = strrchr(name, ':');
     size_t len = colon != NULL ? (size_t)(colon - name) + 1 : 0; /* Includes the colon. */
@@ -476,7 +474,7 @@ static const char *not_accepted(struct bus *b, int fd, const char *name, enum bu
     if (b->opts.tls == NULL && !b->opts.plain_anywhere && !sock_peer_is_loopback(fd))
         return "plain text from another machine";
     *refusal = BUS_REFUSED_CROWD;
-    if (is_of_peer(b, name) || b->accepts++ < BUS_ACCEPTS_PER_TICK) return NULL;
+    if (bus__is_of_peer(b, name) || b->accepts++ < BUS_ACCEPTS_PER_TICK) return NULL;
     return "too many connections at once";
 }
 
@@ -627,6 +625,7 @@ static void forgive(struct bus *b, uint64_t now_ms)
         l->ping.heard_ms += gap;
         l->send_ms += gap;
         l->begun_ms += gap;
+        l->received_ms += gap;
         l->ping.asked_ms += gap;
     }
 }

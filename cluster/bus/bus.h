@@ -53,6 +53,7 @@ struct bus_node {
     char address[RAFT_ADDRESS_BYTES_MAX];
     char local_ip[48], remote_ip[48]; /* The IP addresses of the two ends of the link. */
     bool dialled;                     /* This node dialled the other one. */
+    bool is_silent;                   /* Its link is open only because of bus_opts.patience_ms. */
 };
 
 struct bus_events {
@@ -134,6 +135,10 @@ struct bus_opts {
     uint32_t ping_ms;  /* A link that is silent for this long is pinged. Default 500. */
     /* A link is closed if it is silent, or accepts no data, for this long. Default 3,000. */
     uint32_t silence_ms;
+    /* If not 0, the two timeouts above stretch to this while the other machine acknowledges all
+     * that is sent. Its process is then paused or starved, and a new connection would only add to
+     * its work. */
+    uint32_t patience_ms;
     uint32_t retry_ms; /* The delay before the first redial; it doubles each time. Default 100. */
     /* The limit of that delay. Default 2,000. Jitter shortens each delay by up to half. */
     uint32_t retry_ms_max;

@@ -54,6 +54,8 @@ struct bus_link {
     int bulk_fd; /* The socket to hand over once the link is gone, or -1. */
     uint64_t bulk_tag;
     uint64_t begun_ms, up_ms, send_ms;
+    /* While the other process is silent: when its machine last had all that was sent. */
+    uint64_t received_ms;
     struct bus_ping ping;
     size_t counted; /* This link's share of bus.assembly, the bytes of partly received messages. */
     char name[64];  /* The remote socket address. */
@@ -141,6 +143,8 @@ void bus__seed_failed(struct bus_link *l, const char *why);
 void bus__link_up(struct bus_link *l);
 /* Called after `l` was closed and taken off the list of links. */
 void bus__link_over(struct bus_link *l);
+/* Returns true if an added peer has the IP address of this socket name. */
+bool bus__is_of_peer(const struct bus *b, const char *name);
 const struct bus_peer *bus__peer(const struct bus *b, struct topo_id id);
 
 /* ---- Handing a bulk connection over to another thread (bulk.c). */

@@ -6,9 +6,10 @@
 
 #include "cluster/bus/frame.h"
 
-/* The protocol versions that this program speaks. Those before 3 belong to Moon 0.1. */
+/* The protocol versions that this program speaks. Those before 3 belong to Moon 0.1. Version 4
+ * measures links with its statuses, and relays proposals. */
 #define BUS_VERSION_MIN 3u
-#define BUS_VERSION_MAX 3u
+#define BUS_VERSION_MAX 4u
 #define BUS_NONCE_BYTES 16u
 #define BUS_KIND_CONTROL 0u
 

@@ -223,6 +223,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     l->bus->stats.bytes_in += len;
     if (l->goodbye || l->broken) return;
     bus_ping_heard(&l->ping, l->bus->now_ms);
+    l->talk.node.is_silent = false;
     if (l->tls == NULL) {
         (void)on_plain(l, bytes_view(data, len));
     } else {
@@ -379,6 +380,19 @@ void bus__link_refuse(struct bus_link *l, enum bus_refusal refusal, const char *
 
 /* ---- Pings and timeouts. */
 
+/* Returns true if the other process has been silent since since_ms, but the path to it works. */
+static bool is_worth_waiting(struct bus_link *l, uint64_t since_ms, uint32_t timeout_ms)
+{
+    const struct bus *b = l->bus;
+    uint64_t silent_ms = b->now_ms - since_ms;
+    if (silent_ms < timeout_ms / 2 || silent_ms >= b->opts.patience_ms || l->goodbye) return false;
+    if (!l->up && l->accepted && !bus__is_of_peer(b, l->name)) return false;
+    /* A socket has a remote name once it is connected. */
+    if (!l->up && !l->accepted) sock_peer_name(l->stream.fd, l->name, sizeof l->name);
+    if (l->name[0] != '?' && sock_unreceived_bytes(l->stream.fd) == 0) l->received_ms = b->now_ms;
+    return l->received_ms > since_ms && b->now_ms - l->received_ms < timeout_ms;
+}
+
 static void up_tick(struct bus_link *l)
 {
     const struct bus_opts *o = &l->bus->opts;
@@ -386,13 +400,16 @@ static void up_tick(struct bus_link *l)
     char why[96];
     bool stuck = l->sending && now - l->send_ms >= o->silence_ms;
     enum bus_ping_action action = bus_ping_tick(&l->ping, o, l->bus->lazy_pings, now);
-    if (stuck || action == BUS_PING_CLOSE) {
+    bool waits = is_worth_waiting(l, l->ping.heard_ms, o->silence_ms);
+    if (stuck || (action == BUS_PING_CLOSE && !waits)) {
         (void)snprintf(why, sizeof why, "it %s nothing for %u ms", stuck ? "took" : "said",
-                       o->silence_ms);
+                       (uint32_t)(now - (stuck ? l->send_ms : l->ping.heard_ms)));
         bus__link_refuse(l, BUS_REFUSED_SILENT, why);
         return;
     }
-    if (action == BUS_PING_SEND && !l->sending) {
+    l->talk.node.is_silent = action == BUS_PING_CLOSE;
+    bool pings_on = l->talk.node.is_silent && now - l->ping.asked_ms >= o->ping_ms;
+    if ((action == BUS_PING_SEND || pings_on) && !l->sending) {
         l->ping.asked_ms = now;
         bus_ping_put(&l->out, &l->talk);
     }
@@ -408,7 +425,8 @@ void bus__link_tick(struct bus_link *l)
         bus__link_end(l);
     } else if (l->up) {
         up_tick(l);
-    } else if (l->bus->now_ms - l->begun_ms >= o->hello_ms) {
+    } else if (!is_worth_waiting(l, l->begun_ms, o->hello_ms) &&
+               l->bus->now_ms - l->begun_ms >= o->hello_ms) {
         (void)snprintf(why, sizeof why, "no hello within %u ms%s", o->hello_ms,
                        l->tls == NULL ? "" : "; does it speak TLS?");
         if (!l->goodbye) bus__refused(l->bus, BUS_REFUSED_SLOW, l->name, why);

@@ -7,7 +7,8 @@
 
 #define BUS_PING_MS 500u
 #define BUS_SILENCE_MS 3000u
-#define BUS_KEEPALIVE_S 300u /* TCP keepalive, so that firewalls do not drop idle links. */
+#define BUS_PATIENCE_MS 15000u /* See bus_opts.patience_ms. */
+#define BUS_KEEPALIVE_S 300u   /* TCP keepalive, so that firewalls do not drop idle links. */
 
 /* With lazy pings an idle link costs nothing: its silence counts only from the first message
  * that we send on it. */

@@ -299,6 +299,12 @@ static void call_look(struct ctl *c, struct ctl_call *call)
         call_fails(c, call, "the Raft log has stopped: see the server log");
 }
 
+void ctl_resend(struct ctl *c)
+{
+    for (struct ctl_call *call = c->first; call != NULL; call = call->next)
+        if (call->place == CALL_SENT) call->place = CALL_WAITS;
+}
+
 void ctl__look_at_calls(struct ctl *c)
 {
     for (struct ctl_call *call = c->first, *next; call != NULL; call = next) {

@@ -83,6 +83,8 @@ void ctl_close(struct ctl *c);
 /* Starts the proposals made since the last call, which would otherwise wait for the next tick.
  * Do not call it from a callback. */
 void ctl_run(struct ctl *c);
+/* Makes the next tick send all unanswered proposals again, because their route has changed. */
+void ctl_resend(struct ctl *c);
 /* Drives the timers from a monotonic clock. Call it about every 25 ms with Raft, and about once
  * a second on a standalone node. */
 void ctl_tick(struct ctl *c, uint64_t now_ms);

@@ -16,7 +16,6 @@
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
 
-#define TICK_MS 25u
 /* The pause after a chore (one of the loop's own proposals) has failed. */
 #define CHORE_REST_MS 500u
 
@@ -62,7 +61,8 @@ static void net_send(void *ctx, uint64_t to, const char *address, uint16_t chann
     struct loop *l = ctx;
     const struct peer *p = peers__by_raft_id(l, to);
     (void)address;
-    if (p != NULL && loop_link(l, p->id)) (void)bus_send(l->bus, p->id, channel, type, body);
+    if (p == NULL || (channel == BUS_META && relay__send(l, p, type, body))) return;
+    if (loop_link(l, p->id)) (void)bus_send(l->bus, p->id, channel, type, body);
 }
 
 static uint64_t net_leader(void *ctx)
@@ -117,6 +117,7 @@ static const struct handling {
     {BUS_META, META_WELCOME, FOREIGN, NULL, join__on_welcome},
     {BUS_META, META_REFUSE, FOREIGN, NULL, join__on_refuse},
     {BUS_META, META_RETIRE, OURS, &meta_name_wire, voters__on_retire},
+    {BUS_META, META_RELAYED, OURS, &meta_relayed_wire, relay__on_relayed},
 };
 
 static bool handle(struct loop *l, const struct handling *h, struct peer *from, struct bytes body)
@@ -152,6 +153,7 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
         const struct loop_part *part = l->opts.parts[i];
         if (part->on_message != NULL && part->on_message(l, from, channel, type, body)) return true;
     }
+    if (channel == BUS_META && type == META_PROPOSE) p->via = (struct topo_id){{0}};
     return p->raft_id != 0 && ctl_receive(l->ctl, l->now_ms, p->raft_id, channel, type, body);
 }
 
@@ -279,9 +281,14 @@ void membership_configure(struct loop *l, const struct membership_settings *sett
 
 /* ---- Opening, running and closing the loop. */
 
+uint64_t loop__clock_us(const struct loop *l)
+{
+    return clock_mono_ns(l->opts.ctl.clock) / 1000;
+}
+
 static uint64_t read_clock(const struct loop *l)
 {
-    return clock_mono_ns(l->opts.ctl.clock) / 1000000;
+    return loop__clock_us(l) / 1000;
 }
 
 static enum rc open_ctl(struct loop *l, char *why, size_t why_bytes)
@@ -311,6 +318,7 @@ static enum rc open_bus(struct loop *l, char *why, size_t why_bytes)
     o.cluster = topology_cluster_id(ctl_topology(l->ctl));
     if (all_zero(o.cluster))
         o.cluster = l->opts.ctl.new_cluster; /* The CLUSTER_INIT entry has not been applied yet. */
+    o.patience_ms = BUS_PATIENCE_MS;
     o.node = ctl_me(l->ctl);
     o.incarnation = ctl_incarnation(l->ctl);
     o.meta_version = topology_version(ctl_topology(l->ctl));
@@ -371,12 +379,13 @@ static void run_posts(struct loop *l)
 
 static void tick(struct loop *l)
 {
-    l->tick_at_ms = l->now_ms + TICK_MS;
+    l->tick_at_ms = l->now_ms + LOOP_TICK_MS;
     bus_tick(l->bus, l->now_ms);
     ctl_tick(l->ctl, l->now_ms);
     if (has_membership(l)) {
         peers__tick(l);
         health__tick(l);
+        reach__tick(l);
         links__tick(l);
         gossip_tick(l->gossip, loop__topology(l), l->now_ms);
         observe__tick(l);

@@ -10,6 +10,7 @@
 #include "cluster/membership/membership.h"
 #include "cluster/topology/topology_priv.h"
 
+#define LOOP_TICK_MS 25u
 #define LOOP_REPEAT_MS 200u   /* An unanswered message is resent after this long. */
 #define LOOP_VERDICTS_MAX 64u /* The leader marks at most this many nodes down or up at once. */
 #define LOOP_WHY_CHANGING "this node is changing clusters"
@@ -18,6 +19,25 @@
 #define LOOP_WHY_STRAY_KEYS                                                                        \
     "a node that has keys but no slots cannot join a cluster: empty it first"
 #define LOOP_WHY_BYTES 400u
+
+/* The measurements of the link to one peer (reach.c). */
+struct reach {
+    uint64_t stamp_us, stamp_came_us; /* The peer's newest stamp, and when it came. */
+    uint64_t confirmed_ms;            /* The peer has answered what this node sent at this time. */
+    /* When the oldest unanswered probe was sent, or 0, and when the newest was. */
+    uint64_t probed_ms, probed_again_ms;
+    uint64_t needed_ms;  /* When membership_probe() last named the peer. */
+    uint64_t cut_ms;     /* When the link was first seen to be cut, or 0 if it is not. */
+    uint64_t faulty_ms;  /* Since when it is slow, or cut although others reach the peer; or 0. */
+    uint64_t vouched_ms; /* When another node last reported a link with the peer that this lacks. */
+    uint32_t rtt_us;
+    uint32_t late_answers; /* Rises with each slow round trip, and falls with each fast one. */
+    bool is_slow;
+    /* The remaining fields are from the peer's last status. */
+    bool measures, wants_leader, watches_all;
+    uint32_t good_links;
+    struct buf cut; /* struct meta_name, sorted by id. */
+};
 
 /* Another node that is in the topology or has a link to this one. */
 struct peer {
@@ -49,12 +69,18 @@ struct peer {
     /* On the leader: until this time the peer counts as retiring, which means that it should
      * lose its vote. */
     uint64_t retiring_until_ms;
+    struct reach reach;
+    /* The node through which the peer's last proposal came; all zeros if it came directly. */
+    struct topo_id via;
+    uint64_t relayed_until_ms; /* Until then this node passes committed entries on to the peer. */
     bool replica; /* The peer is a replica. Valid only while loop.roles.stable is set. */
 };
 
 /* The Raft leader and the voters, as the leader last reported them. */
 struct quorum {
     struct topo_id leader; /* All zeros if the leader is unknown. */
+    /* The node that reported this, because the link to the leader is bad; otherwise all zeros. */
+    struct topo_id via;
     uint64_t term, heard_ms;
     struct meta_name voters[RAFT_MEMBERS_MAX];
     uint32_t voters_count;
@@ -138,6 +164,15 @@ struct loop {
     } votes;
     uint64_t quorum_changed_ms; /* On the leader: when the leadership or the voters last changed. */
     uint64_t status_at_ms, health_tick_ms;
+    struct {
+        uint64_t reviewed_ms;
+        struct meta_name cut[META_CUT_MAX]; /* The first watched peers whose links are cut. */
+        uint32_t cut_count, good_links;
+        bool watches_all;
+        bool wants_leader; /* This node has no good link with a leader. */
+        /* On the leader: since when another voter has more good links, or 0. */
+        uint64_t outdone_ms;
+    } reach;
     struct watched watched;
     bool statuses_due; /* Some peer has sent no status message since its link came up. */
     bool had_data;     /* This node's last status had a nonzero replication offset. */
@@ -153,6 +188,7 @@ struct loop {
     struct delta_backlog backlog;
     /* The version last pushed to observers, and the earliest time of the next push. */
     uint64_t pushed_version, push_at_ms;
+    uint64_t relays_until_ms; /* The latest peer.relayed_until_ms. */
     struct rl_call voter_change;
     bool voter_changing;
     uint32_t heir_turn; /* Picks the next voter to offer the leadership to, round-robin. */
@@ -189,6 +225,7 @@ static inline bool loop__leads(const struct loop *l)
 void loop__turn(struct loop *l); /* Runs one event-loop iteration. */
 /* Returns NULL if this node is in no group. */
 const struct topo_group *loop__own_group(struct loop *l);
+uint64_t loop__clock_us(const struct loop *l); /* Reads the clock; now_ms is one iteration old. */
 bool loop__is_ours(const struct loop *l, const struct bus_node *node);
 /* Sends a message on the META channel. If `table` is NULL, the message has no body. */
 void loop__send(struct loop *l, struct topo_id to, uint8_t type, const struct wire_type *table,
@@ -210,6 +247,7 @@ union meta_message {
     struct topo_absorb join;
     struct meta_name name;
     struct meta_status status;
+    struct meta_relayed relayed;
 };
 typedef void loop_handler(struct loop *l, struct peer *from, const union meta_message *m);
 
@@ -244,7 +282,29 @@ bool health__is_alive(const struct loop *l, const struct peer *p);
 bool health__needs_no_link(const struct loop *l, const struct peer *p);
 struct place health__place(const struct loop *l, struct topo_id node);
 bool health__votes(const struct loop *l, struct topo_id node);
+bool health__watches(const struct loop *l, struct topo_id node);
+uint64_t health__period_ms(const struct loop *l); /* Returns the time between two statuses. */
 void health__tick(struct loop *l);
+
+/* ---- Measuring the links (reach.c). */
+enum link_state reach__state(const struct loop *l, const struct peer *p);
+/* Returns true if the peer's program reads the fields of a status that measure links. */
+bool reach__is_understood(const struct loop *l, const struct peer *p);
+/* Fills in those fields. */
+void reach__describe(const struct loop *l, const struct peer *to, struct meta_status *s);
+void reach__on_status(struct loop *l, struct peer *from, const struct meta_status *s);
+void reach__excuse(const struct loop *l, struct peer *p, uint64_t since_ms, uint64_t pause_ms);
+/* Returns true if some other node has had a link with the peer within the node timeout. */
+bool reach__is_vouched_for(const struct loop *l, const struct peer *p);
+/* Returns the voter that should lead instead of this node, or NULL. */
+const struct peer *reach__better_leader(struct loop *l);
+void reach__add_vitals(const struct loop *l, struct node_vitals *v);
+void reach__tick(struct loop *l);
+
+/* ---- Proposals that pass through a third node (relay.c). */
+loop_handler relay__on_relayed;
+/* Sends a META_PROPOSE or META_RESULT through a third node, if it must. Returns false otherwise. */
+bool relay__send(struct loop *l, const struct peer *to, uint8_t type, struct bytes body);
 
 /* ---- Keeping the topology current on nodes without a vote (observe.c). */
 loop_handler observe__on_deltas, observe__on_pull, observe__on_piece;

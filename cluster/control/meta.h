@@ -22,8 +22,9 @@ enum meta_message_type {
     META_RETIRE = 12, /* Asks the leader to take a node's vote away. The body is a Name message. */
     META_BROADCAST = 13, /* Part of a batch of published messages. The body is a Piece message. */
     META_ASK_ADDRESSES =
-        14,                /* No body. This and the next type belong to node/cluster/addresses.c. */
-    META_ADDRESSES = 15,   /* Lines of a node id, a space and that node's bus address. */
+        14,              /* No body. This and the next type belong to node/cluster/addresses.c. */
+    META_ADDRESSES = 15, /* Lines of a node id, a space and that node's bus address. */
+    META_RELAYED = 16,
     META_ASK_APPLIED = 40, /* This and the next type belong to node/catalog/log.c. */
     META_HAS_APPLIED = 41,
     /* Clients are using the sender as a sentinel. The body is its Sentinel port (u16), or empty. */
@@ -75,13 +76,21 @@ struct meta_name {
     struct topo_id node;
 };
 #define META_SUSPECTS_MAX 2048u /* With this limit a status fits in one frame. */
+#define META_CUT_MAX 32u
 struct meta_status {
-    uint64_t raft_id, version, offset, term;
-    const struct meta_name *suspects, *voters;
-    uint32_t suspects_count, voters_count;
-    bool settled, log_failed;
+    uint64_t raft_id, version, offset, term, stamp_us, echo_us, held_us;
+    const struct meta_name *suspects, *voters, *cut;
+    uint32_t suspects_count, voters_count, cut_count, reach;
+    bool settled, log_failed, wants_leader, watches_all;
+    struct topo_id leader;
+};
+struct meta_relayed {
+    struct topo_id origin, target;
+    uint8_t type;
+    struct bytes body;
 };
 extern const struct wire_type meta_propose_wire, meta_result_wire, ctl_delta_wire, meta_deltas_wire,
-    meta_pull_wire, meta_piece_wire, meta_offer_wire, meta_name_wire, meta_status_wire;
+    meta_pull_wire, meta_piece_wire, meta_offer_wire, meta_name_wire, meta_status_wire,
+    meta_relayed_wire;
 
 #endif

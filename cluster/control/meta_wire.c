@@ -35,5 +35,18 @@ TABLE(meta_status, status,
       U64(meta_status, term),
       MANY(meta_status, voters, meta_name, RAFT_MEMBERS_MAX),
       BOOL(meta_status, settled),
-      BOOL(meta_status, log_failed));
+      BOOL(meta_status, log_failed),
+      U64(meta_status, stamp_us),
+      U64(meta_status, echo_us),
+      U64(meta_status, held_us),
+      U32(meta_status, reach),
+      MANY(meta_status, cut, meta_name, META_CUT_MAX),
+      BOOL(meta_status, wants_leader),
+      FIXED(meta_status, leader),
+      BOOL(meta_status, watches_all));
+TABLE(meta_relayed, relayed,
+      FIXED(meta_relayed, origin),
+      FIXED(meta_relayed, target),
+      U8(meta_relayed, type),
+      BYTES(meta_relayed, body));
 // clang-format on

@@ -313,6 +313,7 @@ static void begin_tenure(struct group *g)
                    same_incarnation(g->next.primary, g->in.me) ? "this node"
                                                                : topo_id_hex(g->topo->primary).text,
                    g->topo->epoch);
+    if (old->yielded) group__has_yielded(g);
     memset(&g->tenure, 0, sizeof g->tenure);
     g->tenure.began_ms = g->in.now_ms;
     g->tenure.opens_ms = opens_ms;
@@ -341,6 +342,7 @@ static void take_part(struct group *g)
                                  .incarnation = g->in.me.incarnation,
                                  .flags = g->in.report->disk_failed ? HEARTBEAT_DISK_FAILED : 0,
                                  .position = g->in.report->position};
+    group__review_fitness(g);
     if (same_incarnation(o->primary, g->in.me))
         group__lead(g);
     else
@@ -363,7 +365,7 @@ bool group_step(struct group *g, const struct group_inputs *in)
     if (g->started_ms == 0) g->started_ms = in->now_ms;
     if (in->now_ms - g->in.now_ms > tenths(g, PAUSE_TENTHS)) g->awake_ms = in->now_ms;
     if (g->log.answered) g->log.answered_ms = in->now_ms;
-    g->log.answered = g->hurry = g->has_best_copy = false;
+    g->log.answered = g->hurry = g->has_best_copy = g->needs_voters = false;
     g->recovery = RECOVERY_NONE;
     g->step_ms = in->now_ms - g->in.now_ms;
     g->in = *in;
@@ -390,6 +392,8 @@ struct group_status group_status(const struct group *g)
                                  .lease_until_ms = g->lease_until_ms,
                                  .successor = g->tenure.successor,
                                  .promotion_due = due,
+                                 .is_fit = (g->heartbeat.flags & HEARTBEAT_FIT) != 0,
+                                 .needs_voters = g->needs_voters,
                                  .recovery = g->recovery,
                                  .has_best_copy = g->has_best_copy,
                                  .request_pending = g->request.kind != GROUP_NO_REQUEST,

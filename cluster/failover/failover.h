@@ -27,6 +27,7 @@
 #define MOON_CLUSTER_FAILOVER_FAILOVER_H
 
 #include "cluster/failover/orders.h"
+#include "cluster/failover/reach.h"
 #include "cluster/topology/topology.h"
 
 #define GROUP_LEASE_MS_MIN 200u
@@ -38,7 +39,7 @@
 struct group_heartbeat {
     struct topo_id group;
     uint64_t history, epoch, incarnation, stamp_ms;
-    uint32_t lease_ms, flags, claim;
+    uint32_t lease_ms, flags, claim, bad_links;
     struct group_position position;
     struct topo_id successor;
     bool has_lineage;
@@ -83,6 +84,10 @@ struct group_inputs {
     bool stopping;
     /* In async mode the primary may serve now without a lease, at the risk of stale answers. */
     bool waives_lease;
+    struct group_reach reach;
+    /* The shares of the last seconds in which this node was held up by its machine or its disk, and
+     * in which it was held up by anything, including its clients' work. */
+    uint32_t stalled_percent, strained_percent;
 };
 
 struct group;
@@ -131,6 +136,9 @@ struct group_status {
      * fit. */
     struct topo_id successor;
     bool promotion_due; /* This member proposed its own promotion less than a lease time ago. */
+    /* A decision is near that needs a fresh group_reach.unconfirmed_ms: probe the voters. */
+    bool needs_voters;
+    bool is_fit; /* This member has been neither isolated nor slow for a while. */
     enum group_recovery recovery;
     /* During a recovery, CLUSTER FAILOVER TAKEOVER on this member would lose the least data. */
     bool has_best_copy;

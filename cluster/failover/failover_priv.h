@@ -28,6 +28,11 @@ enum heartbeat_flag {
     /* The sender needs the receiver's lineage (lineage.h). Without this flag it is not sent, to
      * save traffic. */
     HEARTBEAT_ASKS_LINEAGE = 64,
+    /* The primary is isolated or slow, and its handover has not worked. A replica that is fit to
+     * follow it stops granting leases. */
+    HEARTBEAT_YIELDS = 128,
+    HEARTBEAT_FIT = 256,     /* The replica has been neither isolated nor slow for a while. */
+    HEARTBEAT_AT_EASE = 512, /* Nothing has held the replica up for a while. */
 };
 /* A claim rates a member's data for promotion. Higher is better. */
 enum claim {
@@ -87,6 +92,10 @@ struct tenure {
     bool opened;
     struct attempt join, handover;
     struct topo_id successor; /* See group_status.successor. */
+    /* The replica that is better placed than this primary, and since when there has been one. */
+    struct topo_id better;
+    uint64_t outdone_ms;
+    bool yielded; /* This primary has tried to hand over for that reason. */
     /* These fields are used on the other members. */
     /* When this member began to consider the primary gone, or 0 if it does not. */
     uint64_t gone_ms;
@@ -109,6 +118,7 @@ struct group {
     uint64_t next_lease_ms;
     enum group_recovery recovery;
     bool has_best_copy;
+    bool needs_voters;
     bool hurry;
 
     /* The orders (orders.h) last given to the data plane. The next two fields are the lease last
@@ -138,6 +148,14 @@ struct group {
         uint64_t since_ms;
         const char *error;
     } request;
+    struct {
+        /* When this node was last isolated or slow, and last held up by anything. */
+        uint64_t unfit_ms, strained_ms;
+        uint64_t slow_ms; /* Since when it has been slow; 0 if it is not. */
+        /* When it last gave up the primary's role for being unfit, and how often it did lately. */
+        uint64_t yielded_ms;
+        uint32_t yields;
+    } fitness;
     uint64_t lost_bytes;
     struct group_position promoted_at;
 };
@@ -195,6 +213,16 @@ bool group__propose(struct group *g, uint32_t type, const void *body);
 /* Returns true if the Raft log has recently decided a proposal of this node. As long as this is
  * called, it keeps sending probes to find out. */
 bool group__log_answers(struct group *g);
+
+/* ---- Whether this member is well placed to be the primary (fitness.c). */
+void group__review_fitness(struct group *g);
+/* Notes that this node has lost the primary's role after it yielded. */
+void group__has_yielded(struct group *g);
+/* Returns true if the primary should give way, and sets tenure.better. */
+bool group__should_yield(struct group *g);
+/* Returns true if this member may act on a peer's silence of `silent_ms`, by expelling or replacing
+ * it. Of two members that have lost each other, the one that the majority answers acts first. */
+bool group__may_blame(struct group *g, uint64_t silent_ms);
 
 /* The step of the primary and of every other member. Each fills in g->next, next_lease_ms, beat
  * and state. */

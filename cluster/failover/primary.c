@@ -26,6 +26,10 @@
 /* A primary that cannot serve for this many tenths of the lease time resigns, since another member
  * may do better. */
 #define RESIGN_TENTHS 10u
+/* The time for a handover by a primary that is isolated, and by one that is slow, in tenths of the
+ * lease time. */
+#define YIELD_TENTHS 10u
+#define YIELD_TENTHS_SLOW 50u
 /* The delay before a stopping replica is taken out of the in-sync set. If the whole cluster is
  * being stopped, the primary knows by then that it stops too, and its replicas stay in sync. */
 #define FAREWELL_MS 200u
@@ -97,12 +101,17 @@ static bool is_near(const struct group *g, const struct peer *p)
 
 /* ---- removing replicas from the in-sync set */
 
+static bool has_restarted(const struct group *g, const struct peer *p)
+{
+    return group__member(g, p->who.node)->incarnation != p->who.incarnation;
+}
+
 /* Returns why the replica must leave the in-sync set, or NULL if it may stay. */
 static const char *reason_to_expel(const struct group *g, const struct peer *p)
 {
     assert(is_in_sync(g, p));
     uint32_t lag_max = g->topo->mode == TOPO_ASYNC ? LAG_TENTHS_ASYNC : LAG_TENTHS_SYNC;
-    if (group__member(g, p->who.node)->incarnation != p->who.incarnation) return "has restarted";
+    if (has_restarted(g, p)) return "has restarted";
     if ((p->heartbeat.flags & HEARTBEAT_DISK_FAILED) != 0) return "cannot write to its disk";
     /* Removing a stopping replica from the in-sync set may need that replica's Raft vote, so it is
      * proposed before the replica exits. */
@@ -144,7 +153,12 @@ static void shrink(struct group *g)
     uint32_t count = 0;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         const struct peer *p = &g->tenure.peers[i];
-        why[count] = is_in_sync(g, p) ? reason_to_expel(g, p) : NULL;
+        if (!is_in_sync(g, p)) continue;
+        uint64_t silent_ms = group__since(g, p->granted_ms);
+        if (silent_ms > tenths(g, NEAR_TENTHS + 1) && !has_restarted(g, p) &&
+            !group__may_blame(g, silent_ms))
+            continue;
+        why[count] = reason_to_expel(g, p);
         if (why[count] == NULL) continue;
         out[count++] =
             (struct topo_member){p->who.node, group__member(g, p->who.node)->incarnation};
@@ -277,10 +291,28 @@ static struct topo_id best_successor(const struct group *g)
     return best != NULL ? best->who.node : (struct topo_id){{0}};
 }
 
+/* Returns true if a better placed replica should take over. If a handover does not bring that
+ * about, the replica is asked to let the lease run out. */
+static bool yields(struct group *g)
+{
+    struct tenure *t = &g->tenure;
+    if (!group__should_yield(g)) return t->yielded = false;
+    if (!t->yielded)
+        log_warning("group", "this primary %s{trouble}: giving way to replica %s{replica}",
+                    g->in.reach.isolated ? "has no good links with most Raft voters"
+                                         : "is held up most of the time",
+                    topo_id_hex(t->better).text);
+    t->yielded = true;
+    uint32_t patience = g->in.reach.isolated ? YIELD_TENTHS : YIELD_TENTHS_SLOW;
+    if (g->in.now_ms - t->outdone_ms >= tenths(g, patience)) g->heartbeat.flags |= HEARTBEAT_YIELDS;
+    return true;
+}
+
 static void hand_over(struct group *g)
 {
     struct attempt *a = &g->tenure.handover;
-    g->tenure.successor = best_successor(g);
+    bool gives_way = yields(g);
+    g->tenure.successor = gives_way ? g->tenure.better : best_successor(g);
     if (attempt_advance(g, a) && all_is_committed(g, a->obeyed_ms)) {
         assert(g->orders.service != GROUP_SERVE);
         attempt_bind(g, a);
@@ -293,8 +325,9 @@ static void hand_over(struct group *g)
     if (g->tenure.join.stage != ATTEMPT_NONE || g->orders.service != GROUP_SERVE) return;
     for (uint32_t i = 0; i < g->tenure.peers_count && a->stage == ATTEMPT_NONE; i++) {
         const struct peer *p = &g->tenure.peers[i];
-        bool wanted = (p->heartbeat.flags & HEARTBEAT_ASKS_HANDOVER) != 0 ||
-                      (g->in.stopping && topo_id_equal(p->who.node, g->tenure.successor));
+        bool wanted =
+            (p->heartbeat.flags & HEARTBEAT_ASKS_HANDOVER) != 0 ||
+            ((g->in.stopping || gives_way) && topo_id_equal(p->who.node, g->tenure.successor));
         if (wanted && is_in_sync(g, p) && is_near(g, p)) attempt_begin(g, a, p);
     }
 }

@@ -52,6 +52,8 @@ static bool is_better(const struct group *g, const struct peer *p)
     struct group_position theirs = p->heartbeat.position, ours = g->heartbeat.position;
     if (theirs.history != ours.history) return theirs.history > ours.history;
     if (theirs.offset != ours.offset) return theirs.offset > ours.offset;
+    if (p->heartbeat.bad_links != g->heartbeat.bad_links)
+        return p->heartbeat.bad_links < g->heartbeat.bad_links;
     return topo_id_compare(p->who.node, g->in.me.node) < 0;
 }
 
@@ -75,8 +77,10 @@ static bool primary_is_gone(struct group *g)
 {
     const struct peer *p = group__primary(g);
     if (p == NULL || group__since(g, p->heard_ms) > tenths(g, SUSPECT_TENTHS)) return true;
-    return (p->heartbeat.flags & HEARTBEAT_RESIGNS) != 0 && g->heartbeat.claim == CLAIM_IN_MEMORY &&
-           self(g)->standing == TOPO_IN_SYNC;
+    bool is_asked =
+        (p->heartbeat.flags & HEARTBEAT_RESIGNS) != 0 ||
+        ((p->heartbeat.flags & HEARTBEAT_YIELDS) != 0 && (g->heartbeat.flags & HEARTBEAT_FIT) != 0);
+    return is_asked && g->heartbeat.claim == CLAIM_IN_MEMORY && self(g)->standing == TOPO_IN_SYNC;
 }
 
 static bool is_successor(struct group *g)
@@ -107,6 +111,8 @@ static enum topo_cause reason_for_candidacy(struct group *g)
         if (g->request.kind >= GROUP_FORCE) return TOPO_FAILOVER;
         if (self(g)->standing == TOPO_ELIGIBLE && !could_serve(g)) return NO_CAUSE;
         uint64_t turn_ms = g->tenure.gone_ms + tenths(g, RANK_TENTHS * better_candidates(g));
+        if (willing && group__primary(g) != NULL)
+            willing = group__may_blame(g, g->in.now_ms - g->tenure.gone_ms);
         return willing && g->in.now_ms >= turn_ms ? TOPO_FAILOVER : NO_CAUSE;
     }
     if (!gone) return NO_CAUSE;

@@ -18,7 +18,8 @@ WIRE_TABLE(group__, group_heartbeat, heartbeat,
       AT(group_heartbeat, "data_history", position.history, WIRE_U64, 8),
       AT(group_heartbeat, "data_offset", position.offset, WIRE_U64, 8),
       FIXED(group_heartbeat, successor),
-      AT(group_heartbeat, "lineage", encoded_lineage, WIRE_BYTES, sizeof(struct bytes)));
+      AT(group_heartbeat, "lineage", encoded_lineage, WIRE_BYTES, sizeof(struct bytes)),
+      U32(group_heartbeat, bad_links));
 // clang-format on
 
 void group_heartbeat_encode(const struct group_heartbeat *heartbeat, struct buf *out)

@@ -91,6 +91,7 @@ static bool differs(uint64_t a, uint64_t b, uint64_t noise)
 static bool is_urgent(const struct node_vitals *old, const struct node_vitals *v)
 {
     return old->flags != v->flags || (old->waiting_ms == 0) != (v->waiting_ms == 0) ||
+           old->bad_links != v->bad_links || !topo_id_equal(old->worst_link, v->worst_link) ||
            old->slots != v->slots || (old->keys == 0) != (v->keys == 0) ||
            (old->offset == 0) != (v->offset == 0) || old->memory_max_bytes != v->memory_max_bytes ||
            !bytes_equal(old->machine, v->machine) ||
@@ -103,6 +104,7 @@ static bool is_urgent(const struct node_vitals *old, const struct node_vitals *v
 static bool has_changed(const struct node_vitals *old, const struct node_vitals *v)
 {
     return old->offset != v->offset || old->keys != v->keys || old->waiting_ms != v->waiting_ms ||
+           differs(old->worst_link_ms, v->worst_link_ms, 50) ||
            differs(old->p99_us, v->p99_us, 0) ||
            differs(old->errors_per_min, v->errors_per_min, 0) ||
            differs(old->cpu_percent, v->cpu_percent, 3) ||

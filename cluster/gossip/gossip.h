@@ -38,6 +38,9 @@ enum vitals_flag {
     VITALS_LACKS_UNREAD = 8192,
     /* A CDC consumer is still reading its initial snapshot from this node. */
     VITALS_HOLDS_SNAPSHOT = 16384,
+    VITALS_FEW_REPLICAS = 32768, /* The node refuses writes because of min-replicas-to-write. */
+    VITALS_UNFIT = 65536,   /* The node has lately been isolated or slow, or has just started. */
+    VITALS_STALLS = 131072, /* It is slow because of its machine or disk, not of its work. */
 };
 #define VITALS_SICK (VITALS_SHARD_HANGS | VITALS_DISK_HANGS | VITALS_DISK_FAILED)
 
@@ -57,6 +60,10 @@ struct node_vitals {
     uint32_t p99_us, errors_per_min;
     /* How long a shard has currently been blocked, or 0 if less than a second. */
     uint32_t waiting_ms;
+    /* How many of the node's links are at fault, and the worst of them, whose round trip time is 0
+     * if it is cut. Older programs refuse these fields, so they are 0 below LEVEL_0_3. */
+    uint32_t bad_links, worst_link_ms;
+    struct topo_id worst_link;
 };
 
 struct gossip_opts {

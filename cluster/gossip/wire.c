@@ -26,7 +26,10 @@ WIRE_TABLE(gossip__, node_vitals, vitals,
       U64(node_vitals, offset),
       U32(node_vitals, p99_us),
       U32(node_vitals, errors_per_min),
-      U32(node_vitals, waiting_ms));
+      U32(node_vitals, waiting_ms),
+      U32(node_vitals, bad_links),
+      U32(node_vitals, worst_link_ms),
+      FIXED(node_vitals, worst_link));
 WIRE_TABLE(gossip__, gossip_exchange, exchange,
       U64(gossip_exchange, table),
       U64(gossip_exchange, cursor),

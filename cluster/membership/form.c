@@ -34,6 +34,7 @@ static bool mark(struct loop *l, struct bytes value)
 struct seat {
     const struct topo_node *node;
     struct place place;
+    uint32_t primaries_in_zone;
 };
 
 static int by_number(const void *a, const void *b)
@@ -54,16 +55,31 @@ static uint32_t overlap_at(const struct seat *seats, uint32_t count, uint32_t pr
     return sum;
 }
 
+/* Gives each primary's position to a node of the zone that has the fewest primaries so far. Among
+ * equals the oldest node wins. */
+static void seat_primaries(struct seat *seats, uint32_t count, uint32_t primaries)
+{
+    for (uint32_t i = 0; i < primaries; i++) {
+        uint32_t best = i;
+        for (uint32_t k = i; k < count; k++)
+            if (seats[k].primaries_in_zone < seats[best].primaries_in_zone) best = k;
+        struct seat chosen = seats[best];
+        memmove(&seats[i + 1], &seats[i], (best - i) * sizeof *seats);
+        seats[i] = chosen;
+        for (uint32_t k = i + 1; k < count; k++)
+            seats[k].primaries_in_zone += seats[k].place.zone == chosen.place.zone;
+    }
+}
+
 /* Swaps nodes between positions (seats) of the initial layout, as long as that reduces the shared
- * zones and machines within groups. Later positions are tried first, so the oldest nodes stay
- * primaries where possible. */
-static void spread(struct seat *seats, uint32_t count, uint32_t primaries)
+ * zones and machines within groups. The positions before `first` are left alone. */
+static void spread(struct seat *seats, uint32_t count, uint32_t primaries, uint32_t first)
 {
     for (bool better = true; better;) {
         better = false;
         for (uint32_t i = primaries; i < count; i++) {
             uint32_t own = overlap_at(seats, count, primaries, i, seats[i].place);
-            for (uint32_t k = count; k-- > 0 && own > 0;) {
+            for (uint32_t k = count; k-- > first && own > 0;) {
                 struct seat a = seats[i], b = seats[k];
                 if (k % primaries == i % primaries) continue;
                 uint32_t there = overlap_at(seats, count, primaries, i, b.place);
@@ -105,14 +121,16 @@ static void choose_seats(struct loop *l, uint32_t count)
     for (uint32_t i = 0; i < topology_nodes(t); i++) {
         const struct topo_node *node = topology_node_at(t, i);
         if ((node->info.flags & TOPO_NODE_WITNESS) == 0 && !node->down)
-            seats[seated++] = (struct seat){node, health__place(l, node->info.id)};
+            seats[seated++] = (struct seat){.node = node, .place = health__place(l, node->info.id)};
     }
     qsort(seats, seated, sizeof seats[0], by_number);
     while (ready < seated && is_ready(l, seats[ready].node))
         ready++;
     if (ready >= count) {
         struct buf value = {.tag = MEM_CLUSTER};
-        spread(seats, count, primaries_among(l, count));
+        seat_primaries(seats, count, primaries_among(l, count));
+        spread(seats, count, primaries_among(l, count), primaries_among(l, count));
+        spread(seats, count, primaries_among(l, count), 0);
         buf_addf(&value, SEATS);
         for (uint32_t i = 0; i < count; i++)
             buf_addf(&value, "%s", topo_id_hex(seats[i].node->info.id).text);

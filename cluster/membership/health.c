@@ -1,7 +1,7 @@
 /* cluster/membership/health.c: failure detection, on the control thread. Nodes that watch each
  * other exchange status messages. From these a node learns which peers are alive, which nodes
  * lead and vote, and whether its topology is behind. The leader marks a node as down when it and
- * a majority of the live witnesses suspect that node.
+ * a majority of the live witnesses suspect that node, and no node reports a link with it.
  *
  * A witness, in this file, is a node whose suspicions count. In a small cluster all nodes are
  * witnesses and watch each other. In a large one only the voters are witnesses and watch every
@@ -11,6 +11,7 @@
 #include <stdlib.h>
 
 #include "cluster/control/loop_priv.h"
+#include "shard/base/planted.h"
 
 #define STATUS_MS 250u
 #define STATUS_MS_LARGE 1000u
@@ -23,14 +24,14 @@ static bool is_large(const struct loop *l)
     return cluster_is_large(loop__topology(l));
 }
 
-static uint64_t period_ms(const struct loop *l)
+uint64_t health__period_ms(const struct loop *l)
 {
     return is_large(l) ? STATUS_MS_LARGE : STATUS_MS;
 }
 
 static bool is_recent(const struct loop *l, uint64_t heard_ms)
 {
-    return l->now_ms - heard_ms < MISSED_MAX * period_ms(l);
+    return l->now_ms - heard_ms < MISSED_MAX * health__period_ms(l);
 }
 
 static bool is_marked_down(const struct loop *l, const struct peer *p)
@@ -52,6 +53,11 @@ static bool is_watched(const struct watched *w, struct topo_id node)
     for (uint32_t i = 0; i < w->count; i++)
         if (topo_id_equal(w->ids[i], node)) return true;
     return false;
+}
+
+bool health__watches(const struct loop *l, struct topo_id node)
+{
+    return is_watched(&l->watched, node);
 }
 
 static struct watched nodes_to_watch(struct loop *l)
@@ -76,7 +82,7 @@ static void update_watched(struct loop *l)
         struct peer *p = l->peers.at[i];
         if (!is_watched(&w, p->id) || is_watched(&l->watched, p->id)) continue;
         p->has_status &= is_recent(l, p->heard_ms) && !is_marked_down(l, p);
-        p->heard_ms = l->now_ms;
+        p->heard_ms = p->reach.confirmed_ms = l->now_ms;
         p->awaited = l->on_demand && !p->has_link;
     }
     l->watched = w;
@@ -152,7 +158,8 @@ bool membership_reaches_majority(const struct loop *l)
     uint32_t reached = 0;
     for (uint32_t i = 0; i < l->quorum.voters_count; i++) {
         struct topo_id voter = l->quorum.voters[i].node;
-        reached += loop__is_me(l, voter) || peers__is_linked(l, voter);
+        reached +=
+            loop__is_me(l, voter) || (peers__is_linked(l, voter) && loop_may_reach(l, voter));
     }
     return 2 * reached > l->quorum.voters_count;
 }
@@ -196,7 +203,7 @@ void health__take_own_log(struct loop *l)
     ctl_status(l->ctl, &s);
     if (s.state != RL_LEADER) {
         if (loop__leads(l) || !is_recent(l, l->quorum.heard_ms))
-            l->quorum.leader = (struct topo_id){{0}};
+            l->quorum.leader = l->quorum.via = (struct topo_id){{0}};
         return;
     }
     struct quorum q = {.leader = ctl_me(l->ctl),
@@ -225,9 +232,17 @@ void health__take_own_log(struct loop *l)
 static void take_quorum(struct loop *l, const struct peer *from, const struct meta_status *s)
 {
     struct quorum *q = &l->quorum;
-    if (s->term == 0 && topo_id_equal(q->leader, from->id)) q->leader = (struct topo_id){{0}};
+    bool is_hearsay = !topo_id_is_none(s->leader), is_good = reach__state(l, from) == LINK_GOOD;
+    if ((s->term == 0 || is_hearsay) && topo_id_equal(q->leader, from->id))
+        q->leader = q->via = (struct topo_id){{0}};
     if (s->term == 0 || s->term < q->term) return;
-    *q = (struct quorum){.leader = from->id,
+    if (is_hearsay && (!l->reach.wants_leader || !is_good || loop__is_me(l, s->leader))) return;
+    /* A leader whose statuses arrive may still not get this node's. */
+    bool has_via = !topo_id_is_none(q->via) && s->term == q->term;
+    if (!is_hearsay && !is_good && has_via) return;
+    if (is_hearsay && !has_via) ctl_resend(l->ctl);
+    *q = (struct quorum){.leader = is_hearsay ? s->leader : from->id,
+                         .via = is_hearsay ? from->id : (struct topo_id){{0}},
                          .term = s->term,
                          .heard_ms = l->now_ms,
                          .voters_count = s->voters_count,
@@ -250,13 +265,16 @@ void health__on_status(struct loop *l, struct peer *from, const union meta_messa
     from->suspects.len = 0;
     if (s->suspects_count > 0)
         buf_add(&from->suspects, s->suspects, s->suspects_count * sizeof *s->suspects);
+    bool lost_leader = s->wants_leader && !from->reach.wants_leader;
+    reach__on_status(l, from, s);
     take_quorum(l, from, s);
     observe__note_version(l, from, s->version);
+    if (lost_leader && !l->reach.wants_leader) health__send_status(l, from);
 }
 
-static void encode_status(struct loop *l, bool with_suspects, struct buf *out)
+/* Returns the fields of a status that are the same for all receivers. */
+static struct meta_status common_status(struct loop *l)
 {
-    struct buf suspects;
     struct rl_status log;
     ctl_status(l->ctl, &log);
     struct meta_status s = {.raft_id = log.id,
@@ -265,42 +283,61 @@ static void encode_status(struct loop *l, bool with_suspects, struct buf *out)
                             .log_failed = log.failure != NULL || log.disk_wait_ms >= LOG_HANGS_MS};
     l->data_is_news |= l->had_data != (s.offset != 0);
     l->had_data = s.offset != 0;
-    buf_init(&suspects, MEM_CLUSTER);
-    for (uint32_t i = 0;
-         with_suspects && i < l->peers.count && s.suspects_count < META_SUSPECTS_MAX; i++) {
+    return s;
+}
+
+static void list_suspects(const struct loop *l, struct buf *out)
+{
+    for (uint32_t i = 0, count = 0; i < l->peers.count && count < META_SUSPECTS_MAX; i++) {
         const struct peer *p = l->peers.at[i];
         if (!is_suspected(l, p)) continue;
-        buf_add(&suspects, &(struct meta_name){p->id}, sizeof(struct meta_name));
-        s.suspects_count++;
+        buf_add(out, &(struct meta_name){p->id}, sizeof(struct meta_name));
+        count++;
     }
-    s.suspects = (const void *)suspects.data;
-    if (loop__leads(l)) {
-        s.term = l->quorum.term;
-        s.voters = l->quorum.voters;
-        s.voters_count = l->quorum.voters_count;
-        s.settled = l->quorum.settled;
+}
+
+/* Adds the fields that depend on the receiver. A peer that has lost the leader is told of it. */
+static struct meta_status status_for(const struct loop *l, struct meta_status s,
+                                     const struct peer *to)
+{
+    bool measures = reach__is_understood(l, to);
+    if (measures) reach__describe(l, to, &s);
+    if (!loop__leads(l)) {
+        if (!measures || !to->reach.wants_leader || l->reach.wants_leader ||
+            topo_id_is_none(l->quorum.leader))
+            return s;
+        s.leader = l->quorum.leader;
     }
-    if (wire_encode(&meta_status_wire, &s, out) != RC_OK) out->len = 0;
-    buf_free(&suspects);
+    s.term = l->quorum.term;
+    s.voters = l->quorum.voters;
+    s.voters_count = l->quorum.voters_count;
+    s.settled = l->quorum.settled;
+    return s;
 }
 
 /* Sends this node's status to the linked nodes in `to`. The list of suspects is sent only between
- * nodes whose suspicions count (witnesses). Each of the two forms is encoded only once. */
+ * nodes whose suspicions count (witnesses). */
 static void send_status(struct loop *l, const struct watched *to)
 {
-    struct buf plain, full;
-    bool all = to->count == WATCH_ALL, witness = is_witness(l, ctl_me(l->ctl));
-    buf_init(&plain, MEM_CLUSTER);
-    buf_init(&full, MEM_CLUSTER);
+    struct buf body = {.tag = MEM_CLUSTER}, suspects = {.tag = MEM_CLUSTER};
+    struct meta_status common = common_status(l);
+    bool all = to->count == WATCH_ALL, witness = is_witness(l, ctl_me(l->ctl)), has_listed = false;
     for (uint32_t i = 0; i < (all ? l->peers.count : to->count); i++) {
-        struct topo_id id = all ? ((const struct peer *)l->peers.at[i])->id : to->ids[i];
-        if (!loop_link(l, id)) continue;
-        struct buf *body = witness && is_witness(l, id) ? &full : &plain;
-        if (body->len == 0) encode_status(l, body == &full, body);
-        if (body->len > 0) (void)bus_send(l->bus, id, BUS_HEALTH, HEALTH_STATUS, buf_bytes(body));
+        const struct peer *p = all ? l->peers.at[i] : peers__find(l, to->ids[i]);
+        if (p == NULL || !loop_link(l, p->id)) continue;
+        struct meta_status s = status_for(l, common, p);
+        if (witness && is_witness(l, p->id)) {
+            if (!has_listed) list_suspects(l, &suspects);
+            has_listed = true;
+            s.suspects = (const void *)suspects.data;
+            s.suspects_count = (uint32_t)(suspects.len / sizeof *s.suspects);
+        }
+        body.len = 0;
+        if (wire_encode(&meta_status_wire, &s, &body) == RC_OK)
+            (void)bus_send(l->bus, p->id, BUS_HEALTH, HEALTH_STATUS, buf_bytes(&body));
     }
-    buf_free(&plain);
-    buf_free(&full);
+    buf_free(&body);
+    buf_free(&suspects);
 }
 
 void health__send_status(struct loop *l, const struct peer *to)
@@ -311,6 +348,8 @@ void health__send_status(struct loop *l, const struct peer *to)
 void health__on_link(struct loop *l, struct peer *p)
 {
     p->status_due = l->statuses_due = true;
+    p->reach.confirmed_ms = l->now_ms;
+    p->reach.stamp_us = p->reach.probed_ms = 0;
     health__send_status(l, p);
 }
 
@@ -331,7 +370,7 @@ static void ask_for_statuses(struct loop *l)
     l->statuses_due = false;
     for (uint32_t i = 0; i < l->peers.count; i++) {
         const struct peer *p = l->peers.at[i];
-        bool late = witness && l->now_ms - p->heard_ms >= 2 * period_ms(l);
+        bool late = witness && l->now_ms - p->heard_ms >= 2 * health__period_ms(l);
         if (!(p->status_due || late) || !p->has_link || !loop_link(l, p->id)) continue;
         l->statuses_due = true;
         (void)bus_send(l->bus, p->id, BUS_HEALTH, HEALTH_ASK, BYTES_LIT(""));
@@ -367,9 +406,13 @@ static bool should_be_down(const struct loop *l, const struct topo_node *node)
 {
     const struct peer *p = peers__find(l, node->info.id);
     if (p == NULL || health__is_alive(l, p)) return false;
+    /* A primary that some node reaches keeps its lease, or hands over by itself. Marking it would
+     * only make all groups refuse their clients. */
+    if (reach__is_vouched_for(l, p) && !planted(TWO_VERDICTS)) return false;
     /* After a change of voters, give the new ones time to report. Until then they would appear to
      * suspect no node. */
-    bool witnesses_are_new = is_large(l) && l->now_ms - l->quorum_changed_ms < 2 * period_ms(l);
+    bool witnesses_are_new =
+        is_large(l) && l->now_ms - l->quorum_changed_ms < 2 * health__period_ms(l);
     if (witnesses_are_new || !is_suspected(l, p)) return node->down;
     uint32_t alive, reports = count_reports(l, p->id, &alive);
     return 2 * (reports + 1) > alive + 1;
@@ -401,6 +444,7 @@ static void discount_pause(struct loop *l)
     for (uint32_t i = 0; i < l->peers.count && gap > STATUS_MS; i++) {
         struct peer *p = l->peers.at[i];
         if (p->heard_ms <= since_ms) p->heard_ms += gap;
+        reach__excuse(l, p, since_ms, gap);
     }
 }
 
@@ -413,7 +457,7 @@ void health__tick(struct loop *l)
     links__choose_mode(l);
     if (loop__leads(l)) check_nodes(l);
     if (l->now_ms < l->status_at_ms) return;
-    l->status_at_ms = l->now_ms + period_ms(l);
+    l->status_at_ms = l->now_ms + health__period_ms(l);
     send_statuses(l);
     if (is_large(l)) ask_for_statuses(l);
 }
@@ -422,7 +466,9 @@ void health__tick(struct loop *l)
 
 void membership_offer_vitals(struct loop *l, const struct node_vitals *vitals)
 {
-    gossip_offer(l->gossip, loop__topology(l), l->now_ms, *vitals);
+    struct node_vitals v = *vitals;
+    if (topology_level(loop__topology(l)) >= LEVEL_0_3) reach__add_vitals(l, &v);
+    gossip_offer(l->gossip, loop__topology(l), l->now_ms, v);
 }
 
 struct sighting membership_sighting(const struct loop *l, struct topo_id node)

@@ -33,7 +33,7 @@ bool loop_link(struct loop *l, struct topo_id node)
 
 bool loop_may_reach(const struct loop *l, struct topo_id node)
 {
-    if (peers__is_linked(l, node)) return true;
+    if (peers__is_linked(l, node)) return !bus_find(l->bus, node)->is_silent;
     const struct peer *p = peers__find(l, node);
     if (p == NULL || l->bus == NULL || !health__needs_no_link(l, p)) return false;
     const struct node_vitals *vitals = gossip_vitals(l->gossip, node);
@@ -42,7 +42,7 @@ bool loop_may_reach(const struct loop *l, struct topo_id node)
 
 bool loop_misses_link(const struct loop *l, struct topo_id node)
 {
-    if (bus_find(l->bus, node) != NULL) return false;
+    if (bus_find(l->bus, node) != NULL) return bus_find(l->bus, node)->is_silent;
     const struct peer *p = peers__find(l, node);
     return !l->on_demand || (p != NULL && l->now_ms - p->used_ms < BUS_NEED_MS);
 }

@@ -18,12 +18,14 @@
 #define MOON_CLUSTER_MEMBERSHIP_MEMBERSHIP_H
 
 #include "cluster/control/loop.h"
+#include "cluster/failover/reach.h"
 #include "cluster/membership/place.h"
 #include "cluster/topology/show.h"
 
 struct membership_settings {
     uint64_t node_timeout_ms;  /* A node that is silent for this long is suspected. */
     uint64_t voter_timeout_ms; /* A voter that is silent for this long is replaced. */
+    uint64_t lease_ms;         /* The limits for slow and cut links are derived from this. */
     /* Once initial_nodes nodes have met and no slot has an owner, the leader distributes slots
      * and replicas among them, one time only. 0 disables this. */
     uint32_t initial_nodes, initial_replicas;
@@ -76,6 +78,23 @@ struct sighting membership_sighting(const struct loop *l, struct topo_id node);
 
 /* Returns what this node observes of another node, for CLUSTER NODES. */
 struct cluster_peer membership_peer(const struct loop *l, struct topo_id node);
+
+/* ---- The state of this node's links (reach.c). */
+enum link_state { LINK_GOOD, LINK_SLOW, LINK_CUT };
+struct link_view {
+    bool is_measured; /* In a large cluster most links are not, and count as good. */
+    enum link_state state;
+    uint32_t rtt_us;
+    uint64_t cut_for_ms;
+    /* The link has been slow for a while, or cut although other nodes reach the peer. */
+    bool is_at_fault;
+};
+struct link_view membership_link(const struct loop *l, struct topo_id node);
+/* Asks the node to answer at once, so that a cut link shows within a lease time. */
+void membership_probe(struct loop *l, struct topo_id node);
+void membership_probe_voters(struct loop *l);
+struct group_reach membership_reach(const struct loop *l);
+
 /* True if this node has links to a majority of the voters, counting itself. */
 bool membership_reaches_majority(const struct loop *l);
 /* Returns true if the Raft majority can do without this node, which is about to stop. On false

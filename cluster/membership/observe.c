@@ -31,10 +31,11 @@ void observe__push(struct loop *l)
         loop_wake_in(l, (uint32_t)(l->push_at_ms - l->now_ms));
         return;
     }
-    for (uint32_t i = 0; i < l->peers.count && loop__leads(l); i++) {
+    bool leads = loop__leads(l), relays = l->now_ms < l->relays_until_ms;
+    for (uint32_t i = 0; i < l->peers.count && (leads || relays); i++) {
         const struct peer *p = l->peers.at[i];
-        if (peers__is_linked(l, p->id) && !health__votes(l, p->id))
-            (void)send_backlog(l, p->id, l->pushed_version);
+        bool is_due = leads ? !health__votes(l, p->id) : l->now_ms < p->relayed_until_ms;
+        if (is_due && peers__is_linked(l, p->id)) (void)send_backlog(l, p->id, l->pushed_version);
     }
     l->pushed_version = l->backlog.version;
     l->push_at_ms = l->now_ms + l->peers.count / PUSHES_PER_MS;

@@ -44,6 +44,7 @@ struct peer *peers__note(struct loop *l, struct topo_id id)
         struct peer *fresh = mem_zalloc(MEM_CLUSTER, sizeof *fresh);
         fresh->id = id;
         buf_init(&fresh->suspects, MEM_CLUSTER);
+        buf_init(&fresh->reach.cut, MEM_CLUSTER);
         buf_init(&fresh->snapshot, MEM_CLUSTER);
         topology__list_insert(&l->peers, at, fresh);
     }
@@ -65,6 +66,7 @@ static void drop(struct loop *l, uint32_t at)
     if (l->bus != NULL) bus_peer_remove(l->bus, p->id);
     topology__list_remove(&l->peers, at);
     buf_free(&p->suspects);
+    buf_free(&p->reach.cut);
     buf_free(&p->snapshot);
     mem_free(MEM_CLUSTER, p, sizeof *p);
 }

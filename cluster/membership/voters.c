@@ -175,6 +175,11 @@ void voters__tick(struct loop *l)
     ctl_status(l->ctl, &s);
     if (s.disk_wait_ms >= LEADER_DISK_WAIT_MS) give_way(l);
     if (!s.ready || l->voter_changing) return;
+    const struct peer *heir = reach__better_leader(l);
+    if (heir != NULL && l->now_ms >= heir->retiring_until_ms) {
+        take_step(l, (struct voter_step){.action = VOTER_TRANSFER, .raft_id = heir->raft_id});
+        return;
+    }
     update_roles(l);
     size_t bytes = (1 + l->peers.count + RAFT_MEMBERS_MAX) * sizeof(struct voter_node);
     struct voter_node *nodes = mem_alloc(MEM_CLUSTER, bytes);

@@ -176,7 +176,7 @@ static void reply_place(const struct cluster_view *v, uint16_t node, struct repl
         reply_null(r);
     reply_i64(r, port_of(v, node));
     reply_id(r, info->id);
-    reply_map(r, !by_ip + reports_hostname);
+    reply_map(r, !by_ip + reports_hostname + (info->az.len > 0));
     if (!by_ip) {
         reply_bulk_text(r, "ip");
         reply_bulk(r, info->ip);
@@ -184,6 +184,10 @@ static void reply_place(const struct cluster_view *v, uint16_t node, struct repl
     if (reports_hostname) {
         reply_bulk_text(r, "hostname");
         reply_bulk(r, info->hostname);
+    }
+    if (info->az.len > 0) {
+        reply_bulk_text(r, "availability-zone");
+        reply_bulk(r, info->az);
     }
 }
 
@@ -245,7 +249,8 @@ static const char *health_of(const struct cluster_view *v, uint16_t node)
 static void reply_member(const struct cluster_view *v, uint16_t node, struct reply *r)
 {
     const struct topo_node_info *info = &v->map->nodes[node].info;
-    reply_map(r, 6 + (info->port != 0) + (info->tls_port != 0) + (info->hostname.len > 0));
+    reply_map(r, 6 + (info->port != 0) + (info->tls_port != 0) + (info->hostname.len > 0) +
+                     (info->az.len > 0));
     reply_bulk_text(r, "id");
     reply_id(r, info->id);
     if (info->port != 0) {
@@ -264,6 +269,7 @@ static void reply_member(const struct cluster_view *v, uint16_t node, struct rep
     reply_bulk_text(r, "replication-offset");
     reply_i64(r, (int64_t)v->peers[node].offset);
     reply_pair(r, "health", bytes_of(health_of(v, node)));
+    if (info->az.len > 0) reply_pair(r, "availability-zone", info->az);
 }
 
 static void reply_shard(const struct cluster_view *v, const struct slotmap_group *g,
@@ -378,6 +384,8 @@ static void add_control(const struct cluster_control *c, struct buf *b)
     buf_addf(b, "cluster_migrations_active:%u\r\n", c->migrations);
     buf_addf(b, "cluster_raft_has_leader:%d\r\n", !topo_id_is_none(c->raft_leader));
     buf_addf(b, "cluster_nodes_slow:%u\r\n", c->health.nodes_slow);
+    buf_addf(b, "cluster_nodes_with_bad_links:%u\r\n", c->health.nodes_with_bad_links);
+    buf_addf(b, "cluster_groups_refusing:%u\r\n", c->health.groups_refusing);
     buf_addf(b, "cluster_groups_short:%u\r\n", c->health.groups_short);
     buf_addf(b, "cluster_groups_in_one_place:%u\r\n", c->health.groups_in_one_place);
     buf_addf(b, "cluster_copies_min:%u\r\n", c->health.copies_min);

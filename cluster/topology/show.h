@@ -38,8 +38,9 @@ struct cluster_messages {
 
 /* The figures of the agent's health survey (cluster/agent/survey.h). */
 struct cluster_health {
-    uint32_t nodes_slow, groups_short, groups_in_one_place;
-    uint32_t copies_min; /* The fewest in-sync copies of any group that owns slots. */
+    uint32_t nodes_slow, nodes_with_bad_links, groups_short, groups_in_one_place;
+    uint32_t groups_refusing; /* Groups whose primary is up and refuses writes. */
+    uint32_t copies_min;      /* The fewest in-sync copies of any group that owns slots. */
     bool shape_unmet;
     bool unplaced; /* This node has not been given its role yet. */
 };

@@ -32,7 +32,11 @@ static void reply_hello(struct call *c)
      * name in any case. It must learn of the cluster, or it would back up one node only. */
     bool may_be_moonctl =
         is_alone && c->argc == 1 && conn->session.proto == 3 && conn->session.lib_name == NULL;
-    reply_map(c->reply, 7 + may_be_moonctl);
+    char zone[256];
+    config_lock();
+    config_text("availability-zone", zone);
+    config_unlock();
+    reply_map(c->reply, 7 + may_be_moonctl + (zone[0] != '\0'));
     if (may_be_moonctl) {
         reply_bulk_text(c->reply, "MODE");
         reply_bulk_text(c->reply, "cluster");
@@ -51,6 +55,9 @@ static void reply_hello(struct call *c)
     reply_bulk_text(c->reply, role_is_replica() && !is_alone ? "replica" : "master");
     reply_bulk_text(c->reply, "modules");
     reply_array(c->reply, 0);
+    if (zone[0] == '\0') return;
+    reply_bulk_text(c->reply, "availability_zone");
+    reply_bulk_text(c->reply, zone);
 }
 
 struct hello {

@@ -13,6 +13,16 @@
 #include "shard/exec/engines.h"
 #include "version.h"
 
+static void add_zone(struct info_writer *w)
+{
+    char zone[256];
+    config_lock();
+    config_text("availability-zone", zone);
+    config_unlock();
+    zone[strcspn(zone, "\r\n")] = '\0';
+    info_str(w, "availability_zone", zone);
+}
+
 void server_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
@@ -46,6 +56,7 @@ void server_info(struct info_writer *w, const struct info_sums *t)
     info_i64(w, "lru_clock", now_us / 1000000 & 0xFFFFFF);
     info_str(w, "executable", node.executable);
     info_str(w, "config_file", node.config_file);
+    add_zone(w);
     info_u64(w, "shards", node.shards);
     info_u64(w, "shard_threads_active", atomic_load(&node.active));
 }

@@ -14,9 +14,15 @@
 #define NOTABLE_WAIT_MS 1000u
 /* CPU load is averaged over this time, so that a short burst does not make the agent move slots. */
 #define LOAD_WINDOW_MS 15000.0
+/* After a failover or an operator's handover, the agent leaves the roles alone for this many lease
+ * times. */
+#define ROLES_NEW_LEASES 60u
 
 static uint64_t sampled_ms, surveyed_ms, cpu_us;
 static double cpu_percent;
+static struct {
+    uint64_t count, excused_job, new_until_ms;
+} promotions;
 
 static struct sighting look(void *loop, struct topo_id node_id)
 {
@@ -25,8 +31,11 @@ static struct sighting look(void *loop, struct topo_id node_id)
 
 void agent_look(struct loop *l, const struct agent_shape *shape, struct agent_view *out)
 {
-    struct agent_senses senses = {
-        .look = look, .ctx = l, .now_us = (uint64_t)clock_wall_us(&clock_real), .shape = shape};
+    struct agent_senses senses = {.look = look,
+                                  .ctx = l,
+                                  .now_us = (uint64_t)clock_wall_us(&clock_real),
+                                  .shape = shape,
+                                  .roles_are_new = loop_now_ms(l) < promotions.new_until_ms};
     agent_view_build(out, agent_topology(l), &senses);
 }
 
@@ -41,12 +50,12 @@ static void sample_cpu(uint64_t elapsed_ms)
     cpu_us = now_us;
 }
 
-static uint32_t recovery_flags(void)
+static uint32_t group_flags(void)
 {
     struct group_status s = group_status(cluster_group());
     return (s.recovery == RECOVERY_WAITS ? VITALS_GROUP_WAITS : 0u) |
            (s.recovery == RECOVERY_UNPROVEN ? VITALS_GROUP_UNPROVEN : 0u) |
-           (s.has_best_copy ? VITALS_BEST_COPY : 0u);
+           (s.has_best_copy ? VITALS_BEST_COPY : 0u) | (s.is_fit ? 0u : VITALS_UNFIT);
 }
 
 static agent_flags_of *flag_sources[2];
@@ -71,10 +80,12 @@ static uint32_t own_flags(struct loop *l)
     struct watchdog_report watched = watchdog_report();
     bool disk_failed = atomic_load(&node.shared.refusing) != 0 || ctl_failure(loop_ctl(l)) != NULL;
     bool persistent = stat_get(&node.workers[0]->shard.log_stats.is_on) != 0;
-    return recovery_flags() | added_flags(ctl_me(loop_ctl(l))) |
+    return group_flags() | added_flags(ctl_me(loop_ctl(l))) |
            (agent_keeps_slots(l) ? VITALS_KEEPS_SLOTS : 0u) |
            (watched.shard_hangs ? VITALS_SHARD_HANGS : 0u) |
            (watched.disk_hangs ? VITALS_DISK_HANGS : 0u) | (disk_failed ? VITALS_DISK_FAILED : 0u) |
+           (watched.stalled_percent >= VITALS_SLOW_PERCENT ? VITALS_STALLS : 0u) |
+           ((node.role_limits & ROLE_FEW_REPLICAS) != 0 ? VITALS_FEW_REPLICAS : 0u) |
            (persistent ? VITALS_PERSISTENT : 0u);
 }
 
@@ -122,9 +133,37 @@ static void survey(struct loop *l)
     surveyed_ms = loop_now_ms(l);
 }
 
+/* Returns true, once for each job, if the agent's last job was a handover that has happened. */
+static bool agent_has_promoted(const struct topology *t)
+{
+    struct wire_pool pool;
+    struct agent_job job;
+    wire_pool_init(&pool);
+    const struct topo_group *g =
+        agent_job_of(t, agent_last_job(t), &pool, &job) ? topology_group_find(t, job.group) : NULL;
+    bool has = g != NULL && job.action == AGENT_PROMOTE && topo_id_equal(g->primary, job.node) &&
+               job.number != promotions.excused_job;
+    if (has) promotions.excused_job = job.number;
+    wire_pool_free(&pool);
+    return has;
+}
+
+static void count_promotions(struct loop *l)
+{
+    const struct topology *t = agent_topology(l);
+    uint64_t count = 0;
+    for (uint32_t i = 0; i < topology_groups(t); i++)
+        count += topology_group_at(t, i)->history;
+    if (count > promotions.count && count - promotions.count > agent_has_promoted(t))
+        promotions.new_until_ms =
+            loop_now_ms(l) + (uint64_t)cluster_group_settings_copy().lease_ms * ROLES_NEW_LEASES;
+    promotions.count = count;
+}
+
 /* A survey walks all nodes, so a larger cluster is surveyed less often. */
 static void on_topology(struct loop *l)
 {
+    count_promotions(l);
     if (loop_now_ms(l) - surveyed_ms >= topology_nodes(agent_topology(l)) / 32 * 32) survey(l);
 }
 

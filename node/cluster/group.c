@@ -134,12 +134,16 @@ static void turn(struct loop *l)
                               .report = &report,
                               .stopping = handover__is_stopping()};
     in.waives_lease = !in.settings.async_lease && membership_hears_most_primaries(l);
+    in.reach = membership_reach(l);
+    in.stalled_percent = watchdog_report().stalled_percent;
+    in.strained_percent = watchdog_report().strained_percent;
     flow_report(&report);
     /* Without its Raft log, a node can neither be promoted nor change the in-sync set. */
     report.disk_failed |= ctl_failure(ctl) != NULL;
     report.hangs = watchdog_report().shard_hangs || watchdog_report().disk_hangs;
     if (planted(HANG_UNNOTICED)) report.hangs = report.stalled = false;
     bool hurry = group_step(group, &in);
+    if (group_status(group).needs_voters) membership_probe_voters(l);
     cluster_group_lost_bytes = group_status(group).lost_bytes;
     cluster_group_promotion_due = group_status(group).promotion_due;
     ask_waits(&in);

@@ -16,6 +16,7 @@
 #include "cluster/membership/membership.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
+#include "node/cluster/group.h"
 #include "node/cluster/handover.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
@@ -45,6 +46,7 @@ static struct membership_settings membership_settings(void)
 {
     return (struct membership_settings){.node_timeout_ms = (uint64_t)cluster_opts.node_timeout_ms,
                                         .voter_timeout_ms = cluster_opts.voter_timeout_ms,
+                                        .lease_ms = cluster_group_settings_copy().lease_ms,
                                         .initial_nodes = cluster_opts.initial_nodes,
                                         .initial_replicas = cluster_opts.initial_replicas};
 }

@@ -1,16 +1,21 @@
 /* node/cluster/report.c: publishes what the control thread sees of the Raft log, the other nodes
  * and its links. The workers read a copy under a mutex, for CLUSTER INFO, NODES and LINKS. */
+#include <stdio.h>
+#include <stdlib.h>
+
 #include "cluster/control/large.h"
 #include "cluster/membership/membership.h"
 #include "node/admin/info.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
+#include "node/cluster/silence.h"
 
 #define REPORT_MS 100u /* The report is refreshed at least this often. */
 
 struct seen {
     struct topo_id node;
     struct cluster_peer peer;
+    struct link_view link;
 };
 struct report {
     struct cluster_control control;
@@ -21,6 +26,7 @@ struct report {
 static struct report newest = {.control.raft_role = "none", .messages.type = "bus"};
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static _Atomic uint64_t own_offset;
+static _Atomic uint32_t cut_links; /* While it is 0, cluster_cut_ms() needs no lock. */
 struct cluster_definitions cluster_definitions;
 
 void cluster_set_offset(uint64_t offset)
@@ -77,13 +83,17 @@ static void report(struct loop *l)
     buf_init(&r.links, MEM_CLUSTER);
     membership_control(l, &r.control);
     r.control.health = health;
+    uint32_t cut = 0;
     for (uint32_t i = 0; i < topology_nodes(t); i++) {
         struct topo_id id = topology_node_at(t, i)->info.id;
-        struct seen seen = {.node = id, .peer = membership_peer(l, id)};
+        struct seen seen = {
+            .node = id, .peer = membership_peer(l, id), .link = membership_link(l, id)};
+        cut += seen.link.state == LINK_CUT;
         buf_add(&r.nodes, &seen, sizeof seen);
     }
     bus_each_link(loop_bus(l), add_link, &r.links);
     replace(r);
+    atomic_store_explicit(&cut_links, cut, memory_order_relaxed);
 }
 
 static void tick(struct loop *l)
@@ -190,4 +200,61 @@ void cluster__show_links(struct reply *r)
     cluster_show_links((const void *)newest.links.data,
                        (uint32_t)(newest.links.len / sizeof(struct cluster_link)), r);
     (void)pthread_mutex_unlock(&lock);
+}
+
+void cluster_reach_info(struct info_writer *w, const struct info_sums *t)
+{
+    static const char *const states[] = {
+        [LINK_GOOD] = "good", [LINK_SLOW] = "slow", [LINK_CUT] = "cut"};
+    (void)t;
+    if (info_is_standalone()) return;
+    (void)pthread_mutex_lock(&lock);
+    const struct seen *seen = (const void *)newest.nodes.data;
+    for (size_t i = 0; i < newest.nodes.len / sizeof *seen; i++) {
+        const struct link_view *link = &seen[i].link;
+        char name[64];
+        if (!link->is_measured) continue;
+        (void)snprintf(name, sizeof name, "link_to_%s", topo_id_hex(seen[i].node).text);
+        info_fmt(w, name, "state=%s,up=%d,rtt_usec=%u", states[link->state],
+                 link->state != LINK_CUT, link->rtt_us);
+    }
+    (void)pthread_mutex_unlock(&lock);
+}
+
+/* ---- Cut links, for the workers (silence.h). */
+
+static int compare_seen(const void *id, const void *seen)
+{
+    return topo_id_compare(*(const struct topo_id *)id, ((const struct seen *)seen)->node);
+}
+
+uint64_t cluster_cut_ms(struct topo_id id)
+{
+    if (likely(atomic_load_explicit(&cut_links, memory_order_relaxed) == 0)) return 0;
+    (void)pthread_mutex_lock(&lock);
+    size_t count = newest.nodes.len / sizeof(struct seen);
+    const struct seen *seen =
+        count > 0 ? bsearch(&id, newest.nodes.data, count, sizeof *seen, compare_seen) : NULL;
+    uint64_t ms = seen != NULL && seen->link.state == LINK_CUT ? seen->link.cut_for_ms + 1 : 0;
+    (void)pthread_mutex_unlock(&lock);
+    return ms;
+}
+
+struct probe_post {
+    struct loop_post post;
+    struct topo_id node;
+};
+
+static void probe_arrives(struct loop_post *post, struct loop *l)
+{
+    struct probe_post *p = container_of(post, struct probe_post, post);
+    membership_probe(l, p->node);
+    mem_free(MEM_CLUSTER, p, sizeof *p);
+}
+
+void cluster_probe(struct topo_id id)
+{
+    struct probe_post *p = mem_alloc(MEM_CLUSTER, sizeof *p);
+    *p = (struct probe_post){.post.run = probe_arrives, .node = id};
+    if (node.stopping || !cluster_post(&p->post)) mem_free(MEM_CLUSTER, p, sizeof *p);
 }

@@ -1,7 +1,7 @@
 /* node/cluster/watchdog.c: detects shards and disks that hang. Ten times a second the control
  * thread wakes each shard with a probe. The shard answers at the start of its next event-loop
  * iteration and reports how much of its WAL is on disk. The watchdog adds up waiting time tick
- * by tick, so a pause of the whole process counts against no shard.
+ * by tick, so a pause of the whole process makes no shard seem to hang. It does make the node slow.
  *
  * A failover in the middle of a long script would discard its work, and the client would run it
  * again on the next primary. So a shard that is computing gets cluster-node-timeout, as in
@@ -17,6 +17,10 @@
 /* A shard that answers the probe within this time is under ordinary load, not blocked. */
 #define BLOCKED_MS 50u
 #define WINDOW_MS 10000u /* The period that the figures of the report cover. */
+#define TICK_MS 25u
+/* One pause counts for at most this long, so that only repeated ones make a node slow. */
+#define PAUSE_MS_MAX 1000u
+#define SLOW_DISK_MS 200u /* A disk that takes this long for one step holds the node up. */
 #define HANG_LEASES 3u
 /* A shard that uses more than this percentage of a CPU is computing. */
 #define COMPUTING_PERCENT 10u
@@ -42,7 +46,7 @@ static struct watched_shard {
 static struct watchdog_report report;
 static uint64_t ticked_ms, probed_ms, window_ms;
 static uint32_t delay_ms_in_window;
-static double blocked_share;
+static double blocked_share, stalled_share, strained_share;
 
 void watchdog_answer(struct worker *w)
 {
@@ -104,11 +108,31 @@ static bool computes(uint32_t shard)
     return (cpu_ns - s->cpu_ns_before) / 1000000 * 100 > s->waited_ms * COMPUTING_PERCENT;
 }
 
-static void take_figures(uint64_t now_ms, uint64_t step_ms, uint64_t waited_ms)
+/* Adds a step to a moving average, and returns that as a percentage. */
+static uint32_t add_to_share(double *share, bool held_up, uint64_t step_ms, uint64_t paused_ms)
 {
-    blocked_share +=
-        ((waited_ms >= BLOCKED_MS) - blocked_share) * (double)step_ms / (WINDOW_MS / 2.0);
-    report.blocked_percent = (uint32_t)(blocked_share * 100);
+    double held_ms = (double)(held_up ? step_ms : paused_ms);
+    *share += (held_ms - *share * (double)step_ms) / (WINDOW_MS / 2.0);
+    return (uint32_t)(*share * 100);
+}
+
+static void take_shares(uint64_t step_ms, uint64_t waited_ms)
+{
+    bool clients_wait = false, sync_waits = false;
+    uint64_t paused_ms = step_ms >= TICK_MS + BLOCKED_MS ? step_ms - TICK_MS : 0;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        clients_wait |= shards[i].clients.ms >= SLOW_DISK_MS;
+        sync_waits |= shards[i].sync.ms >= SLOW_DISK_MS && config.appendfsync == JOURNAL_ALWAYS;
+    }
+    bool blocked = clients_wait || waited_ms >= BLOCKED_MS;
+    report.stalled_percent = add_to_share(&stalled_share, clients_wait, step_ms, paused_ms);
+    report.blocked_percent = add_to_share(&blocked_share, blocked, step_ms, paused_ms);
+    report.strained_percent =
+        add_to_share(&strained_share, blocked || sync_waits, step_ms, paused_ms);
+}
+
+static void take_delay(uint64_t now_ms, uint64_t waited_ms, uint64_t paused_ms)
+{
     if (now_ms - window_ms >= WINDOW_MS) {
         window_ms = now_ms;
         report.delay_ms = delay_ms_in_window;
@@ -116,6 +140,7 @@ static void take_figures(uint64_t now_ms, uint64_t step_ms, uint64_t waited_ms)
     }
     uint32_t delay_ms = waited_ms < UINT32_MAX ? (uint32_t)waited_ms : UINT32_MAX;
     report.waiting_ms = delay_ms;
+    if (paused_ms > delay_ms) delay_ms = (uint32_t)paused_ms;
     if (delay_ms > delay_ms_in_window) delay_ms_in_window = delay_ms;
     if (delay_ms > report.delay_ms) report.delay_ms = delay_ms;
 }
@@ -131,8 +156,9 @@ static void set_verdict(bool *verdict, bool hangs, const char *what)
     *verdict = hangs;
 }
 
-static void watch_shards(uint64_t now_ms, uint64_t step_ms)
+static void watch_shards(uint64_t now_ms, uint64_t gap_ms)
 {
+    uint64_t step_ms = gap_ms < TICK_MS_MAX ? gap_ms : TICK_MS_MAX;
     struct limits limits = limits_now();
     uint64_t longest_ms = 0;
     bool any_computes = false, any_disk_hangs = false;
@@ -150,7 +176,8 @@ static void watch_shards(uint64_t now_ms, uint64_t step_ms)
         any_computes |= computes(i);
         if (s->waited_ms > longest_ms) longest_ms = s->waited_ms;
     }
-    take_figures(now_ms, step_ms, longest_ms);
+    take_shares(gap_ms, longest_ms);
+    take_delay(now_ms, longest_ms, gap_ms > TICK_MS_MAX ? gap_ms : 0);
     set_verdict(&report.shard_hangs, longest_ms > (any_computes ? limits.long_ms : limits.short_ms),
                 "a shard");
     set_verdict(&report.disk_hangs, any_disk_hangs, "the disk");
@@ -158,10 +185,10 @@ static void watch_shards(uint64_t now_ms, uint64_t step_ms)
 
 static void tick(struct loop *l)
 {
-    uint64_t now_ms = loop_now_ms(l), step_ms = now_ms - ticked_ms;
+    uint64_t now_ms = loop_now_ms(l), gap_ms = ticked_ms != 0 ? now_ms - ticked_ms : 0;
     ticked_ms = now_ms;
     if (node_loading() || node.stopping) return;
-    watch_shards(now_ms, step_ms < TICK_MS_MAX ? step_ms : TICK_MS_MAX);
+    watch_shards(now_ms, gap_ms < PAUSE_MS_MAX ? gap_ms : PAUSE_MS_MAX);
     if (now_ms - probed_ms < PROBE_MS) return;
     probed_ms = now_ms;
     for (uint32_t i = 0; i < node.shards; i++) {

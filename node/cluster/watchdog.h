@@ -9,8 +9,11 @@ struct watchdog_report {
     /* A shard or its disk has made no progress for so long that a replica should take over. */
     bool shard_hangs, disk_hangs;
     /* The share of the last ten seconds or so in which a request would have waited for some
-     * shard. */
+     * shard, for the disk or for the paused process. */
     uint32_t blocked_percent;
+    /* The part of that for which the node's work is not to blame, and the share in which anything
+     * held the node up (group_inputs). */
+    uint32_t stalled_percent, strained_percent;
     /* The longest that a request would have waited for a shard in the last ten to twenty
      * seconds. */
     uint32_t delay_ms;

@@ -16,6 +16,7 @@
 #define PLANTS(X) \
     X(ORDER_IGNORED, "order-ignored", "a pipeline's requests to several shards do not wait for each other") \
     X(NO_LEASE, "no-lease", "a primary serves without a lease of its replicas") \
+    X(TWO_VERDICTS, "two-verdicts", "a primary that the majority cannot reach keeps its lease and is marked as failed") \
     X(ACK_EARLY, "ack-early", "replies of a sync group do not wait for its replicas") \
     X(HANG_UNNOTICED, "hang-unnoticed", "a primary keeps its role when its disk or a shard hangs") \
     X(FSYNC_SKIPPED, "fsync-skipped", "a replica reports writes as durable without syncing them") \

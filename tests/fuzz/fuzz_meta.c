@@ -8,8 +8,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static const struct wire_type *const types[] = {
-        &meta_status_wire, &meta_deltas_wire, &meta_piece_wire,   &meta_offer_wire,
-        &meta_pull_wire,   &meta_name_wire,   &meta_propose_wire, &meta_result_wire};
+        &meta_status_wire,  &meta_deltas_wire, &meta_piece_wire,
+        &meta_offer_wire,   &meta_pull_wire,   &meta_name_wire,
+        &meta_propose_wire, &meta_result_wire, &meta_relayed_wire};
     if (size == 0) return 0;
     const struct wire_type *type = types[data[0] % COUNT_OF(types)];
     _Alignas(16) uint8_t message[256];

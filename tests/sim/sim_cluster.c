@@ -4,6 +4,7 @@
  *     sim_cluster                       the sizes and seeds of `make sim`
  *     sim_cluster figures NODES [SEED]  prints idle traffic and failover times
  *     sim_cluster all NODES [SEED]      also runs restarts, partitions, a join and a removal
+ *     sim_cluster liveness COUNT [SEED] cuts links at random, and checks that all groups serve
  *
  * All times except CPU times are simulated, so a seed gives the same figures on every machine. */
 #include <inttypes.h>
@@ -11,6 +12,8 @@
 #include <stdlib.h>
 
 #include "shard/base/log.h"
+#include "tests/lib/draws.h"
+#include "tests/sim/cluster/liveness.h"
 #include "tests/sim/cluster/nodes.h"
 
 #define NODE_TIMEOUT_MS 15000u /* The figures are measured with the default timeout. */
@@ -326,12 +329,12 @@ static void probe_around_a_cut_link(void)
     const struct topology *t = node_topology(0);
     subject = network_host(topology_node_at(t, 0)->info.id);
     uint32_t next = network_host(topology_node_at(t, 1)->info.id);
-    network_cut_pair(subject, next);
+    network_cut_pair(subject, next, true);
     for (uint32_t ms = 0; ms < NODE_TIMEOUT_MS_TEST; ms++) {
         nodes_run(1);
         require(!hears_subject_suspected(next), "a node that others reach is not suspected");
     }
-    network_cut_pair(subject, subject);
+    network_cut_pair(subject, next, false);
     begin();
     (void)await(has_all_links, SETTLE_MS_MAX, "the link comes back");
     (void)await(group_is_whole, SETTLE_MS_MAX, "all groups are whole again");
@@ -429,11 +432,12 @@ static void cut_one_link_of_the_leader(void)
 {
     subject = some_primary();
     begin();
-    network_cut_pair(leader(), subject);
+    uint32_t first = leader();
+    network_cut_pair(first, subject, true);
     change_at(leader(), BYTES_LIT("cut"));
     (void)await_leaders_version(2000);
     require_no_change(DETECTION_MS_MAX, "the leader alone marks nobody as down");
-    network_cut_pair(0, 0);
+    network_cut_pair(first, subject, false);
     begin();
     (void)await(has_all_links, SETTLE_MS_MAX, "the link comes back");
 }
@@ -567,7 +571,7 @@ static uint32_t run_fixed_seeds(void)
     become_large_and_small_again();
     for (uint32_t i = 0; i < runs; i++)
         run(sizes[i % COUNT_OF(sizes)], i + 1, true);
-    return runs + 3;
+    return runs + 3 + liveness_scenarios() + liveness_seeds(1, draws_usual_or_full(12, 300));
 }
 
 int main(int argc, char **argv)
@@ -580,12 +584,17 @@ int main(int argc, char **argv)
     prints_figures = argc > 1;
     if (argc == 1) {
         runs = run_fixed_seeds();
+    } else if (strcmp(argv[1], "liveness") == 0) {
+        runs = count == 0
+                   ? liveness_scenarios()
+                   : liveness_seeds(argc > 3 ? strtoull(argv[3], NULL, 10) : 1, (uint32_t)count);
     } else if ((all || strcmp(argv[1], "figures") == 0) && count >= 16 && count % 2 == 0 &&
                count < TOPOLOGY_NODES_MAX) {
         run((uint32_t)count, argc > 3 ? strtoull(argv[3], NULL, 10) : 1, all);
     } else {
         fprintf(stderr,
-                "usage: sim_cluster [figures|all NODES [SEED]]; NODES is even, from 16 to %u\n",
+                "usage: sim_cluster [figures|all NODES [SEED] | liveness COUNT [SEED]]; NODES is "
+                "even, from 16 to %u\n",
                 TOPOLOGY_NODES_MAX - 2);
         return 2;
     }

@@ -78,6 +78,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} sees a node that hangs or is mostly blocked. `moonctl health` names it."
+      - alert: MoonLinkBad
+        expr: moon_cluster_nodes_with_bad_links > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows of a slow or cut link between nodes. `moonctl health` names it."
+      - alert: MoonGroupRefusesWrites
+        expr: moon_cluster_groups_refusing > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees a group that refuses writes. `moonctl health` says why."
       - alert: MoonGroupShort
         expr: moon_cluster_groups_short > 0
         for: 10m

@@ -35,17 +35,21 @@ static struct topo_member add_node(uint32_t host)
 
 static void add_group(uint32_t host)
 {
-    struct topo_member primary = add_node(host), replica = add_node(host + 1);
+    struct topo_member primary = add_node(host);
     struct topo_id id = primary.node;
-    struct topo_range range = {(uint16_t)(host * SLOT_COUNT / nodes.count),
-                               (uint16_t)((host + 2) * SLOT_COUNT / nodes.count - 1)};
+    struct topo_range range = {
+        (uint16_t)(host * SLOT_COUNT / nodes.count),
+        (uint16_t)((host + nodes.group_size) * SLOT_COUNT / nodes.count - 1)};
     if (host != 0)
         commit(TOPO_GROUP_CREATE, &(struct topo_group_create){id, TOPO_ASYNC, 1, primary});
-    commit(TOPO_REPLICA_ADD, &(struct topo_replica_add){id, replica.node});
     commit(TOPO_SLOT_ASSIGN,
            &(struct topo_slot_assign){.ranges = &range, .ranges_count = 1, .group = id});
-    uint64_t epoch = topology_group_find(node_topology(0), id)->epoch;
-    commit(TOPO_ISR_GROW, &(struct topo_isr_grow){id, epoch, &replica, 1, primary});
+    for (uint32_t i = 1; i < nodes.group_size; i++) {
+        struct topo_member replica = add_node(host + i);
+        commit(TOPO_REPLICA_ADD, &(struct topo_replica_add){id, replica.node});
+        uint64_t epoch = topology_group_find(node_topology(0), id)->epoch;
+        commit(TOPO_ISR_GROW, &(struct topo_isr_grow){id, epoch, &replica, 1, primary});
+    }
     commit(TOPO_GROUP_MODE, &(struct topo_group_mode){id, TOPO_SYNC, 1});
 }
 
@@ -55,7 +59,7 @@ void nodes_lay_out(void)
     struct buf snapshot;
     node_start(0);
     require(ctl_become_member(nodes.at[0].loop->ctl, why, sizeof why) == RC_OK, why);
-    for (uint32_t host = 0; host < nodes.count; host += 2)
+    for (uint32_t host = 0; host < nodes.count; host += nodes.group_size)
         add_group(host);
     buf_init(&snapshot, MEM_TEST);
     require(topology_snapshot(node_topology(0), &snapshot) == RC_OK, "memory for a snapshot");

@@ -2,6 +2,7 @@
 
 #include <stdlib.h>
 
+#include "cluster/bus/hello.h"
 #include "cluster/bus/ping.h"
 #include "cluster/control/meta.h"
 #include "shard/base/assert.h"
@@ -13,6 +14,8 @@
 #define BITS_PER_NS 10u
 /* A redial takes up to twice this time, which is the bus's longest back-off. */
 #define REDIAL_MS 1000u
+#define RESEND_MS 200u
+#define RESEND_MS_MAX 3200u
 
 enum { PING = 1, PONG, RESET }; /* These are the message types of BUS_LINK. */
 
@@ -54,18 +57,24 @@ struct bus {
     bool lazy_pings, on_demand, dialling;
 };
 
+struct path {
+    struct network_fault fault;
+    uint64_t due_ms; /* when its last packet arrives */
+};
+
 struct host {
     struct bus *bus; /* NULL if the host is stopped */
     struct queue inbox;
     struct topo_id id;
     uint32_t side;
+    struct path *paths; /* One for each receiver; NULL until one of them has a fault. */
     uint64_t line_free_ns;
     struct traffic sent;
 };
 
 static struct {
     struct host *hosts;
-    uint32_t count, links, cut[2];
+    uint32_t count, links;
     uint64_t now_ms;
     struct rng rng;
     struct hello *hellos;
@@ -101,8 +110,19 @@ static void empty(struct queue *q)
 
 static bool reaches(uint32_t from, uint32_t to)
 {
-    bool cut = (from == net.cut[0] && to == net.cut[1]) || (from == net.cut[1] && to == net.cut[0]);
-    return !cut && net.hosts[to].bus != NULL && net.hosts[from].side == net.hosts[to].side;
+    return !network_fault(from, to).cut && net.hosts[to].bus != NULL &&
+           net.hosts[from].side == net.hosts[to].side;
+}
+
+/* As with TCP, a lost packet is sent again after a delay that doubles, and holds up later ones. */
+static uint64_t delay_on(struct path *path, uint64_t due_ms)
+{
+    due_ms += path->fault.delay_ms;
+    for (uint32_t ms = RESEND_MS;
+         ms <= RESEND_MS_MAX && rng_below(&net.rng, 100) < path->fault.loss_percent; ms *= 2)
+        due_ms += ms;
+    if (due_ms > path->due_ms) path->due_ms = due_ms;
+    return path->due_ms;
 }
 
 static void transmit(const struct packet *head, const uint8_t *body)
@@ -116,6 +136,7 @@ static void transmit(const struct packet *head, const uint8_t *body)
     if (h->line_free_ns < now_ns) h->line_free_ns = now_ns;
     h->line_free_ns += MESSAGE_NS + bytes * 8 / BITS_PER_NS;
     uint64_t due_ms = h->line_free_ns / 1000000 + 1;
+    if (h->paths != NULL) due_ms = delay_on(&h->paths[head->to], due_ms);
     assert(due_ms - net.now_ms < WHEEL_MS);
     if (!reaches(head->from, head->to)) return;
     struct packet *p = mem_alloc(MEM_TEST, sizeof *p + head->len);
@@ -179,7 +200,8 @@ static void link_up(struct bus *b, const struct bus *other)
 static void dial(struct bus *b, uint32_t host, bool meets)
 {
     struct bus *other = net.hosts[host].bus;
-    if (!reaches(b->host, host) || !admits(other, b, meets) || !admits(b, other, meets)) {
+    if (!reaches(b->host, host) || !reaches(host, b->host) || !admits(other, b, meets) ||
+        !admits(b, other, meets)) {
         b->ends[host].dial_at_ms =
             (uint32_t)(net.now_ms + REDIAL_MS + rng_below(&net.rng, REDIAL_MS));
         return;
@@ -262,6 +284,7 @@ void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id 
 {
     struct hello *h = mem_alloc(MEM_TEST, sizeof *h);
     *h = (struct hello){{.id = node, .cluster = cluster, .incarnation = incarnation}, net.hellos};
+    h->node.version = BUS_VERSION_MAX;
     memcpy(h->node.address, b->opts.announce, strlen(b->opts.announce));
     net.hellos = h;
     b->self = &h->node;
@@ -392,6 +415,9 @@ void network_close(void)
         net.hellos = h->older;
         mem_free(MEM_TEST, h, sizeof *h);
     }
+    for (uint32_t i = 0; i < net.count; i++)
+        if (net.hosts[i].paths != NULL)
+            mem_free(MEM_TEST, net.hosts[i].paths, net.count * sizeof(struct path));
     mem_free(MEM_TEST, net.hosts, net.count * sizeof *net.hosts);
 }
 
@@ -454,10 +480,23 @@ void network_set_side(uint32_t host, uint32_t side)
     net.hosts[host].side = side;
 }
 
-void network_cut_pair(uint32_t a, uint32_t b)
+void network_set_fault(uint32_t from, uint32_t to, struct network_fault fault)
 {
-    net.cut[0] = a;
-    net.cut[1] = b;
+    struct host *h = &net.hosts[from];
+    if (h->paths == NULL) h->paths = mem_zalloc(MEM_TEST, net.count * sizeof *h->paths);
+    h->paths[to].fault = fault;
+}
+
+struct network_fault network_fault(uint32_t from, uint32_t to)
+{
+    const struct path *paths = net.hosts[from].paths;
+    return paths != NULL ? paths[to].fault : (struct network_fault){0};
+}
+
+void network_cut_pair(uint32_t a, uint32_t b, bool cut)
+{
+    network_set_fault(a, b, (struct network_fault){.cut = cut});
+    network_set_fault(b, a, (struct network_fault){.cut = cut});
 }
 
 struct traffic network_sent(uint32_t host)

@@ -25,8 +25,14 @@ bool network_is_dialling(uint32_t host);
 uint32_t network_links(uint32_t host);
 /* Hosts on different sides cannot reach each other. All hosts begin on side 0. */
 void network_set_side(uint32_t host, uint32_t side);
-/* Cuts the link between these two hosts until the next call. */
-void network_cut_pair(uint32_t a, uint32_t b);
+/* What is wrong with one direction of the path between two hosts. */
+struct network_fault {
+    bool cut;
+    uint32_t delay_ms, loss_percent;
+};
+void network_set_fault(uint32_t from, uint32_t to, struct network_fault fault);
+struct network_fault network_fault(uint32_t from, uint32_t to);
+void network_cut_pair(uint32_t a, uint32_t b, bool cut); /* Cuts or mends both directions. */
 
 /* What one host has sent so far. `bytes` counts bus frames, without TLS and TCP overhead. */
 struct traffic {

@@ -86,13 +86,18 @@ static void step_group(struct loop *l)
                                   .replicas_count = orders->replicas_count};
     for (uint32_t i = 0; i < orders->replicas_count; i++)
         report.replicas[i].who = orders->replicas[i].who;
-    struct group_inputs in = {
-        .now_ms = l->now_ms,
-        .topology = loop__topology(l),
-        .me = {ctl_me(l->ctl), ctl_listed_incarnation(l->ctl)},
-        .settings = {.lease_ms = LEASE_MS, .restart_wait_ms = nodes.timeout_ms},
-        .report = &report};
+    struct group_inputs in = {.now_ms = l->now_ms,
+                              .topology = loop__topology(l),
+                              .me = {ctl_me(l->ctl), ctl_listed_incarnation(l->ctl)},
+                              .settings = {.lease_ms = LEASE_MS,
+                                           .restart_wait_ms = nodes.timeout_ms,
+                                           .no_failover = n->no_failover},
+                              .report = &report,
+                              .reach = membership_reach(l),
+                              .stalled_percent = n->stalled_percent,
+                              .strained_percent = n->stalled_percent};
     if (group_step(n->group, &in)) loop_wake_in(l, 1);
+    if (group_status(n->group).needs_voters) membership_probe_voters(l);
 }
 
 bool node_serves(uint32_t host)
@@ -220,7 +225,8 @@ void node_start(uint32_t host)
     n->due_ms = n->loop->tick_at_ms += rng_below(&nodes.rng, 25);
     membership_configure(n->loop,
                          &(struct membership_settings){.node_timeout_ms = nodes.timeout_ms,
-                                                       .voter_timeout_ms = VOTER_TIMEOUT_MS});
+                                                       .voter_timeout_ms = VOTER_TIMEOUT_MS,
+                                                       .lease_ms = LEASE_MS});
     membership_data_loaded(n->loop);
 }
 
@@ -240,6 +246,21 @@ static uint64_t cpu_ns(void)
     return (uint64_t)t.tv_sec * 1000000000 + (uint64_t)t.tv_nsec;
 }
 
+static void show_state(uint32_t host)
+{
+    struct sim_node *n = &nodes.at[host];
+    const struct quorum *q = &n->loop->quorum;
+    const struct group_status s = group_status(n->group);
+    char state[sizeof n->shown];
+    (void)snprintf(state, sizeof state, "%s in epoch %" PRIu64 "%s, leader %d%s", s.state,
+                   s.orders->epoch, membership_reach(n->loop).isolated ? ", isolated" : "",
+                   topo_id_is_none(q->leader) ? -1 : (int)network_host(q->leader),
+                   topo_id_is_none(q->via) ? "" : " through another node");
+    if (strcmp(state, n->shown) != 0)
+        printf("%" PRIu64 " host %u: %s\n", network_now_ms(), host, state);
+    memcpy(n->shown, state, sizeof state);
+}
+
 static void turn(uint32_t host, uint64_t now_ms)
 {
     struct sim_node *n = &nodes.at[host];
@@ -255,8 +276,10 @@ static void turn(uint32_t host, uint64_t now_ms)
     if (began_ns != 0) n->leader_cpu_ns += cpu_ns() - began_ns;
     n->due_ms = l->wake_at_ms < l->tick_at_ms ? l->wake_at_ms : l->tick_at_ms;
     if (io_sim_next_ns(n->machine) != UINT64_MAX) n->due_ms = now_ms + 1;
-    require(host == nodes.count || !node_serves(host) || !node_serves(host ^ 1),
-            "one primary serves a group");
+    if (nodes.loud) show_state(host);
+    if (host == nodes.count || !node_serves(host)) return;
+    for (uint32_t i = 0, first = host - host % nodes.group_size; i < nodes.group_size; i++)
+        require(first + i == host || !node_serves(first + i), "one primary serves a group");
 }
 
 /* ---- The whole cluster */
@@ -273,7 +296,8 @@ void nodes_run(uint64_t ms)
 
 void nodes_open(uint32_t count, uint64_t seed, uint32_t timeout_ms)
 {
-    nodes = (struct sim_nodes){.count = count, .timeout_ms = timeout_ms, .loading = true};
+    nodes = (struct sim_nodes){
+        .count = count, .group_size = 2, .timeout_ms = timeout_ms, .loading = true};
     nodes.at = mem_zalloc(MEM_TEST, (count + 1) * sizeof *nodes.at);
     running = 0;
     rng_seed(&nodes.rng, seed);

@@ -1,4 +1,4 @@
-/* tests/sim/cluster/nodes.h: the nodes of sim_cluster. Hosts 2g and 2g + 1 form group g. One spare
+/* tests/sim/cluster/nodes.h: the nodes of sim_cluster. Consecutive hosts form a group. One spare
  * host can join later. */
 #ifndef MOON_TESTS_SIM_CLUSTER_NODES_H
 #define MOON_TESTS_SIM_CLUSTER_NODES_H
@@ -23,6 +23,9 @@ struct sim_node {
     uint64_t leader_cpu_ns;
     uint64_t offset; /* the replication offset that its status reports */
     uint32_t vitals_flags;
+    uint32_t stalled_percent;
+    bool no_failover;
+    char shown[96]; /* its state, as it was last printed */
     struct broadcast broadcast;
     uint32_t published; /* the number of the last published message that it has received */
     char ip[16];
@@ -31,10 +34,12 @@ struct sim_node {
 
 extern struct sim_nodes {
     struct sim_node *at;
-    uint32_t count; /* This count excludes the spare node. */
+    uint32_t count;      /* This count excludes the spare node. */
+    uint32_t group_size; /* 2, unless it is changed before nodes_lay_out() */
     struct rng rng;
     uint32_t timeout_ms; /* the setting cluster-node-timeout */
     uint32_t published;  /* the number of the last message that node_publish() sent */
+    bool loud;           /* Each change of a node's state is printed. */
     bool loading;        /* While this is set, the groups do nothing. */
 } nodes;
 

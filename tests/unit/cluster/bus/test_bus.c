@@ -4,6 +4,9 @@
 #include "cluster/bus/ping.h"
 #include "tests/unit/cluster/bus/busfix.h"
 
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+
 #include <stdlib.h>
 
 static enum io_kind backend; /* the backend of the running test group */
@@ -286,6 +289,31 @@ static void test_silence_ends_a_link_and_a_pause_does_not(void **state)
     busfix_close(&f);
 }
 
+static void test_a_starved_peer_keeps_its_link_for_a_while(void **state)
+{
+    (void)state;
+    struct busfix f;
+    struct buf out = {.tag = MEM_TEST};
+    busfix_open_or_skip(&f, backend);
+    struct bus_opts opts = busfix_opts(&f, 0);
+    opts.patience_ms = BUS_PATIENCE_MS;
+    busfix_start(&f, 0, &opts);
+    int fd = raw_open(&f, 0);
+    struct bus_hello h = raw_hello(&f, fd, 2);
+    raw_put_hello(&out, &h);
+    raw_send_buf(fd, &out);
+    assert_true(raw_await(&f, fd, BUS_HELLO_OK, NULL));
+    uint64_t began_ms = f.now_ms;
+    while (busfix_refused(&f, 0, BUS_REFUSED_SILENT) == 0 && f.now_ms - began_ms < 60000) {
+        /* The test's clock outruns the kernel's, whose acknowledgements must not be delayed. */
+        assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &(int){1}, sizeof(int)), 0);
+        busfix_steps(&f, 1);
+    }
+    assert_in_range(f.now_ms - began_ms, BUS_PATIENCE_MS - 500, BUS_PATIENCE_MS + 500);
+    raw_close(fd);
+    busfix_close(&f);
+}
+
 static void test_lazy_pings_check_only_links_in_use(void **state)
 {
     (void)state;
@@ -448,6 +476,7 @@ int main(void)
         cmocka_unit_test(test_a_node_that_comes_again),
         cmocka_unit_test(test_a_new_life_replaces_the_former),
         cmocka_unit_test(test_silence_ends_a_link_and_a_pause_does_not),
+        cmocka_unit_test(test_a_starved_peer_keeps_its_link_for_a_while),
         cmocka_unit_test(test_lazy_pings_check_only_links_in_use),
         cmocka_unit_test(test_what_takes_nothing_is_closed),
         cmocka_unit_test(test_removing_a_peer),

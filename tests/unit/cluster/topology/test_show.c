@@ -192,6 +192,7 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
         "cluster_raft_failure:\r\ncluster_groups_sync:0\r\ncluster_groups_async:1\r\n"
         "cluster_groups_down:0\r\ncluster_migrations_active:0\r\n"
         "cluster_raft_has_leader:0\r\ncluster_nodes_slow:0\r\n"
+        "cluster_nodes_with_bad_links:0\r\ncluster_groups_refusing:0\r\n"
         "cluster_groups_short:0\r\ncluster_groups_in_one_place:0\r\n"
         "cluster_copies_min:0\r\ncluster_shape_met:1\r\ncluster_node_placed:1\r\n"
         "cluster_newest_level:4\r\ncluster_feature_level:4\r\n\r\n",

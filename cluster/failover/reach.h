@@ -1,0 +1,17 @@
+/* cluster/failover/reach.h: what failure detection (cluster/membership) tells the failover state
+ * machine about this node's place in the network. It is a plain value. */
+#ifndef MOON_CLUSTER_FAILOVER_REACH_H
+#define MOON_CLUSTER_FAILOVER_REACH_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+/* All zeros describe a node without network trouble. */
+struct group_reach {
+    bool isolated;      /* The node has no good links with a majority of the Raft voters. */
+    uint32_t bad_links; /* How many of its links with voters are slow or cut. */
+    /* How long ago it sent the newest message that a majority of the voters has answered. */
+    uint64_t unconfirmed_ms;
+};
+
+#endif

@@ -1,0 +1,44 @@
+/* cluster/membership/relay.c: passes proposals and their results through a third node, for a node
+ * whose link to the Raft leader is slow or cut. Runs on the control thread.
+ *
+ * One hop is enough for every node that reaches a majority of the voters, because the leader does
+ * too, and two majorities share a voter. */
+#include "cluster/control/loop_priv.h"
+
+/* A node passes committed entries on for this long after it has relayed a proposal. */
+#define PUSH_MS 5000u
+
+bool relay__send(struct loop *l, const struct peer *to, uint8_t type, struct bytes body)
+{
+    bool to_leader = type == META_PROPOSE && topo_id_equal(to->id, l->quorum.leader);
+    struct topo_id via = to_leader ? l->quorum.via : to->via;
+    if ((!to_leader && type != META_RESULT) || topo_id_is_none(via) || !loop_link(l, via))
+        return false;
+    struct meta_relayed m = {
+        .origin = ctl_me(l->ctl), .target = to->id, .type = type, .body = body};
+    loop__send(l, via, META_RELAYED, &meta_relayed_wire, &m);
+    return true;
+}
+
+static void pass_on(struct loop *l, struct peer *origin, const struct meta_relayed *m)
+{
+    if (m->type == META_PROPOSE)
+        l->relays_until_ms = origin->relayed_until_ms = l->now_ms + PUSH_MS;
+    if (loop_link(l, m->target)) loop__send(l, m->target, META_RELAYED, &meta_relayed_wire, m);
+}
+
+void relay__on_relayed(struct loop *l, struct peer *from, const union meta_message *message)
+{
+    const struct meta_relayed *m = &message->relayed;
+    struct peer *origin = peers__find(l, m->origin);
+    if (!from->listed || origin == NULL || !origin->listed ||
+        (m->type != META_PROPOSE && m->type != META_RESULT))
+        return;
+    if (!loop__is_me(l, m->target)) {
+        if (origin == from) pass_on(l, origin, m);
+        return;
+    }
+    if (m->type == META_PROPOSE) origin->via = from->id;
+    bool known = ctl_receive(l->ctl, l->now_ms, origin->raft_id, BUS_META, m->type, m->body);
+    (void)known;
+}

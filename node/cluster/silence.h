@@ -1,0 +1,15 @@
+/* node/cluster/silence.h: tells the workers which nodes do not answer this one, so that no request
+ * waits for them. The control thread measures that (cluster/membership/reach.c). */
+#ifndef MOON_NODE_CLUSTER_SILENCE_H
+#define MOON_NODE_CLUSTER_SILENCE_H
+
+#include "cluster/topology/topology.h"
+
+/* Returns how long the link to the node has been cut, or 0 if it is not. A link is cut at once when
+ * the node's process ends, and after a lease time and a half of silence. */
+uint64_t cluster_cut_ms(struct topo_id node);
+/* Reports that an answer from the node is overdue. If it stays silent for another lease time, its
+ * link counts as cut. A large cluster measures most links only after this call. */
+void cluster_probe(struct topo_id node);
+
+#endif

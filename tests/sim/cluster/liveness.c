@@ -1,0 +1,339 @@
+/* The check of liveness. A run picks a core: a majority of the voters and one member of each group,
+ * whose links among each other stay perfect. Any other link may get a fault, which then stays.
+ *
+ * A group counts as served while a primary holds its lease, has links with a majority of the
+ * voters, and is not marked as failed. No group may go unserved for five seconds, and the roles
+ * must come to rest. */
+#include "tests/sim/cluster/liveness.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "shard/base/planted.h"
+#include "tests/sim/cluster/nodes.h"
+
+#define HOSTS_MAX 40u
+#define NODE_TIMEOUT_MS 5000u
+#define UNSERVED_MS_MAX 5000u
+#define WATCH_MS 25000u
+#define STEP_MS 20u
+#define CALM_MS 6000u /* After this long without trouble, a replica is fit to take over. */
+/* A group may need two promotions: the member that wins the first can be badly placed too. */
+#define PROMOTIONS_MAX 2u
+
+static struct {
+    bool in_core[HOSTS_MAX], votes[HOSTS_MAX];
+    uint32_t voters;
+    bool has_loss; /* Lossy links come and go, so they may cause a change at any time. */
+    bool loud;
+    /* What watch() has seen. */
+    uint64_t promotions, longest_ms;
+} run;
+
+static uint32_t draw(uint32_t bound)
+{
+    return (uint32_t)rng_below(&nodes.rng, bound);
+}
+
+static const struct topo_group *group_at(uint32_t observer, uint32_t first)
+{
+    return topology_group_find(node_topology(observer), network_id(first));
+}
+
+/* Returns the host with the newest topology. */
+static uint32_t best_informed(void)
+{
+    uint32_t best = 0;
+    for (uint32_t host = 0; host < nodes.count; host++)
+        if (topology_version(node_topology(host)) > topology_version(node_topology(best)))
+            best = host;
+    return best;
+}
+
+static uint32_t leader(void)
+{
+    uint32_t best = 0;
+    for (uint32_t host = 0; host < nodes.count; host++)
+        if (nodes.at[host].loop->quorum.term > nodes.at[best].loop->quorum.term) best = host;
+    return network_host(nodes.at[best].loop->quorum.leader);
+}
+
+static uint64_t newest_term(void)
+{
+    uint64_t term = 0;
+    for (uint32_t host = 0; host < nodes.count; host++)
+        if (nodes.at[host].loop->quorum.term > term) term = nodes.at[host].loop->quorum.term;
+    return term;
+}
+
+static void open_cluster(uint32_t groups, uint32_t group_size, uint64_t seed)
+{
+    memset(&run, 0, sizeof run);
+    nodes_open(groups * group_size, seed, NODE_TIMEOUT_MS);
+    nodes.group_size = group_size;
+    nodes_lay_out();
+    const struct quorum *q = &nodes.at[0].loop->quorum;
+    for (uint32_t ms = 0; !q->settled || q->voters_count < (nodes.count < 5 ? 3 : 5); ms++) {
+        require(ms < 20000, "the voters are chosen");
+        nodes_run(1);
+    }
+    nodes_run(2500);
+    nodes.loading = false;
+    nodes_run(CALM_MS + draw(1000));
+    run.voters = q->voters_count;
+    for (uint32_t i = 0; i < run.voters; i++)
+        run.votes[network_host(q->voters[i].node)] = true;
+    for (uint32_t first = 0; first < nodes.count; first += group_size)
+        require(topo_group_isr(group_at(0, first)) == group_size, "all replicas are in sync");
+}
+
+/* ---- The check */
+
+static bool reaches_majority(uint32_t host)
+{
+    uint32_t reached = 0;
+    for (uint32_t other = 0; other < nodes.count; other++)
+        reached +=
+            run.votes[other] && !network_fault(host, other).cut && !network_fault(other, host).cut;
+    return 2 * reached > run.voters;
+}
+
+static bool is_served(uint32_t observer, uint32_t first, bool needs_majority)
+{
+    for (uint32_t host = first; host < first + nodes.group_size; host++)
+        if (node_serves(host) && (!needs_majority || reaches_majority(host)) &&
+            !topology_node_find(node_topology(observer), network_id(host))->down)
+            return true;
+    return false;
+}
+
+/* Runs for WATCH_MS. Returns what went wrong, or NULL. */
+static const char *watch(bool needs_majority)
+{
+    uint64_t began_ms = network_now_ms(), served_ms[HOSTS_MAX], before[HOSTS_MAX], seen[HOSTS_MAX];
+    uint64_t term = newest_term();
+    for (uint32_t first = 0; first < nodes.count; first += nodes.group_size) {
+        served_ms[first] = began_ms;
+        before[first] = seen[first] = group_at(best_informed(), first)->history;
+    }
+    while (network_now_ms() - began_ms < WATCH_MS) {
+        nodes_run(STEP_MS);
+        uint64_t now_ms = network_now_ms();
+        uint32_t observer = best_informed();
+        bool is_late = !run.has_loss && now_ms - began_ms > WATCH_MS / 2;
+        if (is_late && newest_term() != term) return "the Raft leader does not come to rest";
+        term = newest_term();
+        for (uint32_t first = 0; first < nodes.count; first += nodes.group_size) {
+            uint64_t history = group_at(observer, first)->history;
+            if (now_ms - served_ms[first] > run.longest_ms)
+                run.longest_ms = now_ms - served_ms[first];
+            if (now_ms - served_ms[first] > UNSERVED_MS_MAX) {
+                if (run.loud) printf("the group of host %u is not served\n", first);
+                return "a group is not served for five seconds";
+            }
+            if (is_served(observer, first, needs_majority)) served_ms[first] = now_ms;
+            if (history - before[first] > PROMOTIONS_MAX || (is_late && history != seen[first]))
+                return "the roles of a group do not come to rest";
+            run.promotions += history - seen[first];
+            seen[first] = history;
+        }
+    }
+    return NULL;
+}
+
+static void require_liveness(bool needs_majority)
+{
+    const char *failure = watch(needs_majority);
+    require(failure == NULL, failure);
+}
+
+/* ---- Random faults */
+
+static void choose_core(void)
+{
+    for (uint32_t chosen = 0; 2 * chosen <= run.voters;) {
+        uint32_t host = draw(nodes.count);
+        chosen += run.votes[host] && !run.in_core[host];
+        run.in_core[host] |= run.votes[host];
+    }
+    for (uint32_t first = 0; first < nodes.count; first += nodes.group_size) {
+        bool has_one = false;
+        for (uint32_t i = 0; i < nodes.group_size; i++)
+            has_one |= run.in_core[first + i];
+        if (!has_one) run.in_core[first + draw(nodes.group_size)] = true;
+    }
+}
+
+enum { CUT, ONE_WAY, LOSSY, SLOW, KINDS };
+
+static void damage(uint32_t a, uint32_t b, uint32_t kind)
+{
+    static const char *const names[] = {"cut", "cut one way", "lossy", "slow"};
+    struct network_fault fault = {.cut = kind <= ONE_WAY,
+                                  .loss_percent = kind == LOSSY ? 5 + draw(45) : 0,
+                                  .delay_ms = kind == SLOW ? 20 + draw(700) : 0};
+    network_set_fault(a, b, fault);
+    if (kind != ONE_WAY) network_set_fault(b, a, fault);
+    run.has_loss |= kind == LOSSY;
+    if (run.loud) printf("%u-%u %s %u\n", a, b, names[kind], fault.loss_percent + fault.delay_ms);
+}
+
+static void damage_links(void)
+{
+    uint32_t kinds = 1 + draw((1u << KINDS) - 1), percent = 20 + draw(81);
+    bool spares_groups = draw(2) == 0;
+    for (uint32_t a = 0; a < nodes.count; a++) {
+        for (uint32_t b = 0; b < a; b++) {
+            bool in_one_group = a / nodes.group_size == b / nodes.group_size;
+            if ((run.in_core[a] && run.in_core[b]) || (spares_groups && in_one_group) ||
+                draw(100) >= percent)
+                continue;
+            uint32_t kind = draw(KINDS), flips = draw(2);
+            while ((kinds >> kind & 1) == 0)
+                kind = draw(KINDS);
+            damage(flips ? a : b, flips ? b : a, kind);
+        }
+    }
+}
+
+static const char *run_seed(uint64_t seed, bool loud)
+{
+    uint32_t group_size = 2 + seed % 2,
+             groups = seed % 25 == 0 ? 36 / group_size : 2 + (uint32_t)(seed / 2 % 3);
+    open_cluster(groups, group_size, seed);
+    run.loud = loud;
+    choose_core();
+    for (uint32_t host = 0; host < nodes.count && loud; host++)
+        printf("host %u is %.8s%s%s\n", host, topo_id_hex(network_id(host)).text,
+               run.votes[host] ? ", votes" : "", run.in_core[host] ? ", in the core" : "");
+    damage_links();
+    nodes.loud = loud;
+    const char *failure = watch(true);
+    nodes_close();
+    return failure;
+}
+
+uint32_t liveness_seeds(uint64_t first, uint32_t count)
+{
+    uint64_t failed = 0, promotions = 0, longest_ms = 0;
+    for (uint64_t seed = first; seed < first + count; seed++) {
+        const char *failure = run_seed(seed, count == 1);
+        if (failure != NULL) printf("liveness, seed %" PRIu64 ": %s\n", seed, failure);
+        failed += failure != NULL;
+        promotions += run.promotions;
+        if (failure == NULL && run.longest_ms > longest_ms) longest_ms = run.longest_ms;
+    }
+    printf("liveness: %u seeds, %" PRIu64 " promotions, unserved for up to %" PRIu64 " ms\n", count,
+           promotions, longest_ms);
+    require(failed == 0, "all groups serve; `sim_cluster liveness 1 SEED` shows a run");
+    return count;
+}
+
+/* ---- Scenarios */
+
+static void cut_from_other_groups(uint32_t host)
+{
+    for (uint32_t other = 0; other < nodes.count; other++)
+        if (other / nodes.group_size != host / nodes.group_size)
+            network_cut_pair(host, other, true);
+}
+
+static void isolated_primary_hands_over(uint32_t groups, uint32_t primary)
+{
+    open_cluster(groups, 2, 1);
+    cut_from_other_groups(primary);
+    require_liveness(true);
+    require(run.promotions == 1 && node_serves(primary + 1), "its replica takes over");
+    nodes_close();
+}
+
+static void isolated_primary_stays_without_heir(uint32_t groups)
+{
+    open_cluster(groups, 2, 1);
+    uint32_t primary = nodes.count - 2;
+    nodes.at[primary + 1].no_failover = true;
+    cut_from_other_groups(primary);
+    require_liveness(false);
+    require(run.promotions == 0, "the primary stays");
+    nodes_close();
+}
+
+/* Host h is in zone h % 3. The line between the leader's zone and the next one is cut. */
+static void leader_gives_way_to_the_middle_zone(void)
+{
+    open_cluster(3, 3, 1);
+    for (uint32_t a = 0; a < nodes.count; a += 3)
+        for (uint32_t b = 1; b < nodes.count; b += 3)
+            network_cut_pair(a, b, true);
+    require_liveness(true);
+    require(leader() % 3 == 2, "the leader is in the zone that reaches all");
+    nodes_close();
+}
+
+static void healing_changes_no_role(void)
+{
+    open_cluster(4, 2, 1);
+    for (uint32_t round = 0; round < 3; round++) {
+        for (uint32_t host = 0; host < nodes.count; host++)
+            network_set_side(host, host / 2);
+        nodes_run(4000 + draw(2000));
+        for (uint32_t host = 0; host < nodes.count; host++)
+            network_set_side(host, 0);
+        require_liveness(true);
+    }
+    require(run.promotions == 0, "no primary loses its role for getting its links back last");
+    nodes_close();
+}
+
+static void slow_primary_hands_over_to_a_better_replica(void)
+{
+    open_cluster(3, 2, 1);
+    nodes.at[0].stalled_percent = nodes.at[2].stalled_percent = nodes.at[4].stalled_percent = 90;
+    nodes.at[3].stalled_percent = 90;
+    nodes.at[5].stalled_percent = 20;
+    require_liveness(true);
+    require(run.promotions == 1 && node_serves(1), "only the replica that is at ease takes over");
+    nodes_close();
+}
+
+/* Whichever member leads is slow, as when the load causes it. */
+static void slowness_that_follows_the_role_is_damped(void)
+{
+    open_cluster(2, 2, 1);
+    uint64_t before = group_at(0, 0)->history;
+    for (uint32_t s = 0; s < 240; s++) {
+        for (uint32_t host = 0; host < 2; host++)
+            nodes.at[host].stalled_percent = node_serves(host) ? 90 : 0;
+        nodes_run(1000);
+    }
+    require(group_at(0, 0)->history - before <= 9, "handovers become ever rarer");
+    nodes_close();
+}
+
+static void two_verdicts_are_found(void)
+{
+#ifdef MOON_TEST
+    const char *failure = NULL;
+    plant(PLANT_TWO_VERDICTS);
+    for (uint64_t seed = 1; seed < 25 && failure == NULL; seed++)
+        failure = run_seed(seed, false);
+    plant_nothing();
+    require(failure != NULL,
+            "the seeds find a primary that is marked as failed and keeps its lease");
+#endif
+}
+
+uint32_t liveness_scenarios(void)
+{
+    isolated_primary_hands_over(3, 0);
+    isolated_primary_hands_over(3, 2);
+    isolated_primary_hands_over(17, 32);
+    isolated_primary_stays_without_heir(3);
+    isolated_primary_stays_without_heir(17);
+    leader_gives_way_to_the_middle_zone();
+    healing_changes_no_role();
+    slow_primary_hands_over_to_a_better_replica();
+    slowness_that_follows_the_role_is_damped();
+    two_verdicts_are_found();
+    return 10;
+}
