@@ -211,7 +211,7 @@ def threads_setting(args):
     if "--enable-debug-command" in args:
         return "all"
     test = os.environ.get("PYTEST_CURRENT_TEST", "").rsplit(" ", 1)[0]
-    gets_default = "tests/system/" in test and zlib.crc32(test.encode()) % 2 == setups.FULL
+    gets_default = test.startswith("system/") and zlib.crc32(test.encode()) % 2 == setups.FULL
     return os.environ.get("MOON_TEST_THREADS") or ("load" if gets_default else "all")
 
 
