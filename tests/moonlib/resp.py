@@ -10,6 +10,7 @@ import time
 HANG_SECONDS = 60  # The timeout that detects a hang. Anything that takes longer will never happen, however busy the machine is.
 RECV_BYTES = 1 << 16
 BLOBS, LINES, ATTRIBUTES = frozenset(b"$!="), frozenset(b"+-:,#_("), ord("|")
+BULK, INTEGER, MAP = b"$:%"
 VALUES_PER_ITEM = {**dict.fromkeys(b"*~>", 1), **dict.fromkeys(b"%|", 2)}
 
 
@@ -153,8 +154,33 @@ def to_python(node):
     return held[4:] if kind == "=" else held
 
 
+def take_values(next_line, count):
+    """Returns the next `count` values of a reply that was split into lines. It builds no nodes, which take twice as long."""
+    values = []
+    for _ in range(count):
+        line = next_line()
+        kind = line[0]
+        if kind in BLOBS and (size := int(line[1:])) >= 0:
+            data = next_line()
+            if len(data) < size:  # The value itself has line ends.
+                pieces, length = [data], len(data)
+                while length < size:
+                    pieces.append(next_line())
+                    length += 2 + len(pieces[-1])
+                data = b"\r\n".join(pieces)
+            values.append(data if kind == BULK else to_python(Node(chr(kind), data)))
+        elif kind == INTEGER:
+            values.append(int(line[1:]))
+        elif kind in VALUES_PER_ITEM and (size := int(line[1:])) >= 0:
+            items = take_values(next_line, VALUES_PER_ITEM[kind] * size)
+            values.append(dict(zip(items[::2], items[1::2])) if kind == MAP else items)
+        else:
+            values.append(to_python(parse_at(line + b"\r\n", 0)[0]))
+    return values
+
+
 def value_of(raw):
-    """Returns to_python(parse(raw)), with a shortcut for the commonest replies."""
+    """Returns to_python(parse(raw)), but faster."""
     kind = raw[:1]
     if kind == b"+":
         return raw[1:-2]
@@ -162,7 +188,11 @@ def value_of(raw):
         return int(raw[1:-2])
     if kind == b"$" and not raw.startswith(b"$-"):
         return raw[raw.index(b"\n") + 1:-2]
-    return to_python(parse(raw))
+    lines = iter(bytes(raw).split(b"\r\n"))
+    value, = take_values(lines.__next__, 1)
+    if list(lines) != [b""]:
+        raise ValueError(f"more than one reply: {bytes(raw[:80])!r}")
+    return value
 
 
 def threads_of(pid):
@@ -205,9 +235,15 @@ class Client:
     def close(self):
         self.socket.close()
 
+    def wait_at_most(self, seconds):
+        """Sets the socket's timeout. That is a system call, so it is left out for a difference of less than a thousandth."""
+        now = self.socket.gettimeout()
+        if now is None or abs(now - seconds) > seconds / 1000:
+            self.socket.settimeout(seconds)
+
     def send(self, data):
         try:
-            self.socket.settimeout(self.timeout)
+            self.wait_at_most(self.timeout)
             self.socket.sendall(data)
         except OSError as error:
             raise Disconnected(f"send: {error}") from error
@@ -216,7 +252,7 @@ class Client:
         """Reads what has arrived, even after the deadline, since the test itself may have been held up. With `tell`, a missing reply is
         reported with the server's state."""
         left = deadline - time.monotonic()
-        self.socket.settimeout(max(left, 0))
+        self.wait_at_most(max(left, 0))
         try:
             data = self.socket.recv(RECV_BYTES)
         except (socket.timeout, BlockingIOError, ssl.SSLWantReadError) as error:
