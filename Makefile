@@ -386,7 +386,8 @@ lint:
 	@python3 tests/lint/lint
 
 format:
-	@git ls-files -co --exclude-standard '*.c' '*.h' | xargs clang-format -i
+	@sh deploy/setup venv lint
+	@git ls-files -co --exclude-standard '*.c' '*.h' | xargs build/lint/venv/bin/clang-format -i
 
 # ---- packages and generated pages
 

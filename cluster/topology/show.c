@@ -299,8 +299,8 @@ void cluster_show_shards(const struct cluster_view *v, struct reply *r)
     for (uint32_t g = 0; g < m->groups_count; g++)
         reply_shard(v, &m->groups[g], m->members + m->groups[g].first_member,
                     m->groups[g].members_count, r);
-    for (uint16_t n = 0; n < m->nodes_count; n++)
-        if (m->nodes[n].group == SLOTMAP_NONE) reply_shard(v, NULL, &n, 1, r);
+    for (uint32_t n = 0; n < m->nodes_count; n++)
+        if (m->nodes[n].group == SLOTMAP_NONE) reply_shard(v, NULL, &(uint16_t){(uint16_t)n}, 1, r);
 }
 
 /* ---- CLUSTER INFO */

@@ -32,7 +32,7 @@ def rust_path():
         with contextlib.suppress(subprocess.SubprocessError):
             if int(re.search(r"0\.1\.(\d+)", run("cargo", "clippy", "--version", PATH=path))[1]) >= 88:
                 return path
-    raise NoRust("no Rust 1.88 or later with clippy: on Debian 12 `sh deploy/setup deps test` brings it, elsewhere rustup")
+    raise NoRust("no Rust 1.88 or later with clippy: on Debian `sh deploy/setup deps lint` brings it, elsewhere rustup")
 
 
 def cargo(*args, **more):
