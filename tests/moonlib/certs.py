@@ -16,6 +16,7 @@ class Certificates:
         self.folder, self.ca, self.intermediates = folder, folder / "ca.pem", ""
         signed = ["-CA", issuer.ca, "-CAkey", issuer.folder / "ca.key"] if issuer else []
         run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", str(days),
+            "-addext", "keyUsage=critical,keyCertSign,cRLSign",  # Python 3.13 and later refuse a CA without it.
             "-subj", f"/CN={folder.name}", "-keyout", folder / "ca.key", "-out", self.ca, *signed)
         if issuer:
             self.intermediates = self.ca.read_text() + issuer.intermediates
@@ -45,6 +46,17 @@ class Certificates:
         with open(cert, "a", encoding="ascii") as file:
             file.write(self.intermediates)
         return str(cert), str(key)
+
+    def make_expired(self, name, alt):
+        """Like make(), but the certificate ended long ago. Of OpenSSL 3.0, only the command `ca` takes dates."""
+        self.make(f"{name}-valid", alt)
+        (self.folder / "expired.index").write_text("")
+        (self.folder / "expired.cnf").write_text(f"[ca]\ndefault_ca=own\n[own]\ndatabase={self.folder}/expired.index\nnew_certs_dir={self.folder}\n"
+                                                 "rand_serial=yes\ndefault_md=sha256\npolicy=any\n[any]\ncommonName=supplied\n")
+        run("openssl", "ca", "-batch", "-notext", "-config", self.folder / "expired.cnf", "-cert", self.ca, "-keyfile", self.folder / "ca.key",
+            "-in", self.folder / f"{name}-valid.csr", "-extfile", self.folder / "alt", "-startdate", "200101000000Z", "-enddate", "200102000000Z",
+            "-out", self.folder / f"{name}.pem")
+        (self.folder / f"{name}-valid.key").replace(self.folder / f"{name}.key")
 
     def context(self, pair=None):
         """Returns the TLS context of a client that trusts this CA and presents `pair`."""

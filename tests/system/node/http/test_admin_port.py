@@ -326,7 +326,7 @@ def in_a_network_of_its_own():
 
 @pytest.mark.full
 def test_the_default_port_and_other_machines():
-    subprocess.run(["unshare", "-rn", sys.executable, "-c", "from system.test_admin_port import *; in_a_network_of_its_own()"],
+    subprocess.run(["unshare", "-rn", sys.executable, "-c", "from system.node.http.test_admin_port import *; in_a_network_of_its_own()"],
                    cwd=f"{ROOT}/tests", check=True)
 
 
@@ -345,7 +345,7 @@ def test_tls_follows_renewed_files(tmp_path):
         assert shown() == "old"
         certs.make("node", "DNS:new")
         until(lambda: shown() == "new", pause=0.1)
-        certs.make("node", "DNS:expired", days=-1)
+        certs.make_expired("node", "DNS:expired")
         until(lambda: shown() == "new" and "has expired" in node.log_tail(), pause=0.1)
 
 
