@@ -445,13 +445,14 @@ def test_every_long_iteration_shows_in_the_maximum(moon, client):
 def test_many_short_commands_in_one_iteration_are_a_latency_event(moon):
     with moon.client() as c:
         def stalls():
-            c.pipeline([("EVAL", "for i = 1, 2e5 do end", 0)] * 120)
+            c.pipeline([("EVAL", "for i = 1, 2e5 do end", 0)] * 400)
             return c.call("LATENCY", "HISTORY", "event-loop")
 
-        c.call("CONFIG", "SET", "latency-monitor-threshold", "20")
+        # A command that waits this long for a CPU is an event of its own, and its time does not count for the iteration.
+        c.call("CONFIG", "SET", "latency-monitor-threshold", "100")
         samples = until(stalls)
         c.call("CONFIG", "SET", "latency-monitor-threshold", "0")
-        assert samples[0][1] >= 20 and c.call("LATENCY", "RESET", "event-loop") == 1
+        assert samples[0][1] >= 100 and c.call("LATENCY", "RESET", "event-loop") == 1
 
 
 def test_a_shard_that_waits_for_the_disk_of_another_sleeps(faulty):
