@@ -686,3 +686,9 @@ def test_a_slot_moves_without_reading_the_others():
         assert outcome(source) == b"success"
         assert sides(cluster, 0)[0].call("DEBUG", "DIGEST-VALUE", *names[:20]) == digests
         assert (count(c, "snapshot_values"), count(c, "blocking_loads")) == (20, 0)
+
+
+@pytest.mark.parametrize("word, value", [("enable", b"yes"), ("disable", b"no")])
+def test_disk_offload_takes_enable_and_disable(word, value):
+    with start_moon(args=["--disk-offload", word, "--memory-thp", "--checkpoint-timeout", 60]) as node:
+        assert node.client().call("CONFIG", "GET", "disk-offload")[1] == value
