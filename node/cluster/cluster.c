@@ -306,6 +306,7 @@ const char *cluster_refuses_script(const struct request *rq, uint16_t *slot)
     case ROUTE_DOWN:
         return "Script attempted to execute a command while the cluster is down";
     case ROUTE_UNSERVED:
+        return "Script attempted to access a slot not served";
     case ROUTE_CROSSSLOT:
     case ROUTE_ASK:
     case ROUTE_MOVED:

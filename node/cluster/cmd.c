@@ -630,10 +630,10 @@ static void run_meet(struct call *c)
     if (c->argc > 5)
         reply_usage(c);
     else if (!num_parse_i64(c->argv[3], &port))
-        reply_errorf(c->reply, "ERR Invalid TCP base port specified: %.*s", shown_len(c->argv[3]),
+        reply_errorf(c->reply, "ERR Invalid base port specified: %.*s", shown_len(c->argv[3]),
                      (const char *)c->argv[3].data);
     else if (c->argc == 5 && !num_parse_i64(c->argv[4], &bus_port))
-        reply_errorf(c->reply, "ERR Invalid TCP bus port specified: %.*s", shown_len(c->argv[4]),
+        reply_errorf(c->reply, "ERR Invalid bus port specified: %.*s", shown_len(c->argv[4]),
                      (const char *)c->argv[4].data);
     else
         meet(c, port, bus_port);

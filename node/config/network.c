@@ -171,7 +171,7 @@ static const struct directive rows[] = {
     NUMBER("max-new-connections-per-cycle", "10", 1, 1000, NONE),
     NUMBER("max-new-tls-connections-per-cycle", "1", 1, 1000, NONE),
     NUMBER("io-threads", "1", 1, 256, ADVICE("shards do that work: see shards")),
-    FLAG("io-threads-do-reads", "no", FIXED),
+    FLAG("io-threads-do-reads", "no", NONE),
     NUMBER("prefetch-batch-max-size", "16", 0, 128, NONE),
     NUMBER("events-per-io-thread", "2", I32, NONE),
     NUMBER("rdma-port", "0", 0, 65535, ADVICE("there is no RDMA")),

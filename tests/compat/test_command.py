@@ -60,7 +60,8 @@ ASPECTS = {
 }
 # These facts are different in an older reference.
 CHANGED_FACTS = (r"(acl\|(deluser|save|setuser)|client\|set(info|name)|config\|re(setstat|write)|latency\|reset|msetnx|randomkey|scan) tips|"
-                 r"(command\|getkeys\w*|z(rev)?rank) arity|(bl(move|pop)|brpop\w*|bzpop\w+) flags|wait (flags|acl)|sinterstore key specs")
+                 r"(command\|getkeys\w*|z(rev)?rank) arity|(bl(move|pop)|brpop\w*|bzpop\w+) flags|wait (flags|acl)|"
+                 r"(georadius\w*|sinterstore|xread\w*) key specs")
 
 
 def test_info_agrees_with_the_reference(moon, oracle):

@@ -2,6 +2,7 @@
 Redis, and by their position in the source in Moon."""
 import pytest
 
+from moonlib.reference import reference_has_fault
 from moonlib.resp import parse, to_python
 from moonlib.server import start_moon, start_oracle
 
@@ -87,7 +88,8 @@ def play(server, resp):
         listing()
         listing("WITHCODE", "LIBRARYNAME", "L?b")
         for words in ("LIST LIBRARYNAME", "LIST X", "LIST WITHCODE WITHCODE", "STATS", "STATS X", "DELETE nosuch", "DELETE a b", "DELETE LIB", "FLUSH x",
-                      "FLUSH SYNC x", "KILL", "NOSUCH", "DELETE lib", "STATS", "FLUSH", "STATS", "FLUSH ASYNC", "FLUSH SYNC"):
+                      "FLUSH SYNC x", "KILL", "NOSUCH", "DELETE lib", "STATS",
+                      *(() if reference_has_fault("function-flush") else ("FLUSH", "STATS", "FLUSH ASYNC", "FLUSH SYNC"))):
             send("FUNCTION", *words.split())
         send("FCALL", "keys", "0")
         send("MULTI")

@@ -8,6 +8,7 @@ import pytest
 from generators import FAMILIES, draw_sequence, is_blocking
 from moonlib.contents import contents
 from moonlib.psync import AT_ONCE, assert_equal, follow, syncs
+from moonlib.reference import reference_has_fault
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import FULL
 
@@ -43,7 +44,8 @@ def write(client, seed, exclude=()):
                  ("EVAL", "for i = 1, 8 do redis.call('RPUSH', 'script' .. i, math.random(99)) end", 0),
                  ("FUNCTION", "LOAD", "REPLACE", f"#!lua name=l{seed % 3}\nredis.register_function('f{seed % 3}', function() return {seed} end)"),
                  ("FUNCTION", "FLUSH") if seed % 5 == 4 else ("FUNCTION", "DELETE", "l1")]
-    client.pipeline_raw(commands + newer_commands(rng))
+    newer = [words for words in newer_commands(rng) if words[0] != "HINCRBYFLOAT" or not reference_has_fault("increment-drops-ttl")]
+    client.pipeline_raw(commands + newer)
 
 
 def without_field_times(client):

@@ -1,7 +1,7 @@
 """Says how the reference server at hand differs from Redis 8.8, which Moon follows.
 
 `test full` compares with Redis 8.8 itself. The usual run has Debian's Redis, which is 7.0 on Debian 12 and 8.0 on Debian 13, and must skip
-what has changed since. CHANGES is the one list of that. Run as a program, this module provides Redis 8.8 and Valkey 9.1.
+what has changed since. CHANGES and FAULTS_OF_8_0 list all of that. Run as a program, this module provides Redis 8.8 and Valkey 9.1.
 """
 import functools
 import os
@@ -22,6 +22,7 @@ CHANGES = {
         "bit-range-checked": "BITCOUNT and BITPOS check their range before they look for the key",
         "blocking-in-scripts": "scripts may call blocking commands and WAIT, which then do not wait",
         "claiming-consumer": "XCLAIM and XAUTOCLAIM make their consumer also if there is nothing for it",
+        "cluster-words": "errors about ports and unserved slots have other words, and CLUSTER HELP has more commands in another order",
         "endless-timeout": "a huge timeout of a blocking command is called out of range, not negative",
         "geo-digits": "coordinates have the shortest text that reads back equal, not 17 decimals",
         "list-listpack": "a small list is a listpack, not a quicklist",
@@ -32,15 +33,21 @@ CHANGES = {
         "rank-withscore": "ZRANK and ZREVRANK take WITHSCORE",
         "scan-cursor": "an empty or negative cursor is refused",
         "score-digits": "doubles have the shortest text that reads back equal, and integers up to 2^62 all digits",
+        "settings": "more settings exist, and some take more values",
         "set-listpack": "a small set of strings is a listpack, not a hash table",
         "woken-reads-all-keys": "a woken client runs its command on all its keys, not only on the one that woke it",
         "xread-unbalanced": "the error for unbalanced keys and IDs names the command and `+`",
     },
     NEWEST: {
         "command-facts": "COMMAND INFO and COMMAND DOCS have newer arguments, tips, key flags and histories",
-        "settings": "some settings take more values, or can change at run time",
         "unknown-command": "the error for an unknown command without arguments ends after its name",
     },
+}
+# Redis 8.0 has these faults, and neither 7.0 nor 8.8 does.
+FAULTS_OF_8_0 = {
+    "function-flush": "it can crash in FUNCTION FLUSH",
+    "increment-drops-ttl": "its replicas lose a field's TTL by HINCRBYFLOAT",
+    "negative-offset": "a range of a large sorted set with a negative LIMIT offset is not empty",
 }
 SINCE = {name: version for version, changes in CHANGES.items() for name in changes}
 
@@ -60,10 +67,16 @@ def reference_lacks(change):
     return reference_version() < SINCE[change]
 
 
+def reference_has_fault(name):
+    return FAULTS_OF_8_0[name] and reference_version() == (8, 0)
+
+
 def in_newest_words(raw):
     """Rewrites the error texts of an older reference as Redis 8.8 has them."""
     if reference_lacks("unknown-command"):
         raw = raw.replace(b"', with args beginning with: \r\n", b"'\r\n")
+    if reference_lacks("cluster-words"):
+        raw = raw.replace(b"Invalid TCP b", b"Invalid b")
     if reference_lacks("lua-error-words"):
         raw = raw.replace(b"Invalid debug level", b"Invalid log level").replace(b"set_repl() requires two arguments", b"set_repl() requires one argument")
     return raw

@@ -3,6 +3,7 @@ import re
 
 from compare import Change
 from draw import scan_cursor, scan_options, timeout
+from moonlib.reference import reference_has_fault, reference_version
 from moonlib.resp import parse
 from pair import drawn_from, elements, is_positive, pairs_drawn, scan_of, shapes_differ
 
@@ -22,7 +23,9 @@ def score_bound(d):
 
 
 def bound(d):
-    return "".join(str(part) for part in score_bound(d))
+    """Redis 8 refuses a bound that begins with a space, which Moon reads as Redis 7.0 does."""
+    text = "".join(str(part) for part in score_bound(d))
+    return text if reference_version() < (8, 0) else text.replace(" 1", "1")
 
 
 def lex_key(d, tagged=False):
@@ -40,7 +43,7 @@ def lex_bound(d):
 
 
 def limit(d, probability=0.35):
-    return d.maybe(probability, "LIMIT", d.index, d.index)
+    return d.maybe(probability, "LIMIT", (lambda: str(d.index()).lstrip("-")) if reference_has_fault("negative-offset") else d.index, d.index)
 
 
 def zrange_body(d):

@@ -10,6 +10,7 @@ import time
 
 import pytest
 
+from moonlib.reference import in_newest_words
 from moonlib.resp import Client, Disconnected, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import FULL, name_of, usually
@@ -132,7 +133,7 @@ def fixture_oracle():
 def test_broken_frames_after_good_ones(node, oracle):
     for broken in BROKEN:
         data = BEFORE + broken + AFTER
-        assert said_to(node.port, data) == said_to(oracle.port, data), broken
+        assert said_to(node.port, data) == in_newest_words(said_to(oracle.port, data)), broken
 
 
 def test_errors_of_one_pass_do_not_mix(node):
@@ -405,7 +406,7 @@ def test_strangers_get_little():
     args = ["--requirepass", "secret"]
     with start_oracle(args=args) as oracle, start_moon(shards=2, args=args) as moon:
         for data in STRANGE:
-            assert said_to(moon.port, data) == said_to(oracle.port, data), data[:60]
+            assert said_to(moon.port, data) == in_newest_words(said_to(oracle.port, data)), data[:60]
         rss = rss_bytes(moon)
         with Watch(moon, 2, password="secret") as watch, many(moon.port, 500) as clients:
             for i, c in enumerate(clients):

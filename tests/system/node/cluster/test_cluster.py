@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from moonlib.reference import in_newest_words, reference_lacks
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import StartFailed, moon_binary, moonctl_binary, start_moon, start_oracle
 from moonlib.setups import FULL, IOS, crossing
@@ -58,10 +59,18 @@ def raw(server, commands, resp=2):
         return [plain(reply, server.port) for reply in c.pipeline_raw(commands)]
 
 
+def as_moon_words_it(theirs, ours):
+    """Of keys in two slots, Moon first names a slot that it does not serve, as Redis 7.0 does. Its migrations have other counters."""
+    theirs = re.sub(rb"cluster_slot_migration_\w+:0\r\n", b"", in_newest_words(theirs))
+    if reference_lacks("cluster-words") and b"slot not served" in ours:
+        return theirs.replace(b"a non local key in a cluster node", b"a slot not served")
+    return ours if re.search(rb"slot not served|non local key", ours) and b"hash to the same slot" in theirs else theirs
+
+
 def same(pair, commands, resp=2):
     redis, moon = raw(pair[0], commands, resp), raw(pair[1], commands, resp)
     for command, theirs, ours in zip(commands, redis, moon):
-        assert ours == theirs, f"{command}: redis {theirs!r}, moon {ours!r}"
+        assert ours == as_moon_words_it(theirs, ours), f"{command}: redis {theirs!r}, moon {ours!r}"
     return moon
 
 
@@ -362,6 +371,9 @@ def test_transactions(pair):
 
 def test_help_is_redis_with_more_commands(pair):
     theirs, ours = [server.client().call("CLUSTER", "HELP") for server in pair]
+    if not reference_lacks("cluster-words"):
+        assert {line.split()[0] for line in theirs if line[:1] != b" "} - {line.split()[0] for line in ours} <= {b"SLOT-STATS"}
+        return
     for added in (b"MYSHARDID", b"FLUSHSLOT", b"DEFINITIONS", b"ROTATESECRET", b"TAGRULES", b"TRANSACTIONS", b"UPGRADE", b"GROUP", b"MIGRATESLOTS", b"GETSLOTMIGRATIONS", b"CANCELSLOTMIGRATIONS", b"MIGRATION"):
         at = [line.split()[0] for line in ours].index(added)
         del ours[at:at + 2]

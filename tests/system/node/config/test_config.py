@@ -24,28 +24,31 @@ VALUES = ("", "abc", "-1", "0", "1", "2", "3", "yes", "no", "YES", "999999999999
 RANGE = "a larger value would not be kept: sizes end at 2^63"
 KNOWN = {
     "activedefrag": (("yes", "YES"), "Debian's redis-server cannot"),
-    "cluster-announce-ip": (("a b", "1 2"), "it stands in lines of words"),
+    "cluster-announce-ip": (("a b", "1 2", "50%", "101%"), "only what would break a line of words is refused"),
     "maxmemory": (("99999999999999999999",), RANGE),
     "maxmemory-clients": (("99999999999999999999", "101%"), RANGE),
     "maxmemory-policy": (None, "knows `…-lrm`, as Redis 8"),
     "repl-diskless-load": (None, "knows the names of both Redis 8.8 and Valkey 9.1"),
     "loglevel": (None, "knows `nothing`, as 7.4"),
     "maxclients": (("70000",), "other descriptors are kept back"),
-    "notify-keyspace-events": (("no",), "o is a class of events, of Redis 8.2"),
+    "notify-keyspace-events": (None, "o is a class of events, of Redis 8.2, and the error lists other classes"),
+    "maxmemory-samples": (("-1", "0", "-100", "1001", "70000"), "it may be above 64, as in Redis 7.0"),
+    "slowlog-entry-max-string-len": (("-1", "0", "-100"), "it ends at 2^31"),
+    "tls-auth-clients-user": (None, "knows `URI`, as Valkey"),
     "proto-max-bulk-len": (None, "a string ends at 4 GiB"),
     "tls-cluster": (None, "is read at the start"),
     "tls-replication": (("yes", "YES"), "certificates are read when the link is made"),
 }
 # These have no effect, and take the values of both Redis and Valkey, or any value. Their replies are compared only where Redis accepts a value.
-LENIENT = {"cluster-announce-human-nodename", "cluster-link-sendbuf-limit", "cluster-slot-stats-enabled", "io-threads", "shutdown-on-sigint",
-           "shutdown-on-sigterm", *re.findall(r'ANY\("([\w-]+)"', Path(ROOT, "node/config/foreign.c").read_text())}
+LENIENT = {"cluster-announce-human-nodename", "cluster-link-sendbuf-limit", "cluster-slot-stats-enabled", "io-threads", "io-threads-do-reads",
+           "locale-collate", "shutdown-on-sigint", "shutdown-on-sigterm", *re.findall(r'ANY\("([\w-]+)"', Path(ROOT, "node/config/foreign.c").read_text())}
 # CONFIG GET shows these only if they are asked for by name.
 HIDDEN = ("cluster-ping-interval", "key-load-delay", "list-commits-since", "log-discard-after",
           "loading-process-events-interval-bytes", "lua-enable-deprecated-api",
           "rdb-key-save-delay", "replay-for-restore", "use-exit-on-panic", "watchdog-period")
 OTHER_PRESETS = {
     "lazyfree-lazy-eviction", "lazyfree-lazy-expire", "lazyfree-lazy-server-del", "lazyfree-lazy-user-del",
-    "lazyfree-lazy-user-flush", "replica-lazy-flush", "slave-lazy-flush", "repl-backlog-size",  # These defaults are Valkey's.
+    "lazyfree-lazy-user-flush", "replica-lazy-flush", "slave-lazy-flush", "repl-backlog-size", "hide-user-data-from-log",  # These defaults are Valkey's.
     "activedefrag", "active-defrag-ignore-bytes",  # Compaction is on by default, and starts earlier.
     "syslog-ident", "dir", "port", "save", "enable-debug-command",  # The harness sets these differently.
 }
@@ -109,8 +112,8 @@ def test_values_are_taken_and_refused_as_by_redis():
                       if name not in KNOWN or (KNOWN[name][0] is not None and value not in KNOWN[name][0])}
         assert not surprising
         assert len(wanted) > 3000
-        stale = {name for name in KNOWN if name in theirs and not any(n == name for n, _ in differs)}
-        assert not stale or not reference_lacks("geo-digits")
+        stale = {name for name in KNOWN.keys() - {"maxmemory-samples"} if name in theirs and not any(n == name for n, _ in differs)}
+        assert not stale or not reference_lacks("settings")
 
 
 def test_values_that_newer_servers_have_added():

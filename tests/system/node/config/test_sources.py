@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from moonlib.reference import in_newest_words
 from moonlib.resp import Client, Disconnected
 from moonlib.server import free_port, moon_binary, reference_binary, start_moon
 from moonlib.together import until
@@ -139,7 +140,7 @@ def test_renamed_commands(tmp_path):
 
             found.append(until(replies))
             process.kill()
-    assert [sorted(raw.split(b"\r\n")) for raw in found[0]] == [sorted(raw.split(b"\r\n")) for raw in found[1]]
+    assert [sorted(in_newest_words(raw).split(b"\r\n")) for raw in found[0]] == [sorted(raw.split(b"\r\n")) for raw in found[1]]
     with start_moon(folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
         assert c.call("GET", "k") == b"5"  # The renamed command was sent as GET, but logged as SET.
         assert c.call("COMMAND", "COUNT") == len(c.call("COMMAND"))
