@@ -241,6 +241,7 @@ static void on_gone(struct io_stream *s)
         take_piece(c);
     buf_free(&c->sending);
     buf_free(&c->held);
+    buf_free(&c->preface);
     mem_free(MEM_CONN, c->pends, c->pends_cap * sizeof *c->pends);
     mem_free(MEM_CONN, c->far_bytes, node.shards * sizeof *c->far_bytes);
     free_text(c->session.name);
@@ -618,10 +619,34 @@ __attribute__((noinline)) static void hold_back(struct conn *c, size_t start)
     p->len = len;
 }
 
+void conn_push_first(struct conn *c, struct bytes wire)
+{
+    if (c->pends_count > 0 && c->preface.len == 0) {
+        buf_add_bytes(&c->out, wire);
+        conn__dirty(c);
+        return;
+    }
+    /* The reply is being written to `out`, so the message has to wait for its end. */
+    c->preface.tag = MEM_CONN;
+    buf_add_bytes(&c->preface, wire);
+    c->session.reply_mode = REPLY_AFTER_PUSHES;
+}
+
+__attribute__((noinline)) static void add_preface(struct conn *c, struct buf *to, size_t start)
+{
+    size_t len = to->len - start;
+    buf_add_bytes(to, buf_bytes(&c->preface));
+    memmove(to->data + start + c->preface.len, to->data + start, len);
+    memcpy(to->data + start, c->preface.data, c->preface.len);
+    buf_free(&c->preface);
+    c->session.reply_mode = REPLY_ON;
+}
+
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
 {
     struct buf *to = r->out;
     if (unlikely(c->session.reply_mode != REPLY_ON)) {
+        if (c->session.reply_mode == REPLY_AFTER_PUSHES) add_preface(c, to, start);
         bool drop = c->session.reply_mode == REPLY_OFF || c->session.reply_mode == REPLY_SKIP_THIS;
         if (c->session.reply_mode == REPLY_SKIP_NEXT) {
             c->session.reply_mode = REPLY_SKIP_THIS;

@@ -84,6 +84,8 @@ enum conn_flag {
     /* The socket has failed. The requests that had arrived still run, and nobody gets the replies. */
     CONN_GONE = 1 << 23,
     CONN_WROTE = 1 << 24, /* In a cluster: the client may have written on this node's own group. */
+    /* What the requests of this peer publish goes back to the client's node, and is published there. */
+    CONN_RETURNS_MESSAGES = 1 << 25,
 };
 /* The reasons for which a connection's requests wait. Input is not parsed while any is set. */
 enum wait_reason {
@@ -186,6 +188,7 @@ struct conn {
     bool inspected_for_now;
     bool in_exec; /* EXEC is running a queued connection command, such as SELECT. */
     uint64_t commands, in_bytes, out_bytes;
+    struct buf preface; /* See conn_push_first(). */
     char peer[64], local[64];
 };
 
@@ -321,6 +324,8 @@ static inline struct reply conn__reply_begin(struct conn *c, size_t *start_out)
     return (struct reply){.out = to, .proto = c->session.proto};
 }
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start);
+/* Sends a push message ahead of the reply to c's running request. Replies must be on. */
+void conn_push_first(struct conn *c, struct bytes wire);
 /* Adds a placeholder for a reply that arrives later, and returns its number. */
 uint32_t conn_pend(struct conn *c);
 /* Returns NULL if that placeholder has left the queue. */

@@ -31,7 +31,13 @@ static inline bool acl_may_all(uint16_t user)
  * and sees the cluster as one server. */
 #define ACCESS_ONE_ADDRESS 4u
 
-enum reply_mode { REPLY_ON, REPLY_OFF, REPLY_SKIP_NEXT, REPLY_SKIP_THIS };
+enum reply_mode {
+    REPLY_ON,
+    REPLY_OFF,
+    REPLY_SKIP_NEXT,
+    REPLY_SKIP_THIS,
+    REPLY_AFTER_PUSHES, /* Like REPLY_ON, and conn.preface goes before the reply. */
+};
 
 struct session {
     uint8_t db;

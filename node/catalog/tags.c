@@ -330,7 +330,7 @@ static void list(struct call *c)
         reply_bulk_text(c->reply, topo_id_hex(worker_self()->map->nodes[i].info.id).text);
     reply_later_done(c->reply, later, count);
     reply_bulk_text(c->reply, "suggested");
-    cluster_proxy.suggest_rules(c->reply);
+    catalog_suggest_rules(c->reply);
     defs_release(all);
 }
 

@@ -117,9 +117,6 @@ extern struct cluster_proxy {
      * node/txn/txn.h. */
     void (*reply_in_txn)(const struct conn *c, uint16_t slot, struct reply *reply);
     void (*fence_txn)(struct conn *c);
-    /* Replies with suggested tag rules, each paired with the number of refused requests that it
-     * would have allowed. */
-    void (*suggest_rules)(struct reply *reply);
 } cluster_proxy;
 void cluster_self(struct ctl_self *out); /* Fills in what this node announces, from the settings. */
 /* Copies the control thread's latest report on the Raft log. */

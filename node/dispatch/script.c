@@ -15,6 +15,7 @@
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "node/one_address.h"
 #include "node/push.h"
 #include "node/text.h"
 
@@ -212,17 +213,18 @@ static void run_in_place(struct worker *w, struct conn *c, struct request *rq, s
 
 /* True if the script may publish to a subscriber. Messages stay in order only if they leave
  * through one worker, so the script must then start on the connection's worker, as PUBLISH does. */
-static bool may_be_heard(const struct request *rq)
+static bool may_be_heard(const struct conn *c, const struct request *rq)
 {
-    return unlikely(atomic_load_explicit(&push_channels, memory_order_relaxed) != 0) &&
+    return unlikely(atomic_load_explicit(&push_channels, memory_order_relaxed) != 0 ||
+                    ((c->flags & CONN_RETURNS_MESSAGES) && proxy_has_listeners())) &&
            (rq->spec->flags & MAY_WRITE);
 }
 
 static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
 {
     uint32_t shard = shards == 0 ? w->index : (uint32_t)__builtin_ctzll(shards);
-    if ((shards & (shards - 1)) != 0 || (shard != w->index && may_be_heard(rq))) {
-        cross__dispatch(w, c, rq, may_be_heard(rq) ? shards | shard_bit(w->index) : shards);
+    if ((shards & (shards - 1)) != 0 || (shard != w->index && may_be_heard(c, rq))) {
+        cross__dispatch(w, c, rq, may_be_heard(c, rq) ? shards | shard_bit(w->index) : shards);
         return;
     }
     bool is_here = shard == w->index || (!push_waits(w) && dispatch__takes(w, c, rq, shard));

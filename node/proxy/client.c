@@ -134,7 +134,7 @@ static bool init(void)
     peer__init();
     inquiry__init();
     cluster_proxy = (struct cluster_proxy){route__takes_request, route__takes_blocked,
-                                           txn_reply_not_here, txn_fence, suggest__reply};
+                                           txn_reply_not_here, txn_fence};
     engine_set_ask(proxy_ask);
     ask_reaches_other_nodes = proxy_searches_other_nodes;
     return true;

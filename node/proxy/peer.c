@@ -102,6 +102,7 @@ enum session_option {
     OPTION_LISTENS = 1 << 16, /* The client is a subscriber (listeners.c). */
     /* The client will not cache the keys that it reads next, so they need no tracking. */
     OPTION_UNTRACKED = 1 << 17,
+    OPTION_PUBLISHES = 1 << 18, /* The client's node takes its messages back. */
 };
 
 static uint32_t options_of(const struct proxy_job *j)
@@ -109,6 +110,7 @@ static uint32_t options_of(const struct proxy_job *j)
     const struct conn *c = j->client->conn;
     uint32_t access = ACCESS_NO_TOUCH | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
     uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8;
+    if (c->worker->map->level >= LEVEL_0_3) options |= OPTION_PUBLISHES;
     if (j->client->listens) options |= OPTION_LISTENS;
     if (j->flags & JOB_UNTRACKED) options |= OPTION_UNTRACKED;
     return options;
@@ -183,6 +185,7 @@ static void run_session(struct call *call)
     c->session.access = (uint8_t)((options & (ACCESS_NO_TOUCH | ACCESS_ONE_ADDRESS)) |
                                   (c->session.access & ACCESS_SCOPED));
     c->session.db = (uint8_t)(options >> 8);
+    if (options & OPTION_PUBLISHES) c->flags |= CONN_RETURNS_MESSAGES;
     listeners__set_peer(p, options & OPTION_LISTENS);
     tracking_set_keeps(c, !(options & OPTION_UNTRACKED));
     c->session.user = ACL_PEER;

@@ -429,16 +429,6 @@ void listeners__set_peer(struct proxy_client *p, bool listens);
 void listeners__cron(struct conn *c);
 void listeners__follow_map(struct worker *w);
 
-/* ---- Finding the tag rules that would have kept a request on one node (suggest.c). */
-struct kinship { /* The common prefix of a set of keys. Initialize it to zero. */
-    uint8_t common[256];
-    size_t len, keys;
-};
-void suggest__add_keys(struct conn *c, const struct request *rq, void *kinship);
-/* Records that a request with these keys needed several nodes. */
-void suggest__note(const struct kinship *k);
-void suggest__reply(struct reply *r);
-
 /* ---- SCAN over all primaries (scan.c). */
 enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq);
 struct scan_step {      /* One call of a SCAN, which goes to one group. */
@@ -473,7 +463,7 @@ struct bytes fragment__next_string(struct fragment *f);
 /* Reads one value of any type, as raw RESP. */
 struct bytes fragment__next_value(struct fragment *f);
 job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
-    replies__all_true, replies__keys, replies__scan, replies__least;
+    replies__keys, replies__scan, replies__least;
 
 /* ---- Sending an engine's request to all primaries (scatter.c). */
 cmd_run_conn scatter__answer, scatter__answer_clock, scatter__answer_series, scatter__answer_links;

@@ -150,19 +150,6 @@ void replies__any(struct proxy_job *j, struct reply *r)
     reply_null(r);
 }
 
-void replies__all_true(struct proxy_job *j, struct reply *r)
-{
-    int64_t elements = fragment__next_count(j->fragments);
-    for (uint32_t i = 1; i < j->count; i++)
-        j->malformed |= fragment__next_count(&j->fragments[i]) != elements;
-    for (reply_array(r, elements); elements > 0; elements--) {
-        bool all = true;
-        for (uint32_t i = 0; i < j->count; i++)
-            all &= fragment__next_number(&j->fragments[i]) != 0;
-        reply_i64(r, all);
-    }
-}
-
 /* ---- Merging replies that are lists of keys. */
 
 /* Returns true if a key of `slot` that node `id` reported should be listed. During an atomic

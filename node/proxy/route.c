@@ -227,16 +227,9 @@ static struct whereabouts keys_of(struct conn *c, const struct request *rq)
                : keys;
 }
 
-static void note_apart(struct conn *c, const struct request *rq)
-{
-    struct kinship kinship = {.keys = 0};
-    suggest__add_keys(c, rq, &kinship);
-    suggest__note(&kinship);
-}
-
 static enum proxy_verdict refuse_apart(struct conn *c, const struct request *rq)
 {
-    note_apart(c, rq);
+    catalog_note_apart(c, rq);
     return route__refuse(c, rq, CROSS_SLOT_ERROR);
 }
 
@@ -264,7 +257,7 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
         goes_across(c, rq, keys)) {
         if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
         /* A cache's MGET is no reason to put all its keys on one node. */
-        if (keys.apart && !split__is_possible(rq)) note_apart(c, rq);
+        if (keys.apart && !split__is_possible(rq)) catalog_note_apart(c, rq);
         across_start(c, rq);
         return PROXY_TAKEN;
     }
@@ -406,7 +399,8 @@ static const struct rule {
     [VIA_ALL_JOIN] = {NULL, replies__keys, JOB_SAME_LAYOUT},
     [VIA_ALL_PICK] = {NULL, replies__any, JOB_SAME_LAYOUT},
     [VIA_SCRIPTS] = {NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
-    [VIA_SCRIPTS_EXIST] = {NULL, replies__all_true, JOB_SLOTLESS | JOB_OWN_NODE},
+    /* This node sends a script's text along when it forwards a call, so only its own cache matters. */
+    [VIA_SCRIPTS_EXIST] = {.route = after_jobs},
     /* The catalog takes the commands of the next two rules, unless the node itself sends them. */
     [VIA_FUNCTIONS] = {.route = after_jobs},
     [VIA_CATALOG] = {.route = after_jobs},
@@ -436,9 +430,6 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
     bool is_for_replicas = proxy_is_one_address(c) && (rule->flags & JOB_OWN_NODE) &&
                            w->map->nodes_count > 1 && !(c->flags & CONN_MULTI);
     if (flushes && (c->flags & CONN_MULTI)) return route__refuse(c, rq, FLUSH_ALONE);
-    /* Answer SCRIPT EXISTS here. This node sends a script's text along when it forwards a call, so
-     * only its own script cache matters. */
-    if (rq->spec->proxy == VIA_SCRIPTS_EXIST && proxy_is_one_address(c)) return after_jobs(c, rq);
     if (cluster_is_primary(w) && !cluster_has_other_groups(w) && !flushes && !is_for_replicas)
         return after_jobs(c, rq);
     bool is_atomic = across_is_on(c) && across_covers(c, rq);
@@ -595,8 +586,6 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
     note_ruled(c, rq);
     bool in_any_mode = (rule->flags & JOB_CATALOG) && cluster_is_primary(c->worker);
     if (!in_any_mode && !route__is_proxied(c, rq)) return after_jobs(c, rq);
-    const char *refusal = rule->flags & JOB_CATALOG ? cluster_refuses(rq) : NULL;
-    if (refusal != NULL) return route__refuse(c, rq, refusal);
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);
 }
 

@@ -3,6 +3,7 @@
  * such as PUBLISH, then run here, as they run after the data commands on one node. WATCH is forwarded
  * at once. If its connection is lost or a slot moves, EXEC replies as if a watched key had
  * changed. */
+#include "node/catalog/catalog.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
@@ -165,16 +166,9 @@ static void reply_changed(struct conn *c)
     conn_reply_end(c, &reply, start);
 }
 
-static void note_apart(struct conn *c, const struct request *rq)
-{
-    struct kinship kinship = {.keys = 0};
-    multi_each_of_exec(c, rq, suggest__add_keys, &kinship);
-    suggest__note(&kinship);
-}
-
 static void refuse_apart(struct conn *c, const struct request *rq)
 {
-    note_apart(c, rq);
+    catalog_note_apart(c, rq);
     dispatch__reply_error(c, CROSS_SLOT_ERROR);
 }
 
@@ -187,7 +181,7 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
     } else if (route__may_start(c, rq, false)) {
         if (!transaction__watches(c)) across_unwatch(c);
         proxy__of(c)->writes = s->writes;
-        if (s->keys.apart) note_apart(c, rq);
+        if (s->keys.apart) catalog_note_apart(c, rq);
         across_start(c, rq);
     }
     return PROXY_TAKEN;

@@ -3,6 +3,7 @@
 #include "node/cluster/cluster.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/link.h"
+#include "node/pubsub/channels.h"
 #include "node/pubsub/tracking.h"
 #include "shard/base/sha.h"
 #include "shard/resp/value.h"
@@ -241,8 +242,8 @@ static void begin_value(struct upstream *u, uint8_t type)
         u->value = f->reply.len == 0 && (u->is_error || f->replies_due == 1) ? &f->reply : NULL;
 }
 
-/* A push message is an invalidation: the array of the changed keys, or nothing if all may have changed.
- * It reaches the client after the replies that are under way (conn_push_here()). */
+/* A push is a message that the client has published, or an invalidation: the array of the changed keys, or
+ * nothing if all may have changed. Both reach the client after the replies that are under way. */
 static void end_value(struct upstream *u)
 {
     struct conn *c = u->client->conn;
@@ -252,7 +253,7 @@ static void end_value(struct upstream *u)
         return;
     }
     size_t head = dispatch_wire_head(buf_bytes(&u->push), &(int64_t){0});
-    if (tracking_of(c) != NULL)
+    if (!channel_take_back(c->worker, buf_bytes(&u->push)) && tracking_of(c) != NULL)
         tracking_report(c, bytes_view(u->push.data + head, u->push.len - head));
     buf_free(&u->push);
 }

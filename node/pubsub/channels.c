@@ -10,6 +10,7 @@
 #include "node/push.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/hash.h"
+#include "shard/resp/value.h"
 
 #define ERR_PATTERN_STEPS                                                                          \
     "ERR the patterns of PSUBSCRIBE take too many steps for this channel: use shorter patterns "   \
@@ -217,6 +218,42 @@ static void send_to_other_nodes(struct worker *w, enum channel_kind kind, struct
                         message);
 }
 
+/* The messages of one publisher keep their order only if they take one way, which begins at the client's
+ * node. Returns false unless the running request has come from there. */
+static bool send_back(enum channel_kind kind, const struct bytes *argv)
+{
+    const struct conn *c = worker_self()->running;
+    if (likely(c == NULL ||
+               (c->flags & (CONN_RETURNS_MESSAGES | CONN_GONE)) != CONN_RETURNS_MESSAGES) ||
+        c->session.reply_mode == REPLY_OFF)
+        return false;
+    struct buf wire = {.tag = MEM_REPLY};
+    struct reply r = {.out = &wire, .proto = 3};
+    reply_push(&r, 3);
+    reply_i64(&r, kind == CHANNEL_SHARD);
+    reply_bulk(&r, argv[1]);
+    reply_bulk(&r, argv[2]);
+    conn_push_first(c->worker->conns[c->index], buf_bytes(&wire));
+    buf_free(&wire);
+    return true;
+}
+
+bool channel_take_back(struct worker *w, struct bytes wire)
+{
+    struct arena_mark mark = arena_mark(&w->args);
+    struct resp_value v;
+    size_t used;
+    bool is_message = wire.len > 1 && wire.data[1] == '3' &&
+                      resp_value_parse(&w->args, wire.data, wire.len, &v, &used) == 1 &&
+                      v.count == 3;
+    if (is_message)
+        (void)channel_publish_everywhere(
+            w, bytes_is(v.items[0].text, "1") ? CHANNEL_SHARD : CHANNEL_PLAIN, v.items[1].text,
+            v.items[2].text);
+    arena_rewind(&w->args, mark);
+    return is_message;
+}
+
 void channel__publish_for_client(struct worker *w, enum channel_kind kind, const struct bytes *argv,
                                  struct reply *reply)
 {
@@ -227,6 +264,8 @@ void channel__publish_for_client(struct worker *w, enum channel_kind kind, const
                            "use another channel");
     } else if (a.is_too_costly) {
         reply_error(reply, ERR_PATTERN_STEPS);
+    } else if (send_back(kind, argv)) {
+        reply_i64(reply, (int64_t)a.subscribers);
     } else {
         send_to_other_nodes(w, kind, argv[1], argv[2]);
         reply_i64(reply, (int64_t)send_to(w, a, kind, HEARD_BY_ALL, hash, argv[1], argv[2]));

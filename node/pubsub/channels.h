@@ -17,6 +17,8 @@ void channel_publish_by_transport(struct worker *w, bool tls, struct bytes chann
  * Their subscribers are not counted. */
 uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,
                                     struct bytes message);
+/* Publishes a message that a forwarded request has sent back. Returns false for any other push. */
+bool channel_take_back(struct worker *w, struct bytes wire);
 /* These two handlers answer other nodes, for their clients' PUBLISH and PUBSUB NUMPAT
  * (node/proxy/peer.c). */
 cmd_run_conn channel_run_audience, channel_run_patterns;

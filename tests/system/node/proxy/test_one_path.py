@@ -173,6 +173,10 @@ def test_what_is_cached_is_invalidated_once(same, read, mode, caching):
 
 PUBLISHERS = {
     "exec": lambda key, text: [MULTI, ("SET", key, 1), ("PUBLISH", "news", text), EXEC],
+    "script": lambda key, text: [("EVAL", "redis.call('SET', KEYS[1], 1) return redis.call('PUBLISH', 'news', ARGV[1])", 1, key, text)],
+    "script in exec": lambda key, text: [MULTI, ("INCR", key), ("EVAL", "return redis.call('PUBLISH', 'news', ARGV[1])", 1, key, text), ("PING",), EXEC],
+    "script that leaves": lambda key, text: [("EVAL", "redis.call('PUBLISH', 'news', ARGV[1]) redis.call('SET', ARGV[2], 1)", 1, key, text, NEAR)],
+    "txn": lambda key, text: [("TXN", "BEGIN"), ("SET", key, 1), ("PUBLISH", "news", text), ("TXN", "COMMIT")],
 }
 
 

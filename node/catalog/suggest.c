@@ -1,7 +1,8 @@
-/* node/proxy/suggest.c: suggests tag rules that would keep requests on one node. Workers note the
+/* node/catalog/suggest.c: suggests tag rules that would keep requests on one node. Workers note the
  * requests whose keys are on several nodes. If all those keys have the same prefix, up to a colon, a
  * rule for that prefix keeps them together. */
-#include "node/proxy/proxy_priv.h"
+#include "node/catalog/catalog.h"
+#include "node/dispatch/dispatch.h"
 #include "shard/base/scope.h"
 
 #define FAMILIES_MAX 16u
@@ -18,7 +19,12 @@ static struct {
     } at[FAMILIES_MAX];
 } families = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-void suggest__add_keys(struct conn *c, const struct request *rq, void *kinship)
+struct kinship { /* The common prefix of a set of keys. */
+    uint8_t common[256];
+    size_t len, keys;
+};
+
+static void add_keys(struct conn *c, const struct request *rq, void *kinship)
 {
     struct kinship *k = kinship;
     struct arena *arena = &c->worker->args;
@@ -38,7 +44,7 @@ void suggest__add_keys(struct conn *c, const struct request *rq, void *kinship)
     arena_rewind(arena, mark);
 }
 
-void suggest__note(const struct kinship *k)
+static void note(const struct kinship *k)
 {
     const uint8_t *colon = memchr(k->common, ':', k->len);
     size_t len = colon != NULL ? (size_t)(colon + 1 - k->common) : 0;
@@ -59,7 +65,15 @@ void suggest__note(const struct kinship *k)
     (void)pthread_mutex_unlock(&families.lock);
 }
 
-void suggest__reply(struct reply *r)
+void catalog_note_apart(struct conn *c, const struct request *rq)
+{
+    struct kinship kinship = {.keys = 0};
+    add_keys(c, rq, &kinship);
+    multi_each_of_exec(c, rq, add_keys, &kinship);
+    note(&kinship);
+}
+
+void catalog_suggest_rules(struct reply *r)
 {
     struct reply_later later = reply_later(r, '*');
     int64_t count = 0;
