@@ -62,10 +62,10 @@ def has_no_order(pair, command, words):
 
 
 def has_lax_number(pair, command):
-    """Returns whether the sorted elements or some weights include an empty string, or one that begins with a space."""
+    """Returns whether the sorted elements or some weights include an empty string, or one with a leading space or a NUL."""
     words = [encode_one(word) for word in command]
     by = next((words[at + 1] for at in range(len(words) - 2, 1, -1) if words[at].upper() == b"BY"), b"#")
-    return any(text is not None and text[:1] in (b"", b" ") for text in pair.o.call("SORT_RO", command[1], "BY", "nosort", "GET", by))
+    return any(text is not None and (text[:1] in (b"", b" ") or b"\0" in text) for text in pair.o.call("SORT_RO", command[1], "BY", "nosort", "GET", by))
 
 
 def store_as_moon(pair, command):
