@@ -30,6 +30,7 @@ struct reach {
     uint64_t cut_ms;     /* When the link was first seen to be cut, or 0 if it is not. */
     uint64_t faulty_ms;  /* Since when it is slow, or cut although others reach the peer; or 0. */
     uint64_t vouched_ms; /* When another node last reported a link with the peer that this lacks. */
+    struct topo_id detour; /* See link_view.detour. */
     uint32_t rtt_us;
     uint32_t late_answers; /* Rises with each slow round trip, and falls with each fast one. */
     bool is_slow;

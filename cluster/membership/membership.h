@@ -88,6 +88,8 @@ struct link_view {
     uint64_t cut_for_ms;
     /* The link has been slow for a while, or cut although other nodes reach the peer. */
     bool is_at_fault;
+    /* For a cut link: a node that has links with both ends, or all zeros. */
+    struct topo_id detour;
 };
 struct link_view membership_link(const struct loop *l, struct topo_id node);
 /* Asks the node to answer at once, so that a cut link shows within a lease time. */

@@ -149,13 +149,24 @@ static bool vouches(const struct loop *l, const struct peer *witness, struct top
     return count == 0 || bsearch(&name, cut, count, sizeof name, compare_names) == NULL;
 }
 
-static bool others_reach(const struct loop *l, const struct peer *p)
+/* Also sets reach.detour. The search begins at a place that depends on both ends, which spreads the
+ * detours over the nodes. */
+static bool others_reach(const struct loop *l, struct peer *p)
 {
-    bool is_large = cluster_is_large(loop__topology(l));
-    for (uint32_t i = 0; i < (is_large ? l->quorum.voters_count : l->peers.count); i++) {
-        const struct peer *w = is_large ? peers__find(l, l->quorum.voters[i].node) : l->peers.at[i];
-        if (vouches(l, w, p->id) && w->reach.watches_all) return true;
+    bool is_large = cluster_is_large(loop__topology(l)), any = false;
+    uint32_t count = is_large ? l->quorum.voters_count : l->peers.count;
+    uint32_t first = p->id.bytes[0] ^ ctl_me(l->ctl).bytes[0];
+    for (uint32_t i = 0; i < count; i++) {
+        uint32_t at = (first + i) % count;
+        const struct peer *w =
+            is_large ? peers__find(l, l->quorum.voters[at].node) : l->peers.at[at];
+        if (!vouches(l, w, p->id) || !w->reach.watches_all) continue;
+        enum link_state state = reach__state(l, w);
+        if (state != LINK_CUT) p->reach.detour = w->id;
+        if (state == LINK_GOOD) return true;
+        any = true;
     }
+    if (any) return true;
     const struct topo_node *node = topology_node_find(loop__topology(l), p->id);
     if (!is_large || !loop__leads(l) || node == NULL || node->down) return false;
     const struct topo_group *g = topology_group_of(loop__topology(l), p->id);
@@ -185,6 +196,7 @@ static enum link_state review(struct loop *l, struct peer *p)
     if (l->now_ms - r->needed_ms >= NEEDED_MS) r->probed_ms = 0;
     if (r->probed_ms != 0) probe(l, p);
     enum link_state state = reach__state(l, p);
+    r->detour = (struct topo_id){{0}};
     bool is_vouched = state == LINK_CUT && others_reach(l, p);
     if (is_vouched) r->vouched_ms = l->now_ms;
     note_since(&r->cut_ms, state == LINK_CUT, l->now_ms);
@@ -230,6 +242,7 @@ struct link_view membership_link(const struct loop *l, struct topo_id node)
     return (struct link_view){.is_measured = state != LINK_GOOD || health__watches(l, node),
                               .state = state,
                               .rtt_us = r->rtt_us,
+                              .detour = r->detour,
                               .cut_for_ms =
                                   state == LINK_CUT && r->cut_ms != 0 ? l->now_ms - r->cut_ms : 0,
                               .is_at_fault = state != LINK_GOOD && r->faulty_ms != 0 &&

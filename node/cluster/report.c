@@ -11,6 +11,8 @@
 #include "node/cluster/silence.h"
 
 #define REPORT_MS 100u /* The report is refreshed at least this often. */
+/* A node that has failed seems reachable through others until they have noticed too. */
+#define DETOUR_AFTER_MS 1000u
 
 struct seen {
     struct topo_id node;
@@ -26,7 +28,7 @@ struct report {
 static struct report newest = {.control.raft_role = "none", .messages.type = "bus"};
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static _Atomic uint64_t own_offset;
-static _Atomic uint32_t cut_links; /* While it is 0, cluster_cut_ms() needs no lock. */
+static _Atomic uint32_t cut_links; /* While it is 0, cluster_cut() needs no lock. */
 struct cluster_definitions cluster_definitions;
 
 void cluster_set_offset(uint64_t offset)
@@ -88,6 +90,7 @@ static void report(struct loop *l)
         struct topo_id id = topology_node_at(t, i)->info.id;
         struct seen seen = {
             .node = id, .peer = membership_peer(l, id), .link = membership_link(l, id)};
+        if (topology_level(t) < LEVEL_0_3) seen.link.detour = (struct topo_id){{0}};
         cut += seen.link.state == LINK_CUT;
         buf_add(&r.nodes, &seen, sizeof seen);
     }
@@ -228,16 +231,24 @@ static int compare_seen(const void *id, const void *seen)
     return topo_id_compare(*(const struct topo_id *)id, ((const struct seen *)seen)->node);
 }
 
-uint64_t cluster_cut_ms(struct topo_id id)
+struct cluster_cut cluster_cut(struct topo_id id)
 {
-    if (likely(atomic_load_explicit(&cut_links, memory_order_relaxed) == 0)) return 0;
+    struct cluster_cut cut = {0};
+    if (likely(atomic_load_explicit(&cut_links, memory_order_relaxed) == 0)) return cut;
     (void)pthread_mutex_lock(&lock);
     size_t count = newest.nodes.len / sizeof(struct seen);
     const struct seen *seen =
         count > 0 ? bsearch(&id, newest.nodes.data, count, sizeof *seen, compare_seen) : NULL;
-    uint64_t ms = seen != NULL && seen->link.state == LINK_CUT ? seen->link.cut_for_ms + 1 : 0;
+    if (seen != NULL && seen->link.state == LINK_CUT) cut.ms = seen->link.cut_for_ms + 1;
+    if (cut.ms >= DETOUR_AFTER_MS) cut.detour = seen->link.detour;
     (void)pthread_mutex_unlock(&lock);
-    return ms;
+    return cut;
+}
+
+uint64_t cluster_cut_ms(struct topo_id id)
+{
+    struct cluster_cut cut = cluster_cut(id);
+    return topo_id_is_none(cut.detour) ? cut.ms : 0;
 }
 
 struct probe_post {

@@ -5,8 +5,13 @@
 
 #include "cluster/topology/topology.h"
 
-/* Returns how long the link to the node has been cut, or 0 if it is not. A link is cut at once when
- * the node's process ends, and after a lease time and a half of silence. */
+/* A link is cut at once when the node's process ends, and after a lease time and a half of silence. */
+struct cluster_cut {
+    uint64_t ms;           /* How long the link has been cut, or 0 if it is not. */
+    struct topo_id detour; /* A third node that can pass requests on, or all zeros. */
+};
+struct cluster_cut cluster_cut(struct topo_id node);
+/* Returns how long requests have had no way to the node, or 0 if they have one. */
 uint64_t cluster_cut_ms(struct topo_id node);
 /* Reports that an answer from the node is overdue. If it stays silent for another lease time, its
  * link counts as cut. A large cluster measures most links only after this call. */

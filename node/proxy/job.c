@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "node/across.h"
+#include "node/cluster/silence.h"
 #include "node/commands.h"
 #include "node/proxy/link.h"
 #include "node/pubsub/tracking.h"
@@ -16,6 +17,9 @@
 #define RETRY_PAUSE_MS_MAX 100u
 #define RETRY_MS_MAX 5000u    /* Total retry time, long enough for a failover. */
 #define INQUIRY_MS_MAX 10000u /* An unknown outcome is worse than a longer wait. */
+/* The limit for a node that does not answer, and the one for a node that has not for longer. */
+#define CUT_MS_MAX 4500u
+#define GONE_MS_MAX 300u
 
 /* The window: the bytes of a client's requests that may be unanswered. Small ones count as JOB_BYTES_MIN,
  * because a successor keeps only so many replies (inquiry.c). */
@@ -268,14 +272,26 @@ static void set_error(struct fragment *f, const char *code, const char *what)
     buf_addf(&f->reply, "-%s Node %s %s\r\n", code, topo_id_hex(id).text, what);
 }
 
+static uint32_t retry_limit_ms(const struct fragment *f)
+{
+    uint64_t cut_ms = cluster_cut_ms(f->node);
+    if (f->inquires) return f->met_silence && cut_ms > 0 ? CUT_MS_MAX : INQUIRY_MS_MAX;
+    return cut_ms == 0 ? RETRY_MS_MAX : cut_ms < RETRY_MS_MAX ? CUT_MS_MAX : GONE_MS_MAX;
+}
+
 /* Schedules the fragment to be sent again. If the retry time is used up, the error in f->reply
  * becomes final. */
 static void retry(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->reply.len > 0);
     struct proxy_client *p = f->job->client;
-    if (p->waited_ms >= (f->inquires ? INQUIRY_MS_MAX : RETRY_MS_MAX) || f->is_optional ||
-        (f->job->deliver != NULL && !f->inquires) || (f->job->flags & JOB_UNBLOCKED)) {
+    bool was_nearby = (f->job->flags & JOB_NEARBY) != 0;
+    f->job->flags &= ~(uint32_t)JOB_NEARBY;
+    if (unlikely(f->job->flags & JOB_LATE))
+        set_error(f, "Timeout limit was reached:", "has not answered");
+    if ((!was_nearby && p->waited_ms >= retry_limit_ms(f)) || f->is_optional ||
+        (f->job->flags & JOB_LATE) || (f->job->deliver != NULL && !f->inquires) ||
+        (f->job->flags & JOB_UNBLOCKED)) {
         finish(f);
         return;
     }
@@ -443,6 +459,32 @@ static bool has_lost_txn(const struct fragment *f)
     return u == NULL || u->lost || place == NULL || u->tag != place->tag;
 }
 
+/* Returns the member of the group that should answer a read after READONLY: the primary, unless only a
+ * replica is in this node's zone. Each client keeps to one such replica. */
+static uint16_t nearest_member(const struct proxy_job *j, uint16_t group)
+{
+    const struct slotmap *m = j->map;
+    const struct slotmap_group *g = &m->groups[group];
+    struct bytes zone = j->client->worker->map->nodes[j->client->worker->map_me].info.az;
+    if (bytes_equal(m->nodes[g->primary].info.az, zone)) return g->primary;
+    for (uint32_t i = 0; i < g->members_count; i++) {
+        uint16_t index = m->members[g->first_member + (j->client->conn->id + i) % g->members_count];
+        const struct slotmap_node *n = &m->nodes[index];
+        if (bytes_equal(n->info.az, zone) && !n->down && cluster_cut(n->info.id).ms == 0)
+            return index;
+    }
+    return g->primary;
+}
+
+/* A TXN or a WATCH lives on its channel, so it keeps trying that for as long as the link lasts. */
+static bool is_unreachable(const struct fragment *f, uint16_t index)
+{
+    const struct slotmap *m = f->job->map;
+    if (index == SLOTMAP_NONE || m->nodes[index].down || (f->job->flags & JOB_LATE)) return true;
+    return cluster_cut_ms(f->node) > 0 &&
+           (!(f->job->flags & (JOB_IN_TXN | JOB_WATCHED)) || (f->job->flags & JOB_BEGINS_TXN));
+}
+
 static void send_fragment(struct fragment *f)
 {
     assert(f->state == FRAGMENT_UNSENT && f->job->client->unsent > 0 && f->commands > 0);
@@ -453,6 +495,8 @@ static void send_fragment(struct fragment *f)
                                           : SLOTMAP_NONE;
     uint16_t index =
         group != SLOTMAP_NONE ? m->groups[group].primary : slotmap_node_find(m, f->node);
+    if (unlikely(f->job->flags & JOB_NEARBY) && group != SLOTMAP_NONE)
+        index = nearest_member(f->job, group);
     if (group != SLOTMAP_NONE) f->node = m->nodes[index].info.id;
     f->job->client->unsent--;
     f->reply.len = 0;
@@ -466,7 +510,7 @@ static void send_fragment(struct fragment *f)
         finish(f);
     } else if (has_lost_txn(f)) {
         lose_txn(f);
-    } else if (index == SLOTMAP_NONE || m->nodes[index].down) {
+    } else if (is_unreachable(f, index)) {
         fragment__not_delivered(f);
     } else {
         upstream__send(f, inquiry__has_successor(m, m->nodes[index].group));
@@ -490,6 +534,7 @@ static bool may_follow(const struct proxy_job *before, const struct proxy_job *j
     const struct fragment *sent = before->fragments, *next = j->fragments;
     if (!(before->flags & j->flags & JOB_PIPELINED) || j->map != m || j->client->inquiries > 0)
         return false;
+    if ((before->flags ^ j->flags) & JOB_NEARBY) return false;
     return sent->state != FRAGMENT_UNSENT && !sent->asking && !next->asking &&
            (!config.strict_order || m->group_of[sent->slot] == m->group_of[next->slot]);
 }
@@ -526,6 +571,15 @@ void job__submit(struct proxy_job *j)
                                       : WINDOW_BYTES;
     p->jobs_bytes += j->bytes;
     if (!is_held && p->unsent == j->count - j->done) send_job(j);
+}
+
+/* Closing a channel also cancels the work at its far end. */
+void job__expire(struct proxy_job *j)
+{
+    j->flags |= JOB_LATE;
+    for (struct upstream *u = j->client->upstreams; u != NULL; u = u->next)
+        u->lost |= u->sent != NULL && u->sent->job == j;
+    proxy__wake(j->client);
 }
 
 /* ---- Answering the client. */

@@ -11,6 +11,7 @@
  * advance in common rounds. */
 #include "node/proxy/link.h"
 
+#include "node/cluster/silence.h"
 #include "shard/rt/sock.h"
 
 #define DATA_BYTES_MAX (16u << 20)
@@ -67,7 +68,7 @@ static void on_socket(void *link)
 
 /* ---- Opening links. */
 
-static struct proxy_link *link_new(struct worker *w, struct topo_id id, enum link_kind kind)
+struct proxy_link *link__new(struct worker *w, struct topo_id id, enum link_kind kind)
 {
     struct proxy_worker *pw = part_state(w, proxy);
     struct proxy_link *l = mem_alloc(MEM_CONN, sizeof *l);
@@ -109,23 +110,41 @@ void link__connected(struct proxy_link *l, const struct bus_bulk *bulk)
 void link__accept(struct worker *w, const struct bus_bulk *bulk)
 {
     atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
-    link__connected(link_new(w, bulk->node.id, LINK_ACCEPTED), bulk);
+    link__connected(link__new(w, bulk->node.id, LINK_ACCEPTED), bulk);
 }
 
-static struct proxy_link *link_to(struct worker *w, struct topo_id id)
+static struct proxy_link *find_link(const struct worker *w, struct topo_id id, bool is_detour)
 {
     const struct proxy_worker *pw = part_state(w, proxy);
-    bool is_self = topo_id_equal(id, w->map->nodes[w->map_me].info.id);
     for (struct proxy_link *l = pw->links; l != NULL; l = l->next)
-        if (l->kind == LINK_SHARED && !l->is_lost && topo_id_equal(l->node, id)) return l;
-    struct proxy_link *l = link_new(w, id, LINK_SHARED);
-    if (is_self) {
-        l->twin = link_new(w, id, LINK_ACCEPTED);
+        if (l->kind == LINK_SHARED && !l->is_lost && l->is_detour == is_detour &&
+            topo_id_equal(l->node, id))
+            return l;
+    return NULL;
+}
+
+struct proxy_link *link__direct(struct worker *w, struct topo_id id)
+{
+    struct proxy_link *l = find_link(w, id, false);
+    if (l != NULL) return l;
+    l = link__new(w, id, LINK_SHARED);
+    if (topo_id_equal(id, w->map->nodes[w->map_me].info.id)) {
+        l->twin = link__new(w, id, LINK_ACCEPTED);
         l->twin->twin = l;
         l->was_up = true;
     } else {
         dial__start(l);
     }
+    return l;
+}
+
+static struct proxy_link *link_to(struct worker *w, struct topo_id id)
+{
+    struct topo_id via = cluster_cut(id).detour;
+    if (likely(topo_id_is_none(via))) return link__direct(w, id);
+    struct proxy_link *l = find_link(w, id, true);
+    if (l == NULL) tunnel__dial(l = link__new(w, id, LINK_SHARED), via);
+    l->is_retired = false;
     return l;
 }
 
@@ -197,17 +216,28 @@ static void add_channel(struct proxy_link *l)
     buf_add(&l->ends, &(void *){NULL}, sizeof(void *));
 }
 
-void link__attach(struct upstream *u)
+uint32_t link__take_channel(struct proxy_link *l, void *end)
 {
-    struct proxy_link *l = u->link = link_to(u->client->worker, u->node);
-    u->channel = channels_count(l);
+    uint32_t channel = channels_count(l);
     if (l->free_channels.len > 0) {
-        l->free_channels.len -= sizeof u->channel;
-        memcpy(&u->channel, l->free_channels.data + l->free_channels.len, sizeof u->channel);
+        l->free_channels.len -= sizeof channel;
+        memcpy(&channel, l->free_channels.data + l->free_channels.len, sizeof channel);
     } else {
         add_channel(l);
     }
-    *link__end(l, u->channel) = u;
+    *link__end(l, channel) = end;
+    return channel;
+}
+
+bool link__is_unused(const struct proxy_link *l)
+{
+    return l->free_channels.len / sizeof(uint32_t) == channels_count(l);
+}
+
+void link__attach(struct upstream *u)
+{
+    struct proxy_link *l = u->link = link_to(u->client->worker, u->node);
+    u->channel = link__take_channel(l, u);
     u->has_credit = l->worker->map->level >= LEVEL_0_3;
     link__signal(l, u->channel, FRAME_OPEN, u->has_credit ? CHANNEL_CREDIT_BYTES : 0);
 }
@@ -225,7 +255,9 @@ void link__detach(struct upstream *u)
 static void take_data(struct proxy_link *l, struct bytes data)
 {
     void *end = *link__end(l, l->channel);
-    if (end != NULL && l->kind == LINK_ACCEPTED)
+    if (unlikely(tunnel__of(end) != NULL))
+        tunnel__hear(tunnel__of(end), data);
+    else if (end != NULL && l->kind == LINK_ACCEPTED)
         carried__hear(end, data);
     else if (end != NULL)
         upstream__hear(end, data);
@@ -235,13 +267,21 @@ static void take_data(struct proxy_link *l, struct bytes data)
 static bool take_head(struct proxy_link *l, struct frame_head head)
 {
     enum frame_type type = head.type_and_length >> 28;
-    bool opens = l->kind == LINK_ACCEPTED && type == FRAME_OPEN;
+    bool opens = l->kind == LINK_ACCEPTED && (type == FRAME_OPEN || type == FRAME_TUNNEL);
     if (opens && head.channel == channels_count(l) && head.channel < CHANNELS_MAX) add_channel(l);
     if (head.channel >= channels_count(l)) return false;
     void **end = link__end(l, head.channel);
     l->channel = head.channel;
     l->frame_left = type == FRAME_DATA ? head.type_and_length : 0;
     if (type == FRAME_DATA) return true;
+    if (unlikely(tunnel__of(*end) != NULL)) {
+        if (type != FRAME_CLOSE) return false;
+        tunnel__end(tunnel__of(*end));
+    }
+    if (unlikely(type == FRAME_TUNNEL) && opens && *end == NULL) {
+        tunnel__accept(l, head.channel);
+        return true;
+    }
     if (l->kind == LINK_ACCEPTED)
         return carried__take_signal(l, head.channel, type, head.type_and_length & ~(15u << 28));
     if (type != FRAME_CLOSE && type != FRAME_REFUSE) return false;
@@ -318,11 +358,14 @@ static void end_channels(struct proxy_link *l)
     for (uint32_t i = 0; i < channels_count(l); i++) {
         void *end = *link__end(l, i);
         *link__end(l, i) = NULL;
-        if (end != NULL && l->kind == LINK_ACCEPTED)
+        if (tunnel__of(end) != NULL)
+            tunnel__end(tunnel__of(end));
+        else if (end != NULL && l->kind == LINK_ACCEPTED)
             conn_close_now(end);
         else if (end != NULL)
             upstream__lose(end, l->was_up);
     }
+    if (l->tunnel != NULL) tunnel__end(l->tunnel);
 }
 
 static void link_free(struct proxy_link *l)
@@ -348,8 +391,10 @@ void links__close(struct worker *w)
     struct proxy_worker *pw = part_state(w, proxy);
     pw->busy_links = NULL;
     timer_cancel(w->shard.reactor.timers, &pw->gather);
+    timer_cancel(w->shard.reactor.timers, &pw->watch);
+    for (struct proxy_link *l = pw->links; l != NULL; l = l->next)
+        l->is_lost = l->is_busy = true;
     while (pw->links != NULL) {
-        pw->links->is_lost = pw->links->is_busy = true;
         end_channels(pw->links);
         carried__finish(pw->links);
         link_free(pw->links);
@@ -364,7 +409,9 @@ void links__poll(struct worker *w)
     for (struct proxy_link *l = pw->busy_links; l != NULL; l = l->next_busy) {
         l->has_news = false;
         carried__finish(l);
-        if (l->sent_ns != 0 && input_of(l)->len > l->taken) note_answer(l);
+        bool has_input = input_of(l)->len > l->taken;
+        if (has_input) l->awaited_ms = 0;
+        if (has_input && l->sent_ns != 0) note_answer(l);
         read_frames(l);
         l->is_lost |= l->socket != NULL && l->socket->broken != NULL;
         if (!l->is_lost) continue;
@@ -385,6 +432,7 @@ static bool flush(struct proxy_link *l, bool gathers)
         note_write(l);
     }
     if (l->socket != NULL && l->socket->broken != NULL) l->has_news = true;
+    if (unlikely(l->tunnel != NULL)) tunnel__flush(l->tunnel);
     if (l->twin != NULL && l->out.len > 0) {
         buf_add_bytes(&l->twin->in, buf_bytes(&l->out));
         l->out.len = 0;
@@ -422,29 +470,16 @@ void links__flush(struct worker *w)
         timer_cancel(w->shard.reactor.timers, &pw->gather);
 }
 
-/* ---- Timeouts and redialing, checked once a second. */
-
-static bool is_hopeless(const struct proxy_link *l)
-{
-    const struct slotmap *m = l->worker->map;
-    uint16_t index = slotmap_node_find(m, l->node);
-    if (index == SLOTMAP_NONE) return true;
-    if (l->kind == LINK_ACCEPTED) return false;
-    return m->nodes[index].down ||
-           (!l->was_up && l->dial_s > cluster_opts.node_timeout_ms / 1000 + 1);
-}
+/* ---- Redialing and freeing memory, once a second. */
 
 void links__cron(struct worker *w)
 {
     const struct proxy_worker *pw = part_state(w, proxy);
+    watch__links(w);
     for (struct proxy_link *l = pw->links; l != NULL; l = l->next) {
         l->dial_s += !l->was_up;
-        if (l->twin == NULL && is_hopeless(l)) {
-            l->is_lost = true;
-            link__wake(l);
-        } else if (!l->was_up && l->twin == NULL && !l->is_lost) {
-            dial__start(l); /* Dial again, because the bus does not report a failed dial. */
-        }
+        /* Dial again, because the bus does not report a failed dial. */
+        if (!l->was_up && l->twin == NULL && !l->is_lost && !l->is_detour) dial__start(l);
         if (input_of(l)->len == 0) buf_shrink(input_of(l), KEEP_BYTES);
         if (output_of(l)->len == 0) buf_shrink(output_of(l), KEEP_BYTES);
         if (l->socket != NULL && !flow_link_busy(l->socket))

@@ -15,6 +15,7 @@ enum frame_type {
     FRAME_UNBLOCK, /* Applies CLIENT UNBLOCK to the connection at the far end of the channel. */
     FRAME_UNBLOCK_ERROR,
     FRAME_CREDIT, /* The far end may send as many more bytes as its length says. */
+    FRAME_TUNNEL, /* Opens a channel that carries a whole link (tunnel.c). */
 };
 #define CHANNEL_CREDIT_BYTES (1u << 20)
 
@@ -43,13 +44,20 @@ struct proxy_link {
     /* For a link from this node to itself: its other end. Otherwise NULL. */
     struct proxy_link *twin;
     struct buf in, out; /* The input and output buffers, used while the link has no socket. */
+    /* The link has no socket, and runs through a third node. `tunnel` is NULL once that has ended. */
+    bool is_detour;
+    struct tunnel *tunnel;
+    bool is_retired; /* The direct way works again, so this detour gets no new channels. */
+    /* Since when an answer has been awaited without any input, or 0, and when the node was probed. */
+    uint64_t awaited_ms, probed_ms;
+    uint32_t silent_ms; /* If the link was ended for its silence: how long that had lasted. */
     bool was_up, is_lost;
     bool is_over;  /* The link is lost, and its channels have been notified. */
     bool is_busy;  /* The link is on proxy_worker.busy_links. */
     bool has_news; /* links__poll() has work to do. */
     char address[64];
-    /* For each channel, a pointer to its struct upstream or its connection, or NULL if this end has
-     * closed. */
+    /* For each channel, a pointer to its struct upstream or its connection, a marked tunnel, or NULL
+     * if this end has closed. */
     struct buf ends;
     struct buf free_channels; /* The unused channel numbers, as an array of uint32_t. */
     size_t last_frame;        /* Where the output's last frame begins, if it may still grow. */
@@ -70,6 +78,11 @@ struct proxy_link {
 /* ---- Links and channels (link.c). */
 /* Opens a channel to u->node, creating a link to that node if there is none. */
 void link__attach(struct upstream *u);
+struct proxy_link *link__new(struct worker *w, struct topo_id id, enum link_kind kind);
+/* Returns the link to the node that has its own socket, and dials it if there is none. */
+struct proxy_link *link__direct(struct worker *w, struct topo_id id);
+uint32_t link__take_channel(struct proxy_link *l, void *end);
+bool link__is_unused(const struct proxy_link *l);
 void link__detach(struct upstream *u);
 void link__write(struct proxy_link *l, uint32_t channel, struct bytes data);
 void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type, size_t credit);
@@ -85,6 +98,26 @@ void links__poll(struct worker *w);
 void links__flush(struct worker *w);
 void links__cron(struct worker *w);
 void links__close(struct worker *w);
+
+/* ---- Ending the links to nodes that are gone or cut off (watch.c). */
+/* Notes that an answer is due on the link. */
+void watch__await(struct proxy_link *l);
+/* Ends the link, and notes how long its requests have waited for a silent node. */
+void watch__give_up(struct proxy_link *l);
+void watch__links(struct worker *w);
+
+/* ---- Links that run through a third node (tunnel.c). A tunnel in link.ends has its lowest bit set. */
+static inline struct tunnel *tunnel__of(void *end)
+{
+    return (uintptr_t)end & 1 ? (struct tunnel *)(void *)((char *)end - 1) : NULL;
+}
+void tunnel__dial(struct proxy_link *l, struct topo_id via);
+void tunnel__accept(struct proxy_link *carrier, uint32_t channel);
+void tunnel__hear(struct tunnel *t, struct bytes data);
+/* Exchanges the input and output of the link that the tunnel carries. */
+void tunnel__flush(struct tunnel *t);
+/* Closes the channel, and ends what it carries. */
+void tunnel__end(struct tunnel *t);
 
 /* ---- The connections at the far end of a link's channels (carried.c). */
 extern const struct io_ops carried__ops;

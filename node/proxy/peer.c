@@ -103,6 +103,7 @@ enum session_option {
     /* The client will not cache the keys that it reads next, so they need no tracking. */
     OPTION_UNTRACKED = 1 << 17,
     OPTION_PUBLISHES = 1 << 18, /* The client's node takes its messages back. */
+    OPTION_READONLY = 1 << 19,
 };
 
 static uint32_t options_of(const struct proxy_job *j)
@@ -112,6 +113,7 @@ static uint32_t options_of(const struct proxy_job *j)
     uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8;
     if (c->worker->map->level >= LEVEL_0_3) options |= OPTION_PUBLISHES;
     if (j->client->listens) options |= OPTION_LISTENS;
+    if (j->flags & JOB_NEARBY) options |= OPTION_READONLY;
     if (j->flags & JOB_UNTRACKED) options |= OPTION_UNTRACKED;
     return options;
 }
@@ -186,6 +188,7 @@ static void run_session(struct call *call)
                                   (c->session.access & ACCESS_SCOPED));
     c->session.db = (uint8_t)(options >> 8);
     if (options & OPTION_PUBLISHES) c->flags |= CONN_RETURNS_MESSAGES;
+    c->session.readonly = (options & OPTION_READONLY) != 0;
     listeners__set_peer(p, options & OPTION_LISTENS);
     tracking_set_keeps(c, !(options & OPTION_UNTRACKED));
     c->session.user = ACL_PEER;

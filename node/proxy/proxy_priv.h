@@ -54,6 +54,7 @@ struct fragment {
     /* The fragment is not retried or waited for long, and its failure does not fail the request. */
     bool is_optional;
     bool asking;      /* Send the fragment with ASKING to the node that imports the slot. */
+    bool met_silence; /* Its link was ended because the node had fallen silent. */
     bool was_written; /* The fragment's channel was still open when it was sent. */
     uint32_t commands, replies_due;
     /* While a command is being split: the number of keys that are still to be added to this
@@ -107,6 +108,8 @@ enum job_flag {
     JOB_PARTED = 1 << 20,    /* The request has not run, because a slot move has parted its keys. */
     JOB_UNTRACKED = 1 << 21, /* The client tracks keys, but will not cache this reply. */
     JOB_WRITES = 1 << 22,
+    JOB_NEARBY = 1 << 26, /* After READONLY: a replica in this node's zone may answer. */
+    JOB_LATE = 1 << 27,   /* The request's deadline has passed. */
 };
 
 /* One forwarded request of a client. */
@@ -248,6 +251,7 @@ struct proxy_worker {
     uint32_t quick_sent;
     /* Ends the time in which new requests are held back until the unanswered ones have replied. */
     struct timer gather;
+    struct timer watch; /* Checks the links while an answer is due (watch.c). */
     struct proxy_job *spare_jobs;
     uint32_t spare_jobs_count;
     uint32_t dials;
@@ -293,6 +297,8 @@ struct fragment *job__add_for_node(struct proxy_job *j, uint32_t index, struct b
 void job__add_answered(struct proxy_job *j, struct bytes reply);
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc);
 void job__submit(struct proxy_job *j);
+/* Fails what is unanswered of the job, because its deadline has passed. */
+void job__expire(struct proxy_job *j);
 void job__free(struct proxy_job *j);
 void jobs__free_spares(struct worker *w);
 /* Returns the job's error in RESP, or empty bytes if there is none. */

@@ -10,6 +10,8 @@
 #include "node/dispatch/forward.h"
 #include "node/migration/migration.h"
 #include "node/proxy/proxy_priv.h"
+#include "node/pubsub/tracking.h"
+#include "node/replication/group/client.h"
 #include "node/replication/group/flow.h"
 #include "node/sentinel_port.h"
 #include "node/workspace/workspace.h"
@@ -208,11 +210,22 @@ uint32_t route__receipt_flag(const struct cmd_spec *spec)
     return spec->spread != SPREAD_CONN && spec->spread != SPREAD_JOB ? JOB_HAS_RECEIPT : 0;
 }
 
+/* MAXLAG, AFTER and client-side caching need state that only this node or the primary has. */
+static bool may_read_nearby(const struct conn *c)
+{
+    const struct flow_client *fc = c->part[CONN_PART(flow)];
+    const struct slotmap *m = c->worker->map;
+    return m->nodes[c->worker->map_me].info.az.len > 0 && m->level >= LEVEL_0_3 &&
+           (fc == NULL || (fc->max_lag_ms == 0 && fc->after == NULL)) && tracking_of(c) == NULL;
+}
+
 static struct proxy_job *job_for(struct conn *c, const struct request *rq, struct whereabouts keys)
 {
     uint32_t flags = flags_of(rq, keys);
     if (flags != 0 && (rq->spec->flags & CMD_READONLY) && rq->spec->spread != SPREAD_SCRIPT)
         flags |= JOB_READS;
+    if (unlikely(c->session.readonly) && flags == (JOB_PIPELINED | JOB_READS) && may_read_nearby(c))
+        flags |= JOB_NEARBY;
     struct proxy_job *j = job__new(c, flags | route__receipt_flag(rq->spec), replies__first);
     fragment__add_request(job__add_for(j, keys), rq);
     return j;

@@ -8,12 +8,17 @@
 #include "node/proxy/proxy_priv.h"
 #include "node/txn/txn.h"
 #include "shard/db/hidden.h"
+#include "shard/exec/ask_deadline.h"
+
+/* Each round gets this long beyond the query's deadline, to bring back what the shards have by then. */
+#define GRACE_MS 1000u
 
 struct scatter {
     struct proxy_job *job;
     engine_join *join;
     void *arg;
     uint64_t begin_ticks;
+    struct timer deadline;
 };
 
 /* The engines whose requests go to all primaries, and the internal command that carries each. */
@@ -103,6 +108,7 @@ static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint
     struct bytes error = job__error(s->job);
     (void)none;
     (void)zero;
+    timer_cancel(s->job->client->worker->shard.reactor.timers, &s->deadline);
     /* For the slow log, the time of the primaries is the command's. */
     worker_answer_took(s->job->ask, clock_ticks() - s->begin_ticks);
     for (uint32_t i = 0; error.len == 0 && i < s->job->count; i++)
@@ -149,6 +155,19 @@ static void join_all(struct conn *c)
             (void)away__join(c, m->nodes[g->primary].info.id, m->ranges[g->first_range].first);
 }
 
+static void on_deadline(struct timer *t)
+{
+    job__expire(container_of(t, struct scatter, deadline)->job);
+}
+
+static void set_deadline(struct worker *w, struct scatter *s, uint64_t deadline_ns)
+{
+    uint64_t now_ns = clock_mono_ns(&clock_real);
+    s->deadline.fire = on_deadline;
+    reactor_arm(&w->shard.reactor, &s->deadline,
+                (deadline_ns > now_ns ? (deadline_ns - now_ns) / 1000000 : 0) + GRACE_MS);
+}
+
 void proxy_ask(struct call *c, const struct engine *engine, struct bytes question,
                engine_join *join, void *arg)
 {
@@ -180,5 +199,6 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
                           .arg = arg,
                           .begin_ticks = clock_ticks()};
     job__add_primaries(s->job, argv, 2u + is_in_txn);
+    if (engine_ask_deadline_ns != 0) set_deadline(w, s, engine_ask_deadline_ns);
     worker_ask(c, w->index, submit, join_nodes, s);
 }

@@ -43,7 +43,11 @@ static struct upstream *upstream_open(struct proxy_client *p, struct topo_id id)
 
 void upstream__lose(struct upstream *u, bool was_delivered)
 {
-    if (!u->link->was_up && u->sent != NULL) u->client->waited_ms += u->silent_s * 1000;
+    uint32_t silent_ms = u->link->silent_ms;
+    if (silent_ms == 0 && !u->link->was_up) silent_ms = u->silent_s * 1000;
+    if (u->sent != NULL && u->client->waited_ms < silent_ms) u->client->waited_ms = silent_ms;
+    for (struct fragment *f = u->sent; f != NULL; f = f->next_sent)
+        f->met_silence |= u->link->silent_ms != 0;
     u->link = NULL;
     u->lost = true;
     u->was_delivered = was_delivered;
@@ -201,6 +205,7 @@ void upstream__send(struct fragment *f, bool has_successor)
     if (!f->inquires) f->question.ticket.channel = 0;
     f->was_written = u->link != NULL;
     if (f->was_written) write_fragment(u, f, has_successor);
+    if (f->was_written) watch__await(u->link);
     if (f->job->flags & JOB_BEGINS_TXN) away__find(p, f->node)->tag = u->tag;
     f->state = FRAGMENT_SENT;
     f->replies_due = f->inquires ? 1 : f->commands + f->asking;
@@ -341,6 +346,15 @@ void upstreams__poll(struct proxy_client *p)
 
 /* ---- Timeouts, checked once a second. */
 
+/* Returns true if the channel can leave a detour that is no longer needed, and lose nothing. */
+static bool may_move(const struct upstream *u)
+{
+    const struct proxy_client *p = u->client;
+    return u->link != NULL && u->link->is_retired && u->sent == NULL && p->jobs == NULL &&
+           p->watch.tag != u->tag && p->txn_places.len == 0 && !p->listens && u->tracking == 0 &&
+           !conn_is_peer(p->conn);
+}
+
 static bool is_hopeless(const struct upstream *u)
 {
     if (u->sent != NULL && u->sent->is_optional && u->silent_s > OPTIONAL_SILENT_S_MAX) return true;
@@ -358,7 +372,8 @@ void upstreams__cron(struct proxy_client *p)
         bool lacks_credit = u->has_credit && u->heard >= CHANNEL_CREDIT_BYTES;
         u->silent_s += u->sent != NULL && !lacks_credit;
         if (lacks_credit) proxy__wake(p); /* Other clients may have freed memory. */
-        if (cancelled || is_hopeless(u)) {
+        if (u->sent != NULL && u->link != NULL) watch__await(u->link);
+        if (cancelled || is_hopeless(u) || may_move(u)) {
             u->lost = true;
             proxy__wake(p);
         } else if (u->in.len == 0) {

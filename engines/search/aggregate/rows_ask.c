@@ -791,7 +791,7 @@ static void ask_rows(struct call *c, struct result *s, struct bytes counts)
     buf_init(&question, MEM_EXEC);
     s->counts = counts.len > 0 ? copy_bytes(counts, &s->arena) : counts;
     write_rows_question(&question, s, s->reads_at_match ? ROWS_WHOLE : ROWS_STAMPED);
-    engine_ask(c, &search_engine, buf_bytes(&question), join_rows, s);
+    find_ask_shards(c, &s->a.find, buf_bytes(&question), join_rows, s);
     buf_free(&question);
 }
 
@@ -848,7 +848,7 @@ static void ask_count(struct call *c, struct result *s)
     argv[argc++] = bytes_of(s->a.find.dialect == 1 ? "1" : "2");
     buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_COUNT, s->db, argv, argc);
-    engine_ask(c, &search_engine, buf_bytes(&question), join_count, s);
+    find_ask_shards(c, &s->a.find, buf_bytes(&question), join_count, s);
     buf_free(&question);
 }
 

@@ -51,6 +51,7 @@ struct find {
     struct show show;
     enum text_scoring scoring;
     uint32_t dialect, timeout_ms;
+    uint64_t deadline_ns; /* On the querying thread: set by the first find_ask_shards(). */
 };
 #define HOPS_MAX 5u
 #define FIND_NO_AS_OF                                                                              \
@@ -272,5 +273,9 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
 void search__expanded_find(struct call *c, struct asking *reply);
 /* FT.SEARCH with SPARSE (hybrid_args.c). */
 void search__sparse_find(struct call *c, const struct asking *read);
+
+/* Calls engine_ask() for one round of a query. All rounds share the deadline of its TIMEOUT. */
+void find_ask_shards(struct call *c, struct find *f, struct bytes question, engine_join *join,
+                     void *arg);
 
 #endif

@@ -7,6 +7,7 @@
 #include "engines/search/query/field_map.h"
 #include "engines/search/query/hybrid.h"
 #include "shard/base/limits.h"
+#include "shard/exec/ask_deadline.h"
 
 #define LOADED_AT_ONCE 4096u /* One load request asks for the fields of at most this many hits. */
 #define FREED_HITS 32768u    /* Freeing more hits than this takes several slices. */
@@ -399,6 +400,16 @@ static void join_load(struct call *c, void *arg, const struct bytes *parts, uint
         reply_loaded(c, a);
 }
 
+void find_ask_shards(struct call *c, struct find *f, struct bytes question, engine_join *join,
+                     void *arg)
+{
+    if (f->timeout_ms > 0 && f->deadline_ns == 0)
+        f->deadline_ns = clock_mono_ns(&clock_real) + f->timeout_ms * UINT64_C(1000000);
+    engine_ask_deadline_ns = f->deadline_ns;
+    engine_ask(c, &search_engine, question, join, arg);
+    engine_ask_deadline_ns = 0;
+}
+
 static void ask_load(struct call *c, struct asking *a)
 {
     const struct hit *hits = a->hits.v + a->loaded;
@@ -411,7 +422,7 @@ static void ask_load(struct call *c, struct asking *a)
         write_bytes(&question, hits[i].key);
     for (uint32_t i = 0; i < count; i++)
         write_u32(&question, hits[i].stamp);
-    engine_ask(c, &search_engine, buf_bytes(&question), join_load, a);
+    find_ask_shards(c, &a->find, buf_bytes(&question), join_load, a);
     buf_free(&question);
 }
 
@@ -555,7 +566,7 @@ static void ask_find(struct call *c, struct asking *a, struct bytes counts)
     buf_add_byte(&question, (a->find.without_count ? FIND_UNCOUNTED : 0) |
                                 (may_be_partial ? FIND_PARTIAL : 0));
     if (a->then != NULL) a->question = copy_bytes(buf_bytes(&question), &a->arena);
-    engine_ask(c, &search_engine, buf_bytes(&question), join_find, a);
+    find_ask_shards(c, &a->find, buf_bytes(&question), join_find, a);
     buf_free(&question);
 }
 
@@ -585,7 +596,7 @@ static void ask_count(struct call *c, struct asking *a)
     struct buf question;
     buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_COUNT, a->db, a->argv, a->argc);
-    engine_ask(c, &search_engine, buf_bytes(&question), join_count, a);
+    find_ask_shards(c, &a->find, buf_bytes(&question), join_count, a);
     buf_free(&question);
 }
 

@@ -1,0 +1,99 @@
+"""No request at the one address waits long for a node that is gone or cut off (docs/operating/proxy.md)."""
+import signal
+import time
+
+from moonlib.across import PROXY, apart
+from moonlib.apart import apart_cluster
+from moonlib.cluster import soon, start_cluster
+from moonlib.groups import group_info, groups_of, in_sync
+from moonlib.resp import encode
+from moonlib.together import let_pass
+
+# With this timeout no node is ever marked as failed, so a request that waited for the mark would hang.
+PATIENT = [*PROXY, "--cluster-node-timeout", "600000"]
+A, B, C = apart()
+
+
+def field(node, section, name):
+    return node.text("INFO", section).split(f"\n{name}:")[1].split()[0]
+
+
+def link_state(node, other):
+    return field(node, "links", f"link_to_{other.id}").split(",")[0].removeprefix("state=")
+
+
+def test_a_cut_link_takes_a_detour_and_leaves_it_again():
+    with apart_cluster(3, args=PATIENT) as cluster, cluster.nodes[0].client() as waiter:
+        front, far, third = cluster.primaries
+        large = b"x" * (5 << 20)
+        front.call("SET", B, 1)
+        cluster.cut(front, far)
+        assert front.call("GET", B) == b"1"
+        waiter.send(encode(["BLPOP", f"{{{B}}}list", 0]))
+        soon(lambda: field(far, "clients", "blocked_clients") == "1")
+        front.call("RPUSH", f"{{{B}}}list", large)
+        assert waiter.read_raw() == encode([f"{{{B}}}list", large])
+        front.call("MSET", A, 2, B, 2, C, 2)
+        assert far.call("MGET", A, B, C) == [b"2"] * 3
+        cluster.net.heal()
+        soon(lambda: link_state(front, far) == link_state(far, front) == "good")
+        let_pass(2.5, "idle channels leave the detour within two rounds of a cron")
+        third.signal(signal.SIGSTOP)
+        assert front.call("INCR", B) == 3  # On the detour, its outcome would be unknown.
+
+
+def test_requests_follow_the_failover_of_a_frozen_primary():
+    with start_cluster(3, 1, args=PATIENT) as cluster:
+        groups = [in_sync(group) for group in groups_of(cluster)]
+        front, (primary, replica) = groups[0][0], groups[1]
+        front.call("FT.CREATE", "notes", "SCHEMA", "text", "TEXT")
+        front.call("SET", B, 1)
+        soon(lambda: primary.call("WAIT", 1, 100) == 1 and replica.call("DEBUG", "DIGEST") == primary.call("DEBUG", "DIGEST"))
+        requests = {("BLPOP", f"{{{B}}}list", 0): encode([f"{{{B}}}list", "job"]), ("INCR", B): b":2\r\n",
+                    ("FT.SEARCH", "notes", "word"): b"*1\r\n:0\r\n"}
+        clients = [front.client() for _ in requests]
+        primary.signal(signal.SIGSTOP)
+        for client, request in zip(clients, requests):
+            client.send(encode(request))
+        soon(lambda: group_info(replica)["state"] == "serving")
+        replica.call("RPUSH", f"{{{B}}}list", "job")
+        assert [client.read_raw() for client in clients] == list(requests.values())
+
+
+def test_a_frozen_primary_without_a_successor_fails_only_its_own_requests():
+    with start_cluster(3, args=PATIENT) as cluster, cluster.nodes[0].client() as writer, cluster.nodes[0].client() as searcher:
+        front, far, _ = cluster.primaries
+        front.call("FT.CREATE", "notes", "SCHEMA", "text", "TEXT")
+        front.call("SET", B, 1)
+        far.signal(signal.SIGSTOP)
+        writer.send(encode(["INCR", B]))
+        searcher.send(encode(["FT.SEARCH", "notes", "word", "TIMEOUT", 100]))
+        assert front.error("GET", B).startswith("CLUSTERDOWN")
+        assert writer.read_raw().startswith(b"-IOERR") and searcher.read_raw().startswith(b"-Timeout limit was reached")
+        began = time.monotonic()
+        for _ in range(20):
+            assert front.call("PUBLISH", "news", 1) == 0 and "primaries_not_counted:1" in front.text("INFO", "keyspace")
+        assert time.monotonic() - began < 20  # Each would wait for two seconds.
+        far.signal(signal.SIGCONT)
+        soon(lambda: front.error("GET", B) == "")
+
+
+def test_after_readonly_reads_go_to_the_replica_of_the_zone():
+    with start_cluster(1, 1, args=PROXY) as cluster:
+        primary, replica = in_sync(cluster.nodes[:2])
+        front = cluster.add()
+        cluster.settle()
+        for node, zone in ((primary, "far"), (replica, "near"), (front, "near")):
+            node.call("CONFIG", "SET", "availability-zone", zone, "LOCAL")
+        soon(lambda: str(front.call("CLUSTER", "VITALS")).count("b'near'") == 2 and front.error("SET", "key", 1) == "")
+
+        def reads_on_replica(*words):
+            before = int(field(replica, "stats", "keyspace_hits"))
+            assert front.call(*words) and front.call("GET", "key") in (b"1", None)
+            return int(field(replica, "stats", "keyspace_hits")) - before
+        soon(lambda: reads_on_replica("READONLY") == 1)
+        assert reads_on_replica("SET", "key", 1) == 1
+        assert reads_on_replica("READONLY", "MAXLAG", 500) == reads_on_replica("READWRITE") == 0
+        front.call("READONLY")
+        replica.kill()
+        assert front.call("GET", "key") == b"1"
