@@ -214,7 +214,7 @@ PROFILE_use := -fprofile-use -fprofile-partial-training -fprofile-correction -Wn
 # Under ASan, most files take longer to compile than their tests take to run. They are not optimised, and each check is a call
 # instead of inline code. That finds the same faults, and compiles a third faster. The exceptions are listed here.
 LONG_RUNNING := $(HOT) engines/search/vector/% cluster/% raftlog/% tests/sim/%
-QUICK_asan := -O0 --param asan-instrumentation-with-call-threshold=0
+QUICK_asan := -O0 --param asan-instrumentation-with-call-threshold=0 -Wno-frame-larger-than
 flags_of = $(TIER_$(MODE)_$(call tier_of,$1)) $(if $(filter $(LONG_RUNNING),$1),,$(QUICK_$(MODE)))
 
 # Parsing the same system headers for each file takes an eighth of a first build, so they are precompiled, once for each tier.
