@@ -122,8 +122,8 @@ static void test_no_version_in_common(void **state)
     struct bus_hello h = raw_hello(&f, fd, 1);
     h.version_min = 5;
     h.version_max = 9;
-    expect_rejected(&f, say_hello(&h, fd), "it speaks versions 5 to 9, we 3 to 3");
-    end(&f, BUS_REFUSED_VERSION, "it speaks versions 5 to 9, we 3 to 3");
+    expect_rejected(&f, say_hello(&h, fd), "it speaks versions 5 to 9, we 3 to 4");
+    end(&f, BUS_REFUSED_VERSION, "it speaks versions 5 to 9, we 3 to 4");
 }
 
 static void send_head(int fd, struct bus_head head, uint32_t length)
