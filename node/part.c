@@ -85,15 +85,15 @@ bool parts_let_move(struct conn *c)
 
 bool parts_init(void)
 {
-    FOR_PARTS(p, init)
-    if (!p->init()) return false;
+    FOR_PARTS (p, init)
+        if (!p->init()) return false;
     return true;
 }
 
 bool parts_open(struct worker *w)
 {
-    FOR_PARTS(p, open)
-    if (!p->open(w)) return false;
+    FOR_PARTS (p, open)
+        if (!p->open(w)) return false;
     return true;
 }
 
@@ -102,15 +102,15 @@ void parts_enter_cluster(void)
     assert(config.cluster_enabled && workers_are_paused());
     parts_list_steps();
     for (uint32_t i = 0; i < node.shards; i++) {
-        FOR_PARTS(p, enter_cluster)
-        p->enter_cluster(node.workers[i]);
+        FOR_PARTS (p, enter_cluster)
+            p->enter_cluster(node.workers[i]);
     }
 }
 
 bool parts_owe(const struct worker *w)
 {
-    FOR_PARTS(p, has_pending_work)
-    if (p->has_pending_work(w)) return true;
+    FOR_PARTS (p, has_pending_work)
+        if (p->has_pending_work(w)) return true;
     return false;
 }
 

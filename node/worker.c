@@ -433,8 +433,8 @@ static void cron(struct timer *t)
     worker_each_conn(w, cron_conn, &now_ms);
     buf_shrink(&w->part_reply, PART_REPLY_KEEP_BYTES);
     flush_dirty(w);
-    FOR_PARTS(p, cron)
-    p->cron(w, now_ms);
+    FOR_PARTS (p, cron)
+        p->cron(w, now_ms);
 }
 
 /* ---- Starting a worker */
@@ -561,8 +561,8 @@ void *worker_main(void *arg)
     (void)pthread_barrier_wait(s->checked);
     if (!*s->go) return NULL;
     reactor_arm(&w->shard.reactor, &w->cron, 1000);
-    FOR_PARTS(p, load_shard)
-    p->load_shard(w);
+    FOR_PARTS (p, load_shard)
+        p->load_shard(w);
     reactor_run(&w->shard.reactor);
     worker__stop(w);
     listen_take_assigned(w);

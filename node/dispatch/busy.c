@@ -95,8 +95,8 @@ static void refuse(struct conn *c, const struct cmd_spec *spec, struct reply *re
 {
     bool ends = (c->flags & CONN_MULTI) && spec != NULL && (spec->traits & TRAIT_RUNS_MULTI);
     multi__abort(c);
-    FOR_PARTS(p, conn_refused)
-    p->conn_refused(c, spec);
+    FOR_PARTS (p, conn_refused)
+        p->conn_refused(c, spec);
     if (ends) {
         reply_errorf(reply, "EXECABORT Transaction discarded because of: %s", busy_text());
         multi_reset(c);

@@ -170,8 +170,8 @@ static enum rc cut_logs(struct worker *leader)
         shard_end_iteration(&w->shard);
         snap_checkpoint_begin(part_of(w), run.cp);
         search_note_checkpoint(&w->shard);
-        FOR_PARTS(p, checkpoint)
-        p->checkpoint(w, part_of(w)->log);
+        FOR_PARTS (p, checkpoint)
+            p->checkpoint(w, part_of(w)->log);
         engines_restate(&w->shard, save_record, part_of(w)->log);
     }
     script_each_library(save_library, part_of(node.workers[0])->log);

@@ -149,8 +149,8 @@ static int start_node(void **state)
     struct io_opts opts = {.kind = IO_EPOLL, .entries = 8, .buffers = 8, .buffer_bytes = 4096};
     assert_int_equal(io_open(&opts, &io, &unused), RC_OK);
     bool failed;
-    FOR_PARTS(p, load)
-    assert_true(p->load(io, &signals, &failed));
+    FOR_PARTS (p, load)
+        assert_true(p->load(io, &signals, &failed));
     return 0;
 }
 
