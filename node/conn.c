@@ -632,36 +632,44 @@ void conn_push_first(struct conn *c, struct bytes wire)
     c->session.reply_mode = REPLY_AFTER_PUSHES;
 }
 
-__attribute__((noinline)) static void add_preface(struct conn *c, struct buf *to, size_t start)
+static void add_preface(struct conn *c, struct buf *to, size_t start)
 {
     size_t len = to->len - start;
     buf_add_bytes(to, buf_bytes(&c->preface));
     memmove(to->data + start + c->preface.len, to->data + start, len);
     memcpy(to->data + start, c->preface.data, c->preface.len);
     buf_free(&c->preface);
-    c->session.reply_mode = REPLY_ON;
+}
+
+static inline void queue_reply(struct conn *c, const struct buf *to, size_t start)
+{
+    if (to->len == start) return;
+    if (likely(to == &c->out))
+        conn__dirty(c);
+    else
+        hold_back(c, start);
+}
+
+/* It is a function of its own, so that an ordinary reply saves no registers for it. */
+__attribute__((noinline)) static void end_in_other_mode(struct conn *c, const struct reply *r,
+                                                        size_t start)
+{
+    uint8_t mode = c->session.reply_mode;
+    if (mode != REPLY_OFF)
+        c->session.reply_mode = mode == REPLY_SKIP_NEXT ? REPLY_SKIP_THIS : REPLY_ON;
+    if (mode == REPLY_AFTER_PUSHES)
+        add_preface(c, r->out, start);
+    else if (!r->pushed)
+        r->out->len = start; /* CLIENT REPLY SKIP itself has no reply either. */
+    queue_reply(c, r->out, start);
 }
 
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
 {
-    struct buf *to = r->out;
-    if (unlikely(c->session.reply_mode != REPLY_ON)) {
-        if (c->session.reply_mode == REPLY_AFTER_PUSHES) add_preface(c, to, start);
-        bool drop = c->session.reply_mode == REPLY_OFF || c->session.reply_mode == REPLY_SKIP_THIS;
-        if (c->session.reply_mode == REPLY_SKIP_NEXT) {
-            c->session.reply_mode = REPLY_SKIP_THIS;
-            drop = true; /* CLIENT REPLY SKIP itself has no reply. */
-        } else if (c->session.reply_mode == REPLY_SKIP_THIS) {
-            c->session.reply_mode = REPLY_ON;
-        }
-        if (drop && !r->pushed) to->len = start;
-    }
-    if (to->len == start) return;
-    if (likely(to == &c->out)) {
-        conn__dirty(c);
-        return;
-    }
-    hold_back(c, start);
+    if (likely(c->session.reply_mode == REPLY_ON))
+        queue_reply(c, r->out, start);
+    else
+        end_in_other_mode(c, r, start);
 }
 
 static bool blocks_elsewhere(const struct conn *c)
@@ -790,7 +798,7 @@ static bool is_over(const struct conn *c, enum client_class class, size_t bytes,
 }
 
 /* Push messages and replies have separate limits. Replicas are exempt from the limit on replies,
- * because replication applies its own. */
+ * because replication applies its own, and so are peers, whose client's node does. */
 static bool over_output_limit(struct conn *c)
 {
     size_t bytes = conn_output_bytes(c);
@@ -798,7 +806,7 @@ static bool over_output_limit(struct conn *c)
     if (c->pushed > bytes) c->pushed = bytes;
     if (unlikely(c->pushed > 0) && is_over(c, CLIENT_PUBSUB, c->pushed, &c->pushed_since_ms))
         return true;
-    return is_over(c, CLIENT_NORMAL, bytes - c->pushed, &c->soft_since_ms) &&
+    return is_over(c, CLIENT_NORMAL, bytes - c->pushed, &c->soft_since_ms) && !conn_is_peer(c) &&
            !conn_traits(c).replica;
 }
 

@@ -7,11 +7,12 @@ import struct
 
 import pytest
 
+from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
 from moonlib.group_replication import STEADY
 from moonlib.groups import in_sync
 from moonlib.resp import Disconnected, encode, value_of
-from moonlib.server import start_moon
+from moonlib.server import free_port, start_moon
 from moonlib.together import until_at_rest
 
 PROXY = ["--cluster-mode", "proxy", *STEADY]
@@ -304,6 +305,40 @@ def test_a_client_that_has_left_ends_where_it_blocks(nodes, keys):
         assert sender.makefile("rb").read() == b":1\r\n"
     wait_unblocked(*nodes)
     assert nodes[0].connection.pipeline([("RPUSH", FAR, 1), ("LLEN", FAR), ("GET", "after")]) == [1, 1, None]
+
+
+@pytest.mark.parametrize("io", ["epoll", "uring"])
+def test_what_has_arrived_over_tls_runs_and_leaves_nothing_behind(tmp_path, io):
+    certs, port = Certificates(tmp_path), free_port()
+    pair = certs.make("node", "DNS:node")
+    args = [*STEADY, *certs.args(pair), "--tls-cluster-name", "node"]
+    with start_cluster(primaries=1, args=args) as cluster:
+        far, door = cluster.nodes[0], cluster.add(io=io, args=[*args, "--cluster-proxy-tls-port", port])
+        cluster.wait_ok()
+        far.call("SET", "long", b"x" * (3 << 20))
+        for turn in range(1, 4):
+            with certs.context(pair).wrap_socket(socket.create_connection(("127.0.0.1", port))) as sender:
+                sender.sendall(b"".join(map(encode, [("GET", "long"), MULTI, ("INCR", "n"), EXEC])) * 50)
+                sender.recv(1)
+            soon(lambda wanted=b"%d" % (50 * turn): far.call("GET", "n") == wanted)
+        soon(lambda: all(len(node.call("CLIENT", "LIST", "TYPE", "normal").splitlines()) == 1 for node in (far, door)))
+
+
+def test_an_owner_that_stops_in_order_leaves_no_outcome_unknown():
+    with start_cluster(primaries=2, appendonly="yes", args=PROXY) as cluster:
+        first, second = cluster.nodes
+        waiter, counter = first.client(), first.client()
+        waiter.send(encode(["BLPOP", f"{FAR}q", 0]))
+        wait_blocked(second)
+        counter.send(encode(["INCR", FAR]) * 20000)
+        soon(lambda: second.call("GET", FAR))
+        second.stop()
+        second.start()
+        replies = [counter.read_raw() for _ in range(20000)]
+        assert not any(reply.startswith(b"-IOERR") for reply in replies)
+        assert int(second.call("GET", FAR)) == sum(reply.startswith(b":") for reply in replies)
+        second.call("RPUSH", f"{FAR}q", "job")
+        assert not waiter.read_raw().startswith(b"-IOERR")
 
 
 def test_a_node_that_stops_answers_no_errors():
