@@ -213,7 +213,8 @@ PROFILE_count := -fprofile-generate -w
 PROFILE_use := -fprofile-use -fprofile-partial-training -fprofile-correction -Wno-coverage-mismatch -w
 # Under ASan, most files take longer to compile than their tests take to run. They are not optimised, and each check is a call
 # instead of inline code. That finds the same faults, and compiles a third faster. The exceptions are listed here.
-LONG_RUNNING := $(HOT) engines/search/vector/% cluster/% raftlog/% tests/sim/%
+LONG_RUNNING := $(HOT) engines/search/vector/% cluster/% raftlog/% tests/sim/% \
+    $(patsubst %,tests/unit/%/%,shard/db shard/ds shard/journal engines/search/vector)
 QUICK_asan := -O0 --param asan-instrumentation-with-call-threshold=0 -Wno-frame-larger-than
 flags_of = $(TIER_$(MODE)_$(call tier_of,$1)) $(if $(filter $(LONG_RUNNING),$1),,$(QUICK_$(MODE)))
 
