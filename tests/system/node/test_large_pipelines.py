@@ -15,6 +15,8 @@ from moonlib.watch import Stopwatch
 
 SHARDS = (1, 2, 4)
 BIG = 4 << 20
+# Unread replies also count toward the work budget. Within a second that follows the limit of the process, and would stop them sooner.
+ONLY_THE_SHARE = ("--maxmemory-work", "4gb")
 
 
 def bulk(value):
@@ -134,7 +136,7 @@ def limit_memory(node, client):
 def test_replies_behind_a_backlog_do_not_gather_in_one_buffer():
     """One buffer would be copied each time it doubles, and would need three times its size meanwhile."""
     value, count = b"v" * (1 << 20), 200
-    with start_moon(shards=1) as node, node.client() as c:
+    with start_moon(shards=1, args=ONLY_THE_SHARE) as node, node.client() as c:
         limit_memory(node, c)
         c.call("SET", "big", value)
         socks = [write_all(node, encode(["GET", "big"]) * count) for _ in range(2)]
@@ -153,7 +155,7 @@ def test_of_little_memory_those_who_do_not_read_get_no_more_than_a_share(shards)
     """Clients that do not read get at most a quarter of the process's memory limit. They wait while others continue, and each is served
     completely once it reads."""
     value, count = b"v" * (1 << 20), 200
-    with start_moon(shards=shards) as node, node.client() as c:
+    with start_moon(shards=shards, args=ONLY_THE_SHARE) as node, node.client() as c:
         limit_memory(node, c)
         c.call("SET", "big", value)
         socks = [write_all(node, encode(["GET", "big"]) * count) for _ in range(2)]
