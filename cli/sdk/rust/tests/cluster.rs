@@ -112,12 +112,12 @@ async fn failover(client: &mut MoonClient) -> Result<()> {
     let queues = client.mq();
     let consumer = tokio::spawn(async move { queues.pop("{b}queue", 1, Some(Duration::ZERO)).await });
     let mut tx = client.txn().begin().await?;
-    assert_eq!((tx.incr("{b}n", 1).await?, tenant.incr("n", 1).await?), (2, 1));
+    assert_eq!((tx.incr("{b}n", 1).await?, tenant.incr("n", 1).await?), (3, 1));
 
     assert!(std::process::Command::new("sh").args(["-c", &format!("kill -9 {}", variable("MOON_PID"))]).status()?.success());
     while only(&variable("MOON_URL")).await.is_ok() {}
     assert!(is_conflict(&tx.incr("{b}n", 1).await.unwrap_err()));
-    assert_eq!((client.incr("{b}n", 1).await?, tenant.incr("n", 1).await?), (2, 2));
+    assert_eq!((client.incr("{b}n", 1).await?, tenant.incr("n", 1).await?), (3, 2));
     client.txn().run(|mut tx| async move { tx.set("{b}late", 1).await }).await?;
     assert_eq!(changes.next_batch().await?.events[0].args[0], b"{b}late");
     client.mq().push("{b}queue", &[("n", 2)]).await?;
@@ -126,7 +126,7 @@ async fn failover(client: &mut MoonClient) -> Result<()> {
     let third = variable("MOON_THIRD_URL");
     let seeds = &[third.trim_start_matches("redis://")];
     let mut late = MoonClient::connect_opts(variable("MOON_URL"), ConnectOptions { seeds, ..OPTIONS }).await?;
-    assert_eq!(late.get("{b}n").await?.as_deref(), Some("2"));
+    assert_eq!(late.get("{b}n").await?.as_deref(), Some("3"));
     changes.close().await
 }
 
