@@ -373,7 +373,9 @@ static bool rename_record(struct exec *x, const struct record *source, const str
         rename_log_names(x, &from, &to);
     else
         log_renamed(x, &from, &to, replaces);
-    exec_notify(x, &to.key, NOTIFY_NEW, "new");
+    /* A copy that has created its key has raised this event already. */
+    if (target != NULL || exec_same_shard(x, &from.key, &to.key))
+        exec_notify(x, &to.key, NOTIFY_NEW, "new");
     exec_notify(x, &from.key, NOTIFY_GENERIC, "rename_from");
     exec_notify(x, &to.key, NOTIFY_GENERIC, "rename_to");
     exec_notify_replaced(x, &to.key, was, now);
